@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/sumdb/internal/lru"
 )
 
 // nowhere is a ResponseWriter that counts and forgets.
@@ -48,7 +50,7 @@ func BenchmarkServeLookupCold(b *testing.B) {
 	r := httptest.NewRequest(http.MethodGet, "/lookup/golang.org/x/mod@v0.42.0", nil)
 	b.ReportAllocs()
 	for b.Loop() {
-		l.composed = newCache[string, composed](composedBytes)
+		l.composed = lru.New[string, composed](composedBytes)
 		l.ServeHTTP(&nowhere{header: make(http.Header)}, r)
 	}
 }

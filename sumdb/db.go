@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // Catalog is the replicated state. Every node checks every command before it applies it, with pure functions.
@@ -143,7 +144,7 @@ func Open(c Config) (*DB, error) {
 	all := &shared{Config: c, name: v.Name()}
 	all.ctx, all.cancel = context.WithCancel(context.Background())
 	db := &DB{shared: all, sources: newSources(all), progress: new(followed)}
-	db.trees = &trees{shared: all, sources: db.sources, nodes: newNodes(), ready: newCache[[2]int64, bool](anchorBytes)}
+	db.trees = &trees{shared: all, sources: db.sources, nodes: newNodes(), ready: lru.New[[2]int64, bool](anchorBytes)}
 	db.history = newHistory(all, v)
 	db.witness = newWitness(all, db.trees, db.history)
 	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history, witness: db.witness}
@@ -162,8 +163,8 @@ func Open(c Config) (*DB, error) {
 
 // cached returns how many bytes of memory the caches take.
 func (db *DB) cached() int64 {
-	return db.opened.size() + db.records.verified.size() + db.records.absent.size() + db.composed.size() + db.tilePaths.size() +
-		db.witness.seen.size() + db.others.size() + db.trees.ready.size() + db.trees.nodes.inner.size() + db.Tiles.Cached()
+	return db.opened.Size() + db.records.verified.Size() + db.records.absent.Size() + db.composed.Size() + db.tilePaths.Size() +
+		db.witness.seen.Size() + db.others.Size() + db.trees.ready.Size() + db.trees.nodes.inner.Size() + db.Tiles.Cached()
 }
 
 // lastChecked returns a function that says when a source last confirmed the head; start as long as none has.

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // history is what this node knows of the database's past: the committed tree heads, those that are ahead of them, and whether
@@ -22,8 +23,8 @@ import (
 type history struct {
 	*shared
 	verifier note.Verifier
-	opened   *cache[string, head]          // by note
-	others   *cache[tlog.Tree, bool]       // heads of another history that an operator has acknowledged
+	opened   *lru.Cache[string, head]      // by note
+	others   *lru.Cache[tlog.Tree, bool]   // heads of another history that an operator has acknowledged
 	ahead    ahead                         // heads beyond the committed one
 	unsaved  atomic.Pointer[artifact.Fork] // evidence that is not committed yet
 }
@@ -32,8 +33,8 @@ func newHistory(all *shared, v note.Verifier) *history {
 	return &history{
 		shared:   all,
 		verifier: v,
-		opened:   newCache[string, head](headBytes),
-		others:   newCache[tlog.Tree, bool](witnessBytes),
+		opened:   lru.New[string, head](headBytes),
+		others:   lru.New[tlog.Tree, bool](witnessBytes),
 		ahead:    newAhead(),
 	}
 }
@@ -48,7 +49,7 @@ type head struct {
 // openHead verifies the signature on msg. The note that it returns is put together anew: signatures by unknown keys, of
 // which a source can add a hundred, are dropped, and the signature has its canonical form.
 func (hist *history) openHead(msg []byte) (head, error) {
-	if h, ok := hist.opened.get(string(msg)); ok {
+	if h, ok := hist.opened.Get(string(msg)); ok {
 		return h, nil
 	}
 	tree, err := artifact.OpenTreeHead(hist.verifier, msg)
@@ -71,7 +72,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 		}
 		h.note = fmt.Appendf(h.note, "— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
 	}
-	hist.opened.put(string(msg), h, int64(len(msg)+len(h.note)))
+	hist.opened.Put(string(msg), h, int64(len(msg)+len(h.note)))
 	return h, nil
 }
 
@@ -119,7 +120,7 @@ func (hist *history) sync(ctx context.Context) error {
 // consistent proves that the smaller of the trees of now, a committed head, and of h is a prefix of the other one, of which
 // v is a view. If it is not, that is a fork, and the evidence is committed. An error of any other kind proves nothing.
 func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog.TreeProof, error) {
-	if _, ok := hist.others.get(h.Tree); ok {
+	if _, ok := hist.others.Get(h.Tree); ok {
 		return nil, otherHistory(hist.name, h)
 	}
 	a, b := now, h
@@ -206,7 +207,7 @@ func (hist *history) fork(ctx context.Context, h head, f artifact.Fork) error {
 	uncommitted := hist.Catalog.CommitFork(ctx, f)
 	if uncommitted == nil {
 		if _, err := hist.Catalog.Fork(ctx, hist.name); errors.Is(err, fs.ErrNotExist) {
-			hist.others.put(h.Tree, true, 0)
+			hist.others.Put(h.Tree, true, 0)
 			return otherHistory(hist.name, h)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 	"modmirror/sumdb/sumdbtest"
 )
 
@@ -151,19 +152,19 @@ func TestNamesAreCounted(t *testing.T) {
 	if w := get(t, l, "/lookup/"+unknown.Path+"@v1.0.0"); w.Code != 404 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	for name, n := range map[string]int64{"verified": l.records.verified.size() - int64(len(known.Path)), "composed": l.composed.size() - int64(len(known.Path)), "absent": l.records.absent.size()} {
-		if n < 500+entryCost {
+	for name, n := range map[string]int64{"verified": l.records.verified.Size() - int64(len(known.Path)), "composed": l.composed.Size() - int64(len(known.Path)), "absent": l.records.absent.Size()} {
+		if n < 500+lru.EntryCost {
 			t.Errorf("%s: %d bytes are counted", name, n)
 		}
 	}
 	if w := get(t, l, "/tile/8/0/000.p/3"); w.Code != 200 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	if n := l.tilePaths.size(); n < entryCost {
+	if n := l.tilePaths.Size(); n < lru.EntryCost {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
-	if all, want := l.cached(), l.opened.size()+l.records.verified.size()+l.records.absent.size()+l.composed.size()+l.tilePaths.size()+l.witness.seen.size()+l.others.size()+
-		l.trees.ready.size()+l.trees.nodes.inner.size()+l.tiles.Cached(); all != want {
+	if all, want := l.cached(), l.opened.Size()+l.records.verified.Size()+l.records.absent.Size()+l.composed.Size()+l.tilePaths.Size()+l.witness.seen.Size()+l.others.Size()+
+		l.trees.ready.Size()+l.trees.nodes.inner.Size()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}
 	if l.tiles.Cached() == 0 {

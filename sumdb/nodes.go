@@ -7,6 +7,8 @@ import (
 	"math/bits"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/sumdb/internal/lru"
 )
 
 // nodesBytes bounds the memory for the inner hashes of tiles: 500 full ones, and these tiles.
@@ -18,11 +20,11 @@ const nodesBytes = 8 << 20
 // It does not remember that a tile is right. Each read compares the hashes from the root down to the tile, and the bytes of a tile
 // with those that its inner hashes were computed from.
 type nodes struct {
-	inner *cache[tileKey, *innerHashes]
+	inner *lru.Cache[tileKey, *innerHashes]
 }
 
 func newNodes() *nodes {
-	return &nodes{newCache[tileKey, *innerHashes](nodesBytes)}
+	return &nodes{lru.New[tileKey, *innerHashes](nodesBytes)}
 }
 
 // innerHashes is a tile with the hashes of all complete subtrees in it.
@@ -55,11 +57,11 @@ func (t *innerHashes) at(level, i int) tlog.Hash {
 // of returns the inner hashes of the tile t, whose bytes are data, or those of a wider tile that begins with data. The caller must
 // not change data.
 func (n *nodes) of(t tlog.Tile, data []byte) *innerHashes {
-	if known, ok := n.inner.get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
+	if known, ok := n.inner.Get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
 		return known
 	}
 	h := newInnerHashes(data)
-	n.inner.put(keyOf(t), h, 2*int64(len(data)))
+	n.inner.Put(keyOf(t), h, 2*int64(len(data)))
 	return h
 }
 

@@ -119,14 +119,14 @@ func TestNodesAreComputedOnce(t *testing.T) {
 		if _, err := n.read(r.at(t, records), r, []int64{tlog.StoredHashIndex(0, 257)}); err != nil {
 			t.Fatal(err)
 		}
-		h, _ := n.inner.get(tileKey{0, 1})
+		h, _ := n.inner.Get(tileKey{0, 1})
 		return h
 	}
 	first := read(600)
 	if first == nil || read(600) != first || read(300) != first {
 		t.Error("the inner hashes of a tile are computed again")
 	}
-	if n.inner.size() > nodesBytes {
-		t.Errorf("%d bytes, more than the limit", n.inner.size())
+	if n.inner.Size() > nodesBytes {
+		t.Errorf("%d bytes, more than the limit", n.inner.Size())
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // records finds the record of a module version, and verifies it.
@@ -21,10 +22,10 @@ type records struct {
 	witness  *witness
 	advancer *advancer
 
-	lookups  chan struct{}                           // holds one for each lookup
-	verified *cache[module.Version, artifact.Record] // records checked but perhaps never committed
-	absent   *cache[module.Version, time.Time]       // when a source said 404
-	owners   ownerSet                                // what is known of the nodes whose turn it was
+	lookups  chan struct{}                               // holds one for each lookup
+	verified *lru.Cache[module.Version, artifact.Record] // records checked but perhaps never committed
+	absent   *lru.Cache[module.Version, time.Time]       // when a source said 404
+	owners   ownerSet                                    // what is known of the nodes whose turn it was
 }
 
 func newRecords(adv *advancer) *records {
@@ -36,8 +37,8 @@ func newRecords(adv *advancer) *records {
 		witness:  adv.witness,
 		advancer: adv,
 		lookups:  make(chan struct{}, maxLookups),
-		verified: newCache[module.Version, artifact.Record](verifiedBytes),
-		absent:   newCache[module.Version, time.Time](absentBytes),
+		verified: lru.New[module.Version, artifact.Record](verifiedBytes),
+		absent:   lru.New[module.Version, time.Time](absentBytes),
 	}
 }
 
@@ -79,12 +80,12 @@ func (recs *records) recordElsewhere(ctx context.Context, m module.Version) (r a
 	if err := recs.history.frozen(ctx); err != nil {
 		return r, "", err
 	}
-	if r, ok := recs.verified.get(m); ok {
+	if r, ok := recs.verified.Get(m); ok {
 		if r, err := recs.renew(ctx, r); err == nil {
 			return r, "cache", nil
 		}
 	}
-	if at, ok := recs.absent.get(m); ok && time.Since(at) < absentFor {
+	if at, ok := recs.absent.Get(m); ok && time.Since(at) < absentFor {
 		return r, "", fmt.Errorf("%s: %s does not know it: %w", m, recs.name, fs.ErrNotExist)
 	}
 	v, err := recs.once(ctx, "lookup "+m.String(), recs.LookupBudget, func(ctx context.Context) (any, error) {
@@ -118,7 +119,7 @@ func (recs *records) recordHeld(ctx context.Context, m module.Version) (artifact
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, err
 	}
-	if r, ok := recs.verified.get(m); ok {
+	if r, ok := recs.verified.Get(m); ok {
 		return r, nil
 	}
 	return r, fmt.Errorf("the record of %s is not stored: %w", m, fs.ErrNotExist)

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // ops is what x/mod's server needs to answer what a DB has answered with the head.
@@ -183,12 +184,12 @@ func TestReadyAnswersAreBounded(t *testing.T) {
 	if grown := heap() - before; grown > rounds*size/4 {
 		t.Errorf("%d bytes more in use after %d requests", grown, len(paths))
 	}
-	kept, ok := l.composed.get(paths[0])
-	if !ok || len(l.tilePaths.items) != rounds {
-		t.Fatalf("%d answers and %d tiles are ready", len(l.composed.items), len(l.tilePaths.items))
+	kept, ok := l.composed.Get(paths[0])
+	if !ok || l.tilePaths.Len() != rounds {
+		t.Fatalf("%d answers and %d tiles are ready", l.composed.Len(), l.tilePaths.Len())
 	}
-	if l.composed.used < rounds*int64(len(kept.reply.body)+len(paths[0])+composedCost+entryCost) || l.composed.used > l.composed.max {
-		t.Errorf("%d answers count as %d bytes", rounds, l.composed.used)
+	if l.composed.Size() < rounds*int64(len(kept.reply.body)+len(paths[0])+composedCost+lru.EntryCost) || l.composed.Size() > composedBytes {
+		t.Errorf("%d answers count as %d bytes", rounds, l.composed.Size())
 	}
 	runtime.KeepAlive(l)
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // How long others may keep an answer. A tile never changes, and a narrow one stays a prefix of the wider. A lookup's record
@@ -38,8 +39,8 @@ type server struct {
 	advancer *advancer
 	records  *records
 
-	composed  *cache[string, composed]  // what lookups are answered with, by their path
-	tilePaths *cache[string, tlog.Tile] // paths of tiles that were served
+	composed  *lru.Cache[string, composed]  // what lookups are answered with, by their path
+	tilePaths *lru.Cache[string, tlog.Tile] // paths of tiles that were served
 }
 
 func newServer(recs *records) *server {
@@ -51,8 +52,8 @@ func newServer(recs *records) *server {
 		witness:   recs.witness,
 		advancer:  recs.advancer,
 		records:   recs,
-		composed:  newCache[string, composed](composedBytes),
-		tilePaths: newCache[string, tlog.Tile](pathBytes),
+		composed:  lru.New[string, composed](composedBytes),
+		tilePaths: lru.New[string, tlog.Tile](pathBytes),
 	}
 }
 
@@ -150,7 +151,7 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, only bool
 }
 
 func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path string, only bool, ask lookingUp) error {
-	c, composed := srv.composed.get(path)
+	c, composed := srv.composed.Get(path)
 	if !composed {
 		m, err := parseLookupPath(path)
 		if err != nil {
@@ -178,7 +179,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	if c.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
 	} else if !only { // else a better one may be had
-		srv.composed.put(strings.Clone(path), c, c.cost()+int64(len(path))) // a clone: path is part of a string with all of the URL
+		srv.composed.Put(strings.Clone(path), c, c.cost()+int64(len(path))) // a clone: path is part of a string with all of the URL
 	}
 	c.reply.send(w, r)
 	return nil
@@ -201,7 +202,7 @@ func parseLookupPath(p string) (m module.Version, err error) {
 }
 
 func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string, only bool) error {
-	t, known := srv.tilePaths.get(path)
+	t, known := srv.tilePaths.Get(path)
 	if !known {
 		var err error
 		if t, err = parseTilePath(path); err != nil {
@@ -217,7 +218,7 @@ func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string
 		return nil
 	}
 	if !known {
-		srv.tilePaths.put(strings.Clone(path), t, int64(len(path)))
+		srv.tilePaths.Put(strings.Clone(path), t, int64(len(path)))
 	}
 	newReply(data, typeBinary, cacheTile).send(w, r)
 	return nil

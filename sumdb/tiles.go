@@ -24,6 +24,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/disk"
 	"modmirror/mirror/disk/fault"
+	"modmirror/sumdb/internal/lru"
 )
 
 const (
@@ -49,12 +50,12 @@ const (
 // The tree only grows, so a narrow tile is a prefix of every wider one. A file holds the widest that was ever stored, and
 // every narrower width is served from it. All methods are safe for concurrent use. The directory belongs to one process.
 type TileStore struct {
-	root  *os.Root                // nil: there is no directory, and no tile
-	fixed bool                    // opened to be read only
-	hot   *cache[tileKey, []byte] // durable tiles, the widest known; the bytes are never changed
-	names atomic.Uint64           // for temporary files
-	sync  func(*os.File) error    // (*os.File).Sync, but for tests
-	latch *disk.Latch             // ends writing at the first fault, and while a change hangs
+	root  *os.Root                    // nil: there is no directory, and no tile
+	fixed bool                        // opened to be read only
+	hot   *lru.Cache[tileKey, []byte] // durable tiles, the widest known; the bytes are never changed
+	names atomic.Uint64               // for temporary files
+	sync  func(*os.File) error        // (*os.File).Sync, but for tests
+	latch *disk.Latch                 // ends writing at the first fault, and while a change hangs
 
 	mu     sync.Mutex
 	busy   map[tileKey]chan struct{} // guarded by mu; tiles being written; closed when done
@@ -117,7 +118,7 @@ func OpenTilesReadOnly(dir string) (*TileStore, error) {
 func newTileStore(root *os.Root) *TileStore {
 	return &TileStore{
 		root:   root,
-		hot:    newCache[tileKey, []byte](hotTiles),
+		hot:    lru.New[tileKey, []byte](hotTiles),
 		sync:   (*os.File).Sync,
 		latch:  disk.NewLatch(disk.HungLimit()),
 		busy:   make(map[tileKey]chan struct{}),
@@ -165,7 +166,7 @@ func (s *TileStore) recover() error {
 }
 
 // Cached returns how many bytes of tiles are in memory.
-func (s *TileStore) Cached() int64 { return s.hot.size() }
+func (s *TileStore) Cached() int64 { return s.hot.Size() }
 
 // Tile returns the bytes of t, which the caller must not change. An error matches [fs.ErrNotExist] if t, or a tile wide
 // enough to hold t, is not here, and [artifact.ErrDamaged] if what lies in its place is not what was stored: t may exist
@@ -175,7 +176,7 @@ func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 		return nil, err
 	}
 	k, size := keyOf(t), t.W*tlog.HashSize
-	if b, ok := s.hot.get(k); ok && len(b) >= size {
+	if b, ok := s.hot.Get(k); ok && len(b) >= size {
 		return b[:size:size], nil
 	}
 	if b := s.looseTile(k); len(b) >= size {
@@ -187,7 +188,7 @@ func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 	}
 	s.mu.Lock()
 	if !s.unsure[k] {
-		s.hot.update(k, b, int64(len(b)), func(old []byte) bool { return len(old) < len(b) })
+		s.hot.Update(k, b, int64(len(b)), func(old []byte) bool { return len(old) < len(b) })
 	}
 	s.mu.Unlock()
 	if len(b) < size {
@@ -278,7 +279,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 			return fmt.Errorf("put tile %s of %d bytes", t.Path(), len(data[i]))
 		}
 		k := keyOf(t)
-		if hot, ok := s.hot.get(k); ok && bytes.HasPrefix(hot, data[i]) {
+		if hot, ok := s.hot.Get(k); ok && bytes.HasPrefix(hot, data[i]) {
 			continue
 		}
 		if len(batch[k]) < len(data[i]) {
@@ -330,7 +331,7 @@ func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 	}
 	fault.Point(fault.TilesDurable)
 	for i, k := range keys {
-		s.hot.put(k, held[i], int64(len(held[i])))
+		s.hot.Put(k, held[i], int64(len(held[i])))
 	}
 	return nil
 }

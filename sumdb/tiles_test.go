@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/disk"
+	"modmirror/sumdb/internal/lru"
 )
 
 // hashBytes returns n hashes' worth of bytes that depend on seed only, so that fewer are a prefix of more.
@@ -438,7 +439,7 @@ func TestFaultDoesNotEndReads(t *testing.T) {
 	if err := l.tiles.Put([]tlog.Tile{tileAtW(0, 9, 9)}, [][]byte{hashBytes(9, 9)}); err == nil {
 		t.Fatal("no fault")
 	}
-	l.tiles.hot = newCache[tileKey, []byte](hotTiles)
+	l.tiles.hot = lru.New[tileKey, []byte](hotTiles)
 	wantLines(t, newGoClient(l, l.Key, nil), kept)
 	l.add(hello)
 	wantLines(t, newGoClient(l, l.Key, nil), hello)
@@ -483,7 +484,7 @@ func TestTileWhileBusy(t *testing.T) {
 	if b, err := s.Tile(a); err != nil || !bytes.Equal(b, hashBytes(1, 9)) {
 		t.Errorf("Tile: %v", err)
 	}
-	if _, ok := s.hot.get(keyOf(a)); ok {
+	if _, ok := s.hot.Get(keyOf(a)); ok {
 		t.Error("a tile that is being written counts as durable")
 	}
 	close(leave)
@@ -546,27 +547,14 @@ func TestTileStoreConcurrently(t *testing.T) {
 // The tiles in memory are bounded, and so is every other cache.
 func TestCachesAreBounded(t *testing.T) {
 	s := openTiles(t, t.TempDir())
-	s.hot.max = 100 << 10
+	s.hot = lru.New[tileKey, []byte](100 << 10)
 	for n := range int64(50) {
 		put(t, s, tileAt(0, n))
 	}
-	if s.hot.used > s.hot.max || len(s.hot.items) > 13 || len(s.hot.items) < 11 || s.hot.order.Len() != len(s.hot.items) {
-		t.Errorf("%d bytes, %d tiles", s.hot.used, len(s.hot.items))
+	if s.hot.Size() > 100<<10 || s.hot.Len() > 13 || s.hot.Len() < 11 {
+		t.Errorf("%d bytes, %d tiles", s.hot.Size(), s.hot.Len())
 	}
 	if _, err := s.Tile(tileAt(0, 0)); err != nil {
 		t.Errorf("evicted tile: %v", err)
-	}
-	c := newCache[int, int](10 * entryCost)
-	for i := range 1000 {
-		c.put(i%37, i, int64(i%3)*entryCost)
-		c.put(i%37, i, int64(i%5)*entryCost)
-		if c.used > c.max || c.used < 0 || len(c.items) > 10 {
-			t.Fatalf("%d: used %d, %d items", i, c.used, len(c.items))
-		}
-	}
-	c.put(1, 1, 0)
-	c.put(1, 2, 100*entryCost)
-	if v, ok := c.get(1); ok {
-		t.Errorf("value that is too large: kept %d", v)
 	}
 }

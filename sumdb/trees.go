@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
 )
 
 // trees reads signed trees out of tiles: those that this node holds, and what it lacks from sources.
@@ -15,7 +16,7 @@ type trees struct {
 	*shared
 	sources *sources
 	nodes   *nodes
-	ready   *cache[[2]int64, bool] // sizes of anchor and newest head: the anchor's edge is held
+	ready   *lru.Cache[[2]int64, bool] // sizes of anchor and newest head: the anchor's edge is held
 }
 
 // stage returns a view of the tree of a head that is not known to be consistent with the committed one.
@@ -35,7 +36,7 @@ var errOtherTree = fmt.Errorf("is no prefix of it: %w", artifact.ErrRefused)
 // holdEdge is edgeHeld, and says why not.
 func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool) error {
 	key := [2]int64{a.N, now.N}
-	if _, ok := trees.ready.get(key); ok {
+	if _, ok := trees.ready.Get(key); ok {
 		return nil
 	}
 	root, err := tlog.TreeHash(a.N, &view{trees: trees, ctx: ctx, tree: now, online: online})
@@ -45,7 +46,7 @@ func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool)
 	if root != a.Hash {
 		return fmt.Errorf("the tree of %d records, for that of %d, %w", a.N, now.N, errOtherTree)
 	}
-	trees.ready.put(key, true, 0)
+	trees.ready.Put(key, true, 0)
 	return nil
 }
 

@@ -81,7 +81,7 @@ func (recs *records) owner(ctx context.Context, m module.Version) *source {
 	if _, err := recs.recordHeld(ctx, m); !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if at, ok := recs.absent.get(m); ok && time.Since(at) < absentFor {
+	if at, ok := recs.absent.Get(m); ok && time.Since(at) < absentFor {
 		return nil
 	}
 	src := recs.Owner(m)

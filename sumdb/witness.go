@@ -6,6 +6,8 @@ import (
 	"io/fs"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/sumdb/internal/lru"
 )
 
 // Levels of a tree's right edge that are full behind an anchor and a deep anchor, in bits of the tree's size.
@@ -20,12 +22,12 @@ type witness struct {
 	*shared
 	trees   *trees
 	history *history
-	queue   chan head               // heads that are yet to be checked
-	seen    *cache[tlog.Tree, bool] // heads that were
+	queue   chan head                   // heads that are yet to be checked
+	seen    *lru.Cache[tlog.Tree, bool] // heads that were
 }
 
 func newWitness(all *shared, t *trees, hist *history) *witness {
-	return &witness{shared: all, trees: t, history: hist, queue: make(chan head, 64), seen: newCache[tlog.Tree, bool](witnessBytes)}
+	return &witness{shared: all, trees: t, history: hist, queue: make(chan head, 64), seen: lru.New[tlog.Tree, bool](witnessBytes)}
 }
 
 // meet has h, a validly signed head that was met and is not committed, checked in the background. It never waits.
@@ -42,8 +44,8 @@ func (w *witness) meet(h head) {
 
 // judged reports whether it is known already what to make of h.
 func (w *witness) judged(h head) bool {
-	_, ours := w.seen.get(h.Tree)
-	_, other := w.history.others.get(h.Tree)
+	_, ours := w.seen.Get(h.Tree)
+	_, other := w.history.others.Get(h.Tree)
 	return ours || other
 }
 
@@ -66,7 +68,7 @@ func (w *witness) watch(ctx context.Context) {
 			cancel()
 			w.metrics.witness(outcome)
 			if err == nil {
-				w.seen.put(h.Tree, true, 0)
+				w.seen.Put(h.Tree, true, 0)
 			} else if !errors.Is(err, errFrozen) {
 				w.Log.Warn("tree head not checked", "source", h.from, "size", h.N, "err", err)
 			}
@@ -90,7 +92,7 @@ func (w *witness) check(ctx context.Context, h head) (outcome string, err error)
 	if err != nil {
 		return outcomeOf(err), err
 	}
-	w.trees.ready.put([2]int64{h.N, now.N}, true, 0)
+	w.trees.ready.Put([2]int64{h.N, now.N}, true, 0)
 	if better, err := w.improves(ctx, h, now); err != nil || !better {
 		return "consistent", err
 	}
