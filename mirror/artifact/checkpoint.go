@@ -1,0 +1,131 @@
+package artifact
+
+import (
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+)
+
+// MaxWitnesses bounds the witnesses of a log.
+const MaxWitnesses = 16
+
+const (
+	maxCheckpoint   = 16 << 10 // bytes; MaxWitnesses cosignatures take less than 6 KiB
+	maxWitnessName  = 255      // bytes
+	cosignatureType = 0x04     // the first byte of the key material (c2sp.org/signed-note)
+)
+
+// FormatCheckpoint returns the note text of a checkpoint (c2sp.org/tlog-checkpoint) of the log called name.
+func FormatCheckpoint(name string, t tlog.Tree) string {
+	return fmt.Sprintf("%s\n%d\n%s\n", name, t.N, t.Hash)
+}
+
+// OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts only the text that
+// [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An error matches [ErrRefused].
+func OpenCheckpoint(log note.Verifier, msg []byte) (tlog.Tree, error) {
+	if len(msg) > maxCheckpoint {
+		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w", len(msg), maxCheckpoint, ErrRefused)
+	}
+	n, err := note.Open(msg, note.VerifierList(log))
+	if err != nil {
+		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w", log.Name(), log.KeyHash(), err, ErrRefused)
+	}
+	if lines := strings.Split(n.Text, "\n"); len(lines) == 4 {
+		size, sizeErr := strconv.ParseInt(lines[1], 10, 64)
+		root, rootErr := tlog.ParseHash(lines[2])
+		tree := tlog.Tree{N: size, Hash: root}
+		if sizeErr == nil && rootErr == nil && size >= 0 && size <= MaxTreeSize && FormatCheckpoint(log.Name(), tree) == n.Text {
+			return tree, nil
+		}
+	}
+	return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w", Truncate(n.Text, 200), log.Name(), ErrRefused)
+}
+
+// Cosigners returns the keys in witnesses that have a valid cosignature on the note msg, in their order.
+// A public key counts once: a cosignature does not cover the name of the witness, so a copy is valid under any name.
+func Cosigners(msg []byte, witnesses []string) []string {
+	if len(msg) > maxCheckpoint {
+		return nil
+	}
+	var keys []string
+	counted := map[string]bool{}
+	for _, key := range witnesses {
+		v, err := parseWitnessKey(key)
+		if err != nil || counted[string(v.public)] {
+			continue
+		}
+		if _, err := note.Open(msg, note.VerifierList(v)); err == nil {
+			counted[string(v.public)] = true
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// NewWitnessVerifier returns a verifier of Ed25519 cosignatures (c2sp.org/tlog-cosignature). It accepts only the
+// spelling of [FormatWitnessKey], so callers can compare keys as strings. The verifier reads no clock.
+func NewWitnessVerifier(key string) (note.Verifier, error) {
+	v, err := parseWitnessKey(key)
+	if err != nil {
+		return nil, err
+	}
+	return v, nil
+}
+
+// FormatWitnessKey returns the verifier key of a witness: NAME+HASH+KEY.
+func FormatWitnessKey(name string, public ed25519.PublicKey) string {
+	v := witnessVerifier{name, public}
+	return fmt.Sprintf("%s+%08x+%s", name, v.KeyHash(), base64.StdEncoding.EncodeToString(v.material()))
+}
+
+// parseWitnessKey keeps key out of its errors, because an operator may pass a secret by mistake.
+func parseWitnessKey(key string) (witnessVerifier, error) {
+	name, rest, _ := strings.Cut(key, "+")
+	_, encoded, _ := strings.Cut(rest, "+")
+	material, err := base64.StdEncoding.DecodeString(encoded)
+	// Categories such as "printable" grow with Unicode, and nodes of different releases must agree.
+	illegal := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
+	switch {
+	case err != nil || name == "" || len(material) == 0:
+		return witnessVerifier{}, errors.New("the key does not have the form NAME+HASH+KEY")
+	case len(name) > maxWitnessName || !utf8.ValidString(name) || strings.ContainsFunc(name, illegal):
+		return witnessVerifier{}, fmt.Errorf("the name in the key must be at most %d bytes of text without spaces", maxWitnessName)
+	case material[0] != cosignatureType || len(material) != 1+ed25519.PublicKeySize:
+		return witnessVerifier{}, errors.New("the key is not an Ed25519 cosignature key (type 0x04)")
+	case FormatWitnessKey(name, material[1:]) != key:
+		return witnessVerifier{}, errors.New("the hash in the key does not match the rest of it")
+	}
+	return witnessVerifier{name, material[1:]}, nil
+}
+
+type witnessVerifier struct {
+	name   string
+	public ed25519.PublicKey
+}
+
+func (v witnessVerifier) material() []byte { return append([]byte{cosignatureType}, v.public...) }
+
+func (v witnessVerifier) Name() string { return v.name }
+
+func (v witnessVerifier) KeyHash() uint32 {
+	sum := sha256.Sum256(append([]byte(v.name+"\n"), v.material()...))
+	return binary.BigEndian.Uint32(sum[:])
+}
+
+func (v witnessVerifier) Verify(text, sig []byte) bool {
+	if len(sig) != 8+ed25519.SignatureSize {
+		return false
+	}
+	seconds := int64(binary.BigEndian.Uint64(sig))
+	return seconds >= 0 && ed25519.Verify(v.public, fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text), sig[8:])
+}

@@ -1,0 +1,177 @@
+package witness
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+const (
+	timeout = 5 * time.Second       // for one request, and for one call of Cosign
+	grace   = 20 * time.Millisecond // the longest wait for more cosignatures than are needed
+)
+
+// ErrAhead means that witnesses report a tree that the checkpoint does not contain. It is their claim, not a proof.
+var ErrAhead = errors.New("a witness has a newer or different history of the log")
+
+var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnavailable)
+
+// Request asks for cosignatures on one checkpoint.
+type Request struct {
+	Name       string // of the log
+	Size       int64  // of the checkpoint's tree
+	Checkpoint []byte // signed by the log; cosignatures on it are dropped
+
+	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is called concurrently,
+	// and for slow witnesses also after Cosign has returned.
+	Prove func(ctx context.Context, old int64) (tlog.TreeProof, error)
+
+	// Enough reports whether cosignatures by these sorted keys would suffice. More keys must never make it false.
+	Enough func(keys []string) bool
+
+	// All makes Cosign wait for every witness, and fail if a single one is ahead.
+	// A witness that does not answer is no failure if the others are enough.
+	All bool
+}
+
+// Cosign submits a checkpoint to all witnesses. It returns the checkpoint with their cosignatures as soon as these
+// are enough, or an error within 5s. Slower witnesses get the checkpoint, or a later one, in the background.
+//
+// The error matches [ErrAhead] if the witnesses that are not ahead could not be enough, even if all of them cosigned.
+// A lying minority thus cannot cause it, except with All. Any other error matches [artifact.ErrUnavailable].
+func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err error) {
+	if req.Checkpoint, err = withoutCosignatures(req); err != nil {
+		return nil, err
+	}
+	start := time.Now()
+	j := &job{Request: req, results: make(chan result, len(g.members))}
+	defer j.returned.Store(true)
+	expected, err := g.enqueue(j)
+	if err != nil {
+		return nil, err
+	}
+	t := tally{Request: req, members: g.members, answers: make([]answer, len(g.members))}
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	limit := timeout // since start
+	for range g.members {
+		if !req.All {
+			if t.isAhead() {
+				break
+			}
+			if t.Enough(t.keys(signed)) {
+				limit = min(limit, time.Since(start)+grace)
+				if !t.expectsMore(expected, limit) {
+					break
+				}
+				timer.Reset(limit - time.Since(start))
+			}
+		}
+		select {
+		case r := <-j.results:
+			t.answers[r.member] = r.answer
+		case <-timer.C:
+			return t.verdict()
+		case <-g.ctx.Done():
+			return nil, errClosed
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%s: %w: %w", t.describe(), context.Cause(ctx), artifact.ErrUnavailable)
+		}
+	}
+	return t.verdict()
+}
+
+// withoutCosignatures returns a copy of the checkpoint that has the log's signatures only.
+func withoutCosignatures(req Request) ([]byte, error) {
+	_, err := note.Open(req.Checkpoint, nil)
+	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, fmt.Sprintf("%s\n%d\n", req.Name, req.Size)) {
+		// A witness may have the name of the log, but a cosignature is longer.
+		sigs := slices.DeleteFunc(e.Note.UnverifiedSigs, func(s note.Signature) bool {
+			return s.Name != req.Name || len(s.Base64) != base64.StdEncoding.EncodedLen(4+ed25519.SignatureSize)
+		})
+		if len(sigs) > 0 {
+			return note.Sign(&note.Note{Text: e.Note.Text, Sigs: sigs})
+		}
+	}
+	return nil, fmt.Errorf("cosign: the note is not a signed checkpoint of %s with %d records: %w", req.Name, req.Size, artifact.ErrUnavailable)
+}
+
+// tally holds the answers to one call of Cosign.
+type tally struct {
+	Request
+	members []member
+	answers []answer // by member
+}
+
+// keys returns the keys of the witnesses whose answer has the outcome o.
+func (t *tally) keys(o outcome) []string {
+	return t.keysFunc(func(a answer) bool { return a.outcome == o })
+}
+
+func (t *tally) keysFunc(match func(answer) bool) []string {
+	var keys []string
+	for i, a := range t.answers {
+		if match(a) {
+			keys = append(keys, t.members[i].Key)
+		}
+	}
+	return keys
+}
+
+// isAhead reports whether the call fails with ErrAhead, whatever the pending witnesses answer.
+func (t *tally) isAhead() bool {
+	if len(t.keys(ahead)) == 0 {
+		return false
+	}
+	all := t.keysFunc(func(answer) bool { return true })
+	others := t.keysFunc(func(a answer) bool { return a.outcome != ahead })
+	return t.All || t.Enough(all) && !t.Enough(others)
+}
+
+// expectsMore reports whether a pending witness is likely to cosign within limit.
+func (t *tally) expectsMore(expected []time.Duration, limit time.Duration) bool {
+	for i, a := range t.answers {
+		if a.outcome == pending && expected[i] < limit {
+			return true
+		}
+	}
+	return false
+}
+
+func (t *tally) verdict() ([]byte, error) {
+	if t.isAhead() {
+		return nil, fmt.Errorf("%s: %w", t.describe(), ErrAhead)
+	}
+	if !t.Enough(t.keys(signed)) {
+		return nil, fmt.Errorf("too few cosignatures: %s: %w", t.describe(), artifact.ErrUnavailable)
+	}
+	msg := slices.Clone(t.Checkpoint) // workers still read the original
+	for _, a := range t.answers {
+		msg = append(msg, a.line...)
+	}
+	return msg, nil
+}
+
+// describe says why each missing cosignature is missing.
+func (t *tally) describe() string {
+	parts := []string{fmt.Sprintf("%d of %d witnesses cosigned %s at %d records", len(t.keys(signed)), len(t.members), t.Name, t.Size)}
+	for i, a := range t.answers {
+		if a.outcome == pending {
+			a.problem = silent
+		}
+		if a.outcome != signed {
+			parts = append(parts, t.members[i].Name()+" "+a.problem)
+		}
+	}
+	return strings.Join(parts, "; ")
+}

@@ -1,0 +1,129 @@
+// Package witness collects cosignatures on the checkpoints of a log (c2sp.org/tlog-witness).
+//
+// A witness remembers the newest checkpoint of each log. It cosigns another one only with a proof that the new tree
+// contains the old one:
+//
+//	POST /add-checkpoint
+//
+//	old 5
+//	(the consistency proof from 5 to 8 records, one base64 hash per line)
+//
+//	sum.example.com
+//	8
+//	(the root hash)
+//
+//	— sum.example.com (the signature of the log)
+//
+// The answer is a signature line (c2sp.org/tlog-cosignature), or status 409 with the size that the witness has.
+//
+// Every cosignature is verified. Refusals are not signed, and the time in a cosignature is not compared with a clock.
+// Only TLS therefore shows that an answer is current and comes from the witness.
+package witness
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+)
+
+// Config configures a [Group].
+type Config struct {
+	Witnesses []Spec                // from ParseSpecs; may be empty
+	Transport http.RoundTripper     // nil: a transport of the group's own
+	UserAgent string                // empty: none
+	Log       *slog.Logger          // nil: discard
+	Metrics   prometheus.Registerer // nil: none
+}
+
+// Group is a fixed set of witnesses. It is safe for concurrent use.
+type Group struct {
+	members   []member // sorted by key
+	client    http.Client
+	closeIdle func()
+	userAgent string
+	log       *slog.Logger
+	requests  *prometheus.CounterVec
+
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	workers sync.WaitGroup
+
+	mu     sync.Mutex
+	queues map[queueID]*queue // guarded by mu
+}
+
+// member is one witness of a group.
+type member struct {
+	Spec
+	note.Verifier
+}
+
+// New returns a group, without contacting a witness. It panics on a key that [ParseSpecs] would not return.
+func New(cfg Config) *Group {
+	g := &Group{
+		client: http.Client{
+			Transport:     cfg.Transport,
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+		closeIdle: func() {},
+		userAgent: cfg.UserAgent,
+		log:       cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)),
+		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "modmirror_own_sumdb_witness_requests_total", Help: "Requests for a cosignature, by witness and outcome.",
+		}, []string{"witness", "outcome"}),
+		queues: map[queueID]*queue{},
+	}
+	if cfg.Transport == nil {
+		// HTTP/1.1 closes the connection of a request that times out, so a dead connection is not used again.
+		own := &http.Transport{Proxy: http.ProxyFromEnvironment, Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
+			TLSHandshakeTimeout: timeout, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: maxAnswer}
+		own.Protocols.SetHTTP1(true)
+		g.client.Transport, g.closeIdle = own, own.CloseIdleConnections
+	}
+	for i, spec := range cfg.Witnesses {
+		v, err := artifact.NewWitnessVerifier(spec.Key)
+		if err != nil {
+			panic(fmt.Sprintf("witness %d: %v", i+1, err))
+		}
+		g.members = append(g.members, member{spec, v})
+		for _, o := range []outcome{signed, stale, ahead, refused, invalid, unavailable} {
+			g.requests.WithLabelValues(v.Name(), string(o))
+		}
+	}
+	slices.SortFunc(g.members, func(a, b member) int { return strings.Compare(a.Key, b.Key) })
+	if cfg.Metrics != nil {
+		cfg.Metrics.MustRegister(g.requests)
+	}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	return g
+}
+
+// Close cancels all requests and waits for them. Afterwards the group calls no Prove function.
+func (g *Group) Close() {
+	g.mu.Lock() // enqueue starts no worker after this
+	g.cancel()
+	g.mu.Unlock()
+	g.workers.Wait()
+	g.closeIdle()
+}
+
+// Keys returns the sorted keys of the witnesses.
+func (g *Group) Keys() []string {
+	var keys []string
+	for _, m := range g.members {
+		keys = append(keys, m.Key)
+	}
+	return keys
+}

@@ -1,0 +1,166 @@
+package witness
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+)
+
+const (
+	endpoint    = "/add-checkpoint"
+	maxAnswer   = 64 << 10 // bytes; an answer may also hold post-quantum signatures of some KiB each
+	maxAttempts = 4        // per checkpoint and witness; only a stale size causes another attempt
+)
+
+// outcome classifies an answer. It is a label of the metric.
+type outcome string
+
+const (
+	pending     outcome = ""
+	signed      outcome = "cosigned"
+	stale       outcome = "stale"       // the witness needs a proof from another size
+	ahead       outcome = "ahead"       // it has a larger or contradicting tree
+	refused     outcome = "refused"     // it does not accept the log, its key or the request
+	invalid     outcome = "invalid"     // its answer violates the protocol
+	unavailable outcome = "unavailable" // no answer, or a temporary fault
+)
+
+const silent = "has not answered (check that it runs and that this node can reach it)"
+
+// answer is the result of one request.
+type answer struct {
+	outcome outcome
+	size    int64  // if signed or stale: the records that the witness has now
+	line    string // if signed: the verified signature line
+	problem string // otherwise: a phrase that follows the name of the witness
+}
+
+func failure(o outcome, format string, args ...any) answer {
+	return answer{outcome: o, problem: fmt.Sprintf(format, args...)}
+}
+
+// submit asks one witness for its cosignature.
+func (g *Group) submit(q *queue, req Request) (a answer) {
+	m := g.members[q.member]
+	if q.size > req.Size {
+		q.size = 0 // the protocol forbids a larger old size; zero makes the witness say what it has
+	}
+	for range maxAttempts {
+		a = g.attempt(m, req, q.size)
+		g.requests.WithLabelValues(m.Name(), string(a.outcome)).Inc()
+		if a.outcome == signed || a.outcome == stale {
+			q.size = a.size
+		}
+		if a.outcome != stale {
+			break
+		}
+	}
+	return a
+}
+
+// attempt sends the checkpoint with a proof from old records.
+func (g *Group) attempt(m member, req Request, old int64) answer {
+	ctx, cancel := context.WithTimeout(g.ctx, timeout)
+	defer cancel()
+	body := fmt.Appendf(nil, "old %d\n", old)
+	if 0 < old && old < req.Size {
+		proof, err := req.Prove(ctx, old)
+		if err != nil {
+			return failure(unavailable, "needs a proof from %d records, which this node cannot make: %v", old, err)
+		}
+		for _, hash := range proof {
+			body = fmt.Appendf(body, "%s\n", hash)
+		}
+	}
+	status, reply, err := g.post(ctx, m.URL+endpoint, fmt.Appendf(body, "\n%s", req.Checkpoint))
+	if err == nil {
+		return interpret(m, req, old, status, reply)
+	}
+	if ctx.Err() != nil {
+		return failure(unavailable, silent)
+	}
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		err = e.Err // without the URL, whose user name or path may be a token
+	}
+	return failure(unavailable, "is not reachable: %s (check its URL and that it runs)", artifact.Truncate(artifact.PlainText(err.Error()), 200))
+}
+
+// post returns the status of the answer, and at most maxAnswer+1 bytes of its body.
+func (g *Group) post(ctx context.Context, target string, body []byte) (int, []byte, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
+	if err != nil {
+		return 0, nil, err
+	}
+	r.Header.Set("User-Agent", g.userAgent)
+	r.Header["Idempotency-Key"] = nil // not sent; lets net/http retry if the witness has closed an idle connection
+	resp, err := g.client.Do(r)
+	if err != nil {
+		return 0, nil, err
+	}
+	defer resp.Body.Close()
+	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	return resp.StatusCode, reply, err
+}
+
+// interpret classifies an answer. It never quotes the body, because error pages repeat the URL.
+func interpret(v note.Verifier, req Request, old int64, status int, body []byte) answer {
+	switch {
+	case status == http.StatusOK:
+		return verify(v, req, body)
+	case status == http.StatusConflict:
+		return interpretConflict(req, old, body)
+	case status == http.StatusUnprocessableEntity && old > 0:
+		return contradiction(old)
+	case status == http.StatusNotFound:
+		return failure(refused, "does not know the log (status 404: check its URL, and ask its operator to add the log's name and key)")
+	case status == http.StatusForbidden:
+		return failure(refused, "does not trust the log's key (status 403: ask its operator to add the log's name and key)")
+	case status/100 == 3:
+		return failure(refused, "redirects (status %d: configure its final URL)", status)
+	case status >= 500 || status == http.StatusTooManyRequests:
+		return failure(unavailable, "is failing or overloaded (status %d: if this lasts, contact its operator)", status)
+	}
+	return failure(refused, "refuses the request (status %d: check its URL and credentials)", status)
+}
+
+// verify returns the witness's own cosignature in body, without the other lines.
+func verify(v note.Verifier, req Request, body []byte) answer {
+	if len(body) > maxAnswer {
+		return failure(invalid, "sent more than %d KiB (check its URL)", maxAnswer>>10)
+	}
+	n, err := note.Open(slices.Concat(req.Checkpoint, body), note.VerifierList(v))
+	// An empty line in body would extend the text of the note, and the cosignature would cover that text.
+	if err != nil || len(n.Text) >= len(req.Checkpoint) {
+		return failure(invalid, "sent no valid cosignature (check that its configured key and URL belong together)")
+	}
+	return answer{outcome: signed, size: req.Size, line: fmt.Sprintf("— %s %s\n", v.Name(), n.Sigs[0].Base64)}
+}
+
+// interpretConflict tells the two meanings of status 409 apart: another size, or another root at the same size.
+func interpretConflict(req Request, old int64, body []byte) answer {
+	n, err := strconv.ParseUint(strings.TrimSpace(string(body)), 10, 63)
+	switch size := int64(n); {
+	case err == nil && size > req.Size:
+		return failure(ahead, "already has %d records", size)
+	case err == nil && size != old:
+		return answer{outcome: stale, size: size, problem: "reports another size at each attempt (check that only one cluster has the log's key)"}
+	case old == req.Size && old > 0:
+		return contradiction(old)
+	}
+	return failure(invalid, "reports a conflict without a usable size (status 409: contact its operator)")
+}
+
+func contradiction(size int64) answer {
+	return failure(ahead, "has a different tree at %d records", size)
+}

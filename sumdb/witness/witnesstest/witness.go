@@ -1,0 +1,209 @@
+// Package witnesstest is a strict in-memory witness (c2sp.org/tlog-witness) for tests.
+// It shares no code with the client or the verifier that it tests.
+package witnesstest
+
+import (
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+)
+
+// Witness serves add-checkpoint below any prefix. It is safe for concurrent use.
+type Witness struct {
+	name    string
+	private ed25519.PrivateKey
+	public  []byte // with the type byte
+	id      []byte
+
+	mu             sync.Mutex // guards the rest
+	down           bool
+	trusted        map[string]note.Verifier // by verifier key
+	newest         map[string]tlog.Tree     // by origin
+	shown          map[position]tlog.Hash   // the first root with a valid signature of the log
+	contradictions []string
+}
+
+type position struct {
+	origin string
+	size   int64
+}
+
+// New returns a witness that knows no log. Its key depends on name alone.
+func New(name string) *Witness {
+	seed := sha256.Sum256([]byte(name))
+	private := ed25519.NewKeyFromSeed(seed[:])
+	public := append([]byte{4}, private.Public().(ed25519.PublicKey)...)
+	id := sha256.Sum256(fmt.Appendf(nil, "%s\n%s", name, public))
+	return &Witness{name: name, private: private, public: public, id: id[:4],
+		trusted: map[string]note.Verifier{}, newest: map[string]tlog.Tree{}, shown: map[position]tlog.Hash{}}
+}
+
+// Key returns the verifier key of the witness.
+func (w *Witness) Key() string {
+	return fmt.Sprintf("%s+%x+%s", w.name, w.id, base64.StdEncoding.EncodeToString(w.public))
+}
+
+// Trust adds a verifier key for the log that has the name of the key. It panics on a malformed key.
+func (w *Witness) Trust(logKey string) {
+	v, err := note.NewVerifier(logKey)
+	if err != nil {
+		panic(err)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.trusted[logKey] = v
+}
+
+// SetDown sets whether the witness answers with status 503.
+func (w *Witness) SetDown(down bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.down = down
+}
+
+// Tree returns the newest tree of a log that the witness has cosigned, or the zero tree.
+func (w *Witness) Tree(name string) tlog.Tree {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.newest[name]
+}
+
+// Contradictions returns the signed checkpoints that came with a wrong proof, or with a second root for one size.
+func (w *Witness) Contradictions() []string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.contradictions)
+}
+
+// Cosignature returns a signature line for any note text, without checking or recording it.
+func (w *Witness) Cosignature(text string) string {
+	now := uint64(time.Now().Unix())
+	sig := ed25519.Sign(w.private, []byte("cosignature/v1\ntime "+strconv.FormatUint(now, 10)+"\n"+text))
+	return "— " + w.name + " " + base64.StdEncoding.EncodeToString(slices.Concat(w.id, binary.BigEndian.AppendUint64(nil, now), sig)) + "\n"
+}
+
+// ServeHTTP implements [http.Handler].
+func (w *Witness) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
+	status, reply := http.StatusBadRequest, "want POST /add-checkpoint\n"
+	if r.Method == http.MethodPost && strings.HasSuffix(r.URL.Path, "/add-checkpoint") {
+		if body, err := io.ReadAll(http.MaxBytesReader(rw, r.Body, 64<<10)); err == nil {
+			status, reply = w.add(string(body))
+		}
+	}
+	if status == http.StatusConflict {
+		rw.Header().Set("Content-Type", "text/x.tlog.size")
+	}
+	rw.WriteHeader(status)
+	io.WriteString(rw, reply)
+}
+
+type submission struct {
+	old                int64
+	proof              tlog.TreeProof
+	checkpoint, origin string
+	tree               tlog.Tree
+}
+
+var grammar = regexp.MustCompile(`^old (0|[1-9]\d{0,17})\n((?:\S+\n)*)\n((.+)\n(0|[1-9]\d{0,17})\n(\S+)\n(?s:.*))$`)
+
+func parse(body string) (s submission, ok bool) {
+	m := grammar.FindStringSubmatch(body)
+	if m == nil {
+		return s, false
+	}
+	s.checkpoint, s.origin = m[3], m[4]
+	s.old, _ = strconv.ParseInt(m[1], 10, 64) // 18 digits fit
+	s.tree.N, _ = strconv.ParseInt(m[5], 10, 64)
+	var hashes []tlog.Hash
+	for field := range strings.FieldsSeq(m[6] + "\n" + m[2]) {
+		h, err := tlog.ParseHash(field)
+		if err != nil {
+			return s, false
+		}
+		hashes = append(hashes, h)
+	}
+	s.tree.Hash, s.proof = hashes[0], hashes[1:]
+	return s, len(s.proof) <= 63 && s.old <= s.tree.N
+}
+
+func (w *Witness) add(body string) (status int, reply string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.down {
+		return http.StatusServiceUnavailable, "down\n"
+	}
+	s, ok := parse(body)
+	if !ok {
+		return http.StatusBadRequest, "malformed request\n"
+	}
+	var keys []note.Verifier
+	for _, v := range w.trusted {
+		if v.Name() == s.origin {
+			keys = append(keys, v)
+		}
+	}
+	if len(keys) == 0 {
+		return http.StatusNotFound, "unknown origin\n"
+	}
+	n, err := note.Open([]byte(s.checkpoint), note.VerifierList(keys...))
+	if err != nil {
+		return http.StatusForbidden, "no trusted signature\n"
+	}
+	at := position{s.origin, s.tree.N}
+	if root, ok := w.shown[at]; !ok {
+		w.shown[at] = s.tree.Hash
+	} else if root != s.tree.Hash {
+		w.recordContradiction(s)
+	}
+	switch have := w.newest[s.origin]; {
+	case s.old != have.N, have.N > 0 && s.tree.N == have.N && s.tree != have:
+		return http.StatusConflict, fmt.Sprintln(have.N)
+	case s.old == 0 && len(s.proof) > 0,
+		s.tree.N == 0 && s.tree.Hash != sha256.Sum256(nil),
+		s.old > 0 && tlog.CheckTree(s.proof, s.tree.N, s.tree.Hash, have.N, have.Hash) != nil:
+		w.recordContradiction(s)
+		return http.StatusUnprocessableEntity, "inconsistent tree\n"
+	}
+	w.newest[s.origin] = s.tree
+	return http.StatusOK, w.Cosignature(n.Text)
+}
+
+func (w *Witness) recordContradiction(s submission) {
+	if !slices.Contains(w.contradictions, s.checkpoint) {
+		w.contradictions = append(w.contradictions, s.checkpoint)
+	}
+}
+
+// Transport passes each request to the handler of its host. It uses no network, so it works in simulated time.
+type Transport map[string]http.Handler
+
+// RoundTrip implements [http.RoundTripper].
+func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil {
+		defer r.Body.Close()
+	}
+	h := t[r.URL.Host]
+	if h == nil {
+		return nil, fmt.Errorf("no such host: %s", r.URL.Host)
+	}
+	rec := httptest.NewRecorder()
+	h.ServeHTTP(rec, r)
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	return rec.Result(), nil
+}
