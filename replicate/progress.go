@@ -57,10 +57,13 @@ func (n *Node) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err := n.writable(); err != nil {
 		return 0, err
 	}
-	commit := n.raft.CommitIndex()
 	// raft 1.7.3 may forget who asks, when a voter is removed at that moment.
 	ctx, cancel := context.WithTimeout(ctx, 3*n.heartbeat())
 	defer cancel()
+	if !n.inOffice.Load() { // a new leader does not know yet how much its predecessor has committed
+		return n.SettledIndex(ctx)
+	}
+	commit := n.raft.CommitIndex()
 	if err := n.wait(ctx, n.raft.VerifyLeader); err != nil {
 		return 0, fmt.Errorf("verify the leadership: %w: %w", err, artifact.ErrUnavailable)
 	}
@@ -74,8 +77,7 @@ func (n *Node) CommittedIndex(ctx context.Context) (uint64, error) {
 // It has an entry of its own term committed (raft's barrier; Raft paper, section 5.4.2). What stands before it in this log is
 // committed with it. What stands in no place of this log then, but in that of a node that is down or cut off, will be
 // overwritten there: whoever is elected later has this entry, and with it this log up to there (5.4, leader completeness).
-// [Node.CommittedIndex] does not promise that: a leader may take office over entries of its predecessors that it does not yet
-// know to be committed.
+// [Node.CommittedIndex] does not promise that: it does not wait for entries that are on their way.
 func (n *Node) SettledIndex(ctx context.Context) (uint64, error) {
 	if err := n.writable(); err != nil {
 		return 0, err
