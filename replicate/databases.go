@@ -112,6 +112,8 @@ func (n *Node) admits(c catalog.Command) error {
 		db = c.Manifest.Record.Database
 	case catalog.RepublishCommand:
 		db = c.Manifest.Record.Database
+	case catalog.AppendRecordCommand:
+		db = c.Manifest.Record.Database
 	case catalog.HeadCommand:
 		db = c.Database
 	case catalog.ForkCommand:

@@ -75,7 +75,7 @@ func TestOwnLogInCluster(t *testing.T) {
 		t.Errorf("after the recovery: %v", err)
 	}
 	next, err := c.publishOwn(1, "v1.1.0", one)
-	if err != nil || next.Record.Database != artifact.OwnLog+now || next.Record.ID != 0 || old == now {
+	if err != nil || next.Record.Database != artifact.OwnLog+now || next.Record.ID != 1 || old == now {
 		t.Errorf("after the recovery: %+v, %v", next, err)
 	}
 }

@@ -59,7 +59,7 @@ type proofRecord struct {
 type provable interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
-	LogRoot(ctx context.Context, log string, size int64) (tlog.Hash, error)
+	LogRoot(ctx context.Context, size int64) (tlog.Hash, error)
 }
 
 // ProofOf returns the proof of a module version that c holds.
@@ -75,7 +75,7 @@ func ProofOf(ctx context.Context, c provable, m module.Version) (Proof, error) {
 		return Proof{}, fmt.Errorf("manifest of %s: tree size out of range", m)
 	}
 	if man.Record.IsOwn() {
-		root, err := c.LogRoot(ctx, man.Record.Database, man.Record.TreeSize)
+		root, err := c.LogRoot(ctx, man.Record.TreeSize)
 		if err != nil {
 			return Proof{}, fmt.Errorf("root of %s: %v: %w", man.Record.Database, err, artifact.ErrDamaged) // as below
 		}

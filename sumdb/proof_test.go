@@ -113,7 +113,7 @@ type logOf struct {
 func (l logOf) Manifest(context.Context, module.Version) (artifact.Manifest, error) {
 	return l.man, nil
 }
-func (l logOf) LogRoot(context.Context, string, int64) (tlog.Hash, error) { return l.root, nil }
+func (l logOf) LogRoot(context.Context, int64) (tlog.Hash, error) { return l.root, nil }
 
 // The record of a private module is proven against the root of the cluster's own log. What is printed does not claim that a key vouches for it,
 // and no pinned key takes it for a record of a database.

@@ -2,13 +2,16 @@ package artifact
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
 )
 
 // OwnLog stands for the log that the cluster keeps itself, in the record of a version that is not committed yet. The committed record has
-// the name of that log: OwnLog and the id of the cluster. No checksum database has such a name, because none has a "+".
+// OwnLog and the id of the cluster that appended it. No checksum database has such a name, because none has a "+".
 const OwnLog = "cluster+"
 
 // IsOwn reports whether r is of the log of a cluster, and not of a checksum database.
@@ -18,4 +21,75 @@ func (r Record) IsOwn() bool { return strings.HasPrefix(r.Database, OwnLog) }
 // yet: the cluster gives it one when it commits the manifest.
 func NewOwnRecord(m module.Version, zip, mod string) Record {
 	return Record{Database: OwnLog, Text: fmt.Appendf(nil, "%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zip, m.Path, m.Version, mod)}
+}
+
+// Logged is a record of the cluster's own log.
+type Logged struct {
+	ID             int64
+	Module         module.Version
+	ZipSum, ModSum string
+	Source         Source // zero for a private version
+}
+
+// Source says where a public version was proven: record ID is in the signed tree of TreeSize records of Database.
+type Source struct {
+	Database     string
+	ID, TreeSize int64
+}
+
+// IsPrivate reports whether the cluster alone vouches for the version.
+func (l Logged) IsPrivate() bool { return l.Source.Database == "" }
+
+// Text returns the record as it is hashed into the tree. A public version has a third line for auditors, which the go command ignores:
+//
+//	golang.org/x/text v0.3.0 h1:g61tztE5qeGQ89tm6NTjjM9VPIm088od1l6aSorWRWg=
+//	golang.org/x/text v0.3.0/go.mod h1:NqM8EUOU14njkJ3fqMW+pc6Ldnwhi/IjpwHt7yyuwOQ=
+//	sum.golang.org 0 66385784
+func (l Logged) Text() []byte {
+	text := NewOwnRecord(l.Module, l.ZipSum, l.ModSum).Text
+	if l.IsPrivate() {
+		return text
+	}
+	return fmt.Appendf(text, "%s %d %d\n", l.Source.Database, l.Source.ID, l.Source.TreeSize)
+}
+
+// OwnHead is a tree of the cluster's own log, signed with one key.
+type OwnHead struct {
+	Key        string   // the verifier key, which is the clients' GOSUMDB
+	Cluster    string   // the id of the cluster that signed
+	By         string   // the id of the node that signed
+	Note       []byte   // for the go command
+	Checkpoint []byte   // the same tree for witnesses (c2sp.org/tlog-checkpoint), with their cosignatures
+	Witnesses  []string // their keys, sorted. A majority must cosign this head and the next one.
+}
+
+// OwnName is a name under which the cluster's own log is a checksum database, with its newest head.
+type OwnName struct {
+	Name string
+	OwnHead
+	Tree      tlog.Tree
+	Retired   bool // an operator has ended it
+	Inherited bool // it is of the cluster from which this one was restored or recovered
+}
+
+// IsActive reports whether the name gets further heads.
+func (n OwnName) IsActive() bool { return !n.Retired && !n.Inherited }
+
+// OwnState says how far the cluster's own log is.
+type OwnState struct {
+	Cluster   string
+	Size      int64     // records, signed or not
+	Behind    int64     // changes of the catalog that were not yet searched for public versions
+	Refounded time.Time // of the last restore or recovery; zero: there was none
+}
+
+// IsMajority reports whether cosigners contains most of the witnesses. Without witnesses it is true.
+func IsMajority(cosigners, witnesses []string) bool {
+	n := 0
+	for _, key := range witnesses {
+		if slices.Contains(cosigners, key) {
+			n++
+		}
+	}
+	return len(witnesses) == 0 || n > len(witnesses)/2
 }

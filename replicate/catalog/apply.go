@@ -23,6 +23,7 @@ type Result struct {
 	Peers    bool              // the node table changed
 	Tokens   bool              // the tokens changed, but for their last use
 	Room     bool              // a version was removed, a removal undone, a zip dropped, or a policy applied
+	Names    bool              // a name of the cluster's own log changed
 	Index    uint64            // of the entry; 0: there is none
 }
 
@@ -74,6 +75,8 @@ func (s Tx) apply(c Command) (Result, error) {
 		return s.applyRevoke(c)
 	case UsedCommand:
 		return s.applyUsed(c)
+	case AppendRecordCommand, CatchUpCommand, OwnHeadCommand, RetireCommand:
+		return ownDB{s}.apply(c)
 	}
 	return room{s}.apply(c)
 }
@@ -119,9 +122,11 @@ func (s Tx) add(p artifact.Publication, reclaimed int64) (Result, error) {
 		if sameParts(merged, old.Manifest) {
 			return Result{Manifest: old.Manifest}, nil
 		}
+	} else if res, err := (ownDB{s}).admit(m); err != nil || res.Err != nil {
+		return res, err
 	}
 	if merged.Record.IsOwn() && merged.Record.TreeSize == 0 {
-		if merged.Record, err = s.log(s.ownLog(), merged.Record.Text); err != nil {
+		if merged.Record, err = s.logPrivate(merged); err != nil {
 			return Result{}, err
 		}
 	}
@@ -219,10 +224,13 @@ func (s Tx) applyListing(l artifact.Listing) (Result, error) {
 	return Result{Listed: l.Path}, s.bucket(bucketListings).Put([]byte(l.Path), v)
 }
 
-func (s checksums) applyTrust(key string) (Result, error) {
+func (s Tx) applyTrust(key string) (Result, error) {
 	name, err := DatabaseOf(key)
 	if err != nil {
 		return Result{Err: err}, nil
+	}
+	if own, _, err := (ownDB{s}).name(name); err != nil || own.Name != "" {
+		return refused("%s is the cluster's own checksum database: remove it from --sumdb", name), err
 	}
 	b := s.bucket(bucketKeys)
 	if have := b.Get([]byte(name)); have != nil {

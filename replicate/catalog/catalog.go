@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ var (
 	buckets = [][]byte{bucketManifests, bucketInline, bucketLeaves, bucketConflicts, bucketHeads, bucketKeys, bucketForks, bucketListings, bucketConfig}
 
 	// From privateLevel on.
-	bucketLog    = []byte("o") // log \0, byte 0, index → 32 bytes hash of the tree (tlog.StoredHashIndex); log \0, byte 1, id → logRow
+	bucketLog    = []byte("o") // id → logRow; keyLogEnd → logEnd
 	bucketTokens = []byte("a") // id → token
 
 	privateBuckets = [][]byte{bucketLog, bucketTokens}
@@ -52,6 +53,12 @@ var (
 	bucketPolicies = []byte("p") // version → policy
 
 	roomBuckets = [][]byte{bucketRemovals, bucketDrops, bucketRequests, bucketPolicies}
+
+	// From signedLevel on.
+	bucketIndex = []byte("i") // hash of path@version, id → checksum
+	bucketNames = []byte("n") // number → byte retired, head, checksum
+
+	signedBuckets = [][]byte{bucketIndex, bucketNames}
 )
 
 // Keys of bucket cfg.
@@ -88,6 +95,7 @@ type Reader struct {
 	generation atomic.Uint64 // how often db was replaced
 	tokens     atomic.Uint64 // how often tokens changed, see TokenChanges
 	room       atomic.Uint64 // see Room.Epoch
+	names      atomic.Uint64 // see Own.Epoch
 	damage     damageLog
 	signed     signedNotes
 	diverged   atomic.Pointer[error] // why nothing of it may be served any more; see Diverge
@@ -289,6 +297,11 @@ func checkShape(tx *bbolt.Tx, path string) error {
 		return fmt.Errorf("%s does not say its format", path)
 	} else if f[0] != catalogFormat {
 		return UnknownFormat(path, f[0], catalogFormat)
+	}
+	if b := tx.Bucket(bucketLog); b != nil {
+		if k, _ := b.Cursor().First(); bytes.HasPrefix(k, []byte(artifact.OwnLog)) {
+			return fmt.Errorf("%s has private versions in the format of an unreleased build: serve it with that build, and move to a new data directory with modmirror import URL", path)
+		}
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (s Tx) applyClock(c ClockCommand) (Result, error) {
 // the level is dated for the tree heads behind it.
 func (s Tx) Dates(cmd []byte) bool {
 	switch cmd[0] {
-	case kindLevel, kindRemoval, kindDrop, kindRequested, kindPolicy:
+	case kindLevel, kindRemoval, kindDrop, kindRequested, kindPolicy, kindOwnHead, kindRetire:
 		return true
 	}
 	return IsPublication(cmd) || cmd[0] == kindHead && s.Level() >= privateLevel

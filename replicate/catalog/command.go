@@ -47,8 +47,12 @@ const (
 	kindRepublish
 	kindRequested
 	kindPolicy
+	kindAppendRecord
+	kindCatchUp
+	kindOwnHead
+	kindRetire
 
-	newestKind = kindPolicy // that ParseCommand knows
+	newestKind = kindRetire // that ParseCommand knows
 )
 
 // Command is one change of the catalog: one of the types below. Its encoding is canonical.
@@ -341,6 +345,14 @@ func ParseCommand(kind byte, body []byte) (c Command, err error) {
 		c = decodeRequested(&d)
 	case kindPolicy:
 		c = decodePolicy(&d)
+	case kindAppendRecord:
+		c = decodeAppendRecord(&d)
+	case kindCatchUp:
+		c = CatchUpCommand{To: d.Int()}
+	case kindOwnHead:
+		c = OwnHeadCommand{decodeOwnHead(&d)}
+	case kindRetire:
+		c = RetireCommand{Name: d.Text(), By: d.Text()}
 	default:
 		return nil, Newer("it is of kind", uint64(kind), uint64(newestKind))
 	}

@@ -22,7 +22,7 @@ func (s Tx) contains(have Tx) error {
 		check func(k, v []byte) error
 	}{
 		{bucketKeys, "key of the checksum database", true, own.key}, {bucketHeads, "tree head", true, own.treeHead},
-		{bucketForks, "evidence of a fork", false, own.fork}, {bucketLog, "record of the cluster's own log", true, own.logRecord},
+		{bucketForks, "evidence of a fork", false, own.fork}, {bucketLog, "record of the cluster's own log", true, logRecord},
 	} {
 		if have.bucket(b.name) == nil {
 			continue // this node has not seen the level rise
@@ -37,6 +37,9 @@ func (s Tx) contains(have Tx) error {
 				return refuse("%s %.200q", b.what, k)
 			}
 		}
+	}
+	if name := (ownDB{s}).lacksName(ownDB{have}); name != "" {
+		return refuse("the head of %s", name)
 	}
 	root, err := have.merkle()
 	if err != nil {

@@ -21,6 +21,7 @@
 //   - The newest head of a database only moves to one whose signature is verified, and that is proven consistent with it (RFC 6962
 //     §2.1.2). Two heads that contradict each other are kept as evidence. They freeze the database until an operator acknowledges them.
 //     What is committed stays.
+//   - A signed head of the cluster's own log has the root of this node's own tree (ownnames.go).
 //   - Reads ask no other node. They may be late, they are never wrong: a row that is not what was committed is an error of the class
 //     [modmirror/mirror/artifact.ErrDamaged], never an absent one.
 //   - A rule that older versions do not know waits for a feature level of the cluster (level.go).

@@ -155,6 +155,7 @@ func (s Tx) Recover(r Recovery) error {
 	w := was{cluster: r.From, index: r.Index, at: r.Audit.Time}
 	return errors.Join(
 		s.setLevel(newestLevel), // the only node supports it
+		ownDB{s}.noteRefounded(w.at),
 		b.Put([]byte(wasPrefix+w.cluster), w.encode()),
 		b.Put(keyCluster, []byte(r.To)),
 		s.setMembers(w.index, raft.EncodeConfiguration(conf)),
@@ -187,6 +188,9 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		for _, a := range audit {
 			if r, err := s.applyAudit(a); err != nil || r.Err != nil {
 				return errors.Join(err, r.Err)
+			}
+			if err := (ownDB{s}).noteRefounded(a.Time); err != nil {
+				return err
 			}
 		}
 		return nil

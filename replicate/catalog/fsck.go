@@ -78,6 +78,9 @@ func (k *checker) levelChecks() (all []check) {
 	if k.Level() >= roomLevel {
 		all = append(all, check{bucketRemovals, k.removalRow}, check{bucketDrops, k.dropRow}, check{bucketRequests, k.requestRow}, check{bucketPolicies, k.policyRow})
 	}
+	if k.Level() >= signedLevel {
+		all = append(all, check{bucketIndex, k.indexRow}, check{bucketNames, k.nameRow})
+	}
 	return all
 }
 

@@ -96,13 +96,9 @@ func rewritten(t *testing.T, bucket, k, v []byte) (again []byte, ok bool) {
 			again = slices.Concat(row.Hash[:], row.stamp, row.note)
 		}
 	case string(bucketLog):
-		var part byte
-		if _, part, _, err = parseLogKey(k); err == nil && part == logRecords {
-			var row logRow
-			row, err = parseLogRow(v)
-			again = append(row.root[:], row.text...)
-		} else {
-			again = v
+		var row logRow
+		if row, err = parseLogRow(k, v); err == nil {
+			again, encErr = row.encode()
 		}
 	case string(bucketForks):
 		var row forkRow

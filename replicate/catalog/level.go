@@ -17,7 +17,8 @@ import (
 //	4  the kinds up to kindRebalance. A change has a time, which is a part of its leaf.
 //	5  the kinds up to kindUsed. The cluster has a log of its own for private modules, and tokens of readers. Their buckets are made when the level rises.
 //	   A tree head has a time.
-//	6  all kinds. Versions can be removed, and zips dropped (room.go). The cluster has a policy (policy.go).
+//	6  the kinds up to kindPolicy. Versions can be removed, and zips dropped (room.go). The cluster has a policy (policy.go).
+//	7  all kinds. The cluster's own log can be signed, and have public versions (ownnames.go, ownpublic.go).
 //
 // A node says with its registration which level it supports. The leader raises the level to what all nodes support that are
 // members or in the node table, also those that do not answer now; Apply holds the command against the node table as it is
@@ -31,7 +32,8 @@ const (
 	fullLevel    = 4
 	privateLevel = 5
 	roomLevel    = 6
-	newestLevel  = roomLevel
+	signedLevel  = 7
+	newestLevel  = signedLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -66,8 +68,10 @@ func NeededLevel(c Command) int {
 		return fullLevel
 	case kind <= kindUsed:
 		return privateLevel
+	case kind <= kindPolicy:
+		return roomLevel
 	}
-	return roomLevel
+	return signedLevel
 }
 
 // LevelCommand raises the level of the cluster.
@@ -113,8 +117,10 @@ func bucketsAt(level int) [][]byte {
 		return buckets
 	case level < roomLevel:
 		return slices.Concat(buckets, privateBuckets)
+	case level < signedLevel:
+		return slices.Concat(buckets, privateBuckets, roomBuckets)
 	}
-	return slices.Concat(buckets, privateBuckets, roomBuckets)
+	return slices.Concat(buckets, privateBuckets, roomBuckets, signedBuckets)
 }
 
 // checkLevelRow reports whether the row of the level is well-formed, and of a level that this version supports.

@@ -58,7 +58,7 @@ func TestOwnLog(t *testing.T) {
 	m := newPrivateMachine(t, "one")
 	for i, man := range m.log("v1.0.0", "v1.1.0", "v1.2.0", "v1.3.0") {
 		r := man.Record
-		root, err := m.catalog.LogRoot(t.Context(), "cluster+one", int64(i)+1)
+		root, err := m.catalog.LogRoot(t.Context(), int64(i)+1)
 		if r.Database != "cluster+one" || r.ID != int64(i) || r.TreeSize != r.ID+1 || err != nil || r.Check(root) != nil {
 			t.Errorf("record %+v, root %v, %v", r, root, err)
 		}
@@ -139,11 +139,10 @@ func TestOwnRecordIsProven(t *testing.T) {
 		t.Errorf("the record as it is committed: %v", err)
 	}
 	for name, change := range map[string]func(m *artifact.Manifest){
-		"a hash of the proof":  func(m *artifact.Manifest) { m.Record.Proof[0][0] ^= 1 },
-		"another id":           func(m *artifact.Manifest) { m.Record.ID = 1 },
-		"a smaller log":        func(m *artifact.Manifest) { m.Record.TreeSize = 2 },
-		"a larger log":         func(m *artifact.Manifest) { m.Record.TreeSize = 4 },
-		"no log that there is": func(m *artifact.Manifest) { m.Record.Database = "cluster+two" },
+		"a hash of the proof": func(m *artifact.Manifest) { m.Record.Proof[0][0] ^= 1 },
+		"another id":          func(m *artifact.Manifest) { m.Record.ID = 1 },
+		"a smaller log":       func(m *artifact.Manifest) { m.Record.TreeSize = 2 },
+		"a larger log":        func(m *artifact.Manifest) { m.Record.TreeSize = 4 },
 		"another version": func(m *artifact.Manifest) {
 			m.Module.Version = "v1.3.0"
 			m.Record.Text = artifact.NewOwnRecord(m.Module, m.ZipSum, m.ModSum).Text
@@ -181,8 +180,8 @@ func TestOwnLogNeedsLevel(t *testing.T) {
 	}
 }
 
-// A cluster that is founded from the catalog of another one begins a new log. The records in the old one stay, and are checked.
-func TestNewClusterBeginsNewLog(t *testing.T) {
+// A cluster that is founded from the catalog of another one continues its log. The old records stay, and are checked.
+func TestNewClusterContinuesLog(t *testing.T) {
 	recovery := Recovery{Self: Peer{ID: "ID1", Name: "one", Role: RoleVoter}, From: "one", To: "two", Index: 99, Term: 1,
 		Audit: Audit{Time: time.Unix(1, 0).UTC(), Actor: "a", Action: "recover", Reason: "lost"}}
 	for name, found := range map[string]func(m *machine) error{
@@ -202,13 +201,13 @@ func TestNewClusterBeginsNewLog(t *testing.T) {
 		if err := found(m); err != nil {
 			t.Fatal(err)
 		}
-		if st, err := m.catalog.Summary(t.Context()); err != nil || st.OwnLog != nil {
+		if st, err := m.catalog.Summary(t.Context()); err != nil || st.OwnLog == nil || st.OwnLog.Size != 2 {
 			t.Errorf("%s: Summary = %+v, %v", name, st.OwnLog, err)
 		}
 		for len(m.logs) < int(recovery.Index) { // both go on behind where they end
 			m.entry(AckForkCommand{"x"})
 		}
-		if r := m.log("v1.2.0")[0].Record; r.Database != "cluster+two" || r.ID != 0 || r.TreeSize != 1 {
+		if r := m.log("v1.2.0")[0].Record; r.Database != "cluster+two" || r.ID != 2 || r.TreeSize != 3 {
 			t.Errorf("%s: the next record is %+v", name, r)
 		}
 		for _, man := range old {
@@ -216,7 +215,7 @@ func TestNewClusterBeginsNewLog(t *testing.T) {
 				t.Errorf("%s: an old record: %v", name, err)
 			}
 		}
-		if _, err := m.catalog.LogRoot(t.Context(), "cluster+two", 2); !errors.Is(err, fs.ErrNotExist) {
+		if _, err := m.catalog.LogRoot(t.Context(), 4); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s: LogRoot of what was never committed: %v", name, err)
 		}
 		if got := problems(t, m); len(got) > 0 {
@@ -233,7 +232,7 @@ func TestOwnLogDamaged(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if len(keys) != 4+3 {
+	if len(keys) != 3+1 {
 		t.Fatalf("%d rows", len(keys))
 	}
 	for _, k := range keys {
@@ -273,7 +272,7 @@ func TestTurnedLogIsDamage(t *testing.T) {
 		}
 		for _, k := range keys {
 			v := bytes.Clone(s.bucket(bucketLog).Get(k))
-			for _, at := range []int{0, 31, len(v) - 1} {
+			for _, at := range []int{0, len(v) / 2, len(v) - 1} {
 				bad := bytes.Clone(v)
 				bad[at] ^= 1
 				if err := s.bucket(bucketLog).Put(k, bad); err != nil {
@@ -319,7 +318,7 @@ func TestOwnLogIsNeverForeign(t *testing.T) {
 	if err := m.catalog.Scrub(t.Context()); err != nil || m.catalog.Damaged() != nil {
 		t.Fatalf("Scrub = %v, %v", err, m.catalog.Damaged())
 	}
-	if err := m.catalog.Update(func(s Tx) error { return s.bucket(bucketLog).Delete(logKey("cluster+c", logRecords, 1)) }); err != nil {
+	if err := m.catalog.Update(func(s Tx) error { return s.bucket(bucketLog).Delete(bigEndian(1)) }); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.catalog.Scrub(t.Context()); err != nil || m.catalog.Damaged() == nil {

@@ -22,7 +22,6 @@ import (
 type Tx struct {
 	rows
 	checksums
-	ownLogs
 	nodeTable
 }
 
@@ -37,7 +36,7 @@ type nodeTable struct{ rows }
 
 func newTx(tx *bbolt.Tx) Tx {
 	r := rows{tx}
-	return Tx{r, checksums{r}, ownLogs{r}, nodeTable{r}}
+	return Tx{r, checksums{r}, nodeTable{r}}
 }
 
 // damaged says that a row is not what was committed. The cause is for people only: as an error it would say that the

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -366,15 +367,15 @@ func (r *run) logs() map[string][]string {
 			return nil
 		}
 		return s.bucket(bucketLog).ForEach(func(k, v []byte) error {
-			log, part, id, err := parseLogKey(k)
-			if err != nil || part == logHashes {
-				return err
+			if bytes.Equal(k, keyLogEnd) {
+				return nil
 			}
-			row, err := parseLogRow(v)
-			if err != nil || id != int64(len(all[log])) {
-				return fmt.Errorf("record %d of %s: %v", id, log, err)
+			log := s.ownLog()
+			row, err := parseLogRow(k, v)
+			if err != nil || row.ID != int64(len(all[log])) {
+				return fmt.Errorf("record %x: %v", k, err)
 			}
-			all[log] = append(all[log], string(row.text))
+			all[log] = append(all[log], string(row.Text()))
 			return nil
 		})
 	})

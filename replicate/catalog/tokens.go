@@ -389,6 +389,9 @@ func (c *DB) countChanges(out []any) {
 			if r.Tokens {
 				c.tokens.Add(1)
 			}
+			if r.Names {
+				c.names.Add(1)
+			}
 			if r.Room {
 				c.room.Add(1)
 			}

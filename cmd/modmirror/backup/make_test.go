@@ -228,7 +228,7 @@ func TestBackupOfPrivateModule(t *testing.T) {
 		}
 		man.Mod = artifact.RefOf(mod)
 		next, err := n.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
-		if err != nil || next.Record.ID != 0 || next.Record.Database == old.Record.Database || next.Record.Database != artifact.OwnLog+n.Cluster() {
+		if err != nil || next.Record.ID != old.Record.ID+1 || next.Record.Database == old.Record.Database || next.Record.Database != artifact.OwnLog+n.Cluster() {
 			t.Errorf("the next version is committed as %+v, %v", next.Record, err)
 		}
 		if err := n.Close(); err != nil {

@@ -1,0 +1,116 @@
+package catalog
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// logRow checks a row of bucketLog: the texts lead to the hashes, and agree with the manifests and the index.
+func (k *checker) logRow(key, value []byte) error {
+	if err := (ownDB{k.Tx}).checkRow(key, value); err != nil {
+		return k.bad("row %x of the cluster's own log: %w", key, err)
+	}
+	return nil
+}
+
+// logRecord returns nil for a row of bucketLog that is an undamaged record.
+func logRecord(key, value []byte) error {
+	_, err := parseLogRow(key, value)
+	return err
+}
+
+func (s ownDB) checkRow(key, value []byte) error {
+	tree := s.ownTree()
+	end, err := tree.end()
+	if bytes.Equal(key, keyLogEnd) || err != nil {
+		if end.size > 0 {
+			_, err = tree.row(end.size - 1)
+		}
+		return err
+	}
+	row, err := parseLogRow(key, value)
+	switch {
+	case err != nil:
+		return err
+	case row.ID >= end.size:
+		return fmt.Errorf("the log has only %d records", end.size)
+	case row.ID > 0 && s.bucket(bucketLog).Get(bigEndian(row.ID-1)) == nil:
+		return errors.New("the record before it is missing")
+	}
+	if hashes, err := tlog.StoredHashes(row.ID, row.Text(), tree); err != nil || !slices.Equal(hashes[1:], row.subtrees) {
+		return cmp.Or(err, errors.New("the records do not lead to its hashes"))
+	}
+	return s.checkVouched(row.Logged)
+}
+
+// checkVouched compares a record with the rest of the catalog. The proof of a version that was only looked up is not kept: it would be four
+// times as large as the record.
+func (s ownDB) checkVouched(l artifact.Logged) error {
+	m, published, err := s.manifest(moduleKey(l.Module))
+	switch {
+	case err != nil:
+		return err
+	case published && (m.ZipSum != l.ZipSum || m.ModSum != l.ModSum), l.IsPrivate() && (!m.Record.IsOwn() || m.Record.ID != l.ID):
+		return fmt.Errorf("no manifest has the sums %.300q", l.Text())
+	case l.IsPrivate():
+		return nil
+	}
+	if _, ok, err := s.head(l.Source.Database, l.Source.TreeSize); !ok {
+		return cmp.Or(err, fmt.Errorf("the head of %.300q with %d records is not committed", l.Source.Database, l.Source.TreeSize))
+	}
+	if indexed, _, err := s.ownTree().public(l.Module); indexed != l {
+		return cmp.Or(err, errors.New("the index does not lead to it"))
+	}
+	return nil
+}
+
+// indexRow checks a row of bucketIndex.
+func (k *checker) indexRow(key, _ []byte) error {
+	_, _, err := k.ownTree().neighbors(append(bytes.Clone(key), 0))
+	if err == nil && !bytes.Equal(key, keyIndexStart) {
+		var row logRow
+		if row, err = k.ownTree().row(indexID(key)); err == nil && (row.IsPrivate() || !bytes.HasPrefix(key, indexHash(row.Module))) {
+			err = errors.New("its record is of another version")
+		}
+	}
+	if err != nil {
+		return k.bad("index row %x: %w", key, err)
+	}
+	return nil
+}
+
+// nameRow checks a row of bucketNames.
+func (k *checker) nameRow(key, _ []byte) error {
+	s := ownDB{k.Tx}
+	all, err := s.names()
+	if err != nil {
+		return k.bad("%w", err)
+	}
+	name, tree, err := openOwnHead(all[fromBigEndian(key)].OwnHead)
+	if err != nil {
+		return k.bad("%w", err)
+	}
+	if res, err := s.checkOwnTree(name, tree); err != nil || res.Err != nil {
+		return k.bad("%w", cmp.Or(err, res.Err))
+	}
+	return nil
+}
+
+// lacksName returns a name of have that s does not have, or in an earlier state; "" if there is none.
+func (s ownDB) lacksName(have ownDB) string {
+	known, _ := have.names() // damaged rows are repaired by the received catalog
+	got, _ := s.names()
+	for i, n := range known {
+		if i >= len(got) || got[i].Key != n.Key || got[i].Tree.N < n.Tree.N || n.Retired && !got[i].Retired {
+			return n.Name
+		}
+	}
+	return ""
+}

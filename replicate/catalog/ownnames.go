@@ -1,0 +1,215 @@
+package catalog
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// The cluster's own log is one tree, which can be signed under several names. A name has one key and its newest head. Apply takes a head
+// only if all this is true:
+//
+//   - Its root is that of this node's own tree, and it is not smaller than the name's last head.
+//   - The name belongs to this cluster id, and is not retired. A name with witnesses passes to a restored cluster with a head of the same size.
+//   - Most of the last head's witnesses have cosigned it, and most of its own.
+//   - If it changes the witnesses, it is larger than the last head. Then the old witnesses are ahead of every backup that still names them.
+
+type (
+	// OwnHeadCommand commits a signed head of the cluster's own log. The first head of a name adds the name.
+	OwnHeadCommand struct{ artifact.OwnHead }
+
+	// RetireCommand ends a name permanently, and adds a row to the audit. The name stays readable up to its last head.
+	RetireCommand struct{ Name, By string }
+)
+
+func (OwnHeadCommand) kind() byte { return kindOwnHead }
+func (RetireCommand) kind() byte  { return kindRetire }
+
+func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
+	if len(c.Witnesses) > artifact.MaxWitnesses {
+		return nil, errors.New("too many witnesses")
+	}
+	b = AppendString(AppendString(AppendString(b, c.Key), c.Cluster), c.By)
+	b = appendInts(AppendString(AppendString(b, c.Note), c.Checkpoint), int64(len(c.Witnesses)))
+	for _, key := range c.Witnesses {
+		b = AppendString(b, key)
+	}
+	return b, nil
+}
+
+func decodeOwnHead(d *Decoder) artifact.OwnHead {
+	h := artifact.OwnHead{Key: d.Text(), Cluster: d.Text(), By: d.Text(), Note: bytes.Clone(d.Bytes()), Checkpoint: bytes.Clone(d.Bytes())}
+	n := d.Int()
+	if n > artifact.MaxWitnesses {
+		d.Fail("%d witnesses", n)
+	}
+	for ; n > 0 && d.Err == nil; n-- {
+		h.Witnesses = append(h.Witnesses, d.Text())
+	}
+	return h
+}
+
+func (c RetireCommand) encode(b []byte) ([]byte, error) {
+	return AppendString(AppendString(b, c.Name), c.By), nil
+}
+
+// names returns all names, the oldest first.
+func (s ownDB) names() (all []artifact.OwnName, err error) {
+	b := s.bucket(bucketNames)
+	if b == nil {
+		return nil, nil
+	}
+	err = b.ForEach(func(k, v []byte) error {
+		d := checksummed(k, v)
+		n := artifact.OwnName{Retired: d.Flag(), OwnHead: decodeOwnHead(&d)}
+		if !bytes.Equal(k, bigEndian(int64(len(all)))) {
+			d.Fail("the row before it is missing")
+		}
+		err := d.End()
+		if err == nil {
+			n.Tree, err = tlog.ParseTree(n.Note)
+		}
+		if err != nil {
+			return damaged(err, "name %x of the cluster's own log", k)
+		}
+		n.Name, _, _ = strings.Cut(n.Key, "+")
+		n.Inherited = n.Cluster != s.Cluster()
+		all = append(all, n)
+		return nil
+	})
+	return all, err
+}
+
+// name returns a name and the key of its row. If the name is new, it is zero, and the key is the next free one.
+func (s ownDB) name(name string) (n artifact.OwnName, key []byte, err error) {
+	all, err := s.names()
+	for i, n := range all {
+		if n.Name == name {
+			return n, bigEndian(int64(i)), err
+		}
+	}
+	return n, bigEndian(int64(len(all))), err
+}
+
+func (s ownDB) putName(key []byte, h artifact.OwnHead, retired bool) (Result, error) {
+	v, err := OwnHeadCommand{h}.encode([]byte{map[bool]byte{true: 1}[retired]})
+	if err != nil {
+		return Result{}, err
+	}
+	return Result{Names: true}, s.bucket(bucketNames).Put(key, appendChecksum(key, v))
+}
+
+// openOwnHead verifies the signatures of h.
+func openOwnHead(h artifact.OwnHead) (name string, tree tlog.Tree, err error) {
+	v, err := note.NewVerifier(h.Key)
+	if err != nil || !validName(v.Name()) {
+		return "", tree, refused("%.300q is not the key of a checksum database", h.Key).Err
+	}
+	if tree, err = artifact.OpenTreeHead(v, h.Note); err != nil {
+		return "", tree, err
+	}
+	if second, err := artifact.OpenCheckpoint(v, h.Checkpoint); err != nil || second != tree {
+		return "", tree, errors.Join(err, refused("the checkpoint of %s does not match its head", v.Name()).Err)
+	}
+	return v.Name(), tree, checkCosigned(h, h.Witnesses)
+}
+
+func checkCosigned(h artifact.OwnHead, witnesses []string) error {
+	if !artifact.IsMajority(artifact.Cosigners(h.Checkpoint, witnesses), witnesses) {
+		return refused("the head of %s is not cosigned by most of the witnesses %q", h.Key, witnesses).Err
+	}
+	return nil
+}
+
+// checkOwnTree refuses a tree that is not a prefix of the log.
+func (s ownDB) checkOwnTree(name string, tree tlog.Tree) (Result, error) {
+	root, ok, err := s.ownTree().root(tree.N)
+	if err == nil && (!ok || root != tree.Hash) {
+		return refused("the head of %s with %d records and root %v is not one of this node's log", name, tree.N, tree.Hash), nil
+	}
+	return Result{}, err
+}
+
+func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
+	name, tree, bad := openOwnHead(h)
+	switch {
+	case bad != nil:
+		return Result{Err: bad}, nil
+	case h.Cluster == "" || h.Cluster != s.Cluster():
+		return refused("the head of %s is of cluster %q, not of %q", name, h.Cluster, s.Cluster()), nil
+	case s.DatabaseKey(name) != "":
+		return refused("%s is a checksum database of --sumdb: choose another name", name), nil
+	}
+	if res, err := s.checkOwnTree(name, tree); err != nil || res.Err != nil {
+		return res, err
+	}
+	last, key, err := s.name(name)
+	if err != nil {
+		return Result{}, err
+	}
+	if last.Name == "" {
+		if res, err := s.audit("node "+h.By, "sumdb add", h.Key); err != nil || res.Err != nil {
+			return res, err
+		}
+	} else if err := checkNextHead(last, h, tree); err != nil {
+		return Result{Err: err}, nil
+	} else if tree == last.Tree && !last.Inherited && slices.Equal(h.Witnesses, last.Witnesses) {
+		return Result{}, nil // another node was first
+	}
+	return s.putName(key, h, false)
+}
+
+// checkNextHead reports whether h may follow last.
+func checkNextHead(last artifact.OwnName, h artifact.OwnHead, tree tlog.Tree) error {
+	switch {
+	case h.Key != last.Key:
+		return refused("%s has the key %s: a new key needs a new name", last.Name, last.Key).Err
+	case last.Retired:
+		return fmt.Errorf("%s is retired: %w", last.Name, artifact.ErrStale)
+	case last.Inherited && (len(last.Witnesses) == 0 || tree != last.Tree):
+		return refused("%s belongs to the earlier cluster %s", last.Name, last.Cluster).Err
+	case tree.N < last.Tree.N:
+		return fmt.Errorf("%s has a larger head: %w", last.Name, artifact.ErrStale)
+	case len(last.Witnesses) == 0 || slices.Equal(h.Witnesses, last.Witnesses):
+		return nil
+	case tree.N == last.Tree.N:
+		return fmt.Errorf("the witnesses of %s change only with a larger head: %w", last.Name, artifact.ErrStale)
+	}
+	return checkCosigned(h, last.Witnesses)
+}
+
+func (s ownDB) applyRetire(c RetireCommand) (Result, error) {
+	n, key, err := s.name(c.Name)
+	if err != nil || n.Retired {
+		return Result{}, err
+	}
+	if n.Name == "" {
+		return Result{Err: fmt.Errorf("own checksum database %.300q: %w", c.Name, fs.ErrNotExist)}, nil
+	}
+	if res, err := s.audit(c.By, "sumdb retire", n.Key); err != nil || res.Err != nil {
+		return res, err
+	}
+	return s.putName(key, n.OwnHead, true)
+}
+
+func (s ownDB) audit(actor, action, key string) (Result, error) {
+	now, err := s.clock()
+	if err != nil {
+		return Result{}, err
+	}
+	return s.applyAudit(Audit{Time: time.UnixMicro(max(now, 1)), Actor: actor, Action: action, Reason: key})
+}
+
+// noteRefounded records the time of a restore or recovery. An older key may have signed heads that this catalog does not know.
+func (s ownDB) noteRefounded(at time.Time) error {
+	return s.ownTree().changeEnd(func(e *logEnd) { e.refounded = max(e.refounded, at.UnixMicro()) })
+}

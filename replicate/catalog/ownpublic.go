@@ -1,0 +1,143 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// A client has one GOSUMDB, so a signed log must also contain the public versions. They are not appended when they are published: that would
+// write several more pages with each commit. A lookup appends its record at once, and the leader appends all others in batches.
+
+// ownDB is the cluster's own log as a checksum database.
+type ownDB struct{ Tx }
+
+// maxCatchUp bounds the changes that one CatchUpCommand reads.
+const maxCatchUp = 512
+
+type (
+	// AppendRecordCommand appends the record of a public version. Its manifest needs no artifact.
+	AppendRecordCommand struct{ Manifest artifact.Manifest }
+
+	// CatchUpCommand appends the records of the public versions in the first To changes of the catalog.
+	CatchUpCommand struct{ To int64 }
+)
+
+func (AppendRecordCommand) kind() byte { return kindAppendRecord }
+func (CatchUpCommand) kind() byte      { return kindCatchUp }
+
+func (c AppendRecordCommand) encode(b []byte) ([]byte, error) { return c.Manifest.AppendBinary(b) }
+
+func (c CatchUpCommand) encode(b []byte) ([]byte, error) {
+	if c.To < 0 {
+		return nil, errors.New("number of changes out of range")
+	}
+	return appendInts(b, c.To), nil
+}
+
+func decodeAppendRecord(d *Decoder) (c AppendRecordCommand) {
+	d.Err = c.Manifest.UnmarshalBinary(d.Take(len(d.Rest)))
+	return c
+}
+
+func (s ownDB) apply(c Command) (Result, error) {
+	if s.Level() < signedLevel {
+		return refused("an own checksum database needs feature level %d", signedLevel), nil
+	}
+	switch c := c.(type) {
+	case AppendRecordCommand:
+		return s.applyRecord(c.Manifest)
+	case CatchUpCommand:
+		return Result{}, s.applyCatchUp(c.To)
+	case OwnHeadCommand:
+		return s.applyOwnHead(c.OwnHead)
+	case RetireCommand:
+		return s.applyRetire(c)
+	}
+	panic(fmt.Sprintf("catalog: command of unknown type %T", c))
+}
+
+func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
+	if err := m.Validate(); err != nil {
+		return refused("%v", err), nil
+	}
+	if m.Record.IsOwn() || len(moduleKey(m.Module)) > maxKey {
+		return refused("%.200s has too long a name, or no record of a public checksum database", m.Module), nil
+	}
+	published, ok, err := s.manifest(moduleKey(m.Module))
+	if err != nil {
+		return Result{}, err
+	}
+	if ok { // the log must have the sums of the bytes that clients get
+		return Result{}, s.logPublic(published.Manifest)
+	}
+	if res, err := s.checkRecord(m.Record); err != nil || res.Err != nil {
+		return res, err
+	}
+	return Result{}, s.logPublic(m)
+}
+
+// logPublic appends the proven record of m, unless the log has the version.
+func (s ownDB) logPublic(m artifact.Manifest) error {
+	if _, known, err := s.ownTree().public(m.Module); err != nil || known || m.Record.IsOwn() {
+		return err
+	}
+	id, err := s.ownTree().append(m)
+	if err != nil {
+		return err
+	}
+	return s.ownTree().index(m.Module, id)
+}
+
+func (s ownDB) applyCatchUp(to int64) error {
+	to, err := s.search(to, s.logPublic)
+	if err != nil {
+		return err
+	}
+	return s.ownTree().changeEnd(func(e *logEnd) { e.searched = to })
+}
+
+// search calls found for the manifests of the next changes below to, and returns where it stopped.
+func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, error) {
+	e, err := s.ownTree().end()
+	if err != nil {
+		return 0, err
+	}
+	changes, err := s.merkle()
+	seq := e.searched
+	for ; err == nil && seq < min(to, changes.size, e.searched+maxCatchUp); seq++ {
+		var c artifact.Change
+		var newest bool
+		k := bigEndian(seq)
+		if c, newest, err = s.changeAt(seq, k, s.bucket(bucketLeaves).Get(k)); newest {
+			err = found(c.Manifest)
+		}
+	}
+	return seq, err
+}
+
+// admit refuses the first manifest of a version if a lookup has appended other sums: clients would refuse its bytes.
+func (s ownDB) admit(m artifact.Manifest) (Result, error) {
+	l, ok, err := s.ownTree().public(m.Module)
+	if ok && (l.ZipSum != m.ZipSum || l.ModSum != m.ModSum) {
+		return refused("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
+			m.Module, m.ZipSum, m.ModSum, l.ZipSum, l.ModSum, l.Source.Database), nil
+	}
+	return Result{}, err
+}
+
+// find returns the first record of a version.
+func (s ownDB) find(m module.Version) (l artifact.Logged, ok bool, err error) {
+	if l, ok, err = s.ownTree().public(m); err != nil || ok {
+		return l, ok, err
+	}
+	man, ok, err := s.manifest(moduleKey(m))
+	if !ok || !man.Record.IsOwn() {
+		return l, false, err
+	}
+	row, err := s.ownTree().row(man.Record.ID)
+	return row.Logged, err == nil, err
+}

@@ -1,0 +1,111 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// Own reads the cluster's own log as a checksum database.
+type Own struct{ c *Reader }
+
+// Own returns the reads of the cluster's own log.
+func (c *Reader) Own() Own { return Own{c} }
+
+// Epoch rises whenever the result of Names may have changed.
+func (o Own) Epoch() uint64 { return o.c.names.Load() + o.c.generation.Load() }
+
+// Names returns the names under which the log is signed, the oldest first.
+func (o Own) Names(ctx context.Context) (all []artifact.OwnName, err error) {
+	err = o.c.read(ctx, func(s Tx) error { all, err = ownDB{s}.names(); return err })
+	return all, err
+}
+
+// State says how far the log is.
+func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
+	err = o.c.read(ctx, func(s Tx) error {
+		e, err := s.ownTree().end()
+		if err != nil {
+			return err
+		}
+		changes, err := s.merkle()
+		st = artifact.OwnState{Cluster: s.Cluster(), Size: e.size, Behind: changes.size - e.searched}
+		if e.refounded > 0 {
+			st.Refounded = time.UnixMicro(e.refounded).UTC()
+		}
+		return err
+	})
+	return st, err
+}
+
+// Find returns the record of a version. An error matches [fs.ErrNotExist] if the log has none.
+func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err error) {
+	err = o.c.read(ctx, func(s Tx) error {
+		var ok bool
+		if l, ok, err = (ownDB{s}).find(m); !ok {
+			return cmp.Or(err, fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist))
+		}
+		return s.Accepts(o.c.own, l.Source.Database)
+	})
+	return l, err
+}
+
+// Records returns n records, beginning with the id first. An error matches [fs.ErrNotExist] if the log is shorter.
+func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Logged, err error) {
+	err = o.readTree(ctx, first+int64(n), func(t ownTree) error {
+		for i := range int64(n) {
+			row, err := t.row(first + i)
+			if err != nil {
+				return err
+			}
+			all = append(all, row.Logged)
+		}
+		return nil
+	})
+	return all, err
+}
+
+// Hashes reads the hashes of the log. An error matches [fs.ErrNotExist] if the log is too short to have one.
+func (o Own) Hashes(ctx context.Context) tlog.HashReader {
+	return tlog.HashReaderFunc(func(indexes []int64) (hashes []tlog.Hash, err error) {
+		var size int64
+		if len(indexes) > 0 {
+			level, n := tlog.SplitStoredHashIndex(slices.Max(indexes))
+			size = (n + 1) << level
+		}
+		err = o.readTree(ctx, size, func(t ownTree) error { hashes, err = t.ReadHashes(indexes); return err })
+		return hashes, err
+	})
+}
+
+// readTree calls f if the log has at least size records.
+func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) error {
+	return o.c.read(ctx, func(s Tx) error {
+		if e, err := s.ownTree().end(); err != nil || e.size < size {
+			return cmp.Or(err, fmt.Errorf("the cluster's own log has %d records, not %d: %w", e.size, size, fs.ErrNotExist))
+		}
+		return f(s.ownTree())
+	})
+}
+
+// NextCatchUp returns the command that appends the next batch of public versions. It reads their rows first: a damaged row that Apply meets
+// stops all writes of the node.
+func (o Own) NextCatchUp(ctx context.Context) (c CatchUpCommand, err error) {
+	err = o.c.read(ctx, func(s Tx) error {
+		c.To, err = ownDB{s}.search(math.MaxInt64, func(m artifact.Manifest) error {
+			_, _, err := s.ownTree().public(m.Module)
+			return err
+		})
+		return err
+	})
+	return c, err
+}

@@ -1,0 +1,181 @@
+package catalog
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"math/bits"
+	"strings"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), in bucketLog. A record is one row, which also has the roots of the
+// subtrees that the record completes: one on average. The hash of the record itself is computed when it is needed.
+//
+// Each row has a checksum. A bit that turned on this node's disk must not get into a new hash, because the node may sign it.
+type ownTree struct{ rows }
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// appendChecksum appends the CRC-32C of key and value to value.
+func appendChecksum(key, value []byte) []byte {
+	return binary.BigEndian.AppendUint32(value, checksum(key, value))
+}
+
+func checksum(a, b []byte) uint32 {
+	return crc32.Update(crc32.Checksum(a, castagnoli), castagnoli, b)
+}
+
+// checksummed returns a decoder for a value that appendChecksum made.
+func checksummed(key, value []byte) Decoder {
+	n := len(value) - crc32.Size
+	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
+		return Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
+	}
+	return Decoder{Rest: value[:n]}
+}
+
+// keyLogEnd sorts after all records, so that an append writes one page.
+var keyLogEnd = []byte{0xff}
+
+// logEnd is the row keyLogEnd.
+type logEnd struct {
+	size      int64
+	searched  int64 // the public versions of this many changes of the catalog have records
+	refounded int64 // microseconds since 1970
+}
+
+func (s ownTree) end() (e logEnd, err error) {
+	b := s.bucket(bucketLog)
+	if b == nil {
+		return e, nil
+	}
+	k, v := b.Cursor().Last()
+	if k == nil {
+		return e, nil
+	}
+	d := checksummed(keyLogEnd, v)
+	e = logEnd{d.Int(), d.Int(), d.Int()}
+	if !bytes.Equal(k, keyLogEnd) {
+		d.Fail("the last key is %x", k)
+	}
+	if err := d.End(); err != nil {
+		return logEnd{}, damaged(err, "size of the cluster's own log")
+	}
+	return e, nil
+}
+
+func (s ownTree) changeEnd(change func(*logEnd)) error {
+	e, err := s.end()
+	if err != nil {
+		return err
+	}
+	change(&e)
+	b := s.bucket(bucketLog)
+	b.FillPercent = 1 // rows are only appended
+	return b.Put(keyLogEnd, appendChecksum(keyLogEnd, appendInts(nil, e.size, e.searched, e.refounded)))
+}
+
+func appendInts(b []byte, ints ...int64) []byte {
+	for _, n := range ints {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	return b
+}
+
+// logRow is a record, and the roots of the subtrees of 2, 4, 8, … records that end with it.
+type logRow struct {
+	artifact.Logged
+	subtrees []tlog.Hash
+}
+
+func (r logRow) encode() (b []byte, err error) {
+	for _, h := range r.subtrees {
+		b = append(b, h[:]...)
+	}
+	for _, sum := range []string{r.ZipSum, r.ModSum} {
+		if b, err = base64.StdEncoding.AppendDecode(b, []byte(strings.TrimPrefix(sum, "h1:"))); err != nil {
+			return nil, err
+		}
+	}
+	b = AppendString(AppendString(AppendString(b, r.Module.Path), r.Module.Version), r.Source.Database)
+	return appendChecksum(bigEndian(r.ID), appendInts(b, r.Source.ID, r.Source.TreeSize)), nil
+}
+
+func parseLogRow(k, v []byte) (r logRow, err error) {
+	if len(k) != 8 || k[0] != 0 {
+		return r, errors.New("malformed key")
+	}
+	r.ID = fromBigEndian(k)
+	d := checksummed(k, v)
+	for range bits.TrailingZeros64(uint64(r.ID + 1)) {
+		r.subtrees = append(r.subtrees, d.hash())
+	}
+	r.ZipSum, r.ModSum = "h1:"+d.hash().String(), "h1:"+d.hash().String()
+	r.Module = decodeModule(&d)
+	r.Source = artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()}
+	return r, d.End()
+}
+
+// row returns record id, which must be in the tree.
+func (s ownTree) row(id int64) (logRow, error) {
+	k := bigEndian(id)
+	r, err := parseLogRow(k, s.bucket(bucketLog).Get(k))
+	if err != nil {
+		return logRow{}, damaged(err, "record %d of the cluster's own log", id)
+	}
+	return r, nil
+}
+
+// ReadHashes implements [tlog.HashReader]. The hashes must be in the tree.
+func (s ownTree) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
+	hashes := make([]tlog.Hash, len(indexes))
+	for i, index := range indexes {
+		level, n := tlog.SplitStoredHashIndex(index)
+		r, err := s.row((n+1)<<level - 1)
+		switch {
+		case err != nil:
+			return nil, err
+		case level == 0:
+			hashes[i] = tlog.RecordHash(r.Text())
+		default:
+			hashes[i] = r.subtrees[level-1]
+		}
+	}
+	return hashes, nil
+}
+
+// root returns the root of the first size records, if there are as many.
+func (s ownTree) root(size int64) (root tlog.Hash, ok bool, err error) {
+	e, err := s.end()
+	if err != nil || size < 0 || size > e.size {
+		return root, false, err
+	}
+	root, err = tlog.TreeHash(size, s)
+	return root, err == nil, err
+}
+
+// append appends the record of a valid manifest, and returns its id.
+func (s ownTree) append(m artifact.Manifest) (id int64, err error) {
+	if err := s.changeEnd(func(e *logEnd) { id = e.size; e.size++ }); err != nil {
+		return 0, err
+	}
+	l := artifact.Logged{ID: id, Module: m.Module, ZipSum: m.ZipSum, ModSum: m.ModSum}
+	if r := m.Record; !r.IsOwn() {
+		l.Source = artifact.Source{Database: r.Database, ID: r.ID, TreeSize: r.TreeSize}
+	}
+	hashes, err := tlog.StoredHashes(id, l.Text(), s)
+	if err != nil {
+		return 0, err
+	}
+	v, err := logRow{l, hashes[1:]}.encode()
+	if err != nil {
+		return 0, err
+	}
+	return id, s.bucket(bucketLog).Put(bigEndian(id), v)
+}

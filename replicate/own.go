@@ -1,0 +1,45 @@
+package replicate
+
+import (
+	"context"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
+)
+
+// Own is the cluster's own log as a checksum database. catalog/ownnames.go has the rules. An error of a write matches
+// [artifact.ErrUnavailable] if the Raft log cannot take it now.
+type Own struct {
+	catalog.Own
+	n *Node
+}
+
+// OwnOf returns the Own of a node.
+func OwnOf(n *Node) Own { return Own{n.catalog.Own(), n} }
+
+// Append appends the record of a public version. The head that proves it must be committed.
+func (o Own) Append(ctx context.Context, m artifact.Manifest) error {
+	_, err := o.n.propose(ctx, catalog.AppendRecordCommand{Manifest: m})
+	return err
+}
+
+// CatchUp appends the records of the next batch of published versions.
+func (o Own) CatchUp(ctx context.Context) error {
+	c, err := o.NextCatchUp(ctx)
+	if err == nil {
+		_, err = o.n.propose(ctx, c)
+	}
+	return err
+}
+
+// CommitHead commits a signed head. The error matches [artifact.ErrStale] if the name has changed meanwhile.
+func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {
+	_, err := o.n.propose(ctx, catalog.OwnHeadCommand{OwnHead: h})
+	return err
+}
+
+// Retire ends a name permanently. The error matches [io/fs.ErrNotExist] if the log has no such name.
+func (o Own) Retire(ctx context.Context, name, by string) error {
+	_, err := o.n.propose(ctx, catalog.RetireCommand{Name: name, By: by})
+	return err
+}
