@@ -104,6 +104,7 @@ type Config struct {
 	Upstream  Upstream       // nil: the mirror is offline, and artifacts that are not published are 404
 	Checksums gate.Checksums // asked before anything is fetched
 	SumDB     http.Handler   // answers /sumdb/…, gets the whole path; nil: 404
+	OwnSumDB  OwnSumDB       // answers /sumdb/… for its own names; nil: there is none
 	Private   *private.List  // no public host is asked about these modules; nil: there are none
 
 	Access       Access // says who may read the private modules that need a right; nil: nobody

@@ -7,10 +7,10 @@ import (
 
 // Access says which clients may read private modules.
 type Access interface {
-	// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid login only. The answer
-	// depends on the credentials and the path alone: it must not tell whether the module exists. An error matches [artifact.ErrLogin] if
-	// the client must log in, [artifact.ErrPolicy] if it has no right, and [artifact.ErrUnavailable] if that cannot be said now. Its text is
-	// for the client.
+	// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid login only, and "*" for the
+	// right to every module. The answer depends on the credentials and the path alone: it must not tell whether the module exists.
+	// An error matches [artifact.ErrLogin] if the client must log in, [artifact.ErrPolicy] if it has no right, and
+	// [artifact.ErrUnavailable] if that cannot be said now. Its text is for the client.
 	May(r *http.Request, modulePath string) error
 }
 

@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -139,17 +138,13 @@ func (s *server) route(w *response, r *http.Request, id string) error {
 	p := strings.TrimPrefix(path, cachedOnly)
 	if strings.HasPrefix(p, "/sumdb/") {
 		w.class = classSumDB
-		return s.serveSumDB(w, r, len(p) < len(path))
+		return s.serveSumDB(w, r, id, len(p) < len(path))
 	}
 	req, err := ParseRequest(path)
 	if err != nil {
 		return err
 	}
-	if v := r.Header["Disable-Module-Fetch"]; len(v) > 0 {
-		if b, err := strconv.ParseBool(v[0]); err == nil && b {
-			req.CachedOnly = true
-		}
-	}
+	req.CachedOnly = req.CachedOnly || fetchDisabled(r)
 	w.class = classOf(req)
 	if err := s.mayRead(w, r, req.Module.Path); err != nil {
 		return err
@@ -373,8 +368,8 @@ func conditional(h http.Header) bool {
 	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil || h["If-Range"] != nil
 }
 
-// serveSumDB passes a request on to the checksum database, without the client's credentials. It refuses questions about private modules.
-func (s *server) serveSumDB(w *response, r *http.Request, only bool) error {
+// serveSumDB passes a request on to its checksum database. A public one gets no credentials, and no questions about private modules.
+func (s *server) serveSumDB(w *response, r *http.Request, id string, only bool) error {
 	if s.config.SumDB == nil {
 		return notExist("no checksum database is served here")
 	}
@@ -382,6 +377,12 @@ func (s *server) serveSumDB(w *response, r *http.Request, only bool) error {
 	if err != nil {
 		w.hidden = !s.config.Private.IsEmpty()
 		return err
+	}
+	if s.config.OwnSumDB != nil {
+		name, rest := cutSumDBPath(path)
+		if s.config.OwnSumDB.Has(r.Context(), name) {
+			return s.serveOwnSumDB(w, r, name, rest, id, only)
+		}
 	}
 	if i := strings.Index(path, "/lookup/"); i >= 0 && !s.config.Private.IsEmpty() {
 		escaped, _, _ := strings.Cut(path[i+len("/lookup/"):], "@")

@@ -49,6 +49,7 @@ type config struct {
 	Follow      followConfig
 	Access      accessConfig
 	Ledger      tracing.Settings
+	OwnSumDB    ownSumDBConfig
 }
 
 const defaultDataDir = control.DefaultDataDir
@@ -87,6 +88,7 @@ func (c *config) flags(fs *pflag.FlagSet) {
 		c.Garbage.flags(fs)
 		c.Room.Flags(fs)
 	})
+	help.Group(fs, "Own checksum database", c.OwnSumDB.flags)
 	help.Group(fs, "Ledger and advisories", c.Ledger.Flags)
 	help.Group(fs, "Shutdown and logging", func(fs *pflag.FlagSet) {
 		fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second, "after SIGTERM, how long /readyz returns 503 before the port closes")

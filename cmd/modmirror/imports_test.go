@@ -45,7 +45,7 @@ var importedBy = map[string][]string{
 	"mirror/private":            {"cmd/modmirror", "cmd/modmirror/settings", "mirror", "mirror/access"}, // access matches patterns in the same way
 	"mirror/share":              {"cmd/modmirror", "cmd/modmirror/tokens", "mirror", "mirror/access", "mirror/gate"},
 	"mirror/store":              {"cmd/modmirror", "cmd/modmirror/backup", "mirror", "mirror/gate", "mirror/upkeep"},
-	"mirror/textfile":           {"cmd/modmirror", "cmd/modmirror/settings", "mirror/credential", "mirror/advisory", "mirror/policy"},
+	"mirror/textfile":           {"cmd/modmirror", "cmd/modmirror/settings", "mirror/credential", "mirror/advisory", "mirror/policy", "sumdb"},
 	"mirror/upkeep":             {"cmd/modmirror", "cmd/modmirror/terminal", "mirror"},
 	"mirror/versions":           {"cmd/modmirror", "mirror", "mirror/ledger", "mirror/policy"},
 	"replicate":                 {"cmd/modmirror", "cmd/modmirror/backup", "cmd/modmirror/terminal", "cmd/modmirror/tokens", "replicate/cluster"},

@@ -46,6 +46,7 @@ import (
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb"
+	"modmirror/sumdb/own"
 )
 
 // node is one running mirror: every part, joined. The parts do not know each other; what one needs of another it gets
@@ -64,6 +65,7 @@ type node struct {
 	databases []*sumdb.DB
 	tiles     []*sumdb.TileStore
 	set       *sumdb.Set
+	ownSumDB  *own.DB
 	mirror    *mirror.Mirror
 	access    *access.Access // who may read private modules
 	follower  *feed.Follower // nil: no other mirror is followed
@@ -140,6 +142,9 @@ func (n *node) open(ctx context.Context) (err error) {
 		ConstLabels: prometheus.Labels{"version": buildVersion(), "goversion": runtime.Version()}}, func() float64 { return 1 }))
 	specs, err := settings.ParseDatabases(c.SumDB)
 	if err != nil {
+		return err
+	}
+	if _, _, err := c.OwnSumDB.read(c.SumDB); err != nil { // before the node waits for a cluster
 		return err
 	}
 	if err := n.openUpstream(ctx); err != nil {
@@ -326,6 +331,9 @@ func (n *node) openMirror() error {
 	if err != nil {
 		return err
 	}
+	if err := n.openOwnSumDB(); err != nil {
+		return err
+	}
 	pages := statuspage.Config{Source: pageSource{n}, Private: n.isPrivate, Served: n.modules.Served(), Login: n.config.Access.RequireLogin || n.modules.NeedLogin(), Version: buildVersion()}
 	if n.config.Limits.perAddress() || len(n.config.Access.Trusted) > 0 {
 		pages.Client = func(r *http.Request) netip.Addr {
@@ -357,6 +365,7 @@ func (n *node) openMirror() error {
 		Starved:        func() error { return cmp.Or(n.replica.Starved(), n.replica.Leaderless()) },
 		Checksums:      n.set,
 		SumDB:          n.set,
+		OwnSumDB:       n.ownSumDB,
 		Private:        n.modules,
 		Databases:      strings.Join(keys, ","),
 		ListTTL:        n.config.ListTTL,
@@ -435,6 +444,7 @@ func (n *node) run(ctx context.Context) error {
 	}
 	g.Go(func() error { return n.mirror.Garbage().Run(ctx) })
 	g.Go(func() error { n.policy.Run(ctx, n.replica.Wake); return nil })
+	g.Go(func() error { n.ownSumDB.Run(ctx); return nil })
 	g.Go(func() error { n.limiter.Run(ctx); return nil })
 	g.Go(func() error { n.eraser.Run(ctx); return nil })
 	g.Go(func() error { return n.mirror.Keeper().Run(ctx) })

@@ -25,6 +25,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -80,14 +81,17 @@ func New(c Config) *Access {
 	return &Access{config: c}
 }
 
-// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid credential only.
+// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid credential only, and
+// [private.All] for the right to every module.
 func (a *Access) May(r *http.Request, modulePath string) error {
 	reader, err := a.Reader(r)
 	switch {
-	case err != nil && modulePath != "":
+	case err != nil && modulePath != "" && modulePath != private.All:
 		return fmt.Errorf("%s is private: %w", modulePath, err)
 	case err != nil:
 		return err
+	case modulePath == private.All && !slices.Contains(reader.Read, private.All):
+		return fmt.Errorf("%s may not read every module: use a token with --read '*': %w", reader.Name, artifact.ErrPolicy)
 	case modulePath != "" && !reader.MayRead(modulePath):
 		return fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
 	}

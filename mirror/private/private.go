@@ -23,6 +23,9 @@ type Entry struct {
 	Anyone bool   // reading them needs no login
 }
 
+// All is the pattern that matches every module.
+const All = "*"
+
 // List is the entries of a mirror. A nil List has none. A List does not change.
 type List struct{ entries []entry }
 

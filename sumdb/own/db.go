@@ -1,0 +1,190 @@
+package own
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/sumdb/internal/lru"
+	"modmirror/sumdb/witness"
+)
+
+// Catalog is the replicated log. Reads must ask no other node, and see applied entries only. An error matches [io/fs.ErrNotExist] for
+// a record or hash that the log does not have. A write returns when it is applied on this node.
+type Catalog interface {
+	Epoch() uint64                                         // rises after Names has changed
+	Names(ctx context.Context) ([]artifact.OwnName, error) // the oldest first
+	State(ctx context.Context) (artifact.OwnState, error)
+	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
+	Records(ctx context.Context, first int64, n int) ([]artifact.Logged, error)
+	Hashes(ctx context.Context) tlog.HashReader
+
+	Append(ctx context.Context, m artifact.Manifest) error // a public version
+	CatchUp(ctx context.Context) error                     // the next batch of published versions
+	CommitHead(ctx context.Context, h artifact.OwnHead) error
+}
+
+// Node is this node's place in the cluster.
+type Node interface {
+	ID() string
+	InOffice() bool        // it leads, and has applied all entries of earlier leaders
+	Wake() <-chan struct{} // closed after the next entry is applied
+}
+
+// Config is what a DB is made of. Only Keys may be empty.
+type Config struct {
+	Catalog   Catalog
+	Node      Node
+	Keys      []*Key
+	Witnesses *witness.Group
+	Public    []string // the names of the public checksum databases
+
+	Sync   func(context.Context) error                                     // returns when this node has applied all committed entries
+	Commit func(context.Context, artifact.Record) (artifact.Record, error) // commits the head that proves a public record
+	Alarm  func(format string, args ...any)                                // tells the operator that a key does not sign
+	Log    *slog.Logger
+}
+
+// DB is the cluster's own checksum database on one node.
+type DB struct {
+	config  Config
+	signers []*signer
+
+	cached  atomic.Pointer[names]
+	records *lru.Cache[module.Version, record]
+	tiles   *lru.Cache[string, tile] // by path
+	lookups sync.Map                 // name → *atomic.Int64
+}
+
+// Bytes of the caches.
+const (
+	recordBytes = 8 << 20
+	tileBytes   = 16 << 20
+)
+
+// New returns a DB. It answers at once, and signs while Run runs.
+func New(c Config) *DB {
+	db := &DB{config: c, records: lru.New[module.Version, record](recordBytes), tiles: lru.New[string, tile](tileBytes)}
+	for _, key := range c.Keys {
+		db.signers = append(db.signers, &signer{Config: &db.config, names: db.names, key: key})
+	}
+	return db
+}
+
+// Run signs heads and appends published versions until ctx ends.
+func (db *DB) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	for _, s := range db.signers {
+		g.Go(func() { s.run(ctx) })
+	}
+	db.appendPublished(ctx)
+	g.Wait()
+}
+
+// batchTime is how long published versions are collected for one commit and one head.
+const batchTime = time.Second
+
+// appendPublished has the leader append all published versions, so that their lookups need no quorum later.
+func (db *DB) appendPublished(ctx context.Context) {
+	for failing := false; ctx.Err() == nil; {
+		applied := db.config.Node.Wake()
+		if db.behind(ctx) == 0 {
+			await(ctx, applied)
+			continue
+		}
+		await(ctx, time.After(batchTime))
+		var err error
+		for more := true; more && err == nil && db.config.Node.InOffice(); more = db.behind(ctx) > largeBatch {
+			err = db.config.Catalog.CatchUp(ctx)
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			db.config.Log.Warn("stored versions are not appended to the own checksum database; trying again", "err", err)
+		}
+		failing = err != nil
+	}
+}
+
+// largeBatch is the number of changes that is worth a commit before batchTime is over.
+const largeBatch = 256
+
+// behind returns how many changes of the catalog wait for a signed log.
+func (db *DB) behind(ctx context.Context) int64 {
+	if all, err := db.names(ctx); err != nil || all.current() == nil {
+		return 0
+	}
+	st, _ := db.config.Catalog.State(ctx) // the catalog reports its own damage
+	return st.Behind
+}
+
+func await[T any](ctx context.Context, event <-chan T) {
+	select {
+	case <-event:
+	case <-ctx.Done():
+	}
+}
+
+// names is the result of Catalog.Names at one epoch. It is never changed.
+type names struct {
+	epoch uint64
+	list  []artifact.OwnName
+}
+
+func (db *DB) names(ctx context.Context) (*names, error) {
+	epoch := db.config.Catalog.Epoch()
+	if all := db.cached.Load(); all != nil && all.epoch == epoch {
+		return all, nil
+	}
+	list, err := db.config.Catalog.Names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := &names{epoch, list}
+	db.cached.Store(all)
+	return all, nil
+}
+
+// find returns nil for an unknown name.
+func (all *names) find(name string) *artifact.OwnName {
+	for i := range all.list {
+		if all.list[i].Name == name {
+			return &all.list[i]
+		}
+	}
+	return nil
+}
+
+// current returns the name that clients should use: the newest active one, or nil.
+func (all *names) current() (n *artifact.OwnName) {
+	for i := range all.list {
+		if all.list[i].IsActive() {
+			n = &all.list[i]
+		}
+	}
+	return n
+}
+
+// ended returns the answer for a client that needs more than the last head of a name, unless the name gets further heads.
+func (all *names) ended(name string) error {
+	n, next := all.find(name), all.current()
+	if n == nil || n.IsActive() {
+		return nil
+	}
+	why := "ended when this mirror was restored or recovered"
+	if n.Retired {
+		why = "is retired"
+	}
+	switch {
+	case next != nil:
+		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s : %w", name, why, next.Key, artifact.ErrPolicy)
+	case !n.Retired && len(n.Witnesses) > 0:
+		return fmt.Errorf("checksum database %s is stopped until its witnesses confirm this restored mirror: %w", name, artifact.ErrUnavailable)
+	}
+	return fmt.Errorf("checksum database %s %s; ask the operator for a new GOSUMDB: %w", name, why, artifact.ErrPolicy)
+}

@@ -1,0 +1,223 @@
+package own
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/disk"
+	"modmirror/mirror/textfile"
+	"modmirror/sumdb"
+)
+
+// Key is a signing key in a file. The lines may have any order, and # begins a comment line:
+//
+//	PRIVATE+KEY+sum.example.com+1a2b3c4d+AaBb…
+//	created 2026-05-06T07:08:09.123Z
+//	cluster J5XQ…
+//
+// The first cluster that uses the key appends the last line.
+type Key struct {
+	File     string
+	Name     string
+	Verifier string // the clients' GOSUMDB
+	Cluster  string // the id of the cluster that it belongs to; "": the file does not say
+
+	created time.Time
+	signer  note.Signer
+}
+
+const (
+	maxKeyFile = 16 << 10
+
+	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy, whose original has signed for a lost cluster.
+	newKeyAge = 24 * time.Hour
+)
+
+// plainName needs no quoting in a shell or a URL, and is a directory name on the clients' systems.
+var (
+	plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,199}$`)
+	clusterID = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
+)
+
+// checkName reports whether the go command takes a verifier key as a database of its own.
+func checkName(name, verifier string) error {
+	if _, err := sumdb.ParseSpec(verifier); err != nil || !plainName.MatchString(name) {
+		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com", name)
+	}
+	if _, err := sumdb.ParseSpec(strings.ToLower(name)); err == nil {
+		return fmt.Errorf("%s is the public checksum database: choose a name in a domain of yours", name)
+	}
+	return nil
+}
+
+// CreateKey writes a new key to a file that must not exist. If cluster is empty, the first cluster that uses the key gets it.
+func CreateKey(name, file, cluster string) (*Key, error) {
+	secret, verifier, err := note.GenerateKey(rand.Reader, name)
+	if err := cmp.Or(checkName(name, verifier), err); err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("%s\ncreated %s\n", secret, time.Now().UTC().Format(time.RFC3339Nano))
+	if cluster != "" {
+		if !clusterID.MatchString(cluster) {
+			return nil, fmt.Errorf("%.100q is no cluster id: copy it from modmirror status", cluster)
+		}
+		text += "cluster " + cluster + "\n"
+	}
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	_, err = f.WriteString(text)
+	if err := errors.Join(err, f.Sync(), f.Close(), disk.SyncDir(filepath.Dir(file))); err != nil {
+		return nil, errors.Join(err, os.Remove(file))
+	}
+	return ReadKey(file)
+}
+
+// ReadKey reads a key file. Errors do not repeat its contents.
+func ReadKey(file string) (*Key, error) {
+	data, err := readSmall(file)
+	if err != nil {
+		return nil, err
+	}
+	k := &Key{File: file}
+	if err := k.parse(data); err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return k, nil
+}
+
+// ReadKeys reads key files with different names.
+func ReadKeys(files []string) (keys []*Key, err error) {
+	seen := map[string]string{}
+	for _, file := range files {
+		k, err := ReadKey(file)
+		if err != nil {
+			return nil, err
+		}
+		if first := seen[k.Name]; first != "" {
+			return nil, fmt.Errorf("%s and %s both have the name %s: each key needs its own name", first, file, k.Name)
+		}
+		seen[k.Name], keys = file, append(keys, k)
+	}
+	return keys, nil
+}
+
+func readSmall(file string) ([]byte, error) {
+	if info, err := os.Stat(file); err != nil {
+		return nil, err
+	} else if !info.Mode().IsRegular() || info.Size() > maxKeyFile {
+		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", file, maxKeyFile)
+	}
+	return os.ReadFile(file)
+}
+
+func (k *Key) parse(data []byte) error {
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return err
+	}
+	for i, line := range strings.Split(text, "\n") {
+		switch words := strings.Fields(line); {
+		case len(words) == 0 || words[0][0] == '#':
+		case len(words) == 2 && words[0] == "cluster":
+			k.Cluster = cmp.Or(k.Cluster, words[1]) // if two clusters append at the same time, the first line decides
+		case len(words) == 2 && words[0] == "created":
+			k.created, err = time.Parse(time.RFC3339, words[1])
+		case len(words) == 1 && k.signer == nil:
+			err = k.parseSecret(words[0])
+		default:
+			err = errors.New(`want one key, "created TIME" and "cluster ID", each in a line`)
+		}
+		if err != nil {
+			return fmt.Errorf("line %d: %w", i+1, err)
+		}
+	}
+	if k.signer == nil {
+		return errNoKey
+	}
+	return checkName(k.Name, k.Verifier)
+}
+
+var errNoKey = errors.New("no valid signing key (PRIVATE+KEY+…): create the file with modmirror sumdb key NAME FILE")
+
+func (k *Key) parseSecret(secret string) (err error) {
+	if k.signer, err = note.NewSigner(secret); err != nil {
+		return errNoKey
+	}
+	seed, err := base64.StdEncoding.DecodeString(strings.SplitN(secret, "+", 5)[4]) // its first byte is the algorithm
+	if err != nil || len(seed) != 1+ed25519.SeedSize {
+		return errNoKey
+	}
+	k.Name = k.signer.Name()
+	k.Verifier, err = note.NewEd25519VerifierKey(k.Name, ed25519.NewKeyFromSeed(seed[1:]).Public().(ed25519.PublicKey))
+	return err
+}
+
+// claim returns nil if a key that the catalog does not know belongs to the cluster. It writes the cluster's id into the file of a new key.
+func (k *Key) claim(st artifact.OwnState) error {
+	owner, err := k.owner()
+	if err == nil && owner == "" {
+		byHand := fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
+		if k.created.Before(st.Refounded) || time.Since(k.created).Abs() > newKeyAge {
+			return fmt.Errorf("the key file names no cluster, and is older than a day or than the last restore: %s. Otherwise, %s: %w", byHand, newName, artifact.ErrRefused)
+		}
+		if err := k.bind(st.Cluster); err != nil {
+			return fmt.Errorf("the key file names no cluster, and cannot be written (%v): %s: %w", err, byHand, artifact.ErrRefused)
+		}
+		owner, err = k.owner()
+	}
+	if err == nil && owner != st.Cluster {
+		return fmt.Errorf("the key belongs to cluster %s, and this is cluster %s: %s: %w", owner, st.Cluster, newName, artifact.ErrRefused)
+	}
+	return err
+}
+
+// owner returns the cluster that the file names now.
+func (k *Key) owner() (string, error) {
+	now, err := ReadKey(k.File)
+	if err != nil {
+		return "", err
+	}
+	if now.Verifier != k.Verifier {
+		return "", errors.New("the key file has another key now: restart this node")
+	}
+	return now.Cluster, nil
+}
+
+// bind appends the id of a cluster to a file that names none. Appending keeps the file's owner and mode, and cannot lose the key.
+func (k *Key) bind(cluster string) error {
+	if owner, err := k.owner(); err != nil || owner != "" {
+		return err
+	}
+	f, err := os.OpenFile(k.File, os.O_RDWR|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	data, err := io.ReadAll(io.LimitReader(f, maxKeyFile))
+	if err != nil {
+		return err
+	}
+	line := "\ncluster " + cluster + "\n"
+	if bound := new(Key); bound.parse(append(data, line...)) != nil || bound.Cluster == "" {
+		return errors.New("it is not in UTF-8")
+	}
+	_, err = f.WriteString(line)
+	return errors.Join(err, f.Sync())
+}
+
+func (k *Key) sign(text string) ([]byte, error) { return note.Sign(&note.Note{Text: text}, k.signer) }

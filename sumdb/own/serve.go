@@ -1,0 +1,147 @@
+package own
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// headWait is how long a client waits for a head or a tile that is on its way. It outlasts an election.
+const headWait = 15 * time.Second
+
+// Has reports whether the log has this name, or is about to get it from a key of this node.
+// If the names cannot be read, it claims all but the public ones, so that clients get the error and no 404.
+func (db *DB) Has(ctx context.Context, name string) bool {
+	if slices.Contains(db.config.Public, name) {
+		return false
+	}
+	all, err := db.names(ctx)
+	return err != nil || all.find(name) != nil || db.signer(name) != nil
+}
+
+func (db *DB) signer(name string) *signer {
+	for _, s := range db.signers {
+		if s.key.Name == name {
+			return s
+		}
+	}
+	return nil
+}
+
+// Head returns the newest committed head of a name. The caller must not change it.
+func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
+	return db.covering(ctx, name, 0)
+}
+
+// covering returns the newest head of a name, once it has at least size records.
+func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
+	if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
+		return n, err
+	}
+	for timeout := time.After(headWait); ; {
+		applied := db.config.Node.Wake()
+		if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
+			return n, err
+		}
+		select {
+		case <-applied:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-timeout:
+			return nil, fmt.Errorf("checksum database %s gets no new signed head: it needs a quorum, its key and its witnesses; see modmirror status: %w", name, artifact.ErrUnavailable)
+		}
+	}
+}
+
+// headNow is covering without waiting. Both results are nil if such a head may still come.
+func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
+	all, err := db.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if n := all.find(name); n != nil && n.Tree.N >= size {
+		return n, nil
+	}
+	return nil, all.ended(name)
+}
+
+// record is the first part of the answer to a lookup.
+type record struct {
+	id      int64
+	private bool
+	text    []byte
+}
+
+// Lookup returns the answer to /lookup for a valid version. If the log lacks the version, prove must return its verified public record, or
+// commit it as a private one. Unless private is set, the answer is as if the log had no private versions.
+func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool, prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
+	if _, err := db.names(ctx); err != nil { // then name can be any text
+		return nil, err
+	}
+	db.lookupsOf(name).Add(1)
+	r, err := db.record(ctx, m, private)
+	if errors.Is(err, fs.ErrNotExist) {
+		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil { // the name has ended
+			return nil, err
+		}
+		failed := db.append(ctx, m, prove) // another node may have succeeded
+		if r, err = db.record(ctx, m, private); err != nil && failed != nil {
+			return nil, failed
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			err = fmt.Errorf("%s cannot be appended to %s on this node: %w", m, name, artifact.ErrUnavailable)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	n, err := db.covering(ctx, name, r.id+1)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(r.text, n.Note), nil
+}
+
+func (db *DB) record(ctx context.Context, m module.Version, private bool) (record, error) {
+	r, ok := db.records.Get(m)
+	if !ok {
+		l, err := db.config.Catalog.Find(ctx, m)
+		if err != nil {
+			return r, err
+		}
+		r = record{id: l.ID, private: l.IsPrivate()}
+		if r.text, err = tlog.FormatRecord(l.ID, l.Text()); err != nil {
+			return r, err
+		}
+		db.records.Put(l.Module, r, int64(cap(r.text)+len(m.Path)+len(m.Version)))
+	}
+	if r.private && !private {
+		return record{}, fs.ErrNotExist
+	}
+	return r, nil
+}
+
+func (db *DB) append(ctx context.Context, m module.Version, prove func(context.Context) (artifact.Record, error)) error {
+	r, err := prove(ctx)
+	if err != nil || r.IsOwn() {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, signTime)
+	defer cancel()
+	if r, err = db.config.Commit(ctx, r); err != nil {
+		return artifact.NotAbsent(err)
+	}
+	man, err := artifact.NewManifest(m, r)
+	if err != nil {
+		return err
+	}
+	return db.config.Catalog.Append(ctx, man)
+}

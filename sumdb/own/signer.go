@@ -1,0 +1,222 @@
+package own
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/disk"
+	"modmirror/sumdb/witness"
+)
+
+const (
+	standbyTime = time.Second      // how long a follower leaves new records to the leader
+	signTime    = 30 * time.Second // for one head
+	firstRetry  = 50 * time.Millisecond
+	lastRetry   = 3200 * time.Millisecond
+)
+
+// newName is the operator's way out if a fork cannot be excluded.
+const newName = "create a key with a new name (modmirror sumdb key), and set the clients' GOSUMDB to its value"
+
+// signer signs the log with one key.
+type signer struct {
+	*Config
+	names func(context.Context) (*names, error)
+	key   *Key
+
+	bound    bool                  // it has tried to name the cluster in the key file
+	problem  atomic.Pointer[error] // why its last try failed
+	unmarked atomic.Bool           // it cannot write beside the key file
+}
+
+func (s *signer) run(ctx context.Context) {
+	retry, alarmed := firstRetry, false
+	for ctx.Err() == nil {
+		err := s.step(ctx)
+		if err == nil || ctx.Err() != nil {
+			s.problem.Store(nil)
+			retry, alarmed = firstRetry, false
+			continue
+		}
+		if errors.Is(err, artifact.ErrRefused) || retry == lastRetry { // elections and races between signers pass sooner
+			s.problem.Store(&err)
+			if !alarmed {
+				s.Log.Error("the own checksum database is not signed", "name", s.key.Name, "file", s.key.File, "err", err)
+				s.Alarm("the own checksum database %s is not signed: %v", s.key.Name, err)
+			}
+			alarmed = true
+		}
+		await(ctx, time.After(retry))
+		retry = min(2*retry, lastRetry)
+	}
+}
+
+// step commits a head if one is due, and otherwise waits for a change.
+func (s *signer) step(ctx context.Context) error {
+	applied := s.Node.Wake()
+	last, st, err := s.read(ctx)
+	if err != nil {
+		return err
+	}
+	if !s.isDue(last, st.Size) {
+		s.problem.Store(nil)
+		await(ctx, applied)
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, signTime)
+	defer cancel()
+	if !s.Node.InOffice() {
+		waiting := st.Size
+		if last != nil && last.By != s.Node.ID() { // if this node signed last, the leader has no key
+			await(ctx, time.After(standbyTime))
+			if last, _, err = s.read(ctx); err != nil || !s.isDue(last, waiting) {
+				return err
+			}
+		}
+		if err := s.Sync(ctx); err != nil {
+			return err
+		}
+		if last, st, err = s.read(ctx); err != nil || !s.isDue(last, waiting) {
+			return err
+		}
+	}
+	return s.commitHead(ctx, last, st)
+}
+
+// read returns the name of the key, or nil if it is new, and the state of the log.
+func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.OwnState, err error) {
+	all, err := s.names(ctx)
+	if err != nil {
+		return nil, st, err
+	}
+	last = all.find(s.key.Name)
+	if last != nil && last.Key != s.key.Verifier {
+		return nil, st, fmt.Errorf("the cluster knows this name by the key %s: %s: %w", last.Key, newName, artifact.ErrRefused)
+	}
+	if last != nil && !s.bound {
+		s.bound = true
+		if err := s.key.bind(last.Cluster); err != nil {
+			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line", "line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
+		}
+	}
+	st, err = s.Catalog.State(ctx)
+	return last, st, err
+}
+
+// isDue reports whether a log of this size needs another head than last.
+func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
+	if last == nil {
+		return true
+	}
+	firstWitnesses := len(last.Witnesses) == 0 && len(s.Witnesses.Keys()) > 0
+	return !last.Retired && (last.Tree.N < size || last.Inherited || firstWitnesses)
+}
+
+func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
+	var before []string // the witnesses of the last head
+	switch {
+	case st.Cluster == "":
+		return fmt.Errorf("the cluster has no id yet: %w", artifact.ErrUnavailable)
+	case last == nil:
+		if err := s.key.claim(st); err != nil {
+			return err
+		}
+	case !artifact.IsMajority(s.Witnesses.Keys(), last.Witnesses):
+		return fmt.Errorf("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s: %w", last.Witnesses, newName, artifact.ErrRefused)
+	case last.Inherited:
+		return s.inherit(ctx, last, st)
+	default:
+		before = last.Witnesses
+	}
+	tree := tlog.Tree{N: st.Size}
+	if tree.Hash, err = tlog.TreeHash(tree.N, s.Catalog.Hashes(ctx)); err != nil {
+		return err
+	}
+	if err := s.mark(ctx, tree); err != nil {
+		return err
+	}
+	h := artifact.OwnHead{Key: s.key.Verifier, Cluster: st.Cluster, By: s.Node.ID(), Witnesses: s.Witnesses.Keys()}
+	if h.Checkpoint, err = s.key.sign(artifact.FormatCheckpoint(s.key.Name, tree)); err != nil {
+		return err
+	}
+	if len(h.Witnesses) > 0 {
+		if h.Checkpoint, err = s.cosign(ctx, h, tree.N, before, last == nil); err != nil {
+			return err
+		}
+	}
+	if h.Note, err = s.key.sign(string(tlog.FormatTree(tree))); err != nil {
+		return err
+	}
+	return s.Catalog.CommitHead(ctx, h)
+}
+
+// inherit takes over the name of the cluster from which this one was restored. It signs nothing: it shows the last head to the witnesses
+// again. Most witnesses have cosigned each head that a client has, so if most are not ahead, no client is.
+func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
+	if len(last.Witnesses) == 0 {
+		return fmt.Errorf("this cluster was restored or recovered, and clients may have heads that it lacks: %s: %w", newName, artifact.ErrRefused)
+	}
+	h := last.OwnHead
+	h.Cluster, h.By = st.Cluster, s.Node.ID()
+	if h.Checkpoint, err = s.cosign(ctx, h, last.Tree.N, nil, true); err != nil {
+		return err
+	}
+	if err = s.Catalog.CommitHead(ctx, h); err == nil {
+		s.Log.Info("the witnesses confirm the last head: the own checksum database keeps its name", "name", last.Name, "size", last.Tree.N)
+	}
+	return err
+}
+
+// cosign returns the checkpoint of h, cosigned by most of its witnesses and most of those before. With all, no witness may be ahead.
+func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, before []string, all bool) ([]byte, error) {
+	cosigned, err := s.Witnesses.Cosign(ctx, witness.Request{
+		Name: s.key.Name, Size: size, Checkpoint: h.Checkpoint, All: all,
+		Prove: func(ctx context.Context, old int64) (tlog.TreeProof, error) {
+			return tlog.ProveTree(size, old, s.Catalog.Hashes(ctx))
+		},
+		Enough: func(keys []string) bool {
+			return artifact.IsMajority(keys, h.Witnesses) && artifact.IsMajority(keys, before)
+		},
+	})
+	if errors.Is(err, witness.ErrAhead) {
+		return nil, fmt.Errorf("%v; if this cluster was restored, copied or rolled back, %s: %w", err, newName, artifact.ErrUnavailable)
+	}
+	return cosigned, err
+}
+
+// mark notes beside the key file that this node is about to sign tree. It refuses if the log does not contain the tree that it noted last.
+func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
+	file := fmt.Sprintf("%s.%08x.%s.head", s.key.File, s.key.signer.KeyHash(), s.Node.ID())
+	data, err := readSmall(file)
+	if !errors.Is(err, fs.ErrNotExist) {
+		if err != nil {
+			return err
+		}
+		marked, err := tlog.ParseTree(data)
+		if err != nil || marked.N > artifact.MaxTreeSize {
+			return fmt.Errorf("%s is damaged: remove it, unless the data directory was rolled back: %w", file, artifact.ErrRefused)
+		}
+		if marked == tree {
+			return nil
+		}
+		root, err := tlog.TreeHash(min(marked.N, tree.N), s.Catalog.Hashes(ctx))
+		if err != nil {
+			return err
+		}
+		if root != marked.Hash {
+			return fmt.Errorf("this node has signed %d records that its log does not contain, so its data directory is a copy or was rolled back: %s: %w", marked.N, newName, artifact.ErrRefused)
+		}
+	}
+	err = disk.Replace(file, tlog.FormatTree(tree))
+	if was := s.unmarked.Swap(err != nil); err != nil && !was && len(s.Witnesses.Keys()) == 0 {
+		s.Log.Warn("a rollback of the data directory would fork the own checksum database: make the key's directory writable, or add witnesses", "name", s.key.Name, "err", err)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package own
+
+import (
+	"context"
+	"sync/atomic"
+)
+
+// Status is what a node says about the own checksum database.
+type Status struct {
+	GOSUMDB string       `json:"gosumdb"` // for new clients; "": no name is active
+	Records int64        `json:"records"`
+	Behind  int64        `json:"behind"` // changes of the catalog that wait to be appended
+	Names   []NameStatus `json:"names"`
+}
+
+// NameStatus is the state of one name.
+type NameStatus struct {
+	Name    string `json:"name"`
+	Key     string `json:"key"`
+	State   string `json:"state"`  // active, retired, inherited (from before a restore or recovery), or new (without a head)
+	Signed  int64  `json:"signed"` // records in its newest head
+	HasKey  bool   `json:"hasKey"` // on this node
+	Problem string `json:"problem,omitempty"`
+	Lookups int64  `json:"lookups"` // on this node, since its start
+
+	Witnesses []string `json:"witnesses,omitempty"`
+}
+
+// Status returns nil if the log has no name, and this node no key.
+func (db *DB) Status(ctx context.Context) (*Status, error) {
+	all, err := db.names(ctx)
+	if err != nil || len(all.list)+len(db.signers) == 0 {
+		return nil, err
+	}
+	st, err := db.config.Catalog.State(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := &Status{Records: st.Size, Behind: st.Behind}
+	if n := all.current(); n != nil {
+		out.GOSUMDB = n.Key
+	}
+	for _, n := range all.list {
+		state := "active"
+		if n.Retired {
+			state = "retired"
+		} else if n.Inherited {
+			state = "inherited"
+		}
+		out.Names = append(out.Names, NameStatus{Name: n.Name, Key: n.Key, State: state, Signed: n.Tree.N, Witnesses: n.Witnesses})
+	}
+	for _, s := range db.signers {
+		if all.find(s.key.Name) == nil {
+			out.Names = append(out.Names, NameStatus{Name: s.key.Name, Key: s.key.Verifier, State: "new"})
+		}
+	}
+	for i := range out.Names {
+		n := &out.Names[i]
+		n.Lookups = db.lookupsOf(n.Name).Load()
+		if s := db.signer(n.Name); s != nil {
+			n.HasKey = s.key.Verifier == n.Key
+			if err := s.problem.Load(); err != nil {
+				n.Problem = (*err).Error()
+			}
+		}
+	}
+	return out, nil
+}
+
+func (db *DB) lookupsOf(name string) *atomic.Int64 {
+	n, ok := db.lookups.Load(name)
+	if !ok {
+		n, _ = db.lookups.LoadOrStore(name, new(atomic.Int64))
+	}
+	return n.(*atomic.Int64)
+}

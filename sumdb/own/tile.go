@@ -1,0 +1,90 @@
+package own
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+const tileHeight = 8
+
+type tile struct {
+	tlog.Tile
+	size int64 // of the smallest tree that has it
+	data []byte
+}
+
+func parseTile(path string) (tile, error) {
+	t, err := tlog.ParseTilePath(path)
+	if err != nil {
+		return tile{}, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
+	}
+	shift := min(max(t.L, 0), 64) * tileHeight
+	most := int64(artifact.MaxTreeSize) >> shift
+	if t.H != tileHeight || t.N < 0 || t.N >= most>>tileHeight {
+		return tile{}, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
+	}
+	return tile{Tile: t, size: (t.N<<tileHeight + int64(t.W)) << shift}, nil
+}
+
+// Tile returns the hashes or records at a path such as tile/8/0/001.p/7. The caller must not change them.
+//
+// A client can have a head from another node that has not arrived here. So an active name also has the tiles of unsigned records. A
+// restore can take these back: a cache may keep only tiles that are signed.
+func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
+	t, cached := db.tiles.Get(path)
+	if !cached {
+		if t, err = parseTile(path); err != nil {
+			return nil, false, err
+		}
+	}
+	head, err := db.headNow(ctx, name, t.size)
+	if err != nil {
+		return nil, false, err
+	}
+	if !cached {
+		if t.data, err = db.awaitTile(ctx, t.Tile); err != nil {
+			return nil, false, err
+		}
+		if t.L >= 0 { // an auditor reads each data tile once
+			db.tiles.Put(strings.Clone(path), t, int64(len(path)+len(t.data)))
+		}
+	}
+	return t.data, head != nil, nil
+}
+
+// awaitTile reads a tile. It is absent only if this node has applied all committed entries.
+func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
+	wait, cancel := context.WithTimeout(ctx, headWait)
+	defer cancel()
+	for synced := false; ; {
+		data, err := db.readTile(ctx, t)
+		if synced || !errors.Is(err, fs.ErrNotExist) {
+			return data, err
+		}
+		if wait.Err() != nil {
+			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w", t.Path(), artifact.ErrUnavailable)
+		}
+		if synced = db.config.Sync(wait) == nil; !synced {
+			await(wait, time.After(100*time.Millisecond))
+		}
+	}
+}
+
+func (db *DB) readTile(ctx context.Context, t tlog.Tile) (data []byte, err error) {
+	if t.L >= 0 {
+		return tlog.ReadTileData(t, db.config.Catalog.Hashes(ctx))
+	}
+	records, err := db.config.Catalog.Records(ctx, t.N<<tileHeight, t.W)
+	for _, l := range records {
+		data = append(append(data, l.Text()...), '\n')
+	}
+	return data, err
+}
