@@ -124,8 +124,8 @@ func interpret(v note.Verifier, req Request, old int64, status int, body []byte)
 		return contradiction(old)
 	case status == http.StatusNotFound:
 		return failure(refused, "does not know the log (status 404: check its URL, and ask its operator to add the log's name and key)")
-	case status == http.StatusForbidden:
-		return failure(refused, "does not trust the log's key (status 403: ask its operator to add the log's name and key)")
+	case status == http.StatusForbidden: // some witnesses also answer so for an unknown log
+		return failure(refused, "does not trust the log or has another key for it (status 403: ask its operator to add the log's name and key)")
 	case status/100 == 3:
 		return failure(refused, "redirects (status %d: configure its final URL)", status)
 	case status >= 500 || status == http.StatusTooManyRequests:
