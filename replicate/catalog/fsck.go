@@ -124,6 +124,9 @@ func (k *checker) config() error {
 	if err != nil {
 		return err
 	}
+	if _, err := (ownDB{k.Tx}).names(); err != nil {
+		return k.bad("%w", err)
+	}
 	if err := k.checkEnd(); err != nil {
 		return k.bad("%w", err)
 	}

@@ -86,6 +86,9 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		all = append(all, n)
 		return nil
 	})
+	if err == nil && uint64(len(all)) != b.Sequence() { // a lost name would be taken for a new one, which needs no witnesses
+		err = damaged(errors.New("the last row is missing"), "names of the cluster's own log")
+	}
 	return all, err
 }
 
@@ -105,7 +108,9 @@ func (s ownDB) putName(key []byte, h artifact.OwnHead, retired bool) (Result, er
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{Names: true}, s.bucket(bucketNames).Put(key, appendChecksum(key, v))
+	b := s.bucket(bucketNames)
+	count := max(b.Sequence(), uint64(fromBigEndian(key))+1)
+	return Result{Names: true}, errors.Join(b.SetSequence(count), b.Put(key, appendChecksum(key, v)))
 }
 
 // openOwnHead verifies the signatures of h.
