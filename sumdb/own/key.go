@@ -136,7 +136,9 @@ func (k *Key) parse(data []byte) error {
 		case len(words) == 2 && words[0] == "cluster":
 			k.Cluster = cmp.Or(k.Cluster, words[1]) // if two clusters append at the same time, the first line decides
 		case len(words) == 2 && words[0] == "created":
-			k.created, err = time.Parse(time.RFC3339, words[1])
+			if k.created, err = time.Parse(time.RFC3339, words[1]); err != nil {
+				err = errors.New("want a time such as 2026-05-06T07:08:09Z")
+			}
 		case len(words) == 1 && k.signer == nil:
 			err = k.parseSecret(words[0])
 		default:
@@ -213,11 +215,14 @@ func (k *Key) bind(cluster string) error {
 		return err
 	}
 	line := "\ncluster " + cluster + "\n"
-	if bound := new(Key); bound.parse(append(data, line...)) != nil || bound.Cluster == "" {
-		return errors.New("it is not in UTF-8")
+	wide := strings.Join(strings.Split(line, ""), "\x00")
+	for _, line := range []string{line, wide + "\x00", "\x00" + wide} { // the file is in UTF-8, or in UTF-16 of either byte order
+		if bound := new(Key); bound.parse(append(data, line...)) == nil && bound.Cluster != "" {
+			_, err = f.WriteString(line)
+			return errors.Join(err, f.Sync())
+		}
 	}
-	_, err = f.WriteString(line)
-	return errors.Join(err, f.Sync())
+	return errors.New("its encoding is not supported")
 }
 
 func (k *Key) sign(text string) ([]byte, error) { return note.Sign(&note.Note{Text: text}, k.signer) }
