@@ -29,6 +29,7 @@ import (
 //	POST /v1/scrub     begin a full scrub, or end it
 //	POST /v1/gc        collect garbage now, or say what would be collected
 //	POST /v1/ack-fork  go on after a checksum database has signed two histories
+//	POST /v1/retire    end a name of the own checksum database
 //
 // and what is about tokens, removals and the policy, see [node.administer].
 func (n *node) handleOperators() {
@@ -41,6 +42,7 @@ func (n *node) handleOperators() {
 	l.Handle("POST /v1/scrub", cluster.Answering(n.handleScrub))
 	l.Handle("POST /v1/gc", cluster.Answering(n.handleGC))
 	l.Handle("POST /v1/ack-fork", cluster.Answering(n.handleAckFork))
+	l.Handle("POST "+control.RetirePath, cluster.Answering(n.handleRetire))
 	for _, pattern := range []string{"GET " + tokens.Path, "POST " + tokens.Path, "POST " + tokens.RevokePath, "GET " + room.Path, "POST " + room.Path, "GET " + policyapi.Path, "POST " + policyapi.Path} {
 		l.Handle(pattern, cluster.Answering(func(r *http.Request) (any, error) { return n.administer(r, "") }))
 	}

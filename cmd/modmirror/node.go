@@ -23,12 +23,10 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
-	"modmirror/cmd/modmirror/control"
 	"modmirror/cmd/modmirror/movein"
 	"modmirror/cmd/modmirror/policyapi"
 	"modmirror/cmd/modmirror/settings"
 	"modmirror/cmd/modmirror/statuspage"
-	"modmirror/cmd/modmirror/terminal"
 	"modmirror/cmd/modmirror/tokens"
 	"modmirror/cmd/modmirror/tracing"
 	"modmirror/mirror"
@@ -534,61 +532,3 @@ func (n *node) writesTook() time.Duration {
 
 // fetches reports whether this node asks the upstream, even if that does not answer.
 func (n *node) fetches() bool { return n.upstream != nil && n.keeps() == nil }
-
-// status collects what every part says of itself, for clients: it names no private module.
-func (n *node) status(ctx context.Context) terminal.Status {
-	s := terminal.Status{Version: buildVersion(), Started: n.started.UTC().Truncate(time.Second), Ready: verdict(n.ready(ctx, false)),
-		Writes: verdict(n.ready(ctx, true)), Offline: n.config.Offline, Upstream: []string{}, Databases: []terminal.Database{}}
-	if n.mirror.Draining() {
-		s.Ready = "draining: this mirror is about to stop"
-	}
-	if n.upstream != nil {
-		for _, e := range n.upstream.Entries() {
-			s.Upstream = append(s.Upstream, e.String())
-		}
-	}
-	s.Private = n.sources.Private()
-	var err error
-	if s.Node, err = n.replica.Status(ctx); err != nil {
-		s.Ready = verdict(err)
-	}
-	if s.Node.Damage != "" {
-		s.Node.Damage = damagedCatalog
-	}
-	s.Disk, s.Garbage, s.Scrub = n.disk.Status(), n.garbageStatus(), n.mirror.Keeper().Report()
-	for i := range s.Scrub.Health.List {
-		if u := &s.Scrub.Health.List[i]; n.isPrivate(u.Module) {
-			u.Module, u.Version, u.Error = "", "", ""
-		}
-	}
-	v := n.observer.View(ctx)
-	s.Zones = v.Zones
-	if self, err := control.FindMember(v, n.replica.ID()); err == nil {
-		s.Member = &self
-	}
-	if n.follower != nil {
-		st := n.follower.Status()
-		s.Follow = &st
-	}
-	for _, db := range n.databases {
-		st, err := db.Status(ctx)
-		if err != nil {
-			s.Ready = verdict(err)
-			continue
-		}
-		out := terminal.NewDatabase(st)
-		if f, err := n.replica.Fork(ctx, st.Name); err == nil {
-			out.Fork = f.String()
-		}
-		out.Evidence = n.evidenceOf(st.Name)
-		s.Databases = append(s.Databases, out)
-	}
-	return s
-}
-
-func verdict(err error) string {
-	if err == nil {
-		return "ok"
-	}
-	return err.Error()
-}

@@ -1,10 +1,16 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+
 	"github.com/spf13/pflag"
 
+	"modmirror/cmd/modmirror/control"
 	"modmirror/cmd/modmirror/settings"
+	"modmirror/mirror/artifact"
 	"modmirror/replicate"
+	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness"
 )
@@ -52,4 +58,41 @@ func (n *node) openOwnSumDB() error {
 	c.Alarm, c.Log = n.activity.Alarm, n.log
 	n.ownSumDB = own.New(c)
 	return nil
+}
+
+// handleRetire ends a name for modmirror sumdb retire.
+func (n *node) handleRetire(r *http.Request) (any, error) {
+	var q control.RetireRequest
+	if err := cluster.ReadJSON(r, 4<<10, &q); err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	if err := n.raft.Sync(ctx); err != nil { // the other name may just have been retired
+		return nil, err
+	}
+	st, err := n.ownSumDB.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if st == nil {
+		return nil, fmt.Errorf("this mirror has no own checksum database: %w", artifact.ErrRefused)
+	}
+	var plan control.Retirement
+	for _, name := range st.Names {
+		if name.Name == q.Name && name.State != own.Unused {
+			plan.Name = name
+		} else if name.State == own.Active {
+			plan.Next = name.Key
+		}
+	}
+	switch {
+	case plan.Name.Name == "":
+		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names: %w", q.Name, artifact.ErrRefused)
+	case plan.Name.State == own.Active && plan.Next == "" && !q.Force:
+		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force: %w", q.Name, artifact.ErrRefused)
+	case q.DryRun:
+		return plan, nil
+	}
+	n.log.Info("an operator retires a name of the own checksum database", "name", q.Name, "from", r.RemoteAddr)
+	return plan, replicate.OwnOf(n.replica).Retire(ctx, q.Name, q.By)
 }

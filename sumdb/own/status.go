@@ -13,11 +13,19 @@ type Status struct {
 	Names   []NameStatus `json:"names"`
 }
 
+// The states of a name.
+const (
+	Unused    = "new"       // this node has its key, but no head is committed
+	Active    = "active"    // it gets further heads
+	Inherited = "inherited" // it is from before a restore or recovery
+	Retired   = "retired"   // an operator has ended it
+)
+
 // NameStatus is the state of one name.
 type NameStatus struct {
 	Name    string `json:"name"`
 	Key     string `json:"key"`
-	State   string `json:"state"`  // active, retired, inherited (from before a restore or recovery), or new (without a head)
+	State   string `json:"state"`
 	Signed  int64  `json:"signed"` // records in its newest head
 	HasKey  bool   `json:"hasKey"` // on this node
 	Problem string `json:"problem,omitempty"`
@@ -41,17 +49,17 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 		out.GOSUMDB = n.Key
 	}
 	for _, n := range all.list {
-		state := "active"
+		state := Active
 		if n.Retired {
-			state = "retired"
+			state = Retired
 		} else if n.Inherited {
-			state = "inherited"
+			state = Inherited
 		}
 		out.Names = append(out.Names, NameStatus{Name: n.Name, Key: n.Key, State: state, Signed: n.Tree.N, Witnesses: n.Witnesses})
 	}
 	for _, s := range db.signers {
 		if all.find(s.key.Name) == nil {
-			out.Names = append(out.Names, NameStatus{Name: s.key.Name, Key: s.key.Verifier, State: "new"})
+			out.Names = append(out.Names, NameStatus{Name: s.key.Name, Key: s.key.Verifier, State: Unused})
 		}
 	}
 	for i := range out.Names {

@@ -22,7 +22,7 @@ func SumDB() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(ackForkCommand())
+	cmd.AddCommand(keyCommand(), retireCommand(), ackForkCommand())
 	return cmd
 }
 

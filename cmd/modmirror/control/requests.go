@@ -16,6 +16,7 @@ import (
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
+	"modmirror/sumdb/own"
 )
 
 // MemberChange is the body of POST /v1/members.
@@ -50,6 +51,23 @@ func AckFork(ctx context.Context, n *replicate.Node, database string) (evidence 
 		return "", err
 	}
 	return f.String(), n.AckFork(ctx, database)
+}
+
+// RetirePath takes a [RetireRequest], and answers with a [Retirement].
+const RetirePath = "/v1/retire"
+
+// RetireRequest ends a name of the own checksum database.
+type RetireRequest struct {
+	Name   string `json:"name"`
+	By     string `json:"by"`
+	Force  bool   `json:"force"` // even if no other name is active
+	DryRun bool   `json:"dryRun"`
+}
+
+// Retirement says what a RetireRequest means for clients.
+type Retirement struct {
+	Name own.NameStatus `json:"name"` // before the request
+	Next string         `json:"next"` // the GOSUMDB value that remains; "": none
 }
 
 // AuditNow is an act of whoever runs this process.

@@ -18,6 +18,7 @@ import (
 	"modmirror/replicate"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
+	"modmirror/sumdb/own"
 )
 
 // Status is what a running mirror says of itself.
@@ -33,6 +34,7 @@ type Status struct {
 	Disk      disk.SpaceStatus `json:"disk"`
 	Garbage   Garbage          `json:"garbage"`
 	Databases []Database       `json:"databases"`
+	OwnSumDB  *own.Status      `json:"ownSumDB,omitempty"`
 
 	Scrub  upkeep.ScrubReport `json:"scrub"`
 	Follow *feed.Status       `json:"follow,omitempty"` // nil: no other mirror is followed
