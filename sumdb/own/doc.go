@@ -20,7 +20,7 @@
 //     file both say which, because a backup can be older than the key.
 //   - With witnesses, the note for the go command is signed only after most of them have cosigned the checkpoint. A restored cluster keeps
 //     a name if most witnesses cosign its last head again, and none is known to be ahead.
-//   - A node notes its last head beside the key file, if it can write there. After a rollback of the data directory, the log does not
+//   - Each node with the key notes the last head beside the key file, if it can write there. After a rollback of the data directory, the log does not
 //     contain that head, and the node signs nothing. Without that note and without witnesses, a rollback can fork the log.
 //   - No head has a time.
 //

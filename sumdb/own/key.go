@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,6 +45,7 @@ const (
 
 	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy, whose original has signed for a lost cluster.
 	newKeyAge = 24 * time.Hour
+	maxSkew   = 5 * time.Minute // between this clock and the one that dated the key
 )
 
 // plainName needs no quoting in a shell or a URL, and is a directory name on the clients' systems.
@@ -171,11 +173,15 @@ func (k *Key) parseSecret(secret string) (err error) {
 
 // claim returns nil if a key that the catalog does not know belongs to the cluster. It writes the cluster's id into the file of a new key.
 func (k *Key) claim(st artifact.OwnState) error {
+	used := k.hasMarks() // first: a node that shares the file names the cluster before it leaves a mark
 	owner, err := k.owner()
 	if err == nil && owner == "" {
+		if used {
+			return fmt.Errorf("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s: %w", newName, artifact.ErrRefused)
+		}
 		byHand := fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
-		if k.created.Before(st.Refounded) || time.Since(k.created).Abs() > newKeyAge {
-			return fmt.Errorf("the key file names no cluster, and is older than a day or than the last restore: %s. Otherwise, %s: %w", byHand, newName, artifact.ErrRefused)
+		if age := time.Since(k.created); age > newKeyAge || age < -maxSkew || k.created.Before(st.Refounded) {
+			return fmt.Errorf("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s: %w", byHand, newName, artifact.ErrRefused)
 		}
 		if err := k.bind(st.Cluster); err != nil {
 			return fmt.Errorf("the key file names no cluster, and cannot be written (%v): %s: %w", err, byHand, artifact.ErrRefused)
@@ -186,6 +192,14 @@ func (k *Key) claim(st artifact.OwnState) error {
 		return fmt.Errorf("the key belongs to cluster %s, and this is cluster %s: %s: %w", owner, st.Cluster, newName, artifact.ErrRefused)
 	}
 	return err
+}
+
+// markPrefix begins the paths of the files in which nodes note their last head.
+func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
+
+func (k *Key) hasMarks() bool {
+	files, _ := os.ReadDir(filepath.Dir(k.File)) // nodes can leave no marks in a directory that they cannot open
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return strings.HasPrefix(f.Name(), filepath.Base(k.markPrefix())) })
 }
 
 // owner returns the cluster that the file names now.

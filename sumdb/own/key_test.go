@@ -77,17 +77,22 @@ func TestKeyBelongsToOneCluster(t *testing.T) {
 		line      string
 		age       time.Duration
 		refounded time.Time
+		used      bool
 		want      error
 	}{
-		"new":                   {},
-		"newer than a restore":  {refounded: time.Now().Add(-time.Hour)},
-		"old, of this cluster":  {line: "cluster one", age: 9 * newKeyAge},
-		"of another cluster":    {line: "cluster two\ncluster one", want: artifact.ErrRefused},
-		"old":                   {age: 2 * newKeyAge, want: artifact.ErrRefused},
-		"the clock jumped back": {age: -2 * newKeyAge, want: artifact.ErrRefused},
-		"older than a restore":  {age: time.Hour, refounded: time.Now(), want: artifact.ErrRefused},
+		"new":                    {},
+		"newer than a restore":   {refounded: time.Now().Add(-time.Hour)},
+		"old, of this cluster":   {line: "cluster one", age: 9 * newKeyAge},
+		"of another cluster":     {line: "cluster two\ncluster one", want: artifact.ErrRefused},
+		"put back after its use": {used: true, want: artifact.ErrRefused},
+		"old":                    {age: 2 * newKeyAge, want: artifact.ErrRefused},
+		"the clock jumped back":  {age: -time.Hour, want: artifact.ErrRefused},
+		"older than a restore":   {age: time.Hour, refounded: time.Now(), want: artifact.ErrRefused},
 	} {
 		k, text := newKey(t)
+		if tt.used {
+			check(t, os.WriteFile(k.markPrefix()+"NODE.head", nil, 0o600))
+		}
 		k.created = k.created.Add(-tt.age)
 		check(t, os.WriteFile(k.File, []byte(text+tt.line), 0o600))
 		if err := k.claim(artifact.OwnState{Cluster: "one", Refounded: tt.refounded}); !errors.Is(err, tt.want) {

@@ -32,6 +32,7 @@ type signer struct {
 	key   *Key
 
 	bound    bool                  // it has tried to name the cluster in the key file
+	noted    tlog.Tree             // the last committed head that it passed to mark
 	problem  atomic.Pointer[error] // why its last try failed
 	unmarked atomic.Bool           // it cannot write beside the key file
 }
@@ -105,6 +106,10 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 		if err := s.key.bind(last.Cluster); err != nil {
 			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line", "line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
 		}
+	}
+	if last != nil && last.Tree != s.noted { // after a rollback, this node must not step in for a leader that refuses
+		s.noted = last.Tree
+		_ = s.mark(ctx, last.Tree) // a refusal matters only when this node signs
 	}
 	st, err = s.Catalog.State(ctx)
 	return last, st, err
@@ -191,9 +196,9 @@ func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, bef
 	return cosigned, err
 }
 
-// mark notes beside the key file that this node is about to sign tree. It refuses if the log does not contain the tree that it noted last.
+// mark notes beside the key file that tree is signed, or about to be. It refuses if the log does not contain the tree that it noted last.
 func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
-	file := fmt.Sprintf("%s.%08x.%s.head", s.key.File, s.key.signer.KeyHash(), s.Node.ID())
+	file := s.key.markPrefix() + s.Node.ID() + ".head"
 	data, err := readSmall(file)
 	if !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
@@ -211,7 +216,7 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 			return err
 		}
 		if root != marked.Hash {
-			return fmt.Errorf("this node has signed %d records that its log does not contain, so its data directory is a copy or was rolled back: %s: %w", marked.N, newName, artifact.ErrRefused)
+			return fmt.Errorf("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s: %w", marked.N, newName, artifact.ErrRefused)
 		}
 	}
 	err = disk.Replace(file, tlog.FormatTree(tree))
