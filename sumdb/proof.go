@@ -23,7 +23,7 @@ import (
 // version has the hashes which the mirror serves: the record, a signed tree head, and the path from one to the other.
 //
 // The record of a private module is in the cluster's own log. There is a root instead of a signed tree head. It shows that the cluster committed
-// these hashes first. No key vouches for the root: compare it with that of other nodes.
+// these hashes first. If the mirror has an own checksum database, Own has the signed heads of that log.
 type Proof struct {
 	Module   string      `json:"module"`
 	Version  string      `json:"version"`
@@ -36,6 +36,8 @@ type Proof struct {
 	TreeHead string      `json:"treeHead"` // the signed note; "" for the cluster's own log
 	Path     []tlog.Hash `json:"path"`     // of inclusion, from the record's leaf up
 	Log      *proofLog   `json:"log,omitempty"`
+
+	Own *signedProof `json:"ownSumDB,omitempty"` // checked by Verify
 }
 
 // proofLog is the cluster's own log when it had size records.
@@ -202,34 +204,49 @@ func (r *proofRef) check() error {
 
 // Print writes a proof for people. Check has verified it with key.
 func (p Proof) Print(w io.Writer, key note.Verifier) error {
+	p.printSums(w)
 	p.printRecord(w)
-	fmt.Fprintln(w, "signed tree head")
-	for line := range strings.Lines(p.TreeHead) {
-		fmt.Fprintf(w, "  %s", line)
+	printLines(w, "signed tree head", p.TreeHead)
+	return printProven(w, key)
+}
+
+// printLines writes a title and an indented text. Both may come from a dishonest mirror.
+func printLines(w io.Writer, title, text string) {
+	fmt.Fprintln(w, artifact.PlainText(title))
+	for line := range strings.Lines(text) {
+		fmt.Fprintf(w, "  %s\n", artifact.PlainText(strings.TrimSuffix(line, "\n")))
 	}
+}
+
+func printProven(w io.Writer, key note.Verifier) error {
 	_, err := fmt.Fprintf(w, "PROVEN with the key %s+%08x alone: both h1 hashes\n", key.Name(), key.KeyHash())
 	return err
 }
 
 // PrintOwn writes a proof for people that CheckOwn has verified.
 func (p Proof) PrintOwn(w io.Writer) error {
+	p.printSums(w)
 	p.printRecord(w)
+	unsigned := "signs nothing"
+	if p.Own != nil {
+		unsigned = "has not signed it"
+	}
 	_, err := fmt.Fprintf(w, `root of the log with %d records
   %s
-IN THE LOG of this cluster, which signs nothing: the cluster committed both h1 hashes before any others for this version.
+IN THE LOG of this cluster, which %s: the cluster committed both h1 hashes before any others for this version.
 No checksum database vouches for them. To check the mirror's word, compare the root at that size with the one that another node prints.
-`, p.Log.Size, p.Log.Root)
+`, p.Log.Size, p.Log.Root, unsigned)
 	return err
 }
 
-func (p Proof) printRecord(w io.Writer) {
+func (p Proof) printSums(w io.Writer) {
 	fmt.Fprintf(w, "%s@%s\n", p.Module, p.Version)
 	fmt.Fprintf(w, "  zip      %s%s\n", p.ZipSum, inMirror(p.Zip))
 	fmt.Fprintf(w, "  go.mod   %s%s\n", p.ModSum, inMirror(p.Mod))
-	fmt.Fprintf(w, "record %d of %s\n", p.Record.ID, p.Database)
-	for line := range strings.Lines(p.Record.Text) {
-		fmt.Fprintf(w, "  %s", line)
-	}
+}
+
+func (p Proof) printRecord(w io.Writer) {
+	printLines(w, fmt.Sprintf("record %d of %s", p.Record.ID, p.Database), p.Record.Text)
 	fmt.Fprintf(w, "path of inclusion, %d hashes\n", len(p.Path))
 	for _, h := range p.Path {
 		fmt.Fprintf(w, "  %s\n", h)

@@ -1,0 +1,212 @@
+package sumdb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+)
+
+// signedProof shows that a version is in the mirror's own checksum database.
+type signedProof struct {
+	Record proofRecord  `json:"record,omitzero"`
+	Heads  []signedHead `json:"heads"` // of each name that has signed the record; the one for new clients is first
+}
+
+type signedHead struct {
+	Key        string      `json:"key"` // as the mirror says
+	TreeHead   string      `json:"treeHead"`
+	Checkpoint string      `json:"checkpoint"`
+	Witnesses  []string    `json:"witnesses,omitempty"`
+	Path       []tlog.Hash `json:"path"`
+}
+
+func (h signedHead) name() string {
+	name, _, _ := strings.Cut(h.Key, "+")
+	return name
+}
+
+// signedLog is the cluster's own log with its names, the oldest first.
+type signedLog interface {
+	Names(ctx context.Context) ([]artifact.OwnName, error)
+	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
+	Hashes(ctx context.Context) tlog.HashReader
+}
+
+// FullProofOf is [ProofOf] with the evidence of the own checksum database, if there is one. The catalog keeps no public proof of a version
+// that was only looked up, so the own database takes its place.
+func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Version) (Proof, error) {
+	p, absent := ProofOf(ctx, c, m)
+	if absent != nil && !errors.Is(absent, fs.ErrNotExist) {
+		return Proof{}, absent
+	}
+	own, l, err := signedProofOf(ctx, log, m)
+	if err != nil {
+		return Proof{}, artifact.NotAbsent(err)
+	}
+	if absent != nil {
+		if own == nil || len(own.Heads) == 0 || l.IsPrivate() {
+			return Proof{}, absent
+		}
+		p = Proof{Module: m.Path, Version: m.Version, ModSum: l.ModSum, ZipSum: l.ZipSum, Own: own}.by(own.Heads[0])
+	}
+	p.Own = own
+	return p, nil
+}
+
+// signedProofOf returns nil if the log has no name.
+func signedProofOf(ctx context.Context, log signedLog, m module.Version) (own *signedProof, l artifact.Logged, err error) {
+	names, err := log.Names(ctx)
+	if err != nil || len(names) == 0 {
+		return nil, l, err
+	}
+	own = &signedProof{Heads: []signedHead{}}
+	if l, err = log.Find(ctx, m); errors.Is(err, fs.ErrNotExist) {
+		return own, l, nil
+	} else if err != nil {
+		return nil, l, err
+	}
+	for _, active := range []bool{true, false} {
+		for _, n := range slices.Backward(names) {
+			if n.IsActive() != active || n.Tree.N <= l.ID {
+				continue
+			}
+			path, err := tlog.ProveRecord(n.Tree.N, l.ID, log.Hashes(ctx))
+			if err != nil {
+				return nil, l, err
+			}
+			own.Record = proofRecord{l.ID, string(l.Text())}
+			own.Heads = append(own.Heads, signedHead{n.Key, string(n.Note), string(n.Checkpoint), n.Witnesses, path})
+		}
+	}
+	return own, l, nil
+}
+
+// by returns p as a proof by one name of the own checksum database.
+func (p Proof) by(h signedHead) Proof {
+	p.Database, p.Record, p.TreeHead, p.Path, p.Log = h.name(), p.Own.Record, h.TreeHead, h.Path, nil
+	return p
+}
+
+// Verdict is a verified proof. Its JSON is that of the proof.
+type Verdict struct {
+	Proof
+
+	public note.Verifier // nil: no public database vouches for the version
+	head   *signedHead   // of the own database; nil: there is none
+	pinned note.Verifier // the caller's key for head; nil: the key is the mirror's word
+}
+
+// Verify checks all parts of p for exactly m. With strict, one of keys must vouch for the version. Otherwise the mirror's own log is enough.
+func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Verdict, err error) {
+	v.Proof = p
+	onlyOwn := false
+	if p.Own != nil {
+		for _, h := range p.Own.Heads {
+			pinned, err := p.checkSigned(m, h, keys)
+			if err != nil {
+				return Verdict{}, fmt.Errorf("own checksum database: %w", err)
+			}
+			if v.head == nil || v.pinned == nil && pinned != nil {
+				v.head, v.pinned = &h, pinned
+			}
+			onlyOwn = onlyOwn || h.name() == p.Database
+		}
+	}
+	if v.pinned != nil {
+		keys = append(slices.Clone(keys), defaultVerifier()) // clients know only the own key, and should still get both proofs
+	}
+	isKnown := slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == p.Database })
+	switch enough := v.pinned != nil || !strict; {
+	case enough && p.IsOwn():
+		err = p.CheckOwn(m)
+	case enough && onlyOwn, v.pinned != nil && !isKnown:
+		v.Proof = p.by(*v.head) // the result must contain nothing unchecked
+	case v.head != nil && (p.IsOwn() || onlyOwn):
+		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)", v.head.name())
+	default:
+		v.public, err = p.Check(m, keys)
+	}
+	return v, err
+}
+
+// defaultVerifier returns the key that the go command has built in.
+func defaultVerifier() note.Verifier {
+	spec, specErr := ParseSpec("sum.golang.org")
+	key, err := note.NewVerifier(spec.Key)
+	if err := errors.Join(specErr, err); err != nil {
+		panic(err)
+	}
+	return key
+}
+
+// checkSigned verifies one head with the key that it names. If keys has one for that name, it must verify too, and is returned.
+func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier) (pinned note.Verifier, err error) {
+	key, err := note.NewVerifier(h.Key)
+	if err != nil {
+		return nil, fmt.Errorf("key %.300q: %w", h.Key, err)
+	}
+	if _, err := p.by(h).Check(m, []note.Verifier{key}); err != nil {
+		return nil, err
+	}
+	tree, treeErr := artifact.OpenTreeHead(key, []byte(h.TreeHead))
+	checkpoint, err := artifact.OpenCheckpoint(key, []byte(h.Checkpoint))
+	switch err := errors.Join(treeErr, err); {
+	case err != nil:
+		return nil, err
+	case checkpoint != tree:
+		return nil, errors.New("the checkpoint and the tree head differ")
+	case len(h.Witnesses) > artifact.MaxWitnesses || !artifact.IsMajority(h.cosigners(), h.Witnesses):
+		return nil, errors.New("most witnesses have not cosigned the checkpoint")
+	case slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == key.Name() }):
+		return p.by(h).Check(m, keys)
+	}
+	return nil, nil
+}
+
+func (h signedHead) cosigners() []string {
+	return artifact.Cosigners([]byte(h.Checkpoint), h.Witnesses)
+}
+
+// Print writes the evidence for people.
+func (v Verdict) Print(w io.Writer) (err error) {
+	switch {
+	case v.public != nil:
+		err = v.Proof.Print(w, v.public)
+	case v.head == nil:
+		err = v.PrintOwn(w)
+	default:
+		v.printSums(w)
+	}
+	if err != nil || v.Own == nil {
+		return err
+	}
+	if v.head == nil {
+		_, err = fmt.Fprintln(w, "\nThe own checksum database has not signed this version. That takes seconds if modmirror status shows an active name.")
+		return err
+	}
+	fmt.Fprintln(w)
+	v.by(*v.head).printRecord(w)
+	printLines(w, "signed tree head", v.head.TreeHead)
+	printLines(w, "checkpoint", v.head.Checkpoint)
+	if all, valid := v.head.Witnesses, v.head.cosigners(); len(all) > 0 {
+		printLines(w, fmt.Sprintf("cosigned by %d of the %d witnesses that the mirror names", len(valid), len(all)), strings.Join(valid, "\n"))
+	}
+	if v.public == nil && strings.Count(v.Own.Record.Text, "\n") > 2 {
+		fmt.Fprintln(w, "The record's last line names a public database, record and tree size. Checking these needs a stored version and that database's key.")
+	}
+	if v.pinned != nil {
+		return printProven(w, v.pinned)
+	}
+	_, err = fmt.Fprintf(w, "SIGNED with the key that the mirror names: %s\nTo check it with your own copy of the key, add --sumdb \"$(go env GOSUMDB)\".\n", artifact.PlainText(v.head.Key))
+	return err
+}
