@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/modmirror/settings"
 	"modmirror/cmd/modmirror/terminal"
 	"modmirror/mirror/upstream"
+	"modmirror/sumdb/witness"
 )
 
 // systemUnit is the unit in deploy/systemd.
@@ -167,7 +168,7 @@ func (c *config) describeTo(d *doctor.Config, fs *pflag.FlagSet) (err error) {
 	d.PeerListen, d.Join, d.TokenFile, d.TLS = c.Cluster.PeerListen, c.Cluster.Join, c.Cluster.TokenFile, c.Cluster.TLS
 	d.Network = upstream.Config{UserAgent: "modmirror/" + buildVersion(), Git: gitConfig("")}
 	if file := fs.Lookup("config").Value.String(); file == systemUnit.Config {
-		d.User, d.Files = "modmirror", []string{file, c.Access.WebhookSecret}
+		d.User, d.Files = "modmirror", append([]string{file, c.Access.WebhookSecret}, c.OwnSumDB.KeyFiles...)
 	}
 	dir := ""
 	if fs.Changed("data-dir") {
@@ -180,6 +181,10 @@ func (c *config) describeTo(d *doctor.Config, fs *pflag.FlagSet) (err error) {
 	}
 	if r != nil && (dir != "" || !fs.Changed("listen") || listens(*r)) {
 		d.Running, d.DataDir = r, r.DataDir
+	}
+	d.KeyFiles = c.OwnSumDB.KeyFiles
+	if d.Witnesses, err = witness.ParseSpecs(c.OwnSumDB.Witnesses); err != nil {
+		return err
 	}
 	d.Databases, err = settings.ParseDatabases(c.SumDB)
 	return err

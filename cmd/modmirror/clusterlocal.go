@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"modmirror/cmd/modmirror/local"
+	"modmirror/sumdb/own"
 )
 
 func clusterLocalCommand() *cobra.Command {
@@ -28,7 +29,11 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			if err := os.MkdirAll(l.Dir, 0o750); err != nil {
 				return fmt.Errorf("--dir: %w", err)
 			}
-			l.Token, l.Args, l.Out, l.TLS = filepath.Join(l.Dir, tokenName), args, cmd.OutOrStdout(), speaksTLS(args)
+			c := settingsOfNodes(args)
+			l.Token, l.Args, l.Out, l.TLS = filepath.Join(l.Dir, tokenName), args, cmd.OutOrStdout(), c.ListenCert != ""
+			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 { // the nodes report a wrong file
+				l.GOSUMDB = keys[len(keys)-1].Verifier
+			}
 			if err := ensureToken(l.Token); err != nil {
 				return err
 			}
@@ -41,10 +46,13 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 	return cmd
 }
 
-// speaksTLS reports whether a node that is started with args has a certificate for clients. If the settings are wrong, the node says so.
-func speaksTLS(args []string) bool {
+// settingsOfNodes returns the settings of a node that is started with args. If they are wrong, it returns none, and the node says why.
+func settingsOfNodes(args []string) config {
 	var c config
 	cmd := &cobra.Command{}
 	c.flags(cmd.Flags())
-	return cmd.ParseFlags(args) == nil && loadSettings(cmd) == nil && c.ListenCert != ""
+	if cmd.ParseFlags(args) != nil || loadSettings(cmd) != nil {
+		return config{}
+	}
+	return c
 }

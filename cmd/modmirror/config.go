@@ -123,6 +123,9 @@ func unknownVariables(root *cobra.Command, environ []string) (names []string) {
 
 // validate finds what is wrong with c before anything is opened.
 func (c *config) validate() error {
+	if err := c.OwnSumDB.validate(); err != nil {
+		return err
+	}
 	if c.Listen == "" {
 		return usageError("--listen: want an address such as localhost:3000")
 	}

@@ -19,7 +19,7 @@ var importedBy = map[string][]string{
 	"cmd/modmirror/doctor":      {"cmd/modmirror"},
 	"cmd/modmirror/dist":        {"cmd/modmirror"},
 	"cmd/modmirror/help":        {"cmd/modmirror", "cmd/modmirror/dist"},
-	"cmd/modmirror/local":       {"cmd/modmirror", "cmd/modmirror/running"},
+	"cmd/modmirror/local":       {"cmd/modmirror", "cmd/modmirror/running", "cmd/modmirror/terminal"},
 	"cmd/modmirror/movein":      {"cmd/modmirror"},
 	"cmd/modmirror/policyapi":   {"cmd/modmirror"},
 	"cmd/modmirror/prefix":      {"cmd/modmirror"},

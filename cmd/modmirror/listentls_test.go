@@ -115,8 +115,8 @@ func TestSpeaksTLS(t *testing.T) {
 		{[]string{"--config", file}, true},
 		{[]string{"--no-such-flag"}, false},
 	} {
-		if got := speaksTLS(c.args); got != c.want {
-			t.Errorf("speaksTLS(%q) = %v, want %v", c.args, got, c.want)
+		if got := settingsOfNodes(c.args).ListenCert != ""; got != c.want {
+			t.Errorf("TLS with %q = %v, want %v", c.args, got, c.want)
 		}
 	}
 }

@@ -64,6 +64,7 @@ type node struct {
 	tiles     []*sumdb.TileStore
 	set       *sumdb.Set
 	ownSumDB  *own.DB
+	signing   own.Monitor // of ownSumDB
 	mirror    *mirror.Mirror
 	access    *access.Access // who may read private modules
 	follower  *feed.Follower // nil: no other mirror is followed
@@ -264,7 +265,7 @@ func (n *node) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Manifest(ctx, m); err == nil && mirror.IsUnlisted(n.modules, man) {
 		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist) // as ProofOf says it
 	}
-	return sumdb.ProofOf(ctx, n.replica, m)
+	return sumdb.FullProofOf(ctx, n.replica, replicate.OwnOf(n.replica), m)
 }
 
 // entryOf returns the pattern of the private entry of a module path; "": the module is public.
@@ -342,7 +343,7 @@ func (n *node) openMirror() error {
 			return client
 		}
 	}
-	pages.Who = n.tracing.Page
+	pages.Who, pages.GOSUMDB = n.tracing.Page, n.gosumdb
 	n.pages, err = statuspage.New(pages)
 	if err != nil {
 		return err
@@ -443,6 +444,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Go(func() error { return n.mirror.Garbage().Run(ctx) })
 	g.Go(func() error { n.policy.Run(ctx, n.replica.Wake); return nil })
 	g.Go(func() error { n.ownSumDB.Run(ctx); return nil })
+	g.Go(func() error { n.signing.Run(ctx); return nil })
 	g.Go(func() error { n.limiter.Run(ctx); return nil })
 	g.Go(func() error { n.eraser.Run(ctx); return nil })
 	g.Go(func() error { return n.mirror.Keeper().Run(ctx) })

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"path/filepath"
+	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -24,6 +28,19 @@ type ownSumDBConfig struct {
 func (c *ownSumDBConfig) flags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.KeyFiles, "own-sumdb-key-file", nil, "sign the own checksum database with the key in this `file`, from modmirror sumdb key; repeatable")
 	fs.StringSliceVar(&c.Witnesses, "own-sumdb-witness", nil, "`\"KEY URL\"` of a witness; most witnesses must cosign each head; repeatable")
+}
+
+// validate checks the values, without reading a file.
+func (c *ownSumDBConfig) validate() error {
+	for _, file := range c.KeyFiles {
+		if file == "" || strings.Contains(file, "PRIVATE+KEY+") { // errors about a file repeat its name
+			return usageError("--own-sumdb-key-file: want the name of a file from modmirror sumdb key, not its contents or an empty text")
+		}
+	}
+	if _, err := witness.ParseSpecs(c.Witnesses); err != nil {
+		return usageError("--own-sumdb-witness: %v", err)
+	}
+	return nil
 }
 
 // read returns the keys and the witnesses. databases is the value of --sumdb.
@@ -55,9 +72,36 @@ func (n *node) openOwnSumDB() error {
 	c.Witnesses = witness.New(witness.Config{Witnesses: witnesses, Transport: n.outside.upstream, UserAgent: "modmirror/" + buildVersion(), Log: n.log, Metrics: n.metrics})
 	n.closers.add(c.Witnesses.Close)
 	c.Catalog, c.Node, c.Sync, c.Commit = replicate.OwnOf(n.replica), n.replica, n.raft.Sync, n.set.Commit
-	c.Alarm, c.Log = n.activity.Alarm, n.log
+	var files []string
+	for _, key := range c.Keys {
+		if key.File, err = filepath.Abs(key.File); err != nil { // a short name could also be a word of a message
+			return err
+		}
+		files = append(files, key.File, "(key file)")
+	}
+	hide := strings.NewReplacer(files...).Replace // /status and the page are public
+	c.Log = n.log
+	c.Alarm = func(format string, args ...any) { n.activity.Alarm("%s", hide(fmt.Sprintf(format, args...))) }
 	n.ownSumDB = own.New(c)
-	return nil
+	n.signing.Read = func(ctx context.Context) (*own.Status, error) {
+		st, err := n.ownSumDB.Status(ctx)
+		if st != nil {
+			for i, name := range st.Names {
+				st.Names[i].Problem = artifact.PublicText(errors.New(hide(name.Problem)), artifact.MaxPlainText)
+			}
+		}
+		return st, err
+	}
+	return n.metrics.Register(&n.signing)
+}
+
+// gosumdb returns the GOSUMDB for new clients; "": they keep the default.
+func (n *node) gosumdb(ctx context.Context) string {
+	st, _ := n.ownSumDB.Status(ctx) // the page shows a damaged catalog in its state
+	if st == nil {
+		return ""
+	}
+	return st.GOSUMDB
 }
 
 // handleRetire ends a name for modmirror sumdb retire.

@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/gate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
+	"modmirror/sumdb/own"
 )
 
 // pageSource is a node as the pages for people show it. They are open to whoever can use the mirror, so that no addresses
@@ -53,6 +54,11 @@ func (s pageSource) Cluster(ctx context.Context) statuspage.Cluster {
 		}
 		c.Problems = append(c.Problems, public(p))
 	}
+	if st, _ := s.n.signing.Status(ctx); st != nil { // the catalog reports its own damage
+		for _, name := range st.Names {
+			addOwnName(&c, name)
+		}
+	}
 	now, complete := time.Now(), make(map[string]time.Time)
 	for _, z := range v.Zones {
 		complete[z.Zone] = z.Complete
@@ -77,6 +83,25 @@ func (s pageSource) Cluster(ctx context.Context) statuspage.Cluster {
 		})
 	}
 	return c
+}
+
+// addOwnName shows a name of the own checksum database, and its problems.
+func addOwnName(c *statuspage.Cluster, n own.NameStatus) {
+	row := statuspage.OwnName{Name: n.Name, Says: n.State, Signed: n.Signed}
+	if n.State != own.Active {
+		row.State = statuspage.Note
+	}
+	for _, problem := range []string{n.Problem, n.Advice} {
+		if problem != "" {
+			row.State = statuspage.Warn
+			c.Problems = append(c.Problems, "checksum database "+n.Name+": "+problem)
+		}
+	}
+	for _, key := range n.Witnesses {
+		name, _, _ := strings.Cut(key, "+")
+		row.Witnesses = append(row.Witnesses, name)
+	}
+	c.OwnNames = append(c.OwnNames, row)
 }
 
 // cardOf is a member as the map shows it. Numbers are as coarse as they are shown, so that nothing seems to change that nobody sees.

@@ -56,7 +56,7 @@ func (n *node) status(ctx context.Context) terminal.Status {
 		out.Evidence = n.evidenceOf(st.Name)
 		s.Databases = append(s.Databases, out)
 	}
-	if s.OwnSumDB, err = n.ownSumDB.Status(ctx); err != nil {
+	if s.OwnSumDB, err = n.signing.Status(ctx); err != nil {
 		s.Ready = verdict(err)
 	}
 	return s

@@ -32,6 +32,10 @@ type NameStatus struct {
 	Lookups int64  `json:"lookups"` // on this node, since its start
 
 	Witnesses []string `json:"witnesses,omitempty"`
+
+	// Only a [Monitor] sets these.
+	Stalled bool   `json:"stalled,omitempty"` // it is active, but records stay unsigned
+	Advice  string `json:"advice,omitempty"`  // what the operator and the clients must do
 }
 
 // Status returns nil if the log has no name, and this node no key.

@@ -71,6 +71,7 @@ type RestoreReport struct {
 	Tokens   []RestoredToken `json:"tokens,omitempty"`   // that are valid again
 	Allowed  []string        `json:"allowed,omitempty"`  // removed versions that are served again
 	Policy   int64           `json:"policy,omitzero"`    // version of the replaced policy, if the backup has another text
+	OwnSumDB Inherited       `json:"ownSumDB,omitempty"`
 	Checked  FsckReport      `json:"checked"`
 	Copy     float64         `json:"copySeconds"`  // to copy everything
 	Verify   float64         `json:"checkSeconds"` // to check everything
@@ -86,6 +87,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	}
 	r.printTokens(w)
 	r.printRemovals(w)
+	r.OwnSumDB.Print(w)
 	if r.Replaced != "" {
 		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
 	}
@@ -145,6 +147,9 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 	if err := r.fill(ctx, src, work, c, began); err != nil {
 		return fmt.Errorf("%w; the partial restore is in %s, and no mirror starts on it", err, r.Dir)
+	}
+	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
+		return err
 	}
 	r.listRemovals(ctx, c, note)
 	if err := errors.Join(r.listTokens(ctx, c, note), c.Close()); err != nil {

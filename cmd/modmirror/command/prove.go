@@ -28,11 +28,14 @@ func Prove() *cobra.Command {
 inclusion proof. Then verify the evidence with the public key of --sumdb alone, without trusting the
 mirror or the network.
 
-Records of private modules are in the cluster's own log, which is not signed. For them, the command
-prints the root of that log. If --sumdb is on the command line, private versions count as not
-proven.`,
-		Example: `  modmirror prove golang.org/x/mod@v0.20.0`,
-		Args:    cobra.ExactArgs(1),
+If the mirror has an own checksum database, the command also prints the record, proof, signed head
+and checkpoint from there. To pin its key, give --sumdb the clients' GOSUMDB. Without that database,
+a private version gets only the unsigned root of the cluster's own log.
+
+If --sumdb is on the command line, the command fails unless one of its keys vouches for the version.`,
+		Example: `  modmirror prove golang.org/x/mod@v0.20.0
+  modmirror prove git.example.com/lib@v1.2.0 --sumdb "$(go env GOSUMDB)"`,
+		Args: cobra.ExactArgs(1),
 	}
 	server := control.ServerFlags(cmd)
 	cmd.Flags().StringVar(&server.DataDir, "data-dir", "", "data `directory` of a running or stopped node on this machine")
@@ -60,22 +63,11 @@ proven.`,
 		if err != nil {
 			return err
 		}
-		var key note.Verifier
-		isOwn := p.IsOwn() && !pinned
-		if isOwn {
-			err = p.CheckOwn(m)
-		} else {
-			key, err = p.Check(m, keys)
-		}
-		switch {
-		case err != nil:
+		verdict, err := p.Verify(m, keys, pinned)
+		if err != nil {
 			return fmt.Errorf("NOT PROVEN: %w", err)
-		case asJSON:
-			return terminal.PrintJSON(cmd.OutOrStdout(), p)
-		case isOwn:
-			return p.PrintOwn(cmd.OutOrStdout())
 		}
-		return p.Print(cmd.OutOrStdout(), key)
+		return terminal.PrintReport(cmd.OutOrStdout(), asJSON, verdict)
 	}
 	return cmd
 }
@@ -131,5 +123,5 @@ func proofFromDir(ctx context.Context, dir string, m module.Version) (sumdb.Proo
 		return sumdb.Proof{}, err
 	}
 	defer c.Close()
-	return sumdb.ProofOf(ctx, c, m)
+	return sumdb.FullProofOf(ctx, c, c.Own(), m)
 }

@@ -124,6 +124,7 @@ func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem remain
 		return err
 	}
 	fmt.Fprintf(out, "done: cluster %s continues as cluster %s, and %s is its only voter; start it with its usual settings\n", rem.Cluster, now, cluster.NameOf(rem.Node))
+	rem.OwnSumDB.Print(out)
 	if len(rem.Missing) > 0 {
 		fmt.Fprintf(out, "missing here, see above: %s; after its start, the node fetches them from the upstream and verifies them\n", terminal.Count(len(rem.Missing), "published blob"))
 	}
@@ -135,6 +136,8 @@ type remains struct {
 	replicate.Remains
 	Blobs   int           `json:"blobs"`   // that it should have
 	Missing []missingBlob `json:"missing"` // of these
+
+	OwnSumDB backup.Inherited `json:"ownSumDB,omitempty"`
 }
 
 // missingBlob is one that is published, and not here.
@@ -149,6 +152,9 @@ type missingBlob struct {
 // remainsOf looks which blobs are here, by name and size; fsck reads them.
 func remainsOf(ctx context.Context, dir string, v *replicate.Survivor) (rem remains, err error) {
 	if rem.Remains, err = v.Remains(); err != nil {
+		return rem, err
+	}
+	if rem.OwnSumDB, err = backup.InheritedFrom(ctx, v.Own()); err != nil {
 		return rem, err
 	}
 	store, err := store.OpenReadOnly(dir)
@@ -239,6 +245,9 @@ func (r remains) announce(w io.Writer) {
   gone   %s: never start them with their old data again: they would form a second cluster
   lost   committed changes that this node never received
 `, strings.Join(names, ", "))
+	for _, n := range r.OwnSumDB {
+		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n", n.Name)
+	}
 	if voters := r.voters(); voters < 3 {
 		fmt.Fprintf(w, "  note   there are only %d voters: without the other one, a survivor cannot know what was committed\n", voters)
 	}

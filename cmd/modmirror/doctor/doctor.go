@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/upstream"
 	"modmirror/sumdb"
+	"modmirror/sumdb/witness"
 )
 
 // Config is the settings of the node to check. They are valid.
@@ -33,6 +34,9 @@ type Config struct {
 	Databases []sumdb.Spec
 	Private   settings.Private
 	Network   upstream.Config // Run sets its directory for git
+
+	KeyFiles  []string // of the own checksum database
+	Witnesses []witness.Spec
 
 	DataDir string
 	LowDisk settings.Threshold
@@ -71,7 +75,7 @@ type Finding struct {
 }
 
 // checks are the values of Finding.Check, in the order of a report.
-var checks = []string{"dns", "tls", "upstream", "sumdb", "git", "private", "disk", "clock", "node", "peers"}
+var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "disk", "clock", "node", "peers"}
 
 // Report is all results.
 type Report []Finding
@@ -120,7 +124,7 @@ func Run(ctx context.Context, c Config) Report {
 	c.Network.Git.Dir = dir
 	e := &exam{Config: c}
 	var wg sync.WaitGroup
-	for _, check := range []func(context.Context){e.sources, e.disk, e.node, e.peers} {
+	for _, check := range []func(context.Context){e.sources, e.ownSumDB, e.disk, e.node, e.peers} {
 		wg.Go(func() { check(ctx) })
 	}
 	wg.Wait()
@@ -137,11 +141,12 @@ func Run(ctx context.Context, c Config) Report {
 
 // notChecked says why a check has no finding.
 var notChecked = map[string]string{
-	"dns":     "no host name of an upstream was looked up",
-	"tls":     "no HTTPS connection was made, and no certificate is configured",
-	"private": "this node fetches no private modules",
-	"clock":   "no upstream or peer reported its time",
-	"peers":   "no other node is known",
+	"dns":       "no host name of an upstream was looked up",
+	"tls":       "no HTTPS connection was made, and no certificate is configured",
+	"private":   "this node fetches no private modules",
+	"own-sumdb": "this node has no signing key",
+	"clock":     "no upstream or peer reported its time",
+	"peers":     "no other node is known",
 }
 
 // add records a finding. Its detail may quote a remote host, so it is made safe for a terminal.

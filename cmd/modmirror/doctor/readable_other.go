@@ -3,3 +3,5 @@
 package doctor
 
 func (e *exam) readable() {}
+
+func (e *exam) mayWrite(string) bool { return true }

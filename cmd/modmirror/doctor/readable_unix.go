@@ -38,15 +38,35 @@ func closedTo(uid string, groups []string, file string) string {
 		if err != nil {
 			return ""
 		}
-		switch st := info.Sys().(*syscall.Stat_t); {
-		case uid == strconv.Itoa(int(st.Uid)):
-			need <<= 6
-		case slices.Contains(groups, strconv.Itoa(int(st.Gid))):
-			need <<= 3
-		}
-		if info.Mode()&need == 0 {
+		if !allows(info, uid, groups, need) {
 			return path
 		}
 	}
 	return ""
+}
+
+// allows reports whether the mode of a file gives a user a right, which is one of the three lowest bits.
+func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) bool {
+	switch st := info.Sys().(*syscall.Stat_t); {
+	case uid == strconv.Itoa(int(st.Uid)):
+		need <<= 6
+	case slices.Contains(groups, strconv.Itoa(int(st.Gid))):
+		need <<= 3
+	}
+	return info.Mode()&need != 0
+}
+
+// mayWrite reports whether this process, and the service's user if it is known, may write a file or directory.
+func (e *exam) mayWrite(path string) bool {
+	const write = 0o2
+	info, err := os.Stat(path)
+	if err != nil || syscall.Access(path, write) != nil {
+		return false
+	}
+	u, err := user.Lookup(e.User)
+	if e.User == "" || err != nil {
+		return true
+	}
+	groups, _ := u.GroupIds() // as in readable
+	return allows(info, u.Uid, append(groups, u.Gid), write)
 }

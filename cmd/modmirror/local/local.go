@@ -31,6 +31,8 @@ type Cluster struct {
 	TLS   bool      // the nodes speak TLS with clients
 	Out   io.Writer // of what the nodes print
 
+	GOSUMDB string // of the own checksum database; "": there is none
+
 	out *lines
 }
 
@@ -155,6 +157,9 @@ func (l *Cluster) introduce(pids []int) {
 		fmt.Fprintf(&b, "  %s  %s  process %d\n", l.name(i), urls[i], pid)
 	}
 	fmt.Fprintf(&b, "Clients:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
+	if l.GOSUMDB != "" { // "none" also overrides go env -w, and a trial should change no lasting setting
+		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", Quote([]string{l.GOSUMDB}))
+	}
 	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n", os.Args[0], l.peer(0), l.Token)
 	fmt.Fprintf(&b, "Kill a node, and see that the others keep serving:\n  kill -9 %d\n", pids[0])
 	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)

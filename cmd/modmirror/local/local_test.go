@@ -35,3 +35,13 @@ func TestPrefixedLines(t *testing.T) {
 		t.Errorf("wrote %q, want %q", b.String(), want)
 	}
 }
+
+func TestIntroductionNamesGOSUMDB(t *testing.T) {
+	for _, key := range []string{"", "sum.example.com+01234567+AB/c"} {
+		var b strings.Builder
+		(&Cluster{GOSUMDB: key, out: &lines{w: &b}}).introduce([]int{1})
+		if got := strings.Contains(b.String(), "export GOSUMDB="+key); got != (key != "") {
+			t.Errorf("with the key %q:\n%s", key, &b)
+		}
+	}
+}

@@ -30,6 +30,9 @@ type Config struct {
 	// client is held to that.
 	Client func(*http.Request) netip.Addr
 
+	// GOSUMDB returns the key of the own checksum database. nil or "": clients keep their default.
+	GOSUMDB func(context.Context) string
+
 	// Who checks the login of a request and answers its query of the ledger, within the rights of the client. nil: there is no /who.
 	Who func(*http.Request) (ledger.Answer, error)
 }
@@ -56,6 +59,9 @@ func New(c Config) (*Page, error) {
 	}
 	if c.Private == nil {
 		c.Private = func(string) bool { return false }
+	}
+	if c.GOSUMDB == nil {
+		c.GOSUMDB = func(context.Context) string { return "" }
 	}
 	if c.Streams <= 0 {
 		c.Streams = 64
@@ -130,8 +136,7 @@ func (p *Page) frame(r *http.Request, title string) frame {
 // home is the data of the first page.
 type home struct {
 	frame
-	Setup  []string
-	Undo   string
+	Setup  setup
 	Login  bool
 	Live   live
 	Recent recent
@@ -162,7 +167,7 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) error {
 	}
 	f := p.frame(r, "")
 	f.Title = "modmirror at " + f.Host
-	return p.send(w, r, http.StatusOK, "home", home{frame: f, Setup: p.setupLines(r), Undo: p.undo(), Login: p.config.Login, Live: live{f.Now, c}, Recent: recent{f.Root, f.Now, p.events()}})
+	return p.send(w, r, http.StatusOK, "home", home{frame: f, Setup: p.setup(r), Login: p.config.Login, Live: live{f.Now, c}, Recent: recent{f.Root, f.Now, p.events()}})
 }
 
 // maxEvents is how many events a page has.

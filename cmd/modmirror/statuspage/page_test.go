@@ -83,7 +83,7 @@ func TestSetup(t *testing.T) {
 	}
 	r := httptest.NewRequest("GET", "https://mirror.corp/", nil)
 	r.TLS = &tls.ConnectionState{}
-	if got := newPage(t, newFake()).setupLines(r); !slices.Equal(got, []string{"go env -w GOPROXY=https://mirror.corp"}) {
+	if got := newPage(t, newFake()).setup(r).Lines; !slices.Equal(got, []string{"go env -w GOPROXY=https://mirror.corp"}) {
 		t.Errorf("over TLS: %s", got)
 	}
 	r.Host = ""
@@ -103,7 +103,7 @@ func TestSetupForPrivateModules(t *testing.T) {
 	} {
 		p := newPage(t, newFake(), func(c *Config) { c.Served, c.Login = strings.Split(tt.served, ","), true })
 		want := []string{"go env -w GOPROXY=https://mirror.corp:3000 " + tt.want + " GONOPROXY=none", `echo "machine mirror.corp:3000 login token password YOUR-TOKEN" >> ~/.netrc`}
-		if got := p.setupLines(r); !slices.Equal(got, want) {
+		if got := p.setup(r).Lines; !slices.Equal(got, want) {
 			t.Errorf("%q: %q, want %q", tt.served, got, want)
 		}
 		if got := p.setupText(r); !strings.Contains(got, want[1]) || !strings.Contains(got, "go env -u GOPROXY GONOSUMDB GONOPROXY") {

@@ -5,34 +5,36 @@ import (
 	"strings"
 )
 
-// setupLines are the commands that make a go command use the mirror at the address where r came in. There is no "direct" at the end: what
-// the mirror refuses must not be fetched around it. No checksum database knows private modules. GONOPROXY overrides a GOPRIVATE of earlier
-// days, with which the go command would go around the mirror.
-func (p *Page) setupLines(r *http.Request) []string {
-	a := addressOf(r)
-	line := "go env -w GOPROXY=" + a.String()
-	if len(p.config.Served) > 0 {
-		line += " GONOSUMDB=" + quote(strings.Join(p.config.Served, ",")) + " GONOPROXY=none"
-	}
-	lines := []string{line}
-	if p.config.Login { // the go command wants the port here if GOPROXY has one
-		lines = append(lines, `echo "machine `+a.Host+` login token password YOUR-TOKEN" >> ~/.netrc`)
-	}
-	return lines
+// setup is the commands that make a go command use the mirror.
+type setup struct {
+	Lines []string
+	Undo  string
+	Note  string // about the own checksum database; "": there is none
 }
 
-// undo makes a go command do what it did before.
-func (p *Page) undo() string {
-	if len(p.config.Served) > 0 {
-		return "go env -u GOPROXY GONOSUMDB GONOPROXY"
+// setup returns the commands for the address where r came in. GOPROXY has no "direct" at the end: what the mirror refuses must not be
+// fetched around it. A remaining GOPRIVATE would bypass the mirror, so it is removed or overridden.
+func (p *Page) setup(r *http.Request) setup {
+	a := addressOf(r)
+	s := setup{Lines: []string{"go env -w GOPROXY=" + a.String()}, Undo: "go env -u GOPROXY"}
+	if key := p.config.GOSUMDB(r.Context()); key != "" {
+		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
+		s.Undo += " GOSUMDB"
+		s.Note = "Also remove these variables from shell profiles and CI settings: there they override go env, and can silently bypass the mirror and its verification."
+	} else if len(p.config.Served) > 0 { // no public checksum database knows private modules
+		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(p.config.Served, ",")) + " GONOPROXY=none"
+		s.Undo += " GONOSUMDB GONOPROXY"
 	}
-	return "go env -u GOPROXY"
+	if p.config.Login { // the go command wants the port here if GOPROXY has one
+		s.Lines = append(s.Lines, `echo "machine `+a.Host+` login token password YOUR-TOKEN" >> ~/.netrc`)
+	}
+	return s
 }
 
 // quote returns s as one word of a shell.
 func quote(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~", r)
+		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+", r)
 	}) {
 		return s
 	}
@@ -43,10 +45,14 @@ func quote(s string) string {
 func (p *Page) setupText(r *http.Request) string {
 	var b strings.Builder
 	b.WriteString("modmirror: a Go module mirror that verifies. To use it:\n\n")
-	for _, line := range p.setupLines(r) {
+	s := p.setup(r)
+	for _, line := range s.Lines {
 		b.WriteString("\t" + line + "\n")
 	}
-	b.WriteString("\nTo undo: " + p.undo() + "\n")
+	if s.Note != "" {
+		b.WriteString("\n" + s.Note + "\n")
+	}
+	b.WriteString("\nTo undo: " + s.Undo + "\n")
 	return b.String()
 }
 

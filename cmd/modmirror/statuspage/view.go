@@ -53,6 +53,16 @@ type Cluster struct {
 	Writes   string // why this node takes no new artifacts; "": it does
 	Problems []string
 	Zones    []Zone
+	OwnNames []OwnName
+}
+
+// OwnName is a name of the own checksum database.
+type OwnName struct {
+	Name      string
+	State     State
+	Says      string   // the state in a word
+	Signed    int64    // records
+	Witnesses []string // their names
 }
 
 // Zone is the nodes of one datacenter or rack.

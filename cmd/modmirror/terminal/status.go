@@ -102,6 +102,7 @@ func (s Status) Print(w io.Writer) error {
 		row("", "private %s: %s", match, map[bool]string{false: "ok", true: "its upstream does not answer"}[s.Private[match]])
 	}
 	row("node", "%s, %s, term %d, applied %d", s.Node.ID, s.Node.Role, s.Node.Term, s.Node.Applied)
+	row("cluster", "%s", cmp.Or(s.Node.Cluster, Unknown))
 	row("leader", "%s", cmp.Or(s.Node.Leader, "none: nothing new can be committed"))
 	row("catalog", "%d module versions, root %d:%s, %d conflicts, %s + log %s", s.Node.Manifests, s.Node.Seq, s.Node.Root, s.Node.Conflicts, disk.Size(s.Node.CatalogBytes), disk.Size(s.Node.LogBytes))
 	printDisk(s.Disk, row)
@@ -113,8 +114,13 @@ func (s Status) Print(w io.Writer) error {
 		db.print(row)
 	}
 	if l := s.Node.OwnLog; l != nil {
-		row("own log", "%s: %s of private modules, root %s", l.Name, Count(int(l.Size), "record"), l.Root)
+		records := Count(int(l.Size), "record")
+		if s.OwnSumDB == nil {
+			records += " of private modules"
+		}
+		row("own log", "%s: %s, root %s", l.Name, records, l.Root)
 	}
+	printOwnSumDB(s.OwnSumDB, row)
 	return tw.Flush()
 }
 

@@ -1,0 +1,46 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"modmirror/replicate/catalog"
+)
+
+// InheritedName is a name of the own checksum database that a restored or recovered cluster may not simply continue.
+type InheritedName struct {
+	Name      string `json:"name"`
+	Signed    int64  `json:"signed"` // records in its last head
+	Witnessed bool   `json:"witnessed"`
+}
+
+// Inherited is all such names.
+type Inherited []InheritedName
+
+// InheritedFrom returns the names of a catalog that are not retired.
+func InheritedFrom(ctx context.Context, log catalog.Own) (all Inherited, err error) {
+	names, err := log.Names(ctx)
+	for _, n := range names {
+		if !n.Retired {
+			all = append(all, InheritedName{n.Name, n.Tree.N, len(n.Witnesses) > 0})
+		}
+	}
+	return all, err
+}
+
+// Print says what the operator and the clients must change.
+func (all Inherited) Print(w io.Writer) {
+	for _, n := range all {
+		if n.Witnessed {
+			fmt.Fprintf(w, "! the own checksum database %s continues only if its witnesses know no newer head; see modmirror status after the start\n", n.Name)
+		} else {
+			fmt.Fprintf(w, "! the own checksum database %s ends, because clients may have heads that this data lacks\n", n.Name)
+		}
+	}
+	if len(all) > 0 {
+		fmt.Fprint(w, `  if a name ends: create a key with a new name (modmirror sumdb key NAME FILE), and put it in --own-sumdb-key-file
+  then every client must run go env -w GOSUMDB=VALUE with the new value; see docs/own-sumdb.md
+`)
+	}
+}

@@ -1,0 +1,67 @@
+package own
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+)
+
+// Monitor adds to the status of a DB what operators and clients must do. No signer reports a lost key, so it watches for records that
+// stay unsigned.
+type Monitor struct {
+	Read func(context.Context) (*Status, error) // as [DB.Status]
+
+	overdue atomic.Int64 // this many records are older than stallTime
+}
+
+// stallTime is how long a record may be unsigned. It outlasts an election.
+const stallTime = 5 * time.Second
+
+// Run notes the age of records until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	for ctx.Err() == nil {
+		st, _ := m.Read(ctx) // Status reports the error
+		await(ctx, time.After(stallTime))
+		if st != nil && ctx.Err() == nil {
+			m.overdue.Store(st.Records)
+		}
+	}
+}
+
+// Status is Read with Stalled and Advice.
+func (m *Monitor) Status(ctx context.Context) (*Status, error) {
+	overdue := m.overdue.Load()
+	st, err := m.Read(ctx)
+	if st == nil {
+		return nil, err
+	}
+	working := ""
+	for i := range st.Names {
+		if n := &st.Names[i]; n.State == Active {
+			if n.Stalled = n.Signed < overdue; !n.Stalled {
+				working = n.Key
+			}
+		}
+	}
+	for i := range st.Names {
+		st.Names[i].Advice = st.Names[i].advice(working)
+	}
+	return st, nil
+}
+
+// advice says what to do about a name that gets no heads. working is the key of one that does, or "".
+func (n NameStatus) advice(working string) string {
+	change := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
+	if working != "" {
+		change = "the operator should retire it, and its clients must run: go env -w GOSUMDB=" + working
+	}
+	switch {
+	case n.State == Inherited && len(n.Witnesses) > 0:
+		return "after a restore or recovery, it waits for its witnesses to confirm its last head. If they do not, " + change
+	case n.State == Inherited:
+		return "it ended with a restore or recovery, and verifies no newer versions. Now " + change
+	case n.Stalled:
+		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + change
+	}
+	return ""
+}
