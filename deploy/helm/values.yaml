@@ -26,6 +26,7 @@ secrets:
   # Of type kubernetes.io/tls: the client port speaks HTTPS. A gateway in front then needs a BackendTLSPolicy.
   tls: ""
   # Mounted at /secrets, for tokens and keys that config refers to.
+  # It is read-only, so create a key for own-sumdb-key-file with --cluster: see docs/kubernetes.md.
   files: ""
 
 # How long a stopping pod lets downloads finish. With one replica, new requests fail during this time.

@@ -14,6 +14,36 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
             exp_annotations: {summary: "A checksum database has forked; new versions are refused", runbook_url: "docs/troubleshooting.md#a-checksum-database-has-forked"}
+  - name: "one name stays unsigned, and one node has missed a head of another"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="a:3000", name="sum.example.com"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="b:3000", name="sum.example.com"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="a:3000", name="sum2.example.com"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="b:3000", name="sum2.example.com"}', values: "0x30"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: ModmirrorOwnSumDBUnsigned, exp_alerts: []}
+      - eval_time: 20m
+        alertname: ModmirrorOwnSumDBUnsigned
+        exp_alerts:
+          - exp_labels: {job: "modmirror", name: "sum.example.com", severity: "critical"}
+            exp_annotations: {summary: "New records of sum.example.com stay unsigned", runbook_url: "docs/own-sumdb.md#faults"}
+  - name: "an inherited name, a refused key and a working one"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_own_sumdb_state{job="modmirror", instance="a:3000", name="sum.example.com", state="inherited"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_signer_failing{job="modmirror", instance="a:3000", name="sum2.example.com"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_signer_failing{job="modmirror", instance="a:3000", name="sum3.example.com"}', values: "0x30"}
+      - {series: 'modmirror_own_sumdb_state{job="modmirror", instance="a:3000", name="sum3.example.com", state="active"}', values: "1x30"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: ModmirrorOwnSumDBKeyUnusable, exp_alerts: []}
+      - eval_time: 20m
+        alertname: ModmirrorOwnSumDBKeyUnusable
+        exp_alerts:
+          - exp_labels: {job: "modmirror", name: "sum.example.com", severity: "warning"}
+            exp_annotations: {summary: "A node cannot sign as sum.example.com", runbook_url: "docs/own-sumdb.md#faults"}
+          - exp_labels: {job: "modmirror", name: "sum2.example.com", severity: "warning"}
+            exp_annotations: {summary: "A node cannot sign as sum2.example.com", runbook_url: "docs/own-sumdb.md#faults"}
   - name: "a conflict, an hour after and later"
     interval: 1m
     input_series:
@@ -940,6 +970,8 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorFeedRefused, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorForked, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorGarbageNotCollected, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorOwnSumDBKeyUnusable, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorOwnSumDBUnsigned, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorPolicyOutdated, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorAdvisoryFeedFailing, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorLedgerIncomplete, exp_alerts: []}

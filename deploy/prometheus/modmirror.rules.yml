@@ -10,6 +10,22 @@ groups:
         annotations:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
+      # The key, the quorum or most witnesses are missing. Clients with this GOSUMDB get 503 for new versions.
+      - alert: ModmirrorOwnSumDBUnsigned
+        expr: min by (job, name) (modmirror_own_sumdb_stalled) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "New records of {{ $labels.name }} stay unsigned"
+          runbook_url: docs/own-sumdb.md#faults
+      # A node may not use its key, or a restore or recovery has ended the name. Retire such a name when its clients have moved.
+      - alert: ModmirrorOwnSumDBKeyUnusable
+        expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A node cannot sign as {{ $labels.name }}"
+          runbook_url: docs/own-sumdb.md#faults
       # A database has two records for one version, or two databases disagree.
       - alert: ModmirrorConflict
         expr: max by (job) (delta(modmirror_replicate_conflicts[1h])) > 0
