@@ -72,14 +72,14 @@ func (n *node) openOwnSumDB() error {
 	c.Witnesses = witness.New(witness.Config{Witnesses: witnesses, Transport: n.outside.upstream, UserAgent: "modmirror/" + buildVersion(), Log: n.log, Metrics: n.metrics})
 	n.closers.add(c.Witnesses.Close)
 	c.Catalog, c.Node, c.Sync, c.Commit = replicate.OwnOf(n.replica), n.replica, n.raft.Sync, n.set.Commit
-	var files []string
+	hidden := []string{": " + artifact.ErrRefused.Error(), ""} // it would suggest a bad module
 	for _, key := range c.Keys {
 		if key.File, err = filepath.Abs(key.File); err != nil { // a short name could also be a word of a message
 			return err
 		}
-		files = append(files, key.File, "(key file)")
+		hidden = append(hidden, key.File, "(key file)")
 	}
-	hide := strings.NewReplacer(files...).Replace // /status and the page are public
+	hide := strings.NewReplacer(hidden...).Replace // /status and the page are public
 	c.Log = n.log
 	c.Alarm = func(format string, args ...any) { n.activity.Alarm("%s", hide(fmt.Sprintf(format, args...))) }
 	n.ownSumDB = own.New(c)
@@ -119,7 +119,7 @@ func (n *node) handleRetire(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if st == nil {
-		return nil, fmt.Errorf("this mirror has no own checksum database: %w", artifact.ErrRefused)
+		return nil, errors.New("this mirror has no own checksum database")
 	}
 	var plan control.Retirement
 	for _, name := range st.Names {
@@ -131,9 +131,9 @@ func (n *node) handleRetire(r *http.Request) (any, error) {
 	}
 	switch {
 	case plan.Name.Name == "":
-		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names: %w", q.Name, artifact.ErrRefused)
+		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names", q.Name)
 	case plan.Name.State == own.Active && plan.Next == "" && !q.Force:
-		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force: %w", q.Name, artifact.ErrRefused)
+		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force", q.Name)
 	case q.DryRun:
 		return plan, nil
 	}

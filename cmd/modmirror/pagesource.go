@@ -91,11 +91,9 @@ func addOwnName(c *statuspage.Cluster, n own.NameStatus) {
 	if n.State != own.Active {
 		row.State = statuspage.Note
 	}
-	for _, problem := range []string{n.Problem, n.Advice} {
-		if problem != "" {
-			row.State = statuspage.Warn
-			c.Problems = append(c.Problems, "checksum database "+n.Name+": "+problem)
-		}
+	for _, problem := range n.Warnings() {
+		row.State = statuspage.Warn
+		c.Problems = append(c.Problems, "checksum database "+n.Name+": "+problem)
 	}
 	for _, key := range n.Witnesses {
 		name, _, _ := strings.Cut(key, "+")

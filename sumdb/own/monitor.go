@@ -49,6 +49,17 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 	return st, nil
 }
 
+// Warnings returns Problem and Advice for people.
+func (n NameStatus) Warnings() (all []string) {
+	if n.Problem != "" && (n.State != Inherited || len(n.Witnesses) > 0) { // else Advice says the same, and knows the next name
+		all = append(all, n.Problem)
+	}
+	if n.Advice != "" {
+		all = append(all, n.Advice)
+	}
+	return all
+}
+
 // advice says what to do about a name that gets no heads. working is the key of one that does, or "".
 func (n NameStatus) advice(working string) string {
 	change := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"

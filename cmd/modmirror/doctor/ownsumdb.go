@@ -109,8 +109,8 @@ func (e *exam) ownNames(ctx context.Context) {
 		return
 	}
 	for _, n := range st.OwnSumDB.Names {
-		if problem := cmp.Or(n.Problem, n.Advice); problem != "" {
-			e.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problem)
+		if problems := n.Warnings(); len(problems) > 0 {
+			e.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problems[0])
 		} else {
 			e.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, terminal.Count(int(n.Signed), "signed record"))
 		}

@@ -20,7 +20,7 @@ func (p *Page) setup(r *http.Request) setup {
 	if key := p.config.GOSUMDB(r.Context()); key != "" {
 		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
 		s.Undo += " GOSUMDB"
-		s.Note = "Also remove these variables from shell profiles and CI settings: there they override go env, and can silently bypass the mirror and its verification."
+		s.Note = "Also remove old values of these variables from shell profiles and CI settings: there they override go env, and can silently bypass the mirror and its verification."
 	} else if len(p.config.Served) > 0 { // no public checksum database knows private modules
 		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(p.config.Served, ",")) + " GONOPROXY=none"
 		s.Undo += " GONOSUMDB GONOPROXY"

@@ -21,11 +21,8 @@ func printOwnSumDB(st *own.Status, row func(name, format string, args ...any)) {
 		for _, w := range n.Witnesses {
 			row("", "witness %s", w)
 		}
-		if n.Problem != "" {
-			row("", "NOT SIGNED by this node: %s", n.Problem)
-		}
-		if n.Advice != "" {
-			row("", "ACTION NEEDED: %s", n.Advice)
+		for _, warning := range n.Warnings() {
+			row("", "PROBLEM: %s", warning)
 		}
 	}
 	if st.GOSUMDB == "" {
@@ -37,5 +34,5 @@ func printOwnSumDB(st *own.Status, row func(name, format string, args ...any)) {
 	}
 	row("clients", "go env -w GOSUMDB=%s", local.Quote([]string{st.GOSUMDB}))
 	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
-	row("", "also remove these four from shell profiles and CI settings, which override go env")
+	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
 }
