@@ -191,7 +191,7 @@ func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, bef
 		},
 	})
 	if errors.Is(err, witness.ErrAhead) {
-		return nil, fmt.Errorf("%v; if this cluster was restored, copied or rolled back, %s: %w", err, newName, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("witnesses are ahead: if this cluster was restored, copied or rolled back, %s (%v): %w", newName, err, artifact.ErrUnavailable)
 	}
 	return cosigned, err
 }

@@ -167,6 +167,9 @@ func (t *tally) describe() string {
 	parts := []string{fmt.Sprintf("%d of %d witnesses cosigned %s at %d records", len(t.keys(signed)), len(t.members), t.Name, t.Size)}
 	for i, a := range t.answers {
 		if a.outcome == pending {
+			if t.isAhead() { // Cosign need not have waited for it
+				continue
+			}
 			a.problem = silent
 		}
 		if a.outcome != signed {
