@@ -12,12 +12,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"modmirror/sumdb/own"
 )
 
 // TestReal is what `make real` runs: this project's own module graph and a toolchain, through a mirror with its default
 // settings, from the real upstream and the real checksum database; what the go command makes of a small project, next to
 // what it makes of it with that upstream itself; then the first again from the mirror's data, offline, with a client that
-// has nothing cached; then fsck.
+// has nothing cached; then fsck. Last, the downloads are repeated with an own checksum database.
 func TestReal(t *testing.T) {
 	bin := os.Getenv("MODMIRROR_REAL_BINARY")
 	if bin == "" {
@@ -32,7 +34,7 @@ func TestReal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { online.kill() }()
-	first := realClient(t, online.url)
+	first := realClient(t, online.url, "sum.golang.org")
 	realProject(t, online.url)
 	if err := online.stop(time.Minute); err != nil {
 		t.Fatalf("SIGTERM: %v", err)
@@ -43,13 +45,43 @@ func TestReal(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { offline.kill() }()
-	second := realClient(t, offline.url)
+	second := realClient(t, offline.url, "sum.golang.org")
 	if err := offline.stop(time.Minute); err != nil {
 		t.Fatalf("SIGTERM: %v", err)
 	}
 	if !bytes.Equal(first, second) {
 		t.Errorf("go.sum differs online and offline:\n%s\n\n%s", first, second)
 	}
+	realFsck(t, bin, data)
+	t.Run("own", func(t *testing.T) { realOwnSumDB(t, bin, first) })
+}
+
+// realOwnSumDB has a client verify the same with the own checksum database of an empty mirror, and again offline without the key.
+func realOwnSumDB(t *testing.T, bin string, want []byte) {
+	dir := t.TempDir()
+	data := filepath.Join(dir, "data")
+	key, err := own.CreateKey(companyName, filepath.Join(dir, "sumdb.key"), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, flag := range []string{"--own-sumdb-key-file=" + key.File, "--offline"} {
+		p, err := startProcess(bin, dir, filepath.Join(dir, "mirror.log"), os.Environ(), []string{"--data-dir", data, flag})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.kill)
+		if got := realClient(t, p.url, key.Verifier); !bytes.Equal(got, want) {
+			t.Errorf("go.sum with %s:\n%s\nwith the public database:\n%s", flag, got, want)
+		}
+		if err := p.stop(time.Minute); err != nil {
+			t.Fatalf("SIGTERM: %v", err)
+		}
+	}
+	realFsck(t, bin, data)
+}
+
+func realFsck(t *testing.T, bin, data string) {
+	t.Helper()
 	out, err := exec.Command(bin, "fsck", "--data-dir", data).CombinedOutput()
 	t.Logf("fsck: %s", out)
 	if err != nil {
@@ -57,13 +89,13 @@ func TestReal(t *testing.T) {
 	}
 }
 
-// realClient downloads what this project depends on and a toolchain, with empty caches and no setting but GOPROXY, and
+// realClient downloads what this project depends on and a toolchain, with empty caches and no setting but GOPROXY and GOSUMDB, and
 // returns the go.sum that this makes.
-func realClient(t *testing.T, proxy string) []byte {
+func realClient(t *testing.T, proxy, gosumdb string) []byte {
 	t.Helper()
 	dir := t.TempDir()
 	env := append(os.Environ(), "GOPROXY="+proxy, "GOPATH="+filepath.Join(dir, "gopath"), "GOMODCACHE="+filepath.Join(dir, "modcache"),
-		"GOENV=off", "GOFLAGS=-modcacherw", "GOSUMDB=sum.golang.org", "GONOSUMDB=", "GOPRIVATE=", "GOTOOLCHAIN=local")
+		"GOENV=off", "GOFLAGS=-modcacherw", "GOSUMDB="+gosumdb, "GONOSUMDB=", "GOPRIVATE=", "GOTOOLCHAIN=local")
 	mod, err := os.ReadFile(filepath.Join("..", "..", "go.mod"))
 	if err != nil {
 		t.Fatal(err)
