@@ -145,6 +145,8 @@ func (h *harness) try(ctx context.Context, m mutant) (red string, err error) {
 		return "", fmt.Errorf("does not build\n%s", out.tail())
 	case out.red == "":
 		return "", fmt.Errorf("SURVIVES: %s stay green; a test is missing", strings.Join(m.tests, ", "))
+	case slices.Contains(m.promises, "I13") && !strings.Contains(out.output.String(), "auditor: "+simForked):
+		return "", fmt.Errorf("%s fails, but the auditor has seen no fork\n%s", out.red, out.tail())
 	case out.ends != m.ends:
 		return "", fmt.Errorf("%s ends by %q, want %q (\"\" is an assertion)\n%s", out.red, out.ends, m.ends, out.tail())
 	}

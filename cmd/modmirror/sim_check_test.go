@@ -428,7 +428,7 @@ func (c *simChecker) committed(l *simLife, m module.Version, ref artifact.Ref) {
 	c.spread[ref.Digest] = true
 	sets, lost := slices.Clone(c.voterSet), slices.Clone(c.lostDisk)
 	c.mu.Unlock()
-	if seen || l.dead.Load() {
+	if seen || l.dead.Load() || c.sim.copied {
 		return
 	}
 	holds := map[string]bool{}

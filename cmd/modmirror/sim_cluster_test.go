@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,6 +39,9 @@ type sim struct {
 	token  string // file
 	loss   string // what nodes do without a quorum
 	short  bool   // they keep little of the log
+
+	witnesses []int // of the own checksum database, as indexes of source.witnesses
+	copied    bool  // data directories are restored or copied, so the simulated disks do not know which blobs are durable
 
 	voters int
 	nodes  []*simNode
@@ -135,13 +139,16 @@ func (n *simNode) args() []string {
 		join = append(join, o.ip+":3001")
 	}
 	args := []string{"--data-dir", n.data, "--node-id", n.label(), "--listen", n.ip + ":3000", "--peer-listen", n.ip + ":3001", "--advertise", n.ip + ":3001",
-		"--join", strings.Join(join, ","), "--cluster-token-file", n.sim.token, "--upstream", "http://" + simUpstream, "--sumdb", n.sim.source.main.Key(),
+		"--cluster-token-file", n.sim.token, "--upstream", "http://" + simUpstream, "--sumdb", n.sim.source.main.Key(),
 		"--zone", n.zone, "--role", n.role, "--voters", fmt.Sprint(n.sim.voters), "--on-quorum-loss", n.sim.loss,
 		"--client-wait", "40s", "--fetch-timeout", "40s", "--zip-timeout", "40s", "--lookup-timeout", "20s"}
-	if n.role == roleVoter {
+	if len(join) > 1 {
+		args = append(args, "--join", strings.Join(join, ","))
+	}
+	if len(join) > 1 && n.role == roleVoter {
 		args = append(args, "--bootstrap-expect", fmt.Sprint(n.sim.voters))
 	}
-	return append(args, n.extra...)
+	return slices.Concat(args, n.ownArgs(), n.extra)
 }
 
 // start starts a process on a machine that is down.

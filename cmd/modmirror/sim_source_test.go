@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -17,6 +18,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/sumdb/sumdbtest"
+	"modmirror/sumdb/witness/witnesstest"
 )
 
 // simKey is one artifact.
@@ -44,6 +46,8 @@ type simSource struct {
 	host *simHost
 	http *http.Server
 
+	witnesses []*witnesstest.Witness // at simWitnessPath; they stall and are down with the upstream
+
 	mu      sync.Mutex
 	rng     *rand.Rand      // guarded by mu, as all that follows
 	lying   float64         // how probable it is that an artifact is answered with a lie
@@ -65,9 +69,14 @@ func newSimSource(n *simNet, seed uint64) *simSource {
 	s := &simSource{up: mirrortest.New(), main: sumdbtest.New(simDatabase), host: n.host(simUpstream, "upstream"),
 		rng: rand.New(rand.NewPCG(seed, 3)), forked: map[string]bool{}, asked: map[string]int{}, paths: map[string]int{}, portal: map[string]int{}}
 	s.main.Grow(200)
+	for i := range 7 {
+		s.witnesses = append(s.witnesses, witnesstest.New(fmt.Sprintf("w%d.example.org", i)))
+	}
 	s.http = &http.Server{Handler: s}
 	return s
 }
+
+func simWitnessPath(i int) string { return fmt.Sprintf("/witness/%d/", i) }
 
 func (s *simSource) serve() error {
 	ln, err := s.host.Listen(simUpstream + ":80")
@@ -184,6 +193,7 @@ func (s *simSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.paths[r.URL.Path]++
 	s.mu.Unlock()
 	if stall {
+		io.Copy(io.Discard, r.Body) // the server notices a closed connection only after the body
 		<-r.Context().Done()
 		return
 	}
@@ -196,6 +206,12 @@ func (s *simSource) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if down {
 		http.Error(w, "down for maintenance", http.StatusServiceUnavailable)
 		return
+	}
+	for i, witness := range s.witnesses {
+		if strings.HasPrefix(r.URL.Path, simWitnessPath(i)) {
+			witness.ServeHTTP(w, r)
+			return
+		}
 	}
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/sumdb/"+simDatabase); ok {
 		db := s.main

@@ -28,6 +28,7 @@ import (
 //   - sim_cluster_test.go: machines and the lives of the nodes on them: crash, stop, start, another disk.
 //   - sim_fault_test.go: what happens, and how a cluster is brought back in the end.
 //   - sim_client_test.go: what is asked.
+//   - sim_own_test.go, sim_auditor_test.go: the own checksum database, and a client that keeps all its heads.
 //   - sim_check_test.go: what was promised. Each violation is called by the invariant that is broken:
 //
 // I1 what was answered as committed is served by every node in the end. I2 nodes with equally many leaves have the same root,
@@ -35,7 +36,8 @@ import (
 // of a node never shrinks, and all committed heads are of one history. I5 each 200 has bytes that the checksum database vouches
 // for. I6 when a blob is committed, a majority of the voters has it durably. I7 no blob with the right bytes is taken away that
 // any catalog names. I8 once all is healed, the cluster is whole in three minutes. I9 there is one cluster. I11 what is not
-// committed has no ETag. The answers for each artifact are the history of a register that is written once, for porcupine.
+// committed has no ETag. I13 the own checksum database has one history.
+// The answers for each artifact are the history of a register that is written once, for porcupine.
 //
 // What is not simulated: bbolt, whose files are on the real disk, where a crash leaves them as they are between two
 // transactions; the files of tiles, and node.json, likewise; the kernel; the port of the clients,
@@ -112,6 +114,7 @@ func (s *sim) run() {
 	s.check.verifier = v
 	s.trace.add("sim", "seed %d: %d voters and %d replicas, without a quorum: %s, short log: %v", s.seed, s.voters, len(s.nodes)-s.voters, s.loss, s.short)
 	s.addModules()
+	own := newSimOwn(s)
 	for _, n := range s.nodes {
 		n.start()
 	}
@@ -120,6 +123,9 @@ func (s *sim) run() {
 		s.clients.Go(func() { s.client(i+1, stop) })
 	}
 	s.clients.Go(func() { s.ticker(stop) })
+	if own != nil {
+		s.clients.Go(func() { own.audit(stop) })
+	}
 	s.faults()
 	if !s.broken() {
 		s.settle()
@@ -133,6 +139,9 @@ func (s *sim) run() {
 		s.check.tick()
 		s.check.everywhere()
 		s.check.linear()
+	}
+	if own != nil && !s.broken() {
+		own.checkHealed()
 	}
 	s.end()
 }
