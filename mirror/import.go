@@ -19,8 +19,9 @@ import (
 type Importer struct {
 	m        *Mirror
 	slots    share.Slots
-	turn     share.Slots // one slot; guards requests
+	turn     share.Slots // one slot; guards requests and quietAt
 	requests uint64      // of clients, at the last yield
+	quietAt  time.Time   // from when imports need no pause, unless a client sends another request
 }
 
 // MaxImports is how many versions a node imports at a time.
@@ -29,6 +30,7 @@ const MaxImports = 64
 // An imported version takes some milliseconds of a processor, and delays the requests that arrive meanwhile if the node is busy.
 const (
 	importPause     = 20 * time.Millisecond // the least time between two versions while clients send requests
+	importQuiet     = 2 * time.Second       // without a request, before imports run at full speed again
 	busyRequests    = 20                    // in one pause; then another pause follows
 	maxImportPauses = 12                    // for one version, so that an import ends under any load
 )
@@ -119,7 +121,7 @@ func (im *Importer) run(caller context.Context, mv module.Version, work func(con
 	return artifact.NotAbsent(err)
 }
 
-// yield pauses all imports if a client has sent a request since the last call. The pause is longer while the node is busy.
+// yield pauses all imports if a client has sent a request lately. The pause is longer while the node is busy.
 func (im *Importer) yield(ctx context.Context) {
 	leave, err := im.turn.Take(ctx)
 	if err != nil {
@@ -127,8 +129,11 @@ func (im *Importer) yield(ctx context.Context) {
 	}
 	defer leave()
 	for pauses := range maxImportPauses {
-		n := im.m.http.ids.next.Load()
-		if n == im.requests || pauses > 0 && n-im.requests < busyRequests {
+		n := im.m.metrics.answered.Load()
+		if n != im.requests {
+			im.quietAt = time.Now().Add(importQuiet)
+		}
+		if !time.Now().Before(im.quietAt) || pauses > 0 && n-im.requests < busyRequests {
 			return
 		}
 		im.requests = n

@@ -3,7 +3,6 @@ package mirror
 import (
 	"bytes"
 	"errors"
-	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,26 +56,30 @@ func TestImportIntoOfflineMirror(t *testing.T) {
 
 func TestImportYieldsToClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &Mirror{http: &server{ids: newIDs()}}
-		im, start := NewImporter(m), time.Now()
-		im.yield(t.Context())
-		r := httptest.NewRequest("GET", "/", nil)
-		r.Header.Set("X-Request-Id", "of-a-load-balancer")
-		m.http.ids.of(r)
-		im.yield(t.Context())
-		im.yield(t.Context())
-		if got := time.Since(start); got != importPause {
-			t.Errorf("three imports and one request paused for %v, want %v", got, importPause)
+		counts, err := newMetrics(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		im := NewImporter(&Mirror{metrics: counts})
+		for c, want := range map[class]time.Duration{classPage: 0, classMod: importQuiet, classSumDB: importQuiet} {
+			start := time.Now()
+			counts.observe(c, outcomeHit, 200, 0, 0)
+			for range 1000 {
+				im.yield(t.Context())
+			}
+			if got := time.Since(start); got != want {
+				t.Errorf("after one %s request, imports paused for %v, want %v", c, got, want)
+			}
 		}
 		for requests, want := range map[uint64]time.Duration{1: importPause, busyRequests: maxImportPauses * importPause} {
 			took, start := make(chan time.Duration, 1), time.Now()
-			m.http.ids.of(r)
+			counts.answered.Add(1)
 			go func() {
 				im.yield(t.Context())
 				took <- time.Since(start)
 			}()
 			for len(took) == 0 {
-				m.http.ids.next.Add(requests)
+				counts.answered.Add(requests)
 				<-time.After(importPause / 4)
 			}
 			if got := <-took; got != want {

@@ -69,6 +69,8 @@ type metrics struct {
 
 	pulls  [2]prometheus.Counter // failed, done
 	passed prometheus.Counter
+
+	answered atomic.Uint64 // requests of go commands, for Importer.yield; probes and pages do not count
 }
 
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
@@ -156,6 +158,9 @@ func (m *metrics) pulled(err error) {
 
 // observe counts one answered request.
 func (m *metrics) observe(c class, o outcome, status int, sent int64, took time.Duration) {
+	if classInfo <= c && c <= classSumDB {
+		m.answered.Add(1)
+	}
 	m.bytes[c].Add(float64(sent))
 	m.seconds[c][o].Observe(took.Seconds())
 	i := len(codes)

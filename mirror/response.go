@@ -163,13 +163,12 @@ func newIDs() *ids { return &ids{prefix: rand.Text()[:10] + "-"} }
 
 // of returns the id that r's sender chose, if it is fit for logs, or a new one.
 func (s *ids) of(r *http.Request) string {
-	n := s.next.Add(1) // counts all requests, for Importer.yield
 	if v := r.Header["X-Request-Id"]; len(v) == 1 && sane(v[0]) {
 		return v[0]
 	}
 	var buf [32]byte
 	b := append(buf[:0], s.prefix...)
-	return string(strconv.AppendUint(b, n, 10))
+	return string(strconv.AppendUint(b, s.next.Add(1), 10))
 }
 
 // sane reports whether s can be a request id: 1 to 64 letters, digits, dots, dashes and underscores.
