@@ -357,7 +357,7 @@ func (s *TileStore) replaceFile(name string, data []byte, before func()) (err er
 	temp := path.Join(tileTemp, strconv.FormatUint(s.names.Add(1), 10))
 	var f *os.File
 	if err := s.change("create a file", func() (err error) {
-		f, err = s.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666)
+		f, err = s.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL|disk.NoPoll, 0o666)
 		return err
 	}); err != nil {
 		return err
@@ -412,7 +412,7 @@ func (s *TileStore) syncParents(keys []tileKey) error {
 }
 
 func (s *TileStore) syncDir(dir string) error {
-	f, err := s.root.Open(dir)
+	f, err := s.root.OpenFile(dir, os.O_RDONLY|disk.NoPoll, 0)
 	if err != nil {
 		return err
 	}

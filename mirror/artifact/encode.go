@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
@@ -29,6 +30,8 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	if m.Record.ID < 0 || m.Record.TreeSize < 0 || len(m.Record.Proof) > maxProof {
 		return b, fmt.Errorf("encode manifest of %s: record out of range", m.Module)
 	}
+	const rest = 256 // bytes of sums, refs and numbers
+	b = slices.Grow(b, len(m.Module.Path)+len(m.Module.Version)+len(m.Record.Database)+len(m.Record.Text)+len(m.Record.Proof)*tlog.HashSize+rest)
 	b = append(b, manifestFormat)
 	b = appendString(b, m.Module.Path)
 	b = appendString(b, m.Module.Version)

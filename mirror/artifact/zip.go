@@ -133,7 +133,7 @@ func checkZip(ctx context.Context, r *source, size int64, path string, m module.
 		return ZipSums{}, fmt.Errorf("the file %s has other entries: %w", path, ErrUnavailable)
 	}
 	h := hasher{files: z.File, sums: make([][sha256.Size]byte, len(z.File))}
-	if err := h.run(ctx); err != nil {
+	if err := h.run(ctx, raw); err != nil {
 		return ZipSums{}, err
 	}
 	return ZipSums{H1: h.h1(), Files: len(z.File), Raw: raw}, nil
@@ -222,7 +222,11 @@ type hasher struct {
 	first error // guarded by mu
 }
 
-func (h *hasher) run(ctx context.Context) error {
+// workerBytes is how many unpacked bytes pay for waking another processor.
+const workerBytes = 256 << 10
+
+// run computes the sums of all files, which have raw bytes together.
+func (h *hasher) run(ctx context.Context, raw int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Largest first, or the last worker is alone with the largest for half of the time.
@@ -233,19 +237,21 @@ func (h *hasher) run(ctx context.Context) error {
 	slices.SortStableFunc(order, func(a, b int) int {
 		return cmp.Compare(h.files[b].UncompressedSize64, h.files[a].UncompressedSize64)
 	})
-	var wg sync.WaitGroup
-	for range min(runtime.GOMAXPROCS(0), len(order)) {
-		wg.Go(func() {
-			if _, err := recovered(func() (any, error) { return nil, h.work(ctx, order) }); err != nil {
-				h.mu.Lock()
-				defer h.mu.Unlock()
-				if h.first == nil {
-					h.first = err
-				}
-				cancel()
+	work := func() {
+		if _, err := recovered(func() (any, error) { return nil, h.work(ctx, order) }); err != nil {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			if h.first == nil {
+				h.first = err
 			}
-		})
+			cancel()
+		}
 	}
+	var wg sync.WaitGroup
+	for range min(runtime.GOMAXPROCS(0)-1, len(order)-1, int(raw/workerBytes)) {
+		wg.Go(work)
+	}
+	work()
 	wg.Wait()
 	return h.first
 }

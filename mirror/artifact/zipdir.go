@@ -12,7 +12,6 @@ import (
 	"io"
 	"math"
 	"slices"
-	"strings"
 )
 
 // The records of a zip file, by APPNOTE.TXT of PKWARE, 4.3.7 to 4.3.16. Numbers are little-endian.
@@ -72,7 +71,15 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 // readEnd returns the end of the directory with its comment, which must end the file. The last signature counts, as it does
 // for archive/zip and others; one in the comment that is taken for the end has no directory in front of it.
 func readEnd(r io.ReaderAt, size int64) ([]byte, error) {
-	b := make([]byte, min(size, endLen+math.MaxUint16))
+	if end, err := findEnd(r, size, endLen); err == nil { // few zips have a comment
+		return end, nil
+	}
+	return findEnd(r, size, endLen+math.MaxUint16)
+}
+
+// findEnd is readEnd for an end that lies in the last n bytes.
+func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
+	b := make([]byte, min(size, n))
 	if err := readFull(r, b, size-int64(len(b))); err != nil {
 		return nil, err
 	}
@@ -132,7 +139,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 		if err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
 		}
-		if names += int64(nameLen) * int64(1+strings.Count(string(name), "/")); names > maxZipNames {
+		if names += int64(nameLen) * int64(1+bytes.Count(name, []byte("/"))); names > maxZipNames {
 			return directory{}, fmt.Errorf("names too long and deep together: entry %d, %s", len(d.offsets), quote(string(name)))
 		}
 		if f := le.Uint16(h[8:]); f&1 != 0 {

@@ -153,7 +153,7 @@ func SyncDir(dir string) error {
 
 // SyncDirIn is [SyncDir] for a directory below root.
 func SyncDirIn(root *os.Root, name string) error {
-	f, err := root.Open(name)
+	f, err := root.OpenFile(name, os.O_RDONLY|NoPoll, 0)
 	if err != nil {
 		return err
 	}

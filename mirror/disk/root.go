@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 )
 
 // Disk is every way in which a store of blobs changes its directory, so that tests can put one in its place that loses power,
@@ -37,6 +38,10 @@ const (
 	DirPerm  = 0o700
 )
 
+// NoPoll is a flag for opening a regular file or a directory. Their reads and writes ignore it. Without it, package os sets and clears it
+// with four system calls, to find out that the file cannot be polled.
+const NoPoll = syscall.O_NONBLOCK
+
 // rootDisk is the real disk. Nothing that it is asked can leave the directory, not even through a symbolic link.
 type rootDisk struct{ root *os.Root }
 
@@ -44,7 +49,7 @@ type rootDisk struct{ root *os.Root }
 func New(root *os.Root) Disk { return rootDisk{root} }
 
 func (d rootDisk) Create(name string) (File, error) {
-	f, err := d.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, filePerm)
+	f, err := d.root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL|NoPoll, filePerm)
 	if err != nil {
 		return nil, err // not a file that holds a nil *os.File
 	}

@@ -31,7 +31,6 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 		defer d.Discard()
 		return a.refuse(d, err)
 	}
-	d.Flush()
 	b.drafts, b.of = append(b.drafts, d), append(b.of, a)
 	return nil
 }

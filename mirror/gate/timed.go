@@ -42,7 +42,7 @@ type chunk struct {
 func NewTimedBody(ctx context.Context, body io.Reader, size int64) *TimedBody {
 	p := &TimedBody{ctx: ctx, chunks: make(chan chunk, 2), free: make(chan []byte, 3), stop: make(chan struct{}), left: TransferTime(size)}
 	for range cap(p.free) {
-		p.free <- make([]byte, 64<<10)
+		p.free <- make([]byte, min(max(size/2, 4<<10), 64<<10))
 	}
 	go p.pump(body)
 	return p

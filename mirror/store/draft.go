@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/disk"
@@ -77,6 +78,32 @@ func (d *Draft) Write(p []byte) (int, error) {
 	}
 	return n, nil
 }
+
+// ReadFrom appends all of r. It collects small reads, such as the records of TLS, because each write to a file is a system call.
+func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	for start := d.size; ; {
+		var err error
+		filled := 0
+		for err == nil && filled < len(buf) && int64(filled) <= d.limit-d.size {
+			var n int
+			n, err = r.Read(buf[filled:])
+			filled += n
+		}
+		if _, werr := d.Write(buf[:filled]); werr != nil || err == io.EOF {
+			return d.size - start, werr
+		}
+		if err != nil {
+			return d.size - start, err
+		}
+	}
+}
+
+// buffer is the piece of a blob that one system call reads or writes.
+type buffer [128 << 10]byte
+
+var buffers = sync.Pool{New: func() any { return new(buffer) }}
 
 // memory is the file of a draft that is none yet.
 type memory struct{ b []byte }
@@ -230,15 +257,17 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 
 // atOnce calls f for 0 to n-1, up to maxSyncs at a time, and returns when all calls have.
 func atOnce(n int, f func(i int)) {
-	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxSyncs)
-	for i := range n {
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
-			f(i)
-		})
+	var next atomic.Int64
+	work := func() {
+		for i := int(next.Add(1)); i <= n; i = int(next.Add(1)) {
+			f(i - 1)
+		}
 	}
+	var wg sync.WaitGroup
+	for range min(n, maxSyncs) - 1 {
+		wg.Go(work)
+	}
+	work()
 	wg.Wait()
 }
 

@@ -3,9 +3,11 @@ package store
 import (
 	"bytes"
 	"errors"
+	"io"
 	"io/fs"
 	"syscall"
 	"testing"
+	"testing/iotest"
 
 	"modmirror/mirror/artifact"
 )
@@ -216,5 +218,37 @@ func TestFailedFlush(t *testing.T) {
 		if s.Has(artifact.RefOf([]byte("some zip"))) {
 			t.Errorf("%s after a failed fsync: there is a blob", what)
 		}
+	}
+}
+
+func TestReadFrom(t *testing.T) {
+	const limit = 2*len(buffer{}) + 5
+	data := bytes.Repeat([]byte("abcdefg"), limit)
+	first := func(n int) io.Reader { return bytes.NewReader(data[:n]) }
+	beyond := readerFunc(func([]byte) (int, error) {
+		t.Error("ReadFrom waits for more after the limit is passed")
+		return 0, io.EOF
+	})
+	s := openTestStore(t, t.TempDir())
+	for name, c := range map[string]struct {
+		r    io.Reader
+		size int
+		err  error
+	}{
+		"nothing":            {first(0), 0, nil},
+		"small reads":        {iotest.HalfReader(first(limit)), limit, nil},
+		"bytes with the end": {iotest.DataErrReader(first(limit)), limit, nil},
+		"cut short":          {io.MultiReader(first(9), iotest.ErrReader(io.ErrUnexpectedEOF)), 9, io.ErrUnexpectedEOF},
+		"one byte too many":  {io.MultiReader(first(limit+1), beyond), 2 * len(buffer{}), artifact.ErrRefused},
+	} {
+		d, err := s.Create(int64(limit))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n, err := d.ReadFrom(c.r)
+		if want := artifact.RefOf(data[:c.size]); n != want.Size || d.Ref() != want || !errors.Is(err, c.err) {
+			t.Errorf("%s: ReadFrom = %d, %v with %v; want %v with %v", name, n, err, d.Ref(), c.err, want)
+		}
+		d.Discard()
 	}
 }

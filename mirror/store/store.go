@@ -290,12 +290,19 @@ func (s *Store) OpenContext(ctx context.Context, r artifact.Ref) (*os.File, erro
 func (s *Store) open(r artifact.Ref) (*os.File, error) {
 	if dir := s.shardDir(r.Digest); dir != nil {
 		f, err := openIn(dir, r.Digest.String(), r)
-		if !errors.Is(err, fs.ErrNotExist) {
+		if !errors.Is(err, fs.ErrNotExist) || s.isAbsent(r.Digest) {
 			return f, err
 		}
 		// The directory may have been replaced since it was opened.
 	}
 	return openIn(s.root, blobName(r.Digest), r)
+}
+
+// isAbsent reports whether no file has the name of d's blob. It takes one system call where a Root takes seven. It opens nothing, so
+// a link that leaves the directory does no harm.
+func (s *Store) isAbsent(d artifact.Digest) bool {
+	_, err := os.Lstat(filepath.Join(s.dir, filepath.FromSlash(blobName(d))))
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 // shardDir returns the directory of d's blob, which is kept open: a Root walks a name from its top with a system call for
@@ -330,7 +337,7 @@ func openIn(dir *os.Root, name string, r artifact.Ref) (*os.File, error) {
 	if fi.Size() != r.Size {
 		return nil, fmt.Errorf("open %v: the file has %d bytes: %w", r, fi.Size(), artifact.ErrDamaged)
 	}
-	f, err := dir.Open(name)
+	f, err := dir.OpenFile(name, os.O_RDONLY|disk.NoPoll, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open %v: %w", r, err)
 	}
@@ -357,12 +364,14 @@ func (s *Store) Verify(ctx context.Context, r artifact.Ref) error {
 // digestAll returns the Ref of what r still holds.
 func digestAll(ctx context.Context, r io.Reader) (artifact.Ref, error) {
 	h := sha256.New()
-	n, err := io.Copy(h, readerFunc(func(p []byte) (int, error) {
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	n, err := io.CopyBuffer(h, readerFunc(func(p []byte) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
 		}
 		return r.Read(p)
-	}))
+	}), buf[:])
 	return artifact.Ref{Digest: artifact.Digest(h.Sum(nil)), Size: n}, err
 }
 

@@ -595,3 +595,17 @@ func TestNoCommitAfterFault(t *testing.T) {
 		t.Errorf("stored: %v", ref)
 	}
 }
+
+// The store keeps the directories of blobs open. An operator may put a copy in the place of one.
+func TestOpenInReplacedDirectory(t *testing.T) {
+	dir := t.TempDir()
+	s := openTestStore(t, dir)
+	ref := put(t, s, []byte("a blob"))
+	shard, copied := filepath.Join(dir, shardName(ref.Digest[0])), filepath.Join(dir, "copy")
+	if err := errors.Join(second(get(s, ref)), os.CopyFS(copied, os.DirFS(shard)), os.RemoveAll(shard), os.Rename(copied, shard)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := get(s, ref); err != nil {
+		t.Error(err)
+	}
+}

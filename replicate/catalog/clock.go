@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"slices"
 	"sort"
 	"time"
 
@@ -139,7 +140,7 @@ func parseLeaf(k, v []byte) (l leaf, err error) {
 
 // leafHash returns the hash of a leaf of the Merkle tree: what is committed for a module version, and when.
 func leafHash(manifest, stamp []byte) tlog.Hash {
-	return tlog.RecordHash(append(bytes.Clone(manifest), stamp...))
+	return tlog.RecordHash(slices.Concat(manifest, stamp))
 }
 
 // at returns the time of the change in microseconds since 1970.
