@@ -127,12 +127,14 @@ func readSmall(file string) ([]byte, error) {
 	return os.ReadFile(file)
 }
 
+var lineEnd = regexp.MustCompile(`\r\n?|\n`)
+
 func (k *Key) parse(data []byte) error {
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return err
 	}
-	for i, line := range strings.Split(text, "\n") {
+	for i, line := range lineEnd.Split(text, -1) {
 		switch words := strings.Fields(line); {
 		case len(words) == 0 || words[0][0] == '#':
 		case len(words) == 2 && words[0] == "cluster":
@@ -177,19 +179,19 @@ func (k *Key) claim(st artifact.OwnState) error {
 	owner, err := k.owner()
 	if err == nil && owner == "" {
 		if used {
-			return fmt.Errorf("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s: %w", newName, artifact.ErrRefused)
+			return refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", newName)
 		}
 		byHand := fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 		if age := time.Since(k.created); age > newKeyAge || age < -maxSkew || k.created.Before(st.Refounded) {
-			return fmt.Errorf("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s: %w", byHand, newName, artifact.ErrRefused)
+			return refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", byHand, newName)
 		}
 		if err := k.bind(st.Cluster); err != nil {
-			return fmt.Errorf("the key file names no cluster, and cannot be written (%v): %s: %w", err, byHand, artifact.ErrRefused)
+			return refuse("the key file names no cluster, and cannot be written (%v): %s", err, byHand)
 		}
 		owner, err = k.owner()
 	}
 	if err == nil && owner != st.Cluster {
-		return fmt.Errorf("the key belongs to cluster %s, and this is cluster %s: %s: %w", owner, st.Cluster, newName, artifact.ErrRefused)
+		return refuse("the key belongs to cluster %s, and this is cluster %s: %s", owner, st.Cluster, newName)
 	}
 	return err
 }

@@ -55,6 +55,7 @@ func TestKeyFileSpellings(t *testing.T) {
 	slices.Reverse(lines)
 	for how, saved := range map[string]string{
 		"Windows":   "\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"),
+		"CR only":   strings.ReplaceAll(text, "\n", "\r"),
 		"reordered": "# a comment\n" + strings.Join(lines, " \n"),
 		"UTF-16":    "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00",
 	} {
@@ -83,11 +84,11 @@ func TestKeyBelongsToOneCluster(t *testing.T) {
 		"new":                    {},
 		"newer than a restore":   {refounded: time.Now().Add(-time.Hour)},
 		"old, of this cluster":   {line: "cluster one", age: 9 * newKeyAge},
-		"of another cluster":     {line: "cluster two\ncluster one", want: artifact.ErrRefused},
-		"put back after its use": {used: true, want: artifact.ErrRefused},
-		"old":                    {age: 2 * newKeyAge, want: artifact.ErrRefused},
-		"the clock jumped back":  {age: -time.Hour, want: artifact.ErrRefused},
-		"older than a restore":   {age: time.Hour, refounded: time.Now(), want: artifact.ErrRefused},
+		"of another cluster":     {line: "cluster two\ncluster one", want: errRefusal},
+		"put back after its use": {used: true, want: errRefusal},
+		"old":                    {age: 2 * newKeyAge, want: errRefusal},
+		"the clock jumped back":  {age: -time.Hour, want: errRefusal},
+		"older than a restore":   {age: time.Hour, refounded: time.Now(), want: errRefusal},
 	} {
 		k, text := newKey(t)
 		if tt.used {
@@ -95,10 +96,10 @@ func TestKeyBelongsToOneCluster(t *testing.T) {
 		}
 		k.created = k.created.Add(-tt.age)
 		check(t, os.WriteFile(k.File, []byte(text+tt.line), 0o600))
-		if err := k.claim(artifact.OwnState{Cluster: "one", Refounded: tt.refounded}); !errors.Is(err, tt.want) {
+		if err := k.claim(artifact.OwnState{Cluster: "one", Refounded: tt.refounded}); !errors.Is(err, tt.want) || err != nil && !strings.HasSuffix(err.Error(), newName) {
 			t.Errorf("%s: claim = %v, want %v", how, err, tt.want)
 		}
-		if err := k.claim(artifact.OwnState{Cluster: "three"}); tt.want == nil && !errors.Is(err, artifact.ErrRefused) {
+		if err := k.claim(artifact.OwnState{Cluster: "three"}); tt.want == nil && !errors.Is(err, errRefusal) {
 			t.Errorf("%s: claim of a second cluster = %v", how, err)
 		}
 	}

@@ -25,6 +25,16 @@ const (
 // newName is the operator's way out if a fork cannot be excluded.
 const newName = "create a key with a new name (modmirror sumdb key), and set the clients' GOSUMDB to its value"
 
+// errRefusal matches the reasons not to sign that last until an operator acts.
+var errRefusal = errors.New("the key must not sign")
+
+// refusal is an errRefusal whose text is only the reason.
+type refusal struct{ error }
+
+func (refusal) Is(target error) bool { return target == errRefusal }
+
+func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+
 // signer signs the log with one key.
 type signer struct {
 	*Config
@@ -46,7 +56,7 @@ func (s *signer) run(ctx context.Context) {
 			retry, alarmed = firstRetry, false
 			continue
 		}
-		if errors.Is(err, artifact.ErrRefused) || retry == lastRetry { // elections and races between signers pass sooner
+		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || retry == lastRetry { // elections and races between signers pass sooner
 			s.problem.Store(&err)
 			if !alarmed {
 				s.Log.Error("the own checksum database is not signed", "name", s.key.Name, "file", s.key.File, "err", err)
@@ -99,7 +109,7 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	}
 	last = all.find(s.key.Name)
 	if last != nil && last.Key != s.key.Verifier {
-		return nil, st, fmt.Errorf("the cluster knows this name by the key %s: %s: %w", last.Key, newName, artifact.ErrRefused)
+		return nil, st, refuse("the cluster knows this name by the key %s: %s", last.Key, newName)
 	}
 	if last != nil && !s.bound {
 		s.bound = true
@@ -134,7 +144,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 			return err
 		}
 	case !artifact.IsMajority(s.Witnesses.Keys(), last.Witnesses):
-		return fmt.Errorf("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s: %w", last.Witnesses, newName, artifact.ErrRefused)
+		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s", last.Witnesses, newName)
 	case last.Inherited:
 		return s.inherit(ctx, last, st)
 	default:
@@ -166,7 +176,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 // again. Most witnesses have cosigned each head that a client has, so if most are not ahead, no client is.
 func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
 	if len(last.Witnesses) == 0 {
-		return fmt.Errorf("this cluster was restored or recovered, and clients may have heads that it lacks: %s: %w", newName, artifact.ErrRefused)
+		return refuse("this cluster was restored or recovered, and clients may have heads that it lacks: %s", newName)
 	}
 	h := last.OwnHead
 	h.Cluster, h.By = st.Cluster, s.Node.ID()
@@ -206,7 +216,7 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 		}
 		marked, err := tlog.ParseTree(data)
 		if err != nil || marked.N > artifact.MaxTreeSize {
-			return fmt.Errorf("%s is damaged: remove it, unless the data directory was rolled back: %w", file, artifact.ErrRefused)
+			return refuse("%s is damaged: remove it, unless the data directory was rolled back", file)
 		}
 		if marked == tree {
 			return nil
@@ -216,7 +226,7 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 			return err
 		}
 		if root != marked.Hash {
-			return fmt.Errorf("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s: %w", marked.N, newName, artifact.ErrRefused)
+			return refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", marked.N, newName)
 		}
 	}
 	err = disk.Replace(file, tlog.FormatTree(tree))
