@@ -184,6 +184,15 @@ func TestCommandsChooseANode(t *testing.T) {
 	}
 }
 
+// A mistyped --data-dir must not show another mirror. A health check still works with a relative directory in the environment.
+func TestStatusOfMissingDirectory(t *testing.T) {
+	t.Parallel()
+	p, m := newMachine(t).serve("a"), newMachine(t)
+	m.extra = []string{"MODMIRROR_LISTEN=" + strings.TrimPrefix(p.url, "http://"), "MODMIRROR_DATA_DIR=a-data"}
+	m.prints(false, "--data-dir missing does not exist", "status", "--data-dir", "missing")
+	m.prints(true, "", "status", "--ready")
+}
+
 // Root is told of the mirrors of other users, and takes none without being told.
 func TestMirrorOfAnotherUser(t *testing.T) {
 	t.Parallel()

@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -16,13 +17,21 @@ func Status() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of a running mirror",
-		Args:  cobra.NoArgs,
 	}
 	server := control.ServerFlags(cmd)
 	control.DataDirFlag(cmd.Flags(), &server.DataDir)
 	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: print no status, and exit with 0 only if the mirror is ready")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	// Args sees only the command line. A directory from the environment or a file may be relative to that of the running mirror.
+	var typed string
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		typed = server.DataDir
+		return cobra.NoArgs(cmd, args)
+	}
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if _, err := os.Stat(typed); typed != "" && server.URL == "" && os.IsNotExist(err) {
+			return fmt.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses", typed)
+		}
 		others, err := server.Locate()
 		if err != nil {
 			return err
