@@ -17,12 +17,35 @@ import (
 type OwnSumDB interface {
 	// Has reports whether the database has this name.
 	Has(ctx context.Context, name string) bool
+	// GOSUMDB returns the value for new clients; "": no name is active.
+	GOSUMDB(ctx context.Context) string
 	// Head returns the newest head.
 	Head(ctx context.Context, name string) (*artifact.OwnName, error)
 	// Lookup returns a record with a head. It calls prove for a version that it lacks. Unless private is set, it must hide private versions.
 	Lookup(ctx context.Context, name string, m module.Version, private bool, prove func(context.Context) (artifact.Record, error)) ([]byte, error)
 	// Tile returns a tile, and whether it can never change.
 	Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error)
+}
+
+func (c *Config) gosumdb(ctx context.Context) string {
+	if c.OwnSumDB == nil {
+		return ""
+	}
+	return c.OwnSumDB.GOSUMDB(ctx)
+}
+
+// cannotLog reports whether the own checksum database is in use, and can get no new records on this node now.
+func (c *Config) cannotLog(ctx context.Context) bool {
+	return c.gosumdb(ctx) != "" && c.Starved != nil && c.Starved() != nil
+}
+
+// notPublic is the answer to a lookup of a private module in a public checksum database.
+func (c *Config) notPublic(ctx context.Context, modulePath string) error {
+	if key := c.gosumdb(ctx); key != "" && c.isServedPrivate(modulePath) {
+		return &accessError{fmt.Errorf("%s is private, and only this mirror's own checksum database can verify it; if the operator confirms the key, run: go env -w GOSUMDB=%s: %w",
+			modulePath, key, artifact.ErrPolicy)}
+	}
+	return fmt.Errorf("%s is private here and in no checksum database: %w", modulePath, errPrivate)
 }
 
 var typeBinary = []string{"application/octet-stream"}

@@ -244,6 +244,12 @@ func (p *pathAnswers) renew(ctx context.Context, path string) (*seen, error) {
 	if p.config.Upstream == nil {
 		return p.orAbsent(ctx, path, p.stored, errOffline)
 	}
+	if p.config.cannotLog(ctx) { // clients of the own checksum database would choose a newer version, and fail to verify it
+		if s, err := p.stored(ctx, path); err == nil && s.absent == nil && !s.at.IsZero() {
+			s.failed = time.Now()
+			return s, nil
+		}
+	}
 	asking, cancel := context.WithTimeoutCause(ctx, p.config.ListBudget, &artifact.BudgetError{Budget: p.config.ListBudget})
 	s, err := p.askAround(asking, path)
 	err = artifact.InTime(asking, p.log, "the upstream", err)

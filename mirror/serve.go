@@ -390,7 +390,7 @@ func (s *server) serveSumDB(w *response, r *http.Request, id string, only bool) 
 		refused := s.config.mayServe(mod)
 		w.hidden = err != nil || refused != nil
 		if s.config.Private.IsPrivate(mod) {
-			refused = fmt.Errorf("%s is private here and in no checksum database: %w", mod, errPrivate)
+			refused = s.config.notPublic(r.Context(), mod)
 		}
 		if refused != nil {
 			return refused

@@ -343,7 +343,7 @@ func (n *node) openMirror() error {
 			return client
 		}
 	}
-	pages.Who, pages.GOSUMDB = n.tracing.Page, n.gosumdb
+	pages.Who, pages.GOSUMDB = n.tracing.Page, n.ownSumDB.GOSUMDB
 	n.pages, err = statuspage.New(pages)
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func (n *node) openOwnSumDB() error {
 	c.Witnesses = witness.New(witness.Config{Witnesses: witnesses, Transport: n.outside.upstream, UserAgent: "modmirror/" + buildVersion(), Log: n.log, Metrics: n.metrics})
 	n.closers.add(c.Witnesses.Close)
 	c.Catalog, c.Node, c.Sync, c.Commit = replicate.OwnOf(n.replica), n.replica, n.raft.Sync, n.set.Commit
-	hidden := []string{": " + artifact.ErrRefused.Error(), ""} // it would suggest a bad module
+	var hidden []string
 	for _, key := range c.Keys {
 		if key.File, err = filepath.Abs(key.File); err != nil { // a short name could also be a word of a message
 			return err
@@ -93,15 +93,6 @@ func (n *node) openOwnSumDB() error {
 		return st, err
 	}
 	return n.metrics.Register(&n.signing)
-}
-
-// gosumdb returns the GOSUMDB for new clients; "": they keep the default.
-func (n *node) gosumdb(ctx context.Context) string {
-	st, _ := n.ownSumDB.Status(ctx) // the page shows a damaged catalog in its state
-	if st == nil {
-		return ""
-	}
-	return st.GOSUMDB
 }
 
 // handleRetire ends a name for modmirror sumdb retire.

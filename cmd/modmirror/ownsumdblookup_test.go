@@ -99,3 +99,45 @@ rules:
 		s.becomes(p, artifactPath(m, artifact.Zip), http.StatusForbidden)
 	}
 }
+
+// GOPRIVATE would turn verification off, so it is the advice only for modules that the own database cannot have.
+func TestPublicLookupNamesOwnSumDB(t *testing.T) {
+	t.Parallel()
+	s := newCompanySite(t, 0)
+	p := s.start(s.keyFlag(), s.privateFlag("refused.example.test"))
+	s.awaitSigned(p, 0)
+	lookup := "/sumdb/" + databaseName + "/lookup/"
+	s.says(p, lookup+companyHost+"/a@v1.0.0", http.StatusForbidden, "go env -w GOSUMDB="+s.key.Verifier+"\n")
+	s.says(p, lookup+"refused.example.test/a@v1.0.0", http.StatusForbidden, "GOPRIVATE")
+}
+
+// A release during a loss of the quorum cannot be signed. It must not break a command that has just worked.
+func TestOwnSumDBLatestWithoutQuorum(t *testing.T) {
+	t.Parallel()
+	s := newCompanySite(t, 3)
+	m := s.addPublic("tool")
+	s.source = append(s.source, s.keyFlag(), "--list-ttl", "1ms")
+	s.run(s.nodes...)
+	s.voters(3)
+	n := s.leader()
+	s.awaitSigned(n.process, 0)
+	wantLatest := func() {
+		t.Helper()
+		if err := s.laptop(n.url, nil).run("get "+m.Path+"@latest", m.Version); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantLatest()
+	for _, other := range s.nodes {
+		if other != n {
+			other.kill()
+		}
+	}
+	probe := companyLookup(s.addPublic("probe"))
+	for range 2 { // the first outlasts the leadership, the second an election
+		s.want(n.process, probe, http.StatusServiceUnavailable)
+	}
+	s.add(m.Path + "@v1.1.0\n-- go.mod --\nmodule " + m.Path + "\n-- a.go --\npackage a\n")
+	wantLatest()
+	s.says(n.process, "/example.com/probe/@v/list", http.StatusOK, "v1.0.0")
+}

@@ -116,7 +116,7 @@ const largeBatch = 256
 
 // behind returns how many changes of the catalog wait for a signed log.
 func (db *DB) behind(ctx context.Context) int64 {
-	if all, err := db.names(ctx); err != nil || all.current() == nil {
+	if db.GOSUMDB(ctx) == "" {
 		return 0
 	}
 	st, _ := db.config.Catalog.State(ctx) // the catalog reports its own damage
@@ -182,7 +182,7 @@ func (all *names) ended(name string) error {
 	}
 	switch {
 	case next != nil:
-		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s : %w", name, why, next.Key, artifact.ErrPolicy)
+		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s: %w", name, why, next.Key, artifact.ErrPolicy)
 	case !n.Retired && len(n.Witnesses) > 0:
 		return fmt.Errorf("checksum database %s is stopped until its witnesses confirm this restored mirror: %w", name, artifact.ErrUnavailable)
 	}

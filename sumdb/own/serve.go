@@ -27,6 +27,14 @@ func (db *DB) Has(ctx context.Context, name string) bool {
 	return err != nil || all.find(name) != nil || db.signer(name) != nil
 }
 
+// GOSUMDB returns the value for new clients. It is empty if no name is active, or if the names cannot be read.
+func (db *DB) GOSUMDB(ctx context.Context) string {
+	if all, err := db.names(ctx); err == nil && all.current() != nil {
+		return all.current().Key
+	}
+	return ""
+}
+
 func (db *DB) signer(name string) *signer {
 	for _, s := range db.signers {
 		if s.key.Name == name {
