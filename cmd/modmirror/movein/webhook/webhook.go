@@ -39,6 +39,7 @@ const Path = "/webhook"
 const (
 	maxBody     = 4 << 20
 	maxBodies   = 64 << 20 // bytes of all events that are being read; their senders are not authenticated yet
+	smallBody   = 32 << 10 // bytes of each event that maxBodies does not count, so large uploads cannot keep a usual event out
 	maxWaiting  = 1024     // tags
 	minSecret   = 16       // bytes
 	bodyTimeout = 10 * time.Second
@@ -111,22 +112,20 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (h *Handler) answer(r *http.Request) (status int, text string) {
-	size := r.ContentLength
-	if size < 0 {
-		size = maxBody
-	}
 	switch {
 	case r.Method != http.MethodPost:
 		return http.StatusMethodNotAllowed, "POST the push event of a git host"
 	case h.secretFile == "":
 		return http.StatusForbidden, "webhooks are off; start the mirror with --webhook-secret-file"
-	case size > maxBody:
+	case r.ContentLength > maxBody:
 		return http.StatusRequestEntityTooLarge, fmt.Sprintf("the event is larger than %d MiB", maxBody>>20)
-	case !h.bodies.TryAcquire(size):
-		return http.StatusServiceUnavailable, "too many events at a time; send it again"
 	}
-	defer h.bodies.Release(size)
-	body, err := io.ReadAll(http.MaxBytesReader(nil, r.Body, size))
+	counted := &countedBody{body: http.MaxBytesReader(nil, r.Body, maxBody), budget: h.bodies}
+	defer counted.release()
+	body, err := io.ReadAll(counted)
+	if errors.Is(err, errBusy) {
+		return http.StatusServiceUnavailable, err.Error()
+	}
 	if err != nil {
 		return http.StatusBadRequest, "the event is cut short or too large"
 	}
@@ -144,6 +143,29 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 	}
 	return h.accept(root, tags)
 }
+
+var errBusy = errors.New("too many large events at a time; send it again")
+
+// countedBody takes bytes from a budget as they arrive. An announced length costs its sender nothing, so it reserves nothing.
+type countedBody struct {
+	body       io.Reader
+	budget     *semaphore.Weighted
+	read, held int64
+}
+
+func (b *countedBody) Read(p []byte) (int, error) {
+	n, err := b.body.Read(p)
+	b.read += int64(n)
+	if more := b.read - smallBody - b.held; more > 0 {
+		if !b.budget.TryAcquire(more) {
+			return n, errBusy
+		}
+		b.held += more
+	}
+	return n, err
+}
+
+func (b *countedBody) release() { b.budget.Release(b.held) }
 
 func isSigned(h http.Header, body, secret []byte) bool {
 	if token := h.Get("X-Gitlab-Token"); token != "" {

@@ -6,6 +6,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net/http/httptest"
@@ -97,6 +98,52 @@ func TestEvents(t *testing.T) {
 			h.fetches.Wait()
 			if got := strings.Join(m.asked, " "); got != c.want {
 				t.Errorf("%s: fetched %q, want %q", name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestStalledUploads(t *testing.T) {
+	file := t.TempDir() + "/secret"
+	if err := os.WriteFile(file, []byte(secret), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct{ sent, wantLarge int }{
+		"after one byte":       {1, 202},
+		"before the last byte": {maxBody - 1, 503},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h, err := Open(&fakeMirror{}, file, slog.New(slog.DiscardHandler))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer h.Close()
+			post := func(body io.Reader, token string) int {
+				w, r := httptest.NewRecorder(), httptest.NewRequest("POST", Path, body)
+				r.Header.Set("X-Gitlab-Token", token)
+				h.ServeHTTP(w, r)
+				return w.Code
+			}
+			stalled, end := io.Pipe()
+			start := strings.Repeat(" ", c.sent)
+			for range maxBodies/maxBody + 1 {
+				go post(io.MultiReader(strings.NewReader(start), stalled), "wrong")
+				synctest.Wait()
+			}
+			tag := push("tags/v1.0.0")
+			if got := post(strings.NewReader(tag+strings.Repeat(" ", maxBody/2)), secret); got != c.wantLarge {
+				t.Errorf("%s: a large event gets %d, want %d", name, got, c.wantLarge)
+			}
+			if got := post(strings.NewReader(tag), secret); got != 202 {
+				t.Errorf("%s: a small event gets %d, want 202", name, got)
+			}
+			end.CloseWithError(os.ErrDeadlineExceeded)
+			synctest.Wait()
+			if !h.bodies.TryAcquire(maxBodies) {
+				t.Errorf("%s: ended uploads still count", name)
+			}
+			if got := post(strings.NewReader(tag), secret); got != 202 {
+				t.Errorf("%s: with no byte left, a small event gets %d, want 202", name, got)
 			}
 		})
 	}
