@@ -39,6 +39,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		defer in.letGo()
 		defer in.endSpread()
 	}
+	zip.with = []*intake{mod}
 	if err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info); err != nil {
 		err = artifact.InTime(ctx, g.log, "the source of this module", err)
 		if errors.Is(err, artifact.ErrRefused) {
@@ -54,7 +55,6 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		}
 		mod.spreadFile(ctx, mod.ref, f)
 	}
-	zip.with = []*intake{mod}
 	if !info.ref.IsZero() {
 		zip.with = append(zip.with, info)
 	}
@@ -149,11 +149,34 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return err
 	}
+	if len(in.with) > 0 { // a fetched go.mod; the importer makes its own comparison, which a go.sum can overrule
+		if err := in.checkWholeMod(ctx, d, in.with[0].small); err != nil {
+			return err
+		}
+	}
 	if in.man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, sums.H1, mod)); err != nil {
 		return err
 	}
 	in.g.reached("record")
 	return nil
+}
+
+// checkWholeMod refuses a go.mod that is only the start of the one in the zip d. Other differences pass, as they do in the go command:
+// "ident" in .gitattributes causes one.
+func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte) error {
+	done, err := in.g.config.Checks.Take(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	switch err := CompareMod(d, d.Size(), in.man.Module, mod); {
+	case errors.Is(err, ErrModCutShort):
+		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w", err, artifact.ErrRefused)
+	case errors.Is(err, ErrModDiffers):
+		return nil
+	default:
+		return err
+	}
 }
 
 // checkNewMod is step 3 for a go.mod without a record. It returns the bytes of d. Like the go command, it demands a module line, which may

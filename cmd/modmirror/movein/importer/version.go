@@ -1,15 +1,11 @@
 package importer
 
 import (
-	"archive/zip"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 
-	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/modmirror/movein/modlist"
@@ -165,27 +161,14 @@ func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {
 }
 
 // checkMod compares the go.mod with the one in the zip. A half-written go.mod may still parse, and a cache may have the two files
-// from before and after a tag was moved. Line ends may differ, because .gitattributes applies only to the zip.
+// from before and after a tag was moved.
 func (f *files) checkMod() error {
-	z, err := zip.NewReader(f.zip, f.ZipSize)
-	if err != nil {
-		return err
-	}
-	whole, err := fs.ReadFile(z, f.Module.String()+"/go.mod")
-	inZip := !errors.Is(err, fs.ErrNotExist)
-	if !inZip {
-		whole, err = fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(f.Module.Path)), nil
-	}
-	if err != nil {
-		return err
-	}
-	whole, mod := bytes.ReplaceAll(whole, []byte("\r"), nil), bytes.ReplaceAll(f.Mod, []byte("\r"), nil)
+	err := gate.CompareMod(f.zip, f.ZipSize, f.Module, f.Mod)
 	switch {
-	case bytes.Equal(whole, mod):
-	case bytes.HasPrefix(whole, bytes.TrimRight(mod, "\x00")):
-		return fmt.Errorf("its go.mod is cut short: %w", errIncomplete)
-	case inZip:
-		return fmt.Errorf("its go.mod differs from the one in its zip, and no go.sum confirms it: %w", artifact.ErrRefused)
+	case errors.Is(err, gate.ErrModCutShort):
+		return fmt.Errorf("%v: %w", err, errIncomplete)
+	case errors.Is(err, gate.ErrModDiffers):
+		return fmt.Errorf("%v, and no go.sum confirms it: %w", err, artifact.ErrRefused)
 	}
-	return nil
+	return err
 }

@@ -1,0 +1,47 @@
+package gate
+
+import (
+	"archive/zip"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+)
+
+// Errors of [CompareMod].
+var (
+	ErrModCutShort = errors.New("its go.mod is cut short")
+	ErrModDiffers  = errors.New("its go.mod differs from the one in its zip")
+)
+
+// CompareMod compares mod with the go.mod in a zip that has passed artifact.CheckZip. Line ends may differ, because .gitattributes
+// applies only to the zip. If the zip has no go.mod, only a part of the line that the go command makes up is an error.
+func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error {
+	z, err := zip.NewReader(f, size)
+	if err != nil {
+		return err
+	}
+	name := mv.String() + "/go.mod"
+	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name }) // a directory may have that name
+	inZip := len(z.File) > 0
+	whole := fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(mv.Path))
+	if inZip {
+		if whole, err = fs.ReadFile(z, name); err != nil {
+			return err
+		}
+	}
+	whole, mod = bytes.ReplaceAll(whole, []byte("\r"), nil), bytes.ReplaceAll(mod, []byte("\r"), nil)
+	switch {
+	case bytes.Equal(whole, mod):
+	case bytes.HasPrefix(whole, bytes.TrimRight(mod, "\x00")):
+		return ErrModCutShort
+	case inZip:
+		return ErrModDiffers
+	}
+	return nil
+}

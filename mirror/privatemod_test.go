@@ -1,0 +1,54 @@
+package mirror
+
+import (
+	"strings"
+	"testing"
+
+	"modmirror/mirror/artifact"
+)
+
+// A proxy sends a half-written go.mod with a matching Content-Length, and it may parse. Only the zip shows that its end is missing.
+func TestPrivateHalfWrittenMod(t *testing.T) {
+	const (
+		first = "module corp.example/team/secret\n"
+		whole = first + "\ngo 1.21\n"
+	)
+	crlf, large := strings.ReplaceAll(whole, "\n", "\r\n"), whole+strings.Repeat("// much to say\n", 5000)
+	for name, tt := range map[string]struct {
+		inZip, sent string
+		refused     bool
+	}{
+		"cut after a line":            {whole, first, true},
+		"cut in the path":             {whole, first[:22], true},
+		"cut, and large":              {large, large[:len(large)-1], true},
+		"cut, with CRLF in the zip":   {crlf, first, true},
+		"cut, with none in the zip":   {"", first[:22], true},
+		"whole, with CRLF in the zip": {crlf, whole, false},
+		"whole, with none in the zip": {"", first, false},
+		"written by the proxy":        {"", whole, false},
+		"ident in .gitattributes":     {whole + "// $Id: 1234 $\n", whole + "// $Id$\n", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := newRig(t, served)
+			archive := secretV.String() + "\n-- secret.go --\npackage secret\n"
+			if tt.inZip != "" {
+				archive += "-- go.mod --\n" + tt.inZip
+			} else {
+				archive += "-- go.mod/readme --\nA directory is no go.mod.\n"
+			}
+			g.up.Add(archive)
+			g.up.Tamper(secretV, artifact.Mod, func([]byte) []byte { return []byte(tt.sent) })
+			want := tt.sent
+			if tt.refused {
+				for _, k := range kinds {
+					g.want(secretPath+"v1.0.0."+k.String(), 502, "go.mod is cut short")
+				}
+				g.up.Heal()
+				want = string(g.up.Artifact(secretV, artifact.Mod))
+			}
+			if got := g.want(secretPath+"v1.0.0.mod", 200, "").body; got != want {
+				t.Errorf("go.mod = %.80q, want %.80q", got, want)
+			}
+		})
+	}
+}
