@@ -62,7 +62,7 @@ func TestImportOfDamagedStore(t *testing.T) {
 	t.Parallel()
 	s := newMoveSite(t)
 	var left []module.Version
-	want := []string{"4 imported", "go.mod without a zip: 1"}
+	want := []string{"5 imported", "go.mod without a zip: 1"}
 	bad := func(kind, name string) module.Version {
 		mv := s.stock(name + "@v1.0.0")
 		left, want = append(left, mv), append(want, fmt.Sprintf("%-10s %s: ", kind, mv))
@@ -93,6 +93,9 @@ func TestImportOfDamagedStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	sums := "\ufeff<<<<<<< HEAD\n" + disputed.Path + " v1.0.0 " + artifact.ModSum(nil) + "\n=======\n" + s.goSum(disputed) + ">>>>>>> main\n" + s.goSum(rebuilt, absent)
+	pinned, half := s.stock(movePrivate+"/pinnedhalf@v1.0.0"), "module "+movePrivate+"/pinnedhalf"
+	s.write(s.file(pinned, artifact.Mod), half)
+	sums += pinned.Path + " v1.0.0/go.mod " + artifact.ModSum([]byte(half)) + "\n"
 	s.write(s.dir+"/go.sum", strings.ReplaceAll(sums, "\n", "\r\n"))
 	p := s.start(s.config(", read: anyone")...)
 	s.becomes(p, "/"+early.Path+"/@v/v1.0.0.zip", 200)
@@ -106,6 +109,7 @@ func TestImportOfDamagedStore(t *testing.T) {
 	s.prints(s.importing("store", "--go-sum", "go.sum"), 1, append(want, "unknown    example.com/unknown@", "incomplete example.com/empty@",
 		"refused    "+removed.String(), "go.sum:2 has", "differs    "+early.String(), "missing    "+absent.String())...)
 	s.holds(p, noInfo, folded, disputed, early)
+	s.want(p, storedPath(pinned, artifact.Mod), 200)
 	for _, mv := range left {
 		for k := artifact.Info; k <= artifact.Zip; k++ {
 			s.want(p, storedPath(mv, k), 404)
