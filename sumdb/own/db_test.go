@@ -74,13 +74,29 @@ func TestFollowerStepsIn(t *testing.T) {
 		for i, want := range []struct {
 			by   string
 			most time.Duration
-		}{{s.node.ID(), 0}, {"follower", 2 * standbyTime}, {"follower", 0}} {
+		}{{s.node.ID(), 0}, {"follower", 2 * standbyTime}, {"follower", restTime}} {
 			took, err := s.lookup(db, i)
 			check(t, err)
 			if head, _ := db.Head(t.Context(), name); head.By != want.by || took > want.most {
 				t.Errorf("head %d is by %s after %v, want %+v", i, head.By, took, want)
 			}
 			stopLeader()
+		}
+	})
+}
+
+func TestPrivateVersionsShareHeads(t *testing.T) {
+	simulate(t, func(t *testing.T, s *site) {
+		db, _ := s.start(s.node)
+		before := db.config.Catalog.Epoch()
+		for minor := range 5 {
+			_, err := s.node.Publish(t.Context(), replicatetest.Private(t, "corp.example.com/p", fmt.Sprintf("v1.%d.0", minor), "module corp.example.com/p\n"))
+			check(t, err)
+			synctest.Wait()
+		}
+		_, err := s.lookup(db, 4)
+		if heads := db.config.Catalog.Epoch() - before; err != nil || heads != 2 {
+			t.Errorf("five versions took %d heads, want 2: %v", heads, err)
 		}
 	})
 }

@@ -18,6 +18,7 @@ import (
 const (
 	standbyTime = time.Second      // how long a follower leaves new records to the leader
 	signTime    = 30 * time.Second // for one head
+	restTime    = 50 * time.Millisecond
 	firstRetry  = 50 * time.Millisecond
 	lastRetry   = 3200 * time.Millisecond
 )
@@ -98,7 +99,18 @@ func (s *signer) step(ctx context.Context) error {
 			return err
 		}
 	}
-	return s.commitHead(ctx, last, st)
+	if err = s.commitHead(ctx, last, st); err == nil && st.Size > 0 {
+		s.rest(ctx, st.Size-1)
+	}
+	return err
+}
+
+// rest lets the next private versions share a head, if the record id is private. They are appended when they are published, also if no
+// lookup waits, and a head for each would slow down an import.
+func (s *signer) rest(ctx context.Context, id int64) {
+	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
+		await(ctx, time.After(restTime))
+	}
 }
 
 // read returns the name of the key, or nil if it is new, and the state of the log.
