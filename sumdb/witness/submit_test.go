@@ -32,7 +32,7 @@ func TestBadAnswers(t *testing.T) {
 		"hangs":            {hanging, "has not answered"},
 		"unknown log":      {w0, "does not know the log"},
 		"other log key":    {otherKey, "does not trust"},
-		"redirect":         {http.RedirectHandler("https://w1/add-checkpoint", 307), "redirects"},
+		"redirect":         {http.RedirectHandler("https://w1/add-checkpoint", http.StatusTemporaryRedirect), "redirects"},
 		"login":            {replying(401, "secret"), "refuses the request"},
 		"rate limit":       {replying(429, ""), "is failing or overloaded"},
 		"web page":         {replying(200, "<html>\x1b"), "sent no valid"},
