@@ -42,6 +42,7 @@ type Key struct {
 
 const (
 	maxKeyFile = 16 << 10
+	maxName    = 200
 
 	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy, whose original has signed for a lost cluster.
 	newKeyAge = 24 * time.Hour
@@ -50,13 +51,13 @@ const (
 
 // plainName needs no quoting in a shell or a URL, and is a directory name on the clients' systems.
 var (
-	plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]{0,199}$`)
+	plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
 	clusterID = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 )
 
 // checkName reports whether the go command takes a verifier key as a database of its own.
 func checkName(name, verifier string) error {
-	if _, err := sumdb.ParseSpec(verifier); err != nil || !plainName.MatchString(name) {
+	if _, err := sumdb.ParseSpec(verifier); err != nil || len(name) > maxName || !plainName.MatchString(name) {
 		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com", name)
 	}
 	if _, err := sumdb.ParseSpec(strings.ToLower(name)); err == nil {
