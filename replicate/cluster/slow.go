@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -23,11 +25,17 @@ const (
 func (m *Members) Late() (late, all int) {
 	others := m.Others()
 	for _, o := range others {
-		if s, ok := m.Seen(o.ID); ok && s.Asked && (!s.Healthy || s.Last >= tripIsSlow) {
+		if s, ok := m.Seen(o.ID); ok && s.Asked && !isStarting(s) && (!s.Healthy || s.Last >= tripIsSlow) {
 			late++
 		}
 	}
 	return late, len(others)
+}
+
+// isStarting reports whether a member answers, but has no route for its status yet. That does not make the asking node slow.
+func isStarting(s peer.Seen) bool {
+	e, ok := errors.AsType[*peer.StatusError](s.Err)
+	return ok && e.Code == http.StatusNotFound
 }
 
 // slowness returns why another node should get no turns while a third one can fetch. "" means that it may get them.

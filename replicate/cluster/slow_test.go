@@ -60,3 +60,18 @@ func TestWhileTurn(t *testing.T) {
 		}
 	})
 }
+
+// The first node that is up must not call itself slow: the other nodes would take its turns, and the upstream would be asked twice.
+func TestStartingNodeIsNotLate(t *testing.T) {
+	g := newRig(t)
+	starting := g.open("a1")
+	_, early := g.raft.Link.Call(t.Context(), peer.Request{Node: "a1", Addr: starting.Addr().String(), Path: "/v1/status"}, nil, 100)
+	for want, err := range []error{early, context.DeadlineExceeded} {
+		f := &fakeCluster{}
+		f.add("a1", 0, Status{})
+		f.seen[0].Healthy, f.seen[0].Err = false, err
+		if late, all := f.members().Late(); late != want || all != 1 {
+			t.Errorf("after %v: Late() = %d, %d, want %d, 1", err, late, all, want)
+		}
+	}
+}
