@@ -47,7 +47,7 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 	if err != nil {
 		return Formation{}, fmt.Errorf("form a cluster: %w", err)
 	}
-	for {
+	for round := 0; ; round++ {
 		got, err := n.round(ctx)
 		if err != nil {
 			return Formation{}, fmt.Errorf("form a cluster: %w", err)
@@ -55,11 +55,18 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 		if got != nil {
 			return *got, nil
 		}
-		d := n.forming.link.config.pause
-		if !pause(ctx, d/2+mrand.N(d)) {
+		if !pause(ctx, retryAfter(round, c.Link.config.pause)) {
 			return Formation{}, fmt.Errorf("form a cluster: %w", ctx.Err())
 		}
 	}
+}
+
+// retryAfter returns a random pause after a failed try, counted from 0. Its mean grows from a twentieth of longest to longest.
+// Nodes usually start together, and need a few rounds to agree.
+func retryAfter(try int, longest time.Duration) time.Duration {
+	const steps = 20
+	mean := longest * time.Duration(min(try+1, steps)) / steps
+	return mean/2 + mrand.N(mean)
 }
 
 // former runs the rounds.

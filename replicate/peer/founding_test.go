@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"pgregory.net/rapid"
 )
@@ -265,4 +266,20 @@ func inMemory(t *testing.T) string {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
+}
+
+// Nodes that start together agree soon. A node that waits for long asks about once a second.
+func TestRetryAfter(t *testing.T) {
+	var first time.Duration
+	for try := range 4 {
+		first += retryAfter(try, time.Second)
+	}
+	if first < 250*time.Millisecond || first > 750*time.Millisecond {
+		t.Errorf("the first four pauses take %v, want about 0.5 s", first)
+	}
+	for _, try := range []int{19, 20, 1 << 30} {
+		if d := retryAfter(try, time.Second); d < 500*time.Millisecond || d > 1500*time.Millisecond {
+			t.Errorf("retryAfter(%d, 1s) = %v, want about 1 s", try, d)
+		}
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	mrand "math/rand/v2"
 	"net/http"
 	"net/url"
 	"time"
@@ -79,7 +78,7 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 		if l.said.now("join "+ask[i%len(ask)].Address, time.Now()) {
 			l.log.Warn("cannot join the cluster yet, trying again", "address", ask[i%len(ask)].Address, "err", err)
 		}
-		if !pause(ctx, l.config.pause/2+mrand.N(l.config.pause)) {
+		if !pause(ctx, retryAfter(i, l.config.pause)) {
 			return fmt.Errorf("join cluster %s: %w, last: %w", short(cluster), ctx.Err(), err)
 		}
 	}

@@ -45,7 +45,7 @@ type Config struct {
 
 	now       func() time.Time
 	handshake time.Duration
-	pause     time.Duration      // between two rounds of forming
+	pause     time.Duration      // between two tries to form or join, once the first ones have failed
 	step      func(string) error // called after each durable step of forming
 }
 

@@ -47,8 +47,9 @@ type Table struct {
 	slots  chan struct{}
 	kick   chan struct{} // has the next round begin as soon as a member is due
 
-	mu   sync.Mutex
-	rows map[string]*row // guarded by mu
+	mu    sync.Mutex
+	rows  map[string]*row // guarded by mu
+	stale bool            // guarded by mu; a node without a row has asked, so the next round begins at once
 }
 
 type row struct {
@@ -115,6 +116,10 @@ func (t *Table) Run(ctx context.Context) error {
 func (t *Table) rest(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.stale {
+		t.stale = false
+		return 0
+	}
 	rest := t.config.Interval // also without a member: there may be one by then
 	for _, r := range t.rows {
 		if !r.asking {
@@ -223,7 +228,7 @@ func (t *Table) ask(ctx context.Context, m Member) {
 }
 
 // Heard takes the status that a member has sent with its question, as if this node had asked for it. A member that did not answer
-// the last question of this node is asked again all the same.
+// the last question of this node is asked again all the same: at once after its first question, as it has probably just started.
 func (t *Table) Heard(id string, status json.RawMessage) {
 	if !json.Valid(status) {
 		return
@@ -237,7 +242,13 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	defer t.mu.Unlock()
 	r := t.rows[id]
 	if r == nil {
+		t.stale = true
+		t.hurry()
 		return
+	}
+	if !r.Healthy && r.heard.IsZero() {
+		r.due = now
+		t.hurry()
 	}
 	r.heard = now
 	if !r.Healthy || r.misses > 0 {

@@ -204,3 +204,24 @@ func TestTrip(t *testing.T) {
 		t.Error("an answer that took no time counts as none")
 	}
 }
+
+// A member that has just started or joined gets its turns from its first question on, not from the next round.
+func TestNewMemberIsAskedAtOnce(t *testing.T) {
+	a, starting, joining := start(t, "a", nil), start(t, "starting", nil), start(t, "joining", nil)
+	var members atomic.Pointer[[]Member]
+	members.Store(&[]Member{starting.Self().Member()})
+	tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return *members.Load() }})
+	done := make(chan error, 1)
+	go func() { done <- tab.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	until(t, "a question in vain", func() bool { s, _ := tab.Get("starting"); return s.Asked && !s.Healthy })
+	speaks := func(n *testNode) {
+		id := n.Self().Node
+		n.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
+		tab.Heard(id, []byte("{}"))
+		until(t, id+" is healthy", func() bool { s, _ := tab.Get(id); return s.Healthy })
+	}
+	speaks(starting)
+	members.Store(&[]Member{starting.Self().Member(), joining.Self().Member()})
+	speaks(joining)
+}
