@@ -9,6 +9,7 @@ import (
 	"hash/crc32"
 	"io"
 	"io/fs"
+	"sync"
 
 	"golang.org/x/mod/module"
 )
@@ -243,11 +244,19 @@ func UnicodePath(name, as string) []byte {
 	return append(b, as...)
 }
 
+// deflaters are reused: a new one takes a megabyte, and some zips have 10,000 entries.
+var deflaters = sync.Pool{New: func() any {
+	w, err := flate.NewWriter(nil, flate.DefaultCompression)
+	must(err)
+	return w
+}}
+
 func deflate(s string) []byte {
 	var b bytes.Buffer
-	w, err := flate.NewWriter(&b, flate.DefaultCompression)
-	must(err)
-	_, err = io.WriteString(w, s)
+	w := deflaters.Get().(*flate.Writer)
+	defer deflaters.Put(w)
+	w.Reset(&b)
+	_, err := io.WriteString(w, s)
 	must(err)
 	must(w.Close())
 	return b.Bytes()
