@@ -160,17 +160,21 @@ func (b *browser) text(selector string) (s string) {
 	return eval[string](b, fmt.Sprintf("(document.querySelector(%q) || {innerText: '(no element)'}).innerText", selector))
 }
 
-// awaits polls until an expression is true.
+// awaits polls until an expression is true. It goes on after an error, because the browser fails an evaluation while it changes pages.
 func (b *browser) awaits(what, expression string) {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patient)
 	defer cancel()
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	for !act(b, chromedp.Evaluate[bool]("(async () => Boolean(await ("+expression+")))()", chromedp.EvalAwaitPromise)) {
+	for {
+		done, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("(async () => Boolean(await ("+expression+")))()", chromedp.EvalAwaitPromise))
+		if err == nil && done {
+			return
+		}
 		select {
 		case <-ctx.Done():
-			b.t.Fatalf("no %s; the page is\n%s", what, b.text("body"))
+			b.t.Fatalf("no %s (last error: %v); the page is\n%s", what, err, b.text("body"))
 		case <-tick.C:
 		}
 	}
