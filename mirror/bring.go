@@ -99,7 +99,6 @@ func (ft *fetcher) askOrOwn(ctx context.Context, mv module.Version, k artifact.K
 
 // askOwner asks the node whose turn it is. If done is false, this node must fetch the artifact itself. That is so if
 //   - it is this node's turn,
-//   - the artifact is published, and no node has its bytes any more,
 //   - the other node cannot commit, and clients may get uncommitted artifacts, or
 //   - the other node has committed, and the change cannot arrive here.
 func (ft *fetcher) askOwner(ctx context.Context, mv module.Version, k artifact.Kind) (bringing, bool, error) {
@@ -107,8 +106,9 @@ func (ft *fetcher) askOwner(ctx context.Context, mv module.Version, k artifact.K
 	if err != nil {
 		return bringing{}, true, err
 	}
-	if !have.Ref(k).IsZero() {
-		return bringing{}, false, nil
+	if !have.Ref(k).IsZero() { // published since the caller looked: other nodes have the bytes
+		b, err := ft.arrived(ctx, mv, k)
+		return b, true, err
 	}
 	budget := ft.budget(k)
 	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})

@@ -287,3 +287,31 @@ func TestClusterConfig(t *testing.T) {
 		t.Errorf("Progress = %s", p)
 	}
 }
+
+// A zip is committed after a request has found it missing, and before that request asks the owner. It comes from another node then.
+func TestCommitOvertakesARequest(t *testing.T) {
+	c := newCluster(t, 3)
+	late := c.nodes[2]
+	c.set(func() {
+		c.spread = func(to int, _ artifact.Manifest) error {
+			if to == late.id {
+				return artifact.ErrUnavailable
+			}
+			return nil
+		}
+	})
+	req := Request{Op: artifact.OpArtifact, Module: helloV, Kind: artifact.Zip}
+	before, err := late.manifest(t.Context(), helloV)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.nodes[0].want(req.Path(), 200, "")
+	got, err := late.heldOrFetched(t.Context(), req, before, "id")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got.file.Close()
+	if n := c.up.Count(req.Path()); n != 1 {
+		t.Errorf("the upstream was asked %d times, want once", n)
+	}
+}

@@ -156,7 +156,7 @@ func (ft *fetcher) regain(ctx context.Context, man artifact.Manifest, k artifact
 // bringFor fetches an artifact for a client. have is what is published of its version.
 func (ft *fetcher) bringFor(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string) (found, error) {
 	with := ft.fetchedWith(have, k)
-	man, small, joined, err := ft.fetch(ctx, have.Module, with, flightKey(with, have.Module), id)
+	man, small, joined, err := ft.fetch(ctx, have, with, id)
 	if err != nil {
 		return ft.passedThrough(err)
 	}
@@ -182,11 +182,11 @@ func (ft *fetcher) bringFor(ctx context.Context, have artifact.Manifest, k artif
 func flightKey(k artifact.Kind, mv module.Version) string { return k.String() + " " + mv.String() }
 
 // fetch fetches an artifact for a client, or joins a fetch of it. joined reports which.
-func (ft *fetcher) fetch(ctx context.Context, mv module.Version, k artifact.Kind, key, id string) (man artifact.Manifest, small []byte, joined bool, err error) {
-	l, err := ft.bringIn(ctx, mv, k, key, id, ft.slots(k))
+func (ft *fetcher) fetch(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string) (man artifact.Manifest, small []byte, joined bool, err error) {
+	l, err := ft.bringIn(ctx, have, k, id)
 	ft.answers.noteAnswer(err)
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w", mv, k, err)
+		err = fmt.Errorf("%s %s: %w", have.Module, k, err)
 	}
 	if disk.IsFull(err) {
 		err = fmt.Errorf("no space left on this mirror's disk: %w: %w", err, artifact.ErrUnavailable)
@@ -236,14 +236,16 @@ func (ft *fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kin
 	return bringing{man, small}, nil
 }
 
-// bringIn fetches an artifact, here or at the node whose turn it is, or joins a fetch of it.
-func (ft *fetcher) bringIn(ctx context.Context, mv module.Version, k artifact.Kind, key, id string, slots share.Taker) (landed[bringing], error) {
+// bringIn fetches an artifact, here or at the node whose turn it is, or joins a fetch of it. If have names the artifact, the caller has
+// found that no node has its bytes, and this node asks the upstream.
+func (ft *fetcher) bringIn(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string) (landed[bringing], error) {
+	mv, key, slots := have.Module, flightKey(k, have.Module), ft.slots(k)
 	if err := ft.config.Store.Err(); err != nil {
 		return landed[bringing]{}, err // before an upstream is asked for bytes that cannot be stored
 	}
 	ctx, cancel := ft.gate.WhileWriting(ctx)
 	defer cancel()
-	if ft.config.Peers != nil {
+	if ft.config.Peers != nil && have.Ref(k).IsZero() {
 		return ft.resolve(ctx, mv, k, key, id, slots)
 	}
 	return ft.own(ctx, mv, k, key, id, slots)
