@@ -96,6 +96,10 @@ func TestCrowdOfThreeNodes(t *testing.T) {
 	s.voters(3)
 	path := artifactPath(m, artifact.Zip)
 	want := s.up.Artifact(m, artifact.Zip)
+	// The go.mod comes first, as with the go command. Without its record, a lookup of more than gate.SlowRecord adds a probe of the zip.
+	for _, n := range s.nodes {
+		s.want(n.process, artifactPath(m, artifact.Mod), http.StatusOK)
+	}
 	const clients = 500
 	errs := make(chan error, clients)
 	client := &http.Client{Transport: &http.Transport{MaxConnsPerHost: 200}, Timeout: time.Minute}
