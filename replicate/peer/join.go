@@ -75,7 +75,7 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 			return fmt.Errorf("join cluster %s: %w", short(cluster), err)
 		}
 		l.tell(err)
-		if l.said.now("join "+ask[i%len(ask)].Address, time.Now()) {
+		if l.said.now("join "+ask[i%len(ask)].Address+" "+string(ClassOf(err)), time.Now()) { // a refusal also right after another error
 			l.log.Warn("cannot join the cluster yet, trying again", "address", ask[i%len(ask)].Address, "err", err)
 		}
 		if !pause(ctx, retryAfter(i, l.config.pause)) {
