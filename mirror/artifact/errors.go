@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"regexp"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -104,10 +105,14 @@ func InTime(ctx context.Context, log *slog.Logger, who string, err error) error 
 //
 // The upstream says so in words only. The words reach every node and every mirror in front of this one, released ones too.
 func SearchFailed(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) && searchFailed.MatchString(err.Error())
+	if !errors.Is(err, fs.ErrNotExist) {
+		return false
+	}
+	text := strings.ToLower(err.Error())
+	return slices.ContainsFunc(searchFailed, func(words string) bool { return strings.Contains(text, words) })
 }
 
 // What programs say of a host that does not answer, or answers with a fault. Each has a space, which keeps module paths from matching.
 // That there is no such host, or none without a password, is how a search ends that finds nothing.
-var searchFailed = regexp.MustCompile(`(?i)timed out| time-?out|timeout exceeded|deadline exceeded| temporar|connection (refused|reset)|` +
-	`bad (upstream|gateway)|service unavailable|internal server error`)
+var searchFailed = []string{"timed out", " timeout", " time-out", "timeout exceeded", "deadline exceeded", " temporar", "connection refused",
+	"connection reset", "bad upstream", "bad gateway", "service unavailable", "internal server error"}
