@@ -97,7 +97,7 @@ type Reader struct {
 	room       atomic.Uint64 // see Room.Epoch
 	names      atomic.Uint64 // see Own.Epoch
 	damage     damageLog
-	signed     signedNotes
+	signed     signedHeads
 	diverged   atomic.Pointer[error] // why nothing of it may be served any more; see Diverge
 }
 
@@ -260,6 +260,7 @@ func Create(path string) error {
 		if err != nil {
 			return err
 		}
+		db.NoSync = true // disk.Create syncs the file before it gets its name
 		err = db.Update(func(tx *bbolt.Tx) error {
 			for _, name := range buckets {
 				if _, err := tx.CreateBucket(name); err != nil {

@@ -187,47 +187,49 @@ func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []b
 		if err := s.Accepts(c.own, db); err != nil {
 			return err
 		}
-		h, ok, err := s.newest(db, below)
-		if err == nil && !ok {
-			err = fmt.Errorf("tree head of %s below %d: %w", db, below, fs.ErrNotExist)
+		k, v := s.newestRow(db, below)
+		if k == nil {
+			return fmt.Errorf("tree head of %s below %d: %w", db, below, fs.ErrNotExist)
 		}
-		if err == nil {
-			note = bytes.Clone(h.note)
-			err = c.signed.check(db, note, func() error { return s.isSigned(db, h) })
+		h, err := parseHeadRow(k, v)
+		if !c.signed.has(k, v) {
+			if _, _, err := h.checked(err, db); err != nil {
+				return err
+			}
+			if err := s.isSigned(db, h); err != nil {
+				return err
+			}
+			c.signed.add(k, v)
 		}
-		return err
+		note = bytes.Clone(h.note)
+		return nil
 	})
 	return note, err
 }
 
-// signedNotes remembers which heads were found to be signed: every lookup reads one, and a signature takes ten times as long
-// to verify as all the rest of it. A note with a bit turned is another note.
-type signedNotes struct {
-	mu    sync.Mutex
-	known map[string]bool // by database and note; guarded by mu
+// signedHeads remembers the rows of heads that were verified. Every lookup reads one, and its signature takes ten times as long as
+// the rest of the lookup. A row with a flipped bit is another row.
+type signedHeads struct {
+	mu   sync.Mutex
+	rows map[string]string // guarded by mu; values by key
 }
 
-const maxSignedNotes = 256 // a database has a newest head and two anchors in use
+const maxSignedHeads = 256 // a database has a newest head and two anchors in use
 
-// check calls verify unless it has said yes to the note before.
-func (s *signedNotes) check(db string, note []byte, verify func() error) error {
-	key := db + "\x00" + string(note)
-	s.mu.Lock()
-	known := s.known[key]
-	s.mu.Unlock()
-	if known {
-		return nil
-	}
-	if err := verify(); err != nil {
-		return err
-	}
+func (s *signedHeads) has(key, value []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known == nil || len(s.known) >= maxSignedNotes {
-		s.known = make(map[string]bool)
+	known, ok := s.rows[string(key)]
+	return ok && known == string(value)
+}
+
+func (s *signedHeads) add(key, value []byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.rows == nil || len(s.rows) >= maxSignedHeads {
+		s.rows = make(map[string]string)
 	}
-	s.known[key] = true
-	return nil
+	s.rows[string(key)] = string(value)
 }
 
 // isSigned verifies the signature of a committed head again, as whoever is handed it would blame the database for a bit

@@ -297,19 +297,27 @@ func (s checksums) KnowsHead(db string, msg []byte) (known bool, bad, err error)
 
 // newest returns the largest head with fewer than below records.
 func (s checksums) newest(db string, below int64) (h headRow, ok bool, err error) {
+	k, v := s.newestRow(db, below)
+	if k == nil {
+		return h, false, nil
+	}
+	h, err = parseHeadRow(k, v)
+	return h.checked(err, db)
+}
+
+// newestRow returns the unchecked row of that head; k is nil if there is none.
+func (s checksums) newestRow(db string, below int64) (k, v []byte) {
 	prefix := headPrefix(db)
 	c := s.bucket(bucketHeads).Cursor()
-	var k, v []byte
 	if beyond, _ := c.Seek(append(bytes.Clone(prefix), bigEndian(max(below, 0))...)); beyond == nil {
 		k, v = c.Last()
 	} else {
 		k, v = c.Prev()
 	}
 	if k == nil || !bytes.HasPrefix(k, prefix) || len(k) != len(prefix)+8 {
-		return h, false, nil
+		return nil, nil
 	}
-	h, err = parseHeadRow(k, v)
-	return h.checked(err, db)
+	return k, v
 }
 
 func (s checksums) last(db string) (headRow, bool, error) { return s.newest(db, math.MaxInt64) }
