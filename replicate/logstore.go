@@ -50,11 +50,15 @@ func openLog(path string) (store *sealedLog, err error) {
 }
 
 // newLog opens the log at path, and makes an empty one of an empty file unless it is only to be read.
-func newLog(path string, readOnly bool) (store *sealedLog, err error) {
+func newLog(path string, readOnly bool) (*sealedLog, error) {
 	opt := logOptions()
 	opt.ReadOnly = readOnly
+	return newLogWith(path, opt)
+}
+
+func newLogWith(path string, opt *bbolt.Options) (store *sealedLog, err error) {
 	err = catalog.Safely(true, func() (err error) {
-		bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: opt})
+		bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: opt, NoSync: opt.NoSync})
 		store = &sealedLog{bolt}
 		return err
 	})
@@ -68,7 +72,9 @@ func newLog(path string, readOnly bool) (store *sealedLog, err error) {
 // log and bootstrap become visible together, as raft never recovers from a term without that entry.
 func createLog(path string, conf *raft.Config, trans raft.Transport, servers []raft.Server) error {
 	return disk.Create(path, func(tmp string) error {
-		store, err := newLog(tmp, false)
+		opt := logOptions()
+		opt.NoSync = true // disk.Create syncs the file before it gets its name
+		store, err := newLogWith(tmp, opt)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"math"
 	"os"
+	"slices"
 	"syscall"
 
 	"go.etcd.io/bbolt"
@@ -71,6 +72,8 @@ type pageWalk struct {
 	pages    uint64   // all have a lower number
 	seen     []uint64 // a bit for each
 	leaves   bool     // read all leaves
+
+	path [maxDepth + 1][]byte // the page that is being checked at each depth
 }
 
 const (
@@ -86,11 +89,14 @@ const (
 var errCut = errors.New("the file is cut short")
 
 // bytes returns n bytes at off.
-func (w *pageWalk) bytes(off, n int64) ([]byte, error) {
+func (w *pageWalk) bytes(off, n int64) ([]byte, error) { return w.readInto(nil, off, n) }
+
+// readInto is bytes that reuses buf if it is large enough.
+func (w *pageWalk) readInto(buf []byte, off, n int64) ([]byte, error) {
 	if off < 0 || n < 0 || off > w.size-n {
 		return nil, fmt.Errorf("%w: it has %d bytes, and %d are wanted at %d", errCut, w.size, n, off)
 	}
-	b := make([]byte, n)
+	b := slices.Grow(buf[:0], int(n))[:n]
 	_, err := w.file.ReadAt(b, off)
 	return b, err
 }
@@ -160,10 +166,11 @@ func (w *pageWalk) page(id uint64, depth int, low, high []byte) (flags uint16, e
 		return 0, fmt.Errorf("page %d: out of range", id)
 	}
 	off := int64(id) * w.pageSize
-	buf, err := w.bytes(off, w.pageSize)
+	buf, err := w.readInto(w.path[depth], off, w.pageSize)
 	if err != nil {
 		return 0, fmt.Errorf("page %d: %w", id, err)
 	}
+	w.path[depth] = buf
 	num := binary.NativeEndian
 	overflow := uint64(num.Uint32(buf[12:]))
 	if num.Uint64(buf) != id || !w.mark(id, overflow+1) {
