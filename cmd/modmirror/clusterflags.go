@@ -122,12 +122,12 @@ func (c *clusterConfig) peerListen() string {
 	return alonePeerListen
 }
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 
 // validate finds what is wrong before anything is opened.
 func (c *clusterConfig) validate() error {
 	for flag, name := range map[string]string{"--node-id": c.NodeName, "--zone": c.Zone} {
-		if name != "" && !validName.MatchString(name) {
+		if name != "" && (len(name) > 63 || !validName.MatchString(name)) {
 			return usageError("%s %q: want at most 63 letters, digits, dots, dashes and underscores", flag, name)
 		}
 	}

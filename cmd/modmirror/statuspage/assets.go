@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -74,7 +75,9 @@ func (p *Page) serveAsset(w http.ResponseWriter, r *http.Request, name string) e
 	return nil
 }
 
-// parseTemplates reads the pages.
+// templates are parsed for the first page, not at each start. They are embedded, so an error is a bug.
+var templates = sync.OnceValue(func() *template.Template { return template.Must(parseTemplates()) })
+
 func parseTemplates() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"at":       at,

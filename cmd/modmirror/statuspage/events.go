@@ -198,7 +198,7 @@ func (h *hub) tell(ctx context.Context, last *news, events []Event) (frame, late
 // event is a template as an event that has its name.
 func (p *Page) event(name string, data any) []byte {
 	var html, out bytes.Buffer
-	if err := p.html.ExecuteTemplate(&html, name, data); err != nil {
+	if err := templates().ExecuteTemplate(&html, name, data); err != nil {
 		return nil // the page itself says so
 	}
 	out.WriteString("event: " + name + "\n")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"html/template"
 	"math"
 	"net/http"
 	"net/netip"
@@ -40,7 +39,6 @@ type Config struct {
 // Page is an [http.Handler] for the paths in the package's documentation. Make one with New.
 type Page struct {
 	config Config
-	html   *template.Template
 	assets *assets
 	hub    *hub
 	now    func() time.Time
@@ -75,10 +73,7 @@ func New(c Config) (*Page, error) {
 	p := &Page{config: c, now: time.Now, looks: newSlots(maxLooks, ofClient(maxLooks/2))}
 	p.glance.turn = make(chan struct{}, 1)
 	var err error
-	if p.assets, err = loadAssets(); err == nil {
-		p.html, err = parseTemplates()
-	}
-	if err != nil {
+	if p.assets, err = loadAssets(); err != nil {
 		return nil, fmt.Errorf("statuspage: %w", err)
 	}
 	p.hub = newHub(p, newSlots(c.Streams, ofClient(c.Streams/4)))
@@ -293,7 +288,7 @@ func (p *Page) serveError(w http.ResponseWriter, r *http.Request, err error) {
 // send answers with a page.
 func (p *Page) send(w http.ResponseWriter, r *http.Request, status int, name string, data any) error {
 	var b bytes.Buffer
-	if err := p.html.ExecuteTemplate(&b, name, data); err != nil {
+	if err := templates().ExecuteTemplate(&b, name, data); err != nil {
 		return fmt.Errorf("page %s: %w", name, err)
 	}
 	h := w.Header()
