@@ -23,15 +23,20 @@ func gcPercent(live uint64) int {
 	return int(min(max(garbage*100/max(live, 1), 100), mostGC))
 }
 
-// tuneGC keeps the collector's setting right until ctx ends. Whoever starts the process with GOGC has decided.
+// tuneGC adjusts the collector, and returns memory to the system after a burst, until ctx ends. If GOGC is set, it does nothing.
 func tuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	tick := time.NewTicker(gcInterval)
 	defer tick.Stop()
+	var b burst
 	for now := 0; ; {
-		if p := gcPercent(liveBytes()); math.Abs(float64(p-now)) > float64(now)/10 { // each change stops the world
+		live := liveBytes()
+		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
+			debug.FreeOSMemory()
+		}
+		if p := gcPercent(live); math.Abs(float64(p-now)) > float64(now)/10 { // each change stops the world
 			debug.SetGCPercent(p)
 			now = p
 		}
@@ -43,9 +48,35 @@ func tuneGC(ctx context.Context) {
 	}
 }
 
+// burst finds the end of a busy time. An idle process collects only every two minutes, and even then keeps room for its garbage.
+type burst struct {
+	last uint64 // bytes allocated until the last look
+	size uint64 // bytes allocated since the last quiet interval
+}
+
+const (
+	quietBytes = 1 << 20 // an interval with fewer allocated bytes is quiet
+	burstBytes = 4 << 20 // a smaller burst is not worth a collection
+)
+
+// ended is called once per gcInterval with all bytes allocated so far. A burst counts only if it is larger than the live heap, so
+// its collection costs no more than the runtime's default setting would.
+func (b *burst) ended(allocated, live uint64) bool {
+	added, size := allocated-b.last, b.size
+	b.last = allocated
+	if added >= quietBytes {
+		b.size += added
+		return false
+	}
+	b.size = 0
+	return size >= max(burstBytes, live)
+}
+
 // liveBytes returns what the last collection found in use.
-func liveBytes() uint64 {
-	s := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+func liveBytes() uint64 { return heapBytes("/gc/heap/live:bytes") }
+
+func heapBytes(metric string) uint64 {
+	s := []metrics.Sample{{Name: metric}}
 	metrics.Read(s)
 	if s[0].Value.Kind() != metrics.KindUint64 {
 		return math.MaxUint64

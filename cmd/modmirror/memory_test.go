@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"testing"
 )
 
@@ -42,5 +43,31 @@ func TestTuneGC(t *testing.T) {
 	runtime.KeepAlive(big)
 	if live := liveBytes(); live < 4*garbage || live > 1<<40 {
 		t.Errorf("%d bytes in use", live)
+	}
+}
+
+func TestBurstEnds(t *testing.T) {
+	for name, test := range map[string]struct {
+		live  uint64   // KiB
+		added []uint64 // KiB in each interval
+		want  []int    // intervals after which memory is returned
+	}{
+		"idle":                       {2000, slices.Repeat([]uint64{500}, 100), nil},
+		"steady load":                {2000, slices.Repeat([]uint64{9000}, 100), nil},
+		"two bursts":                 {2000, []uint64{3000, 3000, 10, 10, 9000, 10, 10}, []int{2, 5}},
+		"small bursts":               {2000, []uint64{3000, 10, 3000, 10}, nil},
+		"a burst beside full caches": {64000, []uint64{9000, 10}, nil},
+	} {
+		var b burst
+		var allocated uint64
+		var got []int
+		for i, added := range test.added {
+			if allocated += added << 10; b.ended(allocated, test.live<<10) {
+				got = append(got, i)
+			}
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: ends at %v, want %v", name, got, test.want)
+		}
 	}
 }
