@@ -32,7 +32,8 @@ var (
 // the connection.
 type response struct {
 	http.ResponseWriter
-	status  int // 0: nothing sent yet
+	request *http.Request // nil: writes are not gathered
+	status  int           // 0: nothing sent yet
 	sent    int64
 	class   class
 	outcome outcome
@@ -105,11 +106,15 @@ func (w *response) begin(status int) {
 	}
 }
 
-func (w *response) Write(p []byte) (int, error) {
+func (w *response) Write(p []byte) (n int, err error) {
 	if w.status == 0 {
 		w.begin(http.StatusOK)
 	}
-	n, err := w.ResponseWriter.Write(p)
+	if len(p) > httpBuffer && w.request != nil {
+		n, err = writeGathered(w.request, w.ResponseWriter, p)
+	} else {
+		n, err = w.ResponseWriter.Write(p)
+	}
 	w.sent += int64(n)
 	return n, err
 }

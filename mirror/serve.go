@@ -60,7 +60,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.ContentLength != 0 {
 		refuseBody(w)
 	}
-	out := &response{ResponseWriter: w}
+	out := &response{ResponseWriter: w, request: r}
 	s.metrics.inFlight.Inc()
 	s.serving.Add(1)
 	defer func() {

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/modmirror/certificate"
 	"modmirror/cmd/modmirror/prefix"
 	"modmirror/cmd/modmirror/running"
+	"modmirror/mirror"
 	"modmirror/mirror/disk/fault"
 	"modmirror/mirror/share"
 )
@@ -74,6 +75,7 @@ func serve(ctx context.Context, c config, log *slog.Logger) (err error) {
 	n := newNode(c, log)
 	n.membership.public = ln.Addr()
 	defer func() { err = errors.Join(err, n.end()) }()
+	n.closers.background(ctx, tuneGC) // before the node opens, which then needs no collection
 
 	cert, err := n.openCertificate()
 	if err != nil {
@@ -81,6 +83,8 @@ func serve(ctx context.Context, c config, log *slog.Logger) (err error) {
 	}
 	if cert != nil {
 		ln = certificate.Explain(ln)
+	} else {
+		ln = mirror.GatherWrites(ln)
 	}
 	bounded := share.NewConns(ln, maxConnections(c.Limits.Connections, log), c.Limits.PerClient, n.metrics)
 	bounded.Proxies = c.Access.proxies()
@@ -88,7 +92,7 @@ func serve(ctx context.Context, c config, log *slog.Logger) (err error) {
 	srv := &http.Server{
 		Handler:           bounded.Proxies.Handler(prefixes.Handler(&n.front)),
 		ConnState:         bounded.State,
-		ConnContext:       share.ForConn,
+		ConnContext:       forConn,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		MaxHeaderBytes:    32 << 10,
@@ -133,7 +137,6 @@ func serve(ctx context.Context, c config, log *slog.Logger) (err error) {
 	if c.ExitOnFault {
 		g.Go(func() error { return n.awaitFault(work) })
 	}
-	g.Go(func() error { tuneGC(work); return nil })
 	g.Go(func() error {
 		defer stopWork()
 		select {
@@ -195,6 +198,11 @@ func (n *node) openCertificate() (*certificate.Pair, error) {
 		return nil, fmt.Errorf("--listen-cert: %w", err)
 	}
 	return cert, nil
+}
+
+// forConn returns the context for the requests of a client's connection.
+func forConn(ctx context.Context, conn net.Conn) context.Context {
+	return share.ForConn(mirror.WithConn(ctx, conn), conn)
 }
 
 // serveOn serves at ln, with TLS if srv has a configuration for it.
