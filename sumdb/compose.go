@@ -135,7 +135,7 @@ func (srv *server) headHeld(ctx context.Context, record artifact.Record, now hea
 func (srv *server) wantEdges(ctx context.Context, record artifact.Record, now head) {
 	for _, bits := range []uint{deepBits, anchorBits} {
 		if a, err := srv.history.anchor(ctx, now, bits); err == nil && record.ID < a.N && !srv.trees.edgeHeld(ctx, a, now, false) {
-			srv.witness.meet(a)
+			srv.forkWatch.meet(a)
 		}
 	}
 }

@@ -101,22 +101,22 @@ const (
 	pathBytes     = 2 << 20
 	headBytes     = 256 << 10
 	absentBytes   = 512 << 10
-	witnessBytes  = 64 << 10
+	metHeadsBytes = 64 << 10
 	anchorBytes   = 64 << 10
 )
 
 // DB verifies the records of one checksum database and serves them. All methods are safe for concurrent use. Each of its parts
 // knows only those above it.
 type DB struct {
-	*shared            // configuration, metrics, and work that several callers wait for
-	sources  *sources  // other nodes, proxies and the database: who is asked, in which order
-	trees    *trees    // what tiles prove, held here or fetched
-	*history           // committed heads, heads that wait to be committed, and forks
-	witness  *witness  // checks the heads that were met on the way
-	advancer *advancer // moves the committed head
-	records  *records  // finds the record of a module version
-	*server            // answers clients and other nodes
-	progress *followed // how far the tiles of what is committed are held
+	*shared              // configuration, metrics, and work that several callers wait for
+	sources   *sources   // other nodes, proxies and the database: who is asked, in which order
+	trees     *trees     // what tiles prove, held here or fetched
+	*history             // committed heads, heads that wait to be committed, and forks
+	forkWatch *forkWatch // checks the heads that were met on the way
+	advancer  *advancer  // moves the committed head
+	records   *records   // finds the record of a module version
+	*server              // answers clients and other nodes
+	progress  *followed  // how far the tiles of what is committed are held
 }
 
 // Open returns the DB that c describes. It asks nobody anything yet; [DB.Run] does the work in the background.
@@ -146,8 +146,8 @@ func Open(c Config) (*DB, error) {
 	db := &DB{shared: all, sources: newSources(all), progress: new(followed)}
 	db.trees = &trees{shared: all, sources: db.sources, nodes: newNodes(), ready: lru.New[[2]int64, bool](anchorBytes)}
 	db.history = newHistory(all, v)
-	db.witness = newWitness(all, db.trees, db.history)
-	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history, witness: db.witness}
+	db.forkWatch = newForkWatch(all, db.trees, db.history)
+	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history, forkWatch: db.forkWatch}
 	db.records = newRecords(db.advancer)
 	db.server = newServer(db.records)
 	checked := db.lastChecked(time.Now())
@@ -164,7 +164,7 @@ func Open(c Config) (*DB, error) {
 // cached returns how many bytes of memory the caches take.
 func (db *DB) cached() int64 {
 	return db.opened.Size() + db.records.verified.Size() + db.records.absent.Size() + db.composed.Size() + db.tilePaths.Size() +
-		db.witness.seen.Size() + db.others.Size() + db.trees.ready.Size() + db.trees.nodes.inner.Size() + db.Tiles.Cached()
+		db.forkWatch.seen.Size() + db.others.Size() + db.trees.ready.Size() + db.trees.nodes.inner.Size() + db.Tiles.Cached()
 }
 
 // lastChecked returns a function that says when a source last confirmed the head; start as long as none has.
@@ -213,7 +213,7 @@ func (db *DB) Record(ctx context.Context, m module.Version) (artifact.Record, er
 // quorum, and holds the tiles of what other nodes committed. It returns nil then.
 func (db *DB) Run(ctx context.Context) error {
 	var g errgroup.Group
-	g.Go(func() error { db.witness.watch(ctx); return nil })
+	g.Go(func() error { db.forkWatch.watch(ctx); return nil })
 	g.Go(func() error { db.advancer.poll(ctx); return nil })
 	g.Go(func() error { db.advancer.settle(ctx); return nil })
 	if db.Changes != nil {

@@ -21,11 +21,11 @@ const advances = 8
 // ahead, and commits later.
 type advancer struct {
 	*shared
-	sources *sources
-	trees   *trees
-	history *history
-	witness *witness
-	checked atomic.Int64 // when a source last confirmed the head, Unix nanoseconds; 0: never
+	sources   *sources
+	trees     *trees
+	history   *history
+	forkWatch *forkWatch
+	checked   atomic.Int64 // when a source last confirmed the head, Unix nanoseconds; 0: never
 }
 
 // headFor returns a committed head of more than id records. The newest committed head is taken if it will do, so that no
@@ -202,7 +202,7 @@ func (adv *advancer) refresh(ctx context.Context) error {
 				adv.noteRollback(ctx, r.val)
 				moved = true
 			}
-			adv.witness.meet(r.val) // also the first one: it may be no larger than what is committed, and was not looked at then
+			adv.forkWatch.meet(r.val) // also the first one: it may be no larger than what is committed, and was not looked at then
 		}
 		if !moved && err == nil {
 			err = fmt.Errorf("no source for the tree head of %s: %w", adv.name, artifact.ErrUnavailable)

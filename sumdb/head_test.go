@@ -161,7 +161,7 @@ func TestRolledBackDatabase(t *testing.T) {
 		want(t, l.DB, hello)
 		for _, o := range drain(t, l.DB) {
 			if o != "consistent" && o != "anchor" {
-				t.Errorf("witness: %s", o)
+				t.Errorf("forkWatch: %s", o)
 			}
 		}
 		if err := l.advancer.refresh(t.Context()); err != nil {
@@ -280,7 +280,7 @@ func TestForkByLookup(t *testing.T) {
 				t.Fatalf("Record = %+v, %v, want %v", r, err, c.want)
 			}
 			if o := drain(t, l.DB); len(o) != 1 || !strings.HasPrefix(o[0], "fork") {
-				t.Fatalf("witness: %q", o)
+				t.Fatalf("forkWatch: %q", o)
 			}
 			wantFrozen(t, l, kept)
 		})
@@ -297,9 +297,9 @@ func TestForkByWitness(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l.witness.meet(h)
+			l.forkWatch.meet(h)
 			if o := drain(t, l.DB); len(o) != 1 || !strings.HasPrefix(o[0], "fork") {
-				t.Fatalf("witness: %q", o)
+				t.Fatalf("forkWatch: %q", o)
 			}
 			wantFrozen(t, l, kept)
 		})
@@ -396,7 +396,7 @@ func TestForkAcknowledged(t *testing.T) {
 		}
 		for _, o := range drain(t, l.DB) {
 			if o != "consistent" && o != "anchor" {
-				t.Errorf("%s: witness: %s", when, o)
+				t.Errorf("%s: forkWatch: %s", when, o)
 			}
 		}
 		if s, err := l.Status(t.Context()); err != nil || s.Forked || s.Sources[0].LastError == nil || !strings.Contains(s.Sources[0].LastError.Error(), "liar shows") {
@@ -421,9 +421,9 @@ func TestBadTilesAreNoFork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.witness.meet(h)
+	l.forkWatch.meet(h)
 	if o := drain(t, l.DB); len(o) != 1 || !strings.HasPrefix(o[0], "failed") {
-		t.Errorf("witness: %q", o)
+		t.Errorf("forkWatch: %q", o)
 	}
 	if f, err := l.cat.Fork(t.Context(), l.name); err == nil {
 		t.Errorf("fork: %v", f)
@@ -439,7 +439,7 @@ func TestForkWithoutQuorum(t *testing.T) {
 		t.Errorf("Frozen: %v", err)
 	}
 	l.cat.SetDown(true)
-	l.witness.meet(h)
+	l.forkWatch.meet(h)
 	drain(t, l.DB)
 	if _, err := l.Record(t.Context(), mv("example.com/any@v1.0.0")); !errors.Is(err, errFrozen) {
 		t.Errorf("Record: %v", err)
@@ -473,7 +473,7 @@ func TestAnchors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if o, err := l.witness.check(t.Context(), h); o != c.want || err != nil {
+		if o, err := l.forkWatch.check(t.Context(), h); o != c.want || err != nil {
 			t.Errorf("%d: %s, %v, want %s", c.size, o, err, c.want)
 		}
 	}
@@ -483,16 +483,16 @@ func TestAnchors(t *testing.T) {
 }
 
 // The queue of heads to check is bounded, and a full one delays nobody.
-func TestWitnessQueueIsBounded(t *testing.T) {
+func TestForkWatchQueueIsBounded(t *testing.T) {
 	l := newLab(t, 200, nil)
 	for n := range int64(100) {
 		h, err := l.openHead(l.src.Head(n + 1))
 		if err != nil {
 			t.Fatal(err)
 		}
-		l.witness.meet(h)
+		l.forkWatch.meet(h)
 	}
-	if n := testutil.ToFloat64(l.metrics.witnessed.WithLabelValues("dropped")); n != 36 {
+	if n := testutil.ToFloat64(l.metrics.metHeads.WithLabelValues("dropped")); n != 36 {
 		t.Errorf("%v dropped, want 36", n)
 	}
 }

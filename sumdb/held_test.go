@@ -76,8 +76,8 @@ func TestOnlyHeld(t *testing.T) {
 				t.Errorf("%s: %d %s, want %d", path, w.Code, w.Body, status)
 			}
 		}
-		if n := l.src.Count(""); n != asked || len(db.witness.queue) != 0 {
-			t.Errorf("%d requests, %d heads to check, want none", n-asked, len(db.witness.queue))
+		if n := l.src.Count(""); n != asked || len(db.forkWatch.queue) != 0 {
+			t.Errorf("%d requests, %d heads to check, want none", n-asked, len(db.forkWatch.queue))
 			asked = n
 		}
 	}
@@ -145,7 +145,7 @@ func TestAnchorNeedsItsEdge(t *testing.T) {
 	on := open(t, Config{Key: l.Key, Catalog: l.cat, Tiles: tiles, Direct: l.src})
 	r := httptest.NewRequest(http.MethodGet, "/lookup/example.com/kept@v1.0.0", nil)
 	r.Header.Set("Disable-Module-Fetch", "true")
-	if on.ServeHTTP(httptest.NewRecorder(), r); len(on.witness.queue) != 0 {
+	if on.ServeHTTP(httptest.NewRecorder(), r); len(on.forkWatch.queue) != 0 {
 		t.Error("a request that must not fetch has an edge fetched")
 	}
 	if w := get(t, on, "/lookup/example.com/kept@v1.0.0"); !strings.Contains(w.Body.String(), "tree\n65839\n") {

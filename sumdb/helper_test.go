@@ -110,8 +110,8 @@ func drain(t testing.TB, db *DB) (outcomes []string) {
 	t.Helper()
 	for {
 		select {
-		case h := <-db.witness.queue:
-			o, err := db.witness.check(t.Context(), h)
+		case h := <-db.forkWatch.queue:
+			o, err := db.forkWatch.check(t.Context(), h)
 			if err != nil {
 				o += ": " + err.Error()
 			}

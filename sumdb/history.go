@@ -34,7 +34,7 @@ func newHistory(all *shared, v note.Verifier) *history {
 		shared:   all,
 		verifier: v,
 		opened:   lru.New[string, head](headBytes),
-		others:   lru.New[tlog.Tree, bool](witnessBytes),
+		others:   lru.New[tlog.Tree, bool](metHeadsBytes),
 		ahead:    newAhead(),
 	}
 }

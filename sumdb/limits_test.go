@@ -163,7 +163,7 @@ func TestNamesAreCounted(t *testing.T) {
 	if n := l.tilePaths.Size(); n < lru.EntryCost {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
-	if all, want := l.cached(), l.opened.Size()+l.records.verified.Size()+l.records.absent.Size()+l.composed.Size()+l.tilePaths.Size()+l.witness.seen.Size()+l.others.Size()+
+	if all, want := l.cached(), l.opened.Size()+l.records.verified.Size()+l.records.absent.Size()+l.composed.Size()+l.tilePaths.Size()+l.forkWatch.seen.Size()+l.others.Size()+
 		l.trees.ready.Size()+l.trees.nodes.inner.Size()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}

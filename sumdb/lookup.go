@@ -178,7 +178,7 @@ func (recs *records) verify(ctx context.Context, from string, m module.Version, 
 	var at head // the committed head that r is proven against
 	defer func() {
 		if at.Tree != h.Tree {
-			recs.witness.meet(h) // whatever became of r: the head of a record that did not hold may be half of a fork
+			recs.forkWatch.meet(h) // whatever became of r: the head of a record that did not hold may be half of a fork
 		}
 	}()
 	if a.id >= h.N {

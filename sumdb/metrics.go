@@ -21,7 +21,7 @@ type metrics struct {
 	seconds    *prometheus.HistogramVec // of requests to sources, by class
 	records    *prometheus.CounterVec   // asked for, by where they come from, or why not
 	served     *prometheus.CounterVec   // answers to clients, by class and status
-	witnessed  *prometheus.CounterVec   // heads checked, by outcome
+	metHeads   *prometheus.CounterVec   // heads checked, by outcome
 	badTiles   prometheus.Counter
 	badPeers   prometheus.Counter
 	damaged    prometheus.Counter
@@ -54,7 +54,7 @@ func newMetrics(reg prometheus.Registerer, database string, cached func() int64,
 		}, []string{"class"}),
 		records:    prometheus.NewCounterVec(counter("records_total", "Record lookups, by source or kind of failure."), []string{"outcome"}),
 		served:     prometheus.NewCounterVec(counter("answers_total", "Answers to clients."), []string{"class", "status"}),
-		witnessed:  prometheus.NewCounterVec(counter("heads_checked_total", "Signed tree heads checked for consistency in the background."), []string{"outcome"}),
+		metHeads:   prometheus.NewCounterVec(counter("heads_checked_total", "Signed tree heads checked for consistency in the background."), []string{"outcome"}),
 		badTiles:   prometheus.NewCounter(counter("bad_tiles_total", "Reads of tiles that did not lead to the signed root.")),
 		badPeers:   prometheus.NewCounter(counter("bad_peer_tiles_total", "Reads of tiles from other nodes that did not lead to the signed root.")),
 		damaged:    prometheus.NewCounter(counter("damaged_tiles_total", "Stored tiles that the scrub found damaged. Check the disk.")),
@@ -99,7 +99,7 @@ func newMetrics(reg prometheus.Registerer, database string, cached func() int64,
 }
 
 func (m *metrics) all() []prometheus.Collector {
-	all := []prometheus.Collector{m.requests, m.seconds, m.records, m.served, m.witnessed, m.badTiles, m.badPeers, m.damaged, m.mended, m.badRecords, m.extraLines, m.forks, m.advances, m.rollbacks, m.behind, m.size, m.cached}
+	all := []prometheus.Collector{m.requests, m.seconds, m.records, m.served, m.metHeads, m.badTiles, m.badPeers, m.damaged, m.mended, m.badRecords, m.extraLines, m.forks, m.advances, m.rollbacks, m.behind, m.size, m.cached}
 	if m.checked != nil {
 		all = append(all, m.checked)
 	}
@@ -139,7 +139,7 @@ func (m *metrics) looked(how string, err error) {
 	m.records.WithLabelValues(how).Inc()
 }
 
-func (m *metrics) witness(outcome string) { m.witnessed.WithLabelValues(outcome).Inc() }
+func (m *metrics) headChecked(outcome string) { m.metHeads.WithLabelValues(outcome).Inc() }
 
 // outcome returns err as one of a fixed set of words.
 func outcome(err error) string {

@@ -90,7 +90,7 @@ func publishReal(t testing.TB, l *lab, ms ...module.Version) {
 	}
 	for _, o := range drain(t, l.DB) {
 		if o != "anchor" && o != "consistent" {
-			t.Fatalf("witness: %s", o)
+			t.Fatalf("forkWatch: %s", o)
 		}
 	}
 }

@@ -667,7 +667,7 @@ func TestPanic(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		inTheBackground.witness.meet(h)
+		inTheBackground.forkWatch.meet(h)
 		background(t, inTheBackground)
 		synctest.Wait()
 		for _, want := range []string{"refresh: panic: tree head", "check tree head: panic: tree head"} {

@@ -16,11 +16,11 @@ import (
 // records finds the record of a module version, and verifies it.
 type records struct {
 	*shared
-	sources  *sources
-	trees    *trees
-	history  *history
-	witness  *witness
-	advancer *advancer
+	sources   *sources
+	trees     *trees
+	history   *history
+	forkWatch *forkWatch
+	advancer  *advancer
 
 	lookups  chan struct{}                               // holds one for each lookup
 	verified *lru.Cache[module.Version, artifact.Record] // records checked but perhaps never committed
@@ -30,15 +30,15 @@ type records struct {
 
 func newRecords(adv *advancer) *records {
 	return &records{
-		shared:   adv.shared,
-		sources:  adv.sources,
-		trees:    adv.trees,
-		history:  adv.history,
-		witness:  adv.witness,
-		advancer: adv,
-		lookups:  make(chan struct{}, maxLookups),
-		verified: lru.New[module.Version, artifact.Record](verifiedBytes),
-		absent:   lru.New[module.Version, time.Time](absentBytes),
+		shared:    adv.shared,
+		sources:   adv.sources,
+		trees:     adv.trees,
+		history:   adv.history,
+		forkWatch: adv.forkWatch,
+		advancer:  adv,
+		lookups:   make(chan struct{}, maxLookups),
+		verified:  lru.New[module.Version, artifact.Record](verifiedBytes),
+		absent:    lru.New[module.Version, time.Time](absentBytes),
 	}
 }
 

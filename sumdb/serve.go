@@ -32,12 +32,12 @@ const maxPath = 2 << 10
 // server answers clients and other nodes over HTTP.
 type server struct {
 	*shared
-	sources  *sources
-	trees    *trees
-	history  *history
-	witness  *witness
-	advancer *advancer
-	records  *records
+	sources   *sources
+	trees     *trees
+	history   *history
+	forkWatch *forkWatch
+	advancer  *advancer
+	records   *records
 
 	composed  *lru.Cache[string, composed]  // what lookups are answered with, by their path
 	tilePaths *lru.Cache[string, tlog.Tile] // paths of tiles that were served
@@ -49,7 +49,7 @@ func newServer(recs *records) *server {
 		sources:   recs.sources,
 		trees:     recs.trees,
 		history:   recs.history,
-		witness:   recs.witness,
+		forkWatch: recs.forkWatch,
 		advancer:  recs.advancer,
 		records:   recs,
 		composed:  lru.New[string, composed](composedBytes),

@@ -16,9 +16,9 @@ const (
 	deepBits   = 3 * tileHeight
 )
 
-// witness checks signed tree heads that were met and are not committed, in the background: one may be half of a fork, or a better
+// forkWatch checks signed tree heads that were met and are not committed, in the background: one may be half of a fork, or a better
 // anchor than there is.
-type witness struct {
+type forkWatch struct {
 	*shared
 	trees   *trees
 	history *history
@@ -26,31 +26,31 @@ type witness struct {
 	seen    *lru.Cache[tlog.Tree, bool] // heads that were
 }
 
-func newWitness(all *shared, t *trees, hist *history) *witness {
-	return &witness{shared: all, trees: t, history: hist, queue: make(chan head, 64), seen: lru.New[tlog.Tree, bool](witnessBytes)}
+func newForkWatch(all *shared, t *trees, hist *history) *forkWatch {
+	return &forkWatch{shared: all, trees: t, history: hist, queue: make(chan head, 64), seen: lru.New[tlog.Tree, bool](metHeadsBytes)}
 }
 
 // meet has h, a validly signed head that was met and is not committed, checked in the background. It never waits.
-func (w *witness) meet(h head) {
+func (w *forkWatch) meet(h head) {
 	if h.N == 0 || w.judged(h) {
 		return
 	}
 	select {
 	case w.queue <- h:
 	default:
-		w.metrics.witness("dropped")
+		w.metrics.headChecked("dropped")
 	}
 }
 
 // judged reports whether it is known already what to make of h.
-func (w *witness) judged(h head) bool {
+func (w *forkWatch) judged(h head) bool {
 	_, ours := w.seen.Get(h.Tree)
 	_, other := w.history.others.Get(h.Tree)
 	return ours || other
 }
 
 // watch checks the heads that meet queued.
-func (w *witness) watch(ctx context.Context) {
+func (w *forkWatch) watch(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -66,7 +66,7 @@ func (w *witness) watch(ctx context.Context) {
 				return err
 			})
 			cancel()
-			w.metrics.witness(outcome)
+			w.metrics.headChecked(outcome)
 			if err == nil {
 				w.seen.Put(h.Tree, true, 0)
 			} else if !errors.Is(err, errFrozen) {
@@ -77,7 +77,7 @@ func (w *witness) watch(ctx context.Context) {
 }
 
 // check proves h consistent with the committed head, and commits it as an anchor if it is a better one than there is.
-func (w *witness) check(ctx context.Context, h head) (outcome string, err error) {
+func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err error) {
 	if err := w.history.frozen(ctx); err != nil {
 		return "frozen", err
 	}
@@ -104,7 +104,7 @@ func (w *witness) check(ctx context.Context, h head) (outcome string, err error)
 }
 
 // checkAhead proves h, which is newer than the committed head, consistent with the newest one that is known here.
-func (w *witness) checkAhead(ctx context.Context, h head) (outcome string, err error) {
+func (w *forkWatch) checkAhead(ctx context.Context, h head) (outcome string, err error) {
 	known, err := w.history.newest(ctx)
 	if err != nil {
 		return "failed", err
@@ -127,7 +127,7 @@ func outcomeOf(err error) string {
 }
 
 // improves reports whether h is a newer anchor, or deep anchor, of now than the committed one.
-func (w *witness) improves(ctx context.Context, h, now head) (bool, error) {
+func (w *forkWatch) improves(ctx context.Context, h, now head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
 		if h.N>>bits >= now.N>>bits {
 			continue
