@@ -1,13 +1,10 @@
 package main
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 
 	"modmirror/cmd/modmirror/control"
 	"modmirror/cmd/modmirror/policyapi"
@@ -16,7 +13,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
-	"modmirror/replicate/peer"
 )
 
 // handleOperators answers what commands ask of this node, on the internal port.
@@ -35,7 +31,7 @@ import (
 func (n *node) handleOperators() {
 	l := n.membership.link
 	l.Handle("GET /v1/cluster", cluster.Answering(func(r *http.Request) (any, error) { return n.observer.View(r.Context()), nil }))
-	l.Handle("POST /v1/members", cluster.Answering(n.handleMembers))
+	l.Handle("POST /v1/members", cluster.Answering(memberChanges{&n.membership, &n.leadership}.handle))
 	l.Handle("GET /v1/catalog", n.sendCatalog())
 	l.Handle("GET /v1/audit", cluster.Answering(n.handleAudit))
 	l.Handle("GET /v1/scrub", cluster.Answering(func(*http.Request) (any, error) { return n.mirror.Keeper().Report(), nil }))
@@ -46,89 +42,6 @@ func (n *node) handleOperators() {
 	for _, pattern := range []string{"GET " + tokens.Path, "POST " + tokens.Path, "POST " + tokens.RevokePath, "GET " + room.Path, "POST " + room.Path, "GET " + policyapi.Path, "POST " + policyapi.Path} {
 		l.Handle(pattern, cluster.Answering(func(r *http.Request) (any, error) { return n.administer(r, "") }))
 	}
-}
-
-// handleMembers changes who belongs to the cluster, at the leader, to which any other node passes it on.
-func (n *node) handleMembers(r *http.Request) (any, error) {
-	b, err := cluster.ReadBody(r, 4<<10)
-	if err != nil {
-		return nil, err
-	}
-	var c control.MemberChange
-	if err := json.Unmarshal(b, &c); err != nil {
-		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
-	}
-	ctx := r.Context()
-	if answer, done, err := n.passOn(r, b); done {
-		return answer, err
-	}
-	n.log.Info("an operator changes the members", "change", c.Verb, "node", c.ID, "from", r.RemoteAddr)
-	switch c.Verb {
-	case "promote":
-		err = n.replica.Promote(ctx, c.ID)
-	case "demote":
-		err = n.replica.Demote(ctx, c.ID)
-	case "remove":
-		if err = n.replica.Remove(ctx, c.ID); err == nil {
-			n.membership.link.Drop(c.ID)
-		}
-	case "transfer":
-		if c.ID == "" {
-			err = n.replica.TransferLeadership(ctx)
-		} else {
-			err = n.replica.TransferLeadershipTo(ctx, c.ID)
-		}
-		if err == nil {
-			n.leadership.Placed()
-		}
-	default:
-		err = fmt.Errorf("%q is no change of members: %w", c.Verb, artifact.ErrMalformed)
-	}
-	return []byte("done\n"), err
-}
-
-// passOn hands a change over to the leader. It is not done if that is this node. While there is no leader, or the one that
-// was known does not answer, it waits as long as an election may take.
-func (n *node) passOn(r *http.Request, body []byte) (answer any, done bool, err error) {
-	ctx, cancel := context.WithTimeout(r.Context(), control.Timeout/2)
-	defer cancel()
-	for {
-		why := n.membership.isLeader()
-		if why == nil {
-			return nil, false, nil
-		}
-		var not *peer.NotLeader
-		errors.As(why, &not)
-		switch passed := r.Header.Get(passedHeader) != ""; {
-		case not.Leader.Address == "" || passed:
-			err = fmt.Errorf("%w: %w", why, artifact.ErrNoQuorum)
-		default:
-			var said bool
-			if answer, said, err = n.passTo(ctx, not.Leader, body); said {
-				return answer, true, err
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return nil, true, err
-		case <-time.After(250 * time.Millisecond):
-		}
-	}
-}
-
-// passedHeader marks a change that was passed on: it is not passed on again.
-const passedHeader = "Modmirror-Passed"
-
-// passTo hands a change over to one node. said is false if that did not answer.
-func (n *node) passTo(ctx context.Context, m peer.Member, body []byte) (answer any, said bool, err error) {
-	ctx, cancel := n.members.WhileLeader(ctx, m.ID)
-	defer cancel()
-	resp, err := n.membership.link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/members",
-		Header: http.Header{passedHeader: {"1"}}, Body: bytes.NewReader(body), Size: int64(len(body))})
-	if err != nil {
-		return nil, false, fmt.Errorf("the leader: %w: %w", err, artifact.ErrUnavailable)
-	}
-	return cluster.ReadAnswer(resp)
 }
 
 // sendCatalog makes the handler that sends the catalog to a backup, to one at a time: as long as it is read, no page of it that

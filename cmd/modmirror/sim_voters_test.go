@@ -77,7 +77,8 @@ func TestVotersAndLeaderOfZones(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.nodes[4].serving().n.handleMembers(r); err != nil {
+		n := s.nodes[4].serving().n
+		if _, err := (memberChanges{&n.membership, &n.leadership}).handle(r); err != nil {
 			t.Fatal(err)
 		}
 		await("a leader elsewhere", time.Minute, func(v cluster.View) bool { return zoneOfLeader(v) != "us1" })
