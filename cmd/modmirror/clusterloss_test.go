@@ -76,6 +76,9 @@ func TestSingleNodeGrows(t *testing.T) {
 	s.run(alone) // with the token, and a port that others reach
 	s.run(s.addNode(), s.addNode())
 	s.voters(3)
+	if v := s.viewByCommand(alone); v.Quorum().Voters != 3 {
+		t.Errorf("cluster status --json: %v", v.Quorum())
+	}
 	s.up.Down(true)
 	alone.kill()
 	for _, n := range s.nodes[1:] {

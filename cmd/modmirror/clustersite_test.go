@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/cmd/modmirror/control"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -174,8 +175,23 @@ func (s *clusterSite) command(n *clusterNode, args ...string) (string, error) {
 	return string(out), err
 }
 
-// view asks a node how it sees the cluster.
-func (s *clusterSite) view(n *clusterNode) (v cluster.View) {
+// view asks a node how it sees the cluster. Tests poll it, so it starts no process if this one reaches the node.
+func (s *clusterSite) view(n *clusterNode) cluster.View {
+	s.t.Helper()
+	if n.at != nil {
+		return s.viewByCommand(n)
+	}
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	v, err := (&control.Client{Peer: n.peer, TokenFile: s.token}).View(ctx)
+	if err != nil {
+		s.t.Fatalf("the view of %s: %v", n.name, err)
+	}
+	return v
+}
+
+// viewByCommand is view by modmirror cluster status.
+func (s *clusterSite) viewByCommand(n *clusterNode) (v cluster.View) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()

@@ -186,11 +186,14 @@ type outcome struct {
 
 func (o *outcome) tail() string { b := o.output.String(); return b[max(0, len(b)-3000):] }
 
+// quickBuild turns optimization off: most of a mutant's time is that of compiling the packages above it.
+const quickBuild = "-gcflags=modmirror/...=-N -l -dwarf=false"
+
 // test runs tests of a package.
 func (h *harness) test(ctx context.Context, pkg string, tests []string, flags ...string) (*outcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, h.limit+2*time.Minute) // and the time to build
 	defer cancel()
-	args := slices.Concat([]string{"test", "-json", "-count=1", "-vet=off", "-timeout", h.limit.String(), "-run", "^(" + strings.Join(tests, "|") + ")$"}, flags, []string{pkg})
+	args := slices.Concat([]string{"test", "-json", "-count=1", "-vet=off", quickBuild, "-timeout", h.limit.String(), "-run", "^(" + strings.Join(tests, "|") + ")$"}, flags, []string{pkg})
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = h.root
 	cmd.Env = append(os.Environ(), "RAPID_SHRINKTIME=0s", "RAPID_NOFAILFILE=true") // any failing case will do
