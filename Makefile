@@ -4,7 +4,7 @@
 # make package build a tar.gz, a .deb, a .rpm and an SBOM for each of ARCHS (amd64 arm64) in dist/
 # make image   build a container image from deploy/Dockerfile, and a secret for deploy/docker-compose.yml
 # make test    what a change must pass: formatting, vet, staticcheck, all unit tests, a few simulated clusters, the page in a browser
-# make deep    what the project must pass: the race detector over all tests, more of the simulation, and faults, systemd, a part of wan, fuzz and mutants
+# make deep    what the project must pass: the race detector over all tests, more of the simulation, and faults, systemd, wan, fuzz and mutants
 # make faults  kill, stop and part real processes, in a build with failpoints (cmd/modmirror/testdata/faults.md)
 # make chaos   more of it, and random faults for CHAOS (10m); CHAOS_SEED=7 has those of an earlier run again
 # make fuzz    every fuzz target for FUZZTIME (2s); a finding is a file in testdata/fuzz, to be committed with its mend
@@ -88,7 +88,7 @@ test:
 	@$(call parts,check build unit 'sim SEEDS=4' browser)
 
 deep:
-	@$(call parts,alerts chart race sim faults systemd 'wan WAN_A=FollowerIsKilled WAN_B=RoundRobin' fuzz mutants)
+	@$(call parts,alerts chart race sim faults systemd wan fuzz mutants)
 
 check:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
@@ -102,7 +102,7 @@ unit: ssh
 	go test -vet=off -p 3 -parallel 4 -timeout 20m ./...
 
 race: ssh
-	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 40m ./...
+	CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m ./...
 
 # Without -race, which makes it ten times slower; race runs one seed with it.
 # A wait under a lock stops simulated time for good, as the clock does not know of it: a run that stands still, and only that, is tried once more.
@@ -188,14 +188,12 @@ real: build
 # The tests mostly wait, and a process has one network at a time, so two processes share them.
 WAN = ../../bin/wan.test -test.v -test.timeout 20m
 WAN_A = BadWeather|FollowerIsKilled
-# The second process runs those that match WAN_B and not WAN_A.
-WAN_B = .
 wan:
 	@command -v ip >/dev/null || $(call apt,iproute2)
 	go test -vet=off -tags wan -count=1 -skip '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
 	go test -vet=off -tags wan -c -o bin/wan.test ./cmd/modmirror
 	cd cmd/modmirror || exit 1; $(WAN) -test.run '^TestWAN($(WAN_A))' > ../../bin/wan.log 2>&1 & \
-		$(WAN) -test.run '^TestWAN($(WAN_B))' -test.skip '^TestWAN($(WAN_A))'; status=$$?; wait $$! || status=1; cat ../../bin/wan.log; exit $$status
+		$(WAN) -test.run '^TestWAN' -test.skip '^TestWAN($(WAN_A))'; status=$$?; wait $$! || status=1; cat ../../bin/wan.log; exit $$status
 
 soak:
 	go test -tags soak -count=1 -v -timeout 90m -run '^TestSoak$$' ./cmd/modmirror
