@@ -36,8 +36,8 @@ type Formation struct {
 	Ask []Member
 }
 
-// abortAfter is how many rounds a proposer waits for a node that it saw a moment before.
-const abortAfter = 10
+// abortAfter is how many rounds a proposer waits for a node that it saw a moment before: about 10 s at first.
+const abortAfter = 18
 
 // Form returns when this node is in agreement with others about a cluster, or has found one. It tries until ctx ends.
 // While it runs, and after it, the link answers the others for it: the link has to stay open. It is called again after a

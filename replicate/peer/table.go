@@ -117,7 +117,6 @@ func (t *Table) rest(now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.stale {
-		t.stale = false
 		return 0
 	}
 	rest := t.config.Interval // also without a member: there may be one by then
@@ -139,6 +138,9 @@ func (t *Table) hurry() {
 
 // due takes the members' list over and returns whom to ask now.
 func (t *Table) due(now time.Time) (out []Member) {
+	t.mu.Lock()
+	t.stale = false // before the list is read: a node that asks later gets another round
+	t.mu.Unlock()
 	members := t.config.Members()
 	self := t.config.Link.Self().Node
 	t.mu.Lock()
