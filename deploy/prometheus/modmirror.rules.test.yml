@@ -14,11 +14,15 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
             exp_annotations: {summary: "A checksum database has forked; new versions are refused", runbook_url: "docs/troubleshooting.md#a-checksum-database-has-forked"}
-  - name: "one name stays unsigned, and one node has missed a head of another"
+  - name: "one name stays unsigned while its signer is cut off, and one node has missed a head of another"
     interval: 1m
     input_series:
       - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="a:3000", name="sum.example.com"}', values: "1x30"}
-      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="b:3000", name="sum.example.com"}', values: "1x30"}
+      - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="b:3000", name="sum.example.com"}', values: "0x30"}
+      - {series: 'modmirror_own_sumdb_signed_records{job="modmirror", instance="a:3000", name="sum.example.com"}', values: "7x30"}
+      - {series: 'modmirror_own_sumdb_signed_records{job="modmirror", instance="b:3000", name="sum.example.com"}', values: "7x30"}
+      - {series: 'modmirror_own_sumdb_signed_records{job="modmirror", instance="a:3000", name="sum2.example.com"}', values: "6x30"}
+      - {series: 'modmirror_own_sumdb_signed_records{job="modmirror", instance="b:3000", name="sum2.example.com"}', values: "7x30"}
       - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="a:3000", name="sum2.example.com"}', values: "1x30"}
       - {series: 'modmirror_own_sumdb_stalled{job="modmirror", instance="b:3000", name="sum2.example.com"}', values: "0x30"}
     alert_rule_test:

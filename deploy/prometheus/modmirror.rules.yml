@@ -10,9 +10,10 @@ groups:
         annotations:
           summary: A checksum database has forked; new versions are refused
           runbook_url: docs/troubleshooting.md#a-checksum-database-has-forked
-      # The key, the quorum or most witnesses are missing. Clients with this GOSUMDB get 503 for new versions.
+      # The key or most witnesses are missing. Clients with this GOSUMDB get 503 for new versions.
+      # Any node with the newest head counts: a node that is cut off does not see the new records.
       - alert: ModmirrorOwnSumDBUnsigned
-        expr: min by (job, name) (modmirror_own_sumdb_stalled) > 0
+        expr: max by (job, name) (modmirror_own_sumdb_signed_records and modmirror_own_sumdb_stalled > 0) == max by (job, name) (modmirror_own_sumdb_signed_records)
         for: 5m
         labels: {severity: critical}
         annotations:
