@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"os"
@@ -63,8 +64,15 @@ func (e *exam) signingKey(key *own.Key) {
 		e.add(Warn, "own-sumdb", advice, "%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
 	case !e.mayWrite(dir):
 		e.add(Warn, "own-sumdb", advice, "the node cannot note its last head in %s, so a rollback of the data directory could fork the database", dir)
+	case e.User != "" && !isBelow(dir, unitKeyDir):
+		if heads, _ := fs.Glob(os.DirFS(dir), "*.head"); len(heads) == 0 {
+			e.add(Warn, "own-sumdb", "move the key to "+unitKeyDir+", or add its directory to ReadWritePaths of the unit", "the service has noted no head in %s, which systemd may make read-only for it", dir)
+		}
 	}
 }
+
+// unitKeyDir is the directory for keys that the systemd unit lets the node write.
+const unitKeyDir = "/etc/modmirror/sumdb"
 
 // isBelow reports whether dir is top or inside it.
 func isBelow(dir, top string) bool {
@@ -105,7 +113,10 @@ func (e *exam) witness(ctx context.Context, w witness.Spec) {
 func (e *exam) ownNames(ctx context.Context) {
 	var st terminal.Status
 	data, err := control.ServerOf(*e.Running).Get(ctx, "/status")
-	if err != nil || json.Unmarshal(data, &st) != nil || st.OwnSumDB == nil { // the node check reports a node that does not answer
+	if err != nil && len(e.KeyFiles) > 0 {
+		e.add(Warn, "own-sumdb", "run modmirror status, with a token if the node needs a login", "cannot check whether the names are active and signed: %v", err)
+	}
+	if err != nil || json.Unmarshal(data, &st) != nil || st.OwnSumDB == nil {
 		return
 	}
 	for _, n := range st.OwnSumDB.Names {
