@@ -7,7 +7,6 @@ package dist
 
 import (
 	"bytes"
-	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"os"
@@ -37,7 +36,7 @@ func generate(root *cobra.Command, binary, dir string) error {
 	if err != nil {
 		return err
 	}
-	info, err := buildinfo.Read(bytes.NewReader(code))
+	info, err := readBuildInfo(binary)
 	if err != nil {
 		return fmt.Errorf("read the build information of %s: %w", binary, err)
 	}

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
+	"os/exec"
 	"runtime/debug"
 	"strings"
 )
@@ -35,6 +37,20 @@ type property struct {
 func newComponent(kind, path, version string) component {
 	purl := "pkg:golang/" + path + "@" + url.QueryEscape(version)
 	return component{Type: kind, Ref: purl, Name: path, Version: version, PURL: purl}
+}
+
+// readBuildInfo asks the go command that has just built the binary. Package debug/buildinfo would link readers for five object formats
+// into every node.
+func readBuildInfo(binary string) (*debug.BuildInfo, error) {
+	out, err := exec.Command("go", "version", "-m", "-json", "--", binary).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return nil, fmt.Errorf("go version: %w: %s", err, strings.TrimSpace(string(exit.Stderr)))
+	}
+	if err != nil {
+		return nil, err
+	}
+	info := new(debug.BuildInfo)
+	return info, json.Unmarshal(out, info)
 }
 
 // writeSBOM lists what the linker recorded in a binary: the standard library and the linked modules, without those that only tests use.
