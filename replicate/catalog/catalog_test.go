@@ -3,9 +3,14 @@ package catalog
 import (
 	"errors"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"go.etcd.io/bbolt"
+
+	"modmirror/mirror/artifact"
 )
 
 // Reads do not wait for a write that hangs in the disk, also not while somebody waits to replace or to close the catalog.
@@ -44,5 +49,30 @@ func TestReadsPassAHangingWrite(t *testing.T) {
 			<-over
 			<-over
 		})
+	}
+}
+
+// Such rows would be read as another log, which a key could then sign.
+func TestOwnLogOfUnreleasedBuildIsRefused(t *testing.T) {
+	path := Path(t.TempDir())
+	if err := Create(path); err != nil {
+		t.Fatal(err)
+	}
+	db, err := openDB(path, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = db.Update(func(tx *bbolt.Tx) error {
+		b, err := tx.CreateBucketIfNotExists(bucketLog)
+		if err != nil {
+			return err
+		}
+		return b.Put([]byte(artifact.OwnLog+"\x00"), []byte("row"))
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openDB(path, true); err == nil || !strings.Contains(err.Error(), "modmirror import URL") {
+		t.Errorf("openDB: %v, want a refusal with the way out", err)
 	}
 }
