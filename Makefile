@@ -187,7 +187,7 @@ real: build
 # As root, on Linux with network namespaces and TUN devices; a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so two processes share them.
 WAN = ../../bin/wan.test -test.v -test.timeout 20m
-WAN_A = BadWeather|FollowerIsKilled
+WAN_A = BadWeather
 wan:
 	@command -v ip >/dev/null || $(call apt,iproute2)
 	go test -vet=off -tags wan -count=1 -skip '^TestOwnSpeed$$' ./replicate/replicatetest/wannet
