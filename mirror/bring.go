@@ -106,7 +106,7 @@ func (ft *fetcher) askOwner(ctx context.Context, mv module.Version, k artifact.K
 	if err != nil {
 		return bringing{}, true, err
 	}
-	if !have.Ref(k).IsZero() { // published since the caller looked: other nodes have the bytes
+	if !have.Ref(k).IsZero() { // usually published since the caller looked: other nodes are asked for the bytes
 		b, err := ft.arrived(ctx, mv, k)
 		return b, true, err
 	}

@@ -288,7 +288,7 @@ func TestForkByLookup(t *testing.T) {
 }
 
 // A head that no lookup needs is checked in the background: smaller, equal and larger ones give a fork away.
-func TestForkByWitness(t *testing.T) {
+func TestForkByWatch(t *testing.T) {
 	for _, size := range []int64{100, 322, 900} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			l, kept, fork := forked(t)
