@@ -149,26 +149,26 @@ func (d *Draft) Flush() {
 	default:
 		return
 	}
-	f, flush := d.f, make(chan error, 1)
+	f, size, flush := d.f, d.size, make(chan error, 1)
 	d.flush = flush
 	go func() {
 		defer func() { <-d.s.flushes }()
-		flush <- d.s.fsync(f)
+		err := d.s.fsync(f)
+		if err != nil { // at once: the draft may wait long for an upstream, and other drafts must not trust this disk meanwhile
+			err = d.s.fault(fmt.Sprintf("fsync %d bytes", size), err)
+		}
+		flush <- err
 	}()
 }
 
-// awaitFlush waits for the end of the fsync that Flush began, if there is one. Its failure is one of the disk, whatever becomes
-// of the draft.
+// awaitFlush waits for the end of the fsync that Flush began, if there is one.
 func (d *Draft) awaitFlush() error {
 	if d.flush == nil {
 		return nil
 	}
 	err := <-d.flush
 	d.flush = nil
-	if err != nil {
-		return d.s.fault(fmt.Sprintf("fsync %d bytes", d.size), err)
-	}
-	return nil
+	return err
 }
 
 // sync makes all bytes durable: by the fsync that Flush began, or by one of its own.

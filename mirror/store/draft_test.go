@@ -200,6 +200,7 @@ func TestFailedFlush(t *testing.T) {
 		"quarantine": func(d *Draft) error { return d.Quarantine("bad") },
 		"write":      func(d *Draft) error { _, err := d.Write([]byte("x")); return err },
 		"discard":    func(d *Draft) error { d.Discard(); return d.s.Err() },
+		"nothing":    func(d *Draft) error { d.flush <- <-d.flush; return d.s.Err() },
 	} {
 		s, d := openUnsafe(t, t.TempDir())
 		draft, err := s.Create(artifact.MaxZip)
