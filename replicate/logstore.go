@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -102,6 +103,7 @@ type logStore struct {
 
 	running   atomic.Bool // raft's goroutines run
 	truncated atomic.Bool // entries were deleted at the end, and none were written since
+	term      sync.Mutex  // held while the stored term is compared and replaced
 }
 
 // GetLog reads an entry. One that is damaged ends the node's writes, as it can neither be applied nor be sent to others.
@@ -175,11 +177,11 @@ func (s *logStore) Set(k, v []byte) error {
 // wanted it, which is raft's main one or that of a connection; watch ends the rest of raft. A term that is there already,
 // as when raft starts, is not written again: on a full disk the node would not start at all.
 func (s *logStore) SetUint64(k []byte, v uint64) error {
-	write := func() error {
+	if !bytes.Equal(k, keyCurrentTerm) {
 		return s.latch.guard("write term or vote", func() error { return s.logBackend.SetUint64(k, v) })
 	}
-	if !bytes.Equal(k, keyCurrentTerm) {
-		return write()
+	write := func() error {
+		return s.latch.guard("write term or vote", func() error { return s.raiseTerm(v) })
 	}
 	if have, err := s.GetUint64(k); err == nil && have == v {
 		return nil
@@ -192,4 +194,15 @@ func (s *logStore) SetUint64(k []byte, v uint64) error {
 		runtime.Goexit()
 	}
 	return nil
+}
+
+// raiseTerm stores a term unless a later one is stored. raft handles heartbeats on the goroutines of their connections, so the terms
+// of two leaders can arrive here in either order. A node does not start with a term below that of its catalog.
+func (s *logStore) raiseTerm(term uint64) error {
+	s.term.Lock()
+	defer s.term.Unlock()
+	if have, err := s.GetUint64(keyCurrentTerm); err == nil && have >= term {
+		return nil
+	}
+	return s.logBackend.SetUint64(keyCurrentTerm, term)
 }
