@@ -16,12 +16,16 @@ import (
 // never nil.
 func ParseList(b []byte, path string) []string {
 	list := []string{}
+	if module.CheckPath(path) != nil {
+		return list
+	}
+	_, major, _ := module.SplitPathVersion(path)
 	for line := range strings.Lines(string(b)) {
 		f := strings.Fields(line)
 		if len(f) == 0 || module.CanonicalVersion(f[0]) != f[0] || module.IsPseudoVersion(f[0]) {
 			continue
 		}
-		if module.Check(path, f[0]) == nil {
+		if module.CheckPathMajor(f[0], major) == nil {
 			list = append(list, strings.Clone(f[0]))
 		}
 	}
