@@ -50,13 +50,16 @@ func tuneGC(ctx context.Context) {
 
 // burst finds the end of a busy time. An idle process collects only every two minutes, and even then keeps room for its garbage.
 type burst struct {
-	last uint64 // bytes allocated until the last look
-	size uint64 // bytes allocated since the last quiet interval
+	last    uint64 // bytes allocated until the last look
+	size    uint64 // bytes allocated in the busy intervals of this burst
+	wait    int    // further quiet intervals until it has ended
+	started bool   // there has been a quiet interval
 }
 
 const (
 	quietBytes = 1 << 20 // an interval with fewer allocated bytes is quiet
 	burstBytes = 4 << 20 // a smaller burst is not worth a collection
+	burstPause = 5       // quiet intervals within a burst; taking memory back costs 4 % of a second's requests
 )
 
 // ended is called once per gcInterval with all bytes allocated so far. A burst counts only if it is larger than the live heap, so
@@ -65,10 +68,14 @@ func (b *burst) ended(allocated, live uint64) bool {
 	added, size := allocated-b.last, b.size
 	b.last = allocated
 	if added >= quietBytes {
-		b.size += added
+		b.size, b.wait = size+added, burstPause
 		return false
 	}
-	b.size = 0
+	if b.started && b.wait > 0 { // the work of the start does not come back
+		b.wait--
+		return false
+	}
+	b.size, b.started = 0, true
 	return size >= max(burstBytes, live)
 }
 

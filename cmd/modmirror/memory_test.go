@@ -54,7 +54,8 @@ func TestBurstEnds(t *testing.T) {
 	}{
 		"idle":                       {2000, slices.Repeat([]uint64{500}, 100), nil},
 		"steady load":                {2000, slices.Repeat([]uint64{9000}, 100), nil},
-		"two bursts":                 {2000, []uint64{3000, 3000, 10, 10, 9000, 10, 10}, []int{2, 5}},
+		"the start":                  {2000, []uint64{3000, 3000, 10, 10}, []int{2}},
+		"a burst with a pause":       {2000, []uint64{10, 9000, 10, 10, 9000, 10, 10, 10, 10, 10, 10, 10}, []int{10}},
 		"small bursts":               {2000, []uint64{3000, 10, 3000, 10}, nil},
 		"a burst beside full caches": {64000, []uint64{9000, 10}, nil},
 	} {
