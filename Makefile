@@ -87,8 +87,9 @@ parts = for part in $(1); do start=$$(date +%s); $(MAKE) --no-print-directory $$
 test:
 	@$(call parts,check build unit 'sim SEEDS=4' browser)
 
+# systemd mostly waits, while chart and fuzz mostly compile.
 deep:
-	@$(call parts,alerts chart race sim faults systemd wan fuzz mutants)
+	@$(call parts,alerts '-j2 -O systemd chart fuzz' race sim faults wan mutants)
 
 check:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
