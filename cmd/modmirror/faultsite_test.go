@@ -27,6 +27,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/disk/fault"
 	"modmirror/mirror/mirrortest"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
@@ -295,6 +296,15 @@ func (s *faultSite) kept() {
 // others.
 func (s *faultSite) sound() {
 	s.t.Helper()
+	for _, n := range s.nodes { // a node outside the majority of a commit copies its tiles afterwards, and fsck wants them
+		seq, c := s.view(n).Seq, &control.Client{Peer: n.peer, TokenFile: s.token}
+		var st cluster.Status
+		var err error
+		s.await("tiles on "+n.name, func() bool {
+			err = c.Ask(s.t.Context(), http.MethodGet, "/v1/status", nil, &st)
+			return err == nil && st.Proves >= seq
+		}, func() string { return fmt.Sprintf("it proves %d of %d leaves, %v", st.Proves, seq, err) })
+	}
 	for _, n := range s.nodes {
 		if err := n.stop(time.Minute); err != nil {
 			s.t.Errorf("%s does not end in order: %v", n.name, err)
