@@ -16,8 +16,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
-	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
 
@@ -143,88 +141,4 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 		return artifact.Ack{}, fmt.Errorf("node %s sent an ack of node %q: %v", m.Name, said.Node, err)
 	}
 	return artifact.Ack{Node: said.Node, Starts: said.Starts, Ref: ref, At: at}, nil
-}
-
-// Publisher is the catalog into which the mirror publishes. It first copies the tiles that prove a
-// record to a quorum. So clients can verify the version even if this node is lost right
-// afterwards.
-type Publisher struct {
-	replicate.Publisher
-	Spreader *Spreader
-	Commit   func(ctx context.Context, record artifact.Record) (artifact.Record, error) // commits the record's tree head
-}
-
-// Publish spreads the tiles, and publishes. Records of the own log need no tiles: the catalog
-// proves them.
-func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
-	if pub.Manifest.Record.IsOwn() {
-		return p.Publisher.Publish(ctx, pub)
-	}
-	r, err := p.Commit(ctx, pub.Manifest.Record) // the record may have been verified while commits were impossible
-	if err != nil {
-		return artifact.Manifest{}, fmt.Errorf("record of %s: %w", pub.Manifest.Module, err)
-	}
-	pub.Manifest.Record = r
-	if err := p.Spreader.spreadTiles(ctx, pub.Manifest); err != nil {
-		return artifact.Manifest{}, err
-	}
-	fault.Point(fault.TilesSpread)
-	return p.Publisher.Publish(ctx, pub)
-}
-
-// spreadTiles blocks until a quorum stores the tiles that prove the record of man.
-func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error {
-	s.mu.Lock()
-	known := s.proven[man.Module]
-	s.mu.Unlock()
-	if known {
-		return nil
-	}
-	if err := s.sendTiles(ctx, man); err != nil {
-		return err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.proven == nil || len(s.proven) >= maxProven {
-		s.proven = make(map[module.Version]bool)
-	}
-	s.proven[man.Module] = true
-	return nil
-}
-
-func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
-	targets, need := s.raft.Members.SpreadTargets()
-	if need == 0 {
-		return nil
-	}
-	enc, err := man.AppendBinary(nil)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	outcomes := make(chan error, len(targets))
-	for _, m := range targets { // the request is small, so ask all voters and count the fastest
-		go func() {
-			_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: "/v1/hold", Body: bytes.NewReader(enc)})
-			outcomes <- err
-		}()
-	}
-	var errs []error
-	for held := 0; held < need; {
-		if len(targets)-len(errs) < need {
-			return fmt.Errorf("the proof of %s is on the disks of too few voters: %w: %w", man.Module, errors.Join(errs...), artifact.ErrNoQuorum)
-		}
-		select {
-		case err := <-outcomes:
-			if err != nil {
-				errs = append(errs, err)
-			} else {
-				held++
-			}
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	}
-	return nil
 }
