@@ -60,7 +60,8 @@
 //
 //   - On each node, [DB.Run] stores the tiles of every committed record and the edge of every
 //     committed head, in the shape of the newest. A cursor file and [Status] show the progress.
-//   - A missing tile is fetched on demand: from peers, then proxies, then the database.
+//   - A missing tile is fetched on demand: from peers, then proxies, then the database. For a record
+//     that is new to the cluster, peers come last.
 //   - Before a node gives up on a record or tile, it lets its catalog catch up ([Config.Sync]).
 //   - If that fails, a peer's newer head is proven and used for tiles, without a commit.
 //

@@ -53,12 +53,16 @@ type result[T any] struct {
 // A proxy is asked for /supported only when it is next, and yields nothing without support. If ask
 // yields nothing at all, there is no source or ctx is done.
 func ask[T any](ctx context.Context, from *sources, c class, f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
+	return askInOrder(ctx, from, c, from.order(c), f)
+}
+
+// askInOrder is ask for the given sources.
+func askInOrder[T any](ctx context.Context, from *sources, c class, order []*source, f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return func(yield func(result[T]) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		order := from.order(c)
 		results := make(chan result[T], len(order))
 		var newest *source
 		var silence <-chan time.Time // the hedge delay of newest; nil if it is the last source

@@ -143,7 +143,7 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version, 
 	if err != nil {
 		return r, err
 	}
-	r, err = recs.verify(ctx, s.String(), m, msg)
+	r, err = recs.verify(ctx, s, m, msg)
 	if isInvalid(err) {
 		err = fmt.Errorf("answer of %s: %w", s, err) // the cause may also be a tile of another source
 		s.setError(err)
@@ -152,7 +152,7 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version, 
 }
 
 // verify checks the lookup response msg, and returns its record with a proof from headFor's head.
-func (recs *records) verify(ctx context.Context, from string, m module.Version, msg []byte) (r artifact.Record, err error) {
+func (recs *records) verify(ctx context.Context, from *source, m module.Version, msg []byte) (r artifact.Record, err error) {
 	a, err := parseLookup(msg)
 	if err != nil {
 		return r, err
@@ -161,7 +161,7 @@ func (recs *records) verify(ctx context.Context, from string, m module.Version, 
 	if err != nil {
 		return r, err
 	}
-	h.from = from
+	h.from = from.String()
 	var at head // the head that r is proven against
 	defer func() {
 		if at.Tree != h.Tree {
@@ -178,7 +178,9 @@ func (recs *records) verify(ctx context.Context, from string, m module.Version, 
 	if at, err = recs.advancer.headFor(ctx, a.id, h); err != nil {
 		return r, err
 	}
-	return recs.trees.prove(ctx, at, r, true)
+	v := recs.trees.view(ctx, at.Tree)
+	v.first.peersLast = !from.peer // peers store the tiles of committed records, like this node
+	return v.prove(r)
 }
 
 // nameCost is the size of a cache key. A client may send long ones.

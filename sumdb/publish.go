@@ -3,22 +3,53 @@ package sumdb
 import (
 	"context"
 	"fmt"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
 )
 
+// sentTiles returns the tiles that go with a request to hold record id: the full ones of levels 0 and
+// 1. Other nodes usually have the rest, because many records share them.
+func sentTiles(size, id int64) []tlog.Tile {
+	return slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
+}
+
+// TilesToSend returns the bytes for another node's Hold of r. They end before the first tile that
+// this node cannot read.
+func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
+	for _, t := range sentTiles(r.TreeSize, r.ID) {
+		b, err := db.Tiles.Tile(t)
+		if err != nil {
+			break
+		}
+		sent = append(sent, b...)
+	}
+	return sent
+}
+
 // Hold stores on disk the tiles that a new client needs to verify r against the newest committed
 // head. A node that is about to publish r asks for this, because that node may be lost right
-// afterwards. An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile
-// is unavailable, and [artifact.ErrRefused] if r is not in the tree.
-func (db *DB) Hold(ctx context.Context, r artifact.Record) error {
+// afterwards. sent is that node's [DB.TilesToSend], and is not trusted. Missing tiles are fetched.
+//
+// An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
+// unavailable, and [artifact.ErrRefused] if r is not in the tree.
+func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 	defer cancel()
 	now, err := db.committed(ctx)
 	if err != nil {
 		return notAbsent(err)
 	}
-	if err := db.trees.holdRecords(ctx, now.Tree, r); err != nil {
+	v := db.trees.view(ctx, now.Tree)
+	v.first.sent = make(map[tlog.Tile][]byte)
+	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
+		if len(sent) >= tileBytes {
+			v.first.sent[t], sent = sent[:tileBytes:tileBytes], sent[tileBytes:]
+		}
+	}
+	if err := checkRecords(now.Tree, v, []artifact.Record{r}, artifact.ErrUnavailable); err != nil {
 		return notAbsent(err)
 	}
 	if err := db.trees.holdEdge(ctx, now.Tree, now.Tree, true); err != nil {

@@ -1,6 +1,7 @@
 package sumdb
 
 import (
+	"bytes"
 	"errors"
 	"testing"
 
@@ -17,17 +18,17 @@ func TestHold(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := second.Hold(t.Context(), r); err != nil {
+	if err := second.Hold(t.Context(), r, nil); err != nil {
 		t.Fatal(err)
 	}
 	wrong := r
 	wrong.Text = append([]byte("x"), r.Text...)
-	if err := second.Hold(t.Context(), wrong); !errors.Is(err, artifact.ErrRefused) {
+	if err := second.Hold(t.Context(), wrong, nil); !errors.Is(err, artifact.ErrRefused) {
 		t.Errorf("Hold of a record with another text: %v, want a refusal", err)
 	}
 	beyond := r
 	beyond.ID = 1 << 40
-	if err := second.Hold(t.Context(), beyond); !errors.Is(err, artifact.ErrUnavailable) {
+	if err := second.Hold(t.Context(), beyond, nil); !errors.Is(err, artifact.ErrUnavailable) {
 		t.Errorf("Hold of a record beyond the tree: %v, want unavailable", err)
 	}
 	now, err := second.committed(t.Context())
@@ -36,5 +37,55 @@ func TestHold(t *testing.T) {
 	}
 	if _, err := second.trees.prove(t.Context(), now, r, false); err != nil { // without fetching
 		t.Errorf("after Hold, alone: %v", err)
+	}
+}
+
+// Tiles that come with the request are not fetched again. They are not trusted either.
+func TestHoldOfSentTiles(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		change  func([]byte) []byte
+		fetches bool
+	}{
+		"whole":     {func(b []byte) []byte { return b }, false},
+		"cut short": {func(b []byte) []byte { return b[:len(b)-1] }, true},
+		"false":     {func(b []byte) []byte { return bytes.Repeat([]byte{1}, len(b)) }, true},
+	} {
+		c := pair(t, 2, nil)
+		first, second := c.nodes[0], c.nodes[1]
+		r, err := first.Record(t.Context(), c.bury(t, first, "buried"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.syncAll()
+		now, err := second.committed(t.Context())
+		if err != nil || !second.trees.edgeHeld(t.Context(), now, now, true) {
+			t.Fatal("the second node lacks the edge:", err)
+		}
+		first.wasAsked()
+		if err := second.Hold(t.Context(), r, test.change(first.TilesToSend(r))); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if asked := first.wasAsked(); len(asked) > 0 != test.fetches {
+			t.Errorf("%s: the sender was asked for %q", name, asked)
+		}
+		if _, err := second.trees.prove(t.Context(), now, r, false); err != nil {
+			t.Errorf("%s: after Hold, alone: %v", name, err)
+		}
+	}
+}
+
+// No peer has the tile of a record that is new to the cluster, so the source is asked first.
+func TestTilesOfNewRecordSkipPeers(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, 3000, nil)
+	old := mv("example.com/old@v1.0.0")
+	add(c.src, old)
+	c.src.Grow(700)
+	c.log(t, c.nodes[0], "newest")
+	c.nodes[1].wasAsked()
+	c.publish(t, c.nodes[0], old)
+	if asked := c.nodes[1].wasAsked(); len(asked) > 0 {
+		t.Errorf("the peer was asked for %q", asked)
 	}
 }

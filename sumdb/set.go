@@ -75,12 +75,21 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request, answer func(*DB, htt
 }
 
 // Hold is [DB.Hold] of r's database.
-func (s *Set) Hold(ctx context.Context, r artifact.Record) error {
+func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	db, err := s.of(r)
 	if err != nil {
 		return err
 	}
-	return db.Hold(ctx, r)
+	return db.Hold(ctx, r, sent)
+}
+
+// TilesToSend is [DB.TilesToSend] of r's database.
+func (s *Set) TilesToSend(r artifact.Record) []byte {
+	db, err := s.of(r)
+	if err != nil {
+		return nil
+	}
+	return db.TilesToSend(r)
 }
 
 // Commit is [DB.Commit] of r's database.

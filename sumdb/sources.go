@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"time"
 
@@ -76,11 +77,14 @@ func (from *sources) askable() bool { return len(from.list) > 0 || len(from.peer
 // order returns the sources for a request of class c: peers first (only for tiles), demoted ones
 // last.
 func (from *sources) order(c class) []*source {
-	now := time.Now()
-	all := from.list
 	if c == classTile {
-		all = append(from.peers(), all...)
+		return demotedLast(c, append(from.peers(), from.list...))
 	}
+	return demotedLast(c, from.list)
+}
+
+func demotedLast(c class, all []*source) []*source {
+	now := time.Now()
 	var order, failing []*source
 	for _, s := range all {
 		if s.isDemoted(c, now) || s.isForked() {
@@ -176,8 +180,12 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		b, err := from.tileAt(ctx, how.only, t)
 		return b, notAbsent(err)
 	}
+	order := from.order(classTile)
+	if how.peersLast {
+		order = demotedLast(classTile, slices.Concat(from.list, from.peers()))
+	}
 	var err error
-	for a := range ask(ctx, from, classTile, func(ctx context.Context, s *source) ([]byte, error) {
+	for a := range askInOrder(ctx, from, classTile, order, func(ctx context.Context, s *source) ([]byte, error) {
 		if how.without[s] {
 			return nil, fmt.Errorf("%s: its tiles were bad: %w", s, artifact.ErrUnavailable)
 		}

@@ -86,16 +86,21 @@ func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool)
 // prove returns r with a checked proof against h. Afterwards the store has all tiles that a new
 // client needs for the same check. Unless online is set, no tile is fetched.
 func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, online bool) (artifact.Record, error) {
-	if r.ID >= h.N {
-		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w", r.ID, h.N, trees.name, artifact.ErrRefused)
+	v := view{trees: trees, ctx: ctx, tree: h.Tree, online: online}
+	return v.prove(r)
+}
+
+// prove is [trees.prove] for the tree of v.
+func (v *view) prove(r artifact.Record) (artifact.Record, error) {
+	if r.ID >= v.tree.N {
+		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w", r.ID, v.tree.N, v.trees.name, artifact.ErrRefused)
 	}
 	var err error
-	view := view{trees: trees, ctx: ctx, tree: h.Tree, online: online}
-	r.TreeSize = h.N
-	if r.Proof, err = proveRecord(h.Tree, r, &view); err != nil {
+	r.TreeSize = v.tree.N
+	if r.Proof, err = proveRecord(v.tree, r, v); err != nil {
 		return r, err
 	}
-	return r, r.Check(h.Hash)
+	return r, r.Check(v.tree.Hash)
 }
 
 // proveRecord returns the proof of r in tree. It also reads the record's own hash, so that hr

@@ -18,7 +18,8 @@ type view struct {
 	trees  *trees
 	ctx    context.Context
 	tree   tlog.Tree
-	online bool // fetch missing tiles
+	online bool    // fetch missing tiles
+	first  attempt // of ReadHashes
 
 	// staged collects the authenticated tiles of a tree that is not yet proven consistent with the
 	// committed one. In the store, tiles of a forked tree would replace those of the committed
@@ -39,7 +40,7 @@ func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	if v.tree.N <= 0 || v.tree.N > maxTree {
 		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrRefused)
 	}
-	hashes, err := v.read(indexes, attempt{})
+	hashes, err := v.read(indexes, v.first)
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
 	}
@@ -104,7 +105,9 @@ func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 type attempt struct {
 	only      *source // the only source to ask; nil: any
 	skipStore bool
-	without   map[*source]bool // sources to skip
+	without   map[*source]bool     // sources to skip
+	peersLast bool                 // the tiles are probably new to the whole cluster
+	sent      map[tlog.Tile][]byte // from a peer, not authenticated yet; used if the store lacks them
 }
 
 // read is one attempt of ReadHashes.
@@ -154,6 +157,9 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			}
 			var err error
 			if data[i], err = r.trees.Tiles.Tile(t); err == nil {
+				continue
+			}
+			if data[i] = r.sent[t]; data[i] != nil {
 				continue
 			}
 			if why == nil && errors.Is(err, fs.ErrNotExist) {

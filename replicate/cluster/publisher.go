@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strconv"
 
 	"golang.org/x/mod/module"
 
@@ -22,6 +24,7 @@ type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
 	Commit   func(ctx context.Context, record artifact.Record) (artifact.Record, error) // commits the record's tree head
+	Tiles    func(record artifact.Record) []byte                                        // returns the tiles for [SumDBs.Hold]
 }
 
 // Publish spreads the tiles, and publishes. Records of the own log need no tiles: the catalog
@@ -35,7 +38,7 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 		return artifact.Manifest{}, fmt.Errorf("record of %s: %w", pub.Manifest.Module, err)
 	}
 	pub.Manifest.Record = r
-	if err := p.Spreader.spreadTiles(ctx, pub.Manifest); err != nil {
+	if err := p.Spreader.spreadTiles(ctx, pub.Manifest, p.Tiles); err != nil {
 		return artifact.Manifest{}, err
 	}
 	fault.Point(fault.TilesSpread)
@@ -43,14 +46,14 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 }
 
 // spreadTiles blocks until a quorum stores the tiles that prove the record of man.
-func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error {
+func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
 	s.mu.Lock()
 	known := s.proven[man.Module]
 	s.mu.Unlock()
 	if known {
 		return nil
 	}
-	if err := s.sendTiles(ctx, man); err != nil {
+	if err := s.sendTiles(ctx, man, tiles); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -62,7 +65,7 @@ func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest) error
 	return nil
 }
 
-func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
+func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles func(artifact.Record) []byte) error {
 	targets, need := s.raft.Members.SpreadTargets()
 	if need == 0 {
 		return nil
@@ -71,14 +74,12 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 	if err != nil {
 		return err
 	}
+	sent := tiles(man.Record)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes := make(chan error, len(targets))
 	for _, m := range targets { // the request is small, so ask all voters and count the fastest
-		go func() {
-			_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: "/v1/hold", Body: bytes.NewReader(enc)})
-			outcomes <- err
-		}()
+		go func() { outcomes <- s.askToHold(ctx, m, enc, sent) }()
 	}
 	var errs []error
 	for held := 0; held < need; {
@@ -97,4 +98,18 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest) error {
 		}
 	}
 	return nil
+}
+
+// askToHold blocks until voter m stores the tiles that prove the record of an encoded manifest. The
+// tiles in the request save m a round trip each. Older releases lack that route, and fetch them.
+func (s *Spreader) askToHold(ctx context.Context, m peer.Member, manifest, tiles []byte) error {
+	post := func(path string, body []byte) error {
+		_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})
+		return err
+	}
+	err := post("/v1/hold/"+strconv.Itoa(len(tiles)), slices.Concat(tiles, manifest))
+	if errors.Is(err, errNoRoute) {
+		return post("/v1/hold", manifest)
+	}
+	return err
 }

@@ -24,6 +24,9 @@ const maxAnswer = 16 << 20
 // errDraining replaces the error of a request that failed because the node is shutting down.
 var errDraining = errors.New("this node is about to stop")
 
+// errNoRoute is the answer of a node that runs an older release, or is starting.
+var errNoRoute = fmt.Errorf("%w", artifact.ErrUnavailable)
+
 // Answering returns a handler that sends the result of f: a []byte unchanged, other values as
 // JSON.
 func Answering(f func(r *http.Request) (any, error)) http.Handler {
@@ -71,10 +74,14 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	if class := resp.Header.Get(classHeader); class != "" {
 		return nil, true, artifact.ClassError(class, string(body))
 	}
-	if resp.StatusCode != http.StatusOK {
-		return nil, false, fmt.Errorf("it answers %s: %.300s: %w", resp.Status, body, artifact.ErrUnavailable)
+	why := artifact.ErrUnavailable
+	switch resp.StatusCode {
+	case http.StatusOK:
+		return body, true, nil
+	case http.StatusNotFound:
+		why = errNoRoute
 	}
-	return body, true, nil
+	return nil, false, fmt.Errorf("it answers %s: %.300s: %w", resp.Status, body, why)
 }
 
 func isSuccess(resp *http.Response) bool {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -42,8 +43,8 @@ type Mirror interface {
 type SumDBs interface {
 	// LookUp fetches a path from a database, without asking any peer.
 	LookUp(ctx context.Context, database, path string) ([]byte, error)
-	// Hold returns when the tiles that prove a record are durable here.
-	Hold(ctx context.Context, record artifact.Record) error
+	// Hold returns when the tiles that prove a record are durable here. sent has some of them, or none.
+	Hold(ctx context.Context, record artifact.Record, sent []byte) error
 	// ServePeer serves the tiles that this node has.
 	ServePeer(w http.ResponseWriter, r *http.Request)
 }
@@ -61,6 +62,7 @@ type SumDBs interface {
 //	POST /v1/relay          pull a blob into the zone
 //	POST /v1/holds          report which of some blobs this node stores
 //	POST /v1/hold           store the tiles that prove a record
+//	POST /v1/hold/<size>    the same; the body begins with that many bytes of tiles
 //	GET  /sumdb/<name>/…    send a tile
 //
 // [RaftLog] adds the routes for the log.
@@ -82,6 +84,7 @@ func (s *server) handle(l *peer.Link) {
 	l.Handle("POST /v1/relay", s.work(s.relay))
 	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, s.puller.store) }))
 	l.Handle("POST /v1/hold", Answering(s.hold))
+	l.Handle("POST /v1/hold/{size}", Answering(s.hold))
 	l.Handle("GET /v1/blob/{digest}", http.HandlerFunc(s.sendBlob))
 	l.Handle("POST "+bulkPath, http.HandlerFunc(s.sendBulk))
 	l.Handle("PUT /v1/blob/{digest}", Answering(s.receiveBlob))
@@ -168,20 +171,27 @@ func (s *server) lookUp(r *http.Request) (any, error) {
 	return s.sumDBs.LookUp(r.Context(), q.Database, q.Query)
 }
 
-// hold answers Spreader.sendTiles.
+// maxSentTiles bounds the tiles in a request to hold a record, in bytes.
+const maxSentTiles = 16 << 10
+
+// hold answers Spreader.askToHold.
 func (s *server) hold(r *http.Request) (any, error) {
-	b, err := ReadBody(r, maxManifest)
+	b, err := ReadBody(r, maxSentTiles+maxManifest)
 	if err != nil {
 		return nil, err
 	}
+	size, err := strconv.Atoi(cmp.Or(r.PathValue("size"), "0"))
+	if err != nil || size < 0 || size > len(b) {
+		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w", r.PathValue("size"), len(b), artifact.ErrMalformed)
+	}
 	var man artifact.Manifest
-	if err := man.UnmarshalBinary(b); err != nil {
+	if err := man.UnmarshalBinary(b[size:]); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
 	if err := s.puller.raft.await(r.Context(), r.Header.Get(appliedHeader)); err != nil {
 		return nil, err
 	}
-	if err := s.sumDBs.Hold(r.Context(), man.Record); err != nil {
+	if err := s.sumDBs.Hold(r.Context(), man.Record, b[:size]); err != nil {
 		return nil, err
 	}
 	fault.Point(fault.TilesHeld)

@@ -84,7 +84,7 @@ func (n *Node) mirrorConfig() mirror.Config {
 			ListBytes: limits.ListBytes()},
 
 		Index: resumingPublisher{cluster.Publisher{Publisher: n.replica.Publisher, Spreader: n.peers.Spreader,
-			Commit: n.sumDBs.Commit}, n.ownSumDB},
+			Commit: n.sumDBs.Commit, Tiles: n.sumDBs.TilesToSend}, n.ownSumDB},
 		Store:     n.store,
 		Checksums: n.sumDBs,
 		Peers:     n.peers,
