@@ -270,6 +270,15 @@ func TestInfoOfHeldVersion(t *testing.T) {
 	}
 }
 
+// A cached-only request does not ask the upstream, so its substitute info is no sign of an outage.
+func TestInfoAfterCachedOnlyRequest(t *testing.T) {
+	g := newRig(t)
+	g.want(helloPath+"v1.0.0.mod", 200, "")
+	g.want(helloPath+"v1.0.0.zip", 200, "")
+	g.want("/cached-only"+helloPath+"v1.0.0.info", 200, `{"Version":"v1.0.0"}`)
+	g.want(helloPath+"v1.0.0.info", 200, `"Time"`)
+}
+
 // An offline mirror offers a toolchain of which only the zip is stored: the go command fetches no
 // other file of it.
 func TestToolchainsOffline(t *testing.T) {

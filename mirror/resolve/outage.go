@@ -37,7 +37,9 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		fallback, ownErr := r.fallback(ctx, mv, err)
 		again := errors.Is(err, timeout) && wait == first
 		if fallback != nil || artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err) && !(again && r.hasAnswered(start)) {
-			r.silent.Put(mv.String(), true, 0, RetryWait)
+			if !req.CachedOnly { // it has not asked the upstream
+				r.silent.Put(mv.String(), true, 0, RetryWait)
+			}
 			return out, fallback, ownErr
 		}
 		if !again {
