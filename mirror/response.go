@@ -3,11 +3,14 @@ package mirror
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
+	"io/fs"
 	"net/http"
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -42,9 +45,10 @@ type response struct {
 	err     error
 	zip     *module.Version // the version whose zip is sent
 
-	fromGit   bool // a push can change the answer, unless it is an artifact
-	inContent bool // http.ServeContent is running
-	unmet     bool // ServeContent has found an unmet precondition
+	fromGit    bool // a push can change the answer, unless it is an artifact
+	clientLost bool // a write to the client has failed
+	inContent  bool // http.ServeContent is running
+	unmet      bool // ServeContent has found an unmet precondition
 
 	sending atomic.Bool                        // a successful answer has begun
 	cancel  atomic.Pointer[context.CancelFunc] // see untilStopped
@@ -121,8 +125,11 @@ func (w *response) serveContent(content io.ReadSeeker) error {
 	return nil
 }
 
-// isShort reports whether fewer bytes were sent than the header announced.
+// isShort reports whether the content had fewer readable bytes than the header announced.
 func (w *response) isShort() bool {
+	if w.clientLost || w.request.Context().Err() != nil {
+		return false
+	}
 	if w.request.Method == http.MethodHead || w.status != http.StatusOK && w.status != http.StatusPartialContent {
 		return false
 	}
@@ -214,6 +221,7 @@ func (w *response) Write(p []byte) (n int, err error) {
 
 // ReadFrom lets io.Copy reach the connection's ReadFrom, and so sendfile.
 func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
+	defer func() { w.clientLost = err != nil && !isReadError(err) }()
 	if err := w.beforeWrite(); err != nil {
 		return 0, err
 	}
@@ -224,6 +232,16 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 	}
 	w.sent += n
 	return n, err
+}
+
+// isReadError reports whether the file has caused the failure of a copy. With sendfile, only the
+// error number tells the two sides apart.
+func isReadError(err error) bool {
+	if number, ok := errors.AsType[syscall.Errno](err); ok {
+		return number != syscall.EPIPE && number != syscall.ECONNRESET && number != syscall.ETIMEDOUT
+	}
+	_, ok := errors.AsType[*fs.PathError](err)
+	return ok
 }
 
 // Unwrap lets http.ResponseController find the connection.

@@ -201,7 +201,7 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	setHeaders(w, typeOf(req), cacheFor)["Etag"] = etag
 	sendWithin(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
-	if err == nil && w.isShort() && w.request.Context().Err() == nil { // the client is still connected, so the disk may have failed
+	if err == nil && w.isShort() {
 		m.fetcher.ReportShortRead(c.Ref.Digest)
 	}
 	return err
