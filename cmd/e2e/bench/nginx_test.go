@@ -79,7 +79,9 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 		_ = s.stop() // the original error is more useful
 		return nil, fmt.Errorf("nginx with %s: %w", conf, err)
 	}
-	s.pids = family(cmd.Process.Pid)
+	for settled := false; !settled && ctx.Err() == nil; {
+		s.pids, settled = family(cmd.Process.Pid)
+	}
 	return s, nil
 }
 

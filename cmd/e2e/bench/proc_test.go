@@ -12,23 +12,25 @@ import (
 	"modmirror/cmd/e2e/harness"
 )
 
-// family returns pid and its children: the master of nginx and its workers.
-func family(pid int) []int {
-	out := []int{pid}
+// family returns pid and its children: the master of nginx and its workers. A new child has the
+// master's title until it has started, and settled is false meanwhile.
+func family(pid int) (out []int, settled bool) {
+	out, settled = []int{pid}, true
 	dirs, _ := filepath.Glob("/proc/[0-9]*") // the pattern is well-formed
 	for _, dir := range dirs {
 		child, err := strconv.Atoi(filepath.Base(dir))
 		if err != nil {
 			continue
 		}
-		if name, _ := os.ReadFile(filepath.Join(dir, "cmdline")); bytes.Contains(name, []byte("cache loader")) {
+		name, _ := os.ReadFile(filepath.Join(dir, "cmdline")) // the process may have ended
+		if bytes.Contains(name, []byte("cache loader")) {
 			continue // it ends after a minute
 		}
 		if f, err := harness.StatOf(child); err == nil && f[1] == strconv.Itoa(pid) {
-			out = append(out, child)
+			out, settled = append(out, child), settled && !bytes.Contains(name, []byte("master process"))
 		}
 	}
-	return out
+	return out, settled
 }
 
 // busy returns the CPU use of the machine during d, in percent. While the benchmark is idle, this
