@@ -179,7 +179,9 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 	v := recs.trees.view(ctx, at.Tree)
-	v.first.peersLast = !from.peer // peers store the tiles of committed records, like this node
+	// If the owner answered, it has the tiles. If this node is the owner, its peers probably lack
+	// them. Without Owner, a node may have no upstream access, and its sources are distant nodes.
+	v.first.peersLast = !from.peer && recs.Owner != nil
 	return v.prove(r)
 }
 

@@ -46,7 +46,7 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	v.first.sent = make(map[tlog.Tile][]byte)
 	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
 		if len(sent) >= tileBytes {
-			v.first.sent[t], sent = sent[:tileBytes:tileBytes], sent[tileBytes:]
+			v.first.sent[t], sent = slices.Clone(sent[:tileBytes]), sent[tileBytes:] // caches keep the copy
 		}
 	}
 	if err := checkRecords(now.Tree, v, []artifact.Record{r}, artifact.ErrUnavailable); err != nil {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"testing"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -53,7 +55,11 @@ func TestHoldOfSentTiles(t *testing.T) {
 	} {
 		c := pair(t, 2, nil)
 		first, second := c.nodes[0], c.nodes[1]
-		r, err := first.Record(t.Context(), c.bury(t, first, "buried"))
+		buried := mv("example.com/buried@v1.0.0")
+		add(c.src, buried)
+		c.src.Grow(tileWidth * tileWidth) // its tiles of levels 0 and 1 are full
+		c.publish(t, first, buried)
+		r, err := first.Record(t.Context(), buried)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -78,7 +84,7 @@ func TestHoldOfSentTiles(t *testing.T) {
 // No peer has the tile of a record that is new to the cluster, so the source is asked first.
 func TestTilesOfNewRecordSkipPeers(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 2, 3000, nil)
+	c := newCluster(t, 2, 3000, func(c *Config) { c.Owner = func(module.Version) Source { return nil } })
 	old := mv("example.com/old@v1.0.0")
 	add(c.src, old)
 	c.src.Grow(700)

@@ -19,7 +19,7 @@ type view struct {
 	ctx    context.Context
 	tree   tlog.Tree
 	online bool    // fetch missing tiles
-	first  attempt // of ReadHashes
+	first  attempt // where the first read looks for tiles
 
 	// staged collects the authenticated tiles of a tree that is not yet proven consistent with the
 	// committed one. In the store, tiles of a forked tree would replace those of the committed

@@ -37,7 +37,7 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		fallback, ownErr := r.fallback(ctx, mv, err)
 		again := errors.Is(err, timeout) && wait == first
 		if fallback != nil || artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err) && !(again && r.hasAnswered(start)) {
-			if !req.CachedOnly { // it has not asked the upstream
+			if !req.CachedOnly { // such a request never reaches the upstream
 				r.silent.Put(mv.String(), true, 0, RetryWait)
 			}
 			return out, fallback, ownErr

@@ -78,7 +78,7 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes := make(chan error, len(targets))
-	for _, m := range targets { // the request is small, so ask all voters and count the fastest
+	for _, m := range targets { // a request has at most two tiles, so ask all voters and count the fastest
 		go func() { outcomes <- s.askToHold(ctx, m, enc, sent) }()
 	}
 	var errs []error

@@ -1,33 +1,46 @@
 package cluster
 
 import (
-	"io"
+	"context"
 	"net/http"
 	"testing"
 
+	"modmirror/mirror/artifact"
 	"modmirror/replicate/peer"
 )
+
+// holder reports the tiles of each request to hold a record.
+type holder struct {
+	SumDBs
+	sent chan string
+}
+
+func (h holder) ServePeer(http.ResponseWriter, *http.Request) {}
+
+func (h holder) Hold(_ context.Context, _ artifact.Record, sent []byte) error {
+	h.sent <- string(sent)
+	return nil
+}
 
 // A voter gets the tiles with the request. One of an older release gets the request that it knows.
 func TestAskToHold(t *testing.T) {
 	g := newRig(t)
-	spreader := &Spreader{raft: g.raft}
-	for id, test := range map[string]struct{ route, want string }{
-		"NEW": {"POST /v1/hold/{size}", "/v1/hold/5 tilesmanifest"},
-		"OLD": {"POST /v1/hold", "/v1/hold manifest"},
-	} {
-		link, got := g.open(id), make(chan string, 1)
-		link.Handle(test.route, Answering(func(r *http.Request) (any, error) {
-			body, err := io.ReadAll(r.Body)
-			got <- r.URL.Path + " " + string(body)
-			return []byte("held\n"), err
-		}))
-		voter := peer.Member{ID: id, Name: id, Address: link.Self().Address}
-		if err := spreader.askToHold(t.Context(), voter, []byte("manifest"), []byte("tiles")); err != nil {
-			t.Fatalf("%s: %v", id, err)
+	spreader, dbs := &Spreader{raft: g.raft}, holder{sent: make(chan string, 1)}
+	manifest, err := someManifest(t).AppendBinary(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &server{puller: &Puller{raft: g.raft}, sumDBs: dbs}
+	current, older := g.open("CURRENT"), g.open("OLDER")
+	s.handle(current)
+	older.Handle("POST /v1/hold", Answering(s.hold))
+	for link, want := range map[*peer.Link]string{current: "tiles", older: ""} {
+		voter := link.Self().Member()
+		if err := spreader.askToHold(t.Context(), voter, manifest, []byte("tiles")); err != nil {
+			t.Fatalf("%s: %v", voter.ID, err)
 		}
-		if request := <-got; request != test.want {
-			t.Errorf("%s gets %q, want %q", id, request, test.want)
+		if got := <-dbs.sent; got != want {
+			t.Errorf("%s gets the tiles %q, want %q", voter.ID, got, want)
 		}
 	}
 }
