@@ -201,7 +201,7 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	setHeaders(w, typeOf(req), cacheFor)["Etag"] = etag
 	sendWithin(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
-	if err == nil && w.isShort() {
+	if err == nil && w.isShort() && c.etag == "" { // the cache of repacked zips checks its own files
 		m.fetcher.ReportShortRead(c.Ref.Digest)
 	}
 	return err

@@ -28,6 +28,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -80,6 +81,7 @@ type Cache struct {
 	ahead    chan module.Version                // read by Run
 	failures *lru.Cache[artifact.Digest, error] // by original; ErrUnchanged does not expire
 	results  *prometheus.CounterVec
+	running  atomic.Int32 // repackings that may still add a file
 }
 
 // New returns a Cache with the files of earlier runs. The caller must call Close.
@@ -169,6 +171,8 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 }
 
 func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact.Digest) error {
+	c.running.Add(1)
+	defer c.running.Add(-1)
 	if err := c.config.Writable(); err != nil {
 		return fmt.Errorf("%w: %v", errNoRoom, err)
 	}
@@ -238,6 +242,9 @@ func (c *Cache) Run(ctx context.Context) {
 func (c *Cache) Erase(_ context.Context, removed []artifact.Removal) (left int, err error) {
 	return c.files.erase(removed)
 }
+
+// IsIdle reports whether no repacking runs.
+func (c *Cache) IsIdle() bool { return c.running.Load() == 0 }
 
 // Bytes returns the size of all files, including the final size of unfinished ones.
 func (c *Cache) Bytes() int64 { return c.files.bytes.Load() }

@@ -191,8 +191,12 @@ func TestRepackingsAreJoinedAndBounded(t *testing.T) {
 		if n := g.opened.Load(); n != int64(slots) {
 			t.Errorf("%d repackings run, want %d", n, slots)
 		}
+		busy := !g.IsIdle()
 		close(g.hold)
 		clients.Wait()
+		if !busy || !g.IsIdle() {
+			t.Errorf("busy during the repackings: %v; idle after them: %v", busy, g.IsIdle())
+		}
 		g.want(0, int64(slots+2))
 	})
 }

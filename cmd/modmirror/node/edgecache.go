@@ -79,8 +79,9 @@ func (o *obedience) runCache(ctx context.Context) {
 // eraseRepacked deletes the repacked zips that the edge may not hold, and reports whether all are gone.
 func (o *obedience) eraseRepacked(ctx context.Context) bool {
 	repacked := o.n.mirror.Repacked()
+	idle := repacked.IsIdle() // a running repacking may add its file after this pass
 	if repacked.Bytes() == 0 {
-		return true
+		return idle
 	}
 	var beyond []artifact.Removal
 	for z, err := range o.n.replica.Retention.Stored(ctx) {
@@ -92,5 +93,5 @@ func (o *obedience) eraseRepacked(ctx context.Context) bool {
 		}
 	}
 	left, err := repacked.Erase(ctx, beyond)
-	return left == 0 && err == nil
+	return idle && left == 0 && err == nil
 }
