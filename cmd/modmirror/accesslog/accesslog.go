@@ -35,8 +35,9 @@ type Config struct {
 	ShowPrivate bool     // name private modules
 	Routes      []string // the paths of the route table; a final slash includes the paths below
 
-	IsPrivate func(modulePath string) bool // may read the disk
-	Address   func(*http.Request) string
+	IsPrivate  func(modulePath string) bool // by the configured entries
+	IsUnlisted func(modulePath string) bool // private, although no entry matches it; may read the disk
+	Address    func(*http.Request) string
 	// Identify calls done with the name of the client, now or later. It must not block.
 	Identify func(r *http.Request, at time.Time, done func(client string))
 

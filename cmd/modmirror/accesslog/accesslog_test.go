@@ -19,9 +19,10 @@ import (
 
 func testConfig() Config {
 	return Config{Routes: []string{"/", "/sumdb/", "/pkg/", "/signin/callback"}, Log: slog.New(slog.DiscardHandler),
-		IsPrivate: func(path string) bool { return strings.HasPrefix(strings.ToLower(path), "corp.example/") },
-		Address:   func(*http.Request) string { return "192.0.2.7" },
-		Identify:  func(_ *http.Request, _ time.Time, done func(string)) { done("token ci") }}
+		IsPrivate:  func(path string) bool { return strings.HasPrefix(strings.ToLower(path), "corp.example/") },
+		IsUnlisted: func(path string) bool { return path == "old.example/m" },
+		Address:    func(*http.Request) string { return "192.0.2.7" },
+		Identify:   func(_ *http.Request, _ time.Time, done func(string)) { done("token ci") }}
 }
 
 func request(l *Log, target string) {
@@ -40,6 +41,7 @@ func TestPaths(t *testing.T) {
 		"/sumdb/sum.example/go/lookup/example.com/m@v1.0.0": "/sumdb/sum.example/go/lookup/example.com/m@v1.0.0 example.com/m v1.0.0",
 		"/src/example.com/M@v1.0.0/a.go":                    "/src/example.com/M@v1.0.0/a.go example.com/M v1.0.0",
 
+		"/old.example/m/sub/@v/list":                               private,
 		"/corp.example/pay/@v/list":                                private,
 		"//%63orp.example//pay/@v/main.info":                       private,
 		"/uncompressed/sumdb/sum.example/lookup/corp.example/x@v1": private,

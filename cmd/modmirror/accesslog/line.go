@@ -77,11 +77,24 @@ func (c *Config) describe(ln *line) {
 	switch {
 	case !ok:
 		ln.Path = c.routeOf(ln.Path)
-	case !c.ShowPrivate && c.IsPrivate(mv.Path):
+	case !c.ShowPrivate && (c.IsPrivate(mv.Path) || c.isInUnlisted(mv.Path)):
 		ln.Path, ln.Module = privateName, privateName
 	default:
 		ln.Module, ln.Version = mv.Path, mv.Version
 	}
+}
+
+// isInUnlisted reports whether a path is an unlisted module or lies in one. "go get" asks for the
+// path of a package as if it were a module.
+func (c *Config) isInUnlisted(modulePath string) bool {
+	const deepest = 16 // elements; each costs a read of the catalog
+	elements := strings.SplitN(modulePath, "/", deepest)
+	for n := len(elements); n > 0; n-- {
+		if c.IsUnlisted(strings.Join(elements[:n], "/")) {
+			return true
+		}
+	}
+	return false
 }
 
 // routeOf returns the route of a path. The rest could be anything, such as a mistyped private name.

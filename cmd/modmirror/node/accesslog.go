@@ -15,9 +15,10 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	}
 	proxies := n.config.Access.Proxies()
 	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Dropped: dropped,
-		IsPrivate: func(path string) bool { return n.modules.IsHidden(path) || n.isPrivate(path) },
-		Address:   func(r *http.Request) string { return proxies.Addr(r).String() },
-		Identify:  n.ledger.Identify}
+		IsPrivate:  func(path string) bool { return n.modules.IsHidden(path) || n.modules.IsPrivate(path) },
+		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
+		Address:    func(r *http.Request) string { return proxies.Addr(r).String() },
+		Identify:   n.ledger.Identify}
 	for _, route := range n.router.table {
 		c.Routes = append(c.Routes, route.Path())
 	}
