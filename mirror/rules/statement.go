@@ -33,6 +33,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/mod/sumdb/note"
@@ -66,8 +67,10 @@ type Statement struct {
 
 var (
 	firstLine = regexp.MustCompile(`^modmirror ([a-z-]{1,32}) ([0-9]{1,9})\n`)
-	form      = regexp.MustCompile(`^modmirror ([a-z-]{1,32}) 1\ncluster ([!-~]{1,256})\nindex ([0-9]{1,20})\n` +
-		`issued ([!-~]{1,40})\nfor ([!-~]{1,256})\nsha256 ([0-9a-f]{64})\n$`)
+	form      = sync.OnceValue(func() *regexp.Regexp { // compiling it would slow each start
+		return regexp.MustCompile(`^modmirror ([a-z-]{1,32}) 1\ncluster ([!-~]{1,256})\nindex ([0-9]{1,20})\n` +
+			`issued ([!-~]{1,40})\nfor ([!-~]{1,256})\nsha256 ([0-9a-f]{64})\n$`)
+	})
 )
 
 func (st Statement) text() string {
@@ -80,7 +83,7 @@ func parse(text string) (Statement, error) {
 	if m := firstLine.FindStringSubmatch(text); m != nil && m[2] != "1" {
 		return Statement{}, fmt.Errorf("the statement has format %s; upgrade modmirror here", m[2])
 	}
-	m := form.FindStringSubmatch(text)
+	m := form().FindStringSubmatch(text)
 	if m == nil {
 		return Statement{}, errors.New("malformed statement")
 	}

@@ -86,10 +86,10 @@ func (c conformance) lists(prefix, after string, want ...string) {
 	}
 }
 
-var large = strings.Repeat("0123456789abcdef", 1<<16)
+func large() string { return strings.Repeat("0123456789abcdef", 1<<16) }
 
 func (c conformance) objects() {
-	for name, data := range map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large} {
+	for name, data := range map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large()} {
 		c.put(name, "old")
 		c.put(name, data)
 		c.has(name, data)
@@ -120,7 +120,7 @@ func (c conformance) missing() {
 func (c conformance) badSource() {
 	broken := errors.New("broken disk")
 	c.put("kept", "old")
-	for _, data := range []string{"short", large} {
+	for _, data := range []string{"short", large()} {
 		for want, end := range map[error]io.Reader{broken: iotest.ErrReader(broken), io.ErrUnexpectedEOF: strings.NewReader("")} {
 			err := c.store.Put(c.Context(), "kept", io.MultiReader(strings.NewReader(data), end), int64(len(data)+1))
 			if !errors.Is(err, want) || errors.Is(err, artifact.ErrUnavailable) {
