@@ -7,7 +7,7 @@
 # make test    what a change must pass: formatting, vet, staticcheck, all tests but SLOW and LONG (see below), a few simulated clusters
 # make deep    what the project must pass: race (with the LONG tests), slow, browser, signin, s3, differential, more of the simulation,
 #              alerts, chart, faults, systemd, wan, fuzz and mutants
-# make slow    the SLOW tests: upgrades from older commits, which are compiled for that, and the limits of memory
+# make slow    the SLOW tests: upgrades from older commits, which are compiled for that, the limits of memory, and huge inputs
 # make manual  copy README.md and docs/ into the program, after an edit of them
 # make screenshots  take the pictures in docs/images with Chromium, and make manual
 # make version copy the number in cmd/modmirror/VERSION into the Helm chart, after an edit of it
@@ -51,8 +51,9 @@ TAGS = alerts bench browser mutants real s3 soak systemd wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 
 # Tests by name, without the prefix Test. A test that is in no list runs in unit, and again in race.
-# SLOW tests run in slow only. They build binaries of their own, without the race detector.
-SLOW = RollingUpgrade PrivateDuringUpgrade PreviousCommit CostlyInputAtOnce CrowdForOneColdZip HostileClients LargeZipStreams
+# SLOW tests run in slow only. They build binaries of their own, or only compute, so the race detector would add nothing.
+SLOW = RollingUpgrade PrivateDuringUpgrade PreviousCommit CostlyInputAtOnce CrowdForOneColdZip HostileClients LargeZipStreams \
+	StateMachine CheckZipOfManyEntries OddZipsKeepTheirSum
 # LONG tests run in race only.
 LONG = FullDisksOfCluster FullNodeDoesNotActOnOldRules ZoneIsLostByTheRunbook RecoverKilled FollowerIsKilled ClusterFollows \
 	OtherNamesOfARepository OwnSumDBWithRandomRequests NoLeaderSaysWhy HostileTar RecoverByTheRunbook \
@@ -60,12 +61,21 @@ LONG = FullDisksOfCluster FullNodeDoesNotActOnOldRules ZoneIsLostByTheRunbook Re
 	DamagedBackup BackupIsIncremental BackupOfCluster BackupIsCurrentOrRefused KilledBackupAndRestore EncryptedBackup \
 	RestoreFromBuckets ImportOfURLAndBackup MembersChange BuildsGoOnWhileLeadersDie KilledAtAnyMoment ZonesInView \
 	OwnSumDBOfStockedCluster RottenBlobInCluster NewNodePullsInBulk AllNodesMove WipedNodeIsReplaced \
-	RelayDies RelayMakesRoom VotersAndLeaderOfZones UpstreamFallsSilent ZoneCutOffFetches RandomPathsLeaveMemoryFlat
-# PROPERTY tests try many random cases. quick leaves them out.
-PROPERTY = StateMachine SameStateByEveryWay CheckZipEqualsDirhash ClientBetweenNodes
+	RelayDies RelayMakesRoom VotersAndLeaderOfZones UpstreamFallsSilent ZoneCutOffFetches RandomPathsLeaveMemoryFlat \
+	EdgeWithGit DamagedMemberIsReset HangingLeader NodesCompareSettingsAfterReload RefusedNodesSayWhy RemovalWaitsForBlobs \
+	Garbage MalwareBlockInCluster LookupsOfFullNode EncryptedBackupFillsTheDisk FollowLyingSource ScrubAndRemoveInBucket \
+	ExpiredToken QuickFetch ManyTags BearerOnlyHost CachesWhileTheBucketHangs CachesAskTheirZoneFirst \
+	ReadOfShrinkingFile TrashIsBroughtBack HopelessGiveWay
+# MEDIUM tests take seconds, for random cases, large inputs or timeouts. quick leaves them out.
+MEDIUM = SameStateByEveryWay ClientBetweenNodes DamagedCatalogPages TurnedRowsAreDamage RecoveryDies RecoverRefuses \
+	AnnouncedBodies RevocationEndsADownload AckRenews PrivateFromTwoGitMirrors CommitDuringPass CloseWhileTheDiskHangs \
+	DirectoryIsBounded ListsAreBoundedInBytes InterruptedSealedBackup RefusedIsOwed ZipMemory \
+	ScrubKeepsItsPromise ManyLossesAreLocated ScrubStateOfNoUse ScrubOfFewBlobs ScrubResumes
 
 empty =
-tests = '^Test($(subst $(empty) ,|,$(strip $(1))))$$'
+names = ($(subst $(empty) ,|,$(strip $(1))))
+tests = '^Test$(call names,$(1))$$'
+packages = $$(grep -rlE --include='*_test.go' '^func Test$(call names,$(1))[(]' . | xargs -n 1 dirname | sort -u)
 
 # Most tests keep their files in memory, if /dev/shm has 4 GiB free and may hold programs. That saves time, and no
 # election then waits for the fsync of another test. slow, faults, wan and systemd use the real disk.
@@ -128,15 +138,15 @@ install uninstall: build
 parts = for part in $(1); do start=$$(date +%s); $(MAKE) --no-print-directory $$part || exit 1; echo "=== make $$part: $$(($$(date +%s) - start)) s"; done
 
 quick: vet
-	$(IN_MEMORY) go test -vet=off -p 4 -parallel 4 -skip $(call tests,$(LONG) $(PROPERTY) Simulation) \
+	$(IN_MEMORY) go test -vet=off -p 4 -parallel 4 -skip $(call tests,$(SLOW) $(LONG) $(MEDIUM) Simulation) \
 		$$(go list ./... | grep -vE '/cmd/e2e|/cmd/modmirror$$|/cmd/modmirror/node$$|/mirror/git$$')
 
 test:
-	@$(call parts,check build unit 'sim SEEDS=4')
+	@$(call parts,check build unit 'sim SEEDS=2')
 
-# systemd mostly waits, while chart and fuzz mostly compile. make test has the first four seeds of the simulation.
+# systemd mostly waits, while chart and fuzz mostly compile. make test has the first two seeds of the simulation.
 deep:
-	@$(call parts,alerts browser signin s3 slow '-j2 -O systemd chart fuzz' race 'sim FIRST=5 SEEDS=20' differential faults wan mutants)
+	@$(call parts,alerts browser signin s3 slow '-j2 -O systemd chart fuzz' race 'sim FIRST=3 SEEDS=22' differential faults wan mutants)
 
 differential:
 	$(IN_MEMORY) go test -vet=off -count=1 -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.seeds $(DIFFERENTIAL)
@@ -159,14 +169,13 @@ check: vet
 unit: ssh
 	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -timeout 20m -skip $(call tests,$(SLOW) $(LONG) SameAsDirect Simulation) ./...
 
-# TestStateMachine applies commands one at a time, so the race detector would only slow it down.
 race: ssh
 	$(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m \
-		-skip $(call tests,$(SLOW) SameAsDirect StateMachine) ./...
+		-skip $(call tests,$(SLOW) SameAsDirect) ./...
 
 # The tests of the blob store run once more, on the real disk.
 slow:
-	go test -vet=off -count=1 -parallel 4 -timeout 20m -run $(call tests,$(SLOW)) ./cmd/e2e
+	go test -vet=off -count=1 -parallel 4 -timeout 20m -run $(call tests,$(SLOW)) $(call packages,$(SLOW))
 	go test -vet=off -count=1 ./mirror/store ./mirror/disk
 
 # Without -race, which makes it ten times slower; race runs one seed with it.

@@ -285,9 +285,14 @@ func zip64(b []byte) []byte {
 	return append(out, 0, 0)
 }
 
-func TestCheckZipEqualsDirhash(t *testing.T) {
-	list := honestZips()
-	list["200,001 entries"] = mirrortest.ManyEntries(hello, 200_001)
+func TestCheckZipEqualsDirhash(t *testing.T) { compareWithDirhash(t, honestZips()) }
+
+func TestCheckZipOfManyEntries(t *testing.T) {
+	compareWithDirhash(t, map[string][]byte{"200,001 entries": mirrortest.ManyEntries(hello, 200_001)})
+}
+
+func compareWithDirhash(t *testing.T, list map[string][]byte) {
+	t.Helper()
 	for name, b := range list {
 		f := open(t, b)
 		want, err := dirhash.HashZip(f.Name(), dirhash.Hash1)
