@@ -34,7 +34,7 @@ func TestProblemsReachEveryPlace(t *testing.T) {
 			t.Errorf("cluster status: %v, want a failure with %q:\n%s", err, text, out)
 		}
 		out, _, _ := s.Modmirror("doctor", "--offline", "--data-dir", n.Dir) // other checks may fail
-		s.Has(out, text)
+		s.Has(out, n.Name+" reports: ", text)
 		s.Await("the page with "+text, func() bool {
 			_, page, err := harness.CompanyGet(t.Context(), n.Process, "/health", "Accept", "text/html")
 			return err == nil && strings.Contains(string(page), text)

@@ -18,7 +18,7 @@ func (e *exam) peers(ctx context.Context) {
 	c := control.Client{TokenFile: e.TokenFile, TLS: e.TLS}
 	addrs := e.seeds(ctx)
 	if r := e.Running; r != nil {
-		addrs = append(addrs, r.Peer)
+		addrs = slices.Insert(addrs, 0, r.Peer) // first, because other nodes learn of its problems later
 		if c.TokenFile == "" && c.TLS.IsZero() {
 			c.TokenFile, c.TLS = r.TokenFile, r.TLS
 		}
