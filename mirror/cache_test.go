@@ -2,6 +2,8 @@ package mirror
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 	"testing"
@@ -14,6 +16,15 @@ import (
 
 // Each cache takes about as much memory as it reports, when it is full of small entries.
 func TestCachesTakeWhatTheySay(t *testing.T) {
+	const child = "TEST_OWN_HEAP"
+	if os.Getenv(child) == "" { // in this process, earlier tests may free memory during the measurement
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), child+"=1")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("%v:\n%s", err, out)
+		}
+		return
+	}
 	const limit = 4 << 20
 	info := `{"Version":"v1.0.0","Time":"2020-01-01T00:00:00Z"}`
 	index := newMemIndex()
