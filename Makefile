@@ -70,7 +70,10 @@ LONG = FullDisksOfCluster FullNodeDoesNotActOnOldRules ZoneIsLostByTheRunbook Re
 MEDIUM = SameStateByEveryWay ClientBetweenNodes DamagedCatalogPages TurnedRowsAreDamage RecoveryDies RecoverRefuses \
 	AnnouncedBodies RevocationEndsADownload AckRenews PrivateFromTwoGitMirrors CommitDuringPass CloseWhileTheDiskHangs \
 	DirectoryIsBounded ListsAreBoundedInBytes InterruptedSealedBackup RefusedIsOwed ZipMemory \
-	ScrubKeepsItsPromise ManyLossesAreLocated ScrubStateOfNoUse ScrubOfFewBlobs ScrubResumes
+	ScrubKeepsItsPromise ManyLossesAreLocated ScrubStateOfNoUse ScrubOfFewBlobs ScrubResumes \
+	RoundRobin RoundRobinWithoutQuorum ComposedAnswersFollowTheHead NoForkAtRandom FoundingRule DamagedSnapshot \
+	FlippedTreeHead FlippedPublication CheckZipUnderFlippedBytes RandomNamesAreNotKept CachesTakeWhatTheySay ReadHeals \
+	MissingSealedFiles SealedDirectory IncompleteContinuousBackup Pruning CrashAtEachRequest PushEvent OldProxyBeforeGit
 
 empty =
 names = ($(subst $(empty) ,|,$(strip $(1))))
