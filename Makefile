@@ -3,7 +3,7 @@
 # make install install the binary, man pages and completions; as root also the systemd service. PREFIX=dir; make uninstall
 # make package build a tar.gz, a .deb, a .rpm and an SBOM for each of ARCHS (amd64 arm64) in dist/, and the binary for macOS and Windows
 # make image   build a container image from deploy/Dockerfile, and a secret for deploy/docker-compose.yml
-# make quick   before a commit: formatting, vet, and the tests that need no real processes and no simulation
+# make quick   before a commit: formatting, vet, and the fast tests that need no real processes and no simulation
 # make test    what a change must pass: formatting, vet, staticcheck, all tests but SLOW and LONG (see below), a few simulated clusters
 # make deep    what the project must pass: race (with the LONG tests), slow, browser, signin, s3, differential, more of the simulation,
 #              alerts, chart, faults, systemd, wan, fuzz and mutants
@@ -69,11 +69,11 @@ LONG = FullDisksOfCluster FullNodeDoesNotActOnOldRules ZoneIsLostByTheRunbook Re
 # MEDIUM tests take seconds, for random cases, large inputs or timeouts. quick leaves them out.
 MEDIUM = SameStateByEveryWay ClientBetweenNodes DamagedCatalogPages TurnedRowsAreDamage RecoveryDies RecoverRefuses \
 	AnnouncedBodies RevocationEndsADownload AckRenews PrivateFromTwoGitMirrors CommitDuringPass CloseWhileTheDiskHangs \
-	DirectoryIsBounded ListsAreBoundedInBytes InterruptedSealedBackup RefusedIsOwed ZipMemory \
+	DirectoryIsBounded ListsAreBoundedInBytes RefusedIsOwed ZipMemory \
 	ScrubKeepsItsPromise ManyLossesAreLocated ScrubStateOfNoUse ScrubOfFewBlobs ScrubResumes \
 	RoundRobin RoundRobinWithoutQuorum ComposedAnswersFollowTheHead NoForkAtRandom FoundingRule DamagedSnapshot \
 	FlippedTreeHead FlippedPublication CheckZipUnderFlippedBytes RandomNamesAreNotKept CachesTakeWhatTheySay ReadHeals \
-	MissingSealedFiles SealedDirectory IncompleteContinuousBackup Pruning CrashAtEachRequest PushEvent OldProxyBeforeGit
+	PushEvent OldProxyBeforeGit
 
 empty =
 names = ($(subst $(empty) ,|,$(strip $(1))))
@@ -140,9 +140,10 @@ install uninstall: build
 # parts makes the targets one after the other, and says how long each took.
 parts = for part in $(1); do start=$$(date +%s); $(MAKE) --no-print-directory $$part || exit 1; echo "=== make $$part: $$(($$(date +%s) - start)) s"; done
 
+# Nearly half of its time is the linker's, so it also leaves out the fakes' own tests, and backups.
 quick: vet
-	$(IN_MEMORY) go test -vet=off -p 4 -parallel 4 -skip $(call tests,$(SLOW) $(LONG) $(MEDIUM) Simulation) \
-		$$(go list ./... | grep -vE '/cmd/e2e|/cmd/modmirror$$|/cmd/modmirror/node$$|/mirror/git$$')
+	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -skip $(call tests,$(SLOW) $(LONG) $(MEDIUM) Simulation) \
+		$$(go list ./... | grep -vE '/cmd/e2e|/cmd/modmirror$$|/cmd/modmirror/node$$|/mirror/git$$|/(mirror|replicate|sumdb)test|/backup')
 
 test:
 	@$(call parts,check build unit 'sim SEEDS=2')
