@@ -3,7 +3,7 @@
 # make install install the binary, man pages and completions; as root also the systemd service. PREFIX=dir; make uninstall
 # make package build a tar.gz, a .deb, a .rpm and an SBOM for each of ARCHS (amd64 arm64) in dist/, and the binary for macOS and Windows
 # make image   build a container image from deploy/Dockerfile, and a secret for deploy/docker-compose.yml
-# make quick   before a commit: formatting, vet, and the fast tests that need no real processes and no simulation
+# make quick   before a commit: formatting, vet, and the fast tests that need no real processes and no simulation, except those of backups
 # make test    what a change must pass: formatting, vet, staticcheck, all tests but SLOW and LONG (see below), a few simulated clusters
 # make deep    what the project must pass: race (with the LONG tests), slow, browser, signin, s3, differential, more of the simulation,
 #              alerts, chart, faults, systemd, wan, fuzz and mutants

@@ -179,8 +179,8 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 	v := recs.trees.view(ctx, at.Tree)
-	// If the owner answered, it has the tiles. If this node is the owner, its peers probably lack
-	// them. Without Owner, a node may have no upstream access, and its sources are distant nodes.
+	// Peers are asked last if this node made the lookup itself: they probably lack the tiles too.
+	// But if Config.Owner is nil, the sources may be other nodes, and more distant than the peers.
 	v.first.peersLast = !from.peer && recs.Owner != nil
 	return v.prove(r)
 }

@@ -155,7 +155,8 @@ func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body 
 		s.config.Log.Info("advisory feed updated", "feed", source, "advisories", x.entries)
 		return nil
 	})
-	if err == nil && f.digest() != s.pins.Load().Digests[source] { // body was the former copy
+	// The callback does not run if body equals the installed copy, so the digest is checked here too.
+	if err == nil && f.digest() != s.pins.Load().Digests[source] {
 		return errOther
 	}
 	return err

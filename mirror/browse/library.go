@@ -22,7 +22,7 @@ import (
 type Library struct {
 	cache   *lru.Cache[string, any]
 	shared  singleflight.Group
-	parsing chan struct{} // has an element while a large package is parsed, which can take 300 MB
+	parsing chan struct{} // lock; held while a large package is parsed, which can take 300 MB
 }
 
 // NewLibrary returns a Library that caches at most maxBytes.

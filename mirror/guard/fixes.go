@@ -58,8 +58,8 @@ func ascending(versions []string) []string {
 	return slices.Compact(versions)
 }
 
-// checkFlaws returns a refusal if one of the flaws of a version has an allowed fix. While other
-// hosts are down, a stored artifact stays available unless the catalog knows such a fix.
+// checkFlaws returns a refusal if one of the flaws of a version has an allowed fix. While the
+// upstream is down, a stored artifact stays available unless the catalog knows such a fix.
 func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw) error {
 	if len(flaws) == 0 {
 		return nil

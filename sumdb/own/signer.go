@@ -81,7 +81,8 @@ func (s *signer) step(ctx context.Context) error {
 	}
 	if !s.isDue(last, st.Size) {
 		s.problem.Store(nil)
-		if last.Bucket != "" && s.Bucket != nil && !s.UseBucket { // the other nodes' settings change without an entry
+		// No Raft entry wakes the signer when the other nodes turn the bucket off too, so it polls.
+		if last.Bucket != "" && s.Bucket != nil && !s.UseBucket {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, agreeTime)
 			defer cancel()

@@ -33,10 +33,10 @@ type logCopy struct {
 	tiles   *sumdb.TileStore
 	answers *lru.Cache[module.Version, answer] // checked
 
-	lock    chan struct{}        // has an element while the head is changed or saved
+	lock    chan struct{}        // held while the head is changed or saved
 	head    atomic.Pointer[head] // nil before the first
 	saved   *head                // guarded by lock; the head on disk
-	offered atomic.Pointer[head] // a newer head whose caller waits for lock
+	offered atomic.Pointer[head] // the newest head of the callers that wait for lock
 
 	fork    atomic.Pointer[artifact.Fork] // the first one, until it is on disk
 	stalled atomic.Bool                   // the last request for the newest head has failed

@@ -83,7 +83,7 @@ func (c *S3) Open(build Build, address string) (bucket.Store, error) {
 	return store, nil
 }
 
-// Client is Open for a caller that also asks about the server and the credential.
+// Client is like Open, but returns the S3 client itself, which can check the server and the credential.
 func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 	parsed, err := s3.ParseAddress(address)
 	if err != nil {

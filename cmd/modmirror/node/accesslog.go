@@ -15,7 +15,7 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	}
 	proxies := n.config.Access.Proxies()
 	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Dropped: dropped,
-		IsPrivate:  func(path string) bool { return n.modules.IsHidden(path) || n.modules.IsPrivate(path) },
+		IsPrivate:  n.modules.IsHidden,
 		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
 		Address:    func(r *http.Request) string { return proxies.Addr(r).String() },
 		Identify:   n.ledger.Identify}

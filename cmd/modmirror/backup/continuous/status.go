@@ -50,7 +50,7 @@ type health struct {
 
 type termState struct {
 	began    time.Time // zero: this node does not lead
-	current  time.Time // the bucket has all commits before it; at first, began
+	current  time.Time // the bucket has all commits before this time; initially equal to began
 	failures [len(jobFaults)]failure
 	oldest   retry // of the exceptions
 }

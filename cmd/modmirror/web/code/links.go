@@ -37,7 +37,7 @@ type linker struct {
 	modules  *stored.Modules
 	request  *http.Request
 	from     string                     // path of the module that has the links
-	required map[string]string          // by its go.mod
+	required map[string]string          // the versions that its go.mod requires, by module path
 	found    map[string]*module.Version // results of lookUp
 }
 
