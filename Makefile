@@ -6,7 +6,7 @@
 # make quick   before a commit: formatting, vet, and the fast tests that need no real processes and no simulation, except those of backups
 # make test    what a change must pass: formatting, vet, staticcheck, all tests but SLOW and LONG (see below), a few simulated clusters
 # make deep    what the project must pass: race (with the LONG tests), slow, browser, signin, s3, differential, more of the simulation,
-#              alerts, chart, faults, systemd, wan, fuzz and mutants
+#              alerts, chart, faults, systemd, wan, fuzz, mutants, and vet and staticcheck of the tests with build tags
 # make slow    the SLOW tests: upgrades from older commits, which are compiled for that, the limits of memory, and huge inputs
 # make manual  copy README.md and docs/ into the program, after an edit of them
 # make screenshots  take the pictures in docs/images with Chromium, and make manual
@@ -99,7 +99,7 @@ FIRST = $(or $(SEED),1)
 CHAOS = 10m
 CHAOS_SEED =
 
-.PHONY: serve cluster image build quick test deep vet check unit race slow sim differential faults chaos fuzz mutants manual screenshots browser signin versitygw s3 chromium ssh alerts chart systemd wan soak real bench bench-cluster bench-backup bench-refill bench-wan bench-scrub clean
+.PHONY: serve cluster image build quick test deep vet check check-tagged unit race slow sim differential faults chaos fuzz mutants manual screenshots browser signin versitygw s3 chromium ssh alerts chart systemd wan soak real bench bench-cluster bench-backup bench-refill bench-wan bench-scrub clean
 
 serve: build
 	./bin/modmirror serve
@@ -150,7 +150,7 @@ test:
 
 # systemd mostly waits, while chart and fuzz mostly compile. make test has the first two seeds of the simulation.
 deep:
-	@$(call parts,alerts browser signin s3 slow '-j2 -O systemd chart fuzz' race 'sim FIRST=3 SEEDS=22' differential faults wan mutants)
+	@$(call parts,check-tagged alerts browser signin s3 slow '-j2 -O systemd chart fuzz' race 'sim FIRST=3 SEEDS=22' differential faults wan mutants)
 
 differential:
 	$(IN_MEMORY) go test -vet=off -count=1 -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e -differential.seeds $(DIFFERENTIAL)
@@ -159,12 +159,15 @@ vet:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
 	go vet ./...
 
-# The fault tests are named as files, which needs no tag. With the tag, all packages would be analysed a second time.
 check: vet
+	go run $(STATICCHECK) ./...
+
+# The tests that only deep and the benchmarks run. Their dependencies take long to compile.
+# The fault tests are named as files, which needs no tag. With the tag, all packages would be analysed a second time.
+check-tagged:
 	go vet -tags '$(TAGS)' ./...
 	go vet -tags faults ./mirror/disk/fault
 	go vet $(FAULT_TESTS)
-	go run $(STATICCHECK) ./...
 	go run $(STATICCHECK) -tags '$(TAGS)' ./...
 	go run $(STATICCHECK) -tags faults ./mirror/disk/fault
 	go run $(STATICCHECK) $(FAULT_TESTS)
