@@ -54,7 +54,7 @@ func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
 			err = kp.foundByScrub(ctx, ref.Digest, err)
 		case errors.Is(err, fs.ErrNotExist) && (!kp.Placement().Wants(c.Seq, k) || kp.isDropped(ctx, c.Manifest, k)):
 			continue
-		case errors.Is(err, fs.ErrNotExist) && c.Seq < kp.puller.seen() && !kp.puller.lacking(ref.Digest): // it was stored before
+		case errors.Is(err, fs.ErrNotExist) && c.Seq < kp.puller.seen() && kp.isNewLoss(ref): // it was stored before
 			err = kp.lostAt(ctx, c, k, ref, ByScrub)
 		default:
 			continue
@@ -64,6 +64,15 @@ func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
 		}
 	}
 	return nil
+}
+
+// isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at
+// the store last, because one of them may have just ended.
+func (kp *Keeper) isNewLoss(ref artifact.Ref) bool {
+	kp.losses.mu.Lock()
+	known := kp.losses.open[ref.Digest] != nil
+	kp.losses.mu.Unlock()
+	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.Named(ref), fs.ErrNotExist)
 }
 
 // isDropped reports whether a blob has left the catalog since man was read. Then its absence is no loss.

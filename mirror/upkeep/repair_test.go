@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -160,5 +162,29 @@ func TestLateBlobIsNoWarning(t *testing.T) {
 		if warned := strings.Contains(h.logged(), "level=WARN"); err != nil || warned != (why == artifact.ErrDamaged) {
 			t.Errorf("after %q, the error is %v, and the log is %q", why, err, h.logged())
 		}
+	}
+}
+
+// A repair can end while the scrub looks at its blob. That is no second loss.
+func TestScrubDuringRepair(t *testing.T) {
+	h := newHome(t, 1)
+	h.run(func(Health) bool { return h.puller.seen() > 0 })
+	man := h.manifests[0]
+	f, err := h.store.OpenContext(t.Context(), man.Zip)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	name, away := f.Name(), filepath.Join(t.TempDir(), "blob")
+	if err := os.Rename(name, away); err != nil {
+		t.Fatal(err)
+	}
+	h.config.Manifest = func(context.Context, module.Version) (artifact.Manifest, error) {
+		return man, os.Rename(away, name) // the scrub asks after it has missed the blob
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // a loss would wait for the stopped puller
+	defer cancel()
+	if err := h.findNamed(ctx, artifact.Change{Manifest: man}); err != nil || h.Health().Unhealed != 0 {
+		t.Errorf("%v, %+v; want no loss", err, h.Health())
 	}
 }
