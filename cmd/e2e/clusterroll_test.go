@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -86,15 +85,18 @@ func TestLeaderHandsOver(t *testing.T) {
 	}
 	s.Run()
 	s.Voters(3)
-	lead := s.Leader()
+	lead, logged := s.Leader(), map[*harness.Node]int{}
+	for _, n := range s.Nodes {
+		logged[n] = len(n.Output())
+	}
 	if err := lead.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	_, out, _ := strings.Cut(lead.Output(), "msg=draining")
-	if !harness.HasLine(out, "raft: entering follower state") || harness.HasLine(out, "the leadership is not handed over") {
+	if out := lead.Output(); harness.HasLine(out, "the leadership is not handed over") {
 		t.Errorf("the leadership was not handed over:\n%s", harness.Tail(out, 3000))
 	}
-	if next := s.Leader(); next == lead {
-		t.Errorf("%s still leads", lead.Name)
+	next := s.Leader()
+	if out := next.Output()[logged[next]:]; next == lead || harness.HasLine(out, "heartbeat timeout reached") {
+		t.Errorf("%s leads, and has not taken over at once:\n%s", next.Name, harness.Tail(out, 3000))
 	}
 }
