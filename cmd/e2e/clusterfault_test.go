@@ -55,8 +55,9 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.Sees(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
-			if strings.Contains(lead.Output(), "the leadership is not handed over; the others elect") {
-				t.Errorf("the leadership was not handed over:\n%s", lead.Output())
+			// If raft meets the fault first, it steps down and leaves no leadership to hand over.
+			if out := lead.Output(); strings.Contains(out, "the leadership is not handed over") && !strings.Contains(out, "raft: failed to commit logs") {
+				t.Errorf("the leadership was not handed over:\n%s", out)
 			}
 			for i, n := range others {
 				m := s.AddRandom(r, fmt.Sprintf("example.com/after%d", i))
