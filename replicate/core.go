@@ -32,7 +32,7 @@ type raftCore struct {
 	started atomic.Pointer[raft.Raft] // same as raft, for goroutines that may run before it is set
 
 	inOffice atomic.Bool               // this node leads, and has applied all earlier terms
-	lastAway atomic.Pointer[time.Time] // end of the last hung write; a Time keeps the monotonic clock
+	lastAway atomic.Pointer[time.Time] // when another node may last have taken over unnoticed; a Time keeps the monotonic clock
 
 	transferBlocked chan struct{} // signaled when raft refuses a write because of a leadership transfer
 	ended           chan struct{} // closed when raft was told to shut down

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,23 +19,28 @@ import (
 // cluster accepts new entries, and the stopped node still serves reads.
 func TestLeaderThatCannotWrite(t *testing.T) {
 	t.Parallel()
-	for name, test := range map[string]struct {
-		heartbeat time.Duration
-		fail      func(n *Node, f *faulty)
-	}{
-		// Without a hand-over there would be no other leader in the time of this test.
-		"another part's disk": {2 * longEnough, func(n *Node, _ *faulty) { n.core.guard.fail(errDisk) }},
-		"the log's fsync": {2 * time.Second, func(n *Node, f *faulty) {
+	// Without a handover there would be no other leader in the time of this test.
+	const heartbeat = 2 * longEnough
+	for name, fail := range map[string]func(n *Node, f *faulty){
+		"another part's disk": func(n *Node, _ *faulty) { n.core.guard.fail(errDisk) },
+		"the log's fsync": func(n *Node, f *faulty) {
 			f.fail.Store(true)
 			go n.core.raft.Barrier(0) // the next write
-		}},
+		},
+		"raft steps down first": func(n *Node, f *faulty) {
+			n.Handover.lock <- struct{}{} // holds the handover back
+			f.fail.Store(true)
+			n.core.raft.Barrier(0).Error()
+			synctest.Wait()
+			<-n.Handover.lock
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {
 				var logs [3]faulty
 				c := &cluster{t: t, net: newNetwork(t)}
 				c.config = func(i int, conf *Config) {
-					conf.wrapLog, conf.hung, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, test.heartbeat
+					conf.wrapLog, conf.hung, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, heartbeat
 				}
 				c.grow(3)
 				want := c.publish("example.com/a", "v1.0.0")
@@ -46,7 +52,7 @@ func TestLeaderThatCannotWrite(t *testing.T) {
 						at = i
 					}
 				}
-				test.fail(lead, &logs[at])
+				fail(lead, &logs[at])
 				waitFor(t, "fault", func() bool { return lead.core.guard.Failed() != nil })
 				next := lead
 				waitFor(t, "another leader", func() bool {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -30,6 +31,8 @@ type Handover struct {
 	lock chan struct{} // held during a transfer
 
 	triedTerm, triedIndex uint64 // guarded by lock; the term and the end of the log after the last transfer
+
+	wonTerm atomic.Uint64 // the last term in which this node led
 
 	mu     sync.Mutex
 	closed bool           // guarded by mu
@@ -141,16 +144,26 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 // probe returns an empty request that only a log with this leader's last entry accepts.
 func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	c := h.core
-	term := c.raft.CurrentTerm()
+	term, won := h.term()
 	var last raft.Log
 	err := c.store.GetLog(c.raft.LastIndex(), &last)
-	// The request claims to lead in term. raft leaves the leader state before it raises the term.
-	if c.raft.State() != raft.Leader || c.raft.CurrentTerm() != term {
+	if !won || c.raft.CurrentTerm() != term { // the request claims to come from the leader of term
 		return nil, raft.ErrNotLeader
 	}
 	return &raft.AppendEntriesRequest{
 		RPCHeader: c.rpcHeader(), Term: term, PrevLogEntry: last.Index, PrevLogTerm: last.Term,
 	}, err
+}
+
+// term returns the current term, and whether this node won its election. The node may have
+// stepped down since.
+func (h *Handover) term() (term uint64, won bool) {
+	c := h.core
+	term = c.raft.CurrentTerm()
+	if c.isLeader() && c.raft.CurrentTerm() == term { // raft leaves the leader state before it raises the term
+		h.wonTerm.Store(term)
+	}
+	return term, term != 0 && h.wonTerm.Load() == term
 }
 
 // confirms repeats probe until the voter accepts it or ctx ends.
@@ -168,6 +181,7 @@ func (h *Handover) confirms(ctx context.Context, s raft.Server, probe *raft.Appe
 
 // watch makes another voter take over if a transfer hangs. It runs while this node leads.
 func (h *Handover) watch(ctx context.Context) {
+	h.term() // stepDown needs to know that this node won the term
 	for {
 		select {
 		case <-h.core.transferBlocked:
@@ -179,16 +193,26 @@ func (h *Handover) watch(ctx context.Context) {
 		}
 		h.log.Error("a transfer of the leadership does not end and blocks writes: another voter is asked to lead; " +
 			"restart this node if this repeats")
-		to, err := h.successor(ctx, "")
-		if err != nil {
+		if err := h.callElection(ctx); err != nil && ctx.Err() == nil {
 			h.log.Warn("the leadership is not handed over", "err", err)
-			continue
 		}
-		h.call(func() {
-			if err := h.timeoutNow(to.ID, to.Address); err != nil {
-				h.log.Warn("the leadership is not handed over", "to", to.ID, "err", err)
-			}
-		})
+	}
+}
+
+// callElection asks a voter with the whole log to start an election at once. Unlike a transfer, it
+// needs no help from this node's raft, which may be blocked or may have stepped down.
+func (h *Handover) callElection(ctx context.Context) error {
+	to, err := h.successor(ctx, "")
+	if err != nil {
+		return err
+	}
+	asked := make(chan error, 1)
+	h.call(func() { asked <- h.timeoutNow(to.ID, to.Address) })
+	select {
+	case err := <-asked:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
@@ -223,6 +247,7 @@ func (h *Handover) close() {
 
 // timeoutNow tells a voter to start an election at once, as the last step of raft's transfer does.
 func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
+	h.core.lastAway.Store(new(time.Now())) // from now on another node may lead
 	req := &raft.TimeoutNowRequest{RPCHeader: h.core.rpcHeader()}
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
@@ -232,7 +257,6 @@ func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
 // StepAside returns then.
 func (h *Handover) StepAside(ctx context.Context, id string) error {
 	c := h.core
-	c.lastAway.Store(new(time.Now())) // from now on another node may lead
 	if err := h.timeoutNow(raft.ServerID(id), raft.ServerAddress(c.addresses.lookup(id))); err != nil {
 		return fmt.Errorf("ask %s to lead: %w: %w", id, err, artifact.ErrUnavailable)
 	}
@@ -258,16 +282,22 @@ func (h *Handover) endHang() {
 	h.log.Info("the disk no longer hangs: writes resume")
 }
 
-// stepDown hands the leadership over after a disk fault, which saves the wait for an election. If
-// a write to the log failed, raft has already stepped down. If one hangs, raft cannot react, so
-// stepDown waits only until the peers would start an election anyway.
+// stepDown hands the leadership over after a disk fault, which saves the wait for an election.
+// raft steps down by itself when a write to the log fails, but the peers do not learn of that.
+// stepDown waits only until they would start an election anyway.
 func (h *Handover) stepDown() {
-	if !h.core.isLeader() || h.core.onlyVoter() {
-		return
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeat())
 	defer cancel()
-	if err := h.transfer(ctx, ""); err != nil {
+	select {
+	case h.lock <- struct{}{}: // two candidates would split the vote
+		defer func() { <-h.lock }()
+	case <-ctx.Done():
+		return
+	}
+	if _, won := h.term(); !won || h.core.onlyVoter() {
+		return
+	}
+	if err := h.callElection(ctx); err != nil {
 		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}
 }

@@ -90,6 +90,9 @@ var roles = map[raft.RaftState]string{
 	raft.Follower: "follower", raft.Candidate: "candidate", raft.Leader: "leader", raft.Shutdown: "shutdown",
 }
 
+// Failed returns the disk fault that has stopped this node's writes until it restarts, or nil.
+func (n *Node) Failed() error { return n.core.guard.Failed() }
+
 // Starved returns an error while a full or hanging disk keeps this node from writing committed
 // entries.
 func (n *Node) Starved() error { return n.core.guard.Paused() }

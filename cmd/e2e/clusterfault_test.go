@@ -17,7 +17,8 @@ import (
 
 // FAULTS 34: the leader's blob store fails once. Without --exit-on-disk-fault, that node keeps
 // serving stored versions and says why it stores no new ones. With the flag, it exits with an
-// error. In both cases another node takes over at once.
+// error. In both cases another node takes over. That it needs no election timeout is the subject of
+// TestLeaderThatCannotWrite, whose clock does not depend on the load of the machine.
 func TestLeaderWithAFailedDisk(t *testing.T) {
 	t.Parallel()
 	for _, exit := range []bool{false, true} {
@@ -55,10 +56,6 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.Sees(others[0], "another leader", func(v cluster.View) bool { return v.Leader != "" && v.NameOf(v.Leader) != lead.Name })
-			// If raft meets the fault first, it steps down and leaves no leadership to hand over.
-			if out := lead.Output(); strings.Contains(out, "the leadership is not handed over") && !strings.Contains(out, "raft: failed to commit logs") {
-				t.Errorf("the leadership was not handed over:\n%s", out)
-			}
 			for i, n := range others {
 				m := s.AddRandom(r, fmt.Sprintf("example.com/after%d", i))
 				for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {

@@ -61,6 +61,9 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		if replica.Failed() != nil { // the replica hands the leadership over by itself, and never leads again
+			return
+		}
 		why := cmp.Or(c.config.Writable(), replica.Starved()) // a full catalog stops all commits, even if a blob still fits
 		if d := replica.Slow(); d > 0 && why == nil {         // new artifacts wait for the leader's log
 			why = fmt.Errorf("writes to its log took %v", d.Round(time.Second))
