@@ -28,7 +28,7 @@ import (
 type Handover struct {
 	core *raftCore
 	log  *slog.Logger
-	lock chan struct{} // held during a transfer
+	lock chan struct{} // held during a handover
 
 	triedTerm, triedIndex uint64 // guarded by lock; the term and the end of the log after the last transfer
 
@@ -119,18 +119,18 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ready := make(chan raft.Server, len(voters))
+	type answer struct {
+		from raft.Server
+		err  error
+	}
+	answers := make(chan answer, len(voters))
 	for _, s := range voters {
-		h.call(func() {
-			if h.confirms(ctx, s, probe) {
-				ready <- s
-			}
-		})
+		h.call(func() { answers <- answer{s, h.confirm(ctx, s, probe)} })
 	}
 	timeout := 2 * c.timing.heartbeat()
 	select {
-	case s := <-ready:
-		return s, nil
+	case a := <-answers:
+		return a.from, a.err
 	case <-time.After(timeout):
 		return raft.Server{}, fmt.Errorf("entry %d was not confirmed within %v; check that the voter runs and keeps up",
 			probe.PrevLogEntry, timeout)
@@ -141,7 +141,7 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 }
 
-// probe returns an empty request that only a log with this leader's last entry accepts.
+// probe returns an empty request that only a log with this node's last entry accepts.
 func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	c := h.core
 	term, won := h.term()
@@ -166,15 +166,19 @@ func (h *Handover) term() (term uint64, won bool) {
 	return term, term != 0 && h.wonTerm.Load() == term
 }
 
-// confirms repeats probe until the voter accepts it or ctx ends.
-func (h *Handover) confirms(ctx context.Context, s raft.Server, probe *raft.AppendEntriesRequest) bool {
+// confirm repeats probe until the voter accepts it or ctx ends. It returns [raft.ErrNotLeader] if
+// the voter is in a later term.
+func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.AppendEntriesRequest) error {
 	for try := 0; ; try++ {
 		var resp raft.AppendEntriesResponse
-		if err := h.core.transport.AppendEntries(s.ID, s.Address, probe, &resp); err == nil && resp.Success {
-			return true
-		}
-		if !artifact.Sleep(ctx, backoff(min(try, 1))) {
-			return false
+		err := h.core.transport.AppendEntries(s.ID, s.Address, probe, &resp)
+		switch {
+		case err == nil && resp.Success:
+			return nil
+		case err == nil && resp.Term > probe.Term:
+			return raft.ErrNotLeader
+		case !artifact.Sleep(ctx, backoff(min(try, 1))):
+			return ctx.Err()
 		}
 	}
 }
@@ -202,12 +206,14 @@ func (h *Handover) watch(ctx context.Context) {
 // callElection asks a voter with the whole log to start an election at once. Unlike a transfer, it
 // needs no help from this node's raft, which may be blocked or may have stepped down.
 func (h *Handover) callElection(ctx context.Context) error {
-	to, err := h.successor(ctx, "")
-	if err != nil {
-		return err
-	}
 	asked := make(chan error, 1)
-	h.call(func() { asked <- h.timeoutNow(to.ID, to.Address) })
+	h.call(func() { // successor reads the log, which may hang
+		to, err := h.successor(ctx, "")
+		if err == nil {
+			err = h.timeoutNow(to.ID, to.Address)
+		}
+		asked <- err
+	})
 	select {
 	case err := <-asked:
 		return err
@@ -297,7 +303,8 @@ func (h *Handover) stepDown() {
 	if _, won := h.term(); !won || h.core.onlyVoter() {
 		return
 	}
-	if err := h.callElection(ctx); err != nil {
+	// A node that cannot store a later term still looks like the last winner.
+	if err := h.callElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
 		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}
 }

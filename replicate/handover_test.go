@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -101,4 +102,28 @@ func TestStuckTransfer(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A leader whose raft is blocked can call one election. It calls no second one, although it has
+// not learned of the first one's result.
+func TestCallElectionOnce(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c, logs := slowCluster(t)
+		c.same()
+		former := c.nodes[0]
+		logs[0].delay.Store(int64(20 * time.Second))
+		defer logs[0].delay.Store(0)
+		former.core.raft.Barrier(0)
+		synctest.Wait() // raft is in the slow write
+		if err := former.Handover.callElection(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "another leader", func() bool { return c.nodes[1].InOffice() || c.nodes[2].InOffice() })
+		if _, won := former.Handover.term(); !won {
+			t.Fatal("the former leader has learned of the election")
+		}
+		if err := former.Handover.callElection(t.Context()); !errors.Is(err, raft.ErrNotLeader) {
+			t.Errorf("the second call: %v, want ErrNotLeader", err)
+		}
+	})
 }

@@ -41,7 +41,7 @@ func (n *Node) InOffice() bool {
 	if !c.inOffice.Load() || !c.isLeader() || c.conns.paused() {
 		return false
 	}
-	// After a hung write, raft needs up to one lease to notice that another node leads.
+	// After a hung write or a call for an election, raft needs up to one lease to notice that another node leads.
 	away := c.lastAway.Load()
 	return away == nil || time.Since(*away) >= n.Lease()
 }

@@ -50,7 +50,8 @@ func (s Status) pinsLeader(entry peer.Seen, now time.Time) bool {
 const yieldInterval = 2 * time.Second
 
 // yieldWhenUnfit transfers the leadership whenever this node accepts no new artifacts, or writes
-// its log slowly. Without a better voter, this node remains the leader. It runs until ctx ends.
+// its log slowly. Without a better voter, this node remains the leader. It runs until ctx ends or
+// the disk fails.
 func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 	members, replica, log := c.config.Members, c.config.Replica, c.config.Log
 	tick := time.NewTicker(yieldInterval)
