@@ -88,6 +88,9 @@ func TestRefusalIsShownWhereItWasAsked(t *testing.T) {
 	s.Load()
 	s.Run()
 	s.Voters(3)
+	for _, n := range s.Nodes {
+		s.Agree(n) // a node owns no fetches while its last status is from the time of the election
+	}
 	hello := module.Version{Path: "example.com/hello", Version: "v1.0.0"}
 	s.Upstream.Tamper(hello, artifact.Mod, func(b []byte) []byte { return append(b, "// evil\n"...) })
 	elsewhere := 0
@@ -155,6 +158,7 @@ func TestStreamsEndWithDrain(t *testing.T) {
 	if status, body := s.Get(p, "/readyz"); status != 503 || !strings.Contains(body, "draining") { // proves that the drain delay is not over
 		t.Errorf("after the end of the stream: %d %s", status, body)
 	}
+	s.Want(p, "/healthz", 200)
 	if status, body := s.Get(p, "/events"); status != 503 {
 		t.Errorf("a stream begins while it drains: %d %s", status, body)
 	}

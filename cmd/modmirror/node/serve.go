@@ -119,8 +119,8 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 // shortly before it closes connections, so that their clients are told to retry. An answer that is
 // cut off is no error: the client sees a short body, never a wrong one.
 func drain(ctx context.Context, c config.Node, n *Node, srv *http.Server, log *slog.Logger) error {
-	log.Info("draining", "cause", context.Cause(ctx))
 	n.mirror.Drain()
+	log.Info("draining", "cause", context.Cause(ctx))
 	n.pages.Close() // ends the event streams; browsers reconnect to another node
 	var sig SignalError
 	if errors.As(context.Cause(ctx), &sig) && sig.Signal == syscall.SIGTERM {
@@ -128,12 +128,13 @@ func drain(ctx context.Context, c config.Node, n *Node, srv *http.Server, log *s
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.DrainTime)
 	defer cancel()
-	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime*9/10)
+	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second)) // a busy machine needs more than milliseconds
+	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime-toAnswer)
 	defer cancelFetches()
 	var g errgroup.Group
 	g.Go(func() error {
 		if err := n.mirror.Close(fetches); err != nil {
-			log.Warn("fetches in flight were cut", "after", c.DrainTime*9/10)
+			log.Warn("fetches in flight were cut", "after", c.DrainTime-toAnswer)
 		}
 		return nil
 	})
