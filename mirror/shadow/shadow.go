@@ -63,6 +63,7 @@ type Finder struct {
 	catalog Catalog
 	private *private.List
 
+	counting  sync.Mutex // keeps an earlier count from replacing a later one
 	undecided atomic.Int64
 	scanned   atomic.Uint64 // 1 + the epoch of the entries for which paths is right; 0: none
 

@@ -48,8 +48,13 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 
 // Count updates [Finder.Undecided] now. After an error, the last count stays.
 func (f *Finder) Count(ctx context.Context) error {
+	if f == nil {
+		return nil
+	}
+	f.counting.Lock()
+	defer f.counting.Unlock()
 	all, err := f.All(ctx)
-	if err != nil || f == nil {
+	if err != nil {
 		return err
 	}
 	var n int64
