@@ -81,17 +81,24 @@ func TestHoldOfSentTiles(t *testing.T) {
 	}
 }
 
-// No peer has the tile of a record that is new to the cluster, so the source is asked first.
+// No peer has the tile of a record that is new to the cluster, so the source is asked first. A node
+// that cannot own lookups asks its peers first, because its source may be a distant node.
 func TestTilesOfNewRecordSkipPeers(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 2, 3000, func(c *Config) { c.Owner = func(module.Version) Source { return nil } })
-	old := mv("example.com/old@v1.0.0")
-	add(c.src, old)
-	c.src.Grow(700)
-	c.log(t, c.nodes[0], "newest")
-	c.nodes[1].wasAsked()
-	c.publish(t, c.nodes[0], old)
-	if asked := c.nodes[1].wasAsked(); len(asked) > 0 {
-		t.Errorf("the peer was asked for %q", asked)
+	for _, owns := range []bool{true, false} {
+		c := newCluster(t, 2, 3000, func(c *Config) {
+			if owns {
+				c.Owner = func(module.Version) Source { return nil }
+			}
+		})
+		old := mv("example.com/old@v1.0.0")
+		add(c.src, old)
+		c.src.Grow(700)
+		c.log(t, c.nodes[0], "newest")
+		c.nodes[1].wasAsked()
+		c.publish(t, c.nodes[0], old)
+		if asked := c.nodes[1].wasAsked(); (len(asked) == 0) != owns {
+			t.Errorf("the node owns lookups: %v; its peer was asked for %q", owns, asked)
+		}
 	}
 }
