@@ -31,6 +31,9 @@ func TestClusterServesWithoutUpstreamAndFirstNode(t *testing.T) {
 	s.Upstream.Down(true)
 	first.Kill()
 	for _, n := range s.Nodes[1:] {
+		// If the first node was the leader, its last entries may wait for the election.
+		s.Becomes(n.Process, "/example.com/hello/@v/v1.0.0.zip", 200)
+		s.Becomes(n.Process, "/example.com/quote/@v/v1.2.0.zip", 200)
 		again, err := s.Download(n.URL, harness.App)
 		if err != nil {
 			t.Errorf("through %s: %v", n.Name, err)

@@ -154,23 +154,7 @@ func TestCloneIsRefused(t *testing.T) {
 	s.Run()
 	s.Voters(3)
 	original := s.Nodes[1]
-	if err := original.Stop(time.Minute); err != nil {
-		t.Fatal(err)
-	}
-	clone := s.AddNode()
-	if err := os.CopyFS(clone.Dir, os.DirFS(original.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	s.Run(original)
-	s.Voters(3)
-	id, err := os.ReadFile(filepath.Join(original.Dir, "node.json")) // a copy from the current boot, so its next start is the later one
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(clone.Dir, "node.json"), id, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	clone.Name = original.Name // the clone claims the original's identity
+	clone := cloneOf(s, original)
 	s.Launch(clone)
 	s.Await("the clone to be refused", func() bool {
 		return strings.Contains(clone.Output(), "this node is no longer a member of its cluster")
@@ -305,11 +289,42 @@ func TestRemovalWaitsForBlobs(t *testing.T) {
 		m, err := control.FindMember(v, slow.Name)
 		return err == nil && m.Alive && m.Missing == 1 && v.Leader != ""
 	})
-	out, err := s.Command(lead, "remove", victim.Name, "--yes")
+	var out string
+	var err error
+	// Until raft's next heartbeat reaches the restarted voter, the refusal is for its silence.
+	s.Await("heartbeat to "+slow.Name, func() bool {
+		out, err = s.Command(lead, "remove", victim.Name, "--yes")
+		return err == nil || !strings.Contains(out, "must answer")
+	}, func() string { return out })
 	if err == nil || !strings.Contains(out, "wait until it has caught up") {
 		t.Errorf("remove while a voter that remains lacks a blob: %v\n%s", err, out)
 	}
 	if q := s.View(lead).Quorum(); q != (cluster.Quorum{Voters: 3, Alive: 3}) {
 		t.Errorf("after that: %v", q)
 	}
+}
+
+// cloneOf adds a node, not started, with a copy of the data of a running one. It stops the original
+// for the copy, whose files would change meanwhile.
+func cloneOf(s *harness.Cluster, original *harness.Node) *harness.Node {
+	t := s.T
+	t.Helper()
+	if err := original.Stop(time.Minute); err != nil {
+		t.Fatal(err)
+	}
+	clone := s.AddNode()
+	if err := os.CopyFS(clone.Dir, os.DirFS(original.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	s.Run(original)
+	s.Voters(3)
+	id, err := os.ReadFile(filepath.Join(original.Dir, "node.json")) // a copy from the current boot, so its next start is the later one
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(clone.Dir, "node.json"), id, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	clone.Name = original.Name // the clone claims the original's identity
+	return clone
 }

@@ -3,7 +3,6 @@ package e2e
 import (
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -103,12 +102,7 @@ func TestRefusedNodesSayWhy(t *testing.T) {
 	wantUnready(s, twin, "the name n2 belongs to another data directory")
 	twin.Kill()
 
-	clone := s.AddNode()
-	original := s.Nodes[1]
-	if err := os.CopyFS(clone.Dir, os.DirFS(original.Dir)); err != nil {
-		t.Fatal(err)
-	}
-	clone.Name = original.Name
+	clone := cloneOf(s, s.Nodes[1])
 	s.Launch(clone)
 	wantUnready(s, clone, "runs right now")
 	s.Await("the clone to log it", func() bool {

@@ -88,9 +88,8 @@ func TestCrowdForOneColdZip(t *testing.T) {
 	if n := fetches.Load(); n != 1 {
 		t.Errorf("%d fetches", n)
 	}
-	if n := harness.MetricIn(s.Want(p, "/metrics", 200), `modmirror_mirror_requests_total{class="zip",code="200",outcome="joined"} `); n != crowd-1 {
-		t.Errorf("%v clients joined the fetch", n)
-	}
+	joined := `modmirror_mirror_requests_total{class="zip",code="200",outcome="joined"} ` // counted after the answer is sent
+	awaitMetrics(t, s, p, func(text string) bool { return harness.MetricIn(text, joined) == crowd-1 })
 	if most := harness.RSS(t, p, "VmHWM"); most-before > 64 {
 		t.Errorf("%.0f MB of memory, %.0f before", most, before)
 	}

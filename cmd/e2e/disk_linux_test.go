@@ -124,7 +124,7 @@ func TestFullDisk(t *testing.T) {
 		s.Becomes(p, path+"zip", 200)
 	}
 
-	s.Says(p, "/readyz?writes", 200, "")
+	s.Becomes(p, "/readyz?writes", 200) // the node reuses its last measurement for a moment
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		s.Says(p, hello+k.String(), 200, "")
 		s.Says(p, upper+k.String(), 200, "")

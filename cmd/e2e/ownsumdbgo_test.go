@@ -168,7 +168,7 @@ func TestOwnSumDBOfStockedCluster(t *testing.T) {
 	}
 	s.Launch(lone)
 	s.Await("answer of the lone node", func() bool {
-		status, _ := harness.HTTPStatus(t.Context(), lone.URL+"/healthz")
+		status, _ := harness.HTTPStatus(t.Context(), lone.URL+"/status") // /healthz answers before the data is open
 		return status == http.StatusOK
 	}, lone.Output)
 	if err := s.Laptop(lone.URL, graph).DownloadWithToolchain(); err != nil {

@@ -76,6 +76,9 @@ func TestScrubCommand(t *testing.T) {
 	}
 	p.Kill() // the next process must still know the unrepaired damage
 	p = s.Start("--peer-listen", peer)
+	harness.Soon(t, "the list of damaged blobs to be read", func() bool {
+		return strings.Contains(s.Want(p, "/metrics", 200), "modmirror_mirror_unhealed_blobs 1")
+	})
 	if out, _ := s.Command("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED") {
 		t.Errorf("status after a restart:\n%s", out)
 	}

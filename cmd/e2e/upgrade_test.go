@@ -133,6 +133,7 @@ func upgrade(s *harness.Cluster, old harness.OldRelease, check func(step string)
 	awaitMoreBuilds(s, b)
 	wantReplicated(s, r, "mixed")
 	check("mixed")
+	s.Sees(s.Nodes[0], "view without problems", func(v cluster.View) bool { return len(v.Problems) == 0 })
 	cmd := exec.CommandContext(t.Context(), old.Bin, "cluster", "status", "--peer", s.Nodes[0].Peer, "--cluster-token-file", s.Token)
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "3 voters, 3 alive") {
 		t.Errorf("the old command asks a new node: %v\n%s", err, out)

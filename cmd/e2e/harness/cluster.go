@@ -231,10 +231,12 @@ func (s *Cluster) Voters(want int) {
 	}
 }
 
-// Leader returns the node that leads.
+// Leader returns the running node that leads. A node may name a stopped leader for a moment.
 func (s *Cluster) Leader() *Node {
 	s.T.Helper()
-	v := s.Sees(s.Alive()[0], "leader", func(v cluster.View) bool { return v.Leader != "" })
+	v := s.Sees(s.Alive()[0], "leader", func(v cluster.View) bool {
+		return v.Leader != "" && slices.ContainsFunc(s.Alive(), func(n *Node) bool { return n.Name == v.NameOf(v.Leader) })
+	})
 	return s.named(v.NameOf(v.Leader))
 }
 
