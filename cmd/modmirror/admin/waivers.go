@@ -82,6 +82,8 @@ type Waivers struct {
 
 // List returns the requests, newest first. Only admins see those of other owners.
 func (s Waivers) List(r Request) (any, error) {
+	// Behind a balancer, another node has just taken the request. Without a leader, the list may be old.
+	_ = syncWarnings(r.Context(), s.Policies.log)
 	stored, err := s.Policies.log.Replica.Policies.Waivers(r.Context(), s.Policies.Now())
 	rules, unread := s.Policies.Current(r.Context())
 	all := []*Waiver{}
