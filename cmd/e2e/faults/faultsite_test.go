@@ -308,6 +308,7 @@ func (s *faultSite) sound() {
 			err = c.Ask(s.T.Context(), http.MethodGet, "/v1/status", nil, &st)
 			return err == nil && st.Proves >= seq
 		}, func() string { return fmt.Sprintf("it proves %d of %d leaves, %v", st.Proves, seq, err) })
+		s.AwaitTiles(n)
 	}
 	for _, n := range s.Nodes {
 		if err := n.Stop(time.Minute); err != nil {

@@ -104,7 +104,7 @@ type killer struct {
 func (k *killer) failover(n *harness.Node) {
 	k.T.Helper()
 	begin := time.Now()
-	path := harness.ArtifactPath(k.fresh(nil, 1<<10), artifact.Zip)
+	path := harness.ArtifactPath(k.fresh(n, 1<<10), artifact.Zip) // n would wait for a stopped owner first
 	k.Await("a commit without the leader", func() bool {
 		a, err := k.ask(n, path)
 		return err == nil && a.Code == 200 && a.Committed
@@ -278,7 +278,12 @@ func (k *killer) returns(p fault.Name, leader bool) {
 		hit = 3 // in the midst of a blob
 	}
 	var m module.Version
-	for range 5 {
+	// A node is ready before it has pulled its blobs, so only a snapshot can be ruled out then.
+	needsSnapshot := strings.HasPrefix(string(p), "snapshot.")
+	for try := 0; ; try++ {
+		if try == 5 {
+			k.T.Fatalf("%s always catches up without a snapshot", away.Name)
+		}
 		away.Kill()
 		for range 3 {
 			m = k.fresh(followers[1], 200<<10)
@@ -291,17 +296,12 @@ func (k *killer) returns(p fault.Name, leader bool) {
 		logged := len(victim.Output())
 		k.arm(victim, fmt.Sprintf("%s %d kill", p, hit))
 		k.Launch(away)
-		if victim == lead {
-			k.dies(victim, p, logged)
-			break
-		}
-		if away.WaitReady(30*time.Second) == nil { // the node caught up from the log, without a snapshot
+		if victim == away && needsSnapshot && away.WaitReady(30*time.Second) == nil { // it caught up from the log
 			continue
 		}
 		k.dies(victim, p, logged)
 		break
 	}
 	k.met(p)
-	back := []*harness.Node{victim}
-	k.back(m, back...)
+	k.back(m, victim)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -255,6 +256,19 @@ func (s *Cluster) named(name string) *Node {
 func (s *Cluster) AllSame() {
 	s.T.Helper()
 	s.Agree(s.Alive()[0])
+}
+
+// AwaitTiles waits until n has fetched the tiles that it had to skip during a fault, because fsck
+// wants them. The pause between its tries grows to over a minute.
+func (s *Cluster) AwaitTiles(n *Node) {
+	s.T.Helper()
+	behind := regexp.MustCompile(`(?m)^modmirror_sumdb_tiles_behind\S* [^0].*`)
+	var metrics []byte
+	var err error
+	s.Within(3*time.Minute, "tiles on "+n.Name, func() bool {
+		metrics, err = BodyOf(n.HTTP(), n.URL+"/metrics")
+		return err == nil && !behind.Match(metrics)
+	}, func() string { return fmt.Sprintf("%s, %v", behind.Find(metrics), err) })
 }
 
 // Agree waits until n reports that all nodes have the same content.

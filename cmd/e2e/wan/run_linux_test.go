@@ -65,6 +65,9 @@ func (s *wanRun) sound(t *testing.T) {
 		}
 	}
 	s.same(2 * time.Minute)
+	for _, n := range s.Nodes {
+		s.AwaitTiles(n)
+	}
 	s.wanSite.sound(t)
 }
 
