@@ -25,7 +25,8 @@ func TestGreedyClient(t *testing.T) {
 	}
 	s.Run()
 	s.Voters(3)
-	s.Agree(s.Nodes[0])                  // a node owns no fetches while its last status is from the time of the election
+	// A node owns no fetches while its last status is from the time of the election.
+	s.Agree(s.Nodes[0])
 	ask := func(ip, path string) error { // 127.0.0.0/8 is this machine; only Linux has all of it
 		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
 		client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: 30 * time.Second}

@@ -50,7 +50,8 @@ func TestHangingDiskOfLeader(t *testing.T) {
 			for i := 0; !strings.Contains(lead.Output(), "while the disk hangs"); i++ {
 				m := s.AddRandom(r, fmt.Sprintf("example.com/hang%d", i))
 				go func() { _, _ = harness.HTTPStatus(t.Context(), others[0].URL+harness.ArtifactPath(m, artifact.Zip)) }() // in the background, because it may wait for the leader
-				for _, kind := range []string{"zip", "mod"} {                                                               // a read that waited for the disk would time out
+				// A read that waited for the disk would time out.
+				for _, kind := range []string{"zip", "mod"} {
 					s.Says(lead.Process, stored+kind, 200, "")
 				}
 				if i == 500 {
