@@ -63,7 +63,9 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		if !errors.Is(err, errMoved) || p.network == nil {
 			return r, err
 		}
-		if left := p.core.electionWait(begin); left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority() {
+		left := p.core.electionWait(begin)
+		hopeless := left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority()
+		if hopeless && ctx.Err() == nil { // the caller must learn that its context has ended
 			return catalog.Result{}, fmt.Errorf("%w: %w", err, artifact.ErrNoQuorum)
 		}
 		select {
