@@ -65,9 +65,11 @@ LONG = FullDisksOfCluster FullNodeDoesNotActOnOldRules ZoneIsLostByTheRunbook Re
 	EdgeWithGit DamagedMemberIsReset HangingLeader NodesCompareSettingsAfterReload RefusedNodesSayWhy RemovalWaitsForBlobs \
 	Garbage MalwareBlockInCluster LookupsOfFullNode EncryptedBackupFillsTheDisk FollowLyingSource ScrubAndRemoveInBucket \
 	ExpiredToken QuickFetch ManyTags BearerOnlyHost CachesWhileTheBucketHangs CachesAskTheirZoneFirst \
-	ReadOfShrinkingFile TrashIsBroughtBack HopelessGiveWay
+	ReadOfShrinkingFile TrashIsBroughtBack HopelessGiveWay VersionsAreThoseOfTheGoCommand QueriesAreThoseOfTheGoCommand \
+	LostAndOldFiles DamagedCatalogPages JoinIsResumed ClusterLocal CloneIsRefused RollingRestart LyingNode \
+	AddressOfLostMember DatabaseIsAddedNodeByNode LeaderWithAFailedDisk
 # MEDIUM tests take seconds, for random cases, large inputs or timeouts. quick leaves them out.
-MEDIUM = SameStateByEveryWay ClientBetweenNodes DamagedCatalogPages TurnedRowsAreDamage RecoveryDies RecoverRefuses \
+MEDIUM = SameStateByEveryWay ClientBetweenNodes TurnedRowsAreDamage RecoveryDies RecoverRefuses \
 	AnnouncedBodies RevocationEndsADownload AckRenews PrivateFromTwoGitMirrors CommitDuringPass CloseWhileTheDiskHangs \
 	DirectoryIsBounded ListsAreBoundedInBytes RefusedIsOwed ZipMemory \
 	ScrubKeepsItsPromise ManyLossesAreLocated ScrubStateOfNoUse ScrubOfFewBlobs ScrubResumes \
