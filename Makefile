@@ -13,13 +13,13 @@
 # make version copy the number in cmd/modmirror/VERSION into the Helm chart, after an edit of it
 # make browser the pages in Chromium
 # make signin  from an empty laptop to a build: three nodes, an OIDC provider, Chromium and the go command
-# make s3      the bucket, against a real S3 server on loopback: versitygw, built from cmd/s3test/go.mod
+# make s3      the bucket, against a real S3 server on loopback: versitygw, built from cmd/e2e/s3/versitygw/go.mod
 # make faults  kill, stop and part real processes, in a build with failpoints (cmd/e2e/faults/README.md)
 # make chaos   more of it, and random faults for CHAOS (10m); CHAOS_SEED=7 has those of an earlier run again
 # make fuzz    every fuzz target for FUZZTIME (2s); a finding is a file in testdata/fuzz, to be committed with its mend
-# make sim     simulate SEEDS (24) clusters under faults, from seed FIRST (1) on; SEED=n: only that one, see cmd/modmirror/node/testdata/simulation.md
+# make sim     simulate SEEDS (24) clusters under faults, from seed FIRST (1) on; SEED=n: only that one, see cmd/internal/server/testdata/simulation.md
 # make differential  random go commands on random repositories, through the mirror and with GOPROXY=direct, for DIFFERENTIAL (10) seeds
-# make mutants break each promise on purpose, and see a test go red (cmd/repotest/testdata/proof.md); make mutants MUTANT=name tries one
+# make mutants break each promise on purpose, and see a test go red (cmd/e2e/repotest/testdata/proof.md); make mutants MUTANT=name tries one
 # make alerts  have Prometheus' promtool evaluate the alerts of deploy/prometheus in their cases, and read the dashboard
 # make chart  render the Helm chart, check it against the Kubernetes types, and run its command lines
 # make wan     nine nodes in three zones, in network namespaces: zones are lost, cut off and badly connected (Linux, as root)
@@ -145,7 +145,7 @@ parts = for part in $(1); do start=$$(date +%s); $(MAKE) --no-print-directory $$
 # Nearly half of its time is the linker's, so it also leaves out the fakes' own tests, and backups.
 quick: vet
 	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -skip $(call tests,$(SLOW) $(LONG) $(MEDIUM) Simulation) \
-		$$(go list ./... | grep -vE '/cmd/e2e|/cmd/modmirror$$|/cmd/modmirror/node$$|/mirror/git$$|/(mirror|replicate|sumdb)test|/backup')
+		$$(go list ./... | grep -vE '/cmd/e2e|/cmd/modmirror$$|/cmd/internal/server$$|/mirror/upstream/git$$|/(mirror|replicate|sumdb)test|/backup')
 
 test:
 	@$(call parts,check build unit 'sim SEEDS=2')
@@ -168,10 +168,10 @@ check: vet
 # The fault tests are named as files, which needs no tag. With the tag, all packages would be analysed a second time.
 check-tagged:
 	go vet -tags '$(TAGS)' ./...
-	go vet -tags faults ./mirror/disk/fault
+	go vet -tags faults ./mirror/base/disk/fault
 	go vet $(FAULT_TESTS)
 	go run $(STATICCHECK) -tags '$(TAGS)' ./...
-	go run $(STATICCHECK) -tags faults ./mirror/disk/fault
+	go run $(STATICCHECK) -tags faults ./mirror/base/disk/fault
 	go run $(STATICCHECK) $(FAULT_TESTS)
 
 # Tests of clusters mostly wait, so more of them run at a time than a small machine has processors.
@@ -185,16 +185,16 @@ race: ssh
 # The tests of the blob store run once more, on the real disk.
 slow:
 	go test -vet=off -count=1 -parallel 4 -timeout 20m -run $(call tests,$(SLOW)) $(call packages,$(SLOW))
-	go test -vet=off -count=1 ./mirror/store ./mirror/disk
+	go test -vet=off -count=1 ./mirror/store ./mirror/base/disk
 
 # Without -race, which makes it ten times slower; race runs one seed with it.
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
 sim:
-	go test -vet=off -count=1 -timeout 0 -run '^TestSimulation$$' ./cmd/modmirror/node -sim.first $(FIRST) -sim.seeds $(SEEDS)
+	go test -vet=off -count=1 -timeout 0 -run '^TestSimulation$$' ./cmd/internal/server -sim.first $(FIRST) -sim.seeds $(SEEDS)
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
 faults:
-	go test -vet=off -tags faults -count=1 ./mirror/disk/fault
+	go test -vet=off -tags faults -count=1 ./mirror/base/disk/fault
 	CHAOS=45s go test -vet=off -tags faults -count=1 -parallel 3 -timeout 15m -run '^Test(KillAtEachPoint|ErrorAtEachPoint|HangingDiskOfLeader|SlowNode|SplitThreeTwo|Chaos)$$' ./cmd/e2e/faults
 
 chaos:
@@ -220,10 +220,10 @@ fuzz:
 	done
 
 mutants:
-	$(IN_MEMORY) go test -vet=off -tags mutants -count=1 -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/repotest
+	$(IN_MEMORY) go test -vet=off -tags mutants -count=1 -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
 
 manual:
-	go generate ./cmd/modmirror/web/manual
+	go generate ./mirror/web/manual
 
 screenshots: chromium
 	go test -vet=off -tags browser -count=1 -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
@@ -240,13 +240,13 @@ browser: chromium
 
 signin: chromium
 	@if $(HAVE_CHROMIUM); then \
-		cd cmd/signintest && go vet -tags signin . && $(IN_MEMORY) go test -vet=off -tags signin -count=1 -timeout 10m .; \
+		cd cmd/e2e/browser/signin && go vet -tags signin . && $(IN_MEMORY) go test -vet=off -tags signin -count=1 -timeout 10m .; \
 	else \
 		echo '*** NOT RUN: the test of sign-in, as there is no Chromium. Install it, then: make signin'; \
 	fi
 
 versitygw:
-	cd cmd/s3test && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
+	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
 
 # Each test starts a server of its own, on a free port.
 s3: versitygw
@@ -267,14 +267,14 @@ ssh:
 	@command -v ssh >/dev/null || $(call apt,openssh-client)
 
 chart: build
-	cd cmd/charttest && go run $(STATICCHECK) . && go test -vet=off -count=1 -timeout 15m .
+	cd cmd/e2e/chart && go run $(STATICCHECK) . && go test -vet=off -count=1 -timeout 15m .
 
 # promtool of Debian's package prometheus, of which nothing is installed: its server would start.
 alerts:
 	@mkdir -p bin && export PATH="$$PATH:$(CURDIR)/bin" && \
 		{ command -v promtool >/dev/null || (cd bin && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } && \
 			dpkg --fsys-tarfile prometheus_*.deb | tar -xf - --strip-components 3 ./usr/bin/promtool && rm prometheus_*.deb); } && \
-		go test -vet=off -tags alerts -count=1 -v -run '^TestAlert' ./cmd/repotest
+		go test -vet=off -tags alerts -count=1 -v -run '^TestAlert' ./cmd/e2e/repotest
 
 systemd: build
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
@@ -282,7 +282,7 @@ systemd: build
 
 real: build
 	MODMIRROR_REAL_BINARY=$(CURDIR)/bin/modmirror MODMIRROR_REAL_UPSTREAM='$(DEFAULT_UPSTREAM)' go test -tags real -count=1 -v -timeout 40m -run '^TestReal(Bundles)?$$' ./cmd/e2e/real
-	go test -tags real -count=1 -v -timeout 30m -run '^TestRealGraphs$$' ./mirror/browse
+	go test -tags real -count=1 -v -timeout 30m -run '^TestRealGraphs$$' ./mirror/web/browse
 
 # As root, on Linux with network namespaces and TUN devices; a test says what is missing. Without the race detector, as faults.
 # The tests mostly wait, and a process has one network at a time, so two processes share them.

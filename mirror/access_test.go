@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 // doors is an Access in which "acme" may read everything at example.com, and "other" is a login

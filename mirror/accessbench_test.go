@@ -11,18 +11,18 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/access"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/private"
 	"modmirror/mirror/store"
 )
 
-// anyToken is an [access.Verifier] that accepts every credential.
+// anyToken is an [auth.Verifier] that accepts every credential.
 type anyToken struct{}
 
-func (anyToken) Verify(context.Context, string) (access.Reader, error) {
-	return access.Reader{Name: "ci", Read: []string{"example.com"}}, nil
+func (anyToken) Verify(context.Context, string) (auth.Reader, error) {
+	return auth.Reader{Name: "ci", Read: []string{"example.com"}}, nil
 }
 
 // BenchmarkLogin measures a request over a connection, for a public module and for a private one
@@ -50,7 +50,7 @@ func BenchmarkLogin(b *testing.B) {
 				b.Fatal(err)
 			}
 			mir, err := New(Config{Index: newMemIndex(), Upstream: &proxies{urls: []string{up.URL()}}, Checksums: sums, Store: s, Private: list,
-				Access: access.New(access.Config{Verifiers: []access.Verifier{anyToken{}}})})
+				Access: auth.New(auth.Config{Verifiers: []auth.Verifier{anyToken{}}})})
 			if err != nil {
 				b.Fatal(err)
 			}

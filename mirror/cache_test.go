@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
+	"modmirror/mirror/base/flight"
 )
 
 // Each cache takes about as much memory as it reports, when it is full of small entries.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/resolve"
 )
 
 var (

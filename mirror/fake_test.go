@@ -24,7 +24,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/upkeep"
 )
 
 // memIndex is an Index in memory: a catalog of one node.

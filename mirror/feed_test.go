@@ -20,8 +20,8 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store"
 )
 

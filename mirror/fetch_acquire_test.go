@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/private"
 )
 
 // Acquire fetches and publishes each artifact once. A refusal keeps its error class.

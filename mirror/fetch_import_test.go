@@ -9,8 +9,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/gate"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/gate"
 )
 
 func offerOf(up *mirrortest.Upstream, mv module.Version, zip []byte) gate.Offer {

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/private"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/upkeep"
 )
 
 // Whichever nodes are asked, and however often, the cluster asks the upstream once.

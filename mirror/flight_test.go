@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/upstream"
 )
 

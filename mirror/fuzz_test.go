@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/store"
 )
 

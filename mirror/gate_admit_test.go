@@ -15,10 +15,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/gate"
 )
 
 // manifestOf returns the manifest of a module version with its record and no parts, as it is

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/store/gate"
 )
 
 // patient is a checksum database that answers once the upstream was asked for the artifact itself.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/store/gate"
 )
 
 // watcher collects events.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 const (

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/gate"
 )
 
 // newcomer is an upstream that has one version, or fails with err.

@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/advisory"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/private"
+	"modmirror/mirror/guard/advisory"
 )
 
 const (

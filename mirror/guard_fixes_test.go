@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"modmirror/mirror/advisory"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/policy"
 )
 
 const fixable = "{advisories: /feed, refuse: fixable}"

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/private"
 )
 
 // oneToken is an Access under which every client has all rights, until err is set.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
+	"modmirror/mirror/remote/feed"
 )
 
 // Options say how [Mirror.Wrap] treats the requests of one route.

@@ -5,8 +5,8 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/lru"
 )
 
 // maxHot bounds an artifact in the hot cache. Half of all zips are smaller. Opening, seeking and

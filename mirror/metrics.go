@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/store/gate"
 )
 
 // class is the kind of a request, for metrics and logs.

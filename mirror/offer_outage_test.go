@@ -14,8 +14,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
-	"modmirror/mirror/resolve"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/resolve"
 )
 
 const (

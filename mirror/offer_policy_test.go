@@ -11,12 +11,12 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/advisory"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/store/gate"
 )
 
 const libPath, weekHold = "/example.com/lib/", `rules: [{hold: "*", for: 7d}]`

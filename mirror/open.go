@@ -12,9 +12,9 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/predict"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/predict"
-	"modmirror/mirror/resolve"
 )
 
 // Content is an artifact, a list or an info that a reader may have. The caller must close it.

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/predict"
-	"modmirror/mirror/prefetch"
-	"modmirror/mirror/private"
+	"modmirror/mirror/fetch/predict"
+	"modmirror/mirror/fetch/prefetch"
 )
 
 // graph adds modules a to e of example.com, each with the go version and the requirements given as

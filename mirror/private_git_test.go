@@ -13,11 +13,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/git"
-	"modmirror/mirror/git/gittest"
-	"modmirror/mirror/private"
 	"modmirror/mirror/upstream"
+	"modmirror/mirror/upstream/git"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // Two nodes fetch a tag at the same time from two mirrors of a repository. All nodes serve the

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/git"
-	"modmirror/mirror/git/gittest"
 	"modmirror/mirror/upstream"
+	"modmirror/mirror/upstream/git"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // A push event has the capitals of the repository's name. The version gets those of its go.mod.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 func replaceEntries(t *testing.T, l *private.List, entries ...private.Entry) {

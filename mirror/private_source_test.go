@@ -13,10 +13,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/private"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 // secret is a private module. Its go.mod names another one, as that of a fork does.

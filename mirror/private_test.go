@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 // The go command asks whether the paths above a private module are modules. No other host learns

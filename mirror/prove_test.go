@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 func TestProve(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/resolve"
 )
 
 // reader is the client of one request, with the results of the guard's checks so far.

@@ -13,7 +13,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/resolve"
+	"modmirror/mirror/fetch/resolve"
 )
 
 const tool = "example.com/tool@v1.0.0\n-- go.mod --\nmodule example.com/tool\n-- cmd/x/x.go --\npackage main\n-- api/api.go --\npackage api\n"

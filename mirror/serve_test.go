@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/flight"
 )
 
 const helloPath = "/example.com/hello/@v/"

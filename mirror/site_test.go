@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
+	"modmirror/mirror/remote/feed"
 )
 
 // setup is a Config with the handlers of a node's other routes. A route without one is 404.

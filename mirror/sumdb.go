@@ -10,9 +10,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/offer"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/offer"
-	"modmirror/mirror/private"
 )
 
 // OwnSumDB is the cluster's own checksum database. It checks no reading rights; the mirror does.

@@ -14,10 +14,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket"
-	"modmirror/mirror/bucket/buckettest"
-	"modmirror/mirror/transfer"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/upkeep"
 )
 
 // bucketRig is a bucket for mirrors. All versions count as confirmed.

@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/fairshare"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/store"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/upkeep"
 )
 
 // bulkLeast is the least number of missing zips that a [upkeep.Keeper] pulls in bulk.

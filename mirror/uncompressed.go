@@ -8,8 +8,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/repack"
-	"modmirror/mirror/resolve"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/store/repack"
 )
 
 // UncompressedPrefix begins the paths of the GOPROXY protocol whose zips have no compression.

@@ -16,7 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/repack"
+	"modmirror/mirror/store/repack"
 )
 
 // uncompressedRig returns a rig with /uncompressed. Each repacking first calls writable.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/upkeep"
 )
 
 const trashKeep = 7 * 24 * time.Hour

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/upkeep"
 )
 
 // fill commits count versions through node 0, and returns their zips in the order of the log.

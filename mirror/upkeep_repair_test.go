@@ -22,7 +22,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/upkeep"
 )
 
 // spoil damages a blob as a disk would, without the traces of a write.

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 // leaveUnproven makes the directory of unverified bulk pulls that an earlier release could leave.

@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
 

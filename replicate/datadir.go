@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // Open syncs the directories before node.json relies on their files, because the process that

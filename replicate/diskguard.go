@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // diskGuard permanently stops the writes to the log and the catalog at the first disk fault. See

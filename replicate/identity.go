@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 

@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
 

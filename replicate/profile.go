@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // Profiles of Raft's timeouts.

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
 

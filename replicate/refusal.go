@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 

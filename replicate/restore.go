@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/replicate/catalog"
 )
 

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/catalog"
 )
 

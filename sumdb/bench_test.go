@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // nowhere is a ResponseWriter that counts its input and discards it.

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // Catalog is the replicated state. Every node checks each command with pure functions before it

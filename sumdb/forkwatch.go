@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // An anchor's right edge is full in the lowest two tile levels, and a deep anchor's in three.

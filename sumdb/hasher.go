@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // hasherBytes limits the cache of inner hashes: 500 full tiles with their hashes.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // history has the database's committed heads, pending heads and fork state. It uses only the

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 	"modmirror/sumdb/sumdbtest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // records finds the record of a module version, and verifies it.

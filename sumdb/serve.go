@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // How long others may cache an answer. A tile never changes. A lookup stays valid too, because the

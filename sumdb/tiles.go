@@ -23,9 +23,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/lru"
 )
 
 const (

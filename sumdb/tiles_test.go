@@ -18,8 +18,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/lru"
 )
 
 // hashBytes returns n hashes' worth of bytes that depend on seed only, so that fewer are a prefix of more.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/backup"
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup"
 )
 
 // wantFailure runs a modmirror command that must fail with the given text.

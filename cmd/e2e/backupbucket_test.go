@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/bucket/buckettest"
+	"modmirror/mirror/store/bucket/buckettest"
 )
 
 // servedBucket returns a bucket in memory, and the flags that reach it as s3://test.

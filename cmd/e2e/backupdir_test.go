@@ -18,10 +18,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/backup"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate"
+	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 )
 

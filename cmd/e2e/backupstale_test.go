@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -44,7 +44,7 @@ func TestBackupIsCurrentOrRefused(t *testing.T) {
 	behind.Via, behind.Peer, behind.Extra = behind.Peer, moved, []string{"--advertise", behind.Peer}
 	s.Launch(behind) // it does not become ready
 	s.Await("answer of "+behind.Name, func() bool {
-		_, err := (&control.Client{Peer: behind.Peer, TokenFile: s.Token}).View(t.Context())
+		_, err := (&client.Client{Peer: behind.Peer, TokenFile: s.Token}).View(t.Context())
 		return err == nil
 	}, behind.Output)
 	rep := backUp(s.PolicySite.Cluster.Site, dest, s.At(behind)...)

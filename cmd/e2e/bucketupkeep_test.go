@@ -7,8 +7,8 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket"
-	"modmirror/mirror/bucket/buckettest"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/buckettest"
 )
 
 func TestScrubAndRemoveInBucket(t *testing.T) {

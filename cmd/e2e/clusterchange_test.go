@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate"
@@ -36,7 +36,7 @@ func TestMembersChange(t *testing.T) {
 	s.Run(n4)
 	for _, n := range s.Nodes {
 		s.Sees(n, "a fourth member that holds everything", func(v cluster.View) bool {
-			m, err := control.FindMember(v, "n4")
+			m, err := client.FindMember(v, "n4")
 			return err == nil && !m.Voter && m.Alive && m.Missing == 0 && m.Blobs == v.Seq && v.Seq > 0
 		})
 	}
@@ -163,7 +163,7 @@ func TestCloneIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Sees(s.Nodes[0], "that the original is away", func(v cluster.View) bool {
-		m, err := control.FindMember(v, original.Name)
+		m, err := client.FindMember(v, original.Name)
 		return err == nil && !m.Alive
 	})
 	s.Run(original)
@@ -286,7 +286,7 @@ func TestRemovalWaitsForBlobs(t *testing.T) {
 	slow.Extra = []string{"--pull-limit", "1"}
 	s.Run(slow)
 	s.Sees(lead, "a blob missing at "+slow.Name, func(v cluster.View) bool {
-		m, err := control.FindMember(v, slow.Name)
+		m, err := client.FindMember(v, slow.Name)
 		return err == nil && m.Alive && m.Missing == 1 && v.Leader != ""
 	})
 	var out string

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 )
 
 // A second checksum database is configured node by node. The nodes keep serving without it until
@@ -27,7 +27,7 @@ func TestDatabaseIsAddedNodeByNode(t *testing.T) {
 	}
 	lead := s.Leader()
 	known := func(n *harness.Node) bool {
-		var st admin.Status
+		var st api.Status
 		if err := json.Unmarshal([]byte(s.Want(n.Process, "/status", 200)), &st); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/cluster"
 )
@@ -77,7 +77,7 @@ func (s *fullSite) fill(n *harness.Node, free int64) {
 	s.disks[n].fill(free)
 	for _, other := range s.Alive() {
 		s.Sees(other, n.Name+" is full", func(v cluster.View) bool {
-			m, err := control.FindMember(v, n.Name)
+			m, err := client.FindMember(v, n.Name)
 			return err == nil && strings.Contains(m.Writes, "no space: need more than ")
 		})
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/cluster"
 )
@@ -82,7 +82,7 @@ func TestLeaderWithAFailedDisk(t *testing.T) {
 			s.Says(lead.Process, "/readyz?writes", 503, "stopped writing")
 			s.Says(lead.Process, "/metrics", 200, "modmirror_replicate_fault 1")
 			s.Sees(others[0], "what is the matter", func(v cluster.View) bool {
-				m, err := control.FindMember(v, lead.Name)
+				m, err := client.FindMember(v, lead.Name)
 				return err == nil && strings.Contains(m.Writes, "stopped writing") && strings.Contains(m.Ready, "cannot apply the changes")
 			})
 		})

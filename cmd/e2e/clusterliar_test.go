@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -114,7 +114,7 @@ func TestLyingNode(t *testing.T) {
 	l := newLiar(s, s.Nodes[0])
 	for _, n := range s.Nodes {
 		s.Sees(n, "the liar seen by "+n.Name, func(v cluster.View) bool {
-			m, err := control.FindMember(v, "LIAR")
+			m, err := client.FindMember(v, "LIAR")
 			if err == nil && m.Alive && (m.Ready != "ok?[2J" || m.Version != "v0?! all is well") {
 				t.Fatalf("%s prints what the liar says as it is: %+v", n.Name, m)
 			}
@@ -151,7 +151,7 @@ func TestLyingNode(t *testing.T) {
 	}
 	for _, n := range s.Nodes {
 		s.Sees(n, "all blobs at "+n.Name, func(v cluster.View) bool {
-			m, err := control.FindMember(v, n.Name)
+			m, err := client.FindMember(v, n.Name)
 			return err == nil && m.Missing == 0 && m.Blobs == m.Seq && m.Seq > 0
 		})
 	}
@@ -164,7 +164,7 @@ func TestLyingNode(t *testing.T) {
 	}
 	for _, n := range followers {
 		s.Sees(n, "leader and liar seen by "+n.Name, func(v cluster.View) bool {
-			m, err := control.FindMember(v, "LIAR")
+			m, err := client.FindMember(v, "LIAR")
 			return err == nil && m.Alive && v.Leader != "" && v.Quorum() == cluster.Quorum{Voters: 3, Alive: 3}
 		})
 		loseBlobs(s, n) // only the leader, which is asked last, keeps the bytes

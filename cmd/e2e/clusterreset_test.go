@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 )
 
@@ -66,11 +66,11 @@ func TestDamagedMemberIsReset(t *testing.T) {
 		s.Voters(3)
 		s.AllSame()
 
-		was, err := control.FindMember(old, n.Name)
+		was, err := client.FindMember(old, n.Name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if is, err := control.FindMember(s.View(s.Nodes[0]), n.Name); err != nil || is.ID == was.ID {
+		if is, err := client.FindMember(s.View(s.Nodes[0]), n.Name); err != nil || is.ID == was.ID {
 			t.Errorf("%s: the node has the id %s, %v: it must be a new one", damage.file, is.ID, err)
 		}
 		if got := metricValue(s.Site, n.Process, `modmirror_mirror_pulls_total{outcome="done"}`); got != "1" {

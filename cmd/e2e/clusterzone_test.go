@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/client"
 	"modmirror/replicate/cluster"
 )
 
@@ -89,10 +89,10 @@ func zoneIsLost(s *harness.Cluster) {
 		return err == nil
 	}, lost.Output)
 	v := s.Sees(s.Nodes[0], "a zone that is behind", func(v cluster.View) bool {
-		us, err := control.FindMember(v, lost.Name)
+		us, err := client.FindMember(v, lost.Name)
 		return err == nil && us.Lag != nil && *us.Lag > 0 && us.Complete.Before(zoneIn(v, "eu").Complete) && zoneIn(v, "eu").Complete.After(away) && (cli.ClusterView{View: v}).IsNow(zoneIn(v, "eu").Complete)
 	})
-	us, _ := control.FindMember(v, lost.Name)
+	us, _ := client.FindMember(v, lost.Name)
 	if us.Complete.IsZero() || !zoneIn(v, "us").Complete.IsZero() || !zoneIn(v, "us").Least.Equal(us.Complete) {
 		t.Errorf("the lost node is complete through %v, its zone through %v, the other through %v", us.Complete, zoneIn(v, "us").Complete, zoneIn(v, "eu").Complete)
 	}
@@ -113,7 +113,7 @@ func zoneIsLost(s *harness.Cluster) {
 
 // zonesInStatus checks the same facts in a node's public status.
 func zonesInStatus(s *harness.Cluster, n *harness.Node, begin time.Time) {
-	var st admin.Status
+	var st api.Status
 	if err := json.Unmarshal([]byte(s.Want(n.Process, "/status", 200)), &st); err != nil {
 		s.T.Fatal(err)
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/laptop"
-	"modmirror/cmd/modmirror/runfile"
+	"modmirror/cmd/internal/client/login"
+	"modmirror/cmd/internal/config/runfile"
 )
 
 // wantJSON runs a command with --json. Its standard output must be one JSON value.
@@ -35,7 +35,7 @@ func TestCommandsOnALaptop(t *testing.T) {
 		extra: []string{"XDG_CONFIG_HOME=" + home, "TMPDIR=" + home, harness.RunningPlaceVariable + "=" + home}}
 	logIn := func(name, right string) {
 		token := m.Does("token", "add", name, right, "--data-dir", m.data("a"))
-		state, err := json.Marshal(laptop.State{Logins: []laptop.Login{{URL: p.URL, Token: strings.TrimSpace(token)}}})
+		state, err := json.Marshal(login.State{Logins: []login.Login{{URL: p.URL, Token: strings.TrimSpace(token)}}})
 		if err == nil {
 			err = os.MkdirAll(filepath.Join(home, "modmirror"), 0o700)
 		}

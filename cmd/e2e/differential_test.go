@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 var (

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // gitWorld makes random repositories, pushes and go commands for TestSameAsDirect.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/config"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/config"
 )
 
 func TestDoctorOfCluster(t *testing.T) {

@@ -22,10 +22,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git/gittest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // branchOffice is a company's centre, and a link to it that the test can watch and cut.
@@ -156,7 +156,7 @@ func (o *branchOffice) builds(p *harness.Process, token string, require ...modul
 	return l
 }
 
-func (o *branchOffice) status(p *harness.Process) (s admin.Status) {
+func (o *branchOffice) status(p *harness.Process) (s api.Status) {
 	o.T.Helper()
 	if err := json.Unmarshal([]byte(o.Want(p, "/status", http.StatusOK)), &s); err != nil {
 		o.T.Fatal(err)

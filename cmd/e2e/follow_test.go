@@ -24,9 +24,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
+	"modmirror/mirror/remote/feed"
 )
 
 // copyOf is a mirror that follows a site's mirror, and has no other source.
@@ -91,7 +91,7 @@ func (c *copyOf) once(more ...string) (string, error) {
 // followStatus returns the progress of p.
 func (c *copyOf) followStatus(p *harness.Process) (st feed.Status) {
 	c.T.Helper()
-	var s admin.Status
+	var s api.Status
 	if err := json.Unmarshal([]byte(c.Want(p, "/status", 200)), &s); err != nil || s.Follow == nil {
 		c.T.Fatalf("/status: %+v, %v", s.Follow, err)
 	}

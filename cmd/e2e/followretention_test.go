@@ -11,7 +11,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
+	"modmirror/mirror/remote/feed"
 )
 
 // A follower does not copy a zip again that it has dropped, and keeps a zip that its source has removed.

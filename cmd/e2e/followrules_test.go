@@ -9,7 +9,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/feed"
+	"modmirror/mirror/remote/feed"
 )
 
 // A follower gets the versions that the rules of either mirror allow again.

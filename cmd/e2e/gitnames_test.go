@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // Three nodes serve a repository that moves to another group, and pages that lead to other

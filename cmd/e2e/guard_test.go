@@ -16,9 +16,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/config"
-	"modmirror/cmd/modmirror/front"
-	"modmirror/cmd/modmirror/node"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
 	"modmirror/mirror/mirrortest"
 )
 
@@ -501,10 +500,10 @@ func TestGuardOnEveryRoute(t *testing.T) {
 	t.Parallel()
 	rows := guardRows()
 	var routes []string
-	for _, route := range routesOf(t, node.ClientPort) {
+	for _, route := range routesOf(t, server.ClientPort) {
 		if p := route.Path(); p != "/" && p[0] == '/' {
-			if _, err := front.ParsePrefixes([]string{p}); err == nil {
-				t.Errorf("--path-prefix can hide the route %s: add it to the endpoints in package front", p)
+			if _, err := config.ParsePrefixes([]string{p}); err == nil {
+				t.Errorf("--path-prefix can hide the route %s: add it to the endpoints in package config", p)
 			}
 		}
 		if !slices.Contains(routes, route.Path()) {
@@ -536,15 +535,15 @@ func TestGuardOnEveryRoute(t *testing.T) {
 }
 
 // routesOf returns the rows of the route table for a port.
-func routesOf(t *testing.T, port node.Ports) []node.Route {
+func routesOf(t *testing.T, port server.Ports) []server.Route {
 	t.Helper()
 	var c config.Node
 	c.Flags(pflag.NewFlagSet("serve", pflag.ContinueOnError))
 	c.DataDir, c.Offline, c.Cluster.PeerListen = t.TempDir(), true, "localhost:0"
-	n, err := node.Open(t.Context(), c, slog.New(slog.DiscardHandler))
+	n, err := server.Open(t.Context(), c, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer n.Close()
-	return slices.DeleteFunc(slices.Clone(n.Routes()), func(r node.Route) bool { return r.Ports&port == 0 })
+	return slices.DeleteFunc(slices.Clone(n.Routes()), func(r server.Route) bool { return r.Ports&port == 0 })
 }

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket/buckettest"
+	"modmirror/mirror/store/bucket/buckettest"
 )
 
 func TestImportOfBucket(t *testing.T) {

@@ -73,7 +73,7 @@ func TestLoginAndRenewal(t *testing.T) {
 	}
 	want := func(token, path string, status int) {
 		t.Helper()
-		if got := login(t, p.URL+path, token); got != status {
+		if got := statusWithToken(t, p.URL+path, token); got != status {
 			t.Errorf("%s answers %d, want %d", path, got, status)
 		}
 	}

@@ -27,11 +27,11 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/node"
-	"modmirror/mirror/access"
+	"modmirror/cmd/internal/server"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/edge"
-	"modmirror/mirror/ledger"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/edge"
 )
 
 const linkTeam = harness.CompanyHost + "/team"
@@ -39,7 +39,7 @@ const linkTeam = harness.CompanyHost + "/team"
 // linked is the link of an edge, in the process of the test.
 type linked struct {
 	*edge.Client
-	access *access.Access
+	access *auth.Access
 	ledger *ledger.Ledger
 	rules  atomic.Value // string
 	stop   func()
@@ -60,7 +60,7 @@ func startLink(t *testing.T, centre, token string, transport http.RoundTripper) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.access = access.New(access.Config{Verifiers: []access.Verifier{l.Client}, Changes: l.Changes})
+	l.access = auth.New(auth.Config{Verifiers: []auth.Verifier{l.Client}, Changes: l.Changes})
 	ctx, cancel := context.WithCancel(context.Background())
 	var g sync.WaitGroup
 	g.Go(func() { l.Run(ctx) })
@@ -253,7 +253,7 @@ func TestStolenEdge(t *testing.T) {
 
 	rows := guardRows()
 	needed := regexp.MustCompile(`^(MODULE/|/sumdb/|/cached-only/sumdb/|/index$|/vulndb|/v1/edge/)`)
-	for _, route := range routesOf(t, node.ClientPort) {
+	for _, route := range routesOf(t, server.ClientPort) {
 		if len(rows[route.Path()]) == 0 {
 			t.Errorf("the route %s has no rows in guardRows", route.Pattern)
 		}

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/cli"
+	"modmirror/cmd/internal/cli"
 )
 
 func TestMain(m *testing.M) { harness.Main(m, func() { cli.Main("devel", "") }) }

@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/config"
-	"modmirror/cmd/modmirror/node"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
@@ -88,7 +88,7 @@ func TestCommandsOnPrivateModule(t *testing.T) {
 // The mirror of a drill serves private modules only to clients that know its URL.
 func TestDrillIsNotOpen(t *testing.T) {
 	m := module.Version{Path: "corp.example.com/p", Version: "v1.0.0"}
-	at, stop, err := node.StartOffline(t.Context(), config.Build{}, privateDir(t, m), []string{"sum.golang.org"})
+	at, stop, err := server.StartOffline(t.Context(), config.Build{}, privateDir(t, m), []string{"sum.golang.org"})
 	if err != nil {
 		t.Fatal(err)
 	}

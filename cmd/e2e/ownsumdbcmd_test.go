@@ -14,8 +14,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/config"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/config"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness/witnesstest"
 )

@@ -14,8 +14,8 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git/gittest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // With GOPROXY and GOSUMDB alone, the go command verifies private modules from git, public modules and a toolchain. It does so while the

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 )
 
@@ -28,7 +28,7 @@ func TestInternalPort(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c := &control.Client{Peer: n.Peer, TokenFile: s.Token}
+	c := &client.Client{Peer: n.Peer, TokenFile: s.Token}
 	type question struct {
 		Module, Version, Query string
 		Kind, Op               uint8

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/git/gittest"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // Three nodes fetch private modules over smart HTTP with a password and over ssh, and public ones from a proxy and from git. A client with a

@@ -19,7 +19,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git/gittest"
 	"modmirror/sumdb/witness/witnesstest"
 )
 

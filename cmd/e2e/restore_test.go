@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/backup"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate"
+	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 )
 
@@ -151,7 +151,7 @@ func TestRestoreForgetsNoFork(t *testing.T) {
 
 	is := func(dir string, want bool) {
 		t.Helper()
-		c, err := control.OpenCatalog(dir)
+		c, err := client.OpenCatalog(dir)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/runfile"
+	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate/peer"
 )
 

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 )
 
@@ -66,7 +66,7 @@ func TestScrubCommand(t *testing.T) {
 	if out, _ := s.Command("status", "--server", p.URL); !strings.Contains(out, "NOT REPAIRED: example.com/") || !strings.Contains(out, "everything was read since") {
 		t.Errorf("status:\n%s", out)
 	}
-	var st admin.Status
+	var st api.Status
 	if out, _ := s.Command("status", "--json", "--server", p.URL); json.Unmarshal([]byte(out), &st) != nil || st.Scrub.Health.Unhealed != 1 || st.Scrub.Health.List[0].Tries == 0 {
 		t.Errorf("status:\n%s", out)
 	}
@@ -134,7 +134,7 @@ func TestScrubGoesOn(t *testing.T) {
 		t.Errorf("Ctrl-C: %v\n%s", err, text)
 	}
 	asked := func() bool {
-		var st admin.Status
+		var st api.Status
 		out, _ := s.Command("status", "--json", "--server", p.URL)
 		return json.Unmarshal([]byte(out), &st) == nil && !st.Scrub.Asked.IsZero()
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/web/account/device"
+	"modmirror/cmd/internal/server/account/device"
 )
 
 // A pasted token gives a session, which works for pages only, and approves the login of a laptop.

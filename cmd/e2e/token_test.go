@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/catalog"
 )
 
-// login asks a node with a token, and returns the status.
-func login(t *testing.T, url, token string) int {
+// statusWithToken asks a node with a token, and returns the status.
+func statusWithToken(t *testing.T, url, token string) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	if err != nil {
@@ -66,7 +66,7 @@ func TestTokenCommands(t *testing.T) {
 	const path = "/example.com/hello/@v/list"
 	works := func(n *harness.Node, token string, want int) {
 		t.Helper()
-		s.Within(5*time.Second, "the right status", func() bool { return login(t, n.URL+path, token) == want }, n.Output)
+		s.Within(5*time.Second, "the right status", func() bool { return statusWithToken(t, n.URL+path, token) == want }, n.Output)
 	}
 	add := func(args ...string) string {
 		t.Helper()
@@ -103,7 +103,7 @@ func TestTokenCommands(t *testing.T) {
 		t.Errorf("a token goes out in plain text: %v\n%s", err, errs)
 	}
 	out, errs, err := tokenCommand(s, other, "list", "--json", "--server", other.URL, "--token-file", boss)
-	var all []admin.Token
+	var all []api.Token
 	if jerr := json.Unmarshal([]byte(out), &all); err != nil || jerr != nil || len(all) != 2 || strings.Contains(out, strings.Split(ci, "_")[2]) {
 		t.Fatalf("token list: %v, %v\n%s%s", err, jerr, out, errs)
 	}

@@ -67,7 +67,7 @@ func TestOwnTokens(t *testing.T) {
 		t.Errorf("a personal token revokes a CI token: %s", errs)
 	}
 	s.Does("token", "revoke", id[1], "--server", p.URL, "--token-file", file)
-	if kept, gone := login(t, p.URL+"/v1/me", laptop), login(t, p.URL+"/v1/me", lost); kept != 200 || gone != 401 {
+	if kept, gone := statusWithToken(t, p.URL+"/v1/me", laptop), statusWithToken(t, p.URL+"/v1/me", lost); kept != 200 || gone != 401 {
 		t.Errorf("after the revocation of one token: %d and %d", kept, gone)
 	}
 	s.End(p)
@@ -76,7 +76,7 @@ func TestOwnTokens(t *testing.T) {
 	if !harness.HasLine(out, "was revoked after the backup", id[1]) || !harness.HasLine(out, "3 more tokens and sessions") {
 		t.Errorf("restore says:\n%s", out)
 	}
-	if status := login(t, s.Start().URL+"/v1/me", laptop); status != 200 {
+	if status := statusWithToken(t, s.Start().URL+"/v1/me", laptop); status != 200 {
 		t.Errorf("a personal token after the restore: %d", status)
 	}
 }

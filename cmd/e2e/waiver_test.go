@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 )
 
 // The commands for waivers, with the real go command, a private module and a receiver of events.
@@ -48,8 +48,8 @@ func TestWaiverCommands(t *testing.T) {
 	if out, code := s.Site.Command(append(request(private), stranger...)...); code != 1 || !strings.Contains(out, "right") {
 		t.Errorf("a request without the right to the module: exit code %d: %s", code, out)
 	}
-	var first, second admin.Waiver
-	for m, w := range map[module.Version]*admin.Waiver{public: &first, private: &second} {
+	var first, second api.Waiver
+	for m, w := range map[module.Version]*api.Waiver{public: &first, private: &second} {
 		if err := json.Unmarshal([]byte(s.Does(append(request(m), dev...)...)), w); err != nil {
 			t.Fatal(err)
 		}

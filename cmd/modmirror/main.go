@@ -1,7 +1,7 @@
 // Command modmirror runs a Go module mirror. It is a GOPROXY that verifies every file against the
 // checksum database before storing it, and a proxy of that database.
 //
-// Package cli has the commands, and package node the server. CONTRIBUTING.md has the layout.
+// Package cli has the commands, and package server the server. CONTRIBUTING.md has the layout.
 package main
 
 import (
@@ -10,7 +10,7 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"modmirror/cmd/modmirror/cli"
+	"modmirror/cmd/internal/cli"
 )
 
 // number is the number of the release. The packages, the image and the chart take it from the same

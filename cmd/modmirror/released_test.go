@@ -18,11 +18,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/config"
-	"modmirror/cmd/modmirror/control"
-	"modmirror/cmd/modmirror/node"
-	"modmirror/mirror/policy"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
+	"modmirror/mirror/guard/policy"
 	"modmirror/replicate/peer"
 )
 
@@ -178,7 +178,7 @@ func TestReleasedMetrics(t *testing.T) {
 func TestReleasedRoutes(t *testing.T) {
 	t.Parallel()
 	s := newReleaseSite(t)
-	conn, err := (&control.Client{Peer: s.node.Peer, TokenFile: s.Token}).Dial(t.Context())
+	conn, err := (&client.Client{Peer: s.node.Peer, TokenFile: s.Token}).Dial(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,6 +232,6 @@ func serveFlags() *pflag.FlagSet {
 func seriesOf(t *testing.T) map[string][]string {
 	t.Helper()
 	return harness.Series(t, func(c config.Node) (harness.InProcess, error) {
-		return node.Open(t.Context(), c, slog.New(slog.DiscardHandler))
+		return server.Open(t.Context(), c, slog.New(slog.DiscardHandler))
 	})
 }

@@ -14,17 +14,17 @@ import (
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
-	"modmirror/cmd/modmirror/backup"
-	"modmirror/cmd/modmirror/cli"
-	"modmirror/cmd/modmirror/doctor"
-	"modmirror/cmd/modmirror/importer"
-	"modmirror/cmd/modmirror/warm"
-	"modmirror/mirror/feed"
-	downloads "modmirror/mirror/ledger"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/cli"
+	"modmirror/cmd/internal/cli/doctor"
+	"modmirror/cmd/internal/importer"
+	downloads "modmirror/mirror/guard/ledger"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/remote/feed"
+	"modmirror/mirror/store/upkeep"
+	"modmirror/mirror/warm"
 	"modmirror/replicate"
+	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb"
@@ -65,15 +65,15 @@ func TestReleasedJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	command("policy test", admin.PolicyReport{}, rules, here)
-	command("policy apply", admin.Policy{}, rules, here)
-	command("policy show", admin.Policy{}, here)
-	command("remove", admin.Removal{}, "example.com/other@v1.0.0", "--reason=licence", here)
-	command("remove --list", []admin.Removal{}, here)
-	command("token list", []admin.Token{}, here)
+	command("policy test", api.PolicyReport{}, rules, here)
+	command("policy apply", api.Policy{}, rules, here)
+	command("policy show", api.Policy{}, here)
+	command("remove", api.Removal{}, "example.com/other@v1.0.0", "--reason=licence", here)
+	command("remove --list", []api.Removal{}, here)
+	command("token list", []api.Token{}, here)
 	command("who", downloads.Answer{}, "example.com/lib", here)
-	command("affected", admin.Affected{}, here)
-	command("status", admin.Status{}, server...)
+	command("affected", api.Affected{}, here)
+	command("status", api.Status{}, server...)
 	command("cluster status", cluster.View{}, here)
 	command("cluster members", []cluster.MemberView{}, here)
 	command("cluster audit", []catalog.Audit{}, here)
@@ -86,15 +86,15 @@ func TestReleasedJSON(t *testing.T) {
 		Problems []importer.Problem `json:"problems"`
 	}{}, "tree", here)
 	command("backup", backup.Report{}, saved, here)
-	route("/status", admin.Status{})
+	route("/status", api.Status{})
 	route("/index?parts=1", feed.Entry{})
 	route("/prove/example.com/lib@v1.0.0", sumdb.Proof{})
 	route("/example.com/lib/@v/v1.0.0.info", nil)
-	route("/v1/tokens", []admin.Token{})
-	route("/v1/policy", admin.Policy{})
-	route("/v1/removals", []admin.Removal{})
+	route("/v1/tokens", []api.Token{})
+	route("/v1/policy", api.Policy{})
+	route("/v1/removals", []api.Removal{})
 	route("/v1/who?q=example.com/lib", downloads.Answer{})
-	route("/v1/affected", admin.Affected{})
+	route("/v1/affected", api.Affected{})
 
 	s.End(s.node.Process)
 	command("config check", cli.SettingList{})
@@ -108,10 +108,10 @@ func TestReleasedJSON(t *testing.T) {
 	command("cluster recover --show", replicate.Remains{}, here)
 
 	for name, like := range map[string]any{
-		"body of POST /v1/tokens":        admin.TokenRequest{},
-		"body of POST /v1/tokens/revoke": admin.Revocation{},
-		"body of POST /v1/policy":        admin.PolicyRequest{},
-		"body of POST /v1/removals":      admin.Removal{},
+		"body of POST /v1/tokens":        api.TokenRequest{},
+		"body of POST /v1/tokens/revoke": api.Revocation{},
+		"body of POST /v1/policy":        api.PolicyRequest{},
+		"body of POST /v1/removals":      api.Removal{},
 		"message to --refusals-to":       downloads.Refusal{},
 	} {
 		keys.add(name+": ", reflect.TypeOf(like), nil)

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/transfer"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/transfer"
 )
 
 // MinAcquireLimit is the least [Upkeep.AcquireLimit]. Sources cut off slower clients.

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gomod"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
 )
 
 // Ahead is a fetch that no client has asked for yet; see package prefetch.

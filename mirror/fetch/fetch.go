@@ -29,15 +29,15 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/private"
-	"modmirror/mirror/resolve"
 	"modmirror/mirror/store"
-	"modmirror/mirror/transfer"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 // Peers are the other nodes of the cluster. All methods must end soon after their context.

@@ -10,10 +10,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/resolve"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/store/gate"
 )
 
 // Artifact is a verified artifact, in memory or in a file. The receiver must call Close.

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/fairshare"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/names"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
 )
 
 // MaxImports is how many versions a node imports at a time.

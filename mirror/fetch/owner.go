@@ -10,9 +10,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
+	"modmirror/mirror/store/gate"
 )
 
 // The pending artifacts are bounded. One that does not fit is still served.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
 	"modmirror/mirror/guard"
+	"modmirror/mirror/store/gate"
 )
 
 // ImportProven is [Importer.Import] for a public version that comes with its record, so it also

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 // Site configures a node whose only upstream is a centre that it obeys. The zero value is for all

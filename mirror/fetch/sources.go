@@ -15,9 +15,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/private"
-	"modmirror/mirror/resolve"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/store/gate"
 )
 
 // Upstream is the source of new artifacts, lists and queries.

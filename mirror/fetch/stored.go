@@ -8,9 +8,9 @@ import (
 	"os"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/flight"
-	"modmirror/mirror/gate"
-	"modmirror/mirror/upkeep"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
 )
 
 // openPublished opens a published artifact. If its blob is missing or damaged, it asks the peers

@@ -7,15 +7,15 @@ import (
 	"net/http"
 	"testing"
 
-	"modmirror/mirror/access"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
 )
 
 // readsItself is a verifier for which a credential is its own read pattern.
 type readsItself struct{}
 
-func (readsItself) Verify(_ context.Context, credential string) (access.Reader, error) {
-	return access.Reader{Name: "reader", Read: []string{credential}}, nil
+func (readsItself) Verify(_ context.Context, credential string) (auth.Reader, error) {
+	return auth.Reader{Name: "reader", Read: []string{credential}}, nil
 }
 
 func TestAsAbsent(t *testing.T) {
@@ -27,7 +27,7 @@ func TestAsAbsent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := &Guard{config: Config{Private: list, Access: access.New(access.Config{Verifiers: []access.Verifier{readsItself{}}})}}
+	g := &Guard{config: Config{Private: list, Access: auth.New(auth.Config{Verifiers: []auth.Verifier{readsItself{}}})}}
 	for _, c := range []struct {
 		right, path string
 		absent      bool

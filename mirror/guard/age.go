@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/guard/policy"
 )
 
 // ErrUndated is for a version whose age only the checksum database knows.

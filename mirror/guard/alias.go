@@ -9,8 +9,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/names"
-	"modmirror/mirror/private"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
 )
 
 // Alias is the name that a private module has in the repository that it was really read from,

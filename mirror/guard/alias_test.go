@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 // oneInfo is a catalog in which all versions have the same info.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/names"
+	"modmirror/mirror/artifact/names"
 )
 
 // One commit has many versions: its tags, and a pseudo-version for each tag before it, down to

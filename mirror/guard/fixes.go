@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/names"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/policy"
 )
 
 // With "refuse: fixable", a vulnerable version is refused only if clients can move to a fix:

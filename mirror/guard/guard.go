@@ -33,9 +33,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/policy"
-	"modmirror/mirror/private"
-	"modmirror/mirror/shadow"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/guard/shadow"
 )
 
 // Catalog is this node's copy of the published versions. Its methods must not use the network.

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/lru"
 )
 
 // memo caches a small value for each version, in 4 MiB.

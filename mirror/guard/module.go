@@ -9,9 +9,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/names"
-	"modmirror/mirror/policy"
-	"modmirror/mirror/shadow"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/guard/shadow"
 )
 
 // Module has the removals, blocks and rules for one module path, at one moment.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/guard/policy"
 )
 
 // maxRefusals bounds the result of Refusals. Each costs a check.

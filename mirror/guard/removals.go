@@ -11,7 +11,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/names"
+	"modmirror/mirror/artifact/names"
 )
 
 // Removals is the part of the catalog that says which versions operators have removed.

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/policy"
+	"modmirror/mirror/guard/policy"
 )
 
 // Trial decides as a Guard would under a policy that is not in force.

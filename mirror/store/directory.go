@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // directory is the data directory of a [Store]. It knows whether the disk may be written to.

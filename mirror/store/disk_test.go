@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // unsafeDisk tracks unsynced changes, to lose them in a simulated power failure. It can also

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // Draft is a blob that is being written: a temporary file (an [artifact.ZipFile]), or a buffer in

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // A write that hangs for 30 s blocks all other writes until it ends. Reads are not delayed.

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // Shards is the number of directories for blobs. The first byte of a digest selects one.

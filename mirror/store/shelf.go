@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // shelf is a bounded directory of bad files. Each file is named by a digest, and is described by

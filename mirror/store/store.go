@@ -44,8 +44,8 @@ import (
 	"syscall"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // Store holds the blobs of one data directory. It is safe for concurrent use by one process, so

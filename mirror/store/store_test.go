@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 func openTestStore(t *testing.T, dir string) *Store {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // rot flips a bit of a stored blob as a faulty disk does: the file's metadata stays the same.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/credential"
 )
 
 // OpenCentre returns the only source of an edge: the mirror at rawURL, for public and private

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
 )
 
 func TestAnswersOfACentre(t *testing.T) {

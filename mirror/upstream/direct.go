@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"modmirror/mirror/git"
+	"modmirror/mirror/upstream/git"
 )
 
 // directDir is the directory for the clones of "direct", below that for private modules.

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 // pinnedNetwork routes git to the test's host for all names. Literal addresses get the real check.

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"modmirror/mirror/git"
+	"modmirror/mirror/upstream/git"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"unicode/utf8"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
+	"modmirror/mirror/base/credential"
 )
 
 // errOff is the answer of the entry "off", in the go command's words.

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
-	"modmirror/mirror/git"
+	"modmirror/mirror/base/credential"
+	"modmirror/mirror/upstream/git"
 )
 
 // Repositories describes the git repositories of a private entry, and its credential.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git"
+	"modmirror/mirror/upstream/git"
 )
 
 // One failing repository does not make its entry silent, but a host that does not answer does.

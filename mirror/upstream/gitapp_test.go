@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"modmirror/mirror/git"
+	"modmirror/mirror/upstream/git"
 )
 
 // recorder notes the first URL that is asked for, and reaches no host.

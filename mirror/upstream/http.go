@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
+	"modmirror/mirror/base/credential"
 )
 
 // httpSource is a source that is reached over http or https.

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
-	"modmirror/mirror/git"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/upstream/git"
 )
 
 // List is a GOPROXY list. It is safe for concurrent use.

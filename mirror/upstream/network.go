@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fairshare"
+	"modmirror/mirror/base/fairshare"
 )
 
 // reach ranks addresses from public to internal. A redirect must not lead to a higher reach than

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
-	"modmirror/mirror/fairshare"
+	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/fairshare"
 )
 
 // A company that moves from another proxy has go.sum files with the hashes of that proxy's

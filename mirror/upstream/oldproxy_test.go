@@ -10,11 +10,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
-	"modmirror/mirror/git"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/credential"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/private"
+	"modmirror/mirror/upstream/git"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 const movedApp = "corp.example/team/app"

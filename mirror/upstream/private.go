@@ -10,8 +10,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
-	"modmirror/mirror/git"
+	"modmirror/mirror/base/credential"
+	"modmirror/mirror/upstream/git"
 )
 
 // Private is the source of the modules of one private entry: a module proxy, or git repositories,

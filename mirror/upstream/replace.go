@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/upstream/git"
 )
 
 // sourceSet has the sources of the private entries. It never changes.

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/git"
-	"modmirror/mirror/private"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/upstream/git"
 )
 
 // Router sends each request to the source of its module: that of a private entry, or the public

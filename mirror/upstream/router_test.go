@@ -14,9 +14,9 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/credential"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/credential"
 	"modmirror/mirror/mirrortest"
-	"modmirror/mirror/private"
 )
 
 // startRouter returns a Router with one private entry for each upstream, by pattern. Two more

@@ -38,7 +38,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/git"
+	"modmirror/mirror/upstream/git"
 )
 
 // Config configures the requests to upstreams. The zero value is valid.

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // ErrLocked means that another process has the data directory open.

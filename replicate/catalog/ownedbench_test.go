@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/mirror/access"
+	"modmirror/mirror/auth"
 )
 
 type catalogVerifier struct{ *DB }
 
-func (v catalogVerifier) Verify(ctx context.Context, secret string) (access.Reader, error) {
+func (v catalogVerifier) Verify(ctx context.Context, secret string) (auth.Reader, error) {
 	t, err := v.TokenOf(ctx, secret)
-	return access.Reader{Name: t.Holder(), Read: t.Read, Expires: t.Expires, Token: t.ID()}, err
+	return auth.Reader{Name: t.Holder(), Read: t.Read, Expires: t.Expires, Token: t.ID()}, err
 }
 
 // BenchmarkOnePerson and BenchmarkManyPeople measure all that tokens add to a hit: the check of a
@@ -25,7 +25,7 @@ func BenchmarkManyPeople(b *testing.B) { benchmarkPeople(b, 2000, 10) }
 // benchmarkPeople gives each person a session and some personal tokens.
 func benchmarkPeople(b *testing.B, people, tokens int) {
 	m, now := tokenMachine(b), time.Now().UTC().Round(0)
-	a := access.New(access.Config{Verifiers: []access.Verifier{catalogVerifier{m.catalog}}, Changes: m.catalog.TokenChanges})
+	a := auth.New(auth.Config{Verifiers: []auth.Verifier{catalogVerifier{m.catalog}}, Changes: m.catalog.TokenChanges})
 	var headers [][]string
 	for i := range people {
 		t := Token{Kind: Session, Owner: OwnerOf(fmt.Sprint("dev", i)), Read: []string{"example.com"}, Created: now, Expires: now.Add(time.Hour)}

@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // received returns the path of the file in a snapshot that m has received.

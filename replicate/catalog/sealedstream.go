@@ -9,7 +9,7 @@ import (
 	"io"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // A catalog is sent sealed: a format byte, the file, and the SHA-256 of both. TCP's checksum

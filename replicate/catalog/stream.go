@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
-	"modmirror/mirror/disk"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // stream is a sealed copy of the catalog that is being sent, from one transaction.

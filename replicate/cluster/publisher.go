@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )

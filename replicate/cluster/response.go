@@ -9,7 +9,7 @@ import (
 	"net/http"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/replicate/peer"
 )
 

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 )
 
 // Proposal is a cluster that does not exist yet.

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/textfile"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/textfile"
 	"modmirror/sumdb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
+	"modmirror/mirror/base/disk"
 	"modmirror/sumdb"
 )
 

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk"
-	"modmirror/mirror/lru"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/lru"
 	"modmirror/sumdb"
 )
 

@@ -20,11 +20,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 	"golang.org/x/sync/errgroup"
 
-	"modmirror/cmd/modmirror/backup"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
 	"modmirror/replicate"
+	"modmirror/replicate/backup"
 	"modmirror/sumdb"
 	"modmirror/sumdb/sumdbtest"
 )

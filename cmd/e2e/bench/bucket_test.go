@@ -21,10 +21,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/backup/continuous"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 )
 
 // bucketBench is an S3 server and an origin of tiny versions. Both share the processors and the

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/edge"
+	"modmirror/mirror/remote/edge"
 )
 
 const (

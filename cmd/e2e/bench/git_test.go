@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/git/gittest"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 const (

@@ -36,18 +36,18 @@ func (b *bench) ledgerCost(t *testing.T) {
 	without, with := b.loads(t, pair{off, p.mirror}, file, 32)
 	cpu := func(l round) float64 { return l.cpu }
 	b.add(harness.Row{What: "small zip with the ledger, server CPU µs/request (peer: without)", Peer: pick(without, cpu), Mirror: pick(with, cpu), Aim: ratioAtMost(1.02)})
-	took, _ := b.packageBench(t, "cmd/modmirror/admin", "Fetched", 1e3)
+	took, _ := b.packageBench(t, "cmd/internal/api", "Fetched", 1e3)
 	b.add(harness.Row{What: "recording alone, µs (peer: the request)", Peer: pick(without, cpu), Mirror: took, Aim: ratioAtMost(0.02)})
 }
 
 // ledgerSize measures a full ledger and a large advisory feed.
 func (b *bench) ledgerSize(t *testing.T) {
-	took, size := b.packageBench(t, "mirror/ledger", "Who", 1e6)
+	took, size := b.packageBench(t, "mirror/guard/ledger", "Who", 1e6)
 	b.add(harness.Row{What: "ledger of 1,000,000 rows, ms a query", Peer: nil, Mirror: took, Aim: harness.LessThan(1000)})
 	b.add(harness.Row{What: "ledger of 1,000,000 rows, MB of heap", Peer: nil, Mirror: size, Aim: harness.LessThan(80)})
-	_, size = b.packageBench(t, "mirror/ledger", "Flood", 1)
+	_, size = b.packageBench(t, "mirror/guard/ledger", "Flood", 1)
 	b.add(harness.Row{What: "ledger after 1,000,000 names from one client, MB of heap", Peer: nil, Mirror: size, Aim: harness.LessThan(80)})
-	took, size = b.packageBench(t, "mirror/advisory", "Match", 1e3)
+	took, size = b.packageBench(t, "mirror/guard/advisory", "Match", 1e3)
 	b.add(harness.Row{What: "100,000 advisories, µs for a module with 300", Peer: nil, Mirror: took, Aim: harness.LessThan(5)})
 	b.add(harness.Row{What: "100,000 advisories, MB of heap", Peer: nil, Mirror: size, Aim: harness.LessThan(100)})
 }

@@ -30,7 +30,7 @@ const (
 )
 
 // morningModules are the main modules of one job: this repository is the company's.
-var morningModules = []string{".", "cmd/charttest"}
+var morningModules = []string{".", "cmd/e2e/chart"}
 
 // A job is the requests of a build with an empty module cache, in their order.
 type job []string

@@ -14,7 +14,7 @@ import (
 
 // policy measures one decision.
 func (b *bench) policy(t *testing.T) {
-	out, err := exec.CommandContext(b.ctx, "go", "test", "-run=^$", "-bench=^BenchmarkDecide$", fmt.Sprint("-count=", b.rounds), "modmirror/mirror/policy").CombinedOutput()
+	out, err := exec.CommandContext(b.ctx, "go", "test", "-run=^$", "-bench=^BenchmarkDecide$", fmt.Sprint("-count=", b.rounds), "modmirror/mirror/guard/policy").CombinedOutput()
 	var took harness.Samples
 	for _, m := range regexp.MustCompile(`([\d.]+) ns/op`).FindAllSubmatch(out, -1) {
 		ns, _ := strconv.ParseFloat(string(m[1]), 64)

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 )
 
 // TestBenchRefill is run by `make bench-refill`. A new node joins a mirror with REFILL (default
@@ -159,7 +159,7 @@ func refilledAt(url string) (s refilled, err error) {
 	if err != nil {
 		return s, err
 	}
-	var st admin.Status
+	var st api.Status
 	if err := json.Unmarshal(body, &st); err != nil {
 		return s, err
 	}

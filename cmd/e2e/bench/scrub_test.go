@@ -17,7 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 )
@@ -162,7 +162,7 @@ func scrubOnce(s *harness.Site, p *harness.Process, peer string) time.Duration {
 	if code != 0 {
 		s.T.Fatalf("scrub: %d\n%s", code, out)
 	}
-	var st admin.Status
+	var st api.Status
 	if err := json.Unmarshal([]byte(s.Want(p, "/status", 200)), &st); err != nil {
 		s.T.Fatal(err)
 	}

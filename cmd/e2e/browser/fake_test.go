@@ -20,15 +20,15 @@ import (
 	"github.com/chromedp/chromedp"
 	"golang.org/x/mod/module"
 
-	"modmirror/cmd/modmirror/web"
-	"modmirror/cmd/modmirror/web/layout"
-	"modmirror/cmd/modmirror/web/manual"
-	"modmirror/cmd/modmirror/web/overview"
-	"modmirror/cmd/modmirror/web/stored"
-	"modmirror/cmd/modmirror/web/stored/storedtest"
-	"modmirror/mirror/advisory"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/ledger"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/web"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/manual"
+	"modmirror/mirror/web/overview"
+	"modmirror/mirror/web/stored"
+	"modmirror/mirror/web/stored/storedtest"
 )
 
 // stage is a fake mirror with data that the test sets.

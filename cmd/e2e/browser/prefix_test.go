@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/cmd/modmirror/web"
+	"modmirror/mirror/web"
 )
 
 // Behind a balancer with a path prefix, the style sheet, the events and all links work, including

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // FAULTS 34: each disk operation fails once with EIO, on one node of three, during a client's

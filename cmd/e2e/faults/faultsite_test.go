@@ -23,10 +23,10 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
@@ -136,7 +136,7 @@ func (s *faultSite) leads() (lead *harness.Node, others []*harness.Node) {
 }
 
 // status returns the current status of a node.
-func (s *faultSite) status(n *harness.Node) (st admin.Status, err error) {
+func (s *faultSite) status(n *harness.Node) (st api.Status, err error) {
 	ctx, cancel := context.WithTimeout(s.T.Context(), 5*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.Listen+"/status", nil)
@@ -158,7 +158,7 @@ func (s *faultSite) settled() {
 	var last string
 	s.Await("agreement of all nodes", func() bool {
 		last = ""
-		var first admin.Status
+		var first api.Status
 		for i, n := range s.Nodes {
 			st, err := s.status(n)
 			if err != nil {
@@ -176,7 +176,7 @@ func (s *faultSite) settled() {
 		}
 		for _, n := range s.Nodes {
 			v := s.View(n)
-			if m, err := control.FindMember(v, n.Name); err != nil || m.Blobs != m.Seq || m.Missing != 0 || len(v.Problems) > 0 {
+			if m, err := client.FindMember(v, n.Name); err != nil || m.Blobs != m.Seq || m.Missing != 0 || len(v.Problems) > 0 {
 				last = fmt.Sprintf("%s: %+v, %v, %q", n.Name, m, err, v.Problems)
 				return false
 			}
@@ -301,7 +301,7 @@ func (s *faultSite) kept() {
 func (s *faultSite) sound() {
 	s.T.Helper()
 	for _, n := range s.Nodes { // a node outside the majority of a commit copies its tiles afterwards, and fsck wants them
-		seq, c := s.View(n).Seq, &control.Client{Peer: n.Peer, TokenFile: s.Token}
+		seq, c := s.View(n).Seq, &client.Client{Peer: n.Peer, TokenFile: s.Token}
 		var st cluster.Status
 		var err error
 		s.Await("tiles on "+n.Name, func() bool {

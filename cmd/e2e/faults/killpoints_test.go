@@ -15,7 +15,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/disk/fault"
+	"modmirror/mirror/base/disk/fault"
 )
 
 // killCase is a failpoint, and the role of the node that dies at it.

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/cmd/modmirror/control"
+	"modmirror/cmd/internal/client"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
@@ -180,7 +180,7 @@ func (s *Cluster) View(n *Node) cluster.View {
 	}
 	ctx, cancel := context.WithTimeout(s.T.Context(), time.Minute)
 	defer cancel()
-	v, err := (&control.Client{Peer: n.Peer, TokenFile: s.Token}).View(ctx)
+	v, err := (&client.Client{Peer: n.Peer, TokenFile: s.Token}).View(ctx)
 	if err != nil {
 		s.T.Fatalf("the view of %s: %v", n.Name, err)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"modmirror/cmd/modmirror/runfile"
+	"modmirror/cmd/internal/config/runfile"
 )
 
 // These variables name the only directories in which the nodes and commands of a test look for each other.

@@ -14,7 +14,7 @@ import (
 var root = func() string {
 	dir, _ := os.Getwd()
 	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, err := os.Stat(filepath.Join(dir, "cmd", "modmirror")); err == nil { // cmd/signintest has a go.mod too
+		if _, err := os.Stat(filepath.Join(dir, "cmd", "modmirror")); err == nil { // cmd/e2e/browser/signin has a go.mod too
 			break
 		}
 	}

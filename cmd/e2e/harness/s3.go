@@ -14,7 +14,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	"golang.org/x/sys/unix"
 
-	"modmirror/mirror/bucket/buckettest"
+	"modmirror/mirror/store/bucket/buckettest"
 )
 
 // The keys and the only bucket of an [S3Server].

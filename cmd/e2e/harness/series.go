@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
-	"modmirror/cmd/modmirror/config"
-	"modmirror/cmd/modmirror/front"
-	"modmirror/mirror/fairshare"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/listener"
+	"modmirror/mirror/base/fairshare"
 )
 
 // InProcess is a node that runs in the process of a test.
@@ -52,7 +52,7 @@ cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
 	})
 	fairshare.NewConns(nil, 1, 1, n.Metrics())
 	NewAuthority(t, dir)
-	_, err = front.OpenCertificate(front.CertificateConfig{Cert: filepath.Join(dir, "ca.pem"), Key: filepath.Join(dir, "ca.key"),
+	_, err = listener.OpenCertificate(listener.CertificateConfig{Cert: filepath.Join(dir, "ca.pem"), Key: filepath.Join(dir, "ca.key"),
 		Log: slog.New(slog.DiscardHandler), Metrics: n.Metrics(), Alarm: t.Logf})
 	if err != nil {
 		t.Fatal(err)

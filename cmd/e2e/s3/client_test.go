@@ -14,9 +14,9 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket"
-	"modmirror/mirror/bucket/buckettest"
-	"modmirror/mirror/bucket/s3"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/store/bucket/s3"
 )
 
 // Package s3 runs the same test on buckettest.Memory.

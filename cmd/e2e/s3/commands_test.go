@@ -11,7 +11,7 @@ import (
 	"filippo.io/age"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket/s3"
+	"modmirror/mirror/store/bucket/s3"
 )
 
 func TestEncryptedBackup(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"modmirror/mirror/bucket"
+	"modmirror/mirror/store/bucket"
 )
 
 // heldBody ends with an error when released is closed.

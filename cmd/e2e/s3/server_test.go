@@ -9,7 +9,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/mirror/bucket/s3"
+	"modmirror/mirror/store/bucket/s3"
 )
 
 const accessKey, secretKey, bucketName = harness.S3AccessKey, harness.S3SecretKey, harness.S3Bucket

@@ -18,11 +18,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/backup/continuous"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/bucket"
-	"modmirror/mirror/bucket/s3"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/s3"
+	"modmirror/replicate/backup/continuous"
 )
 
 const address = "s3://" + bucketName + "/prod"

@@ -22,8 +22,8 @@ import (
 	"testing"
 	"time"
 
-	"modmirror/cmd/modmirror/setup"
-	"modmirror/mirror/git/gittest"
+	"modmirror/cmd/internal/cli/setup"
+	"modmirror/mirror/upstream/git/gittest"
 )
 
 const malwareReport = `{"id": "MAL-2026-1", "summary": "Steals credentials", "affected": [{

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/modmirror/admin"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/replicatetest/wannet"
@@ -227,7 +227,7 @@ func (s *wanSite) begin() {
 }
 
 // nodeStatus returns the current status of a node.
-func (s *wanSite) nodeStatus(n *harness.Node) (st admin.Status, err error) {
+func (s *wanSite) nodeStatus(n *harness.Node) (st api.Status, err error) {
 	ctx, cancel := context.WithTimeout(s.T.Context(), 5*time.Second)
 	defer cancel()
 	b, err := s.body(ctx, n, "/status")
@@ -277,7 +277,7 @@ func (s *wanSite) same(limit time.Duration) time.Duration {
 
 // difference describes how the nodes differ, or returns "".
 func (s *wanSite) difference() string {
-	var first admin.Status
+	var first api.Status
 	for i, n := range s.Nodes {
 		st, err := s.nodeStatus(n)
 		if err != nil {

@@ -1,0 +1,218 @@
+package charttest
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
+	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
+	core "k8s.io/api/core/v1"
+	networking "k8s.io/api/networking/v1"
+	policy "k8s.io/api/policy/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	gateway "sigs.k8s.io/gateway-api/apis/v1"
+)
+
+const allFeatures = `
+replicas: 3
+imagePullSecrets: [{name: registry}]
+storage: {className: fast}
+env: [{name: HTTPS_PROXY, value: "http://proxy.example.com:3128"}]
+secrets: {clusterToken: own, tls: certificate, files: "123"}
+spread: {requireZones: true}
+nodeSelector: {pool: "true"}
+tolerations: [{key: build, operator: Exists}]
+priorityClassName: high
+podAnnotations: {note: "a: b # {{ c }}"}
+service: {port: 443, annotations: {a: b}}
+route: {parentRefs: [{name: public}], hostnames: ["*.example.com"]}
+networkPolicy: {clients: [{namespaceSelector: {}}]}
+monitoring: {enabled: true, dashboard: true, job: staging, labels: {release: p}, runbookURL: "https://example.com/m/", tlsConfig: {serverName: example.com}}
+backup: {claim: backups, args: [--verify]}
+`
+
+// The default needs no custom resources, no second worker and no existing Secret, and does not block draining a worker.
+func TestDefaults(t *testing.T) {
+	files, err := renderFiles("go", "", nil)
+	check(t, err)
+	got := slices.Sorted(maps.Keys(decode(t, files)))
+	want := []string{"NetworkPolicy/go-modmirror", "Secret/go-modmirror-config", "Secret/go-modmirror-token", "Service/go-modmirror", "Service/go-modmirror-peers", "StatefulSet/go-modmirror"}
+	if !slices.Equal(got, want) {
+		t.Errorf("objects = %q, want %q", got, want)
+	}
+}
+
+func TestRollingUpdate(t *testing.T) {
+	plain, err := os.ReadFile("../../../deploy/kubernetes/modmirror.yaml")
+	check(t, err)
+	for name, o := range map[string]objects{"chart": render(t, allFeatures, nil), "manifest": decode(t, map[string]string{"plain.yaml": string(plain)})} {
+		set := get[apps.StatefulSet](t, o, "modmirror").Spec
+		pod := set.Template.Spec
+		if set.MinReadySeconds <= 30 || *pod.TerminationGracePeriodSeconds <= 10+300+5 {
+			t.Errorf("%s: an update does not wait for DNS caches or downloads", name)
+		}
+		if !get[core.Service](t, o, set.ServiceName).Spec.PublishNotReadyAddresses || set.PodManagementPolicy != apps.ParallelPodManagement {
+			t.Errorf("%s: new nodes cannot find each other", name)
+		}
+		if set.PersistentVolumeClaimRetentionPolicy != nil {
+			t.Errorf("%s: scaling can delete data", name)
+		}
+	}
+}
+
+func TestBucket(t *testing.T) {
+	o := render(t, `
+bucket: {url: "s3://acme/prod", region: eu-central-1, credentialsSecret: keys, cacheSize: 50GB, ownSumDB: true, restore: true}
+serviceAccount: {annotations: {eks.amazonaws.com/role-arn: role}}`, nil)
+	config := string(get[core.Secret](t, o, "modmirror-config").Data["modmirror.yaml"])
+	for _, want := range []string{"bucket: s3://acme/prod", "bucket-region: eu-central-1", "cache-size: 50GB",
+		"own-sumdb-bucket: true", "bucket-secret-key-file: /bucket/AWS_SECRET_ACCESS_KEY"} {
+		if !strings.Contains(config, want) {
+			t.Errorf("the configuration lacks %q:\n%s", want, config)
+		}
+	}
+	pod := get[apps.StatefulSet](t, o, "modmirror").Spec.Template.Spec
+	if get[core.ServiceAccount](t, o, pod.ServiceAccountName).Annotations["eks.amazonaws.com/role-arn"] != "role" {
+		t.Error("the service account has no role")
+	}
+	if args := pod.InitContainers[0].Args; !slices.Contains(args, "s3://acme/prod") {
+		t.Errorf("the restore has the arguments %q", args)
+	}
+	for _, c := range slices.Concat(pod.InitContainers, pod.Containers) {
+		if !slices.ContainsFunc(c.VolumeMounts, func(m core.VolumeMount) bool { return m.MountPath == "/bucket" }) {
+			t.Errorf("container %s has no keys", c.Name)
+		}
+		for _, m := range c.VolumeMounts {
+			if m.Name != "data" && !slices.ContainsFunc(pod.Volumes, func(v core.Volume) bool { return v.Name == m.Name }) {
+				t.Errorf("container %s mounts the unknown volume %s", c.Name, m.Name)
+			}
+		}
+	}
+
+	o = render(t, "bucket: {url: 's3://acme/prod'}\nserviceAccount: {name: own}", nil)
+	if get[apps.StatefulSet](t, o, "modmirror").Spec.Template.Spec.ServiceAccountName != "own" || o["ServiceAccount/own"] != nil {
+		t.Error("the chart does not use an existing service account")
+	}
+	render(t, "bucket: null\nserviceAccount: null", nil) // as with --reuse-values from an older chart
+}
+
+func TestNetwork(t *testing.T) {
+	o := render(t, allFeatures, render(t, "replicas: 5", nil))
+	set := get[apps.StatefulSet](t, o, "modmirror").Spec
+	node := set.Template.Labels
+	backup := get[batch.CronJob](t, o, "modmirror-backup").Spec.JobTemplate.Spec.Template.Labels
+	shrink := get[batch.Job](t, o, "modmirror-shrink").Spec.Template.Labels
+	rules := get[networking.NetworkPolicy](t, o, "modmirror").Spec
+	selects := func(selector, pod labels.Set) bool { return selector.AsSelector().Matches(pod) }
+	for name, s := range map[string]labels.Set{
+		"StatefulSet":   set.Selector.MatchLabels,
+		"zone spread":   set.Template.Spec.TopologySpreadConstraints[0].LabelSelector.MatchLabels,
+		"Service":       get[core.Service](t, o, "modmirror").Spec.Selector,
+		"peer Service":  get[core.Service](t, o, "modmirror-peers").Spec.Selector,
+		"budget":        get[policy.PodDisruptionBudget](t, o, "modmirror").Spec.Selector.MatchLabels,
+		"PodMonitor":    get[monitoring.PodMonitor](t, o, "modmirror").Spec.Selector.MatchLabels,
+		"NetworkPolicy": rules.PodSelector.MatchLabels,
+	} {
+		if !selects(s, node) || selects(s, backup) || selects(s, shrink) {
+			t.Errorf("%s selects %v, want the nodes and no jobs", name, s)
+		}
+	}
+	internal := rules.Ingress[1]
+	if s := internal.From[0].PodSelector.MatchLabels; internal.Ports[0].Port.IntVal != 3001 || !selects(s, node) || !selects(s, backup) || !selects(s, shrink) || selects(s, nil) {
+		t.Errorf("rule %v, want port 3001 for nodes and jobs only", internal)
+	}
+	if r := get[gateway.HTTPRoute](t, o, "modmirror").Spec.Rules[0]; *r.Timeouts.Request != "15m" || *r.BackendRefs[0].Port != 443 {
+		t.Errorf("route to port %d with timeout %s", *r.BackendRefs[0].Port, *r.Timeouts.Request)
+	}
+	c := set.Template.Spec.Containers[0]
+	for _, p := range []*core.Probe{c.StartupProbe, c.LivenessProbe, c.ReadinessProbe} {
+		if p.HTTPGet.Scheme != core.URISchemeHTTPS || p.HTTPGet.Port.StrVal != c.Ports[0].Name {
+			t.Errorf("probe %v, want HTTPS on the client port", p.HTTPGet)
+		}
+	}
+}
+
+// The Gateway of GKE rejects a route that has the field.
+func TestRouteWithoutTimeout(t *testing.T) {
+	for _, none := range []string{`""`, "null"} {
+		o := render(t, "route: {parentRefs: [{name: public}], timeout: "+none+"}", nil)
+		if r := get[gateway.HTTPRoute](t, o, "modmirror").Spec.Rules[0]; r.Timeouts != nil || len(r.BackendRefs) != 1 {
+			t.Errorf("timeout: %s gives the rule %+v", none, r)
+		}
+	}
+}
+
+func TestMonitoring(t *testing.T) {
+	o := render(t, allFeatures, nil)
+	if r := get[monitoring.PodMonitor](t, o, "modmirror").Spec.PodMetricsEndpoints[0].RelabelConfigs[0]; r.TargetLabel != "job" || *r.Replacement != "staging" {
+		t.Errorf("relabeling %+v does not set the job", r)
+	}
+	alerts := 0
+	for _, g := range get[monitoring.PrometheusRule](t, o, "modmirror").Spec.Groups {
+		for _, r := range g.Rules {
+			alerts++
+			if e := r.Expr.StrVal; strings.Count(e, "job=") != strings.Count(e, `job="staging"`) || !strings.HasPrefix(r.Annotations["runbook_url"], "https://example.com/m/docs/") {
+				t.Errorf("wrong job or runbook: %+v", r)
+			}
+		}
+	}
+	source, err := os.ReadFile("../../../deploy/prometheus/modmirror.rules.yml")
+	check(t, err)
+	if want := strings.Count(string(source), "- alert:"); alerts != want {
+		t.Errorf("%d alerts, want %d", alerts, want)
+	}
+	if !json.Valid([]byte(get[core.ConfigMap](t, o, "modmirror-dashboard").Data["modmirror.json"])) {
+		t.Error("the dashboard is not JSON")
+	}
+}
+
+func TestUpgrade(t *testing.T) {
+	first := render(t, "replicas: 3", nil)
+	if !reflect.DeepEqual(first, render(t, "replicas: 3", first)) {
+		t.Error("an upgrade without changes replaces the token, or changes another object")
+	}
+	if reflect.DeepEqual(first, render(t, "replicas: 3", nil)) {
+		t.Error("two installs have the same token")
+	}
+	const set = "StatefulSet/modmirror"
+	if reflect.DeepEqual(first[set], render(t, "replicas: 3\nconfig: {offline: true}", first)[set]) {
+		t.Error("a new configuration does not restart the pods")
+	}
+	files, err := renderFiles("modmirror", "replicas: 1", first)
+	check(t, err)
+	if notes := files["modmirror/templates/NOTES.txt"]; !strings.Contains(notes, "delete pvc data-modmirror-1 data-modmirror-2\n") {
+		t.Errorf("notes after scaling down:\n%s", notes)
+	}
+	// The claims of pods that were stopped with kubectl are not leftovers.
+	*get[apps.StatefulSet](t, first, "modmirror").Spec.Replicas = 0
+	first["PersistentVolumeClaim/data-modmirror-2"] = &core.PersistentVolumeClaim{}
+	render(t, "replicas: 3", first)
+}
+
+func TestRefusedValues(t *testing.T) {
+	installed := render(t, "", nil)
+	installed["PersistentVolumeClaim/data-modmirror-4"] = &core.PersistentVolumeClaim{}
+	for values, want := range map[string]string{
+		"replicas: 2":                         "1, 3, 5",
+		"replicas: 5":                         "delete pvc data-modmirror-4",
+		"replicaCount: 3":                     "replicaCount",
+		"storage: {size: 100GB}":              "/storage/size",
+		"config: {listen: ':80'}":             "set by the chart",
+		"route: {hostnames: [a.example.com]}": "needs route.parentRefs",
+		"bucket: {cacheSize: 50GB}":           "needs bucket.url",
+		"bucket: {url: 's3://a'}\nconfig: {bucket: 's3://b'}": "remove one of them",
+		"backup: {restore: true}":                             "needs backup.claim",
+		"replicas: 3\nbackup: {restore: true, claim: b}":      "needs replicas=1",
+		"secrets: {tls: a}\nmonitoring: {enabled: true}":      "serverName",
+	} {
+		if _, err := renderFiles("modmirror", values, installed); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: error = %v, want %q", values, err, want)
+		}
+	}
+}

@@ -1,0 +1,10 @@
+package repotest
+
+import (
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/cli"
+)
+
+func TestMain(m *testing.M) { harness.Main(m, func() { cli.Main("devel", "") }) }

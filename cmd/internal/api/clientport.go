@@ -1,0 +1,100 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+)
+
+// ClientPort serves operator routes on the client port. It requires a connection that cannot be
+// eavesdropped on, and an admin token unless the route is about the caller.
+type ClientPort struct {
+	Access    *auth.Access
+	Proxies   fairshare.Proxies // trusted load balancers
+	SendError func(w http.ResponseWriter, r *http.Request, err error)
+
+	handlers map[string]map[string]Handler // by path and method
+	own      map[string]bool               // the paths for any valid token
+}
+
+// Handle adds a route. It must be called before the first request.
+func (p *ClientPort) Handle(method, path string, h Handler) {
+	if p.handlers == nil {
+		p.handlers = map[string]map[string]Handler{}
+	}
+	if p.handlers[path] == nil {
+		p.handlers[path] = map[string]Handler{}
+	}
+	p.handlers[path][method] = h
+}
+
+// HandleOwn is Handle for a path that any valid token may use.
+func (p *ClientPort) HandleOwn(method, path string, h Handler) {
+	if p.own == nil {
+		p.own = map[string]bool{}
+	}
+	p.own[path] = true
+	p.Handle(method, path, h)
+}
+
+func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second)) // not every writer has deadlines
+	answer, err := p.answer(r)
+	if err != nil {
+		p.SendError(w, r, err)
+		return
+	}
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	_ = enc.Encode(answer) // the client notices truncated JSON
+}
+
+func (p *ClientPort) answer(r *http.Request) (any, error) {
+	if err := crossOrigin.Check(r); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+	}
+	if !p.IsConfidential(r) {
+		return nil, fmt.Errorf("this route works over https only: %w", artifact.ErrPolicy)
+	}
+	reader, err := p.Access.Reader(r)
+	if err != nil {
+		return nil, err
+	}
+	if !reader.Admin && !p.own[r.URL.Path] {
+		hint := ""
+		if reader.Person != "" {
+			hint = "; an admin gets a token with that role from modmirror login --admin"
+		}
+		return nil, fmt.Errorf("%s is not an admin of this mirror, and this request needs the admin role%s: %w",
+			reader.Name, hint, artifact.ErrPolicy)
+	}
+	methods := p.handlers[r.URL.Path]
+	if h := methods[r.Method]; h != nil {
+		return h(Request{r, reader})
+	}
+	allowed := strings.Join(slices.Sorted(maps.Keys(methods)), " or ")
+	return nil, fmt.Errorf("%.20s %s: use %s: %w", r.Method, r.URL.Path, allowed, artifact.ErrBadRequest)
+}
+
+// crossOrigin refuses cross-site requests, to which a browser would add its user's login.
+var crossOrigin = http.NewCrossOriginProtection()
+
+// IsConfidential reports whether the client uses TLS, to this node or a trusted proxy, or is on
+// this machine. A TCP load balancer adds no header, so this node's own TLS counts.
+func (p *ClientPort) IsConfidential(r *http.Request) bool {
+	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && p.Proxies.TrustsConn(r) {
+		return proto == "https"
+	}
+	return r.TLS != nil || runfile.IsLoopback(r.RemoteAddr)
+}

@@ -1,0 +1,197 @@
+// Package edges is the centre's end of the link to its edges. Package edge has the protocol.
+//
+// Promises:
+//
+//   - Any node answers any request, so edges may reach the centre through a balancer.
+//   - An edge changes nothing but its own ledger rows and its own line in the status. It also marks
+//     versions and tokens as used, as their clients would.
+//   - An edge learns nothing about private modules beyond the patterns of its token.
+//   - An open poll costs no processor time, and ends when the node begins to drain.
+package edges
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/edge"
+	"modmirror/replicate"
+	"modmirror/replicate/sites"
+)
+
+// Config configures a Server.
+type Config struct {
+	Centre  *sites.Centre
+	Mirror  *mirror.Mirror
+	Access  *auth.Access
+	Catalog replicate.Reader
+	Cluster func() string  // returns the id of the cluster
+	Ledger  *ledger.Ledger // nil: switched off
+	Log     *slog.Logger
+
+	// CatchUp waits until this node has a token that another one may just have issued.
+	CatchUp func(ctx context.Context, prefix string) error
+	// Requested notes that a client has used a stored zip.
+	Requested func(module.Version)
+	// Peers returns the answers of the other nodes to [Server.Sightings], as far as they come.
+	Peers func(ctx context.Context) [][]byte
+}
+
+// Server answers the requests of edges, and knows their state.
+type Server struct {
+	config  Config
+	marks   marks
+	roster  roster
+	batches *fairshare.Pool // bounds the memory for ledger rows, and divides it among edges
+}
+
+// New returns a Server.
+func New(c Config) *Server {
+	s := &Server{config: c, batches: fairshare.New(8)}
+	s.marks.init()
+	s.roster.init()
+	return s
+}
+
+// request is a question of an edge whose token is valid.
+type request struct {
+	*http.Request
+	edge     *auth.Reader
+	question []byte
+}
+
+// name returns the name of the edge's token.
+func (r request) name() string { return strings.TrimPrefix(r.edge.Name, "token ") }
+
+func (r request) decode(v any) error {
+	if err := json.Unmarshal(r.question, v); err != nil {
+		return artifact.BadRequest("the question of the edge: %.200s", err.Error())
+	}
+	return nil
+}
+
+func (r request) binding() string {
+	return edge.Binding(r.edge.Hash, r.URL.Path, r.Header.Get(edge.NonceHeader), r.question)
+}
+
+// Bounds of questions, in bytes.
+const (
+	maxSmall       = 4 << 10
+	maxCredentials = 256 << 10
+	maxBatch       = 4 << 20
+)
+
+const (
+	readTime = 30 * time.Second
+	sendTime = 2 * time.Minute
+	feedTime = 30 * time.Minute
+)
+
+// ServeHTTP answers the routes /v1/edge/.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set(edge.CentreHeader, "1")
+	w.Header().Set("Cache-Control", "no-store")
+	deadlines := http.NewResponseController(w)
+	_ = deadlines.SetReadDeadline(time.Now().Add(readTime)) // not every writer has deadlines
+	if err := s.serve(w, r); err != nil && r.Context().Err() == nil {
+		if mirror.StatusOf(err) == http.StatusInternalServerError {
+			s.config.Log.Warn("cannot answer an edge", "path", r.URL.Path, "err", err)
+		}
+		_ = deadlines.SetWriteDeadline(time.Now().Add(sendTime))
+		s.config.Mirror.SendError(w, r, err)
+	}
+}
+
+// serve has sent nothing if it returns an error.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
+	reader, err := s.config.Access.Reader(r)
+	switch {
+	case err != nil:
+		return err
+	case !reader.Edge:
+		return fmt.Errorf("%w: %s is not for an edge; see modmirror token add --edge", artifact.ErrLogin, reader.Name)
+	case r.Method != http.MethodPost:
+		return artifact.BadRequest("%.20s %s: use POST", r.Method, r.URL.Path)
+	}
+	q, limit, answer := request{Request: r, edge: reader}, int64(maxSmall), s.poll
+	switch r.URL.Path {
+	case edge.SumsPath:
+		answer = s.sums
+	case edge.ReadersPath:
+		limit, answer = maxCredentials, s.readers
+	case edge.LedgerPath:
+		ctx, cancel := context.WithTimeout(fairshare.For(r.Context(), reader.Name), readTime/2)
+		defer cancel()
+		leave, err := s.batches.Take(ctx)
+		if err != nil {
+			return fmt.Errorf("too many edges send their ledgers now: %w", artifact.ErrUnavailable)
+		}
+		defer leave()
+		limit, answer = maxBatch, s.receive
+	}
+	if q.question, err = io.ReadAll(http.MaxBytesReader(w, r.Body, limit)); err != nil {
+		return artifact.BadRequest("the question of the edge is cut short, or longer than %d bytes", limit)
+	}
+	deadlines := http.NewResponseController(w)
+	_ = deadlines.SetReadDeadline(time.Time{}) // or it would cancel the request's context
+	if r.URL.Path == edge.FeedPath {
+		return s.sendFeed(w, q)
+	}
+	v, err := answer(q)
+	if err != nil {
+		return err
+	}
+	return s.sendSigned(w, q, v)
+}
+
+func (s *Server) sendSigned(w http.ResponseWriter, q request, v any) error {
+	body, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	signed, err := s.config.Centre.Sign(q.Context(), edge.AnswerKind, q.binding(), body)
+	if err != nil {
+		return artifact.NotAbsent(err)
+	}
+	w.Header().Set(edge.StatementHeader, base64.StdEncoding.EncodeToString(signed))
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sendTime))
+	_, _ = w.Write(body) // the edge notices a short body
+	return nil
+}
+
+func (s *Server) sendFeed(w http.ResponseWriter, r request) error {
+	var q edge.Feed
+	if err := r.decode(&q); err != nil {
+		return err
+	}
+	if len(q.Digest) != 2*sha256.Size {
+		return artifact.BadRequest("want the SHA-256 of a feed")
+	}
+	feed, size, err := s.config.Centre.OpenFeed(q.Digest)
+	if err != nil {
+		return artifact.NotAbsent(err) // another node may have it
+	}
+	defer feed.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(feedTime))
+	_, _ = io.Copy(w, feed) // the edge notices a short body
+	return nil
+}

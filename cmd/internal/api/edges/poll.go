@@ -1,0 +1,169 @@
+package edges
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/edge"
+)
+
+const (
+	maxWait    = 25 * time.Second       // balancers often cut a request after 30 seconds
+	watchEvery = 200 * time.Millisecond // for changes of tokens and rules, and the beginning of a drain
+	markAge    = time.Second
+	markWait   = time.Second // for a change that an edge has already seen at another node
+)
+
+// marks caches the [edge.Mark] of this node, and wakes the open polls.
+type marks struct {
+	polled   chan struct{} // closed by the first poll
+	onPolled func()
+
+	mu      sync.Mutex
+	last    edge.Mark     // guarded by mu
+	read    time.Time     // guarded by mu; when last was read
+	changes uint64        // guarded by mu; of the tokens, before last was read
+	news    chan struct{} // guarded by mu; closed when the open polls must look again
+}
+
+func (m *marks) init() {
+	m.polled = make(chan struct{})
+	m.onPolled = sync.OnceFunc(func() { close(m.polled) })
+	m.news = make(chan struct{})
+}
+
+// Run wakes the open polls when tokens or rules change, or the node drains, until ctx ends. One
+// goroutine watches for all polls.
+func (s *Server) Run(ctx context.Context) {
+	m := &s.marks
+	select {
+	case <-m.polled:
+	case <-ctx.Done():
+		return
+	}
+	defer m.wakeAll()
+	for seen := (rulesState{}); artifact.Sleep(ctx, watchEvery); {
+		if now := s.rulesNow(ctx); now != seen || s.config.Mirror.Draining() {
+			seen = now
+			m.wakeAll()
+		}
+	}
+}
+
+// rulesState changes whenever any edge may have news.
+type rulesState struct {
+	tokens uint64
+	rules  [sha256.Size]byte
+}
+
+func (s *Server) rulesNow(ctx context.Context) rulesState {
+	all, _ := s.config.Centre.Rules(ctx, []string{private.All}) // the polls report an error
+	return rulesState{s.config.Catalog.TokenChanges(), all.Digest}
+}
+
+func (m *marks) wakeAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	close(m.news)
+	m.news = make(chan struct{})
+}
+
+// mark returns a mark that is not newer than the tokens of this node, and a channel that is closed
+// when there may be news. maxAge bounds the age of a cached mark.
+func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-chan struct{}, error) {
+	m := &s.marks
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if changes := s.config.Catalog.TokenChanges(); changes != m.changes || time.Since(m.read) >= maxAge {
+		audit, err := s.config.Catalog.Audits(ctx)
+		if err != nil {
+			return edge.Mark{}, nil, err
+		}
+		m.last, m.read, m.changes = edge.Mark{Cluster: s.config.Cluster()}, time.Now(), changes
+		if len(audit) > 0 {
+			m.last.Audit = audit[len(audit)-1].Number
+		}
+	}
+	return m.last, m.news, nil
+}
+
+// awaitMark is mark, but waits briefly until this node has caught up with an edge.
+func (s *Server) awaitMark(ctx context.Context, seen edge.Mark) (edge.Mark, <-chan struct{}, error) {
+	mark, woken, err := s.mark(ctx, markAge)
+	for limit := time.Now().Add(markWait); err == nil && mark.Before(seen); {
+		if time.Now().After(limit) || !artifact.Sleep(ctx, watchEvery) {
+			return mark, nil, fmt.Errorf("this node lacks a change that the edge has seen; if the centre's data was "+
+				"rolled back, restart the edge with an empty data directory: %w", artifact.ErrUnavailable)
+		}
+		mark, woken, err = s.mark(ctx, watchEvery)
+	}
+	return mark, woken, err
+}
+
+var errDraining = fmt.Errorf("this node is about to stop: %w", artifact.ErrUnavailable)
+
+// poll answers an [edge.Poll].
+func (s *Server) poll(r request) (any, error) {
+	var q edge.Poll
+	if err := r.decode(&q); err != nil {
+		return nil, err
+	}
+	if !ledger.IsInstance(q.Report.Instance) {
+		return nil, artifact.BadRequest("%.40q is not the id of an edge", q.Report.Instance)
+	}
+	s.marks.onPolled()
+	s.roster.note(r.name(), q.Report, time.Now())
+	var have [sha256.Size]byte
+	if len(q.Rules) == 2*len(have) {
+		_, _ = hex.Decode(have[:], []byte(q.Rules)) // a malformed digest gets the rules
+	}
+	if err := s.awaitNews(r, q, have); err != nil {
+		return nil, err
+	}
+
+	ctx := r.Context()
+	mark, _, err := s.awaitMark(ctx, q.Mark)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := s.config.Access.Reader(r.Request); err != nil { // the news may be the edge's revocation
+		return nil, err
+	}
+	current, err := s.config.Centre.Rules(ctx, r.edge.Read)
+	if err != nil {
+		return nil, artifact.NotAbsent(err)
+	}
+	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark}
+	if current.Digest != have {
+		s.config.Centre.NoteOtherRules()
+		news.Rules = current.Body
+		news.Signed, err = s.config.Centre.SignRules(ctx, current, r.binding())
+	}
+	return news, artifact.NotAbsent(err)
+}
+
+// awaitNews returns when the rules or the tokens have changed, or the edge's wait is over.
+func (s *Server) awaitNews(r request, q edge.Poll, have [sha256.Size]byte) error {
+	mark, woken, err := s.awaitMark(r.Context(), q.Mark)
+	if err == nil && mark == q.Mark && q.Wait > 0 && !s.config.Mirror.Draining() {
+		// The caller meets an error again.
+		if current, err := s.config.Centre.Rules(r.Context(), r.edge.Read); err == nil && current.Digest == have {
+			select {
+			case <-woken:
+			case <-r.Context().Done():
+			case <-time.After(time.Duration(min(q.Wait, int(maxWait/time.Second))) * time.Second):
+			}
+		}
+	}
+	if s.config.Mirror.Draining() && !q.Report.Stopped {
+		return errDraining
+	}
+	return err
+}

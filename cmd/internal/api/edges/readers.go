@@ -1,0 +1,108 @@
+package edges
+
+import (
+	"context"
+	"crypto/subtle"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/tokens"
+)
+
+// readers answers [edge.Credentials]. A wrong credential does not count as a guess of the edge, so
+// one client cannot lock out the others.
+func (s *Server) readers(r request) (any, error) {
+	var q edge.Credentials
+	if err := r.decode(&q); err != nil {
+		return nil, err
+	}
+	if len(q.List) > edge.MaxCredentials {
+		return nil, artifact.BadRequest("want at most %d credentials", edge.MaxCredentials)
+	}
+	ctx := r.Context()
+	mark, _, err := s.awaitMark(ctx, q.Mark) // first, so that no answer is older than its mark
+	if err != nil {
+		return nil, err
+	}
+	a := edge.Readers{Mark: mark, List: make([]edge.Reader, len(q.List))}
+	for i, c := range q.List {
+		if c.JWT == "" {
+			a.List[i], err = s.tokenReader(ctx, c, len(q.List) == 1)
+		} else if len(q.List) == 1 {
+			a.List[i], err = s.jwtReader(ctx, c.JWT)
+		} else {
+			err = artifact.BadRequest("a JWT needs a question of its own")
+		}
+		if err != nil {
+			return nil, artifact.NotAbsent(err)
+		}
+	}
+	return a, nil
+}
+
+func grant(r auth.Reader) edge.Reader {
+	return edge.Reader{Name: r.Name, Person: r.Person, Read: r.Read, Expires: r.Expires}
+}
+
+func (s *Server) jwtReader(ctx context.Context, jwt string) (edge.Reader, error) {
+	if catalog.IsToken(jwt) {
+		return edge.Reader{}, nil
+	}
+	switch reader, err := s.config.Access.Relayed(ctx, jwt); {
+	case err == nil:
+		return grant(reader), nil
+	case errors.Is(err, artifact.ErrUnavailable), ctx.Err() != nil:
+		return edge.Reader{}, err
+	default:
+		return edge.Reader{Invalid: artifact.PublicText(err, 200)}, nil
+	}
+}
+
+// tokenReader returns the reader of a token. mayBeNew is false for a token that the edge has seen before.
+func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bool) (edge.Reader, error) {
+	t, err := s.findToken(ctx, c)
+	if errors.Is(err, fs.ErrNotExist) && mayBeNew {
+		if err = s.config.CatchUp(ctx, c.Prefix); err == nil {
+			t, err = s.findToken(ctx, c)
+		}
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return edge.Reader{}, nil
+	case err != nil:
+		return edge.Reader{}, err
+	case t.Kind == catalog.Session:
+		return edge.Reader{Invalid: "this is the cookie of a browser, not a token"}, nil
+	case t.Edge:
+		return edge.Reader{Invalid: "this token is for an edge, which needs the centre itself"}, nil
+	}
+	reader := tokens.ReaderOf(t)
+	if c.Used {
+		s.config.Access.NoteUse(reader)
+	}
+	return grant(reader), nil
+}
+
+// findToken is [catalog.Reader.TokenOf] for the hash of a secret.
+func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Token, error) {
+	var want catalog.Token
+	hash, err := hex.DecodeString(c.Hash)
+	if err != nil || len(hash) != len(want.Hash) {
+		return want, artifact.BadRequest("want the SHA-256 of a token")
+	}
+	copy(want.Hash[:], hash)
+	_, id, _ := strings.Cut(strings.TrimSuffix(c.Prefix, "_"), "_")
+	for _, id := range []string{id, catalog.HashID(want.Hash)} {
+		t, err := s.config.Catalog.TokenByID(ctx, id)
+		if err == nil && subtle.ConstantTimeCompare(hash, t.Hash[:]) == 1 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return t, err
+		}
+	}
+	return catalog.Token{}, fs.ErrNotExist
+}

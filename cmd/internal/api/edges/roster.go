@@ -1,0 +1,132 @@
+package edges
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/edge"
+)
+
+const (
+	silentAfter  = time.Minute // an edge polls at least every 30 seconds
+	forgetAfter  = time.Hour   // for an instance whose token has a newer one
+	maxInstances = 1000        // of one token
+
+	gatherEvery = time.Second
+	gatherTime  = time.Second
+)
+
+// sighting is the last poll of one instance of an edge.
+type sighting struct {
+	edge.Report
+	Name string        `json:"name"`
+	Age  time.Duration `json:"age"` // between nodes, whose clocks may differ
+	at   time.Time
+}
+
+// roster has the newest sightings that this node has made or heard of. It is only in memory,
+// because a running edge is back within seconds.
+type roster struct {
+	started   time.Time
+	gathering chan struct{} // a lock with a timeout; guards gathered
+	gathered  time.Time
+
+	mu     sync.Mutex
+	byName map[string]map[string]sighting // guarded by mu; by the token's name and the instance
+}
+
+func (r *roster) init() {
+	r.started, r.gathering, r.byName = time.Now(), make(chan struct{}, 1), map[string]map[string]sighting{}
+}
+
+// note records a report, unless a newer one is known.
+func (r *roster) note(name string, report edge.Report, at time.Time) {
+	report.Version = artifact.PlainText(artifact.Truncate(report.Version, 40))
+	for _, n := range []*int64{&report.Hits, &report.Misses} {
+		*n = min(max(*n, 0), 1<<50)
+	}
+	for _, n := range []*int64{&report.Behind, &report.Backlog} {
+		*n = min(max(*n, 0), 1<<30)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	instances := r.byName[name]
+	if instances == nil {
+		instances = map[string]sighting{}
+		r.byName[name] = instances
+	}
+	if last, known := instances[report.Instance]; known && at.Before(last.at) {
+		return
+	}
+	instances[report.Instance] = sighting{Report: report, Name: name, at: at}
+	if len(instances) > maxInstances {
+		oldest := instances[report.Instance]
+		for _, s := range instances {
+			if s.at.Before(oldest.at) {
+				oldest = s
+			}
+		}
+		delete(instances, oldest.Instance)
+	}
+}
+
+// of returns the sightings of a token. It forgets the old ones, except for the newest.
+func (r *roster) of(name string) (all []sighting) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var newest time.Time
+	for _, s := range r.byName[name] {
+		if s.at.After(newest) {
+			newest = s.at
+		}
+	}
+	for id, s := range r.byName[name] {
+		if s.Age = time.Since(s.at); s.Age > forgetAfter && s.at.Before(newest) {
+			delete(r.byName[name], id)
+		} else {
+			all = append(all, s)
+		}
+	}
+	return all
+}
+
+// Sightings answers another node's question about the edges.
+func (s *Server) Sightings(ctx context.Context) (any, error) {
+	tokens, err := s.edgeTokens(ctx)
+	all := []sighting{}
+	for _, t := range tokens {
+		all = append(all, s.roster.of(t.Name)...)
+	}
+	return all, err
+}
+
+// gather adds the sightings of the other nodes, at most once in gatherEvery.
+func (s *Server) gather(ctx context.Context) {
+	r := &s.roster
+	select {
+	case r.gathering <- struct{}{}:
+		defer func() { <-r.gathering }()
+	case <-ctx.Done():
+		return
+	}
+	if time.Since(r.gathered) < gatherEvery {
+		return
+	}
+	asked := time.Now() // ages count from here, so a sighting never looks newer than it is
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTime)
+	defer cancel()
+	for _, answer := range s.config.Peers(ctx) {
+		var all []sighting
+		_ = json.Unmarshal(answer, &all) // the edges of that node then look silent
+		for _, seen := range all {
+			if ledger.IsInstance(seen.Instance) {
+				r.note(seen.Name, seen.Report, asked.Add(-seen.Age))
+			}
+		}
+	}
+	r.gathered = time.Now()
+}

@@ -1,0 +1,67 @@
+package edges
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/catalog"
+)
+
+func TestStateOfAnEdge(t *testing.T) {
+	t.Parallel()
+	type poll struct {
+		edge.Report
+		ago time.Duration
+	}
+	for want, polls := range map[string][]poll{
+		"unused": nil,
+		"current, 2 running, lag none, hit rate 90%":                   {{Report: edge.Report{Hits: 9}}, {edge.Report{Misses: 1}, 30 * time.Second}},
+		"current, 1 running, 1 silent, lag none, hit rate none":        {{}, {ago: 5 * time.Minute}, {ago: 2 * time.Hour}},
+		"behind, 2 running, lag 40s, hit rate none":                    {{}, {Report: edge.Report{Behind: 40}}},
+		"behind, 1 running, lag none, ledger 1m0s late, hit rate none": {{Report: edge.Report{Backlog: 60}}},
+		"silent, lag 48h0m0s, hit rate none":                           {{ago: 48 * time.Hour}, {edge.Report{Stopped: true}, 49 * time.Hour}},
+		"stopped, hit rate none":                                       {{edge.Report{Stopped: true}, 48 * time.Hour}},
+		"current, 1 running, lag none, hit rate 100%":                  {{Report: edge.Report{Hits: 1<<63 - 1, Misses: -5, Behind: -1}}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var r roster
+			r.init()
+			for i, p := range polls {
+				p.Instance = fmt.Sprint(i)
+				r.note("paris", p.Report, time.Now().Add(-p.ago))
+				r.note("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
+			}
+			if got := summarize(catalog.Token{Name: "paris"}, r.of("paris"), time.Hour).String(); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != Silent || e.Lag != 3600 {
+		t.Errorf("an edge that has not polled since the start of this node: %+v", e)
+	}
+}
+
+func TestWarningsOfTheLedger(t *testing.T) {
+	t.Parallel()
+	got := warningsOf([]Edge{{Name: "a", State: Current}, {Name: "b", State: Silent, Backlog: 90}, {Name: "c", State: Stopped},
+		{Name: "d", State: Behind, Backlog: 60}, {Name: "e", State: Unused}})
+	if len(got) != 2 || got[0][:6] != "edge b" || got[1][:6] != "edge d" {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestInstancesAreBounded(t *testing.T) {
+	t.Parallel()
+	var r roster
+	r.init()
+	r.note("paris", edge.Report{}, time.Now().Add(-time.Minute))
+	for i := range maxInstances + 10 {
+		r.note("stolen", edge.Report{Instance: fmt.Sprint(i)}, time.Now())
+	}
+	if stolen, paris := len(r.of("stolen")), len(r.of("paris")); stolen != maxInstances || paris != 1 {
+		t.Errorf("there are %d and %d instances", stolen, paris)
+	}
+}

@@ -1,0 +1,101 @@
+package edges
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/edge"
+)
+
+// sums answers with the record of a version. The edge needs the right to its go.mod.
+func (s *Server) sums(r request) (any, error) {
+	var mv module.Version
+	if err := r.decode(&mv); err != nil {
+		return nil, err
+	}
+	if !artifact.IsCanonical(mv) {
+		return nil, artifact.BadRequest("%.200q is not a module version", mv)
+	}
+	ctx := r.Context()
+	mod, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Mod)
+	if err != nil {
+		return nil, err
+	}
+	mod.Close()
+	man := mod.Manifest
+	if mod.Uncommitted || man.Record.IsZero() {
+		return nil, fmt.Errorf("%s is not committed: %w", mv, artifact.ErrNoQuorum)
+	}
+	if man.Info.IsZero() { // the edge learns from the info which repository was read
+		if info, err := s.config.Mirror.Open(ctx, r.Request, mv, artifact.Info); err == nil {
+			info.Close()
+			man.Info = info.Manifest.Info
+		}
+	}
+	a := edge.Sums{Module: mv, Zip: man.ZipSum, Mod: man.ModSum}
+	if !man.Info.IsZero() {
+		a.Info, err = s.config.Catalog.Inline(ctx, man.Info.Digest)
+	}
+	return a, artifact.NotAbsent(err)
+}
+
+const (
+	maxSkew = time.Minute
+	// maxUseAge is the age up to which a row counts as a use of its zip. An edge sends all its
+	// rows again after a restart.
+	maxUseAge = 7 * 24 * time.Hour
+)
+
+// receive answers an [edge.Batch]. It drops the rows about modules that the edge may not read.
+func (s *Server) receive(r request) (any, error) {
+	var q edge.Batch
+	if err := r.decode(&q); err != nil {
+		return nil, err
+	}
+	if len(q.Rows) > edge.MaxRows {
+		return nil, artifact.BadRequest("want at most %d rows", edge.MaxRows)
+	}
+	now := time.Now()
+	skew := now.Sub(q.Now)
+	if skew.Abs() < maxSkew {
+		skew = 0
+	}
+	var rows []ledger.Row
+	for _, row := range q.Rows {
+		mv := module.Version{Path: row.Module, Version: row.Version}
+		if module.CheckPath(mv.Path) != nil || row.Refused == "" && !artifact.IsCanonical(mv) {
+			continue
+		}
+		if _, err := s.config.Mirror.Guard().MayRead(r.Request, mv.Path); errors.Is(err, artifact.ErrLogin) ||
+			errors.Is(err, artifact.ErrUnavailable) {
+			return nil, err // the edge must keep the rows
+		} else if err != nil {
+			continue
+		}
+		row.Last = earlier(row.Last.Add(skew), now) // a row from the future would never expire
+		row.First = earlier(row.First.Add(skew), row.Last)
+		rows = append(rows, row)
+		if row.Refused == "" && now.Sub(row.Last) < maxUseAge {
+			// Invented versions must not fill the bounded list of requests.
+			if man, err := s.config.Catalog.Manifest(r.Context(), mv); err == nil && !man.Zip.IsZero() {
+				s.config.Requested(mv)
+			}
+		}
+	}
+	if s.config.Ledger == nil {
+		return struct{}{}, nil
+	}
+	return struct{}{}, s.config.Ledger.Receive(r.Context(), r.name(), q.Instance, rows)
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}

@@ -1,0 +1,208 @@
+package api
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+const (
+	nodePath = "/v1/ledger"
+	feedPath = "/v1/advisories"
+
+	nodeTimeout = 8 * time.Second
+	maxMessage  = 128 << 20
+	maxSkew     = time.Minute
+)
+
+// nodeQuery asks one node about its own ledger.
+type nodeQuery struct {
+	ledger.Query
+	Now      time.Time        `json:"now"`                // the sender's clock, to correct Since for skew
+	Versions bool             `json:"versions,omitempty"` // return versions instead of rows
+	Only     []module.Version `json:"only"`               // nil: all
+}
+
+type nodeAnswer struct {
+	ledger.Answer
+	Versions []module.Version `json:"versions,omitempty"`
+}
+
+// Who returns the rows of all nodes that match q and keep. keep may be nil. It is called once for
+// each version, and never concurrently. A node that does not respond causes a warning.
+func (s *Ledger) Who(ctx context.Context, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+	if err := q.Check(); err != nil {
+		return ledger.Answer{}, badRequest(err)
+	}
+	select {
+	case s.queries <- struct{}{}:
+		defer func() { <-s.queries }()
+	case <-ctx.Done():
+		return ledger.Answer{}, ctx.Err()
+	case <-time.After(2 * nodeTimeout):
+		return ledger.Answer{}, errBusy
+	}
+	if keep != nil {
+		keep = memoize(keep)
+	}
+	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Others()...)
+	answers := make([]ledger.Answer, len(nodes))
+	var g sync.WaitGroup
+	for i, m := range nodes {
+		g.Go(func() {
+			a, err := s.rowsOf(ctx, m, q, keep)
+			if err != nil {
+				a = ledger.Answer{Warnings: []string{"no answer, so its rows are missing: " + artifact.PublicText(err, 200)}}
+			}
+			for j, w := range a.Warnings {
+				a.Warnings[j] = fmt.Sprintf("node %s: %s", cmp.Or(m.Name, cluster.ShortID(m.ID)), w)
+			}
+			answers[i] = a
+		})
+	}
+	var edges ledger.Answer
+	if s.config.EdgeWarnings != nil {
+		edges.Warnings = s.config.EdgeWarnings(ctx)
+	}
+	g.Wait()
+	return ledger.Merge(append(answers, edges)...), ctx.Err()
+}
+
+func memoize(keep func(module.Version) bool) func(module.Version) bool {
+	var mu sync.Mutex
+	verdicts := map[module.Version]bool{}
+	return func(m module.Version) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		if _, ok := verdicts[m]; !ok {
+			verdicts[m] = keep(m)
+		}
+		return verdicts[m]
+	}
+}
+
+// rowsOf returns one node's rows. If keep is set, it first asks for the versions, which are far
+// fewer than the rows.
+func (s *Ledger) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+	a, err := s.ask(ctx, m, nodeQuery{Query: q, Versions: keep != nil})
+	if err == nil && keep != nil {
+		only := slices.DeleteFunc(a.Versions, func(v module.Version) bool { return ctx.Err() != nil || !keep(v) })
+		a, err = s.ask(ctx, m, nodeQuery{Query: q, Only: append([]module.Version{}, only...)})
+	}
+	return a.Answer, err
+}
+
+// ask sends q to a node. A member without an id is this node.
+func (s *Ledger) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	if q.Now = time.Now(); m.ID == "" {
+		return s.local(ctx, q)
+	}
+	b, err := json.Marshal(q)
+	if err != nil {
+		return a, err
+	}
+	body, err := s.send(ctx, m, peer.Request{Method: http.MethodPost, Path: nodePath, Body: bytes.NewReader(b)})
+	if err != nil {
+		return a, err
+	}
+	defer body.Close()
+	err = json.NewDecoder(io.LimitReader(body, maxMessage)).Decode(&a)
+	return a, err
+}
+
+func (s *Ledger) send(ctx context.Context, m peer.Member, req peer.Request) (io.ReadCloser, error) {
+	req.Node, req.Addr, req.Bulk = m.ID, m.Address, true
+	resp, err := s.config.Link.Do(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	if _, _, err = cluster.ReadAnswer(resp); resp.StatusCode == http.StatusNotFound {
+		err = errors.New("it is starting, or runs an older release")
+	}
+	return nil, err
+}
+
+// AnswerPeer answers another node's query about the ledger of this node.
+func (s *Ledger) AnswerPeer(r Request) (any, error) {
+	var q nodeQuery
+	if err := cluster.ReadJSON(r.Request, maxMessage, &q); err != nil {
+		return nil, err
+	}
+	return s.local(r.Context(), q)
+}
+
+func (s *Ledger) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err error) {
+	rows, query, why := s.ledgerFor(q.Query)
+	if q.Query = query; rows == nil {
+		a.Warnings = []string{why}
+		return a, nil
+	}
+	skew := time.Since(q.Now)
+	if skew.Abs() > maxSkew && !q.Since.IsZero() {
+		q.Since = q.Since.Add(skew)
+	}
+	if q.Versions {
+		a.Versions, err = rows.Versions(ctx, q.Query)
+		return a, err
+	}
+	only := make(map[module.Version]bool, len(q.Only))
+	for _, m := range q.Only {
+		only[m] = true
+	}
+	a.Answer, err = rows.Rows(ctx, q.Query, func(m module.Version) bool { return q.Only == nil || only[m] })
+	if skew.Abs() > maxSkew {
+		a.Warnings = append(a.Warnings, fmt.Sprintf("its clock differs by %v, and so do the times of its rows", skew.Round(time.Minute)))
+	}
+	return a, err
+}
+
+// feedCopies implements [advisory.Config.Peers].
+func (s *Ledger) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
+	return func(yield func(io.ReadCloser) bool) {
+		for _, m := range s.config.Others() {
+			ctx, cancel := context.WithCancel(ctx)
+			silent := time.AfterFunc(nodeTimeout, cancel)
+			body, err := s.send(ctx, m, peer.Request{Path: feedPath + "?key=" + key + "&have=" + have})
+			silent.Stop()
+			done := err == nil && !yield(body)
+			cancel()
+			if done {
+				return
+			}
+		}
+	}
+}
+
+// SendFeed sends this node's copy of an advisory feed to another node.
+func (s *Ledger) SendFeed(w http.ResponseWriter, r *http.Request) {
+	body, err := s.Feeds.Copy(r.FormValue("key"), r.FormValue("have"))
+	if err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	defer body.Close()
+	if _, err := io.Copy(w, body); err != nil {
+		panic(http.ErrAbortHandler) // a part must not look like the whole feed
+	}
+}

@@ -1,0 +1,279 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/policy"
+	"modmirror/replicate/catalog"
+)
+
+// blockAdvisory stands for the upstream's malware blocks in the answers of affected.
+var blockAdvisory = &advisory.Advisory{ID: policy.BlockRule, Summary: "the upstream has blocked this version as malware", Malicious: true}
+
+// blockedVersions returns the blocked versions, as [names.Key] spells them.
+func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
+	if s.config.Blocks == nil {
+		return nil, nil
+	}
+	all, err := s.config.Blocks(ctx)
+	blocked := map[module.Version]bool{}
+	for _, b := range all {
+		blocked[names.Key(b.Module)] = true
+	}
+	return blocked, err
+}
+
+// advisoriesOf returns the advisories about a version, including blockAdvisory if it is blocked.
+func (s *Ledger) advisoriesOf(m module.Version, blocked map[module.Version]bool) []*advisory.Advisory {
+	all := s.Feeds.MatchAll(m.Path, m.Version)
+	if blocked[names.Key(m)] {
+		return append([]*advisory.Advisory{blockAdvisory}, all...)
+	}
+	return all
+}
+
+// The paths of queries, on both ports.
+const (
+	WhoPath      = "/v1/who"
+	AffectedPath = "/v1/affected"
+)
+
+// Affected is the answer at AffectedPath.
+type Affected struct {
+	ledger.Answer
+	Versions   map[string][]string           `json:"versions"`           // ids of advisories, by module@version
+	Advisories map[string]*advisory.Advisory `json:"advisories"`         // by id
+	Selected   string                        `json:"selected,omitempty"` // the id that the query named; older releases leave it out
+}
+
+var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
+
+// ServeVulnDB answers /vulndb on the client port.
+func (s *Ledger) ServeVulnDB(w http.ResponseWriter, r *http.Request) error {
+	s.Feeds.ServeVulnDB(w, r, strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/"))
+	return nil
+}
+
+// Serve is [Ledger.Query] for the client port. After an error, it has sent nothing.
+func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
+	reader, err := s.config.Reader(r)
+	if err != nil {
+		return err
+	}
+	if !reader.Admin { // a client that does not read its answer keeps up to 30 MB in memory
+		waiting, cancel := context.WithTimeout(r.Context(), 2*nodeTimeout)
+		defer cancel()
+		leave, err := s.answers.Take(waiting)
+		if err != nil {
+			return errBusy
+		}
+		defer leave()
+	}
+	a, err := s.Query(Request{r, reader})
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(a) // the client notices truncated JSON
+	return nil
+}
+
+// Page answers the query of the page /who. Without a pattern it only checks the token.
+func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
+	reader, err := s.config.Reader(r)
+	if err != nil {
+		return ledger.Answer{}, err
+	}
+	q, err := queryOf(r)
+	if err != nil || q.Match == "" {
+		return ledger.Answer{}, err
+	}
+	return s.whoFor(r.Context(), reader, q, nil)
+}
+
+func queryOf(r *http.Request) (ledger.Query, error) {
+	client, err := ledger.ParseClient(r.FormValue("client"))
+	q := ledger.Query{Match: strings.TrimSpace(r.FormValue("q")), Client: client, Kind: ledger.Kind(r.FormValue("kind"))}
+	if err != nil {
+		return q, badRequest(err)
+	}
+	var since config.Period
+	if err := since.Set(cmp.Or(r.FormValue("since"), "0")); err != nil {
+		return q, fmt.Errorf("since: %v: %w", err, artifact.ErrBadRequest)
+	}
+	if since > 0 {
+		q.Since = time.Now().Add(-time.Duration(since))
+	}
+	return q, nil
+}
+
+// Query answers WhoPath and AffectedPath, within the rights of the caller.
+func (s *Ledger) Query(r Request) (any, error) {
+	q, err := queryOf(r.Request)
+	if err != nil {
+		return nil, err
+	}
+	if r.URL.Path == WhoPath && q.Kind == ledger.Wanted {
+		return s.stillWanted(r.Context(), r.Caller, q)
+	}
+	if r.URL.Path == WhoPath {
+		return s.whoFor(r.Context(), r.Caller, q, nil)
+	}
+	malicious, err := strconv.ParseBool(cmp.Or(r.FormValue("malicious"), "0"))
+	if err != nil {
+		return nil, fmt.Errorf("malicious: want 1 or 0: %w", artifact.ErrBadRequest)
+	}
+	return s.affected(r.Context(), r.Caller, q, malicious)
+}
+
+func (s *Ledger) shows(ctx context.Context, reader *auth.Reader, m module.Version) bool {
+	if reader.Admin || slices.Contains(reader.Read, "*") || !s.config.Private(m.Path) {
+		return true
+	}
+	return reader.MayRead(m.Path) && (s.config.Shows == nil || s.config.Shows(ctx, m, reader.MayRead))
+}
+
+// whoFor is Who within the rights of a reader. An admin sees everything, because it could grant
+// itself any right. keep gets a version and all its names, and may be nil.
+func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query, keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
+	selector, err := q.Selector()
+	if err != nil {
+		return ledger.Answer{}, badRequest(err)
+	}
+	found := search{config: &s.config, selector: selector, reader: reader,
+		paths: map[string]bool{}, origins: map[string]map[string]Origin{}}
+	q.Match = ""
+	a, err := s.Who(ctx, q, func(m module.Version) bool {
+		return s.shows(ctx, reader, m) && found.selects(ctx, m) && (keep == nil || keep(m, found.namesOf(ctx, m)))
+	})
+	a.Warnings = append(a.Warnings, found.warnings()...)
+	if kept := time.Duration(s.config.Keep); kept > 0 && !q.Since.IsZero() && time.Since(q.Since) > kept+time.Minute {
+		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
+	}
+	if reader.Admin {
+		return a, err
+	}
+	rows := a.Rows[:0]
+	for _, r := range a.Rows {
+		// The subject of a JWT often has the name of a private repository.
+		if _, err := netip.ParseAddr(r.Client); err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client) {
+			if r.Client = "(OIDC)"; q.Client != "" {
+				continue
+			}
+		}
+		rows = append(rows, r)
+	}
+	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: a.Warnings}), err
+}
+
+func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Query, malicious bool) (a Affected, err error) {
+	feeds := s.Feeds.Status()
+	blocked, err := s.blockedVersions(ctx)
+	if err != nil {
+		return a, err
+	}
+	if ledger.IsAdvisoryID(q.Match) {
+		a.Selected, q.Match = q.Match, ""
+	}
+	if blockAdvisory.Has(a.Selected) {
+		feeds = nil // errors of the feeds do not matter to this query
+	}
+	found := map[module.Version][]*advisory.Advisory{}
+	used := map[string][]string{} // to find versions that the advisory may miss
+	q.Kind = ledger.Fetched
+	a.Answer, err = s.whoFor(ctx, reader, q, func(m module.Version, spellings []module.Version) bool {
+		if a.Selected != "" && reader.Admin { // admins only, because a warning names the module
+			path := names.Canonical(m.Path)
+			used[path] = append(used[path], m.Version)
+		}
+		for _, name := range spellings {
+			for _, adv := range s.advisoriesOf(name, blocked) {
+				isNew := !slices.ContainsFunc(found[m], func(other *advisory.Advisory) bool { return other.ID == adv.ID })
+				if isNew && (adv.Malicious || !malicious) && (a.Selected == "" || adv.Has(a.Selected)) {
+					found[m] = append(found[m], adv)
+				}
+			}
+		}
+		return len(found[m]) > 0
+	})
+	if err == nil {
+		err = s.checkFeedsCover(&a, feeds, malicious)
+	}
+	if len(used) > 0 {
+		for _, d := range s.Feeds.Doubts(used) {
+			if d.Advisory.Has(a.Selected) {
+				a.Warnings = append(a.Warnings, d.Text+"; ask for it with modmirror who")
+			}
+		}
+	}
+	a.Versions, a.Advisories = map[string][]string{}, map[string]*advisory.Advisory{}
+	for _, r := range a.Rows {
+		m := module.Version{Path: r.Module, Version: r.Version}
+		for _, adv := range found[m] {
+			a.Versions[m.String()], a.Advisories[adv.ID] = append(a.Versions[m.String()], adv.ID), adv
+		}
+		delete(found, m)
+	}
+	for _, f := range feeds {
+		if f.Advisories > 0 && f.Error == "" {
+			continue
+		}
+		warning := "an advisory feed is missing or out of date"
+		if reader.Admin {
+			warning += ": " + f.Source + ": " + cmp.Or(f.Error, "not fetched yet")
+		}
+		a.Warnings = append(a.Warnings, warning)
+	}
+	return a, err
+}
+
+// checkFeedsCover returns an error, or adds a warning, if the feeds cannot answer the query.
+func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious bool) error {
+	switch onlyBlocks := blockAdvisory.Has(a.Selected); {
+	case onlyBlocks && s.config.Blocks == nil:
+		return errBlocksOff
+	case onlyBlocks:
+		return nil
+	case len(feeds) == 0 && len(a.Rows) == 0: // without feeds, "no rows" would mislead
+		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w", artifact.ErrPolicy)
+	}
+	if a.Selected == "" {
+		if malicious && len(a.Rows) == 0 && len(feeds) > 0 && !s.Feeds.MarksMalware() {
+			a.Warnings = append(a.Warnings, "no advisory feed marks any module as malicious; add a feed that does to the policy")
+		}
+		return nil
+	}
+	known, partial := s.Feeds.Lookup(a.Selected)
+	if partial {
+		a.Warnings = append(a.Warnings, a.Selected+" has versions that cannot be compared; ask for its module with modmirror who")
+	}
+	switch {
+	case len(a.Rows) > 0:
+	case len(known) == 0 && slices.ContainsFunc(feeds, func(f advisory.Status) bool { return f.Advisories == 0 }):
+		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w", a.Selected, artifact.ErrUnavailable)
+	case len(known) == 0:
+		return fmt.Errorf("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who: %w",
+			a.Selected, artifact.ErrBadRequest)
+	case malicious && !slices.ContainsFunc(known, func(adv *advisory.Advisory) bool { return adv.Malicious }):
+		return fmt.Errorf("%s is not about malware; ask without --malicious: %w", a.Selected, artifact.ErrBadRequest)
+	}
+	return nil
+}

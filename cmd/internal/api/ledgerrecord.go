@@ -1,0 +1,191 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/upstream"
+)
+
+// Fetched records that the client of r got a zip. It does not block.
+func (s *Ledger) Fetched(r *http.Request, m module.Version, at time.Time) {
+	if s.ledger == nil {
+		return
+	}
+	if client, ok := s.clients.known(r, at); ok {
+		if !isEdge(client) {
+			s.ledger.Record(client, m, "", at)
+		}
+		return
+	}
+	s.clients.afterCheck(r, func(client string) {
+		if !isEdge(client) {
+			s.ledger.Record(client, m, "", at)
+		}
+	})
+}
+
+// Refused records and reports a refusal by the policy or a removal. It does not block.
+func (s *Ledger) Refused(r *http.Request, err error, at time.Time) {
+	var m module.Version
+	var rule, reason string
+	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
+		m, rule, reason = e.Module, cmp.Or(e.Rule, "policy"), e.Reason
+	} else if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
+		m, rule, reason = e.Module, "removed", e.Reason
+	} else if m, reason = refusalOfCentre(r, err); reason != "" {
+		rule = "centre"
+	} else {
+		return
+	}
+	record := func(client string) {
+		if isEdge(client) {
+			return
+		}
+		if s.ledger != nil {
+			s.ledger.Record(client, m, rule, at)
+		}
+		for _, n := range s.notifiers {
+			event := ledger.Refusal{Time: at.UTC(), Node: s.config.Node, Client: client, Module: "(private)"}
+			if !s.config.Private(m.Path) { // the rule and the reason may have the name, too
+				event.Module, event.Version, event.Rule, event.Reason = m.Path, m.Version, rule, reason
+			}
+			n.Notify(event)
+		}
+	}
+	if client, ok := s.clients.known(r, at); ok {
+		record(client)
+		return
+	}
+	s.clients.afterCheck(r, record)
+}
+
+// refusalOfCentre returns the version and the reason if this node is an edge, and has passed on a
+// refusal of its centre, such as a hold. The centre itself makes no row for it.
+func refusalOfCentre(r *http.Request, err error) (m module.Version, reason string) {
+	e, ok := errors.AsType[*upstream.Error](err)
+	if !ok || e.Verbatim() == "" {
+		return m, ""
+	}
+	req, err := artifact.ParseRequest(strings.TrimPrefix(r.URL.EscapedPath(), "/uncompressed"))
+	if err != nil || req.Op != artifact.OpArtifact {
+		return m, ""
+	}
+	return req.Module, e.Reason
+}
+
+// edgeMark begins the name of an edge. Its requests make no rows, because it reports its clients.
+const edgeMark = "\x00"
+
+func isEdge(client string) bool { return strings.HasPrefix(client, edgeMark) }
+
+// clientNames names the client of a request by its token, or else by its address. Checking a
+// credential may need the disk or an OIDC issuer, and a request for a public module must not wait
+// for that. So a goroutine checks new credentials and caches the results.
+type clientNames struct {
+	reader  func(*http.Request) (*auth.Reader, error)
+	proxies fairshare.Proxies
+	seed    maphash.Seed
+	cache   [4096]atomic.Pointer[identity]
+	queue   chan pendingRecord
+}
+
+// identity is a cached name. It grants no right, so a seeded hash of the credential is enough.
+type identity struct {
+	hash  uint64
+	name  string // "": the credential is not valid
+	until time.Time
+}
+
+type pendingRecord struct {
+	header, address string
+	record          func(client string)
+}
+
+const (
+	maxHeader    = 16 << 10
+	checkTimeout = 2 * time.Second
+)
+
+func newClients(reader func(*http.Request) (*auth.Reader, error), proxies fairshare.Proxies) *clientNames {
+	return &clientNames{reader: reader, proxies: proxies, seed: maphash.MakeSeed(), queue: make(chan pendingRecord, 1024)}
+}
+
+// known returns the client of r. ok is false if its credential must be checked first.
+func (c *clientNames) known(r *http.Request, now time.Time) (client string, ok bool) {
+	if h := r.Header["Authorization"]; len(h) == 1 && len(h[0]) <= maxHeader {
+		if client, ok = c.cached(h[0], now); !ok || client != "" {
+			return client, ok
+		}
+	}
+	return c.address(r), true
+}
+
+func (c *clientNames) cached(header string, now time.Time) (name string, ok bool) {
+	hash := maphash.String(c.seed, header)
+	if id := c.cache[hash%uint64(len(c.cache))].Load(); id != nil && id.hash == hash && now.Before(id.until) {
+		return id.name, true
+	}
+	return "", false
+}
+
+func (c *clientNames) address(r *http.Request) string {
+	if a := fairshare.Client(r.Context()); a != "" && !strings.Contains(a, ":") { // an IPv6 client is a network, not an address
+		return a
+	}
+	return c.proxies.Addr(r).String()
+}
+
+// afterCheck calls record once the credential of r is checked. If the queue is full, it calls
+// record at once with the client's address.
+func (c *clientNames) afterCheck(r *http.Request, record func(client string)) {
+	u := pendingRecord{r.Header.Get("Authorization"), c.address(r), record}
+	select {
+	case c.queue <- u:
+	default:
+		record(u.address)
+	}
+}
+
+// run checks credentials until ctx has ended and the queue is empty.
+func (c *clientNames) run(ctx context.Context) {
+	for ctx.Err() == nil || len(c.queue) > 0 {
+		select {
+		case <-ctx.Done():
+		case u := <-c.queue:
+			u.record(cmp.Or(c.check(ctx, u.header), u.address))
+		}
+	}
+}
+
+// check returns the name of a credential's owner, or "". A wrong credential is not counted as a
+// guess, because the client never learns the result.
+func (c *clientNames) check(ctx context.Context, header string) string {
+	if name, ok := c.cached(header, time.Now()); ok {
+		return name
+	}
+	ctx, cancel := context.WithTimeout(fairshare.For(ctx, "ledger"), checkTimeout)
+	defer cancel()
+	reader, err := c.reader((&http.Request{Header: http.Header{"Authorization": {header}}}).WithContext(ctx))
+	id := &identity{hash: maphash.String(c.seed, header), until: time.Now().Add(time.Second)}
+	if err == nil {
+		id.name, id.until = reader.Name, time.Now().Add(time.Minute)
+		if reader.Edge {
+			id.name = edgeMark + id.name
+		}
+	}
+	c.cache[id.hash%uint64(len(c.cache))].Store(id)
+	return id.name
+}

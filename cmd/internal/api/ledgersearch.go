@@ -1,0 +1,102 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth"
+)
+
+// search matches the versions of all ledgers against the patterns of one query. It runs on the node
+// that was asked, because a node of an older release reads patterns differently.
+type search struct {
+	config   *LedgerConfig
+	selector names.Selector
+	paths    map[string]bool // canonical; of the versions that the reader may see
+	reader   *auth.Reader
+	origins  map[string]map[string]Origin // by path and version; read when needed
+	failed   bool                         // the catalog could not be read
+}
+
+func (s *search) selects(ctx context.Context, m module.Version) bool {
+	s.paths[names.Canonical(m.Path)] = true
+	if s.selector.Contains(m) {
+		return true
+	}
+	anyVersion := names.Selector{Patterns: s.selector.Patterns}
+	return (anyVersion.Contains(m) || s.config.Private(m.Path)) && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
+}
+
+// namesOf returns all names under which the policy judges m. For a pseudo-version, these include
+// the stored tags of its commit. For a private module, they include the same versions under the
+// path of the repository that it was read from.
+func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
+	all, pseudo := []module.Version{m}, module.IsPseudoVersion(m.Version)
+	if s.config.Origins == nil || !pseudo && !s.config.Private(m.Path) {
+		return all
+	}
+	origins, ok := s.origins[m.Path]
+	if !ok {
+		var err error
+		origins, err = s.config.Origins(ctx, m.Path)
+		s.origins[m.Path], s.failed = origins, s.failed || err != nil
+	}
+	if pseudo {
+		rev, _ := module.PseudoVersionRev(m.Version) // it is well-formed
+		for v, o := range origins {
+			if o.Commit == rev && !module.IsPseudoVersion(v) {
+				all = append(all, module.Version{Path: m.Path, Version: v})
+			}
+		}
+	}
+	if path := origins[m.Version].ReadAs; path != "" && (s.reader.Admin || s.reader.MayRead(path)) {
+		s.paths[names.Canonical(path)] = true
+		for _, name := range all {
+			all = append(all, module.Version{Path: path, Version: name.Version})
+		}
+	}
+	return all
+}
+
+// warnings returns why the answer may lack rows that the reader has asked for.
+func (s *search) warnings() (all []string) {
+	if s.failed {
+		all = append(all, "the catalog cannot be read, so other names of the selected versions may be missing")
+	}
+	paths := slices.Sorted(maps.Keys(s.paths))
+	for _, p := range s.selector.Patterns {
+		if prefix := p.Prefix(); !s.reader.Admin && s.config.Listed != nil && s.config.Listed(prefix) && !s.reader.MayRead(prefix) {
+			all = append(all, fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
+		} else if meant := suggestModule(p, paths); meant != "" {
+			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, meant))
+		}
+	}
+	return all
+}
+
+// suggestModule returns the module that a pattern without matches probably means, or "". The
+// pattern may name a package of the module, or lack the first path elements.
+func suggestModule(p names.Pattern, paths []string) (meant string) {
+	if slices.ContainsFunc(paths, p.Match) {
+		return ""
+	}
+	prefix := p.Prefix()
+	for _, path := range paths {
+		if path == prefix || names.IsInside(prefix, path) {
+			meant = path // the last one is the longest
+		}
+		for _, rest, ok := strings.Cut(path, "/"); ok; _, rest, ok = strings.Cut(rest, "/") {
+			if p.Match(rest) {
+				meant = cmp.Or(meant, path)
+			}
+		}
+	}
+	return meant
+}

@@ -1,0 +1,61 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Me is the answer to GET /v1/me: the caller's credential.
+type Me struct {
+	Name    string    `json:"name"`             // as in the audit and the ledger
+	Person  string    `json:"person,omitempty"` // absent if the credential comes from a CI token
+	Kind    string    `json:"kind"`             // as in Token, or jwt
+	ID      string    `json:"id,omitempty"`
+	Label   string    `json:"label,omitempty"`
+	Read    []string  `json:"read"`
+	Admin   bool      `json:"admin"`
+	Expires time.Time `json:"expires,omitzero"` // zero: never
+}
+
+// Me describes the caller.
+func (s Rules) Me(r Request) (any, error) {
+	c := r.Caller
+	me := Me{Name: c.Name, Person: c.Person, Kind: "jwt", ID: c.Token, Read: append([]string{}, c.Read...),
+		Admin: c.Admin, Expires: c.Expires}
+	if c.Token == "" {
+		return me, nil
+	}
+	t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), c.Token)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w: the token was revoked", artifact.ErrLogin)
+	}
+	me.Kind, me.Label = t.Kind.String(), t.Label
+	return me, err
+}
+
+// OwnTokens lists the personal tokens and sessions of the caller.
+func (s Rules) OwnTokens(r Request) (any, error) {
+	all, err := s.People.List(r.Context(), r.Caller)
+	return r.tokensOf(all), err
+}
+
+// RevokeOwn answers a [Revocation] of one of the caller's personal tokens or sessions, by its id.
+// Without an id, it revokes the caller's credential.
+func (s Rules) RevokeOwn(r Request) (any, error) {
+	var q Revocation
+	if err := r.decode(4<<10, &q); err != nil {
+		return nil, err
+	}
+	if q.Person != "" {
+		return nil, artifact.BadRequest("this route revokes one token, not a person")
+	}
+	t, err := s.People.Revoke(r.Context(), r.Caller, q.Token)
+	if err != nil {
+		return nil, err
+	}
+	return r.tokenOf(t), nil
+}

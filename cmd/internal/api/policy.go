@@ -1,0 +1,263 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/policy"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+)
+
+// PolicyRequest is the body of POST /v1/policy.
+type PolicyRequest struct {
+	Text          string `json:"text"`
+	By            string `json:"by"` // on the client port, the node uses the token's name
+	Test          bool   `json:"test,omitzero"`
+	SkipFeedCheck bool   `json:"skipFeedCheck,omitzero"`
+	Replaces      *int64 `json:"replaces,omitempty"` // refuse unless this version is in force; nil: any
+}
+
+// Policy is a version of the policy. Version 0 means that none was ever applied.
+type Policy struct {
+	Version   int64             `json:"version"`
+	Time      time.Time         `json:"time,omitzero"`
+	By        string            `json:"by,omitempty"`
+	Text      string            `json:"text"`
+	Unchanged bool              `json:"unchanged,omitzero"` // the applied text was already in force
+	Feeds     []advisory.Status `json:"feeds,omitempty"`    // on the node that answers
+	Warnings  []string          `json:"warnings,omitempty"`
+
+	Confirmation
+}
+
+// PolicyReport is the result of a test.
+type PolicyReport struct {
+	Refused  []ledger.Row `json:"refused"`            // each with the rule that would refuse it
+	Warnings []string     `json:"warnings,omitempty"` // why the list may be incomplete
+	Notes    []string     `json:"notes,omitempty"`    // modules with no allowed version, and doubtful advisories
+}
+
+const testPeriod = 30 * 24 * time.Hour
+
+// Policies enforces the cluster's policy on one node, and has the handlers that change it.
+type Policies struct {
+	policy.Enforcer
+	Guard *guard.Guard // for dry runs; set before the first request
+	Site  *sites.Site  // may forbid changes; set before the first request
+
+	log       *cluster.RaftLog
+	retention replicate.Retention
+	feeds     *advisory.Feeds
+	ledger    *Ledger
+
+	parsing sync.Mutex // held while the YAML of a request is parsed, which can take many times its size
+}
+
+// NewPolicies returns the Policies of a node. The caller runs [policy.Enforcer.Run].
+func NewPolicies(log *cluster.RaftLog, feeds *advisory.Feeds, ledger *Ledger, metrics prometheus.Registerer) *Policies {
+	s := &Policies{log: log, retention: log.Replica.Retention, feeds: feeds, ledger: ledger}
+	facts := policy.Facts{Now: log.Members.Now, Match: feeds.Match, Names: feeds.Names, Fixes: feeds.Fixes, IsFix: feeds.IsFix}
+	s.Enforcer = policy.Enforcer{Facts: facts, Catalog: log.Replica.Policies, SetFeeds: feeds.Set, FeedChanges: feeds.Changes}
+	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_policy_version", Help: "Version of the policy in force on this node; 0: none."},
+		func() float64 { return float64(s.Version()) }))
+	return s
+}
+
+// Apply answers a [PolicyRequest].
+func (s *Policies) Apply(r Request) (any, error) {
+	ctx := r.Context()
+	var q PolicyRequest
+	unread := cluster.ReadJSON(r.Request, 8*artifact.MaxPolicyText, &q) // JSON writes "<" in six bytes
+	s.parsing.Lock()
+	rules, err := policy.Parse([]byte(q.Text))
+	s.parsing.Unlock()
+	if err := cmp.Or(unread, err); err != nil {
+		return nil, badRequest(err)
+	}
+	if q.Test {
+		return s.test(ctx, rules)
+	}
+	if err := s.Site.CheckOwnPolicy(); err != nil {
+		return nil, err
+	}
+	feeds, err := s.feedsOf(ctx, rules, q.SkipFeedCheck)
+	if err != nil {
+		return nil, err
+	}
+	v, err := s.apply(ctx, rules, r.actor(q.By), q.Replaces)
+	if err == nil { // an urgent rule must not wait for the review
+		v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
+	}
+	return &v, err
+}
+
+// Show returns the policy in force on this node, or with ?version=N an earlier one.
+func (s *Policies) Show(r Request) (any, error) {
+	ctx := r.Context()
+	number := cmp.Or(r.URL.Query().Get("version"), "0")
+	version, err := strconv.ParseInt(number, 10, 64)
+	if err != nil || version < 0 {
+		return Policy{}, fmt.Errorf("%.20q is not the number of a version: %w", number, artifact.ErrBadRequest)
+	}
+	behind := syncWarnings(ctx, s.log) != nil
+	v, err := s.view(ctx, version)
+	if behind {
+		v.Warnings = append(v.Warnings, "this node cannot reach a leader, so other nodes may have a newer policy")
+	}
+	if version == 0 {
+		v.Feeds = s.feeds.Status()
+		if rules, _ := s.Current(ctx); rules != nil && len(rules.Feeds()) > 0 { // feeds change after a policy is applied
+			feeds, _ := s.feedsOf(ctx, rules, true)
+			v.Warnings = append(v.Warnings, s.newReview(rules, feeds).notes(ctx)...)
+		}
+	}
+	if _, err := policy.Parse([]byte(v.Text)); err != nil && v.Text != "" {
+		v.Warnings = append(v.Warnings, fmt.Sprintf("this policy has a mistake; correct it and apply it again: %v", err))
+	}
+	return v, err
+}
+
+func (s *Policies) view(ctx context.Context, version int64) (Policy, error) {
+	p, err := s.log.Replica.Policies.Policy(ctx, version)
+	if err == nil && p.Version < version {
+		err = fmt.Errorf("there is no policy %d; the cluster keeps the last 100: %w", version, artifact.ErrPolicy)
+	}
+	v := Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By, Text: p.Text}
+	if rules, err := policy.ParseStored(p.Text); err == nil {
+		for _, line := range rules.Ended(s.Now()) {
+			v.Warnings = append(v.Warnings, fmt.Sprintf("the waiver in line %d has ended", line))
+		}
+	}
+	return v, err
+}
+
+// feedsOf returns this node's copies of a policy's feeds. Unless skipCheck is set, it loads new
+// feeds, because a mistyped source would refuse nothing. A known feed that is down must not delay
+// an urgent rule, so its copy may be nil.
+func (s *Policies) feedsOf(ctx context.Context, rules *policy.Policy, skipCheck bool) (map[string]*advisory.Index, error) {
+	current, _ := s.Current(ctx) // without it, all feeds are new
+	feeds := map[string]*advisory.Index{}
+	for _, source := range rules.Feeds() {
+		feeds[source] = s.feeds.Index(source)
+		if skipCheck || current != nil && slices.Contains(current.Feeds(), source) {
+			continue
+		}
+		var err error
+		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
+			return nil, fmt.Errorf("the policy is not applied; correct the feed, or use --skip-feed-check: %v: %w", err, artifact.ErrPolicy)
+		}
+	}
+	return feeds, nil
+}
+
+// checkLevel returns an error if a node may be too old to parse a policy. That node would refuse
+// all versions.
+func (s *Policies) checkLevel(ctx context.Context, rules *policy.Policy) error {
+	form, needed := rules.NewForm()
+	if form == "" {
+		return nil
+	}
+	level, err := s.log.Replica.Levels.Level(ctx)
+	if err != nil || level.Now >= needed {
+		return err
+	}
+	return fmt.Errorf("%q needs feature level %d of the cluster, which is at %d; upgrade every node, see modmirror cluster status: %w",
+		form, needed, level.Now, artifact.ErrPolicy)
+}
+
+func (s *Policies) apply(ctx context.Context, rules *policy.Policy, by string, replaces *int64) (Policy, error) {
+	if err := s.log.Sync(ctx); err != nil {
+		return Policy{}, err
+	}
+	if err := s.checkLevel(ctx, rules); err != nil {
+		return Policy{}, err
+	}
+	last, err := s.view(ctx, 0)
+	if last.Unchanged = last.Text == rules.Text; err != nil || last.Unchanged {
+		return last, err
+	}
+	if replaces != nil && *replaces != last.Version {
+		return Policy{}, fmt.Errorf("the policy has changed meanwhile: version %d is in force, not %d: %w",
+			last.Version, *replaces, artifact.ErrPolicy)
+	}
+	dropped := s.droppedWaivers(ctx, rules)
+	err = s.log.Replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: last.Version + 1, By: by, Text: rules.Text, Keys: rules.Keys()})
+	if errors.Is(err, artifact.ErrStale) { // a retry would replace the other operator's policy unseen
+		return Policy{}, fmt.Errorf("another policy was applied at the same time; see modmirror policy show: %w", artifact.ErrPolicy)
+	}
+	if err == nil {
+		err = s.log.Sync(ctx)
+	}
+	if err != nil {
+		return Policy{}, err
+	}
+	v, err := s.view(ctx, last.Version+1)
+	v.Warnings = append(v.Warnings, dropped...)
+	return v, err
+}
+
+// History lists the versions that the cluster keeps, newest first, without their texts.
+func (s *Policies) History(r Request) (any, error) {
+	all := []Policy{}
+	for version := int64(0); ; {
+		p, err := s.log.Replica.Policies.Policy(r.Context(), version)
+		if err != nil || p.Version == 0 {
+			return all, err
+		}
+		all = append(all, Policy{Version: p.Version, Time: p.Time.Truncate(time.Second), By: p.By})
+		if version = p.Version - 1; version == 0 {
+			return all, nil
+		}
+	}
+}
+
+// test lists the recent downloads that rules would refuse. It ignores holds, because they never
+// refuse a stored zip.
+func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport, error) {
+	feeds := map[string]*advisory.Index{}
+	for _, source := range rules.Feeds() {
+		var err error
+		if feeds[source], err = s.feeds.Load(ctx, source); err != nil {
+			return PolicyReport{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+		}
+	}
+	review := s.newReview(rules, feeds)
+	var unread error
+	refusedBy := map[module.Version]string{}
+	answer, err := s.ledger.Who(ctx, ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}, func(mv module.Version) bool {
+		rule, err := review.trial.Rule(ctx, mv, review.mayAsk())
+		if unread = cmp.Or(unread, err); rule != "" {
+			refusedBy[mv] = rule
+		}
+		return rule != ""
+	})
+	report := PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
+	if rules.HasFixable() && !review.mayAsk() {
+		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")
+	}
+	report.Notes = append(s.droppedWaivers(ctx, rules), review.notes(ctx)...)
+	if err := s.checkLevel(ctx, rules); err != nil {
+		report.Notes = append(report.Notes, err.Error())
+	}
+	for _, row := range answer.Rows {
+		row.Refused = refusedBy[module.Version{Path: row.Module, Version: row.Version}]
+		report.Refused = append(report.Refused, row)
+	}
+	return report, cmp.Or(err, unread)
+}

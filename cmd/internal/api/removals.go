@@ -1,0 +1,187 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/replicate"
+	"modmirror/replicate/backup/tend"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+)
+
+// Removal is a removal in requests and answers.
+type Removal struct {
+	Module  string    `json:"module"`
+	Version string    `json:"version"`
+	Reason  string    `json:"reason"`
+	By      string    `json:"by"`             // on the client port, the node sets it to the token's name
+	Time    time.Time `json:"time,omitzero"`  // set by the node
+	Undo    bool      `json:"undo,omitzero"`  // in a POST
+	Bytes   int64     `json:"bytes,omitzero"` // in the answer: the size of the stored zips
+
+	Also    []string `json:"also,omitempty"`    // in the answer: other names of the same content
+	Warning string   `json:"warning,omitempty"` // in the answer: the request may have missed its target, or is incomplete
+
+	Bucket *tend.Erasure `json:"bucket,omitempty"` // in the answer, if the node has a bucket and the version had a zip
+
+	Confirmation
+}
+
+func (q Removal) removal() artifact.Removal {
+	return artifact.Removal{Module: module.Version{Path: q.Module, Version: q.Version}, Time: q.Time, By: q.By, Reason: q.Reason}
+}
+
+// Check returns an error if no node would accept q.
+func (q Removal) Check() error {
+	_, err := q.parse()
+	return err
+}
+
+// parse returns the removal that q asks for, with the version as the policy reads it.
+func (q Removal) parse() (artifact.Removal, error) {
+	r := q.removal()
+	mv, err := names.ParseVersion(q.Module + "@" + q.Version)
+	switch {
+	case err == nil && !q.Undo && mv.Path == toolchain && names.Release(mv) == mv.Version:
+		return r, fmt.Errorf("%s has a version for each platform; name one such as v0.0.1-go1.26.3.linux-amd64, or use a deny rule", toolchain)
+	case err == nil:
+		r.Module = mv
+	case strings.ContainsAny(q.Version, "<>=|, *") || strings.Count(q.Version, ".") < 2:
+		return r, fmt.Errorf("%.100q is not an exact version, such as v1.2.3; to refuse several, use a deny rule", q.Version)
+	default:
+		return r, err
+	}
+	return r, catalog.CheckRemoval(r)
+}
+
+const toolchain = "golang.org/toolchain"
+
+// Remove removes a version, or undoes its removal.
+func (s Rules) Remove(r Request) (any, error) {
+	ctx := r.Context()
+	retention := s.Log.Replica.Retention
+	var q Removal
+	err := cluster.ReadJSON(r.Request, 8<<10, &q)
+	q = Removal{Module: q.Module, Version: q.Version, Reason: q.Reason, Undo: q.Undo, By: r.actor(q.By), Time: time.Now().UTC().Round(0)}
+	removal, invalid := q.parse()
+	if err := cmp.Or(err, invalid); err != nil {
+		return nil, badRequest(err)
+	}
+	if err := s.Log.Sync(ctx); err != nil { // another node may have stored or removed the version a moment ago
+		return nil, err
+	}
+	aliases, err := possibleAliases(ctx, retention, q.Undo)
+	if err != nil {
+		return nil, err
+	}
+	found, err := contentOf(ctx, s.Catalog, removal.Module, aliases)
+	if err != nil {
+		return nil, err
+	}
+	if q.Undo {
+		err = q.undo(ctx, retention, s.Site, removal, found)
+	} else if err = q.remove(ctx, retention, removal, found); err == nil && s.Bucket != nil {
+		var incomplete error
+		if q.Bucket, incomplete = s.Bucket.AwaitErasure(ctx, append(found.stored, removal.Module)); incomplete != nil {
+			q.Warning = strings.TrimPrefix(q.Warning+"; "+incomplete.Error(), "; ")
+		}
+	}
+	q.Module, q.Version = removal.Module.Path, removal.Module.Version
+	return &q, err
+}
+
+// possibleAliases returns the versions that may have been read from another path's repository. For
+// a removal, these are the stored private versions. For an undo, they are the removed versions.
+func possibleAliases(ctx context.Context, retention replicate.Retention, undo bool) (all []module.Version, err error) {
+	if undo {
+		removals, err := retention.Removals(ctx)
+		for _, r := range removals {
+			all = append(all, r.Module)
+		}
+		return all, err
+	}
+	for z, err := range retention.Stored(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if z.Private {
+			all = append(all, z.Module)
+		}
+	}
+	return all, nil
+}
+
+// remove removes a version under each stored name, because one command drops only one name's zip.
+// It sets the answer's fields in q.
+func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r artifact.Removal, found content) error {
+	named := r.Module
+	if semver.Build(named.Version) != "" && !strings.Contains(q.Version, "+") && len(found.stored) == 0 {
+		return fmt.Errorf("no such version is stored; write %s/%s@%s, or %s if the module has no go.mod: %w",
+			named.Path, semver.Major(named.Version), names.VersionKey(named.Version), named, artifact.ErrBadRequest)
+	}
+	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == named })
+	for _, r.Module = range append([]module.Version{named}, others...) {
+		zip, err := retention.Remove(ctx, r)
+		if err != nil && r.Module != named {
+			return fmt.Errorf("%s is refused, but its copy %s is not deleted; repeat the command: %w", named, r.Module, err)
+		}
+		if err != nil {
+			return err
+		}
+		if q.Bytes += zip.Size; r.Module != named {
+			q.Also = append(q.Also, r.Module.String())
+		}
+	}
+	if !found.known && found.parent.Path != "" {
+		q.Warning = fmt.Sprintf("no module %s is stored; if it is a package, remove %s, which is still served", named.Path, found.parent)
+	}
+	return nil
+}
+
+// Removals lists all removed versions.
+func (s Rules) Removals(r Request) (any, error) {
+	all, err := s.Log.Replica.Retention.Removals(r.Context())
+	out := []Removal{}
+	for _, r := range all {
+		out = append(out, Removal{Module: r.Module.Path, Version: r.Module.Version, Reason: r.Reason, By: r.By, Time: r.Time.Truncate(time.Second)})
+	}
+	return out, err
+}
+
+// undo lifts all removals of the content, because each of them refuses it under every name.
+func (q *Removal) undo(ctx context.Context, retention replicate.Retention, site *sites.Site, r artifact.Removal, found content) error {
+	all, err := retention.Removals(ctx)
+	if err != nil {
+		return err
+	}
+	named := r.Module
+	if all = slices.DeleteFunc(all, func(old artifact.Removal) bool { return !found.has(old.Module) }); len(all) == 0 {
+		return fmt.Errorf("%s is not removed; see modmirror remove --list: %w", named, artifact.ErrPolicy)
+	}
+	for _, old := range all {
+		if err := site.CheckUndo(old); err != nil {
+			return err
+		}
+	}
+	for _, old := range all {
+		r.Module = old.Module
+		if err := retention.Undo(ctx, r); err != nil {
+			return err
+		}
+		if old.Module != named {
+			q.Also = append(q.Also, old.Module.String())
+		}
+	}
+	return nil
+}

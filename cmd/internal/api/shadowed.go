@@ -1,0 +1,121 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/shadow"
+	"modmirror/replicate/catalog"
+)
+
+// Decision is the body of a POST to /v1/shadowed.
+type Decision struct {
+	// Match has patterns, optionally with "@" and versions. Without versions, it selects only
+	// undecided ones: adopting an organisation must not bring back a stranger's code.
+	Match     string `json:"match"`
+	Ownership string `json:"ownership"` // "adopted" or "disowned"
+	By        string `json:"by"`        // on the client port, the node uses the token's name
+}
+
+// Shadowed is a public version under a private entry.
+type Shadowed struct {
+	Module    string `json:"module"`
+	Version   string `json:"version"`
+	Ownership string `json:"ownership"` // "undecided", "adopted" or "disowned"
+}
+
+// ShadowedReport is the answer at /v1/shadowed. After a POST, it has the decided versions.
+type ShadowedReport struct {
+	Versions []Shadowed `json:"versions"`
+	Warnings []string   `json:"warnings,omitempty"` // why the list may be incomplete
+
+	Confirmation
+}
+
+// ListShadowed returns the public versions under private entries.
+func (s *Blocks) ListShadowed(r Request) (any, error) {
+	ctx := r.Context()
+	warnings := syncWarnings(ctx, s.config.Log)
+	all, err := s.Shadowed.All(ctx)
+	return shadowedReport(all, warnings), err
+}
+
+// Decide answers a [Decision] with the versions that it covers.
+func (s *Blocks) Decide(r Request) (any, error) {
+	ctx := r.Context()
+	warnings := syncWarnings(ctx, s.config.Log)
+	all, err := s.Shadowed.All(ctx)
+	var q Decision
+	if err := cmp.Or(err, r.decode(8<<10, &q)); err != nil {
+		return nil, err
+	}
+	q.By = r.actor(q.By)
+	all, err = s.decide(ctx, q, all)
+	return shadowedReport(all, warnings), err
+}
+
+func shadowedReport(all []shadow.Version, warnings []string) *ShadowedReport {
+	report := &ShadowedReport{Versions: []Shadowed{}, Warnings: warnings}
+	for _, v := range all {
+		report.Versions = append(report.Versions, Shadowed{v.Module.Path, v.Module.Version, v.Ownership.String()})
+	}
+	return report
+}
+
+// decide commits a decision, and returns the versions that it covers. all is sorted by path.
+func (s *Blocks) decide(ctx context.Context, q Decision, all []shadow.Version) ([]shadow.Version, error) {
+	ownership := map[string]artifact.Ownership{"adopted": artifact.Adopted, "disowned": artifact.Disowned}[q.Ownership]
+	if ownership == artifact.Undecided || strings.TrimSpace(q.Match) == "" || q.By == "" {
+		return nil, fmt.Errorf(`want match, by, and the ownership "adopted" or "disowned": %w`, artifact.ErrBadRequest)
+	}
+	selector, err := names.ParseSelector(q.Match)
+	if err != nil {
+		return nil, badRequest(err)
+	}
+	_, versions, _ := strings.Cut(q.Match, "@")
+	chosen := slices.DeleteFunc(all, func(v shadow.Version) bool {
+		reversed := v.Ownership != artifact.Undecided && v.Ownership != ownership
+		return !selector.Contains(v.Module) || reversed && strings.TrimSpace(versions) == ""
+	})
+	if len(chosen) == 0 {
+		return nil, fmt.Errorf("no undecided public version under a private entry matches %.200q; see modmirror private shadowed, "+
+			"and name the version to reverse a decision: %w", q.Match, artifact.ErrPolicy)
+	}
+	if err := s.checkHarmless(ctx, chosen); err != nil && ownership == artifact.Adopted {
+		return nil, err
+	}
+	c := catalog.OwnershipCommand{Ownership: ownership, Time: time.Now().UTC().Round(0), By: q.By}
+	for i, v := range chosen {
+		chosen[i].Ownership = ownership
+		c.Path, c.Versions = v.Module.Path, append(c.Versions, v.Module.Version)
+		if i+1 < len(chosen) && chosen[i+1].Module.Path == c.Path && len(c.Versions) < catalog.MaxOwnership {
+			continue
+		}
+		if err := s.config.Log.Replica.Blocks.Decide(ctx, c); err != nil {
+			return nil, err
+		}
+		c.Versions = nil
+	}
+	if err := s.config.Log.Sync(ctx); err != nil {
+		return nil, err
+	}
+	return chosen, s.Shadowed.Count(ctx)
+}
+
+// checkHarmless returns an error if one of the versions is blocked. Blocks do not apply to private
+// modules, so adopting the version would serve it.
+func (s *Blocks) checkHarmless(ctx context.Context, versions []shadow.Version) error {
+	blocks, err := s.All(ctx)
+	for _, b := range blocks {
+		if slices.ContainsFunc(versions, func(v shadow.Version) bool { return v.Module == b.Module }) {
+			return fmt.Errorf("nothing is adopted: the upstream has blocked %s as malware; disown it first: %w", b.Module, artifact.ErrPolicy)
+		}
+	}
+	return err
+}

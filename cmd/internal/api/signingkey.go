@@ -1,0 +1,37 @@
+package api
+
+import "modmirror/replicate/sites"
+
+// SigningKeyPath is the route of [SigningKeyHandler]. It takes only POST, because the first request
+// makes the key.
+const SigningKeyPath = "/v1/signing-key"
+
+// SigningKeyRequest is the body of a request to [SigningKeyPath].
+type SigningKeyRequest struct {
+	Replace bool   `json:"replace,omitzero"`
+	By      string `json:"by"` // on the client port, the node uses the token's name
+}
+
+// SigningKey is the answer at [SigningKeyPath].
+type SigningKey struct {
+	Key string `json:"key"` // the verifier key, which is no secret
+
+	Confirmation
+}
+
+// SigningKeyHandler returns the handler that shows or replaces the signing key.
+func SigningKeyHandler(centre *sites.Centre) Handler {
+	return func(r Request) (_ any, err error) {
+		var q SigningKeyRequest
+		if err := r.decode(4<<10, &q); err != nil {
+			return nil, err
+		}
+		var answer SigningKey
+		if !q.Replace {
+			answer.Key, err = centre.Key(r.Context())
+			return answer, err // not a Change: the other nodes need not confirm a read
+		}
+		answer.Key, err = centre.ReplaceKey(r.Context(), r.actor(q.By))
+		return &answer, err
+	}
+}

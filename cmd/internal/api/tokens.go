@@ -1,0 +1,328 @@
+package api
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/catalog"
+)
+
+// TokenRequest is the body of POST /v1/tokens.
+type TokenRequest struct {
+	Name     string   `json:"name"`
+	Hash     string   `json:"hash"` // SHA-256 of the secret, in hexadecimal digits
+	Read     []string `json:"read"`
+	Admin    bool     `json:"admin"`
+	Edge     bool     `json:"edge,omitempty"`
+	Lifetime int64    `json:"lifetime"` // in seconds; 0: the token does not expire
+	By       string   `json:"by"`       // on the client port, the node uses the token's name
+}
+
+// Rotation is the body of POST /v1/tokens/rotate.
+type Rotation struct {
+	Name     string `json:"name"`
+	Hash     string `json:"hash"`     // of the new secret
+	Lifetime *int64 `json:"lifetime"` // as in TokenRequest; null: same lifetime as the former secret
+	Overlap  int64  `json:"overlap"`  // seconds for which the former secret stays valid
+	By       string `json:"by"`
+}
+
+// Revocation is the body of POST /v1/tokens/revoke and /v1/me/tokens/revoke.
+type Revocation struct {
+	Token  string `json:"token"`            // name or id
+	Person string `json:"person,omitempty"` // in place of Token; the answer is a PersonRevoked
+	By     string `json:"by"`
+}
+
+// Token is a token as commands show it.
+type Token struct {
+	ID      string    `json:"id"`
+	Name    string    `json:"name"` // a CI token's name; else the owner, without "person " or "token "
+	Kind    string    `json:"kind"` // ci, personal, session or rotated
+	Owner   string    `json:"owner,omitempty"`
+	Person  string    `json:"person,omitempty"`
+	Label   string    `json:"label,omitempty"`
+	Parent  string    `json:"parent,omitempty"` // the id of the token with which this one ends
+	Read    []string  `json:"read"`
+	Admin   bool      `json:"admin"`
+	Edge    bool      `json:"edge,omitempty"`
+	Created time.Time `json:"created"`
+	By      string    `json:"by"`
+	Expires time.Time `json:"expires,omitzero"` // zero: never
+	Expired bool      `json:"expired"`
+	Used    time.Time `json:"used,omitzero"`     // the last day of its use; zero: not used yet
+	Current bool      `json:"current,omitempty"` // this request was made with the token
+
+	Warnings []string `json:"warnings,omitempty"` // about a new token
+	Key      string   `json:"key,omitempty"`      // with a new secret for an edge: the verifier key of the cluster
+	Confirmation
+}
+
+// WithKey returns the token for the holder of a new secret. An edge also needs the key.
+func (t Token) WithKey(secret string) string {
+	if t.Key == "" {
+		return secret
+	}
+	return edge.FormatToken(secret, t.Key)
+}
+
+// PersonRevoked is the answer to the revocation of a person.
+type PersonRevoked struct {
+	Person  string   `json:"person"`
+	Revoked []*Token `json:"revoked"`
+	Made    []string `json:"made"` // the CI tokens whose secrets the person may have; they stay valid
+
+	Confirmation
+}
+
+func (r Request) tokenOf(t catalog.Token) *Token {
+	_, name, _ := strings.Cut(t.Holder(), " ")
+	return &Token{
+		ID: t.ID(), Name: name, Kind: t.Kind.String(), Owner: t.Owner, Person: t.Person(), Label: t.Label,
+		Read: append([]string{}, t.Read...), Admin: t.Admin, Created: t.Created.Truncate(time.Second),
+		By: cmp.Or(t.By, t.Owner), Expires: t.Expires, Expired: t.Expired(time.Now()), Used: t.Used,
+		Edge: t.Edge, Parent: t.Parent, Current: t.Hash == r.Caller.Hash,
+	}
+}
+
+func (r Request) tokensOf(stored []catalog.Token) []*Token {
+	all := []*Token{}
+	for _, t := range stored {
+		all = append(all, r.tokenOf(t))
+	}
+	return all
+}
+
+// Tokens lists the CI tokens with their former secrets, or the tokens that the query selects:
+//
+//	kind=ci|personal|session|all  person=alice@example.com  expiring=1
+func (s Rules) Tokens(r Request) (any, error) {
+	query, now := r.URL.Query(), time.Now()
+	kind, person, expiring := query.Get("kind"), query.Get("person"), query.Get("expiring") != ""
+	if person != "" {
+		kind, person = cmp.Or(kind, "all"), personOf(person)
+	}
+	if kind = cmp.Or(kind, "ci"); !slices.Contains([]string{"ci", "personal", "session", "all"}, kind) {
+		return nil, artifact.BadRequest("kind %.100q: want ci, personal, session or all", kind)
+	}
+	var found []catalog.Token
+	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
+		switch {
+		case kind != "all" && kind != t.Kind.String() && (kind != "ci" || t.Kind != catalog.Rotated):
+		case person != "" && !strings.EqualFold(person, t.Person()):
+		case expiring && !s.Expiry.Warns(t, now):
+		default:
+			found = append(found, t)
+		}
+	})
+	slices.SortStableFunc(found, func(a, b catalog.Token) int {
+		return cmp.Or(strings.Compare(a.Holder(), b.Holder()), cmp.Compare(a.Kind, b.Kind), a.Created.Compare(b.Created))
+	})
+	return r.tokensOf(found), err
+}
+
+// personOf accepts the name of a person as lists show it, or as the provider writes it.
+func personOf(text string) string {
+	if text = strings.TrimPrefix(text, catalog.OwnerOf("")); catalog.IsPersonName(text) {
+		return text
+	}
+	return catalog.PersonName(text)
+}
+
+// AddToken answers a [TokenRequest].
+func (s Rules) AddToken(r Request) (any, error) {
+	var q TokenRequest
+	if err := r.decode(8<<10, &q); err != nil {
+		return nil, err
+	}
+	q.By = r.actor(q.By)
+	t, err := q.Token(time.Now())
+	if err != nil {
+		return nil, badRequest(err)
+	}
+	if err := s.checkMaker(r, t); err != nil {
+		return nil, err
+	}
+	made, err := s.withKey(r, t)
+	if err != nil {
+		return nil, err
+	}
+	for _, text := range t.Read {
+		if p, err := names.Compile(text); err == nil && text != private.All && !s.Private.Serves(p) {
+			made.Warnings = append(made.Warnings, text+" matches no private modules that this mirror serves")
+		}
+	}
+	return made, s.Log.Replica.Tokens.AddToken(r.Context(), t)
+}
+
+// withKey returns a token that is about to get a new secret.
+func (s Rules) withKey(r Request, t catalog.Token) (made *Token, err error) {
+	if made = r.tokenOf(t); t.Edge {
+		made.Key, err = s.Key(r.Context())
+	}
+	return made, err
+}
+
+// checkMaker refuses a new admin secret to a personal token, and to a session that was made with
+// one. A stolen personal token could otherwise make itself permanent.
+func (s Rules) checkMaker(r Request, t catalog.Token) error {
+	if !t.Admin || r.Caller.Token == "" {
+		return nil
+	}
+	maker, err := s.Log.Replica.Catalog.TokenByID(r.Context(), r.Caller.Token)
+	if err == nil && maker.Kind == catalog.Session && maker.Parent != "" {
+		maker, err = s.Log.Replica.Catalog.TokenByID(r.Context(), maker.Parent)
+	}
+	if errors.Is(err, fs.ErrNotExist) || maker.Kind == catalog.Personal {
+		return fmt.Errorf("a personal token cannot make or rotate an admin token; "+
+			"sign in to the mirror's page, or run the command on a node: %w", artifact.ErrPolicy)
+	}
+	return err
+}
+
+// RotateToken answers a [Rotation] with the token.
+func (s Rules) RotateToken(r Request) (any, error) {
+	var q Rotation
+	if err := r.decode(4<<10, &q); err != nil {
+		return nil, err
+	}
+	old, err := s.findToken(r, q.Name)
+	switch {
+	case err != nil:
+		return nil, err
+	case old.Kind != catalog.CI || old.Name != q.Name: // the new secret is made from the name
+		return nil, artifact.BadRequest("give the name of a CI token, not an id")
+	case q.Overlap < 0 || q.Overlap > int64(MaxTokenLifetime/time.Second):
+		return nil, artifact.BadRequest("the overlap is %d seconds; want 0 to 100 years", q.Overlap)
+	}
+	next := TokenRequest{Name: old.Name, Hash: q.Hash, By: r.actor(q.By)}
+	if q.Lifetime != nil {
+		next.Lifetime = *q.Lifetime
+	} else if !old.Expires.IsZero() {
+		next.Lifetime = old.Expires.Unix() - old.Created.Unix()
+	}
+	t, err := next.Token(time.Now())
+	if err != nil {
+		return nil, badRequest(err)
+	}
+	t.Read, t.Admin, t.Edge = old.Read, old.Admin, old.Edge
+	if err := s.checkMaker(r, t); err != nil {
+		return nil, err
+	}
+	made, err := s.withKey(r, t)
+	if err != nil {
+		return nil, err
+	}
+	return made, s.Log.Replica.Tokens.Rotate(r.Context(), catalog.RotateCommand{Token: t, Overlap: q.Overlap})
+}
+
+// findToken returns the token with a name or an id.
+func (s Rules) findToken(r Request, nameOrID string) (catalog.Token, error) {
+	for _, id := range []string{catalog.TokenID(nameOrID), nameOrID} {
+		if t, err := s.Log.Replica.Catalog.TokenByID(r.Context(), id); !errors.Is(err, fs.ErrNotExist) {
+			return t, err
+		}
+	}
+	hint := "see modmirror token list"
+	if strings.Contains(nameOrID, "@") {
+		hint = "for a person, use --person"
+	}
+	return catalog.Token{}, fmt.Errorf("there is no token %.100q; %s: %w", nameOrID, hint, artifact.ErrPolicy)
+}
+
+// RevokeToken answers a [Revocation] with the revoked token, or a [PersonRevoked].
+func (s Rules) RevokeToken(r Request) (any, error) {
+	var q Revocation
+	if err := r.decode(4<<10, &q); err != nil {
+		return nil, err
+	}
+	switch {
+	case q.Person != "" && q.Token != "":
+		return nil, artifact.BadRequest("name a token or a person, not both")
+	case q.Person != "":
+		return s.revokePerson(r, personOf(q.Person), r.actor(q.By))
+	}
+	t, err := s.findToken(r, q.Token)
+	switch {
+	case err != nil:
+		return nil, err
+	case t.Kind != catalog.CI:
+		return r.tokenOf(t), s.Log.Replica.Tokens.RevokeOwned(r.Context(), t.Owner, t.ID(), r.actor(q.By))
+	}
+	return r.tokenOf(t), s.Log.Replica.Tokens.RevokeToken(r.Context(), t.ID(), r.actor(q.By))
+}
+
+// revokePerson ignores capitals in the name, unless that makes it ambiguous.
+func (s Rules) revokePerson(r Request, person, by string) (any, error) {
+	answer, spellings := &PersonRevoked{Person: person}, map[string]bool{}
+	var ci []catalog.Token
+	err := s.Log.Replica.Catalog.EachToken(r.Context(), func(t catalog.Token) {
+		if strings.EqualFold(t.Person(), person) {
+			spellings[t.Person()] = true
+		} else if t.Kind == catalog.CI {
+			ci = append(ci, t)
+		}
+	})
+	switch all := slices.Sorted(maps.Keys(spellings)); {
+	case err != nil:
+		return nil, err
+	case len(all) == 1:
+		answer.Person = all[0]
+	case len(all) > 1 && !spellings[person]:
+		return nil, artifact.BadRequest("choose one of %s", strings.Join(all, ", "))
+	}
+	revoked, err := s.People.RevokePerson(r.Context(), answer.Person, by)
+	answer.Revoked, answer.Made = r.tokensOf(revoked), madeBy(ci, catalog.OwnerOf(person))
+	return answer, err
+}
+
+// madeBy returns the names of the tokens that an actor has made or rotated, directly or with one of
+// these tokens.
+func madeBy(all []catalog.Token, actor string) []string {
+	made := []string{}
+	for actors := []string{actor}; len(actors) > 0; actors = actors[1:] {
+		for _, t := range all {
+			if strings.EqualFold(t.By, actors[0]) && !slices.Contains(made, t.Name) {
+				made, actors = append(made, t.Name), append(actors, t.Holder())
+			}
+		}
+	}
+	slices.Sort(made)
+	return made
+}
+
+// Token returns the token that the request describes.
+func (q TokenRequest) Token(now time.Time) (catalog.Token, error) {
+	t := catalog.Token{Name: q.Name, Admin: q.Admin, Edge: q.Edge, Created: now.UTC().Round(0), By: q.By}
+	if n, err := hex.Decode(t.Hash[:], []byte(q.Hash)[:min(len(q.Hash), 2*len(t.Hash))]); err != nil || n != len(t.Hash) || len(q.Hash) != 2*n {
+		return t, errors.New("the hash of the token must be a SHA-256, as 64 hexadecimal digits")
+	}
+	for _, text := range q.Read {
+		p, err := names.ParsePattern(text)
+		if err != nil {
+			return t, fmt.Errorf("pattern %v", err)
+		}
+		t.Read = append(t.Read, p.String()) // without an ending such as /..., which older nodes misread
+	}
+	if q.Lifetime < 0 || q.Lifetime > int64(MaxTokenLifetime/time.Second) {
+		return t, fmt.Errorf("the lifetime is %d seconds; want 0 for no expiry, or up to 100 years", q.Lifetime)
+	}
+	if q.Lifetime > 0 {
+		t.Expires = now.Add(time.Duration(q.Lifetime) * time.Second).UTC().Truncate(time.Second)
+	}
+	return t, t.Check()
+}
+
+// MaxTokenLifetime is the longest lifetime of a token that expires.
+const MaxTokenLifetime = 100 * 365 * 24 * time.Hour

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/ledger"
+)
+
+// An offline node records the requests that it could not answer in a second ledger, so that they
+// displace no download. They are refusals there, with a [mirror.Need] in place of the rule.
+const (
+	wantedKeep = 30 * 24 * time.Hour
+	wantedSize = 64_000_000 // refusals get an eighth of it: about 20,000 versions
+)
+
+// openWanted returns the ledger of unanswered requests, or nil if this node keeps none.
+func openWanted(c LedgerConfig) *ledger.Ledger {
+	if c.Lacks == nil || c.Keep == 0 {
+		return nil
+	}
+	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"), Keep: min(wantedKeep, time.Duration(c.Keep)),
+		Size: wantedSize, CheckSpace: c.CheckSpace, Log: c.Log})
+}
+
+// Missed records a request that an offline mirror could not answer. It does not block.
+func (s *Ledger) Missed(r *http.Request, m module.Version, need mirror.Need, at time.Time) {
+	if s.wanted != nil {
+		s.Identify(r, at, func(client string) { s.wanted.Record(client, m, string(need), at) })
+	}
+}
+
+// ledgerFor returns the ledger that answers q, and the query for it. If there is none, it says why.
+func (s *Ledger) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
+	switch {
+	case s.ledger == nil:
+		return nil, q, "records nothing, because --ledger-keep is 0"
+	case q.Kind != ledger.Wanted:
+		return s.ledger, q, ""
+	}
+	q.Kind = ledger.Refused
+	return s.wanted, q, "records no unanswered requests, because it does not run with --offline"
+}
+
+// stillWanted returns the unanswered requests of all nodes, without those that are stored by now.
+func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
+	a, err := s.whoFor(ctx, reader, q, nil)
+	if err != nil || s.config.Lacks == nil {
+		return a, err
+	}
+	type want struct {
+		module.Version
+		need mirror.Need
+	}
+	lacks, rows := map[want]bool{}, a.Rows[:0]
+	for _, r := range a.Rows {
+		w := want{module.Version{Path: r.Module, Version: r.Version}, mirror.Need(r.Refused)}
+		if _, known := lacks[w]; !known {
+			if lacks[w], err = s.config.Lacks(ctx, w.Version, w.need); err != nil {
+				return ledger.Answer{}, err
+			}
+		}
+		if lacks[w] {
+			rows = append(rows, r)
+		}
+	}
+	a.Rows = rows
+	return a, nil
+}

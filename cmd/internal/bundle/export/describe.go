@@ -1,0 +1,184 @@
+package export
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/fetch"
+	"modmirror/replicate/cluster"
+)
+
+// question asks a node to describe versions.
+type question struct {
+	Wants   []want   `json:"wants"`
+	Private []string `json:"private"` // patterns of the private modules that may leave
+	Jobs    int      `json:"jobs"`
+}
+
+// want is a version, or without a version, the list of a module. The node fetches missing files.
+type want struct {
+	Module module.Version `json:"module"`
+	Zip    bool           `json:"zip,omitzero"`
+	Info   bool           `json:"info,omitzero"`  // otherwise only a stored info is sent
+	Fresh  bool           `json:"fresh,omitzero"` // a list comes from the upstream, if that answers
+}
+
+// answer describes the want with the same index. It has the small files, as far as the guard allows.
+type answer struct {
+	Index   int    `json:"index"`
+	Status  int    `json:"status,omitzero"` // of a client's request for the first file that is missing
+	Reason  string `json:"reason,omitzero"`
+	Private bool   `json:"private,omitzero"` // if no pattern matches, there is nothing else
+
+	Database string       `json:"database,omitzero"`
+	ID       int64        `json:"id,omitzero"`
+	Record   []byte       `json:"record,omitzero"`
+	ModSum   string       `json:"modSum,omitzero"`
+	ZipSum   string       `json:"zipSum,omitzero"`
+	Mod      []byte       `json:"mod,omitzero"`
+	Info     []byte       `json:"info,omitzero"` // of a list: @latest
+	Zip      artifact.Ref `json:"zip,omitzero"`
+	List     []byte       `json:"list,omitzero"`
+}
+
+// Describe answers the question in the body with a line of JSON for each want, in any order.
+func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
+	var q question
+	if err := cluster.ReadJSON(r, 4<<20, &q); err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	var patterns []names.Pattern
+	for _, text := range q.Private {
+		patterns = append(patterns, names.StoredPattern(text))
+	}
+	g, ctx := errgroup.WithContext(r.Context())
+	g.SetLimit(min(max(q.Jobs, 1), fetch.MaxImports))
+	var sending sync.Mutex
+	out := json.NewEncoder(w)
+	for i, want := range q.Wants {
+		g.Go(func() error {
+			a := s.describe(ctx, want, patterns)
+			a.Index = i
+			sending.Lock()
+			defer sending.Unlock()
+			return out.Encode(a)
+		})
+	}
+	_ = g.Wait() // the command notices missing answers
+}
+
+func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) (a answer) {
+	path := w.Module.Path
+	a.Private = s.IsPrivate(path)
+	if a.Private && !slices.ContainsFunc(private, func(p names.Pattern) bool { return p.Match(path) }) {
+		return a
+	}
+	describe := s.describeVersion
+	if w.Module.Version == "" {
+		describe = s.describeList
+	}
+	if err := describe(ctx, w, &a); err != nil {
+		a.Status, a.Reason = mirror.StatusOf(err), mirror.Reason(err)
+	}
+	return a
+}
+
+func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
+	c, err := s.open(ctx, w.Module, artifact.Mod)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	mod, err := io.ReadAll(c)
+	if err != nil {
+		return err
+	}
+	man := c.Manifest
+	if man.Record.IsOwn() && !a.Private {
+		return fmt.Errorf("it was stored as a private module, and is no longer one: %w", artifact.ErrPolicy)
+	}
+	if !a.Private {
+		a.Database, a.ID, a.Record = man.Record.Database, man.Record.ID, man.Record.Text
+		a.Mod = mod // builds need the go.mod of a refused version, too
+	}
+	a.ModSum, a.ZipSum = man.ModSum, man.ZipSum
+	if w.Zip || a.Private { // the inner mirror makes the record of a private version from both files
+		zip, err := s.open(ctx, w.Module, artifact.Zip)
+		if err != nil {
+			return err
+		}
+		zip.Close()
+		a.Mod, a.Zip = mod, zip.Manifest.Zip
+	}
+	if w.Info || !man.Info.IsZero() {
+		a.Info, err = s.readInfo(ctx, w.Module)
+	}
+	return err
+}
+
+func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error) {
+	if a.List, err = s.readVersions(ctx, w, artifact.OpList); err == nil {
+		a.Info, err = s.readVersions(ctx, w, artifact.OpLatest)
+	}
+	return err
+}
+
+// readVersions returns a whole list or @latest. In an outage, that is the last one in the catalog.
+func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]byte, error) {
+	req := artifact.Request{Op: op, Module: w.Module, Tagged: true, CachedOnly: !w.Fresh}
+	c, err := s.Mirror.Get(ctx, auth.OperatorRequest(ctx), req)
+	if err == nil {
+		defer c.Close()
+	}
+	if w.Fresh && (artifact.IsFailure(err) || err == nil && c.Outage) {
+		return s.readVersions(ctx, want{Module: w.Module}, op)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(c)
+}
+
+// readInfo returns the stored info of mv, or nil. The inner mirror can make one up, too.
+func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error) {
+	c, err := s.Mirror.Open(ctx, auth.OperatorRequest(ctx), mv, artifact.Info)
+	if artifact.IsFailure(err) {
+		return nil, err
+	}
+	if err != nil {
+		return nil, nil // it does not exist, or the guard refuses it
+	}
+	defer c.Close()
+	if c.Manifest.Info.IsZero() {
+		return nil, nil
+	}
+	return io.ReadAll(c)
+}
+
+// open returns a committed go.mod or zip that the guard allows. It asks for a stored one first,
+// because other requests start the look-ahead.
+func (s *Server) open(ctx context.Context, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
+	operator := auth.OperatorRequest(ctx)
+	c, err := s.Mirror.Get(ctx, operator, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k, CachedOnly: true})
+	if err != nil {
+		c, err = s.Mirror.Open(ctx, operator, mv, k)
+	}
+	if err == nil && c.Manifest.Ref(k).IsZero() {
+		c.Close()
+		return nil, fmt.Errorf("the mirror cannot store it now; see modmirror status: %w", artifact.ErrUnavailable)
+	}
+	return c, err
+}

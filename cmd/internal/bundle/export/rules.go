@@ -1,0 +1,95 @@
+package export
+
+import (
+	"context"
+	"crypto/sha256"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/cluster"
+)
+
+type signedRules struct {
+	Body   []byte `json:"body"`
+	Signed []byte `json:"signed"`
+}
+
+// Rules returns all rules with their signature. Those about private modules are always included,
+// because the inner mirror may have such modules from another bundle.
+func (s *Server) Rules(r api.Request) (any, error) {
+	all, err := s.Centre.Rules(r.Context(), []string{private.All})
+	if err != nil {
+		return nil, err
+	}
+	// The inner mirror has its own entries and log, so their names need not leave.
+	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
+	if all.Body, err = all.Rules.Encode(); err != nil {
+		return nil, err
+	}
+	all.Digest = sha256.Sum256(all.Body)
+	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
+	return signedRules{all.Body, signed}, err
+}
+
+// Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
+func (s *Server) Feed(w http.ResponseWriter, r *http.Request) {
+	body, _, err := s.Centre.OpenFeed(r.URL.Query().Get("digest"))
+	if err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	defer body.Close()
+	_, _ = io.Copy(w, body) // the command checks the digest
+}
+
+// addRules returns the files of the rules, and those of the advisory feeds that they name.
+func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
+	if !r.Rules {
+		return nil, nil, nil
+	}
+	var s signedRules
+	if err := client.Ask(ctx, r.node.call, http.MethodGet, "/rules", nil, &s); err != nil {
+		return nil, nil, err
+	}
+	all, err := rules.Decode(s.Body)
+	if err != nil {
+		return nil, nil, err
+	}
+	files = r.spool.add(files, bundle.Place{Role: bundle.Rules}, s.Body)
+	files = r.spool.add(files, bundle.Place{Role: bundle.RulesSignature}, s.Signed)
+	for _, source := range slices.Sorted(maps.Keys(all.Feeds)) {
+		digest, err := artifact.ParseDigest(all.Feeds[source])
+		if err != nil {
+			r.problem(module.Version{Path: source}, "the mirror has no copy of this advisory feed yet")
+			continue
+		}
+		f, err := r.addFeed(ctx, digest)
+		if err != nil {
+			return nil, nil, err
+		}
+		feeds = append(feeds, f)
+	}
+	return files, feeds, r.spool.err
+}
+
+func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (file, error) {
+	body, err := r.node.stream(ctx, http.MethodGet, "/feed?digest="+digest.String(), nil)
+	if err != nil {
+		return file{}, err
+	}
+	defer body.Close()
+	f := file{offset: r.spool.size}
+	f.Name, f.Digest = bundle.Place{Role: bundle.Feed, Digest: digest}.Name(), digest
+	f.Size, err = io.Copy(r.spool, body)
+	return f, err
+}

@@ -1,0 +1,160 @@
+package export
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+)
+
+// Catalog is the part of a node's catalog that an export reads.
+type Catalog interface {
+	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
+	SeqAt(ctx context.Context, t time.Time) (int64, error)
+	Clock(ctx context.Context) (time.Time, error)
+	Audits(ctx context.Context) ([]catalog.Audit, error)
+}
+
+// Server has the handlers of an export on the internal port. All fields are required.
+type Server struct {
+	Mirror    *mirror.Mirror
+	SumDBs    http.Handler // answers /sumdb/
+	Catalog   Catalog
+	Centre    *sites.Centre
+	IsPrivate func(modulePath string) bool
+	Sync      func(context.Context) error
+	Audit     func(context.Context, catalog.Audit) error
+}
+
+// state has the facts that a command needs at the start of an export.
+type state struct {
+	Key     string       `json:"key"`     // verifies the signature
+	Through time.Time    `json:"through"` // the catalog has every change up to this time
+	Earlier bundle.Trees `json:"earlier"`
+}
+
+// State returns the mirror's key, and its position. It fails without a quorum.
+func (s *Server) State(r api.Request) (any, error) {
+	ctx := r.Context()
+	if err := s.Sync(ctx); err != nil {
+		return nil, err
+	}
+	key, err := s.Centre.Key(ctx)
+	if err != nil {
+		return nil, err
+	}
+	through, errClock := s.Catalog.Clock(ctx)
+	audit, err := s.Catalog.Audits(ctx)
+	return state{key, through, bundle.ExportedTrees(audit)}, cmp.Or(errClock, err)
+}
+
+// changes is a page of the versions that were published after a time.
+type changes struct {
+	Wants []want    `json:"wants"`
+	Last  time.Time `json:"last"` // of the last one
+}
+
+const changesPage = 5000
+
+// Changes returns the next versions after the time in the parameter "after".
+func (s *Server) Changes(r api.Request) (any, error) {
+	after, err := time.Parse(time.RFC3339Nano, r.URL.Query().Get("after"))
+	if err != nil {
+		return nil, artifact.BadRequest("after: %v", err)
+	}
+	from, err := s.Catalog.SeqAt(r.Context(), after.Add(time.Nanosecond))
+	if err != nil {
+		return nil, err
+	}
+	var page changes
+	for c, err := range s.Catalog.Changes(r.Context(), from) {
+		if err != nil || len(page.Wants) == changesPage {
+			return page, err
+		}
+		page.Wants = append(page.Wants, want{Module: c.Manifest.Module, Zip: !c.Manifest.Zip.IsZero()})
+		page.Last = c.At
+	}
+	return page, nil
+}
+
+// File answers the request of the GOPROXY protocol or of /sumdb/ in the parameter "path".
+func (s *Server) File(w http.ResponseWriter, r *http.Request) {
+	path := r.URL.Query().Get("path")
+	if strings.HasPrefix(path, "/sumdb/") {
+		r = r.Clone(r.Context())
+		r.URL.Path = path
+		s.SumDBs.ServeHTTP(w, r)
+		return
+	}
+	req, err := artifact.ParseRequest(path)
+	var c *mirror.Content
+	if err == nil {
+		req.Tagged = true
+		c, err = s.Mirror.Get(r.Context(), auth.OperatorRequest(r.Context()), req)
+	}
+	if err != nil {
+		http.Error(w, mirror.Reason(err), mirror.StatusOf(err))
+		return
+	}
+	defer c.Close()
+	w.Header().Set("Content-Length", strconv.FormatInt(c.Size, 10))
+	_, _ = io.Copy(w, c) // the command notices a short body
+}
+
+// Zips sends the zips of the versions in the body, each after an empty line. If the mirror no longer
+// serves one, a line with the reason ends the answer.
+func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
+	var versions []module.Version
+	if err := cluster.ReadJSON(r, bundle.MaxContents, &versions); err != nil {
+		cluster.SendError(w, err)
+		return
+	}
+	buffer := make([]byte, 256<<10)
+	for _, mv := range versions {
+		c, err := s.open(r.Context(), mv, artifact.Zip)
+		if err != nil {
+			fmt.Fprintln(w, artifact.PlainText(mirror.Reason(err)))
+			return
+		}
+		fmt.Fprintln(w)
+		_, err = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(c, 0, c.Size), buffer)
+		if c.Close(); err != nil {
+			return // the command notices a short zip
+		}
+	}
+}
+
+// Sign signs the list of contents in the body.
+func (s *Server) Sign(r api.Request) (any, error) {
+	text, err := cluster.ReadBody(r.Request, bundle.MaxContents)
+	if err != nil {
+		return nil, err
+	}
+	return s.Centre.Sign(r.Context(), rules.KindBundle, rules.ForBundle, text)
+}
+
+// Record adds the export in the body to the audit.
+func (s *Server) Record(r api.Request) (any, error) {
+	var a catalog.Audit
+	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
+		return nil, err
+	}
+	return []byte{}, s.Audit(r.Context(), catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionExport, Reason: a.Reason})
+}

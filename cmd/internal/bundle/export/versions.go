@@ -1,0 +1,173 @@
+package export
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/warm"
+	"modmirror/mirror/warm/modlist"
+)
+
+const toolchain = "golang.org/toolchain"
+
+// version is a version of the bundle.
+type version struct {
+	module.Version
+	files    []file // a zip is the last one
+	database string // "": it is private
+	id       int64
+	record   []byte
+}
+
+// request is a want, with the reason for it.
+type request struct {
+	want
+	named bool // by the operator, so a refusal is a problem
+}
+
+// addBuilds adds the versions that the operator's files and arguments need.
+func (r *run) addBuilds(ctx context.Context) error {
+	needs, err := warm.Plan(ctx, warm.Config{Source: warm.Remote(r.node.get), List: r.Builds, Platforms: r.Platforms, Jobs: r.Jobs})
+	if err != nil {
+		return err
+	}
+	var requests []request
+	for _, n := range needs {
+		switch malformed := modlist.Check(n.Module); {
+		case n.Err != nil:
+			r.problem(n.Module, n.Err.Error())
+		case malformed == nil:
+			requests = append(requests, request{want{Module: n.Module, Zip: n.Zip, Info: n.Info, Fresh: true}, !n.Optional})
+		case !n.Optional:
+			r.problem(n.Module, malformed.Error())
+		}
+	}
+	return r.addVersions(ctx, requests)
+}
+
+// addChanges adds the versions that the mirror has stored after the earlier export.
+func (r *run) addChanges(ctx context.Context) error {
+	after, _ := r.Since.Through() // zero for All
+	for more := r.Since != "" || r.All; more; {
+		var page changes
+		path := "/changes?after=" + url.QueryEscape(after.Format(time.RFC3339Nano))
+		if err := client.Ask(ctx, r.node.call, http.MethodGet, path, nil, &page); err != nil {
+			return err
+		}
+		var requests []request
+		for _, w := range page.Wants {
+			if known, asked := r.asked[w.Module]; !asked || w.Zip && !known.Zip {
+				w.Fresh = known.Fresh
+				requests = append(requests, request{want: w})
+			}
+		}
+		if err := r.addVersions(ctx, requests); err != nil {
+			return err
+		}
+		after, more = page.Last, len(page.Wants) == changesPage
+	}
+	return nil
+}
+
+// describe calls f with the answer to each request.
+func (r *run) describe(ctx context.Context, requests []request, f func(request, answer) error) error {
+	q := question{Private: r.Private, Jobs: r.Jobs, Wants: make([]want, len(requests))}
+	for i, req := range requests {
+		q.Wants[i] = req.want
+	}
+	return r.node.describe(ctx, q, func(i int, a answer) error { return f(requests[i], a) })
+}
+
+func (r *run) addVersions(ctx context.Context, requests []request) error {
+	total := len(r.asked) + len(requests)
+	return r.describe(ctx, requests, func(req request, a answer) error {
+		r.asked[req.Module] = req.want
+		r.Progress(len(r.asked), total)
+		if !r.accept(req, a) {
+			return nil
+		}
+		return r.add(req.Module, a)
+	})
+}
+
+// accept reports whether the files of an answer belong in the bundle, and notes why some are missing.
+func (r *run) accept(req request, a answer) bool {
+	withheld := a.Private && a.Status == 0 && a.Mod == nil
+	switch {
+	case withheld && req.named:
+		r.problem(req.Module, "it is private; include it with --with-private")
+	case withheld:
+		r.report.Withheld++
+	case a.Status != 0 && (req.named || a.Status >= http.StatusInternalServerError):
+		r.problem(req.Module, fmt.Sprintf("%d %s: %s", a.Status, http.StatusText(a.Status), a.Reason))
+	case a.Status != 0 && req.Zip:
+		r.report.Refused++
+	}
+	if a.Mod == nil {
+		return false
+	}
+	differences, usable := r.Builds.Versions[req.Module].Compare("the mirror", a.ModSum, a.ZipSum)
+	if differences != nil {
+		r.problem(req.Module, strings.Join(differences, "; "))
+	}
+	return usable
+}
+
+func (r *run) add(mv module.Version, a answer) error {
+	v := &version{Version: mv, database: a.Database, id: a.ID, record: a.Record}
+	place := func(k artifact.Kind) bundle.Place { return bundle.Place{Role: bundle.Artifact, Module: mv, Kind: k} }
+	v.files = r.spool.add(v.files, place(artifact.Info), a.Info)
+	v.files = r.spool.add(v.files, place(artifact.Mod), a.Mod)
+	if !a.Zip.IsZero() {
+		v.files = append(v.files, file{File: bundle.File{Name: place(artifact.Zip).Name(), Ref: a.Zip}, zip: &mv})
+	}
+	r.versions[mv] = v
+	return r.spool.err
+}
+
+// addLists adds the list and @latest of each module. It also adds the go.mod of the newest version,
+// because the go command reads retractions and deprecations there.
+func (r *run) addLists(ctx context.Context) error {
+	fresh := map[string]bool{}
+	for mv := range r.versions {
+		fresh[mv.Path] = fresh[mv.Path] || r.asked[mv].Fresh
+	}
+	delete(fresh, toolchain)
+	var lists, newest []request
+	for path, fresh := range fresh {
+		lists = append(lists, request{want: want{Module: module.Version{Path: path}, Fresh: fresh}})
+	}
+	err := r.describe(ctx, lists, func(req request, a answer) error {
+		path := req.Module.Path
+		if a.Status >= http.StatusInternalServerError {
+			r.problem(req.Module, "its list: "+a.Reason)
+		}
+		files := r.spool.add(nil, bundle.Place{Role: bundle.List, Module: req.Module}, a.List)
+		r.lists[path] = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
+		if listed := artifact.ParseList(a.List, path); len(listed) > 0 && !a.Private {
+			if mv := resolve.Newest(path, listed); r.asked[mv].Module != mv {
+				newest = append(newest, request{want: want{Module: mv, Info: req.Fresh}})
+			}
+		}
+		return r.spool.err
+	})
+	if err != nil {
+		return err
+	}
+	return r.describe(ctx, newest, func(req request, a answer) error {
+		if a.Mod == nil { // no build needs it, so that is no problem
+			return nil
+		}
+		return r.add(req.Module, a)
+	})
+}

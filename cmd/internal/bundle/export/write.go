@@ -1,0 +1,130 @@
+package export
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/base/disk"
+)
+
+// partName returns the file of a part: out.tar becomes out-01of12.tar.
+func partName(name string, part, parts int) string {
+	if parts == 1 {
+		return name
+	}
+	ext := filepath.Ext(name)
+	if strings.HasSuffix(name, ".tar"+ext) {
+		ext = ".tar" + ext
+	}
+	return fmt.Sprintf("%s-%0*dof%d%s", strings.TrimSuffix(name, ext), len(strconv.Itoa(parts)), part, parts, ext)
+}
+
+// CheckFile returns an error if a bundle cannot get this name.
+func CheckFile(name string) error {
+	if _, err := os.Stat(filepath.Dir(name)); err != nil {
+		return err
+	}
+	if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s exists; the first argument names the new file", name)
+	}
+	return nil
+}
+
+// write writes all parts under temporary names, records the export, and renames them.
+func (r *run) write(ctx context.Context, l *layout) error {
+	c := bundle.Contents{ID: r.report.ID, Created: time.Now().UTC().Truncate(time.Second), Parts: len(l.parts),
+		Since: r.Since, Databases: l.databases}
+	for i := range l.parts {
+		r.report.Files = append(r.report.Files, partName(r.File, i+1, c.Parts))
+		if err := CheckFile(r.report.Files[i]); err != nil {
+			return err
+		}
+	}
+	temporary := make([]string, c.Parts)
+	for i, name := range r.report.Files {
+		f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.partial")
+		if err != nil {
+			return err
+		}
+		defer os.Remove(f.Name())
+		c.Part, temporary[i] = i+1, f.Name()
+		err = r.writePart(ctx, f, c, l.parts[i])
+		size, _ := f.Seek(0, io.SeekCurrent) // only for the report
+		if err := errors.Join(err, f.Close()); err != nil {
+			return fmt.Errorf("write %s: %w", name, err)
+		}
+		r.report.Bytes += size
+	}
+	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
+	if err := client.Ask(ctx, r.node.call, http.MethodPost, "", audit, nil); err != nil {
+		return fmt.Errorf("record the export in the audit: %w", err)
+	}
+	for i, name := range r.report.Files {
+		if err := os.Rename(temporary[i], name); err != nil {
+			return err
+		}
+	}
+	return disk.SyncDir(filepath.Dir(r.File))
+}
+
+func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, files []file) error {
+	var versions []module.Version
+	c.Files = make([]bundle.File, len(files))
+	for i, f := range files {
+		if c.Files[i] = f.File; f.zip != nil {
+			versions = append(versions, *f.zip)
+		}
+	}
+	signature, err := r.node.call(ctx, http.MethodPost, "/sign", c.Text())
+	if err != nil {
+		return fmt.Errorf("sign the list of contents: %w", err)
+	}
+	zips, err := r.node.zips(ctx, versions)
+	if err != nil {
+		return err
+	}
+	defer zips.Close()
+	return r.writeDurably(f, func(w io.Writer) error {
+		return bundle.Write(w, c, signature, func(bundle.File) (io.Reader, error) {
+			next := files[0]
+			if files = files[1:]; next.zip != nil {
+				return zips.next()
+			}
+			return r.spool.open(next), context.Cause(ctx)
+		})
+	})
+}
+
+// writeDurably calls write with a buffered writer of f that encrypts if necessary.
+func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
+	buffered := bufio.NewWriterSize(f, 1<<20)
+	var err error
+	if r.Recipients == nil {
+		err = write(buffered)
+	} else if sealed, errAge := r.Recipients.Encrypt(buffered); errAge != nil {
+		err = errAge
+	} else if err = write(sealed); err == nil {
+		err = sealed.Close()
+	}
+	if err != nil {
+		return err
+	}
+	if err := buffered.Flush(); err != nil {
+		return err
+	}
+	return f.Sync()
+}

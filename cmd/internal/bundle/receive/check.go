@@ -1,0 +1,128 @@
+package receive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/importer"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/lru"
+	"modmirror/mirror/remote/rules"
+	"modmirror/mirror/store/gate"
+	"modmirror/sumdb"
+)
+
+// checker is the destination of a dry run. It makes the checks of an empty mirror.
+type checker struct {
+	databases []sumdb.Spec
+	heads     map[string]*sumdb.Checker // of the current part
+}
+
+// tileCache is the memory for tiles that several records share, in bytes.
+const tileCache = 4 << 20
+
+func (c *checker) state(context.Context) (state, error)      { return state{}, nil }
+func (c *checker) record(context.Context, bundle.Part) error { return nil }
+func (c *checker) takeList(context.Context, listing) error   { return nil }
+
+func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string, error) {
+	if _, err := rules.Decode(offer.Body); err != nil {
+		return "", err
+	}
+	for _, feed := range p.feeds {
+		r, err := p.bundle.Open(feed)
+		if err == nil {
+			_, err = io.Copy(io.Discard, r)
+		}
+		if err != nil {
+			p.problem(kindOf(err), feed.Name(), err.Error())
+		}
+	}
+	return rulesValid, nil
+}
+
+func (c *checker) takeProofs(_ context.Context, p *part, database string) error {
+	i := slices.IndexFunc(c.databases, func(s sumdb.Spec) bool { return s.Name == database })
+	if i < 0 {
+		return errors.New("its key is unknown; name it with --sumdb")
+	}
+	head, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Head, Database: database})
+	if err != nil {
+		return err
+	}
+	for batch := range slices.Chunk(p.tiles(database), tileBatch) {
+		_, bad := p.readTiles(database, batch)
+		for _, err := range bad {
+			p.problem(kindOf(err), database, err.Error())
+		}
+	}
+	cache := lru.New[tlog.Tile, []byte](tileCache)
+	read := func(t tlog.Tile) ([]byte, error) {
+		if data, ok := cache.Get(t); ok {
+			return data, nil
+		}
+		data, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Tile, Database: database, Tile: t})
+		if err == nil {
+			cache.Put(t, data, int64(cap(data)), 0)
+		}
+		return data, err
+	}
+	if c.heads == nil {
+		c.heads = map[string]*sumdb.Checker{}
+	}
+	c.heads[database], err = sumdb.NewChecker(c.databases[i].Key, head, read)
+	return err
+}
+
+func (c *checker) target(p *part) importer.Target { return checkedPart{c, p} }
+
+// checkedPart verifies public versions. Package importer has checked the private ones.
+type checkedPart struct {
+	*checker
+	part *part
+}
+
+func (c checkedPart) Prepare(context.Context, module.Version) error { return nil }
+
+func (c checkedPart) State(_ context.Context, mv module.Version) (importer.State, error) {
+	return importer.State{Private: c.part.isPrivate(mv)}, nil
+}
+
+func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
+	mv := o.Module
+	if c.part.isPrivate(mv) {
+		return nil
+	}
+	lookup, err := c.part.lookup(mv)
+	if err != nil {
+		return err
+	}
+	r, err := c.heads[c.part.proofs[mv]].Record(mv, lookup)
+	if err != nil {
+		return withKind(err)
+	}
+	zipSum, modSum, err := r.Sums(mv)
+	if got := artifact.ModSum(o.Mod); err == nil && got != modSum {
+		err = mismatch("go.mod", got, modSum, r)
+	}
+	if err != nil || o.Zip == nil {
+		return err
+	}
+	file, _, _ := o.Zip.(*io.SectionReader).Outer() // the result of files.OpenZip
+	sums, err := artifact.CheckZip(ctx, file.(artifact.ZipFile), o.ZipSize, mv)
+	if err == nil && sums.H1 != zipSum {
+		err = mismatch("zip", sums.H1, zipSum, r)
+	}
+	return err
+}
+
+func mismatch(file, got, want string, r artifact.Record) error {
+	return fmt.Errorf("the %s has %s, and %s has %s: %w", file, got, r.Database, want, artifact.ErrRefused)
+}

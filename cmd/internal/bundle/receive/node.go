@@ -1,0 +1,206 @@
+package receive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/importer"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+	"modmirror/sumdb"
+)
+
+// node is a mirror as a destination.
+type node struct{ conn *client.Conn }
+
+const (
+	tileBatch   = 256
+	feedTimeout = 15 * time.Minute
+)
+
+func (n *node) post(ctx context.Context, path string, request, response any) error {
+	return client.Ask(ctx, n.conn.Call, http.MethodPost, "/v1/import/"+path, request, response)
+}
+
+func (n *node) state(ctx context.Context) (st state, err error) {
+	err = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/import/bundles", nil, &st)
+	return st, err
+}
+
+func (n *node) record(ctx context.Context, p bundle.Part) error {
+	st, err := n.state(ctx)
+	if err != nil || slices.Contains(st.Parts, p) {
+		return err
+	}
+	return n.post(ctx, "bundles", client.AuditNow(bundle.ActionImport, p.String()), nil)
+}
+
+func (n *node) takeList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
+
+// takeRules also gives the feeds to the other nodes. On their own they copy a feed only at their next
+// attempt, and serve the refused versions until then. A node that misses the offer depends on that.
+func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
+	var a ruleAnswer
+	switch err := n.post(ctx, "rules", offer, &a); {
+	case err != nil:
+		return "", err
+	case a.Older:
+		return rulesOlder, nil
+	case len(p.feeds) == 0:
+		return rulesAdopted, nil
+	}
+	others := slices.DeleteFunc(n.others(ctx), func(o *node) bool { return o.post(ctx, "rules", offer, nil) != nil })
+	for _, feed := range p.feeds {
+		if err := n.takeFeed(ctx, p.bundle, feed); err != nil {
+			p.problem(kindOf(err), feed.Name(), err.Error())
+			continue
+		}
+		others = slices.DeleteFunc(others, func(o *node) bool { return o.takeFeed(ctx, p.bundle, feed) != nil })
+	}
+	return rulesAdopted, nil
+}
+
+func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
+	body, err := b.Open(feed)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
+	defer cancel()
+	resp, err := n.conn.Do(ctx, peer.Request{Node: n.conn.Node.ID, Addr: n.conn.Node.Address, Method: http.MethodPost,
+		Path: "/v1/import/feed?digest=" + feed.Digest.String(), Body: body})
+	if err == nil {
+		_, _, err = cluster.ReadAnswer(resp)
+	}
+	return err
+}
+
+// takeProofs sends the head with the tiles that connect it to the mirror's, and then all tiles.
+func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
+	st, err := n.state(ctx)
+	if err != nil {
+		return err
+	}
+	head, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Head, Database: database})
+	if err != nil {
+		return err
+	}
+	tree, err := tlog.ParseTree(head) // the node checks the signature
+	if err != nil || tree.N > artifact.MaxTreeSize {
+		return fmt.Errorf("its tree head is malformed: %w", artifact.ErrRefused)
+	}
+	inner := st.Trees[database]
+	first, _ := p.readTiles(database, slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, inner-1))) // reported below
+	first.Head = head
+	var a tileAnswer
+	if err := n.post(ctx, "tiles", first, &a); err != nil {
+		return err
+	}
+	if a.Gap {
+		p.problem(Gap, database, fmt.Sprintf("the bundle does not connect to this mirror's tree; export it again with --inner-tree %d", inner))
+	}
+	others := n.others(ctx)
+	for batch := range slices.Chunk(p.tiles(database), tileBatch) {
+		offer, bad := p.readTiles(database, batch)
+		for _, err := range bad {
+			p.problem(kindOf(err), database, err.Error())
+		}
+		if err := n.post(ctx, "tiles", offer, nil); err != nil {
+			return err
+		}
+		others = slices.DeleteFunc(others, func(o *node) bool { return o.post(ctx, "tiles", offer, nil) != nil })
+	}
+	return nil
+}
+
+// others returns the other nodes that run. Each node fetches the tiles of committed records from its
+// peers, so one that misses an offer is no problem. The offer adds those for bundles that come late.
+func (n *node) others(ctx context.Context) (all []*node) {
+	var view cluster.View
+	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // then there are none
+	for _, m := range view.Nodes {
+		if m.Alive && m.ID != n.conn.Node.ID {
+			all = append(all, &node{&client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}})
+		}
+	}
+	return all
+}
+
+// tiles returns the listed tiles of a database, each after its parent.
+func (p *part) tiles(database string) (all []tlog.Tile) {
+	for place := range p.bundle.Places {
+		if place.Role == bundle.Tile && place.Database == database {
+			all = append(all, place.Tile)
+		}
+	}
+	slices.SortFunc(all, func(a, b tlog.Tile) int { return cmp.Or(b.L-a.L, cmp.Compare(a.N, b.N)) })
+	return all
+}
+
+// readTiles returns an offer of the tiles that can be read, and the errors of the others.
+func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, bad []error) {
+	offer = tileOffer{Database: database, Tiles: map[string][]byte{}}
+	for _, t := range tiles {
+		if data, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Tile, Database: database, Tile: t}); err != nil {
+			bad = append(bad, err)
+		} else {
+			offer.Tiles[t.Path()] = data
+		}
+	}
+	return offer, bad
+}
+
+func (n *node) target(p *part) importer.Target { return target{importer.Remote{Conn: n.conn}, p} }
+
+// target sends the record of a public version with its files.
+type target struct {
+	importer.Remote
+	part *part
+}
+
+func (t target) Prepare(context.Context, module.Version) error { return nil }
+
+func (t target) State(ctx context.Context, mv module.Version) (importer.State, error) {
+	s, err := t.Remote.State(ctx, mv)
+	switch {
+	case t.part.isPrivate(mv):
+		return s, err
+	case importer.IsRefused(err): // the mirror may take the go.mod, and Import gets its reason
+		return importer.State{}, nil
+	case s.Private:
+		return s, fmt.Errorf("it is private in this mirror, and public in the bundle: %w", artifact.ErrPolicy)
+	}
+	s.Mod = s.Mod && (s.Info || !t.part.hasInfo(mv)) // an import without the key has left out the info
+	return s, err
+}
+
+func (t target) Import(ctx context.Context, o gate.Offer) error {
+	if t.part.isPrivate(o.Module) {
+		return t.Remote.Import(ctx, o)
+	}
+	lookup, err := t.part.lookup(o.Module)
+	if err != nil {
+		return err
+	}
+	database := t.part.proofs[o.Module]
+	err = t.ImportProven(ctx, o, database, lookup)
+	if errors.Is(err, artifact.ErrPolicy) && o.Zip != nil && o.Mod != nil {
+		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup) // err is the one to report
+	}
+	if errors.Is(err, artifact.ErrUnrecorded) {
+		return &importer.KindError{Kind: Gap, Reason: "the tiles do not connect its record to this mirror's tree; export it again"}
+	}
+	return err
+}

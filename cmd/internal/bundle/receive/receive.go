@@ -1,0 +1,203 @@
+// Package receive takes bundles into a running mirror, or checks them without one.
+//
+// The command reads the files, and sends each part to the internal port in this order: rules and
+// advisories, the head and tiles of each checksum database, versions, lists. The versions take the
+// way of package importer.
+//
+// # Promises
+//
+//   - A public version needs no signature. The node proves its record against a signed tree head,
+//     and verifies its files in the gate.
+//   - Infos, lists, private versions, rules and advisories are used only if the operator's key has
+//     signed the list of contents.
+//   - A version that is public in the bundle never becomes the content of a private module.
+//   - Every step can be repeated. An older bundle takes back no head, list or rule.
+//   - Whatever is left out is a problem in the report.
+package receive
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"filippo.io/age"
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/importer"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/warm/modlist"
+	"modmirror/sumdb"
+)
+
+// Config describes an import. The callbacks are called one at a time.
+type Config struct {
+	Files      []string
+	Identities []age.Identity
+	Key        string        // the exporter's verifier key; "": none
+	Conn       *client.Conn  // nil: a dry run
+	Databases  []sumdb.Spec  // those that a dry run trusts
+	Sums       *modlist.List // go.sum lines that private versions must match
+	Work       string        // an empty directory
+	Jobs       int
+
+	Begin    func(file string, c bundle.Contents)
+	Problem  func(importer.Problem)
+	Progress func(done, total int)
+}
+
+// destination is a mirror, or the checks of a dry run.
+type destination interface {
+	// state returns the bundles and trees that the destination has.
+	state(ctx context.Context) (state, error)
+	// takeRules takes the rules with the feeds of p, and returns a value for Report.Rules.
+	takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error)
+	// takeProofs prepares for the versions of a database. Its error ends the import.
+	takeProofs(ctx context.Context, p *part, database string) error
+	// target returns the receiver of the versions of p.
+	target(p *part) importer.Target
+	takeList(ctx context.Context, l listing) error
+	// record notes that a part is complete.
+	record(ctx context.Context, p bundle.Part) error
+}
+
+type run struct {
+	Config
+	to  destination
+	key note.Verifier // nil: none
+
+	mu     sync.Mutex // guards report.Counts and the callbacks
+	report Report
+}
+
+// Run imports the files. An error means that it stopped early. The report is valid in both cases.
+func Run(ctx context.Context, c Config) (Report, error) {
+	start := time.Now()
+	r := &run{Config: c, to: &checker{databases: c.Databases}}
+	if c.Conn != nil {
+		r.to = &node{conn: c.Conn}
+	}
+	r.report.DryRun, r.report.Counts = c.Conn == nil, map[importer.Kind]int{}
+	err := r.importAll(ctx)
+	r.report.Complete, r.report.Seconds = err == nil, time.Since(start).Seconds()
+	return r.report, err
+}
+
+// header is the start of a file's list of contents.
+type header struct {
+	file string
+	bundle.Contents
+}
+
+func (r *run) importAll(ctx context.Context) (err error) {
+	if r.Key != "" {
+		if r.key, err = note.NewVerifier(r.Key); err != nil {
+			return err
+		}
+	}
+	var all []header
+	for _, file := range r.Files {
+		c, err := bundle.ReadHeader(file, r.Identities)
+		if err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+		all = append(all, header{file, c})
+	}
+	slices.SortStableFunc(all, func(a, b header) int {
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Part, b.Part))
+	})
+	for _, h := range all {
+		if err := r.importFile(ctx, h.file); err != nil {
+			return fmt.Errorf("%s: %w", h.file, err)
+		}
+	}
+	st, err := r.to.state(ctx)
+	if err == nil {
+		r.findGaps(all, append(st.Parts, r.report.Bundles...))
+	}
+	return err
+}
+
+func (r *run) importFile(ctx context.Context, file string) error {
+	b, close, err := bundle.OpenFile(ctx, file, r.Identities, r.Work)
+	if err != nil {
+		return err
+	}
+	defer close()
+	if r.key != nil {
+		if err := b.Verify(r.key); err != nil {
+			return fmt.Errorf("%w; nothing of it was imported; check --exporter-key, or make a new bundle", err)
+		}
+	}
+	r.Begin(file, b.Contents)
+	id := bundle.Part{ID: b.ID, Number: b.Part, Of: b.Parts, Unsigned: r.key == nil}
+	r.report.Bundles = append(r.report.Bundles, id)
+	before := r.losses()
+	if err := newPart(r, file, b).importAll(ctx); err != nil || r.losses() > before {
+		return err
+	}
+	return r.to.record(ctx, id)
+}
+
+// losses counts the problems that another copy of a bundle, or a later attempt, can repair.
+func (r *run) losses() int {
+	n := r.report.Counts
+	return n[Gap] + n[importer.Incomplete] + n[importer.Invalid] + n[importer.Failed]
+}
+
+// findGaps reports the missing parts of the given bundles, and of the bundles that they continue.
+func (r *run) findGaps(given []header, have []bundle.Part) {
+	if r.key != nil {
+		have = slices.DeleteFunc(have, func(p bundle.Part) bool { return p.Unsigned })
+	}
+	seen := map[bundle.ID]bool{}
+	for _, h := range given {
+		for _, id := range []bundle.ID{h.Since, h.ID} {
+			if id == "" || seen[id] || id == h.Since && r.report.DryRun { // only a mirror knows earlier imports
+				continue
+			}
+			seen[id] = true
+			switch missing, known := missingParts(id, have); {
+			case !known:
+				r.problem(Gap, "bundle "+string(id), fmt.Sprintf("%s continues it, and this mirror has not imported it, "+
+					"or only a part of its files; import it, or export with --since an earlier bundle", h.file))
+			case len(missing) > 0:
+				r.problem(Gap, "bundle "+string(id), "these parts are still missing: "+strings.Join(missing, ", "))
+			}
+		}
+	}
+}
+
+// missingParts returns the numbers of the parts of id that are not in have. If none is, known is false.
+func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known bool) {
+	has, count := map[int]bool{}, 0
+	for _, p := range have {
+		if p.ID == id {
+			has[p.Number], count = true, min(p.Of, bundle.MaxParts)
+		}
+	}
+	for number := 1; number <= count; number++ {
+		if !has[number] {
+			missing = append(missing, strconv.Itoa(number))
+		}
+	}
+	return missing, count > 0
+}
+
+// problem reports a problem whose subject is no version.
+func (r *run) problem(kind importer.Kind, subject, reason string) {
+	r.count(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainText(reason)})
+}
+
+func (r *run) count(p importer.Problem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.report.Counts[p.Kind]++
+	r.Problem(p)
+}

@@ -1,0 +1,175 @@
+package receive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+	"modmirror/sumdb"
+)
+
+// Server has the handlers for bundles on the internal port. The versions arrive at the routes of
+// package importer. All fields are required.
+type Server struct {
+	Databases []*sumdb.DB
+	Importer  *fetch.Importer
+	Site      *sites.Site
+	Sync      func(context.Context) error
+	Audits    func(context.Context) ([]catalog.Audit, error)
+	Audit     func(context.Context, catalog.Audit) error
+}
+
+// state describes the imports of a mirror so far.
+type state struct {
+	Trees map[string]int64 `json:"trees"` // the size of the newest head, by checksum database
+	Parts []bundle.Part    `json:"parts"`
+}
+
+// State returns the mirror's trees, and the bundles that it has imported. It fails without a quorum.
+func (s *Server) State(r api.Request) (_ any, err error) {
+	ctx, st := r.Context(), state{Trees: map[string]int64{}}
+	if err := s.Sync(ctx); err != nil {
+		return nil, err
+	}
+	for _, db := range s.Databases {
+		if st.Trees[db.Name()], err = db.Size(ctx); err != nil {
+			return nil, err
+		}
+	}
+	audit, err := s.Audits(ctx)
+	st.Parts = bundle.ImportedParts(audit)
+	return st, err
+}
+
+// Record adds the import in the body to the audit.
+func (s *Server) Record(r api.Request) (any, error) {
+	var a catalog.Audit
+	if err := cluster.ReadJSON(r.Request, 8<<10, &a); err != nil {
+		return nil, err
+	}
+	return []byte{}, s.Audit(r.Context(), catalog.Audit{Time: time.Now(), Actor: a.Actor, Action: bundle.ActionImport, Reason: a.Reason})
+}
+
+func (s *Server) database(name string) (*sumdb.DB, error) {
+	i := slices.IndexFunc(s.Databases, func(db *sumdb.DB) bool { return db.Name() == name })
+	if i < 0 {
+		return nil, fmt.Errorf("the mirror does not trust the checksum database %.200q; see --sumdb: %w", name, artifact.ErrPolicy)
+	}
+	return s.Databases[i], nil
+}
+
+// tileOffer is a batch of tiles, by path. The first batch of a bundle has its head.
+type tileOffer struct {
+	Database string            `json:"database"`
+	Head     []byte            `json:"head,omitempty"`
+	Tiles    map[string][]byte `json:"tiles"`
+}
+
+// tileAnswer says whether the head of an offer connects to the mirror's.
+type tileAnswer struct {
+	Gap bool `json:"gap"`
+}
+
+// Tiles is [sumdb.DB.OfferTiles].
+func (s *Server) Tiles(r api.Request) (any, error) {
+	var offer tileOffer
+	if err := cluster.ReadJSON(r.Request, 8<<20, &offer); err != nil {
+		return nil, err
+	}
+	db, err := s.database(offer.Database)
+	if err != nil {
+		return nil, err
+	}
+	tiles := map[tlog.Tile][]byte{}
+	for path, data := range offer.Tiles {
+		t, err := sumdb.ParseTile(path)
+		if err != nil {
+			return nil, artifact.BadRequest("%.80q: %v", path, err)
+		}
+		tiles[t] = data
+	}
+	if err = db.OfferTiles(r.Context(), offer.Head, tiles); errors.Is(err, sumdb.ErrGap) {
+		return tileAnswer{Gap: true}, nil
+	}
+	return tileAnswer{}, err
+}
+
+// Prove is an [importer.Prover]. A missing tile is an [artifact.ErrUnrecorded].
+func (s *Server) Prove(ctx context.Context, database string, mv module.Version, lookup []byte) (artifact.Record, error) {
+	db, err := s.database(database)
+	if err != nil {
+		return artifact.Record{}, err
+	}
+	r, err := db.OfferRecord(ctx, mv, lookup)
+	if errors.Is(err, sumdb.ErrGap) {
+		err = artifact.ErrUnrecorded
+	}
+	return r, err
+}
+
+// listing is the list and @latest of a module. Either may be nil.
+type listing struct {
+	Path   string    `json:"path"`
+	List   []byte    `json:"list"`
+	Latest []byte    `json:"latest"`
+	At     time.Time `json:"at"`
+}
+
+// List is [fetch.Importer.ImportListing].
+func (s *Server) List(r api.Request) (any, error) {
+	var l listing
+	if err := cluster.ReadJSON(r.Request, 32<<20, &l); err != nil {
+		return nil, err
+	}
+	return []byte{}, s.Importer.ImportListing(r.Context(), l.Path, l.List, l.Latest, l.At)
+}
+
+// ruleOffer has signed rules, and the key that the operator trusts.
+type ruleOffer struct {
+	Key    string `json:"key"`
+	Signed []byte `json:"signed"`
+	Body   []byte `json:"body"`
+}
+
+type ruleAnswer struct {
+	Older bool `json:"older"` // the mirror keeps its newer rules
+}
+
+// Rules is [sites.Site.Adopt].
+func (s *Server) Rules(r api.Request) (any, error) {
+	if s.Site.CheckOwnPolicy() != nil {
+		return nil, fmt.Errorf("this mirror takes its rules from its centre; export the bundle without --with-rules: %w",
+			artifact.ErrPolicy)
+	}
+	var offer ruleOffer
+	if err := cluster.ReadJSON(r.Request, 2*rules.MaxBody, &offer); err != nil {
+		return nil, err
+	}
+	key, err := note.NewVerifier(offer.Key)
+	if err != nil {
+		return nil, artifact.BadRequest("key: %v", err)
+	}
+	if err = s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key); errors.Is(err, sites.ErrOlder) {
+		return ruleAnswer{Older: true}, nil
+	}
+	return ruleAnswer{}, err
+}
+
+// Feed is [sites.Site.PutFeed] for the parameter "digest".
+func (s *Server) Feed(r api.Request) (any, error) {
+	return []byte{}, s.Site.PutFeed(r.Context(), r.URL.Query().Get("digest"), r.Body)
+}

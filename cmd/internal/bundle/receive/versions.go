@@ -1,0 +1,101 @@
+package receive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/importer/source"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/warm/modlist"
+)
+
+// versions is a part as a [source.Source].
+type versions struct{ *part }
+
+func (s versions) Describe() (string, int) { return "a bundle", len(s.versions) }
+func (s versions) Close() error            { return nil }
+
+func (s versions) Versions(context.Context) iter.Seq2[source.Version, error] {
+	return func(yield func(source.Version, error) bool) {
+		for _, mv := range s.versions {
+			if !yield(s.version(mv), nil) {
+				return
+			}
+		}
+	}
+}
+
+func (s versions) version(mv module.Version) source.Version {
+	zip := artifactAt(mv, artifact.Zip)
+	v := source.Version{Module: mv, Mod: true, Zip: s.bundle.Lists(zip), Private: s.isPrivate(mv), Files: files{s.part, mv}}
+	switch {
+	case v.Private && !s.signed:
+		v.Err = &importer.KindError{Kind: Unsigned, Reason: "it is private, so only the exporter's signature vouches for it"}
+	case !v.Private && v.Zip && !s.bundle.Has(zip) && s.bundle.Has(artifactAt(mv, artifact.Mod)):
+		v.Zip = false // builds of other versions may need the go.mod
+		s.count(importer.Problem{Kind: importer.Incomplete, Module: mv.Path, Version: mv.Version, Reason: "its zip is not in the archive"})
+	}
+	return v
+}
+
+func (p *part) isPrivate(mv module.Version) bool { return p.proofs[mv] == "" }
+
+// hasInfo reports whether the import uses an info of mv.
+func (p *part) hasInfo(mv module.Version) bool {
+	return p.signed && p.bundle.Lists(artifactAt(mv, artifact.Info))
+}
+
+// lookup returns the answer of the checksum database for a public version.
+func (p *part) lookup(mv module.Version) ([]byte, error) {
+	b, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Lookup, Database: p.proofs[mv], Module: mv})
+	return b, withKind(err)
+}
+
+// pins returns the operator's go.sum lines for the versions of p. Others may be in another part.
+func (p *part) pins() *modlist.List {
+	l := &modlist.List{Versions: map[module.Version]*modlist.Entry{}}
+	for _, mv := range p.versions {
+		if e := p.Sums.Versions[mv]; e != nil {
+			l.Versions[mv] = e
+		}
+	}
+	return l
+}
+
+func artifactAt(mv module.Version, k artifact.Kind) bundle.Place {
+	return bundle.Place{Role: bundle.Artifact, Module: mv, Kind: k}
+}
+
+// files implements [source.Files].
+type files struct {
+	*part
+	mv module.Version
+}
+
+func (f files) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
+	if k == artifact.Info && !f.hasInfo(f.mv) {
+		return nil, fs.ErrNotExist
+	}
+	b, err := f.bundle.ReadFile(artifactAt(f.mv, k))
+	return b, withKind(err)
+}
+
+// OpenZip makes a copy, so that the medium cannot change the bytes after they are verified.
+func (f files) OpenZip(context.Context) (z *source.Zip, err error) {
+	place := artifactAt(f.mv, artifact.Zip)
+	r, err := f.bundle.Open(place)
+	if err == nil {
+		z, err = source.CopyZip(f.Work, r)
+	}
+	if errors.Is(err, bundle.ErrMissing) || errors.Is(err, bundle.ErrAltered) {
+		return nil, withKind(fmt.Errorf("%s: %w", place.Name(), err))
+	}
+	return z, err
+}

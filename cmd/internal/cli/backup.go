@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup"
+)
+
+func backupCommand(build config.Build) *cobra.Command {
+	var o backup.Options
+	var asJSON, allowStale bool
+	var limit config.Rate
+	var conn config.S3
+	var recipients []string
+	cmd := &cobra.Command{
+		Use:   "backup DESTINATION",
+		Short: "Back up a cluster from any node",
+		Long: `Copy a snapshot of the catalog, its modules, and the checksum database tiles that verify them. A
+restored cluster needs no upstream to serve them. The source is a running node, which keeps serving,
+or the data directory of a stopped one.
+
+The backup has everything that was committed when the command started. If the node is cut off or
+behind, the catalog comes from another node. Without a quorum, and for a stopped node of a cluster,
+the command fails unless --allow-stale is set.
+
+DESTINATION is a directory, s3://NAME/PREFIX, a .tar file, or - for a tar on standard output. Backups
+into the same directory or prefix are incremental, and each adds one generation atomically. The
+prefix must not be that of serve --bucket.
+
+All data is verified during the copy. Missing or damaged files are read from another node. If no
+node has a good copy, the backup fails.
+
+A backup contains no keys or passwords, and only the hashes of client tokens. These tokens are valid
+again after a restore. A backup does contain the source of private modules.
+Use --recipient to encrypt it with age.`,
+		Example: `  modmirror backup /backups/modmirror --keep 14
+  modmirror backup s3://acme-vault/modmirror --keep 14 --recipient keys.txt`,
+		Args: cobra.ExactArgs(1),
+	}
+	c := client.Flags(cmd)
+	cmd.Flags().IntVar(&o.Keep, "keep", 0, "`number` of generations to keep in a directory or bucket (default: all)")
+	cmd.Flags().BoolVar(&o.Verify, "verify", false, "also verify the files of earlier backups, and replace damaged ones")
+	cmd.Flags().BoolVar(&allowStale, "allow-stale", false, "back up this node even if it may lack committed changes")
+	cmd.Flags().Var(&limit, "limit", "`bytes` per second to copy, such as 20MB (default: no limit)")
+	cmd.Flags().StringSliceVar(&recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	conn.Flags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if o.Keep < 0 {
+			return config.Errorf("--keep %d: want the number of generations to keep", o.Keep)
+		}
+		if len(recipients) > 0 {
+			if o.Recipients, err = backup.ParseRecipients(recipients); err != nil {
+				return err
+			}
+		}
+		if o.Bucket, err = openBackupBucket(build, &conn, args[0]); err != nil {
+			return err
+		}
+		setPrivateUmask()
+		o.To, o.Out, o.Log = args[0], cmd.OutOrStdout(), cmd.ErrOrStderr()
+		o.Limit, o.Version = int64(limit), cmd.Root().Version
+		rep, err := backUp(cmd.Context(), c, o, allowStale)
+		if err != nil {
+			return err
+		}
+		out := cmd.OutOrStdout()
+		if o.To == "-" { // stdout carries the backup
+			out = cmd.ErrOrStderr()
+		}
+		return printReport(out, asJSON, rep)
+	}
+	return cmd
+}
+
+// openBackupBucket opens the bucket that the argument of backup or restore names. It returns nil
+// for a path.
+func openBackupBucket(build config.Build, conn *config.S3, arg string) (bucket.Store, error) {
+	if config.IsBucket(arg) {
+		return conn.Open(build, arg)
+	}
+	if scheme, _, ok := strings.Cut(arg, "://"); ok && !strings.ContainsAny(scheme, `/\`) {
+		return nil, config.Errorf("%s:// is not supported: name a directory, a .tar file, or s3://NAME/PREFIX "+
+			"with --bucket-endpoint for the server", scheme)
+	}
+	return nil, nil
+}
+
+// backUp backs up a stopped node, or the cluster of a running one.
+func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale bool) (rep backup.Report, err error) {
+	cat, here, err := c.Stopped()
+	if err != nil {
+		return rep, err
+	}
+	var from *backup.Source
+	if cat != nil {
+		defer cat.Close() // read only
+		from, err = stoppedSource(ctx, c.DataDir, cat, allowStale)
+	} else {
+		var k *client.Conn
+		if k, err = c.Dial(ctx); err != nil {
+			return rep, err
+		}
+		defer k.Close()
+		dir := ""
+		if here {
+			dir = c.DataDir
+		}
+		from, err = runningSource(ctx, k, dir, allowStale)
+	}
+	if err != nil {
+		return rep, err
+	}
+	rep, err = backup.Make(ctx, from, o)
+	return rep, errors.Join(err, from.Close())
+}

@@ -1,0 +1,213 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate"
+	"modmirror/replicate/backup"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+	"modmirror/sumdb"
+)
+
+// A backup is current if it has everything that was committed when the command started. An older
+// one would bring back revoked tokens and removed versions, so it needs --allow-stale.
+
+const (
+	confirmTimeout = 5 * time.Second // for one node to confirm that it is current
+	confirmPause   = 500 * time.Millisecond
+)
+
+func stoppedSource(ctx context.Context, dir string, cat *replicate.Catalog, allowStale bool) (*backup.Source, error) {
+	others, err := cat.HasOtherVoters(ctx)
+	if err != nil {
+		return nil, err
+	}
+	stale := ""
+	if others {
+		stale = "the node in " + dir + " is stopped, and the other voters of its cluster may have committed more"
+		if !allowStale {
+			return nil, staleError(stale, "back up a running node")
+		}
+	}
+	from, err := backup.FromStopped(ctx, dir, cat)
+	if err == nil {
+		from.Stale = stale
+	}
+	return from, err
+}
+
+func staleError(reason, advice string) error {
+	return fmt.Errorf("no backup was made, because it could be stale: %s; %s, or set --allow-stale to back up this node as it is",
+		reason, advice)
+}
+
+// runningSource returns the source for a backup of the dialed node. dir is its data directory, if
+// that is on this machine. If the node is not current, the catalog comes from another node.
+func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale bool) (*backup.Source, error) {
+	dialed := sourceNode{k, k.Node}
+	view, err := dialed.view(ctx)
+	if err != nil {
+		return nil, err
+	}
+	source, reason := dialed, error(nil)
+	switch {
+	case isOnlyVoter(view, k.Node.ID):
+		// A sole voter applies each change before its ack, so it is always current.
+	case allowStale:
+		reason = dialed.confirm(ctx)
+	default:
+		var found bool
+		if source, found, reason = findCurrent(ctx, dialed, view); !found {
+			return nil, staleError(reason.Error()+", and no other node can", "restore the quorum (see modmirror cluster status)")
+		}
+	}
+	nodes := []backup.Node{source}
+	if source != dialed { // a current node has a more recent view of the cluster
+		if view, err = source.view(ctx); err != nil {
+			return nil, err
+		}
+	}
+	for _, n := range source.others(view, true) {
+		nodes = append(nodes, n)
+	}
+	from, err := backup.FromRunning(source.member.ID, nodes, dir)
+	switch {
+	case err != nil || reason == nil:
+	case source == dialed:
+		from.Stale = reason.Error()
+	default:
+		from.Fallback = fmt.Sprintf("%v; the catalog is from %s", reason, source)
+	}
+	return from, err
+}
+
+func isOnlyVoter(v cluster.View, id string) bool {
+	return v.Quorum().Voters == 1 && slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Voter && m.ID == id })
+}
+
+// electionTime returns how long a backup waits for the cluster to elect a leader.
+func electionTime(v cluster.View) time.Duration {
+	if slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Profile == replicate.ProfileWAN }) {
+		return 30 * time.Second
+	}
+	return 10 * time.Second
+}
+
+// findCurrent returns first if it is current, or else another member that is. reason says why first
+// is not current.
+func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourceNode, found bool, reason error) {
+	others := first.others(v, false)
+	for end := time.Now().Add(electionTime(v)); ; {
+		if reason = first.confirm(ctx); reason == nil {
+			return first, true, nil
+		}
+		if n, found = anyCurrent(ctx, others); found || time.Now().After(end) {
+			return n, found, reason
+		}
+		if !artifact.Sleep(ctx, confirmPause) {
+			return n, false, context.Cause(ctx)
+		}
+	}
+}
+
+// anyCurrent asks all nodes at once, and returns the first that confirms.
+func anyCurrent(ctx context.Context, nodes []sourceNode) (n sourceNode, found bool) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan *sourceNode)
+	for _, n := range nodes {
+		go func() {
+			if n.confirm(ctx) != nil {
+				answers <- nil
+			} else {
+				answers <- &n
+			}
+		}()
+	}
+	for range nodes {
+		if current := <-answers; current != nil && !found {
+			n, found = *current, true
+			cancel()
+		}
+	}
+	return n, found
+}
+
+// sourceNode is a node that a backup is made from ([backup.Node]).
+type sourceNode struct {
+	*client.Conn
+	member peer.Member
+}
+
+func (n sourceNode) String() string { return "node " + n.member.Name + " at " + n.member.Address }
+
+// errNoRoute is the answer of a node from a release without the route.
+var errNoRoute = errors.New("its release lacks the route")
+
+// call is a [client.CallFunc] for requests without a body.
+func (n sourceNode) call(ctx context.Context, method, path string, _ []byte) ([]byte, error) {
+	resp, err := n.Do(ctx, peer.Request{Node: n.member.ID, Addr: n.member.Address, Method: method, Path: path})
+	if err != nil {
+		return nil, err
+	}
+	b, _, err := cluster.ReadAnswer(resp)
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, errNoRoute
+	}
+	return b, err
+}
+
+func (n sourceNode) view(ctx context.Context) (v cluster.View, err error) {
+	if err := client.Ask(ctx, n.call, http.MethodGet, "/v1/cluster", nil, &v); err != nil {
+		return v, fmt.Errorf("ask %s for the members of its cluster: %w", n, err)
+	}
+	return v, nil
+}
+
+func (n sourceNode) others(v cluster.View, aliveOnly bool) (all []sourceNode) {
+	for _, m := range v.Nodes {
+		if m.ID != n.member.ID && m.Address != "" && (m.Alive || !aliveOnly) {
+			all = append(all, sourceNode{n.Conn, peer.Member{ID: m.ID, Name: m.Name, Address: m.Address}})
+		}
+	}
+	return all
+}
+
+// confirm returns nil once the node's catalog has everything that was committed before the call.
+func (n sourceNode) confirm(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	_, err := n.call(ctx, http.MethodGet, "/v1/current", nil)
+	if errors.Is(err, errNoRoute) { // a node of an older release can confirm only if it leads
+		_, err = n.call(ctx, http.MethodGet, "/v1/settled", nil)
+	}
+	if err != nil {
+		return fmt.Errorf("%s cannot confirm that it has all committed changes (%w)", n, err)
+	}
+	return nil
+}
+
+func (n sourceNode) Catalog(ctx context.Context) (io.ReadCloser, error) {
+	return cluster.Download(ctx, n.Link, n.member, "/v1/catalog")
+}
+
+func (n sourceNode) Blob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error) {
+	return cluster.Download(ctx, n.Link, n.member, cluster.BlobPath(ref))
+}
+
+func (n sourceNode) BucketBlob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error) {
+	return cluster.Download(ctx, n.Link, n.member, cluster.BlobPathOrBucket(ref))
+}
+
+func (n sourceNode) Tiles(database string) sumdb.Source {
+	return cluster.Tiles{Link: n.Link, Node: n.member, Database: database}
+}

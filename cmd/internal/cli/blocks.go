@@ -1,0 +1,87 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+)
+
+func blocksCommand() *cobra.Command {
+	var q api.BlocksRequest
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "blocks",
+		Short: "List the versions that the upstream has blocked as malware",
+		Long: `Blocks lists the versions that the upstream calls malicious. Their states are:
+
+  blocked  all nodes refuse the version
+  pending  only this node refuses it, until there is a quorum and feature level 8
+  suspect  it is still served, because too many modules were blocked at once
+
+A block ends when its upstream serves the version again. To serve the version before that, add a
+waiver with "rule: upstream-block" to the policy. modmirror affected lists the clients that have it.`,
+		Example: `  modmirror blocks
+  modmirror blocks --recheck example.com/m
+  modmirror blocks --confirm`,
+		Args: cobra.NoArgs,
+	}
+	a := adminFlags(cmd)
+	cmd.Flags().StringVar(&q.Recheck, "recheck", "", "first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
+	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, "first block the suspects of this node")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if q.Confirm && q.Recheck != "" {
+			return config.Errorf("--recheck and --confirm: set only one")
+		}
+		method, question := http.MethodGet, any(nil)
+		if q != (api.BlocksRequest{}) {
+			method, question = http.MethodPost, q
+		}
+		var report api.BlocksReport
+		err := a.ask(cmd, method, "/v1/blocks", question, &report)
+		if err != nil {
+			return err
+		}
+		err = printResult(cmd.OutOrStdout(), asJSON, report, printBlocks)
+		return errors.Join(err, incomplete(report.Warnings))
+	}
+	return cmd
+}
+
+func printBlocks(out io.Writer, report api.BlocksReport) error {
+	w := newTable(out)
+	if report.Checked > 0 {
+		fmt.Fprintf(w, "versions rechecked: %d\n", report.Checked)
+	}
+	if len(report.Blocks) == 0 {
+		fmt.Fprintln(w, "no version is blocked")
+	} else {
+		fmt.Fprintln(w, "VERSION\tSTATE\tSINCE\tSTORED\tREASON")
+	}
+	for _, b := range report.Blocks {
+		stored := "no"
+		if b.Stored {
+			stored = "yes"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", artifact.PlainText(b.Module+"@"+b.Version), artifact.PlainText(b.State),
+			b.Time.Format(time.RFC3339), stored, artifact.PlainText(b.Reason))
+	}
+	return w.Flush()
+}
+
+// incomplete returns an error if a node has warned that its list may be incomplete.
+func incomplete(warnings []string) error {
+	if len(warnings) == 0 {
+		return nil
+	}
+	return errors.New(artifact.PlainText(strings.Join(warnings, "; ")))
+}

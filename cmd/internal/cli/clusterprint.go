@@ -1,0 +1,178 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate/cluster"
+)
+
+// unknown is printed for a value that no node has reported, so that it is not taken for 0.
+const unknown = "-"
+
+// ClusterView formats a view of the cluster for a terminal.
+type ClusterView struct{ cluster.View }
+
+// Print writes the output of modmirror cluster status.
+func (v ClusterView) Print(w io.Writer) error {
+	fmt.Fprintf(w, "cluster %s, term %d, as %s sees it\n", cmp.Or(v.Cluster, "(forming)"), v.Term, v.NameOf(v.From))
+	q := v.Quorum().String()
+	fmt.Fprintf(w, "%s\n", q)
+	if l := v.Level; len(l.Waits) > 0 {
+		fmt.Fprintf(w, "feature level %d; %d waits for: %s\n", l.Now, l.Newest, strings.Join(l.Waits, ", "))
+	}
+	for _, p := range v.Problems {
+		if p == q { // printed above
+			continue
+		}
+		fmt.Fprintf(w, "! %s\n", p)
+	}
+	v.printZones(w)
+	return v.printNodes(w)
+}
+
+func (v ClusterView) PrintMembers(w io.Writer) error {
+	tw := newTable(w)
+	fmt.Fprintln(tw, "NAME\tID\tROLE\tZONE\tADDRESS")
+	for _, m := range v.Nodes {
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", m.Name, m.ID, m.Suffrage(), cmp.Or(m.Zone, "-"), m.Address)
+	}
+	return tw.Flush()
+}
+
+// printZones writes each zone's state and incoming traffic, and the blobs with too few copies.
+func (v ClusterView) printZones(w io.Writer) {
+	for _, z := range v.Zones {
+		line := fmt.Sprintf("zone %s: %s, %d alive, %s", cmp.Or(z.Zone, unknown), artifact.Count(z.Nodes, "node"), z.Alive, artifact.Count(z.Voters, "voter"))
+		if z.Leads {
+			line += ", leads"
+		}
+		line += "; complete: " + v.Until(z.Complete)
+		if z.Nodes > 1 && !v.IsNow(z.Least) {
+			line += fmt.Sprintf(", %s: %s", z.LeastNode, v.Until(z.Least))
+		}
+		fmt.Fprintf(w, "%s; lacks %s\n", line, z.Lacks)
+		for _, t := range z.WAN {
+			fmt.Fprintf(w, "  from zone %s: %s of blobs, %s of control, %s of raft\n", cmp.Or(t.From, unknown), disk.Size(t.Blobs), disk.Size(t.Control), disk.Size(t.Raft))
+		}
+	}
+	if u := v.UnderReplicated; u != nil && u.Members.Most == nil || u != nil && *u.Members.Most > 0 {
+		fmt.Fprintf(w, "not on every node: %s; not in every zone: %s\n", u.Members, u.Zones)
+	}
+}
+
+func (v ClusterView) printNodes(w io.Writer) error {
+	tw := newTable(w)
+	fmt.Fprintln(tw, "ZONE\tNAME\tROLE\tADDRESS\tAPPLIED\tLAG\tMISSING\tCOMPLETE\tROOTS\tFREE\tSCRUBBED\tTREE\tVERSION\tSTATE")
+	for _, m := range v.Nodes {
+		free := unknown
+		if m.Total > 0 || m.Free > 0 {
+			free = disk.Size(int64(m.Free))
+		}
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(m.Zone, unknown), m.Name, m.Suffrage(), m.Address, v.applied(m), v.Lag(m),
+			v.Missing(m), v.through(m.Complete), cmp.Or(m.Roots, unknown), free, v.age(m.Scrubbed), v.trees(m), cmp.Or(m.Version, unknown), v.state(m))
+	}
+	return tw.Flush()
+}
+
+// nearNow is the age up to which a time is printed as "now". Reports of nodes are some seconds old.
+const nearNow = 10 * time.Second
+
+// IsNow reports whether t is so recent that it is printed as "now".
+func (v ClusterView) IsNow(t time.Time) bool { return !t.IsZero() && v.At.Sub(t) < nearNow }
+
+// through formats the time up to which a node is complete, for a table.
+func (v ClusterView) through(t time.Time) string {
+	switch {
+	case t.IsZero():
+		return unknown
+	case v.IsNow(t):
+		return "now"
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// Until formats the time up to which a node is complete, for use in a sentence.
+func (v ClusterView) Until(t time.Time) string {
+	switch s := v.through(t); s {
+	case unknown:
+		return "not known"
+	case "now":
+		return s
+	default:
+		return "through " + s
+	}
+}
+
+func (v ClusterView) age(t time.Time) string {
+	if t.IsZero() {
+		return unknown
+	}
+	return cluster.Roughly(v.At.Sub(t))
+}
+
+func (ClusterView) applied(m cluster.MemberView) string {
+	if m.Seen.IsZero() {
+		return unknown
+	}
+	return fmt.Sprint(m.Applied)
+}
+
+// Lag formats how many changes a member is behind.
+func (ClusterView) Lag(m cluster.MemberView) string {
+	if m.Lag == nil {
+		return unknown
+	}
+	return fmt.Sprint(*m.Lag)
+}
+
+// Missing formats the number, size and age of the blobs that a member lacks.
+func (ClusterView) Missing(m cluster.MemberView) string {
+	if m.Seen.IsZero() {
+		return unknown
+	}
+	out := fmt.Sprint(m.Missing)
+	if m.Missing > 0 && m.MissingBytes != nil {
+		out += ", " + disk.Size(*m.MissingBytes)
+	}
+	if m.Missing > 0 && m.MissingFor != nil {
+		out += ", " + cluster.Roughly(*m.MissingFor)
+	}
+	return out
+}
+
+func (ClusterView) state(m cluster.MemberView) string {
+	switch {
+	case !m.Alive && m.Seen.IsZero():
+		return "does not answer"
+	case !m.Alive:
+		return "does not answer since " + m.Seen.UTC().Format(time.RFC3339)
+	case m.Ready != "ok" && m.Ready != "":
+		return m.Ready
+	case m.Writes != "ok" && m.Writes != "":
+		return "serves; no new artifacts: " + m.Writes
+	case m.Silent != "":
+		return "serves; does not fetch, its upstream is silent"
+	case len(m.Problems) > 0:
+		return "serves; " + artifact.Count(len(m.Problems), "problem")
+	}
+	return "ok"
+}
+
+// trees formats the size of each checksum database's tree, and when it was last confirmed.
+func (v ClusterView) trees(m cluster.MemberView) string {
+	var out []string
+	for _, h := range m.Heads {
+		s := fmt.Sprint(h.Size)
+		if !h.Checked.IsZero() {
+			s += " (" + v.age(h.Checked) + ")"
+		}
+		out = append(out, s)
+	}
+	return cmp.Or(strings.Join(out, ", "), unknown)
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/debug"
+	"modmirror/mirror/artifact"
+)
+
+func debugCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "debug [FILE]",
+		Short: "Write an archive with the profiles and state of a running node",
+		Long: `Write a tar.gz with the profiles, goroutines, status, metrics and settings of a running node, for a
+bug report or your own analysis. It has no credentials and no names of private modules. It does
+have the names and addresses of the nodes. The node keeps serving meanwhile.
+
+The default FILE is modmirror-debug-TIME.tar.gz, and - is standard output. If a part fails, the
+command names it, writes the others, and exits with 1.`,
+		Example: `  modmirror debug
+  modmirror debug --peer b.example.com --cluster-token-file cluster-token --seconds 30 b.tar.gz`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	client := client.Flags(cmd)
+	seconds := cmd.Flags().Int("seconds", 10, "`number` of seconds to profile the processor and locks; 0: leave these out")
+	out := outputFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		dir := "modmirror-debug-" + time.Now().UTC().Format("20060102T150405Z")
+		file := append(args, dir+".tar.gz")[0]
+		switch asJSON, _ := cmd.Flags().GetBool("json"); {
+		case *seconds < 0 || *seconds > debug.MaxSeconds:
+			return config.Errorf("--seconds: want 0 to %d", debug.MaxSeconds)
+		case file == "-" && asJSON:
+			return config.Errorf("--json and the archive cannot share standard output; name a file")
+		}
+		conn, err := client.Dial(cmd.Context())
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		a, err := writeDebug(cmd, conn, *seconds, file, dir)
+		if err != nil {
+			return err
+		}
+		if file != "-" {
+			result := object{"file": file, "parts": a.Parts, "failed": a.Failed}
+			err = out.result(result, "wrote %s with %s\n", file, artifact.Count(len(a.Parts), "part"))
+		}
+		if err == nil && len(a.Failed) > 0 {
+			err = fmt.Errorf("the archive lacks %s", artifact.Count(len(a.Failed), "part"))
+		}
+		return err
+	}
+	return cmd
+}
+
+// writeDebug creates the file before it asks the node, so that a wrong name fails at once.
+func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir string) (a *debug.Archive, err error) {
+	w := cmd.OutOrStdout()
+	if file != "-" {
+		f, createErr := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if createErr != nil {
+			return nil, config.Errorf("%v; name a new file in a directory that you may write", createErr)
+		}
+		defer func() {
+			if err = errors.Join(err, f.Close()); err != nil {
+				_ = os.Remove(file) // the first error is more useful
+			}
+		}()
+		w = f
+	}
+	if seconds > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "profiling the node at %s for %ds\n", conn.Node.Address, seconds)
+	}
+	a = debug.Collect(cmd.Context(), seconds, func(ctx context.Context, path string) ([]byte, error) {
+		return conn.Call(ctx, http.MethodGet, path, nil)
+	})
+	for _, part := range slices.Sorted(maps.Keys(a.Failed)) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, a.Failed[part])
+	}
+	if len(a.Parts) == 0 {
+		return nil, errors.New("the node sent no part: it hangs, or runs a release without modmirror debug")
+	}
+	return a, a.Write(w, dir)
+}

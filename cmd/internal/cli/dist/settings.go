@@ -1,0 +1,93 @@
+package dist
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"modmirror/cmd/internal/cli/help"
+	"modmirror/cmd/internal/config"
+)
+
+const settingsHead = `# Settings of the modmirror service. Each key is a flag of "modmirror serve"; see man modmirror-serve.
+# A line such as "#key: value" shows the default. To change it, remove the "#", edit the value, and run:
+#
+#   modmirror reload
+#
+# It names the changed settings that also need "systemctl restart modmirror".
+#
+# An upgrade does not change this file. The template of the installed version is
+# share/modmirror/modmirror.yaml, below /usr or /usr/local.
+`
+
+// forService has the settings where the service differs from the defaults, and extra notes.
+var forService = map[string]struct{ value, note string }{
+	"listen":             {value: `":3000"`},
+	"data-dir":           {"/var/lib/modmirror", "The systemd unit always uses this directory. To use another disk, mount it here."},
+	"drain-timeout":      {"5m", "For more than 5m, also raise TimeoutStopSec with: systemctl edit modmirror"},
+	"cluster-token-file": {note: "The systemd unit always uses /etc/modmirror/cluster-token."},
+	"join":               {note: "Example: [a.example.com:3001, b.example.com:3001, c.example.com:3001]"},
+	"private":            {note: "docs/private.md describes the entries."},
+}
+
+// Settings returns the settings file of a new installation, with every flag of serve.
+func Settings(serve *pflag.FlagSet) string {
+	var b strings.Builder
+	b.WriteString(settingsHead)
+	for _, s := range config.Sections(serve) {
+		title := "\n### " + s.Title + "\n"
+		for _, f := range s.Flags {
+			if f.Name == "config" {
+				continue
+			}
+			value, text := help.Describe(f)
+			if strings.Contains(value, "|") {
+				text = value + ": " + text
+			}
+			own := forService[f.Name]
+			b.WriteString(title + "\n" + comment(text) + comment(own.note))
+			title = ""
+			if own.value != "" {
+				fmt.Fprintf(&b, "%s: %s\n", f.Name, own.value)
+			} else {
+				fmt.Fprintf(&b, "#%s: %s\n", f.Name, yamlDefault(f))
+			}
+		}
+	}
+	return b.String()
+}
+
+var plainScalar = regexp.MustCompile(`^\w[\w.%]*$`)
+
+func yamlDefault(f *pflag.Flag) string {
+	value := help.Default(f)
+	if _, list := f.Value.(pflag.SliceValue); list {
+		return "[" + value + "]"
+	}
+	if _, entries := f.Value.(interface{ SetNode(*yaml.Node) error }); entries {
+		return "[]"
+	}
+	if plainScalar.MatchString(value) {
+		return value
+	}
+	return strconv.Quote(value)
+}
+
+// comment wraps text into YAML comment lines.
+func comment(text string) string {
+	var lines, line string
+	for word := range strings.FieldsSeq(text) {
+		if line != "" && len(line)+len(word)+2 > help.Width {
+			lines, line = lines+"#"+line+"\n", ""
+		}
+		line += " " + word
+	}
+	if line == "" {
+		return ""
+	}
+	return lines + "#" + line + "\n"
+}

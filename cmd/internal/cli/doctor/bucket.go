@@ -1,0 +1,146 @@
+package doctor
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"io/fs"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/s3"
+)
+
+const policyAdvice = "compare the keys' rights with the policy in docs/bucket.md"
+
+// bucket names the credential, and tries each permission on an object of its own.
+func (e *exam) bucket(ctx context.Context) {
+	if e.Bucket == nil {
+		return
+	}
+	store, err := e.Bucket()
+	if err != nil {
+		e.add(Fail, "bucket", "give doctor the AWS_ variables of the node, and check the --bucket-* settings", "%v", err)
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	credential, err := store.Credential(limited)
+	if err != nil {
+		e.add(Fail, "bucket", "see the sources of credentials in docs/bucket.md", "%v", err)
+		return
+	}
+	e.ok("bucket", "%s is at %s; the credential is %s", store, store.Server(), credential)
+	(&bucketProbe{e, store, "doctor/" + rand.Text()}).run(ctx)
+}
+
+// bucketProbe makes the requests of a node with one temporary object. Its content is its name.
+type bucketProbe struct {
+	*exam
+	store *s3.Store
+	name  string
+}
+
+func (p *bucketProbe) run(ctx context.Context) {
+	if err := p.try(ctx, Fail, "s3:ListBucket", p.list); err != nil && !errors.Is(err, fs.ErrPermission) {
+		return // the other requests would fail alike
+	}
+	if p.try(ctx, Fail, "s3:PutObject", p.put) != nil {
+		_ = p.try(ctx, Fail, "s3:GetObject", p.gone)
+		return
+	}
+	_ = p.try(ctx, Fail, "s3:GetObject", p.get)
+	p.conditional(ctx)
+	if p.try(ctx, Fail, "s3:DeleteObject", p.delete) != nil {
+		return
+	}
+	var kept int
+	_ = p.try(ctx, Warn, "s3:ListBucketVersions", func(ctx context.Context) (err error) {
+		kept, err = p.store.Versions(ctx, p.name)
+		return err
+	})
+	if kept > 0 {
+		p.add(Warn, "bucket", "add a lifecycle rule that expires old versions", "the bucket keeps versions of deleted objects, also of removed zips")
+	}
+}
+
+// try reports the result of one permission. A failure has the status bad.
+func (p *bucketProbe) try(ctx context.Context, bad Status, permission string, request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
+	defer cancel()
+	err := request(ctx)
+	switch {
+	case err == nil:
+		p.ok("bucket", "%s works", permission)
+	case errors.Is(err, fs.ErrPermission):
+		p.add(bad, "bucket", policyAdvice, "%s: %v", permission, err)
+	default:
+		p.add(bad, "bucket", "check the endpoint, the region, the network and the server", "%s: %v", permission, err)
+	}
+	return err
+}
+
+func (p *bucketProbe) list(ctx context.Context) error {
+	for _, err := range p.store.List(ctx, p.name, "") {
+		return err
+	}
+	return nil
+}
+
+func (p *bucketProbe) put(ctx context.Context) error {
+	return p.store.Put(ctx, p.name, bytes.NewReader([]byte(p.name)), int64(len(p.name)))
+}
+
+func (p *bucketProbe) get(ctx context.Context) error {
+	body, _, err := p.store.Get(ctx, p.name)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	data, err := io.ReadAll(io.LimitReader(body, 1<<10))
+	if err == nil && string(data) != p.name {
+		return errors.New("the server returns other bytes than it got")
+	}
+	// If s3:ListBucket is limited to a prefix, all other requests work, and only this one is refused.
+	if _, errAbsent := p.store.Stat(ctx, p.name+"-absent"); !errors.Is(errAbsent, fs.ErrNotExist) {
+		return cmp.Or(err, errAbsent)
+	}
+	return err
+}
+
+// gone returns nil if the server says that the object does not exist.
+func (p *bucketProbe) gone(ctx context.Context) error {
+	_, err := p.store.Stat(ctx, p.name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return cmp.Or(err, errors.New("the server still has the object "+p.name))
+}
+
+func (p *bucketProbe) delete(ctx context.Context) error {
+	if err := p.store.Delete(ctx, p.name); err != nil {
+		return err
+	}
+	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) { // that is the fault of another permission
+		return err
+	}
+	return nil
+}
+
+// conditional writes the object, which exists, once more.
+func (p *bucketProbe) conditional(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
+	defer cancel()
+	switch err := p.store.Create(ctx, p.name, []byte(p.name)); {
+	case errors.Is(err, bucket.ErrExists):
+		p.ok("bucket", "the server honours conditional writes")
+	case err != nil:
+		p.add(Fail, "bucket", policyAdvice, "conditional write: %v", err)
+	case p.OwnSumDBBucket:
+		p.add(Fail, "bucket", "use another server, or remove --own-sumdb-bucket", "%v", bucket.ErrUnconditional)
+	default:
+		p.add(Warn, "bucket", "never give two clusters this prefix, and do not set --own-sumdb-bucket", "%v", bucket.ErrUnconditional)
+	}
+}

@@ -1,0 +1,136 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// peers connects to the local node, the addresses of --join, and the members that they report.
+func (e *exam) peers(ctx context.Context) {
+	c := client.Client{TokenFile: e.TokenFile, TLS: e.TLS}
+	addrs := e.seeds(ctx)
+	if r := e.Running; r != nil {
+		addrs = slices.Insert(addrs, 0, r.Peer) // first, because other nodes learn of its problems later
+		if c.TokenFile == "" && c.TLS.IsZero() {
+			c.TokenFile, c.TLS = r.TokenFile, r.TLS
+		}
+	}
+	if c.TokenFile == "" && c.TLS.IsZero() {
+		return
+	}
+	if _, err := c.Credentials("doctor"); err != nil {
+		e.add(Fail, "peers", "check --cluster-token-file, or --tls-ca, --tls-cert and --tls-key", "%v", err)
+		return
+	}
+	views := e.visit(ctx, c, addrs)
+	var more []string
+	for _, v := range views {
+		for _, m := range v.Nodes {
+			if m.Address != "" && !slices.Contains(addrs, m.Address) && !e.isStoppedSelf(ctx, m.Address) {
+				addrs, more = append(addrs, m.Address), append(more, m.Address)
+			}
+		}
+	}
+	views = append(views, e.visit(ctx, c, more)...)
+	if len(views) == 0 {
+		return
+	}
+	first := views[0]
+	for _, v := range views {
+		if v.Cluster != first.Cluster {
+			e.add(Fail, "peers", "correct --join, or stop the node that is in the wrong cluster and run modmirror cluster reset --keep-blobs there", "%s and %s belong to different clusters", first.NameOf(first.From), v.NameOf(v.From))
+		}
+	}
+	for _, problem := range first.Problems {
+		e.add(Warn, "peers", "see modmirror cluster status", "%s reports: %s", first.NameOf(first.From), problem)
+	}
+}
+
+// seeds resolves --join. All nodes share that list, so seeds omits this node if the node is
+// stopped.
+func (e *exam) seeds(ctx context.Context) (addrs []string) {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	seeds, err := peer.ParseSeeds(e.Join)
+	if err == nil {
+		addrs, err = seeds.Resolve(ctx, net.DefaultResolver)
+	}
+	if err != nil {
+		e.add(Fail, "dns", "check the names in --join and /etc/resolv.conf", "%v", err)
+	}
+	return slices.DeleteFunc(addrs, func(addr string) bool { return e.isStoppedSelf(ctx, addr) })
+}
+
+func (e *exam) isStoppedSelf(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	return e.Running == nil && isOwn(ctx, addr, e.PeerListen)
+}
+
+// isOwn reports whether addr leads to the listen address on this machine.
+func isOwn(ctx context.Context, addr, listen string) bool {
+	host, port, _ := net.SplitHostPort(addr)
+	if _, own, _ := net.SplitHostPort(listen); port != own {
+		return false
+	}
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // the later dial reports a DNS failure
+	if bound, err := net.ResolveTCPAddr("tcp", listen); err == nil && bound.IP != nil && !bound.IP.IsUnspecified() {
+		return slices.ContainsFunc(ips, bound.IP.Equal)
+	}
+	interfaces, _ := net.InterfaceAddrs()
+	return slices.ContainsFunc(ips, net.IP.IsLoopback) || slices.ContainsFunc(interfaces, func(a net.Addr) bool {
+		n, ok := a.(*net.IPNet)
+		return ok && slices.ContainsFunc(ips, n.IP.Equal)
+	})
+}
+
+// visit returns the views of the nodes at addrs that answer.
+func (e *exam) visit(ctx context.Context, c client.Client, addrs []string) []cluster.View {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	views := make([]cluster.View, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		wg.Go(func() { views[i] = e.view(ctx, c, addr) })
+	}
+	wg.Wait()
+	return slices.DeleteFunc(views, func(v cluster.View) bool { return v.Cluster == "" })
+}
+
+func (e *exam) view(ctx context.Context, c client.Client, addr string) cluster.View {
+	c.Peer = addr
+	asked := time.Now()
+	v, err := c.View(ctx)
+	var (
+		refusal *peer.Refusal
+		dns     *net.DNSError
+		network *net.OpError
+	)
+	switch {
+	case err == nil:
+		e.ok("peers", "%s answers at %s", v.NameOf(v.From), addr)
+		if !v.At.IsZero() && (e.Running == nil || addr != e.Running.Peer && !isOwn(ctx, addr, e.PeerListen)) {
+			e.clock(v.NameOf(v.From), asked, v.At, v.At)
+		}
+	case errors.Is(err, client.ErrNoCluster):
+		e.add(Warn, "peers", "start all nodes that --bootstrap-expect counts", "%v", err)
+	case errors.As(err, &refusal):
+		e.add(Fail, "peers", "check that this is an internal port, and that all nodes have the same cluster token or CA", "%s: %s", addr, refusal.Text)
+	case errors.As(err, &dns):
+		e.add(Fail, "peers", "check the name in --join or --advertise, and /etc/resolv.conf", "%s: %v", addr, dns)
+	default:
+		if errors.As(err, &network) {
+			err = network.Err
+		}
+		e.add(Fail, "peers", "start that node, and open its internal port in the firewall", "%s is unreachable: %v", addr, err)
+	}
+	return v
+}

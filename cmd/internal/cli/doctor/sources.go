@@ -1,0 +1,245 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/upstream"
+	"modmirror/mirror/upstream/git"
+	"modmirror/sumdb"
+)
+
+// maxResponse is the node's limit for a version list.
+const maxResponse = 8 << 20
+
+// sources checks all upstreams, checksum databases and private sources of the node.
+func (e *exam) sources(ctx context.Context) {
+	if e.Upstream == "" {
+		return
+	}
+	e.private()
+	list, err := upstream.Parse(e.Upstream, e.Network)
+	if err != nil {
+		e.add(Fail, "upstream", "correct --upstream", "%v", err)
+		return
+	}
+	defer list.Close()
+	var wg sync.WaitGroup
+	if len(list.Entries()) == 0 {
+		e.add(Skip, "upstream", "", "--upstream names no module proxy")
+	}
+	for _, entry := range list.Entries() {
+		wg.Go(func() { e.proxy(ctx, entry.Below("")) })
+	}
+	for _, spec := range e.Databases {
+		wg.Go(func() { e.database(ctx, list, spec) })
+	}
+	if e.Follow != "" {
+		e.followed(ctx)
+	}
+	wg.Wait()
+}
+
+// proxy asks a module proxy for a version list.
+func (e *exam) proxy(ctx context.Context, site *upstream.Site) {
+	escaped, err := module.EscapePath(e.Module)
+	if err != nil || e.Private.Modules().IsHidden(e.Module) {
+		e.add(Warn, "upstream", "name a public module with --module", "%s was not asked: %s is not a public module", site, e.Module)
+		return
+	}
+	path := "/" + escaped + "/@v/list"
+	body, err := e.get(ctx, site, path)
+	versions := strings.Fields(string(body))
+	switch {
+	case artifact.IsAbsent(err):
+		e.add(Warn, "upstream", "check the path of the URL, or name a module that this upstream has with --module", "%s answers, but does not have %s", site, e.Module)
+	case err != nil:
+		e.failed("upstream", "--upstream", err)
+	case len(versions) > 0 && module.CanonicalVersion(versions[0]) == "":
+		e.failed("upstream", "--upstream", fmt.Errorf("%s returned no version list: %w", site, artifact.ErrMalformed))
+	default:
+		e.ok("upstream", "%s lists the versions of %s", site, e.Module)
+		e.date(ctx, site, path)
+	}
+}
+
+// date compares the clock with the Date header of a site, if it sends one.
+func (e *exam) date(ctx context.Context, site *upstream.Site, path string) {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	asked := time.Now()
+	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
+	if date, err := http.ParseTime(header.Get("Date")); err == nil {
+		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31) // some caches keep the Date of the origin, others renew it
+		e.clock(site.String(), asked, date, date.Add(time.Duration(age)*time.Second))
+	}
+}
+
+// followed asks the followed mirror for the start of its feed.
+func (e *exam) followed(ctx context.Context) {
+	site, err := upstream.NewSite(e.Follow, e.Network)
+	if err == nil {
+		defer site.Close()
+		_, err = e.get(ctx, site, "/index")
+	}
+	if err != nil {
+		e.failed("upstream", "--follow", err)
+		return
+	}
+	e.ok("upstream", "%s serves its feed", site)
+}
+
+// database looks for a signed tree head as the node does. It uses the URL of spec if there is one.
+// Otherwise it tries the proxies, and then the database itself.
+func (e *exam) database(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
+	if spec.URL == "" {
+		for _, entry := range list.Entries() {
+			site := entry.Below("/sumdb/" + spec.Name)
+			if _, err := e.get(ctx, site, "/supported"); err == nil && e.head(ctx, site, spec) {
+				return
+			}
+		}
+	}
+	site, err := upstream.NewSite(cmp.Or(spec.URL, spec.Direct()), e.Network)
+	if err != nil {
+		e.add(Fail, "sumdb", "correct --sumdb", "%s: %v", spec.Name, err)
+		return
+	}
+	defer site.Close()
+	e.head(ctx, site, spec)
+}
+
+// head reports whether site has a tree head that is signed with the key of spec.
+func (e *exam) head(ctx context.Context, site *upstream.Site, spec sumdb.Spec) bool {
+	signed, err := e.get(ctx, site, "/latest")
+	if err != nil {
+		e.failed("sumdb", "--sumdb", err)
+		return false
+	}
+	tree, err := verifyHead(signed, spec.Key)
+	if err != nil {
+		e.add(Fail, "sumdb", "check the key in --sumdb; if it is correct, do not trust this source", "invalid tree head from %s: %v", site, err)
+		return false
+	}
+	e.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, site)
+	return true
+}
+
+func verifyHead(signed []byte, key string) (tlog.Tree, error) {
+	verifier, err := note.NewVerifier(key)
+	if err != nil {
+		return tlog.Tree{}, err
+	}
+	n, err := note.Open(signed, note.VerifierList(verifier))
+	if err != nil {
+		return tlog.Tree{}, err
+	}
+	return tlog.ParseTree([]byte(n.Text))
+}
+
+// get fetches a path, and records the DNS lookups and TLS handshakes that succeed on the way.
+func (e *exam) get(ctx context.Context, site *upstream.Site, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+	defer cancel()
+	var steps exam // not e: a dial may finish after the report is returned
+	var host atomic.Value
+	body, err := site.Get(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		DNSStart: func(i httptrace.DNSStartInfo) { host.Store(i.Host) },
+		DNSDone: func(i httptrace.DNSDoneInfo) {
+			if i.Err == nil {
+				steps.ok("dns", "%s resolves", host.Load())
+			}
+		},
+		TLSHandshakeDone: func(s tls.ConnectionState, err error) {
+			if err == nil && len(s.PeerCertificates) > 0 {
+				steps.ok("tls", "%s has a trusted certificate, issued by %s", cmp.Or(s.ServerName, site.String()), s.PeerCertificates[0].Issuer)
+			}
+		},
+	}), path, maxResponse)
+	e.merge(&steps)
+	return body, err
+}
+
+// failed records a failed request to a URL from flag. A DNS or TLS failure is recorded under that
+// check instead.
+func (e *exam) failed(check, flag string, err error) {
+	const useProxy = "if this network needs a proxy, set HTTPS_PROXY"
+	var (
+		dns      *net.DNSError
+		unknown  x509.UnknownAuthorityError
+		invalid  *tls.CertificateVerificationError
+		response *upstream.Error
+	)
+	answered := errors.As(err, &response) && response.Status != 0
+	cause, advice := check, "check the URL in "+flag+" and the firewall; "+useProxy
+	switch {
+	case errors.As(err, &dns):
+		cause, advice = "dns", "check the host name and /etc/resolv.conf; "+useProxy
+	case errors.As(err, &unknown):
+		cause, advice = "tls", "install the CA certificate (package ca-certificates, or your company's), or set SSL_CERT_FILE"
+	case errors.As(err, &invalid):
+		cause, advice = "tls", "check this machine's clock and the host name; if both are correct, the server needs a new certificate"
+	case answered && response.Status == http.StatusProxyAuthRequired:
+		advice = "set the user and password of the proxy in HTTPS_PROXY"
+	case errors.Is(err, artifact.ErrPolicy):
+		advice = "check the credentials in " + flag + ", and whether the server allows this machine"
+	case errors.Is(err, artifact.ErrMalformed), artifact.IsAbsent(err):
+		advice = "check the URL in " + flag + "; a login page or another service may be answering"
+	case answered:
+		advice = "the server has a problem; try again later, or contact its operator"
+	}
+	e.add(Fail, cause, advice, "%v", err)
+	if cause != check {
+		e.add(Skip, check, "", "a host of %s is unreachable; see %s", flag, cause)
+	}
+}
+
+// private opens the source of each private entry, as the node does at its start. It makes no
+// request, because an entry is only a pattern.
+func (e *exam) private() {
+	clones, gitErr := git.Open(e.Network.Git)
+	if gitErr == nil {
+		clones.Close()
+	}
+	needsGit := e.Direct
+	for _, entry := range e.Private {
+		sources, err := e.Private.Only(entry.Match).Open(e.Network)
+		usesGit := entry.UsesGit()
+		needsGit = needsGit || usesGit
+		switch {
+		case usesGit && gitErr != nil:
+			e.add(Skip, "private", "", "%s needs git", entry.Match)
+		case err != nil:
+			e.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
+		}
+		for _, s := range sources {
+			e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE", entry.Match, cmp.Or(s.Credential(), "not set"))
+			s.Close()
+		}
+	}
+	switch {
+	case !needsGit:
+		e.add(Skip, "git", "", "no source uses git")
+	case gitErr != nil:
+		e.add(Fail, "git", "make git available in the node's PATH", "%v", gitErr)
+	default:
+		e.ok("git", "a supported version is installed")
+	}
+}

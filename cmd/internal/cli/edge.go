@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/remote/edge"
+)
+
+// edgeFlags are the flags of serve that the help of edge shows.
+var edgeFlags = map[string]bool{
+	"config": true, "listen": true, "data-dir": true, "sumdb": true, "cache-size": true, "offline-tokens": true,
+	"listen-cert": true, "listen-key": true, "path-prefix": true, "require-login": true, "trusted-proxies": true,
+	"log-format": true, "log-level": true,
+}
+
+func edgeCommand(build config.Build) *cobra.Command {
+	c := config.Node{Build: build}
+	var tokenFile string
+	cmd := &cobra.Command{
+		Use:   "edge [URL]",
+		Short: "Run a cache that obeys another mirror",
+		Long: `Run an edge: a cache for an office or a CI cluster in front of the mirror at URL, its centre.
+Clients change only GOPROXY. The edge verifies every file itself, obeys the centre's tokens, policy
+and removals, and serves its stored modules while the centre is down.
+
+Create its token at the centre with modmirror token add NAME --edge. Add --read for the private
+modules that the edge may hold.
+
+This is modmirror serve --edge URL --edge-token-file FILE, and it also takes the flags of serve for
+caching, limits and shutdown. See docs/edge.md.`,
+		Example: `  modmirror edge https://goproxy.example.com --token-file edge-token --cache-size 20GB --listen :3000`,
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				c.Edge.URL = args[0]
+			}
+			if !c.IsEdge() {
+				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
+			}
+			// MODMIRROR_TOKEN_FILE may be meant for other commands, so it does not override a setting.
+			if c.Edge.TokenFile == "" || config.Source(cmd.Flag("token-file")) == config.FromFlag {
+				c.Edge.TokenFile = tokenFile
+			}
+			if c.Edge.TokenFile == "" {
+				return config.Errorf("--token-file is needed: run modmirror token add NAME --edge at the centre, and save its token")
+			}
+			return runServe(cmd.Context(), cmd, &c)
+		},
+	}
+	cmd.Flags().StringVar(&tokenFile, "token-file", "", "`file` with the token from modmirror token add --edge; read again when it changes")
+	c.Flags(cmd.Flags())
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = !edgeFlags[f.Name] && f.Name != "token-file" })
+	return cmd
+}
+
+// printCentre prints the state of the link of an edge or an obeying follower.
+func printCentre(st *edge.Status, row func(name, format string, args ...any)) {
+	if st == nil {
+		return
+	}
+	state, contact := "its rules are in force", "never answered"
+	switch {
+	case st.Revoked:
+		state = "it REFUSES the token"
+	case !st.Current:
+		state = "its last known rules are in force"
+	}
+	if !st.Contact.IsZero() {
+		contact = "answered " + time.Since(st.Contact).Round(time.Second).String() + " ago"
+	}
+	row("centre", "%s: %s; %s", artifact.PlainText(st.Centre), state, contact)
+	if st.Name != "" {
+		row("", "as %s, with %s to send", artifact.PlainText(st.Name), artifact.Count(st.Unsent, "ledger row"))
+	}
+	if st.Error != "" {
+		row("", "%s", artifact.PlainText(st.Error))
+	}
+}

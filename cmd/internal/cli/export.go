@@ -1,0 +1,159 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/bundle/export"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/warm"
+	"modmirror/mirror/warm/modlist"
+	"modmirror/replicate/backup"
+)
+
+type exportRun struct {
+	export.Config
+	node       *client.Client
+	since      string
+	split      string
+	private    []string
+	platforms  []string
+	recipients []string
+	asJSON     bool
+}
+
+func exportCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "export BUNDLE [FILE|DIR|MODULE@VERSION]...",
+		Short: "Write modules with their proofs into a file, for a mirror behind an air gap",
+		Long: `Export writes a bundle: a tar with modules, their proofs and a signed list of contents. An offline
+mirror takes it with modmirror import.
+
+Name builds as for modmirror warm: go.sum files, checkouts, or lists of versions. The mirror fetches
+what it lacks, also toolchains. --since adds all versions that it has stored after an earlier export.
+Versions that the mirror refuses are left out, and private ones unless --with-private names them.
+
+The exit code is 1 if a version of a build is left out. The bundle then has the others.`,
+		Example: `  modmirror export /media/usb/week1.tar ~/src --platform linux/amd64,windows/amd64
+  modmirror export /media/usb/week2.tar --since /media/usb/week1.tar --with-rules
+  modmirror export all.tar.age --all --with-private '*' --split 4GB --recipient keys.txt`,
+		Args: cobra.MinimumNArgs(1),
+	}
+	c := &exportRun{node: client.Flags(cmd)}
+	fs := cmd.Flags()
+	fs.StringVar(&c.since, "since", "", "add the versions that were stored after this `bundle`: its file or its id")
+	fs.BoolVar(&c.All, "all", false, "add all stored versions")
+	fs.StringSliceVar(&c.platforms, "platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "add toolchains for these `platforms`, or none")
+	fs.StringSliceVar(&c.private, "with-private", nil, "include the private modules that match these `patterns`; '*' for all")
+	fs.BoolVar(&c.Rules, "with-rules", false, "include the policy with its advisories, removals and malware blocks")
+	fs.StringVar(&c.split, "split", "", "write several files of at most this `size`, such as 4GB")
+	fs.StringSliceVar(&c.recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
+	fs.Int64SliceVar(&c.InnerTrees, "inner-tree", nil, "also connect to a tree with this `number` of records, if an import asks for it")
+	fs.IntVar(&c.Jobs, "jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
+	fs.StringVar(&c.TempDir, "temp-dir", "", "keep go.mod files and proofs in this `directory` meanwhile")
+	fs.BoolVar(&c.asJSON, "json", false, "print the report as JSON")
+	cmd.RunE = c.run
+	return cmd
+}
+
+// check validates the flags.
+func (c *exportRun) check() (err error) {
+	if err := export.CheckFile(c.File); err != nil || c.File == "-" {
+		return config.Errorf("cannot write the bundle: %v", cmp.Or(err, errors.New("name a file, not the standard output")))
+	}
+	if c.Platforms, err = warm.ParsePlatforms(c.platforms); err != nil {
+		return config.Errorf("--platform: %v", err)
+	}
+	for _, text := range c.private {
+		p, err := names.ParsePattern(text)
+		if err != nil {
+			return config.Errorf("--with-private: %v", err)
+		}
+		c.Private = append(c.Private, p.String())
+	}
+	if c.split != "" {
+		if c.Split, err = units.ParseSize(c.split); err != nil || c.Split < 100_000 {
+			return config.Errorf("--split %s: want a size of at least 100KB, such as 4GB", c.split)
+		}
+	}
+	if len(c.recipients) > 0 {
+		if c.Recipients, err = backup.ParseRecipients(c.recipients); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(c.readSince(), checkJobs(c.Jobs))
+}
+
+func (c *exportRun) readSince() error {
+	if c.since != "" && c.All {
+		return config.Errorf("use either --since or --all")
+	}
+	if _, err := bundle.ID(c.since).Through(); err == nil || c.since == "" {
+		c.Since = bundle.ID(c.since)
+		return nil
+	}
+	last, err := bundle.ReadHeader(c.since, nil)
+	if errors.Is(err, bundle.ErrKey) {
+		err = errors.New("it is encrypted")
+	}
+	if err != nil {
+		return config.Errorf("--since %s: %v; name a bundle, or the id that its export has printed (modmirror cluster audit has it too)", c.since, err)
+	}
+	c.Since = last.ID
+	for _, db := range last.Databases { // a mirror that was restored may have forgotten this export
+		c.InnerTrees = append(c.InnerTrees, db.Size)
+	}
+	return nil
+}
+
+// loadBuilds reads the arguments. They may name nothing if a flag does.
+func (c *exportRun) loadBuilds(cmd *cobra.Command, args []string) (skipped []error, err error) {
+	if len(args) > 0 {
+		if c.Builds, skipped, err = loadBuilds(cmd, args); !errors.Is(err, errNoBuilds) {
+			return skipped, err
+		}
+	}
+	if c.Builds = new(modlist.List); c.Since == "" && !c.All && !c.Rules {
+		return nil, config.Errorf("nothing to export; after the new file, name a go.sum, a directory or MODULE@VERSION, or use --since or --all")
+	}
+	return nil, nil
+}
+
+func (c *exportRun) run(cmd *cobra.Command, args []string) error {
+	c.File = args[0]
+	if err := c.check(); err != nil {
+		return err
+	}
+	skipped, err := c.loadBuilds(cmd, args[1:])
+	if err != nil {
+		return err
+	}
+	if c.Conn, err = c.node.Dial(cmd.Context()); err != nil {
+		return err
+	}
+	defer c.Conn.Close()
+	bar := progress.New(cmd.ErrOrStderr())
+	c.Progress = bar.Versions
+	report, err := export.Run(cmd.Context(), c.Config)
+	bar.Done()
+	for _, err := range skipped {
+		fmt.Fprintln(cmd.ErrOrStderr(), "skipped", artifact.PlainText(err.Error()))
+	}
+	if err != nil {
+		return err
+	}
+	if err := printReport(cmd.OutOrStdout(), c.asJSON, report); err != nil || len(report.Problems)+len(skipped) == 0 {
+		return err
+	}
+	return client.ErrReported
+}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store/upkeep"
+)
+
+// garbageLine returns the garbage row of modmirror status.
+func garbageLine(s api.Garbage) string {
+	var parts []string
+	if s.Time.IsZero() {
+		parts = append(parts, "not checked yet")
+	} else {
+		parts = append(parts, fmt.Sprintf("%s left over, %s in the trash, as of %s", amount(s.Leftovers), amount(s.Trash), s.Time.Format(time.RFC3339)))
+	}
+	if s.Restored > 0 {
+		parts = append(parts, fmt.Sprintf("%s restored from the trash", artifact.Count(s.Restored, "blob")))
+	}
+	if s.Error != "" {
+		parts = append(parts, fmt.Sprintf("%s: %s", s.ErrorAt.Format(time.RFC3339), s.Error))
+	}
+	return strings.Join(parts, "; ")
+}
+
+func amount(a upkeep.Amount) string {
+	return fmt.Sprintf("%s (%s)", artifact.Count(a.Blobs, "blob"), disk.Size(a.Bytes))
+}
+
+func printGarbage(w io.Writer, g upkeep.Garbage) error {
+	did := ""
+	if g.DryRun {
+		did = "would be "
+	}
+	early := ""
+	if g.Early {
+		early = ", some early because the disk is low"
+	}
+	_, err := fmt.Fprintf(w, "looked at:          %s\nleft over, kept:    %s, the oldest for %s\n%-20s%s\n%-20s%s%s\nin the trash:       %s\n",
+		artifact.Count(g.Blobs, "blob"), amount(g.Leftovers), time.Duration(g.Oldest)*time.Second,
+		did+"collected:", amount(g.Collected), did+"removed:", amount(g.Removed), early, amount(g.Trash))
+	return err
+}
+
+// gcWait is long, because a collection reads the whole catalog and lists every blob.
+const gcWait = time.Hour
+
+func gcCommand() *cobra.Command {
+	var q api.GCRequest
+	cmd := &cobra.Command{
+		Use:   "gc",
+		Short: "Collect unreferenced blobs now",
+		Long: `Collect the garbage of a running node now. The node also does this automatically (--gc-every).
+
+Failed publications and crashes can leave unreferenced blobs. After 24 hours of uptime, such a blob
+moves to the trash. It is restored if a version refers to it again. It is deleted after
+--trash-keep, or earlier if the disk is low.
+
+The node refuses if it cannot reach a leader or if its catalog is damaged.`,
+		Args: cobra.NoArgs,
+	}
+	c := client.TargetFlags(cmd)
+	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the garbage and change nothing")
+	asJSON := jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx, cancel := context.WithTimeout(cmd.Context(), gcWait)
+		defer cancel()
+		var g upkeep.Garbage
+		if err := c.Ask(ctx, http.MethodPost, "/v1/gc", q, &g); err != nil {
+			return err
+		}
+		return printResult(cmd.OutOrStdout(), *asJSON, g, printGarbage)
+	}
+	return cmd
+}

@@ -1,0 +1,97 @@
+package help
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config"
+)
+
+// Execute runs the command that the arguments of root name. An unknown command or flag, or a wrong
+// number of arguments, returns [config.ErrUsage]. An unknown command fails even with --help.
+func Execute(ctx context.Context, root *cobra.Command) error {
+	var unknown error // cobra's help function cannot return an error
+	root.SilenceUsage, root.SilenceErrors = true, true
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
+		if unknown = unknownCommand(cmd, cmd.Flags().Args()); unknown == nil {
+			fmt.Fprint(cmd.OutOrStdout(), Text(cmd))
+		}
+	})
+	root.SetFlagErrorFunc(flagError)
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	checkArgs(root)
+	if err := root.ExecuteContext(ctx); err != nil {
+		return err
+	}
+	return unknown
+}
+
+// checkArgs makes wrong arguments a usage error, for c and the commands below it.
+func checkArgs(c *cobra.Command) {
+	for _, sub := range c.Commands() {
+		checkArgs(sub)
+	}
+	c.InitDefaultHelpFlag() // otherwise cobra reads "serve" in "--help serve" as the flag's value
+	check := c.Args
+	if check == nil {
+		check = cobra.NoArgs
+	}
+	c.Args = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case cmd.Name() == "help":
+			topic, rest, err := cmd.Root().Find(args)
+			return cmp.Or(err, unknownCommand(topic, rest))
+		case cmd.HasSubCommands():
+			return unknownCommand(cmd, args)
+		}
+		err := check(cmd, args)
+		if err == nil {
+			return nil
+		}
+		reason := err.Error()
+		if len(args) == 0 {
+			reason = "missing argument"
+		}
+		for n := range args {
+			if check(cmd, args[:n]) == nil {
+				reason = fmt.Sprintf("unexpected argument %q", args[n])
+			}
+		}
+		return config.Errorf("%s; usage: %s; see %s --help", reason, cmd.UseLine(), cmd.CommandPath())
+	}
+}
+
+// unknownCommand returns an error if cmd has subcommands and args matched none of them.
+func unknownCommand(cmd *cobra.Command, args []string) error {
+	if !cmd.HasSubCommands() || len(args) == 0 {
+		return nil
+	}
+	var names []string
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			names = append(names, sub.Name())
+		}
+	}
+	return config.Errorf("unknown command %q%s; see %s --help", args[0], config.Suggest(args[0], names), cmd.CommandPath())
+}
+
+func flagError(cmd *cobra.Command, err error) error {
+	if err := unknownCommand(cmd, cmd.Flags().Args()); err != nil {
+		return err
+	}
+	reason := err.Error()
+	if e, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		name := cmp.Or(e.GetSpecifiedShortnames(), e.GetSpecifiedName()) // Go users write -listen
+		reason += config.Suggest("--"+name, config.Names(cmd.Flags(), "--"))
+	}
+	if e, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
+		reason = fmt.Sprintf("--%s %q: %v", e.GetFlag().Name, e.GetValue(), config.ValueError(e.GetFlag(), err))
+	}
+	return config.Errorf("%s; see %s --help", reason, cmd.CommandPath())
+}

@@ -1,0 +1,126 @@
+// Package help prints the help of commands, and the errors for wrong command lines.
+//
+// Flags are listed in groups, in the order of their declaration. Each has the name of its value,
+// and its default as an operator would write it:
+//
+//	Cluster:
+//	  --role voter|replica          a replica stores everything and never votes (default voter)
+package help
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config"
+)
+
+// Width is the number of columns that help fits in.
+const Width = 100
+
+const textColumn = 32 // where the description of a flag begins
+
+// Value returns the value of f as an operator would write it.
+func Value(f *pflag.Flag) string { return shorten(f, f.Value.String()) }
+
+// Default returns the default of f as an operator would write it: 5m, not 5m0s.
+func Default(f *pflag.Flag) string { return shorten(f, f.DefValue) }
+
+func shorten(f *pflag.Flag, value string) string {
+	switch f.Value.Type() {
+	case "stringSlice", "stringArray":
+		return strings.TrimSuffix(strings.TrimPrefix(value, "["), "]")
+	case "duration":
+		return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(value)
+	}
+	return value
+}
+
+// Describe returns the name of the value of f, and its description without the default.
+// If the usage of f begins with "`name`: ", that names the value and is not part of the description.
+func Describe(f *pflag.Flag) (value, text string) {
+	value, text = pflag.UnquoteUsage(f)
+	if rest, ok := strings.CutPrefix(f.Usage, "`"+value+"`: "); ok {
+		text = rest
+	}
+	return value, text
+}
+
+// Group is a part of the list of commands.
+type Group struct {
+	Title    string
+	Commands []*cobra.Command
+}
+
+// Groups returns the visible subcommands of cmd. Those without a group come last.
+func Groups(cmd *cobra.Command) (all []Group) {
+	rest := &cobra.Group{Title: "Commands"}
+	if len(cmd.Groups()) > 0 {
+		rest.Title = "Other commands"
+	}
+	for _, g := range append(slices.Clip(cmd.Groups()), rest) {
+		commands := slices.DeleteFunc(slices.Clone(cmd.Commands()), func(sub *cobra.Command) bool {
+			return sub.GroupID != g.ID || !sub.IsAvailableCommand()
+		})
+		if len(commands) > 0 {
+			all = append(all, Group{g.Title, commands})
+		}
+	}
+	return all
+}
+
+// Text returns the help of cmd.
+func Text(cmd *cobra.Command) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s\n\nUsage:\n", strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short+".")))
+	if cmd.HasSubCommands() {
+		fmt.Fprintf(&b, "  %s COMMAND [flags]\n", cmd.CommandPath())
+	} else {
+		fmt.Fprintf(&b, "  %s\n", cmd.UseLine())
+	}
+	for _, g := range Groups(cmd) {
+		fmt.Fprintf(&b, "\n%s:\n", g.Title)
+		for _, sub := range g.Commands {
+			row(&b, sub.Name(), 14, strings.Fields(sub.Short))
+		}
+	}
+	if cmd.Example != "" {
+		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
+	}
+	for _, s := range config.Sections(cmd.Flags()) {
+		fmt.Fprintf(&b, "\n%s:\n", s.Title)
+		for _, f := range s.Flags {
+			value, text := Describe(f)
+			words := strings.Fields(text)
+			if d := Default(f); !slices.Contains([]string{"", "0", "0s", "false"}, d) {
+				words = append(words, "(default "+d+")")
+			}
+			name := strings.TrimSpace("--" + f.Name + " " + value)
+			if f.Shorthand != "" {
+				name = "-" + f.Shorthand + ", " + name
+			}
+			row(&b, name, textColumn, words)
+		}
+	}
+	if cmd.HasSubCommands() {
+		fmt.Fprintf(&b, "\nRun \"%s COMMAND --help\" for the help of a command.\n", cmd.CommandPath())
+	}
+	return b.String()
+}
+
+// row writes a name, and then words that start at column and wrap at Width.
+func row(b *strings.Builder, name string, column int, words []string) {
+	line := "  " + name
+	for i, word := range words {
+		if i == 0 && len(line)+2 > column || i > 0 && len(line)+1+len(word) > Width {
+			b.WriteString(line + "\n")
+			line = ""
+		}
+		line = fmt.Sprintf("%-*s %s", column-1, line, word)
+	}
+	b.WriteString(line + "\n")
+}

@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/config"
+)
+
+func TestWrongCommandLines(t *testing.T) {
+	for line, want := range map[string]string{
+		"nonsense --help":       `unknown command "nonsense"; see modmirror --help`,
+		"--help nonsense":       `unknown command "nonsense"; see modmirror --help`,
+		"help nonsense":         `unknown command "nonsense"; see modmirror --help`,
+		"server --listen :1":    `unknown command "server" (did you mean serve?); see modmirror --help`,
+		"cluster stauts -h":     `unknown command "stauts" (did you mean status?); see modmirror cluster --help`,
+		"help cluster nonsense": `unknown command "nonsense"; see modmirror cluster --help`,
+		"config nonsense":       `unknown command "nonsense"; see modmirror config --help`,
+		"completion nonsense":   `unknown command "nonsense"; see modmirror completion --help`,
+		"serve -h --datadir x":  `unknown flag: --datadir (did you mean --data-dir?); see modmirror serve --help`,
+		"serve -listen x":       `unknown shorthand flag: 'l' in -listen (did you mean --listen?); see modmirror serve --help`,
+		"serve --list-ttl 5":    `--list-ttl "5": the unit is missing; want a duration such as 30s, 5m, 12h or 7d; see modmirror serve --help`,
+		"serve --voters three":  `--voters "three": want a whole number; see modmirror serve --help`,
+		"backup":                `missing argument; usage: modmirror backup DESTINATION [flags]; see modmirror backup --help`,
+		"backup a b c":          `unexpected argument "b"; usage: modmirror backup DESTINATION [flags]; see modmirror backup --help`,
+	} {
+		wantOutput(t, strings.Fields(line), 2, `\Amodmirror: `+regexp.QuoteMeta(want)+`\n\z`)
+	}
+}
+
+func TestHelp(t *testing.T) {
+	for _, line := range []string{"serve --help", "--help serve", "help serve"} {
+		wantOutput(t, strings.Fields(line), 0, `^Zones:\n  --zone name .*\n  --role voter\|replica `, `\(default 720h\)`, `\(default 2m30s\)`, `\(default 20MB\)`, `\(default sum.golang.org\)`)
+	}
+	wantOutput(t, []string{"__complete", "cluster", "st"}, 0, "^status")
+	if first := config.Sections(serveCommand(config.Build{}).Flags())[0]; first.Title != "Common" {
+		t.Errorf("--%s of serve is in no group; declare it inside help.Group", first.Flags[0].Name)
+	}
+	var visit func(*cobra.Command)
+	visit = func(c *cobra.Command) {
+		wantOutput(t, append(strings.Fields(c.CommandPath())[1:], "--help"), 0, "^  "+c.CommandPath())
+		for _, sub := range c.Commands() {
+			visit(sub)
+		}
+	}
+	visit(Root(config.Build{Version: "devel"}))
+}

@@ -1,0 +1,240 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/importer/source"
+	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/warm/modlist"
+	"modmirror/replicate/backup"
+)
+
+// noLookupPatterns returns the patterns that the go command or Athens would not look up in a
+// checksum database, according to the environment.
+func noLookupPatterns() string {
+	if patterns := cmp.Or(goEnv("GONOSUMDB"), goEnv("GOPRIVATE")); patterns != "none" {
+		return patterns + "," + os.Getenv("ATHENS_GONOSUM_PATTERNS")
+	}
+	return ""
+}
+
+// goEnv reads a variable as "go env" does, but works without the go command.
+func goEnv(name string) string {
+	file := os.Getenv("GOENV")
+	if dir, err := os.UserConfigDir(); file == "" && err == nil {
+		file = filepath.Join(dir, "go", "env")
+	}
+	value := os.Getenv(name)
+	if value != "" || file == "off" {
+		return value
+	}
+	text, _ := os.ReadFile(file) // the go command also ignores a file that it cannot read
+	for line := range strings.Lines(string(text)) {
+		if v, ok := strings.CutPrefix(line, name+"="); ok {
+			value = strings.TrimSpace(v)
+		}
+	}
+	return value
+}
+
+type importRun struct {
+	importer.Config
+	node       *client.Client
+	goSums     []string
+	identities []string
+	login      credential.Files
+	build      config.Build
+	s3         config.S3
+	tempDir    string
+	asJSON     bool
+
+	exporterKey string // for bundles
+	sumDBs      []string
+}
+
+func importCommand(build config.Build) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "import DIR|URL|BUNDLE...",
+		Short: "Copy the modules of another proxy or of a bundle into a running mirror",
+		Long: `Import copies modules from an Athens store, a goproxy cache, a module cache, a backup of another
+mirror, a module proxy at a URL, or the bucket of Athens or goproxy at s3://NAME. A directory may be
+packed as a zip or tar. Import recognises the layout and only reads the source.
+
+Public versions are verified with the checksum database. Private versions keep the bytes of the
+source and are compared with the files of --go-sum. Start with --dry-run, which shows the modules
+that the mirror takes for public. After an interruption, run the same command again.
+
+Bundles from modmirror export carry their own proofs, so a mirror with --offline takes them. Their
+public modules need no key. All else needs --exporter-key. --dry-run checks bundles without a mirror.
+
+The exit code is 1 if a version was left out or a hash differs.`,
+		Example: `  modmirror import /var/lib/athens --go-sum ~/src --dry-run
+  modmirror import "$(go env GOMODCACHE)"
+  modmirror import s3://acme-athens --bucket-region eu-central-1
+  modmirror import https://nexus.example.com/repository/go --from-user ci --from-password-file pw
+  modmirror import /media/usb/week1*.tar --exporter-key outer.key`,
+		Args: cobra.MinimumNArgs(1),
+	}
+	c := &importRun{node: client.Flags(cmd), build: build}
+	fs := cmd.Flags()
+	c.s3.Flags(fs)
+	fs.StringArrayVar(&c.goSums, "go-sum", nil, "compare private versions with this go.sum `file`, or all below a directory; repeatable")
+	fs.BoolVar(&c.DryRun, "dry-run", false, "check private versions and count public ones; store nothing")
+	fs.IntVar(&c.Jobs, "jobs", 16, "import this `number` of versions at a time")
+	fs.StringVar(&c.login.Token, "from-token-file", "", "`file` with a bearer token for the URL")
+	fs.StringVar(&c.login.User, "from-user", "", "log in at the URL with this user `name`")
+	fs.StringVar(&c.login.Password, "from-password-file", "", "`file` with the password of --from-user")
+	fs.StringSliceVar(&c.identities, "identity", nil, "read an encrypted backup or bundle with the private key in this `file`")
+	fs.StringVar(&c.exporterKey, "exporter-key", "", "trust the bundles that are signed with this `key`, or with the key in a file")
+	fs.StringSliceVar(&c.sumDBs, "sumdb", []string{"sum.golang.org"}, "checksum `databases` that the dry run of a bundle trusts, as for modmirror serve")
+	fs.StringVar(&c.tempDir, "temp-dir", "", "keep downloads and unpacked files in this `directory`")
+	fs.BoolVar(&c.asJSON, "json", false, "print the report as JSON")
+	cmd.RunE = c.run
+	return cmd
+}
+
+func isURL(from string) bool { return strings.Contains(from, "://") }
+
+// check validates the arguments and reads the go.sum files.
+func (c *importRun) check(cmd *cobra.Command, from string) error {
+	if (c.login.User == "") != (c.login.Password == "") || c.login.User != "" && c.login.Token != "" {
+		return config.Errorf("use either --from-token-file, or --from-user with --from-password-file")
+	}
+	if c.login.Name() != "" && config.IsBucket(from) {
+		return config.Errorf("a bucket takes the AWS_ variables, or --bucket-access-key-file and --bucket-secret-key-file")
+	}
+	if _, err := os.Stat(from); err != nil && !isURL(from) {
+		return config.Errorf("%v; name a directory, an archive, a backup, or a URL with http://, https:// or s3://", err)
+	}
+	c.Sums, c.NoLookup = &modlist.List{}, noLookupPatterns()
+	for _, path := range c.goSums {
+		if err := c.Sums.Load(path, cmd.InOrStdin(), modlist.SumFiles); err != nil {
+			return config.Errorf("--go-sum: %v", err)
+		}
+		if len(c.Sums.Mains)+len(c.Sums.Roots) > 0 {
+			return config.Errorf("--go-sum: %s is not a go.sum", path)
+		}
+	}
+	return checkJobs(c.Jobs)
+}
+
+func (c *importRun) run(cmd *cobra.Command, args []string) error {
+	for i, arg := range args {
+		args[i] = strings.TrimPrefix(arg, "file://")
+	}
+	if err := c.check(cmd, args[0]); err != nil {
+		return err
+	}
+	ids, err := backup.ParseIdentities(c.identities)
+	if err != nil {
+		return err
+	}
+	switch bundles, err := areBundles(args, ids); {
+	case err != nil:
+		return err
+	case bundles:
+		return c.importBundles(cmd, args, ids)
+	}
+	return c.importStore(cmd, args[0], ids)
+}
+
+func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Identities) error {
+	conn, err := c.node.Dial(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	c.Target = importer.Remote{Conn: conn}
+	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !backup.IsDir(from) {
+		c.Source, err = source.OpenDir(cmd.Context(), from)
+	} else {
+		var work string
+		if work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
+			return config.Errorf("%v; name another directory with --temp-dir", err)
+		}
+		defer os.RemoveAll(work)
+		c.Source, err = c.openWithWork(cmd.Context(), from, work, ids)
+	}
+	if err != nil {
+		return err
+	}
+	defer c.Source.Close()
+	return c.importAndReport(cmd, from)
+}
+
+// openWithWork opens a source that needs a directory for temporary files.
+func (c *importRun) openWithWork(ctx context.Context, from, work string, ids backup.Identities) (source.Source, error) {
+	if config.IsBucket(from) {
+		objects, err := c.s3.Open(c.build, from)
+		if err != nil {
+			return nil, err
+		}
+		return source.OpenBucket(objects, work), nil
+	}
+	if isURL(from) {
+		return source.OpenProxy(ctx, source.ProxyConfig{URL: from, Login: c.login, Work: work, Wanted: c.Sums, IsPrivate: c.isPrivate})
+	}
+	return source.Open(ctx, from, work, ids)
+}
+
+func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, error) {
+	s, err := c.Target.State(ctx, mv)
+	if importer.IsRefused(err) { // the import reports it
+		return false, nil
+	}
+	return s.Private, err
+}
+
+func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
+	layout, total := c.Source.Describe()
+	fmt.Fprintf(cmd.ErrOrStderr(), "%s is %s\n", from, layout)
+	bar := progress.New(cmd.ErrOrStderr())
+	problems := []importer.Problem{}
+	c.Progress = func(done int) { bar.Versions(done, total) }
+	c.Problem = c.problemsTo(cmd, bar, &problems)
+	report, stopped := importer.Run(cmd.Context(), c.Config)
+	bar.Done()
+	err := printReport(cmd.OutOrStdout(), c.asJSON, struct {
+		importer.Report
+		Problems []importer.Problem `json:"problems"`
+	}{report, problems})
+	switch {
+	case stopped != nil:
+		return fmt.Errorf("the import stopped: %w; run the same command again to continue", stopped)
+	case err == nil && len(report.Counts) > 0:
+		return client.ErrReported
+	}
+	return err
+}
+
+// problemsTo returns a function that prints a problem, or with --json, appends it to all.
+func (c *importRun) problemsTo(cmd *cobra.Command, bar *progress.Bar, all *[]importer.Problem) func(importer.Problem) {
+	return func(p importer.Problem) {
+		if c.asJSON {
+			*all = append(*all, p)
+			return
+		}
+		bar.Done()
+		fmt.Fprintln(cmd.OutOrStdout(), p)
+	}
+}
+
+func checkJobs(jobs int) error {
+	if jobs < 1 || jobs > fetch.MaxImports {
+		return config.Errorf("--jobs must be between 1 and %d", fetch.MaxImports)
+	}
+	return nil
+}

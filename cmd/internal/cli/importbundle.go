@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/cmd/internal/bundle"
+	"modmirror/cmd/internal/bundle/receive"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/importer"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/textfile"
+	"modmirror/replicate/backup"
+)
+
+// areBundles reports whether the arguments are bundles. Only bundles can be imported together.
+func areBundles(args []string, ids backup.Identities) (bool, error) {
+	for _, name := range args {
+		is, err := bundle.IsFile(name, ids)
+		switch {
+		case err != nil:
+			return false, config.Errorf("%s: %v", name, err)
+		case !is && len(args) > 1:
+			return false, config.Errorf("%s is not a bundle; import one store at a time", name)
+		case !is:
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// readExporterKey returns the verifier key that value is, or that is in the file with this name.
+// The file may have the whole line that an export has printed.
+func readExporterKey(value string) (string, error) {
+	if _, err := note.NewVerifier(value); err == nil || value == "" {
+		return value, nil
+	}
+	data, err := os.ReadFile(value)
+	text, _ := textfile.Decode(data) // a file that is no text has no key
+	if _, rest, ok := strings.Cut(text, "--exporter-key "); ok {
+		text = rest
+	}
+	key := strings.TrimSpace(text)
+	if _, malformed := note.NewVerifier(key); err != nil || malformed != nil {
+		return "", config.Errorf("--exporter-key: want the key that modmirror export has printed, or a file with that key")
+	}
+	return key, nil
+}
+
+func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup.Identities) (err error) {
+	r := receive.Config{Files: files, Identities: ids, Sums: c.Sums, Jobs: c.Jobs}
+	if r.Key, err = readExporterKey(c.exporterKey); err != nil {
+		return err
+	}
+	if c.DryRun {
+		r.Databases, err = config.ParseDatabases(c.sumDBs)
+	} else if r.Conn, err = c.node.Dial(cmd.Context()); err == nil {
+		defer r.Conn.Close()
+	}
+	if err != nil {
+		return err
+	}
+	if r.Work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
+		return config.Errorf("%v; name another directory with --temp-dir", err)
+	}
+	defer os.RemoveAll(r.Work)
+	bar, problems := progress.New(cmd.ErrOrStderr()), []importer.Problem{}
+	r.Progress, r.Problem = bar.Versions, c.problemsTo(cmd, bar, &problems)
+	r.Begin = func(file string, b bundle.Contents) {
+		bar.Done()
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s is part %d of %d of the bundle %s\n", file, b.Part, b.Parts, b.ID)
+	}
+	report, stopped := receive.Run(cmd.Context(), r)
+	bar.Done()
+	err = printReport(cmd.OutOrStdout(), c.asJSON, struct {
+		receive.Report
+		Problems []importer.Problem `json:"problems"`
+	}{report, problems})
+	switch {
+	case stopped != nil:
+		return fmt.Errorf("the import stopped: %w", stopped)
+	case err == nil && len(report.Counts) > 0:
+		return client.ErrReported
+	}
+	return err
+}

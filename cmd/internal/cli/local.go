@@ -1,0 +1,305 @@
+package cli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/sumdb/own"
+)
+
+type localCluster struct {
+	Dir   string // for the data of the nodes
+	Token string // existing file with the cluster token
+	Nodes int
+	Port  int       // client port of the first node; internal ports are 100 higher
+	Args  []string  // flags of serve for all nodes
+	TLS   bool      // the client ports use HTTPS
+	Out   io.Writer // gets the output of the nodes
+
+	GOSUMDB string // of the own checksum database; "": there is none
+
+	out *lineWriter
+}
+
+func (l *localCluster) name(i int) string       { return fmt.Sprintf("node%d", i+1) }
+func (l *localCluster) clientAddr(i int) string { return fmt.Sprintf("localhost:%d", l.Port+i) }
+func (l *localCluster) url(i int) string {
+	if l.TLS {
+		return "https://" + l.clientAddr(i)
+	}
+	return "http://" + l.clientAddr(i)
+}
+func (l *localCluster) peer(i int) string { return fmt.Sprintf("localhost:%d", l.Port+100+i) }
+
+// serveArgs is the command line of a node, the same at each start.
+func (l *localCluster) serveArgs(i int) []string {
+	var peers []string
+	for j := range l.Nodes {
+		peers = append(peers, l.peer(j))
+	}
+	return append([]string{"serve", "--node-id", l.name(i), "--data-dir", filepath.Join(l.Dir, l.name(i)), "--listen", l.clientAddr(i),
+		"--peer-listen", l.peer(i), "--bootstrap-expect", fmt.Sprint(l.Nodes), "--join", strings.Join(peers, ","),
+		"--cluster-token-file", l.Token}, l.Args...)
+}
+
+// Run starts the nodes and waits until all have exited. An interrupt or the end of ctx stops them.
+// If a node exits during startup, the others are stopped too, so that their output does not hide
+// its error. Later, they keep running.
+func (l *localCluster) Run(ctx context.Context) error {
+	l.out = &lineWriter{w: l.Out}
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	stop := stopSignals(ctx)
+	defer stop.release()
+	running, cancel := context.WithCancelCause(stop.soon)
+	defer cancel(nil)
+	var up atomic.Bool
+	var wg sync.WaitGroup
+	pids := make([]int, l.Nodes)
+	for i := range l.Nodes {
+		cmd := l.command(running, stop.now, self, i)
+		if err := cmd.Start(); err != nil {
+			cancel(fmt.Errorf("start %s: %w", l.name(i), err))
+			break
+		}
+		pids[i] = cmd.Process.Pid
+		wg.Go(func() {
+			err := l.wait(running, cmd, i)
+			if err != nil && !up.Load() {
+				cancel(err)
+			}
+		})
+	}
+	all := make(chan struct{})
+	go func() { wg.Wait(); close(all) }()
+	if l.ready(running, all) {
+		up.Store(true)
+		l.printUsage(pids)
+	}
+	select {
+	case <-running.Done():
+		l.out.print("\nstopping the nodes; press Ctrl-C again to end them at once\n")
+	case <-all:
+	}
+	<-all
+	if stop.soon.Err() != nil { // stopped on request, so exit codes do not matter
+		return nil
+	}
+	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
+}
+
+// command returns the process of a node. The process gets SIGTERM when ctx ends, and SIGKILL when
+// the context named now ends.
+func (l *localCluster) command(ctx, now context.Context, self string, i int) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, self, l.serveArgs(i)...)
+	cmd.Cancel = func() error {
+		context.AfterFunc(now, func() { _ = cmd.Process.Kill() }) // the process may have exited
+		return cmd.Process.Signal(syscall.SIGTERM)
+	}
+	cmd.WaitDelay = 2 * time.Minute // more than any sensible --drain-timeout for a trial
+	cmd.SysProcAttr = ownGroup()    // otherwise the node would get Ctrl-C twice
+	w := &prefixWriter{lines: l.out, prefix: l.name(i) + " | "}
+	cmd.Stdout, cmd.Stderr = w, w
+	return cmd
+}
+
+// wait waits for a node to exit. An exit before ctx has ended is an error.
+func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
+	err := cmd.Wait()
+	cmd.Stdout.(*prefixWriter).flush()
+	if ctx.Err() != nil {
+		return nil
+	}
+	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s %s\n", l.name(i), cmd.ProcessState, os.Args[0], runfile.Quote(cmd.Args[1:])))
+	return fmt.Errorf("%s has ended, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
+}
+
+// ready waits until all nodes are ready. It reports false if they exit or ctx ends first.
+func (l *localCluster) ready(ctx context.Context, ended <-chan struct{}) bool {
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for i := range l.Nodes {
+		for !isReady(ctx, l.url(i)) {
+			select {
+			case <-ctx.Done():
+				return false
+			case <-ended:
+				return false
+			case <-tick.C:
+			}
+		}
+	}
+	return ctx.Err() == nil
+}
+
+func (l *localCluster) printUsage(pids []int) {
+	var b strings.Builder
+	var urls []string
+	fmt.Fprintf(&b, "\nThe cluster is up:\n")
+	for i, pid := range pids {
+		urls = append(urls, l.url(i))
+		fmt.Fprintf(&b, "  %s  %s  process %d\n", l.name(i), urls[i], pid)
+	}
+	fmt.Fprintf(&b, "Clients:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
+	if l.GOSUMDB != "" { // "none" overrides go env -w without changing it permanently
+		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
+	}
+	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n", os.Args[0], l.peer(0), l.Token)
+	fmt.Fprintf(&b, "Kill a node, and see that the others keep serving:\n  kill -9 %d\n", pids[0])
+	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)
+	l.out.print(b.String())
+}
+
+// stopping has a context for an orderly stop, and one for an immediate stop.
+type stopping struct {
+	soon, now context.Context
+	release   func()
+}
+
+// stopSignals returns the contexts that stop the nodes. The orderly stop begins when ctx ends, the
+// terminal closes, or the output pipe breaks, so that no node is left running. A second SIGINT or
+// SIGTERM triggers the immediate stop.
+func stopSignals(ctx context.Context) stopping {
+	soon, cancelSoon := context.WithCancel(ctx)
+	now, cancelNow := context.WithCancel(context.WithoutCancel(ctx))
+	ask, hup := make(chan os.Signal, 2), make(chan os.Signal, 1)
+	signal.Notify(ask, syscall.SIGINT, syscall.SIGTERM)
+	signal.Notify(hup, syscall.SIGHUP, syscall.SIGPIPE)
+	go func() {
+		for n := 0; ; {
+			select {
+			case <-now.Done():
+				return
+			case <-hup:
+			case <-ask:
+				if n++; n > 1 {
+					cancelNow()
+				}
+			}
+			cancelSoon()
+		}
+	}()
+	return stopping{soon, now, func() { signal.Stop(ask); signal.Stop(hup); cancelSoon(); cancelNow() }}
+}
+
+func isReady(ctx context.Context, url string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/readyz", nil)
+	if err != nil {
+		return false
+	}
+	resp, err := runfile.Client.Do(req)
+	if err != nil {
+		return false
+	}
+	resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
+}
+
+// lineWriter keeps the lines of several goroutines apart.
+type lineWriter struct {
+	mu sync.Mutex
+	w  io.Writer // guarded by mu
+}
+
+func (l *lineWriter) print(s string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	fmt.Fprintln(l.w, s)
+}
+
+// prefixWriter prefixes each line of one node's output. It is not safe for concurrent use.
+type prefixWriter struct {
+	lines  *lineWriter
+	prefix string
+	rest   []byte
+}
+
+const maxLine = 64 << 10
+
+func (p *prefixWriter) Write(b []byte) (int, error) {
+	p.rest = append(p.rest, b...)
+	for {
+		n, line, err := bufio.ScanLines(p.rest, len(p.rest) > maxLine)
+		if err != nil || n == 0 {
+			return len(b), err
+		}
+		p.lines.print(p.prefix + string(line))
+		p.rest = p.rest[n:]
+	}
+}
+
+func (p *prefixWriter) flush() {
+	if len(p.rest) > 0 {
+		p.lines.print(p.prefix + string(p.rest))
+		p.rest = nil
+	}
+}
+
+func clusterLocalCommand() *cobra.Command {
+	var l localCluster
+	cmd := &cobra.Command{
+		Use:   "local [-- flags of serve]",
+		Short: "Run a trial cluster on this machine",
+		Long: `Run a cluster on this machine, one process per node, and print the settings for clients. Kill a node
+to see that the others keep serving. Ctrl-C stops all nodes. The next run uses the same data.`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if l.Nodes != 1 && l.Nodes != 3 && l.Nodes != 5 {
+				return config.Errorf("--nodes %d: want 1, 3 or 5", l.Nodes)
+			}
+			if file := cmd.Flag("config").Value.String(); file != "" { // the file may have settings for the nodes
+				args = append([]string{"--config", file}, args...)
+			}
+			if err := os.MkdirAll(l.Dir, 0o750); err != nil {
+				return fmt.Errorf("--dir: %w", err)
+			}
+			c := settingsOfNodes(args)
+			l.Token, l.Args, l.Out, l.TLS = filepath.Join(l.Dir, config.TokenName), args, cmd.OutOrStdout(), c.ListenCert != ""
+			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 { // the nodes report a wrong file
+				l.GOSUMDB = keys[len(keys)-1].Verifier
+			}
+			if err := config.EnsureToken(l.Token); err != nil {
+				return err
+			}
+			return l.Run(cmd.Context())
+		},
+	}
+	cmd.Flags().StringVar(&l.Dir, "dir", "./modmirror-cluster", "`directory` for the data of the nodes and the cluster token")
+	cmd.Flags().IntVar(&l.Nodes, "nodes", 3, "`1|3|5`: number of nodes")
+	cmd.Flags().IntVar(&l.Port, "port", 3101, "client `port` of the first node; the next nodes count up, and internal ports are 100 higher")
+	return cmd
+}
+
+// settingsOfNodes returns the settings of a node that is started with args. If they are invalid, it
+// returns zero values, and the node reports the error.
+func settingsOfNodes(args []string) config.Node {
+	var c config.Node
+	cmd := &cobra.Command{}
+	c.Flags(cmd.Flags())
+	if cmd.ParseFlags(args) != nil || loadSettings(cmd) != nil {
+		return config.Node{}
+	}
+	return c
+}

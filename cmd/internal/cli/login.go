@@ -1,0 +1,228 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/client/login"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/units"
+)
+
+// loginReport is the JSON of login and logout.
+type loginReport struct {
+	URL      string         `json:"url"`
+	Changes  []login.Change `json:"changes"`
+	Netrc    string         `json:"netrc,omitempty"`      // the file, if it was changed
+	Checked  string         `json:"downloaded,omitempty"` // the module version downloaded as a test
+	Notes    []string       `json:"notes,omitempty"`
+	Problems []string       `json:"problems,omitempty"`
+}
+
+func loginCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "login [URL]",
+		Short: "Sign in, and set up the go command for a mirror",
+		Long: `Signs in with a browser, and stores a personal token that only you can read. Over ssh, it prints a URL
+and a code for a browser on another machine.
+
+It then sets GOPROXY, GOSUMDB and GOAUTH with go env -w, reports settings that would bypass the mirror,
+and downloads a module as a check. Without a URL, it renews the last login.`,
+		Example: "  modmirror login https://goproxy.example.com",
+		Args:    cobra.MaximumNArgs(1),
+	}
+	netrc := cmd.Flags().Bool("netrc", false, "keep the token in netrc instead of setting GOAUTH; the default before Go 1.24")
+	asAdmin := cmd.Flags().Bool("admin", false, "ask for your admin role, for commands such as policy apply; also at each renewal")
+	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
+	expires := cmd.Flags().String("expires", "", "`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
+	asJSON := jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		state, err := login.Load()
+		if err != nil {
+			return err
+		}
+		var l login.Login
+		if len(args) > 0 {
+			l.URL, err = login.ParseURL(args[0])
+		} else if last := state.Find(""); last != nil {
+			l.URL = last.URL
+		} else {
+			err = errors.New("name the mirror: modmirror login https://goproxy.example.com")
+		}
+		if err != nil {
+			return config.Errorf("%v", err)
+		}
+		l.Netrc, l.Admin = *netrc, *asAdmin
+		if old := state.Find(l.URL); old != nil {
+			l.Netrc = l.Netrc || old.Netrc && !cmd.Flags().Changed("netrc")
+			l.Admin = l.Admin || old.Admin && !cmd.Flags().Changed("admin")
+		}
+		how := login.SignIn{Out: cmd.ErrOrStderr()}
+		if !*noBrowser {
+			how.Browser = login.Browser()
+		}
+		if *expires != "" {
+			if how.Lifetime, err = units.ParseDuration(*expires); err != nil || how.Lifetime < time.Minute {
+				return config.Errorf("--expires %q: want a minute or more, such as 12h or 7d", *expires)
+			}
+		}
+		report, err := logIn(cmd.Context(), &l, how)
+		if err != nil {
+			return err
+		}
+		return report.finish(cmd, *asJSON, "You are logged in to "+l.URL+".")
+	}
+	return cmd
+}
+
+// logIn signs in and sets up the machine. Nothing changes before the mirror has given a token.
+func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport, error) {
+	goCommand, err := login.FindGo(ctx)
+	if err != nil {
+		return nil, err
+	}
+	l.Netrc = l.Netrc || !goCommand.HasGOAUTH()
+	helper, err := login.Helper()
+	if err != nil && !l.Netrc {
+		return nil, err
+	}
+	if err := l.SignIn(ctx, how); err != nil {
+		return nil, err
+	}
+	check, err := l.Configure(ctx)
+	if err != nil {
+		return nil, err
+	}
+	state, err := login.Load() // reload: the sign-in may have taken minutes
+	if err != nil {
+		return nil, err
+	}
+	report, old := &loginReport{URL: l.URL}, state.Remove(l.URL)
+	var spare *login.Login
+	if old != nil {
+		spare = report.renew(ctx, l, *old)
+	}
+	state.Logins = append(state.Logins, *l)
+	if err := report.apply(ctx, state, goCommand, helper); err != nil {
+		return nil, err
+	}
+	if l.Netrc {
+		err = l.SetNetrc()
+		report.Netrc, _ = login.NetrcFile()
+	} else if old != nil && old.Netrc {
+		err = old.UnsetNetrc()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("change the netrc file: %w", err)
+	}
+	if spare != nil {
+		if err := spare.Revoke(ctx); err != nil {
+			report.Notes = append(report.Notes, fmt.Sprintf(staysValid, err))
+		}
+	}
+	report.Problems = state.Obstacles(os.Getenv)
+	report.Notes = append(report.Notes, state.Leftovers(os.Getenv)...)
+	if strings.HasPrefix(l.URL, "http://") {
+		report.Notes = append(report.Notes, "The go command sends no token over plain http, so it gets only public modules.")
+		if path, _, _ := strings.Cut(check, "@"); module.MatchPrefixPatterns(strings.Join(l.Private, ","), path) {
+			check = ""
+		}
+	}
+	report.check(ctx, goCommand, check)
+	return report, nil
+}
+
+const staysValid = "A token that this machine no longer needs stays valid until it expires: %v"
+
+// renew returns the token to revoke after l has replaced old, or nil. A token ends with the token
+// that made it. So if the user pasted the old token to approve the new one, l keeps the old token.
+func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (spare *login.Login) {
+	made, err := old.HasMade(ctx, l)
+	if err != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf(staysValid, err))
+		return nil
+	}
+	if made {
+		l.Token, old.Token = old.Token, l.Token
+		r.Notes = append(r.Notes, "Your token is not renewed: the browser signed in with it, and a token cannot prolong itself. "+
+			"Sign out there, sign in with your provider or another token, and run modmirror login again.")
+	}
+	return &old
+}
+
+// anyPublicModule is a small module for the check of a mirror that has stored nothing yet.
+const anyPublicModule = "golang.org/x/sync@v0.1.0"
+
+// check downloads a module version with the new settings.
+func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored string) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	switch err := goCommand.Download(ctx, cmp.Or(stored, anyPublicModule)); {
+	case err == nil:
+		r.Checked = cmp.Or(stored, anyPublicModule)
+	case stored == "" && strings.Contains(err.Error(), "404 Not Found"): // the go command reports errors only as text
+		r.Notes = append(r.Notes, "The go command reaches the mirror, which has no module to download yet.")
+	default:
+		r.Problems = append(r.Problems, fmt.Sprintf("the download as a check failed: %v", err))
+	}
+}
+
+// apply changes the go command's settings for the logins of state, and saves it.
+func (r *loginReport) apply(ctx context.Context, state *login.State, goCommand login.Go, helper string) error {
+	have, err := goCommand.Settings()
+	if err != nil {
+		return err
+	}
+	r.Changes = append([]login.Change{}, state.Plan(have, helper)...)
+	if err := goCommand.Apply(ctx, r.Changes); err != nil {
+		return err
+	}
+	return state.Save()
+}
+
+// finish prints the report. Problems make the command fail.
+func (r *loginReport) finish(cmd *cobra.Command, asJSON bool, headline string) (err error) {
+	if asJSON {
+		err = printJSON(cmd.OutOrStdout(), r)
+	} else {
+		r.print(cmd.OutOrStdout(), headline)
+	}
+	if err == nil && len(r.Problems) > 0 {
+		return client.ErrReported
+	}
+	return err
+}
+
+func (r *loginReport) print(w io.Writer, headline string) {
+	fmt.Fprintln(w, headline)
+	for _, c := range r.Changes {
+		from, to := login.Printable(config.HideCredentials(c.From)), login.Printable(config.HideCredentials(c.To))
+		if to == "" {
+			fmt.Fprintf(w, "  unset %s (was %s)\n", c.Name, from)
+		} else {
+			fmt.Fprintf(w, "  set %s=%s (was %s)\n", c.Name, to, cmp.Or(from, "unset"))
+		}
+	}
+	if r.Netrc != "" {
+		fmt.Fprintln(w, "  changed", r.Netrc)
+	}
+	if r.Checked != "" {
+		fmt.Fprintf(w, "The go command has downloaded %s as a check.\n", login.Printable(r.Checked))
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintln(w, note)
+	}
+	for _, problem := range r.Problems {
+		fmt.Fprintln(w, "PROBLEM:", problem)
+	}
+}

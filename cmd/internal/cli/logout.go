@@ -1,0 +1,133 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client/login"
+)
+
+// storedLogin returns the login for the URL in args, or the current one.
+func storedLogin(args []string) (*login.State, *login.Login, error) {
+	state, err := login.Load()
+	if err != nil {
+		return nil, nil, err
+	}
+	address := strings.Join(args, "")
+	l := state.Find(address)
+	if l == nil {
+		return nil, nil, fmt.Errorf("%w: run modmirror login %s", errNoLogin, cmp.Or(address, "URL"))
+	}
+	return state, l, nil
+}
+
+var errNoLogin = errors.New("you are not logged in")
+
+func logoutCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "logout [URL]",
+		Short: "Revoke your token, and undo the settings of login",
+		Long: `Revokes the token of the last login, or of the login to URL, and restores the settings of the go command.
+A setting that you have changed since stays. If the mirror is unavailable, nothing changes without --force.`,
+		Example: "  modmirror logout",
+		Args:    cobra.MaximumNArgs(1),
+	}
+	force := cmd.Flags().Bool("force", false, "forget the token even if it cannot be revoked")
+	asJSON := jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		ctx := cmd.Context()
+		state, l, err := storedLogin(args)
+		if errors.Is(err, errNoLogin) {
+			return (&loginReport{Changes: []login.Change{}}).finish(cmd, *asJSON, "You are not logged in.")
+		}
+		if err != nil {
+			return err
+		}
+		goCommand, err := login.FindGo(ctx)
+		if err != nil {
+			return err
+		}
+		l = state.Remove(l.URL)
+		report := &loginReport{URL: l.URL}
+		if err := l.Revoke(ctx); err != nil && !*force {
+			return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
+		} else if err != nil {
+			report.Notes = append(report.Notes, fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", l.URL))
+		}
+		if l.Netrc {
+			if err := l.UnsetNetrc(); err != nil {
+				return fmt.Errorf("change the netrc file: %w", err)
+			}
+			report.Netrc, _ = login.NetrcFile()
+		}
+		helper, err := login.Helper()
+		if next := state.Find(""); err != nil && next != nil && !next.Netrc {
+			return err
+		}
+		if err := report.apply(ctx, state, goCommand, helper); err != nil {
+			return err
+		}
+		return report.finish(cmd, *asJSON, "You are logged out of "+l.URL+".")
+	}
+	return cmd
+}
+
+func whoamiCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "whoami [URL]",
+		Short:   "Show your name, your rights and the expiry of your token",
+		Example: "  modmirror whoami",
+		Args:    cobra.MaximumNArgs(1),
+	}
+	asJSON := jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		_, l, err := storedLogin(args)
+		if err != nil {
+			return err
+		}
+		me := struct {
+			URL string `json:"url"`
+			api.Me
+		}{URL: l.URL}
+		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
+			return err
+		}
+		if *asJSON {
+			return printJSON(cmd.OutOrStdout(), me)
+		}
+		reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
+		t := newTable(cmd.OutOrStdout())
+		fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", l.URL, login.Printable(cmp.Or(me.Person, me.Name)), login.Printable(reads))
+		if me.Admin {
+			fmt.Fprintln(t, "role\tadmin")
+		}
+		fmt.Fprintf(t, "expires\t%s; modmirror login renews the token\n", me.Expires.Local().Format(time.DateTime+" MST"))
+		return t.Flush()
+	}
+	return cmd
+}
+
+// goauthCommand is the helper that login enters in GOAUTH. The go command runs it before its first
+// request and after every 4xx, so it reads one file and nothing else.
+func goauthCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     login.HelperCommand + " [URL]",
+		Short:   "Print your tokens for the go command (GOAUTH)",
+		Example: "  go env -w 'GOAUTH=modmirror goauth;netrc'",
+		Args:    cobra.MaximumNArgs(1),
+		PreRunE: func(*cobra.Command, []string) error { return nil }, // no configuration file
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			state, err := login.Load()
+			if err != nil {
+				return err
+			}
+			return state.WriteCredentials(cmd.OutOrStdout())
+		},
+	}
+}

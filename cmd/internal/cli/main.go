@@ -1,0 +1,85 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/cli/help"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
+	"modmirror/replicate/backup"
+)
+
+// Main runs the command line of this process, and exits. Its arguments are the values set by the
+// linker.
+func Main(version, defaultUpstream string) {
+	build := config.Build{Version: version, DefaultUpstream: defaultUpstream, CloudMetadata: true, OwnsProcess: true}
+	os.Exit(Run(build, os.Args[1:], os.Stdout, os.Stderr))
+}
+
+// Run executes one command line and returns the exit code, by the rule in the help of [Root]. The
+// first SIGINT or SIGTERM stops the command in an orderly way, and the second one at once.
+func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
+	ctx, stop := signalContext()
+	defer stop()
+	root := Root(build)
+	root.SetArgs(args)
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	err := help.Execute(ctx, root)
+	if err == nil {
+		return 0
+	}
+	if !errors.Is(err, client.ErrReported) {
+		fmt.Fprintf(stderr, "modmirror: %s\n", config.HideCredentials(err.Error()))
+	}
+	cmd, _, _ := root.Find(args) // an unknown command is a usage error already
+	if errors.Is(err, config.ErrUsage) || errors.Is(err, backup.ErrUsage) || namesMissingFile(cmd, err) {
+		return 2
+	}
+	return 1
+}
+
+// namesMissingFile reports whether err is about a missing file that an argument or a setting names.
+// For a node, a missing file still counts as a failure, so that systemd restarts the node until its
+// certificate or disk appears.
+func namesMissingFile(cmd *cobra.Command, err error) bool {
+	missing, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !errors.Is(missing, fs.ErrNotExist) || cmd.Name() == "serve" || cmd.Name() == "follow" {
+		return false
+	}
+	names := slices.Clone(cmd.Flags().Args())
+	cmd.Flags().Visit(func(f *pflag.Flag) { names = append(names, strings.Split(help.Value(f), ",")...) })
+	return slices.ContainsFunc(names, func(name string) bool { return filepath.Clean(name) == filepath.Clean(missing.Path) })
+}
+
+// signalContext returns a context that the first SIGINT or SIGTERM cancels. After that, signals
+// have their default effect again.
+func signalContext() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	ch := make(chan os.Signal, 1)
+	signal.Notify(ch, syscall.SIGINT, syscall.SIGTERM)
+	go func() {
+		select {
+		case s := <-ch:
+			signal.Stop(ch)
+			cancel(server.SignalError{Signal: s})
+		case <-ctx.Done():
+			signal.Stop(ch)
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}

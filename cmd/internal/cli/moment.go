@@ -1,0 +1,64 @@
+package cli
+
+import (
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/units"
+)
+
+// parseMoment parses the value of --at. A time without a zone is in the zone of now.
+func parseMoment(text string, now time.Time) (time.Time, error) {
+	t, ok := readMoment(strings.TrimSpace(text), now)
+	switch {
+	case !ok || t.IsZero():
+		return t, config.Errorf("--at %q: want a time such as 2026-03-01T14:30:00Z, '2026-03-01 14:30', "+
+			"'14:30 UTC' or '2h ago'", text)
+	case t.After(now.Add(time.Minute)): // the cluster's clock may be ahead
+		return t, config.Errorf("--at %q is in the future (%s): check the time zone, or leave --at out for the last moment",
+			text, t.UTC().Format(time.RFC3339))
+	}
+	return t, nil
+}
+
+func readMoment(text string, now time.Time) (time.Time, bool) {
+	if age := strings.TrimPrefix(strings.TrimSuffix(text, " ago"), "-"); units.HasUnit(age) {
+		if d, err := units.ParseDuration(age); err == nil {
+			return now.Add(-d), true
+		}
+	}
+	text = strings.ToUpper(text)
+	if rest, ok := strings.CutSuffix(text, "UTC"); ok {
+		text, now = strings.TrimSpace(rest), now.UTC()
+	}
+	if t, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
+		return t, true
+	}
+	for _, date := range []string{"2006-01-02T", "2006-01-02 ", ""} {
+		for _, clock := range []string{"15:04:05", "15:04"} {
+			for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700"} {
+				t, err := time.ParseInLocation(date+clock+zone, text, now.Location())
+				if err == nil && date == "" {
+					return lastClockTime(t, zone != "", now), true
+				}
+				if err == nil {
+					return t, true
+				}
+			}
+		}
+	}
+	return time.Time{}, false
+}
+
+// lastClockTime returns the last time up to now at which a clock showed the time of day of t.
+func lastClockTime(t time.Time, hasZone bool, now time.Time) time.Time {
+	if _, offset := t.Zone(); hasZone {
+		now = now.In(time.FixedZone("", offset))
+	}
+	t = time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), now.Location())
+	if t.After(now) {
+		return t.AddDate(0, 0, -1)
+	}
+	return t
+}

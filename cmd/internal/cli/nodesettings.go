@@ -1,0 +1,218 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// localNode is a node on this machine, with the settings that it was started with.
+type localNode struct {
+	runfile.Node
+	started *runfile.Started
+}
+
+const defaultSettings = "the defaults, with the flags and variables of this command"
+
+// loadNodeSettings is loadSettings for a command that tests the settings of a node. It takes those
+// of the node that runs on this machine, else those of the systemd unit. The command's own flags
+// and variables override them. The result says whose settings the command uses.
+func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err error) {
+	fs, warnings := cmd.Flags(), cmd.ErrOrStderr()
+	if err := config.SetFromEnv(fs); err != nil {
+		return "", err
+	}
+	if n := findLocalNode(fs, warnings); n != nil {
+		if err := n.load(fs, warnings); err != nil {
+			return "", err
+		}
+		n.takeEnvironment(build, warnings)
+		return n.String(), nil
+	}
+	if err := config.SystemUnit.Load(fs, new(config.Node).Flags); err != nil {
+		return "", err
+	}
+	switch f := fs.Lookup("config"); {
+	case f.Value.String() == "":
+		return defaultSettings, nil
+	case config.Source(f) == config.FromUnit:
+		return "those of the systemd unit, from " + f.Value.String(), nil
+	default:
+		return "those of " + f.Value.String(), nil
+	}
+}
+
+// findLocalNode returns the running node that the flags in fs mean, or nil. A configuration file or
+// a --listen of another node means none.
+func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
+	file, dir, listen := valueIfSet(fs, "config"), valueIfSet(fs, "data-dir"), valueIfSet(fs, "listen")
+	listens := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
+	isMeant := func(r runfile.Node) bool {
+		if file == "" {
+			return listen != "" && listens(r)
+		}
+		started, _ := r.ReadStarted() // the caller reports the error of the node that is found
+		return started != nil && sameFile(started.Config, file)
+	}
+	r, err := runfile.Find(dir, config.DefaultDataDir, isMeant)
+	switch {
+	case err != nil && file+listen == "":
+		fmt.Fprintln(warnings, "warning:", err)
+		return nil
+	case r == nil, file != "" && !isMeant(*r), dir == "" && listen != "" && !listens(*r):
+		return nil
+	}
+	started, err := r.ReadStarted()
+	if started == nil {
+		why := "it runs an older release"
+		if err != nil {
+			why = client.OrSudo(err).Error()
+		}
+		fmt.Fprintf(warnings, "warning: the flags and variables of the node at %s are unknown: %s\n", r.Server, why)
+		return nil
+	}
+	return &localNode{*r, started}
+}
+
+func valueIfSet(fs *pflag.FlagSet, name string) string {
+	if f := fs.Lookup(name); f != nil && f.Changed {
+		return f.Value.String()
+	}
+	return ""
+}
+
+func sameFile(a, b string) bool {
+	x, errX := os.Stat(a)
+	y, errY := os.Stat(b)
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
+// String says where the settings of n come from.
+func (n *localNode) String() string {
+	from := "its flags and variables"
+	if n.started.Config != "" {
+		from = n.started.Config + " and " + from
+	}
+	return fmt.Sprintf("those of the node at %s, from %s", n.Server, from)
+}
+
+// load sets the flags of fs that are not set yet as the node has them.
+//
+// Root must not send the content of a file to a host because a less trusted user says so. So it
+// takes names of credential files from another user's node only if root has vouched for them.
+func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
+	s := n.started
+	if s.OtherUser && !fs.Changed("config") && s.Config != "" && s.Config != config.SystemUnit.Config && !runfile.IsTrusted(s.Config) {
+		return config.Errorf("the node at %s has the configuration file %q, which another user can change; "+
+			"run this command as that user, or name the file with --config", n.Server, s.Config)
+	}
+	var settings []runfile.Setting
+	for _, setting := range s.Settings {
+		switch f := fs.Lookup(setting.Name); {
+		case f == nil || f.Changed:
+			continue
+		case s.OtherUser && setting.Name == "bucket-access-key-file" && !isBeside(setting.Values, config.SystemUnit.Config):
+			return config.Errorf("the node at %s runs as another user; run this command as that user, or set --%s", n.Server, f.Name)
+		case setting.Hidden:
+			warnHidden(warnings, config.Variable(setting.Name))
+		}
+		settings = append(settings, setting)
+	}
+	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
+		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
+			_ = f.Value.Set(value) // the same file, by a name that works in the node's directory
+		}
+	}
+	if s.Config != "" {
+		settings = append(settings, runfile.Setting{Name: "config", Values: []string{s.Config}, Source: config.FromFlag})
+	}
+	if err := config.Apply(fs, settings, " of the node"); err != nil {
+		return err
+	}
+	return config.Load(fs, new(config.Node).Flags)
+}
+
+// isBeside reports whether all names are in the directory of file.
+func isBeside(names []string, file string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool { return filepath.Dir(name) != filepath.Dir(file) })
+}
+
+// takeEnvironment gives this process the node's working directory, for relative names of files,
+// and the node's proxies and root certificates, unless it has its own.
+func (n *localNode) takeEnvironment(build config.Build, warnings io.Writer) {
+	if !build.OwnsProcess {
+		return
+	}
+	if err := os.Chdir(cmp.Or(n.started.Dir, ".")); err != nil {
+		fmt.Fprintf(warnings, "warning: relative names of files may mean other files than for the node: %v\n", err)
+	}
+	n.takeVariables(warnings)
+}
+
+func (n *localNode) takeVariables(warnings io.Writer) {
+	for _, v := range n.started.Variables {
+		switch {
+		case os.Getenv(v.Name) != "":
+		case v.Hidden:
+			warnHidden(warnings, v.Name)
+		case config.IsNetworkVariable(v.Name):
+			_ = os.Setenv(v.Name, strings.Join(v.Values, "")) // fails only for a value that no process can have
+		}
+	}
+}
+
+func warnHidden(w io.Writer, variable string) {
+	fmt.Fprintf(w, "warning: the node does not pass on the credential in %s; if a request fails, set that variable\n", variable)
+}
+
+// loadBucketSettings gives a command that names the bucket of the node on this machine the node's
+// way to that bucket. It does nothing if the command has a configuration file or an endpoint.
+func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) error {
+	fs := cmd.Flags()
+	if len(args) == 0 || !strings.HasPrefix(args[0], "s3://") || fs.Lookup("bucket-endpoint") == nil ||
+		fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file") {
+		return nil
+	}
+	bucketOf := func(address string) string {
+		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
+		return name
+	}
+	for _, r := range runfile.All() {
+		var c config.Node
+		all := pflag.NewFlagSet("", pflag.ContinueOnError)
+		c.Flags(all)
+		started, _ := r.ReadStarted() // without the node's settings, the command uses its own
+		n := &localNode{r, started}
+		if started == nil || n.load(all, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
+			continue
+		}
+		var settings []runfile.Setting
+		all.VisitAll(func(f *pflag.Flag) {
+			if !f.Changed || !strings.HasPrefix(f.Name, "bucket-") && f.Name != "sumdb" {
+				return
+			}
+			s := config.SettingOf(f)
+			if strings.HasSuffix(f.Name, "-file") && s.Values[0] != "" && !filepath.IsAbs(s.Values[0]) {
+				s.Values[0] = filepath.Join(started.Dir, s.Values[0])
+			}
+			settings = append(settings, s)
+		})
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings for the bucket: %s\n", n)
+		if build.OwnsProcess {
+			n.takeVariables(cmd.ErrOrStderr())
+		}
+		return config.Apply(fs, settings, "")
+	}
+	return nil
+}

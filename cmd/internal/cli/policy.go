@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/policy"
+)
+
+func policyCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "policy",
+		Short: "Manage the rules that refuse or hold back versions",
+		Long: `Manage the policy of the cluster. It is a YAML file of rules:
+
+  rules:
+    - deny: github.com/example/lib
+      versions: ">=v1.4.0 <v1.4.3"
+      reason: malicious release
+    - hold: "*"
+      for: 7d
+
+These commands need the admin role or the cluster token.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(policyApplyCommand(), policyShowCommand(), policyHistoryCommand(), policyTestCommand())
+	return cmd
+}
+
+func policyApplyCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "apply FILE",
+		Short: "Replace the policy on all nodes",
+		Long: `Replace the policy on all nodes with FILE, or with standard input if FILE is "-". A file with a
+mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
+		Example: `  modmirror policy apply policy.yaml`,
+		Args:    cobra.ExactArgs(1),
+	}
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	skip := cmd.Flags().Bool("skip-feed-check", false, "apply even if the node cannot read a new advisory feed now")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var v api.Policy
+		q := api.PolicyRequest{By: client.AuditNow("policy apply", "").Actor, SkipFeedCheck: *skip}
+		if err := sendPolicy(cmd, a, args[0], q, &v); err != nil {
+			return err
+		}
+		defer printUnconfirmed(cmd.ErrOrStderr(), v.Unconfirmed)
+		if *asJSON {
+			return printJSON(cmd.OutOrStdout(), v)
+		}
+		printPolicyWarnings(cmd, v.Warnings)
+		result := "is in force"
+		if v.Unchanged {
+			result = "is unchanged"
+		}
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "policy %d %s\n", v.Version, result)
+		return err
+	}
+	return cmd
+}
+
+func policyShowCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "show [VERSION]",
+		Short: "Print the policy in force, or an earlier version",
+		Long: `Print the policy in force, or one of the last 100 versions. The file goes to standard output. Its
+version, its author and the state of its feeds go to standard error.`,
+		Example: `  modmirror policy show 3 | modmirror policy apply -`,
+		Args:    cobra.MaximumNArgs(1),
+	}
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		path := "/v1/policy"
+		if len(args) > 0 {
+			if _, err := strconv.ParseUint(args[0], 10, 63); err != nil {
+				return config.Errorf("%q is not the number of a version; to check a file, use modmirror policy test", args[0])
+			}
+			path += "?version=" + args[0]
+		}
+		var v api.Policy
+		if err := a.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
+			return err
+		}
+		if *asJSON {
+			return printJSON(cmd.OutOrStdout(), v)
+		}
+		about := fmt.Sprintf("policy %d, applied %s by %s", v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
+		if v.Version == 0 {
+			about, v.Text = "no policy was applied", "rules: []\n"
+		}
+		fmt.Fprintln(cmd.ErrOrStderr(), about)
+		for _, f := range v.Feeds {
+			fmt.Fprintf(cmd.ErrOrStderr(), "feed %s: %d advisories\n", artifact.PlainText(f.Source), f.Advisories)
+			if f.Error != "" {
+				v.Warnings = append(v.Warnings, f.Source+": "+f.Error)
+			}
+		}
+		printPolicyWarnings(cmd, v.Warnings)
+		_, err := io.WriteString(cmd.OutOrStdout(), v.Text)
+		return err
+	}
+	return cmd
+}
+
+func policyHistoryCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "history",
+		Short:   "List the last 100 versions of the policy",
+		Long:    `List the last 100 versions of the policy, newest first. modmirror policy show prints the text of one.`,
+		Example: `  modmirror policy history`,
+		Args:    cobra.NoArgs,
+	}
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		all := []api.Policy{}
+		if err := a.ask(cmd, http.MethodGet, "/v1/policy/history", nil, &all); err != nil {
+			return err
+		}
+		return printResult(cmd.OutOrStdout(), *asJSON, all, printPolicyHistory)
+	}
+	return cmd
+}
+
+func printPolicyHistory(w io.Writer, all []api.Policy) error {
+	if len(all) == 0 {
+		_, err := fmt.Fprintln(w, "no policy was applied")
+		return err
+	}
+	t := newTable(w)
+	fmt.Fprintln(t, "VERSION\tAPPLIED\tBY")
+	for _, p := range all {
+		fmt.Fprintf(t, "%d\t%s\t%s\n", p.Version, p.Time.UTC().Format(time.RFC3339), artifact.PlainText(p.By))
+	}
+	return t.Flush()
+}
+
+func policyTestCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "test FILE",
+		Short: "List the downloads of the last 30 days that a policy would refuse",
+		Long: `Check FILE, and list the clients and versions of the last 30 days that its rules would refuse.
+Nothing changes. The exit code is 1 if there are any, or if the test is incomplete.
+Warnings name the stored modules that would have no version left.`,
+		Example: `  modmirror policy test policy.yaml && modmirror policy apply policy.yaml`,
+		Args:    cobra.ExactArgs(1),
+	}
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var r api.PolicyReport
+		err := sendPolicy(cmd, a, args[0], api.PolicyRequest{Test: true}, &r)
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			err = printJSON(cmd.OutOrStdout(), r)
+		} else {
+			err = printPolicyReport(cmd, r)
+		}
+		switch {
+		case err != nil:
+		case len(r.Refused) > 0:
+			err = errors.New("the policy would refuse versions that clients use; upgrade these clients, or add waivers")
+		case len(r.Warnings) > 0:
+			err = errors.New("the test is incomplete, so the policy may refuse versions that clients use")
+		}
+		return err
+	}
+	return cmd
+}
+
+func printPolicyReport(cmd *cobra.Command, r api.PolicyReport) error {
+	printPolicyWarnings(cmd, r.Warnings)
+	printPolicyWarnings(cmd, r.Notes)
+	w := newTable(cmd.OutOrStdout())
+	if len(r.Refused) == 0 {
+		fmt.Fprintln(w, "the policy would refuse no recorded download of the last 30 days")
+	} else {
+		fmt.Fprintln(w, "CLIENT\tVERSION\tLAST\tCOUNT\tRULE")
+	}
+	for _, row := range r.Refused {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", artifact.PlainText(row.Client), artifact.PlainText(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
+			row.Count, artifact.PlainText(row.Refused))
+	}
+	return w.Flush()
+}
+
+func printPolicyWarnings(cmd *cobra.Command, warnings []string) {
+	for _, text := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(text))
+	}
+}
+
+// sendPolicy sends q with the text of a rule file. It reports mistakes in the file without a node.
+func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.PolicyRequest, answer any) error {
+	in, name := cmd.InOrStdin(), "standard input"
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return config.Errorf("%v", err)
+		}
+		defer f.Close()
+		in, name = f, file
+	}
+	data, err := io.ReadAll(io.LimitReader(in, artifact.MaxPolicyText+1))
+	if err != nil {
+		return config.Errorf("%v", err)
+	}
+	rules, err := policy.Parse(data)
+	if err != nil {
+		return config.Errorf("%s: %v", name, err)
+	}
+	for _, doubt := range rules.Doubts {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, doubt)
+	}
+	q.Text = rules.Text
+	return a.ask(cmd, http.MethodPost, "/v1/policy", q, answer)
+}

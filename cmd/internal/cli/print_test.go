@@ -1,0 +1,34 @@
+package cli
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/replicate/catalog"
+)
+
+func TestConfirm(t *testing.T) {
+	for said, yes := range map[string]bool{"remove\n": true, " remove \n": true, "remove": true, "y\n": false, "": false, "\nremove\n": false, "demote\n": false} {
+		var out strings.Builder
+		if err := confirm(strings.NewReader(said), &out, "remove"); (err == nil) != yes || !strings.Contains(out.String(), `type "remove" to continue`) {
+			t.Errorf("%q: %v, %q", said, err, out.String())
+		}
+	}
+}
+
+// The status names the log with its root, which operators compare between nodes. It says nothing of
+// a log without records.
+func TestStatusOfOwnLog(t *testing.T) {
+	var s api.Status
+	var with, without strings.Builder
+	err := printStatus(&without, s)
+	s.Node.OwnLog = &catalog.OwnLog{Name: "cluster+one", Size: 2}
+	if err := errors.Join(err, printStatus(&with, s)); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(with.String(), "cluster+one: 2 records of private modules, root AAAA") || strings.Contains(without.String(), "own log") {
+		t.Errorf("with a log:\n%s\nwithout:\n%s", with.String(), without.String())
+	}
+}

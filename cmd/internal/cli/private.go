@@ -1,0 +1,243 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/upstream"
+)
+
+func privateCommand(build config.Build) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "private",
+		Short: "Test private modules, and decide about public versions of them",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(privateCheckCommand(build))
+	cmd.AddCommand(shadowedCommands()...)
+	return cmd
+}
+
+func privateCheckCommand(build config.Build) *cobra.Command {
+	var entries config.Private
+	cmd := &cobra.Command{
+		Use:   "check MODULE",
+		Short: "Show the source of a private module and test access to it",
+		Long: `Check asks the source of a private module, with the settings of the node on this
+machine, or with those of --config. It prints the entry, the credential, the
+repository or module proxy, and the versions.
+If a step fails, it says what to do.
+
+It stores nothing and needs no running mirror. Run it as the mirror's user, so
+that it reads the same credential files.
+
+  modmirror private check github.com/acme/app --config /etc/modmirror/modmirror.yaml`,
+		Args: cobra.ExactArgs(1),
+	}
+	asJSON := jsonFlag(cmd)
+	client.DataDirFlag(cmd.Flags(), new(string))
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		whose, err := loadNodeSettings(cmd, build)
+		if err != nil {
+			return err
+		}
+		if whose == defaultSettings && len(entries) == 0 && len(runfile.All()) > 0 { // every module would look public
+			return config.Errorf("the settings of the node are unknown; name its file with --config")
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
+		printSettingWarnings(cmd)
+		return nil
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := entries.Validate(); err != nil {
+			return err
+		}
+		if err := module.CheckPath(args[0]); err != nil {
+			return config.Errorf("%v", err)
+		}
+		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Minute)
+		defer cancel()
+		steps := map[string]string{"module": args[0]}
+		err := checkPrivate(ctx, build, entries, args[0], func(name, format string, args ...any) {
+			steps[name] = artifact.PlainText(fmt.Sprintf(format, args...))
+			if !*asJSON {
+				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
+			}
+		})
+		if !*asJSON {
+			return err
+		}
+		if err != nil {
+			steps["error"] = config.HideCredentials(err.Error())
+		}
+		return errors.Join(err, printJSON(cmd.OutOrStdout(), steps))
+	}
+	cmd.Flags().Var(&entries, "private", "the `patterns` of private modules, in place of the entries of the configuration file")
+	return cmd
+}
+
+// checkPrivate calls row with each answer of a private module's source. Its errors include advice.
+func checkPrivate(ctx context.Context, build config.Build, entries config.Private, path string,
+	row func(name, format string, args ...any)) error {
+	e := entries.Modules().Of(path)
+	switch {
+	case entries.Modules().IsAbove(path):
+		row("entry", "none: the path is above a private entry")
+		return fmt.Errorf("clients get 404 for %s, and no source is asked: name a module below it, or add an entry that matches it", path)
+	case e == nil:
+		row("entry", "none: the module is public, and comes from --upstream")
+		return nil
+	case e.Public:
+		row("entry", "%s: the module is public, and comes from --upstream", e.Match)
+		return nil
+	case !e.Served:
+		row("entry", "%s: the module is refused", e.Match)
+		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are", path, e.Match)
+	}
+	row("entry", "%s", e.Match)
+	dir, err := os.MkdirTemp("", "modmirror-check-")
+	if err == nil { // only git needs it; the container image has neither git nor a temp directory
+		defer os.RemoveAll(dir)
+	}
+	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
+	sources, err := entries.Only(e.Match).Open(c)
+	if err != nil {
+		return err
+	}
+	source := sources[0]
+	defer source.Close()
+	row("credential", "%s", cmp.Or(source.Credential(), "none"))
+	if old := source.OldProxy(); old != "" {
+		row("old-proxy", "%s, which is asked first", old)
+	}
+	place, err := source.Place(ctx, path)
+	if err != nil {
+		return explainSource(path, err)
+	}
+	row("source", "%s", place)
+	list, err := source.Versions(ctx, path)
+	if err != nil {
+		return explainSource(path, err)
+	}
+	versions := strings.Fields(string(list))
+	row("versions", "%d with a tag", len(versions))
+	b, err := source.Latest(ctx, path)
+	if artifact.IsAbsent(err) && len(versions) > 0 { // a directory as a proxy has no @latest
+		row("result", "clients can get the module")
+		return nil
+	}
+	if err != nil {
+		return explainSource(path, err)
+	}
+	latest, err := artifact.ParseInfo(b)
+	if err != nil {
+		return err
+	}
+	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
+	err = source.Fetch(ctx, module.Version{Path: path, Version: latest.Version}, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
+		_, err := io.Copy(io.Discard, body)
+		return err
+	})
+	if err != nil {
+		return explainSource(path, err)
+	}
+	row("result", "clients can get the module")
+	return nil
+}
+
+// explainSource adds advice to the error of a source.
+func explainSource(path string, err error) error {
+	switch {
+	case artifact.IsAbsent(err):
+		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read", err, path)
+	case errors.Is(err, artifact.ErrPolicy):
+		return err // the error already names the file
+	}
+	return fmt.Errorf("%w\nCheck that this user can reach the source from this machine. For ssh, check ssh-key-file and known-hosts-file; for a private CA, set SSL_CERT_FILE", err)
+}
+
+func shadowedCommands() []*cobra.Command {
+	const selecting = `
+
+The pattern selects the undecided versions of the matching modules. To reverse a decision, add "@"
+and a version or a range. The decision holds for all nodes, and is in modmirror cluster audit.`
+	return []*cobra.Command{
+		shadowedCommand(artifact.Undecided, &cobra.Command{
+			Use:   "shadowed",
+			Short: "List public versions that are stored under a private entry",
+			Long: `Shadowed lists the versions that came from the public upstream before a private entry covered
+their path. They may be a stranger's code, so the mirror refuses them until you decide with
+modmirror private adopt or modmirror private disown.`,
+			Args: cobra.NoArgs,
+		}),
+		shadowedCommand(artifact.Adopted, &cobra.Command{
+			Use:   "adopt PATTERN[@VERSIONS]",
+			Short: "Serve the public versions of a repository that became private",
+			Long: `Adopt declares that you published these versions, and made their repository private later. Clients
+with the right to read the module get them again.` + selecting,
+			Example: "  modmirror private adopt github.com/acme/lib",
+			Args:    cobra.ExactArgs(1),
+		}),
+		shadowedCommand(artifact.Disowned, &cobra.Command{
+			Use:   "disown PATTERN[@VERSIONS]",
+			Short: "Keep refusing public versions that a stranger published",
+			Long: `Disown declares that a stranger published these versions under your name. They stay refused, and the
+alarm ends. Their version numbers cannot be used again, because checksum databases never forget a
+record. modmirror who lists the clients that fetched them.` + selecting,
+			Example: "  modmirror private disown git.example.com/acme/lib",
+			Args:    cobra.ExactArgs(1),
+		}),
+	}
+}
+
+// shadowedCommand makes cmd send a decision. With Undecided, cmd lists the versions.
+func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
+	a := adminFlags(cmd)
+	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		method, question := http.MethodGet, any(nil)
+		if decision != artifact.Undecided {
+			if _, err := names.ParseSelector(args[0]); err != nil {
+				return config.Errorf("%v", err)
+			}
+			by := client.AuditNow(cmd.Name(), "").Actor
+			method, question = http.MethodPost, api.Decision{Match: args[0], Ownership: decision.String(), By: by}
+		}
+		var report api.ShadowedReport
+		if err := a.ask(cmd, method, "/v1/shadowed", question, &report); err != nil {
+			return err
+		}
+		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
+		if *asJSON {
+			return errors.Join(printJSON(cmd.OutOrStdout(), report), incomplete(report.Warnings))
+		}
+		w := newTable(cmd.OutOrStdout())
+		if len(report.Versions) == 0 {
+			fmt.Fprintln(w, "no public version is stored under a private entry of this node")
+		} else {
+			fmt.Fprintln(w, "VERSION\tDECISION")
+		}
+		for _, v := range report.Versions {
+			fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
+		}
+		return errors.Join(w.Flush(), incomplete(report.Warnings))
+	}
+	return cmd
+}

@@ -1,0 +1,104 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
+)
+
+func reloadCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "reload",
+		Short: "Make a running node read its configuration file again",
+		Long: `Make the node on this machine read its configuration file again, and wait for the result.
+systemctl reload modmirror runs this command. SIGHUP does the same, with the result in the log.
+
+The node applies these settings without a restart:
+  ` + strings.Join(config.Reloadable, ", ") + `
+
+It names other changed settings, which need a restart. If the file has a mistake, nothing changes,
+and the exit code is 2. In a cluster, reload each node.`,
+		Example: "  sudo modmirror reload",
+		Args:    cobra.NoArgs,
+	}
+	c, asJSON := client.Flags(cmd), jsonFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var r api.Reloaded
+		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/node/reload", nil, &r); err != nil {
+			return err
+		}
+		if r.Error != "" {
+			return config.Errorf("%s\nthe node keeps its settings", r.Error)
+		}
+		if *asJSON {
+			return printJSON(cmd.OutOrStdout(), r)
+		}
+		printReloaded(cmd, r)
+		return nil
+	}
+	return cmd
+}
+
+func printReloaded(cmd *cobra.Command, r api.Reloaded) {
+	out := cmd.OutOrStdout()
+	if len(r.Changed) > 0 {
+		fmt.Fprintf(out, "applied: %s\n", strings.Join(r.Changed, ", "))
+	}
+	if len(r.Restart) > 0 {
+		fmt.Fprintf(out, "restart the node to apply: %s\n", strings.Join(r.Restart, ", "))
+	}
+	if len(r.Changed)+len(r.Restart) == 0 {
+		fmt.Fprintln(out, "no setting has changed")
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+	}
+}
+
+// hangups returns a channel with an element for each SIGHUP that asks for a reload. If the signal
+// comes because the node's terminal has closed, the returned context ends instead, unless the node
+// runs under nohup. The caller calls stop.
+func hangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, stop func()) {
+	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && hasTerminal()
+	ctx, cancel := context.WithCancelCause(ctx)
+	signals, asked := make(chan os.Signal, 1), make(chan struct{}, 1)
+	signal.Notify(signals, syscall.SIGHUP)
+	go func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-signals:
+			}
+			if endsWithTerminal && !hasTerminal() {
+				cancel(server.SignalError{Signal: syscall.SIGHUP})
+				return
+			}
+			select {
+			case asked <- struct{}{}:
+			default: // a reload is already waiting
+			}
+		}
+	}()
+	return ctx, asked, func() { cancel(nil); signal.Stop(signals) }
+}
+
+// hasTerminal reports whether this process has a controlling terminal.
+func hasTerminal() bool {
+	f, err := os.Open("/dev/tty")
+	if err == nil {
+		f.Close()
+	}
+	return err == nil
+}

@@ -1,0 +1,172 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/replicate/backup/tend"
+)
+
+func removeCommand() *cobra.Command {
+	var q api.Removal
+	var list, yes, asJSON bool
+	cmd := &cobra.Command{
+		Use:   "remove MODULE@VERSION",
+		Short: "Delete a version on all nodes and refuse it from now on",
+		Long: `Remove deletes the zip of a version on all nodes, even if it is the last copy. Clients get 403 with
+the reason, the version leaves lists and @latest, and the zip is not fetched again. The version
+need not be stored. Its go.mod stays available, because builds with a newer version may read it.
+Other spellings of the path, and other versions of the same commit, are removed with it.
+
+With --bucket, the zip moves to the bucket's trash for --trash-keep. The command waits for that, and
+says if the server keeps object versions. If it cannot confirm the erasure, the exit code is 1.
+
+At a terminal, the command asks for confirmation.
+After --undo, the next request fetches the zip again. Both acts are in modmirror cluster audit.`,
+		Example: `  modmirror remove example.com/m@v1.2.3 --reason "contains malware, use v1.2.4"
+  modmirror remove --list
+  modmirror remove example.com/m@v1.2.3 --undo --reason "false alarm"`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	a := adminFlags(cmd)
+	cmd.Flags().StringVar(&q.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
+	cmd.Flags().BoolVar(&q.Undo, "undo", false, "allow a removed version again")
+	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if list == (len(args) == 1) || list && q.Undo {
+			return config.Errorf("want either MODULE@VERSION with --reason, or --list")
+		}
+		if list {
+			return listRemovals(cmd, a, asJSON)
+		}
+		if err := completeRemoval(&q, args[0]); err != nil {
+			return err
+		}
+		if !yes && !q.Undo && isTerminal(cmd.InOrStdin()) {
+			if err := confirmRemoval(cmd, a, q); err != nil {
+				return err
+			}
+		}
+		if err := a.ask(cmd, http.MethodPost, "/v1/removals", q, &q); err != nil {
+			return err
+		}
+		defer printUnconfirmed(cmd.ErrOrStderr(), q.Unconfirmed)
+		if err := printRemoval(cmd.OutOrStdout(), q, asJSON); err != nil || q.Warning == "" {
+			return err
+		}
+		return errors.New(artifact.PlainText(q.Warning))
+	}
+	return cmd
+}
+
+// confirmRemoval names the mirror in its prompt, because a stored login may have selected the
+// mirror.
+func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error {
+	remote, err := a.UsesServer()
+	if err == nil && !remote {
+		err = a.Node.Locate()
+	}
+	if err != nil {
+		return err
+	}
+	at := a.Node.Peer
+	if remote {
+		at = config.HideCredentials(a.Server.URL)
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "This deletes the zip of %s@%s on all nodes of the mirror at %s, even the last copy.\n",
+		q.Module, q.Version, at)
+	return confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "remove")
+}
+
+func printRemoval(w io.Writer, q api.Removal, asJSON bool) error {
+	if asJSON {
+		return printJSON(w, q)
+	}
+	result := "is removed; its zip was not stored, and will not be fetched"
+	if q.Undo {
+		result = "is allowed again; the next request fetches its zip"
+	} else if q.Bytes > 0 {
+		result = fmt.Sprintf("is removed; every node deletes its zip (%d bytes)", q.Bytes)
+	} else if q.Bucket != nil { // an earlier removal or drop has deleted the zip
+		result = "is removed; its zip is no longer stored, and will not be fetched"
+	}
+	for _, other := range q.Also {
+		result += "\nso is " + artifact.PlainText(other) + ", which has the same content"
+	}
+	if q.Bucket != nil && q.Bucket.Erased {
+		result += "\n" + describeErasure(q.Bucket)
+	}
+	_, err := fmt.Fprintf(w, "%s@%s %s\n", q.Module, q.Version, result)
+	return err
+}
+
+func describeErasure(e *tend.Erasure) string {
+	at := artifact.PlainText(e.Bucket)
+	s := at + " has no current copy of the zip; the leader also erases an upload that ends later"
+	if len(e.Trash) > 0 {
+		s = fmt.Sprintf("the zip is erased in %s; its trash keeps a copy until %s (--trash-keep): %s",
+			at, e.Until.Format(time.RFC3339), artifact.PlainText(strings.Join(e.Trash, ", ")))
+	}
+	if e.Versions > 0 {
+		s += fmt.Sprintf("\nthe server still keeps %s of the zip; delete the old versions of %s, and of its copy in trash/, with the server's tools",
+			artifact.Count(e.Versions, "object version"), artifact.PlainText(strings.Join(e.Objects, ", ")))
+	}
+	return s
+}
+
+// completeRemoval sets the version and the operator of q, and checks it. arg may be escaped, as in
+// URLs and the module cache.
+func completeRemoval(q *api.Removal, arg string) error {
+	var ok bool
+	if q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@"); !ok {
+		return config.Errorf("%q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", arg)
+	}
+	// An older node needs the exact form. Only a node can tell whether +incompatible is meant.
+	if mv, err := names.ParseVersion(arg); err == nil {
+		if !strings.Contains(q.Version, "+") {
+			mv.Version = names.VersionKey(mv.Version)
+		}
+		q.Module, q.Version = mv.Path, mv.Version
+	}
+	if q.Reason = strings.TrimSpace(q.Reason); q.Reason == "" {
+		return config.Errorf("--reason is required: the audit keeps it")
+	}
+	q.By = client.AuditNow("remove", "").Actor
+	if err := q.Check(); err != nil {
+		return config.Errorf("%s", strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
+	}
+	return nil
+}
+
+func listRemovals(cmd *cobra.Command, a *operatorClient, asJSON bool) error {
+	var all []api.Removal
+	if err := a.ask(cmd, http.MethodGet, "/v1/removals", nil, &all); err != nil {
+		return err
+	}
+	if asJSON {
+		return printJSON(cmd.OutOrStdout(), all)
+	}
+	if len(all) == 0 {
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), "no version is removed")
+		return err
+	}
+	w := newTable(cmd.OutOrStdout())
+	fmt.Fprintln(w, "VERSION\tREMOVED\tBY\tREASON")
+	for _, r := range all {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", artifact.PlainText(r.Module+"@"+r.Version), r.Time.Format(time.RFC3339), artifact.PlainText(r.By), artifact.PlainText(r.Reason))
+	}
+	return w.Flush()
+}

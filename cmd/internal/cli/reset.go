@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
+)
+
+type reset struct {
+	dir       string
+	keepBlobs bool
+	yes       bool
+	force     bool
+}
+
+func clusterResetCommand() *cobra.Command {
+	var r reset
+	cmd := &cobra.Command{
+		Use:   "reset --keep-blobs",
+		Short: "Turn a stopped member into a new node that keeps its blobs",
+		Long: `Turn a stopped member into a new node, for example after its Raft log or catalog is damaged. The
+command moves node.json, the log and the catalog aside, and deletes nothing. At the next start, the
+node receives the catalog from its cluster, verifies its blobs, and copies only missing ones.
+
+The cluster must have other members. Before the start, run modmirror cluster remove for the old node
+on one of them.
+
+The command shows its plan and asks for confirmation. If it is interrupted, run it again.`,
+		Args: cobra.NoArgs,
+	}
+	fs := cmd.Flags()
+	fs.StringVar(&r.dir, "data-dir", "", "data `directory` of the stopped node (default "+config.DefaultDataDir+")")
+	fs.BoolVar(&r.keepBlobs, "keep-blobs", false, "keep blobs and tiles; required")
+	fs.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
+	fs.BoolVar(&r.force, "force", false, "continue even if this node is the only member; the mirror loses its catalog")
+	out := outputFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		var err error
+		if r.dir, err = client.StoppedDir(r.dir, stopFirst); err != nil {
+			return err
+		}
+		return r.run(cmd.InOrStdin(), out)
+	}
+	return cmd
+}
+
+func (r reset) run(in io.Reader, out output) error {
+	if !r.keepBlobs {
+		return config.Errorf("--keep-blobs is needed; to keep nothing, move the data directory away instead")
+	}
+	if _, err := os.Stat(r.dir); err != nil {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
+	name := "OLD"
+	if id, err := replicate.Identify(r.dir); err == nil {
+		name = cluster.ShortID(id.Node)
+	}
+	kept, err := blobsIn(r.dir)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "%s becomes the directory of a new node. Kept: %s, and the tiles. Moved aside: node.json, raft, catalog.db.\n", r.dir, kept)
+	fmt.Fprintln(out, "The cluster must have other members that store all committed data.")
+	if !r.yes {
+		if err := confirm(in, out, "reset"); err != nil {
+			return err
+		}
+	}
+	cursors, err := tileCursors(r.dir)
+	if err != nil {
+		return err
+	}
+	aside, err := replicate.Reset(r.dir, r.force, cursors...)
+	switch {
+	case errors.Is(err, replicate.ErrLocked):
+		return client.RunningError(r.dir, stopFirst)
+	case errors.Is(err, replicate.ErrAlone):
+		return fmt.Errorf("--data-dir %s: %w: restore it from a backup; --force discards the catalog", r.dir, err)
+	case err != nil:
+		return fmt.Errorf("--data-dir %s: %w", r.dir, err)
+	}
+	return out.result(object{"dataDir": r.dir, "movedTo": aside, "oldNode": name}, `done: the old node is in %s
+next, in this order:
+  on another node: modmirror cluster remove %s    (or the name that it had with --node-id)
+    skip this if it is already removed, or if this was a copy and the original still runs
+  here: modmirror serve, with the node's usual settings
+when modmirror cluster status shows no missing blobs, the directory %s can be deleted
+`, aside, name, filepath.Base(aside))
+}
+
+// blobsIn formats the number and size of the blobs in a data directory.
+func blobsIn(dir string) (string, error) {
+	s, err := store.OpenReadOnly(dir)
+	if err != nil {
+		return "", err
+	}
+	defer s.Close()
+	count, bytes := 0, int64(0)
+	for ref, err := range s.All() {
+		if err == nil { // fsck reports stray files
+			count++
+			bytes += ref.Size
+		}
+	}
+	return fmt.Sprintf("%d blobs of %s", count, disk.Size(bytes)), nil
+}
+
+// tileCursors returns the cursor files of the tile stores, relative to dir. They refer to the old
+// catalog, so the new node must start without them.
+func tileCursors(dir string) (names []string, err error) {
+	err = filepath.WalkDir(filepath.Join(dir, "sumdb"), func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return nil
+		case err != nil:
+			return err
+		case d.IsDir() && d.Name() == "tile":
+			return fs.SkipDir
+		case !d.IsDir() && d.Name() == ".cursor":
+			names = append(names, strings.TrimPrefix(path, filepath.Clean(dir)+string(filepath.Separator)))
+		}
+		return nil
+	})
+	return names, err
+}

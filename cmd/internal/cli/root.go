@@ -1,0 +1,125 @@
+// Package cli has the commands of modmirror, and their output.
+//
+// serve, edge and follow run a node; see package server. The other commands reach a running node through
+// package client, or work on the data directory of a stopped one. The root command fills the flags
+// from the environment and the configuration file before RunE is called.
+package cli
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/cli/dist"
+	"modmirror/cmd/internal/config"
+)
+
+func Root(build config.Build) *cobra.Command {
+	root := &cobra.Command{
+		Use:   "modmirror",
+		Short: "A Go module mirror that verifies before it stores",
+		Long: `modmirror is a Go module mirror (GOPROXY). It verifies every go.mod and zip against the checksum
+database before storing it, and keeps serving when the upstream is down.
+
+Every flag is also an environment variable: --data-dir is MODMIRROR_DATA_DIR. The flags of serve are
+also keys of the YAML file that --config names. A flag overrides the environment, and the
+environment overrides the file.
+
+A command uses the mirror that its flags name, else the node on this machine, else the mirror of
+modmirror login. With --json, standard output is one JSON value.
+
+Exit codes:
+  0  success
+  1  failure: problems were found, or the mirror is unavailable, refuses, or does not know a name
+  2  the command line or a setting is invalid, or names a file or directory that does not exist`,
+		Example: `  modmirror login https://goproxy.example.com
+  modmirror serve
+  GOPROXY=http://localhost:3000 go mod download`,
+		Version: build.Version,
+	}
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title})
+		for _, c := range commands {
+			c.GroupID = title
+		}
+		root.AddCommand(commands...)
+	}
+	group("For developers", loginCommand(), logoutCommand(), whoamiCommand(), statusCommand(), warmCommand(),
+		proveCommand(), whoCommand(), affectedCommand())
+	group("Access and rules", tokenCommand(), policyCommand(), waiverCommand(), removeCommand(),
+		blocksCommand(), privateCommand(build), signingKeyCommand())
+	group("Setting up a mirror", initCommand(), installCommand(build))
+	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
+		reloadCommand(), configCommand(build), doctorCommand(build),
+		debugCommand(), clusterCommand(), sumDBCommand())
+	group("Stored data", importCommand(build), exportCommand(), backupCommand(build), restoreCommand(build), scrubCommand(), gcCommand(),
+		fsckCommand(), wantedCommand())
+	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
+	for _, c := range root.Commands() {
+		addConfigFlag(c, build)
+	}
+	return root
+}
+
+// addConfigFlag makes c and its subcommands read the environment and the configuration file.
+func addConfigFlag(c *cobra.Command, build config.Build) {
+	for _, sub := range c.Commands() {
+		addConfigFlag(sub, build)
+	}
+	if !c.HasSubCommands() && c.Flags().Lookup("config") == nil {
+		config.FileFlag(c.Flags())
+	}
+	config.Typed(c.Flags())
+	if c.PreRunE == nil && c.Name() != "version" { // version works with a broken file, too
+		c.PreRunE = func(cmd *cobra.Command, args []string) error {
+			err := loadSettings(cmd)
+			if err == nil {
+				err = loadBucketSettings(cmd, build, args)
+			}
+			if err == nil && cmd.Flag("log-format") == nil { // a node logs the warnings instead
+				printSettingWarnings(cmd)
+			}
+			return err
+		}
+	}
+}
+
+func printSettingWarnings(cmd *cobra.Command) {
+	for _, doubt := range config.Warnings(cmd.Flags()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", doubt)
+	}
+}
+
+func versionCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs}
+	out := outputFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		v := object{"version": cmd.Root().Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}
+		return out.result(v, "modmirror %s %s %s/%s\n", v["version"], v["go"], v["os"], v["arch"])
+	}
+	return cmd
+}
+
+func loadSettings(cmd *cobra.Command) error {
+	return config.Load(cmd.Flags(), new(config.Node).Flags)
+}
+
+// UnknownVariables returns the MODMIRROR_ variables in environ that no command reads.
+func UnknownVariables(root *cobra.Command, environ []string) (names []string) {
+	known := make(map[string]bool)
+	for _, c := range append(root.Commands(), root) {
+		for _, c := range append(c.Commands(), c) {
+			c.Flags().VisitAll(func(f *pflag.Flag) { known[config.Variable(f.Name)] = true })
+		}
+	}
+	for _, v := range environ {
+		name, _, _ := strings.Cut(v, "=")
+		if strings.HasPrefix(name, config.Variable("")) && !known[name] {
+			names = append(names, name)
+		}
+	}
+	return names
+}

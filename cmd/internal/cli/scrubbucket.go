@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup/tend"
+)
+
+// bucketRepairWait is how long the command waits for the next repair in the bucket.
+const bucketRepairWait = time.Minute
+
+// watchBucketScrub prints the progress of the bucket's scrub until it has ended, and the repairs have
+// ended or stalled. The result is nil if the node has no bucket.
+func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend.Status, error) {
+	var last tend.Status
+	for changed, told := time.Now(), time.Now(); ; {
+		var report api.ScrubReport
+		if err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &report); err != nil || report.Bucket == nil {
+			return nil, err
+		}
+		st := report.Bucket
+		if st.Asked || st.Unrepaired != last.Unrepaired {
+			changed, last = time.Now(), *st
+		}
+		if !st.Asked && (!st.Complete || st.Unrepaired == 0 || time.Since(changed) > bucketRepairWait) {
+			return st, nil
+		}
+		if time.Since(told) >= scrubPrintEvery {
+			told = time.Now()
+			fmt.Fprintln(w, "bucket:", bucketScrubLine(st))
+		}
+		if !artifact.Sleep(ctx, scrubPoll) {
+			return nil, errors.New("the scrub of the bucket continues on the node: run the command with --stop to end it")
+		}
+	}
+}
+
+func bucketScrubLine(st *tend.Status) string {
+	return fmt.Sprintf("%s listed, %d read; %s lost or damaged, %d not repaired",
+		artifact.Count(st.Listed, "blob"), st.Read, artifact.Count(st.Found, "version"), st.Unrepaired)
+}
+
+func printScrubReport(w io.Writer, r api.ScrubReport) error {
+	if err := printScrubbed(w, r.ScrubReport); err != nil || r.Bucket == nil {
+		return err
+	}
+	line := bucketScrubLine(r.Bucket)
+	if !r.Bucket.Complete {
+		line += "\nthe scrub of the bucket is INCOMPLETE: " + artifact.PlainText(cmp.Or(r.Bucket.Error, "the node has restarted")) +
+			"; run the command again"
+	} else if r.Bucket.Unrepaired > 0 {
+		line += "\nthe leader keeps trying to upload them; see modmirror cluster status"
+	}
+	_, err := fmt.Fprintln(w, "bucket:", line)
+	return err
+}
+
+// printBucketScrub prints a row if this node has scrubbed the bucket, or knows when the leader did.
+func printBucketScrub(st *tend.Status, row func(name, format string, args ...any)) {
+	switch {
+	case st == nil:
+	case st.Asked || !st.Complete && st.Listed > 0:
+		row("", "scrub so far: %s", bucketScrubLine(st))
+	case !st.Done.IsZero():
+		row("", "last scrub at %s", st.Done.Local().Format(time.DateTime))
+	}
+}

@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/cli/help"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/upstream"
+)
+
+// setting is one effective setting, without secrets.
+type setting struct {
+	Name   string `json:"name"`
+	Value  string `json:"value"`
+	Source string `json:"source"`
+
+	Entries []privateEntry `json:"entries,omitempty"` // of the setting "private"
+}
+
+// privateEntry says how an entry of the setting "private" relates to the others.
+type privateEntry struct {
+	Match     string   `json:"match"`
+	Effect    string   `json:"effect"`
+	Overrides []string `json:"overrides,omitempty"`
+	Warning   string   `json:"warning,omitempty"`
+}
+
+// SettingList is the result of modmirror config check.
+type SettingList []setting
+
+// Print writes a table. Values come last, because they can be long.
+func (all SettingList) Print(w io.Writer) error {
+	t := newTable(w)
+	fmt.Fprintln(t, "SETTING\tSOURCE\tVALUE")
+	for _, s := range all {
+		if strings.ContainsFunc(s.Value, func(r rune) bool { return !strconv.IsPrint(r) }) {
+			s.Value = strconv.Quote(s.Value)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\n", s.Name, s.Source, cmp.Or(s.Value, "-"))
+	}
+	for _, s := range all {
+		if len(s.Entries) > 0 {
+			fmt.Fprintln(t, "\nPRIVATE ENTRY\tMODULES\tOVERRIDES")
+		}
+		for _, e := range s.Entries {
+			fmt.Fprintf(t, "%s\t%s\t%s\n", e.Match, e.Effect, cmp.Or(strings.Join(e.Overrides, ", "), "-"))
+		}
+	}
+	fmt.Fprintln(t, "\nthe settings are valid")
+	return t.Flush()
+}
+
+const inspectHelp = `
+
+The command takes the flags, variables and file of modmirror serve. By default, it uses those of the
+node that runs on this machine. If none runs and the machine has systemd, it uses
+/etc/modmirror/modmirror.yaml, with the data directory and cluster token of the unit.`
+
+// inspect adds the flags of serve to cmd. When cmd runs, the returned configuration holds their
+// validated values.
+func inspect(cmd *cobra.Command, build config.Build) *config.Node {
+	c := &config.Node{Build: build}
+	c.Flags(cmd.Flags())
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "config" && f.Name != "data-dir" })
+	cmd.Long += inspectHelp
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		whose, err := loadNodeSettings(cmd, build)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
+		for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is not a setting and has no effect\n", name)
+		}
+		if err := c.Check(); err != nil {
+			return config.Locate(cmd.Flags(), err)
+		}
+		printSettingWarnings(cmd)
+		c.Cluster.PeerListen = c.PeerAddress()
+		return resolveUpstream(cmd.Context(), c, cmd.Flag("upstream"))
+	}
+	return c
+}
+
+// resolveUpstream sets c.Upstream and f to the list that the node would use, and checks it.
+func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
+	if c.Offline || c.Cluster.NoUpstream {
+		return nil
+	}
+	network := upstream.Config{Self: []string{c.Listen}}
+	if centre, flag := c.Centre(); centre != "" {
+		list, _, err := upstream.OpenCentre(centre, nil, nil, network)
+		if err != nil {
+			return config.Errorf("%s: %v", flag, err)
+		}
+		list.Close()
+		return nil
+	}
+	value, source, err := c.Build.Upstream(ctx, cmp.Or(c.Upstream, c.Follow.URL))
+	if err != nil {
+		return err
+	}
+	if c.Follow.URL != "" {
+		site, err := upstream.NewSite(c.Follow.URL, network)
+		if err != nil {
+			return config.Errorf("--follow: %v", err)
+		}
+		site.Close()
+		source = "--follow"
+	}
+	if c.Upstream == "" {
+		c.Upstream = value
+		config.SetSource(f, source)
+	} else {
+		value, _ = config.CutDirect(value)
+	}
+	list, err := upstream.Parse(value, network)
+	if err != nil {
+		return config.Errorf("upstream (from %s): %v", config.Source(f), err)
+	}
+	list.Close()
+	return nil
+}
+
+func configCommand(build config.Build) *cobra.Command {
+	var changed, asJSON bool
+	var c *config.Node
+	check := &cobra.Command{
+		Use:   "check",
+		Short: "Validate the settings and print each with its source",
+		Long: `Validate the settings of serve, and print each with its effective value and its source. Credentials
+in URLs are redacted. The exit code is 2 if a setting is invalid. To also test the network and the
+files that the settings name, run modmirror doctor.
+
+For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
+		Example: "  modmirror config check --config modmirror.yaml --changed",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			all := SettingList{}
+			var entries []privateEntry
+			for _, e := range c.Private.Modules().Review(artifact.IsPublicName) {
+				entries = append(entries, privateEntry(e))
+				if e.Warning != "" {
+					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n", e.Match, e.Warning)
+				}
+			}
+			for _, section := range config.Sections(serveCommand(build).Flags()) {
+				for _, f := range section.Flags {
+					f = cmd.Flag(f.Name)
+					if f.Changed || !changed {
+						all = append(all, setting{Name: f.Name, Value: config.Redact(f.Name, help.Value(f)), Source: config.Source(f)})
+						if f.Name == "private" {
+							all[len(all)-1].Entries = entries
+						}
+					}
+				}
+			}
+			return printReport(cmd.OutOrStdout(), asJSON, all)
+		},
+	}
+	c = inspect(check, build)
+	check.Flags().BoolVar(&changed, "changed", false, "print only the settings that are set explicitly")
+	check.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
+	cmd.AddCommand(check)
+	return cmd
+}

@@ -1,0 +1,133 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb/own"
+)
+
+// found makes the cluster of the data directory that of d. If the data directory is empty, it
+// creates the cluster. It reports whether it has committed the first policy.
+func (m *Machine) found(ctx context.Context, d *directory, others []string) (policy bool, err error) {
+	if i := slices.IndexFunc(others, func(address string) bool { return m.Answers(ctx, address) }); i >= 0 {
+		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing is changed. "+
+			"To join its cluster, use the copy of the directory that has the file %s. For a new cluster, stop that node",
+			d.path, others[i], clusterName)
+	}
+	id, policy, err := m.openCluster(ctx, d)
+	if err := errors.Join(err, disk.GiveTree(m.DataDir)); err != nil {
+		return false, fmt.Errorf("create the cluster in %s: %w", m.DataDir, err)
+	}
+	// The id comes last, so that a directory with an id has all its keys.
+	if err = d.createKeys(id); err == nil {
+		err = disk.Replace(d.file(clusterName), []byte(id+"\n"))
+	}
+	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil { // the operator may have used sudo
+		return false, fmt.Errorf("add the cluster to %s: %w", d.path, err)
+	}
+	d.cluster = id
+	return policy, nil
+}
+
+// openCluster runs the node's Raft alone and without a network, to get the id of the cluster. It
+// commits the policy of d if the cluster has none.
+func (m *Machine) openCluster(ctx context.Context, d *directory) (id string, policy bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	n, err := replicate.Open(ctx, replicate.Config{Dir: m.DataDir})
+	if err != nil {
+		return "", false, err
+	}
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if len(n.Table.Members()) != 1 || n.Cluster() == "" {
+		return "", false, errors.New("it belongs to a cluster with other nodes, and modmirror init is for a new mirror")
+	}
+	current, err := n.Policies.Policy(ctx, 0)
+	if err != nil || current.Version > 0 || d.policy == nil {
+		return n.Cluster(), false, err
+	}
+	first := catalog.PolicyCommand{Version: 1, By: m.Actor, Text: d.policy.Text, Keys: d.policy.Keys()}
+	return n.Cluster(), true, n.Policies.Apply(ctx, first)
+}
+
+// createKeys creates the missing signing keys, for the cluster with this id.
+func (d *directory) createKeys(cluster string) error {
+	for _, name := range d.keys {
+		if err := os.MkdirAll(d.file(keyDir), 0o700); err != nil {
+			return err
+		}
+		key, err := own.CreateKey(strings.TrimSuffix(path.Base(name), ".key"), d.file(name), cluster)
+		if errors.Is(err, fs.ErrExist) { // an earlier run was interrupted
+			key, err = own.ReadKey(d.file(name))
+		}
+		if err != nil {
+			return err
+		}
+		if key.Cluster != cluster {
+			return fmt.Errorf("%s was not made for this cluster: choose an unused name in own-sumdb-key-file", key.File)
+		}
+		if d.files[name], err = readText(key.File); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// verifiers returns the GOSUMDB value of each signing key.
+func (d *directory) verifiers() (all []string, err error) {
+	for _, name := range d.keys {
+		key, err := own.ReadKey(d.file(name))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, key.Verifier)
+	}
+	return all, nil
+}
+
+// checkJoin returns an error if the node would not become a member of the cluster of d, or of a
+// cluster that was restored from it.
+func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) error {
+	have, isHeir, err := m.storedCluster(ctx, d.cluster)
+	switch {
+	case err != nil:
+		return fmt.Errorf("read %s: %w", m.DataDir, err)
+	case have == d.cluster || isHeir:
+		return nil
+	case have != "":
+		return fmt.Errorf("%s has the data of cluster %s, and %s is for cluster %s, so nothing is changed. "+
+			"To give up the modules that only this node has, run modmirror cluster reset --keep-blobs --force, "+
+			"and then this command again", m.DataDir, have, d.path, d.cluster)
+	case slices.ContainsFunc(others, func(address string) bool { return m.Answers(ctx, address) }):
+		return nil
+	}
+	return fmt.Errorf("no other node of the cluster answers, so nothing is changed. "+
+		"Check that one of %s runs, and that the firewall opens this port. If all nodes are lost, "+
+		"restore a backup into %s first, or start again with modmirror init",
+		strings.Join(d.config.Cluster.Join, ", "), m.DataDir)
+}
+
+// storedCluster returns the id of the cluster in the data directory, or "". isHeir reports whether
+// that cluster was restored or recovered from ancestor.
+func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string, isHeir bool, err error) {
+	stored, err := replicate.OpenCatalog(m.DataDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", false, nil
+	} else if err != nil {
+		return "", false, err
+	}
+	st, statusErr := stored.Status(ctx)
+	isHeir, err = stored.Succeeds(ctx, ancestor)
+	return st.Cluster, isHeir, errors.Join(statusErr, err, stored.Close())
+}

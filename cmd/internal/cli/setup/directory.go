@@ -1,0 +1,166 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/textfile"
+	"modmirror/mirror/guard/policy"
+	"modmirror/replicate/peer"
+)
+
+const (
+	etc          = "/etc/modmirror/"
+	settingsName = "modmirror.yaml"
+	policyName   = "policy.yaml"
+	clusterName  = "cluster-id"
+	keyDir       = "sumdb" // the only directory below etc that the service can write
+
+	maxFile = 1 << 20
+)
+
+// directory is a setup directory whose files are valid.
+type directory struct {
+	path    string
+	config  config.Node
+	files   map[string]string // the files to install, by name; keys are absent until they exist
+	keys    []string          // names of the signing keys that the settings need
+	policy  *policy.Policy    // nil: the operator has deleted the file
+	cluster string            // "": the first machine is not installed yet
+}
+
+func readDirectory(dir string) (*directory, error) {
+	d := &directory{path: dir, files: map[string]string{}}
+	if err := d.readSettings(); err != nil {
+		return nil, err
+	}
+	if _, err := peer.ReadToken(d.file(config.TokenName)); err != nil {
+		return nil, config.Errorf("%v", err)
+	}
+	text, err := readText(d.file(policyName))
+	if err == nil {
+		d.policy, err = policy.Parse([]byte(text))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, config.Errorf("%s: %v", d.file(policyName), err)
+	}
+	if text, err = readText(d.file(clusterName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	d.cluster = strings.TrimSpace(text)
+	return d, d.readFiles()
+}
+
+func (d *directory) file(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
+
+func (d *directory) readSettings() error {
+	file := d.file(settingsName)
+	text, err := readText(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return config.Errorf("%s is no directory from modmirror init: %v", d.path, err)
+	} else if err != nil {
+		return err
+	}
+	d.files[settingsName] = text
+	if d.config, err = parseSettings(file, text); err != nil {
+		return err
+	}
+	c := d.config.Cluster
+	notPlain := func(entry string) bool { return checkHost(hostOf(entry)) != nil }
+	if len(c.Join) == 0 || slices.ContainsFunc(c.Join, notPlain) {
+		return config.Errorf("%s: join must list the machines as HOST:PORT", file)
+	}
+	if c.Expect != 0 || c.NodeName != "" || c.Advertise != "" {
+		return config.Errorf("%s: remove bootstrap-expect, node-id and advertise: "+
+			"modmirror install creates the cluster and names each node", file)
+	}
+	return nil
+}
+
+// parseSettings checks a configuration file as the service does when it starts.
+func parseSettings(file, text string) (c config.Node, err error) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	c.Flags(flags)
+	if err := config.FromYAML(flags, new(config.Node).Flags, file, []byte(text)); err != nil {
+		return c, err
+	}
+	c.Cluster.TokenFile = config.SystemUnit.TokenFile
+	return c, config.Locate(flags, c.Validate())
+}
+
+// readFiles reads the cluster token, and each file in /etc/modmirror that the settings name.
+func (d *directory) readFiles() error {
+	var doc yaml.Node
+	if err := yaml.Unmarshal([]byte(d.files[settingsName]), &doc); err != nil {
+		return err
+	}
+	for _, name := range append(namedFiles(&doc), config.TokenName) {
+		isKey := slices.Contains(d.config.OwnSumDB.KeyFiles, etc+name)
+		want := "."
+		if isKey {
+			want, d.keys = keyDir, append(d.keys, name)
+		}
+		if !fs.ValidPath(name) || path.Dir(name) != want {
+			return config.Errorf("%s names %s: move the file to %s", d.file(settingsName), etc+name, path.Join(etc, want))
+		}
+		text, err := readText(d.file(name))
+		switch {
+		case err == nil:
+			d.files[name] = text
+		case !errors.Is(err, fs.ErrNotExist):
+			return err
+		case !isKey || d.cluster != "":
+			return config.Errorf("the settings name %s, but %s is missing: copy the file there", etc+name, d.file(name))
+		}
+	}
+	return nil
+}
+
+// namedFiles returns the values below n that are paths in /etc/modmirror, without that prefix.
+func namedFiles(n *yaml.Node) (names []string) {
+	if name, ok := strings.CutPrefix(n.Value, etc); ok {
+		names = append(names, name)
+	}
+	for _, child := range n.Content {
+		names = append(names, namedFiles(child)...)
+	}
+	return names
+}
+
+// hostOf returns the host of HOST:PORT, or "".
+func hostOf(address string) string {
+	host, _, _ := net.SplitHostPort(address)
+	return host
+}
+
+// readText reads a small text file that is not empty.
+func readText(file string) (string, error) {
+	if info, err := os.Stat(file); err != nil {
+		return "", err
+	} else if !info.Mode().IsRegular() || info.Size() > maxFile {
+		return "", fmt.Errorf("%s is not a regular file of at most 1 MiB", file)
+	}
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return "", err
+	}
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return "", fmt.Errorf("%s:%w", file, err)
+	}
+	if strings.TrimSpace(text) == "" {
+		return "", fmt.Errorf("%s is empty", file)
+	}
+	return text, nil
+}

@@ -1,0 +1,101 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/disk"
+)
+
+// names returns the files to install. The settings come last, so that they never name a missing file.
+func (d *directory) names() []string {
+	names := append(slices.Collect(maps.Keys(d.files)), d.keys...)
+	slices.Sort(names)
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == settingsName })
+	return append(names, settingsName)
+}
+
+// missingFiles returns the files of d that the machine lacks. It fails if one of them would replace
+// a file of the operator.
+func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
+	for _, name := range d.names() {
+		file := filepath.Join(m.Etc, name)
+		info, err := os.Lstat(file)
+		if errors.Is(err, fs.ErrNotExist) {
+			missing = append(missing, name)
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		have, err := readText(file)
+		switch isText := err == nil && info.Mode().IsRegular(); {
+		case isText && have == d.files[name]:
+		case isText && have == m.Template && name == settingsName:
+			missing = append(missing, name)
+		default:
+			return nil, fmt.Errorf("%s exists and differs from %s, so nothing is changed. "+
+				"To replace it, move it away and run this command again", file, d.file(name))
+		}
+	}
+	return missing, nil
+}
+
+// writeFiles installs the missing files of d, and sets the owner and mode of all. It writes all
+// contents before the first file gets its name, so a full disk leaves none of them.
+func (m *Machine) writeFiles(d *directory, missing []string) error {
+	drafts, err := os.MkdirTemp(m.Etc, ".install-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(drafts)
+	draft := func(name string) string { return filepath.Join(drafts, fmt.Sprint(slices.Index(missing, name))) }
+	for _, name := range d.names() {
+		file := filepath.Join(m.Etc, name)
+		if slices.Contains(missing, name) {
+			file = draft(name)
+			if err := errors.Join(os.WriteFile(file, []byte(d.files[name]), 0o600), disk.SyncFile(file)); err != nil {
+				return err
+			}
+		}
+		if err := m.setOwner(file, name); err != nil {
+			return err
+		}
+	}
+	if len(d.keys) > 0 {
+		dir := filepath.Join(m.Etc, keyDir)
+		if err := errors.Join(os.MkdirAll(dir, 0o700), m.setOwner(dir, keyDir)); err != nil {
+			return err
+		}
+	}
+	for _, name := range missing {
+		file, place := filepath.Join(m.Etc, name), os.Link // a link replaces no file that has appeared meanwhile
+		if name == settingsName {
+			place = os.Rename
+		}
+		if err := errors.Join(place(draft(name), file), disk.SyncDir(filepath.Dir(file))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setOwner gives file the owner and the mode that name needs, regardless of the umask.
+func (m *Machine) setOwner(file, name string) error {
+	uid, gid, mode := os.Geteuid(), m.GID, fs.FileMode(0o640) // the service reads it, and cannot change it
+	switch {
+	case name == config.TokenName: // systemd reads it, and passes it on
+		gid, mode = os.Getegid(), 0o600
+	case name == keyDir: // the service notes its last head there
+		uid, mode = m.UID, 0o700
+	case path.Dir(name) == keyDir:
+		uid, mode = m.UID, 0o600
+	}
+	return errors.Join(os.Chown(file, uid, gid), os.Chmod(file, mode))
+}

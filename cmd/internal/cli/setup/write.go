@@ -1,0 +1,118 @@
+package setup
+
+import (
+	"cmp"
+	"crypto/tls"
+	"embed"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+	"time"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate/peer"
+)
+
+//go:embed *.yaml.tmpl
+var templateFiles embed.FS
+
+// CheckNew returns an error if dir exists.
+func CheckNew(dir string) error {
+	if _, err := os.Lstat(dir); err == nil {
+		return fmt.Errorf("%s exists, and init overwrites nothing: edit the files in it, or name a new directory", dir)
+	}
+	return nil
+}
+
+// Write creates the setup directory dir, which must not exist. Only its owner can read it. Write
+// returns the names of its files.
+func Write(dir string, a *Answers) (names []string, err error) {
+	dir = filepath.Clean(dir)
+	if err := cmp.Or(CheckNew(dir), a.validate()); err != nil {
+		return nil, err
+	}
+	files, err := a.files()
+	if err != nil {
+		return nil, err
+	}
+	draft, err := os.MkdirTemp(filepath.Dir(dir), ".modmirror-init-")
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, config.Errorf("the directory %s does not exist", filepath.Dir(dir))
+	} else if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(draft)
+	for name, text := range files {
+		file := filepath.Join(draft, name)
+		if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), disk.SyncFile(file)); err != nil {
+			return nil, err
+		}
+	}
+	if _, err := readDirectory(draft); err != nil {
+		reason := strings.ReplaceAll(err.Error(), draft+string(filepath.Separator), "")
+		return nil, config.Errorf("nothing is written, because the answers give invalid settings: %s", reason)
+	}
+	if err := disk.SyncDir(draft); err != nil {
+		return nil, err
+	}
+	if err := os.Rename(draft, dir); err != nil { // it fails if dir has appeared meanwhile
+		return nil, err
+	}
+	return slices.Sorted(maps.Keys(files)), disk.SyncDir(filepath.Dir(dir))
+}
+
+// files returns the contents of the setup directory, by name.
+func (a *Answers) files() (map[string]string, error) {
+	files := map[string]string{config.TokenName: peer.NewToken().String() + "\n"}
+	templates, err := template.New("").Funcs(template.FuncMap{
+		"quote": strconv.Quote, "list": splitList, "claim": claimYAML, "contains": strings.Contains,
+		// secret adds a copy of a file, and returns its path on the machines.
+		"secret": func(name, source string) (path string, err error) {
+			files[name], err = readText(source)
+			return etc + name, err
+		},
+	}).ParseFS(templateFiles, "*.tmpl")
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range []string{settingsName, policyName} {
+		var text strings.Builder
+		if err := templates.ExecuteTemplate(&text, name+".tmpl", a); err != nil {
+			return nil, err
+		}
+		files[name] = text.String()
+	}
+	if a.Cert != "" {
+		return files, a.checkCertificate(files["tls.crt"], files["tls.key"])
+	}
+	return files, nil
+}
+
+// claimYAML turns groups=developers into {"groups": "developers"}.
+func claimYAML(s string) string {
+	name, value, _ := strings.Cut(s, "=")
+	return fmt.Sprintf("{%q: %q}", name, value)
+}
+
+func (a *Answers) checkCertificate(cert, key string) error {
+	pair, err := tls.X509KeyPair([]byte(cert), []byte(key))
+	if err != nil {
+		return config.Errorf("--listen-cert %s and --listen-key %s are no pair of PEM files: %v", a.Cert, a.Key, err)
+	}
+	if end := pair.Leaf.NotAfter; time.Now().After(end) {
+		return config.Errorf("--listen-cert %s expired on %s: renew it", a.Cert, end.Format(time.DateOnly))
+	}
+	// Behind a load balancer, clients may see another certificate.
+	if err := pair.Leaf.VerifyHostname(a.Name); err != nil && a.TrustedProxies == "" {
+		return config.Errorf("--listen-cert %s does not fit --name: %v", a.Cert, err)
+	}
+	return nil
+}

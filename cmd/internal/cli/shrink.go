@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/cluster"
+)
+
+// shrinker prepares a Kubernetes StatefulSet for scaling down.
+//
+// It makes one membership change at a time, chosen from a fresh view of the cluster. It keeps no
+// state, so an interrupted run can be repeated. It changes nothing unless all pods that stay are
+// live members. The leader checks each removal like any other: the quorum must remain, and the
+// remaining voters must store all blobs.
+type shrinker struct {
+	view   func(context.Context) (cluster.View, error)
+	change func(ctx context.Context, verb, id string) error // verb is "transfer" or "remove"
+
+	removed []string // names, for the result
+}
+
+// shrinkTimeout covers elections, and a NetworkPolicy that admits a new pod late. It is below
+// Helm's default timeout of 5m.
+const shrinkTimeout = 3 * time.Minute
+
+func clusterShrinkCommand() *cobra.Command {
+	var s shrinker
+	cmd := s.command()
+	c := client.Flags(cmd)
+	s.view = c.View
+	s.change = func(ctx context.Context, verb, id string) error {
+		return c.Ask(ctx, http.MethodPost, "/v1/members", api.MemberChange{Verb: verb, ID: id}, nil)
+	}
+	return cmd
+}
+
+func (c *shrinker) command() *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "shrink STATEFULSET REPLICAS",
+		Short: "Remove members before scaling down a Kubernetes StatefulSet",
+		Long: `Permanently remove the members named STATEFULSET-N where N is REPLICAS or higher. Run it on a pod
+that stays. It transfers the leadership if necessary, retries for 3 minutes, and is safe to repeat.`,
+		Example: "  modmirror cluster shrink modmirror 3 --yes",
+		Args:    cobra.ExactArgs(2),
+	}
+	out := outputFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		replicas, err := strconv.Atoi(args[1])
+		if err != nil || replicas < 1 {
+			return config.Errorf("replicas %q: want the number of pods that stay, at least 1", args[1])
+		}
+		if !yes {
+			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm", args[0], replicas)
+		}
+		if err := c.shrink(cmd.Context(), statefulSet{args[0], replicas}, out); err != nil {
+			return err
+		}
+		done := object{"statefulSet": args[0], "replicas": replicas, "removed": append([]string{}, c.removed...)}
+		return out.result(done, "done: %s can be scaled to %d\n", args[0], replicas)
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "confirm the removal")
+	return cmd
+}
+
+func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
+	defer cancel()
+	last := ""
+	for {
+		done, err := c.step(ctx, t, out)
+		if done || isFinal(err) {
+			return err
+		}
+		if err != nil && err.Error() != last {
+			last = err.Error()
+			fmt.Fprintln(out, "retrying:", last)
+		}
+		if !artifact.Sleep(ctx, time.Second) { // also after a change, which the queried node may not have applied yet
+			return fmt.Errorf("not finished, so do not scale down yet; check modmirror cluster status: %w", errors.Join(err, ctx.Err()))
+		}
+	}
+}
+
+// finalError is a refusal that a retry cannot change.
+type finalError struct{ error }
+
+func isFinal(err error) bool {
+	return errors.Is(err, config.ErrUsage) || errors.Is(err, client.ErrNoMirror) ||
+		errors.As(err, new(finalError)) || errors.As(err, new(*fs.PathError)) // the credentials cannot be read
+}
+
+// step makes the next change, or reports that none is left.
+func (c *shrinker) step(ctx context.Context, t statefulSet, out io.Writer) (done bool, err error) {
+	v, err := c.view(ctx)
+	if err != nil {
+		return false, err
+	}
+	verb, m, err := t.next(v)
+	if err != nil {
+		return false, err
+	}
+	if verb == "" {
+		return true, nil
+	}
+	if err := c.change(ctx, verb, m.ID); err != nil {
+		return false, err
+	}
+	if verb == "remove" {
+		c.removed = append(c.removed, m.Name)
+	}
+	fmt.Fprintf(out, "%s: %s\n", verb, m.Name)
+	return false, nil
+}
+
+// statefulSet is the name of a StatefulSet and its size after scaling down.
+type statefulSet struct {
+	name     string
+	replicas int
+}
+
+// split returns the members of the StatefulSet. Other members are in neither list.
+func (t statefulSet) split(v cluster.View) (stay, leave []cluster.MemberView) {
+	for _, m := range v.Nodes {
+		suffix, ok := strings.CutPrefix(m.Name, t.name+"-")
+		switch n, err := strconv.ParseUint(suffix, 10, 31); {
+		case !ok || err != nil:
+		case int(n) < t.replicas:
+			stay = append(stay, m)
+		default:
+			leave = append(leave, m)
+		}
+	}
+	return stay, leave
+}
+
+// next chooses a change. The verb is empty if none is needed.
+func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, err error) {
+	stay, leave := t.split(v)
+	voter := slices.IndexFunc(stay, func(m cluster.MemberView) bool { return m.Voter })
+	switch {
+	case len(stay)+len(leave) == 0:
+		return "", m, finalError{fmt.Errorf("no member is named %s-N; see modmirror cluster members", t.name)}
+	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.ID == v.From }):
+		return "", m, finalError{fmt.Errorf("%s would remove itself; run the command on %s-0", v.NameOf(v.From), t.name)}
+	case v.Leader == "": // the list of members may be outdated
+		return "", m, errors.New("the cluster has no leader")
+	case len(leave) == 0:
+		return "", m, nil
+	case len(stay) < t.replicas || slices.ContainsFunc(stay, func(m cluster.MemberView) bool { return !m.Alive }):
+		return "", m, errors.New("a pod that stays is down or is not a member")
+	case voter < 0:
+		return "", m, fmt.Errorf("no pod that stays is a voter; run modmirror cluster promote %s-0", t.name)
+	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.Leader }):
+		return "transfer", stay[voter], nil
+	}
+	// Remove live voters last: the quorum may depend on them, and a nonvoter would be promoted in
+	// their place.
+	first := slices.IndexFunc(leave, func(m cluster.MemberView) bool { return !m.Alive || !m.Voter })
+	return "remove", leave[max(first, 0)], nil
+}

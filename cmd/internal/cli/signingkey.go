@@ -1,0 +1,54 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+)
+
+func signingKeyCommand() *cobra.Command {
+	var q api.SigningKeyRequest
+	var yes, asJSON bool
+	cmd := &cobra.Command{
+		Use:   "signing-key",
+		Short: "Print or replace the key with which this mirror signs for edges and bundles",
+		Long: `Signing-key prints the verifier key of the cluster. It is no secret. With it, other sites check the
+rules and private modules that they get from here. The first use makes the key.
+
+The secret part is in the catalog, so every node and every backup has it. If one of them falls into
+the wrong hands, use --replace. Edges then keep their last rules and take no new ones, until each has
+a new token from modmirror token rotate. Mirrors that import bundles need the new key.`,
+		Example: `  modmirror signing-key
+  modmirror signing-key --replace`,
+		Args: cobra.NoArgs,
+	}
+	a := adminFlags(cmd)
+	cmd.Flags().BoolVar(&q.Replace, "replace", false, "make a new key, and stop signing with the old one")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		if q.Replace && !yes && isTerminal(cmd.InOrStdin()) {
+			fmt.Fprintln(cmd.ErrOrStderr(), "Every edge will need a new token, and every importer of bundles the new key.")
+			if err := confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "replace"); err != nil {
+				return err
+			}
+		}
+		q.By = client.AuditNow("signing-key", "").Actor
+		var answer api.SigningKey
+		if err := a.ask(cmd, http.MethodPost, api.SigningKeyPath, q, &answer); err != nil {
+			return err
+		}
+		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)
+		return printResult(cmd.OutOrStdout(), asJSON, answer, func(w io.Writer, answer api.SigningKey) error {
+			_, err := fmt.Fprintln(w, artifact.PlainText(answer.Key))
+			return err
+		})
+	}
+	return cmd
+}

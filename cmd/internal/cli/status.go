@@ -1,0 +1,252 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/remote/feed"
+	"modmirror/replicate/cluster"
+	"modmirror/sumdb/own"
+)
+
+func statusCommand() *cobra.Command {
+	var ready bool
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the status of a running mirror",
+		Args:  cobra.NoArgs,
+	}
+	target, asJSON := client.TargetFlags(cmd), jsonFlag(cmd)
+	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		peer, others, err := target.Locate()
+		if err != nil {
+			return err
+		}
+		if ready && !peer {
+			if _, err := target.Get(cmd.Context(), "/readyz"); err != nil || !*asJSON {
+				return err
+			}
+		}
+		if others != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "this is the mirror at %s; %s\n", target.Server.URL, others)
+		}
+		data, err := target.Get(cmd.Context(), "/status")
+		if err != nil {
+			return err
+		}
+		var s api.Status
+		if err := json.Unmarshal(data, &s); err != nil {
+			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
+		}
+		if *asJSON { // includes fields that only a newer node knows
+			_, err = cmd.OutOrStdout().Write(data)
+		} else if !ready {
+			err = printStatus(cmd.OutOrStdout(), s)
+		}
+		if err == nil && ready && s.Ready != "ok" {
+			return fmt.Errorf("the mirror is not ready: %s", artifact.PlainText(s.Ready))
+		}
+		return err
+	}
+	return cmd
+}
+
+func printFollowed(w io.Writer, st feed.Status) {
+	fmt.Fprintf(w, "followed %s: complete through %s; %d entries, %d of them excluded; %d versions refused, %d unavailable\n",
+		st.Source, feed.FormatSet(st.Through), st.Entries, st.Skipped, st.Refused, st.Failed)
+	printMissing(st, func(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) })
+}
+
+func printMissing(st feed.Status, line func(format string, args ...any)) {
+	for _, o := range st.Owed {
+		what := "unavailable"
+		if o.Refused {
+			what = "REFUSED"
+		}
+		line("%s@%s: %s, %d tries: %s", artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
+	}
+	if more := st.Refused + st.Failed - len(st.Owed); more > 0 {
+		line("and %d more, see feed.json in the data directory", more)
+	}
+}
+
+func printFollow(st *feed.Status, row func(name, format string, args ...any)) {
+	if st == nil {
+		return
+	}
+	text := fmt.Sprintf("%s: %s, complete through %s", artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.FormatSet(st.Through))
+	if st.Rechecking {
+		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules", artifact.PlainText(st.Source), artifact.PlainText(st.State))
+	} else if st.Behind >= 0 {
+		text += fmt.Sprintf(", %s behind", artifact.Count(st.Behind, "change"))
+	}
+	if !st.LastRead.IsZero() {
+		text += fmt.Sprintf(", read %s ago", time.Since(st.LastRead).Round(time.Second))
+	}
+	row("follows", "%s", text)
+	if st.Error != "" {
+		row("", "%s", artifact.PlainText(st.Error))
+	}
+	if st.Changed != "" {
+		row("", "! %s", artifact.PlainText(st.Changed))
+	}
+	printMissing(*st, func(format string, args ...any) { row("", format, args...) })
+}
+
+func printOwnSumDB(st *own.Status, row func(name, format string, args ...any)) {
+	if st == nil {
+		return
+	}
+	for _, n := range st.Names {
+		key := "no key"
+		if n.HasKey {
+			key = "the key"
+		}
+		signed := fmt.Sprintf("%d of %s signed", n.Signed, artifact.Count(st.Records, "record"))
+		row("own sumdb", "%s: %s, %s; this node has %s, and got %s", n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
+		if n.InBucket {
+			row("", "its records go to the bucket before they are signed")
+		}
+		for _, w := range n.Witnesses {
+			row("", "witness %s", w)
+		}
+	}
+	if st.GOSUMDB == "" {
+		row("clients", "no name is active; until one is, they need the default GOSUMDB for new versions")
+		return
+	}
+	if st.Behind > 0 {
+		row("", "%s of the catalog still to append", artifact.Count(st.Behind, "change"))
+	}
+	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
+	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
+	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
+}
+
+func printStatus(w io.Writer, s api.Status) error {
+	tw := newTable(w)
+	row := func(name, format string, args ...any) { fmt.Fprintf(tw, name+"\t"+format+"\n", args...) }
+	row("modmirror", "%s, up %s", s.Version, time.Since(s.Started).Round(time.Second))
+	row("ready", "%s", s.Ready)
+	row("writes", "%s", s.Writes)
+	for _, p := range s.Problems {
+		row("PROBLEM", "%s", p)
+	}
+	switch {
+	case s.Offline:
+		row("upstream", "none: offline")
+	case len(s.Upstream) == 0:
+		row("upstream", "none: other nodes fetch for this one")
+	default:
+		row("upstream", "%s", strings.Join(s.Upstream, ", "))
+	}
+	for _, match := range slices.Sorted(maps.Keys(s.Private)) {
+		row("", "private %s: %s", match, map[bool]string{false: "ok", true: "its upstream does not answer"}[s.Private[match]])
+	}
+	printCentre(s.Centre, row)
+	row("node", "%s, %s, term %d, applied %d", s.Node.ID, s.Node.Role, s.Node.Term, s.Node.Applied)
+	row("cluster", "%s", cmp.Or(s.Node.Cluster, unknown))
+	row("leader", "%s", cmp.Or(s.Node.Leader, "none: nothing new can be committed"))
+	row("catalog", "%d module versions, root %d:%s, %d conflicts, %s + log %s", s.Node.Manifests, s.Node.Seq, s.Node.Root, s.Node.Conflicts, disk.Size(s.Node.CatalogBytes), disk.Size(s.Node.LogBytes))
+	printDisk(s.Disk, row)
+	if c := s.Cache; c != nil {
+		text := fmt.Sprintf("%s in %s, limit %s", disk.Size(c.Bytes), artifact.Count(c.Zips, "zip"), disk.Size(c.Limit))
+		if c.Over != "" {
+			text += ": OVER, because " + c.Over
+		}
+		if c.Other > 0 {
+			text += ", of which other files take " + disk.Size(c.Other)
+		}
+		row("cache", "%s", text)
+	}
+	row("garbage", "%s", garbageLine(s.Garbage))
+	printScrub(s.Scrub, row)
+	printFollow(s.Follow, row)
+	if b := s.Bucket; b != nil {
+		row("bucket", "%s, %s with unconfirmed blobs", b.Address, artifact.Count(b.Unconfirmed, "change"))
+		if !b.Current.IsZero() {
+			row("", "it has the catalog as of %s", b.Current.Format(time.RFC3339))
+		}
+	}
+	printBucketScrub(s.BucketScrub, row)
+	printProgress(s, row)
+	for _, e := range s.Edges {
+		row("edge", "%s: %s", artifact.PlainText(e.Name), artifact.PlainText(e.String()))
+	}
+	for _, db := range s.Databases {
+		printDatabase(db, row)
+	}
+	if l := s.Node.OwnLog; l != nil {
+		records := artifact.Count(l.Size, "record")
+		if s.OwnSumDB == nil {
+			records += " of private modules"
+		}
+		row("own log", "%s: %s, root %s", l.Name, records, l.Root)
+	}
+	printOwnSumDB(s.OwnSumDB, row)
+	return tw.Flush()
+}
+
+// printProgress prints how complete this node and each zone are. A single node has no such rows.
+func printProgress(s api.Status, row func(name, format string, args ...any)) {
+	if s.Member == nil || len(s.Zones) == 1 && s.Zones[0].Nodes == 1 {
+		return
+	}
+	v := ClusterView{View: cluster.View{At: s.Member.Seen}}
+	row("complete", "%s; %s changes behind, %s blobs missing", v.Until(s.Member.Complete), v.Lag(*s.Member), v.Missing(*s.Member))
+	for _, z := range s.Zones {
+		row("", "zone %s: %s", cmp.Or(z.Zone, unknown), v.Until(z.Complete))
+	}
+}
+
+func printDisk(d disk.SpaceStatus, row func(name, format string, args ...any)) {
+	text := fmt.Sprintf("%s, %s of %s free", d.Directory, disk.Size(int64(d.Free)), disk.Size(int64(d.Total)))
+	if d.Files > 0 {
+		text += fmt.Sprintf(", %d of %d files", d.FreeFiles, d.Files)
+	}
+	if d.State != "" {
+		text += ": " + strings.ToUpper(d.State)
+	}
+	row("disk", "%s", text)
+}
+
+func printDatabase(db api.Database, row func(name, format string, args ...any)) {
+	state := fmt.Sprintf("tree of %d records", db.Size)
+	if len(db.Anchors) > 0 {
+		state += fmt.Sprintf(", anchors %v", db.Anchors)
+	}
+	if db.Forked {
+		state = "FORKED at a " + state + ": new versions are refused; see modmirror sumdb ack-fork --help"
+	}
+	row(db.Name, "%s", state)
+	for line := range strings.Lines(db.Fork) {
+		row("", "%s", strings.TrimRight(line, "\n"))
+	}
+	for _, file := range db.Evidence {
+		row("", "evidence of a fork: %s", file)
+	}
+	for _, src := range db.Sources {
+		use := "not used"
+		if src.Usable {
+			use = "used"
+		}
+		row("", "%s: %s", src.Name, use)
+		if src.Error != "" {
+			row("", "last error, %s: %s", src.Time.Format(time.RFC3339), src.Error)
+		}
+	}
+}

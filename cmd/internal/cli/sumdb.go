@@ -1,0 +1,185 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate"
+	"modmirror/sumdb/own"
+)
+
+func sumDBCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "sumdb",
+		Short: "Manage checksum databases",
+		Args:  cobra.NoArgs,
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(sumDBKeyCommand(), retireCommand(), ackForkCommand())
+	return cmd
+}
+
+func ackForkCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "ack-fork DATABASE",
+		Short: "Resume after a checksum database has forked",
+		Long: `A checksum database that signs two conflicting histories is compromised or dishonest. The mirror
+then keeps both signed tree heads as evidence and freezes the database. It serves stored modules,
+but accepts no new versions from that database.
+
+First publish the evidence (see modmirror status) and find out which history is true. Remove the
+source of the other history, which the log names. Then run this command on any one node. If that
+node is stopped, it must be the only voter.
+
+The mirror continues with its committed history and skips sources that show the acknowledged tree
+head. If a source extends the other history, the database is frozen again. The evidence stays in the
+catalog.`,
+		Example: `  modmirror sumdb ack-fork sum.golang.org`,
+		Args:    cobra.ExactArgs(1),
+	}
+	c, out := client.Flags(cmd), outputFlag(cmd)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cat, _, err := c.Stopped()
+		if err != nil {
+			return err
+		}
+		var evidence []byte
+		if cat == nil {
+			err = c.Ask(cmd.Context(), http.MethodPost, "/v1/ack-fork", api.AckForkRequest{Database: args[0]}, &evidence)
+		} else if err = cat.Close(); err == nil {
+			evidence, err = ackForkIn(cmd.Context(), c.DataDir, args[0])
+		}
+		if err != nil {
+			return err
+		}
+		return out.result(object{"database": args[0], "evidence": string(evidence)},
+			"%s\nacknowledged: the mirror continues with its committed history; remove any source that still shows the other one\n", evidence)
+	}
+	return cmd
+}
+
+// ackForkIn acknowledges a fork in the data of a stopped mirror.
+func ackForkIn(ctx context.Context, dir, database string) (evidence []byte, err error) {
+	n, err := replicate.Open(ctx, replicate.Config{Dir: dir})
+	if err != nil {
+		return nil, fmt.Errorf("--data-dir %s: %w", dir, err)
+	}
+	evidence, err = api.AckFork(ctx, n, database)
+	if errors.Is(err, artifact.ErrUnavailable) {
+		err = fmt.Errorf("%w; this node has a cluster with other voters: start it, and run the command again", err)
+	}
+	return evidence, errors.Join(err, n.Close())
+}
+
+func sumDBKeyCommand() *cobra.Command {
+	var cluster string
+	cmd := &cobra.Command{
+		Use:   "key NAME FILE",
+		Short: "Create a signing key for the own checksum database",
+		Long: `Write a new signing key to FILE, and print the GOSUMDB value for clients. With that value, the go
+command verifies public and private modules against this mirror's own checksum database.
+
+NAME is host[/path] in a domain of yours. It needs no DNS record. Never use a name twice: clients
+remember its history. FILE must not exist. No mirror has to run.
+
+A key signs for one cluster only. Without --cluster, that is the first cluster that uses the key
+within a day, and its nodes must be able to write FILE.`,
+		Example: `  modmirror sumdb key sum.example.com sumdb.key
+  modmirror serve --own-sumdb-key-file sumdb.key`,
+		Args: cobra.ExactArgs(2),
+	}
+	out := outputFlag(cmd)
+	cmd.Flags().StringVar(&cluster, "cluster", "", "`id` of the cluster, from modmirror status; needed if nodes cannot write FILE")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if args[1] == "" || args[1] == "-" {
+			return config.Errorf("FILE must name a file: the signing key is never printed")
+		}
+		if cmd.Flags().Changed("cluster") && cluster == "" {
+			return config.Errorf("--cluster is empty: copy the id from modmirror status")
+		}
+		key, err := own.CreateKey(args[0], args[1], cluster)
+		switch {
+		case errors.Is(err, fs.ErrExist):
+			return fmt.Errorf("%s exists, and a key is never overwritten: choose another file", args[1])
+		case errors.As(err, new(*fs.PathError)):
+			return client.OrSudo(err)
+		case err != nil:
+			return config.Errorf("%v", err)
+		}
+		made := object{"name": key.Name, "file": key.File, "gosumdb": key.Verifier}
+		if err := out.result(made, "%s\n", key.Verifier); err != nil {
+			return err
+		}
+		when := ""
+		if cluster == "" {
+			when = " within a day"
+		}
+		_, err = fmt.Fprintf(cmd.ErrOrStderr(), `
+The signing key is in %s. Keep it secret. Backups do not contain it.
+1. Copy it to each voter, outside the data directory. The mirror's user should own it and its directory.
+2. On these nodes, set own-sumdb-key-file%s, and reload. Under systemd, a new directory needs a restart.
+3. When modmirror status shows %s as active, run on each client:
+     go env -w GOSUMDB=%s
+     go env -u GOPRIVATE GONOPROXY GONOSUMDB
+`, key.File, when, key.Name, key.Verifier)
+		return err
+	}
+	return cmd
+}
+
+func retireCommand() *cobra.Command {
+	var yes bool
+	var q api.RetireRequest
+	cmd := &cobra.Command{
+		Use:   "retire NAME",
+		Short: "Permanently stop signing under a name of the own checksum database",
+		Long: `The name gets no further heads, and cannot be used again. Its clients still verify the versions of
+its last head. For newer versions they get an error with the new GOSUMDB value.
+
+First add a key with another name, and move the clients to it. modmirror status on each node counts
+the lookups of each name. Then run this command on any one running node.`,
+		Example: `  modmirror sumdb retire sum.example.com`,
+		Args:    cobra.ExactArgs(1),
+	}
+	c, out := client.Flags(cmd), outputFlag(cmd)
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&q.Force, "force", false, "also retire the only active name")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		q.Name, q.By, q.DryRun = args[0], client.AuditNow("", "").Actor, true
+		var plan api.Retirement
+		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, &plan); err != nil {
+			return err
+		}
+		done := object{"name": q.Name, "records": plan.Name.Signed, "next": plan.Next}
+		if plan.Name.State == own.Retired {
+			return out.result(done, "%s is retired already\n", q.Name)
+		}
+		fmt.Fprintf(out, "%s ends permanently at %s. This node has answered %s for it since its start.\n",
+			q.Name, artifact.Count(plan.Name.Signed, "record"), artifact.Count(plan.Name.Lookups, "lookup"))
+		if plan.Next != "" {
+			fmt.Fprintf(out, "For newer versions, its clients must run: go env -w GOSUMDB=%s\n", plan.Next)
+		} else {
+			fmt.Fprintln(out, "No other name is active. Its clients get no newer versions until they change GOSUMDB.")
+		}
+		if !yes {
+			if err := confirm(cmd.InOrStdin(), out, "retire"); err != nil {
+				return err
+			}
+		}
+		q.DryRun = false
+		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, nil); err != nil {
+			return err
+		}
+		return out.result(done, "%s is retired; remove its key from --own-sumdb-key-file on every node\n", q.Name)
+	}
+	return cmd
+}

@@ -1,0 +1,151 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+func waiverCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "waiver",
+		Short: "Ask for an exception from the policy, or decide on a request",
+		Long: `Ask for a waiver, which opens one refused version until a date. Any valid token can ask. An admin
+approves or declines the request. An approval adds the waiver to the policy.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(waiverRequestCommand(), waiverListCommand(), waiverApproveCommand(), waiverDeclineCommand())
+	return cmd
+}
+
+func waiverRequestCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "request MODULE@VERSION",
+		Short:   "Ask for a waiver for a refused version",
+		Example: `  modmirror waiver request example.com/m@v1.2.0 --reason "fixes our outage"`,
+		Args:    cobra.ExactArgs(1),
+	}
+	send := waiverSender(cmd, "/v1/waivers")
+	reason := cmd.Flags().String("reason", "", "`text` that tells the admins why you need this version; required")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		mv, err := names.ParseVersion(args[0])
+		if err != nil {
+			return config.Errorf("%v", err)
+		}
+		if strings.TrimSpace(*reason) == "" {
+			return config.Errorf("set --reason")
+		}
+		return send(api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: *reason, By: waiverActor()})
+	}
+	return cmd
+}
+
+func waiverApproveCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "approve ID",
+		Short:   "Approve a request, and add its waiver to the policy",
+		Example: `  modmirror waiver approve 3fa85f64 --until 14d`,
+		Args:    cobra.ExactArgs(1),
+	}
+	send := waiverSender(cmd, "/v1/waivers/approve")
+	until := cmd.Flags().String("until", "", "last `date` of the waiver in UTC, or a duration such as 14d; required")
+	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if _, err := api.ParseWaiverEnd(*until, time.Now()); err != nil {
+			return config.Errorf("--until: %v", err)
+		}
+		return send(api.WaiverDecision{ID: args[0], Until: *until, Reason: *reason, By: waiverActor()})
+	}
+	return cmd
+}
+
+func waiverDeclineCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "decline ID",
+		Short:   "Decline a request",
+		Example: `  modmirror waiver decline 3fa85f64 --reason "use v1.2.1"`,
+		Args:    cobra.ExactArgs(1),
+	}
+	send := waiverSender(cmd, "/v1/waivers/decline")
+	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit; required")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if strings.TrimSpace(*reason) == "" {
+			return config.Errorf("set --reason")
+		}
+		return send(api.WaiverDecision{ID: args[0], Reason: *reason, By: waiverActor()})
+	}
+	return cmd
+}
+
+func waiverActor() string { return client.AuditNow("waiver", "").Actor }
+
+// waiverSender adds the common flags to cmd. The returned function posts a body, and prints the
+// waiver request from the answer.
+func waiverSender(cmd *cobra.Command, path string) func(body any) error {
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	return func(body any) error {
+		var w api.Waiver
+		if err := a.ask(cmd, http.MethodPost, path, body, &w); err != nil {
+			return err
+		}
+		printUnconfirmed(cmd.ErrOrStderr(), w.Unconfirmed)
+		printPolicyWarnings(cmd, w.Warnings)
+		return printResult(cmd.OutOrStdout(), *asJSON, w, func(out io.Writer, w api.Waiver) error {
+			_, err := fmt.Fprintln(out, artifact.PlainText(fmt.Sprintf("request %s for %s@%s (%s) is %s",
+				w.ID, w.Module, w.Version, strings.Join(w.Rules, ", "), waiverState(w))))
+			return err
+		})
+	}
+}
+
+func waiverState(w api.Waiver) string {
+	if w.State == api.WaiverApproved {
+		return "approved until " + w.Until.UTC().Format(time.RFC3339)
+	}
+	return w.State
+}
+
+func waiverListCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "list",
+		Short: "List your requests; admins see all",
+		Args:  cobra.NoArgs,
+	}
+	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		all := []api.Waiver{}
+		if err := a.ask(cmd, http.MethodGet, "/v1/waivers", nil, &all); err != nil {
+			return err
+		}
+		all = slices.DeleteFunc(all, func(w api.Waiver) bool { return *open && w.State != api.WaiverOpen })
+		return printResult(cmd.OutOrStdout(), *asJSON, all, printWaivers)
+	}
+	return cmd
+}
+
+func printWaivers(out io.Writer, all []api.Waiver) error {
+	table := newTable(out)
+	fmt.Fprintln(table, "ID\tSTATE\tVERSION\tRULES\tOWNER\tREASON\tANSWER")
+	for _, w := range all {
+		cells := []string{w.ID, waiverState(w), w.Module + "@" + w.Version, strings.Join(w.Rules, ","), w.Owner, w.Reason,
+			strings.TrimSuffix(w.By+": "+w.Answer, ": ")}
+		for i := range cells {
+			cells[i] = artifact.PlainText(cells[i])
+		}
+		fmt.Fprintln(table, strings.Join(cells, "\t"))
+	}
+	return table.Flush()
+}

@@ -1,0 +1,124 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/warm/modlist"
+)
+
+func wantedCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "wanted [PATTERN]",
+		Short: "List what the clients of an offline mirror asked for in vain",
+		Long: `Wanted lists the modules and toolchains that clients requested from a mirror with --offline, and
+that it still lacks. It asks all nodes about the last 30 days. The list is a file for modmirror
+export and modmirror warm. Read it before you use it: any client can add a line.
+
+If the list may be incomplete, such as when a node is down, wanted says why and exits with 1.`,
+		Example: `  modmirror wanted > wanted.txt
+  modmirror wanted --client ci --since 7d`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
+	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
+	cmd.Flags().Var(&q.since, "since", "only requests in this period, such as 7d or 12h")
+	cmd.Flags().BoolVar(&q.json, "json", false, "print the result as JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var a ledger.Answer
+		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
+			return err
+		}
+		err := printResult(cmd.OutOrStdout(), q.json, wantedReport{wantsOf(a.Rows), a.Warnings}, printWanted)
+		return errors.Join(err, incomplete(a.Warnings))
+	}
+	return cmd
+}
+
+type wantedReport struct {
+	Wanted   []want   `json:"wanted"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// want is one line of the list.
+type want struct {
+	Line    string    `json:"line"` // as package modlist reads it
+	Last    time.Time `json:"last"`
+	Clients []string  `json:"clients"`
+}
+
+// wantsOf turns rows into lines. The go command asks about every prefix of a package path, so a
+// search gets a line only for its longest path.
+func wantsOf(rows []ledger.Row) []want {
+	isModule, isPrefix := map[module.Version]bool{}, map[module.Version]bool{}
+	for _, r := range rows {
+		if mirror.Need(r.Refused) != mirror.NeedAnswer {
+			isModule[module.Version{Path: r.Module, Version: r.Version}] = true
+			continue
+		}
+		for p := r.Module; strings.Contains(p, "/") && p != "/"; {
+			p = path.Dir(p)
+			isPrefix[module.Version{Path: p, Version: r.Version}] = true
+		}
+	}
+	byLine := map[string]want{}
+	for _, r := range rows {
+		m := module.Version{Path: r.Module, Version: r.Version}
+		line := m.String()
+		switch {
+		case m.Path == "golang.org/toolchain" && modlist.Check(m) == nil:
+			line = m.Path + " " + m.Version
+		case isModule[m]:
+		case isPrefix[m]:
+			continue
+		default:
+			line = m.Path + modlist.Package + "@" + m.Version
+		}
+		// One line that a client has made up must not spoil the file. The ledger cuts long names.
+		if len(strings.Fields(m.String())) > 1 || new(modlist.List).Parse("", []byte(line)) != nil {
+			continue
+		}
+		w := byLine[line]
+		if w.Line = line; r.Last.After(w.Last) {
+			w.Last = r.Last
+		}
+		if !slices.Contains(w.Clients, r.Client) {
+			w.Clients = append(w.Clients, r.Client)
+		}
+		byLine[line] = w
+	}
+	all := slices.AppendSeq([]want{}, maps.Values(byLine))
+	slices.SortFunc(all, func(a, b want) int { return cmp.Compare(a.Line, b.Line) })
+	return all
+}
+
+func printWanted(out io.Writer, report wantedReport) error {
+	if len(report.Wanted) == 0 && len(report.Warnings) == 0 {
+		_, err := fmt.Fprintln(out, "# the mirror lacks nothing that its clients asked for")
+		return err
+	}
+	w := newTable(out)
+	for _, want := range report.Wanted {
+		by := want.Clients[0]
+		if more := len(want.Clients) - 1; more > 0 {
+			by += fmt.Sprintf(" and %d more", more)
+		}
+		fmt.Fprintf(w, "%s\t# %s, %s\n", artifact.PlainText(want.Line), want.Last.Format(time.DateOnly), artifact.PlainText(by))
+	}
+	return w.Flush()
+}

@@ -1,0 +1,105 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/warm"
+	"modmirror/mirror/warm/modlist"
+)
+
+func warmCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "warm [FILE|DIR|MODULE@VERSION]...",
+		Short: "Have a mirror fetch everything that a build needs",
+		Long: `Warm has a mirror fetch the modules and the toolchain of a build, and compares them with its go.sum.
+A file is a go.sum, a go.mod or a list of versions. A directory stands for all go.mod and go.sum
+files below it. Without an argument, or with -, warm reads the standard input.
+
+It needs only the client port, and a token for private modules. The exit code is 1 if a version
+is not stored, a hash differs, or a file was skipped because it cannot be read.`,
+		Example: `  modmirror warm go.sum
+  modmirror warm ~/src --platform linux/amd64,darwin/arm64
+  go list -m all | modmirror warm --server https://goproxy.example.com --token-file ci.token`,
+		Args: cobra.ArbitraryArgs,
+	}
+	server := client.ServerFlags(cmd)
+	fs := cmd.Flags()
+	platforms := fs.StringSlice("platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "fetch toolchains for these `platforms`, or none")
+	jobs := fs.Int("jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
+	asJSON := fs.Bool("json", false, "print the report as JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		bar := progress.New(cmd.ErrOrStderr())
+		get := func(ctx context.Context, path string, h http.Header) (*http.Response, error) {
+			return server.Do(ctx, http.MethodGet, path, h, nil)
+		}
+		c := warm.Config{Jobs: *jobs, Progress: bar.Versions, Source: warm.Remote(get)}
+		if err := checkJobs(*jobs); err != nil {
+			return err
+		}
+		if c.Platforms, err = warm.ParsePlatforms(*platforms); err != nil {
+			return config.Errorf("--platform: %v", err)
+		}
+		var skipped []error
+		if c.List, skipped, err = loadBuilds(cmd, args); err != nil {
+			return err
+		}
+		if _, err := server.Locate(); err != nil {
+			return err
+		}
+		report, err := warm.Run(cmd.Context(), c)
+		bar.Done()
+		for _, err := range skipped {
+			fmt.Fprintln(cmd.ErrOrStderr(), "skipped", artifact.PlainText(err.Error()))
+		}
+		if err != nil {
+			return err
+		}
+		if err := printReport(cmd.OutOrStdout(), *asJSON, report); err != nil || len(report.Problems)+len(skipped) == 0 {
+			return err
+		}
+		return client.ErrReported
+	}
+	return cmd
+}
+
+var errNoBuilds = config.Errorf("nothing to warm; name a go.sum, a go.mod, a directory or MODULE@VERSION")
+
+// loadBuilds reads the arguments. It skips unreadable files, such as templates.
+func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []error, err error) {
+	if len(args) == 0 {
+		if isTerminal(cmd.InOrStdin()) {
+			return nil, nil, errNoBuilds
+		}
+		args = []string{"-"}
+	}
+	l = &modlist.List{Skip: func(err error) { skipped = append(skipped, err) }}
+	for _, arg := range args {
+		_, err := os.Stat(arg)
+		if err != nil && strings.Contains(arg, "@") {
+			err = l.Parse("argument", []byte(arg))
+		} else {
+			err = l.Load(arg, cmd.InOrStdin(), modlist.BuildFiles)
+		}
+		if err != nil {
+			return nil, nil, config.Errorf("%v", err)
+		}
+	}
+	switch {
+	case len(l.Versions)+len(l.Mains)+len(l.Roots)+len(l.Toolchains) > 0:
+		return l, skipped, nil
+	case len(skipped) > 0:
+		return nil, nil, config.Errorf("%v", skipped[0])
+	}
+	return nil, nil, errNoBuilds
+}

@@ -1,0 +1,205 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/ledger"
+)
+
+func whoCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "who [PATTERN[@VERSIONS]]",
+		Short: "List the clients that fetched a module, or were refused it",
+		Long: `Who asks the ledgers of all nodes which clients fetched the zip of a version, or were refused it.
+A client is the name of its token, else its address. If it asked an edge, a last column names the edge.
+Patterns and versions are those of the policy,
+so a pattern also matches the modules below a path.
+
+If the answer may be incomplete, such as when a node is down, who says why and exits with 1.`,
+		Example: `  modmirror who 'example.com/x@<v1.2.3'
+  modmirror who --client ci --since 7d --csv
+  modmirror who --refused`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	q := ledgerFlags(cmd)
+	refused := cmd.Flags().Bool("refused", false, "list refusals only")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		params := url.Values{}
+		if *refused {
+			params.Set("kind", string(ledger.Refused))
+		}
+		var a ledger.Answer
+		if err := q.send(args, api.WhoPath, params, &a); err != nil {
+			return err
+		}
+		table := [][]string{{"module", "version", "client", "first", "last", "count", "refused", "edge"}}
+		for _, r := range a.Rows {
+			table = append(table, append(cellsOf(r), r.Refused, r.Edge))
+		}
+		return q.print(a, table, "no row of the ledger matches", a.Warnings)
+	}
+	return cmd
+}
+
+func affectedCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "affected [ADVISORY|PATTERN[@VERSIONS]]",
+		Short: "List the clients that fetched vulnerable or malicious versions",
+		Long: `Affected joins the ledgers of all nodes with the advisory feeds of the policy and of --vulndb,
+and with the upstream's malware blocks, which have the id upstream-block. Malicious versions come
+first. FIRST is since when the client has had the version.
+
+If the answer may be incomplete, such as when a node or a feed is down, affected says why and exits
+with 1.`,
+		Example: `  modmirror affected --malicious
+  modmirror affected GO-2024-2687
+  modmirror affected golang.org/x/net --since 30d --csv`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	q := ledgerFlags(cmd)
+	only := cmd.Flags().Bool("malicious", false, "list malicious versions only")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var a api.Affected
+		if err := q.send(args, api.AffectedPath, url.Values{"malicious": {strconv.FormatBool(*only)}}, &a); err != nil {
+			return err
+		}
+		if ledger.IsAdvisoryID(matchOf(args)) && a.Selected == "" {
+			return errors.New("the node runs an older release, which cannot select an advisory; ask for its module")
+		}
+		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
+		var vulnerable [][]string
+		for _, r := range a.Rows {
+			ids, kind, to := a.Versions[r.Module+"@"+r.Version], "vulnerable", &vulnerable
+			for _, id := range ids {
+				if adv := a.Advisories[id]; adv != nil && adv.Malicious {
+					kind, to = "malicious", &table
+				}
+			}
+			*to = append(*to, append(cellsOf(r), kind, strings.Join(ids, " "), r.Edge))
+		}
+		return q.print(a, append(table, vulnerable...), "no row of the ledger matches an advisory", a.Warnings)
+	}
+	return cmd
+}
+
+// ledgerQuery has the flags that who and affected share.
+type ledgerQuery struct {
+	cmd       *cobra.Command
+	admin     *operatorClient
+	client    string
+	since     config.Period
+	json, csv bool
+}
+
+func ledgerFlags(cmd *cobra.Command) *ledgerQuery {
+	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
+	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
+	cmd.Flags().Var(&q.since, "since", "only rows with a request in this period, such as 30d or 12h")
+	cmd.Flags().BoolVar(&q.json, "json", false, "print the result as JSON")
+	cmd.Flags().BoolVar(&q.csv, "csv", false, "print the result as CSV")
+	return q
+}
+
+func (q *ledgerQuery) send(args []string, path string, params url.Values, answer any) error {
+	if q.json && q.csv {
+		return config.Errorf("--json and --csv: set only one")
+	}
+	match := matchOf(args)
+	if path != api.AffectedPath || !ledger.IsAdvisoryID(match) {
+		selector, err := ledger.Query{Match: match}.Selector()
+		if err != nil {
+			return config.Errorf("%v", err)
+		}
+		match = plainForm(selector)
+	}
+	client, err := ledger.ParseClient(q.client)
+	if err != nil {
+		return config.Errorf("--client: %v", err)
+	}
+	params.Set("q", match)
+	params.Set("client", client)
+	params.Set("since", q.since.String())
+	return q.admin.ask(q.cmd, http.MethodGet, path+"?"+params.Encode(), nil, answer)
+}
+
+func matchOf(args []string) string { return strings.TrimSpace(strings.Join(args, "")) }
+
+// plainForm returns a selector without endings such as /**, which older nodes misread.
+func plainForm(s names.Selector) string {
+	var patterns []string
+	for _, p := range s.Patterns {
+		patterns = append(patterns, p.String())
+	}
+	return strings.TrimSuffix(strings.Join(patterns, ",")+"@"+s.Versions.String(), "@")
+}
+
+func cellsOf(r ledger.Row) []string {
+	return []string{r.Module, r.Version, r.Client, r.First.Format(time.RFC3339), r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
+}
+
+// print writes the answer in the chosen format, and returns its warnings as an error.
+func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) (err error) {
+	last := len(table[0]) - 1 // the column of the edge is left out if it is empty
+	if !slices.ContainsFunc(table[1:], func(row []string) bool { return row[last] != "" }) {
+		for i := range table {
+			table[i] = table[i][:last]
+		}
+	}
+	switch out := q.cmd.OutOrStdout(); {
+	case q.json:
+		err = printJSON(out, answer)
+	case q.csv:
+		err = writeCSV(out, table)
+	case len(table) == 1 && len(warnings) > 0: // "no rows" would mislead; the error follows
+	case len(table) == 1 && q.admin.Server.URL != "":
+		_, err = fmt.Fprintln(out, empty+", among the modules that the token may read")
+	case len(table) == 1:
+		_, err = fmt.Fprintln(out, empty)
+	default:
+		w := newTable(out)
+		fmt.Fprintln(w, strings.ToUpper(strings.Join(table[0], "\t")))
+		for _, row := range table[1:] {
+			for i, cell := range row {
+				row[i] = cmp.Or(artifact.PlainText(cell), "-")
+			}
+			fmt.Fprintln(w, strings.Join(row, "\t"))
+		}
+		err = w.Flush()
+	}
+	if err != nil || len(warnings) == 0 {
+		return err
+	}
+	text := "the answer may be incomplete:"
+	for _, w := range warnings {
+		text += "\n  " + artifact.PlainText(w)
+	}
+	return errors.New(text)
+}
+
+// writeCSV puts an apostrophe before each cell that a spreadsheet would run as a formula.
+func writeCSV(out io.Writer, table [][]string) error {
+	for _, row := range table {
+		for i, cell := range row {
+			if strings.IndexAny(cell, "=+-@") == 0 {
+				row[i] = "'" + cell
+			}
+		}
+	}
+	return csv.NewWriter(out).WriteAll(table)
+}

@@ -1,0 +1,138 @@
+package login
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"go/version"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Go is the user's go command.
+type Go struct {
+	Version string `json:"GOVERSION"`
+	File    string `json:"GOENV"` // the file of go env -w
+}
+
+// FindGo asks the go command in PATH about itself.
+func FindGo(ctx context.Context) (Go, error) {
+	var g Go
+	out, err := runGo(ctx, nil, "env", "-json", "GOVERSION", "GOENV")
+	if errors.Is(err, exec.ErrNotFound) {
+		return g, errors.New("there is no go command in PATH: install Go first")
+	}
+	if err == nil {
+		err = json.Unmarshal(out, &g)
+	}
+	if err == nil && (g.File == "" || g.File == "off") {
+		err = errors.New("the go command keeps no settings here: unset GOENV=off, and set HOME")
+	}
+	return g, err
+}
+
+// runGo runs the go command outside any module, and without the environment variables that would
+// override its file of settings.
+func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "modmirror-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir = dir
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		name, _, _ := strings.Cut(v, "=")
+		return slices.Contains(variables, strings.ToUpper(name))
+	})
+	cmd.Env = slices.Concat(cmd.Env, env, []string{"GOTOOLCHAIN=local", "GOWORK=off", "GO111MODULE=on"})
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("go %s: %w\n%s", args[0], err, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return out, err
+}
+
+// HasGOAUTH reports whether the go command can run a helper. Older ones read only netrc.
+func (g Go) HasGOAUTH() bool {
+	v, _, _ := strings.Cut(g.Version, " ")
+	return !version.IsValid(v) || version.Compare(v, "go1.24") >= 0
+}
+
+// Settings reads the file of go env -w. go env cannot tell an unset value from its default.
+func (g Go) Settings() (map[string]string, error) {
+	b, err := os.ReadFile(g.File)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	have := map[string]string{}
+	for line := range strings.Lines(string(b)) {
+		if name, value, ok := strings.Cut(strings.TrimRight(line, "\r\n"), "="); ok {
+			have[name] = value
+		}
+	}
+	return have, nil
+}
+
+// Apply makes changes with go env -w and -u.
+func (g Go) Apply(ctx context.Context, changes []Change) error {
+	set, unset := []string{"env", "-w"}, []string{"env", "-u"}
+	for _, c := range changes {
+		if c.To == "" {
+			unset = append(unset, c.Name)
+		} else {
+			set = append(set, c.Name+"="+c.To)
+		}
+	}
+	for _, args := range [][]string{set, unset} {
+		if len(args) > 2 {
+			if _, err := runGo(ctx, nil, args...); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Download has the go command download and verify a module version, with empty caches.
+func (g Go) Download(ctx context.Context, moduleVersion string) error {
+	dir, err := os.MkdirTemp("", "modmirror-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	env := []string{"GOPATH=" + dir, "GOMODCACHE=" + filepath.Join(dir, "mod"), "GOFLAGS=-modcacherw"}
+	_, err = runGo(ctx, env, "mod", "download", "--", moduleVersion)
+	return err
+}
+
+// Helper returns the entry of GOAUTH that runs this program.
+func Helper() (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	// Package managers keep a link in PATH, and change its target with each upgrade.
+	if link, err := exec.LookPath("modmirror"); err == nil && filepath.IsAbs(link) {
+		a, _ := os.Stat(link)
+		b, _ := os.Stat(self)
+		if os.SameFile(a, b) {
+			self = link
+		}
+	}
+	switch {
+	case strings.ContainsAny(self, ";\"\n"):
+		return "", fmt.Errorf("GOAUTH cannot name %q: move the program, or use --netrc", self)
+	case strings.ContainsAny(self, " \t'"):
+		self = `"` + self + `"`
+	}
+	return self + " " + HelperCommand, nil
+}

@@ -1,0 +1,164 @@
+// Package login sets up a developer's machine for a mirror: it signs in, stores the personal token,
+// and changes the settings of the go command.
+//
+// The state is one file that only the user can read, modmirror/logins.json in [os.UserConfigDir]:
+//
+//	{"logins": [{"url": "https://goproxy.example.com", "token": "mmt_…", …}],
+//	 "original": {"GOPROXY": ""}, "written": {"GOPROXY": "https://goproxy.example.com"}}
+//
+// The file is replaced by a rename, so parallel go commands never read half of it. The go command
+// gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
+package login
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/textfile"
+)
+
+// Login is a personal token for one mirror, and the settings that this mirror needs.
+type Login struct {
+	URL     string   `json:"url"` // as ParseURL returns it
+	Token   string   `json:"token"`
+	Netrc   bool     `json:"netrc,omitzero"`    // the go command reads the token from netrc
+	Admin   bool     `json:"admin,omitzero"`    // the login asks for the admin role
+	GOSUMDB string   `json:"gosumdb,omitempty"` // key of the mirror's own checksum database
+	Private []string `json:"private,omitempty"` // patterns of the private modules that it serves
+	Served  []string `json:"served,omitempty"`  // the parts of Private in which no module is refused
+}
+
+// State is the content of the file.
+type State struct {
+	Logins   []Login           `json:"logins"`   // the last one is current
+	Original map[string]string `json:"original"` // the go command's settings without any login
+	Written  map[string]string `json:"written"`  // its settings after the last login or logout
+}
+
+// File returns the name of the file with the state.
+func File() (string, error) {
+	dir, err := os.UserConfigDir()
+	return filepath.Join(dir, "modmirror", "logins.json"), err
+}
+
+// Load reads the state. A user who has no file, or no home directory, has no logins.
+func Load() (*State, error) {
+	s := &State{}
+	file, err := File()
+	if err != nil {
+		return s, nil
+	}
+	b, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // sudo -u keeps another user's HOME
+		return s, nil
+	}
+	if err == nil {
+		text, _ := textfile.Decode(b) // an editor may have changed the encoding; other damage fails below
+		err = json.Unmarshal([]byte(text), s)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the logins: %w; delete %s, and run modmirror login", err, file)
+	}
+	return s, nil
+}
+
+// Save writes the state. Without logins, it deletes the file.
+func (s *State) Save() error {
+	file, err := File()
+	if err != nil {
+		return err
+	}
+	if len(s.Logins) == 0 {
+		return os.RemoveAll(file)
+	}
+	b, err := json.MarshalIndent(s, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writePrivate(file, append(b, '\n'))
+}
+
+// writePrivate replaces a file with one that only the user can read. A symbolic link stays.
+func writePrivate(file string, data []byte) error {
+	if target, err := filepath.EvalSymlinks(file); err == nil {
+		file = target
+	}
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(filepath.Dir(file), ".modmirror-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(data)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), file)
+}
+
+// Find returns the login for a mirror, or nil. An empty address stands for the current login.
+func (s *State) Find(address string) *Login {
+	want, err := ParseURL(address)
+	for i, l := range slices.Backward(s.Logins) {
+		if address == "" || err == nil && l.URL == want {
+			return &s.Logins[i]
+		}
+	}
+	return nil
+}
+
+// Remove forgets the login for a mirror, and returns it, or nil.
+func (s *State) Remove(url string) *Login {
+	i := slices.IndexFunc(s.Logins, func(l Login) bool { return l.URL == url })
+	if i < 0 {
+		return nil
+	}
+	l := s.Logins[i]
+	s.Logins = slices.Delete(s.Logins, i, i+1)
+	return &l
+}
+
+// ParseURL returns the canonical form of a mirror's address. The default scheme is https.
+func ParseURL(address string) (string, error) {
+	if address = strings.TrimSpace(address); !strings.Contains(address, "://") {
+		address = "https://" + address
+	}
+	u, err := url.Parse(address)
+	if err != nil || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" ||
+		strings.ContainsAny(address, ",| ") {
+		return "", errors.New("want the address of one mirror, such as https://goproxy.example.com")
+	}
+	u.Host = strings.ToLower(u.Host)
+	switch {
+	case u.Scheme == "https":
+		u.Host = strings.TrimSuffix(u.Host, ":443")
+	case u.Scheme != "http" || !runfile.IsLoopback(net.JoinHostPort(u.Hostname(), "0")):
+		return "", fmt.Errorf("%s: tokens are sent over https:// only", u.Redacted())
+	}
+	return strings.TrimRight(u.String(), "/"), nil
+}
+
+// WriteCredentials prints the tokens in the format of GOAUTH. It includes expired ones, because the
+// mirror's answer then tells the user to log in again.
+func (s *State) WriteCredentials(w io.Writer) error {
+	var b strings.Builder
+	for _, l := range s.Logins {
+		if strings.HasPrefix(l.URL, "https://") { // the go command rejects the whole output otherwise
+			fmt.Fprintf(&b, "%s\n\nAuthorization: Bearer %s\n\n", l.URL, l.Token)
+		}
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}

@@ -1,0 +1,132 @@
+package login
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+	"unicode"
+)
+
+// StatusError is an answer of the mirror other than 200.
+type StatusError struct {
+	URL    string
+	Status int
+	Reason string
+}
+
+func (e *StatusError) Error() string {
+	return fmt.Sprintf("%s answers %d %s: %s", e.URL, e.Status, http.StatusText(e.Status), e.Reason)
+}
+
+// Status returns the HTTP status of an error, or 0 if the mirror did not answer.
+func Status(err error) int {
+	if e, ok := errors.AsType[*StatusError](err); ok {
+		return e.Status
+	}
+	return 0
+}
+
+// client follows no redirect, so a token goes to its mirror only.
+var client = &http.Client{
+	Timeout:       45 * time.Second,
+	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+}
+
+// Ask sends a request with the token of l, if it has one: a GET, or a POST of request as JSON.
+func (l *Login) Ask(ctx context.Context, path string, request, response any) error {
+	method, body := http.MethodGet, []byte(nil)
+	if request != nil {
+		method = http.MethodPost
+		body, _ = json.Marshal(request) // the requests are plain structs
+	}
+	req, err := http.NewRequestWithContext(ctx, method, l.URL+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	if l.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+l.Token)
+	}
+	resp, err := client.Do(req)
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE", l.URL, e.Err)
+	}
+	if err != nil {
+		return fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
+	}
+	defer resp.Body.Close()
+	if body, err = io.ReadAll(io.LimitReader(resp.Body, 1<<20)); err != nil {
+		return fmt.Errorf("read the answer of %s: %w", l.URL, err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		reason := string(body[:min(len(body), 500)])
+		if to := resp.Header.Get("Location"); to != "" {
+			reason = "it redirects to " + to
+		}
+		return &StatusError{l.URL, resp.StatusCode, Printable(reason)}
+	}
+	if err := json.Unmarshal(body, response); err != nil {
+		return fmt.Errorf("%s%s is not the answer of a mirror: %w", l.URL, path, err)
+	}
+	return nil
+}
+
+// Printable returns a text of the mirror as one line that cannot control a terminal.
+func Printable(text string) string {
+	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
+}
+
+// Configure asks the mirror for the settings that its clients need, and stores them in l. It returns
+// a module version that the token can download, or "".
+func (l *Login) Configure(ctx context.Context) (check string, err error) {
+	var setup struct {
+		GOSUMDB, Check  string
+		Private, Served []string
+	}
+	err = l.Ask(ctx, "/v1/setup", nil, &setup)
+	l.GOSUMDB, l.Private, l.Served = setup.GOSUMDB, setup.Private, setup.Served
+	return setup.Check, err
+}
+
+// HasMade reports whether the token of next was made with that of l, and so ends with it.
+func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
+	var me struct{ ID string }
+	if err := l.Ask(ctx, "/v1/me", nil, &me); Status(err) == http.StatusUnauthorized {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	var all []struct {
+		ID, Parent string
+		Current    bool
+	}
+	err := next.Ask(ctx, "/v1/me/tokens", nil, &all)
+	parents, id := map[string]string{}, ""
+	for _, t := range all {
+		if parents[t.ID] = t.Parent; t.Current {
+			id = t.ID
+		}
+	}
+	for range all {
+		if id = parents[id]; id == me.ID {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
+// Revoke revokes the token of l. A token that the mirror does not accept any more is no error.
+func (l *Login) Revoke(ctx context.Context) error {
+	err := l.Ask(ctx, "/v1/me/tokens/revoke", struct{}{}, &struct{}{})
+	if Status(err) == http.StatusUnauthorized {
+		return nil
+	}
+	return err
+}

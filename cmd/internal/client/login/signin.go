@@ -1,0 +1,158 @@
+package login
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+)
+
+// SignIn describes how [Login.SignIn] asks the user.
+type SignIn struct {
+	Lifetime time.Duration          // of the token; 0: the mirror's default
+	Browser  func(url string) error // opens a page on this machine; nil: the user types a code
+	Out      io.Writer              // for instructions
+}
+
+// SignIn gets a new personal token for l by the mirror's device flow. It blocks until the user has
+// decided in a browser, or the code has expired.
+//
+// A browser on this machine comes back to a loopback port with a proof, without which the mirror
+// gives no token. So a stranger gains nothing by sending such a link to a victim.
+func (l *Login) SignIn(ctx context.Context, o SignIn) error {
+	host, _ := os.Hostname()
+	start := map[string]any{"label": cmp.Or(host, "laptop"), "lifetime": int64(o.Lifetime / time.Second),
+		"admin": l.Admin}
+	proofs := make(chan string, 4)
+	if o.Browser != nil {
+		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil { // the code works without it
+			defer receiveProofs(ln, proofs)()
+			start["port"] = ln.Addr().(*net.TCPAddr).Port
+		}
+	}
+	var started struct {
+		DeviceCode, UserCode, URL, URLComplete string
+		Interval, ExpiresIn                    int
+	}
+	err := l.Ask(ctx, "/v1/device", start, &started)
+	if s := Status(err); s == http.StatusNotFound || s == http.StatusMethodNotAllowed {
+		return fmt.Errorf("%s offers no login: check the address, or ask its operator for a token (%w)", l.URL, err)
+	}
+	if err != nil {
+		return err
+	}
+	link := started.URLComplete
+	if (strings.HasPrefix(link, "https://") || strings.HasPrefix(link, "http://")) && o.Browser != nil && o.Browser(link) == nil {
+		fmt.Fprint(o.Out, "Confirm the login in your browser. If none opens, go to")
+	} else {
+		fmt.Fprint(o.Out, "In a browser on any machine, go to")
+	}
+	fmt.Fprintf(o.Out, "\n\n    %s\n\nand enter the code %s\n\n", Printable(started.URL), Printable(started.UserCode))
+
+	ctx, cancel := context.WithTimeoutCause(ctx, time.Duration(started.ExpiresIn)*time.Second, errExpired)
+	defer cancel()
+	return l.poll(ctx, started.DeviceCode, max(time.Duration(started.Interval)*time.Second, time.Second), proofs, o.Out)
+}
+
+var errExpired = errors.New("the code has expired: run modmirror login again")
+
+// poll asks the mirror for the decision. It goes on while the mirror is unavailable.
+func (l *Login) poll(ctx context.Context, code string, interval time.Duration, proofs <-chan string, out io.Writer) error {
+	request, reported := map[string]string{"deviceCode": code}, ""
+	for {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case request["proof"] = <-proofs:
+		case <-time.After(interval):
+		}
+		var polled struct {
+			State, Token string
+			Admin        bool
+		}
+		err := l.Ask(ctx, "/v1/device/poll", request, &polled)
+		switch status := Status(err); {
+		case status >= 300 && status < 500 && status != http.StatusTooManyRequests:
+			return err
+		case err != nil:
+			if ctx.Err() == nil && err.Error() != reported {
+				reported = err.Error()
+				fmt.Fprintf(out, "Still waiting: %v\n", err)
+			}
+		case polled.State == "approved":
+			if polled.Token == "" || strings.Contains(polled.Token, " ") || Printable(polled.Token) != polled.Token {
+				return fmt.Errorf("%s sent a malformed token", l.URL)
+			}
+			if l.Admin && !polled.Admin {
+				fmt.Fprintln(out, "The token has no admin role. Only an admin can give it, in a browser at this machine's address.")
+			}
+			l.Token = polled.Token
+			return nil
+		case polled.State == "denied":
+			return errors.New("the login was declined in the browser")
+		case polled.State == "expired":
+			return errExpired
+		}
+	}
+}
+
+// receiveProofs answers the browser that the mirror sends back, until stop is called.
+func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
+	server := &http.Server{ReadHeaderTimeout: 10 * time.Second}
+	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		proof := r.URL.Query().Get("proof")
+		if proof == "" {
+			http.NotFound(w, r)
+			return
+		}
+		const text = "modmirror login has your answer. Close this tab, and go back to the terminal.\n"
+		w.Header().Set("Content-Length", fmt.Sprint(len(text)))
+		fmt.Fprint(w, text)
+		_ = http.NewResponseController(w).Flush() // before the proof ends the login, and this server
+		select {
+		case proofs <- proof:
+		default:
+		}
+	})
+	go server.Serve(ln)
+	return func() { _ = server.Close() }
+}
+
+// Browser returns a function that opens a page in the user's browser. It returns nil over ssh and
+// without a display, unless BROWSER names a program.
+func Browser() func(url string) error {
+	var command []string
+	switch name := os.Getenv("BROWSER"); {
+	case name != "":
+		command = []string{name}
+		if _, err := exec.LookPath(name); err != nil {
+			command = strings.Fields(name) // it has arguments
+		}
+	case os.Getenv("SSH_CONNECTION") != "" || os.Getenv("SSH_TTY") != "":
+	case runtime.GOOS == "darwin":
+		command = []string{"open"}
+	case runtime.GOOS == "windows":
+		command = []string{"rundll32", "url.dll,FileProtocolHandler"}
+	case os.Getenv("DISPLAY") != "" || os.Getenv("WAYLAND_DISPLAY") != "":
+		command = []string{"xdg-open"}
+	}
+	if len(command) == 0 {
+		return nil
+	}
+	return func(url string) error {
+		cmd := exec.Command(command[0], append(command[1:], url)...)
+		if err := cmd.Start(); err != nil {
+			return err
+		}
+		go cmd.Wait() // some browsers run until their window is closed
+		return nil
+	}
+}

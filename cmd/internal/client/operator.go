@@ -1,0 +1,46 @@
+package client
+
+import (
+	"fmt"
+	"os"
+	"os/user"
+	"strconv"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+)
+
+// AuditNow returns an audit entry with the current time, and this process's user as the actor.
+func AuditNow(action, reason string) catalog.Audit {
+	name := "uid " + strconv.Itoa(os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	if host, err := os.Hostname(); err == nil {
+		name += "@" + host
+	}
+	return catalog.Audit{Time: time.Now(), Actor: artifact.PlainText(name), Action: action, Reason: reason}
+}
+
+// FindMember returns the member with this name, id, or unique id prefix of at least 4 characters.
+func FindMember(v cluster.View, who string) (cluster.MemberView, error) {
+	var found []cluster.MemberView
+	for _, m := range v.Nodes {
+		if m.ID == who || m.Name == who {
+			return m, nil
+		}
+		if len(who) >= 4 && strings.HasPrefix(m.ID, who) {
+			found = append(found, m)
+		}
+	}
+	switch len(found) {
+	case 1:
+		return found[0], nil
+	case 0:
+		return cluster.MemberView{}, fmt.Errorf("no member is called %q; see modmirror cluster members", who)
+	}
+	return cluster.MemberView{}, fmt.Errorf("%q is the beginning of %d ids; see modmirror cluster members", who, len(found))
+}

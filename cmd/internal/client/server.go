@@ -1,0 +1,224 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client/login"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// Server calls the client port of a running mirror.
+type Server struct {
+	URL        string
+	listen     string // the --listen of serve
+	listenCert string // the --listen-cert of serve
+	DataDir    string
+	located    bool           // Locate has run
+	here       bool           // the mirror was found on this machine
+	node       runfile.Node   // set if here is true
+	cmd        *cobra.Command // nil unless flags configure the client
+
+	TokenFile string // "": the token of modmirror login, if there is one for URL
+}
+
+// ServerFlags declares the flags of a command that needs the client port, and returns the client
+// that they configure. Other commands use [TargetFlags].
+func ServerFlags(cmd *cobra.Command) *Server {
+	s := &Server{cmd: cmd}
+	config.Group(cmd.Flags(), choosing, func(fs *pflag.FlagSet) {
+		fs.StringVar(&s.URL, "server", "", "`URL` of the mirror (default: the node on this machine, else that of modmirror login)")
+		fs.StringVar(&s.TokenFile, "token-file", "", "`file` with a token for --server (default: that of modmirror login)")
+		DataDirFlag(fs, &s.DataDir)
+		settingOfServe(fs, &s.listen, "listen")
+		settingOfServe(fs, &s.listenCert, "listen-cert")
+	})
+	return s
+}
+
+// preferCommandLine ignores MODMIRROR_SERVER and its token if the command line names a node.
+func (s *Server) preferCommandLine() {
+	named := isTyped(s.cmd, "peer") || isTyped(s.cmd, "data-dir") || isTyped(s.cmd, "cluster-token-file")
+	if !named || s.located || s.URL == "" || isTyped(s.cmd, "server") {
+		return
+	}
+	if s.URL = ""; !isTyped(s.cmd, "token-file") {
+		s.TokenFile = ""
+	}
+}
+
+// ServerOf returns a Server for a node on this machine.
+func ServerOf(n runfile.Node) *Server { return &Server{URL: n.Server, here: true, node: n} }
+
+// Locate finds the mirror on this machine, unless URL is set. If several run, it prefers the one
+// at the default address, and returns a text that lists them all. If none runs, it takes the mirror
+// of modmirror login.
+func (s *Server) Locate() (others string, err error) {
+	s.preferCommandLine()
+	if s.located = true; s.URL != "" {
+		return "", nil
+	}
+	// A directory from the environment or a file may be relative to the mirror's working directory.
+	if _, err := os.Stat(s.DataDir); isTyped(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
+		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses", s.DataDir)
+	}
+	scheme := "http"
+	if s.listenCert != "" {
+		scheme = "https"
+	}
+	usual := scheme + "://" + runfile.FromHere(cmp.Or(s.listen, "localhost:3000"))
+	here := func(r runfile.Node) bool { return runfile.SamePort(r.Server, usual) }
+	r, err := runfile.Find(s.DataDir, config.DefaultDataDir, here)
+	if err != nil {
+		return "", config.Errorf("%v", err)
+	}
+	if r == nil {
+		if s.DataDir == "" && s.listen == "" {
+			if s.URL, err = loginURL(); s.URL != "" || err != nil {
+				return "", err
+			}
+		}
+		s.URL = usual
+		return "", runfile.ErrStopped(s.DataDir, here)
+	}
+	s.URL, s.here, s.node = r.Server, true, *r
+	if all := runfile.All(); s.DataDir == "" && len(all) > 1 {
+		others = runfile.Several(all)
+	}
+	return others, nil
+}
+
+// Get fetches a small document. If a mirror on this machine demands a login and there is no token
+// file, Get asks its internal port with the cluster token.
+func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	body, err := s.Send(ctx, http.MethodGet, path, nil)
+	if !errors.Is(err, errLogin) || !s.here || s.TokenFile != "" {
+		return body, err
+	}
+	// This grants no extra rights: the holder of the cluster token could create any login.
+	node := Client{Peer: s.node.Peer, DataDir: s.node.DataDir, TokenFile: s.node.TokenFile, TLS: s.node.TLS}
+	if _, err := node.Credentials("command"); err != nil {
+		return nil, fmt.Errorf("%s needs a login (--token-file), or the cluster token: %w", s.URL, err)
+	}
+	return node.Call(ctx, http.MethodGet, api.NodePrefix+path, nil)
+}
+
+// whichToken corrects the advice of a 401, which is written for the go command.
+const whichToken = "this command sends the token of modmirror login or --token-file; it reads neither .netrc nor GOAUTH"
+
+// errLogin matches the answer 401.
+var errLogin = errors.New("401 Unauthorized")
+
+// Do sends a request, with a token if there is one. The caller checks the status and closes the body.
+func (s *Server) Do(ctx context.Context, method, path string, header http.Header, question []byte) (*http.Response, error) {
+	server, client := s.base(), *http.DefaultClient
+	if s.here {
+		client = *runfile.Client
+	}
+	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, bytes.NewReader(question))
+	if err != nil {
+		return nil, config.Errorf("--server: %v", err)
+	}
+	maps.Copy(req.Header, header)
+	token, err := s.token(req.URL)
+	if err != nil {
+		return nil, err
+	}
+	if token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	}
+	resp, err := client.Do(req)
+	if untrusted := new(tls.CertificateVerificationError); errors.As(err, &untrusted) {
+		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate", server, untrusted.Err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s", server, err, runfile.OfOtherUsers())
+	}
+	return resp, nil
+}
+
+// Send is Do for a request that must be answered with 200. It returns the body.
+func (s *Server) Send(ctx context.Context, method, path string, question []byte) ([]byte, error) {
+	resp, err := s.Do(ctx, method, path, nil, question)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
+	if err != nil {
+		return nil, fmt.Errorf("read the answer of %s: %w", s.URL, err)
+	}
+	reason := bytes.TrimSpace(body[:min(len(body), 600)])
+	switch resp.StatusCode {
+	case http.StatusOK:
+		return body, nil
+	case http.StatusUnauthorized:
+		return nil, fmt.Errorf("%s answers %w: %s\n%s", s.URL, errLogin, reason, whichToken)
+	}
+	return nil, fmt.Errorf("%s answers %s: %s", s.URL, resp.Status, reason)
+}
+
+// loginURL returns the mirror of the last modmirror login, or "".
+func loginURL() (string, error) {
+	l, err := loginFor("")
+	return l.URL, err
+}
+
+// loginFor returns the stored login for a mirror, or an empty one.
+func loginFor(address string) (login.Login, error) {
+	state, err := login.Load()
+	if err != nil || state.Find(address) == nil {
+		return login.Login{}, err
+	}
+	return *state.Find(address), nil
+}
+
+// base returns s.URL with a scheme: that of its login, or http.
+func (s *Server) base() string {
+	if strings.Contains(s.URL, "://") {
+		return s.URL
+	}
+	l, _ := loginFor(s.URL) // the method token reports the error
+	return cmp.Or(l.URL, "http://"+s.URL)
+}
+
+// token returns the token to send to u, or "". It refuses plain HTTP except to loopback addresses,
+// because the token could be read on the network.
+func (s *Server) token(u *url.URL) (string, error) {
+	if s.TokenFile == "" {
+		l, err := loginFor(s.base())
+		return l.Token, err
+	}
+	if u.Scheme != "https" && !runfile.IsLoopback(net.JoinHostPort(u.Hostname(), "0")) {
+		return "", config.Errorf("--server %s: tokens are sent over https:// only", u.Redacted())
+	}
+	b, err := os.ReadFile(s.TokenFile)
+	if err != nil {
+		return "", config.Errorf("--token-file: %v", err)
+	}
+	token := strings.TrimSpace(string(b))
+	if token == "" || strings.ContainsAny(token, " \t\r\n") {
+		return "", config.Errorf("--token-file %s: want one token and nothing else", s.TokenFile)
+	}
+	return token, nil
+}

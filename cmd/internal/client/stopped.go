@@ -1,0 +1,74 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/replicate"
+	"modmirror/replicate/backup"
+)
+
+// Stopped opens the catalog of the chosen node if the node is stopped. If the node runs, cat is
+// nil, and the result here reports whether this process can read its data directory.
+func (c *Client) Stopped() (cat *replicate.Catalog, here bool, err error) {
+	if err := c.checkPort(); err != nil {
+		return nil, false, err
+	}
+	dir := dirAtRest(c.DataDir)
+	cat, err = OpenCatalog(dir)
+	locked := errors.Is(err, replicate.ErrLocked)
+	if c.DataDir == "" && (cat != nil || locked) {
+		c.DataDir = dir
+	}
+	switch {
+	case c.Peer != "" && cat != nil:
+		return nil, false, cat.Close()
+	case c.Peer != "" || locked:
+		return nil, locked, nil
+	case c.DataDir == "" && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog)):
+		if err := c.Locate(); err != nil {
+			return nil, false, err
+		}
+		return nil, backup.HasCatalog(c.DataDir) == nil, nil
+	}
+	return cat, false, err
+}
+
+// dirAtRest returns the data directory of the chosen stopped mirror: dir, else ./modmirror-data.
+// If that has no catalog and no mirror runs here, it prefers the directory of the systemd unit.
+func dirAtRest(dir string) string {
+	if dir != "" {
+		return dir
+	}
+	if err := backup.HasCatalog(runfile.SystemDataDir); (err == nil || errors.Is(err, fs.ErrPermission)) && backup.HasCatalog(config.DefaultDataDir) != nil && len(runfile.All()) == 0 {
+		return runfile.SystemDataDir
+	}
+	return config.DefaultDataDir
+}
+
+// StoppedDir returns the data directory for a command that needs a stopped mirror. If it finds
+// only a running mirror, it returns a [RunningError].
+func StoppedDir(dir, advice string) (string, error) {
+	rest := dirAtRest(dir)
+	if _, err := os.Stat(rest); dir == "" && errors.Is(err, fs.ErrNotExist) {
+		if all := runfile.All(); len(all) > 0 {
+			return "", RunningError(all[0].DataDir, advice)
+		}
+	}
+	return rest, nil
+}
+
+// RunningError says that a mirror runs on dir, although the command needs it stopped.
+func RunningError(dir, advice string) error {
+	return fmt.Errorf("a mirror is running on %s: %s", dir, advice)
+}
+
+// OpenCatalog opens the catalog of a stopped mirror for reading.
+func OpenCatalog(dir string) (*replicate.Catalog, error) {
+	c, err := backup.OpenCatalog(dir)
+	return c, OrSudo(err)
+}

@@ -1,0 +1,99 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// Target is the mirror of a command that can use either port. It is the first of: the mirror that
+// flags name, the node that runs on this machine, and the mirror of modmirror login.
+type Target struct {
+	Node   *Client
+	Server *Server
+}
+
+// TargetFlags declares the flags that choose a mirror, and returns the target that they configure.
+func TargetFlags(cmd *cobra.Command) *Target {
+	t := &Target{Node: &Client{cmd: cmd, eitherPort: true}, Server: ServerFlags(cmd)}
+	config.Group(cmd.Flags(), choosing, t.Node.flags)
+	return t
+}
+
+// usesPeer reports whether the flags choose the internal port. --server wins over --peer.
+func (t *Target) usesPeer() bool {
+	t.Server.preferCommandLine()
+	t.Node.DataDir = cmp.Or(t.Node.DataDir, t.Server.DataDir) // one flag sets both
+	return t.Node.Peer != "" && t.Server.URL == ""
+}
+
+// UsesServer reports whether [Target.Call] goes to the client port. It sets Server.URL if so.
+func (t *Target) UsesServer() (bool, error) {
+	n, s := t.Node, t.Server
+	switch {
+	case t.usesPeer():
+		return false, nil
+	case s.URL != "" || s.TokenFile != "":
+		_, err := s.Locate()
+		return true, err
+	case n.DataDir != "" || n.peerListen != "" || s.listen != "" || n.TokenFile != "" || !n.TLS.IsZero():
+		return false, nil
+	}
+	r, err := runfile.Find("", config.DefaultDataDir, func(runfile.Node) bool { return true })
+	if r != nil || err != nil { // on error, several nodes run, and Node.Locate lists them
+		return false, nil
+	}
+	s.URL, err = loginURL()
+	return s.URL != "", err
+}
+
+// Call sends one request of the operator API. A node on this machine gets it at the internal port,
+// which needs no login.
+func (t *Target) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	remote, err := t.UsesServer()
+	if err != nil {
+		return nil, err
+	}
+	if remote {
+		return t.Server.Send(ctx, method, path, body)
+	}
+	return t.Node.Call(ctx, method, path, body)
+}
+
+// Ask is Call with JSON bodies; see the function [Ask].
+func (t *Target) Ask(ctx context.Context, method, path string, request, response any) error {
+	return Ask(ctx, t.Call, method, path, request, response)
+}
+
+// Locate prepares for [Target.Get]; see [Server.Locate]. peer reports that Get uses the internal port.
+func (t *Target) Locate() (peer bool, others string, err error) {
+	if t.usesPeer() {
+		return true, "", nil
+	}
+	others, err = t.Server.Locate()
+	return false, others, err
+}
+
+// Get fetches /status or /prove. A node on this machine gets the request at the client port, so
+// that it works for every user. Call Locate first.
+func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) {
+	if t.usesPeer() {
+		err = t.Node.Ask(ctx, http.MethodGet, api.NodePrefix+path, nil, &body)
+		return body, err
+	}
+	return t.Server.Get(ctx, path)
+}
+
+// choosing is the title of the flags that choose a mirror.
+const choosing = "Choosing the mirror"
+
+// isTyped reports whether the command line has set a flag. cmd may be nil.
+func isTyped(cmd *cobra.Command, name string) bool {
+	return cmd != nil && cmd.Flag(name) != nil && config.Source(cmd.Flag(name)) == config.FromFlag
+}

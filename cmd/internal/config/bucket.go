@@ -1,0 +1,108 @@
+package config
+
+import (
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/s3"
+)
+
+// Bucket has the settings of a node's bucket.
+type Bucket struct {
+	URL       string        // "": no bucket
+	Keep      time.Duration // how far back a restore can go
+	CacheSize Size          // 0: the node keeps all zips
+	OwnSumDB  bool          // records of the own log go to the bucket before their head is served
+	S3        S3
+}
+
+func (c *Bucket) flags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.URL, "bucket", "", "back up continuously to this `s3://NAME/PREFIX`, and fetch missing zips from it")
+	fs.DurationVar(&c.Keep, "bucket-keep", 7*24*time.Hour, "how far back a restore from the bucket can go")
+	fs.Var(&c.CacheSize, "cache-size", "with --bucket or on an edge, keep only this much of the zips on this node, such as 50GB; 0: all")
+	fs.BoolVar(&c.OwnSumDB, "own-sumdb-bucket", false, "serve a head of the own checksum database only after its records are in the bucket")
+	c.S3.Flags(fs)
+}
+
+func (c *Bucket) validate(isEdge bool) error {
+	switch {
+	case c.URL == "" && c.CacheSize > 0 && !isEdge:
+		return Errorf("--cache-size needs --bucket, which keeps the other zips; without a bucket, see --max-size")
+	case c.URL == "" && c.OwnSumDB:
+		return Errorf("--own-sumdb-bucket needs --bucket")
+	case c.URL == "":
+		return nil
+	case c.Keep < 0:
+		return Errorf("--bucket-keep must not be negative")
+	}
+	if _, err := s3.ParseAddress(c.URL); err != nil {
+		return Errorf("--bucket: %v", err)
+	}
+	return nil
+}
+
+// IsBucket reports whether an argument of a command names a bucket.
+func IsBucket(arg string) bool { return strings.HasPrefix(arg, s3.Scheme) }
+
+// S3 says how to reach a bucket. A node and the commands that take an s3:// address share it.
+type S3 struct {
+	Endpoint      string
+	Region        string
+	CAFile        string
+	Addressing    string
+	AccessKeyFile string
+	SecretKeyFile string
+	Encryption    string
+	KMSKey        string
+}
+
+// Flags declares c's settings on fs.
+func (c *S3) Flags(fs *pflag.FlagSet) {
+	Group(fs, "Bucket", func(fs *pflag.FlagSet) {
+		fs.StringVar(&c.Endpoint, "bucket-endpoint", "", "`URL` of the S3 server (default: $AWS_ENDPOINT_URL, else Amazon S3)")
+		fs.StringVar(&c.Region, "bucket-region", "", "`region` of the bucket (default: $AWS_REGION, else that of the profile, else us-east-1)")
+		fs.StringVar(&c.CAFile, "bucket-ca-file", "", "also trust the CAs in this PEM `file` for the S3 server (default: $AWS_CA_BUNDLE)")
+		fs.StringVar(&c.Addressing, "bucket-addressing", "auto", "`auto|path|host`: where a request has the name of the bucket")
+		fs.StringVar(&c.AccessKeyFile, "bucket-access-key-file", "", "`file` with the access key id; read again when it changes (default: the AWS_ variables, profile or role)")
+		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "", "`file` with the secret key for --bucket-access-key-file")
+		fs.StringVar(&c.Encryption, "bucket-encryption", "", "`sse-s3|sse-kms`: ask the server to encrypt new objects (default: as the bucket says)")
+		fs.StringVar(&c.KMSKey, "bucket-kms-key", "", "`id` or ARN of the key for --bucket-encryption sse-kms")
+	})
+}
+
+// Open returns the objects below an address, s3://NAME/PREFIX. It makes no request.
+func (c *S3) Open(build Build, address string) (bucket.Store, error) {
+	store, err := c.Client(build, address)
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+// Client is like Open, but returns the S3 client itself, which can check the server and the credential.
+func (c *S3) Client(build Build, address string) (*s3.Store, error) {
+	parsed, err := s3.ParseAddress(address)
+	if err != nil {
+		return nil, Errorf("address of the bucket: %v", err)
+	}
+	env := map[string]string{}
+	for _, v := range os.Environ() {
+		if name, value, _ := strings.Cut(v, "="); strings.HasPrefix(name, "AWS_") {
+			env[name] = value
+		}
+	}
+	home, _ := os.UserHomeDir() // a service may have none
+	store, err := s3.Open(parsed, s3.Config{
+		Endpoint: c.Endpoint, Region: c.Region, CAFile: c.CAFile, Addressing: c.Addressing,
+		Encryption: c.Encryption, KMSKey: c.KMSKey, AccessKeyFile: c.AccessKeyFile, SecretKeyFile: c.SecretKeyFile,
+		Env: env, Home: home, CloudMetadata: build.CloudMetadata, Version: build.Version,
+	})
+	if err != nil {
+		return nil, Errorf("bucket %s: %v", parsed, err)
+	}
+	return store, nil
+}

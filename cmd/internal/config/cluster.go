@@ -1,0 +1,205 @@
+package config
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate"
+	"modmirror/replicate/peer"
+)
+
+// The values of --role.
+const (
+	RoleVoter   = "voter"   // may become a voter
+	RoleReplica = "replica" // receives everything, but never votes
+)
+
+// The values of --on-quorum-loss: how to answer with a verified artifact that cannot be committed.
+const (
+	LossPassThrough = "passthrough" // serve it, marked as uncommitted, and commit it later
+	LossFail        = "fail"        // answer 503
+)
+
+var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replicate.ProfileWAN}
+
+// Cluster has the cluster settings. All nodes of a zone can use the same ones, for every start.
+type Cluster struct {
+	Expect     int      // 0 without Join: found a cluster of one
+	Join       []string // host:port, dns:host:port, srv:name
+	TokenFile  string
+	NodeName   string // "": a prefix of the node's id
+	PeerListen string // "": see PeerAddress
+	Advertise  string // "": detected
+	Zone       string
+	Role       string
+	Voters     int
+	Profile    string // Raft timeouts
+	Priority   int    // the voter with the highest priority leads
+	TLS        runfile.TLSFiles
+	OnLoss     string
+	PullLimit  Rate
+	NoUpstream bool
+
+	WANLimit    Bandwidth
+	WANSchedule Schedule
+}
+
+const maxPriority = 1000
+
+// The defaults of --peer-listen. A node without cluster settings can be joined from this machine.
+const (
+	alonePeerListen   = DefaultPeer
+	ClusterPeerListen = ":3001"
+)
+
+func (c *Cluster) flags(fs *pflag.FlagSet) {
+	fs.IntVar(&c.Expect, "bootstrap-expect", 0, "`1|3|5`: create a cluster when this many new nodes have found each other; ignored by a node that has a cluster")
+	fs.StringSliceVar(&c.Join, "join", nil, "`addresses` of other nodes: HOST:PORT, dns:NAME:PORT or srv:NAME")
+	fs.StringVar(&c.TokenFile, "cluster-token-file", "", "`file` with the cluster token that all nodes share; see modmirror cluster token")
+	fs.StringVar(&c.NodeName, "node-id", "", "`name` of this node (default: the start of its random id)")
+	fs.StringVar(&c.PeerListen, "peer-listen", "", "`address` of the internal port (default "+alonePeerListen+", in a cluster "+ClusterPeerListen+")")
+	fs.StringVar(&c.Advertise, "advertise", "", "`address` at which other nodes reach the internal port (default: detected)")
+	fs.IntVar(&c.Voters, "voters", 3, "`1|3|5`: number of voters that the cluster grows to")
+	fs.StringVar(&c.TLS.CA, "tls-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token; for HTTPS see --listen-cert")
+	fs.StringVar(&c.TLS.Cert, "tls-cert", "", "PEM `file` with this node's certificate for the internal port; reloaded when it changes")
+	fs.StringVar(&c.TLS.Key, "tls-key", "", "PEM `file` with the private key for --tls-cert")
+	fs.StringVar(&c.OnLoss, "on-quorum-loss", LossPassThrough, "`passthrough|fail`: without a quorum, serve new versions verified but uncommitted, or return 503")
+	fs.Var(&c.PullLimit, "pull-limit", "`bytes` per second to copy from other nodes in the background, such as 20MB (default: no limit)")
+	Group(fs, "Zones", c.zoneFlags)
+}
+
+func (c *Cluster) zoneFlags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.Zone, "zone", "", "`name` of this node's datacenter or failure zone")
+	fs.StringVar(&c.Role, "role", RoleVoter, "`voter|replica`: a replica stores and serves everything, but never votes")
+	fs.IntVar(&c.Priority, "leader-priority", 0, "prefer the voter with the highest `number` as leader, -1000 to 1000 (default 0)")
+	fs.StringVar(&c.Profile, "raft-profile", replicate.ProfileAuto, "`auto|lan|wan`: Raft timeouts; auto chooses by the round-trip time between voters")
+	fs.BoolVar(&c.NoUpstream, "no-upstream", false, "this node has no upstream access; other nodes fetch for it")
+	fs.Var(&c.WANLimit, "wan-limit", "`bandwidth` for background copies from other zones, such as 20MB or 200mbit per second (default: no limit)")
+	fs.Var(&c.WANSchedule, "wan-schedule", "daily `windows` that override --wan-limit, such as 22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit")
+}
+
+// Clustered reports whether any setting refers to other nodes.
+func (c *Cluster) Clustered() bool {
+	return c.Expect > 0 || len(c.Join) > 0 || c.TokenFile != "" || !c.TLS.IsZero() || c.PeerListen != "" || c.Advertise != ""
+}
+
+// IgnoreEmptyToken drops an empty --cluster-token-file if the node runs alone or has certificates.
+// The systemd unit passes an empty file if no token is installed.
+func (c *Cluster) IgnoreEmptyToken() error {
+	if b, err := os.ReadFile(c.TokenFile); err != nil || len(bytes.TrimSpace(b)) > 0 {
+		return nil // the node reports an unreadable file when it needs the token
+	}
+	alone := *c
+	alone.TokenFile = ""
+	if alone.Clustered() && c.TLS.IsZero() {
+		return Errorf("--cluster-token-file %s: the file is empty, but a cluster needs a token; copy it from another node, or create one with `modmirror cluster token --new` (systemd: save it as %s)", c.TokenFile, SystemUnit.TokenFile)
+	}
+	*c = alone
+	return nil
+}
+
+// PeerAddress is where the internal port listens.
+func (c *Cluster) PeerAddress() string {
+	switch {
+	case c.PeerListen != "":
+		return c.PeerListen
+	case c.Clustered():
+		return ClusterPeerListen
+	}
+	return alonePeerListen
+}
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+
+func (c *Cluster) validate() error {
+	for flag, name := range map[string]string{"--node-id": c.NodeName, "--zone": c.Zone} {
+		if name != "" && (len(name) > 63 || !validName.MatchString(name)) {
+			return Errorf("%s %q: want at most 63 letters, digits, dots, dashes and underscores", flag, name)
+		}
+	}
+	switch {
+	case c.Expect != 0 && c.Expect != 1 && c.Expect != 3 && c.Expect != 5:
+		return Errorf("--bootstrap-expect %d: want 1, 3 or 5: an even number survives no more failures than one fewer", c.Expect)
+	case c.Expect > 1 && len(c.Join) == 0:
+		return Errorf("--bootstrap-expect %d: set --join to the addresses of the other nodes", c.Expect)
+	case c.Voters != 1 && c.Voters != 3 && c.Voters != 5:
+		return Errorf("--voters %d: want 1, 3 or 5", c.Voters)
+	case c.Priority < -maxPriority || c.Priority > maxPriority:
+		return Errorf("--leader-priority %d: want a number from %d to %d", c.Priority, -maxPriority, maxPriority)
+	case !slices.Contains(raftProfiles, c.Profile):
+		return Errorf("--raft-profile %q: want %s", c.Profile, strings.Join(raftProfiles, ", "))
+	case c.Role != RoleVoter && c.Role != RoleReplica:
+		return Errorf("--role %q: want %s or %s", c.Role, RoleVoter, RoleReplica)
+	case c.Role == RoleReplica && c.Expect > 0:
+		return Errorf("--role replica: a replica cannot create a cluster; remove --bootstrap-expect")
+	case c.NoUpstream && !c.Clustered():
+		return Errorf("--no-upstream: no other node can fetch for this one; set --join, or --offline to serve stored modules only")
+	case c.OnLoss != LossPassThrough && c.OnLoss != LossFail:
+		return Errorf("--on-quorum-loss %q: want %s or %s", c.OnLoss, LossPassThrough, LossFail)
+	}
+	if _, err := peer.ParseSeeds(c.Join); err != nil {
+		return Errorf("%v", err)
+	}
+	if _, port, err := net.SplitHostPort(c.PeerAddress()); err != nil {
+		return Errorf("--peer-listen: %v; want host:port", err)
+	} else if _, err := net.LookupPort("tcp", port); err != nil {
+		return Errorf("--peer-listen %s: %q is not a port", c.PeerAddress(), port)
+	}
+	if err := c.validateTrust(); err != nil {
+		return err
+	}
+	if c.Advertise == "" {
+		return nil
+	}
+	if host, _, err := net.SplitHostPort(c.Advertise); err != nil || host == "" {
+		return Errorf("--advertise %q: want host:port, as other nodes can reach it", c.Advertise)
+	}
+	return nil
+}
+
+// validateTrust requires credentials as soon as other machines can reach the internal port.
+func (c *Cluster) validateTrust() error {
+	t := c.TLS
+	if !t.IsZero() && (t.CA == "" || t.Cert == "" || t.Key == "") {
+		return Errorf("--tls-ca, --tls-cert and --tls-key must be set together")
+	}
+	if !t.IsZero() && c.TokenFile != "" {
+		return Errorf("--cluster-token-file and --tls-cert: set one or the other, not both")
+	}
+	if c.TokenFile != "" || !t.IsZero() {
+		return nil
+	}
+	if len(c.Join) > 0 {
+		return Errorf("--join needs the cluster token: set --cluster-token-file (`modmirror cluster token` prints the token on a running node)")
+	}
+	if !runfile.IsLoopback(c.PeerAddress()) {
+		return Errorf("--peer-listen %s is reachable from other machines and needs a cluster token: create one with `modmirror cluster token --new > cluster-token`, copy it to every node, and set --cluster-token-file (or --tls-ca, --tls-cert and --tls-key for certificates of your own)", c.PeerAddress())
+	}
+	return nil
+}
+
+// WANLimitAt returns the limit for background copies between zones, in bytes per second, or 0.
+func (c Cluster) WANLimitAt(now time.Time) int64 {
+	return c.WANSchedule.At(now, int64(c.WANLimit))
+}
+
+// EnsureToken creates a cluster token in file, unless the file exists. Two processes that call it
+// at once get the same token.
+func EnsureToken(file string) error {
+	if err := disk.Create(file, func(tmp string) error {
+		return os.WriteFile(tmp, []byte(peer.NewToken().String()+"\n"), 0o600)
+	}); err != nil {
+		return fmt.Errorf("make a cluster token: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package config
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// The defaults that commands use to find a node when no settings are given.
+const (
+	DefaultDataDir = "./modmirror-data"
+	DefaultPeer    = "localhost:3001"
+	TokenName      = "cluster-token" // file in the data directory of a node that was given no token
+)
+
+// SystemUnit is the unit in deploy/systemd.
+var SystemUnit = Unit{Running: "/run/systemd/system", Config: "/etc/modmirror/modmirror.yaml", DataDir: runfile.SystemDataDir, TokenFile: "/etc/modmirror/cluster-token"}
+
+// Unit has the paths that a systemd unit passes to modmirror serve.
+type Unit struct {
+	Running string // exists under systemd; a container may have Config but use other flags
+
+	Config, DataDir, TokenFile string
+}
+
+// Load is the function [Load] for commands that inspect a node's settings. They read the unit's
+// configuration file by default. If that file is used, the unit's data directory and cluster token
+// override its values, as they do when systemd starts the node.
+func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
+	if err := SetFromEnv(flags); err != nil {
+		return err
+	}
+	exists := func(file string) bool {
+		_, err := os.Stat(file)
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	assume := func(name, value string) {
+		if f := flags.Lookup(name); f != nil && !f.Changed && flags.Set(name, value) == nil {
+			SetSource(f, FromUnit)
+		}
+	}
+	if !exists(u.Running) {
+		return Load(flags, all)
+	}
+	if exists(u.Config) {
+		assume("config", u.Config)
+	}
+	if file, _ := filepath.Abs(flags.Lookup("config").Value.String()); file == u.Config {
+		assume("data-dir", u.DataDir)
+		if exists(u.TokenFile) {
+			assume("cluster-token-file", u.TokenFile)
+		}
+	}
+	return Load(flags, all)
+}

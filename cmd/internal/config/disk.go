@@ -1,0 +1,140 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/units"
+)
+
+// Garbage has the settings of garbage collection. The grace period of an unreferenced blob is
+// fixed, because other nodes rely on it.
+type Garbage struct {
+	Every     time.Duration
+	TrashKeep time.Duration
+}
+
+func (c *Garbage) flags(fs *pflag.FlagSet) {
+	fs.DurationVar(&c.Every, "gc-every", 6*time.Hour, "how often unreferenced blobs are collected; 0: only on modmirror gc")
+	fs.DurationVar(&c.TrashKeep, "trash-keep", 7*24*time.Hour, "how long collected blobs stay in the trash, unless the disk is low")
+}
+
+func (c *Garbage) validate() error {
+	if c.Every < 0 || c.TrashKeep < 0 {
+		return Errorf("--gc-every and --trash-keep must not be negative")
+	}
+	return nil
+}
+
+// defaultScrubLimit reads 46 TB in the default period, and leaves the disk fast enough for clients.
+const defaultScrubLimit = 20e6
+
+// Retention has the settings that limit the disk space of zips.
+type Retention struct {
+	MaxSize    Size // 0: no limit
+	KeepRecent time.Duration
+}
+
+func (c *Retention) flags(fs *pflag.FlagSet) {
+	fs.Var(&c.MaxSize, "max-size", "limit for all zips, such as 500GB: drop the least recently requested; 0: none")
+	fs.DurationVar(&c.KeepRecent, "keep-recent", time.Hour, "with --max-size, keep a zip for at least this time after a request")
+}
+
+func (c *Retention) validate() error {
+	if c.MaxSize > 0 && (c.KeepRecent < time.Second || c.KeepRecent > 10*365*24*time.Hour) {
+		return errors.New("--keep-recent must be between 1s and 87600h")
+	}
+	return nil
+}
+
+// Size is a number of bytes, as a flag: 500GB, 1.5 TiB, 200Gi, 20g.
+type Size int64
+
+// Set requires a unit, except for 0. A bare "500" is probably a mistake, and would drop all zips.
+func (s *Size) Set(text string) error {
+	n, err := units.ParseSize(text)
+	if err != nil {
+		return err
+	}
+	if n != 0 && !units.HasUnit(text) {
+		return errors.New("want a size with a unit, such as 500GB or 1.5TiB, or 0 for no limit")
+	}
+	*s = Size(n)
+	return nil
+}
+
+// Type implements [pflag.Value].
+func (s *Size) Type() string { return "size" }
+
+// String returns a form that Set reads.
+func (s *Size) String() string {
+	text := units.FormatSize(int64(*s))
+	if *s != 0 && !units.HasUnit(text) {
+		text += "B"
+	}
+	return text
+}
+
+// Threshold is the value of --low-disk: a percentage of the disk, or a number of bytes.
+type Threshold struct {
+	percent float64
+	bytes   int64
+}
+
+// DefaultThreshold is the default of --low-disk.
+var DefaultThreshold = Threshold{percent: 5}
+
+// Set implements [pflag.Value].
+func (t *Threshold) Set(s string) error {
+	if digits, ok := strings.CutSuffix(strings.TrimSpace(s), "%"); ok {
+		p, err := strconv.ParseFloat(strings.TrimSpace(digits), 64)
+		if err != nil || !(p >= 0 && p <= 100) {
+			return fmt.Errorf("want 0%% to 100%%")
+		}
+		*t = Threshold{percent: p}
+		return nil
+	}
+	b, err := units.ParseSize(s)
+	if err != nil {
+		return fmt.Errorf("%w, or a part of the disk such as 5%%", err)
+	}
+	*t = Threshold{bytes: b}
+	return nil
+}
+
+// Type implements [pflag.Value].
+func (t *Threshold) Type() string { return "size" }
+
+// String returns a form that Set reads.
+func (t *Threshold) String() string {
+	if t.percent > 0 {
+		return strconv.FormatFloat(t.percent, 'g', -1, 64) + "%"
+	}
+	return units.FormatSize(t.bytes)
+}
+
+// Warnings implements [warner].
+func (t *Threshold) Warnings() []string {
+	if t.bytes > 0 && t.bytes < 1e6 {
+		return []string{fmt.Sprintf("this is %d bytes, so the disk is full before it is low; write %[1]dMB, %[1]dGB or a percentage", t.bytes)}
+	}
+	return nil
+}
+
+// Of returns the threshold for a disk. The limit for files is the same fraction as that for bytes.
+func (t Threshold) Of(r disk.Usage) (bytes, files uint64) {
+	files = uint64(float64(r.Files) * t.percent / 100)
+	if t.percent > 0 {
+		return uint64(float64(r.Total) * t.percent / 100), files
+	}
+	if r.Total > 0 {
+		files = uint64(float64(r.Files) * (float64(t.bytes) / float64(r.Total)))
+	}
+	return uint64(t.bytes), files
+}

@@ -1,0 +1,119 @@
+package config
+
+import (
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// Edge has the settings of a node that obeys a centre: an edge, or a follower with --obey.
+type Edge struct {
+	URL           string // of the centre; "": the node is no edge
+	Obey          bool   // the followed mirror is the centre
+	TokenFile     string
+	OfflineTokens Period
+}
+
+// edgePeerListen is the internal port of an edge. Only commands on its machine use it.
+const edgePeerListen = "localhost:0"
+
+// minEdgeCache catches a wrong unit. Most module graphs have a larger zip.
+const minEdgeCache = 1e6
+
+func (c *Edge) flags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.URL, "edge", "", "run as an edge of the mirror at this `URL`, with --cache-size; see modmirror edge")
+	fs.BoolVar(&c.Obey, "obey", false, "with --follow, obey that mirror's rules and tokens, and copy its private modules too")
+	fs.StringVar(&c.TokenFile, "edge-token-file", "", "`file` with the token from modmirror token add --edge; read again when it changes")
+	c.OfflineTokens = Period(24 * time.Hour)
+	fs.Var(&c.OfflineTokens, "offline-tokens", "how long the tokens that an edge has seen work without the centre; 0: not at all")
+}
+
+// IsEdge reports whether the node is an edge.
+func (c *Node) IsEdge() bool { return c.Edge.URL != "" }
+
+// Centre returns the URL of the mirror that the node obeys, and the flag that names it. The URL is
+// "" if the node has its own rules.
+func (c *Node) Centre() (url, flag string) {
+	if c.Edge.Obey {
+		return c.Follow.URL, "--follow"
+	}
+	return c.Edge.URL, "--edge"
+}
+
+// PeerAddress returns where the internal port listens.
+func (c *Node) PeerAddress() string {
+	if c.IsEdge() && c.Cluster.PeerListen == "" {
+		return edgePeerListen
+	}
+	return c.Cluster.PeerAddress()
+}
+
+// conflict is a setting that a kind of node must not have.
+type conflict struct {
+	isSet bool
+	flag  string
+	why   string
+}
+
+func (c *Node) validateEdge() error {
+	centre, _ := c.Centre()
+	switch {
+	case c.Edge.Obey && c.IsEdge():
+		return Errorf("--obey and --edge: an edge always obeys; remove --obey")
+	case c.Edge.Obey && centre == "":
+		return Errorf("--obey needs --follow, with the URL of the mirror to obey")
+	case centre == "" && c.Edge.TokenFile != "":
+		return Errorf("--edge-token-file needs --edge, or --follow with --obey; without them this node would not obey a centre")
+	case centre == "":
+		return nil
+	case c.Edge.TokenFile == "":
+		return Errorf("a token of the centre is needed: run modmirror token add NAME --edge there, " +
+			"and name its file with --edge-token-file")
+	case c.IsEdge() && c.Bucket.CacheSize < minEdgeCache:
+		return Errorf("--cache-size: an edge needs a limit for its zips, such as 20GB; for a full copy, see --follow with --obey")
+	}
+	kind, conflicts := "a follower with --obey", c.centreConflicts()
+	if c.IsEdge() {
+		kind, conflicts = "an edge", append(conflicts, c.edgeConflicts()...)
+	}
+	for _, s := range conflicts {
+		if s.isSet {
+			return Errorf("%s: %s %s; remove this setting", s.flag, kind, s.why)
+		}
+	}
+	return nil
+}
+
+// centreConflicts returns the settings that are the business of the centre.
+func (c *Node) centreConflicts() []conflict {
+	const source = "fetches from its centre only"
+	return []conflict{
+		{c.Upstream != "", "--upstream", source},
+		{c.Offline, "--offline", source},
+		{len(c.Private) > 0, "--private", "gets the private entries from its centre"},
+		{len(c.Access.OIDC) > 0, "--oidc", "asks its centre about credentials"},
+		{c.Access.WebhookSecret != "", "--webhook-secret-file", "leaves webhooks to its centre"},
+		{len(c.OwnSumDB.KeyFiles) > 0, "--own-sumdb-key-file", "serves the checksum database of its centre, without a key"},
+		{c.Malware.Off, "--no-malware-blocks", "obeys the blocks of its centre"},
+	}
+}
+
+func (c *Node) edgeConflicts() []conflict {
+	const alone = "is no member of a cluster"
+	cl := &c.Cluster
+	return []conflict{
+		{c.Follow.URL != "", "--follow", "fetches only the modules that its clients ask for"},
+		{c.Bucket.URL != "", "--bucket", "needs no backup"},
+		{c.Retention.MaxSize > 0, "--max-size", "has --cache-size instead"},
+		{cl.Expect > 0, "--bootstrap-expect", alone},
+		{len(cl.Join) > 0, "--join", alone},
+		{cl.TokenFile != "", "--cluster-token-file", alone + ", and must not have its token"},
+		{!cl.TLS.IsZero(), "--tls-cert", alone + " (for HTTPS, see --listen-cert)"},
+		{cl.Advertise != "", "--advertise", alone},
+		{cl.NoUpstream, "--no-upstream", alone},
+		{cl.Role != RoleVoter, "--role", alone},
+		{!runfile.IsLoopback(c.PeerAddress()), "--peer-listen", "opens only its client port to other machines"},
+	}
+}

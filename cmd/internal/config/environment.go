@@ -1,0 +1,77 @@
+package config
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"time"
+
+	"modmirror/mirror/upstream/git"
+)
+
+// Upstream returns the GOPROXY list to fetch from, and its source. It takes the first of: setting,
+// the linked default, $GOPROXY, and go env. The code itself names no proxy.
+func (b Build) Upstream(ctx context.Context, setting string) (list, saidBy string, err error) {
+	if setting != "" {
+		return setting, "--upstream", nil
+	}
+	if b.DefaultUpstream != "" {
+		return b.DefaultUpstream, "the go toolchain's default at build time", nil
+	}
+	if v := os.Getenv("GOPROXY"); v != "" {
+		return v, "$GOPROXY", nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if out, err := exec.CommandContext(ctx, "go", "env", "GOPROXY").Output(); err == nil {
+		if v := strings.TrimSpace(string(out)); v != "" {
+			return v, "go env GOPROXY", nil
+		}
+	}
+	return "", "", Errorf("no upstream: this binary was built without make, $GOPROXY is empty and there is no go command to ask; set --upstream to a GOPROXY list, or --offline")
+}
+
+// Build has the values that the linker has put into the program.
+type Build struct {
+	Version         string
+	DefaultUpstream string // the GOPROXY of the Go toolchain; "": built without make
+
+	// CloudMetadata lets the S3 client ask a cloud's metadata address for keys. Only the real
+	// command line sets it, so a test that calls a command as a function cannot reach one.
+	CloudMetadata bool
+
+	// OwnsProcess lets a command change the working directory and the environment. Only the real
+	// command line sets it.
+	OwnsProcess bool
+}
+
+// UserAgent returns the User-Agent header of requests to other hosts.
+func (b Build) UserAgent() string { return "modmirror/" + b.Version }
+
+// gitVariables maps the environment variables that git inherits to the names that it reads.
+var gitVariables = map[string]string{
+	"PATH": "PATH", "HTTPS_PROXY": "HTTPS_PROXY", "https_proxy": "https_proxy", "http_proxy": "http_proxy", "NO_PROXY": "NO_PROXY", "no_proxy": "no_proxy",
+	"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
+}
+
+// Git returns the configuration for git repositories, whose clones are kept in dir.
+func Git(dir string) git.Config {
+	c := git.Config{Dir: dir, QuickFetch: true}
+	for _, v := range os.Environ() {
+		name, value, _ := strings.Cut(v, "=")
+		if known := gitVariables[name]; known != "" && value != "" {
+			c.Env = append(c.Env, known+"="+value)
+		}
+	}
+	return c
+}
+
+var directEntry = regexp.MustCompile(`(^|[,|])\s*direct\s*($|[,|].*)`)
+
+// CutDirect replaces "direct" in a GOPROXY list by "off", so that parsing needs no git.
+func CutDirect(list string) (proxies string, found bool) {
+	proxies = directEntry.ReplaceAllString(list, "${1}off")
+	return proxies, proxies != list
+}

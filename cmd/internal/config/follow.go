@@ -1,0 +1,39 @@
+package config
+
+import (
+	"github.com/spf13/pflag"
+
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/remote/feed"
+)
+
+// Follow has the settings for following another mirror.
+type Follow struct {
+	URL      string
+	Parallel int
+	Limit    Rate
+
+	Once func(feed.Status, error) // for --once: called with the result when all is copied
+}
+
+const maxFollowParallel = 256
+
+func (c *Follow) flags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.URL, "follow", "", "copy all modules of the mirror at this `URL`, continuously; also the default of --upstream")
+	fs.IntVar(&c.Parallel, "follow-parallel", 16, "`number` of versions to copy at a time, 1 to 256")
+	fs.Var(&c.Limit, "follow-limit", "`bytes` per second to copy from the followed mirror, such as 5MB (default: no limit)")
+}
+
+func (c *Follow) validate(offline, noUpstream bool) error {
+	switch {
+	case c.URL != "" && noUpstream:
+		return Errorf("--follow and --no-upstream: set --follow only on nodes with upstream access")
+	case c.URL != "" && offline:
+		return Errorf("--follow and --offline: an offline node cannot follow a mirror; set only one")
+	case c.Parallel < 1 || c.Parallel > maxFollowParallel:
+		return Errorf("--follow-parallel: want 1 to %d", maxFollowParallel)
+	case c.Limit > 0 && c.Limit < fetch.MinAcquireLimit:
+		return Errorf("--follow-limit: at least 64KiB, because the other mirror disconnects slower clients")
+	}
+	return nil
+}

@@ -1,0 +1,90 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
+)
+
+// wasAccepted matches the faulty patterns that earlier releases accepted: globs, but not URLs.
+var wasAccepted = regexp.MustCompile(`^[^@:]*[*+\\][^@]*$`)
+
+// readPattern returns a configured pattern in the form that nodes match with. opens says that the
+// pattern grants access.
+//
+// A pattern that can match is not changed, so a configuration keeps its meaning. Earlier releases
+// also accepted regular expressions such as team/.*, which match nothing. If such a pattern
+// protects modules, it gets its obvious meaning, and repaired is true. It is an error if it grants
+// access or would make every module private, because an upgrade must do neither.
+func readPattern(text string, opens bool) (pattern string, repaired bool, err error) {
+	text = strings.TrimSuffix(strings.TrimSpace(text), "/")
+	p, err := names.ParsePattern(text)
+	switch meant := names.Meant(text); {
+	case err != nil && !opens && meant != "" && meant != private.All && wasAccepted.MatchString(text):
+		text, repaired = meant, true
+	case names.CanMatch(text):
+	case err != nil:
+		return text, false, err
+	default:
+		text = p.String()
+	}
+	if host, _, _ := strings.Cut(text, "/"); !strings.Contains(host, "[") {
+		text = strings.ToLower(host) + text[len(host):]
+	}
+	return text, repaired, nil
+}
+
+func patternWarnings(pattern string) []string {
+	if err := names.Misleading(pattern); err != nil {
+		return []string{fmt.Sprintf("%s: %v", pattern, err)}
+	}
+	if doubt := names.StoredPattern(pattern).Doubt(); doubt != "" {
+		return []string{doubt}
+	}
+	return nil
+}
+
+func (e *privateEntry) readMatch() error {
+	match, repaired, err := readPattern(e.Match, e.Public || e.Anyone)
+	if repaired {
+		e.typed = cmp.Or(e.typed, e.Match)
+	}
+	e.Match = match
+	return err
+}
+
+// Warnings implements [warner]. The entries are valid.
+func (p *Private) Warnings() (remarks []string) {
+	for _, e := range *p {
+		if e.typed != "" {
+			remarks = append(remarks, fmt.Sprintf("%s%s is not a glob as in GOPRIVATE, and is read as %s; write that", e.typed, e.lineNote(), e.Match))
+		}
+		remarks = append(remarks, patternWarnings(e.Match)...)
+	}
+	return remarks
+}
+
+var regexClaim = regexp.MustCompile(`^\^|\$$|(^|[/:@])\.[*+]|\(.*\|.*\)`)
+
+// Warnings implements [warner].
+func (o *Issuers) Warnings() (remarks []string) {
+	for _, issuer := range *o {
+		for _, rule := range issuer.Rules {
+			for _, claim := range slices.Sorted(maps.Keys(rule.Claims)) {
+				if slices.ContainsFunc(rule.Claims[claim], regexClaim.MatchString) {
+					remarks = append(remarks, "the claim "+claim+" has a regular expression; write a glob, such as repo:acme/*")
+				}
+			}
+			for _, pattern := range rule.Read {
+				remarks = append(remarks, patternWarnings(pattern)...)
+			}
+		}
+	}
+	return remarks
+}

@@ -1,0 +1,47 @@
+package config
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Prefixes are URL paths below which the mirror is served too, so that the clients of a replaced
+// product keep their GOPROXY:
+//
+//	/artifactory/api/go/main/rsc.io/quote/@v/list  is  /rsc.io/quote/@v/list
+//
+// The longest prefix is first. Each has a leading slash and no trailing one.
+type Prefixes []string
+
+// endpoints are the first path elements in the route table. A test checks that none is missing.
+var endpoints = strings.Fields(`account admin assets cached-only dependents device diff events health healthz index
+	manual metrics modules pkg prove raw readyz refused search signin signout src status sumdb uncompressed v1
+	vulndb warm webhook who`)
+
+// plainPath matches a path that needs no escapes, and has no element "." or "..".
+var plainPath = regexp.MustCompile(`^(/[\w~-][\w.~-]*)+$`)
+
+// ParsePrefixes parses paths such as /repository/go. Slashes at both ends are optional. It refuses
+// a prefix that could hide a module or a route.
+func ParsePrefixes(paths []string) (Prefixes, error) {
+	var list Prefixes
+	for _, given := range paths {
+		p := "/" + strings.Trim(strings.TrimSpace(given), "/")
+		first, _, _ := strings.Cut(p[1:], "/")
+		switch {
+		case p == "/": // always served
+			continue
+		case !plainPath.MatchString(p):
+			return nil, fmt.Errorf("%q is not a path of letters, digits and -._~; give the part of the URL after the host, such as /repository/go", given)
+		case strings.Contains(first, "."):
+			return nil, fmt.Errorf("%q would hide the modules of %s; give the part of the URL after the host, or remove this prefix in a reverse proxy", given, first)
+		case slices.Contains(endpoints, first):
+			return nil, fmt.Errorf("%q would hide the endpoint /%s; remove this prefix in a reverse proxy", given, first)
+		}
+		list = append(list, p)
+	}
+	slices.SortFunc(list, func(a, b string) int { return len(b) - len(a) })
+	return list, nil
+}

@@ -1,0 +1,175 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata"
+
+	"modmirror/mirror/base/units"
+)
+
+// Rate is a number of bytes a second, as a flag: 20MB, 512KiB, 200mbit.
+type Rate int64
+
+// Set implements pflag.Value.
+func (r *Rate) Set(s string) error {
+	n, err := units.ParseRate(s)
+	if err == nil {
+		*r = Rate(n)
+	}
+	return err
+}
+
+// Warnings returns a warning about a limit that nearly stops the work.
+func (r *Rate) Warnings() []string {
+	if *r > 0 && *r < 1000 {
+		return []string{fmt.Sprintf("this is %d bytes per second; for megabytes, write %[1]dMB", int64(*r))}
+	}
+	return nil
+}
+
+// Type implements pflag.Value.
+func (r *Rate) Type() string { return "bytes" }
+
+// String returns the shortest form that Set reads as the same number.
+func (r *Rate) String() string { return units.FormatSize(int64(*r)) }
+
+// Bandwidth is a flag for a rate between zones: at least [MinBandwidth], or 0 for no limit.
+type Bandwidth int64
+
+// MinBandwidth is the lowest limit, in bytes per second. With less, large zips time out.
+const MinBandwidth = 64 << 10
+
+// Set implements pflag.Value.
+func (b *Bandwidth) Set(s string) error {
+	n, err := parseBandwidth(s)
+	if err == nil {
+		*b = Bandwidth(n)
+	}
+	return err
+}
+
+// Type implements pflag.Value.
+func (b *Bandwidth) Type() string { return "bandwidth" }
+
+// String implements pflag.Value.
+func (b *Bandwidth) String() string { return units.FormatSize(int64(*b)) }
+
+func parseBandwidth(s string) (int64, error) {
+	n, err := units.ParseRate(s)
+	if n != 0 && n < MinBandwidth {
+		return 0, fmt.Errorf("%d bytes per second is too slow; want at least %d (64KiB), or 0 for no limit", n, MinBandwidth)
+	}
+	return n, err
+}
+
+// Schedule has the daily windows in which another limit than --wan-limit applies:
+//
+//	22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit
+//
+// A window may span midnight. Windows of one time zone must not overlap; otherwise the first wins.
+type Schedule struct {
+	text    string
+	windows []window
+}
+
+type window struct {
+	from, to int // minutes of the day
+	location *time.Location
+	rate     int64 // bytes a second; 0: no limit
+}
+
+const minutesADay = 24 * 60
+
+// Set implements pflag.Value.
+func (s *Schedule) Set(text string) error {
+	var next Schedule
+	next.text = text
+	taken := map[string]*[minutesADay]bool{}
+	for entry := range strings.SplitSeq(text, ",") {
+		if entry = strings.TrimSpace(entry); entry == "" && text == "" {
+			continue
+		}
+		w, err := parseWindow(entry)
+		if err != nil {
+			return fmt.Errorf("%q: %w", entry, err)
+		}
+		if taken[w.location.String()] == nil {
+			taken[w.location.String()] = new([minutesADay]bool)
+		}
+		for m := w.from; m != w.to; m = (m + 1) % minutesADay {
+			if taken[w.location.String()][m] {
+				return fmt.Errorf("%q: at %02d:%02d it overlaps another window", entry, m/60, m%60)
+			}
+			taken[w.location.String()][m] = true
+		}
+		next.windows = append(next.windows, w)
+	}
+	*s = next
+	return nil
+}
+
+// Type implements pflag.Value.
+func (s *Schedule) Type() string { return "windows" }
+
+// String implements pflag.Value.
+func (s *Schedule) String() string { return s.text }
+
+func parseWindow(s string) (w window, err error) {
+	when, rate, ok := strings.Cut(s, "=")
+	if !ok {
+		return w, fmt.Errorf("want a window and its limit, such as 22:00-06:00=unlimited or 12:00-13:00=50mbit")
+	}
+	when, place, hasPlace := strings.Cut(strings.TrimSpace(when), "@")
+	w.location = time.Local
+	if hasPlace {
+		if w.location, err = time.LoadLocation(place); err != nil || place == "" {
+			return w, fmt.Errorf("%q is not a time zone such as UTC or Europe/Berlin: %v", place, err)
+		}
+	}
+	from, to, ok := strings.Cut(when, "-")
+	if !ok {
+		return w, fmt.Errorf("%q: want two times, such as 22:00-06:00", when)
+	}
+	if w.from, err = parseMinute(from); err != nil {
+		return w, err
+	}
+	if w.to, err = parseMinute(to); err != nil {
+		return w, err
+	}
+	if w.from == w.to {
+		return w, fmt.Errorf("its start and end are equal; for the whole day, use --wan-limit")
+	}
+	if rate = strings.TrimSpace(rate); rate != "unlimited" {
+		if w.rate, err = parseBandwidth(rate); err != nil {
+			return w, err
+		}
+	}
+	return w, nil
+}
+
+// parseMinute parses 22:00; 24:00 is 00:00.
+func parseMinute(s string) (int, error) {
+	s = strings.TrimSpace(s)
+	t, err := time.Parse("15:04", s)
+	if s == "24:00" {
+		return 0, nil
+	}
+	if err != nil || len(s) != len("15:04") {
+		return 0, fmt.Errorf("%q is not a time of day, such as 06:00", s)
+	}
+	return t.Hour()*60 + t.Minute(), nil
+}
+
+// At returns the limit at the given time. Outside all windows, it returns the argument otherwise.
+func (s *Schedule) At(now time.Time, otherwise int64) int64 {
+	for _, w := range s.windows {
+		t := now.In(w.location)
+		m := t.Hour()*60 + t.Minute()
+		if w.from < w.to && m >= w.from && m < w.to || w.from > w.to && (m >= w.from || m < w.to) {
+			return w.rate
+		}
+	}
+	return otherwise
+}

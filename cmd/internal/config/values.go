@@ -1,0 +1,109 @@
+package config
+
+import (
+	"math"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/mirror/base/units"
+)
+
+// Typed makes the durations, numbers and lists of fs accept values as people write them, such as
+// 7d. It can be called again after more flags are declared.
+func Typed(fs *pflag.FlagSet) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		switch v := f.Value.(type) {
+		case duration, number, list, warner:
+		case sliceValue:
+			if v.Type() == "stringSlice" {
+				f.Value = list{v}
+			}
+		default:
+			switch v.Type() {
+			case "duration":
+				f.Value = duration{v}
+			case "int", "int64":
+				f.Value = number{v}
+			}
+		}
+	})
+}
+
+type duration struct{ pflag.Value }
+
+func (d duration) Set(text string) error {
+	length, err := units.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return d.Value.Set(length.String())
+}
+
+type number struct{ pflag.Value }
+
+func (n number) Set(text string) error { return n.Value.Set(decimal(text)) }
+
+var leadingZeros = regexp.MustCompile(`^([-+]?)0+(\d)`)
+
+// decimal turns 010 into 10. Go would take it for an octal number.
+func decimal(text string) string {
+	return leadingZeros.ReplaceAllString(strings.TrimSpace(text), "$1$2")
+}
+
+// MiB is a size in whole mebibytes, as a flag: 64, or with a unit, 1GB.
+type MiB int
+
+// Set implements [pflag.Value]. It rounds up.
+func (m *MiB) Set(text string) error {
+	if n, err := strconv.ParseInt(decimal(text), 0, 32); err == nil {
+		*m = MiB(n)
+		return nil
+	}
+	n, err := units.ParseSize(text)
+	if err == nil {
+		*m = MiB(min((n+1<<20-1)>>20, math.MaxInt32))
+	}
+	return err
+}
+
+// Type implements [pflag.Value].
+func (m *MiB) Type() string { return "size" }
+
+// String implements [pflag.Value].
+func (m *MiB) String() string { return strconv.Itoa(int(*m)) }
+
+type sliceValue interface {
+	pflag.Value
+	pflag.SliceValue
+}
+
+// list also accepts one item per line. Package pflag would drop all lines but the first.
+type list struct{ sliceValue }
+
+func (l list) Set(text string) error {
+	if err := l.sliceValue.Set(joinLines(text)); err != nil {
+		return err
+	}
+	items := l.GetSlice()
+	for i := range items {
+		items[i] = strings.TrimSpace(items[i])
+	}
+	return l.Replace(items)
+}
+
+// joinLines puts commas between the lines of text, and drops comments and empty lines.
+func joinLines(text string) string {
+	if !strings.Contains(text, "\n") {
+		return text
+	}
+	var items []string
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSuffix(strings.TrimSpace(line), ","); line != "" && line[0] != '#' {
+			items = append(items, line)
+		}
+	}
+	return strings.Join(items, ",")
+}

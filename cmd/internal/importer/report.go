@@ -1,0 +1,135 @@
+package importer
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/disk"
+)
+
+// Kind is a kind of problem.
+type Kind string
+
+// The kinds of problems.
+const (
+	Differs    Kind = "differs"    // go.sum, source and mirror disagree on a private version
+	Missing    Kind = "missing"    // a private version in a go.sum is in neither source nor mirror
+	Incomplete Kind = "incomplete" // a file is absent or cut short
+	Invalid    Kind = "invalid"    // a file failed verification
+	Unknown    Kind = "unknown"    // the checksum database has no record
+	Refused    Kind = "refused"    // the mirror or the source does not serve the version
+	Failed     Kind = "failed"     // an outage, or a file that cannot be read
+)
+
+const fetchedLater = "the mirror fetches these versions on request, so first repair or delete private ones in the old proxy"
+
+var advice = map[Kind]string{
+	Differs:    "import a store with the content that your go.sum files pin; stored content never changes",
+	Missing:    "run modmirror warm on the go.sum files while the old proxy is the upstream of these modules",
+	Incomplete: fetchedLater,
+	Invalid:    "the source has damaged or altered files; " + fetchedLater,
+	Unknown:    "if these modules are private, add them to `private`, restart the mirror, and import again",
+	Refused:    "see the reasons above",
+	Failed:     "run the same command again",
+}
+
+// Problem is a version that was not imported, or a difference between two hashes.
+type Problem struct {
+	Kind    Kind   `json:"kind"`
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Reason  string `json:"reason"`
+}
+
+func (p Problem) String() string {
+	return fmt.Sprintf("%-10s %s: %s", p.Kind, module.Version{Path: p.Module, Version: p.Version}, p.Reason)
+}
+
+// KindError is an error of a source or a target that knows its kind of problem.
+type KindError struct {
+	Kind   Kind
+	Reason string
+}
+
+func (e *KindError) Error() string { return e.Reason }
+
+// Report is the result of an import. In a dry run, Imported counts the versions that an import would send.
+type Report struct {
+	DryRun   bool           `json:"dryRun"`
+	Complete bool           `json:"complete"` // the whole source was read
+	Versions int            `json:"versions"`
+	Imported int            `json:"imported"`
+	Private  int            `json:"private"` // imported versions that are private
+	Pinned   int            `json:"pinned"`  // private versions that a go.sum confirms
+	NoZip    int            `json:"noZip"`   // imported versions without a zip
+	Stored   int            `json:"alreadyStored"`
+	Bytes    int64          `json:"bytes"`
+	Seconds  float64        `json:"seconds"`
+	Counts   map[Kind]int   `json:"problemCounts"`
+	Public   map[string]int `json:"publicPrefixes,omitempty"` // dry run: versions to look up, by host or organisation
+}
+
+func (r *Report) add(mv module.Version, out outcome, err error) {
+	r.Versions++
+	if out.stored {
+		r.Stored++
+	}
+	if !out.imported || err != nil {
+		return
+	}
+	r.Imported++
+	r.Bytes += out.bytes
+	if out.noZip {
+		r.NoZip++
+	}
+	if out.pinned {
+		r.Pinned++
+	}
+	if out.private {
+		r.Private++
+	} else if r.DryRun {
+		r.Public[owner(mv.Path)]++
+	}
+}
+
+// owner returns the host of a module path, with the organisation on shared hosts.
+func owner(path string) string {
+	elems := strings.Split(path, "/")
+	if len(elems) > 1 && slices.Contains([]string{"github.com", "gitlab.com", "bitbucket.org", "dev.azure.com"}, elems[0]) {
+		return elems[0] + "/" + elems[1]
+	}
+	return elems[0]
+}
+
+// Print prints the report for people.
+func (r Report) Print(w io.Writer) error {
+	var b strings.Builder
+	if len(r.Public) > 0 {
+		b.WriteString("The import sends module names with these prefixes to the checksum database. Add your own to `private` first.\n")
+		for _, prefix := range slices.Sorted(maps.Keys(r.Public)) {
+			fmt.Fprintf(&b, "%8d  %s\n", r.Public[prefix], prefix)
+		}
+	}
+	verb := "imported (" + disk.Size(r.Bytes) + ")"
+	if r.DryRun {
+		verb = "to import"
+		b.WriteString("dry run: nothing was stored, and public versions were not verified\n")
+	}
+	fmt.Fprintf(&b, "versions: %d %s, %d already stored, %d left out, in %.1f s\n", r.Imported, verb, r.Stored, r.Versions-r.Imported-r.Stored, r.Seconds)
+	if r.NoZip > 0 {
+		fmt.Fprintf(&b, "go.mod without a zip: %d\n", r.NoZip)
+	}
+	if r.Private > 0 {
+		fmt.Fprintf(&b, "private: %d, of which %d confirmed by --go-sum\n", r.Private, r.Pinned)
+	}
+	for _, kind := range slices.Sorted(maps.Keys(r.Counts)) {
+		fmt.Fprintf(&b, "%s: %d; %s\n", kind, r.Counts[kind], advice[kind])
+	}
+	_, err := io.WriteString(w, b.String())
+	return err
+}

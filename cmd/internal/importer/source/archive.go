@@ -1,0 +1,151 @@
+package source
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"compress/bzip2"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+
+	"modmirror/replicate/backup"
+	"modmirror/replicate/catalog"
+)
+
+// Open opens a backup, or a zip or tar of a store. It detects the format from the content. work is
+// an empty directory for temporary files.
+func Open(ctx context.Context, name, work string, ids backup.Identities) (Source, error) {
+	if fi, err := os.Stat(name); err != nil || !fi.Mode().IsRegular() {
+		return OpenBackup(ctx, name, work, ids)
+	}
+	root, err := os.OpenRoot(work)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
+	u := &unpacker{root: root}
+	err = u.readArchive(ctx, name)
+	switch {
+	case errors.Is(err, errNoArchive):
+		return OpenBackup(ctx, name, work, ids)
+	case err != nil:
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	s, err := OpenDir(ctx, work)
+	if errors.Is(err, errNoVersions) {
+		err = fmt.Errorf("the archive %s %w", name, errNoVersions)
+	}
+	return s, err
+}
+
+var (
+	errNoArchive = errors.New("not the archive of a store")
+	errUnpack    = errors.New("unpack it, and import the result")
+)
+
+func damagedArchive(err error) error {
+	return fmt.Errorf("the archive is cut short or damaged: %w; copy it again", err)
+}
+
+func (u *unpacker) readArchive(ctx context.Context, name string) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	in := bufio.NewReader(f)
+	head, _ := in.Peek(tarHeader) // a shorter file is no tar
+	begins := func(magic string) bool { return bytes.HasPrefix(head, []byte(magic)) }
+	var plain io.Reader
+	switch {
+	case isTar(head):
+		if begins(catalog.Name + "\x00") {
+			return errNoArchive
+		}
+		plain = in
+	case begins("PK\x03\x04"), begins("PK\x05\x06"):
+		return u.readZip(ctx, f)
+	case begins("\x1f\x8b"):
+		if plain, err = gzip.NewReader(in); err != nil {
+			return damagedArchive(err)
+		}
+	case begins("BZh"):
+		plain = bzip2.NewReader(in)
+	case begins("\x28\xb5\x2f\xfd"), begins("\x50\x2a\x4d\x18"): // pzstd begins with a skippable frame
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1))
+		if err != nil {
+			return err
+		}
+		defer z.Close()
+		plain = z
+	case begins("\xfd7zXZ"), begins("7z\xbc\xaf"), begins("Rar!"), begins("\x04\x22\x4d\x18"):
+		return fmt.Errorf("the formats xz, 7z, rar and lz4 are not supported; %w", errUnpack)
+	default:
+		return errNoArchive
+	}
+	return u.readTar(ctx, plain)
+}
+
+const tarHeader = 512 // bytes
+
+func isTar(head []byte) bool {
+	return len(head) == tarHeader && bytes.HasPrefix(head[257:], []byte("ustar"))
+}
+
+func (u *unpacker) readTar(ctx context.Context, plain io.Reader) error {
+	in := bufio.NewReader(plain)
+	if head, err := in.Peek(tarHeader); err != nil && err != io.EOF {
+		return damagedArchive(err)
+	} else if !isTar(head) {
+		return fmt.Errorf("the compressed file is not a tar; %w", errUnpack)
+	}
+	t := tar.NewReader(in)
+	for ctx.Err() == nil {
+		h, err := t.Next()
+		switch {
+		case err == io.EOF:
+			if _, err := io.Copy(io.Discard, in); err != nil { // the checksum of a compressed file is at its end
+				return damagedArchive(err)
+			}
+			return nil
+		case err != nil:
+			return damagedArchive(err)
+		case h.Typeflag == tar.TypeLink:
+			err = u.addHardLink(h.Name, h.Linkname)
+		case h.Typeflag != tar.TypeXGlobalHeader:
+			err = u.add(h.Name, h.FileInfo().Mode(), func() (io.ReadCloser, error) { return io.NopCloser(t), nil })
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func (u *unpacker) readZip(ctx context.Context, f *os.File) error {
+	fi, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	z, err := zip.NewReader(f, fi.Size())
+	if err != nil {
+		return damagedArchive(err)
+	}
+	const encrypted = 1 // APPNOTE.TXT, 4.4.4
+	for _, e := range z.File {
+		if e.Flags&encrypted != 0 || e.Method != zip.Store && e.Method != zip.Deflate {
+			return fmt.Errorf("the zip is encrypted, or its compression is not supported; %w", errUnpack)
+		}
+		if err := errors.Join(context.Cause(ctx), u.add(e.Name, e.Mode(), e.Open)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,72 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"iter"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup"
+)
+
+// backupSource is a backup of another mirror.
+type backupSource struct {
+	*backup.Contents
+	versions int
+}
+
+// OpenBackup opens a backup. work is an empty directory for temporary files.
+func OpenBackup(ctx context.Context, path, work string, ids backup.Identities) (Source, error) {
+	c, err := backup.OpenContents(ctx, path, work, ids)
+	if err != nil {
+		return nil, err
+	}
+	b := &backupSource{Contents: c}
+	for range b.Versions(ctx) { // the import reports an error
+		b.versions++
+	}
+	return b, nil
+}
+
+func (b *backupSource) Describe() (string, int) { return "a backup of modmirror", b.versions }
+
+func (b *backupSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
+	return func(yield func(Version, error) bool) {
+		for man, err := range b.Manifests(ctx) {
+			v := Version{Module: man.Module, Mod: !man.Mod.IsZero(), Zip: !man.Zip.IsZero(), Private: man.Record.IsOwn(), Files: backupFiles{b.Contents, man}}
+			if (err != nil || v.Mod || v.Zip) && !yield(v, err) {
+				return
+			}
+		}
+	}
+}
+
+type backupFiles struct {
+	from *backup.Contents
+	man  artifact.Manifest
+}
+
+func (b backupFiles) Read(ctx context.Context, k artifact.Kind) ([]byte, error) {
+	if b.man.Ref(k).IsZero() {
+		return nil, fs.ErrNotExist
+	}
+	data, err := b.from.Read(ctx, b.man.Ref(k))
+	if err != nil {
+		return nil, damagedBackup(err)
+	}
+	return data, nil
+}
+
+func (b backupFiles) OpenZip(ctx context.Context) (*Zip, error) {
+	f, err := b.from.Open(ctx, b.man.Zip)
+	if err != nil {
+		return nil, damagedBackup(err)
+	}
+	return &Zip{File: f, Size: b.man.Zip.Size}, nil
+}
+
+// damagedBackup does not wrap err: a file that the catalog names must not count as absent.
+func damagedBackup(err error) error {
+	return fmt.Errorf("the backup is damaged: %v: %w", err, artifact.ErrRefused)
+}

@@ -1,0 +1,166 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"path"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Objects is the part of a [bucket.Store] that an import uses. It cannot write.
+type Objects interface {
+	Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error)
+	List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error]
+	String() string
+}
+
+// bucketSource is the bucket of another proxy. The layout is recognised for each object.
+type bucketSource struct {
+	objects Objects
+	work    string
+}
+
+// OpenBucket returns the versions in a bucket. work is a directory for downloads.
+func OpenBucket(objects Objects, work string) Source { return &bucketSource{objects, work} }
+
+// Describe has no count, which would take a second listing.
+func (b *bucketSource) Describe() (string, int) { return "a bucket", -1 }
+func (b *bucketSource) Close() error            { return nil }
+
+// Versions reads one listing. In every layout a go.mod sorts before its zip. Only versions with a
+// longer name can lie between them, as v1.0.0-a.new does for v1.0.0-a. So a stack is enough for the
+// versions that wait for their zip.
+func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
+	return func(yield func(Version, error) bool) {
+		var waiting []bucketFiles
+		pop := func(hasZip bool) bool {
+			f := waiting[len(waiting)-1]
+			waiting = waiting[:len(waiting)-1]
+			return yield(Version{Module: f.module, Mod: f.hasMod, Zip: hasZip, Files: f}, nil)
+		}
+		found := false
+		for name, err := range b.names(ctx) {
+			if err != nil {
+				yield(Version{}, fmt.Errorf("list %s: %w", b.objects, err))
+				return
+			}
+			f, ok := b.filesOf(name)
+			if !ok {
+				continue
+			}
+			found = true
+			for len(waiting) > 0 && waiting[len(waiting)-1].zip < name {
+				if !pop(false) {
+					return
+				}
+			}
+			if len(waiting) == 0 || waiting[len(waiting)-1].zip != name {
+				waiting = append(waiting, f)
+			}
+			if name == f.zip && !pop(true) {
+				return
+			}
+		}
+		for len(waiting) > 0 {
+			if !pop(false) {
+				return
+			}
+		}
+		if !found {
+			yield(Version{}, fmt.Errorf("%s has no module versions: expected MODULE/@v/VERSION.zip or "+
+				"MODULE/VERSION/source.zip; check the bucket's name and prefix", b.objects))
+		}
+	}
+}
+
+// listRetries are the pauses before a failed listing continues.
+var listRetries = []time.Duration{time.Second, 3 * time.Second, 10 * time.Second}
+
+// names yields the names of all objects. After a short outage, it continues at the last name.
+func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for after, try := "", 0; ; try++ {
+			var failed error
+			for o, err := range b.objects.List(ctx, "", after) {
+				if err == nil && o.Name <= after {
+					err = errors.New("the server does not sort its listing; copy the bucket to a directory, and import that")
+				}
+				if failed = err; err != nil {
+					break
+				}
+				if after, try = o.Name, 0; !yield(o.Name, nil) {
+					return
+				}
+			}
+			if failed == nil {
+				return
+			}
+			temporary := errors.Is(failed, artifact.ErrUnavailable) && !errors.Is(failed, fs.ErrPermission)
+			if !temporary || try == len(listRetries) || !artifact.Sleep(ctx, listRetries[try]) {
+				yield("", failed)
+				return
+			}
+		}
+	}
+}
+
+// bucketFiles are the object names of a version.
+type bucketFiles struct {
+	from           *bucketSource
+	module         module.Version
+	info, mod, zip string
+	hasMod         bool
+}
+
+// filesOf returns the version to which an object belongs. ok is false unless it is a go.mod or a zip.
+func (b *bucketSource) filesOf(name string) (f bucketFiles, ok bool) {
+	dir, file := path.Split(name)
+	version := path.Base(dir)
+	switch stem, _, isFile := cutFileName(file); {
+	case unpackedModule.MatchString(name):
+		return f, false
+	case isFile && unescape(version) == "@v":
+		version, f.mod, f.zip = stem, dir+stem+".mod", dir+stem+".zip"
+	case isVersion(unescape(version)) && (file == "go.mod" || file == athensZip):
+		f.mod, f.zip = dir+"go.mod", dir+athensZip
+	default:
+		return f, false
+	}
+	f.from, f.info, f.hasMod = b, dir+version+".info", name == f.mod
+	f.module = module.Version{Path: modulePath(path.Dir(strings.TrimSuffix(dir, "/"))), Version: unescape(version)}
+	return f, true
+}
+
+func (f bucketFiles) Read(ctx context.Context, k artifact.Kind) ([]byte, error) {
+	name := f.mod
+	if k == artifact.Info {
+		name = f.info
+	}
+	r, _, err := f.from.objects.Get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return readSmall(r, k)
+}
+
+func (f bucketFiles) OpenZip(ctx context.Context) (*Zip, error) {
+	return downloadZip(f.from.work, func(save func(io.Reader) error) error {
+		r, _, err := f.from.objects.Get(ctx, f.zip)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return save(r)
+	})
+}

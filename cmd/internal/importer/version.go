@@ -1,0 +1,176 @@
+package importer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/importer/source"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/warm/modlist"
+)
+
+var errIncomplete = errors.New("incomplete")
+
+// outcome is the result for one version. A version that is neither imported nor already stored has
+// an error or a difference.
+type outcome struct {
+	imported    bool
+	stored      bool // before this import
+	private     bool
+	pinned      bool // a go.sum line has the hash of its zip
+	noZip       bool
+	bytes       int64
+	differences []string
+}
+
+// files are the files of a version in the source.
+type files struct {
+	gate.Offer
+	zip *source.Zip // nil: none
+}
+
+func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome, err error) {
+	if err := modlist.Check(v.Module); err != nil {
+		return out, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+	}
+	s, err := r.Target.State(ctx, v.Module)
+	switch {
+	case err != nil:
+		return out, err
+	case s.Private:
+		return r.importPrivate(ctx, v, s)
+	case v.Private:
+		return out, fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
+	case s.ModSum == "" && module.MatchPrefixPatterns(r.NoLookup, v.Module.Path):
+		return out, fmt.Errorf("it matches your GONOSUMDB, GOPRIVATE or ATHENS_GONOSUM_PATTERNS; give it a `match` entry under `private`, "+
+			"or set GONOSUMDB=none if it is public: %w", artifact.ErrPolicy)
+	}
+	return r.importPublic(ctx, v, s)
+}
+
+func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outcome, error) {
+	v.Mod, v.Zip = v.Mod && !s.Mod, v.Zip && !s.Zip
+	var f files
+	if v.Mod || v.Zip {
+		if r.DryRun {
+			return outcome{imported: true, noZip: !v.Zip && !s.Zip}, nil
+		}
+		if err := r.Target.Prepare(ctx, v.Module); err != nil {
+			return outcome{}, err
+		}
+		if err := f.open(ctx, v); err != nil {
+			return outcome{}, err
+		}
+		defer f.close()
+	}
+	switch {
+	case f.Mod != nil || f.zip != nil:
+		return outcome{imported: true, noZip: f.zip == nil && !s.Zip, bytes: f.size()}, r.Target.Import(ctx, f.Offer)
+	case s.Mod || s.Zip:
+		return outcome{stored: true}, nil
+	}
+	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
+}
+
+// importPrivate reads even a stored version, because the mirror may have built other content from
+// git.
+func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (outcome, error) {
+	out, pins := outcome{private: true, stored: s.Mod && s.Zip}, r.Sums.Versions[v.Module]
+	var f files
+	if err := f.open(ctx, v); err != nil {
+		return out, err
+	}
+	defer f.close()
+	modSum, zipSum, err := f.sums(ctx)
+	if err == nil && !v.Private && !pins.Has(artifact.Mod, modSum) { // neither a record nor a go.sum confirms the go.mod
+		err = f.checkMod()
+	}
+	if out.stored {
+		out.differences, _ = pins.Compare("the mirror", s.ModSum, s.ZipSum)
+		if errors.Is(err, errIncomplete) || artifact.IsRefusal(err) {
+			return out, nil // the mirror does not need the broken copy
+		}
+		if err == nil && (modSum != s.ModSum || zipSum != s.ZipSum) {
+			out.differences = append(out.differences,
+				fmt.Sprintf("the mirror has zip %s and go.mod %s, and the source has %s and %s", s.ZipSum, s.ModSum, zipSum, modSum))
+		}
+		return out, err
+	}
+	if err != nil {
+		return out, err
+	}
+	out.differences, out.imported = pins.Compare("the source", modSum, zipSum)
+	out.pinned = pins.Has(artifact.Zip, zipSum)
+	if !out.imported || r.DryRun {
+		return out, nil
+	}
+	out.bytes = f.size()
+	return out, r.Target.Import(ctx, f.Offer)
+}
+
+// open reads the files from the source. It omits a broken info, which the mirror does not need.
+func (f *files) open(ctx context.Context, v source.Version) error {
+	f.Module = v.Module
+	info, err := v.Read(ctx, artifact.Info)
+	if err == nil {
+		f.Info, err = artifact.CanonicalInfo(info, v.Module)
+	}
+	if err != nil && !artifact.IsAbsent(err) && !artifact.IsRefusal(err) {
+		return err
+	}
+	if v.Mod {
+		if f.Mod, err = v.Read(ctx, artifact.Mod); err != nil && !artifact.IsAbsent(err) {
+			return err
+		}
+	}
+	if v.Zip {
+		if f.zip, err = v.OpenZip(ctx); err != nil && !artifact.IsAbsent(err) {
+			return err
+		}
+	}
+	if f.zip != nil {
+		f.Zip, f.ZipSize = io.NewSectionReader(f.zip, 0, f.zip.Size), f.zip.Size
+	}
+	return nil
+}
+
+func (f *files) close() {
+	if f.zip != nil {
+		_ = f.zip.Close() // read only; the download directory is removed at the end
+	}
+}
+
+func (f *files) size() int64 { return int64(len(f.Info)+len(f.Mod)) + f.ZipSize }
+
+// sums returns the go.sum hashes of a private version, or an error if it is incomplete.
+func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {
+	switch {
+	case f.zip == nil:
+		return "", "", fmt.Errorf("it is private, and the source does not have its zip: %w", errIncomplete)
+	case f.Mod == nil:
+		return "", "", fmt.Errorf("it is private, and the source does not have its go.mod: %w", errIncomplete)
+	}
+	sums, err := artifact.CheckZip(ctx, f.zip, f.ZipSize, f.Module)
+	if err != nil {
+		return "", "", fmt.Errorf("not a module zip: %w", err)
+	}
+	return artifact.ModSum(f.Mod), sums.H1, nil
+}
+
+// checkMod compares the go.mod with the one in the zip. A half-written go.mod may still parse. A
+// cache may also have one file from before a tag was moved, and the other from after.
+func (f *files) checkMod() error {
+	err := gate.CompareMod(f.zip, f.ZipSize, f.Module, f.Mod)
+	switch {
+	case errors.Is(err, gate.ErrModCutShort):
+		return fmt.Errorf("%v: %w", err, errIncomplete)
+	case errors.Is(err, gate.ErrModDiffers):
+		return fmt.Errorf("%v, and no go.sum confirms it: %w", err, artifact.ErrRefused)
+	}
+	return err
+}

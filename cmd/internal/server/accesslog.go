@@ -1,0 +1,39 @@
+package server
+
+import (
+	"net/http"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/accesslog"
+)
+
+// withAccessLog returns the handler of the client port. Without --access-log, that is the router.
+func withAccessLog(n *Node) (http.Handler, error) {
+	settings, dropped := n.config.AccessLog, accesslog.NewDropped(n.metrics)
+	if settings.File == "" {
+		return n.router, nil
+	}
+	proxies := n.config.Access.Proxies()
+	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Dropped: dropped,
+		IsPrivate:  n.modules.IsHidden,
+		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
+		Address:    func(r *http.Request) string { return proxies.Addr(r).String() },
+		Identify:   n.ledger.Identify}
+	for _, route := range n.router.table {
+		c.Routes = append(c.Routes, route.Path())
+	}
+	log, err := accesslog.Open(c)
+	if err != nil {
+		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output", err)
+	}
+	n.closers.add(log.Close)
+	return log.Handler(n.router), nil
+}
+
+// accessNote returns [mirror.Config.Answered].
+func accessNote(c config.AccessLog) func(r *http.Request, id, class, outcome string) {
+	if c.File == "" {
+		return nil
+	}
+	return accesslog.Note
+}

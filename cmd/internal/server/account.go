@@ -1,0 +1,124 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/account"
+	"modmirror/mirror"
+	"modmirror/mirror/web/stored"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// accounts connects package account to a node.
+type accounts struct {
+	*account.Pages
+	n *Node
+}
+
+func (n *Node) openAccounts() *accounts {
+	a, proxies := &accounts{n: n}, n.config.Access.Proxies()
+	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people, Providers: n.issuers.providers,
+		Confidential: (&api.ClientPort{Proxies: proxies}).IsConfidential, Address: proxies.Addr,
+		Setup: a.setup, Ask: a.askPeers})
+	return a
+}
+
+const (
+	signInTimeout   = 12 * time.Second // a peer may have to commit a token
+	maxSignInPacket = 256 << 10
+)
+
+// askPeers implements [account.Config.Ask].
+func (a *accounts) askPeers(ctx context.Context, m account.PeerMessage) (json.RawMessage, error) {
+	body, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, signInTimeout)
+	defer cancel()
+	others := a.n.members.Others()
+	answers, errs := make([]json.RawMessage, len(others)), make([]error, len(others))
+	var g sync.WaitGroup
+	for i, other := range others {
+		g.Go(func() {
+			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodPost, Path: "/v1/signin"}
+			b, err := a.n.membership.link.Call(ctx, q, body, maxSignInPacket)
+			if errs[i] = err; err == nil && strings.TrimSpace(string(b)) != "null" {
+				answers[i] = b
+				cancel() // do not wait for a node that is down
+			}
+		})
+	}
+	g.Wait()
+	if i := slices.IndexFunc(answers, func(b json.RawMessage) bool { return b != nil }); i >= 0 {
+		return answers[i], nil
+	}
+	return nil, errors.Join(errs...)
+}
+
+func (a *accounts) answerPeer(r api.Request) (any, error) {
+	var m account.PeerMessage
+	if err := cluster.ReadJSON(r.Request, maxSignInPacket, &m); err != nil {
+		return nil, err
+	}
+	return a.AnswerPeer(r.Context(), m), nil
+}
+
+// setup returns the settings for the sender of r, without the module for the download check.
+func (a *accounts) setup(r *http.Request) account.Setup {
+	return account.Setup{GOSUMDB: gosumdb(r.Context(), a.n), Private: append([]string{}, a.n.modules.Served()...),
+		SignIn: len(a.n.issuers.providers()) > 0}
+}
+
+// serveSetup answers GET /v1/setup.
+func (a *accounts) serveSetup(w http.ResponseWriter, r *http.Request) error {
+	reader, err := a.n.access.Reader(r)
+	if err != nil && r.Header.Get("Authorization") != "" { // modmirror login would mistake partial settings for the real ones
+		return err
+	}
+	if err != nil && a.n.config.Access.RequireLogin {
+		return mirror.SendJSON(w, r, account.Setup{Private: []string{}, SignIn: len(a.n.issuers.providers()) > 0})
+	}
+	setup := a.setup(r)
+	var patterns []string // a private module also proves that the token works
+	if err == nil {
+		setup.Served = a.n.modules.WhollyServed(reader.Read)
+		patterns = slices.Concat(reader.Read[:min(len(reader.Read), 8)], setup.Private[:min(len(setup.Private), 8)])
+	}
+	for _, pattern := range append(patterns, "") {
+		prefix := pattern[:strings.IndexAny(pattern+"*", `*?[\`)]
+		if setup.Check == "" && (prefix != "" || pattern == "") {
+			setup.Check = a.smallModule(r, prefix)
+		}
+	}
+	return mirror.SendJSON(w, r, setup)
+}
+
+// smallModule returns a small stored version below prefix that the sender of r may download, or "".
+// It looks at a few modules only.
+func (a *accounts) smallModule(r *http.Request, prefix string) (found string) {
+	smallest := int64(16 << 20)
+	paths, _ := a.n.replica.Catalog.Modules(r.Context(), prefix, "", 20) // on error, the client skips the download check
+	for _, path := range paths {
+		held, _ := a.n.stored.Versions(r, path, true) // empty if the client may not read the module
+		if len(held) == 0 {
+			continue
+		}
+		mv := module.Version{Path: path, Version: slices.MaxFunc(held, stored.Compare)}
+		if s, err := a.n.stored.Status(r, mv); err == nil && s.Refusal == nil && !s.Zip.IsZero() && s.Zip.Size < smallest {
+			found, smallest = mv.String(), s.Zip.Size
+		}
+	}
+	return found
+}

@@ -1,0 +1,159 @@
+package account
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/server/account/device"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/tokens"
+)
+
+func readJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxForm)).Decode(v); err != nil {
+		return layout.BadRequest("the body is not the JSON that this route takes: %.200s", err)
+	}
+	return nil
+}
+
+// deviceError gives the errors of package device their status.
+func deviceError(err error) error {
+	switch {
+	case errors.Is(err, device.ErrTooMany):
+		return layout.Errorf(http.StatusTooManyRequests, "%v", err)
+	case errors.Is(err, device.ErrUnknown):
+		return layout.NotFound("%v", err)
+	}
+	return err
+}
+
+// clientOf returns the name of the sender for limits. An IPv6 network counts as one client.
+func (p *Pages) clientOf(r *http.Request) string {
+	return fairshare.AddrOf(netip.AddrPortFrom(p.config.Address(r), 0).String()).String()
+}
+
+func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
+	var s device.Start
+	if err := readJSON(w, r, &s); err != nil {
+		return err
+	}
+	if s.Lifetime < 0 {
+		return layout.BadRequest("the lifetime is negative")
+	}
+	standard, longest, _ := p.config.People.Lifetimes()
+	s.Lifetime = min(cmp.Or(s.Lifetime, int64(standard/time.Second)), int64(longest/time.Second))
+	s.Label = catalog.Label(s.Label)
+	started, err := p.logins.Start(s, p.config.Address(r), p.clientOf(r), layout.AddressOf(r).String()+"/device")
+	if err != nil {
+		return deviceError(err)
+	}
+	return layout.SendJSON(w, r, started)
+}
+
+func (p *Pages) pollDevice(w http.ResponseWriter, r *http.Request) error {
+	var poll device.Poll
+	if err := readJSON(w, r, &poll); err != nil {
+		return err
+	}
+	polled, err := p.logins.Poll(r.Context(), poll, p.clientOf(r))
+	if err != nil {
+		return deviceError(err)
+	}
+	return layout.SendJSON(w, r, polled)
+}
+
+func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s device.Start) (*device.Token, error) {
+	secret, hash := catalog.NewPersonalSecret()
+	q := tokens.Request{Hash: hash, Label: s.Label, Lifetime: time.Duration(s.Lifetime) * time.Second}
+	t, err := p.config.People.Issue(ctx, approver, q)
+	if err != nil {
+		return nil, err
+	}
+	return &device.Token{Secret: secret, ID: t.ID(), Name: t.Holder(), Person: t.Person(),
+		Read: append([]string{}, t.Read...), Admin: t.Admin, Expires: t.Expires}, nil
+}
+
+// devicePage is the data of the templates "code", "approve" and "decided".
+type devicePage struct {
+	layout.Frame
+	Reader  *auth.Reader // with the rights that the token gets
+	Key     device.Key
+	Request device.Request
+	Browser netip.Addr
+	Until   time.Time // the latest expiry of the token
+	Problem string
+
+	Remote       bool // see [device.Request.IsRemote]
+	MustConfirm  bool // an approval needs the typed confirmation
+	WithheldRole bool // the login asks for the person's admin role, and does not get it
+
+	Approved bool
+	Deliver  string // the URL on the browser's machine that takes the proof
+}
+
+// Confirmation returns the words that the person must type to approve a risky login.
+func (devicePage) Confirmation() string { return "I ran this command" }
+
+// showDevice asks for a code, or shows the login of a link. It takes no code from the URL: a code
+// needs no proof, so the person must type it.
+func (p *Pages) showDevice(w http.ResponseWriter, r *http.Request) error {
+	return p.serveDevice(w, r, device.Key{Link: r.URL.Query().Get("link")}, "", "")
+}
+
+func (p *Pages) decideDevice(w http.ResponseWriter, r *http.Request) error {
+	form, err := layout.ReadForm(w, r, maxForm)
+	if err != nil {
+		return err
+	}
+	key := device.Key{UserCode: form.Get("code"), Link: form.Get("link")}
+	return p.serveDevice(w, r, key, form.Get("decision"), form.Get("confirm"))
+}
+
+func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key device.Key, decision, typed string) error {
+	reader, err := p.config.Access.Reader(r)
+	if err != nil {
+		return err
+	}
+	page := devicePage{Frame: p.config.Site.Frame(r, "Log in a computer"), Reader: reader, Key: key,
+		Browser: p.config.Address(r), Approved: decision == "approve"}
+	if key == (device.Key{}) {
+		return templates.Render(w, r, http.StatusOK, "code", page)
+	}
+	q, err := p.logins.Look(r.Context(), reader, key)
+	page.Request, page.Remote = q, q.IsRemote(key, page.Browser)
+	page.Until = page.Now.Add(time.Duration(q.Lifetime) * time.Second)
+	page.Reader = new(*reader) // other requests share reader
+	page.Reader.Admin = reader.Admin && q.Admin && !page.Remote
+	page.WithheldRole = reader.Admin && q.Admin && page.Remote
+	// Behind NAT or a balancer, a stranger can have the browser's address. Only a link proves the machine.
+	page.MustConfirm = page.Remote || page.Reader.Admin && key.Link == ""
+	confirmed := strings.EqualFold(strings.Join(strings.Fields(typed), " "), page.Confirmation())
+	name, status := "approve", http.StatusOK
+	switch {
+	case err != nil, decision == "":
+	case page.Approved && page.MustConfirm && !confirmed:
+		status, page.Problem = http.StatusBadRequest, "to approve this request, type the words below"
+	default:
+		name = "decided"
+		page.Request, err = p.logins.Decide(r.Context(), page.Reader, key, page.Approved)
+	}
+	if err != nil {
+		name = "code"
+		status, page.Problem = explain(deviceError(err))
+	}
+	if q := page.Request; q.Proof != "" { // form-action forbids a redirect, but not a refresh
+		page.Deliver = fmt.Sprintf("http://127.0.0.1:%d/?proof=%s", q.Port, q.Proof)
+		w.Header().Set("Refresh", "0; url="+page.Deliver)
+	}
+	return templates.Render(w, r, status, name, page)
+}

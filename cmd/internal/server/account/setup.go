@@ -1,0 +1,69 @@
+package account
+
+import (
+	"regexp"
+	"strings"
+
+	"modmirror/mirror/web/layout"
+)
+
+// Setup is the answer to GET /v1/setup: the settings that the go command needs for this mirror.
+type Setup struct {
+	GOSUMDB string   `json:"gosumdb"` // the key of the own checksum database; "": there is none
+	Private []string `json:"private"` // patterns of the private modules that the mirror serves
+	SignIn  bool     `json:"signIn"`  // there is a provider; without one, a pasted token signs in
+	Check   string   `json:"check"`   // a MODULE@VERSION that the caller can download; "": none is known
+
+	// Served has the parts of Private in which no module is refused. Only a caller with a login gets it.
+	Served []string `json:"served,omitempty"`
+}
+
+// goEnv returns the commands that set up the go command. They keep the user's GOPRIVATE and GONOSUMDB,
+// which may protect names that this mirror does not serve. ifUnset runs a command if GONOSUMDB is empty.
+func (s Setup) goEnv(a layout.Address, quote func(string) string, ifUnset string) string {
+	line := "go env -w " + quote("GOPROXY="+a.String())
+	switch {
+	case s.GOSUMDB != "":
+		return line + " " + quote("GOSUMDB="+s.GOSUMDB)
+	case len(s.Private) > 0: // no public checksum database knows private modules
+		set := "go env -w " + quote("GONOSUMDB="+strings.Join(s.Private, ","))
+		return line + "\n" + strings.Replace(ifUnset, "COMMAND", set, 1)
+	}
+	return line
+}
+
+// The go command takes the first netrc entry of a host, and reads nothing after "default". So both
+// scripts put the new entry first, and drop the older ones, which may span lines. They write the
+// file in place, which keeps a symbolic link. The host and the secret need no quoting. The
+// sh script has no "!", which an interactive shell may expand.
+
+const shScript = `(umask 077; f="${NETRC:-$HOME/.netrc}"; touch "$f" && chmod 600 "$f" &&
+rest=$(awk '{old = $1 == "machine" && $2 == "HOST" && NF <= 6 ||
+  old && $1 ~ /^(login|password|account)$/ && NF <= 4} old == 0' "$f") &&
+printf '%s\n' 'machine HOST login token password SECRET' "$rest" > "$f")
+`
+
+const powerShellScript = `$f = "$HOME\_netrc"
+if (!(Test-Path $f) -and (Test-Path "$HOME\.netrc")) { $f = "$HOME\.netrc" }
+if ($env:NETRC) { $f = $env:NETRC }
+$rest = ''; if (Test-Path $f) { $rest = [IO.File]::ReadAllText($f) }
+$rest = $rest -replace '(?m)^[ \t]*machine\s+PATTERN(\s+(login|password|account)\s+\S+)+\s*', ''
+[IO.File]::WriteAllText($f, 'machine HOST login token password SECRET' + [char]10 + $rest)
+`
+
+// sh returns commands for a POSIX shell that store a token and set up the go command. They are
+// safe to run twice.
+func (s Setup) sh(a layout.Address, secret string) string {
+	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
+	return fill(shScript, a, secret) + s.goEnv(a, quote, `test -n "$(go env GONOSUMDB)" || COMMAND`)
+}
+
+// powerShell is like sh, for Windows.
+func (s Setup) powerShell(a layout.Address, secret string) string {
+	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", "''") + "'" }
+	return fill(powerShellScript, a, secret) + s.goEnv(a, quote, `if (!(go env GONOSUMDB)) { COMMAND }`)
+}
+
+func fill(script string, a layout.Address, secret string) string {
+	return strings.NewReplacer("HOST", a.Host, "PATTERN", regexp.QuoteMeta(a.Host), "SECRET", secret).Replace(script)
+}

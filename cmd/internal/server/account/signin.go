@@ -1,0 +1,186 @@
+package account
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/server/account/session"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/oidc"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/tokens"
+)
+
+// signInPage is the data of the template "signin".
+type signInPage struct {
+	layout.Frame
+	Providers []providerLink
+	Next      string
+	Problem   string
+	SignedOut bool
+	Outage    bool // no session can be made now
+	Pasted    bool // the problem is about a pasted token
+}
+
+type providerLink struct{ Issuer, Host string }
+
+// nextOf returns the page to open after a sign-in.
+func nextOf(next string) string {
+	if next == "" || len(next) > maxNext || strings.HasPrefix(next, "/sign") {
+		return "/account"
+	}
+	return layout.LocalPath(next)
+}
+
+// sendSignIn sends the sign-in page, with the reason of err if that is not nil.
+func (p *Pages) sendSignIn(w http.ResponseWriter, r *http.Request, page signInPage, err error) error {
+	page.Frame = p.config.Site.Frame(r, "Sign in")
+	for _, provider := range p.config.Providers() {
+		u, _ := url.Parse(provider.URL()) // the configuration is valid
+		page.Providers = append(page.Providers, providerLink{provider.URL(), u.Host})
+	}
+	status := http.StatusOK
+	if err != nil {
+		status, page.Problem = explain(err)
+	}
+	page.Outage = status == http.StatusServiceUnavailable
+	return templates.Render(w, r, status, "signin", page)
+}
+
+// explain returns the status and the text of an error, for a page with a form.
+func explain(err error) (status int, text string) {
+	e := layout.ErrorOf(err)
+	if e.Status == http.StatusUnauthorized { // a 401 would lead back to an empty form
+		return http.StatusForbidden, strings.TrimPrefix(e.Text, artifact.ErrLogin.Error()+": ")
+	}
+	return e.Status, e.Text
+}
+
+func (p *Pages) provider(issuer string) *oidc.Provider {
+	all := p.config.Providers()
+	if i := slices.IndexFunc(all, func(c *oidc.Provider) bool { return c.URL() == issuer }); i >= 0 {
+		return all[i]
+	}
+	return nil
+}
+
+// showSignIn shows the ways to sign in, or leads to a provider. A link leads there and not a form,
+// because the form-action of the Content Security Policy would cover each redirect of the provider.
+func (p *Pages) showSignIn(w http.ResponseWriter, r *http.Request) error {
+	q := r.URL.Query()
+	page := signInPage{Next: nextOf(q.Get("next")), SignedOut: q.Has("out")}
+	provider := p.provider(q.Get("with"))
+	if provider == nil {
+		switch reader, err := p.config.Access.Reader(r); {
+		case err == nil && (reader.Session || q.Has("basic")):
+			layout.Redirect(w, r, page.Next)
+			return nil
+		case q.Has("basic"): // the browser asks for a token, so that the health page is usable without a quorum
+			return err
+		}
+		return p.sendSignIn(w, r, page, nil)
+	}
+	callback := layout.AddressOf(r).String() + "/signin/callback"
+	a := attempt{Attempt: oidc.NewAttempt(callback), Issuer: provider.URL(), Next: page.Next, Began: time.Now()}
+	a.MAC = p.macOf(a.seal())
+	to, err := provider.Begin(r.Context(), a.Attempt)
+	if err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+	a.save(w, r)
+	w.Header().Set("Location", to)
+	w.WriteHeader(http.StatusSeeOther)
+	return nil
+}
+
+var errNoAttempt = layout.BadRequest("this sign-in has expired, was already used, or began in another browser; " +
+	"allow cookies, and sign in again")
+
+// finishSignIn handles the browser's return from the provider.
+func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
+	ctx := r.Context()
+	a, ok := takeAttempt(w, r)
+	page, provider := signInPage{Next: nextOf(a.Next)}, p.provider(a.Issuer)
+	if !ok || provider == nil {
+		return p.sendSignIn(w, r, page, errNoAttempt)
+	}
+	free, err := p.callbacks.Take(r)
+	if err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+	defer free()
+	person, err := provider.Finish(ctx, a.Attempt, r.URL.Query())
+	if person.Person != "" && p.isReplay(ctx, a) {
+		return p.sendSignIn(w, r, page, errNoAttempt)
+	}
+	if err != nil {
+		if person.Person != "" { // the person has lost all rights
+			_ = p.config.People.Deny(ctx, person.Person) // without a quorum, the tokens last until they expire
+		}
+		return p.sendSignIn(w, r, page, err)
+	}
+	identity := tokens.Identity{Name: person.Person, Read: person.Read, Admin: person.Admin, Began: p.beginningOf(ctx, a)}
+	secret, token, err := p.config.People.SignIn(ctx, identity, p.browserLabel(r))
+	if err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+	session.SetCookie(w, r, session.Name, secret, time.Until(token.Expires))
+	layout.Redirect(w, r, page.Next)
+	return nil
+}
+
+func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
+	form, err := layout.ReadForm(w, r, maxForm)
+	if err != nil {
+		return err
+	}
+	page := signInPage{Next: nextOf(form.Get("next")), Pasted: true}
+	pasted := strings.TrimSpace(form.Get("token"))
+	if pasted == "" {
+		return p.sendSignIn(w, r, page, layout.BadRequest("paste a token"))
+	}
+	reader, err := p.config.Access.Verify(r.Context(), pasted)
+	if err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+	secret, token, err := p.config.People.Session(r.Context(), reader, p.browserLabel(r))
+	if err != nil {
+		return p.sendSignIn(w, r, page, err)
+	}
+	session.SetCookie(w, r, session.Name, secret, time.Until(token.Expires))
+	layout.Redirect(w, r, page.Next)
+	return nil
+}
+
+// signOut deletes the cookie, also if the session cannot be revoked now.
+func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
+	session.SetCookie(w, r, session.Name, "", 0)
+	reader, err := p.config.Access.Reader(r)
+	if err == nil && reader.Session {
+		_, err = p.config.People.Revoke(r.Context(), reader, "")
+	} else if errors.Is(err, artifact.ErrPolicy) { // no login, or the token of an edge
+		err = nil
+	}
+	if err != nil && !errors.Is(err, artifact.ErrLogin) {
+		return layout.Errorf(http.StatusServiceUnavailable, "This browser is signed out, but the mirror cannot revoke "+
+			"the session now. It ends when it expires, or when you revoke it on your account page.")
+	}
+	layout.Redirect(w, r, "/signin?out")
+	return nil
+}
+
+// browserLabel describes a session to its owner, such as "Firefox at 192.0.2.7".
+func (p *Pages) browserLabel(r *http.Request) string {
+	name := ""
+	for _, b := range [][2]string{{"Edg/", "Edge"}, {"Firefox/", "Firefox"}, {"Chrome/", "Chrome"}, {"Safari/", "Safari"}} {
+		if name == "" && strings.Contains(r.UserAgent(), b[0]) {
+			name = b[1]
+		}
+	}
+	return cmp.Or(name, "Browser") + " at " + p.config.Address(r).String()
+}

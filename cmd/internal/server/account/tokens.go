@@ -1,0 +1,104 @@
+package account
+
+import (
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"modmirror/mirror/auth"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/tokens"
+)
+
+const day = 24 * time.Hour
+
+// accountPage is the data of the template "account".
+type accountPage struct {
+	layout.Frame
+	Reader           *auth.Reader
+	URL              string // of the mirror
+	Tokens, Sessions []catalog.Token
+	Days, MaxDays    int // of a new token
+	Problem          string
+	Revoked          bool
+}
+
+// tokenPage is the data of the template "token".
+type tokenPage struct {
+	layout.Frame
+	Token                  catalog.Token
+	Secret, Sh, PowerShell string
+	PlainHTTP              bool
+}
+
+func (p *Pages) showAccount(w http.ResponseWriter, r *http.Request) error {
+	return p.sendAccount(w, r, nil)
+}
+
+// sendAccount sends the account page, with the reason of problem if that is not nil.
+func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem error) error {
+	reader, err := p.config.Access.Reader(r)
+	if err != nil {
+		return err
+	}
+	all, err := p.config.People.List(r.Context(), reader)
+	if err != nil {
+		return err
+	}
+	standard, longest, _ := p.config.People.Lifetimes()
+	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader, URL: layout.AddressOf(r).String(),
+		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
+	for _, t := range slices.Backward(all) {
+		switch {
+		case t.Kind != catalog.Session:
+			page.Tokens = append(page.Tokens, t)
+		case !t.Expired(page.Now):
+			page.Sessions = append(page.Sessions, t)
+		}
+	}
+	status := http.StatusOK
+	if problem != nil {
+		status, page.Problem = explain(problem)
+	}
+	return templates.Render(w, r, status, "account", page)
+}
+
+// days returns d in days, rounded up.
+func days(d time.Duration) int { return int((d + day - 1) / day) }
+
+// changeAccount revokes a token, or makes one.
+func (p *Pages) changeAccount(w http.ResponseWriter, r *http.Request) error {
+	reader, err := p.config.Access.Reader(r)
+	if err != nil {
+		return err
+	}
+	form, err := layout.ReadForm(w, r, maxForm)
+	if err != nil {
+		return err
+	}
+	if id := form.Get("revoke"); id != "" {
+		if _, err := p.config.People.Revoke(r.Context(), reader, id); err != nil {
+			return p.sendAccount(w, r, err)
+		}
+		layout.Redirect(w, r, "/account?revoked")
+		return nil
+	}
+	_, longest, _ := p.config.People.Lifetimes()
+	n, err := strconv.Atoi(form.Get("days"))
+	if err != nil || n < 1 || n > days(longest) {
+		return p.sendAccount(w, r, layout.BadRequest("a token lasts from 1 to %d days", days(longest)))
+	}
+	setup := p.config.Setup(r)
+	secret, hash := catalog.NewPersonalSecret()
+	q := tokens.Request{Hash: hash, Label: form.Get("label"), Lifetime: time.Duration(n) * day}
+	token, err := p.config.People.Issue(r.Context(), reader, q)
+	if err != nil {
+		return p.sendAccount(w, r, err)
+	}
+	a := layout.AddressOf(r)
+	return templates.Render(w, r, http.StatusOK, "token", tokenPage{Frame: p.config.Site.Frame(r, "Your new token"),
+		Token: token, Secret: secret, Sh: setup.sh(a, secret), PowerShell: setup.powerShell(a, secret),
+		PlainHTTP: a.Scheme == "http"})
+}

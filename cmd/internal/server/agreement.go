@@ -1,0 +1,143 @@
+package server
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/replicate/cluster"
+	"modmirror/sumdb/witness"
+)
+
+// agreement compares the settings that must be equal on all nodes of a cluster.
+type agreement struct {
+	mu      sync.Mutex              // guards the fields below
+	digests map[string]string       // of this node, by flag; replaced, never changed
+	entries []string                // of this node, see [cluster.Status.Entries]
+	others  map[string]otherEntries // by id
+}
+
+// otherEntries are the private entries of another node.
+type otherEntries struct {
+	patterns []string
+	list     *private.List
+}
+
+// maxEntriesText bounds the bytes of patterns in a status. Above it, only the digest is sent.
+const maxEntriesText = 16 << 10
+
+func newAgreement(c config.Node) *agreement {
+	a := &agreement{others: map[string]otherEntries{}}
+	a.set(c)
+	return a
+}
+
+// own returns the digests and the private entries of this node.
+func (a *agreement) own() (digests map[string]string, entries []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.digests, a.entries
+}
+
+// set makes a valid configuration that of this node. Settings that name files, or that may differ
+// between zones, are left out.
+func (a *agreement) set(c config.Node) {
+	var databases, witnesses []string
+	specs, _ := config.ParseDatabases(c.SumDB)
+	for _, spec := range specs {
+		databases = append(databases, spec.Key)
+	}
+	values := map[string]any{
+		"private":             c.Private.Rights(),
+		"sumdb":               databases,
+		"require-login":       c.Access.RequireLogin,
+		"oidc":                slices.SortedFunc(slices.Values(c.Access.OIDC), config.CompareIssuers),
+		"voters":              c.Cluster.Voters,
+		"max-size":            c.Retention.MaxSize,
+		"no-malware-blocks":   c.Malware.Off,
+		"malware-recheck":     c.Malware.Every,
+		"bucket":              bucketAddress(c.Bucket.URL),
+		"bucket-keep":         c.Bucket.Keep,
+		"vulndb":              c.Ledger.VulnDB != "",
+		"webhook-secret-file": c.Access.WebhookSecret != "",
+	}
+	values["obey"] = c.Edge.Obey
+	if len(c.OwnSumDB.KeyFiles) > 0 { // only signers use these
+		specs, _ := witness.ParseSpecs(c.OwnSumDB.Witnesses)
+		for _, spec := range specs {
+			witnesses = append(witnesses, spec.Key)
+		}
+		values["own-sumdb-witness"] = slices.Sorted(slices.Values(witnesses))
+		values[ownBucketFlag] = c.Bucket.OwnSumDB
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.digests, a.entries = map[string]string{}, c.Private.Patterns()
+	for flag, value := range values {
+		text, _ := json.Marshal(value) // these values cannot fail
+		a.digests[flag] = fmt.Sprintf("%.6x", sha256.Sum256(text))
+	}
+	if len(strings.Join(a.entries, ",")) > maxEntriesText {
+		a.entries = nil
+	}
+}
+
+// record stores the private entries of another node. They are kept while that node is down.
+func (a *agreement) record(s *cluster.Status) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if slices.Equal(s.Entries, a.others[s.ID].patterns) {
+		return
+	}
+	var entries []private.Entry
+	for _, pattern := range s.Entries {
+		match, public := strings.CutPrefix(pattern, "!")
+		entries = append(entries, private.Entry{Match: match, Public: public})
+	}
+	list, _ := private.New(entries...) // the other node has checked them
+	a.others[s.ID] = otherEntries{s.Entries, list}
+}
+
+// hiddenBy returns the ids of the nodes whose entries differ from ours, and hide a module path.
+func (a *agreement) hiddenBy(path string) (ids []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for id, o := range a.others {
+		if !slices.Equal(o.patterns, a.entries) && o.list.IsHidden(path) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// differences returns a sentence for each setting in which the nodes differ. Nodes that reach the
+// same members return the same sentences.
+func (a *agreement) differences(self string, others []cluster.Status) (all []string) {
+	digests, _ := a.own()
+	for _, flag := range slices.Sorted(maps.Keys(digests)) {
+		names := map[string][]string{digests[flag]: {self}}
+		for _, s := range others {
+			if digest, ok := s.Settings[flag]; ok {
+				names[digest] = append(names[digest], artifact.PlainText(s.Name))
+			}
+		}
+		if len(names) == 1 {
+			continue
+		}
+		var groups []string
+		for _, group := range names {
+			groups = append(groups, strings.Join(slices.Sorted(slices.Values(group)), ", "))
+		}
+		slices.Sort(groups)
+		all = append(all, fmt.Sprintf("the setting %q must be equal on all nodes, but differs between %s; compare them with modmirror config check",
+			flag, strings.Join(groups, " and ")))
+	}
+	return all
+}

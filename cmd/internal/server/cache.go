@@ -1,0 +1,75 @@
+package server
+
+import (
+	"context"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/store/upkeep"
+	"modmirror/replicate/backup/continuous"
+)
+
+// openCache opens the cache of --cache-size, and tells the keeper which zips it may skip. c must
+// have the bucket.
+func (n *Node) openCache(c *fetch.Upkeep) (err error) {
+	if n.config.Bucket.CacheSize == 0 {
+		return nil
+	}
+	origin := bucketOrigin{n, c.Bucket}
+	c.Placement, c.Origin = origin.placement, n.bucket.String()
+	n.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{Store: n.store, Limit: int64(n.config.Bucket.CacheSize),
+		Origin: origin, Log: n.log, Metrics: n.metrics})
+	return err
+}
+
+// requested is called for each zip that a client gets.
+func (n *Node) requested(mv module.Version) {
+	n.evictor.Requested(mv)
+	n.cache.Requested(mv)
+}
+
+// bucketOrigin is the bucket as an [upkeep.Origin].
+type bucketOrigin struct {
+	n      *Node
+	source *transfer.Bucket
+}
+
+// placement fails until the node has caught up. Otherwise a new node would pull each zip that it
+// reads about before it reads the confirmation.
+func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
+	if err := o.n.cluster.CheckCaughtUp(); err != nil {
+		return upkeep.Placement{}, err
+	}
+	p, err := o.n.replica.Bucket.Progress(ctx, o.n.bucket.String())
+	return upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}, err
+}
+
+// Has also asks the keeper, which pulls a zip again only if it has seen the zip's confirmation.
+func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
+	seq, confirmed := o.n.confirmedAt(ctx, mv)
+	if !confirmed || o.n.mirror.Keeper().Placement().Wants(seq, artifact.Zip) {
+		return false
+	}
+	man, err := o.n.replica.Catalog.Manifest(ctx, mv)
+	if err != nil || man.Zip != ref {
+		return false
+	}
+	now, err := o.n.replica.Catalog.SeqOf(ctx, mv)
+	return err == nil && now == seq // so man is the confirmed manifest
+}
+
+// Ready fails if another cluster has taken the prefix over, because that one may delete objects.
+func (o bucketOrigin) Ready(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, o.n.config.Limits.Fetch)
+	defer cancel()
+	return continuous.Owner(ctx, o.n.bucket, continuous.Cluster{Replica: o.n.replica, Sync: o.n.cluster.Raft.Sync})
+}
+
+// Verify reads the whole object. Its size would not reveal wrong bytes, and this node may have the
+// last good copy.
+func (o bucketOrigin) Verify(ctx context.Context, mv module.Version, ref artifact.Ref) error {
+	return o.source.Verify(ctx, mv, artifact.Zip, ref)
+}

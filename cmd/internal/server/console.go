@@ -1,0 +1,92 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/server/console"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
+)
+
+// console returns the pages for admins, and the page about a refused version.
+func (n *Node) console() *console.Console {
+	return console.New(console.Config{Site: n.site, Stored: n.stored, Call: n.callAPI,
+		Refusals: func(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
+			ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+			defer cancel()
+			return n.mirror.Guard().Refusals(ctx, mv, lookUp)
+		},
+		Name: func(r *http.Request) string {
+			if reader, err := n.access.Reader(r); err == nil {
+				return reader.Name
+			}
+			return ""
+		},
+		Trouble: func() error { return cmp.Or(n.cluster.Freshness.Err(), n.replica.Leaderless()) },
+	})
+}
+
+// waivers returns the handlers for requests for waivers.
+func (n *Node) waivers() api.Waivers {
+	return api.Waivers{Policies: n.policy, MayRead: func(r *http.Request, mv module.Version) error {
+		_, err := n.mirror.Viewer().Status(r, mv)
+		return err
+	}}
+}
+
+// callAPI implements [console.Config.Call] with the handlers of the route table.
+func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
+	pattern, _, _ := strings.Cut(target, "?")
+	i := slices.IndexFunc(n.router.table, func(route Route) bool {
+		return route.Pattern == pattern && route.handler.api != nil
+	})
+	method, path, _ := strings.Cut(target, " ")
+	if i < 0 || method != http.MethodGet && r.Method != http.MethodPost {
+		return fmt.Errorf("a page calls %s in answer to %s", pattern, r.Method)
+	}
+	port := api.ClientPort{Proxies: n.config.Access.Proxies()}
+	if method != http.MethodGet && !port.IsConfidential(r) {
+		return errPlainHTTP
+	}
+	route := n.router.table[i]
+	caller, err := n.access.Reader(r)
+	if err != nil {
+		return err
+	}
+	if route.right >= adminToken && !caller.Admin {
+		return refusal(caller.Name + " is not an admin of this mirror")
+	}
+	data, err := json.Marshal(body)
+	if err != nil {
+		return err
+	}
+	call, err := http.NewRequestWithContext(r.Context(), method, path, bytes.NewReader(data))
+	if err != nil {
+		return err
+	}
+	call.Header["Authorization"], call.RemoteAddr = r.Header["Authorization"], r.RemoteAddr
+	result, err := route.handler.api(api.Request{Request: call, Caller: caller})
+	if err == nil {
+		data, err = json.Marshal(result)
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, answer)
+}
+
+// refusalLink returns the URL at which the client of r finds the page about a refused version.
+func refusalLink(r *http.Request, mv module.Version) string {
+	return layout.AddressOf(r).String() + layout.RefusedURL(mv.Path, mv.Version)
+}

@@ -1,0 +1,221 @@
+// Package console has the pages on which admins run the mirror, and the page about a refused
+// version, on which developers ask for a waiver.
+//
+// The pages change nothing themselves. Each form calls a route of the operator API (package api)
+// in the name of the visitor, so it has the checks and the audit row of the command. A GET calls
+// only GET routes. The route table checks the admin role and the origin of a form.
+package console
+
+import (
+	"cmp"
+	"context"
+	"embed"
+	"fmt"
+	"html/template"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+//go:embed assets
+var files embed.FS
+
+var templates = layout.NewTemplates(files, template.FuncMap{
+	"join":   func(list []string) string { return strings.Join(list, ", ") },
+	"minute": func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") },
+	"list":   func(items ...string) []string { return items },
+})
+
+// Config configures a [Console]. All fields are required.
+type Config struct {
+	Site   *layout.Site
+	Stored *stored.Modules
+
+	// Call calls a route of the operator API, such as "GET /v1/tokens?kind=all", for the sender of r.
+	// It must check the route's right. Body and answer are as for package encoding/json.
+	Call func(r *http.Request, route string, body, answer any) error
+	// Refusals is [modmirror/mirror/guard.Guard.Refusals].
+	Refusals func(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error)
+	// Name returns the name of the sender of r in the audit, or "".
+	Name func(r *http.Request) string
+	// Trouble returns an error if the node has outdated rules or no quorum.
+	Trouble func() error
+}
+
+// Console serves the pages. It has no state.
+type Console struct{ config Config }
+
+// New returns a Console.
+func New(c Config) *Console { return &Console{c} }
+
+const (
+	maxForm = 4 * artifact.MaxPolicyText // bytes; a browser sends up to three for each byte of a policy
+	maxRows = 500                        // of a table
+)
+
+// visit is one request, and the data of the template that answers it.
+type visit struct {
+	layout.Frame
+	Tab     string     // the current one
+	Open    int        // requests for waivers that wait for a decision
+	Notices []notice   // at the top of the page
+	Form    url.Values // the query, or the fields of a form that must be corrected
+	Secret  string     // of a new token
+	Data    any        // of the template; nil: it could not be read
+
+	config   Config
+	r        *http.Request
+	status   int
+	template string
+}
+
+type notice struct {
+	State layout.State
+	Text  string
+}
+
+// tab is a page below /admin/.
+type tab struct {
+	Name, Title string
+	show        func(*visit) error
+	forms       map[string]func(*visit) error // by the last element of their path
+}
+
+var tabs = []tab{
+	{"waivers", "Waivers", showWaivers, map[string]func(*visit) error{"approve": approve, "decline": decline}},
+	{"policy", "Policy", showPolicy, map[string]func(*visit) error{"test": testPolicy, "apply": applyPolicy}},
+	{"tokens", "Tokens", showTokens, map[string]func(*visit) error{"add": addToken, "rotate": rotate, "revoke": revoke}},
+	{"removals", "Removals", showRemovals, map[string]func(*visit) error{"change": changeRemoval}},
+	{"ledger", "Ledger", showLedger, nil},
+	{"affected", "Affected", showAffected, nil},
+	{"audit", "Audit", showAudit, nil},
+}
+
+// Tabs returns the pages of the administration.
+func (*visit) Tabs() []tab { return tabs }
+
+func (c *Console) newVisit(w http.ResponseWriter, r *http.Request, title string) (v *visit, err error) {
+	v = &visit{Frame: c.config.Site.Frame(r, title), Form: r.URL.Query(), config: c.config, r: r, status: http.StatusOK}
+	if r.Method == http.MethodPost {
+		v.Form, err = layout.ReadForm(w, r, maxForm)
+	}
+	return v, err
+}
+
+// Admin returns the handler of /admin/.
+func (c *Console) Admin() http.Handler { return c.config.Site.Handler(c.serveAdmin) }
+
+func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
+	name, action, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/admin"), "/"), "/")
+	for _, t := range tabs {
+		submit := t.forms[action]
+		if t.Name != cmp.Or(name, "waivers") || submit == nil && (action != "" || r.Method == http.MethodPost) {
+			continue
+		}
+		v, err := c.newVisit(w, r, t.Title+": modmirror admin")
+		if err != nil {
+			return err
+		}
+		if v.Tab = t.Name; r.Method == http.MethodPost {
+			v.fail(submit(v))
+		}
+		if v.template == "" { // otherwise the form has a next step
+			v.template = t.Name
+			v.fail(t.show(v))
+		}
+		v.Open = len(v.waivers(func(w api.Waiver) bool { return w.State == api.WaiverOpen }))
+		return v.render(w)
+	}
+	return layout.NotFound("the administration has no such page")
+}
+
+func (v *visit) render(w http.ResponseWriter) error {
+	if err := v.config.Trouble(); err != nil {
+		v.say(layout.Warn, "This node may show outdated data, and cannot make changes now: %s", layout.ErrorOf(err).Text)
+	}
+	return templates.Render(w, v.r, v.status, v.template, v)
+}
+
+func (v *visit) call(route string, body, answer any) error {
+	return v.config.Call(v.r, route, body, answer)
+}
+
+func (v *visit) field(name string) string { return strings.TrimSpace(v.Form.Get(name)) }
+
+func (v *visit) say(s layout.State, format string, args ...any) {
+	if n := (notice{s, fmt.Sprintf(format, args...)}); !slices.Contains(v.Notices, n) {
+		v.Notices = append(v.Notices, n)
+	}
+}
+
+func (v *visit) warn(texts []string) {
+	for _, text := range texts {
+		v.say(layout.Warn, "%s", text)
+	}
+}
+
+// fail shows an error above the page, so that the visitor keeps the text of the form. It ignores nil.
+func (v *visit) fail(err error) {
+	if err != nil {
+		e := layout.ErrorOf(err)
+		v.status = e.Status
+		v.say(layout.Bad, "%s", e.Text)
+	}
+}
+
+// done reports a change with the nodes that lack it, and empties the form.
+func (v *visit) done(c api.Confirmation, format string, args ...any) {
+	v.Form = nil
+	v.say(layout.OK, format, args...)
+	for _, n := range c.Unconfirmed {
+		why := "It does not answer. If it runs, it keeps its old rules until it reaches the cluster again."
+		if n.Answers {
+			why = "It is behind in the log."
+		}
+		v.say(layout.Warn, "Node %s does not have this change yet. %s", n.Name, why)
+	}
+}
+
+// question is the data of the template "confirm".
+type question struct{ Title, Effect, Button string }
+
+// confirmed reports whether the visitor has confirmed the form. If not, the answer is q.
+func (v *visit) confirmed(q question) bool {
+	if v.Form.Has("confirmed") {
+		return true
+	}
+	v.template, v.Data = "confirm", q
+	return false
+}
+
+// firstRows returns the rows that fit a page, and says if there are more.
+func firstRows[T any](v *visit, rows []T, command string) []T {
+	if len(rows) > maxRows {
+		v.say(layout.Note, "This page shows %d of %d rows. Narrow the search, or run: modmirror %s",
+			maxRows, len(rows), command)
+	}
+	return rows[:min(len(rows), maxRows)]
+}
+
+// matches reports whether one of texts contains the field q, in any case.
+func (v *visit) matches(texts ...string) bool {
+	return strings.Contains(strings.ToLower(strings.Join(texts, " ")), strings.ToLower(v.field("q")))
+}
+
+// query returns the named fields of the form as the query of a URL.
+func (v *visit) query(names ...string) string {
+	q := url.Values{}
+	for _, name := range names {
+		q.Set(name, v.field(name))
+	}
+	return "?" + q.Encode()
+}

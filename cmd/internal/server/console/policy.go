@@ -1,0 +1,141 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/aymanbagabas/go-udiff"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/web/layout"
+)
+
+// policyPage is the data of the templates "policy" and "policyTest".
+type policyPage struct {
+	api.Policy              // in force, or the version that the query names
+	Editing    bool         // Policy is in force
+	Draft      string       // the text in the editor
+	From       int64        // the older version of Diff
+	Diff       []diffLine   // to Policy; after a test, from Policy to Draft
+	History    []api.Policy // without texts
+	Report     api.PolicyReport
+}
+
+type diffLine struct{ Class, Text string }
+
+// diff returns a unified diff. It ignores the kind of line ends.
+func diff(from, to string) (lines []diffLine) {
+	text := udiff.Unified("", "", unixLines(from), unixLines(to))
+	for i, line := range strings.Split(text, "\n") {
+		if i >= 2 && line != "" { // after the names of the files
+			lines = append(lines, diffLine{map[byte]string{'+': "added", '-': "deleted", '@': "soft"}[line[0]], line})
+		}
+	}
+	return lines
+}
+
+// unixLines undoes what browsers do to the text of a form.
+func unixLines(text string) string { return strings.ReplaceAll(text, "\r\n", "\n") }
+
+// policy returns a version of the policy, or with 0 the one in force.
+func (v *visit) policy(version int64) (p api.Policy, err error) {
+	err = v.call(fmt.Sprint("GET /v1/policy?version=", version), nil, &p)
+	return p, err
+}
+
+// number returns a field that is the number of a version, or otherwise if it is empty.
+func (v *visit) number(name string, otherwise int64) (int64, error) {
+	n, err := strconv.ParseInt(cmp.Or(v.field(name), fmt.Sprint(otherwise)), 10, 64)
+	if err != nil {
+		return 0, layout.BadRequest("%s: %.20q is not the number of a version", name, v.field(name))
+	}
+	return n, nil
+}
+
+// showPolicy shows the editor, or with ?version=N[&from=M] a version and its changes. After a form
+// has failed, the editor keeps the draft, and shows what others have changed since it was opened.
+func showPolicy(v *visit) error {
+	d := &policyPage{Draft: unixLines(v.Form.Get("text"))}
+	if d.Editing = v.field("version") == ""; v.Form.Has("text") {
+		v.Data = d // the draft survives an outage
+		d.Version, _ = v.number("replaces", 0)
+	}
+	version, err := v.number("version", 0)
+	if err != nil {
+		return err
+	}
+	p, err := v.policy(version)
+	if err != nil {
+		return err
+	}
+	d.Policy, v.Data = p, d
+	if !v.Form.Has("text") {
+		d.Draft = cmp.Or(p.Text, "rules: []\n")
+	}
+	if d.Editing {
+		v.warn(p.Warnings)
+	}
+	if err := v.call("GET /v1/policy/history", nil, &d.History); err != nil {
+		return err
+	}
+	if d.Editing {
+		d.From, err = v.number("replaces", p.Version)
+	} else {
+		d.From, err = v.number("from", p.Version-1)
+	}
+	var from api.Policy
+	if err != nil || d.From == p.Version {
+		return err
+	}
+	if d.From != 0 { // 0 is the time before the first policy
+		if from, err = v.policy(d.From); err != nil {
+			v.warn([]string{layout.ErrorOf(err).Text})
+			return nil
+		}
+	}
+	d.Diff = diff(from.Text, p.Text)
+	return nil
+}
+
+// testPolicy shows the diff and the dry run of a draft, with the button that applies it.
+func testPolicy(v *visit) (err error) {
+	d := &policyPage{Draft: unixLines(v.Form.Get("text"))}
+	if d.Policy, err = v.policy(0); err != nil {
+		return err
+	}
+	if v.field("replaces") != fmt.Sprint(d.Version) {
+		return layout.Errorf(http.StatusConflict, "the policy has changed meanwhile: version %d is in force", d.Version)
+	}
+	if err := v.call("POST /v1/policy", api.PolicyRequest{Text: d.Draft, Test: true}, &d.Report); err != nil {
+		return err
+	}
+	rules, err := policy.Parse([]byte(d.Draft))
+	if err != nil {
+		return err
+	}
+	v.warn(rules.Doubts)
+	v.warn(d.Report.Warnings)
+	v.warn(d.Report.Notes)
+	d.Diff, d.Report.Refused = diff(d.Text, rules.Text), firstRows(v, d.Report.Refused, "policy test FILE")
+	v.template, v.Data = "policyTest", d
+	return nil
+}
+
+func applyPolicy(v *visit) error {
+	replaces, err := v.number("replaces", -1)
+	if err != nil {
+		return err
+	}
+	var p api.Policy
+	q := api.PolicyRequest{Text: unixLines(v.Form.Get("text")), Replaces: &replaces}
+	if err := v.call("POST /v1/policy", q, &p); err != nil {
+		return err
+	}
+	v.done(p.Confirmation, "Policy %d is in force.", p.Version)
+	v.warn(p.Warnings)
+	return nil
+}

@@ -1,0 +1,39 @@
+package console
+
+import (
+	"slices"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/replicate/catalog"
+)
+
+func showLedger(v *visit) error {
+	return showRows(v, api.WhoPath+v.query("q", "client", "since", "kind"), "who")
+}
+
+func showAffected(v *visit) error {
+	return showRows(v, api.AffectedPath+v.query("q", "client", "since", "malicious"), "affected")
+}
+
+// showRows shows an answer of the ledger. That of who is that of affected without advisories.
+func showRows(v *visit, path, command string) error {
+	var a api.Affected
+	if err := v.call("GET "+path, nil, &a); err != nil {
+		return err
+	}
+	v.warn(a.Warnings)
+	a.Rows = firstRows(v, a.Rows, command)
+	v.Data = a
+	return nil
+}
+
+func showAudit(v *visit) error {
+	var all []catalog.Audit
+	if err := v.call("GET /v1/audit", nil, &all); err != nil {
+		return err
+	}
+	all = slices.DeleteFunc(all, func(a catalog.Audit) bool { return !v.matches(a.Actor, a.Action, a.Reason) })
+	slices.Reverse(all)
+	v.Data = struct{ Rows []catalog.Audit }{firstRows(v, all, "cluster audit")}
+	return nil
+}

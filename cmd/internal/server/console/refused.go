@@ -1,0 +1,128 @@
+package console
+
+import (
+	"errors"
+	"net/http"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+const (
+	maxAllowed = 20  // versions on the page
+	maxChecked = 300 // versions that the page checks to find them
+)
+
+// refusal is the data of the template "refused".
+type refusal struct {
+	Module  module.Version
+	Rules   []*artifact.RefusedError
+	Final   string // why no waiver opens the version; "": one can
+	Undated bool   // a hold in Rules may have ended
+
+	Allowed []string // newest first
+	Unknown []string // versions that only a hold may refuse
+	Newest  string   // of Allowed, as @latest would choose it
+
+	Requests []api.Waiver
+	Waiting  bool // the visitor has an open request
+}
+
+// Refused returns the handler of /refused/MODULE@VERSION. A GET asks no other host. A POST with the
+// field "check" may ask the checksum database and the source, as the go command's request does. Any
+// other POST asks for a waiver.
+func (c *Console) Refused() http.Handler { return c.config.Site.Handler(c.serveRefused) }
+
+func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
+	mv, rest, err := layout.ParseTarget(r, "/refused/")
+	if err == nil && (rest != "" || !artifact.IsCanonical(mv)) {
+		err = layout.BadRequest("name a module and an exact version, such as /refused/example.com/m@v1.2.3")
+	}
+	if err == nil {
+		_, err = c.config.Stored.Status(r, mv) // checks the visitor's rights
+	}
+	if err != nil {
+		return err
+	}
+	v, err := c.newVisit(w, r, mv.String()+": modmirror")
+	if err != nil {
+		return err
+	}
+	check := r.Method == http.MethodPost && v.Form.Has("check")
+	if r.Method == http.MethodPost && !check {
+		q := api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: v.field("reason")}
+		if err = v.call("POST /v1/waivers", q, new(api.Waiver)); err == nil {
+			layout.Redirect(w, r, layout.RefusedURL(mv.Path, mv.Version))
+			return nil
+		}
+		v.fail(err)
+	}
+	d := &refusal{Module: mv}
+	if err := d.fill(v, check); err != nil {
+		return err
+	}
+	v.template, v.Data = "refused", d
+	return v.render(w)
+}
+
+func (d *refusal) fill(v *visit, lookUp bool) (err error) {
+	d.Rules, err = v.config.Refusals(v.r.Context(), d.Module, lookUp)
+	switch {
+	case errors.Is(err, guard.ErrUndated):
+		d.Undated = true
+	case guard.IsRefusal(err):
+		d.Final = layout.ErrorOf(err).Text
+	case err != nil:
+		return err
+	}
+	if v.Visitor.Name != "" {
+		d.Requests = v.waivers(func(w api.Waiver) bool {
+			return w.Module == d.Module.Path && w.Version == d.Module.Version
+		})
+		owner := v.config.Name(v.r)
+		d.Waiting = slices.ContainsFunc(d.Requests, func(w api.Waiver) bool {
+			return w.State == api.WaiverOpen && w.Owner == owner
+		})
+	}
+	if len(d.Rules) == 0 && d.Final == "" {
+		return nil
+	}
+	return d.findAllowed(v)
+}
+
+// findAllowed checks the versions that are stored, or in the source's last list.
+func (d *refusal) findAllowed(v *visit) error {
+	path := d.Module.Path
+	held, err := v.config.Stored.Versions(v.r, path, false)
+	listed, unread := v.config.Stored.Listed(v.r, path)
+	if err := errors.Join(err, unread); err != nil {
+		return err
+	}
+	all := slices.Concat(held, listed)
+	stored.Sort(all)
+	all = slices.Compact(all)
+	for _, version := range all[:min(len(all), maxChecked)] {
+		if len(d.Allowed) == maxAllowed {
+			break
+		}
+		rules, err := v.config.Refusals(v.r.Context(), module.Version{Path: path, Version: version}, false)
+		switch {
+		case version == d.Module.Version:
+		case err == nil && len(rules) == 0:
+			d.Allowed = append(d.Allowed, version)
+		case errors.Is(err, guard.ErrUndated) && len(rules) == 1 && len(d.Unknown) < maxAllowed:
+			d.Unknown = append(d.Unknown, version)
+		}
+	}
+	if len(d.Allowed) > 0 {
+		d.Newest = resolve.Newest(path, d.Allowed).Version
+	}
+	return nil
+}

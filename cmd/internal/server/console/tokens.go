@@ -1,0 +1,106 @@
+package console
+
+import (
+	"cmp"
+	"encoding/hex"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/base/units"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
+)
+
+func showTokens(v *visit) error {
+	var all []api.Token
+	if err := v.call("GET /v1/tokens?kind="+url.QueryEscape(cmp.Or(v.field("kind"), "all")), nil, &all); err != nil {
+		return err
+	}
+	all = slices.DeleteFunc(all, func(t api.Token) bool { return !v.matches(append(t.Read, t.ID, t.Name, t.Label)...) })
+	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) }) // ci first
+	v.Data = struct{ Tokens []api.Token }{firstRows(v, all, "token list")}
+	return nil
+}
+
+// seconds returns a field that is a duration. The word zero stands for 0.
+func (v *visit) seconds(name, zero string) (int64, error) {
+	if v.field(name) == zero {
+		return 0, nil
+	}
+	d, err := units.ParseDuration(v.field(name))
+	if err != nil || d < time.Second {
+		return 0, layout.BadRequest("%s: %.40q is not %s, or a duration such as 12h or 90d", name, v.field(name), zero)
+	}
+	return int64(d / time.Second), nil
+}
+
+// newSecret returns a secret for the CI token of a name, and its hash.
+func newSecret(name string) (secret, hash string) {
+	t := catalog.Token{Name: name}
+	secret = t.NewSecret()
+	return secret, hex.EncodeToString(t.Hash[:])
+}
+
+func addToken(v *visit) (err error) {
+	q := api.TokenRequest{Name: v.field("name"), Admin: v.Form.Has("admin"), Edge: v.Form.Has("edge"),
+		Read: strings.Fields(strings.ReplaceAll(v.field("read"), ",", " "))}
+	if len(q.Read) == 0 && !q.Admin && !q.Edge {
+		return layout.BadRequest("name the modules that the token may read, or make it an admin")
+	}
+	if q.Lifetime, err = v.seconds("lifetime", "never"); err != nil {
+		return err
+	}
+	secret, hash := newSecret(q.Name)
+	q.Hash = hash
+	return v.showSecret("POST /v1/tokens", q, secret)
+}
+
+func rotate(v *visit) (err error) {
+	q := api.Rotation{Name: v.field("token")}
+	if !v.confirmed(question{"Rotate the token " + q.Name + "?", "It gets a new secret, and keeps its rights.", "Rotate"}) {
+		return nil
+	}
+	if q.Overlap, err = v.seconds("overlap", "0"); err != nil {
+		return err
+	}
+	secret, hash := newSecret(q.Name)
+	q.Hash = hash
+	return v.showSecret("POST /v1/tokens/rotate", q, secret)
+}
+
+// showSecret commits a token. The answer is the only place that ever has its secret.
+func (v *visit) showSecret(route string, body any, secret string) error {
+	var t api.Token
+	if err := v.call(route, body, &t); err != nil {
+		return err
+	}
+	v.done(t.Confirmation, "The token %s has the secret below. Copy it now: it is shown only once.", t.Name)
+	v.warn(t.Warnings)
+	v.Secret = t.WithKey(secret)
+	return nil
+}
+
+func revoke(v *visit) error {
+	q := api.Revocation{Token: v.field("token"), Person: v.field("person")}
+	what := "the token " + cmp.Or(v.field("about"), q.Token)
+	if v.Form.Has("person") {
+		what = "all tokens and sessions of " + q.Person
+	}
+	if !v.confirmed(question{"Revoke " + what + "?", "This cannot be undone.", "Revoke"}) {
+		return nil
+	}
+	var answer api.PersonRevoked // that for a token has only its Confirmation
+	if err := v.call("POST /v1/tokens/revoke", q, &answer); err != nil {
+		return err
+	}
+	v.done(answer.Confirmation, "You have revoked %s.", what)
+	if len(answer.Made) > 0 {
+		v.say(layout.Warn, "This person may have the secrets of these CI tokens, which stay valid. "+
+			"Rotate them with the overlap 0, or revoke them: %s",
+			strings.Join(answer.Made, ", "))
+	}
+	return nil
+}

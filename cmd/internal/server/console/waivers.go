@@ -1,0 +1,48 @@
+package console
+
+import (
+	"slices"
+	"time"
+
+	"modmirror/cmd/internal/api"
+)
+
+// waivers returns the visitor's view of the requests that match. After an error, there are none.
+func (v *visit) waivers(match func(api.Waiver) bool) (all []api.Waiver) {
+	_ = v.call("GET /v1/waivers", nil, &all) // for an addition to a page that stands without it
+	return slices.DeleteFunc(all, func(w api.Waiver) bool { return !match(w) })
+}
+
+func showWaivers(v *visit) error {
+	var all []api.Waiver
+	if err := v.call("GET /v1/waivers", nil, &all); err != nil {
+		return err
+	}
+	var open, decided []api.Waiver
+	for _, w := range all {
+		if w.State == api.WaiverOpen {
+			open = append(open, w)
+		} else {
+			decided = append(decided, w)
+		}
+	}
+	slices.Reverse(open) // the longest wait first
+	v.Data = struct {
+		Open, Decided []api.Waiver
+		Until         time.Time
+	}{open, firstRows(v, decided, "waiver list"), v.Now.AddDate(0, 0, 14)}
+	return nil
+}
+
+func approve(v *visit) error { return decide(v, "POST /v1/waivers/approve") }
+func decline(v *visit) error { return decide(v, "POST /v1/waivers/decline") }
+
+func decide(v *visit, route string) error {
+	var w api.Waiver
+	err := v.call(route, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")}, &w)
+	if err == nil {
+		v.done(w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
+		v.warn(w.Warnings)
+	}
+	return err
+}

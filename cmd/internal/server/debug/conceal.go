@@ -1,0 +1,90 @@
+package debug
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/auth/private"
+)
+
+// concealer removes secrets and private names from text. It is stricter than the log, which shows
+// the patterns of private entries and the paths of URLs.
+type concealer struct{ entries *private.List }
+
+var (
+	// A hosted proxy or a webhook can have its token in the path.
+	urlRest = regexp.MustCompile(`(://[^\s/?"',|]*)[/?][^\s"',|]+`)
+	// word matches text that may contain a module path or a pattern.
+	word    = regexp.MustCompile(`[\w!%.~+/@*?-]*\.(?:[a-zA-Z*]|\d+/)[\w!%.~+/@*?-]*`)
+	escapes = strings.NewReplacer("%21", "", "!", "") // capitals make no difference
+)
+
+func (c concealer) text(s string) string {
+	s = urlRest.ReplaceAllString(config.HideCredentials(s), "$1/***")
+	if c.entries.IsEmpty() {
+		return s
+	}
+	// A pattern with brackets, or without a dot, is no word. One with only wildcards names nothing.
+	for _, e := range c.entries.Entries() {
+		isGlob := strings.ContainsAny(e.Match, "[*?") && strings.Trim(e.Match, "*?/") != ""
+		if isGlob && word.FindString(e.Match) != e.Match {
+			s = strings.ReplaceAll(s, e.Match, c.placeholder(e.Match))
+		}
+	}
+	return word.ReplaceAllStringFunc(s, func(w string) string {
+		for rest, more := w, true; more; _, rest, more = strings.Cut(rest, "/") {
+			path, _, _ := strings.Cut(escapes.Replace(rest), "@")
+			if c.entries.IsHidden(strings.TrimRight(path, "/.")) {
+				return c.placeholder(w)
+			}
+		}
+		return w
+	})
+}
+
+// placeholder numbers the patterns, so that the operator can tell which entry a message is about.
+func (c concealer) placeholder(name string) string {
+	if i := slices.IndexFunc(c.entries.Entries(), func(e private.Entry) bool { return e.Match == name }); i >= 0 {
+		return fmt.Sprintf("(private entry %d)", i+1)
+	}
+	return "(private)"
+}
+
+// jsonString matches a string in valid JSON.
+var jsonString = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+
+// json returns v as JSON, with each key and string concealed.
+func (c concealer) json(v any) ([]byte, error) {
+	b, err := json.MarshalIndent(v, "", "\t")
+	return append(jsonString.ReplaceAllFunc(b, func(quoted []byte) []byte {
+		var s string
+		_ = json.Unmarshal(quoted, &s)      // it was just encoded
+		quoted, _ = json.Marshal(c.text(s)) // a string always encodes
+		return quoted
+	}), '\n'), err
+}
+
+// setting is one setting of a running node.
+type setting struct {
+	Name    string `json:"name"`
+	Value   string `json:"value"`
+	Changed bool   `json:"changed,omitempty"` // the value is not the default
+}
+
+func settingsOf(running config.Node) (all []setting) {
+	var c config.Node
+	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	c.Flags(fs)
+	c = running // the flags point into c
+	fs.VisitAll(func(f *pflag.Flag) {
+		value := f.Value.String()
+		all = append(all, setting{f.Name, config.Redact(f.Name, value), value != f.DefValue})
+	})
+	return all
+}

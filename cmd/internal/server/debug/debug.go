@@ -1,0 +1,133 @@
+// Package debug makes the archive of modmirror debug. A node answers
+//
+//	GET /v1/debug/status.json
+//	GET /v1/debug/cpu.pprof?seconds=10
+//
+// on its internal port, and the command asks for each part separately. So a part that fails or
+// hangs does not take the others with it.
+//
+// The archive is meant to be passed on. The node removes credentials and private names before a
+// part leaves it. Profiles have only function names and numbers, and no contents of memory.
+package debug
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"regexp"
+	"runtime"
+	"runtime/pprof"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+)
+
+// The parts, by their names in the archive.
+const (
+	goroutines = "goroutines.txt"
+	heap       = "heap.pprof"
+	cpu        = "cpu.pprof"
+	mutex      = "mutex.pprof"
+	status     = "status.json"
+	members    = "cluster.json"
+	metrics    = "metrics.txt"
+	settings   = "settings.json"
+)
+
+// MaxSeconds is the longest profile of the processor.
+const MaxSeconds = 300
+
+// Node answers the requests for parts.
+type Node struct {
+	Status, Cluster func(context.Context) any
+	Metrics         prometheus.Gatherer
+	Settings        func() config.Node
+	Private         *private.List
+
+	Starting bool // the node is still opening its parts, so it has no status, cluster or metrics
+}
+
+// Answer is the [api.Handler] of /v1/debug/{part}.
+func (n Node) Answer(r api.Request) (any, error) {
+	hide := concealer{n.Private}
+	part := r.PathValue("part")
+	if n.Starting && (part == status || part == members || part == metrics) {
+		return nil, fmt.Errorf("the node is still starting: %w", artifact.ErrUnavailable)
+	}
+	switch part {
+	case goroutines:
+		return stacks(), nil
+	case heap, mutex:
+		var b bytes.Buffer
+		err := pprof.Lookup(strings.TrimSuffix(part, ".pprof")).WriteTo(&b, 0)
+		return b.Bytes(), err
+	case cpu:
+		seconds, err := strconv.Atoi(r.FormValue("seconds"))
+		if err != nil || seconds < 1 || seconds > MaxSeconds {
+			return nil, artifact.BadRequest("seconds: want 1 to %d", MaxSeconds)
+		}
+		return profileCPU(r.Context(), time.Duration(seconds)*time.Second)
+	case status:
+		return hide.json(n.Status(r.Context()))
+	case members:
+		return hide.json(n.Cluster(r.Context()))
+	case settings:
+		return hide.json(settingsOf(n.Settings()))
+	case metrics:
+		return []byte(hide.text(metricsText(r.Context(), n.Metrics))), nil
+	default:
+		return nil, artifact.BadRequest("this release has no part %.40q", part)
+	}
+}
+
+// arguments matches the arguments of a call in a stack trace. Their raw words can be a part of a key.
+var arguments = regexp.MustCompile(`(?m)\([^()\n]+\)$`)
+
+// stacks returns all goroutines with their waiting times. If they are too many for an answer, it
+// returns each distinct stack once, with its count.
+func stacks() []byte {
+	var b bytes.Buffer
+	form := 2
+	if runtime.NumGoroutine() > 3000 {
+		form = 1
+	}
+	_ = pprof.Lookup("goroutine").WriteTo(&b, form) // to memory
+	return arguments.ReplaceAll(b.Bytes(), []byte("(...)"))
+}
+
+// profileCPU also samples contended locks meanwhile, for the part that is asked for next.
+func profileCPU(ctx context.Context, d time.Duration) ([]byte, error) {
+	var b bytes.Buffer
+	if err := pprof.StartCPUProfile(&b); err != nil {
+		return nil, fmt.Errorf("another modmirror debug is running; try again when it has ended: %w", artifact.ErrUnavailable)
+	}
+	before := runtime.SetMutexProfileFraction(10)
+	artifact.Sleep(ctx, d)
+	runtime.SetMutexProfileFraction(before)
+	pprof.StopCPUProfile()
+	return b.Bytes(), ctx.Err()
+}
+
+// metricsText returns /metrics. If a collector fails, it has the others.
+func metricsText(ctx context.Context, g prometheus.Gatherer) string {
+	var w page
+	r := (&http.Request{Method: http.MethodGet, URL: &url.URL{}}).WithContext(ctx)
+	promhttp.HandlerFor(g, promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}).ServeHTTP(&w, r)
+	return w.String()
+}
+
+// page is an [http.ResponseWriter] that keeps only the body.
+type page struct{ bytes.Buffer }
+
+func (*page) Header() http.Header { return http.Header{} }
+func (*page) WriteHeader(int)     {}

@@ -1,0 +1,97 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/upkeep"
+)
+
+// The limits of an edge's files that are no zips.
+const (
+	edgeOtherBytes      = 1e9  // all together, before they count towards --cache-size
+	edgeQuarantineBytes = 64e6 // files that failed a check
+	edgeRepackedPart    = 4    // repacked zips get this fraction of --cache-size
+)
+
+// openCache limits the zips of an edge to --cache-size. The centre has them all, so the keeper pulls
+// none, and a dropped zip keeps its manifest.
+func (o *obedience) openCache(c *mirror.Config) (err error) {
+	n := o.n
+	n.store.LimitQuarantine(edgeQuarantineBytes)
+	o.room, err = upkeep.NewRoom(upkeep.RoomConfig{
+		Store:      n.store,
+		Limit:      int64(n.config.Bucket.CacheSize),
+		Other:      edgeOtherBytes,
+		Apart:      filepath.Base(c.Uncompressed.Dir),
+		CheckSpace: n.disk.Err,
+		MayHold:    o.mayHold,
+		Epoch:      o.rights.epoch.Load,
+		Log:        n.log,
+		Metrics:    n.metrics,
+	})
+	c.Room, c.Requested, c.Origin = o.room, o.room.Requested, o.centre
+	c.Placement = func(context.Context) (upkeep.Placement, error) {
+		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
+	}
+	c.CheckSpace = func(need int64) error { return cmp.Or(o.room.Err(), n.disk.Err(need)) }
+	c.Garbage.TrashKeep = 0
+	c.Uncompressed.Limit = o.repackedLimit()
+	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.room.SetAside(o.repackedLimit())) }
+	return err
+}
+
+func (o *obedience) repackedLimit() int64 {
+	return int64(min(o.n.config.UncompressedSize, o.n.config.Bucket.CacheSize/edgeRepackedPart))
+}
+
+// mayHold reports whether the edge's token may read a stored version, and its real repository.
+func (o *obedience) mayHold(mv module.Version) bool {
+	return !o.n.isPrivate(mv.Path) ||
+		o.rights.mayHold(mv.Path) && o.n.mirror.Guard().Shows(context.Background(), mv, o.rights.current.Load().mayRead)
+}
+
+// runCache runs the cache until the node is closed. The node must have rules.
+func (o *obedience) runCache(ctx context.Context) {
+	if o.room == nil {
+		return
+	}
+	if o.n.mirror.Repacked().Bytes() > 0 {
+		_ = o.room.SetAside(o.repackedLimit()) // it cannot fail before the first download
+	}
+	o.n.closers.background(ctx, o.room.Run)
+	o.n.closers.background(ctx, func(ctx context.Context) {
+		for done := uint64(0); artifact.Sleep(ctx, 2*time.Second); {
+			if epoch := o.rights.epoch.Load(); epoch != done && o.eraseRepacked(ctx) {
+				done = epoch
+			}
+		}
+	})
+}
+
+// eraseRepacked deletes the repacked zips that the edge may not hold, and reports whether all are gone.
+func (o *obedience) eraseRepacked(ctx context.Context) bool {
+	repacked := o.n.mirror.Repacked()
+	idle := repacked.IsIdle() // a running repacking may add its file after this pass
+	if repacked.Bytes() == 0 {
+		return idle
+	}
+	var beyond []artifact.Removal
+	for z, err := range o.n.replica.Retention.Stored(ctx) {
+		if err != nil {
+			return false
+		}
+		if z.Private && !o.mayHold(z.Module) {
+			beyond = append(beyond, artifact.Removal{Module: z.Module})
+		}
+	}
+	left, err := repacked.Erase(ctx, beyond)
+	return idle && left == 0 && err == nil
+}

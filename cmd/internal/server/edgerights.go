@@ -1,0 +1,154 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/rules"
+)
+
+// siteRights has the private entries of the centre, and the right of this node's own token. A client
+// gets a private module only if its token and the node's both may read it.
+type siteRights struct {
+	modules *private.List // the node's entries, which follow the rules
+	revoked func() error  // why the centre refuses the node's token, or nil
+	centre  string
+
+	current atomic.Pointer[grant] // nil: the node has no rules yet
+	epoch   atomic.Uint64         // rises with each grant
+	mu      sync.Mutex            // held while modules is replaced
+}
+
+// grant is the part of the centre's rules that concerns rights.
+type grant struct {
+	entries      *private.List
+	read         []names.Pattern
+	readsAll     bool
+	requireLogin bool
+}
+
+func (s *siteRights) init(modules *private.List, revoked func() error, centre string) {
+	s.modules, s.revoked, s.centre = modules, revoked, centre
+}
+
+func (s *siteRights) known() bool { return s.current.Load() != nil }
+
+func (s *siteRights) requireLogin() bool {
+	g := s.current.Load()
+	return g == nil || g.requireLogin
+}
+
+// adopt puts the rights of r into force. r may be nil.
+func (s *siteRights) adopt(r *rules.Rules) {
+	if r == nil {
+		return
+	}
+	g := &grant{readsAll: slices.Contains(r.Read, private.All), requireLogin: r.RequireLogin}
+	g.entries, _ = private.New(r.Private...) // rules.Decode has checked them
+	for text := range strings.SplitSeq(strings.Join(r.Read, ","), ",") {
+		if p, err := names.Compile(text); err == nil {
+			g.read = append(g.read, p)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.replaceEntries(g)
+	s.current.Store(g)
+	s.epoch.Add(1)
+}
+
+// replaceEntries gives the node the entries of g. While the node's token is revoked, no entry is
+// open to anyone, so that siteAccess can refuse all private modules. The caller holds mu.
+func (s *siteRights) replaceEntries(g *grant) {
+	entries := g.entries.Entries()
+	if s.revoked() != nil {
+		for i := range entries {
+			entries[i].Anyone = false
+		}
+	}
+	list, _ := private.New(entries...) // the patterns are unchanged
+	s.modules.Replace(list)
+}
+
+// watchRevocation keeps the entries in step with the state of the node's token, until ctx ends.
+func (s *siteRights) watchRevocation(ctx context.Context) {
+	for artifact.Sleep(ctx, time.Second) {
+		s.mu.Lock()
+		if g := s.current.Load(); g != nil {
+			s.replaceEntries(g)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// mayHold reports whether the node may store a private module.
+func (s *siteRights) mayHold(modulePath string) bool {
+	g := s.current.Load()
+	return g.entries.IsServed(modulePath) && (g.entries.Of(modulePath).Anyone || g.mayRead(modulePath))
+}
+
+func (g *grant) mayRead(modulePath string) bool {
+	if modulePath == private.All {
+		return g.readsAll
+	}
+	path := names.Fold(modulePath)
+	return slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.Matches(path) })
+}
+
+// siteAccess is the access check of a node that obeys a centre.
+type siteAccess struct {
+	clients *auth.Access
+	rights  *siteRights
+}
+
+// May implements [guard.Access].
+func (a siteAccess) May(r *http.Request, modulePath string) error {
+	if modulePath == "" {
+		return a.clients.May(r, "")
+	}
+	if err := a.rights.revoked(); err != nil {
+		return err
+	}
+	if err := a.clients.May(r, modulePath); err != nil {
+		return err
+	}
+	g := a.rights.current.Load()
+	if g.mayRead(modulePath) {
+		return nil
+	}
+	err := beyondSite{modulePath, a.rights.centre}
+	path := names.Fold(modulePath)
+	if slices.ContainsFunc(g.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
+		return aboveSite{err}
+	}
+	return err
+}
+
+// beyondSite refuses a module that the client may read, and this node may not.
+type beyondSite struct{ modulePath, centre string }
+
+func (e beyondSite) Error() string {
+	return fmt.Sprintf("%s: the token of this edge has no right to read it", artifact.Truncate(e.modulePath, 200))
+}
+
+func (beyondSite) Unwrap() error { return artifact.ErrPolicy }
+
+// Verbatim returns the text for the client. The mirror would hide the URL in that of Error.
+func (e beyondSite) Verbatim() string {
+	return e.Error() + "\nuse GOPROXY=" + e.centre + ", or ask the edge's operator for a token with this right"
+}
+
+// aboveSite is beyondSite for a path above modules that this node may read; see guard.AsAbsent.
+type aboveSite struct{ beyondSite }
+
+func (aboveSite) AboveRight() {}

@@ -1,0 +1,106 @@
+package server
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/cluster"
+)
+
+// edgeRoutes are the routes that an edge answers itself, besides those of the GOPROXY protocol. Any
+// other would show only the edge's part of the truth, or change rules that the centre overwrites.
+var edgeRoutes = []string{
+	"/sumdb/", "/cached-only/sumdb/", "POST /warm", "/healthz", "/readyz", "/metrics", "/status", "/robots.txt",
+	"/vulndb", "/vulndb/", "/v1/setup", "GET /v1/policy", "GET /v1/removals", "GET /v1/blocks",
+	"GET /v1/cluster", "GET /v1/audit", "GET /v1/scrub", "POST /v1/scrub", "POST /v1/gc", "POST /v1/ack-fork",
+	"GET /v1/node/status", "GET /v1/node/prove/{version...}", "GET /v1/current", "POST /v1/node/reload",
+	"GET /v1/debug/{part}",
+}
+
+// centrePaths begin the paths that an obeying follower leaves to its centre: people, tokens,
+// waivers and the ledger.
+var centrePaths = []string{
+	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
+	"/v1/tokens", "/v1/waivers", "/v1/who", "/v1/affected", "/v1/edge",
+	"/v1/signing-key",
+}
+
+// isLocal reports whether this node answers a route itself.
+func (o *obedience) isLocal(route Route) bool {
+	if o.n.config.IsEdge() {
+		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||
+			slices.Contains(edgeRoutes, route.Pattern)
+	}
+	changesRules := route.Pattern == "POST /v1/blocks" || route.Pattern == "POST /v1/shadowed"
+	return !changesRules && !slices.ContainsFunc(centrePaths, func(p string) bool { return strings.HasPrefix(route.Path(), p) })
+}
+
+// narrow makes the routes that only the centre can answer point to it.
+func (o *obedience) narrow(table []Route) []Route {
+	if o == nil {
+		return table
+	}
+	var narrowed []Route
+	for _, route := range table {
+		switch {
+		case slices.Contains(loginRoutes, route.Pattern):
+			narrowed = append(narrowed, Route{route.Pattern, ClientPort, anyone, complete(http.HandlerFunc(o.forwardLogin))})
+		case o.isLocal(route):
+			narrowed = append(narrowed, route)
+		case route.Pattern == "/":
+			narrowed = append(narrowed, Route{"/", ClientPort, anyClient, get(mirror.Options{AfterStop: true}, o.serveHome)})
+		default:
+			if route.Ports&ClientPort != 0 {
+				narrowed = append(narrowed, Route{route.Pattern, ClientPort, anyone, complete(http.HandlerFunc(o.pointToCentre))})
+			}
+			if route.Ports&InternalPort != 0 {
+				refuse := cluster.Answering(func(*http.Request) (any, error) {
+					return nil, fmt.Errorf("%s: %w", o.askCentre(), artifact.ErrPolicy)
+				})
+				narrowed = append(narrowed, Route{route.Pattern, InternalPort, clusterToken, complete(refuse)})
+			}
+		}
+	}
+	return narrowed
+}
+
+func (o *obedience) askCentre() string {
+	return "this node obeys the mirror at " + o.centre + ", and leaves this to it; run the command there, or with --server " + o.centre
+}
+
+// pointToCentre redirects a browser. A program gets a refusal, because it would drop its token at a
+// redirect, and report a failed login.
+func (o *obedience) pointToCentre(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if isRead && r.Header.Get("Authorization") == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/index" {
+		http.Redirect(w, r, o.centre+r.URL.RequestURI(), http.StatusFound)
+		return
+	}
+	http.Error(w, o.askCentre(), http.StatusForbidden)
+}
+
+// serveHome answers "/" on an edge. It works without the centre, and tells GOAUTH whether a token is
+// valid.
+func (o *obedience) serveHome(w http.ResponseWriter, r *http.Request) error {
+	link := "The link to it works."
+	if !o.link.Status().Current {
+		link = "The link to it is down, so this edge serves only the modules that it has."
+	}
+	mirror.SendText(w, r, fmt.Sprintf("This is an edge of the Go module mirror at %s.\n%s\n\n"+
+		"To use this edge:\n\n\tgo env -w GOPROXY=%s\n\nFor private modules:\n\n\tmodmirror login %[3]s\n\n"+
+		"Search, documentation, sign-in and tokens are at %[1]s.\n",
+		o.centre, link, layout.AddressOf(r)))
+	return nil
+}
+
+func (o *obedience) refusalLink(_ *http.Request, mv module.Version) string {
+	return o.centre + layout.RefusedURL(mv.Path, mv.Version)
+}

@@ -1,0 +1,103 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/remote/edge"
+	"modmirror/sumdb"
+)
+
+// describe adds the link and the cache to the status of the node.
+func (o *obedience) describe(s *api.Status) {
+	if o == nil {
+		return
+	}
+	s.Centre = new(o.link.Status())
+	s.Cache = cmp.Or(o.room.Status(), s.Cache)
+}
+
+// writable returns why the node cannot get new artifacts now.
+func (o *obedience) writable() error {
+	if o == nil {
+		return nil
+	}
+	if st := o.link.Status(); st.Error != "" {
+		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
+	}
+	return o.room.Err()
+}
+
+// addProblems adds the problems of the link and of the cache.
+func (o *obedience) addProblems(l *problemList) {
+	if o == nil {
+		return
+	}
+	switch st := o.link.Status(); {
+	case st.Revoked:
+		l.add("centre", "no private modules are served: %v", edge.ErrRevoked)
+	case st.Error != "":
+		l.add("centre", "the link to the centre fails, so its last known rules are in force: %s", st.Error)
+	}
+	o.sumDB.Problems(l.add)
+	if missing := o.missingDatabases(); len(missing) > 0 {
+		l.add("settings", "the centre also verifies with %s; add its key to --sumdb, as modmirror config check at the centre shows it",
+			strings.Join(missing, " and "))
+	}
+	if cache := o.room.Status(); cache != nil && cache.Other > cache.Limit/2 {
+		l.add("room", "the catalog and other files take %s of --cache-size; raise it, or stop this edge and delete its data directory",
+			disk.Size(cache.Other))
+	}
+}
+
+// missingDatabases returns the names of the centre's public checksum databases that this node lacks.
+// The node does not take their keys from the rules, so that it need not trust the centre about
+// public modules.
+func (o *obedience) missingDatabases() (missing []string) {
+	specs, _ := config.ParseDatabases(o.n.config.SumDB) // open has checked them
+	for _, key := range o.n.adopter.Current().Databases {
+		if !slices.ContainsFunc(specs, func(s sumdb.Spec) bool { return s.Key == key }) {
+			name, _, _ := strings.Cut(key, "+")
+			missing = append(missing, name)
+		}
+	}
+	return missing
+}
+
+// linkMetrics reports the state of the link to the centre. Other nodes have no such series.
+type linkMetrics struct{ o *obedience }
+
+var (
+	descLinkCurrent = prometheus.NewDesc("modmirror_centre_current", "1 while the link to the centre works and its newest rules are in force.", nil, nil)
+	descLinkSilent  = prometheus.NewDesc("modmirror_centre_silent_seconds", "Time since the last signed answer of the centre.", nil, nil)
+	descLinkRevoked = prometheus.NewDesc("modmirror_centre_revoked", "1 while the centre refuses the token of this node.", nil, nil)
+	descLinkUnsent  = prometheus.NewDesc("modmirror_centre_unsent_rows", "Ledger rows that the centre does not have yet.", nil, nil)
+)
+
+func (linkMetrics) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descLinkCurrent, descLinkSilent, descLinkRevoked, descLinkUnsent} {
+		to <- d
+	}
+}
+
+func (m linkMetrics) Collect(to chan<- prometheus.Metric) {
+	if m.o == nil {
+		return
+	}
+	st, is := m.o.link.Status(), map[bool]float64{true: 1}
+	gauge := func(d *prometheus.Desc, v float64) { to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
+	gauge(descLinkCurrent, is[st.Current])
+	gauge(descLinkRevoked, is[st.Revoked])
+	gauge(descLinkUnsent, float64(st.Unsent))
+	if !st.Contact.IsZero() {
+		gauge(descLinkSilent, time.Since(st.Contact).Seconds())
+	}
+}

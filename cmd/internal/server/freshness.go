@@ -1,0 +1,61 @@
+package server
+
+import (
+	"context"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/tokens"
+)
+
+// currentRemovals reads the catalog's removals, but fails if this node lacks a newer removal or
+// policy. Every decision about a version reads the removals, so clients then get 503.
+type currentRemovals struct {
+	replicate.Retention
+	freshness *cluster.Freshness
+}
+
+func (r currentRemovals) Epoch() uint64 { return r.Retention.Epoch() + r.freshness.Epoch() }
+
+func (r currentRemovals) Removals(ctx context.Context) ([]artifact.Removal, error) {
+	if err := r.freshness.Check(ctx, cluster.VersionRules); err != nil {
+		return nil, err
+	}
+	return r.Retention.Removals(ctx)
+}
+
+// currentTokens verifies the tokens of the cluster, unless this node lacks a change that could
+// alter the result.
+type currentTokens struct {
+	catalog   replicate.Reader
+	freshness *cluster.Freshness
+}
+
+func (t currentTokens) changes() uint64 { return t.catalog.TokenChanges() + t.freshness.Epoch() }
+
+func (t currentTokens) Verify(ctx context.Context, credential string) (auth.Reader, error) {
+	if !catalog.IsToken(credential) { // a JWT does not depend on the catalog
+		return t.lookUp(ctx, credential)
+	}
+	if err := t.freshness.Check(ctx, cluster.RevokedTokens); err != nil {
+		return auth.Reader{}, err
+	}
+	if reader, err := t.lookUp(ctx, credential); err == nil {
+		return reader, nil
+	}
+	if err := t.freshness.Check(ctx, cluster.NewTokens); err != nil {
+		return auth.Reader{}, err
+	}
+	return t.lookUp(ctx, credential)
+}
+
+func (t currentTokens) lookUp(ctx context.Context, credential string) (auth.Reader, error) {
+	tok, err := t.catalog.TokenOf(ctx, credential)
+	if err != nil {
+		return auth.Reader{}, err
+	}
+	return tokens.ReaderOf(tok), nil
+}

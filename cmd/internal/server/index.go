@@ -1,0 +1,78 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"iter"
+	"net/http"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/web/browse/index"
+	"modmirror/mirror/web/search"
+	"modmirror/replicate"
+)
+
+// indexWait is how long a page waits for the index before it answers with a partial result.
+const indexWait = 2 * time.Second
+
+// openSearch opens the index, and returns the handler of /search and /dependents/.
+func (n *Node) openSearch() http.Handler {
+	x := index.New(indexCatalog{n.replica.Retention, n}, n.mirror.Answered)
+	n.closers.add(x.Close)
+	return search.New(search.Config{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
+}
+
+// indexCatalog implements [index.Catalog].
+type indexCatalog struct {
+	replicate.Retention
+	n *Node
+}
+
+func (c indexCatalog) Len() int64 {
+	seq, _ := c.n.replica.Catalog.Root()
+	return seq
+}
+
+func (c indexCatalog) Changes(ctx context.Context, seq int64) iter.Seq2[artifact.Change, error] {
+	return c.n.replica.Catalog.Changes(ctx, seq)
+}
+
+func (c indexCatalog) TimeAt(ctx context.Context, seq int64) (time.Time, error) {
+	return c.n.replica.Catalog.TimeAt(ctx, seq)
+}
+
+func (c indexCatalog) IsPrivate(man artifact.Manifest) bool {
+	return c.n.modules.IsPrivate(man.Module.Path) || resolve.IsUnlisted(c.n.modules, man)
+}
+
+func (c indexCatalog) PrivateEpoch() uint64 { return c.n.modules.Epoch() }
+
+func (c indexCatalog) Served(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
+	refusal, err := c.n.mirror.Guard().Refusal(ctx, mv)
+	if refusal != "" || err != nil && !errors.Is(err, guard.ErrUndated) {
+		return artifact.Manifest{}, err
+	}
+	return c.n.replica.Catalog.Manifest(ctx, mv)
+}
+
+func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, error) {
+	if data, err := c.n.replica.Catalog.Inline(ctx, ref.Digest); !errors.Is(err, fs.ErrNotExist) {
+		return inlineFile{bytes.NewReader(data)}, err
+	}
+	f, err := c.n.store.OpenContext(ctx, ref)
+	if errors.Is(err, fs.ErrNotExist) && c.n.cache != nil { // the index reads one zip of each private module
+		return c.n.mirror.OpenInBucket(ctx, ref)
+	}
+	return f, err
+}
+
+type inlineFile struct{ *bytes.Reader }
+
+func (inlineFile) Close() error { return nil }

@@ -1,0 +1,150 @@
+package listener
+
+import (
+	"crypto/tls"
+	"net"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"modmirror/mirror/base/fairshare"
+)
+
+// The HTTP/2 server writes the header, each TLS record of the body, and the end of an answer one by
+// one. Each write is a system call that also wakes the client, and costs more than the encryption.
+const (
+	batchSize  = 8*(16<<10) + 4<<10 // eight TLS records with their framing
+	maxBatches = 256                // of all connections; further connections write directly
+)
+
+const (
+	// A deadline of HTTP/2 cannot end an answer while the client reads nothing from the connection,
+	// because the reset of the stream waits behind the stalled write.
+	stallTime = 2 * time.Minute
+	closeTime = 5 * time.Second // for the last batch; TLS allows the same
+)
+
+var (
+	batchPool    = sync.Pool{New: func() any { return new([batchSize]byte) }}
+	batchesInUse atomic.Int32
+)
+
+// batchConn joins writes that follow each other closely. It sends a batch when that is full, or as
+// soon as no goroutine adds to it. An idle connection has no buffer and no goroutine.
+type batchConn struct {
+	net.Conn
+	on      atomic.Bool
+	pending atomic.Bool // batch is not nil
+
+	mu      sync.Mutex // guards the fields below, and is held while a batch is sent
+	batch   []byte     // accepted, and not sent yet; not nil while sendSoon runs
+	sendErr error
+}
+
+// batchIfHTTP2 is a [tls.Config.GetConfigForClient] that keeps the configuration. HTTP/1 gains
+// nothing from batches: it writes a small answer at once.
+func batchIfHTTP2(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+	if c, ok := fairshare.Accepted(hello.Conn).(*conn); ok && slices.Contains(hello.SupportedProtos, "h2") {
+		c.on.Store(true)
+	}
+	return nil, nil
+}
+
+func (c *batchConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	direct := !c.on.Load() || len(p) > batchSize
+	if direct || len(c.batch)+len(p) > batchSize {
+		c.send()
+	}
+	if c.sendErr != nil {
+		return 0, c.sendErr
+	}
+	if direct || c.batch == nil && !c.begin() {
+		return c.writeNow(p)
+	}
+	c.batch = append(c.batch, p...)
+	return len(p), nil
+}
+
+// writeNow writes p to the client. The caller holds mu.
+func (c *batchConn) writeNow(p []byte) (int, error) {
+	if c.on.Load() {
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(stallTime)) // if it fails, the write does too
+	}
+	return c.Conn.Write(p)
+}
+
+// begin starts a batch, unless too many are in use. The caller holds mu.
+func (c *batchConn) begin() bool {
+	if batchesInUse.Add(1) > maxBatches {
+		batchesInUse.Add(-1)
+		return false
+	}
+	buffer := batchPool.Get().(*[batchSize]byte)
+	c.batch = buffer[:0]
+	c.pending.Store(true)
+	go c.sendSoon(buffer)
+	return true
+}
+
+// sendSoon yields the processor until the batch stops growing, and then ends it.
+func (c *batchConn) sendSoon(buffer *[batchSize]byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for seen := -1; len(c.batch) > seen; {
+		seen = len(c.batch)
+		c.mu.Unlock()
+		runtime.Gosched()
+		c.mu.Lock()
+	}
+	c.send()
+	c.batch = nil
+	c.pending.Store(false)
+	batchPool.Put(buffer)
+	batchesInUse.Add(-1)
+}
+
+// send empties the batch. After an error it closes the connection, because the writer may have
+// nothing more to write, and would not learn of the gap. The caller holds mu.
+func (c *batchConn) send() {
+	if len(c.batch) == 0 {
+		return
+	}
+	if _, err := c.writeNow(c.batch); err != nil {
+		c.sendErr = err
+		_ = c.Conn.Close()
+	}
+	c.batch = c.batch[:0]
+}
+
+// SetWriteDeadline sends the batch and ends batching, unless t is zero. With HTTP/2, only TLS sets a
+// deadline, just before it closes the connection. So an orderly close loses no bytes.
+func (c *batchConn) SetWriteDeadline(t time.Time) error {
+	if t.IsZero() {
+		return c.Conn.SetWriteDeadline(t)
+	}
+	c.on.Store(false)
+	err := c.Conn.SetWriteDeadline(t)
+	if c.pending.Load() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.send()
+	}
+	return err
+}
+
+// Close lets a batch go out first, because the server takes a connection for idle, and may evict it,
+// as soon as the end of its answer is in the batch. Close does not wait for that.
+func (c *batchConn) Close() error {
+	if !c.pending.Load() {
+		return c.Conn.Close()
+	}
+	go func() {
+		_ = c.SetWriteDeadline(time.Now().Add(closeTime)) // nobody waits for these errors
+		_ = c.Conn.Close()
+	}()
+	return nil
+}

@@ -1,0 +1,140 @@
+package listener
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/artifact"
+)
+
+const reloadEvery = 10 * time.Second
+
+// CertificateConfig configures a [Certificate]. All fields are required.
+type CertificateConfig struct {
+	Cert, Key string
+	Log       *slog.Logger
+	Metrics   prometheus.Registerer
+	Alarm     func(format string, args ...any) // alerts the operator
+}
+
+// Certificate is the TLS certificate of the client port, which is reloaded when its files change.
+//
+// The files are PEM: the certificate with its chain, and the key. They may be replaced as links, as
+// Kubernetes does, or written one after the other, as ACME clients do. New connections get the new
+// certificate within 10 s. If the new files do not match, the old pair stays in use.
+type Certificate struct {
+	config  CertificateConfig
+	current atomic.Pointer[tls.Certificate]
+	stuck   atomic.Bool // the files have a new certificate that cannot be used
+
+	// Only reload uses these fields.
+	cert, key []byte // contents of the files of current
+	failed    string // the error of the last load, or ""
+	reported  string // the error of the last alarm
+}
+
+// OpenCertificate reads the files. It fails if they do not make a pair.
+func OpenCertificate(c CertificateConfig) (*Certificate, error) {
+	p := &Certificate{config: c}
+	if err := p.load(); err != nil {
+		return nil, err
+	}
+	c.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "modmirror_listen_certificate_expires_timestamp_seconds", Help: "When the certificate of the client port expires.",
+	}, func() float64 { return float64(p.current.Load().Leaf.NotAfter.Unix()) }))
+	if until := p.current.Load().Leaf.NotAfter; time.Now().After(until) {
+		c.Alarm("the certificate in %s expired at %s: clients refuse it", c.Cert, until.Format(time.RFC3339))
+	}
+	return p, nil
+}
+
+// TLS returns the configuration of a server. It offers HTTP/2.
+func (p *Certificate) TLS() *tls.Config {
+	return &tls.Config{
+		MinVersion:     tls.VersionTLS12,
+		NextProtos:     []string{"h2", "http/1.1"},
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return p.current.Load(), nil },
+
+		GetConfigForClient:          batchIfHTTP2,
+		DynamicRecordSizingDisabled: true, // the go command uses no part of a file before it has all
+	}
+}
+
+// Err returns an error if the operator must renew or correct the certificate. It names no file.
+func (p *Certificate) Err(now time.Time) error {
+	leaf := p.current.Load().Leaf
+	if p.stuck.Load() && !now.After(leaf.NotAfter) {
+		return errors.New("the new certificate of the client port cannot be used, and the old one stays in use; see the node's log")
+	}
+	return Expiry(leaf, "client port", now)
+}
+
+// Expiry returns an error if a certificate has expired, or expires within a week. A certificate
+// valid for less than 30 days gets no warning, because it is renewed automatically shortly before
+// it expires.
+func Expiry(leaf *x509.Certificate, port string, now time.Time) error {
+	const day = 24 * time.Hour
+	left, at := leaf.NotAfter.Sub(now), leaf.NotAfter.Format(time.RFC3339)
+	switch {
+	case left < 0:
+		return fmt.Errorf("the certificate of the %s expired at %s; renew it", port, at)
+	case left < 7*day && leaf.NotAfter.Sub(leaf.NotBefore) >= 30*day:
+		return fmt.Errorf("the certificate of the %s expires at %s; renew it", port, at)
+	}
+	return nil
+}
+
+// Run reloads the files until ctx ends.
+func (p *Certificate) Run(ctx context.Context) {
+	for artifact.Sleep(ctx, reloadEvery) {
+		p.reload()
+	}
+}
+
+// reload raises an alarm only if the same error occurs twice, because files may be half written.
+func (p *Certificate) reload() {
+	err := p.load()
+	if err == nil {
+		p.failed, p.reported = "", ""
+		p.stuck.Store(false)
+		return
+	}
+	text := err.Error()
+	if text == p.failed && text != p.reported {
+		p.reported = text
+		p.stuck.Store(true)
+		p.config.Log.Error("the new certificate of the client port cannot be used, the old one stays in use", "until", p.current.Load().Leaf.NotAfter, "err", err)
+		p.config.Alarm("the new certificate of the client port cannot be used, the old one stays in use: %v", err)
+	}
+	p.failed = text
+}
+
+func (p *Certificate) load() error {
+	cert, errCert := os.ReadFile(p.config.Cert)
+	key, errKey := os.ReadFile(p.config.Key)
+	if err := errors.Join(errCert, errKey); err != nil {
+		return err
+	}
+	if p.current.Load() != nil && bytes.Equal(cert, p.cert) && bytes.Equal(key, p.key) {
+		return nil
+	}
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", p.config.Cert, p.config.Key, err)
+	}
+	if p.current.Swap(&pair) != nil {
+		p.config.Log.Info("the certificate of the client port was read again", "until", pair.Leaf.NotAfter)
+	}
+	p.cert, p.key = cert, key
+	return nil
+}

@@ -1,0 +1,50 @@
+package listener
+
+import (
+	"io"
+	"net"
+	"time"
+)
+
+// plainAnswer is sent to clients that use plain HTTP. The go command prints its text.
+const plainAnswer = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n" +
+	"this mirror speaks TLS at this port: write https:// in place of http://, in GOPROXY and elsewhere\n"
+
+const plainWait = time.Second
+
+// ExplainTLS wraps the listener of a TLS server, so that plain HTTP requests get an explanation.
+func ExplainTLS(ln net.Listener) net.Listener { return explained{ln} }
+
+type explained struct{ net.Listener }
+
+func (l explained) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &conn{batchConn: batchConn{Conn: c}}, nil
+}
+
+// conn checks the first byte from a client. TLS begins with 22 (RFC 8446, section 5.1), and plain
+// HTTP with the capital letter of a method.
+type conn struct {
+	batchConn
+	begun bool // used only by Read
+}
+
+func (c *conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.begun || n == 0 {
+		return n, err
+	}
+	c.begun = true
+	if b[0] < 'A' || b[0] > 'Z' {
+		return n, err
+	}
+	_ = c.SetDeadline(time.Now().Add(plainWait)) // a client that has gone needs no answer
+	if _, err := io.WriteString(c.Conn, plainAnswer); err == nil {
+		// Closing with unread bytes resets the connection, which may lose the answer.
+		_, _ = io.Copy(io.Discard, io.LimitReader(c.Conn, 64<<10))
+	}
+	return 0, io.EOF
+}

@@ -1,0 +1,106 @@
+package server
+
+import (
+	"context"
+	"math"
+	"os"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// An idle mirror has a live heap of 3 MB. By default, the runtime collects when the garbage equals
+// the live heap, or at 4 MB. Under load that is every 20 ms, and each collection delays all
+// requests. So a small heap may have more garbage. A large heap keeps the default.
+const (
+	minGarbage   = 16 << 20 // bytes
+	maxGCPercent = 400      // of the live heap
+	gcInterval   = time.Second
+)
+
+// gcPercent returns the value for debug.SetGCPercent, for a live heap of that many bytes.
+func gcPercent(live uint64) int {
+	return int(min(max(minGarbage*100/max(live, 1), 100), maxGCPercent))
+}
+
+// usualMemory is the usual soft memory limit. The rest of 512 MiB is for the code and for git.
+const usualMemory = 384 << 20
+
+// memoryLimit returns the value for debug.SetMemoryLimit. It grows with a large live heap, so that
+// the collector does not run all the time.
+func memoryLimit(live uint64) int64 {
+	return max(usualMemory, int64(min(live, math.MaxInt64/2))/3*4)
+}
+
+// tuneGC adjusts the collector, and returns memory to the system after a burst, until ctx ends. If
+// GOGC is set, it does nothing. If GOMEMLIMIT is set, it leaves the memory limit alone.
+func tuneGC(ctx context.Context) {
+	if os.Getenv("GOGC") != "" {
+		return
+	}
+	var b burst
+	for now, limit := 0, int64(0); ; {
+		live := liveBytes()
+		l := memoryLimit(live + heapBytes("/memory/classes/heap/stacks:bytes"))
+		if math.Abs(float64(l-limit)) > float64(limit)/20 && os.Getenv("GOMEMLIMIT") == "" {
+			debug.SetMemoryLimit(l)
+			limit = l
+		}
+		if b.ended(heapBytes("/gc/heap/allocs:bytes"), live) {
+			debug.FreeOSMemory()
+		}
+		if p := gcPercent(live); math.Abs(float64(p-now)) > float64(now)/10 { // each change stops the world
+			debug.SetGCPercent(p)
+			now = p
+		}
+		if !artifact.Sleep(ctx, gcInterval) {
+			return
+		}
+	}
+}
+
+// burst detects the end of a busy period. An idle process collects only every two minutes, and even
+// then keeps the memory of its garbage.
+type burst struct {
+	last    uint64 // bytes allocated until the previous call
+	size    uint64 // bytes allocated in the busy intervals of this burst
+	wait    int    // quiet intervals left until the burst has ended
+	started bool   // there has been a quiet interval
+}
+
+const (
+	quietBytes = 1 << 20 // an interval with fewer allocated bytes is quiet
+	burstBytes = 4 << 20 // a smaller burst is not worth a collection
+	burstPause = 5       // quiet intervals within a burst; regaining memory costs 4% of a second's requests
+)
+
+// ended is called once per gcInterval with all bytes allocated so far. A burst counts only if it is
+// larger than the live heap, so its collection costs no more than the runtime's default setting
+// would.
+func (b *burst) ended(allocated, live uint64) bool {
+	added, size := allocated-b.last, b.size
+	b.last = allocated
+	if added >= quietBytes {
+		b.size, b.wait = size+added, burstPause
+		return false
+	}
+	if b.started && b.wait > 0 { // the burst at startup ends with the first quiet interval
+		b.wait--
+		return false
+	}
+	b.size, b.started = 0, true
+	return size >= max(burstBytes, live)
+}
+
+func liveBytes() uint64 { return heapBytes("/gc/heap/live:bytes") }
+
+func heapBytes(metric string) uint64 {
+	s := []metrics.Sample{{Name: metric}}
+	metrics.Read(s)
+	if s[0].Value.Kind() != metrics.KindUint64 {
+		return math.MaxUint64
+	}
+	return s[0].Value.Uint64()
+}

@@ -1,0 +1,278 @@
+package server
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+	"modmirror/sumdb/own"
+)
+
+// operator has the handlers of the operator routes that need several parts of a node.
+type operator struct{ n *Node }
+
+func serveHealth(w http.ResponseWriter, r *http.Request) error {
+	mirror.SendText(w, r, "ok\n")
+	return nil
+}
+
+func (o operator) serveStatus(w http.ResponseWriter, r *http.Request) error {
+	return mirror.SendJSON(w, r, o.n.reporter.status(r.Context()))
+}
+
+// status is /status for commands on this machine, which have no login for the client port.
+func (o operator) status(r api.Request) (any, error) {
+	b, err := json.MarshalIndent(o.n.reporter.status(r.Context()), "", "\t")
+	return append(b, '\n'), err
+}
+
+// prove is /prove for commands on this machine.
+func (o operator) prove(r api.Request) (any, error) {
+	escapedPath, escapedVersion, _ := strings.Cut(r.PathValue("version"), "@")
+	path, pathErr := module.UnescapePath(escapedPath)
+	version, err := module.UnescapeVersion(escapedVersion)
+	if err := cmp.Or(pathErr, err); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+	}
+	return o.n.prove(r.Context(), module.Version{Path: path, Version: version})
+}
+
+func (o operator) cluster(r api.Request) (any, error) {
+	return o.n.cluster.Observer.View(r.Context()), nil
+}
+
+// awaitCurrent succeeds once the catalog has all changes that were committed before the request.
+func (o operator) awaitCurrent(r api.Request) (any, error) {
+	return []byte{}, o.n.cluster.Raft.Sync(r.Context())
+}
+
+func (o operator) scrubReport(r api.Request) (any, error) {
+	report := api.ScrubReport{ScrubReport: o.n.mirror.Keeper().Report()}
+	if o.n.tender != nil {
+		report.Bucket = o.n.tender.Status(r.Context())
+	}
+	return report, nil
+}
+
+// catalogHandler sends the catalog to one backup at a time, because bbolt cannot reuse freed pages
+// during a transfer. An interrupted transfer lacks its seal, so the receiver notices it.
+func (o operator) catalogHandler() http.Handler {
+	sending := make(chan struct{}, 1)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case sending <- struct{}{}:
+			defer func() { <-sending }()
+		default:
+			cluster.SendError(w, fmt.Errorf("another backup receives the catalog of this node: ask again later, or another node: %w", artifact.ErrUnavailable))
+			return
+		}
+		seq, _ := o.n.replica.Catalog.Root()
+		o.n.eraser.BackupStarts(seq)
+		defer o.n.eraser.BackupReads()
+		out := &countingWriter{ResponseWriter: w}
+		err := o.n.replica.Catalog.Send(r.Context(), out)
+		switch {
+		case err == nil:
+		case out.n == 0:
+			cluster.SendError(w, err)
+		default:
+			if !errors.Is(err, r.Context().Err()) {
+				o.n.log.Warn("the catalog is sent to a backup in part", "to", r.RemoteAddr, "bytes", out.n, "err", err)
+			}
+			panic(http.ErrAbortHandler)
+		}
+	})
+}
+
+type countingWriter struct {
+	http.ResponseWriter
+	n int64
+}
+
+func (c *countingWriter) Write(p []byte) (int, error) {
+	n, err := c.ResponseWriter.Write(p)
+	c.n += int64(n)
+	return n, err
+}
+
+func (o operator) collectGarbage(r api.Request) (any, error) {
+	var q api.GCRequest
+	if err := cluster.ReadJSON(r.Request, 1<<10, &q); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+	}
+	if !q.DryRun {
+		o.n.log.Info("an operator has garbage collected", "from", r.RemoteAddr, "by", r.Caller.Name)
+	}
+	return o.n.mirror.Garbage().Collect(r.Context(), q.DryRun)
+}
+
+func (o operator) scrub(r api.Request) (any, error) {
+	var q api.ScrubRequest
+	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+	}
+	if q.Speed < 0 {
+		return nil, fmt.Errorf("the speed of a scrub cannot be negative (%d): %w", q.Speed, artifact.ErrBadRequest)
+	}
+	o.n.log.Info("an operator asks for a scrub", "speed", q.Speed, "stop", q.Stop, "from", r.RemoteAddr, "by", r.Caller.Name)
+	if o.n.tender != nil {
+		o.n.tender.AskScrub(!q.Stop)
+	}
+	if q.Stop {
+		o.n.mirror.Keeper().Scrubber().Stop()
+		return api.ScrubStarted{}, nil
+	}
+	return api.ScrubStarted{Asked: o.n.mirror.Keeper().Scrubber().Start(q.Speed)}, nil
+}
+
+func (o operator) audit(r api.Request) (any, error) {
+	all, err := o.n.replica.Catalog.Audits(r.Context())
+	if all == nil {
+		all = []catalog.Audit{}
+	}
+	return all, err
+}
+
+func (o operator) ackFork(r api.Request) (any, error) {
+	var q api.AckForkRequest
+	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
+		return nil, err
+	}
+	evidence, err := api.AckFork(r.Context(), o.n.replica, q.Database)
+	if err == nil {
+		o.n.log.Info("an operator acknowledged a fork", "database", q.Database, "from", r.RemoteAddr)
+	}
+	return evidence, err
+}
+
+func (o operator) retire(r api.Request) (any, error) {
+	var q api.RetireRequest
+	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
+		return nil, err
+	}
+	ctx := r.Context()
+	if err := o.n.cluster.Raft.Sync(ctx); err != nil { // the other name may just have been retired
+		return nil, err
+	}
+	st, err := o.n.ownSumDB.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if st == nil {
+		return nil, errors.New("this mirror has no own checksum database")
+	}
+	var plan api.Retirement
+	for _, name := range st.Names {
+		if name.Name == q.Name && name.State != own.Unused {
+			plan.Name = name
+		} else if name.State == own.Active {
+			plan.Next = name.Key
+		}
+	}
+	switch {
+	case plan.Name.Name == "":
+		return nil, fmt.Errorf("the own checksum database was never signed as %.200q; modmirror status lists its names", q.Name)
+	case plan.Name.State == own.Active && plan.Next == "" && !q.Force:
+		return nil, fmt.Errorf("%s is the only active name, so its clients would get no new versions; add another key first (modmirror sumdb key), or use --force", q.Name)
+	case q.DryRun:
+		return plan, nil
+	}
+	o.n.log.Info("an operator retires a name of the own checksum database", "name", q.Name, "from", r.RemoteAddr)
+	return plan, o.n.replica.Own.Retire(ctx, q.Name, q.By)
+}
+
+// changeMembers applies the change if this node leads, and forwards it to the leader otherwise.
+func (o operator) changeMembers(r api.Request) (any, error) {
+	b, err := cluster.ReadBody(r.Request, 4<<10)
+	if err != nil {
+		return nil, err
+	}
+	var c api.MemberChange
+	if err := json.Unmarshal(b, &c); err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+	}
+	ctx, replica := r.Context(), o.n.membership.replica.Load()
+	if answer, done, err := o.forward(r.Request, b); done {
+		return answer, err
+	}
+	o.n.membership.log.Info("an operator changes the members", "change", c.Verb, "node", c.ID, "from", r.RemoteAddr)
+	switch c.Verb {
+	case "promote":
+		err = replica.Membership.Promote(ctx, c.ID)
+	case "demote":
+		err = replica.Membership.Demote(ctx, c.ID)
+	case "remove":
+		if err = replica.Membership.Remove(ctx, c.ID); err == nil {
+			o.n.membership.link.Drop(c.ID)
+		}
+	case "transfer":
+		if c.ID == "" {
+			err = replica.Handover.Transfer(ctx, "")
+		} else {
+			err = replica.Handover.Transfer(ctx, c.ID)
+		}
+		if err == nil {
+			o.n.membership.members.PinLeader()
+		}
+	default:
+		err = fmt.Errorf("unknown verb %q; want promote, demote, remove or transfer: %w", c.Verb, artifact.ErrMalformed)
+	}
+	return []byte("done\n"), err
+}
+
+// forward sends a change to the leader. If this node leads, done is false. While no leader answers,
+// it retries for as long as an election may take.
+func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, err error) {
+	ctx, cancel := context.WithTimeout(r.Context(), client.Timeout/2)
+	defer cancel()
+	for {
+		why := o.n.membership.checkLeader()
+		if why == nil {
+			return nil, false, nil
+		}
+		var not *peer.NotLeader
+		errors.As(why, &not)
+		switch passed := r.Header.Get(forwardedHeader) != ""; {
+		case not.Leader.Address == "" || passed:
+			err = fmt.Errorf("%w: %w", why, artifact.ErrNoQuorum)
+		default:
+			var answered bool
+			if answer, answered, err = o.forwardTo(ctx, not.Leader, body); answered {
+				return answer, true, err
+			}
+		}
+		if !artifact.Sleep(ctx, 250*time.Millisecond) {
+			return nil, true, err
+		}
+	}
+}
+
+// forwardedHeader marks a forwarded change, which must not be forwarded again.
+const forwardedHeader = "Modmirror-Passed"
+
+// forwardTo sends a change to one node. answered is false if that node did not answer.
+func (o operator) forwardTo(ctx context.Context, m peer.Member, body []byte) (answer any, answered bool, err error) {
+	ctx, cancel := o.n.membership.members.WhileLeader(ctx, m.ID)
+	defer cancel()
+	resp, err := o.n.membership.link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/members",
+		Header: http.Header{forwardedHeader: {"1"}}, Body: bytes.NewReader(body), Size: int64(len(body))})
+	if err != nil {
+		return nil, false, fmt.Errorf("the leader: %w: %w", err, artifact.ErrUnavailable)
+	}
+	return cluster.ReadAnswer(resp)
+}

@@ -1,0 +1,81 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"modmirror/cmd/internal/server/account/session"
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/web/layout"
+)
+
+// pageGuard does the checks in front of the routes for browsers. Only these accept a session cookie.
+type pageGuard struct {
+	mirror       *mirror.Mirror
+	access       *auth.Access
+	site         *layout.Site
+	confidential func(*http.Request) bool // reports whether the connection is safe from eavesdropping
+}
+
+// crossOrigin refuses forms sent from other sites, because a browser may add its user's login to
+// them.
+var crossOrigin = http.NewCrossOriginProtection()
+
+// handler returns the handler of a page, or of its form.
+func (g pageGuard) handler(route Route, isForm bool) http.Handler {
+	o := route.handler.options
+	o.NoLogin, o.OwnLogin, o.Form = route.right == anyone, route.right >= loggedIn, isForm
+	h := g.mirror.Wrap(o, func(w http.ResponseWriter, r *http.Request) error {
+		if err := g.check(r, route.right, isForm); err != nil {
+			g.site.SendError(w, r, err)
+			return nil
+		}
+		route.handler.page.ServeHTTP(w, r)
+		return nil
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r = g.withSession(r)
+		if g.confidential(r) {
+			w = session.LeadToSignIn(w, r)
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// withSession returns r with its session as the credential. An ended session counts as none.
+func (g pageGuard) withSession(r *http.Request) *http.Request {
+	secret := session.Secret(r)
+	if secret == "" {
+		return r
+	}
+	signedIn := auth.WithSession(r, secret)
+	if _, err := g.access.Reader(signedIn); errors.Is(err, artifact.ErrLogin) {
+		return r
+	}
+	return signedIn
+}
+
+func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
+	if isForm && crossOrigin.Check(r) != nil {
+		return refusal("this form was sent from another site")
+	}
+	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
+	if sensitive && !g.confidential(r) {
+		return errPlainHTTP
+	}
+	if needs < loggedIn {
+		return nil
+	}
+	reader, err := g.access.Reader(r)
+	if err == nil && needs == adminToken && !reader.Admin {
+		return refusal(reader.Name + " is not an admin of this mirror")
+	}
+	return err
+}
+
+var errPlainHTTP = refusal("this page works over https only; behind a balancer, the operator must set --trusted-proxies")
+
+func refusal(reason string) error { return fmt.Errorf("%s: %w", reason, artifact.ErrPolicy) }

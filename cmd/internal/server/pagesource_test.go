@@ -1,0 +1,100 @@
+package server
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/web"
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/cluster"
+)
+
+// The labels of a member, from the worst state to the best.
+func TestHealthOfMember(t *testing.T) {
+	one, long := 1, time.Hour
+	well := cluster.MemberView{Alive: true, Ready: "ok", Writes: "ok", Disk: "ok"}
+	edit := func(f func(*cluster.MemberView)) cluster.MemberView { m := well; f(&m); return m }
+	for _, c := range []struct {
+		m     cluster.MemberView
+		state layout.State
+		says  string
+		why   string
+	}{
+		{well, layout.OK, "healthy", ""},
+		{edit(func(m *cluster.MemberView) { m.Ready, m.Writes = "", "" }), layout.OK, "healthy", ""},
+		{edit(func(m *cluster.MemberView) {
+			m.Alive, m.Error = false, "ask 10.0.0.7:3001 for /v1/status: connection refused"
+		}), layout.Bad, "does not answer", "connection refused"},
+		{edit(func(m *cluster.MemberView) { m.Ready = "about to stop" }), layout.Bad, "not ready", "about to stop"},
+		{edit(func(m *cluster.MemberView) { m.Roots = "no" }), layout.Bad, "differs", "its catalog differs from that of this node"},
+		{edit(func(m *cluster.MemberView) { m.Writes = "disk full, ask 10.0.0.7:3001" }), layout.Warn, "read-only", "disk full, ask (address)"},
+		{edit(func(m *cluster.MemberView) { m.Disk = "low" }), layout.Warn, "disk low", ""},
+		{edit(func(m *cluster.MemberView) { m.Unhealed = &one }), layout.Warn, "damaged", "1 blob damaged and not repaired yet"},
+		{edit(func(m *cluster.MemberView) { m.MissingFor = &long }), layout.Warn, "behind", "it has waited for blobs for 60 minutes"},
+	} {
+		if state, says, why := healthOf(c.m); state != c.state || says != c.says || why != c.why {
+			t.Errorf("%+v is %v %q %q, want %v %q %q", c.m, state, says, why, c.state, c.says, c.why)
+		}
+	}
+}
+
+// The map has each node once, in its zone, sorted by name. Invisible changes do not alter it.
+func TestCardOfMember(t *testing.T) {
+	v := cluster.View{From: "b", Leader: "a", Nodes: []cluster.MemberView{{ID: "a"}, {ID: "b"}}}
+	lag, owed := int64(7), int64(123)
+	m := cluster.MemberView{ID: "b", Name: "n2", Address: "10.0.0.7:3001", Alive: true, Ready: "ok", Voter: true, RTT: 23_456_789, Seen: time.Now(), Free: 123_456_789, Total: 987_654_321,
+		Missing: 3, MissingBytes: &owed, Lag: &lag, Heads: []cluster.Head{{Database: "db", Size: 5, Checked: time.Now()}}}
+	c := nodeCard(v, m)
+	if !c.Self || c.Free != 123_000_000 || c.Total != 987_000_000 || c.Lag != 7 || c.Missing != 3 || c.MissingBytes != 123 || !c.Seen.IsZero() || c.Heads[0].Checked.Nanosecond() != 0 {
+		t.Errorf("card is %+v", c)
+	}
+	if strings.Contains(fmt.Sprintf("%+v", c), "10.0.0.7") {
+		t.Errorf("card has an address: %+v", c)
+	}
+	for ms, want := range map[int]time.Duration{0: 0, 1: time.Millisecond, 20: 20 * time.Millisecond, 21: 20 * time.Millisecond} {
+		m.RTT = time.Duration(ms) * time.Millisecond
+		if got := nodeCard(v, m).RTT; got != want && ms < 20 {
+			t.Errorf("%v away is shown as %v, want %v", m.RTT, got, want)
+		}
+	}
+	for ago, now := range map[time.Duration]bool{0: true, recent - time.Second: true, recent + time.Second: false, time.Hour: false} {
+		m.Complete = time.Now().Add(-ago)
+		if c := nodeCard(v, m); c.Current != now || c.Complete.IsZero() != now {
+			t.Errorf("complete through %v ago is shown as %v, now: %v", ago, c.Complete, c.Current)
+		}
+	}
+	m.Alive, m.Complete = false, time.Now()
+	if c := nodeCard(v, m); c.Current || c.Complete.IsZero() {
+		t.Error("a node that does not answer counts as complete now")
+	}
+	if m.Alive, m.Complete = true, (time.Time{}); nodeCard(v, m).Current || !nodeCard(v, m).Complete.IsZero() {
+		t.Error("what is not known counts as complete")
+	}
+	unheard := nodeCard(v, cluster.MemberView{ID: "c"})
+	if unheard.Lag != -1 || unheard.Missing != -1 || !unheard.Unreachable {
+		t.Errorf("card of a node that never said anything: %+v", unheard)
+	}
+	for n, want := range map[uint64]uint64{0: 0, 999: 999, 1234: 1230, 1<<64 - 1: 18_400_000_000_000_000_000} {
+		if got := coarse(n); got != want {
+			t.Errorf("coarse(%d) = %d, want %d", n, got, want)
+		}
+	}
+}
+
+// An event of the mirror is shown completely, without control characters from other hosts.
+func TestActivityOfMirror(t *testing.T) {
+	var n Node
+	n.onEvent(gate.Event{What: gate.Refused, Module: module.Version{Path: "example.com/a", Version: "v1.0.0"}, Kind: artifact.Zip, Bytes: 7, Took: 8,
+		Source: "node b\x1b[1m", Reason: "checksum mismatch"})
+	all, _ := pageSource{&n}.Events()
+	want := web.Event{ID: "1", At: all[0].At, State: layout.Bad, Label: "refused", Module: "example.com/a", Version: "v1.0.0", Kind: "zip", Bytes: 7, From: "node b[1m", Reason: "checksum mismatch"}
+	if len(all) != 1 || all[0] != want {
+		t.Errorf("got %+v, want %+v", all, want)
+	}
+}

@@ -1,0 +1,60 @@
+package server
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+)
+
+// A node that is cut off keeps its policy, also for zips that it would pass through uncommitted.
+// The clock is simulated.
+func TestPolicyDuringAPartition(t *testing.T) {
+	inZones(t, 1, func(n *simNode) { n.sim.loss = config.LossPassThrough }, func(z *zones) {
+		z.sleep(30 * time.Second) // for the feature level
+		lead, ms := z.lead().node, z.add("m", 2, 1000)
+		cut := z.nodes[(lead.number+1)%3]
+		deny := func(m module.Version) {
+			body := fmt.Sprintf(`{"text":"rules: [{deny: %s, versions: %s}]"}`, m.Path, m.Version)
+			r := httptest.NewRequest(http.MethodPost, "/v1/policy", strings.NewReader(body))
+			r.Header.Set("Content-Type", "application/json")
+			if _, err := lead.serving().n.policy.Apply(api.Request{Request: r, Caller: &auth.Reader{Name: "security"}}); err != nil {
+				t.Errorf("deny %s: %v", m, err)
+			}
+			z.sleep(time.Second)
+		}
+		want := func(m module.Version, status int, nodes ...*simNode) {
+			t.Helper()
+			for _, n := range nodes {
+				if a, _ := n.serving().ask(harness.ArtifactPath(m, artifact.Zip)); a.status != status {
+					t.Errorf("%s at node %d: %d, want %d: %.200q", m, n.number, a.status, status, a.body)
+				}
+			}
+		}
+		deny(ms[0])
+		want(ms[0], http.StatusForbidden, z.nodes...)
+
+		z.cutOff(cut.zone)
+		z.sleep(30 * time.Second)
+		deny(ms[1])
+		want(ms[1], http.StatusForbidden, lead)
+		want(ms[0], http.StatusForbidden, cut)
+		want(ms[1], http.StatusOK, cut)
+
+		z.net.heal()
+		z.sleep(2 * time.Minute)
+		want(ms[1], http.StatusForbidden, z.nodes...)
+		want(ms[0], http.StatusOK, z.nodes...)
+		z.awaitAll()
+	})
+}

@@ -1,0 +1,95 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
+)
+
+// damagedCatalog is public text. It omits the damaged row, whose module may be private.
+const damagedCatalog = "the catalog is damaged: see this node's log, check the disk, then run modmirror fsck"
+
+// ready returns why this node should get no requests. If writes is true, it also returns why the
+// node cannot store new artifacts. A running node is ready unless it cannot trust its catalog, or
+// knows that other nodes give better answers.
+func (n *Node) ready(ctx context.Context, writes bool) error {
+	st, err := n.replica.Status(ctx)
+	if err != nil {
+		return err
+	}
+	if st.Damage != "" {
+		return errors.New(damagedCatalog)
+	}
+	switch {
+	case st.Diverged != "":
+		return fmt.Errorf("this node has a different catalog than the majority of its cluster: %s", st.Diverged)
+	case st.Refused != "":
+		return errors.New(st.Refused)
+	}
+	if err := n.members.Refused(); err != nil {
+		return err
+	}
+	if err := cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), leftBehind(st, n.members.Reachable)); err != nil {
+		return err
+	}
+	if n.cache != nil { // it must store a dropped zip again to serve it
+		if err := n.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
+			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
+		}
+	}
+	if !writes {
+		return nil
+	}
+	if err := n.store.Err(); err != nil {
+		return err
+	}
+	for _, tiles := range n.tiles {
+		if err := tiles.Err(); err != nil {
+			return fmt.Errorf("tiles: %w", err)
+		}
+	}
+	for _, db := range n.databases {
+		if err := db.Frozen(ctx); err != nil { // includes forks that are not committed yet
+			return err
+		}
+	}
+	if err := n.disk.Err(0); err != nil {
+		return fmt.Errorf("%w; stored modules are served", err)
+	}
+	return cmp.Or(writable(st), n.edge.writable())
+}
+
+// leftBehind returns an error if this node cannot write its catalog and lacks versions that a
+// healthy node has. This node would answer 503 for them, so a load balancer should prefer the
+// healthy node.
+func leftBehind(st replicate.Status, others func() []cluster.Status) error {
+	if st.Fault == "" {
+		return nil
+	}
+	for _, s := range others() {
+		if isHealthy(s) && s.Seq > st.Seq {
+			return fmt.Errorf("this node cannot apply the changes that other nodes have: %s", st.Fault)
+		}
+	}
+	return nil
+}
+
+func isHealthy(s cluster.Status) bool { return s.Ready == "ok" && s.Writes == "ok" }
+
+func writable(st replicate.Status) error {
+	switch {
+	case st.Fault != "":
+		return errors.New(st.Fault)
+	case st.Leader == "":
+		return errors.New("the cluster has no leader: nothing new can be committed")
+	case len(st.Frozen) > 0:
+		return fmt.Errorf("%s signed two histories: new versions from it are refused", strings.Join(st.Frozen, ", "))
+	}
+	return nil
+}

@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/catalog"
+	"modmirror/replicate/peer"
+)
+
+// onRefused is called when the cluster permanently refuses this node.
+func (m *membership) onRefused(err error) {
+	m.log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
+	m.alarm("the cluster no longer accepts this node: %v", err)
+	if errors.Is(err, catalog.ErrClone) {
+		m.link.Retire()
+	}
+	m.mu.Lock()
+	m.refused = err
+	m.mu.Unlock()
+	m.stopIfDiverged()
+}
+
+// stopIfDiverged stops serving modules if this node's catalog differs from the cluster's. It must
+// tell the mirror, because answers from the memory cache do not read the catalog.
+func (m *membership) stopIfDiverged() {
+	m.mu.Lock()
+	err := m.refused
+	m.mu.Unlock()
+	if mirror := m.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
+		mirror.StopServing(err)
+	}
+}
+
+// noteRefusal makes this node leave the cluster if err says that it is a copy of another member.
+func (m *membership) noteRefusal(err error) {
+	var r *peer.Refusal
+	if !errors.As(err, &r) || r.By == "" || r.Class != peer.Clone && r.Class != peer.Twice {
+		return
+	}
+	if replica := m.replica.Load(); replica != nil {
+		replica.Registration.RefuseCopy(r)
+	}
+}
+
+// Running reports whether the boot p of a node still answers at its address.
+func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
+	if p.Address == "" {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	there, err := m.link.Probe(ctx, p.Address)
+	return err == nil && there.Node == p.ID && there.Boot == p.Boot
+}
+
+// watchRefusals logs when the other nodes begin to refuse this one, and when they accept it again.
+func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) error {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for logged := false; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		for _, s := range table.All() {
+			m.noteRefusal(s.Err)
+		}
+		switch err := m.members.Refused(); {
+		case err != nil && !logged:
+			m.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
+			m.alarm("the other nodes refuse this node: %v", err)
+			logged = true
+		case err == nil && logged:
+			m.log.Info("the other nodes accept this node again")
+			logged = false
+		}
+	}
+}

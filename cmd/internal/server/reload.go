@@ -1,0 +1,205 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/upstream"
+	"modmirror/mirror/upstream/git"
+	"modmirror/replicate/cluster"
+)
+
+// reloader applies the settings of [config.Reloadable] to a running node. Node.config keeps the
+// values of the start.
+//
+// A reload has two steps. The first reads the file and opens everything that it names, and can
+// fail. The second switches to the new parts, and cannot fail.
+type reloader struct {
+	n       *Node
+	running atomic.Pointer[config.Node]
+	restart atomic.Pointer[[]string] // the settings that wait for a restart
+	failed  atomic.Bool              // the last reload changed nothing
+
+	mu     sync.Mutex // held during a reload
+	closed bool       // guarded by mu
+}
+
+func newReloader(n *Node) *reloader {
+	r := &reloader{n: n}
+	r.running.Store(&n.config)
+	r.restart.Store(new([]string))
+	return r
+}
+
+// close waits for a running reload, and refuses later ones.
+func (r *reloader) close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
+}
+
+// run reloads after each SIGHUP, until ctx ends.
+func (r *reloader) run(ctx context.Context) {
+	for origin := r.n.config.Origin; origin != nil; {
+		select {
+		case <-origin.Signals:
+			r.reload()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// compareTime bounds the wait for the settings of the other nodes.
+const compareTime = 5 * time.Second
+
+// serve answers POST /v1/node/reload.
+func (r *reloader) serve(req api.Request) (any, error) {
+	result := r.reload()
+	if result.Error == "" {
+		result.Warnings = append(result.Warnings, r.differences(req.Context())...)
+	}
+	return result, nil
+}
+
+// differences returns the settings in which the nodes differ. Before it reports one, it waits for
+// new statuses, because the operator may just have reloaded the other nodes.
+func (r *reloader) differences(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, compareTime)
+	defer cancel()
+	n, began := r.n, time.Now()
+	isOld := func(s cluster.Status) bool {
+		_, seen, _ := n.members.LastStatus(s.ID)
+		return seen.Sent.Before(began)
+	}
+	for {
+		current := !slices.ContainsFunc(n.members.Reachable(), isOld)
+		found := n.agreement.differences(n.replica.Registration.Self().Name, n.members.Reachable())
+		if len(found) == 0 || current || !artifact.Sleep(ctx, 50*time.Millisecond) {
+			return found
+		}
+	}
+}
+
+// reload reads the settings again, and tells the log and systemd the result.
+func (r *reloader) reload() api.Reloaded {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	result, err := r.apply()
+	r.failed.Store(err != nil)
+	log, status := r.n.log, "serving on "+r.n.config.Listen
+	if err != nil {
+		result.Error = config.HideCredentials(err.Error())
+		log.Error("the reload failed, and the settings stay as they were", "err", result.Error)
+		runfile.NotifyStarted(status + "; the reload failed: " + r.n.modules.Hide(result.Error))
+		return result
+	}
+	log.Info("reloaded the settings", "changed", strings.Join(result.Changed, ","))
+	for _, doubt := range result.Warnings {
+		log.Warn("a setting may not do what it is meant to", "err", doubt)
+	}
+	if r.restart.Store(&result.Restart); len(result.Restart) > 0 {
+		log.Warn("changed settings need a restart", "settings", strings.Join(result.Restart, ","))
+		status += "; restart to apply " + strings.Join(result.Restart, ", ")
+	}
+	runfile.NotifyStarted(status)
+	return result
+}
+
+// apply is the two steps of a reload. The caller holds r.mu.
+func (r *reloader) apply() (result api.Reloaded, err error) {
+	n, old := r.n, r.running.Load()
+	result = api.Reloaded{Changed: []string{}, Restart: []string{}}
+	if r.closed || old.Origin == nil {
+		return result, errors.New("this node is stopping, or was not started by modmirror serve")
+	}
+	read, err := old.Origin.Read(*old)
+	if err != nil {
+		return result, err
+	}
+	next := &read.Node
+	keys, err := readSigningKeys(next)
+	if err != nil {
+		return result, read.Locate(err)
+	}
+	verifier, err := openIssuers(n, next.Access.OIDC)
+	if err != nil {
+		return result, read.Locate(err)
+	}
+	sources, err := openPrivateSources(n, next.Private)
+	if err != nil {
+		return result, err
+	}
+
+	changed := func(name string, differs bool) bool {
+		if differs {
+			result.Changed = append(result.Changed, name)
+		}
+		return differs
+	}
+	r.running.Store(next)
+	if changed("private", !old.Private.Equal(next.Private)) {
+		usePrivate(n, next.Private, sources)
+	} else {
+		for _, s := range sources { // they were opened only to check their files
+			s.Discard()
+		}
+	}
+	if changed("oidc", !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC)) {
+		n.issuers.use(verifier)
+	}
+	newKeys := changed("own-sumdb-key-file", !n.ownSumDB.HasKeys(keys.db.Keys))
+	newWitnesses := changed("own-sumdb-witness", !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses))
+	if newKeys || newWitnesses {
+		n.signers.replace(n, keys)
+	}
+	if changed("log-level", read.Level != old.Origin.Level.Level()) {
+		old.Origin.Level.Set(read.Level)
+	}
+	n.agreement.set(*next)
+	result.Restart, result.Warnings = append(result.Restart, read.Restart...), read.Warnings()
+	return result, nil
+}
+
+// openPrivateSources opens the sources of entries. A node without upstream access has none.
+func openPrivateSources(n *Node, entries config.Private) ([]*upstream.Private, error) {
+	if n.sources == nil {
+		return nil, nil
+	}
+	c := n.upstreamConfig()
+	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.Clones(c.Git) })
+}
+
+// usePrivate makes entries the private entries of n, with the result of openPrivateSources.
+func usePrivate(n *Node, entries config.Private, sources []*upstream.Private) {
+	if n.sources == nil {
+		n.modules.Replace(entries.Modules())
+		return
+	}
+	n.sources.Replace(entries.Modules(), sources...)
+}
+
+// repository is [config.Private.Repository] of the running entries.
+func (r *reloader) repository(match, modulePath string) string {
+	return r.running.Load().Private.Repository(match, modulePath)
+}
+
+// problems adds the differences between the configuration file and the running node.
+func (r *reloader) problems(l *problemList) {
+	if r.failed.Load() { // the error can name a private module
+		l.add("settings", "the last reload failed, so the node runs with its earlier settings; run modmirror reload on it to see why")
+	}
+	if restart := *r.restart.Load(); len(restart) > 0 {
+		l.add("settings", "restart this node to apply its changed settings: %s", strings.Join(restart, ", "))
+	}
+}

@@ -1,0 +1,219 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/warm/webhook"
+	"modmirror/replicate/cluster"
+)
+
+// Route is a row of the route table.
+//
+// On the internal port, a pattern is that of [http.ServeMux]. The client port has three forms:
+//
+//	POST /warm        this method and path
+//	/modules/         GET and HEAD of a path; a final slash includes the paths below, except in "/"
+//	MODULE/@v/list    the GOPROXY protocol, which gets all requests that match no other route
+//
+// A [page] may have a row for GET and one for POST, and a final slash counts in both.
+// The first element of a module path has a dot, so a module cannot collide with another route.
+type Route struct {
+	Pattern string
+	Ports   Ports
+	right   right
+	handler handler
+}
+
+// Path returns the pattern without its method.
+func (r Route) Path() string { return r.Pattern[strings.IndexByte(r.Pattern, ' ')+1:] }
+
+// Ports is a set of the ports of a node.
+type Ports int
+
+// The ports of a node.
+const (
+	ClientPort Ports = 1 << iota
+	InternalPort
+
+	bothPorts = ClientPort | InternalPort
+)
+
+// right is the credential that a route requires on the client port. The internal port accepts only
+// connections with the cluster token or a node's certificate, and these have all rights.
+type right int
+
+const (
+	anyone       right = iota // no login, even with --require-login
+	anyClient                 // a login with --require-login; the guard checks each private module
+	loggedIn                  // any valid token; the handler limits its answer to the token's rights
+	adminToken                // an admin token, over HTTPS or loopback
+	clusterToken              // the route is not offered on the client port
+)
+
+// handler answers a route. Exactly one of complete, api, get and page is set.
+type handler struct {
+	complete http.Handler
+	api      api.Handler
+	get      func(http.ResponseWriter, *http.Request) error
+	page     http.Handler
+	options  mirror.Options // for get and page
+}
+
+// complete is for a handler that checks the method and the right of its route itself.
+func complete(h http.Handler) handler { return handler{complete: h} }
+
+// operatorAPI is for an operator route. The router sends the result as JSON.
+func operatorAPI(h api.Handler) handler { return handler{api: h} }
+
+// get is for GET and HEAD on the client port; see [mirror.Mirror.Wrap].
+func get(o mirror.Options, serve func(http.ResponseWriter, *http.Request) error) handler {
+	return handler{get: serve, options: o}
+}
+
+// page is for browsers, and accepts the session cookie as a credential; see [pageGuard]. The handler
+// sends its own error answers.
+func page(o mirror.Options, h http.Handler) handler { return handler{page: h, options: o} }
+
+// aboutRules is operatorAPI for the rules of the cluster. A node with outdated rules refuses, because even
+// a list would be wrong. The answer to a change names the nodes that do not have it yet.
+func (n *Node) aboutRules(h api.Handler, timeout time.Duration) handler {
+	return operatorAPI(func(r api.Request) (any, error) {
+		if err := n.cluster.Freshness.Err(); err != nil {
+			return nil, err
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), timeout)
+		defer cancel()
+		answer, err := h(api.Request{Request: r.WithContext(ctx), Caller: r.Caller})
+		if change, ok := answer.(api.Change); ok && err == nil && r.Method == http.MethodPost {
+			change.SetUnconfirmed(n.cluster.Confirm(r.Context()))
+		}
+		return answer, err
+	})
+}
+
+// router dispatches the requests of the client port.
+type router struct {
+	table   []Route
+	byPath  map[string]http.Handler // routes with a method
+	pages   []pageRoute
+	forms   []pageRoute // POST of pages
+	modules http.Handler
+}
+
+type pageRoute struct {
+	pattern string
+	handler http.Handler
+}
+
+// Routes returns the route table of n.
+func (n *Node) Routes() []Route { return n.router.table }
+
+// openRoutes starts to serve the route table on both ports. All other parts must be open.
+func (n *Node) openRoutes() (err error) {
+	n.importer = fetch.NewImporter(n.mirror.Fetcher())
+	if n.webhook, err = webhook.Open(n.importer, n.config.Access.WebhookSecret, n.log); err != nil {
+		return config.Errorf("--webhook-secret-file: %v", err)
+	}
+	n.closers.add(n.webhook.Close)
+	n.router = &router{table: n.edge.narrow(n.routes()), byPath: map[string]http.Handler{}}
+	adminPort := &api.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), SendError: n.mirror.SendError}
+	pages := pageGuard{n.mirror, n.access, n.site, adminPort.IsConfidential}
+	for _, route := range n.router.table {
+		if route.Ports&InternalPort != 0 {
+			n.membership.link.Handle(route.Pattern, route.internalHandler())
+		}
+		if route.Ports&ClientPort != 0 {
+			n.router.add(route, n.mirror, adminPort, pages)
+		}
+	}
+	handler, err := withAccessLog(n)
+	if err != nil {
+		return err
+	}
+	n.port.Open(handler)
+	return nil
+}
+
+func (r Route) internalHandler() http.Handler {
+	if r.handler.api == nil {
+		return r.handler.complete
+	}
+	return cluster.Answering(func(req *http.Request) (any, error) {
+		return r.handler.api(api.Request{Request: req, Caller: &auth.Reader{Admin: true}})
+	})
+}
+
+// add puts the check of a route's right in front of its handler. It panics if it cannot.
+func (rt *router) add(route Route, m *mirror.Mirror, adminPort *api.ClientPort, pages pageGuard) {
+	h := route.handler.complete
+	method, path, hasMethod := strings.Cut(route.Pattern, " ")
+	switch {
+	case route.handler.page != nil && route.right <= adminToken && method == http.MethodPost:
+		rt.forms = append(rt.forms, pageRoute{path, auth.RefuseEdges(pages.handler(route, true))})
+		return
+	case route.handler.page != nil && route.right <= adminToken && !hasMethod:
+		h = pages.handler(route, false)
+	case route.right == adminToken && route.handler.api != nil && hasMethod:
+		adminPort.Handle(method, path, route.handler.api)
+		h = adminPort
+	case route.right == loggedIn && route.handler.api != nil && hasMethod:
+		adminPort.HandleOwn(method, path, route.handler.api)
+		h = adminPort
+	case route.right >= adminToken || route.handler.api != nil || route.handler.page != nil:
+		panic("the client port cannot check the right of the route " + route.Pattern)
+	case route.handler.get != nil:
+		o := route.handler.options
+		o.NoLogin, o.OwnLogin = route.right == anyone, route.right == loggedIn
+		h = m.Wrap(o, route.handler.get)
+	}
+	if !route.admitsEdges() {
+		h = auth.RefuseEdges(h)
+	}
+	switch {
+	case hasMethod:
+		rt.byPath[path] = h
+	case strings.HasPrefix(route.Pattern, "/"):
+		rt.pages = append(rt.pages, pageRoute{route.Pattern, h})
+	default:
+		rt.modules = h
+	}
+}
+
+func (rt *router) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if h := rt.byPath[r.URL.Path]; h != nil {
+		h.ServeHTTP(w, r)
+		return
+	}
+	r = mirror.SingleSlashes(r)
+	path := r.URL.EscapedPath()
+	if r.Method == http.MethodPost {
+		if h := findRoute(rt.forms, path); h != nil {
+			h.ServeHTTP(w, r)
+			return
+		}
+	}
+	if h := findRoute(rt.pages, path); h != nil {
+		h.ServeHTTP(w, r)
+		return
+	}
+	rt.modules.ServeHTTP(w, r)
+}
+
+// findRoute returns the handler of the first route that matches path, or nil.
+func findRoute(routes []pageRoute, path string) http.Handler {
+	for _, route := range routes {
+		p := route.pattern
+		if path == p || len(p) > 1 && strings.HasSuffix(p, "/") && strings.HasPrefix(path, p) {
+			return route.handler
+		}
+	}
+	return nil
+}

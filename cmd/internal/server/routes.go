@@ -1,0 +1,183 @@
+package server
+
+import (
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/importer"
+	"modmirror/mirror"
+	"modmirror/mirror/warm"
+	"modmirror/mirror/web"
+	"modmirror/mirror/web/changes"
+	"modmirror/mirror/web/code"
+	"modmirror/mirror/web/manual"
+)
+
+// routes returns the route table: every route of the client port, and every operator route of the
+// internal port. Packages peer and cluster add the routes that only nodes use.
+//
+// A new route of the client port also needs rows in cmd/e2e/guard_test.go. A new route of the
+// internal port needs a line in replicate/FORMATS.md. Tests check both.
+func (n *Node) routes() []Route {
+	m := n.mirror
+	modules, sumDB := complete(web.LeadToDocs(m)), complete(m.SumDB(n.sumDBs))
+	uncompressed := complete(m.Uncompressed(sumDB.complete))
+	metrics := promhttp.HandlerFor(n.metrics, promhttp.HandlerOpts{})
+	exports, bundles := bundleServers(n)
+	imports := importer.NewServer(n.importer, bundles.Prove)
+	warmer := &warm.Handler{Get: m.Get, May: n.access.May, Refused: n.ledger.Refused, SendError: m.SendError}
+	modulePages := page(mirror.Options{AfterStop: true, NamesModule: true}, n.modulePages())
+	operator := operator{n}
+	accounts := n.openAccounts()
+	rules := api.Rules{Log: n.cluster.Raft, Catalog: storedOrigins{n.replica.Catalog, n.modules},
+		People: n.people, Expiry: n.expiry, Private: n.modules, Bucket: n.tender, Site: n.adopter, Key: n.centre.Key}
+	diagnosis := mirror.Options{AfterStop: true} // also answered by a node that serves no modules
+	codePages := page(mirror.Options{NamesModule: true}, code.New(n.site, n.stored))
+	searchPages := n.openSearch()
+	console, waivers := n.console(), n.waivers()
+	refused := page(mirror.Options{NamesModule: true}, console.Refused())
+	return []Route{
+		// The GOPROXY protocol.
+		{"MODULE/@v/list", ClientPort, anyClient, modules},
+		{"MODULE/@latest", ClientPort, anyClient, modules},
+		{"MODULE/@v/QUERY.info", ClientPort, anyClient, modules},
+		{"MODULE/@v/VERSION.info", ClientPort, anyClient, modules},
+		{"MODULE/@v/VERSION.mod", ClientPort, anyClient, modules},
+		{"MODULE/@v/VERSION.zip", ClientPort, anyClient, modules},
+		{"/sumdb/", ClientPort, anyClient, sumDB},
+		{"/cached-only/sumdb/", ClientPort, anyClient, sumDB},
+		{"/uncompressed", ClientPort, anyClient, uncompressed},
+		{"/uncompressed/", ClientPort, anyClient, uncompressed},
+
+		// Other routes for programs.
+		{"/index", ClientPort, anyClient, complete(m.Feed(feedCatalog{n.replica.Catalog, n}))},
+		{"/prove/", ClientPort, anyClient, complete(m.Proofs(n.prove))},
+		{"/vulndb", ClientPort, anyClient, get(mirror.Options{}, n.ledger.ServeVulnDB)},
+		{"/vulndb/", ClientPort, anyClient, get(mirror.Options{}, n.ledger.ServeVulnDB)},
+		{"/v1/who", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
+		{"/v1/affected", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
+		{"POST /warm", ClientPort, loggedIn, complete(warmer)},
+		{"POST /webhook", ClientPort, anyone, complete(n.webhook)}, // the event must be signed
+
+		// The link of edges. The handler accepts only their tokens.
+		{"POST /v1/edge/poll", ClientPort, loggedIn, complete(n.edges)},
+		{"POST /v1/edge/readers", ClientPort, loggedIn, complete(n.edges)},
+		{"POST /v1/edge/sums", ClientPort, loggedIn, complete(n.edges)},
+		{"POST /v1/edge/feed", ClientPort, loggedIn, complete(n.edges)},
+		{"POST /v1/edge/ledger", ClientPort, loggedIn, complete(n.edges)},
+		{"GET /v1/edges", InternalPort, clusterToken, operatorAPI(edgeHost{n}.answerPeer)},
+
+		// Monitoring.
+		{"/healthz", ClientPort, anyone, get(diagnosis, serveHealth)},
+		{"/readyz", ClientPort, anyone, complete(m.Readiness(n.ready))},
+		{"/metrics", ClientPort, anyone, page(diagnosis, metrics)},
+		{"/status", ClientPort, anyClient, get(diagnosis, operator.serveStatus)},
+
+		// Pages for people.
+		{"/", ClientPort, anyClient, page(diagnosis, n.pages)},
+		{"/assets/", ClientPort, anyone, page(diagnosis, n.pages)},
+		{"/search", ClientPort, anyClient, page(diagnosis, searchPages)},
+		{"/robots.txt", ClientPort, anyone, page(diagnosis, n.pages)},
+		{"/health", ClientPort, anyClient, page(diagnosis, n.pages)},
+		{"/manual", ClientPort, anyone, page(diagnosis, manual.Handler(n.site))},
+		{"/manual/", ClientPort, anyone, page(diagnosis, manual.Handler(n.site))},
+		{"/modules/", ClientPort, anyClient, modulePages},
+		{"POST /modules/", ClientPort, anyClient, modulePages},
+		{"/pkg/", ClientPort, anyClient, codePages},
+		{"/src/", ClientPort, anyClient, codePages},
+		{"/raw/", ClientPort, anyClient, codePages},
+		{"/diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, changes.New(n.site, n.stored))},
+		{"/dependents/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, searchPages)},
+		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.pages)},
+		{"/who", ClientPort, loggedIn, page(diagnosis, n.pages)},
+
+		// Sign-in, and the login of a laptop.
+		{"/signin", ClientPort, anyone, page(diagnosis, accounts)},
+		{"POST /signin", ClientPort, anyone, page(diagnosis, accounts)},
+		{"/signin/callback", ClientPort, anyone, page(diagnosis, accounts)},
+		{"POST /signout", ClientPort, anyone, page(diagnosis, accounts)},
+		{"/account", ClientPort, loggedIn, page(diagnosis, accounts)},
+		{"POST /account", ClientPort, loggedIn, page(diagnosis, accounts)},
+		{"/device", ClientPort, loggedIn, page(diagnosis, accounts)},
+		{"POST /device", ClientPort, loggedIn, page(diagnosis, accounts)},
+		{"POST /v1/device", ClientPort, anyone, page(diagnosis, accounts)},
+		{"POST /v1/device/poll", ClientPort, anyone, page(diagnosis, accounts)},
+		{"/v1/setup", ClientPort, anyone, get(diagnosis, accounts.serveSetup)},
+		{"POST /v1/signin", InternalPort, clusterToken, operatorAPI(accounts.answerPeer)},
+
+		// Administration in the browser, refusals and waivers.
+		{"/admin", ClientPort, adminToken, page(diagnosis, console.Admin())},
+		{"/admin/", ClientPort, adminToken, page(diagnosis, console.Admin())},
+		{"POST /admin/", ClientPort, adminToken, page(diagnosis, console.Admin())},
+		{"/refused/", ClientPort, anyClient, refused},
+		{"POST /refused/", ClientPort, anyClient, refused}, // a request for a waiver needs a login
+		{"GET /v1/waivers", bothPorts, loggedIn, n.aboutRules(waivers.List, 30*time.Second)},
+		{"POST /v1/waivers", bothPorts, loggedIn, n.aboutRules(waivers.Ask, 30*time.Second)},
+		{"POST /v1/waivers/approve", bothPorts, adminToken, n.aboutRules(waivers.Approve, 50*time.Second)},
+		{"POST /v1/waivers/decline", bothPorts, adminToken, n.aboutRules(waivers.Decline, 30*time.Second)},
+		{"GET /v1/policy/history", bothPorts, adminToken, n.aboutRules(n.policy.History, 30*time.Second)},
+
+		// The caller's own tokens.
+		{"GET /v1/me", ClientPort, loggedIn, operatorAPI(rules.Me)},
+		{"GET /v1/me/tokens", ClientPort, loggedIn, operatorAPI(rules.OwnTokens)},
+		{"POST /v1/me/tokens/revoke", ClientPort, loggedIn, n.aboutRules(rules.RevokeOwn, 30*time.Second)},
+
+		// The rules of the cluster. The timeouts are shorter than the minute that a command waits.
+		{"GET /v1/tokens", bothPorts, adminToken, n.aboutRules(rules.Tokens, 30*time.Second)},
+		{"POST /v1/tokens", bothPorts, adminToken, n.aboutRules(rules.AddToken, 30*time.Second)},
+		{"POST /v1/tokens/rotate", bothPorts, adminToken, n.aboutRules(rules.RotateToken, 30*time.Second)},
+		{"POST /v1/tokens/revoke", bothPorts, adminToken, n.aboutRules(rules.RevokeToken, 30*time.Second)},
+		{"GET /v1/removals", bothPorts, adminToken, n.aboutRules(rules.Removals, 30*time.Second)},
+		{"POST /v1/removals", bothPorts, adminToken, n.aboutRules(rules.Remove, 30*time.Second)},
+		{"GET /v1/policy", bothPorts, adminToken, n.aboutRules(n.policy.Show, 50*time.Second)},
+		{"POST /v1/policy", bothPorts, adminToken, n.aboutRules(n.policy.Apply, 50*time.Second)},
+		{"GET /v1/blocks", bothPorts, adminToken, n.aboutRules(n.blocks.List, 50*time.Second)},
+		{"POST /v1/blocks", bothPorts, adminToken, n.aboutRules(n.blocks.Change, 50*time.Second)},
+		{"GET /v1/shadowed", bothPorts, adminToken, n.aboutRules(n.blocks.ListShadowed, 50*time.Second)},
+		{"POST /v1/shadowed", bothPorts, adminToken, n.aboutRules(n.blocks.Decide, 50*time.Second)},
+		{"POST /v1/signing-key", bothPorts, adminToken, n.aboutRules(api.SigningKeyHandler(n.centre), 30*time.Second)},
+
+		// The state and upkeep of this node. These routes also work when the node is cut off.
+		{"GET /v1/cluster", bothPorts, adminToken, operatorAPI(operator.cluster)},
+		{"GET /v1/audit", bothPorts, adminToken, operatorAPI(operator.audit)},
+		{"GET /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrubReport)},
+		{"POST /v1/scrub", bothPorts, adminToken, operatorAPI(operator.scrub)},
+		{"POST /v1/gc", bothPorts, adminToken, operatorAPI(operator.collectGarbage)},
+
+		// Other operator commands. Some can damage or copy the cluster.
+		{"POST /v1/members", InternalPort, clusterToken, operatorAPI(operator.changeMembers)},
+		{"POST /v1/ack-fork", InternalPort, clusterToken, operatorAPI(operator.ackFork)},
+		{"POST /v1/retire", InternalPort, clusterToken, operatorAPI(operator.retire)},
+		{"GET /v1/node/status", InternalPort, clusterToken, operatorAPI(operator.status)},
+		{"GET /v1/node/prove/{version...}", InternalPort, clusterToken, operatorAPI(operator.prove)},
+		{"POST /v1/node/reload", InternalPort, clusterToken, operatorAPI(n.reloader.serve)},
+		{"GET /v1/current", InternalPort, clusterToken, operatorAPI(operator.awaitCurrent)},
+		{"GET /v1/debug/{part}", InternalPort, clusterToken, operatorAPI(debugParts(n))},
+		{"GET /v1/catalog", InternalPort, clusterToken, complete(operator.catalogHandler())},
+		{"GET /v1/import", InternalPort, clusterToken, operatorAPI(imports.State)},
+		{"POST /v1/import/prepare", InternalPort, clusterToken, operatorAPI(imports.Prepare)},
+		{"POST /v1/import", InternalPort, clusterToken, operatorAPI(imports.Import)},
+		{"GET /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.State)},
+		{"POST /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.Record)},
+		{"POST /v1/import/tiles", InternalPort, clusterToken, operatorAPI(bundles.Tiles)},
+		{"POST /v1/import/list", InternalPort, clusterToken, operatorAPI(bundles.List)},
+		{"POST /v1/import/rules", InternalPort, clusterToken, operatorAPI(bundles.Rules)},
+		{"POST /v1/import/feed", InternalPort, clusterToken, operatorAPI(bundles.Feed)},
+		{"GET /v1/export", InternalPort, clusterToken, operatorAPI(exports.State)},
+		{"POST /v1/export", InternalPort, clusterToken, operatorAPI(exports.Record)},
+		{"GET /v1/export/changes", InternalPort, clusterToken, operatorAPI(exports.Changes)},
+		{"GET /v1/export/file", InternalPort, clusterToken, complete(http.HandlerFunc(exports.File))},
+		{"POST /v1/export/versions", InternalPort, clusterToken, complete(http.HandlerFunc(exports.Describe))},
+		{"POST /v1/export/zips", InternalPort, clusterToken, complete(http.HandlerFunc(exports.Zips))},
+		{"POST /v1/export/sign", InternalPort, clusterToken, operatorAPI(exports.Sign)},
+		{"GET /v1/export/rules", InternalPort, clusterToken, operatorAPI(exports.Rules)},
+		{"GET /v1/export/feed", InternalPort, clusterToken, complete(http.HandlerFunc(exports.Feed))},
+		{"GET /v1/who", InternalPort, clusterToken, operatorAPI(n.ledger.Query)},
+		{"GET /v1/affected", InternalPort, clusterToken, operatorAPI(n.ledger.Query)},
+		{"POST /v1/ledger", InternalPort, clusterToken, operatorAPI(n.ledger.AnswerPeer)},
+		{"GET /v1/advisories", InternalPort, clusterToken, complete(http.HandlerFunc(n.ledger.SendFeed))},
+	}
+}

@@ -1,0 +1,181 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/cmd/internal/server/listener"
+	"modmirror/mirror"
+	"modmirror/mirror/base/fairshare"
+)
+
+// startupWait is how long clients wait for a node that is opening. After that they get 503, because
+// the search for other nodes can take a long time.
+const startupWait = 2 * time.Second
+
+// Serve opens a node, serves until ctx ends, drains, and closes the node.
+func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
+	ln, err := listener.Listen(ctx, c.Listen) // first, so that a wrong address creates no files
+	if err != nil {
+		return err
+	}
+	defer ln.Close()
+	n := newNode(c, log)
+	n.membership.clientAddr = ln.Addr()
+	defer func() { err = errors.Join(err, n.diskWatch.close(n.Close)) }()
+	n.closers.background(ctx, tuneGC) // early, so that opening needs no collection
+
+	cert, err := n.openCertificate()
+	if err != nil {
+		return err
+	}
+	if cert != nil {
+		ln = listener.ExplainTLS(ln)
+	} else {
+		ln = mirror.GatherWrites(ln)
+	}
+	bounded := fairshare.NewConns(ln, listener.MaxConnections(c.Limits.Connections, log), c.Limits.PerClient, n.metrics)
+	bounded.Proxies = c.Access.Proxies()
+	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // Validate has checked them
+	srv := &http.Server{
+		Handler:           fairshare.LimitFields(bounded.Proxies.Handler(fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port)))),
+		ConnState:         bounded.State,
+		ConnContext:       forConn,
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       2 * time.Minute,
+		MaxHeaderBytes:    32 << 10,
+		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+	}
+	if cert != nil {
+		srv.TLSConfig = cert.TLS()
+	}
+	work, stopWork := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopWork()
+	g, work := errgroup.WithContext(work)
+	opened := make(chan struct{})
+	g.Go(func() error {
+		select { // until then, clients wait in the listen queue
+		case <-opened:
+		case <-time.After(startupWait):
+		}
+		if err := serveOn(srv, bounded); !errors.Is(err, http.ErrServerClosed) {
+			return fmt.Errorf("serve %s: %w", c.Listen, err)
+		}
+		return nil
+	})
+	err = n.open(ctx)
+	close(opened)
+	if err != nil {
+		errs := errors.Join(srv.Close(), g.Wait())
+		if ctx.Err() != nil && errors.Is(err, ctx.Err()) { // stopped while opening
+			return errs
+		}
+		return errors.Join(err, errs)
+	}
+	if c.ScrubEvery == 0 {
+		log.Warn("the background scrub is off (--scrub-every 0): damage is found only by a client's request or by modmirror scrub")
+	}
+	if !c.IsEdge() {
+		log.Info("other nodes can join", "peers", n.membership.link.Self().Address)
+	}
+	log.Info("serving", "url", c.Scheme()+"://"+ln.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
+	runfile.NotifyStarted("serving on " + c.Listen)
+	g.Go(func() error { return n.run(work) })
+	if cert != nil {
+		g.Go(func() error { cert.Run(work); return nil })
+	}
+	if c.ExitOnFault {
+		g.Go(func() error { return n.diskWatch.awaitFault(work, n.replica) })
+	}
+	g.Go(func() error {
+		defer stopWork()
+		select {
+		case <-ctx.Done():
+		case <-work.Done():
+		}
+		return drain(ctx, c, n, srv, log)
+	})
+	if err := n.diskWatch.unlessHung(work, c.DrainDelay+c.DrainTime+HungWait, "the work of this mirror", g.Wait); err != nil {
+		return err
+	}
+	if err := n.health.Err(); err != nil { // the operator must check the disk before a restart
+		return fmt.Errorf("the disk failed while this process ran: %w", err)
+	}
+	return nil
+}
+
+// drain stops the server within --drain-delay and --drain-timeout. It cancels unfinished fetches
+// shortly before it closes connections, so that their clients are told to retry. An answer that is
+// cut off is no error: the client sees a short body, never a wrong one.
+func drain(ctx context.Context, c config.Node, n *Node, srv *http.Server, log *slog.Logger) error {
+	n.mirror.Drain()
+	log.Info("draining", "cause", context.Cause(ctx))
+	n.pages.Close() // ends the event streams; browsers reconnect to another node
+	var sig SignalError
+	if errors.As(context.Cause(ctx), &sig) && sig.Signal == syscall.SIGTERM {
+		time.Sleep(c.DrainDelay)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.DrainTime)
+	defer cancel()
+	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second)) // a busy machine needs more than milliseconds
+	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime-toAnswer)
+	defer cancelFetches()
+	var g errgroup.Group
+	g.Go(func() error {
+		if err := n.mirror.Close(fetches); err != nil {
+			log.Warn("fetches in flight were cut", "after", c.DrainTime-toAnswer)
+		}
+		return nil
+	})
+	g.Go(func() error {
+		if err := srv.Shutdown(ctx); err != nil {
+			log.Warn("answers in flight were cut", "after", c.DrainTime)
+			return srv.Close()
+		}
+		return nil
+	})
+	err := g.Wait()
+	n.flushBackup(context.WithoutCancel(ctx))
+	n.membership.handOver(context.WithoutCancel(ctx))
+	return err
+}
+
+// openCertificate reads the certificate of the client port. It returns nil for plain HTTP.
+func (n *Node) openCertificate() (*listener.Certificate, error) {
+	if n.config.ListenCert == "" {
+		return nil, nil
+	}
+	cert, err := listener.OpenCertificate(listener.CertificateConfig{Cert: n.config.ListenCert, Key: n.config.ListenKey, Log: n.log, Metrics: n.metrics, Alarm: n.activity.Alarm})
+	if err != nil {
+		return nil, fmt.Errorf("--listen-cert: %w", err)
+	}
+	n.certificate.Store(cert)
+	return cert, nil
+}
+
+func forConn(ctx context.Context, conn net.Conn) context.Context {
+	return fairshare.ForConn(mirror.WithConn(ctx, fairshare.Accepted(conn)), conn)
+}
+
+func serveOn(srv *http.Server, ln net.Listener) error {
+	if srv.TLSConfig == nil {
+		return srv.Serve(ln)
+	}
+	return srv.ServeTLS(ln, "", "")
+}
+
+// SignalError is the cause of a context that a signal has cancelled.
+type SignalError struct{ os.Signal }
+
+func (e SignalError) Error() string { return "received " + e.String() }

@@ -1,0 +1,204 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"sync"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/cluster"
+)
+
+// reporter collects the state of all parts of a node, for operators and for the other nodes.
+type reporter struct {
+	n      *Node
+	delays delays
+
+	bucketWarning sync.Once
+}
+
+// status returns the answer to /status. Clients can read it, so it names no private module.
+func (r *reporter) status(ctx context.Context) api.Status {
+	s := api.Status{Version: r.n.config.Build.Version, Started: r.n.started.UTC().Truncate(time.Second), Ready: okOr(r.n.ready(ctx, false)),
+		Writes: okOr(r.n.ready(ctx, true)), Offline: r.n.config.Offline, Upstream: []string{}, Databases: []api.Database{}}
+	if r.n.mirror.Draining() {
+		s.Ready = "draining: this mirror is about to stop"
+	}
+	if r.n.upstream != nil {
+		for _, e := range r.n.upstream.Entries() {
+			s.Upstream = append(s.Upstream, e.String())
+		}
+	}
+	s.Private = r.n.sources.Private()
+	var err error
+	if s.Node, err = r.n.replica.Status(ctx); err != nil {
+		s.Ready = okOr(err)
+	}
+	if s.Node.Damage != "" {
+		s.Node.Damage = damagedCatalog
+	}
+	s.Disk, s.Garbage, s.Scrub = r.n.disk.Status(), r.garbageStatus(), r.n.mirror.Keeper().Report()
+	s.Cache, s.Edges = r.n.cache.Status(), r.n.edges.List(ctx)
+	r.n.edge.describe(&s)
+	for i := range s.Scrub.Health.List {
+		if u := &s.Scrub.Health.List[i]; r.n.isPrivate(u.Module) {
+			u.Module, u.Version, u.Error = "", "", ""
+		}
+	}
+	v := r.n.cluster.Observer.View(ctx)
+	s.Zones, s.Problems = v.Zones, publicProblems(v)
+	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {
+		s.Member = &self
+	}
+	if r.n.backup != nil {
+		s.Bucket = new(r.n.backup.Status(ctx))
+		s.BucketScrub = r.n.tender.Status(ctx)
+	}
+	if r.n.follower != nil {
+		st := r.n.follower.Status()
+		s.Follow = &st
+	}
+	for _, db := range r.n.databases {
+		st, err := db.Status(ctx)
+		if err != nil {
+			s.Ready = okOr(err)
+			continue
+		}
+		out := api.NewDatabase(st)
+		if f, err := r.n.replica.Catalog.Fork(ctx, st.Name); err == nil {
+			out.Fork = f.String()
+		}
+		out.Evidence = r.n.evidence.filesOf(st.Name)
+		s.Databases = append(s.Databases, out)
+	}
+	if s.OwnSumDB, err = r.n.signing.Status(ctx); err != nil {
+		s.Ready = okOr(err)
+	}
+	return s
+}
+
+func okOr(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	return err.Error()
+}
+
+func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
+	me := r.n.replica.Registration.Self()
+	s := cluster.Status{Starts: me.Starts}
+	s.ID, s.Name, s.Address, s.Zone, s.Role, s.Version = me.ID, me.Name, me.Address, me.Zone, me.Role, me.Version
+	s.Alive, s.Seen = true, time.Now()
+	s.Priority, s.KeepLeader = r.n.config.Cluster.Priority, r.n.members.PinnedFor(s.Seen)
+	s.Settings, s.Entries = r.n.agreement.own()
+	s.Draining = r.n.mirror.Draining()
+	if s.Follows = r.n.follower != nil; s.Follows {
+		s.Feed = marshalClaim(r.n.follower.Claim())
+	}
+	s.Ready, s.Writes = okOr(r.n.ready(ctx, false)), okOr(r.n.ready(ctx, true))
+	if err := r.n.checkWritable(); err != nil {
+		s.NoBlobs = err.Error()
+	}
+	s.Fetches, s.Private = r.n.upstream != nil && s.NoBlobs == "", r.n.sources.Private()
+	if err := r.n.upstream.Silent(); err != nil && s.Fetches {
+		s.Fetches, s.Silent = false, artifact.Truncate(err.Error(), artifact.MaxPlainText)
+	}
+	if err := r.n.cluster.Speed.Slow(); err != nil { // older releases ignore Slow, so Fetches must say it too
+		s.LastResort = s.Fetches || s.Silent != ""
+		s.Fetches, s.Slow = false, err.Error()
+	}
+	if s.Draining {
+		s.Ready = "about to stop"
+	}
+	st, err := r.n.replica.Status(ctx)
+	if err != nil {
+		s.Ready = err.Error()
+		return s
+	}
+	s.Profile = st.Profile
+	s.Term, s.Applied, s.Seq, s.Root = st.Term, st.Applied, st.Seq, st.Root.String()
+	s.InOffice, s.Lease = r.n.replica.InOffice(), r.n.replica.Lease()
+	s.Proves = r.n.provenSeq(ctx)
+	r.describeStorage(&s.MemberView)
+	s.Problems, s.Signs, s.LostHeads = r.problems(ctx), r.signingNames(ctx), r.n.ownSumDB.LostHeads()
+	_, changes, _ := r.n.replica.Leader()
+	s.LeaderChanges = &changes
+	for _, db := range r.n.databases {
+		if st, err := db.Status(ctx); err == nil {
+			s.Heads = append(s.Heads, cluster.Head{Database: st.Name, Size: st.Size, Checked: st.Checked})
+		}
+	}
+	return s
+}
+
+func (r *reporter) describeStorage(m *cluster.MemberView) {
+	p := r.n.mirror.Keeper().Progress()
+	m.Blobs, m.Missing, m.Looked, m.MissingBytes = p.Watermark, p.Missing, &p.Looked, &p.Bytes
+	since := time.Duration(0)
+	if p.Missing > 0 {
+		since = time.Since(p.Since)
+	}
+	m.MissingFor, m.CacheSize = &since, int64(r.n.config.Bucket.CacheSize)
+	scrub := r.n.mirror.Keeper().Report()
+	m.Scrubbed, m.Unhealed = scrub.Oldest, &scrub.Health.Unhealed
+	disk := r.n.disk.Status()
+	m.Free, m.Total, m.Disk = disk.Free, disk.Total, cmp.Or(disk.State, "ok")
+	for _, t := range r.n.membership.link.WAN() {
+		m.WAN = append(m.WAN, cluster.Traffic{From: t.From, To: m.Zone, Raft: t.Raft, Control: t.Control, Blobs: t.Blobs})
+	}
+}
+
+// poll refreshes the view of the other nodes and the delays of this one, until ctx ends.
+func (r *reporter) poll(ctx context.Context) {
+	tick := time.NewTicker(2 * time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		r.n.cluster.Poll(ctx)
+		r.delays.refresh(func() []delay { return r.lateWork(ctx) })
+	}
+}
+
+// completeSeq returns the seq up to which a node stores all blobs and tiles. The leader checks it
+// before it promotes or removes a member. A node that is still pulling has a lower seq, but counts
+// as alive. Tiles that no source could deliver are skipped, or they would block all member changes.
+func (n *Node) completeSeq(id string) (int64, bool) {
+	if id == n.membership.identity.Load().Node {
+		m := n.membership.mirror.Load()
+		if m == nil {
+			return 0, false
+		}
+		return min(m.Keeper().Progress().Watermark, n.provenSeq(context.Background())), true
+	}
+	s, entry, ok := n.members.LastStatus(id)
+	return s.Holds(), ok && entry.Healthy
+}
+
+// priority returns the --leader-priority of a node. ok is false if it does not answer.
+func (n *Node) priority(id string) (priority int, ok bool) {
+	if id == n.membership.identity.Load().Node {
+		return n.config.Cluster.Priority, true
+	}
+	s, entry, ok := n.members.LastStatus(id)
+	return s.Priority, ok && entry.Healthy
+}
+
+func (n *Node) provenSeq(ctx context.Context) int64 {
+	least := int64(math.MaxInt64)
+	for _, db := range n.databases {
+		st, err := db.Status(ctx)
+		if err != nil {
+			return 0
+		}
+		least = min(least, st.Follow.Next)
+	}
+	return least
+}

@@ -1,0 +1,231 @@
+package names
+
+import (
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/versions"
+)
+
+// Pattern is a pattern as in GOPRIVATE: globs of path elements, which match a module path or its
+// beginning (go.dev/ref/mod#environment-variables). It matches all spellings of a path alike.
+type Pattern struct {
+	text  string
+	elems []string // canonical
+	glob  bool
+}
+
+// anyGit keeps its ".git" in a canonical pattern, because it would match everything without it.
+const anyGit = "*" + gitSuffix
+
+const wildcard = `*?[\`
+
+// Compile parses text. Unlike [ParsePattern], it accepts a pattern that no module can match.
+// The ending "/**" means "and everything below".
+func Compile(text string) (Pattern, error) {
+	s := strings.ToLower(strings.TrimSuffix(strings.TrimSuffix(text, "/"), "/**"))
+	p := Pattern{text, strings.Split(s, "/"), isGlob(s)}
+	for i, elem := range p.elems {
+		if _, err := path.Match(elem, ""); err != nil || elem == "" || strings.Contains(elem, ",") {
+			return Pattern{}, fmt.Errorf("%.100q is not a pattern as in GOPRIVATE", text)
+		}
+		if i > 0 && elem != anyGit {
+			p.elems[i] = stem(elem)
+		}
+	}
+	return p, nil
+}
+
+// String returns the pattern with the capitals that it was written with.
+func (p Pattern) String() string { return p.text }
+
+// Len returns the number of elements.
+func (p Pattern) Len() int { return len(p.elems) }
+
+// IsGlob reports whether the pattern has a wildcard.
+func (p Pattern) IsGlob() bool { return p.glob }
+
+// Prefix returns the canonical elements before the first one with a wildcard.
+func (p Pattern) Prefix() string {
+	n := slices.IndexFunc(p.elems, isGlob)
+	if n < 0 {
+		n = len(p.elems)
+	}
+	return strings.Join(p.elems[:n], "/")
+}
+
+func isGlob(elem string) bool { return strings.ContainsAny(elem, wildcard) }
+
+// Path is a module path that is ready to be matched against many patterns.
+type Path string
+
+// Fold prepares a module path for [Pattern.Matches].
+func Fold(modulePath string) Path { return Path(fold(modulePath)) }
+
+// Match reports whether p matches a module path or its beginning.
+func (p Pattern) Match(modulePath string) bool { return p.Matches(Fold(modulePath)) }
+
+// Matches is Match for a prepared path.
+func (p Pattern) Matches(modulePath Path) bool {
+	n, _ := p.walk(modulePath)
+	return n > 0 && n == len(p.elems)
+}
+
+// IsBelow reports whether p can match paths below a module path, but not that path itself.
+func (p Pattern) IsBelow(modulePath Path) bool {
+	n, ended := p.walk(modulePath)
+	return ended && n < len(p.elems)
+}
+
+// walk returns how many elements match, and whether these are all elements of the path.
+func (p Pattern) walk(modulePath Path) (n int, ended bool) {
+	rest, more := string(modulePath), true
+	for ; more && n < len(p.elems); n++ {
+		var elem string
+		elem, rest, more = strings.Cut(rest, "/")
+		glob := p.elems[n]
+		if n > 0 && glob != anyGit {
+			elem = stem(elem)
+		}
+		if glob == elem || glob == "*" {
+			continue
+		}
+		if !p.glob {
+			return n, false
+		}
+		if ok, _ := path.Match(glob, elem); !ok {
+			return n, false
+		}
+	}
+	return n, !more
+}
+
+// Narrower reports whether p is more specific than o. Elements "*" at the end of a pattern only say
+// how long a path must be, so host/hr is narrower than host/*/*, which is narrower than host. Of
+// host/hr and host/*/docs, neither is narrower.
+func (p Pattern) Narrower(o Pattern) bool {
+	return p.within(o) && (len(p.elems) > len(o.elems) || !o.within(p))
+}
+
+// Same reports whether p and o match the same paths.
+func (p Pattern) Same(o Pattern) bool {
+	return len(p.elems) == len(o.elems) && p.within(o) && o.within(p)
+}
+
+// within reports whether o matches every path that p matches, if the path is long enough.
+func (p Pattern) within(o Pattern) bool {
+	for i, glob := range o.elems {
+		if strings.Trim(glob, "*") != "" && (i >= len(p.elems) || !covers(glob, p.elems[i])) {
+			return false
+		}
+	}
+	return true
+}
+
+var class = regexp.MustCompile(`\[(\\.|[^\]\\])*\]`)
+
+// covers reports whether a glob matches everything that another glob matches. In doubt it reports
+// false.
+func covers(glob, other string) bool {
+	if glob == other || glob == "*" {
+		return true
+	}
+	if strings.Contains(other, "[") {
+		other = class.ReplaceAllString(other, "?")
+	}
+	if isGlob(other) && strings.Contains(glob, "[") || strings.Contains(other, "*") && strings.Contains(glob, "?") {
+		return false
+	}
+	ok, _ := path.Match(glob, other)
+	return ok
+}
+
+// Intersect returns a pattern for paths that both p and o match. It finds none if two globs at the
+// same place only overlap, as a* and *b do.
+func (p Pattern) Intersect(o Pattern) (Pattern, bool) {
+	if len(p.elems) < len(o.elems) {
+		p, o = o, p
+	}
+	for i, elem := range o.elems {
+		if !covers(elem, p.elems[i]) && !covers(p.elems[i], elem) {
+			return Pattern{}, false
+		}
+	}
+	elems := slices.Clone(p.elems)
+	for i, elem := range o.elems {
+		if covers(elems[i], elem) {
+			elems[i] = elem
+		}
+	}
+	return Pattern{strings.Join(elems, "/"), elems, slices.ContainsFunc(elems, isGlob)}, true
+}
+
+// Examples returns some valid module paths that p matches. If there are none, p matches no module.
+func (p Pattern) Examples() (paths []string) {
+	for _, fill := range []string{"zq", "7", ""} {
+		elems := slices.Clone(p.elems)
+		for i, elem := range elems {
+			elem = class.ReplaceAllStringFunc(elem, member)
+			if i == 0 && !strings.Contains(elem, ".") {
+				elem = strings.Replace(elem, "*", "zq.example", 1)
+			}
+			elems[i] = strings.NewReplacer("*", fill, "?", "q", `\`, "").Replace(elem)
+		}
+		// The extra element makes paths such as example.com/v1 and gopkg.in/user valid.
+		for _, s := range []string{strings.Join(elems, "/"), strings.Join(elems, "/") + "/zq.v1"} {
+			if module.CheckPath(s) == nil && p.Match(s) {
+				paths = append(paths, s)
+			}
+		}
+	}
+	return paths
+}
+
+// member returns a character of a class such as [a-f] that a path can have, or the class itself.
+func member(class string) string {
+	for _, c := range "qabcdefghijklmnoprstuvwxyz0123456789-_.~" {
+		if ok, _ := path.Match(class, string(c)); ok {
+			return string(c)
+		}
+	}
+	return class
+}
+
+// Selector is a set of versions of modules. The zero Selector contains all.
+type Selector struct {
+	Patterns []Pattern // nil: all modules
+	Versions versions.Range
+}
+
+// ParseSelector parses patterns with commas between them, and an optional range of versions:
+//
+//	github.com/acme/*,example.com/lib@>=v1.4.0 <v1.4.3
+func ParseSelector(text string) (s Selector, err error) {
+	list, within, _ := strings.Cut(text, "@")
+	if list = strings.TrimSpace(list); list != "" {
+		for item := range strings.SplitSeq(list, ",") {
+			p, err := ParsePattern(strings.TrimPrefix(strings.TrimSpace(item), "https://"))
+			if err != nil {
+				return Selector{}, err
+			}
+			s.Patterns = append(s.Patterns, p)
+		}
+	}
+	s.Versions, err = versions.Parse(within)
+	return s, err
+}
+
+// Contains reports whether s has a version. A toolchain is found by its release and by its version.
+func (s Selector) Contains(mv module.Version) bool {
+	folded, version := Fold(mv.Path), Release(mv)
+	if strings.Contains(s.Versions.String(), "0.0.1-go") {
+		version = mv.Version
+	}
+	return s.Versions.Contains(version) &&
+		(s.Patterns == nil || slices.ContainsFunc(s.Patterns, func(p Pattern) bool { return p.Matches(folded) }))
+}

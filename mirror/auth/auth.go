@@ -1,0 +1,249 @@
+// Package auth decides which clients may read private modules.
+//
+// A client sends a credential with each request (RFC 7617, RFC 6750). The user name is ignored:
+//
+//	Authorization: Basic <base64 of "ci:" and the credential>
+//	Authorization: Bearer <credential>
+//
+// A [Verifier] checks one kind of credential, such as the cluster's tokens, and returns its
+// [Reader]. Only the module path and the credential decide, never whether the module exists:
+//
+//	401  there is no valid credential (the error matches [artifact.ErrLogin])
+//	403  the reader has no right to the path ([artifact.ErrPolicy])
+//	429  this client tried too many wrong credentials (ErrLogin, with RetryIn)
+//	503  the credential cannot be checked now ([artifact.ErrUnavailable])
+//
+// An [Access] caches readers until they expire or [Config.Changes] changes. It keeps and compares
+// only hashes of credentials, so timing reveals nothing about a secret.
+package auth
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
+)
+
+// Reader is the owner of a credential, with its rights.
+type Reader struct {
+	Name    string            // for the audit and the log: "token ci", "person a@example.com"
+	Person  string            // "a@example.com"; "" for a CI token and credentials made with one
+	Session bool              // the credential is the cookie of a browser; see [WithSession]
+	Read    []string          // GOPRIVATE patterns of the private modules that it may read
+	Admin   bool              // it may use all operator routes of the client port
+	Edge    bool              // the credential is the token of an edge; never together with Admin
+	Expires time.Time         // zero: never
+	Used    time.Time         // the day of the last recorded use
+	Token   string            // the id of the cluster's token; "" for other credentials
+	Hash    [sha256.Size]byte // of that token's secret
+
+	read []names.Pattern // compiled from Read
+}
+
+// MayRead reports whether the reader has the right to a module path.
+func (r *Reader) MayRead(modulePath string) bool {
+	path := names.Fold(modulePath)
+	return slices.ContainsFunc(r.read, func(p names.Pattern) bool { return p.Matches(path) })
+}
+
+// Verifier checks credentials of one kind.
+type Verifier interface {
+	// Verify returns the reader of an untrusted credential of up to 32 KiB. The error matches
+	// [fs.ErrNotExist] if the credential is unknown or of another kind, and
+	// [artifact.ErrUnavailable] if it cannot be checked now. Any other error means invalid, and
+	// the client sees its text.
+	//
+	// Verify need not check Expires. It must compare secrets in constant time, or by their hashes.
+	Verify(ctx context.Context, credential string) (Reader, error)
+}
+
+// Config configures an Access.
+type Config struct {
+	Verifiers []Verifier    // asked in this order, until one knows the credential
+	Changes   func() uint64 // a new value invalidates all cached readers; may be nil
+
+	// CatchUp is called for an unknown credential that was never valid here, because another node
+	// may just have issued it. If it returns true, the verifiers are asked again. It may be nil.
+	CatchUp func(ctx context.Context, credential string) (bool, error)
+}
+
+// Access checks the credentials of requests.
+type Access struct {
+	config  Config
+	memory  memory
+	guesses guesses
+	uses    uses
+}
+
+// New returns an Access.
+func New(c Config) *Access {
+	if c.Changes == nil {
+		c.Changes = func() uint64 { return 0 }
+	}
+	if c.CatchUp == nil {
+		c.CatchUp = func(context.Context, string) (bool, error) { return false, nil }
+	}
+	return &Access{config: c}
+}
+
+// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid credential only, and
+// [private.All] for the right to every module.
+func (a *Access) May(r *http.Request, modulePath string) error {
+	reader, err := a.Reader(r)
+	switch {
+	case err != nil && modulePath != "" && modulePath != private.All:
+		return fmt.Errorf("%s is private: %w", modulePath, err)
+	case err != nil:
+		return err
+	case modulePath == private.All && !slices.Contains(reader.Read, private.All):
+		return fmt.Errorf("%s may not read every module: use a token with --read '*': %w", reader.Name, artifact.ErrPolicy)
+	case modulePath != "" && !reader.MayRead(modulePath):
+		err := fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
+		path := names.Fold(modulePath)
+		if slices.ContainsFunc(reader.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
+			return aboveError{err}
+		}
+		return err
+	}
+	return nil
+}
+
+// Reader returns the reader that sent r. The caller must not change it.
+func (a *Access) Reader(r *http.Request) (*Reader, error) {
+	headers := r.Header["Authorization"]
+	if len(headers) != 1 {
+		return nil, fmt.Errorf("%w: send a token as the password, from .netrc or GOAUTH", artifact.ErrLogin)
+	}
+	if headers[0] == operatorHeader {
+		return &operator, nil
+	}
+	return a.readerOf(r.Context(), headers[0])
+}
+
+// Verify returns the reader of a token that did not come in a header, such as a pasted one.
+func (a *Access) Verify(ctx context.Context, credential string) (*Reader, error) {
+	return a.readerOf(ctx, "Bearer "+credential)
+}
+
+func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
+	key, now, changes := sha256.Sum256([]byte(header)), time.Now(), a.config.Changes()
+	known := a.memory.get(key)
+	if known == nil || known.changes != changes || !now.Before(known.until) {
+		var err error
+		if known, err = a.verify(ctx, header, key, changes, now); err != nil {
+			return nil, err
+		}
+	}
+	if e := known.reader.Expires; !e.IsZero() && !now.Before(e) {
+		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, known.reader.Name, e.UTC().Format(time.RFC3339))}
+	}
+	if known.reader.Edge && ctx.Value(noEdges{}) != nil {
+		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w", known.reader.Name, artifact.ErrPolicy)
+	}
+	a.uses.note(known, now)
+	return &known.reader, nil
+}
+
+type aboveError struct{ error }
+
+func (e aboveError) Unwrap() error { return e.error }
+
+// AboveRight marks an error for a reader that may read paths below the refused path.
+func (aboveError) AboveRight() {}
+
+type expiredError struct{ error }
+
+func (e expiredError) Unwrap() error { return e.error }
+
+// Expired distinguishes the error from that of a revoked credential.
+func (expiredError) Expired() {}
+
+// verify asks the verifiers, and caches the reader. Wrong credentials from the same address never
+// delay a valid one.
+func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byte, changes uint64, now time.Time) (*known, error) {
+	credential, err := credentialOf(header)
+	if err != nil {
+		return nil, err
+	}
+	reader, err := a.ask(ctx, credential)
+	if err == errUnknown && a.memory.get(key) == nil { // a revoked credential stays in the cache
+		if again, failed := a.config.CatchUp(ctx, credential); failed != nil {
+			err = failed
+		} else if again {
+			reader, err = a.ask(ctx, credential)
+		}
+	}
+	if err == nil {
+		err = checkPlace(reader, header)
+	}
+	switch {
+	case errors.Is(err, artifact.ErrUnavailable), errors.Is(err, artifact.ErrDamaged):
+		return nil, fmt.Errorf("the credential cannot be checked now: %w", err)
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // it says nothing about the credential
+		return nil, fmt.Errorf("the credential was not checked: %w: %w", err, artifact.ErrUnavailable)
+	case err != nil && fromCookie(header): // old cookies of browsers do not count as guesses
+		return nil, fmt.Errorf("%w: the session has ended; sign in again", artifact.ErrLogin)
+	case err != nil:
+		if err := a.guesses.wrong(fairshare.Client(ctx), now); err != nil {
+			return nil, err
+		}
+		return nil, fmt.Errorf("%w: %s", artifact.ErrLogin, artifact.PublicText(err, maxReason))
+	}
+	for text := range strings.SplitSeq(strings.Join(reader.Read, ","), ",") {
+		if p, err := names.Compile(text); err == nil {
+			reader.read = append(reader.read, p)
+		}
+	}
+	k := &known{reader: reader, changes: changes, until: now.Add(cacheTime)}
+	if reader.Session {
+		k.until = now.Add(sessionCacheTime)
+	}
+	a.memory.put(key, k)
+	return k, nil
+}
+
+// maxReason bounds a Verifier's error text for the client, in bytes.
+const maxReason = 200
+
+// ask returns the reader of a credential from the first verifier that knows it.
+func (a *Access) ask(ctx context.Context, credential string) (Reader, error) {
+	for _, v := range a.config.Verifiers {
+		if reader, err := v.Verify(ctx, credential); !errors.Is(err, fs.ErrNotExist) {
+			return reader, err
+		}
+	}
+	return Reader{}, errUnknown
+}
+
+var errUnknown = errors.New("the token is not known here, or revoked")
+
+// credentialOf returns the credential in the value of an Authorization header.
+func credentialOf(header string) (string, error) {
+	if secret, ok := strings.CutPrefix(header, sessionScheme); ok {
+		return secret, nil
+	}
+	scheme, rest, _ := strings.Cut(header, " ")
+	credential := strings.Trim(rest, " ")
+	switch strings.ToLower(scheme) {
+	case "basic":
+		r := http.Request{Header: http.Header{"Authorization": {"Basic " + credential}}}
+		_, credential, _ = r.BasicAuth()
+	case "bearer":
+	default:
+		credential = ""
+	}
+	if credential == "" {
+		return "", fmt.Errorf("%w: the Authorization header has no token: send it as the password, or as Bearer", artifact.ErrLogin)
+	}
+	return credential, nil
+}

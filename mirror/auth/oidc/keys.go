@@ -1,0 +1,203 @@
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+const (
+	fresh     = time.Hour          // keys are refreshed after this time, or if one is missing
+	stale     = 7 * 24 * time.Hour // keys stay valid this long while the issuer is down
+	pause     = 30 * time.Second   // the least time between two fetches
+	fetchTime = 10 * time.Second
+	maxAnswer = 1 << 20 // bytes of a document of the issuer
+)
+
+// keySet is the keys of one issuer.
+type keySet struct {
+	issuer string
+	file   string
+	client *http.Client
+	log    *slog.Logger
+
+	mu      sync.Mutex // guards the fields below
+	have    savedKeys
+	keys    []jose.JSONWebKey // parsed from have
+	tried   time.Time         // the time of the last fetch
+	problem error             // the error of the last fetch
+	reading chan struct{}     // closed when the running fetch ends; nil if none runs
+	closed  bool
+}
+
+// savedKeys is the file of an issuer's keys.
+type savedKeys struct {
+	Issuer string          `json:"issuer"`
+	Read   time.Time       `json:"read"`
+	Keys   json.RawMessage `json:"jwks"`
+}
+
+func newKeySet(issuer string, c Config) *keySet {
+	s := &keySet{issuer: issuer, log: c.Log, file: filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
+		client: &http.Client{Transport: c.Transport, Timeout: fetchTime, CheckRedirect: func(req *http.Request, via []*http.Request) error {
+			if !isSecure(req.URL, issuer) || len(via) > 5 {
+				return errors.New("want https, and at most 5 redirects")
+			}
+			return nil
+		}}}
+	b, err := os.ReadFile(s.file)
+	if err != nil {
+		return s // the first token triggers the fetch
+	}
+	var have savedKeys
+	if err := json.Unmarshal(b, &have); err == nil && have.Issuer == issuer {
+		if keys, err := parseKeys(have.Keys); err == nil {
+			s.have, s.keys = have, keys
+		}
+	}
+	return s
+}
+
+// verify verifies token, and decodes its claims. It fetches the keys again if newer keys could
+// verify the token.
+func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time, into ...any) error {
+	keys, age := s.known(now)
+	err := errUnknownKey
+	if age < stale {
+		err = claims(token, keys, into...)
+	}
+	if !errors.Is(err, errUnknownKey) {
+		if age > fresh {
+			s.read(now) // in the background, for later tokens
+		}
+		return err
+	}
+	if reading := s.read(now); reading != nil {
+		select {
+		case <-reading:
+		case <-ctx.Done():
+			return fmt.Errorf("read the keys of the issuer: %w: %w", context.Cause(ctx), artifact.ErrUnavailable)
+		}
+	}
+	if keys, age = s.known(now); age < stale {
+		return claims(token, keys, into...)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w", cmp.Or(s.problem, errors.New("this node is closing")), artifact.ErrUnavailable)
+}
+
+// known returns the keys, and how old they are.
+func (s *keySet) known(now time.Time) ([]jose.JSONWebKey, time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keys, now.Sub(s.have.Read)
+}
+
+// read starts a fetch of the keys, unless one was tried within pause. It returns a channel that is
+// closed when the running fetch ends, or nil if none runs.
+func (s *keySet) read(now time.Time) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.reading != nil || s.closed || now.Sub(s.tried) < pause {
+		return s.reading
+	}
+	s.tried, s.reading = now, make(chan struct{})
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*fetchTime) // shared by all waiting clients
+		defer cancel()
+		have, keys, err := s.fetch(ctx, now)
+		if err == nil {
+			if err := errors.Join(os.MkdirAll(filepath.Dir(s.file), 0o700), disk.ReplaceJSON(s.file, have)); err != nil {
+				s.log.Warn("the keys of an issuer of tokens are not on the disk, and lost with a restart", "issuer", s.issuer, "err", err)
+			}
+		} else if s.isNew(err) {
+			s.log.Warn("the keys of an issuer of tokens cannot be read, the ones read before stay in use", "issuer", s.issuer, "err", err)
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.problem = err; err == nil {
+			s.have, s.keys = have, keys
+		}
+		close(s.reading)
+		s.reading = nil
+	}()
+	return s.reading
+}
+
+// isNew reports whether err differs from the error of the last fetch.
+func (s *keySet) isNew(err error) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.problem == nil || s.problem.Error() != err.Error()
+}
+
+// close waits for a running fetch, and prevents new ones.
+func (s *keySet) close() {
+	s.mu.Lock()
+	s.closed = true
+	reading := s.reading
+	s.mu.Unlock()
+	if reading != nil {
+		<-reading
+	}
+}
+
+// fetch asks the issuer for its keys.
+func (s *keySet) fetch(ctx context.Context, now time.Time) (have savedKeys, keys []jose.JSONWebKey, err error) {
+	doc, err := s.discover(ctx)
+	if err != nil {
+		return have, nil, err
+	}
+	if err := s.checkEndpoint("the keys", doc.Keys); err != nil {
+		return have, nil, err
+	}
+	b, err := s.get(ctx, doc.Keys)
+	if err != nil {
+		return have, nil, err
+	}
+	if keys, err = parseKeys(b); err != nil {
+		return have, nil, fmt.Errorf("%s: %w", doc.Keys, err)
+	}
+	return savedKeys{Issuer: s.issuer, Read: now, Keys: b}, keys, nil
+}
+
+func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := s.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
+		return nil, fmt.Errorf("%s answers %s: it must be readable without a login; in Kubernetes, bind the ClusterRole "+
+			"system:service-account-issuer-discovery to the group system:unauthenticated", from, resp.Status)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %s", from, resp.Status)
+	}
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
+	if err == nil && len(b) > maxAnswer {
+		err = fmt.Errorf("%s has more than %d bytes", from, maxAnswer)
+	}
+	return b, err
+}

@@ -1,0 +1,267 @@
+// Package oidc lets clients log in with a JWT of an OIDC issuer, such as the identity token of a
+// CI job (OpenID Connect Core 1.0, section 2, RFC 7519). Rules map its claims to private modules:
+//
+//	{"iss":"https://gitlab.example.com","aud":"modmirror","project_path":"acme/shop",…}
+//	claims project_path: acme/*   ->   may read git.example.com/acme
+//
+// A valid token has the configured issuer and audience, has not expired, is signed by an
+// asymmetric key of the issuer, and matches a rule. Strangers can get tokens of a public issuer,
+// so each [Rule] must name the token's owner, unless [Issuer.Own] is set.
+//
+// An issuer with a [Client] also signs people in, in a browser; see [Provider].
+//
+// Keys come from the issuer's discovery document (OpenID Connect Discovery 1.0, section 4). They
+// are saved in a file, and refreshed hourly. If the issuer is down, they stay valid for a week,
+// also across a restart. An unknown key triggers a refresh, at most every 30 seconds.
+package oidc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+)
+
+// Issuer is an issuer whose tokens are accepted.
+type Issuer struct {
+	URL      string // https, exactly as in the claim iss
+	Audience string // must be in the claim aud of a JWT that is used as a token; "": none is accepted
+	Rules    []Rule // a reader gets the rights of all matching rules
+
+	// Own is the operator's statement that only the company's people and jobs get tokens of this
+	// issuer. Its rules then need not name an owner.
+	Own bool
+
+	// Client is set if people sign in with this issuer. Nodes compare the JSON of an Issuer, also
+	// with nodes of earlier releases, so new fields are omitted if they are empty.
+	Client Client `json:",omitzero"`
+}
+
+// Config configures a Verifier.
+type Config struct {
+	Issuers   []Issuer
+	Dir       string            // for the saved keys; created if needed
+	Transport http.RoundTripper // to the issuers; nil: the default one
+	Log       *slog.Logger
+}
+
+// Verifier verifies the tokens of several issuers. It implements [auth.Verifier].
+type Verifier struct {
+	issuers   map[string]*issuer // those with an audience, by URL
+	providers []*Provider
+	keys      map[string]*keySet // by URL
+}
+
+type issuer struct {
+	Issuer
+	keys *keySet
+	log  *slog.Logger
+}
+
+// New returns a Verifier. It asks no issuer yet.
+func New(c Config) (*Verifier, error) {
+	if err := Check(c.Issuers); err != nil {
+		return nil, err
+	}
+	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
+	for _, i := range c.Issuers {
+		if v.keys[i.URL] == nil {
+			v.keys[i.URL] = newKeySet(i.URL, c)
+		}
+		entry := &issuer{Issuer: i, keys: v.keys[i.URL], log: c.Log}
+		if i.Audience != "" {
+			v.issuers[i.URL] = entry
+		}
+		if i.Client.ID != "" {
+			p, err := newProvider(entry)
+			if err != nil {
+				return nil, err
+			}
+			v.providers = append(v.providers, p)
+		}
+	}
+	return v, nil
+}
+
+// Providers returns the issuers with which people sign in, in the order of the configuration.
+func (v *Verifier) Providers() []*Provider { return v.providers }
+
+// Close waits until no keys are being read.
+func (v *Verifier) Close() {
+	for _, keys := range v.keys {
+		keys.close()
+	}
+}
+
+// Check validates the configuration of issuers. An issuer may have one entry for JWTs and another
+// one for people.
+func Check(issuers []Issuer) error {
+	forJWTs, forPeople := map[string]bool{}, map[string]bool{}
+	for _, i := range issuers {
+		if err := i.check(); err != nil {
+			return err
+		}
+		if i.Audience != "" && forJWTs[i.URL] || i.Client.ID != "" && forPeople[i.URL] {
+			return fmt.Errorf("issuer %s: it is there twice: put all rules into one entry", i.URL)
+		}
+		if i.Client.ID != "" && slices.Contains(slices.Collect(maps.Values(forPeople)), true) {
+			return fmt.Errorf("issuer %s: only one issuer may have a client-id, because a name must mean one person", i.URL)
+		}
+		forJWTs[i.URL] = forJWTs[i.URL] || i.Audience != ""
+		forPeople[i.URL] = forPeople[i.URL] || i.Client.ID != ""
+	}
+	return nil
+}
+
+func (i *Issuer) check() error {
+	u, err := url.Parse(i.URL)
+	switch {
+	case err != nil || !isSecure(u, i.URL) || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
+		return fmt.Errorf("issuer %q: want its URL as in the claim iss, such as https://gitlab.example.com", i.URL)
+	case i.Client.ID == "" && (i.Client.SecretFile != "" || i.Client.Scopes != nil || i.Client.PersonClaim != ""):
+		return fmt.Errorf("issuer %s: client-secret-file, scopes and person-claim need a client-id", i.URL)
+	case i.Audience == "" && i.Client.ID == "":
+		return fmt.Errorf("issuer %s: an audience is needed, such as the URL of this mirror, or a client-id for people: "+
+			"a token for another service must not be valid here", i.URL)
+	case len(i.Rules) == 0:
+		return fmt.Errorf("issuer %s: without rules, nobody can log in", i.URL)
+	case i.Own && isShared(u):
+		return fmt.Errorf("issuer %s: it gives tokens to strangers too: leave out own, and name the owner in each rule", i.URL)
+	}
+	for _, r := range i.Rules {
+		err := r.check(!i.Own && !tenantIssuer.MatchString(i.URL))
+		if errors.Is(err, errNoOwner) && !isShared(u) {
+			err = fmt.Errorf("%w; if only your company gets tokens of this issuer, add `own: true` to it", err)
+		}
+		if err != nil {
+			return fmt.Errorf("issuer %s: %w", i.URL, err)
+		}
+	}
+	return nil
+}
+
+// algorithms are asymmetric. With a symmetric key, every verifier could also sign tokens.
+var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
+
+const (
+	leeway    = 30 * time.Second // allowed clock skew between the issuer and this node
+	maxClaims = 16 << 10         // bytes of a token
+)
+
+// Verify implements [auth.Verifier].
+func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
+	if len(credential) > maxClaims || strings.Count(credential, ".") != 2 {
+		return auth.Reader{}, fmt.Errorf("no JWT: %w", fs.ErrNotExist)
+	}
+	token, err := jwt.ParseSigned(credential, algorithms)
+	if err != nil {
+		return auth.Reader{}, fmt.Errorf("no JWT with an asymmetric signature: %w", fs.ErrNotExist)
+	}
+	var from struct {
+		Issuer string `json:"iss"`
+	}
+	if err := token.UnsafeClaimsWithoutVerification(&from); err != nil {
+		return auth.Reader{}, fmt.Errorf("no JWT: %w", fs.ErrNotExist)
+	}
+	i := v.issuers[from.Issuer]
+	if i == nil {
+		return auth.Reader{}, fmt.Errorf("the issuer %.100q is not configured here: %w", from.Issuer, fs.ErrNotExist)
+	}
+	return i.verify(ctx, token, time.Now())
+}
+
+// verify returns the reader of a token that names this issuer.
+func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time) (r auth.Reader, err error) {
+	var known jwt.Claims
+	var all map[string]any
+	if err := i.keys.verify(ctx, token, now, &known, &all); err != nil {
+		return r, fmt.Errorf("the JWT is not valid: %w", err)
+	}
+	if r, err = i.reader(known, all, now); err != nil { // many tools hide the error from the client, so it is logged
+		i.log.Info("a JWT of a known issuer is refused", "issuer", i.URL, "subject", artifact.Truncate(artifact.PlainText(known.Subject), maxName), "err", err)
+	}
+	return r, err
+}
+
+const maxName = 200 // bytes of a subject that people see
+
+// reader returns the reader with these claims, whose signature is verified.
+func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r auth.Reader, err error) {
+	if err := i.validate(known, i.Audience, now); err != nil {
+		return r, err
+	}
+	r, matched := rightsOf(i.Rules, all)
+	if !matched { // otherwise any token of the issuer would pass --require-login
+		return r, noRuleError(known.Subject)
+	}
+	// The admin rules of an entry for people must not cover the CI jobs that these people start.
+	r.Admin = r.Admin && i.Client.ID == ""
+	r.Name = artifact.Truncate(artifact.PlainText(known.Subject), maxName) + " of " + strings.TrimPrefix(i.URL, "https://")
+	r.Expires = known.Expiry.Time().Add(leeway)
+	return r, nil
+}
+
+// validate checks the issuer, the audience and the times of a token.
+func (i *issuer) validate(known jwt.Claims, audience string, now time.Time) error {
+	if known.Expiry == nil {
+		return errors.New("the JWT has no expiry")
+	}
+	want := jwt.Expected{Issuer: i.URL, AnyAudience: jwt.Audience{audience}, Time: now}
+	if err := known.ValidateWithLeeway(want, leeway); err != nil {
+		return fmt.Errorf("the JWT is not valid: %s; want the audience %q and a time that is now",
+			strings.TrimPrefix(err.Error(), "go-jose/go-jose/jwt: "), audience)
+	}
+	return nil
+}
+
+// errUnknownKey means that the token's key is not among the cached keys of the issuer.
+var errUnknownKey = errors.New("it is signed with a key that the issuer does not publish")
+
+// claims verifies the signature of token with each candidate key, and decodes the claims.
+func claims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
+	err := errUnknownKey
+	for _, k := range keys {
+		if h := token.Headers[0]; h.KeyID != "" && k.KeyID != h.KeyID || k.Algorithm != "" && k.Algorithm != h.Algorithm {
+			continue
+		}
+		if errKey := token.Claims(k.Key, into...); errKey == nil {
+			return nil
+		}
+		err = errors.New("its signature is wrong")
+	}
+	return err
+}
+
+// parseKeys returns the public keys for signatures in a JWK set (RFC 7517). It skips keys of kinds that it does not know.
+func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
+	var all struct{ Keys []json.RawMessage }
+	if err := json.Unmarshal(set, &all); err != nil {
+		return nil, err
+	}
+	for _, raw := range all.Keys[:min(len(all.Keys), maxKeys)] {
+		var k jose.JSONWebKey
+		if err := k.UnmarshalJSON(raw); err == nil && k.Valid() && k.IsPublic() && (k.Use == "" || k.Use == "sig") {
+			keys = append(keys, k)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("there is no public key for signatures in it")
+	}
+	return keys, nil
+}
+
+const maxKeys = 100

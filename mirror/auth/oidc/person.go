@@ -1,0 +1,165 @@
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/go-jose/go-jose/v4/jwt"
+
+	"modmirror/mirror/auth"
+)
+
+// person returns the reader of a person with these verified claims.
+func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
+	name, err := i.personName(claims)
+	if err != nil {
+		return auth.Reader{}, err
+	}
+	r, matched := rightsOf(i.Rules, claims)
+	// With more than 200 groups, Entra ID sends a reference in place of the claim.
+	overage := lookUp(claims, "_claim_names.groups") != nil && claims["groups"] == nil &&
+		slices.Contains(i.claimsInRules(), "groups")
+	const advice = "the provider left out the groups because there are too many; " +
+		"the operator can use app roles, or only the groups that are assigned to the application"
+	switch {
+	case !matched && overage:
+		return r, fmt.Errorf("%s has no access to this mirror: %s", name, advice)
+	case !matched:
+		if i.Own || i.Client.PersonClaim == "" { // otherwise a stranger may have chosen the name
+			r.Person = name
+		}
+		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s", name, i.missing(claims))
+	case overage:
+		i.log.Warn("a person lacks rights: "+advice, "issuer", i.URL, "person", name)
+	}
+	r.Name, r.Person = name, name
+	return r, nil
+}
+
+// missing names the claims that the rules need and the provider did not send.
+func (i *issuer) missing(claims map[string]any) string {
+	names := slices.DeleteFunc(i.claimsInRules(), func(name string) bool { return lookUp(claims, name) != nil })
+	if len(names) == 0 {
+		return ""
+	}
+	return ", for which the provider sent no claim " + strings.Join(names, " or ")
+}
+
+// maxPerson bounds the name of a person, in bytes.
+const maxPerson = 128
+
+// personName returns the name that owns tokens and appears in the audit. It refuses an odd name,
+// because a repaired one could be that of another person.
+func (i *issuer) personName(claims map[string]any) (string, error) {
+	claim := cmp.Or(i.Client.PersonClaim, "email")
+	name := textOf(lookUp(claims, claim))
+	vouched := i.Client.PersonClaim != "" && claims["email_verified"] == nil // the operator vouches for the claim
+	switch {
+	case name == "":
+		return "", fmt.Errorf("the provider sent no claim %s; the operator must change scopes or person-claim", claim)
+	case claim == "email" && !hasVerifiedEmail(claims) && !vouched:
+		return "", errors.New("the provider has not verified the e-mail address; " +
+			"if it never sends email_verified, the operator must set person-claim")
+	case len(name) > maxPerson || strings.ContainsFunc(name, isOddInName):
+		return "", fmt.Errorf("the claim %s is %+.60q; want a name of at most %d bytes, without spaces or control characters",
+			claim, name, maxPerson)
+	case strings.Contains(name, "@"): // providers differ in the case of an address
+		return strings.ToLower(name), nil
+	}
+	return name, nil
+}
+
+// isOddInName reports whether c is invisible, or turns into an ASCII letter with a change of case,
+// as the Kelvin sign does.
+func isOddInName(c rune) bool {
+	if c < utf8.RuneSelf {
+		return c <= ' ' || c > '~'
+	}
+	return !unicode.IsLetter(c) || unicode.ToLower(c) < utf8.RuneSelf || unicode.ToUpper(c) < utf8.RuneSelf
+}
+
+// claimsInRules returns the sorted names of the claims that the rules use.
+func (i *issuer) claimsInRules() (names []string) {
+	for _, rule := range i.Rules {
+		names = slices.AppendSeq(names, maps.Keys(rule.Claims))
+		for _, claim := range ClaimInPattern.FindAllString(strings.Join(rule.Read, " "), -1) {
+			names = append(names, claim[1:len(claim)-1])
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// lacksClaims reports whether the ID token lacks a claim that the mirror uses. GitLab and Okta send
+// some claims only from their userinfo endpoint.
+func (i *issuer) lacksClaims(claims map[string]any) bool {
+	names := append(i.claimsInRules(), cmp.Or(i.Client.PersonClaim, "email"))
+	if slices.Contains(names, "email") {
+		names = append(names, "email_verified")
+	}
+	return slices.ContainsFunc(names, func(name string) bool { return lookUp(claims, name) == nil })
+}
+
+// addUserInfo adds the claims that only the userinfo endpoint has (OpenID Connect Core 1.0, 5.3).
+func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string, claims map[string]any) error {
+	info, err := p.userInfo(ctx, endpoint, accessToken)
+	if err != nil {
+		return unreachable(fmt.Errorf("userinfo: %v", err))
+	}
+	if info["sub"] != nil && textOf(info["sub"]) != textOf(claims["sub"]) {
+		return errors.New("the provider's userinfo is about another account")
+	}
+	// The claim email_verified applies only to the address from the same source.
+	if claims["email"] == nil {
+		delete(claims, "email_verified")
+	} else if !strings.EqualFold(textOf(info["email"]), textOf(claims["email"])) {
+		delete(info, "email_verified")
+	}
+	for name, value := range info {
+		if claims[name] == nil {
+			claims[name] = value
+		}
+	}
+	return nil
+}
+
+func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (info map[string]any, err error) {
+	keys := p.issuer.keys
+	if err := keys.checkEndpoint("userinfo", endpoint); err != nil {
+		return nil, err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Authorization", "Bearer "+accessToken)
+	resp, err := keys.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("it answers with status %d", resp.StatusCode)
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err != nil {
+		return nil, err
+	}
+	if signed, notSigned := jwt.ParseSigned(string(body), algorithms); notSigned == nil {
+		err = keys.verify(ctx, signed, time.Now(), &info)
+	} else {
+		err = json.Unmarshal(body, &info)
+	}
+	return info, err
+}

@@ -1,0 +1,245 @@
+package oidc
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-jose/go-jose/v4/jwt"
+	"golang.org/x/oauth2"
+	"golang.org/x/sync/singleflight"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/credential"
+)
+
+// Client is the registration of the mirror at an issuer, for people who sign in.
+type Client struct {
+	ID          string
+	SecretFile  string   `json:"-"` // read again for each sign-in; "": a public client
+	Scopes      []string // beside openid, and email if that names the person; nil: email and profile
+	PersonClaim string   // the claim that names the person; "": email, if the issuer has verified it
+}
+
+// scopes returns the scopes to ask for. Some providers want openid first.
+func (c Client) scopes() []string {
+	if c.Scopes == nil {
+		return []string{"openid", "email", "profile"}
+	}
+	all := []string{"openid"}
+	if cmp.Or(c.PersonClaim, "email") == "email" {
+		all = append(all, "email")
+	}
+	for _, scope := range c.Scopes {
+		if !slices.Contains(all, scope) {
+			all = append(all, scope)
+		}
+	}
+	return all
+}
+
+// Provider signs people in with the authorization code flow and PKCE (OpenID Connect Core 1.0,
+// section 3.1; RFC 7636). It keeps no state of a sign-in, so another node can finish it.
+//
+// Errors are fit for the person to read. They match [artifact.ErrUnavailable] if the provider
+// cannot be reached, and [artifact.ErrPolicy] otherwise.
+type Provider struct {
+	issuer *issuer
+	secret *credential.File // nil: a public client
+	flight singleflight.Group
+
+	mu      sync.Mutex
+	doc     discovery // guarded by mu
+	problem error     // guarded by mu; of the last discovery
+	asked   time.Time // guarded by mu
+}
+
+func newProvider(i *issuer) (p *Provider, err error) {
+	p = &Provider{issuer: i}
+	if file := i.Client.SecretFile; file != "" {
+		if p.secret, err = credential.Open(credential.Files{Token: file}, i.URL, i.log); err != nil {
+			return nil, fmt.Errorf("issuer %s: client-secret-file: %w", i.URL, err)
+		}
+	}
+	return p, nil
+}
+
+// URL returns the URL of the issuer.
+func (p *Provider) URL() string { return p.issuer.URL }
+
+// Attempt is one sign-in. It is secret: only the browser that began it may hold it.
+type Attempt struct {
+	State, Nonce, Verifier string
+	Callback               string // the mirror's URL to which the provider sends the browser
+}
+
+// NewAttempt returns an attempt with new random values.
+func NewAttempt(callback string) Attempt {
+	return Attempt{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Callback: callback}
+}
+
+// Begin returns the URL of the provider's page for an attempt.
+func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
+	doc, err := p.endpoints(ctx)
+	if err != nil {
+		return "", p.report(err)
+	}
+	nonce := oauth2.SetAuthURLParam("nonce", a.Nonce)
+	return p.oauth(doc, a).AuthCodeURL(a.State, nonce, oauth2.S256ChallengeOption(a.Verifier)), nil
+}
+
+// Finish returns the person and the rights for the query with which the browser came back. If the
+// person's name is trusted but no rule matches, it returns the error and a reader with Person set.
+func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (auth.Reader, error) {
+	claims, err := p.claims(ctx, a, query)
+	if err != nil {
+		return auth.Reader{}, p.report(err)
+	}
+	r, err := p.issuer.person(claims)
+	if err != nil {
+		return r, p.report(err)
+	}
+	return r, nil
+}
+
+// report logs why a sign-in failed, and gives the error its class.
+func (p *Provider) report(err error) error {
+	p.issuer.log.Info("a sign-in failed", "issuer", p.URL(), "err", err)
+	if errors.Is(err, artifact.ErrUnavailable) {
+		return fmt.Errorf("the provider is not available, so try again later; existing tokens and sessions keep working, "+
+			"and the mirror's log has the cause: %w", artifact.ErrUnavailable)
+	}
+	return fmt.Errorf("%w: %w", err, artifact.ErrPolicy)
+}
+
+func unreachable(err error) error {
+	return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+}
+
+// discoveryAge is short, so that a person sees the mirror's explanation if the provider is down.
+// It also bounds the requests that anonymous clients can cause.
+const discoveryAge = 5 * time.Second
+
+// endpoints returns a recent discovery document.
+func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
+	doc, err, _ := p.flight.Do("", func() (any, error) {
+		p.mu.Lock()
+		doc, err, asked := p.doc, p.problem, p.asked
+		p.mu.Unlock()
+		if time.Since(asked) < discoveryAge {
+			return doc, err
+		}
+		keys := p.issuer.keys
+		if doc, err = keys.discover(context.WithoutCancel(ctx)); err == nil { // the client has a timeout
+			err = cmp.Or(keys.checkEndpoint("sign-in", doc.Authorization), keys.checkEndpoint("tokens", doc.Token))
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.doc, p.problem, p.asked = doc, err, time.Now()
+		return doc, err
+	})
+	if err != nil {
+		return discovery{}, unreachable(err)
+	}
+	return doc.(discovery), nil
+}
+
+func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
+	client := p.issuer.Client
+	c := &oauth2.Config{ClientID: client.ID, RedirectURL: a.Callback, Scopes: client.scopes(),
+		Endpoint: oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token}}
+	// Otherwise oauth2 tries the header and then the form. A provider may offer both, and allow
+	// each client only one.
+	if p.secret == nil || len(doc.AuthMethods) > 0 && !slices.Contains(doc.AuthMethods, "client_secret_basic") {
+		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
+	}
+	return c
+}
+
+// claims redeems the code in query, and returns the verified claims of the person.
+func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map[string]any, error) {
+	switch from := query.Get("iss"); {
+	case a.State == "" || query.Get("state") != a.State:
+		return nil, errors.New("the answer belongs to another sign-in")
+	case from != "" && from != p.URL(): // RFC 9207
+		return nil, errors.New("the answer comes from another provider")
+	case query.Get("error") != "":
+		return nil, refusedBy(query.Get("error"), query.Get("error_description"))
+	case query.Get("code") == "":
+		return nil, errors.New("the answer of the provider has no code")
+	}
+	doc, err := p.endpoints(ctx)
+	if err != nil {
+		return nil, err
+	}
+	token, err := p.redeem(ctx, p.oauth(doc, a), query.Get("code"), a.Verifier)
+	if err != nil {
+		return nil, err
+	}
+	idToken, _ := token.Extra("id_token").(string)
+	claims, err := p.verify(ctx, idToken, a.Nonce)
+	if err != nil {
+		return nil, err
+	}
+	if doc.UserInfo != "" && p.issuer.lacksClaims(claims) {
+		err = p.addUserInfo(ctx, doc.UserInfo, token.AccessToken, claims)
+	}
+	return claims, err
+}
+
+// redeem exchanges a code for tokens. Its errors have neither the code nor the client's secret,
+// which some providers repeat.
+func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier string) (*oauth2.Token, error) {
+	hidden := []string{code, "…"}
+	if p.secret != nil {
+		c.ClientSecret = p.secret.Login().Secret()
+		hidden = append(hidden, c.ClientSecret, "…")
+	}
+	ctx = context.WithValue(ctx, oauth2.HTTPClient, p.issuer.keys.client)
+	token, err := c.Exchange(ctx, code, oauth2.VerifierOption(verifier))
+	answer, answered := errors.AsType[*oauth2.RetrieveError](err)
+	switch {
+	case err == nil:
+		return token, nil
+	case !answered:
+		return nil, unreachable(err)
+	case answer.ErrorCode == "" || answer.Response.StatusCode >= 500:
+		return nil, unreachable(fmt.Errorf("it answers a code with status %d", answer.Response.StatusCode))
+	}
+	return nil, refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))
+}
+
+func refusedBy(code, description string) error {
+	return fmt.Errorf("the provider refused: %.300q", strings.TrimSuffix(code+": "+description, ": "))
+}
+
+// verify returns the claims of an ID token (OpenID Connect Core 1.0, section 3.1.3.7).
+func (p *Provider) verify(ctx context.Context, idToken, nonce string) (claims map[string]any, err error) {
+	token, err := jwt.ParseSigned(idToken, algorithms)
+	if err != nil {
+		return nil, errors.New("the provider sent no ID token with an asymmetric signature, such as RS256")
+	}
+	i, now := p.issuer, time.Now()
+	var known jwt.Claims
+	if err := i.keys.verify(ctx, token, now, &known, &claims); err != nil {
+		return nil, fmt.Errorf("the ID token is not valid: %w", err)
+	}
+	if err := i.validate(known, i.Client.ID, now); err != nil {
+		return nil, err
+	}
+	switch party := textOf(claims["azp"]); {
+	case party != "" && party != i.Client.ID:
+		return nil, errors.New("the ID token is for another client")
+	case nonce == "" || textOf(claims["nonce"]) != nonce:
+		return nil, errors.New("the ID token belongs to another sign-in")
+	}
+	return claims, nil
+}

@@ -1,0 +1,175 @@
+package oidc
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"modmirror/mirror/auth"
+)
+
+// Rule gives rights to the tokens whose claims match all conditions.
+type Rule struct {
+	// Claims are the conditions. A claim must match one of its patterns, in which * and ? match
+	// anything but a slash ([path.Match]). Of a claim that is a list, one element must match. Dots
+	// name a nested claim, such as realm_access.roles. The claim email counts only if the issuer
+	// has verified it. A pattern for sub that ends with * also covers all later fields of the
+	// subject: "repo:acme/*" matches "repo:acme/shop:ref:refs/heads/main".
+	//
+	// Unless the issuer serves one company only, one claim must spell out the owner of the token.
+	// "acme/*" does, but "acme*" and "*/tools" would let in strangers.
+	Claims map[string][]string
+
+	// Read has patterns of private modules, as in GOPRIVATE. After the host, {name} stands for each
+	// value of a claim; see [expand].
+	Read  []string
+	Admin bool `json:",omitempty"`
+}
+
+// check validates the rule. If needsOwner is set, strangers can get tokens of the issuer.
+func (r *Rule) check(needsOwner bool) error {
+	switch {
+	case len(r.Read) == 0 && !r.Admin:
+		return errors.New("a rule says what its readers may read: add patterns of private modules")
+	case r.Admin && len(r.Claims) == 0:
+		return errors.New("a rule would make every account an admin: add claims, such as a group")
+	}
+	for _, pattern := range r.Read {
+		if host, _, _ := strings.Cut(pattern, "/"); strings.Contains(host, "{") {
+			return fmt.Errorf("read: %s: a claim can only follow the host, as in gitlab.example.com/{groups}", pattern)
+		}
+	}
+	safe := !needsOwner
+	for name, patterns := range r.Claims {
+		if len(patterns) == 0 {
+			return fmt.Errorf("the claim %s has no pattern", name)
+		}
+		for _, p := range patterns {
+			if _, err := path.Match(p, ""); err != nil || p == "" {
+				return fmt.Errorf("the claim %s: %q is no pattern", name, p)
+			}
+		}
+		safe = safe || !slices.ContainsFunc(patterns, func(p string) bool { return !namesOwner(name, p) })
+	}
+	if !safe {
+		return errNoOwner
+	}
+	return nil
+}
+
+func (r *Rule) matches(claims map[string]any) bool {
+	for name, patterns := range r.Claims {
+		if !slices.ContainsFunc(valuesOf(claims, name), func(v any) bool { return matchesAny(name, patterns, v) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// rightsOf returns the rights of all rules that match the claims, and whether there is such a rule.
+func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool) {
+	for _, rule := range rules {
+		if !rule.matches(claims) {
+			continue
+		}
+		matched, r.Admin = true, r.Admin || rule.Admin
+		for _, pattern := range rule.Read {
+			r.Read = append(r.Read, expand(pattern, claims)...)
+		}
+	}
+	r.Read = withoutCovered(r.Read)
+	return r, matched
+}
+
+// valuesOf returns the elements of a claim that is a list, or else its one value.
+func valuesOf(claims map[string]any, name string) []any {
+	if name == "email" && !hasVerifiedEmail(claims) {
+		return nil
+	}
+	value := lookUp(claims, name)
+	if values, isList := value.([]any); isList {
+		return values
+	}
+	return []any{value}
+}
+
+func hasVerifiedEmail(claims map[string]any) bool {
+	return strings.EqualFold(textOf(claims["email_verified"]), "true")
+}
+
+// lookUp returns a claim, or nil. A dot in name is part of a key or separates two keys: Kubernetes
+// has "namespace" inside "kubernetes.io". The longest key wins.
+func lookUp(claims map[string]any, name string) any {
+	if v, ok := claims[name]; ok {
+		return v
+	}
+	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
+		if inner, ok := claims[name[:i]].(map[string]any); ok {
+			if v := lookUp(inner, name[i+1:]); v != nil {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
+// textOf returns a string, boolean or number as text, and "" for other values.
+func textOf(value any) string {
+	switch v := value.(type) {
+	case string:
+		return v
+	case bool:
+		return strconv.FormatBool(v)
+	case float64:
+		return strconv.FormatFloat(v, 'f', -1, 64)
+	}
+	return ""
+}
+
+func matchesAny(claim string, patterns []string, value any) bool {
+	text := textOf(value)
+	if text == "" && value != "" {
+		return false
+	}
+	return slices.ContainsFunc(patterns, func(p string) bool {
+		return matchesGlob(p, text) || claim == "sub" && coversSubject(p, text)
+	})
+}
+
+func matchesGlob(pattern, text string) bool {
+	ok, err := path.Match(pattern, text)
+	return ok && err == nil
+}
+
+// coversSubject reports whether a pattern that ends with * matches the first fields of a subject.
+// Colons separate the fields. The * matches a slash only if it is a whole field, so that
+// "refs/heads/release-*" does not cover the branch release-1/x, which may be unprotected.
+func coversSubject(pattern, subject string) bool {
+	if !strings.HasSuffix(pattern, "*") {
+		return false
+	}
+	pattern = strings.TrimSuffix(pattern, ":*")
+	for i := range len(subject) {
+		if subject[i] == ':' && matchesGlob(pattern, subject[:i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// subjectWithIDs matches the subject that GitHub gives to newer repositories. Patterns without IDs
+// do not match it, because the IDs keep out a stranger who registers a name that was given up.
+var subjectWithIDs = regexp.MustCompile(`^repo:[\w-]+@\d+/`)
+
+// noRuleError returns the error for a valid token that no rule matches.
+func noRuleError(subject string) error {
+	const text = "no rule of this mirror is for the claims of the JWT"
+	if owner := subjectWithIDs.FindString(subject); owner != "" {
+		return fmt.Errorf("%s; its subject has IDs, so a pattern for sub must begin with %.100s", text, owner)
+	}
+	return errors.New(text)
+}

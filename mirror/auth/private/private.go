@@ -1,0 +1,252 @@
+// Package private says which modules are private, and whether reading them needs a login.
+//
+// Each entry has a pattern as in GOPRIVATE, which package names reads: capitals and ".git" make no
+// difference. The most specific entry decides:
+//
+//	git.example.com/*/*          private
+//	git.example.com/hr           refused, although the pattern is shorter
+//	git.example.com/acme/oss-*   public: git.example.com/acme/oss-tools and all below it
+package private
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// Entry configures the modules that match a pattern.
+type Entry struct {
+	Match  string // a pattern as in GOPRIVATE
+	Public bool   // the modules are public, and treated like those that match no entry
+	Served bool   // false: the modules are refused, and no client learns the pattern
+	Anyone bool   // reading them needs no login
+	Git    bool   // they come from git repositories
+	Pages  bool   // the entry has no URL, so go-import pages locate the repositories
+	Source string // an opaque value that changes with the source, so that caches drop its answers
+}
+
+// All is the pattern that matches every module.
+const All = "*"
+
+// List is a set of entries. A nil or zero List is empty. [List.Replace] changes the entries while
+// the List is in use, so a holder must not keep results beyond their [List.Epoch]. No method blocks.
+type List struct{ current atomic.Pointer[snapshot] }
+
+type entry struct {
+	Entry
+	pattern names.Pattern
+}
+
+// New returns a List. A duplicate pattern, or one that no path can match, is an error.
+func New(entries ...Entry) (*List, error) {
+	s := &snapshot{replaced: make(chan struct{})}
+	seen := map[string]bool{}
+	for _, e := range entries {
+		pattern, err := names.Compile(e.Match)
+		if err != nil {
+			return nil, err
+		}
+		match := strings.ToLower(strings.TrimSuffix(e.Match, "/"))
+		if seen[match] {
+			return nil, fmt.Errorf("the pattern %q stands twice", e.Match)
+		}
+		seen[match] = true
+		s.entries = append(s.entries, entry{e, pattern})
+	}
+	l := &List{}
+	l.current.Store(s)
+	return l, nil
+}
+
+// Refused returns the List of modules that are refused. patterns are separated by commas, as in GOPRIVATE. Those that no path can match
+// are ignored, as by the go command.
+func Refused(patterns string) *List {
+	l := &List{}
+	var entries []Entry
+	for p := range strings.SplitSeq(patterns, ",") {
+		with := append(entries, Entry{Match: p})
+		if more, err := New(with...); err == nil {
+			l, entries = more, with
+		}
+	}
+	return l
+}
+
+// IsEmpty reports whether l has no entries.
+func (l *List) IsEmpty() bool { return len(l.load().entries) == 0 }
+
+// Of returns the entry of a module path, or nil if it matches none. An entry that is narrower than
+// another one decides (see [names.Pattern.Narrower]). If entries only overlap, see [entry.compare].
+func (l *List) Of(modulePath string) *Entry { return l.load().of(modulePath) }
+
+func (s *snapshot) of(modulePath string) *Entry {
+	if len(s.entries) == 0 {
+		return nil
+	}
+	var room [8]*entry // saves an allocation in each request
+	found, path := room[:0], names.Fold(modulePath)
+	for i := range s.entries {
+		if e := &s.entries[i]; e.pattern.Matches(path) {
+			found = append(found, e)
+		}
+	}
+	var best *entry
+	for _, e := range found {
+		wider := slices.ContainsFunc(found, func(o *entry) bool { return o != e && o.pattern.Narrower(e.pattern) })
+		if !wider && (best == nil || e.compare(best, path) > 0) {
+			best = e
+		}
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	return &cmp.Or(best, found[0]).Entry
+}
+
+// compare orders two entries of which neither is narrower. The greater entry decides. Of NAME and
+// NAME.git, the stricter one is greater, or else the one that is spelled like the path. Otherwise a
+// refusal wins, then the longer pattern, then the pattern with more text besides wildcards.
+func (e *entry) compare(o *entry, path names.Path) int {
+	if e.pattern.Same(o.pattern) {
+		return cmp.Or(e.strictness()-o.strictness(), e.spelledLike(path)-o.spelledLike(path))
+	}
+	return cmp.Or(e.strictness()/refusing-o.strictness()/refusing, e.pattern.Len()-o.pattern.Len(), e.literal()-o.literal())
+}
+
+const refusing = 3 // the highest strictness
+
+func (e *Entry) strictness() int {
+	switch {
+	case e.Public:
+		return 0
+	case !e.Served:
+		return refusing
+	case e.Anyone:
+		return 1
+	}
+	return 2
+}
+
+// spelledLike returns 1 if the path begins with the pattern as it was written, ignoring case, and 0
+// otherwise.
+func (e *entry) spelledLike(path names.Path) int {
+	if strings.HasPrefix(string(path)+"/", strings.ToLower(strings.TrimSuffix(e.Match, "/"))+"/") {
+		return 1
+	}
+	return 0
+}
+
+// literal returns the length of the pattern without its wildcards, in bytes.
+func (e *entry) literal() int {
+	return len(strings.TrimSuffix(e.Match, "/")) - strings.Count(e.Match, "*") - strings.Count(e.Match, "?")
+}
+
+// IsPrivate reports whether a module path is private.
+func (l *List) IsPrivate(modulePath string) bool {
+	e := l.Of(modulePath)
+	return e != nil && !e.Public
+}
+
+// IsAbove reports whether modules below modulePath can be private, and modulePath is not. For a package of git.corp.example/payroll/api,
+// the go command also asks whether git.corp.example/payroll and git.corp.example are modules. These names are private too.
+func (l *List) IsAbove(modulePath string) bool {
+	s := l.load()
+	return s.of(modulePath) == nil && s.hasPrivateBelow(modulePath)
+}
+
+func (s *snapshot) hasPrivateBelow(modulePath string) bool {
+	if len(s.entries) == 0 {
+		return false
+	}
+	path := names.Fold(modulePath)
+	for i := range s.entries {
+		if e := &s.entries[i]; !e.Public && e.pattern.IsBelow(path) {
+			return true
+		}
+	}
+	return false
+}
+
+// IsHidden reports whether a module path must be kept from other hosts, and from clients without
+// the right to read it.
+func (l *List) IsHidden(modulePath string) bool {
+	s := l.load()
+	if e := s.of(modulePath); e != nil {
+		return !e.Public
+	}
+	return s.hasPrivateBelow(modulePath)
+}
+
+// Served returns the patterns of the private modules that clients can read, in the order of the entries.
+func (l *List) Served() (patterns []string) {
+	for _, e := range l.load().entries {
+		if e.Served && !e.Public {
+			patterns = append(patterns, e.Match)
+		}
+	}
+	return patterns
+}
+
+// WhollyServed returns patterns of which no entry refuses a part: served entries, and else their
+// parts within a reader's rights. It names no refused entry, because those names may be secret.
+func (l *List) WhollyServed(rights []string) (patterns []string) {
+	entries := l.load().entries
+	for _, e := range entries {
+		isWhole := func(p names.Pattern) bool {
+			return !slices.ContainsFunc(entries, func(o entry) bool {
+				_, overlaps := o.pattern.Intersect(p)
+				return overlaps && !o.Served && !o.Public && !e.pattern.Narrower(o.pattern)
+			})
+		}
+		switch {
+		case !e.Served || e.Public:
+		case isWhole(e.pattern):
+			patterns = append(patterns, e.Match)
+		default:
+			for _, right := range rights {
+				if part, ok := e.pattern.Intersect(names.StoredPattern(right)); ok && isWhole(part) {
+					patterns = append(patterns, part.String())
+				}
+			}
+		}
+	}
+	return patterns
+}
+
+// NeedLogin reports whether some of the private modules that clients can read need a login.
+func (l *List) NeedLogin() bool {
+	return slices.ContainsFunc(l.load().entries, func(e entry) bool { return e.Served && !e.Public && !e.Anyone })
+}
+
+// IsServed reports whether a module is private and served to clients with the right to read it.
+// The cluster's own log has the records of its versions.
+func (l *List) IsServed(modulePath string) bool {
+	e := l.Of(modulePath)
+	return e != nil && e.Served && !e.Public
+}
+
+// IsFromGit reports whether the entry of a module names a git repository as its source.
+func (l *List) IsFromGit(modulePath string) bool {
+	e := l.Of(modulePath)
+	return e != nil && e.Git
+}
+
+// Serves reports whether p can match private modules that clients can read.
+func (l *List) Serves(p names.Pattern) bool {
+	return slices.ContainsFunc(l.load().entries, func(e entry) bool {
+		_, overlaps := e.pattern.Intersect(p)
+		return overlaps && e.Served && !e.Public
+	})
+}
+
+// ServesBelow reports whether clients can read private modules of an entry below a module path.
+func (l *List) ServesBelow(modulePath string) bool {
+	path := names.Fold(modulePath)
+	return slices.ContainsFunc(l.load().entries, func(e entry) bool {
+		return e.Served && !e.Public && e.pattern.IsBelow(path)
+	})
+}

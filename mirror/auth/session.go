@@ -1,0 +1,33 @@
+package auth
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+)
+
+// sessionScheme marks an Authorization header that [WithSession] made. No client can send it,
+// because the HTTP server refuses a header with a NUL byte.
+const sessionScheme = "\x00session "
+
+// WithSession returns a copy of r whose credential is the secret of a session, from a cookie. Only
+// routes for browsers may call it. The secret is invalid in any other place.
+func WithSession(r *http.Request, secret string) *http.Request {
+	r = r.Clone(r.Context())
+	r.Header["Authorization"] = []string{sessionScheme + secret}
+	return r
+}
+
+// fromCookie reports whether [WithSession] made an Authorization header.
+func fromCookie(header string) bool { return strings.HasPrefix(header, sessionScheme) }
+
+// checkPlace returns an error unless a session came in a cookie, or a token in a header.
+func checkPlace(reader Reader, header string) error {
+	switch {
+	case reader.Session && !fromCookie(header):
+		return errors.New("this is the cookie of a browser, not a token")
+	case !reader.Session && fromCookie(header):
+		return errors.New("the cookie is not that of a session")
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package auth
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// dayMark is the number of a day since 1970.
+type dayMark struct{ atomic.Int64 }
+
+const day = 24 * time.Hour
+
+func dayOf(t time.Time) int64 { return t.Unix() / int64(day/time.Second) }
+
+// uses collects the tokens whose first use today is not recorded yet.
+type uses struct {
+	mu  sync.Mutex
+	ids map[string]bool // guarded by mu
+}
+
+// note notes the first use of a token on a day.
+func (u *uses) note(k *known, now time.Time) {
+	today := dayOf(now)
+	if k.reader.Token == "" || k.day.Load() == today || k.day.Swap(today) == today || dayOf(k.reader.Used) >= today {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.ids == nil {
+		u.ids = map[string]bool{}
+	}
+	u.ids[k.reader.Token] = true
+}
+
+// Uses calls record with the ids of up to limit tokens whose use today is not recorded yet. After
+// an error, the next call offers them again. It reports whether there are more.
+func (a *Access) Uses(limit int, record func(ids []string) error) (more bool, err error) {
+	ids := a.uses.some(limit)
+	if len(ids) == 0 {
+		return false, nil
+	}
+	if err := record(ids); err != nil {
+		return false, err
+	}
+	a.uses.mu.Lock()
+	defer a.uses.mu.Unlock()
+	for _, id := range ids {
+		delete(a.uses.ids, id)
+	}
+	return len(a.uses.ids) > 0, nil
+}
+
+// some returns at most limit of the ids, in order.
+func (u *uses) some(limit int) []string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	ids := slices.Sorted(maps.Keys(u.ids))
+	return ids[:min(limit, len(ids))]
+}
+
+// HasUnrecordedUse reports whether the token with an id was used here since the last call of Uses.
+func (a *Access) HasUnrecordedUse(id string) bool {
+	a.uses.mu.Lock()
+	defer a.uses.mu.Unlock()
+	return a.uses.ids[id]
+}

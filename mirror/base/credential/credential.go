@@ -1,0 +1,210 @@
+// Package credential reads the mirror's credentials for its sources. Each is in a file:
+//
+//	token     only the token; sent as "Authorization: Bearer …"
+//	password  the password of a configured user; sent as "Authorization: Basic …"
+//	netrc     "machine proxy.example.com login ci password …"; sent as Basic too
+//
+// White space around a token or password is ignored. Any length and characters are accepted.
+//
+// Each request to a source reads the file again, which takes microseconds. So a new credential
+// needs no restart. If the file is missing, empty or half written, the last credential stays in
+// use.
+//
+// A [Login] prints as "(secret)" with every verb, so it cannot leak into a log or an error.
+package credential
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+
+	"modmirror/mirror/base/textfile"
+)
+
+// Login is a credential for a source. It is comparable. The zero Login means no credential.
+type Login struct {
+	user, secret string
+	bearer       bool
+	swapped      bool // see Swapped
+}
+
+// Basic returns the Login of a user with a password.
+func Basic(user, password string) Login { return Login{user: user, secret: password} }
+
+// Bearer returns the Login of a token.
+func Bearer(token string) Login { return Login{secret: token, bearer: true} }
+
+// Secret returns the token or the password.
+func (l Login) Secret() string { return l.secret }
+
+// IsZero reports whether l is the zero Login.
+func (l Login) IsZero() bool { return l == Login{} }
+
+// Authorization returns the value of the header (RFC 7617, RFC 6750).
+func (l Login) Authorization() string {
+	if l.bearer {
+		return "Bearer " + l.secret
+	}
+	return "Basic " + l.basic()
+}
+
+// ForGit returns the value of the header for a git server over http, or "" for the zero Login. Most
+// servers accept a token as the password of any user. Bitbucket Data Center accepts project and
+// repository tokens only as bearer tokens. Its newer tokens begin with "BBDC-".
+func (l Login) ForGit() string {
+	switch {
+	case l.IsZero():
+		return ""
+	case l.bearer && strings.HasPrefix(l.secret, "BBDC-") != l.swapped:
+		return l.Authorization()
+	case l.bearer:
+		l.user = "x-access-token"
+	}
+	return "Basic " + l.basic()
+}
+
+// Swapped returns l in the alternative form of [Login.ForGit], or in the usual one if swap is
+// false. Only tokens have two forms.
+func (l Login) Swapped(swap bool) Login {
+	l.swapped = swap && l.bearer
+	return l
+}
+
+// IsSwapped reports whether l has the alternative form; see [Login.Swapped].
+func (l Login) IsSwapped() bool { return l.swapped }
+
+func (l Login) basic() string {
+	return base64.StdEncoding.EncodeToString([]byte(l.user + ":" + l.secret))
+}
+
+// Format implements [fmt.Formatter].
+func (Login) Format(s fmt.State, _ rune) { io.WriteString(s, "(secret)") }
+
+// In reports whether text contains the secret, plain or encoded for a header or URL. The user name
+// can count too, because some hosts put the token there.
+func (l Login) In(text string) bool {
+	if l.IsZero() {
+		return false
+	}
+	secret := l.secret
+	if secret == "" {
+		secret = l.user
+	}
+	return strings.Contains(text, secret) || strings.Contains(text, url.QueryEscape(secret)) || strings.Contains(text, url.PathEscape(secret)) ||
+		strings.Contains(text, l.basic()) || strings.Contains(text, strings.TrimPrefix(l.ForGit(), "Basic "))
+}
+
+// Files names the file of a credential. Only one of the three files is set.
+type Files struct {
+	Token    string
+	User     string // the user for Password
+	Password string
+	Netrc    string
+}
+
+// Name returns the path of the file; "": there is none.
+func (f Files) Name() string { return f.Token + f.Password + f.Netrc }
+
+// maxFile bounds a file, in bytes.
+const maxFile = 1 << 20
+
+// File is a credential in a file, for one host.
+type File struct {
+	files Files
+	url   string // of the source
+	log   *slog.Logger
+
+	mu    sync.Mutex
+	login Login  // guarded by mu; the last good credential
+	said  string // guarded by mu; the error that was logged last
+}
+
+// Open reads a credential. source is a URL or a host, and selects the entry of a netrc file. log may be nil.
+func Open(f Files, source string, log *slog.Logger) (*File, error) {
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	login, err := f.read(source, log)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", f.Name(), err)
+	}
+	return &File{files: f, url: source, log: log, login: login}, nil
+}
+
+// Name returns the path of the file.
+func (f *File) Name() string { return f.files.Name() }
+
+// Login returns the credential in the file, or the last good one if the file is unusable.
+func (f *File) Login() Login {
+	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler)) // Open has logged the warnings
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case err == nil:
+		if login != f.login {
+			f.log.Info("a credential has changed and was read again", "file", f.Name())
+		}
+		f.login, f.said = login, ""
+	case err.Error() != f.said:
+		f.said = err.Error()
+		f.log.Warn("a credential cannot be read; the one read before stays in use", "file", f.Name(), "err", err)
+	}
+	return f.login
+}
+
+// read returns the credential for a source. Its errors never quote the file.
+func (f Files) read(source string, log *slog.Logger) (Login, error) {
+	text, err := readText(f.Name())
+	if err != nil {
+		return Login{}, err
+	}
+	if f.Netrc != "" {
+		return inNetrc(text, source, log.With("file", f.Netrc))
+	}
+	if strings.ContainsAny(text, "\r\n") {
+		return Login{}, errors.New("it has several lines: write nothing but the token or password")
+	}
+	if f.Token != "" {
+		return Bearer(text), nil
+	}
+	return Basic(f.User, text), nil
+}
+
+// readText returns the text of a file without the space around it.
+func readText(name string) (string, error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return "", withoutPath(err)
+	}
+	defer file.Close()
+	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
+	switch {
+	case err != nil:
+		return "", withoutPath(err)
+	case len(data) > maxFile:
+		return "", fmt.Errorf("it has more than %d bytes", maxFile)
+	}
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return "", errors.New("it is no text in UTF-8 or UTF-16")
+	}
+	if text = strings.TrimSpace(text); text == "" {
+		return "", errors.New("it is empty")
+	}
+	return text, nil
+}
+
+// withoutPath returns the cause of an error about a file whose path the caller names.
+func withoutPath(err error) error {
+	if p := (*fs.PathError)(nil); errors.As(err, &p) {
+		return p.Err
+	}
+	return err
+}

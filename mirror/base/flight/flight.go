@@ -1,0 +1,244 @@
+// Package flight joins and bounds the work that requests cause.
+//
+// Concurrent requests for the same key share one run of the work, called a flight. A flight has
+// its own context and time budget, so it goes on if the first client leaves. Each client has its
+// own timeout. A queue bounds the flights that run or wait for a slot.
+package flight
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/singleflight"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+)
+
+// Limits bound the flights of a Group. A zero field means its default.
+type Limits struct {
+	ClientWait  time.Duration // how long a client waits for a flight; default 5m
+	ZipBudget   time.Duration // to fetch and check a zip; default 10m
+	FetchBudget time.Duration // the same for an info, go.mod or query; default 2m30s
+
+	MaxFetches    int // concurrent fetches of infos, go.mod files, lists and queries; default 64
+	MaxZipFetches int // concurrent fetches of zips; default 64, as a download is a cheap stream
+	MaxChecks     int // concurrent checks of zips; default: the number of processors, at least 2
+	MaxQueue      int // flights that run or wait for a slot; default 1024
+}
+
+// Group has the flights of one node, and the slots that several packages share.
+type Group struct {
+	Limits
+	Queue   *fairshare.Pool     // a slot for each flight
+	Lagging *fairshare.Pool     // for versions that wait for their record, in place of a fetch slot
+	Small   *fairshare.Pool     // for all fetches from the upstream except zips
+	Zips    *fairshare.Pool     // for fetches of zips
+	Checks  *fairshare.Pool     // for reading zips, which takes a processor
+	Asks    fairshare.Semaphore // for requests to peers
+
+	// Epoch, if set before the first use, separates flights: a caller joins only those that began
+	// in the current epoch.
+	Epoch func() uint64
+
+	shared singleflight.Group
+	large  *fairshare.Large // for flights with a large list, info or go.mod in memory
+
+	base        context.Context // of all flights; Close cancels it
+	cancel      context.CancelFunc
+	waiting     context.Context // ends when Close times out; clients then stop waiting, too
+	stopWaiting context.CancelFunc
+
+	mu      sync.Mutex // guards closed, and orders running.Add before running.Wait
+	closed  bool
+	running sync.WaitGroup
+}
+
+// NewGroup returns a Group. The caller must call Close.
+func NewGroup(l Limits) *Group {
+	l.ClientWait = cmp.Or(max(l.ClientWait, 0), 5*time.Minute)
+	l.ZipBudget = cmp.Or(max(l.ZipBudget, 0), 10*time.Minute)
+	l.FetchBudget = cmp.Or(max(l.FetchBudget, 0), 150*time.Second)
+	l.MaxFetches = cmp.Or(max(l.MaxFetches, 0), 64)
+	l.MaxZipFetches = cmp.Or(max(l.MaxZipFetches, 0), 64)
+	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0))) // a refill may take one
+	l.MaxQueue = cmp.Or(max(l.MaxQueue, 0), 1024)
+	g := &Group{Limits: l, Queue: fairshare.New(l.MaxQueue), Small: fairshare.New(l.MaxFetches),
+		Zips: fairshare.New(l.MaxZipFetches), Checks: fairshare.New(l.MaxChecks),
+		Lagging: fairshare.New(128), Asks: make(fairshare.Semaphore, l.MaxQueue), large: fairshare.NewLarge(2)}
+	g.base, g.cancel = context.WithCancel(context.Background())
+	g.waiting, g.stopWaiting = context.WithCancel(context.Background())
+	return g
+}
+
+// Key returns the key that joins the fetches of one artifact.
+func Key(k artifact.Kind, mv module.Version) string { return k.String() + " " + mv.String() }
+
+// Budget returns how long the fetch of one artifact may take.
+func (g *Group) Budget(k artifact.Kind) time.Duration {
+	if k == artifact.Zip {
+		return g.ZipBudget
+	}
+	return g.FetchBudget
+}
+
+// Slots returns the slots for fetches of kind k from the upstream.
+func (g *Group) Slots(k artifact.Kind) fairshare.Taker {
+	if k == artifact.Zip {
+		return g.Zips
+	}
+	return g.Small
+}
+
+// Context returns a context that ends when Close cancels the flights.
+func (g *Group) Context() context.Context { return g.base }
+
+// Job describes a flight. Make one with [Group.Job].
+type Job struct {
+	Wait time.Duration // how long the caller of Do waits
+
+	group  *Group
+	key    string
+	budget time.Duration
+	slots  fairshare.Taker
+}
+
+// Job returns a Job whose caller waits for ClientWait. The work needs one of slots, and the wait
+// for the slot counts towards budget.
+func (g *Group) Job(key string, budget time.Duration, slots fairshare.Taker) Job {
+	if g.Epoch != nil {
+		key += " " + strconv.FormatUint(g.Epoch(), 10)
+	}
+	return Job{g.ClientWait, g, key, budget, slots}
+}
+
+// WaitError means that a client's timeout ended before the flight did.
+type WaitError struct{ Wait time.Duration }
+
+func (e *WaitError) Error() string {
+	return fmt.Sprintf("not ready after %v; the fetch continues, try again", e.Wait)
+}
+func (e *WaitError) Unwrap() error { return context.DeadlineExceeded }
+
+// IsWaitError reports whether err wraps a [WaitError].
+func IsWaitError(err error) bool { return errors.As(err, new(*WaitError)) }
+
+// ErrClosing is the error of work that Close prevents or cancels.
+var ErrClosing = fmt.Errorf("the mirror is shutting down: %w", artifact.ErrUnavailable)
+
+// Do runs work, or joins the flight that has the same key. It waits for the result until ctx ends,
+// and for j.Wait at most. The outcome says whether the caller began the flight or joined it.
+func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)) (v T, _ artifact.Outcome, _ error) {
+	outcome := artifact.OutcomeJoined
+	done := j.group.shared.DoChan(j.key, func() (any, error) {
+		outcome = artifact.OutcomeFetched
+		return run(j, fairshare.Client(ctx), work)
+	})
+	timer := time.NewTimer(j.Wait)
+	defer timer.Stop()
+	select {
+	case r := <-done:
+		v, _ = r.Val.(T)
+		return v, outcome, r.Err
+	case <-ctx.Done():
+		return v, 0, context.Cause(ctx)
+	case <-j.group.waiting.Done(): // the work may need longer to end
+		return v, 0, ErrClosing
+	case <-timer.C:
+		return v, 0, &WaitError{j.Wait}
+	}
+}
+
+// Start is like Do, but does not wait.
+func Start[T any](j Job, work func(context.Context) (T, error)) {
+	j.group.shared.DoChan(j.key, func() (any, error) { return run(j, "", work) })
+}
+
+func run[T any](j Job, client string, work func(context.Context) (T, error)) (v T, err error) {
+	err = j.group.Run(client, j.budget, j.slots, func(ctx context.Context) (err error) {
+		v, err = work(ctx)
+		return err
+	})
+	return v, err
+}
+
+// Run runs work as a flight that no other request can join. It uses the fair share of client.
+func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
+	work func(context.Context) error) (err error) {
+	ctx := fairshare.For(g.base, client)
+	leave, err := g.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	defer func() {
+		if p := recover(); p != nil { // a bug must not end the other requests
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
+	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	defer cancel()
+	ctx, slot, err := fairshare.Hold(ctx, slots)
+	if err != nil {
+		if g.base.Err() != nil {
+			return ErrClosing
+		}
+		return fmt.Errorf("waited %v for other fetches to end: %w", budget, artifact.ErrUnavailable)
+	}
+	defer slot.Leave()
+	ctx, end := g.large.Task(ctx)
+	defer end()
+	err = work(ctx)
+	if g.base.Err() != nil && errors.Is(err, context.Canceled) {
+		return ErrClosing
+	}
+	return err
+}
+
+func (g *Group) enter(ctx context.Context) (leave func(), err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.closed {
+		return nil, ErrClosing
+	}
+	free, ok := g.Queue.Try(ctx)
+	if !ok {
+		return nil, fmt.Errorf("%d fetches are already running or queued: %w", g.Queue.Held(), artifact.ErrUnavailable)
+	}
+	g.running.Add(1)
+	return func() { free(); g.running.Done() }, nil
+}
+
+// Close refuses new flights and waits for the running ones. When ctx ends, Close cancels them and
+// waits for linger at most. Callers of Do may get their results after Close has returned.
+func (g *Group) Close(ctx context.Context, linger time.Duration) (err error) {
+	g.mu.Lock()
+	g.closed = true
+	g.mu.Unlock()
+	done := make(chan struct{})
+	go func() {
+		g.running.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+		g.stopWaiting()
+	}
+	g.cancel()
+	select {
+	case <-done:
+	case <-time.After(linger):
+		err = fmt.Errorf("some work has not ended %v after it was cancelled: the disk hangs", linger)
+	}
+	return err
+}

@@ -1,0 +1,274 @@
+package offer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+)
+
+// alwaysDated is the number of newest versions of a list whose records are looked up together.
+const alwaysDated = 8
+
+// choice chooses the versions of a module for one request.
+//
+// A hold needs a lookup for each version's age, and some modules have thousands. So choice dates
+// only the versions that the go command would pick: from the newest down to the first allowed one,
+// in each major version and in each minor version with a stored zip. Any other young version stays
+// in the list, and is refused when it is requested.
+type choice struct {
+	rules
+	cachedOnly bool
+	stored     []string        // held versions that are allowed
+	asking     context.Context // for requests to other hosts; the catalog still answers after it ends
+	fault      error           // the first failure to get an age or retractions
+}
+
+func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
+	stored, err := r.config.Resolver.Held(ctx, r.path, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	// IsDenied reads the catalog, so it must not run inside the read above.
+	stored = slices.DeleteFunc(stored, func(v string) bool { return r.IsDenied(ctx, v) })
+	wait := min(r.config.Resolver.Settings().ListBudget, r.config.ClientWait)
+	if len(stored) > 0 {
+		wait = min(wait, r.LookupWait())
+	}
+	asking, cancel := context.WithTimeout(ctx, wait)
+	return &choice{rules: r, cachedOnly: cachedOnly, stored: stored, asking: asking}, cancel, nil
+}
+
+func (c *choice) list(ctx context.Context, all *resolve.Answer) (*resolve.Answer, error) {
+	end, err := c.reserve(ctx, all.Body)
+	if err != nil {
+		return nil, err
+	}
+	defer end()
+	versions, err := c.choose(ctx, strings.Fields(string(all.Body)))
+	return resolve.NewAnswer(artifact.FormatList(versions)), err
+}
+
+// latest returns a, or the newest allowed version if the version in a is refused.
+func (c *choice) latest(ctx context.Context, a *resolve.Answer) (*resolve.Answer, error) {
+	info, err := artifact.ParseInfo(a.Body)
+	if err != nil {
+		return nil, err
+	}
+	refusal := c.datedVerdict(ctx, info.Version)
+	if refusal == nil { // the info names the commit of a tag that is not stored
+		if _, refusal = c.Check(ctx, guard.Question{Version: info.Version, Info: info}); !guard.IsRefusal(refusal) {
+			return a, nil
+		}
+	}
+	newest, err := c.newest(ctx)
+	if newest == "" { // after a 404 the go command would take the version from its next proxy
+		return nil, cmp.Or(err, refusal)
+	}
+	return c.config.Resolver.InfoOf(ctx, c.At(newest)), nil
+}
+
+// reserve waits for the memory to filter a list, about 15 times its size. The caller must call
+// end.
+func (c *choice) reserve(ctx context.Context, list []byte) (end func(), err error) {
+	if len(list) <= fairshare.LargeSize { // saves the allocations of a task
+		return func() {}, nil
+	}
+	ctx, end = c.longLists.Task(ctx)
+	return end, fairshare.Reserve(ctx, int64(len(list)))
+}
+
+// datedVerdict returns the verdict on a version, after a lookup of its age if one is needed and
+// possible.
+func (c *choice) datedVerdict(ctx context.Context, version string) error {
+	err := c.verdict(ctx, version, false)
+	if errors.Is(err, guard.ErrUndated) && !c.cachedOnly && c.fault == nil {
+		err = c.verdict(c.asking, version, true)
+	}
+	if err != nil && !guard.IsRefusal(err) && !errors.Is(err, guard.ErrUndated) {
+		c.fault = cmp.Or(c.fault, err)
+	}
+	return err
+}
+
+// newest returns the version that @latest means without the refused ones, or "".
+func (c *choice) newest(ctx context.Context) (string, error) {
+	all := slices.Clone(c.stored)
+	if list, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly); err == nil {
+		end, err := c.reserve(ctx, list.Body)
+		if err != nil {
+			return "", err
+		}
+		defer end()
+		all = append(all, strings.Fields(string(list.Body))...)
+	} else if !artifact.IsAbsent(err) {
+		return "", err
+	}
+	artifact.SortVersions(all)
+	all, err := c.choose(ctx, slices.Compact(all))
+	if err == nil && len(all) == 0 {
+		all, err = c.knownCommits(ctx)
+	}
+	if err != nil || len(all) == 0 {
+		return "", err
+	}
+	return slices.MaxFunc(all, c.compare), nil
+}
+
+// knownCommits returns the allowed pseudo-versions with any published artifact. A module that is
+// in a build list but is not built has no stored zip, and "go list -m -u all" fails if its @latest
+// does.
+func (c *choice) knownCommits(ctx context.Context) ([]string, error) {
+	published, err := c.config.Resolver.Index.Versions(ctx, c.path)
+	if err != nil && !artifact.IsAbsent(err) {
+		return nil, err
+	}
+	return c.choose(ctx, only(published, module.IsPseudoVersion))
+}
+
+// release returns a version without the platform of a toolchain.
+func (c *choice) release(version string) string { return names.Release(c.At(version)) }
+
+// compare orders versions as the go command prefers them. Among the toolchains of one release, it
+// prefers linux-amd64, whose record is the oldest in practice.
+func (c *choice) compare(a, b string) int {
+	linux := func(v string) int { return len(v) - len(strings.TrimSuffix(v, ".linux-amd64")) }
+	return cmp.Or(resolve.CompareLatest(c.release(a), c.release(b)), linux(a)-linux(b))
+}
+
+// choose returns versions without the refused ones and those that a refused one retracts. While
+// other hosts are down, it leaves out versions of unknown age, so that commands go on with stored
+// ones.
+func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
+	kept := only(versions, func(v string) bool { return !c.IsDenied(ctx, v) })
+	mayHold := only(kept, func(v string) bool { return c.Rule(v).MayHold() })
+	if len(kept) == 0 || len(mayHold) == 0 && len(kept) == len(versions) {
+		return kept, nil
+	}
+	slices.SortFunc(mayHold, func(a, b string) int { return c.compare(b, a) })
+	c.lookUp(ctx, mayHold[:min(len(mayHold), alwaysDated)])
+	retracted := c.hiddenRetractions(ctx, versions).Contains
+	young := c.young(ctx, slices.DeleteFunc(mayHold, retracted))
+	kept = slices.DeleteFunc(kept, func(v string) bool { return young[v] || retracted(v) })
+	if c.fault != nil && (len(c.stored) == 0 || ctx.Err() != nil) {
+		return nil, artifact.NotAbsent(c.fault)
+	}
+	return kept, nil
+}
+
+// lookUp looks up the ages of versions concurrently, and the guard caches them. If a lookup fails,
+// datedVerdict gets the failure again.
+func (c *choice) lookUp(ctx context.Context, versions []string) {
+	var g sync.WaitGroup
+	for _, v := range versions {
+		if !c.cachedOnly && c.release(v) == v && errors.Is(c.verdict(ctx, v, false), guard.ErrUndated) {
+			g.Go(func() { _ = c.verdict(c.asking, v, true) })
+		}
+	}
+	g.Wait()
+}
+
+// young returns the versions that a hold hides. versions begin with the most preferred one.
+func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
+	young, settled, used := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	for _, v := range c.stored {
+		used[semver.MajorMinor(c.release(v))] = true
+	}
+	var last, highest string // the previous release, and the highest allowed one
+	var releases int
+	var hidden bool
+	for _, v := range versions {
+		if release := c.release(v); release != last { // all platforms of a toolchain share one verdict
+			major, minor := semver.Major(release), semver.MajorMinor(release)
+			chosen := !settled[major] || used[minor] && !settled[minor] || semver.Compare(release, highest) > 0
+			if recent := releases < alwaysDated; chosen || recent && release != v { // lookUp skips toolchains
+				hidden = c.datedVerdict(ctx, v) != nil
+			} else { // a failed lookup of an older tag must not fail the list
+				hidden = recent && guard.IsRefusal(c.verdict(ctx, v, false))
+			}
+			if !hidden {
+				settled[major], settled[minor] = true, true
+				highest = slices.MaxFunc([]string{highest, release}, semver.Compare)
+			}
+			last, releases = release, releases+1
+		}
+		if hidden && !slices.Contains(c.stored, v) {
+			young[v] = true
+		}
+	}
+	return young
+}
+
+// hiddenRetractions returns the retractions of the newest version, if that version is hidden. The
+// go command would miss them, because it reads only those of the newest listed version
+// (go.dev/ref/mod#go-mod-file-retract).
+func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod.Retractions {
+	withGoMod := only(versions, func(v string) bool { return semver.Build(v) == "" && c.release(v) == v })
+	if len(withGoMod) == 0 {
+		return nil
+	}
+	newest := slices.MaxFunc(withGoMod, resolve.CompareLatest)
+	if c.datedVerdict(ctx, newest) == nil {
+		return nil
+	}
+	found, err := c.retractionsOf(ctx, c.At(newest), true)
+	if err != nil && !c.cachedOnly && c.fault == nil {
+		if found, err = c.retractionsOf(c.asking, c.At(newest), false); artifact.IsFailure(err) {
+			c.fault = err
+		}
+	}
+	return found
+}
+
+func goModOf(mv module.Version, cachedOnly bool) artifact.Request {
+	return artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod, CachedOnly: cachedOnly}
+}
+
+// retractionsOf returns the retractions in the go.mod of mv. A malformed or huge file has none.
+func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnly bool) (gomod.Retractions, error) {
+	if err := f.config.Guard.CheckShadowed(ctx, mv); err != nil {
+		return nil, err
+	}
+	key, req := mv.String(), goModOf(mv, cachedOnly)
+	if known, ok := f.retracted.Get(key); ok {
+		return known, nil
+	}
+	man, err := f.config.Fetcher.Lookup(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	goMod, err := f.config.Fetcher.Get(ctx, req, man, "policy")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { goMod.Close() }() // Load changes goMod
+	leave, err := f.parsing.Take(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	known, ok := f.retracted.Get(key)
+	if ok {
+		return known, nil
+	}
+	if err := goMod.Load(gomod.MaxRead); err != nil {
+		return nil, err
+	}
+	if parsed, err := gomod.Parse(goMod.Bytes); err == nil {
+		known = parsed.Retract
+	}
+	f.retracted.Put(key, known, known.Size(), 0)
+	return known, nil
+}

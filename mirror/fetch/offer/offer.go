@@ -1,0 +1,202 @@
+// Package offer decides which of the existing versions a client is offered.
+//
+// It applies the decisions of package guard to the GOPROXY protocol. A refused info or zip is an
+// error. Refused versions leave lists, @latest (choice.go) and the feed (feed.go). In an outage,
+// lists and @latest also lose the versions that cannot be delivered (outage.go).
+//
+// The filter runs after the caches of package resolve, so a change of the rules takes effect at
+// once.
+package offer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/lru"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+)
+
+// Signer is the cluster's own checksum database.
+type Signer interface {
+	// GOSUMDB returns the value for new clients, or "" if no name is active.
+	GOSUMDB(ctx context.Context) string
+	// IsSigned reports whether clients can verify a version without a new head.
+	IsSigned(ctx context.Context, m module.Version) bool
+	// Signs reports whether new records get signed. To find out, it may try to sign m, as a lookup
+	// would.
+	Signs(ctx context.Context, m module.Version, wait time.Duration,
+		prove func(context.Context) (artifact.Record, error)) bool
+}
+
+// Config configures a Filter. A field is required unless its comment says what nil means.
+type Config struct {
+	Guard      *guard.Guard
+	Resolver   *resolve.Resolver
+	Fetcher    *fetch.Fetcher
+	Private    *private.List // nil: all modules are public
+	OwnSumDB   Signer        // nil: there is none
+	Starved    func() error  // see [fetch.Config]
+	ClientWait time.Duration
+}
+
+// Filter filters the answers of one node. It is safe for concurrent use.
+type Filter struct {
+	config    Config
+	staleWait time.Duration
+	failed    *lru.Cache[string, failedFetch]       // by module path
+	retracted *lru.Cache[string, gomod.Retractions] // by path@version
+	parsing   fairshare.Semaphore                   // one slot; held while a go.mod is read and parsed
+	longLists *fairshare.Large                      // limits the long lists that are filtered at once
+}
+
+// New returns a Filter.
+func New(c Config) *Filter {
+	const cacheBytes = 4 << 20
+	return &Filter{config: c, staleWait: c.Resolver.Settings().StaleWait,
+		failed: lru.New[string, failedFetch](cacheBytes), retracted: lru.New[string, gomod.Retractions](cacheBytes),
+		parsing: make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2)}
+}
+
+// rules are the rules for one module path, or for its alias, at one moment.
+type rules struct {
+	*Filter
+	guard.Module
+	path string
+}
+
+func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (rules, error) {
+	m, err := f.config.Guard.ModuleAs(ctx, path, alias)
+	return rules{f, m, path}, err
+}
+
+// verdict returns nil if a version may be offered; see [guard.Module.Check].
+func (r rules) verdict(ctx context.Context, version string, lookUp bool) error {
+	_, err := r.Check(ctx, guard.Question{Version: version, LookUp: lookUp})
+	return err
+}
+
+// CheckShadowed refuses the artifacts of a public version under a private entry.
+//
+// The go command asks for the info of each directory above a package, and needs 404 for those that
+// are no modules. A stranger may have published such a directory, so the private source decides.
+func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error {
+	refusal := f.config.Guard.CheckShadowed(ctx, req.Module)
+	mayAsk := !req.CachedOnly && !f.config.Resolver.IsOffline()
+	if refusal != nil && guard.IsRefusal(refusal) && req.Kind == artifact.Info && mayAsk {
+		if _, _, err := f.config.Resolver.Query(ctx, req.Module, false); artifact.IsAbsent(err) {
+			return fmt.Errorf("%v; its private source lacks it: %w", refusal, err)
+		}
+	}
+	return refusal
+}
+
+// CheckRequest refuses a request for an artifact before the artifact is opened or fetched. If
+// lasting is false, the answer must not stay in a cache.
+//
+// Most infos are left to CheckInfo, because an info that does not exist must stay a 404.
+func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias guard.Alias,
+	id string) (lasting bool, err error) {
+	if req.Kind == artifact.Mod {
+		return true, nil
+	}
+	mv := req.Module
+	r, err := f.rulesOf(ctx, mv.Path, alias)
+	if err != nil || r.AllowsAll() || req.Kind == artifact.Info && !r.Rule(mv.Version).Named {
+		return true, err
+	}
+	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
+	if lasting, err = r.Check(ctx, q); errors.Is(err, guard.ErrUndated) {
+		// Fetching the go.mod stores the record. It fails with the same 404 or 503 as the zip would.
+		if err = f.config.Fetcher.Ensure(ctx, goModOf(mv, req.CachedOnly), id); err == nil && req.CachedOnly {
+			lasting, err = r.Check(ctx, q)
+		}
+	}
+	if err == nil && !lasting && !req.CachedOnly {
+		q.LookUp = true
+		lasting, err = r.Check(ctx, q)
+	}
+	if err != nil {
+		return false, r.explain(ctx, err, req.CachedOnly)
+	}
+	return lasting, nil
+}
+
+// CheckInfo is like CheckRequest for the version in the info that answers req.
+func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guard.Alias,
+	body []byte) (lasting bool, err error) {
+	r, err := f.rulesOf(ctx, req.Module.Path, alias)
+	if err != nil || r.AllowsAll() {
+		return true, err
+	}
+	info, err := artifact.ParseInfo(body)
+	if err != nil {
+		return false, err
+	}
+	lasting, err = r.Check(ctx, guard.Question{Version: info.Version, Info: info, LookUp: !req.CachedOnly})
+	return lasting, r.explain(ctx, err, req.CachedOnly)
+}
+
+// Allowed returns the answer to a list, @latest or query without refused versions.
+func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.Alias,
+	a *resolve.Answer) (*resolve.Answer, error) {
+	if req.Op == artifact.OpQuery {
+		_, err := f.CheckInfo(ctx, req, alias, a.Body)
+		return a, err
+	}
+	r, err := f.rulesOf(ctx, req.Module.Path, alias)
+	if err != nil || r.AllowsAll() {
+		return a, err
+	}
+	c, cancel, err := r.newChoice(ctx, req.CachedOnly)
+	if err != nil {
+		return nil, err
+	}
+	defer cancel()
+	if req.Op == artifact.OpList {
+		return c.list(ctx, a)
+	}
+	return c.latest(ctx, a)
+}
+
+// explain returns err for a client. It adds the newest allowed version to a refusal by the policy.
+func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
+	isUnlisted := r.config.Resolver.IsUnlisted
+	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok && isUnlisted(removed.Module.Path) {
+		return artifact.NotExist("%s: not found", r.path)
+	}
+	refusal, ok := errors.AsType[*artifact.RefusedError](err)
+	if !ok || isUnlisted(r.path) {
+		return err
+	}
+	ctx, stop := context.WithTimeout(ctx, r.LookupWait())
+	defer stop()
+	if c, cancel, err := r.newChoice(ctx, cachedOnly); err == nil {
+		defer cancel()
+		refusal.Newest, _ = c.newest(ctx) // on an error, the refusal names no newest version
+	}
+	return refusal
+}
+
+// LookupWait returns how long a client waits for other hosts if this node can answer without them.
+func (f *Filter) LookupWait() time.Duration {
+	if f.config.Guard.DatabaseIsSilent() {
+		return f.staleWait
+	}
+	return 3 * f.staleWait // a choice can need several lookups in a row
+}
+
+// only returns a copy of versions with those for which keep reports true.
+func only(versions []string, keep func(string) bool) []string {
+	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !keep(v) })
+}

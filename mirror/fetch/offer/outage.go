@@ -1,0 +1,187 @@
+package offer
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+)
+
+// failedFetch is a client's request for an artifact that failed because of an outage.
+type failedFetch struct {
+	req artifact.Request
+	at  time.Time
+}
+
+// failedFetchTTL is how long a failed fetch is remembered if no client asks for the module's list.
+const failedFetchTTL = time.Hour
+
+// NoteFetch must be called with the result of each request for an artifact. It reports whether err
+// is an outage: a 503 or 504 that concerns more than this client or this version's record.
+func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
+	if req.CachedOnly || !artifact.IsFailure(err) || artifact.IsUnknown(err) || errors.Is(err, artifact.ErrMalformed) ||
+		errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnrecorded) {
+		return false
+	}
+	f.failed.Put(req.Module.Path, failedFetch{req, time.Now()}, int64(128+len(req.Module.String())), failedFetchTTL)
+	return true
+}
+
+// Deliverable returns the list or @latest that req asks for, so that "go get MODULE@latest" works
+// in an outage. reduced reports whether versions were left out.
+//
+// The go command takes the newest version of the list, and fails if it cannot download and verify
+// that one. So while new versions are unavailable, the answer leaves out the versions that it
+// would prefer to a stored one. New versions are unavailable if:
+//
+//   - the source does not answer for the list or @latest,
+//   - the last fetch of a listed version met an outage, and still does when it is repeated,
+//   - this node cannot commit, unless the version may be sent without a commit, or
+//   - the own checksum database does not sign. Then signed versions count instead of stored ones.
+//
+// If no version can be delivered, the answer stays whole, and the client gets the reason with its
+// next request. The caches and the catalog always keep the source's whole answer.
+func (f *Filter) Deliverable(ctx context.Context,
+	req artifact.Request) (a *resolve.Answer, outcome artifact.Outcome, reduced bool, err error) {
+	resolver, start := f.config.Resolver, time.Now()
+	if req.Op == artifact.OpList {
+		a, outcome, err = resolver.List(ctx, req.Module.Path, req.CachedOnly)
+	} else {
+		a, outcome, err = resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
+	}
+	if err != nil || req.CachedOnly || resolver.IsOffline() {
+		return a, outcome, false, err
+	}
+	stale := outcome == artifact.OutcomeStale
+	if req.Op == artifact.OpLatest && !stale && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
+		a = f.newestCommit(ctx, req.Module.Path, a)
+	}
+	if offered, usable := f.usable(ctx, req, a, stale, start); len(usable) > 0 {
+		if less := f.reduce(ctx, req, a, offered, usable); !bytes.Equal(less.Body, a.Body) {
+			return less, artifact.OutcomeStale, true, nil
+		}
+	}
+	return a, outcome, false, nil
+}
+
+// newestCommit returns @latest as the go command gets it from git. The go command asks only if no
+// listed version fits, as when it upgrades a pseudo-version. tagged is the highest tag, which the
+// catalog keeps because finding it needs no git history. newestCommit returns tagged in an outage,
+// or if HEAD lacks the module.
+func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.Answer) *resolve.Answer {
+	if slices.ContainsFunc(versionsIn(artifact.OpLatest, tagged), module.IsPseudoVersion) { // a recent commit
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, f.staleWait)
+		defer cancel()
+	}
+	head, _, err := f.config.Resolver.Query(ctx, module.Version{Path: path, Version: "HEAD"}, false)
+	if err != nil {
+		return tagged
+	}
+	return head
+}
+
+// usable returns the versions in a, and in an outage the versions that clients can download and
+// verify. If a is stale, its refresh began at start.
+func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
+	start time.Time) (offered, usable []string) {
+	path, c := req.Module.Path, &f.config
+	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != "" // with an own checksum database, every version needs a commit
+	cannotCommit := (own || !c.Fetcher.ServesUncommitted(path)) && c.Starved() != nil
+	if _, failed := f.failed.Get(path); !stale && !failed && !cannotCommit && !own {
+		return nil, nil
+	}
+	offered = versionsIn(req.Op, a)
+	held, err := c.Resolver.Held(ctx, path, nil)
+	if held = c.Fetcher.Cached(ctx, path, held); err != nil || len(held) == 0 || len(offered) == 0 {
+		return nil, nil // the unreduced answer needs no catalog
+	}
+	slices.Sort(held)
+	isHeld := func(v string) bool { _, ok := slices.BinarySearch(held, v); return ok }
+	isSigned := func(v string) bool { return c.OwnSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
+
+	onlyHeld := cannotCommit || len(only(offered, isHeld)) < len(offered) &&
+		(stale && c.Resolver.IsDown(ctx, req, start) || f.fetchesFail(ctx, path, offered, isHeld))
+	versions := held
+	if !onlyHeld {
+		versions = slices.Concat(offered, held)
+	}
+	switch {
+	case own && (cannotCommit || !f.signs(ctx, resolve.Newest(path, versions))):
+		return offered, only(versions, isSigned)
+	case onlyHeld:
+		return offered, held
+	}
+	return offered, nil
+}
+
+// reduce returns a without the offered versions that the go command would prefer to a usable one.
+func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.Answer, offered,
+	usable []string) *resolve.Answer {
+	path := req.Module.Path
+	if req.Op == artifact.OpLatest {
+		if slices.Contains(usable, offered[0]) {
+			return a
+		}
+		return f.config.Resolver.InfoOf(ctx, resolve.Newest(path, usable))
+	}
+	if !slices.Contains(usable, resolve.Newest(path, offered).Version) { // the newest version's retractions must still apply
+		usable = f.config.Resolver.Unretracted(ctx, path, usable)
+	}
+	// Newer usable versions can be refused or excluded, so the go command must reach the oldest
+	// one.
+	oldest := slices.MinFunc(usable, resolve.CompareLatest)
+	kept := only(offered, func(v string) bool {
+		return resolve.CompareLatest(v, oldest) < 0 || slices.Contains(usable, v)
+	})
+	return resolve.NewAnswer(artifact.FormatList(kept))
+}
+
+// fetchesFail reports whether a fetch of an offered version has failed, and still fails.
+func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string, isHeld func(string) bool) bool {
+	last, ok := f.failed.Get(path)
+	if v := last.req.Module.Version; !ok || isHeld(v) || !slices.Contains(offered, v) {
+		return false
+	}
+	if time.Since(last.at) < resolve.RetryWait {
+		return true
+	}
+	trying, cancel := context.WithTimeout(ctx, f.staleWait)
+	defer cancel()
+	_, err := f.CheckRequest(trying, last.req, guard.Alias{}, "")
+	if err == nil {
+		err = f.config.Fetcher.Ensure(trying, last.req, "")
+	}
+	if f.NoteFetch(last.req, err) || ctx.Err() != nil {
+		return true
+	}
+	f.failed.Delete(path)
+	return false
+}
+
+// signs reports whether the own checksum database signs new records. It tests this with the newest
+// version, which the go command is about to look up for its retractions.
+func (f *Filter) signs(ctx context.Context, newest module.Version) bool {
+	return f.config.OwnSumDB.Signs(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
+		return f.config.Fetcher.Record(ctx, newest, false, "")
+	})
+}
+
+// versionsIn returns the versions in the answer to a list or @latest.
+func versionsIn(op artifact.Op, a *resolve.Answer) []string {
+	if op == artifact.OpList {
+		return strings.Fields(string(a.Body))
+	}
+	if info, err := artifact.ParseInfo(a.Body); err == nil {
+		return []string{info.Version}
+	}
+	return nil
+}

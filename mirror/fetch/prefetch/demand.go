@@ -1,0 +1,90 @@
+package prefetch
+
+import (
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/lru"
+	"modmirror/mirror/fetch/predict"
+)
+
+const (
+	usefulFor  = 10 * time.Minute // a file was useless if no client asks for it within this time
+	maxUnasked = 4096             // entries of demand.order; beyond that, the oldest count as useless
+)
+
+// demand knows the recent requests of clients, and counts the useful and useless prefetches.
+type demand struct {
+	useful, useless prometheus.Counter
+	requested       *lru.Cache[string, bool]
+
+	mu          sync.Mutex // guards the fields below
+	lastRequest time.Time
+	unasked     map[string]bool // prefetched and not requested yet
+	order       []prefetched    // oldest first; a requested file stays until it is the oldest
+}
+
+type prefetched struct {
+	key string
+	at  time.Time
+}
+
+func newDemand(results *prometheus.CounterVec) *demand {
+	return &demand{useful: results.WithLabelValues("useful"), useless: results.WithLabelValues("useless"),
+		requested: lru.New[string, bool](namesBytes), unasked: map[string]bool{}}
+}
+
+func keyOf(f predict.File) string { return flight.Key(f.Kind, f.Module) }
+
+// noteRequest reports whether this is the first request for a prefetched file.
+func (d *demand) noteRequest(f predict.File) (useful bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lastRequest = time.Now()
+	d.expire(d.lastRequest)
+	key := keyOf(f)
+	d.requested.Put(key, true, 0, usefulFor)
+	if useful = d.unasked[key]; useful {
+		delete(d.unasked, key)
+		d.useful.Inc()
+	}
+	return useful
+}
+
+func (d *demand) wasRequested(f predict.File) bool {
+	_, ok := d.requested.Get(keyOf(f))
+	return ok
+}
+
+func (d *demand) isIdle() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return time.Since(d.lastRequest) >= idleAfter
+}
+
+func (d *demand) notePrefetched(f predict.File) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.wasRequested(f) { // a client asked during the fetch
+		d.useful.Inc()
+		return
+	}
+	now, key := time.Now(), keyOf(f)
+	d.unasked[key] = true
+	d.order = append(d.order, prefetched{key, now})
+	d.expire(now)
+}
+
+// expire counts the files that no client has requested in time as useless. The caller holds mu.
+func (d *demand) expire(now time.Time) {
+	for len(d.order) > maxUnasked || len(d.order) > 0 && now.Sub(d.order[0].at) > usefulFor {
+		if oldest := d.order[0].key; d.unasked[oldest] {
+			delete(d.unasked, oldest)
+			d.useless.Inc()
+		}
+		d.order = d.order[1:]
+	}
+}

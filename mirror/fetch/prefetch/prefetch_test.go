@@ -1,0 +1,163 @@
+package prefetch
+
+import (
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/fetch/predict"
+)
+
+// The tests with a whole mirror are in package mirror.
+
+var helloV = module.Version{Path: "example.com/hello", Version: "v1.0.0"}
+
+func modFile(mv module.Version) predict.File { return predict.File{Module: mv, Kind: artifact.Mod} }
+
+// bench is a Prefetcher whose fetches succeed at once.
+type bench struct {
+	*Prefetcher
+	t       *testing.T
+	reg     *prometheus.Registry
+	fetches atomic.Int64
+}
+
+func newBench(t *testing.T) *bench {
+	b := &bench{t: t, reg: prometheus.NewRegistry()}
+	b.Prefetcher = New(Config{Flights: flight.NewGroup(flight.Limits{MaxFetches: 4}), Metrics: b.reg,
+		Fetch: func(fetch.Ahead) ([]byte, artifact.Outcome, error) {
+			b.fetches.Add(1)
+			return nil, artifact.OutcomeFetched, nil
+		}})
+	t.Cleanup(func() { b.Stop(); b.Wait() })
+	return b
+}
+
+// count returns how many files had that result.
+func (b *bench) count(result string) float64 {
+	families, err := b.reg.Gather()
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	for _, m := range families[0].GetMetric() {
+		if m.GetLabel()[0].GetValue() == result {
+			return m.GetCounter().GetValue()
+		}
+	}
+	return -1
+}
+
+// The queue is dropped when no client has asked for a while.
+func TestLookAheadEndsWithTheBurst(t *testing.T) {
+	a := newBench(t)
+	a.demand.lastRequest = time.Now().Add(-2 * idleAfter)
+	a.queueRequirements(nil, helloV, requiring(2))
+	a.dispatch()
+	a.Wait()
+	if n, dropped := a.fetches.Load(), a.count("dropped"); n != 0 || dropped != 2 {
+		t.Errorf("%d files were fetched without a client, and %v dropped; want 0 and 2", n, dropped)
+	}
+}
+
+// A client waits neither for the parsing of its own go.mod, nor for that of another.
+func TestLookAheadParsesBesideTheClient(t *testing.T) {
+	a := newBench(t)
+	a.parsing.Lock() // as for a go.mod that takes long
+	for range maxParses + 1 {
+		a.Served(a.Asked(t.Context(), modFile(helloV), false), helloV, requiring(1))
+	}
+	if n, dropped := len(a.parses), a.count("dropped"); n != maxParses || dropped != 1 {
+		t.Errorf("%d wait, %v were dropped", n, dropped)
+	}
+	a.parsing.Unlock()
+	if a.Wait(); a.fetches.Load() != 1 {
+		t.Errorf("the requirement was fetched %d times", a.fetches.Load())
+	}
+}
+
+// Prefetching pauses while clients have more than half of the slots.
+func TestLookAheadGivesWay(t *testing.T) {
+	a := newBench(t)
+	a.demand.noteRequest(modFile(helloV))
+	a.queueRequirements(nil, helloV, requiring(1))
+	var leave func()
+	for range 3 {
+		leave, _ = a.config.Flights.Small.Try(t.Context())
+	}
+	a.dispatch()
+	if a.Wait(); a.fetches.Load() != 0 || len(a.queue) != 1 {
+		t.Errorf("%d fetches with most slots taken, %d queued", a.fetches.Load(), len(a.queue))
+	}
+	leave()
+	a.Asked(t.Context(), modFile(helloV), false)
+	if a.Wait(); a.fetches.Load() != 1 {
+		t.Errorf("%d fetches after the next request", a.fetches.Load())
+	}
+}
+
+// requiring returns a go.mod with n requirements.
+func requiring(n int) []byte {
+	b := []byte("module example.com/old\n\nrequire (\n")
+	for i := range n {
+		b = fmt.Appendf(b, "\texample.com/m%d v1.0.0\n", i)
+	}
+	return append(b, ")\n"...)
+}
+
+func TestLookAheadIsBounded(t *testing.T) {
+	a := newBench(t)
+	a.queueRequirements(nil, helloV, append(requiring(10), "//"+strings.Repeat("x", gomod.MaxRead)...))
+	if len(a.queue) != 0 {
+		t.Errorf("%d requirements of a huge go.mod are pending", len(a.queue))
+	}
+	a.queueRequirements(nil, helloV, requiring(maxQueued-10))
+	a.queueRequirements(nil, helloV, requiring(maxQueued+100)) // only ten of these fit into the queue
+	if dropped := a.count("dropped"); len(a.queue) != maxQueued || dropped != 100 {
+		t.Errorf("%d are pending, %v were dropped; want %d, 100", len(a.queue), dropped, maxQueued)
+	}
+	a.queue = nil
+	a.queueRequirements(nil, helloV, requiring(maxQueued-9))
+	if len(a.queue) != 0 {
+		t.Errorf("%d are pending that were looked ahead for already", len(a.queue))
+	}
+	a.queueRequirements(nil, helloV, []byte(strings.ReplaceAll(string(requiring(3*maxQueued)), "/m", "/n")))
+	if len(a.queue) != maxQueued {
+		t.Errorf("%d are pending", len(a.queue))
+	}
+	a.queue = nil
+}
+
+// A prefetched file counts as useless if no client asks for it within ten minutes.
+func TestLookAheadIsUseless(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newBench(t)
+		at := func(name string) predict.File {
+			return modFile(module.Version{Path: "example.com/" + name, Version: "v1.0.0"})
+		}
+		a.demand.notePrefetched(at("a"))
+		a.demand.notePrefetched(at("b"))
+		a.demand.noteRequest(at("b"))
+		time.Sleep(usefulFor)
+		a.demand.notePrefetched(at("c"))
+		if n := a.count("useless"); n != 0 {
+			t.Errorf("useless after just %v: %v", usefulFor, n)
+		}
+		time.Sleep(time.Nanosecond)
+		a.demand.notePrefetched(at("d"))
+		for end, want := range map[string]float64{"useless": 1, "useful": 1} {
+			if n := a.count(end); n != want {
+				t.Errorf("%s: %v, want %v", end, n, want)
+			}
+		}
+	})
+}

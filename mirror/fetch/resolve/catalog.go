@@ -1,0 +1,195 @@
+package resolve
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/store/gate"
+)
+
+// Index is the catalog of published versions. Reads use this node's state, not the network. An
+// error matches [io/fs.ErrNotExist] if nothing is published. Any other means that the catalog
+// cannot say.
+type Index interface {
+	gate.Catalog
+	// Inline returns the bytes of an info or go.mod of at most [artifact.MaxInline] bytes.
+	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
+	// Versions returns the versions of path that have any published artifact, in any order.
+	Versions(ctx context.Context, path string) ([]string, error)
+	// Held returns the versions of path with a published go.mod and zip. skip may be nil.
+	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
+	// Modules returns at most limit published module paths that begin with prefix and sort after
+	// the path in after.
+	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
+	// Listing returns the upstream's last list and @latest of path.
+	Listing(ctx context.Context, path string) (artifact.Listing, error)
+	// PublishListing replaces the list if l.Listed is set, and @latest if l.Latested is set.
+	PublishListing(ctx context.Context, l artifact.Listing) error
+}
+
+// Catalog reads an Index.
+type Catalog struct{ Index Index }
+
+// Manifest returns the manifest of mv. It has no parts if mv is not published.
+func (c Catalog) Manifest(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
+	man, err := c.Index.Manifest(ctx, mv)
+	if artifact.IsAbsent(err) {
+		return artifact.Manifest{Module: mv}, nil
+	}
+	if err != nil {
+		return artifact.Manifest{}, fmt.Errorf("%s: catalog: %w", mv, err)
+	}
+	return man, nil
+}
+
+// Held is [Index.Held], but an unknown module is no error. The caller owns the slice.
+func (c Catalog) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
+	versions, err := c.Index.Held(ctx, path, skip)
+	if err != nil && !artifact.IsAbsent(err) {
+		return nil, fmt.Errorf("versions of %s: %w", path, err)
+	}
+	return slices.Clone(versions), nil
+}
+
+// InfoOf returns the info of a published version. The go command needs no info for a version in
+// its go.sum, so none may be stored. InfoOf then makes one from the version; the time is optional.
+func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
+	if info, _ := c.Info(ctx, mv); info != nil {
+		return NewAnswer(info)
+	}
+	info := artifact.RevInfo{Version: mv.Version}
+	if module.IsPseudoVersion(mv.Version) {
+		info.Time, _ = module.PseudoVersionTime(mv.Version) // zero for an invalid date
+	}
+	return NewAnswer(info.JSON())
+}
+
+// Info returns the published info of mv, or nil.
+func (c Catalog) Info(ctx context.Context, mv module.Version) ([]byte, error) {
+	man, err := c.Manifest(ctx, mv)
+	if err != nil || man.Info.IsZero() {
+		return nil, err
+	}
+	return c.Inline(ctx, man, artifact.Info) // an info is never a blob
+}
+
+// Inline returns the verified bytes of a published info or go.mod that is no blob.
+func (c Catalog) Inline(ctx context.Context, man artifact.Manifest, k artifact.Kind) ([]byte, error) {
+	ref := man.Ref(k)
+	b, err := c.Index.Inline(ctx, ref.Digest)
+	if err == nil && artifact.RefOf(b) != ref {
+		err = fmt.Errorf("the catalog has %v for it: %w", artifact.RefOf(b), artifact.ErrDamaged)
+	}
+	if err != nil {
+		return nil, artifact.NotAbsent(fmt.Errorf("%s %s: %w", man.Module, k, err))
+	}
+	return b, nil
+}
+
+// Unretracted applies the retractions of the newest listed version to held, if that version is not
+// held itself. It leaves out retracted versions, unless no other remains. If the newest version
+// retracts itself, Unretracted adds that version instead. The go command then reads its go.mod and
+// does not choose it.
+func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []string {
+	l, err := c.Index.Listing(ctx, path)
+	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
+		return held
+	}
+	newest := Newest(path, l.Versions)
+	man, err := c.Manifest(ctx, newest)
+	if err != nil || man.IsHeld() || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {
+		return held
+	}
+	data, err := c.Inline(ctx, man, artifact.Mod)
+	if err != nil {
+		return held
+	}
+	f, err := gomod.Parse(data)
+	if err != nil {
+		return held
+	}
+	if f.Retract.Contains(newest.Version) {
+		return append(held, newest.Version)
+	}
+	if kept := slices.DeleteFunc(slices.Clone(held), f.Retract.Contains); len(kept) > 0 {
+		return kept
+	}
+	return held
+}
+
+// commitHash matches the hash of a commit, also a shortened one.
+var commitHash = regexp.MustCompile("^[0-9a-f]{7,40}$")
+
+// resolveLocally resolves mv without the upstream. v2.0.0 of a path without /v2 resolves to
+// v2.0.0+incompatible. A commit resolves to its held pseudo-version, unless there are several.
+func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.Version {
+	incompatible := module.Version{Path: mv.Path, Version: mv.Version + "+incompatible"}
+	if mv.Version != "" && !artifact.IsCanonical(mv) && artifact.IsCanonical(incompatible) {
+		return incompatible
+	}
+	if !commitHash.MatchString(mv.Version) {
+		return mv
+	}
+	held, err := c.Held(ctx, mv.Path, nil)
+	held = slices.DeleteFunc(held, func(v string) bool {
+		rev, err := module.PseudoVersionRev(v) // 12 digits
+		return err != nil || !strings.HasPrefix(rev, mv.Version[:min(len(rev), len(mv.Version))])
+	})
+	if err == nil && len(held) == 1 {
+		mv.Version = held[0]
+	}
+	return mv
+}
+
+// heldManifest returns the manifest of mv if it is held. An empty version means the newest held
+// one.
+func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.Manifest, bool) {
+	if mv.Version == "" {
+		held, err := c.Held(ctx, mv.Path, nil)
+		if err != nil || len(held) == 0 {
+			return artifact.Manifest{}, false
+		}
+		mv = Newest(mv.Path, held)
+	}
+	man, err := c.Manifest(ctx, mv)
+	return man, err == nil && man.IsHeld()
+}
+
+// Newest returns the version of path that @latest prefers. versions must not be empty.
+func Newest(path string, versions []string) module.Version {
+	return module.Version{Path: path, Version: slices.MaxFunc(versions, CompareLatest)}
+}
+
+// CompareLatest orders versions as @latest prefers them: releases over pre-releases over
+// pseudo-versions. It orders pseudo-versions by time.
+func CompareLatest(a, b string) int {
+	rank := func(v string) int {
+		switch {
+		case module.IsPseudoVersion(v):
+			return 0
+		case semver.Prerelease(v) != "":
+			return 1
+		}
+		return 2
+	}
+	ra, rb := rank(a), rank(b)
+	if ra != rb {
+		return ra - rb
+	}
+	if ra == 0 {
+		ta, _ := module.PseudoVersionTime(a) // an invalid date is zero, and so the oldest
+		tb, _ := module.PseudoVersionTime(b)
+		if c := ta.Compare(tb); c != 0 {
+			return c
+		}
+	}
+	return semver.Compare(a, b)
+}

@@ -1,0 +1,280 @@
+package resolve_test
+
+import (
+	"context"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/fetch/resolve"
+)
+
+// memIndex is the catalog of one node, in memory.
+type memIndex struct {
+	resolve.Index
+	mu        sync.Mutex
+	manifests map[module.Version]artifact.Manifest
+	inline    map[artifact.Digest][]byte
+	listings  map[string]artifact.Listing
+	publishes int               // of listings
+	asked     func(what string) // called after an answer was found, before it is returned
+}
+
+func newMemIndex() *memIndex {
+	return &memIndex{manifests: map[module.Version]artifact.Manifest{}, inline: map[artifact.Digest][]byte{}, listings: map[string]artifact.Listing{}}
+}
+
+func (x *memIndex) meanwhile(what string) {
+	x.mu.Lock()
+	asked := x.asked
+	x.mu.Unlock()
+	if asked != nil {
+		asked(what)
+	}
+}
+
+// whenAsked sets asked.
+func (x *memIndex) whenAsked(f func(what string)) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.asked = f
+}
+
+func (x *memIndex) Manifest(_ context.Context, m module.Version) (artifact.Manifest, error) {
+	defer x.meanwhile("manifest")
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	man, ok := x.manifests[m]
+	if !ok {
+		return man, fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
+	}
+	return man, nil
+}
+
+func (x *memIndex) Inline(_ context.Context, d artifact.Digest) ([]byte, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	b, ok := x.inline[d]
+	if !ok {
+		return nil, fmt.Errorf("inline %s: %w", d, fs.ErrNotExist)
+	}
+	return b, nil
+}
+
+func (x *memIndex) Versions(_ context.Context, path string) ([]string, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	var out []string
+	for m := range maps.Keys(x.manifests) {
+		if m.Path == path {
+			out = append(out, m.Version)
+		}
+	}
+	return out, nil
+}
+
+func (x *memIndex) Held(_ context.Context, path string, skip func(string) bool) ([]string, error) {
+	defer x.meanwhile("versions")
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	var out []string
+	for m, man := range x.manifests {
+		if m.Path == path && man.IsHeld() && (skip == nil || !skip(m.Version)) {
+			out = append(out, m.Version)
+		}
+	}
+	return out, nil
+}
+
+func (x *memIndex) Modules(_ context.Context, prefix, after string, limit int) ([]string, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	var out []string
+	for m := range maps.Keys(x.manifests) {
+		if strings.HasPrefix(m.Path, prefix) && m.Path > after && !slices.Contains(out, m.Path) {
+			out = append(out, m.Path)
+		}
+	}
+	slices.Sort(out)
+	return out[:min(limit, len(out))], nil
+}
+
+func (x *memIndex) Listing(_ context.Context, path string) (artifact.Listing, error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	l, ok := x.listings[path]
+	if !ok {
+		return l, fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
+	}
+	return l, nil
+}
+
+func (x *memIndex) PublishListing(_ context.Context, l artifact.Listing) error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	known := x.listings[l.Path]
+	known.Path = l.Path
+	if !l.Listed.IsZero() {
+		known.Versions, known.Listed = l.Versions, l.Listed
+	}
+	if !l.Latested.IsZero() {
+		known.Latest, known.Latested = l.Latest, l.Latested
+	}
+	x.listings[l.Path] = known
+	x.publishes++
+	return nil
+}
+
+// commit publishes the go.mod and the zip of a version, without telling the resolver.
+func (x *memIndex) commit(_ *testing.T, path, version string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	mv, mod := module.Version{Path: path, Version: version}, []byte("module "+path+"\n")
+	x.manifests[mv] = artifact.Manifest{Module: mv, Mod: artifact.RefOf(mod), Zip: artifact.RefOf([]byte("zip"))}
+	x.inline[artifact.DigestOf(mod)] = mod
+}
+
+// lister is an Upstream of lists whose answers a test sets.
+type lister struct {
+	mu     sync.Mutex
+	list   string
+	latest string
+	infos  map[string]string // of queries; nil: latest
+	none   bool              // there is no @latest
+	err    error
+	delay  time.Duration
+	asked  int
+}
+
+func (l *lister) answer(ctx context.Context, which func() string) ([]byte, error) {
+	l.mu.Lock()
+	l.asked++
+	delay := l.delay
+	l.mu.Unlock()
+	if delay > 0 {
+		select {
+		case <-time.After(delay):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return []byte(which()), l.err
+}
+
+func (l *lister) Versions(ctx context.Context, _ string) ([]byte, error) {
+	return l.answer(ctx, func() string { return l.list })
+}
+
+func (l *lister) Latest(ctx context.Context, _ string) ([]byte, error) {
+	b, err := l.answer(ctx, func() string { return l.latest })
+	if err == nil && l.none {
+		return nil, artifact.NotExist("no @latest")
+	}
+	return b, err
+}
+
+func (l *lister) Query(ctx context.Context, _, query string) ([]byte, error) {
+	b, err := l.answer(ctx, func() string { return l.latest })
+	if err != nil || l.infos == nil {
+		return b, err
+	}
+	if info, ok := l.infos[query]; ok {
+		return []byte(info), nil
+	}
+	return nil, artifact.NotExist("no %s", query)
+}
+
+const (
+	listOf   = "/example.com/m/@v/list"
+	latestOf = "/example.com/m/@latest"
+)
+
+// bench is a Resolver without a network. A nil lister makes it offline.
+type bench struct {
+	*resolve.Resolver
+	t     *testing.T
+	up    *lister
+	index *memIndex
+}
+
+func newBench(t *testing.T, up *lister, index *memIndex, options ...func(*resolve.Config)) *bench {
+	c := resolve.Config{Index: index, Flights: flight.NewGroup(flight.Limits{}), Log: slog.New(slog.DiscardHandler),
+		OpenZip:   func(context.Context, artifact.Manifest) (*os.File, error) { return nil, nil },
+		CannotLog: func(context.Context) bool { return false }}
+	if up != nil {
+		c.Upstream = up
+	}
+	for _, o := range options {
+		o(&c)
+	}
+	t.Cleanup(func() {
+		if err := c.Flights.Close(context.Background(), time.Minute); err != nil {
+			t.Error(err)
+		}
+	})
+	return &bench{resolve.New(c), t, up, index}
+}
+
+// get returns the status and the text that a client would get for the path of a URL.
+func (b *bench) get(path string) (status int, text string) {
+	b.t.Helper()
+	req, err := artifact.ParseRequest(path)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	var a *resolve.Answer
+	switch ctx := b.t.Context(); req.Op {
+	case artifact.OpList:
+		a, _, err = b.List(ctx, req.Module.Path, req.CachedOnly)
+	case artifact.OpLatest:
+		a, _, err = b.Latest(ctx, req.Module.Path, req.CachedOnly)
+	default:
+		a, _, err = b.Query(ctx, req.Module, req.CachedOnly)
+	}
+	if err != nil {
+		return mirror.StatusOf(err), mirror.Reason(err)
+	}
+	return http.StatusOK, string(a.Body)
+}
+
+// want expects a status with the whole body, or with a part of an error's text.
+func (b *bench) want(path string, status int, text string) {
+	b.t.Helper()
+	if code, got := b.get(path); code != status || status == 200 && got != text || !strings.Contains(got, text) {
+		b.t.Fatalf("%s = %d %q, want %d %q", path, code, got, status, text)
+	}
+}
+
+// asked expects the upstream to have been asked n times since the last call.
+func (b *bench) asked(n int) {
+	b.t.Helper()
+	synctest.Wait()
+	b.up.mu.Lock()
+	defer b.up.mu.Unlock()
+	if b.up.asked != n {
+		b.t.Fatalf("the upstream was asked %d times, want %d", b.up.asked, n)
+	}
+	b.up.asked = 0
+}
+
+func (b *bench) set(list, latest string, err error, delay time.Duration) {
+	b.up.mu.Lock()
+	defer b.up.mu.Unlock()
+	b.up.list, b.up.latest, b.up.err, b.up.delay = list, latest, err, delay
+}

@@ -1,0 +1,61 @@
+package resolve
+
+import (
+	"context"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+)
+
+// GuardView implements the Catalog and the Source of package guard.
+type GuardView struct {
+	Catalog // with unlisted versions
+	gate.Checksums
+	r *Resolver
+}
+
+// ForGuard returns the guard's view of the catalog, the upstream and the checksum database.
+func (r *Resolver) ForGuard(sums gate.Checksums) GuardView {
+	return GuardView{Catalog{r.config.Index}, sums, r}
+}
+
+// IsUnlisted is [Resolver.IsUnlisted].
+func (v GuardView) IsUnlisted(path string) bool { return v.r.IsUnlisted(path) }
+
+// Versions returns the published versions of a module that clients may see.
+func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) {
+	return v.r.Index.Versions(ctx, path)
+}
+
+// Listed returns the versions in the source's last list of a module.
+func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
+	l, err := v.r.Index.Listing(ctx, path)
+	return l.Versions, err
+}
+
+// Resolve returns the info of a version or a commit.
+func (v GuardView) Resolve(ctx context.Context, mv module.Version) ([]byte, error) {
+	if v.IsUnlisted(mv.Path) { // the public upstream would learn its name
+		return nil, artifact.NotExist("%s: not found", mv)
+	}
+	a, _, err := v.r.Query(ctx, mv, false)
+	if err != nil {
+		return nil, err
+	}
+	return a.Body, nil
+}
+
+// Tags returns the current list of a module's versions.
+func (v GuardView) Tags(ctx context.Context, path string) ([]string, error) {
+	if v.IsUnlisted(path) {
+		return nil, nil
+	}
+	a, _, err := v.r.List(ctx, path, false)
+	if err != nil {
+		return nil, err
+	}
+	return strings.Fields(string(a.Body)), nil
+}

@@ -1,0 +1,165 @@
+package resolve
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/lru"
+)
+
+// noModules keeps the "not found" answers that commands need in an outage.
+//
+// To find the module of a package, the go command asks about every path above it.
+// "go install example.com/a/cmd/x@v1.0.0" fails unless example.com/a/cmd/x and example.com/a/cmd
+// get a 404. The catalog keeps such an answer as a listing without versions and without @latest.
+// While the upstream answers, its answer counts and replaces the listing.
+//
+// Clients can ask for any number of names. So the catalog gets only the directories in the zip of
+// a held module, and the paths above a module. The 404 often comes just before the module is held,
+// so it waits in memory and is examined again then.
+type noModules struct {
+	config *Config
+	dirs   *directories
+	lists  *pathCache
+
+	mu      sync.Mutex                // guards the fields below
+	heard   map[module.Version]bool   // an empty version means that the whole path is missing
+	todo    map[string]module.Version // to be confirmed, by path
+	workers int                       // goroutines that confirm
+}
+
+const (
+	maxHeard   = 8192 // beyond that, random ones are dropped; the next request brings them back
+	maxTodo    = 1024
+	maxWorkers = 8
+)
+
+func newNoModules(c *Config, lists *pathCache) *noModules {
+	dirs := &directories{Catalog{c.Index}, c, lru.New[string, map[string]bool](dirsBytes)}
+	return &noModules{config: c, dirs: dirs, lists: lists,
+		heard: map[module.Version]bool{}, todo: map[string]module.Version{}}
+}
+
+// isNoModule reports whether l says that the upstream has no such module.
+func isNoModule(l artifact.Listing) bool {
+	return !l.Listed.IsZero() && !l.Latested.IsZero() && len(l.Versions) == 0 && l.Latest == nil
+}
+
+// wasNoModule returns the error for the list or @latest of a path for which isNoModule is true.
+func wasNoModule(path, name string) error {
+	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked", path, name)}
+}
+
+// add notes that the upstream said that mv does not exist.
+func (n *noModules) add(mv module.Version) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for old := range n.heard {
+		if len(n.heard) < maxHeard {
+			break
+		}
+		delete(n.heard, old)
+	}
+	n.heard[mv] = true
+	n.queue(mv)
+}
+
+func (n *noModules) has(mv module.Version) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.heard[mv]
+}
+
+func (n *noModules) drop(mv module.Version) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.heard, mv)
+}
+
+// published examines the missing paths above and below mv again, after an artifact was published.
+func (n *noModules) published(mv module.Version) {
+	n.dirs.forget(mv)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for near := range n.heard {
+		if isBelow(near.Path, mv.Path) || isBelow(mv.Path, near.Path) {
+			n.queue(near)
+		}
+	}
+}
+
+func isBelow(path, above string) bool {
+	return len(path) > len(above) && path[len(above)] == '/' && path[:len(above)] == above
+}
+
+// queue has a worker confirm mv. If the queue is full or the upstream is down, mv stays in heard
+// until it is queued again. The caller holds mu.
+func (n *noModules) queue(mv module.Version) {
+	if len(n.todo) == maxTodo {
+		return
+	}
+	n.todo[mv.Path] = mv
+	if n.workers < maxWorkers {
+		n.workers++
+		go n.work()
+	}
+}
+
+func (n *noModules) work() {
+	for mv, ok := n.next(); ok; mv, ok = n.next() {
+		// The worker runs as a flight, so that no worker starts after Close.
+		_ = n.config.Flights.Run("", n.config.ListBudget, make(fairshare.Semaphore, 1), func(ctx context.Context) error {
+			if n.confirm(ctx, mv) {
+				n.drop(mv)
+			}
+			return nil
+		})
+	}
+}
+
+// next takes an item from todo. If there is none, the worker must end.
+func (n *noModules) next() (module.Version, bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for path, mv := range n.todo {
+		delete(n.todo, path)
+		return mv, true
+	}
+	n.workers--
+	return module.Version{}, false
+}
+
+// confirm publishes that the path of mv is no module, if a held module needs that answer and the
+// upstream confirms it. It reports whether the catalog has the answer now.
+func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
+	known, err := n.config.Index.Listing(ctx, mv.Path)
+	if err == nil && isNoModule(known) {
+		return true
+	}
+	if err != nil && !artifact.IsAbsent(err) || !n.dirs.isAskedAbout(ctx, mv) {
+		return false
+	}
+	if _, _, err := n.lists.get(ctx, mv.Path, false); !isCertain(err) { // the 404 may be for one version only
+		return false
+	}
+	return n.publish(ctx, mv.Path, true) == nil
+}
+
+// publish empties @latest of path in the catalog. If list is true, it empties the list too. It logs
+// any error.
+func (n *noModules) publish(ctx context.Context, path string, list bool) error {
+	l := artifact.Listing{Path: path, Latested: time.Now().UTC().Truncate(time.Second)}
+	if list {
+		l.Listed = l.Latested
+	}
+	err := n.config.Index.PublishListing(ctx, l)
+	if err != nil { // this node still remembers the absence until it restarts
+		n.config.Log.Info("cannot store in the catalog that there is no such module", "module", path, "err", err)
+	}
+	return err
+}

@@ -1,0 +1,44 @@
+package resolve_test
+
+import (
+	"fmt"
+	"io/fs"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+)
+
+func TestMissingNamesAreBounded(t *testing.T) {
+	b := newBench(t, &lister{}, newMemIndex())
+	for i := range 2 * resolve.MaxHeard {
+		if n := b.Hear(module.Version{Path: fmt.Sprintf("example.com/x%d", i)}); n > resolve.MaxHeard {
+			t.Fatalf("%d names are in memory", n)
+		}
+	}
+}
+
+// After a version is published, the resolver asks again about its path and the paths above it. It
+// must not do so for an unlisted version, because the public upstream would learn the names.
+func TestUnlistedVersionAsksNoUpstream(t *testing.T) {
+	for unlisted, want := range map[bool]int{false: 2, true: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBench(t, &lister{err: fs.ErrNotExist}, newMemIndex())
+			mv := module.Version{Path: "corp.example/team/secret", Version: "v1.0.0"}
+			b.Hear(module.Version{Path: "corp.example/team"})
+			b.asked(0)
+			man := artifact.Manifest{Module: mv}
+			if unlisted {
+				man.Record.Database = artifact.OwnLog + "test"
+			}
+			b.index.manifests[mv] = man
+			b.index.listings[mv.Path] = artifact.Listing{Path: mv.Path, Listed: time.Now(), Latested: time.Now()}
+			b.Published(t.Context(), mv)
+			b.asked(want)
+		})
+	}
+}

@@ -1,0 +1,119 @@
+package resolve
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+)
+
+// WithFallback returns the result of ask, which asks for the info that req names. If the upstream
+// does not answer within [Settings.StaleWait], WithFallback returns the catalog's answer, if any,
+// as fallback or as a "not found". For RetryWait after that, it uses the catalog without calling
+// ask.
+func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
+	ask func(context.Context) (T, error)) (out T, fallback *Answer, err error) {
+	mv, start := req.Module, time.Now()
+	if _, silent := r.silent.Get(mv.String()); silent {
+		if fallback, err := r.fallback(ctx, mv, artifact.ErrSilent); fallback != nil || artifact.IsAbsent(err) {
+			return out, fallback, err
+		}
+	}
+	total := r.config.Flights.ClientWait
+	first := min(r.config.StaleWait, total)
+	for _, wait := range []time.Duration{first, total} {
+		timeout := &flight.WaitError{Wait: wait}
+		asking, cancel := context.WithTimeoutCause(ctx, wait-time.Since(start), timeout)
+		out, err = ask(asking)
+		cancel()
+		if err == nil || ctx.Err() != nil {
+			return out, nil, err
+		}
+		fallback, ownErr := r.fallback(ctx, mv, err)
+		again := errors.Is(err, timeout) && wait == first
+		if fallback != nil || artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err) && !(again && r.hasAnswered(start)) {
+			if !req.CachedOnly { // such a request never reaches the upstream
+				r.silent.Put(mv.String(), true, 0, RetryWait)
+			}
+			return out, fallback, ownErr
+		}
+		if !again {
+			break
+		}
+	}
+	if isCertain(err) && !req.CachedOnly && !r.IsOffline() {
+		r.noModules.add(mv)
+	}
+	return out, nil, err
+}
+
+// NoteAnswer must be called with the result of each request to the upstream or to an owner.
+func (r *Resolver) NoteAnswer(err error) {
+	if !artifact.IsFailure(err) {
+		r.answered.Store(new(time.Now()))
+	}
+}
+
+// hasAnswered reports whether the upstream has answered any request since start. If so, the
+// upstream is slow, not down. It needs some seconds for a new module, and an older "no such module"
+// would be wrong.
+func (r *Resolver) hasAnswered(start time.Time) bool {
+	last := r.answered.Load()
+	return last != nil && last.After(start)
+}
+
+// fallback answers a request for the info of mv that failed with err. There is an info if the
+// version is held, or if the upstream is down and its go.mod or zip is published.
+func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
+	down := artifact.IsFailure(err) || r.IsOffline()
+	man, merr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
+	exists := merr == nil && (man.IsHeld() || down && !(man.Mod.IsZero() && man.Zip.IsZero()))
+	if exists && (man.Info.IsZero() || man.Module != mv) { // no other info may replace a damaged one
+		return r.InfoOf(ctx, man.Module), nil
+	}
+	// An upstream that refuses requests counts as down: the mirror's credentials may have expired.
+	if (down || errors.Is(err, artifact.ErrPolicy)) && r.isKnownAbsent(ctx, mv) {
+		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last asked", mv)}
+	}
+	return nil, err
+}
+
+// isKnownAbsent reports whether the upstream last said that mv does not exist, and a held module
+// needs that answer. A zip alone does not prove that a directory in it is no module: the zip of
+// hashicorp/consul@v1.1.0 has api/ without a go.mod, and consul/api@v1.1.0 exists.
+func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
+	man, err := r.Manifest(ctx, mv)
+	if err != nil || !man.Info.IsZero() || !man.Mod.IsZero() || !man.Zip.IsZero() {
+		return false
+	}
+	l, err := r.Index.Listing(ctx, mv.Path)
+	if err != nil && !artifact.IsAbsent(err) || slices.Contains(l.Versions, mv.Version) {
+		return false
+	}
+	heard := r.noModules.has(mv) || r.noModules.has(module.Version{Path: mv.Path})
+	return (heard || isNoModule(l)) && r.noModules.dirs.isAskedAbout(ctx, mv)
+}
+
+// IsDown reports whether the source does not answer for a module, after List or Latest has
+// returned a stale answer to req. It waits for the refresh until [Settings.StaleWait] after start.
+func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.Time) bool {
+	p, path := r.cacheOf(req.Op), req.Module.Path
+	e, _ := p.memory.Get(path)
+	failed := e != nil && !e.failed.IsZero()
+	switch {
+	case failed && time.Since(e.failed) < RetryWait:
+		return true
+	case e != nil && !failed && time.Since(e.at) < r.config.ListTTL: // the refresh has ended meanwhile
+		return false
+	}
+	e, _, err := p.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
+	if flight.IsWaitError(err) { // answers of the upstream say nothing about a private source
+		return failed || r.config.Private.IsServed(path) || !r.hasAnswered(start)
+	}
+	return err != nil || !e.failed.IsZero()
+}

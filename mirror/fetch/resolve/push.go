@@ -1,0 +1,106 @@
+package resolve
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+// Developers expect "go get" to work right after "git push". So the answers about modules from git
+// have their own maximum ages. The source limits the requests to the git host.
+//
+//	a missing version or module, a branch   5s, of which the source uses artifact.SourceLag
+//	a list, @latest                         ListTTL, counted from when the source read the tags
+//	after a push event                      0
+
+// ttlOf returns how long to cache an absence or a query of a module, given the usual ttl.
+func (c *Config) ttlOf(modulePath string, ttl time.Duration) time.Duration {
+	if c.Private.IsFromGit(modulePath) {
+		return min(ttl, artifact.MirrorLag)
+	}
+	return ttl
+}
+
+// listBudget returns how long the source may take for a list or @latest. Git may need a fetch.
+func (c *Config) listBudget(modulePath string) time.Duration {
+	if c.Private.IsFromGit(modulePath) {
+		return max(c.ListBudget, c.Flights.FetchBudget)
+	}
+	return c.ListBudget
+}
+
+// pushQuery turns a peer's request for a list into a push event. An older node refuses it.
+const pushQuery = "pushed"
+
+// Pushed makes the cluster forget its answers about a repository whose host has announced a push.
+// root is the module path of the repository. Pushed waits for [Settings.StaleWait] at most.
+func (r *Resolver) Pushed(ctx context.Context, root string) {
+	if !r.config.Private.IsFromGit(root) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.config.StaleWait)
+	defer cancel()
+	if r.config.Peers != nil {
+		// The node with the clone goes first. If it misses the event, its answers expire as usual.
+		_, _, _ = r.config.Peers.Ask(ctx, artifact.OpList, root, pushQuery)
+	}
+	r.forgetRepository(ctx, root)
+}
+
+// forgetRepository expires this node's answers about a repository. In a cluster, it refreshes the
+// lists that were fresh: peers may have them too, and learn of a change through the catalog.
+func (r *Resolver) forgetRepository(ctx context.Context, root string) {
+	if cached, ok := r.config.Upstream.(interface{ Pushed(root string) }); ok {
+		cached.Pushed(root)
+	}
+	root = names.Canonical(root)
+	isAffected := func(key string) bool { // a path, or "KIND PATH", or "KIND PATH@VERSION"
+		path, _, _ := strings.Cut(key[strings.IndexByte(key, ' ')+1:], "@")
+		return len(path) >= len(root) && strings.EqualFold(path[:len(root)], root) &&
+			strings.HasPrefix(names.Canonical(path)+"/", root+"/")
+	}
+	for _, key := range r.absent.Keys(isAffected) {
+		r.absent.Delete(key)
+	}
+	for _, key := range r.queries.Keys(isAffected) {
+		r.queries.Delete(key)
+	}
+	var refreshes []func() error
+	for _, p := range []*pathCache{r.list, r.latest} {
+		for _, path := range p.memory.Keys(isAffected) {
+			if p.expire(path) && r.config.Peers != nil {
+				refreshes = append(refreshes, func() error {
+					_, _, err := p.refreshWithin(ctx, path, r.config.StaleWait)
+					return err
+				})
+			}
+		}
+	}
+	var g errgroup.Group
+	g.SetLimit(8)
+	for _, refresh := range refreshes {
+		if ctx.Err() == nil {
+			g.Go(refresh)
+		}
+	}
+	_ = g.Wait() // the next client asks again
+}
+
+// expire makes the answer for path too old to serve, except in an outage. It reports whether the
+// answer was fresh.
+func (p *pathCache) expire(path string) bool {
+	defer p.lock(path)()
+	e, ok := p.memory.Get(path)
+	if !ok || time.Since(e.at) >= p.config.ListTTL {
+		return false
+	}
+	old := *e
+	old.at = time.Now().Add(-p.config.ListTTL)
+	p.memory.Put(path, &old, old.cost(), 0)
+	return true
+}

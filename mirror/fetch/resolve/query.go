@@ -1,0 +1,114 @@
+package resolve
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+)
+
+// resolvedQuery is the info that a query resolves to, and when the upstream said so.
+type resolvedQuery struct {
+	*Answer
+	at time.Time
+}
+
+func queryKey(mv module.Version) string { return "query " + mv.Path + "@" + mv.Version }
+
+// Query returns the info of the version that a branch, a commit or a prefix resolves to. It never
+// returns a stale answer, which would be wrong after a push.
+func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool) (*Answer, artifact.Outcome, error) {
+	key := queryKey(mv)
+	if q, ok := r.queries.Get(key); ok {
+		return q.Answer, artifact.OutcomeHit, nil
+	}
+	if cachedOnly {
+		return nil, 0, artifact.NotExist("%s@%s: not stored", mv.Path, mv.Version)
+	}
+	if r.IsOffline() {
+		return nil, 0, fmt.Errorf("%s@%s: %w", mv.Path, mv.Version, artifact.ErrOffline)
+	}
+	if err := r.Absent(key); err != nil {
+		return nil, 0, err
+	}
+	job := r.config.Flights.Job(key, r.config.Flights.FetchBudget, r.refreshSlots())
+	q, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*resolvedQuery, error) {
+		return r.queryOwner(ctx, mv)
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	return q.Answer, outcome, nil
+}
+
+func (r *Resolver) queryOwner(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
+	if r.config.Peers == nil {
+		return r.queryUpstream(ctx, mv)
+	}
+	here := func() (*resolvedQuery, error) { return r.queryHere(ctx, mv) }
+	return askOwner(ctx, r, artifact.OpQuery, mv, here, r.parsePeerQuery)
+}
+
+func (r *Resolver) parsePeerQuery(mv module.Version, body []byte, at time.Time) (*resolvedQuery, error) {
+	body, err := parseResolved(body, mv.Path)
+	q := &resolvedQuery{NewAnswer(body), at}
+	if err == nil && !r.config.Private.IsFromGit(mv.Path) { // a push event may not reach this node
+		r.putQuery(mv, q)
+	}
+	return q, err
+}
+
+// queryHere answers from memory, or asks the upstream in a flight that clients and peers share.
+func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
+	key := queryKey(mv)
+	if q, ok := r.queries.Get(key); ok {
+		return q, nil
+	}
+	if err := r.Absent(key); err != nil {
+		return nil, err
+	}
+	job := r.config.Flights.Job("upstream "+key, r.config.Flights.FetchBudget, r.config.Flights.Small)
+	q, _, err := flight.Do(ctx, job, func(ctx context.Context) (*resolvedQuery, error) {
+		return r.queryUpstream(ctx, mv)
+	})
+	return q, err
+}
+
+func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
+	entries := r.config.Private.Epoch()
+	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
+	if err = artifact.InTime(ctx, r.config.Log, "the upstream", err); err == nil {
+		body, err = parseResolved(body, mv.Path)
+	}
+	if err != nil {
+		return nil, r.NoteAbsent(queryKey(mv), mv.Path, fmt.Errorf("%s@%s: %w", mv.Path, mv.Version, err))
+	}
+	q := &resolvedQuery{NewAnswer(body), time.Now()}
+	if entries == r.config.Private.Epoch() { // otherwise the module may have another source now
+		r.putQuery(mv, q)
+	}
+	return q, nil
+}
+
+func (r *Resolver) putQuery(mv module.Version, q *resolvedQuery) {
+	if left := r.config.ttlOf(mv.Path, r.config.ListTTL) - time.Since(q.at); left > 0 {
+		r.queries.Put(queryKey(mv), q, q.cost(), left)
+	}
+}
+
+// parseResolved returns the canonical form of an info, which must be of a valid version of path.
+func parseResolved(body []byte, path string) ([]byte, error) {
+	info, err := artifact.ParseInfo(body)
+	if err != nil {
+		return nil, err
+	}
+	if err := module.Check(path, info.Version); err != nil {
+		return nil, fmt.Errorf("the upstream answers with version %s, which this path cannot have: %w",
+			info.Version, artifact.ErrMalformed)
+	}
+	return info.JSON(), nil
+}

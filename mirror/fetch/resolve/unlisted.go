@@ -1,0 +1,114 @@
+package resolve
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/shadow"
+)
+
+// IsUnlisted reports whether a version is in the cluster's own log, although no private entry of
+// this node matches it. This happens if the node was started before the entry was added, or after
+// its removal. The node does not know which clients may read the version, so it must hide the
+// version from all.
+func IsUnlisted(l *private.List, man artifact.Manifest) bool {
+	return man.Record.IsOwn() && l.Of(man.Module.Path) == nil
+}
+
+// IsPrivate reports whether the name of a module is secret: its entry says so, or it is unlisted.
+func IsPrivate(l *private.List, published interface {
+	Versions(ctx context.Context, path string) ([]string, error)
+	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
+}, modulePath string) bool {
+	if modulePath == "" || l.Of(modulePath) != nil {
+		return l.IsPrivate(modulePath)
+	}
+	ctx := context.Background() // the answer must not depend on a client's timeout
+	versions, err := published.Versions(ctx, modulePath)
+	if err != nil || len(versions) == 0 {
+		return false
+	}
+	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: versions[0]})
+	return err != nil || IsUnlisted(l, man) // a row that cannot be read may be of a private module
+}
+
+// IsUnlisted reports whether a module is private although no entry of this node matches it.
+func (r *Resolver) IsUnlisted(path string) bool {
+	return r.config.Private.Of(path) == nil && IsPrivate(r.config.Private, r.config.Index, path)
+}
+
+// visibleIndex is the catalog as clients may see it. Unlisted modules look as if they were never
+// published. Lists leave out the refused public versions of a private module.
+type visibleIndex struct {
+	Index
+	private  *private.List
+	shadowed *shadow.Finder
+}
+
+// hides reports whether mv is published and unlisted.
+func (x visibleIndex) hides(ctx context.Context, mv module.Version) bool {
+	if x.private.Of(mv.Path) != nil {
+		return false
+	}
+	man, err := x.Index.Manifest(ctx, mv)
+	return err == nil && IsUnlisted(x.private, man)
+}
+
+func (x visibleIndex) Manifest(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
+	man, err := x.Index.Manifest(ctx, mv)
+	if err == nil && IsUnlisted(x.private, man) {
+		return artifact.Manifest{}, artifact.NotExist("manifest of %s", mv)
+	}
+	return man, err
+}
+
+func (x visibleIndex) Versions(ctx context.Context, path string) ([]string, error) {
+	versions, err := x.Index.Versions(ctx, path)
+	return x.filter(ctx, path, versions, err)
+}
+
+func (x visibleIndex) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
+	versions, err := x.Index.Held(ctx, path, skip)
+	return x.filter(ctx, path, versions, err)
+}
+
+// filter reduces a result of the Index to the visible versions.
+func (x visibleIndex) filter(ctx context.Context, path string, versions []string, err error) ([]string, error) {
+	if len(versions) > 0 && x.hides(ctx, module.Version{Path: path, Version: versions[0]}) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	refused, err := x.shadowed.Refused(ctx, path)
+	if len(refused) == 0 {
+		return versions, err
+	}
+	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return refused[v] != nil }), nil
+}
+
+func (x visibleIndex) Listing(ctx context.Context, path string) (artifact.Listing, error) {
+	l, err := x.Index.Listing(ctx, path)
+	if err == nil && x.hidesListing(ctx, path, l) {
+		return artifact.Listing{}, artifact.NotExist("listing of %s", path)
+	}
+	return l, err
+}
+
+// hidesListing reports whether l is of an unlisted module, or is the public upstream's listing of
+// a private one. The listing of a private source is committed only after one of its versions.
+func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.Listing) bool {
+	if x.private.Of(path) == nil {
+		versions, err := x.Index.Versions(ctx, path)
+		return err == nil && len(versions) > 0 && x.hides(ctx, module.Version{Path: path, Version: versions[0]})
+	}
+	if !x.private.IsPrivate(path) || isNoModule(l) {
+		return false
+	}
+	versions, err := x.Versions(ctx, path)
+	return err == nil && len(versions) == 0
+}

@@ -1,0 +1,185 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/mod/module"
+	"golang.org/x/time/rate"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/gate"
+)
+
+// BucketConfig configures a [Bucket]. All fields but Metrics are required.
+type BucketConfig struct {
+	Store bucket.Store
+	// Confirmed reports whether the catalog says that the bucket has the blobs of a version. The
+	// absence of any other blob is no fault.
+	Confirmed func(ctx context.Context, mv module.Version) bool
+	// Faulty is called for each version whose object is lost or has wrong bytes. It must not block.
+	Faulty func(module.Version)
+
+	Log     *slog.Logger
+	Metrics prometheus.Registerer
+}
+
+// Bucket reads published blobs from the cluster's bucket. It is safe for concurrent use.
+type Bucket struct {
+	config BucketConfig
+	hung   atomic.Pointer[time.Time] // when a request last got no answer within bucketWait
+	reads  *prometheus.CounterVec
+	bytes  prometheus.Counter
+	lines  *rate.Limiter // of the log; a bucket can lose all objects
+
+	mu                  sync.Mutex
+	firstFail, lastFail time.Time // of the requests since the last answer; guarded by mu
+}
+
+// The wait for the start of an answer. A build asks for hundreds of zips, so the wait is short
+// while the bucket is known to hang. The body has the limits of a [gate.TimedBody].
+const (
+	bucketWait      = 10 * time.Second
+	bucketShortWait = time.Second
+	bucketHungFor   = time.Minute
+)
+
+// Failed requests are a lasting fault if they span failingAfter without an answer. The fault ends
+// failingFor after the last one, because a node that has no misses never learns of a recovery.
+const (
+	failingAfter = 30 * time.Second
+	failingFor   = 10 * time.Minute
+)
+
+// NewBucket returns a Bucket. It makes no request.
+func NewBucket(c BucketConfig) *Bucket {
+	b := &Bucket{config: c, lines: rate.NewLimiter(1, 20)}
+	b.reads = promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
+		Name: "modmirror_bucket_reads_total", Help: "Reads of blobs from the bucket, by outcome.",
+	}, []string{"outcome"})
+	for _, outcome := range []string{"done", "absent", "lost", "damaged", "failed"} {
+		b.reads.WithLabelValues(outcome)
+	}
+	b.bytes = promauto.With(c.Metrics).NewCounter(prometheus.CounterOpts{
+		Name: "modmirror_bucket_read_bytes_total", Help: "Bytes of verified blobs read from the bucket."})
+	return b
+}
+
+// IsFailing reports whether this node's reads keep failing. It makes no request.
+func (b *Bucket) IsFailing() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.lastFail.Sub(b.firstFail) >= failingAfter && time.Since(b.lastFail) < failingFor
+}
+
+// note records the result of a request.
+func (b *Bucket) note(answered bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch now := time.Now(); {
+	case answered:
+		b.firstFail, b.lastFail = time.Time{}, time.Time{}
+	case now.Sub(b.lastFail) >= failingFor:
+		b.firstFail, b.lastFail = now, now
+	default:
+		b.lastFail = now
+	}
+}
+
+// Verify reads a blob from the bucket, and returns nil if it has the right digest. If the object is
+// lost or damaged, the error matches [io/fs.ErrNotExist] or [artifact.ErrRefused].
+func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind, ref artifact.Ref) error {
+	return b.fetch(ctx, artifact.Want{Module: mv, Kind: k, Ref: ref}, func(body io.Reader, _ string) error {
+		return gate.CheckDigest(ctx, ref, body)
+	})
+}
+
+// fetch passes the object of a blob to accept, with one request. It reports a faulty object.
+func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, string) error) error {
+	confirmed := b.config.Confirmed(ctx, w.Module) // first, because an upload may end during the request
+	err := b.get(ctx, w.Ref, accept)
+	outcome := "failed"
+	switch {
+	case err == nil:
+		outcome = "done"
+		b.bytes.Add(float64(w.Ref.Size))
+	case ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace):
+		return err // not the bucket's fault
+	case errors.Is(err, artifact.ErrRefused):
+		outcome = "damaged"
+	case artifact.IsAbsent(err) && confirmed:
+		outcome = "lost"
+	case artifact.IsAbsent(err):
+		outcome = "absent"
+	}
+	b.reads.WithLabelValues(outcome).Inc()
+	faulty := outcome == "lost" || outcome == "damaged"
+	if faulty {
+		b.config.Faulty(w.Module)
+	}
+	if (faulty || outcome == "failed") && b.lines.Allow() {
+		b.config.Log.Warn("the bucket did not deliver a blob", "digest", w.Ref.Digest, "outcome", outcome, "err", err)
+	}
+	if err != nil { // clients read this text, and need not know the bucket's address
+		err = &bucketError{outcome, err}
+	}
+	return err
+}
+
+type bucketError struct {
+	outcome string
+	cause   error
+}
+
+func (e *bucketError) Unwrap() error { return e.cause }
+func (e *bucketError) Error() string {
+	if e.outcome == "failed" {
+		return "the read failed"
+	}
+	return "the object is " + e.outcome
+}
+
+func (b *Bucket) get(ctx context.Context, ref artifact.Ref, accept func(io.Reader, string) error) error {
+	wait := bucketWait
+	if at := b.hung.Load(); at != nil && time.Since(*at) < bucketHungFor {
+		wait = bucketShortWait
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := time.AfterFunc(wait, cancel)
+	body, object, err := b.config.Store.Get(ctx, bucket.BlobName(ref.Digest))
+	if err == nil {
+		defer body.Close()
+		defer cancel() // before Close, which may wait for a read that hangs
+	}
+	if !timer.Stop() {
+		if wait == bucketWait {
+			b.hung.Store(new(time.Now()))
+		}
+		b.note(false)
+		return fmt.Errorf("no answer within %v: %w", wait, artifact.ErrUnavailable)
+	}
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		b.hung.Store(nil)
+		b.note(true)
+	} else if ctx.Err() == nil {
+		b.note(false)
+	}
+	switch {
+	case err != nil:
+		return err
+	case object.Size >= 0 && object.Size != ref.Size:
+		return fmt.Errorf("the object has %d of %d bytes: %w", object.Size, ref.Size, artifact.ErrRefused)
+	}
+	return accept(body, gate.FromBucket)
+}

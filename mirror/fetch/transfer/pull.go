@@ -1,0 +1,212 @@
+// Package transfer moves published blobs between the nodes of a cluster, and from its bucket.
+//
+// A [Puller] gets the blobs that this node lacks: at once for a client (pull.go), in the
+// background (refill.go), or for the other nodes of its zone (server.go). A [Server] answers the
+// peers' requests. Peers and the bucket (bucket.go) are not trusted: every byte passes the gate.
+// Background work gives way to clients, but only for a bounded time.
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/mod/module"
+	"golang.org/x/time/rate"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/gate"
+)
+
+// Peers are the other nodes. Their methods and the bodies must end soon after the context.
+type Peers interface {
+	// Fetch calls accept with the bytes of w.Ref from the nearest peer that has them. size is -1
+	// if it is unknown, and source names the peer. The body may be [Slowed]. If the error of
+	// accept matches artifact.ErrRefused, ErrMalformed or ErrUnavailable, Fetch tries the next
+	// peer.
+	//
+	// Fetch succeeds when accept does, or when a concurrent Fetch or Admit has accepted the same
+	// bytes. Otherwise its error wraps that of accept. It matches [io/fs.ErrNotExist] only if
+	// every peer says that it lacks the blob.
+	//
+	// Fetch asks only the peers within w.Reach.
+	//
+	// Unless w.Relayed is set, Fetch may ask a peer of this zone to pull the blob first
+	// ([Server.Relay]). If a client joins a background pull, Fetch calls w.Background.Hurry.
+	Fetch(ctx context.Context, w artifact.Want, accept func(body io.Reader, size int64, source string) error) error
+}
+
+// Slowed is a body from [Peers] that comes over a shared link. The reader calls Pace after each n
+// bytes, and Pace blocks until it may read more. That time does not count against the sender.
+type Slowed interface {
+	Pace(ctx context.Context, n int) error
+	Background() *artifact.Background // hurried when a client waits for the body; may be nil
+}
+
+// Config configures a Puller. A field is required unless its comment says what nil or 0 means.
+type Config struct {
+	Peers      Peers   // nil: there are none
+	Bucket     *Bucket // nil: there is none; without Peers, only Relay may then be called
+	Manifest   func(context.Context, module.Version) (artifact.Manifest, error)
+	Store      *store.Store
+	Gate       *gate.Gate
+	Flights    *flight.Group
+	CheckSpace func(need int64) error // see [gate.Config]
+	Limit      int64                  // bytes a second of all background pulls; 0: no limit
+
+	Events  *gate.Reporter
+	Log     *slog.Logger
+	Metrics prometheus.Registerer // nil: none
+	Step    func(step string)     // called after each step, for tests
+}
+
+// Puller pulls blobs from peers. It is safe for concurrent use.
+type Puller struct {
+	config       Config
+	slots        fairshare.Semaphore // of pulls for clients
+	unstored     fairshare.Semaphore // one slot, for pullUnstored
+	urgent       atomic.Int64        // running pulls that a client waits for
+	limit        *rate.Limiter       // nil: none
+	done, failed prometheus.Counter
+}
+
+// NewPuller returns a Puller.
+func NewPuller(c Config) *Puller {
+	pulls := promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
+		Name: "modmirror_mirror_pulls_total", Help: "Blobs pulled from other nodes or the bucket, by outcome.",
+	}, []string{"outcome"})
+	return &Puller{config: c, limit: NewLimiter(c.Limit),
+		slots: make(fairshare.Semaphore, c.Flights.MaxZipFetches), unstored: make(fairshare.Semaphore, 1),
+		done: pulls.WithLabelValues("done"), failed: pulls.WithLabelValues("failed")}
+}
+
+// maxUnstored is the largest blob that a node without disk space sends. It is held in memory.
+const maxUnstored = 16 << 20
+
+// Pull verifies and stores a published blob for a client, or joins a pull of it. If this node has
+// no disk space, Pull returns the verified bytes instead.
+func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kind) (unstored []byte, err error) {
+	if err := p.config.Store.Err(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := p.config.Gate.WhileWriting(ctx)
+	defer cancel()
+	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k)}
+	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots)
+	unstored, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
+		if f, err := p.config.Gate.Open(ctx, man, k); err == nil { // another pull has just ended
+			_ = f.Close()
+			return nil, nil
+		}
+		p.urgent.Add(1)
+		defer p.urgent.Add(-1)
+		err := p.pull(ctx, man, w, nil)
+		if errors.Is(err, artifact.ErrNoSpace) && w.Ref.Size <= maxUnstored {
+			return p.pullUnstored(ctx, man, w)
+		}
+		return nil, err
+	})
+	return unstored, err
+}
+
+// pull takes a blob from the nearest source through the gate. A background pull has a pace.
+func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
+	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
+		return err
+	}
+	if pace != nil {
+		pace = UntilHurried(w.Background, pace)
+	}
+	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) error {
+		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, slowedBy(pace, body))
+	})
+	if err == nil && !accepted && p.config.Store.DurableIntact(ctx, w.Ref) != nil { // a pull that this one joined may have stored the blob
+		err = errNotReturned
+	}
+	return p.count(err)
+}
+
+// pullUnstored returns the verified bytes of a blob without storing them.
+func (p *Puller) pullUnstored(ctx context.Context, man artifact.Manifest, w artifact.Want) (b []byte, err error) {
+	leave, err := p.unstored.Take(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) (err error) {
+		b, err = p.config.Gate.Check(ctx, man, w.Kind, w.Ref, body, source)
+		return err
+	})
+	if err == nil && !accepted {
+		err = errNotReturned
+	}
+	return b, p.count(err)
+}
+
+var errNotReturned = fmt.Errorf("no peer returned this file: %w", artifact.ErrUnavailable)
+
+// fromSources asks the nodes of this zone, then the bucket, then all other nodes. The class of its
+// error comes from the peers alone. So a fault of the bucket never keeps a caller from the upstream.
+func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
+	accept func(io.Reader, string) error) (accepted bool, err error) {
+	if p.config.Bucket == nil {
+		return p.fromPeers(ctx, w, accept)
+	}
+	final := func(err error) bool {
+		return err == nil || ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace)
+	}
+	w.Reach = artifact.ZonePeers
+	accepted, near := p.fromPeers(ctx, w, accept)
+	if final(near) {
+		return accepted, near
+	}
+	inBucket := p.config.Bucket.fetch(ctx, w, accept)
+	if final(inBucket) {
+		return inBucket == nil, inBucket
+	}
+	w.Reach = artifact.FarPeers
+	if accepted, err = p.fromPeers(ctx, w, accept); final(err) {
+		return accepted, err
+	}
+	if errors.Is(err, fs.ErrNotExist) { // a node of this zone that failed may have the blob
+		err = near
+	}
+	return false, fmt.Errorf("%w; the bucket: %v", err, inBucket)
+}
+
+// fromPeers is [Peers.Fetch] with a check of the size. It reports whether accept succeeded.
+func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
+	accept func(io.Reader, string) error) (accepted bool, err error) {
+	if p.config.Peers == nil {
+		return false, fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
+	}
+	err = p.config.Peers.Fetch(ctx, w, func(body io.Reader, size int64, source string) error {
+		if size >= 0 && size != w.Ref.Size {
+			return fmt.Errorf("from peer %s: it has %d of %d bytes: %w",
+				source, size, w.Ref.Size, artifact.ErrUnavailable)
+		}
+		err := accept(body, source)
+		accepted = err == nil
+		return err
+	})
+	return accepted, err
+}
+
+// count counts a pull in the metrics, and returns its error.
+func (p *Puller) count(err error) error {
+	if err != nil {
+		p.failed.Inc()
+	} else {
+		p.done.Inc()
+	}
+	return err
+}

@@ -1,0 +1,154 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/upkeep"
+)
+
+const (
+	refillClient  = "refill"    // all refills together have the fair share of one client
+	refillYield   = time.Second // longest wait for the clients' pulls before each read
+	refillSlowest = 8 << 10     // bytes a second; a slower pull is cancelled and begun again
+)
+
+// RefillContext returns the context for a background pull of size bytes. Its timeout allows for
+// the limit, which all background pulls share, and for the pulls of clients.
+func (p *Puller) RefillContext(ctx context.Context, size int64) (context.Context, context.CancelFunc) {
+	slowest := int64(refillSlowest)
+	if p.limit != nil {
+		slowest = max(min(slowest, int64(p.limit.Limit())/(2*upkeep.Pulls)), 1)
+	}
+	timeout := 10*time.Minute + time.Duration(size/slowest)*time.Second
+	return context.WithTimeout(fairshare.For(ctx, refillClient), timeout)
+}
+
+// Refill pulls a published blob that no client waits for. ctx must come from RefillContext.
+func (p *Puller) Refill(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
+	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k), Background: artifact.NewBackground()}
+	return p.pull(ctx, man, w, p.paceRefill)
+}
+
+func (p *Puller) paceRefill(ctx context.Context, n int) error {
+	fault.Point(fault.PullRead)
+	return p.paceBackground(ctx, n)
+}
+
+// paceBackground waits for the clients' pulls, and then for the limit.
+func (p *Puller) paceBackground(ctx context.Context, n int) error {
+	err := artifact.GiveWay(ctx, func() bool { return p.urgent.Load() > 0 }, refillYield, refillYield/20)
+	if err != nil || p.limit == nil {
+		return err
+	}
+	return p.limit.WaitN(ctx, n)
+}
+
+// BulkPeers are [Peers] that can send many blobs in one answer. That fills a new node much faster.
+type BulkPeers interface {
+	// FetchBulk divides refs among the peers, and asks another peer for the blobs that one lacks.
+	// It calls take with each answer ([artifact.ReadBulk]), which may be [Slowed]. asked has the
+	// indexes in refs of that peer's blobs. The calls may be concurrent, and FetchBulk returns
+	// after the last. If no peer supports bulk requests, the error matches
+	// [errors.ErrUnsupported].
+	FetchBulk(ctx context.Context, refs []artifact.Ref,
+		take func(asked []int, answer io.Reader, source string) artifact.BulkTaken) error
+}
+
+// RefillZips pulls many zips from [BulkPeers], and returns an error for each. Each zip passes the
+// same checks as a single one.
+func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []error {
+	b := &bulkPull{Puller: p, mans: mans, results: map[int]error{}}
+	refs, size := make([]artifact.Ref, len(mans)), int64(0)
+	for i, man := range mans {
+		refs[i], size = man.Zip, size+man.Zip.Size
+	}
+	err := p.config.CheckSpace(size)
+	if err == nil {
+		ctx, cancel := p.RefillContext(ctx, size)
+		defer cancel()
+		take := func(asked []int, answer io.Reader, source string) artifact.BulkTaken {
+			return b.take(ctx, asked, answer, source)
+		}
+		err = p.config.Peers.(BulkPeers).FetchBulk(ctx, refs, take)
+	}
+	errs := slices.Repeat([]error{cmp.Or(err, errNotSent)}, len(mans))
+	for i, err := range b.results {
+		errs[i] = err
+	}
+	return errs
+}
+
+var errNotSent = fmt.Errorf("no peer sent it: %w", artifact.ErrUnavailable)
+
+// bulkPull is one call of RefillZips.
+type bulkPull struct {
+	*Puller
+	mans []artifact.Manifest
+
+	mu      sync.Mutex
+	results map[int]error // by index in mans; guarded by mu
+}
+
+func (b *bulkPull) finish(i int, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.results[i] = err
+}
+
+// take verifies the zips in the answer of one peer, and makes them durable.
+func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, source string) (t artifact.BulkTaken) {
+	refs, size, log := make([]artifact.Ref, len(asked)), int64(0), b.config.Log
+	for i, n := range asked {
+		refs[i], size = b.mans[n].Zip, size+b.mans[n].Zip.Size
+	}
+	timed := gate.NewTimedBody(ctx, answer, size)
+	defer timed.Close()
+	batch := b.config.Gate.NewBatch(source)
+	var added []int // index in mans of each blob of batch
+	paced := gate.Paced(ctx, timed, slowedBy(b.paceRefill, answer))
+	err := artifact.ReadBulk(paced, refs, func(i int, body io.Reader, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			t.Absent = append(t.Absent, asked[i])
+		}
+		if err != nil {
+			err = fmt.Errorf("from peer %s: %w", source, err)
+		} else if err = batch.Add(ctx, b.mans[asked[i]], artifact.Zip, body); err == nil {
+			added = append(added, asked[i])
+			return nil
+		}
+		b.finish(asked[i], err)
+		if ctx.Err() != nil || b.config.Store.Err() != nil || errors.Is(err, artifact.ErrNoSpace) {
+			return err // nothing more can be received
+		}
+		return nil
+	})
+	if errors.Is(err, artifact.ErrMalformed) {
+		log.Error("invalid response from a node to a bulk pull", "source", source, "err", err)
+		b.config.Events.Failures.WithLabelValues(gate.FailPeer).Inc()
+	}
+	b.config.Step("received")
+	for i, err := range batch.Commit() { // a zip counts as stored only after this
+		if b.count(err) == nil {
+			t.Came++
+		}
+		b.finish(added[i], err)
+	}
+	log.Debug("blobs pulled in bulk", "source", source, "blobs", t.Came)
+	if err != nil {
+		log.Info("a bulk pull was interrupted; retrying the rest",
+			"source", source, "blobs", len(refs), "came", t.Came, "err", err)
+	}
+	return t
+}

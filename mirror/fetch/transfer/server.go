@@ -1,0 +1,188 @@
+package transfer
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
+)
+
+const (
+	maxBulkAnswers = 4                     // at a time
+	bulkWait       = 5 * time.Second       // the wait for a slot before a bulk request is refused
+	bulkBuffer     = 128 << 10             // bytes of one write
+	bulkYield      = 20 * time.Millisecond // longest wait for clients before each write
+)
+
+// Server answers the requests of peers for blobs. It is safe for concurrent use.
+type Server struct {
+	puller  *Puller
+	damaged func(artifact.Digest, error)
+	busy    func() bool
+
+	// Relays do not share slots with the pulls for clients, or two nodes could wait for each other.
+	// Background relays have their own slots, so that they delay no client.
+	relays, backgroundRelays fairshare.Semaphore
+	bulkAnswers              fairshare.Semaphore
+}
+
+// NewServer returns a Server. It calls damaged for each damaged blob that it finds. busy must
+// report whether the node is answering clients.
+func NewServer(p *Puller, damaged func(artifact.Digest, error), busy func() bool) *Server {
+	zips := p.config.Flights.MaxZipFetches
+	return &Server{puller: p, damaged: damaged, busy: busy, relays: make(fairshare.Semaphore, zips),
+		backgroundRelays: make(fairshare.Semaphore, zips), bulkAnswers: make(fairshare.Semaphore, maxBulkAnswers)}
+}
+
+// Admit verifies and stores a blob that a peer sends; see [gate.Gate.Admit].
+func (s *Server) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+	body io.Reader, source string) error {
+	return s.puller.config.Gate.Admit(ctx, man, k, ref, body, source, nil)
+}
+
+// OpenBlob opens a blob for a peer. The first time in a process, it reads the whole blob and
+// checks its digest. The error matches [io/fs.ErrNotExist] if the blob is missing or damaged.
+func (s *Server) OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, error) {
+	f, err := s.puller.config.Store.OpenContext(ctx, ref)
+	if errors.Is(err, artifact.ErrDamaged) {
+		s.damaged(ref.Digest, err)
+		err = fmt.Errorf("%v: %w", err, fs.ErrNotExist)
+	}
+	return f, err
+}
+
+// OpenInBucket downloads a blob from the bucket, and checks its digest. It is for a backup and the
+// index. They read many blobs once, so the blob does not enter the store. Config.Bucket must be set.
+func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Temporary, err error) {
+	c := &s.puller.config
+	leave, err := s.backgroundRelays.Take(ctx)
+	if err != nil {
+		return t, err
+	}
+	defer leave()
+	err = c.Bucket.get(ctx, ref, func(body io.Reader, _ string) (err error) {
+		t, err = c.Gate.Temporary(ctx, ref, body)
+		return err
+	})
+	if err != nil {
+		return t, fmt.Errorf("read %v from the bucket: %w", ref, err)
+	}
+	return t, nil
+}
+
+// GiveBulk writes the answer to a bulk request; see [artifact.ParseBulk]. After an error the
+// answer is incomplete, and the caller must cut the connection.
+func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error {
+	select {
+	case s.bulkAnswers <- struct{}{}:
+		defer func() { <-s.bulkAnswers }()
+	case <-time.After(bulkWait):
+		return fmt.Errorf("this node is already sending blobs to %d peers: %w", maxBulkAnswers, artifact.ErrUnavailable)
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	out := bufio.NewWriterSize(&yieldingWriter{ctx, s.busy, w}, bulkBuffer)
+	for _, ref := range refs {
+		if err := s.writeBlob(ctx, ref, out); err != nil {
+			return err
+		}
+	}
+	return out.Flush()
+}
+
+func (s *Server) writeBlob(ctx context.Context, ref artifact.Ref, out *bufio.Writer) error {
+	f, err := s.OpenBlob(ctx, ref)
+	if err == nil {
+		defer f.Close()
+	}
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case errors.Is(err, fs.ErrNotExist):
+		return out.WriteByte(artifact.BulkAbsent)
+	case err != nil:
+		return out.WriteByte(artifact.BulkLater)
+	}
+	if _, err := out.Write(artifact.AppendPart(nil, ref)); err != nil {
+		return err
+	}
+	if n, err := io.Copy(out, io.LimitReader(f, ref.Size)); err != nil || n < ref.Size {
+		return fmt.Errorf("read %v: %d bytes: %w", ref, n, errors.Join(err, artifact.ErrUnavailable))
+	}
+	return nil
+}
+
+// yieldingWriter gives way to clients before each write.
+type yieldingWriter struct {
+	ctx  context.Context
+	busy func() bool
+	w    io.Writer
+}
+
+func (y *yieldingWriter) Write(p []byte) (int, error) {
+	if err := artifact.GiveWay(y.ctx, y.busy, bulkYield, bulkYield/10); err != nil {
+		return 0, err
+	}
+	return y.w.Write(p)
+}
+
+// relayBudget is the base of the time that a background pull for a peer may take.
+const relayBudget = 10 * time.Minute
+
+// Relay pulls a published blob for a peer of this zone, and returns when it is stored. The pull
+// goes on if ctx ends, and a later call joins it. The error matches [artifact.ErrUnavailable] if
+// this node's catalog does not name the blob yet.
+//
+// So a blob crosses between two zones once: [Peers] choose one relay for it, and the other nodes
+// pull it from there. A relay asks no other relay. If two nodes each choose the other, both pull.
+func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
+	p, c := s.puller, &s.puller.config
+	man, err := c.Manifest(ctx, w.Module)
+	if err != nil {
+		return artifact.NotAbsent(err)
+	}
+	if !w.Kind.IsBlob(w.Ref.Size) || man.Ref(w.Kind) != w.Ref {
+		return fmt.Errorf("%s %s: this node's catalog does not name %v: %w",
+			w.Module, w.Kind, w.Ref, artifact.ErrUnavailable)
+	}
+	if c.Store.DurableIntact(ctx, w.Ref) == nil {
+		return nil
+	}
+	if c.Peers == nil && c.Bucket == nil {
+		return fmt.Errorf("this node has no other nodes to ask: %w", artifact.ErrUnavailable)
+	}
+	if err := c.Store.Err(); err != nil {
+		return err
+	}
+	w.Relayed = true
+	key, budget, slots := "relay ", c.Flights.ZipBudget, s.relays
+	if w.Background != nil {
+		key, slots = "relay in the background ", s.backgroundRelays
+		budget = relayBudget + time.Duration(w.Ref.Size/refillSlowest)*time.Second
+	}
+	ctx, cancel := c.Gate.WhileWriting(ctx)
+	defer cancel()
+	job := c.Flights.Job(key+w.Ref.Digest.String(), budget, slots)
+	job.Wait = budget
+	_, _, err = flight.Do(ctx, job, func(ctx context.Context) (any, error) {
+		switch {
+		case c.Store.DurableIntact(ctx, w.Ref) == nil:
+			return nil, nil
+		case w.Background != nil:
+			return nil, p.pull(ctx, man, w, p.paceBackground)
+		}
+		p.urgent.Add(1)
+		defer p.urgent.Add(-1)
+		return nil, p.pull(ctx, man, w, nil)
+	})
+	return err
+}

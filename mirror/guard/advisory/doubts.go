@@ -1,0 +1,111 @@
+package advisory
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// unreadable is a part of an entry with an invalid module path or a malformed version.
+type unreadable struct {
+	path     string
+	advisory *packed
+}
+
+// Doubt says that an advisory may affect a module, although Match does not find it.
+type Doubt struct {
+	Advisory *Advisory
+	Text     string
+}
+
+// Doubts returns the advisories that may be about versions in use, but do not match them. used has
+// these versions by canonical module path.
+//
+// A path below a module can be a package or another module, and only the module's files tell which.
+// So such an entry is reported and not matched: a guess would refuse modules that are not affected.
+func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
+	if x == nil {
+		return nil
+	}
+	add := func(p *packed, format string, args ...any) {
+		doubts = append(doubts, Doubt{p.unpack(), p.unpack().ID + " " + fmt.Sprintf(format, args...)})
+	}
+	for _, u := range x.unreadable {
+		if m := moduleOf(u.path, used); m != "" {
+			add(u.advisory, "has versions of %s that cannot be compared, so it may miss affected ones", m)
+		}
+	}
+	if x.vulndb == nil { // the authors of a Go vulnerability database check each path
+		for name, spans := range x.spans {
+			if m := moduleOf(name, used); m != "" && m != name {
+				for _, p := range x.missed(spans, m, used[m]) {
+					add(p, "names %s, which may be a package of %s; it does not match that module", name, m)
+				}
+			}
+		}
+		for m, versions := range used {
+			if base, major, _ := module.SplitPathVersion(m); major != "" {
+				for _, p := range x.missed(boundedIn(x.spans[base], major[1:]), m, versions) {
+					add(p, "names %s with versions of %s; it does not match that module", base, m)
+				}
+			}
+		}
+	}
+	slices.SortFunc(doubts, func(a, b Doubt) int { return strings.Compare(a.Text, b.Text) })
+	return slices.Compact(doubts)
+}
+
+// moduleOf returns the innermost used module that is name or can contain it, or "".
+func moduleOf(name string, used map[string][]string) string {
+	for m := name; m != "." && m != "/"; m = path.Dir(m) {
+		if used[m] != nil && (m == name || names.IsInside(name, m)) {
+			return m
+		}
+	}
+	return ""
+}
+
+// missed returns the advisories whose spans contain one of the versions, although Match does not
+// report them for the module.
+func (x *Index) missed(spans []span, modulePath string, versions []string) (missed []*packed) {
+	for _, s := range spans {
+		if slices.ContainsFunc(versions, func(v string) bool {
+			return s.contains(pointOf(v)) && !slices.Contains(x.Match(modulePath, v), s.advisory.unpack())
+		}) {
+			missed = append(missed, s.advisory)
+		}
+	}
+	return missed
+}
+
+// boundedIn returns the spans that begin or end in a major version.
+func boundedIn(spans []span, major string) []span {
+	return slices.DeleteFunc(slices.Clone(spans), func(s span) bool {
+		return semver.Major(s.from.version) != major && semver.Major(s.to.version) != major
+	})
+}
+
+// Unreadable returns the ids of the entries with a name or a version that cannot be read.
+func (x *Index) Unreadable() (ids []string) {
+	if x == nil {
+		return nil
+	}
+	for _, u := range x.unreadable {
+		ids = append(ids, u.advisory.unpack().ID)
+	}
+	return slices.Compact(ids)
+}
+
+// Doubts is [Index.Doubts] for all feeds.
+func (s *Feeds) Doubts(used map[string][]string) (doubts []Doubt) {
+	for _, source := range s.sources() {
+		doubts = append(doubts, s.Index(source).Doubts(used)...)
+	}
+	return doubts
+}

@@ -1,0 +1,257 @@
+package advisory
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"log/slog"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"modmirror/mirror/base/disk"
+)
+
+// Config configures Feeds. Only Dir is required.
+type Config struct {
+	Dir        string                 // for the last good copies; created when needed
+	VulnDB     string                 // a source that is kept besides those given to Set, and preferred for /vulndb
+	NoUpstream bool                   // URLs are not fetched
+	Transport  http.RoundTripper      // nil: the default
+	CheckSpace func(need int64) error // returns an error if the disk must not be written
+	Alarm      func(format string, args ...any)
+	Log        *slog.Logger
+
+	// Peers yields the result of [Feeds.Copy] on each other node where it succeeds. The consumer closes it.
+	Peers func(ctx context.Context, key, have string) iter.Seq[io.ReadCloser]
+}
+
+// Feeds are the feeds of one node.
+type Feeds struct {
+	config  Config
+	wanted  atomic.Pointer[map[string]*feed] // by source; replaced under mu
+	pins    atomic.Pointer[Pins]             // replaced under mu
+	changes atomic.Uint64
+	wake    chan struct{}
+	parsing chan struct{} // lock; held while a feed is parsed, which takes the most memory
+
+	mu       sync.Mutex
+	known    map[string]*feed // guarded by mu; by key, including feeds that are no longer wanted
+	inPolicy []string         // guarded by mu; the sources that were given to Set
+}
+
+type feed struct {
+	key    string
+	index  atomic.Pointer[Index]
+	status atomic.Pointer[Status] // nil before the first attempt
+	direct atomic.Bool            // the last attempt read the source itself
+	tag    string                 // the source's tag for index; owned by the feed's goroutine
+
+	dropped time.Time // guarded by Feeds.mu; when it was last wanted
+
+	due        chan struct{} // ends the pause before the next refresh
+	installing sync.Mutex    // held while a signed copy is put in force
+}
+
+func newFeed(key string) *feed { return &feed{key: key, due: make(chan struct{}, 1)} }
+
+// Status is the state of one feed on this node.
+type Status struct {
+	Source     string    `json:"source"` // see [Name]
+	Advisories int       `json:"advisories"`
+	Checked    time.Time `json:"checked,omitzero"` // the last successful refresh in this process
+	Error      string    `json:"error,omitempty"`  // why the last refresh failed
+}
+
+// Open loads the saved copies, so that they are in force as soon as Set names their sources. A damaged copy is logged and fetched again.
+func Open(c Config) *Feeds {
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	s := &Feeds{config: c, known: map[string]*feed{}, wake: make(chan struct{}, 1), parsing: make(chan struct{}, 1)}
+	s.wanted.Store(&map[string]*feed{})
+	s.pins.Store(&Pins{})
+	_ = disk.Sweep(c.Dir) // leftovers only take space
+	files, err := os.ReadDir(c.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.Log.Error("cannot read the saved advisory feeds", "err", err)
+	}
+	for _, file := range files {
+		if key, ok := strings.CutSuffix(file.Name(), ".osv"); ok {
+			f := newFeed(key)
+			f.dropped = time.Now()
+			x, err := readFile(context.Background(), s.file(f))
+			if err != nil {
+				c.Log.Error("cannot read a saved advisory feed", "file", s.file(f), "err", err)
+			}
+			f.index.Store(x)
+			s.known[key] = f
+		}
+	}
+	s.Set(nil)
+	return s
+}
+
+func (s *Feeds) file(f *feed) string { return filepath.Join(s.config.Dir, f.key+".osv") }
+
+// Set replaces the list of sources. It does not block.
+func (s *Feeds) Set(sources []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inPolicy = sources
+	s.update()
+}
+
+// update computes the wanted feeds. The caller holds s.mu.
+func (s *Feeds) update() {
+	old, wanted := *s.wanted.Load(), map[string]*feed{}
+	pinned := slices.Collect(maps.Keys(s.pins.Load().Digests))
+	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) }) // a centre must not name a file or URL
+	for _, source := range slices.Concat([]string{s.config.VulnDB}, s.inPolicy, pinned) {
+		if key := keyOf(source); source != "" {
+			s.known[key] = cmp.Or(s.known[key], newFeed(key))
+			wanted[source] = s.known[key]
+		}
+	}
+	if maps.Equal(old, wanted) {
+		return
+	}
+	for _, f := range old {
+		f.dropped = time.Now()
+	}
+	s.wanted.Store(&wanted)
+	s.changes.Add(1)
+	s.signal()
+}
+
+func (s *Feeds) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Changes returns a number that rises after the results of Match have changed.
+func (s *Feeds) Changes() uint64 { return s.changes.Load() }
+
+// Index returns the copy of source that is in force, or nil.
+func (s *Feeds) Index(source string) *Index {
+	if f := (*s.wanted.Load())[source]; f != nil {
+		return f.index.Load()
+	}
+	return nil
+}
+
+func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.wanted.Load())) }
+
+// Match returns the advisories of one source that affect a version. A feed that has no copy yet matches nothing.
+func (s *Feeds) Match(source, path, version string) []*Advisory {
+	return s.Index(source).Match(path, version)
+}
+
+// MatchAll is Match for all sources. Each id occurs once.
+func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
+	for _, source := range s.sources() {
+		all = append(all, s.Match(source, path, version)...)
+	}
+	slices.SortStableFunc(all, func(a, b *Advisory) int { return strings.Compare(a.ID, b.ID) })
+	return slices.CompactFunc(all, func(a, b *Advisory) bool { return a.ID == b.ID })
+}
+
+// Status returns the state of each feed, ordered by source.
+func (s *Feeds) Status() (all []Status) {
+	for source, f := range *s.wanted.Load() {
+		st := *cmp.Or(f.status.Load(), &Status{})
+		st.Source, st.Advisories = Name(source), f.index.Load().Len()
+		all = append(all, st)
+	}
+	slices.SortFunc(all, func(a, b Status) int { return strings.Compare(a.Source, b.Source) })
+	return all
+}
+
+// Load returns the copy of source that is in force. If there is none, it reads the source once and keeps nothing.
+func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
+	x := s.Index(source)
+	if x != nil {
+		return x, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	body, _, err := s.config.open(ctx, source, "")
+	if err == nil {
+		defer body.Close()
+		err = s.receive(ctx, body, "", func(got *Index, _ string) error { x = got; return nil })
+	}
+	if err != nil {
+		return nil, fmt.Errorf("advisory feed %s: %w", Name(source), err)
+	}
+	return x, nil
+}
+
+// Run refreshes the feeds until ctx ends. Then it waits at most two seconds for a disk that hangs.
+func (s *Feeds) Run(ctx context.Context) {
+	done := make(chan struct{})
+	go func() { defer close(done); s.supervise(ctx) }()
+	<-ctx.Done()
+	select {
+	case <-done:
+	case <-time.After(2 * time.Second):
+	}
+}
+
+// keepUnwanted is how long the copy of a removed feed stays, for a policy that is rolled back or not loaded yet.
+const keepUnwanted = 24 * time.Hour
+
+// supervise runs one goroutine for each wanted feed, so that a slow feed delays no other.
+func (s *Feeds) supervise(ctx context.Context) {
+	running := map[string]func(){} // by source; each stops its goroutine and waits for it
+	for {
+		wanted, over := *s.wanted.Load(), ctx.Err() != nil
+		for source, stop := range running {
+			if wanted[source] == nil || over {
+				stop()
+				delete(running, source)
+			}
+		}
+		if over {
+			return
+		}
+		for source, f := range wanted {
+			if running[source] == nil {
+				ctx, cancel := context.WithCancel(ctx)
+				var g sync.WaitGroup
+				g.Go(func() { s.follow(ctx, source, f) })
+				running[source] = func() { cancel(); g.Wait() }
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.wake:
+		case <-time.After(keepUnwanted):
+			for _, f := range s.forgetUnwanted() {
+				_ = os.Remove(s.file(f)) // tried again after the next start
+			}
+		}
+	}
+}
+
+func (s *Feeds) forgetUnwanted() (gone []*feed) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	wanted := slices.Collect(maps.Values(*s.wanted.Load()))
+	for key, f := range s.known {
+		if !slices.Contains(wanted, f) && time.Since(f.dropped) >= keepUnwanted {
+			delete(s.known, key)
+			gone = append(gone, f)
+		}
+	}
+	return gone
+}

@@ -1,0 +1,77 @@
+package advisory
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// Fix is the end of an affected interval.
+type Fix struct {
+	Advisory *Advisory
+	From     string // no lower version has the fix; comparable with [names.Release]
+	Exact    bool   // From has the fix; otherwise it is the last affected version
+	Unlisted string // the fixed version if lists do not show it: a pseudo-version or a toolchain
+}
+
+// Fixes returns the ends of the affected intervals that contain a version.
+func (x *Index) Fixes(path, version string) (fixes []Fix) {
+	spans, p := x.spansFor(path, version)
+	for i := range spans {
+		s := &spans[i]
+		if s.to.version == "" || !s.contains(p) {
+			continue
+		}
+		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
+		switch {
+		case s.closed || s.custom:
+		case goRelease(path, version) != "" && semver.Prerelease(fix.From) == "":
+			fix.Unlisted = "v0.0.1-go" + fix.From[1:] + version[strings.LastIndexByte(version, '.'):]
+		case module.IsPseudoVersion(fix.From) && module.Check(path, fix.From) == nil:
+			fix.Unlisted = fix.From
+		}
+		fixes = append(fixes, fix)
+	}
+	return fixes
+}
+
+// IsFix reports whether an advisory names exactly this version as fixed.
+func (x *Index) IsFix(path, version string) bool {
+	spans, p := x.spansFor(path, version)
+	return slices.ContainsFunc(spans, func(s span) bool { return !s.closed && s.to.version != "" && p.compare(*s.to) == 0 })
+}
+
+func (x *Index) spansFor(path, version string) ([]span, point) {
+	if x == nil {
+		return nil, point{}
+	}
+	if release := goRelease(path, version); release != "" {
+		return x.spans[stdlib], pointOf(release)
+	}
+	return x.spans[names.Canonical(path)], pointOf(version)
+}
+
+// Fixes is [Index.Fixes] for one source.
+func (s *Feeds) Fixes(source, path, version string) []Fix {
+	return s.Index(source).Fixes(path, version)
+}
+
+// IsFix is [Index.IsFix] for one source.
+func (s *Feeds) IsFix(source, path, version string) bool { return s.Index(source).IsFix(path, version) }
+
+// FixedIn returns the version in which the advisory id ends for an affected version, or "".
+func (s *Feeds) FixedIn(id, path, version string) string {
+	for _, source := range s.sources() {
+		for _, fix := range s.Fixes(source, path, version) {
+			if fix.Advisory.ID == id && fix.Exact {
+				return cmp.Or(fix.Unlisted, fix.From)
+			}
+		}
+	}
+	return ""
+}

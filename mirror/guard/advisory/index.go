@@ -1,0 +1,180 @@
+// Package advisory keeps feeds of security advisories up to date, and says which advisories affect a module version.
+//
+// A feed is a URL or a file with entries in the OSV format (ossf.github.io/osv-schema): a zip of JSON files, a JSON array, or a
+// sequence of JSON objects. Entries of other ecosystems are ignored.
+//
+//	{"id": "MAL-2026-1", "affected": [{"package": {"ecosystem": "Go", "name": "example.com/m"}, "versions": ["1.4.1"]}]}
+//
+// Promises:
+//
+//   - Only configured feeds are fetched.
+//   - A copy is in force whole or not at all, and is durable before that. After a crash the old or the new copy is in force.
+//   - If a feed is down, malformed or empty, or has lost 40 % of its entries, the last good copy stays in force, with an alarm.
+//   - A node that cannot read a feed takes the copy of another node. No clocks are compared.
+//   - [Feeds.Match] never waits for a lock, the disk or the network.
+package advisory
+
+import (
+	"cmp"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// Advisory is the part of an OSV entry that the mirror keeps. Its texts are bounded and have no
+// control characters. Callers must not change it.
+type Advisory struct {
+	ID        string    `json:"id"`
+	Summary   string    `json:"summary,omitempty"`
+	Aliases   []string  `json:"aliases,omitempty"`
+	Published time.Time `json:"published,omitzero"`
+	Malicious bool      `json:"malicious"` // its id or an alias begins with MAL-, or it has CWE-506
+}
+
+// Index is one immutable copy of a feed. A nil Index is empty.
+type Index struct {
+	spans      map[string][]span // by canonical module path; the spans of one advisory are adjacent
+	points     map[point]*point  // shared by the spans; nil after the feed is read
+	all        []*packed         // the advisories that are not withdrawn
+	entries    int
+	size       int // estimated bytes of memory
+	unreadable []unreadable
+	modified   time.Time // of the newest entry
+	digest     string    // SHA-256 of the feed
+	vulndb     *vulnDB   // nil unless the feed is a Go vulnerability database
+}
+
+// span is an interval of affected versions.
+type span struct {
+	from, to *point // zero: unbounded
+	closed   bool   // to is affected
+	custom   bool   // from custom_ranges; its versions may be in no module proxy
+	advisory *packed
+}
+
+// packed is an Advisory in half the memory. Few advisories ever match, and only those are unpacked.
+type packed struct {
+	text       string // lines: id, summary, aliases
+	published  int64  // Unix seconds
+	malicious  bool
+	unreadable bool // a name or some of its versions were left out
+	unpacked   atomic.Pointer[Advisory]
+}
+
+func pack(a *Advisory) *packed {
+	return &packed{text: strings.Join(append([]string{a.ID, a.Summary}, a.Aliases...), "\n"), published: a.Published.Unix(), malicious: a.Malicious}
+}
+
+// unpack always returns the same pointer.
+func (p *packed) unpack() *Advisory {
+	if p.unpacked.Load() == nil {
+		lines := strings.Split(p.text, "\n")
+		p.unpacked.CompareAndSwap(nil, &Advisory{ID: lines[0], Summary: lines[1], Aliases: lines[2:], Published: time.Unix(p.published, 0).UTC(), Malicious: p.malicious})
+	}
+	return p.unpacked.Load()
+}
+
+func newIndex() *Index { return &Index{spans: map[string][]span{}, points: map[point]*point{}} }
+
+// intern returns the shared copy of p, or of the zero point if p is nil.
+func (x *Index) intern(p *point) *point {
+	if p == nil {
+		p = &point{}
+	}
+	if x.points[*p] == nil {
+		x.points[*p] = p
+	}
+	return x.points[*p]
+}
+
+// point is a version. Some modules have hundreds of advisories, so most comparisons must not parse it.
+type point struct {
+	rank    uint64 // major, minor and patch; if the ranks of two versions differ, they give the order
+	version string
+}
+
+func pointOf(version string) point {
+	const bits, most = 20, 1<<20 - 1
+	p, i, overflow := point{version: version}, 1, false
+	for range 3 {
+		n := uint64(0)
+		for ; i < len(version) && '0' <= version[i] && version[i] <= '9'; i++ {
+			n = min(n*10+uint64(version[i]-'0'), most)
+		}
+		if overflow = overflow || n == most; overflow {
+			n = most
+		}
+		p.rank = p.rank<<bits | n
+		i++
+	}
+	return p
+}
+
+func (p point) compare(q point) int {
+	if p.rank != q.rank {
+		return cmp.Compare(p.rank, q.rank)
+	}
+	return semver.Compare(p.version, q.version)
+}
+
+func (s *span) contains(p point) bool {
+	if s.to.version != "" {
+		if order := p.compare(*s.to); order > 0 || order == 0 && !s.closed {
+			return false
+		}
+	}
+	return s.from.version == "" || p.compare(*s.from) >= 0
+}
+
+// Len returns the number of entries about Go modules, including withdrawn ones.
+func (x *Index) Len() int {
+	if x == nil {
+		return 0
+	}
+	return x.entries
+}
+
+var toolchainVersion = regexp.MustCompile(`^v0\.0\.1-go(\d+\.\d+)(\.\d+)?(?:(rc|beta)(\d+))?\.`)
+
+// Match returns the advisories that affect a canonical version. Those about "stdlib" and "toolchain" affect golang.org/toolchain.
+// All spellings of a path match alike; see package names.
+func (x *Index) Match(path, version string) []*Advisory {
+	if x == nil {
+		return nil
+	}
+	found := x.match(nil, names.Canonical(path), version)
+	if release := goRelease(path, version); release != "" {
+		found = x.match(found, stdlib, release)
+	}
+	return found
+}
+
+// stdlib is the path under which an Index has the advisories about Go itself.
+const stdlib = "stdlib"
+
+// goRelease returns the version by which advisories name a toolchain, or "" for another module.
+func goRelease(path, version string) string {
+	if path != "golang.org/toolchain" {
+		return ""
+	}
+	m := toolchainVersion.FindStringSubmatch(version)
+	if m == nil {
+		return ""
+	}
+	return strings.TrimSuffix("v"+m[1]+cmp.Or(m[2], ".0")+"-"+m[3]+"."+m[4], "-.")
+}
+
+func (x *Index) match(found []*Advisory, path, version string) []*Advisory {
+	spans, p := x.spans[path], pointOf(version)
+	for i := range spans {
+		if s := &spans[i]; s.contains(p) && (len(found) == 0 || found[len(found)-1] != s.advisory.unpack()) {
+			found = append(found, s.advisory.unpack())
+		}
+	}
+	return found
+}

@@ -1,0 +1,177 @@
+package advisory
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+// entry has the fields of the OSV schema that are read.
+type entry struct {
+	ID, Summary, Details           string
+	Published, Modified, Withdrawn string
+	Aliases                        []string
+	Affected                       []affected
+	Specific                       struct {
+		CWEs json.RawMessage `json:"cwe_ids"` // the schema leaves its type open
+	} `json:"database_specific"`
+
+	Vulns []*entry // the OSV API wraps entries in this field
+}
+
+type affected struct {
+	Package  struct{ Ecosystem, Name, Purl string }
+	Versions []string
+	Ranges   []versionRange
+	Specific json.RawMessage `json:"ecosystem_specific"` // the schema leaves its type open
+}
+
+type versionRange struct {
+	Type   string
+	Events []event
+}
+
+// isForeign reports whether a is not about a Go module. A handwritten entry without an ecosystem counts as Go.
+func (a affected) isForeign() bool {
+	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(cmp.Or(strings.TrimSpace(a.Package.Ecosystem), "Go"), "Go")
+}
+
+type event struct {
+	Introduced, Fixed string
+	Last              string `json:"last_affected"`
+}
+
+// maxIndex bounds the estimated memory of one Index, in bytes.
+const maxIndex = 96 << 20
+
+// grow counts memory that x has taken.
+func (x *Index) grow(n int) error {
+	if x.size += n; x.size > maxIndex {
+		return fmt.Errorf("the advisories need more than %d MiB of memory: %w", maxIndex>>20, errTooLarge)
+	}
+	return nil
+}
+
+// collectEvery is the number of entries between garbage collections. During a refresh two copies are in memory, and the runtime
+// would let the parser's garbage grow as large as both.
+const collectEvery = 4000
+
+func (x *Index) add(e *entry) error {
+	if e == nil {
+		return nil
+	}
+	for _, wrapped := range e.Vulns {
+		if err := x.add(wrapped); err != nil {
+			return err
+		}
+	}
+	e.Affected = slices.DeleteFunc(e.Affected, affected.isForeign)
+	if len(e.Affected) == 0 {
+		return nil
+	}
+	if e.ID == "" {
+		return errors.New("an entry has no id")
+	}
+	if x.entries++; x.entries%collectEvery == 0 {
+		runtime.GC()
+	}
+	if t := timeOf(e.Modified); t.After(x.modified) {
+		x.modified = t
+	}
+	if e.Withdrawn != "" {
+		return nil
+	}
+	adv := e.advisory()
+	small := pack(adv)
+	x.all = append(x.all, small)
+	for _, a := range e.Affected {
+		path := pathOf(a.name())
+		spans, ok := a.spans()
+		if !ok || path != stdlib && module.CheckPath(path) != nil {
+			small.unreadable = true
+			x.unreadable, x.size = append(x.unreadable, unreadable{path, small}), x.size+48+len(path)
+		}
+		for _, s := range spans {
+			s.advisory, s.from, s.to = small, x.intern(s.from), x.intern(s.to)
+			x.spans[path] = append(x.spans[path], s)
+			if err := x.grow(100 + len(path) + len(s.from.version) + len(s.to.version)); err != nil {
+				return err
+			}
+		}
+	}
+	return x.grow(200 + len(adv.Summary) + 80*len(adv.Aliases))
+}
+
+func (e *entry) advisory() *Advisory {
+	a := &Advisory{ID: oneLine(e.ID, 64), Summary: oneLine(cmp.Or(e.Summary, e.Details), 200), Published: timeOf(cmp.Or(e.Published, e.Modified))}
+	for _, alias := range e.Aliases[:min(len(e.Aliases), 8)] {
+		a.Aliases = append(a.Aliases, oneLine(alias, 64))
+	}
+	isMalware := func(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
+	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) || bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
+	return a
+}
+
+func oneLine(s string, limit int) string {
+	s = strings.TrimSpace(s)
+	s = s[:min(len(s), 16*limit)] // a list of all words would take eight times the text
+	return strings.Clone(artifact.Truncate(artifact.PlainText(strings.Join(strings.Fields(s), " ")), limit))
+}
+
+// timeOf returns the zero time for a malformed one, which is no reason to ignore an advisory.
+func timeOf(s string) time.Time {
+	t, err := time.Parse(time.RFC3339, s)
+	if err != nil {
+		t, _ = time.Parse(time.DateOnly, s[:min(len(s), len(time.DateOnly))])
+	}
+	return t.UTC()
+}
+
+// maxName bounds a module path and a version, in bytes. No request can have a longer one.
+const maxName = 2 << 10
+
+// name returns the name of the package, which some entries give only as a package URL.
+func (a affected) name() string {
+	purl, ok := strings.CutPrefix(a.Package.Purl, "pkg:golang/")
+	if a.Package.Name != "" || !ok {
+		return a.Package.Name
+	}
+	if plain, err := url.PathUnescape(purl); err == nil {
+		return plain
+	}
+	return purl
+}
+
+// pathOf returns the canonical path that the name of a package stands for. People also write the
+// URL of a repository or of its documentation.
+func pathOf(name string) string {
+	name = strings.TrimSpace(name)
+	if rest, ok := strings.CutPrefix(name, "git@"); ok {
+		name = strings.Replace(rest, ":", "/", 1)
+	} else if strings.Contains(name, "://") {
+		name = names.OfURL(name)
+	}
+	if end := strings.IndexAny(name, "@#?"); end > 0 {
+		name = name[:end]
+	}
+	path := strings.TrimPrefix(names.Canonical(strings.TrimRight(name, "/.")), "pkg.go.dev/")
+	if path == "toolchain" {
+		return stdlib
+	}
+	if strings.HasPrefix(path, "www.github.com/") {
+		return path[len("www."):]
+	}
+	return path
+}

@@ -1,0 +1,222 @@
+package advisory
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+const (
+	urlEvery     = 15 * time.Minute
+	localEvery   = 10 * time.Second // files and other nodes
+	earlyAfter   = time.Minute      // the least time between a refresh and an early one
+	fetchTimeout = 10 * time.Minute
+	peerGrace    = 30 * time.Second // time for a peer to fetch a new feed before this node raises an alarm
+)
+
+// follow refreshes one feed until ctx ends.
+func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
+	every, slowest := urlEvery, urlEvery
+	if fileOf(source) != "" || s.config.NoUpstream || isSigned(source) {
+		every, slowest = localEvery, time.Minute
+	}
+	began, retry, alarmed := time.Now(), time.Second, false
+	for {
+		err := s.refresh(ctx, source, f)
+		if ctx.Err() != nil {
+			return
+		}
+		st, wait := Status{Checked: time.Now().UTC()}, every
+		if err == nil {
+			retry, alarmed = time.Second, false
+		} else {
+			st = Status{Checked: cmp.Or(f.status.Load(), &Status{}).Checked, Error: artifact.Truncate(err.Error(), 400)}
+			wait, retry = retry, min(2*retry, slowest)
+			if !alarmed && (!isElsewhere(err) || time.Since(began) >= peerGrace) {
+				s.alarm(source, f, err)
+				alarmed = true
+			}
+		}
+		f.status.Store(&st)
+		select {
+		case <-time.After(wait):
+		case <-f.due:
+			began = time.Now()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// RefreshEarly refreshes the feeds now, because another node may have newer copies. It leaves out
+// those that have just been refreshed or that fail. It does not block.
+func (s *Feeds) RefreshEarly() {
+	for _, f := range *s.wanted.Load() {
+		if st := f.status.Load(); st != nil && st.Error == "" && time.Since(st.Checked) >= earlyAfter {
+			f.endPause()
+		}
+	}
+}
+
+func (f *feed) endPause() {
+	select {
+	case f.due <- struct{}{}:
+	default:
+	}
+}
+
+func (s *Feeds) alarm(source string, f *feed, err error) {
+	effect := "the last good copy stays in force"
+	if f.index.Load() == nil {
+		effect = "there is no copy, so it refuses nothing"
+	}
+	s.config.Log.Error("cannot refresh an advisory feed; "+effect, "feed", Name(source), "err", err)
+	if s.config.Alarm != nil {
+		s.config.Alarm("cannot refresh an advisory feed; %s: %s", effect, artifact.PublicText(err, 300))
+	}
+}
+
+// isElsewhere reports whether err only means that reading the source is the job of another node.
+func isElsewhere(err error) bool {
+	return errors.Is(err, errNoUpstream) || errors.Is(err, errNotSent) || errors.Is(err, fs.ErrNotExist)
+}
+
+func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
+	if isSigned(source) {
+		err := s.fetchSigned(ctx, source, f)
+		f.direct.Store(err == nil)
+		return err
+	}
+	err := s.fromSource(ctx, source, f)
+	f.direct.Store(err == nil)
+	if err == nil || s.config.Peers == nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	peerErr := errors.New("no other node has a current copy")
+	for body := range s.config.Peers(ctx, f.key, f.digest()) {
+		r := bufio.NewReader(body)
+		if _, peerErr = r.Peek(1); peerErr == io.EOF && f.digest() != "" {
+			peerErr = nil
+		} else if peerErr == nil {
+			peerErr = s.install(ctx, source, f, r, true)
+		}
+		body.Close()
+		if peerErr == nil {
+			break
+		}
+	}
+	switch {
+	case !isElsewhere(err):
+		return err
+	case peerErr != nil:
+		return fmt.Errorf("%w; %v", err, peerErr)
+	}
+	return nil
+}
+
+func (f *feed) digest() string { return cmp.Or(f.index.Load(), &Index{}).digest }
+
+func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	body, tag, err := s.config.open(ctx, source, f.tag)
+	if body == nil {
+		return err
+	}
+	defer body.Close()
+	if err = s.install(ctx, source, f, body, false); err == nil {
+		f.tag = tag
+	}
+	return err
+}
+
+// install checks a new copy, saves it and puts it in force.
+func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Reader, fromPeer bool) error {
+	return s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
+		switch old := cmp.Or(f.index.Load(), &Index{}); {
+		case x.entries*10 <= old.entries*6:
+			return fmt.Errorf("the feed shrank from %d to %d advisories; to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
+		case fromPeer && x.modified.Before(old.modified):
+			return errors.New("the copy of another node is older")
+		case x.vulndb == nil && source == s.config.VulnDB:
+			return fmt.Errorf("not a Go vulnerability database: want a zip of at most %d MiB with index/modules.json", maxVulnDB>>20)
+		}
+		if err := disk.Install(tmp, s.file(f)); err != nil {
+			return err
+		}
+		f.tag = ""
+		f.index.Store(x)
+		s.changes.Add(1)
+		s.config.Log.Info("advisory feed updated", "feed", Name(source), "advisories", x.entries)
+		if ids := x.Unreadable(); len(ids) > 0 {
+			s.config.Log.Warn("an advisory feed has names or versions that cannot be read", "feed", Name(source),
+				"count", len(ids), "first", ids[:min(len(ids), 5)])
+		}
+		return nil
+	})
+}
+
+// receive writes body to a temporary file. Unless its digest is have, it parses the file and calls use.
+func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use func(x *Index, tmp string) error) error {
+	if s.config.CheckSpace != nil {
+		if err := s.config.CheckSpace(0); err != nil {
+			return err
+		}
+	}
+	if err := disk.MakeDir(s.config.Dir, disk.SyncDir); err != nil {
+		return err
+	}
+	tmp, err := os.CreateTemp(s.config.Dir, "feed"+disk.TempMark)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(tmp.Name())
+	hash := sha256.New()
+	size, err := io.Copy(io.MultiWriter(tmp, hash), io.LimitReader(body, maxFeed+1))
+	if err = errors.Join(err, tmp.Close()); err != nil || hex.EncodeToString(hash.Sum(nil)) == have {
+		return err
+	}
+	if size > maxFeed {
+		return fmt.Errorf("the feed is larger than %d MiB", maxFeed>>20)
+	}
+	select {
+	case s.parsing <- struct{}{}:
+	case <-ctx.Done():
+		return fmt.Errorf("wait until another feed is parsed: %w", ctx.Err())
+	}
+	x, err := readFile(ctx, tmp.Name())
+	<-s.parsing
+	if err != nil {
+		return err
+	}
+	return use(x, tmp.Name())
+}
+
+// Copy returns the saved copy of a feed for another node, or no bytes if its digest is have. A node that has a copy gets an answer only
+// from nodes that read the source themselves: otherwise two stale nodes would confirm each other.
+func (s *Feeds) Copy(key, have string) (io.ReadCloser, error) {
+	for _, f := range *s.wanted.Load() {
+		switch {
+		case f.key != key, f.digest() == "", have != "" && !f.direct.Load():
+		case f.digest() == have:
+			return http.NoBody, nil
+		default:
+			return os.Open(s.file(f))
+		}
+	}
+	return nil, fmt.Errorf("no current copy of this feed: %w", artifact.ErrUnavailable)
+}

@@ -1,0 +1,243 @@
+package ledger
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+const (
+	saveAfter   = 5 * time.Second
+	retryAfter  = 15 * time.Second
+	expireEvery = time.Hour // also the time after a start to correct a wrong clock
+	lineSize    = 150       // an estimate, in bytes
+)
+
+// writer is the goroutine that owns the file.
+type writer struct {
+	*Ledger
+	lines int64 // in the file
+	stale bool  // the file has expired or damaged lines, or lacks rows that are marked as saved
+}
+
+func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
+
+func (w *writer) run(ctx context.Context) {
+	if w.loadErr = errors.Join(w.load(ctx), w.openEdges()); w.loadErr != nil && ctx.Err() == nil {
+		w.config.Log.Error("cannot read the ledger; repair the disk and restart the node", "err", w.loadErr)
+		w.failing.Store(true)
+	}
+	close(w.loaded)
+	expiry := time.NewTicker(expireEvery)
+	defer expiry.Stop()
+	for {
+		select {
+		case <-expiry.C:
+			w.expire()
+			continue
+		case <-w.changed:
+		case <-ctx.Done():
+			if len(w.changed) > 0 {
+				w.save(ctx)
+			}
+			return
+		}
+		wait := saveAfter
+		if w.failing.Load() {
+			wait = retryAfter
+		}
+		artifact.Sleep(ctx, wait)
+		select {
+		case <-w.changed: // the following save includes these rows
+		default:
+		}
+		w.save(ctx)
+	}
+}
+
+// expire removes old rows. It works in whole days, so that the file is rewritten once a day. Queries apply the exact limit.
+func (w *writer) expire() {
+	limit := seconds(time.Now().Add(-w.config.Keep).Truncate(24 * time.Hour))
+	for _, t := range w.tables() {
+		for range t.scan(func(s *slot) bool {
+			old := s.last < limit
+			if old {
+				t.remove(s)
+			}
+			return old
+		}) {
+			w.stale = true
+			w.signal()
+		}
+	}
+}
+
+// save appends first, because a rewrite may take longer than a shutdown waits. A file that was not read completely is never rewritten.
+func (w *writer) save(ctx context.Context) {
+	err := w.config.CheckSpace(0)
+	if err == nil {
+		err = w.append()
+		if rows := w.Stats().Rows; w.loadErr == nil && (w.stale || ctx.Err() == nil && w.lines > 2*rows+10_000) {
+			err = w.rewrite(rows)
+		}
+	}
+	if was := w.failing.Swap(err != nil || w.loadErr != nil); err != nil && !was {
+		w.config.Log.Warn("cannot save the ledger; it stays in memory", "err", err)
+	}
+	if err != nil && ctx.Err() == nil {
+		w.signal()
+	}
+}
+
+func (w *writer) append() error {
+	if w.edge != "" {
+		_ = os.Mkdir(filepath.Dir(w.config.Dir), 0o750) // the next call reports a failure
+	}
+	if err := os.Mkdir(w.config.Dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	lines, err := w.write(w.path(), os.O_APPEND)
+	if err == nil && w.lines == 0 { // after the write, so that a slow fsync at a shutdown loses no rows
+		err = errors.Join(disk.SyncDir(w.config.Dir), disk.SyncDir(filepath.Dir(w.config.Dir)))
+	}
+	w.lines, w.stale = w.lines+lines, w.stale || err != nil
+	return err
+}
+
+func (w *writer) rewrite(rows int64) error {
+	if err := w.config.CheckSpace(rows * lineSize); err != nil {
+		return err
+	}
+	tmp := w.path() + disk.TempMark + "new"
+	defer os.Remove(tmp)
+	lines, err := w.write(tmp, os.O_TRUNC)
+	if err == nil {
+		err = disk.Install(tmp, w.path())
+	}
+	if err == nil {
+		w.lines = lines
+	}
+	w.stale = err != nil
+	return err
+}
+
+// write writes the unsaved counts with os.O_APPEND, and all counts with os.O_TRUNC. It marks them as saved, even if it fails.
+func (w *writer) write(name string, mode int) (lines int64, err error) {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|mode, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
+	_ = out.WriteByte('\n')               // ends a line that a crash has cut
+	for _, t := range w.tables() {
+		for e := range t.scan(func(s *slot) bool {
+			unsaved := s.saved < s.count
+			s.saved = s.count
+			return unsaved || mode == os.O_TRUNC
+		}) {
+			if mode == os.O_APPEND {
+				e.count -= e.saved
+			}
+			_, _ = out.Write(e.appendLine(out.AvailableBuffer()))
+			lines++
+		}
+		if mark := (entry{usage: usage{last: t.lose(0), count: 1}}); mark.last > 0 {
+			if t.kind == Refused {
+				mark.refused = "*"
+			}
+			_, _ = out.Write(mark.appendLine(nil))
+			lines++
+		}
+	}
+	return lines, errors.Join(out.Flush(), f.Sync(), f.Close())
+}
+
+// appendLine formats e into the empty slice b.
+func (e entry) appendLine(b []byte) []byte {
+	b = append(b, "00000000"...)
+	for _, n := range [...]uint32{e.first, e.last, e.count} {
+		b = strconv.AppendUint(append(b, '\t'), uint64(n), 10)
+	}
+	for _, s := range [...]string{e.client, e.mod.Path, e.mod.Version, e.refused} {
+		b = append(append(b, '\t'), s...)
+	}
+	copy(b, fmt.Sprintf("%08x", crc32.ChecksumIEEE(b[8:])))
+	return append(b, '\n')
+}
+
+// parseLine parses a line without its newline. Fields that a later release adds are ignored.
+func parseLine(line []byte) (e entry, ok bool) {
+	f := strings.Split(string(line), "\t")
+	if sum, err := strconv.ParseUint(f[0], 16, 32); err != nil || len(f) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(f[0]):]) {
+		return entry{}, false
+	}
+	for i, to := range [...]*uint32{&e.first, &e.last, &e.count} {
+		n, err := strconv.ParseUint(f[1+i], 10, 32)
+		if err != nil {
+			return entry{}, false
+		}
+		*to = uint32(n)
+	}
+	e.client, e.subject, e.saved = f[4], subject{module.Version{Path: f[5], Version: f[6]}, f[7]}, e.count
+	return e, e.count > 0
+}
+
+// load adds the lines of the file to the rows that were recorded meanwhile.
+func (w *writer) load(ctx context.Context) error {
+	_ = disk.Sweep(w.config.Dir) // a leftover only takes space
+	f, err := os.Open(w.path())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer f.Close()
+	damaged := 0
+	for r := bufio.NewReaderSize(f, 64<<10); ctx.Err() == nil; {
+		line, err := r.ReadSlice('\n')
+		if err == io.EOF {
+			w.repair(damaged, len(line) > 0)
+			return nil
+		} else if err != nil && err != bufio.ErrBufferFull {
+			return err
+		}
+		w.lines++
+		switch e, ok := parseLine(line[:len(line)-1]); {
+		case len(line) == 1:
+		case !ok:
+			damaged++
+		case e.mod.Path == "":
+			w.tableOf(e.refused).lose(e.last)
+		default:
+			w.tableOf(e.refused).add(e.client, e.subject, e.usage)
+		}
+	}
+	return ctx.Err()
+}
+
+// repair schedules a rewrite of a file that has damaged lines, or a last line that a crash has cut.
+func (w *writer) repair(damaged int, cut bool) {
+	if damaged > 0 {
+		w.config.Log.Warn("skipped damaged lines of the ledger", "file", w.path(), "lines", damaged)
+		for _, t := range w.tables() {
+			t.lose(seconds(time.Now()))
+		}
+	}
+	if w.stale = damaged > 0 || cut; w.stale {
+		w.signal()
+	}
+}

@@ -1,0 +1,48 @@
+package policy
+
+import (
+	"strings"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// entry is one pattern of a rule.
+type entry struct {
+	*rule
+	pattern string         // as it was written
+	glob    *names.Pattern // nil: the pattern has no wildcard
+}
+
+// index has patterns by their canonical elements before the first wildcard, so a long allow list
+// costs no more than a short one.
+type index map[string][]entry
+
+func (x index) add(p names.Pattern, r *rule) {
+	e := entry{rule: r, pattern: p.String()}
+	if p.IsGlob() {
+		e.glob = &p
+	}
+	x[p.Prefix()] = append(x[p.Prefix()], e)
+}
+
+// find appends the entries that match a module path, the most specific first.
+func (x index) find(found []entry, modulePath names.Path) []entry {
+	if len(x) == 0 {
+		return found
+	}
+	for key := names.Canonical(string(modulePath)); ; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
+		for _, e := range x[key] {
+			if e.glob == nil || e.glob.Matches(modulePath) {
+				found = append(found, e)
+			}
+		}
+		if key == "" {
+			return found
+		}
+	}
+}
+
+func (x index) has(modulePath names.Path) bool {
+	var room [4]entry
+	return len(x.find(room[:0], modulePath)) > 0
+}

@@ -1,0 +1,249 @@
+// Package policy decides which module versions a mirror refuses.
+//
+//	default: allow                    # deny: only versions that an allow rule names are served
+//	contact: security@example.com
+//	rules:
+//	  - deny: github.com/example/lib
+//	    versions: ">=v1.4.0 <v1.4.3"
+//	    reason: malicious release
+//	  - hold: "*"
+//	    for: 7d
+//	    except: [github.com/acme/*]
+//	    fixes: exempt
+//	  - advisories: /srv/osv/all.zip
+//	    refuse: fixable
+//	waivers:
+//	  - {module: github.com/example/tool, versions: v1.2.0, rule: hold, owner: platform, reason: urgent fix, until: 2030-01-31}
+//
+// What it promises:
+//
+//   - The order of rules changes no decision. A version is refused if any rule refuses it and no waiver opens that rule.
+//   - A file with a mistake is refused whole. A node that cannot read its policy answers 503, and does not serve without it.
+//   - The age of a version comes from the place of its record in the checksum database (age.go). No author or upstream can choose it.
+//   - A decision reads no disk and no network, and remembers nothing about the name.
+//
+// The package keeps nothing on disk: the policy is a row of the catalog. Package guard applies the decisions.
+package policy
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/artifact/versions"
+	"modmirror/mirror/guard/advisory"
+)
+
+// The kinds of rules, by their keys in the file.
+const (
+	kindDeny       = "deny"
+	kindAllow      = "allow"
+	kindHold       = "hold"
+	kindAdvisories = "advisories"
+	kindDefault    = "default"
+	kindWaiver     = "module"
+)
+
+// rule is a rule or a waiver.
+type rule struct {
+	kind, reason, contact string
+	key                   string // see [Policy.Keys]
+	line                  int
+	except                index
+	versions              versions.Range
+	since                 time.Time
+
+	wait           time.Duration // of a hold
+	exemptsFixes   bool          // of a hold
+	source, refuse string        // of a feed
+	opens          string        // what a waiver opens: a kind of rule, an advisory id or an exactKey; "": all rules
+	until          time.Time     // of a waiver
+}
+
+// Policy is a parsed rule file. It does not change once it is in force.
+type Policy struct {
+	Text   string   // in UTF-8, and in the form that the catalog stores (typed.go)
+	Doubts []string // warnings of [Parse] about probable mistakes, each with its line
+
+	version   int64
+	contact   string
+	rules     []*rule
+	waivers   []*rule
+	byPath    index  // rules and waivers
+	byVersion index  // the rules that depend on the version, except holds
+	unlisted  *rule  // "default: deny"; nil: allow
+	fixable   bool   // a rule has "refuse: fixable"
+	newForm   string // see [Policy.NewForm]
+
+	waiverForm string // a part of a waiver that needs feature level 9
+}
+
+// Keys returns a short hash for each rule. It stays the same if only the place, reason or contact of the rule changes.
+func (p *Policy) Keys() (keys []string) {
+	for _, r := range p.rules {
+		keys = append(keys, r.key)
+	}
+	return keys
+}
+
+// Feeds returns the sources of the advisories, sorted.
+func (p *Policy) Feeds() (sources []string) {
+	for _, r := range p.rules {
+		if r.kind == kindAdvisories {
+			sources = append(sources, r.source)
+		}
+	}
+	slices.Sort(sources)
+	return slices.Compact(sources)
+}
+
+// Ended returns the lines of the waivers that have ended.
+func (p *Policy) Ended(now time.Time) (lines []int) {
+	for _, w := range p.waivers {
+		if !now.Before(w.until) {
+			lines = append(lines, w.line)
+		}
+	}
+	return lines
+}
+
+// Facts are the inputs of a decision besides the rules.
+type Facts struct {
+	Now   func() time.Time
+	Match func(source, path, version string) []*advisory.Advisory
+	Names func(source, path string) bool                    // whether a feed has an entry about a module; nil: none has
+	Fixes func(source, path, version string) []advisory.Fix // needed for "refuse: fixable"
+	IsFix func(source, path, version string) bool           // needed for "fixes: exempt"
+}
+
+// Decision is the rules' verdict on a version whose age is not known yet.
+type Decision struct {
+	Refusal  *artifact.RefusedError // nil: only Hold and Flaws can refuse the version
+	Named    bool                   // the rule names this exact path, so it is no directory of another module
+	Unlisted bool                   // the only reason of the refusal is "default: deny"
+	Hold     Hold                   // the longest hold that applies
+	Flaws    []Flaw                 // each refuses the version if one of its fixes is allowed
+	Waived   bool                   // a waiver has opened a rule, so the decision expires with that waiver
+}
+
+// Decide applies the rules to a canonical version.
+func (p *Policy) Decide(mv module.Version, facts Facts) Decision { return p.DecideFor(mv, "", facts) }
+
+// DecideFor is Decide for a client that asks for the commit of mv under another version. A waiver
+// or an allow rule that names exactly that other version counts, too.
+func (p *Policy) DecideFor(mv module.Version, asked string, facts Facts) (d Decision) {
+	var room [8]entry
+	path := names.Fold(mv.Path)
+	matches := p.matches(room[:0], path, names.Release(mv), asked)
+	waived := func(kind string, a *advisory.Advisory) bool {
+		ok := slices.ContainsFunc(matches, func(w entry) bool { return w.waives(kind, a) && facts.Now().Before(w.until) })
+		d.Waived = d.Waived || ok
+		return ok
+	}
+	listed := p.unlisted == nil
+	for _, e := range matches {
+		switch {
+		case e.kind == kindAllow:
+			listed = true
+		case e.kind == kindHold && e.wait > d.Hold.For() && !(e.exemptsFixes && p.isFix(mv, facts)) &&
+			!waived(kindHold, nil):
+			d.Hold = Hold{p, e}
+		case e.kind == kindDeny && !waived(kindDeny, nil):
+			name := strings.TrimSpace("deny " + e.pattern + " " + e.versions.String())
+			refusal := p.refusal(mv, e.rule, name, "the policy gives none")
+			if refusal.Waiver = exactKey(name, e.reason); !waived(refusal.Waiver, nil) {
+				return Decision{Refusal: refusal, Named: names.Canonical(e.pattern) == names.Canonical(mv.Path)}
+			}
+		case e.kind == kindAdvisories && e.refuse != "none":
+			found := facts.Match(e.source, mv.Path, mv.Version)
+			for _, a := range found {
+				if (a.Malicious || e.refuse == "all") && !waived(kindAdvisories, a) {
+					return Decision{Refusal: p.advisoryRefusal(mv, e.rule, a), Named: true}
+				}
+			}
+			if e.refuse == refuseFixable && len(found) > 0 {
+				for _, fix := range facts.Fixes(e.source, mv.Path, mv.Version) {
+					if !waived(kindAdvisories, fix.Advisory) {
+						d.Flaws = append(d.Flaws, Flaw{fix, p, e.rule})
+					}
+				}
+			}
+		}
+	}
+	if !listed && !waived(kindDefault, nil) {
+		return Decision{Refusal: p.refusal(mv, p.unlisted, "default deny", "no allow rule names this version"), Unlisted: true}
+	}
+	return d
+}
+
+// matches appends the rules and waivers that apply to a version.
+func (p *Policy) matches(found []entry, path names.Path, release, asked string) []entry {
+	return slices.DeleteFunc(p.byPath.find(found, path), func(e entry) bool {
+		opens := asked != "" && (e.kind == kindWaiver || e.kind == kindAllow) &&
+			slices.Contains(e.versions.Exact(), names.VersionKey(asked))
+		return !opens && !e.versions.Contains(release) || e.except.has(path)
+	})
+}
+
+// BlockRule is the name of the upstream's malware blocks in refusals and waivers.
+const BlockRule = "upstream-block"
+
+// WaivesBlock reports whether a waiver opens the upstream's block of mv. asked is as for DecideFor.
+func (p *Policy) WaivesBlock(mv module.Version, asked string, now time.Time) bool {
+	return slices.ContainsFunc(p.matches(nil, names.Fold(mv.Path), names.Release(mv), asked), func(w entry) bool {
+		return w.waives(BlockRule, nil) && now.Before(w.until)
+	})
+}
+
+// Contact returns the contact at the top of the file.
+func (p *Policy) Contact() string { return p.contact }
+
+// Pinned returns the versions of a module that deny rules name one by one.
+func (p *Policy) Pinned(modulePath string) (pinned []string) {
+	var room [8]entry
+	for _, e := range p.byVersion.find(room[:0], names.Fold(modulePath)) {
+		if e.kind == kindDeny {
+			pinned = append(pinned, e.versions.Exact()...)
+		}
+	}
+	return pinned
+}
+
+// Selective reports whether the rules can refuse some versions of a module and allow others.
+func (p *Policy) Selective(modulePath string, facts Facts) bool {
+	var room [8]entry
+	path := names.Fold(modulePath)
+	return p.byVersion.has(path) || facts.Names != nil && slices.ContainsFunc(p.byPath.find(room[:0], path), func(e entry) bool {
+		return e.kind == kindAdvisories && e.refuse != "none" && facts.Names(e.source, modulePath)
+	})
+}
+
+// waives reports whether r is a waiver for a kind of rule or an [exactKey], or for an advisory if a is not nil.
+func (r *rule) waives(kind string, a *advisory.Advisory) bool {
+	is := func(name string) bool { return strings.EqualFold(r.opens, name) }
+	return r.kind == kindWaiver && (is("") || is(kind) || a != nil && (is(a.ID) || slices.ContainsFunc(a.Aliases, is) ||
+		strings.HasPrefix(r.opens, "advisory ") && is(exactKey(advisoryName(a), ""))))
+}
+
+func advisoryName(a *advisory.Advisory) string { return "advisory " + artifact.PlainText(a.ID) }
+
+func (p *Policy) refusal(mv module.Version, r *rule, name, reason string) *artifact.RefusedError {
+	return &artifact.RefusedError{Module: mv, Policy: p.version, Rule: name, Reason: cmp.Or(r.reason, reason), Contact: cmp.Or(r.contact, p.contact), Since: r.since}
+}
+
+// advisoryRefusal does not name the feed, whose URL may hold a secret.
+func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.RefusedError {
+	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
+	if r.reason != "" && a.Summary != "" {
+		e.Reason += ": " + a.Summary
+	}
+	if a.Published.After(e.Since) {
+		e.Since = a.Published
+	}
+	return e
+}

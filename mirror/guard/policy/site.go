@@ -1,0 +1,101 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/advisory"
+)
+
+// ForSite returns the text of a stored policy for another site. It differs in these points:
+//
+//   - It has only the patterns that the site may know, and only the rules and waivers with such a
+//     pattern.
+//   - It has no holds. The centre dates versions, and sends none that a hold refuses.
+//   - Its feeds have signed sources, because a URL may contain a secret.
+//   - It has no comments, which may name anything.
+func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
+	if _, err := ParseStored(text); err != nil { // this also bounds the expansion of aliases
+		return "", err
+	}
+	doc, err := document(text)
+	if err != nil {
+		return "", err
+	}
+	root := bareCopy(doc.Content[0])
+	for _, key := range []string{"rules", "waivers"} {
+		if list := valueOf(root, key); list != nil {
+			list.Content = slices.DeleteFunc(list.Content, func(rule *yaml.Node) bool { return !adapt(rule, mayKnow) })
+		}
+	}
+	if text, err = format(root); err == nil {
+		_, err = ParseStored(text)
+	}
+	if err != nil {
+		return "", fmt.Errorf("the policy for other sites: %w", err)
+	}
+	return text, nil
+}
+
+// bareCopy returns a copy of n without comments and anchors, in which aliases are expanded.
+func bareCopy(n *yaml.Node) *yaml.Node {
+	n = resolved(n)
+	c := &yaml.Node{Kind: n.Kind, Style: n.Style, Tag: n.Tag, Value: n.Value}
+	for _, child := range n.Content {
+		c.Content = append(c.Content, bareCopy(child))
+	}
+	return c
+}
+
+// valueOf returns the value of a key in a mapping, or nil.
+func valueOf(mapping *yaml.Node, key string) *yaml.Node {
+	for i := 0; i+1 < len(mapping.Content); i += 2 {
+		if mapping.Content[i].Value == key {
+			return mapping.Content[i+1]
+		}
+	}
+	return nil
+}
+
+// adapt changes a rule or waiver for a site, and reports whether the site gets it.
+func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
+	if valueOf(rule, kindHold) != nil {
+		return false
+	}
+	if except := valueOf(rule, "except"); except != nil {
+		keepPatterns(except, mayKnow)
+	}
+	if feed := valueOf(rule, kindAdvisories); feed != nil {
+		*feed = scalar(advisory.SignedSource(new(values).text(feed, maxValue)))
+		return true
+	}
+	for _, kind := range []string{kindDeny, kindAllow, kindWaiver} {
+		if patterns := valueOf(rule, kind); patterns != nil {
+			return keepPatterns(patterns, mayKnow) > 0
+		}
+	}
+	return false
+}
+
+// keepPatterns removes the patterns that keep refuses from n, and returns how many are left.
+func keepPatterns(n *yaml.Node, keep func(names.Pattern) bool) int {
+	all := (&values{stored: true}).patterns(n)
+	list := yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
+	for _, p := range all {
+		if keep(p) {
+			item := scalar(p.String())
+			list.Content = append(list.Content, &item)
+		}
+	}
+	if len(list.Content) < len(all) {
+		*n = list
+	}
+	return len(list.Content)
+}
+
+func scalar(text string) yaml.Node {
+	return yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Style: yaml.DoubleQuotedStyle, Value: text}
+}

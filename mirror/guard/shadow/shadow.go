@@ -1,0 +1,213 @@
+// Package shadow finds public versions that shadow a private module.
+//
+// A mirror stores example.com/acme/lib@v1.9.0 from its public upstream, and later gets a private
+// entry for example.com/acme. Either the company has made its repository private, or a stranger has
+// published code under the company's name. The mirror cannot tell which, so it refuses the version
+// until an operator adopts or disowns it. The decisions are rows of the catalog.
+//
+// Below the feature level of these decisions, such versions are reported and still served: an
+// operator could not adopt them, and the older nodes serve them anyway.
+package shadow
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+)
+
+// Catalog is this node's copy of the replicated state. Its methods must not use the network.
+type Catalog interface {
+	// PublicVersions returns the stored versions of path for which a public checksum database
+	// vouches, and whether the cluster's feature level allows decisions about them.
+	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
+	// Modules returns a page of the module paths that begin with prefix and sort after the path in
+	// after.
+	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
+	// Root returns the number of changes so far, and Changes iterates over those from a number on.
+	Root() (int64, tlog.Hash)
+	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
+	// Wake returns a channel that is closed when the catalog changes next.
+	Wake() <-chan struct{}
+}
+
+// Error refuses a public version under a private entry. It matches [artifact.ErrPolicy]. Only
+// readers of the private module may see it.
+type Error struct {
+	Module    module.Version
+	Ownership artifact.Ownership
+}
+
+func (e *Error) Error() string {
+	if e.Ownership == artifact.Disowned {
+		return fmt.Sprintf("%s was published by a stranger, and is not the private module; "+
+			"its version number cannot be used again, so use or tag another one", e.Module)
+	}
+	return fmt.Sprintf("%s came from the public upstream before its path became private, and may be a stranger's code; "+
+		"the operator must run modmirror private adopt or modmirror private disown", e.Module)
+}
+
+func (e *Error) Unwrap() error { return artifact.ErrPolicy }
+
+// Finder knows the public versions under the private entries of one node. A nil Finder knows none.
+type Finder struct {
+	catalog Catalog
+	private *private.List
+
+	counting  sync.Mutex // keeps an earlier count from replacing a later one
+	undecided atomic.Int64
+	scanned   atomic.Uint64 // 1 + the epoch of the entries for which paths is right; 0: none
+
+	// paths saves the read of the catalog for most private modules, which have no public version.
+	mu      sync.Mutex
+	paths   map[string]bool // guarded by mu, as are the following
+	next    int64           // the first change that paths does not reflect
+	changed <-chan struct{} // closed if there may be such a change
+}
+
+// NewFinder returns the Finder of a node.
+func NewFinder(catalog Catalog, entries *private.List) *Finder {
+	return &Finder{catalog: catalog, private: entries}
+}
+
+func (f *Finder) covers(path string) bool {
+	e := f.private.Of(path)
+	return e != nil && e.Served && !e.Public
+}
+
+// Refused returns the versions of a module path that clients must not get, each with its error.
+func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, error) {
+	if f == nil || !f.covers(path) || f.isClear(ctx, path) {
+		return nil, nil
+	}
+	all, decidable, err := f.catalog.PublicVersions(ctx, path)
+	if err != nil || !decidable {
+		return nil, err
+	}
+	refused := map[string]*Error{}
+	for version, o := range all {
+		if o != artifact.Adopted {
+			refused[version] = &Error{module.Version{Path: path, Version: version}, o}
+		}
+	}
+	return refused, nil
+}
+
+// Check returns an error if clients must not get a version.
+func (f *Finder) Check(ctx context.Context, m module.Version) error {
+	refused, err := f.Refused(ctx, m.Path)
+	if e := refused[m.Version]; e != nil {
+		return e
+	}
+	return err
+}
+
+// isClear reports whether path is known to have no public version. It does not wait for the scan.
+func (f *Finder) isClear(ctx context.Context, path string) bool {
+	if !f.isScanned() {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.update(ctx) == nil && !f.paths[path]
+}
+
+func (f *Finder) isScanned() bool { return f.scanned.Load() == f.private.Epoch()+1 }
+
+// update brings paths up to date. Nodes that lack the entry can add public versions at any time.
+// The caller holds f.mu.
+func (f *Finder) update(ctx context.Context) error {
+	if !f.isScanned() {
+		if err := f.scan(ctx); err != nil {
+			return err
+		}
+	}
+	if f.changed != nil {
+		select {
+		case <-f.changed:
+		default:
+			return nil
+		}
+	}
+	changed := f.catalog.Wake()
+	for c, err := range f.catalog.Changes(ctx, f.next) {
+		if err != nil {
+			return err
+		}
+		if path := c.Manifest.Module.Path; !c.Manifest.Record.IsOwn() && f.covers(path) {
+			f.paths[path] = true
+		}
+		f.next = c.Seq + 1
+	}
+	f.changed = changed
+	return nil
+}
+
+// scan reads all module paths, and the versions of the private ones. The caller holds f.mu.
+func (f *Finder) scan(ctx context.Context) error {
+	epoch := f.private.Epoch()
+	next, _ := f.catalog.Root()
+	paths := map[string]bool{}
+	for after := ""; ; {
+		page, err := f.catalog.Modules(ctx, "", after, 0)
+		if err != nil {
+			return err
+		}
+		if len(page) == 0 {
+			f.paths, f.next, f.changed = paths, next, nil
+			f.scanned.Store(epoch + 1)
+			return nil
+		}
+		after = page[len(page)-1]
+		for _, path := range page {
+			if !f.covers(path) {
+				continue
+			}
+			// A module with a damaged row is added to paths, so that only its own requests fail.
+			if all, _, err := f.catalog.PublicVersions(ctx, path); err != nil || len(all) > 0 {
+				paths[path] = true
+			}
+		}
+	}
+}
+
+// Version is a public version under a private entry.
+type Version struct {
+	Module    module.Version
+	Ownership artifact.Ownership
+}
+
+// All returns the public versions under private entries, sorted. The first call reads the whole catalog.
+func (f *Finder) All(ctx context.Context) (found []Version, err error) {
+	if f == nil || len(f.private.Served()) == 0 {
+		return nil, nil
+	}
+	f.mu.Lock()
+	err = f.update(ctx)
+	paths := slices.Sorted(maps.Keys(f.paths))
+	f.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	for _, path := range paths {
+		all, _, err := f.catalog.PublicVersions(ctx, path)
+		if err != nil {
+			return nil, err
+		}
+		versions := slices.Collect(maps.Keys(all))
+		artifact.SortVersions(versions)
+		for _, v := range versions {
+			found = append(found, Version{module.Version{Path: path, Version: v}, all[v]})
+		}
+	}
+	return found, nil
+}

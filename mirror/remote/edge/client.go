@@ -1,0 +1,277 @@
+package edge
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/remote/rules"
+)
+
+// Config configures a Client. URL, Token, Dir and Adopt are required.
+type Config struct {
+	URL       string            // of the centre's client port
+	Token     func() string     // called for each request, so that the token can be rotated
+	Dir       string            // for the id of this edge and the hashes of tokens; New creates it
+	Transport http.RoundTripper // nil: a new one
+
+	// OfflineTokens is how long remembered tokens work after the last contact with the centre.
+	OfflineTokens time.Duration
+
+	// Adopt puts rules into force. It is called after each start and each change, never
+	// concurrently. The statement is fresh and signed with key. After an error it is called again.
+	Adopt func(ctx context.Context, signed, body []byte, key note.Verifier) error
+
+	Ledger   *ledger.Ledger              // its rows are sent to the centre; may be nil
+	Counters func() (hits, misses int64) // since the start; may be nil
+	Version  string                      // of the program
+	Log      *slog.Logger                // nil discards
+}
+
+// Client is the link of one edge to its centre.
+type Client struct {
+	config   Config
+	instance string
+	tokens   *memory
+	asking   *fairshare.Pool // divides the questions about unknown credentials among clients
+	offers   chan offer      // the newest rules that Adopt has not got yet
+	tried    chan struct{}   // closed when the first poll has ended
+	sent     []sentBatch     // the oldest first; owned by sendLedger, and then by leave
+
+	mu   sync.Mutex
+	link linkState // guarded by mu
+}
+
+// New returns a Client with the tokens that it remembered in its last run. It sends no request.
+func New(c Config) (*Client, error) {
+	_, key, err := ParseToken(c.Token())
+	if err != nil {
+		return nil, err
+	}
+	c.URL, c.Log = strings.TrimRight(c.URL, "/"), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	if c.Transport == nil {
+		c.Transport = newTransport()
+	}
+	if c.Counters == nil {
+		c.Counters = func() (int64, int64) { return 0, 0 }
+	}
+	instance, err := loadInstance(c.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("the id of this edge: %w", err)
+	}
+	return &Client{config: c, instance: instance, tokens: loadMemory(c, key), asking: fairshare.New(maxAsking),
+		offers: make(chan offer, 1), tried: make(chan struct{})}, nil
+}
+
+func newTransport() *http.Transport {
+	return &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8,
+		IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
+}
+
+// loadInstance returns the id of this edge. The id lasts as long as the ledger beside it, because
+// the centre adds up the totals of different ids.
+func loadInstance(dir string) (string, error) {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "instance")
+	b, err := os.ReadFile(path)
+	if id := strings.TrimSpace(string(b)); ledger.IsInstance(id) {
+		return id, nil
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	id := rand.Text()[:12]
+	return id, disk.Replace(path, []byte(id+"\n"))
+}
+
+// Run keeps up the link until ctx ends. Then it sends the last rows of the ledger, for at most
+// three seconds. Call it once.
+func (c *Client) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	for _, f := range []func(context.Context){c.follow, c.adopt, c.sendLedger, c.tokens.keepSaved} {
+		g.Go(func() { f(ctx) })
+	}
+	g.Wait()
+	c.leave(context.WithoutCancel(ctx))
+	if t, ok := c.config.Transport.(*http.Transport); ok {
+		t.CloseIdleConnections()
+	}
+}
+
+// Bearer returns the secret that requests for modules send to the centre.
+func (c *Client) Bearer() string {
+	secret, _, _ := strings.Cut(strings.TrimSpace(c.config.Token()), keySeparator)
+	return secret
+}
+
+// sumsTimeout is long, because the centre may have to clone a repository.
+const sumsTimeout = 10 * time.Minute
+
+// Sums returns the centre's signed record of a private version. The centre fetches the version if
+// it must. The error has the class of the centre's status.
+func (c *Client) Sums(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error) {
+	var s Sums
+	_, err = c.call(ctx, SumsPath, sumsTimeout, mv, &s)
+	return s.Zip, s.Mod, s.Info, err
+}
+
+// OpenFeed returns an advisory feed of the centre. The caller must check its digest and bound its size.
+func (c *Client) OpenFeed(ctx context.Context, digest string) (io.ReadCloser, error) {
+	resp, _, err := c.post(ctx, FeedPath, slowTimeout, Feed{digest})
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+// ErrImpostor means that an answer lacks a valid signature of the centre.
+var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge's token; check the URL, "+
+	"or get a new token if the centre's key was replaced: %w", artifact.ErrUnavailable)
+
+// ErrRevoked means that the centre refuses the token of the edge. The clients are not at fault.
+var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
+	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
+
+// proof has the values that a statement in an answer must match.
+type proof struct {
+	key     note.Verifier
+	keyText string
+	binding string
+}
+
+// open returns the statement about body, if the centre has made it for this request.
+func (p proof) open(signed []byte, kind string, body []byte) (rules.Statement, error) {
+	st, err := rules.Open(signed, p.key, kind)
+	if err != nil || st.For != p.binding || st.Check(body) != nil {
+		return rules.Statement{}, ErrImpostor
+	}
+	return st, nil
+}
+
+const (
+	maxAnswer   = 64 << 20
+	bodyTimeout = 2 * time.Minute
+)
+
+// call sends a question and decodes the signed answer. timeout bounds the wait for its first byte.
+func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question, answer any) (proof, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
+	defer cancel()
+	resp, p, err := c.post(ctx, path, timeout, question)
+	if err != nil {
+		return p, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err != nil {
+		return p, unavailable("the answer of the centre is cut short: %v", err)
+	}
+	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader)) // open refuses a part
+	if _, err := p.open(signed, AnswerKind, body); err != nil {
+		return p, err
+	}
+	if err := json.Unmarshal(body, answer); err != nil {
+		return p, unavailable("the answer of the centre is malformed: %v", err)
+	}
+	return p, nil
+}
+
+// post returns an answer with status 200. It follows no redirect, so the secret goes to one host.
+func (c *Client) post(ctx context.Context, path string, timeout time.Duration, question any) (*http.Response, proof, error) {
+	secret, key, err := ParseToken(c.config.Token())
+	if err != nil {
+		return nil, proof{}, unavailable("%v", err)
+	}
+	body, err := json.Marshal(question)
+	if err != nil {
+		return nil, proof{}, err
+	}
+	nonce := rand.Text()
+	p := proof{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
+	p.key, _ = note.NewVerifier(key) // ParseToken has checked it
+
+	ctx, cancel := context.WithCancel(ctx)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.config.URL+path, bytes.NewReader(body))
+	if err != nil {
+		cancel()
+		return nil, p, err
+	}
+	req.Header = http.Header{"Authorization": {"Bearer " + secret}, "Content-Type": {"application/json"},
+		NonceHeader: {nonce}, "Idempotency-Key": nil} // the last lets net/http retry on a closed connection
+	silent := time.AfterFunc(timeout, cancel)
+	defer silent.Stop()
+	resp, err := c.config.Transport.RoundTrip(req)
+	if err != nil {
+		defer cancel()
+		if !silent.Stop() {
+			return nil, p, unavailable("the centre has not answered within %v", timeout)
+		}
+		return nil, p, unavailable("the centre cannot be reached: %v", err)
+	}
+	resp.Body = cancelOnClose{resp.Body, cancel}
+	if resp.StatusCode != http.StatusOK {
+		defer resp.Body.Close()
+		return nil, p, refusalOf(resp)
+	}
+	return resp, p, nil
+}
+
+type cancelOnClose struct {
+	io.ReadCloser
+	cancel context.CancelFunc
+}
+
+func (b cancelOnClose) Close() error {
+	defer b.cancel()
+	return b.ReadCloser.Close()
+}
+
+// refusalOf returns the error for a status other than 200.
+func refusalOf(resp *http.Response) error {
+	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the status is enough
+	text, _, _ := strings.Cut(string(b), "\n")
+	text = artifact.PlainText(text)
+	status := resp.StatusCode
+	if resp.Header.Get(CentreHeader) == "" {
+		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
+			return unavailable("the server has no routes for edges (status %d); upgrade the centre, or check its URL", status)
+		}
+		return unavailable("the centre or a proxy before it answers with status %d", status)
+	}
+	switch status {
+	case http.StatusUnauthorized, http.StatusTooManyRequests: // 429 follows many 401
+		return ErrRevoked
+	case http.StatusNotFound:
+		return fmt.Errorf("%s: %w", text, fs.ErrNotExist)
+	case http.StatusForbidden:
+		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
+	}
+	return unavailable("the centre answers with status %d: %s", status, text)
+}
+
+func unavailable(format string, args ...any) error {
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrUnavailable)
+}

@@ -1,0 +1,244 @@
+package edge
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/remote/rules"
+)
+
+// A poll that gets no answer ends after pollWait and pollSlack, and the next one follows at once.
+// Together they stay below the 10 seconds in which a revocation must arrive.
+const (
+	pollWait    = 6 * time.Second
+	pollSlack   = 2 * time.Second
+	slowTimeout = 30 * time.Second // for a poll after a failure, so that a slow centre is still heard
+	minPause    = time.Second      // between the starts of two polls
+	maxPause    = 4 * time.Second  // the same, after failures
+)
+
+// linkState is the result of the polls so far.
+type linkState struct {
+	contact time.Time     // of the last signed answer to a poll
+	err     error         // of the last poll
+	proven  bool          // the centre has signed an answer, and no impostor has answered a poll since
+	slow    time.Duration // how much later than asked the last answer came
+	mark    Mark          // the newest one
+
+	newest   rules.Statement // about the newest rules that have arrived
+	digest   string          // of those rules; "": they are wanted again
+	behind   time.Time       // since when rules wait for Adopt; zero: all are adopted
+	adoptErr error
+
+	backlog time.Time // since when ledger rows cannot be sent; zero: they can
+}
+
+// offer is rules on their way to Adopt.
+type offer struct {
+	signed, body []byte
+	key          note.Verifier
+}
+
+// Status is the state of the link. It names no module, except in Read.
+type Status struct {
+	Centre  string    `json:"centre"`           // its URL
+	Name    string    `json:"name,omitempty"`   // of the edge's token; "": the centre has never answered
+	Read    []string  `json:"-"`                // the patterns of that token, also from an earlier run
+	Contact time.Time `json:"contact,omitzero"` // when the centre last answered
+	Current bool      `json:"current"`          // the link works, and the newest rules are in force
+	Revoked bool      `json:"revoked,omitempty"`
+	Error   string    `json:"error,omitempty"` // why it is not current
+	Unsent  int       `json:"unsent"`          // rows of the ledger
+}
+
+// Status returns the state of the link.
+func (c *Client) Status() Status {
+	link, known := c.state(), c.tokens.standing()
+	s := Status{Centre: c.config.URL, Name: known.Name, Read: known.Read, Contact: link.contact, Revoked: known.Revoked,
+		Current: link.works() && link.behind.IsZero()}
+	if s.Contact.IsZero() {
+		s.Contact = known.Confirmed
+	}
+	if link.err != nil {
+		s.Error = artifact.PublicText(link.err, artifact.MaxPlainText)
+	} else if link.adoptErr != nil { // the reason can name a private module
+		s.Error = "the centre's newest rules cannot be adopted; see the log"
+	}
+	if c.config.Ledger != nil {
+		s.Unsent = c.config.Ledger.Unsent()
+	}
+	return s
+}
+
+// Revoked returns [ErrRevoked] from the centre's refusal of the edge's token until its next signed
+// answer, also after a restart. The edge must not serve private modules in that time.
+func (c *Client) Revoked() error {
+	if c.tokens.revoked.Load() {
+		return ErrRevoked
+	}
+	return nil
+}
+
+func (s linkState) works() bool { return s.err == nil && !s.contact.IsZero() }
+
+func (c *Client) state() linkState {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.link
+}
+
+func (c *Client) update(change func(*linkState)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.link)
+}
+
+// follow polls until ctx ends.
+func (c *Client) follow(ctx context.Context) {
+	for pause, first := minPause, true; ; first = false {
+		began := time.Now()
+		err := c.poll(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		c.notePoll(err)
+		if first {
+			close(c.tried)
+		}
+		if pause = min(2*pause, maxPause); err == nil {
+			pause = minPause
+		} else if t, ok := c.config.Transport.(*http.Transport); ok {
+			t.CloseIdleConnections() // a new connection may lead to another node
+		}
+		jittered := pause/2 + rand.N(pause/2) // many edges must not return together after an outage
+		if !artifact.Sleep(ctx, max(jittered-time.Since(began), 0)) {
+			return
+		}
+	}
+}
+
+// notePoll records the result of a poll, and logs it if it differs from the last one.
+func (c *Client) notePoll(err error) {
+	if errors.Is(err, ErrRevoked) {
+		c.tokens.suspend()
+	}
+	last := c.state()
+	c.update(func(s *linkState) {
+		s.proven = s.proven && !errors.Is(err, ErrImpostor)
+		if s.err = err; err == nil {
+			s.contact = time.Now()
+		}
+	})
+	text := func(err error) string { return artifact.PublicText(err, artifact.MaxPlainText) } // without ports
+	switch {
+	case err == nil && !last.works():
+		c.config.Log.Info("the centre answers", "centre", c.config.URL, "edge", c.tokens.standing().Name)
+	case err != nil && (last.err == nil || text(err) != text(last.err)):
+		c.config.Log.Warn("the link to the centre fails", "centre", c.config.URL, "err", err)
+	}
+}
+
+func (c *Client) poll(ctx context.Context) error {
+	link := c.state()
+	q, timeout := Poll{Rules: link.digest, Mark: link.mark, Report: c.report(link)}, slowTimeout
+	if link.works() {
+		q.Wait, timeout = int(pollWait/time.Second), pollWait+pollSlack+2*link.slow
+	}
+	var news News
+	due := time.Now().Add(time.Duration(q.Wait) * time.Second)
+	p, err := c.call(ctx, PollPath, timeout, q, &news)
+	if err != nil {
+		return linkError(err)
+	}
+	c.update(func(s *linkState) { s.proven, s.slow = true, min(max(time.Since(due), 0), slowTimeout) })
+	if news.Mark.Before(link.mark) {
+		return errOlder
+	}
+	if link.mark.Cluster != "" && link.mark.Cluster != news.Mark.Cluster {
+		c.config.Log.Warn("the centre has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
+	}
+	c.update(func(s *linkState) { s.mark = news.Mark })
+	if news.Rules != nil {
+		st, err := p.open(news.Signed, rules.KindRules, news.Rules)
+		if err != nil {
+			return err
+		}
+		if st.Before(link.newest) && st.Digest != link.newest.Digest {
+			return cmp.Or(c.confirmTokens(ctx, news, p.keyText), errOlder)
+		}
+		c.offer(st, offer{news.Signed, news.Rules, p.key})
+	}
+	return c.confirmTokens(ctx, news, p.keyText)
+}
+
+// linkError makes sure that err says nothing about a client's credential or a module.
+func linkError(err error) error {
+	if errors.Is(err, artifact.ErrUnavailable) {
+		return err
+	}
+	return unavailable("%v", err)
+}
+
+var errOlder = unavailable("a node of the centre lacks a change that this edge has seen")
+
+func (c *Client) report(link linkState) Report {
+	r := Report{Instance: c.instance, Version: c.config.Version,
+		Behind: secondsSince(link.behind), Backlog: secondsSince(link.backlog)}
+	r.Hits, r.Misses = c.config.Counters()
+	return r
+}
+
+func secondsSince(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return int64(time.Since(t) / time.Second)
+}
+
+// offer replaces the rules that wait for Adopt.
+func (c *Client) offer(st rules.Statement, o offer) {
+	c.update(func(s *linkState) {
+		s.newest, s.digest = st, hex.EncodeToString(st.Digest[:])
+		if s.behind.IsZero() {
+			s.behind = time.Now()
+		}
+		select {
+		case <-c.offers:
+		default:
+		}
+		c.offers <- o
+	})
+}
+
+// adopt calls Adopt until ctx ends. It runs beside the polls, so that a slow disk or the download of
+// a feed delays no revocation.
+func (c *Client) adopt(ctx context.Context) {
+	for {
+		var o offer
+		select {
+		case <-ctx.Done():
+			return
+		case o = <-c.offers:
+		}
+		err := c.config.Adopt(ctx, o.signed, o.body, o.key)
+		if err != nil && ctx.Err() == nil && c.state().adoptErr == nil {
+			c.config.Log.Error("cannot adopt the rules of the centre", "err", err)
+		}
+		c.update(func(s *linkState) {
+			if s.adoptErr = err; err == nil && len(c.offers) == 0 {
+				s.behind = time.Time{}
+			}
+		})
+		if err != nil && artifact.Sleep(ctx, time.Second) {
+			c.update(func(s *linkState) { s.digest = "" }) // the next poll gets the rules again
+		}
+	}
+}

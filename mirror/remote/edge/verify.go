@@ -1,0 +1,136 @@
+package edge
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/auth"
+)
+
+const (
+	tokenMark = "mmt_" // begins every token of a cluster
+	maxPrefix = 32
+
+	maxAsking    = 16               // open questions about unknown credentials
+	askTimeout   = 10 * time.Second // a client waits
+	firstWait    = 2 * time.Second  // for the first poll, before tokens of the last run are trusted
+	recheckEvery = 5 * time.Minute  // without a revocation; it tells the centre which tokens are in use
+)
+
+// Verify implements [auth.Verifier] for the tokens and JWTs of the centre.
+func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, error) {
+	q, ok := describe(credential)
+	if !ok {
+		return auth.Reader{}, fs.ErrNotExist
+	}
+	c.awaitFirstPoll(ctx)
+	if err := c.Revoked(); err != nil {
+		return auth.Reader{}, err
+	}
+	reader, ok := c.tokens.use(q.Hash)
+	if !ok {
+		var err error
+		if reader, err = c.ask(ctx, q); err != nil {
+			return auth.Reader{}, err
+		}
+	}
+	switch {
+	case reader.Name != "":
+		return auth.Reader{Name: reader.Name, Person: reader.Person, Read: reader.Read, Expires: reader.Expires}, nil
+	case reader.Invalid != "":
+		return auth.Reader{}, errors.New(reader.Invalid)
+	}
+	return auth.Reader{}, fs.ErrNotExist
+}
+
+// Changes is for [auth.Config].
+func (c *Client) Changes() uint64 { return c.tokens.changes() }
+
+// describe returns the question about a credential. ok is false if it is neither a token nor a JWT.
+// It may then be the password for another server, which must not travel on.
+func describe(credential string) (q Credential, ok bool) {
+	hash := sha256.Sum256([]byte(credential))
+	q = Credential{Hash: hex.EncodeToString(hash[:]), Used: true}
+	if strings.HasPrefix(credential, tokenMark) {
+		q.Prefix = strings.Clone(credential[:strings.LastIndexByte(credential, '_')+1])
+		return q, len(q.Prefix) <= maxPrefix
+	}
+	q.JWT = credential
+	return q, strings.HasPrefix(credential, "ey") && strings.Count(credential, ".") == 2
+}
+
+// awaitFirstPoll keeps a token from working that was revoked while the edge was down.
+func (c *Client) awaitFirstPoll(ctx context.Context) {
+	select {
+	case <-c.tried:
+	case <-ctx.Done():
+	case <-time.After(firstWait - time.Since(c.tokens.loaded)):
+	}
+}
+
+// ask asks the centre about one credential, and remembers a valid one.
+func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	leave, err := c.asking.Take(ctx)
+	if err != nil {
+		return Reader{}, unavailable("too many unknown credentials wait for the centre")
+	}
+	defer leave()
+	select {
+	case <-c.tried:
+	case <-ctx.Done():
+		return Reader{}, unavailable("the centre has not answered since this edge started")
+	}
+	if link := c.state(); link.err != nil && (!link.proven || time.Since(link.contact) > minOffline) {
+		return Reader{}, link.err
+	}
+	for range 3 { // a revocation can overtake the answer, and another node may answer the next time
+		var a Readers
+		if a, err = c.readers(ctx, []Credential{q}); err == nil {
+			if c.tokens.learn(a.Mark, q, a.List[0]) {
+				return a.List[0], nil
+			}
+			err = errOlder
+		}
+		if !c.state().works() {
+			break
+		}
+	}
+	return Reader{}, err
+}
+
+// readers asks the centre about credentials. Every error matches [artifact.ErrUnavailable].
+func (c *Client) readers(ctx context.Context, list []Credential) (a Readers, err error) {
+	q := Credentials{Mark: c.state().mark, List: list}
+	switch _, err := c.call(ctx, ReadersPath, slowTimeout, q, &a); {
+	case err != nil:
+		return a, linkError(err)
+	case a.Mark.Before(q.Mark):
+		return a, errOlder
+	case len(a.List) != len(list):
+		return a, unavailable("the centre answers about %d of %d credentials", len(a.List), len(list))
+	}
+	return a, nil
+}
+
+// confirmTokens prolongs the remembered tokens after a poll. After a revocation it first asks about
+// all of them, so that none of the revoked ones returns in a later outage.
+func (c *Client) confirmTokens(ctx context.Context, news News, key string) error {
+	due, recheck := c.tokens.due(news.Mark)
+	for list := range slices.Chunk(due, MaxCredentials) {
+		a, err := c.readers(ctx, list)
+		if err != nil {
+			return err
+		}
+		c.tokens.revise(list, a.List)
+	}
+	c.tokens.confirm(news, key, recheck)
+	return nil
+}

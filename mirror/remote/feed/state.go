@@ -1,0 +1,110 @@
+package feed
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/disk"
+)
+
+// StateName is the file in the data directory that holds the cursor.
+const StateName = "feed.json"
+
+const (
+	stateFormat = 1
+	maxState    = 64 << 20 // bytes
+)
+
+// state is the content of [StateName]:
+//
+//	{"format":1,"source":"https://mirror.example","feed":"C…","cluster":"D…","since":"2026-01-02T03:04:05.000006Z","owed":[…]}
+//
+// Every entry before Since is copied, owed or given up. That stays true for the two named
+// clusters, so any node of the target can resume from the file, even from an old copy. Reading
+// entries again costs only a check that they are stored.
+type state struct {
+	Format  int       `json:"format"`
+	Source  string    `json:"source"`            // the URL of the source
+	Feed    string    `json:"feed"`              // the source's cluster id; "" if it sends none
+	Cluster string    `json:"cluster"`           // the target's cluster id
+	Since   time.Time `json:"since,omitzero"`    // the cursor
+	Owed    []Owed    `json:"owed,omitempty"`    // failed entries that are retried
+	GivenUp int       `json:"givenUp,omitempty"` // owed versions that are no longer retried
+	Through time.Time `json:"through,omitzero"`  // the copy is complete up to here, except for Owed
+	Changed string    `json:"changed,omitempty"` // why the cursor was last moved back
+}
+
+// Owed is an entry that could not be copied. The cursor may pass it, and it is retried.
+type Owed struct {
+	Path    string    `json:"path"`
+	Version string    `json:"version"`
+	At      time.Time `json:"at"` // the timestamp of the entry
+	Parts   []string  `json:"parts,omitempty"`
+	Refused bool      `json:"refused"` // it failed a check, rather than a fetch
+	Reason  string    `json:"reason"`
+	First   time.Time `json:"first"` // time of the first attempt
+	Tries   int       `json:"tries"`
+
+	next         time.Time // earliest time of the next attempt
+	trying       bool
+	processTries int // attempts by this process
+}
+
+func (o *Owed) entry() Entry {
+	return Entry{Path: o.Path, Version: o.Version, Timestamp: o.At, Parts: o.Parts}
+}
+
+func (o *Owed) module() module.Version { return module.Version{Path: o.Path, Version: o.Version} }
+
+// indexOwed returns the index of mv in s.Owed, or -1.
+func (s *state) indexOwed(mv module.Version) int {
+	return slices.IndexFunc(s.Owed, func(o Owed) bool { return o.module() == mv })
+}
+
+// loadState reads the saved state. If it is missing or unusable, load returns an empty one.
+func loadState(root *os.Root, source, cluster string) (s state, err error) {
+	none := state{Format: stateFormat, Source: source, Cluster: cluster}
+	f, err := root.Open(StateName)
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, nil
+	}
+	if err != nil {
+		return none, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, maxState))
+	if err == nil {
+		err = json.Unmarshal(b, &s)
+	}
+	switch {
+	case err != nil:
+	case s.Format != stateFormat:
+		err = fmt.Errorf("it has format %d, and this version knows format %d", s.Format, stateFormat)
+	case s.Source != source && s.Feed == "":
+		err = fmt.Errorf("it belongs to another source, %s", s.Source)
+	case s.Cluster != cluster:
+		err = fmt.Errorf("it belongs to cluster %q, and this one is %q", s.Cluster, cluster)
+	}
+	if err != nil {
+		return none, err
+	}
+	s.Source = source
+	return s, nil
+}
+
+// save writes s durably.
+func (s state) save(root *os.Root) error {
+	b, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	return disk.ReplaceIn(root, StateName, b)
+}

@@ -1,0 +1,138 @@
+package rules
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/auth/private"
+)
+
+// MaxBody bounds the encoded [Rules], in bytes.
+const MaxBody = 16 << 20
+
+// Rules are the decisions of a centre, as one reader may know them.
+type Rules struct {
+	// Read has the reader's patterns. The rules say nothing about other private modules that need
+	// a login, so a site must not serve those.
+	Read []string `json:"read,omitempty"`
+
+	Policy   Policy     `json:"policy,omitzero"`
+	Removals []Refusal  `json:"removals,omitempty"`
+	Blocks   []Refusal  `json:"blocks,omitempty"` // the upstream's malware blocks
+	Shadowed []Decision `json:"shadowed,omitempty"`
+
+	// Private has the entries that clients may know. Its type is not a part of the format; see entry.
+	Private      []private.Entry `json:"-"`
+	RequireLogin bool            `json:"requireLogin,omitzero"`
+
+	Databases    []string      `json:"databases,omitempty"`    // verifier keys of public checksum databases
+	OwnDatabases []OwnDatabase `json:"ownDatabases,omitempty"` // the oldest first
+
+	// Feeds has the SHA-256 of each advisory feed in hexadecimal, by its source in Policy.Text. The
+	// digest is "" if the centre has no copy yet.
+	Feeds map[string]string `json:"feeds,omitempty"`
+	// VulnDB is the source of the feed that the centre serves at /vulndb. Other feeds may have the
+	// same form, and clients must not get them.
+	VulnDB string `json:"vulndb,omitempty"`
+}
+
+// Policy is the centre's rule file, without holds and comments. It is zero if there is none.
+type Policy struct {
+	Version int64  `json:"version"` // its number at the centre
+	Text    string `json:"text"`
+}
+
+// Refusal is the removal or the block of a version.
+type Refusal struct {
+	Module  string    `json:"module"`
+	Version string    `json:"version"`
+	Time    time.Time `json:"time"`
+	Reason  string    `json:"reason"`
+}
+
+// At returns the refused version.
+func (r Refusal) At() module.Version { return module.Version{Path: r.Module, Version: r.Version} }
+
+// Decision is an operator's decision about a public version under a private entry.
+type Decision struct {
+	Module  string `json:"module"`
+	Version string `json:"version"`
+	Adopted bool   `json:"adopted"` // false: disowned
+}
+
+// OwnDatabase is a name under which the centre signs its own log.
+type OwnDatabase struct {
+	Key   string `json:"key"`            // the verifier key
+	Ended bool   `json:"ended,omitzero"` // the name gets no further heads
+}
+
+// document is the JSON form of [Rules].
+type document struct {
+	Rules
+	Entries []entry `json:"private,omitempty"`
+}
+
+// entry is the JSON form of a [private.Entry].
+type entry struct {
+	Match  string `json:"match"`
+	Public bool   `json:"public,omitzero"`
+	Served bool   `json:"served,omitzero"`
+	Anyone bool   `json:"anyone,omitzero"`
+	Git    bool   `json:"git,omitzero"`
+	Pages  bool   `json:"pages,omitzero"`
+}
+
+// Encode returns the rules as indented JSON. The order of the lists makes no difference, except
+// that of Databases, OwnDatabases and Private.
+func (r Rules) Encode() ([]byte, error) {
+	d := document{Rules: r}
+	d.Read = slices.Sorted(slices.Values(r.Read))
+	d.Removals, d.Blocks = sortedRefusals(r.Removals), sortedRefusals(r.Blocks)
+	d.Shadowed = slices.SortedFunc(slices.Values(r.Shadowed), func(a, b Decision) int {
+		return cmp.Or(strings.Compare(a.Module, b.Module), strings.Compare(a.Version, b.Version))
+	})
+	for _, e := range r.Private {
+		d.Entries = append(d.Entries, entry{e.Match, e.Public, e.Served, e.Anyone, e.Git, e.Pages})
+	}
+	body, err := json.MarshalIndent(d, "", " ")
+	if err == nil && len(body) >= MaxBody {
+		return nil, fmt.Errorf("the rules are larger than %d MiB; replace removals by rules of the policy", MaxBody>>20)
+	}
+	return append(body, '\n'), err
+}
+
+func sortedRefusals(list []Refusal) []Refusal {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].Time = list[i].Time.UTC()
+	}
+	slices.SortFunc(list, func(a, b Refusal) int {
+		return cmp.Or(strings.Compare(a.Module, b.Module), strings.Compare(a.Version, b.Version))
+	})
+	return list
+}
+
+// Decode parses the result of [Rules.Encode]. It ignores fields that a later release has added.
+func Decode(body []byte) (Rules, error) {
+	if len(body) > MaxBody {
+		return Rules{}, fmt.Errorf("the rules are larger than %d MiB", MaxBody>>20)
+	}
+	var d document
+	if err := json.Unmarshal(body, &d); err != nil {
+		return Rules{}, fmt.Errorf("malformed rules: %w", err)
+	}
+	for _, e := range d.Entries {
+		d.Private = append(d.Private, private.Entry{Match: e.Match, Public: e.Public, Served: e.Served,
+			Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})
+	}
+	if _, err := private.New(d.Private...); err != nil {
+		return Rules{}, fmt.Errorf("malformed private entries in the rules: %w", err)
+	}
+	return d.Rules, nil
+}

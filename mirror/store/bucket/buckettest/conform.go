@@ -1,0 +1,192 @@
+package buckettest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/iotest"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Conform tests the promises of [bucket.Store] on a healthy server without versioning. open returns
+// an empty store.
+func Conform(t *testing.T, open func(*testing.T) bucket.Store) {
+	for name, test := range map[string]func(conformance){
+		"objects": conformance.objects, "missing": conformance.missing, "bad source": conformance.badSource,
+		"create": conformance.create, "list": conformance.list, "long list": conformance.longList,
+	} {
+		t.Run(name, func(t *testing.T) { test(conformance{t, open(t)}) })
+	}
+}
+
+type conformance struct {
+	*testing.T
+	store bucket.Store
+}
+
+func (c conformance) put(name, data string) {
+	c.Helper()
+	if err := c.store.Put(c.Context(), name, strings.NewReader(data), int64(len(data))); err != nil {
+		c.Fatal(err)
+	}
+}
+
+func (c conformance) has(name, want string) {
+	c.Helper()
+	body, got, err := c.store.Get(c.Context(), name)
+	if err != nil {
+		c.Fatal(err)
+	}
+	defer body.Close()
+	if data, err := io.ReadAll(body); err != nil || string(data) != want {
+		c.Errorf("Get(%q) = %.40q, %v, want %.40q", name, data, err, want)
+	}
+	stat, err := c.store.Stat(c.Context(), name)
+	for _, o := range []bucket.Object{got, stat} {
+		if err != nil || o.Name != name || o.Size != int64(len(want)) || o.Written.IsZero() {
+			c.Errorf("%q is described as %+v, %v, want %d bytes and a time", name, o, err, len(want))
+		}
+	}
+}
+
+func (c conformance) lacks(name string) {
+	c.Helper()
+	_, _, errGet := c.store.Get(c.Context(), name)
+	_, errStat := c.store.Stat(c.Context(), name)
+	for _, err := range []error{errGet, errStat} {
+		if !errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrUnavailable) {
+			c.Errorf("%q: %v, want only ErrNotExist", name, err)
+		}
+	}
+	if n, err := c.store.Versions(c.Context(), name); n != 0 || err != nil {
+		c.Errorf("Versions(%q) = %d, %v, want 0", name, n, err)
+	}
+}
+
+func (c conformance) lists(prefix, after string, want ...string) {
+	c.Helper()
+	var got []string
+	for o, err := range c.store.List(c.Context(), prefix, after) {
+		if err != nil || o.Size != 1 || o.Written.IsZero() {
+			c.Fatalf("List(%q, %q) yields %+v, %v", prefix, after, o, err)
+		}
+		got = append(got, o.Name)
+	}
+	if !slices.Equal(got, want) {
+		c.Errorf("List(%q, %q) = %q, want %q", prefix, after, got, want)
+	}
+}
+
+func large() string { return strings.Repeat("0123456789abcdef", 1<<16) }
+
+func (c conformance) objects() {
+	for name, data := range map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large()} {
+		c.put(name, "old")
+		c.put(name, data)
+		c.has(name, data)
+		// A stream cannot be rewound, and Put must not read beyond size.
+		if err := c.store.Put(c.Context(), name+".stream", bytes.NewBufferString(data+"rest"), int64(len(data))); err != nil {
+			c.Fatal(err)
+		}
+		c.has(name+".stream", data)
+		if n, err := c.store.Versions(c.Context(), name); n != 1 || err != nil {
+			c.Errorf("Versions(%q) = %d, %v, want 1", name, n, err)
+		}
+	}
+}
+
+func (c conformance) missing() {
+	c.put("dir/a", "x")
+	c.put("dir/ab", "x")
+	for range 2 {
+		if err := c.store.Delete(c.Context(), "dir/a"); err != nil {
+			c.Error(err)
+		}
+	}
+	for _, name := range []string{"dir/a", "dir", "never"} {
+		c.lacks(name)
+	}
+}
+
+func (c conformance) badSource() {
+	broken := errors.New("broken disk")
+	c.put("kept", "old")
+	for _, data := range []string{"short", large()} {
+		for want, end := range map[error]io.Reader{broken: iotest.ErrReader(broken), io.ErrUnexpectedEOF: strings.NewReader("")} {
+			err := c.store.Put(c.Context(), "kept", io.MultiReader(strings.NewReader(data), end), int64(len(data)+1))
+			if !errors.Is(err, want) || errors.Is(err, artifact.ErrUnavailable) {
+				c.Errorf("Put of %d bytes and then %q: %v", len(data), want, err)
+			}
+		}
+	}
+	c.has("kept", "old")
+}
+
+func (c conformance) create() {
+	var wg sync.WaitGroup
+	errs := make([]error, 8)
+	for i := range errs {
+		wg.Go(func() { errs[i] = c.store.Create(c.Context(), "log/1", fmt.Append(nil, i)) })
+	}
+	wg.Wait()
+	winner := slices.Index(errs, nil)
+	for i, err := range errs {
+		if i != winner && !errors.Is(err, bucket.ErrExists) {
+			c.Errorf("writer %d: %v, want ErrExists for all but one", i, err)
+		}
+	}
+	c.has("log/1", fmt.Sprint(winner))
+	if err := c.store.Create(c.Context(), "log/1", fmt.Append(nil, winner)); !errors.Is(err, bucket.ErrExists) {
+		c.Errorf("Create with the same bytes: %v, want ErrExists", err)
+	}
+	if err := bucket.CheckConditional(c.Context(), c.store); err != nil {
+		c.Error(err)
+	}
+}
+
+func (c conformance) list() {
+	c.lists("", "")
+	names := []string{"!m/@v/v1+x", "a-b", "a.b/c", "a/b", "a/c/d", "a0", "b"} // in the order of bytes, not of a directory walk
+	for _, name := range names {
+		c.put(name, "x")
+	}
+	c.lists("", "", names...)
+	c.lists("a", "", names[1:6]...)
+	c.lists("a/", "", "a/b", "a/c/d")
+	c.lists("a/", "a/b", "a/c/d")
+	c.lists("a/", "b")
+	c.lists("none/", "")
+	for i, name := range names {
+		c.lists("", name, names[i+1:]...)
+	}
+	for range c.store.List(c.Context(), "", "") {
+		break
+	}
+	ctx, cancel := context.WithCancel(c.Context())
+	cancel()
+	var last error
+	for _, last = range c.store.List(ctx, "", "") {
+	}
+	if !errors.Is(last, context.Canceled) {
+		c.Errorf("a cancelled List ends with %v", last)
+	}
+}
+
+func (c conformance) longList() {
+	var names []string
+	for i := range pageSize + 2 {
+		names = append(names, fmt.Sprintf("log/%05d", i))
+		c.put(names[i], "x")
+	}
+	c.lists("log/", "", names...)
+	c.lists("log/", names[0], names[1:]...)
+}

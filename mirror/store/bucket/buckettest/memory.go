@@ -1,0 +1,264 @@
+// Package buckettest has buckets for tests.
+package buckettest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Op is a kind of request. Its text is the name of the method of [bucket.Store].
+type Op string
+
+// The kinds of request.
+const (
+	Get      Op = "Get"
+	Stat     Op = "Stat"
+	Put      Op = "Put"
+	Create   Op = "Create"
+	Delete   Op = "Delete"
+	List     Op = "List"
+	Versions Op = "Versions"
+)
+
+// A Fault runs before each request. It may block. If it returns an error, the request fails with
+// that error and has no effect. The exceptions are [ErrIgnored], [ErrAnswerLost] and
+// [ErrOtherBytes].
+type Fault func(ctx context.Context, op Op, name string) error
+
+// Results of a [Fault].
+var (
+	// ErrDown is an outage.
+	ErrDown = fmt.Errorf("the bucket is down: %w", artifact.ErrUnavailable)
+	// ErrDenied is a refusal, as by a read-only bucket or for expired credentials.
+	ErrDenied = fmt.Errorf("access denied: %w: %w", fs.ErrPermission, artifact.ErrUnavailable)
+	// ErrAnswerLost makes a write or a delete take effect, and then fail.
+	ErrAnswerLost = fmt.Errorf("the answer was lost: %w", artifact.ErrUnavailable)
+	// ErrIgnored makes a write or a delete succeed without an effect.
+	ErrIgnored = errors.New("ignored")
+	// ErrOtherBytes makes Get return the object with its last byte changed.
+	ErrOtherBytes = errors.New("other bytes")
+)
+
+// Memory is a [bucket.Store] in memory. The zero value is an empty bucket. Set the exported fields
+// before the first request.
+type Memory struct {
+	Unconditional bool // Create replaces an object
+	Versioned     bool // Versions also counts replaced and deleted objects
+
+	mu       sync.Mutex
+	objects  map[string]object // guarded by mu
+	versions map[string]int    // guarded by mu
+	requests map[Op]int        // guarded by mu
+	fault    Fault             // guarded by mu
+}
+
+type object struct {
+	data    []byte
+	written time.Time
+}
+
+func (o object) describe(name string) bucket.Object {
+	return bucket.Object{Name: name, Size: int64(len(o.data)), Written: o.written}
+}
+
+// SetFault sets the fault of all later requests. nil means none.
+func (m *Memory) SetFault(f Fault) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.fault = f
+}
+
+// Fail makes all later requests of the given kinds, or of all kinds, end with err.
+func (m *Memory) Fail(err error, ops ...Op) {
+	m.SetFault(func(_ context.Context, op Op, _ string) error {
+		if len(ops) == 0 || slices.Contains(ops, op) {
+			return err
+		}
+		return nil
+	})
+}
+
+// Requests returns the number of requests of the given kinds, or of all kinds.
+func (m *Memory) Requests(ops ...Op) (n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for op, count := range m.requests {
+		if len(ops) == 0 || slices.Contains(ops, op) {
+			n += count
+		}
+	}
+	return n
+}
+
+// Names returns the sorted names that begin with prefix, without a request.
+func (m *Memory) Names(prefix string) []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.objects)), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+}
+
+// Bytes returns a copy of an object, or nil, without a request.
+func (m *Memory) Bytes(name string) []byte {
+	o, _ := m.find(name)
+	return bytes.Clone(o.data)
+}
+
+// Set changes an object without a request. If data is nil, the object is lost.
+func (m *Memory) Set(name string, data []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if data == nil {
+		delete(m.objects, name)
+		return
+	}
+	m.store(name, data)
+}
+
+// store needs mu.
+func (m *Memory) store(name string, data []byte) {
+	if m.objects == nil {
+		m.objects, m.versions = map[string]object{}, map[string]int{}
+	}
+	m.objects[name] = object{bytes.Clone(data), time.Now()}
+	m.versions[name]++
+}
+
+func (m *Memory) find(name string) (object, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	o, ok := m.objects[name]
+	if !ok {
+		return o, fmt.Errorf("%s/%s: %w", m, name, fs.ErrNotExist)
+	}
+	return o, nil
+}
+
+// begin counts a request, and returns its fault.
+func (m *Memory) begin(ctx context.Context, op Op, name string) error {
+	m.mu.Lock()
+	if m.requests == nil {
+		m.requests = map[Op]int{}
+	}
+	m.requests[op]++
+	fault := m.fault
+	m.mu.Unlock()
+	if fault == nil || ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return fault(ctx, op, name)
+}
+
+// change runs a write or a delete while it holds mu, as the fault allows.
+func (m *Memory) change(ctx context.Context, op Op, name string, apply func() error) error {
+	fault := m.begin(ctx, op, name)
+	if fault == ErrIgnored {
+		return nil
+	}
+	if fault != nil && fault != ErrAnswerLost {
+		return fault
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := apply(); fault == nil {
+		return err
+	}
+	return fault
+}
+
+// Get implements [bucket.Store].
+func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error) {
+	fault := m.begin(ctx, Get, name)
+	if fault != nil && fault != ErrOtherBytes {
+		return nil, bucket.Object{}, fault
+	}
+	o, err := m.find(name)
+	if err != nil {
+		return nil, bucket.Object{}, err
+	}
+	if fault == ErrOtherBytes && len(o.data) > 0 {
+		o.data = bytes.Clone(o.data)
+		o.data[len(o.data)-1] ^= 1
+	}
+	return io.NopCloser(bytes.NewReader(o.data)), o.describe(name), nil
+}
+
+// Stat implements [bucket.Store].
+func (m *Memory) Stat(ctx context.Context, name string) (bucket.Object, error) {
+	if err := m.begin(ctx, Stat, name); err != nil {
+		return bucket.Object{}, err
+	}
+	o, err := m.find(name)
+	return o.describe(name), err
+}
+
+// Put implements [bucket.Store].
+func (m *Memory) Put(ctx context.Context, name string, r io.Reader, size int64) error {
+	data := make([]byte, size)
+	if _, err := io.ReadFull(r, data); err != nil {
+		return fmt.Errorf("read the bytes for %s: %w", name, err)
+	}
+	return m.change(ctx, Put, name, func() error { m.store(name, data); return nil })
+}
+
+// Create implements [bucket.Store].
+func (m *Memory) Create(ctx context.Context, name string, data []byte) error {
+	return m.change(ctx, Create, name, func() error {
+		if _, taken := m.objects[name]; taken && !m.Unconditional {
+			return fmt.Errorf("%s/%s: %w", m, name, bucket.ErrExists)
+		}
+		m.store(name, data)
+		return nil
+	})
+}
+
+// Delete implements [bucket.Store].
+func (m *Memory) Delete(ctx context.Context, name string) error {
+	return m.change(ctx, Delete, name, func() error { delete(m.objects, name); return nil })
+}
+
+// List implements [bucket.Store].
+func (m *Memory) List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error] {
+	return func(yield func(bucket.Object, error) bool) {
+		if err := m.begin(ctx, List, prefix); err != nil {
+			yield(bucket.Object{}, err)
+			return
+		}
+		for _, name := range m.Names(prefix) {
+			if o, err := m.find(name); name > after && err == nil && !yield(o.describe(name), nil) {
+				return
+			}
+		}
+	}
+}
+
+// Versions implements [bucket.Store].
+func (m *Memory) Versions(ctx context.Context, name string) (int, error) {
+	if err := m.begin(ctx, Versions, name); err != nil {
+		return 0, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.Versioned {
+		return m.versions[name], nil
+	}
+	if _, ok := m.objects[name]; ok {
+		return 1, nil
+	}
+	return 0, nil
+}
+
+// String implements [bucket.Store].
+func (m *Memory) String() string { return "s3://memory/test" }

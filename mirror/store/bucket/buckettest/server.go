@@ -1,0 +1,164 @@
+package buckettest
+
+import (
+	"bytes"
+	"encoding/xml"
+	"errors"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"modmirror/mirror/store/bucket"
+)
+
+// Serve offers m over S3 on loopback until the test ends. It returns the variables by which a
+// process reaches it, as NAME=VALUE.
+func Serve(t testing.TB, m *Memory) (env []string) {
+	server := httptest.NewServer(&Handler{Memory: m})
+	t.Cleanup(server.Close)
+	return Env(server.URL, "test-access-key", "test-secret-key")
+}
+
+// Env returns the variables for a server with fixed keys, as NAME=VALUE.
+func Env(endpoint, accessKey, secretKey string) []string {
+	return []string{
+		"AWS_ENDPOINT_URL_S3=" + endpoint, "AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true",
+		"AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey,
+	}
+}
+
+// Handler speaks as much S3 as package s3 needs for objects of one part. It accepts any keys and
+// any name of a bucket. The key of an object is its name in Memory. The client repeats a request
+// that fails, so a [Fault] may see it three times.
+type Handler struct {
+	Memory *Memory
+
+	writers sync.Map // the metadata of Create, by name
+}
+
+const (
+	writerHeader = "X-Amz-Meta-Modmirror-Write"
+	pageSize     = 1000
+)
+
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, name, _ := strings.Cut(r.URL.Path[1:], "/")
+	var err error
+	switch {
+	case r.Method == http.MethodPost:
+		WriteError(w, http.StatusNotImplemented, "NotImplemented", "this server takes no object in parts")
+	case name == "" && r.URL.Query().Has("versions"):
+		err = h.versions(w, r)
+	case name == "":
+		err = h.list(w, r)
+	case r.Method == http.MethodPut:
+		err = h.put(r, name)
+	case r.Method == http.MethodDelete:
+		if err = h.Memory.Delete(r.Context(), name); err == nil {
+			w.WriteHeader(http.StatusNoContent)
+		}
+	default:
+		err = h.get(w, r, name)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		WriteError(w, http.StatusNotFound, "NoSuchKey", err.Error())
+	case errors.Is(err, bucket.ErrExists):
+		WriteError(w, http.StatusPreconditionFailed, "PreconditionFailed", err.Error())
+	case errors.Is(err, fs.ErrPermission):
+		WriteError(w, http.StatusForbidden, "AccessDenied", err.Error())
+	case err != nil:
+		WriteError(w, http.StatusInternalServerError, "InternalError", err.Error())
+	}
+}
+
+// WriteError answers with an error as an S3 server does.
+func WriteError(w http.ResponseWriter, status int, code, message string) {
+	type Error struct{ Code, Message string }
+	w.WriteHeader(status)
+	_ = xml.NewEncoder(w).Encode(Error{code, message})
+}
+
+func (h *Handler) put(r *http.Request, name string) error {
+	if r.Header.Get("If-None-Match") != "*" {
+		return h.Memory.Put(r.Context(), name, r.Body, r.ContentLength)
+	}
+	data, err := io.ReadAll(r.Body)
+	if err != nil {
+		return err
+	}
+	_, errBefore := h.Memory.find(name)
+	if err = h.Memory.Create(r.Context(), name, data); err == nil || err == ErrAnswerLost && errBefore != nil {
+		h.writers.Store(name, r.Header.Get(writerHeader))
+	}
+	return err
+}
+
+func (h *Handler) get(w http.ResponseWriter, r *http.Request, name string) error {
+	var data []byte
+	var o bucket.Object
+	var err error
+	if r.Method == http.MethodHead || r.Header.Get("Range") != "" {
+		o, err = h.Memory.Stat(r.Context(), name)
+		data = h.Memory.Bytes(name)
+	} else if body, object, errGet := h.Memory.Get(r.Context(), name); errGet != nil {
+		err = errGet
+	} else {
+		o = object
+		data, err = io.ReadAll(body)
+	}
+	if err != nil {
+		return err
+	}
+	if writer, ok := h.writers.Load(name); ok {
+		w.Header().Set(writerHeader, writer.(string))
+	}
+	http.ServeContent(w, r, "", o.Written, bytes.NewReader(data))
+	return nil
+}
+
+type entry struct {
+	Key          string
+	Size         int64
+	LastModified time.Time
+}
+
+func (h *Handler) list(w io.Writer, r *http.Request) error {
+	type ListBucketResult struct {
+		Contents              []entry
+		IsTruncated           bool
+		NextContinuationToken string
+	}
+	var page ListBucketResult
+	q := r.URL.Query()
+	for o, err := range h.Memory.List(r.Context(), q.Get("prefix"), max(q.Get("start-after"), q.Get("continuation-token"))) {
+		if err != nil {
+			return err
+		}
+		if len(page.Contents) == pageSize {
+			page.IsTruncated, page.NextContinuationToken = true, page.Contents[pageSize-1].Key
+			break
+		}
+		page.Contents = append(page.Contents, entry{o.Name, o.Size, o.Written.UTC()})
+	}
+	return xml.NewEncoder(w).Encode(page)
+}
+
+func (h *Handler) versions(w io.Writer, r *http.Request) error {
+	type ListVersionsResult struct{ Version []entry }
+	var page ListVersionsResult
+	name := r.URL.Query().Get("prefix")
+	n, err := h.Memory.Versions(r.Context(), name)
+	if err != nil {
+		return err
+	}
+	for range n {
+		page.Version = append(page.Version, entry{Key: name})
+	}
+	return xml.NewEncoder(w).Encode(page)
+}

@@ -1,0 +1,135 @@
+// Package s3 implements [bucket.Store] for Amazon S3 and the servers that speak its protocol
+// (docs.aws.amazon.com/AmazonS3/latest/API).
+//
+// The client uses the plainest form of each request, because the servers differ in all others: no
+// chunked signatures, no checksums in trailers, and one PUT for a file up to 1 GiB. It never asks
+// for the bucket's region.
+//
+// A request is sent up to three times if the server throttles or fails, or if the connection
+// breaks. It fails after 30 s below about 1 KiB/s. After a refusal, the client asks its source of
+// keys again, and repeats the request if there are new ones. Errors contain no secret.
+//
+// The package reads no AWS_ variable itself, and asks a metadata address only if
+// [Config.CloudMetadata] is set.
+package s3
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Store is the objects below an address. It is also a [prometheus.Collector].
+type Store struct {
+	prometheus.Collector
+
+	address    Address
+	region     string
+	client     *minio.Core
+	keys       *keyring
+	encryption encrypt.ServerSide // nil: as the bucket says
+}
+
+var _ bucket.Store = (*Store)(nil)
+
+// Open checks c and the files that it names. It makes no request.
+func Open(address Address, c Config) (*Store, error) {
+	profile, err := c.readProfile()
+	if err != nil {
+		return nil, err
+	}
+	endpoint, region, err := c.server(profile)
+	if err != nil {
+		return nil, err
+	}
+	roots, errRoots := c.roots(profile)
+	lookup, errLookup := c.lookup()
+	encryption, errEncryption := c.encryption()
+	network := newHTTPTransport(roots)
+	source, errSource := c.source(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
+	if err := cmp.Or(errRoots, errLookup, errEncryption, errSource); err != nil {
+		return nil, fmt.Errorf("%v", err) // a missing file is not a missing object
+	}
+	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "modmirror_bucket_requests_total",
+		Help: "Requests to the bucket, with repeated ones."}, []string{"operation", "result"})
+	s := &Store{Collector: requests, address: address, region: region, encryption: encryption,
+		keys: &keyring{source: source, turn: make(chan struct{}, 1)}}
+	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
+		Creds: credentials.New(signer{s.keys}), Secure: endpoint.Scheme == "https", Region: region, BucketLookup: lookup,
+		Transport:  &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},
+		MaxRetries: 1, // Create must know that it has been repeated
+	})
+	if err != nil {
+		return nil, fmt.Errorf("endpoint %s: %v", endpoint, err)
+	}
+	s.client.SetAppInfo("modmirror", c.Version)
+	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack.")) // private DNS of a VPC often lacks those names
+	return s, nil
+}
+
+// String implements [bucket.Store].
+func (s *Store) String() string { return s.address.String() }
+
+// Server returns the endpoint and the region, for people.
+func (s *Store) Server() string {
+	return fmt.Sprintf("%s, region %s", s.client.EndpointURL(), s.region)
+}
+
+// Credential gets the keys, and says which they are and where they come from, without a secret.
+func (s *Store) Credential(ctx context.Context) (string, error) {
+	k, err := s.keys.get(ctx, false)
+	if err != nil {
+		return "", err
+	}
+	text := fmt.Sprintf("the access key ending in %s from %s", k.AccessKeyID[max(len(k.AccessKeyID)-4, 0):], s.keys.source.name)
+	if !k.Expiration.IsZero() {
+		text += ", valid until " + k.Expiration.UTC().Format(time.RFC3339)
+	}
+	return text, nil
+}
+
+// pauses are the waits before the second and the third attempt. minio-go adds up to 200 ms at
+// random.
+var pauses = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
+
+// final is the error of an attempt that cannot be repeated.
+type final struct{ error }
+
+// do runs attempt, and repeats it after a temporary failure or with new keys.
+func (s *Store) do(ctx context.Context, operation, name string, attempt func(context.Context) error) error {
+	ctx = context.WithValue(ctx, operationKey{}, operation)
+	for i := 0; ; i++ {
+		used, err := s.keys.get(ctx, false)
+		if err != nil {
+			return s.fail(ctx, operation, name, err, fs.ErrPermission)
+		}
+		if err = attempt(ctx); err == nil {
+			return nil
+		}
+		again := i < len(pauses)
+		if f, ok := err.(final); ok {
+			err, again = f.error, false
+		}
+		if isRefusal(answerOf(err)) {
+			k, errKeys := s.keys.get(ctx, true)
+			again = again && errKeys == nil && k != used
+		} else {
+			again = again && isTemporary(err) && artifact.Sleep(ctx, pauses[i])
+		}
+		if !again {
+			return s.fail(ctx, operation, name, err)
+		}
+	}
+}

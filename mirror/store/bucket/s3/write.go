@@ -1,0 +1,214 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"modmirror/mirror/store/bucket"
+)
+
+const (
+	maxSingle = 1 << 30 // bytes of one request; twice the largest zip
+	partSize  = 8 << 20 // bytes in memory for one upload, up to an object of 80 GB
+	maxParts  = 10000
+)
+
+func (s *Store) putOptions() minio.PutObjectOptions {
+	return minio.PutObjectOptions{ServerSideEncryption: s.encryption, DisableContentSha256: true}
+}
+
+// Put implements [bucket.Store]. It reads the bytes twice, for their MD5. So r should be an
+// [io.Seeker]: any other reader passes through memory, in parts if it has more than 8 MiB.
+func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) error {
+	source, seekable := r.(io.ReadSeeker)
+	if seekable {
+		_, err := source.Seek(0, io.SeekCurrent)
+		seekable = err == nil // a pipe has the method, too
+	}
+	if size > maxSingle || !seekable && size > partSize {
+		return s.putParts(ctx, name, r, size)
+	}
+	if !seekable {
+		data := make([]byte, size)
+		if _, err := io.ReadFull(r, data); err != nil {
+			return readError(name, err)
+		}
+		source = bytes.NewReader(data)
+	}
+	return s.send(ctx, "put", name, source, size, func(ctx context.Context, body io.Reader, sum string) error {
+		_, err := s.client.PutObject(ctx, s.address.Bucket, s.address.Prefix+name, body, size, sum, "", s.putOptions())
+		return err
+	})
+}
+
+// writerKey is the metadata by which a repeated Create recognises its own object.
+const writerKey = "Modmirror-Write"
+
+// Create implements [bucket.Store].
+func (s *Store) Create(ctx context.Context, name string, data []byte) error {
+	key, id, size, attempts := s.address.Prefix+name, rand.Text(), int64(len(data)), 0
+	options := s.putOptions()
+	options.UserMetadata = map[string]string{writerKey: id}
+	options.SetMatchETagExcept("*")
+	err := s.send(ctx, "create", name, bytes.NewReader(data), size, func(ctx context.Context, body io.Reader, sum string) error {
+		attempts++
+		_, err := s.client.PutObject(ctx, s.address.Bucket, key, body, size, sum, "", options)
+		return err
+	})
+	if status := answerOf(err).StatusCode; status == http.StatusNotImplemented {
+		// This server is one of those without the condition, as CheckConditional will find.
+		return s.Put(ctx, name, bytes.NewReader(data), size)
+	} else if status != http.StatusPreconditionFailed {
+		return err
+	}
+	if attempts > 1 { // the answer to an earlier attempt may have been lost
+		var info minio.ObjectInfo
+		err := s.do(ctx, "create", name, func(ctx context.Context) (err error) {
+			info, err = s.client.StatObject(ctx, s.address.Bucket, key, minio.StatObjectOptions{})
+			return err
+		})
+		if err != nil || info.UserMetadata[writerKey] == id {
+			return err
+		}
+	}
+	return fmt.Errorf("create %s/%s: %w", s, name, bucket.ErrExists)
+}
+
+// Delete implements [bucket.Store].
+func (s *Store) Delete(ctx context.Context, name string) error {
+	return s.do(ctx, "delete", name, func(ctx context.Context) error {
+		err := s.client.RemoveObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.RemoveObjectOptions{})
+		if answerOf(err).Code == minio.NoSuchKey { // Google's answer
+			return nil
+		}
+		return err
+	})
+}
+
+// putParts writes a long stream, or an object that may be too large for one request.
+func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int64) (err error) {
+	key, id := s.address.Prefix+name, ""
+	err = s.do(ctx, "put", name, func(ctx context.Context) (err error) {
+		id, err = s.client.NewMultipartUpload(ctx, s.address.Bucket, key, s.putOptions())
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil { // the parts cost money until they are removed
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+			defer cancel()
+			_ = s.do(ctx, "delete", name, func(ctx context.Context) error { return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, id) })
+		}
+	}()
+	var parts []minio.CompletePart
+	buffer := make([]byte, max(partSize, size/maxParts+1))
+	for size > 0 {
+		data := buffer[:min(int64(len(buffer)), size)]
+		if _, err := io.ReadFull(r, data); err != nil {
+			return readError(name, err)
+		}
+		var part minio.ObjectPart
+		n := int64(len(data))
+		err := s.send(ctx, "put", name, bytes.NewReader(data), n, func(ctx context.Context, body io.Reader, sum string) (err error) {
+			part, err = s.client.PutObjectPart(ctx, s.address.Bucket, key, id, len(parts)+1, body, n,
+				minio.PutObjectPartOptions{Md5Base64: sum, DisableContentSha256: true})
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		parts, size = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: part.ETag}), size-n
+	}
+	return s.do(ctx, "put", name, func(ctx context.Context) error {
+		_, err := s.client.CompleteMultipartUpload(ctx, s.address.Bucket, key, id, parts, minio.PutObjectOptions{})
+		return err
+	})
+}
+
+// send runs a request whose body is the next size bytes of r. sum is their MD5. Without it, some
+// servers store the part of a body that came before the connection broke, and a bucket with Object
+// Lock refuses the request.
+func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeker, size int64,
+	request func(ctx context.Context, body io.Reader, sum string) error) error {
+	hash := md5.New()
+	start, errRead := r.Seek(0, io.SeekCurrent)
+	if errRead == nil {
+		_, errRead = io.CopyN(hash, r, size)
+	}
+	if errRead != nil {
+		return readError(name, errRead)
+	}
+	err := s.do(ctx, operation, name, func(ctx context.Context) error {
+		if _, errRead = r.Seek(start, io.SeekStart); errRead != nil {
+			return final{errRead}
+		}
+		body := &requestBody{r: r, left: size}
+		err := request(ctx, body, base64.StdEncoding.EncodeToString(hash.Sum(nil)))
+		if errRead = body.release(); errRead != nil {
+			return final{errRead}
+		}
+		return err
+	})
+	if errRead != nil {
+		return readError(name, errRead)
+	}
+	return err
+}
+
+// readError is the caller's fault, not that of the bucket.
+func readError(name string, err error) error {
+	if err == io.EOF {
+		err = io.ErrUnexpectedEOF
+	}
+	return fmt.Errorf("read the bytes for %s: %w", name, err)
+}
+
+// requestBody lends the caller's reader to package http, which may go on reading after an early
+// answer.
+type requestBody struct {
+	mu   sync.Mutex
+	r    io.Reader // nil after release; guarded by mu
+	left int64     // guarded by mu
+	err  error     // of r; guarded by mu
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.left == 0 {
+		return 0, io.EOF
+	} else if b.r == nil {
+		return 0, errors.New("the request has ended")
+	}
+	n, err := b.r.Read(p[:min(int64(len(p)), b.left)])
+	b.left -= int64(n)
+	if err == io.EOF && b.left > 0 {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil && err != io.EOF {
+		b.err = err
+		return 0, err // without these bytes, the server stores nothing
+	}
+	return n, nil
+}
+
+// release ends the use of the reader, and returns its error.
+func (b *requestBody) release() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.r = nil
+	return b.err
+}

@@ -1,0 +1,144 @@
+// Package gate is the only way into the store. An artifact passes if its go.sum hash equals that
+// of a proven record. The gate trusts neither upstreams nor peers.
+//
+// [Gate.Ingest] takes an artifact from an upstream through six steps. [Gate.Admit] takes a blob
+// from a peer through the first four.
+//
+//	step         action                                  a crash leaves
+//	1 record     get the record and prove it             nothing
+//	2 download   stream the bytes to a draft             a file in tmp/, removed at the next start
+//	3 check      compare with the record, check the zip  the same
+//	4 store      fsync, rename, fsync the directory      an unreferenced blob, which is not served
+//	5 spread     copy to voters, during steps 3 and 4    the same, also on peers, which check it too
+//	6 publish    commit the manifest                     a published artifact
+//
+// So an artifact is complete or absent. The next request repeats the missing steps, and there is
+// no repair code. The hashes are known before a zip is downloaded. An info or go.mod is fetched
+// during step 1 (early.go), and never causes the download of a zip.
+//
+// No checksum database knows a private version. Its first ingest fetches go.mod, info and zip
+// together, and computes the record after step 3 (private.go). One command publishes all of them.
+// After a crash before that commit, the next ingest starts over.
+//
+// Two nodes may accept different bytes, such as an info with another time, or a repacked zip with
+// the same h1. The catalog keeps the first. Without a quorum, Ingest returns an [UncommittedError]
+// with the verified artifact. The caller can serve it, and call [Gate.Publish] later. Private
+// artifacts are never returned that way, because two halves of a cluster could serve different
+// bytes.
+package gate
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/store"
+)
+
+// Catalog holds the published manifests.
+type Catalog interface {
+	// Manifest returns the manifest of m, or an error that matches [io/fs.ErrNotExist].
+	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
+	// Publish commits p, and returns the merged manifest once this node has applied it. Parts that
+	// were published earlier win. An error matches artifact.ErrConflict, ErrRefused or
+	// ErrUnavailable.
+	Publish(ctx context.Context, p artifact.Publication) (artifact.Manifest, error)
+}
+
+// Upstream is where artifacts come from.
+type Upstream interface {
+	// Fetch calls accept with the body of an artifact, its size or -1, and the sender's name. If
+	// accept returns artifact.ErrRefused or ErrMalformed, Fetch tries the next source. Its error
+	// wraps that of accept, and matches [io/fs.ErrNotExist] only if the upstream has no such
+	// artifact. Fetch must return soon after ctx ends.
+	Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(body io.Reader, size int64, source string) error) error
+}
+
+// Checksums is the checksum database.
+type Checksums interface {
+	// Record returns the record of m, proven against a tree head in the catalog. The error matches
+	// [io/fs.ErrNotExist] if the database does not know m.
+	Record(ctx context.Context, m module.Version) (artifact.Record, error)
+}
+
+// Spreader copies blobs to other nodes.
+type Spreader interface {
+	// Spread starts copying body to other voters, while the caller checks it. Reads of body fail
+	// after Wait or Cancel has returned.
+	Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.ReaderAt) artifact.Spreading
+}
+
+// Prover checks manifests against the tree heads that the cluster has committed.
+type Prover interface {
+	// Proven returns nil if a committed tree head includes the record of man. Otherwise the error
+	// matches artifact.ErrRefused, or artifact.ErrUnavailable if this node lacks the head.
+	Proven(ctx context.Context, man artifact.Manifest) error
+}
+
+// Config configures a Gate. Fields are required unless their comment gives a default.
+type Config struct {
+	Catalog   Catalog
+	Store     *store.Store
+	Upstream  Upstream  // nil: Ingest must not be called
+	Checksums Checksums // nil: Ingest must not be called
+	Spreader  Spreader  // nil: there are no other nodes
+	Prover    Prover    // nil: Admit takes blobs of published versions only
+
+	// Private reports whether the cluster makes the records of a module itself. nil: never.
+	Private func(modulePath string) bool
+	// Sums is set if the upstream is a centre, which makes those records instead; see signed.go.
+	Sums Sums
+
+	// CheckSpace returns an artifact.ErrNoSpace if the disk has no space for need more bytes.
+	CheckSpace func(need int64) error
+	// Reserve keeps a blob from being collected until release is called.
+	Reserve func(d artifact.Digest) (release func(), err error)
+	// Stored is called for each stored blob.
+	Stored func(d artifact.Digest, fromUpstream bool)
+	// Condemn moves a damaged blob into quarantine.
+	Condemn func(ctx context.Context, d artifact.Digest, why error)
+	// Forged is called for each forged blob that the gate finds; see [IsForged].
+	Forged func(man artifact.Manifest, k artifact.Kind)
+
+	Checks     fairshare.Taker // limits concurrent zip checks
+	Admissions int             // limits concurrent calls of Admit
+	Lagging    *fairshare.Pool // limits the versions that wait for their record
+	RecordWait time.Duration   // how long a version waits for its record
+
+	Reporter *Reporter
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer // nil: none
+	Step     func(step string)     // called after each step, for tests; may be nil
+}
+
+// Gate verifies and stores artifacts. It is safe for concurrent use.
+type Gate struct {
+	config    Config
+	log       *slog.Logger
+	stages    stages
+	peerBytes prometheus.Counter
+	admits    fairshare.Semaphore
+	forgeries forgeries
+}
+
+// New returns a Gate.
+func New(c Config) (*Gate, error) {
+	g := &Gate{config: c, log: c.Log, admits: make(fairshare.Semaphore, c.Admissions)}
+	if err := g.register(c.Metrics); err != nil {
+		return nil, fmt.Errorf("gate: %w", err)
+	}
+	return g, nil
+}
+
+func (g *Gate) reached(step string) {
+	if g.config.Step != nil {
+		g.config.Step(step)
+	}
+}

@@ -1,0 +1,339 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/store"
+)
+
+// intake is the state of one artifact from an upstream or an import.
+type intake struct {
+	g     *Gate
+	kind  artifact.Kind
+	man   artifact.Manifest // the record and its sums, no parts
+	want  artifact.Ref      // the committed ref, if only the bytes are missing here
+	id    string            // of the request that asked first
+	pace  Pacer             // limits the download; nil: no limit
+	mute  bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
+	local bool              // accept must not spread, because peers would raise an alarm about bad bytes
+
+	modSum func(ctx context.Context) (string, error) // waits for the go.mod's sum; see private.go
+	with   []*intake                                 // other artifacts of the version to publish with this one
+
+	ref    artifact.Ref // set by a successful accept, as are source and small
+	source string       // the sender
+	small  []byte       // the bytes of an info or go.mod
+	copies *copies      // nil unless the blob is being spread
+
+	release func() // ends the blob's reservation; nil if there is none
+}
+
+// Ingest fetches, verifies and publishes the artifact of kind k. have is the current manifest of
+// the version, id identifies the request, and pace may be nil. Ingest returns the new manifest,
+// and the bytes if they are in memory. Its errors do not name the artifact.
+//
+// If have already names the artifact, the upstream must deliver the same bytes. A new private
+// version is fetched whole, whatever k is. Its manifest lacks the info if the source has none.
+func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string, pace Pacer) (artifact.Manifest, []byte, error) {
+	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
+		return have, nil, err // do not fetch bytes that cannot be stored
+	}
+	start, mv := time.Now(), have.Module
+	if have.Record.IsZero() && g.isPrivate(mv.Path) && g.config.Sums != nil {
+		return g.ingestSigned(ctx, mv, k, id, pace)
+	}
+	if have.Record.IsZero() && g.isPrivate(mv.Path) {
+		won, err := g.ingestPrivate(ctx, mv, id, pace)
+		return won, nil, err
+	}
+	in := &intake{g: g, kind: k, want: have.Ref(k), id: id, pace: pace}
+	defer in.endSpread()
+	defer in.unreserve()
+	ahead := g.askEarly(ctx, mv, k, have)
+	defer ahead.drop()
+	var err error
+	if in.man, err = g.getRecord(ctx, mv, have, ahead, id); err != nil {
+		return have, nil, err
+	}
+	fault.Point(fault.RecordKnown)
+	done, err := ahead.admit(ctx, in)
+	if !done {
+		err = g.config.Upstream.Fetch(ctx, mv, k, func(body io.Reader, size int64, source string) error {
+			return in.accept(ctx, body, size, source)
+		})
+	}
+	if err != nil {
+		return have, nil, artifact.InTime(ctx, g.log, "the upstream", err)
+	}
+	if in.ref.IsZero() {
+		return have, nil, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
+	}
+	if in.want == in.ref { // only the bytes were missing
+		in.republish(ctx)
+		in.stored(start)
+		return have, in.small, nil
+	}
+	if have.Record.IsZero() && g.isPrivate(mv.Path) { // a public version must not take a private name
+		return have, nil, errEntryChanged
+	}
+	won, err := in.publish(ctx)
+	if errors.Is(err, artifact.ErrNoQuorum) && !g.isPrivate(mv.Path) {
+		return have, nil, &UncommittedError{in.verified(), err}
+	}
+	if err != nil {
+		return have, nil, err
+	}
+	if won.Ref(k) != in.ref {
+		return won, nil, nil
+	}
+	in.stored(start)
+	return won, in.small, nil
+}
+
+// accept is steps 2 to 4 for the body of one source. Its error matches artifact.ErrRefused or
+// ErrMalformed if the source is at fault.
+func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source string) (err error) {
+	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
+		return err
+	}
+	create := in.g.config.Store.Hold // an info or go.mod stays in memory unless it is large
+	if in.kind == artifact.Zip {
+		create = in.g.config.Store.Create
+	}
+	d, err := create(in.kind.Limit())
+	if err != nil {
+		return err
+	}
+	defer d.Discard()
+	start := time.Now()
+	err = download(d, Paced(ctx, body, in.pace), size, in.kind)
+	if err == nil && in.kind == artifact.Zip && in.want.IsZero() { // before other nodes get a copy to check
+		err = artifact.CheckZipMemory(d, d.Size())
+	}
+	if err != nil {
+		if artifact.IsRefusal(err) {
+			in.reject(d, FailContent, err, source)
+		}
+		return err
+	}
+	if in.kind == artifact.Zip {
+		d.Flush() // the fsync runs during the check
+	}
+	recorded := !in.man.Record.IsZero()
+	if recorded {
+		if err := in.spread(ctx, d); err != nil {
+			return err
+		}
+	}
+	in.g.reached("download")
+	start = in.g.stages.done(stageDownload, start)
+	if in.kind == artifact.Info || in.kind == artifact.Mod && !recorded { // their checks read the whole file
+		if err := fairshare.Reserve(ctx, d.Size()); err != nil {
+			return err
+		}
+	}
+	switch in.kind {
+	case artifact.Zip:
+		if recorded {
+			err = in.g.checkZip(ctx, d, in.man)
+		} else {
+			err = in.recordZip(ctx, d)
+		}
+	case artifact.Mod:
+		if recorded {
+			in.small, err = checkMod(d, in.man)
+		} else {
+			in.small, err = checkNewMod(d)
+		}
+	case artifact.Info:
+		err = in.checkInfo(d)
+	}
+	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
+		err = fmt.Errorf("the upstream now has other bytes than those that were published, %v, not %v; a published version never changes: %w", in.refOf(d), in.want, artifact.ErrRefused)
+	}
+	if err != nil {
+		if artifact.IsRefusal(err) {
+			in.reject(d, reasonOf(err), err, source)
+		}
+		return err
+	}
+	in.g.reached("check")
+	start = in.g.stages.done(stageCheck, start)
+	if !recorded && in.kind == artifact.Zip { // the zip's check has computed the record
+		if err := in.spread(ctx, d); err != nil {
+			return err
+		}
+	}
+	ref := in.refOf(d)
+	if in.kind != artifact.Info && in.kind.IsBlob(ref.Size) { // an info is rewritten, and always inline
+		if err := in.reserve(ref.Digest); err != nil {
+			return err
+		}
+		if _, err := d.Commit(); err != nil { // replaces an existing file only if that is damaged
+			return err
+		}
+		in.g.config.Stored(ref.Digest, true)
+	}
+	in.ref, in.source = ref, source
+	in.g.reached("store")
+	in.g.stages.done(stageStore, start)
+	return nil
+}
+
+// reserve keeps a blob from being collected until unreserve.
+func (in *intake) reserve(d artifact.Digest) (err error) {
+	in.unreserve() // the blob of an earlier source
+	in.release, err = in.g.config.Reserve(d)
+	return err
+}
+
+func (in *intake) unreserve() {
+	if in.release != nil {
+		in.release()
+		in.release = nil
+	}
+}
+
+// refOf returns the ref of the bytes to be published: in.small, or those of d.
+func (in *intake) refOf(d *store.Draft) artifact.Ref {
+	if in.small != nil {
+		return artifact.RefOf(in.small)
+	}
+	return d.Ref()
+}
+
+// download is step 2. It streams body into d; size is -1 if unknown. A truncated body is an outage
+// and not a refusal, because the sender may have the right bytes.
+func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error {
+	if size > k.Limit() {
+		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrRefused)
+	}
+	n, err := io.Copy(d, body)
+	switch {
+	case err == nil && size >= 0 && n != size:
+		return fmt.Errorf("cut short after %d of %d bytes: %w", n, size, artifact.ErrUnavailable)
+	case artifact.IsUnknown(err):
+		return fmt.Errorf("broken off after %d bytes: %w: %w", n, err, artifact.ErrUnavailable)
+	case err != nil:
+		return fmt.Errorf("after %d bytes: %w", n, err)
+	}
+	fault.Point(fault.DraftWritten)
+	return nil
+}
+
+// checkZip is step 3 for a zip. The record of man must be proven.
+func (g *Gate) checkZip(ctx context.Context, d *store.Draft, man artifact.Manifest) error {
+	sums, err := g.sumZip(ctx, d, man.Module)
+	if artifact.IsRefusal(err) { // no h1 exists; the hashes come first to survive a truncated message
+		return fmt.Errorf("not a module zip: upstream sha256:%v (%d bytes), %s %s (zip): %w", d.Ref().Digest, d.Size(), logName(man), man.ZipSum, err)
+	}
+	if err != nil {
+		return err
+	}
+	return compareSums(sums, man)
+}
+
+// sumZip checks that d is a module zip of mv, and returns its sums.
+func (g *Gate) sumZip(ctx context.Context, d *store.Draft, mv module.Version) (artifact.ZipSums, error) {
+	done, err := g.config.Checks.Take(ctx)
+	if err != nil {
+		return artifact.ZipSums{}, err
+	}
+	defer done()
+	return artifact.CheckZip(ctx, d, d.Size(), mv)
+}
+
+// compareSums compares the h1 of a zip with that of man. It does not compare the zip's go.mod with
+// the .mod file, which has its own sum. They differ if .gitattributes has "* text eol=crlf".
+func compareSums(sums artifact.ZipSums, man artifact.Manifest) error {
+	if sums.H1 != man.ZipSum {
+		return &mismatch{got: sums.H1, want: man.ZipSum, line: "zip", by: logName(man)}
+	}
+	return nil
+}
+
+// checkMod is step 3 for a go.mod. It returns the bytes of d, or nil if they are large.
+func checkMod(d *store.Draft, man artifact.Manifest) ([]byte, error) {
+	if sum := artifact.ModSumOf(d.Ref().Digest); sum != man.ModSum {
+		return nil, &mismatch{got: sum, want: man.ModSum, line: "go.mod", by: logName(man)}
+	}
+	if d.Size() > fairshare.LargeSize {
+		return nil, nil
+	}
+	return readDraft(d)
+}
+
+// checkInfo is step 3 for an info, of which only the version can be checked.
+func (in *intake) checkInfo(d *store.Draft) error {
+	b, err := readDraft(d)
+	if err == nil {
+		in.small, err = artifact.CanonicalInfo(b, in.man.Module)
+	}
+	return err
+}
+
+func readDraft(d *store.Draft) ([]byte, error) {
+	b := make([]byte, d.Size())
+	if n, err := d.ReadAt(b, 0); n < len(b) {
+		return nil, fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
+	}
+	return b, nil
+}
+
+// mismatch means that an artifact does not have the hash of its record. It holds the evidence.
+type mismatch struct {
+	got, want string // go.sum hashes
+	line      string // which line of the record: "zip" or "go.mod"
+	by        string // see logName
+}
+
+// logName names the log that holds the record of man, for errors.
+func logName(man artifact.Manifest) string {
+	if man.Record.IsOwn() {
+		return "this cluster"
+	}
+	return "sumdb"
+}
+
+func (e *mismatch) Error() string {
+	return fmt.Sprintf("checksum mismatch: upstream %s, %s %s (%s): %v", e.got, e.by, e.want, e.line, artifact.ErrRefused)
+}
+func (e *mismatch) Unwrap() error { return artifact.ErrRefused }
+
+// reasonOf returns the reason for the metric of failed checks: FailSum or FailContent.
+func reasonOf(err error) string {
+	if _, ok := errors.AsType[*mismatch](err); ok {
+		return FailSum
+	}
+	return FailContent
+}
+
+// reject quarantines the bytes that a source sent, and raises the alarm.
+func (in *intake) reject(d *store.Draft, reason string, err error, source string) {
+	if in.mute {
+		return
+	}
+	mv := in.man.Module
+	in.g.config.Reporter.Alarm(in.id, reason, err, Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}, "digest", d.Ref().Digest)
+	if d.Size() == 0 {
+		return
+	}
+	if qerr := d.Quarantine(fmt.Sprintf("%s %s from %s: %v", mv, in.kind, source, err)); qerr != nil {
+		in.g.log.Warn("cannot quarantine the bytes from an upstream", "module", mv.Path, "version", mv.Version, "kind", in.kind, "err", qerr)
+	}
+}
+
+// stored reports the event of a successful ingest that began at start.
+func (in *intake) stored(start time.Time) {
+	in.g.config.Reporter.Happened(Event{What: Stored, Module: in.man.Module, Kind: in.kind, Bytes: in.ref.Size, Took: time.Since(start), Source: in.source}, nil)
+}

@@ -1,0 +1,222 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"runtime/debug"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/store"
+)
+
+// The first node that fetches a private version computes its go.sum hashes. The command that
+// commits the version appends them to the cluster's own log. Every later fetch must match them.
+//
+// No record vouches for the first bytes, so they must at least be a valid module and not, say, a
+// login page. Invalid bytes are an artifact.ErrMalformed, because they contradict no sum.
+
+func (g *Gate) isPrivate(modulePath string) bool {
+	return g.config.Private != nil && g.config.Private(modulePath)
+}
+
+var errEntryChanged = fmt.Errorf("the module's private entry changed during the fetch; try again: %w",
+	artifact.ErrUnavailable)
+
+// ingestPrivate ingests a whole private version that has no record. If other sums were committed
+// first, it raises the alarm and returns artifact.ErrConflict. A version that cannot have a zip is
+// committed without one, and the error satisfies artifact.IsNoZip.
+func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, pace Pacer) (artifact.Manifest, error) {
+	start := time.Now()
+	part := func(k artifact.Kind) *intake {
+		return &intake{g: g, kind: k, man: artifact.Manifest{Module: mv}, id: id, pace: pace}
+	}
+	zip, mod, info := part(artifact.Zip), part(artifact.Mod), part(artifact.Info)
+	for _, in := range []*intake{zip, mod, info} {
+		defer in.unreserve()
+		defer in.endSpread()
+	}
+	zip.with = []*intake{mod}
+	noZip, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
+	if err != nil {
+		err = artifact.InTime(ctx, g.log, "the source of this module", err)
+		if errors.Is(err, artifact.ErrRefused) {
+			err = fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+		}
+		return artifact.Manifest{}, err
+	}
+	if !g.isPrivate(mv.Path) { // the bytes may be from the public upstream, and no record confirms them
+		return artifact.Manifest{}, errEntryChanged
+	}
+	first := zip
+	if noZip != nil {
+		first = mod
+		record := artifact.NewOwnRecord(mv, artifact.NoZipSum, artifact.ModSumOf(mod.ref.Digest))
+		if zip.man, err = artifact.NewManifest(mv, record); err != nil {
+			return artifact.Manifest{}, err
+		}
+	}
+	mod.man = zip.man
+	if mod.ref.Size > artifact.MaxInline {
+		if err := mod.spreadStored(ctx); err != nil {
+			return artifact.Manifest{}, artifact.NotAbsent(err)
+		}
+	}
+	if !info.ref.IsZero() {
+		first.with = append(first.with, info)
+	}
+	won, err := first.publish(ctx)
+	if err != nil {
+		return artifact.Manifest{}, err
+	}
+	for _, in := range append(first.with, first) {
+		if won.Ref(in.kind) == in.ref {
+			in.stored(start)
+		}
+	}
+	return won, noZip
+}
+
+// fetchPrivate fetches the three artifacts concurrently, and leaves the record in zip. An error of
+// the zip or go.mod ends all fetches. A missing info, or one that is graceTime later than the
+// others, is left for a later request. noZip says why the version cannot have a zip.
+func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip, err error) {
+	asking, cancel := context.WithCancel(ctx)
+	defer cancel()
+	informed := make(chan error, 1)
+	go func() { informed <- info.fetch(ctx, asking) }()
+	all, fetching := errgroup.WithContext(ctx)
+	summed := make(chan struct{})
+	zip.modSum = func(ctx context.Context) (string, error) {
+		select {
+		case <-summed:
+			return artifact.ModSumOf(mod.ref.Digest), nil
+		case <-fetching.Done():
+			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w", context.Cause(fetching), artifact.ErrUnavailable) // the zip is not at fault
+		}
+	}
+	all.Go(func() error {
+		err := zip.fetch(ctx, fetching)
+		if artifact.IsNoZip(err) {
+			noZip = err
+			return nil
+		}
+		if !artifact.IsAbsent(err) {
+			return err
+		}
+		select { // the go.mod decides whether the version exists
+		case <-summed:
+			return fmt.Errorf("its source has the go.mod of this version, and no zip; the record needs both, so put the zip back there: %v: %w",
+				err, artifact.ErrUnavailable)
+		case <-fetching.Done():
+			return err
+		}
+	})
+	all.Go(func() error {
+		err := mod.fetch(ctx, fetching)
+		if err == nil {
+			close(summed)
+		}
+		return err
+	})
+	err = all.Wait()
+	if err != nil {
+		cancel()
+	}
+	defer time.AfterFunc(graceTime, cancel).Stop()
+	if late := <-informed; err == nil && late != nil {
+		g.log.Debug("a private version is published without its info", "module", info.man.Module.Path, "version", info.man.Module.Version, "err", late)
+	}
+	return noZip, err
+}
+
+// fetch is steps 2 to 4. The request ends with fetching; the spread continues under ctx.
+func (in *intake) fetch(ctx, fetching context.Context) (err error) {
+	defer func() {
+		if p := recover(); p != nil { // a bug must not end the process
+			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
+	err = in.g.config.Upstream.Fetch(fetching, in.man.Module, in.kind, func(body io.Reader, size int64, source string) error {
+		return in.accept(ctx, body, size, source)
+	})
+	if err == nil && in.ref.IsZero() {
+		err = fmt.Errorf("the source returned no file: %w", artifact.ErrUnavailable)
+	}
+	return err
+}
+
+// recordZip is step 3 for a zip without a record. It then computes the record, as step 1.
+func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
+	mv := in.man.Module
+	sums, err := in.g.sumZip(ctx, d, mv)
+	if artifact.IsRefusal(err) {
+		return fmt.Errorf("not a module zip: sha256:%v (%d bytes): %w", d.Ref().Digest, d.Size(), err)
+	}
+	if err != nil {
+		return err
+	}
+	mod, err := in.modSum(ctx)
+	if err != nil {
+		return err
+	}
+	if len(in.with) > 0 { // an import compares the go.mod itself, and a go.sum can overrule that
+		if err := in.checkWholeMod(ctx, d, in.with[0].small); err != nil {
+			return err
+		}
+	}
+	if in.man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, sums.H1, mod)); err != nil {
+		return err
+	}
+	in.g.reached("record")
+	return nil
+}
+
+// checkWholeMod refuses a go.mod that is a truncated form of the one in the zip d. Other
+// differences pass, as in the go command: "ident" in .gitattributes causes one.
+func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte) error {
+	done, err := in.g.config.Checks.Take(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	release, err := artifact.ReserveZip(ctx, d, d.Size())
+	if err != nil {
+		return err
+	}
+	defer release()
+	switch err := CompareMod(d, d.Size(), in.man.Module, mod); {
+	case errors.Is(err, ErrModCutShort):
+		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w", err, artifact.ErrRefused)
+	case errors.Is(err, ErrModDiffers):
+		return nil
+	default:
+		return err
+	}
+}
+
+// checkNewMod is step 3 for a go.mod without a record. Like the go command, it demands a module
+// line. That line may name another module, as in a fork that is used through a replace directive.
+func checkNewMod(d *store.Draft) ([]byte, error) {
+	b, err := readDraft(d)
+	if err != nil {
+		return nil, err
+	}
+	f, err := gomod.Parse(b)
+	if err == nil && f.Module == "" {
+		err = errors.New("it has no module line")
+	}
+	if errors.Is(err, gomod.ErrTooLarge) {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrRefused)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("not a go.mod: %s: %w", artifact.Truncate(err.Error(), 200), artifact.ErrRefused)
+	}
+	return b, nil
+}

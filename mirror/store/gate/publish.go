@@ -1,0 +1,122 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk/fault"
+)
+
+// Verified is an artifact that has passed steps 1 to 4, and is not committed.
+type Verified struct {
+	Kind     artifact.Kind
+	Manifest artifact.Manifest // the record and its sums, no parts
+	Ref      artifact.Ref
+	Small    []byte // the bytes; nil for a blob, which is in the store
+}
+
+// UncommittedError means that a verified artifact is not committed, because there is no quorum.
+type UncommittedError struct {
+	Verified *Verified
+	Err      error
+}
+
+func (e *UncommittedError) Error() string { return e.Err.Error() }
+func (e *UncommittedError) Unwrap() error { return e.Err }
+
+func (in *intake) verified() *Verified {
+	v := &Verified{Kind: in.kind, Manifest: in.man, Ref: in.ref, Small: in.small}
+	if in.kind.IsBlob(in.ref.Size) {
+		v.Small = nil
+	}
+	return v
+}
+
+// ErrLost means that the blob of a verified artifact is no longer in the store.
+var ErrLost = errors.New("its bytes are lost")
+
+// Publish is steps 5 and 6 for a verified artifact. It returns the committed manifest.
+func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, error) {
+	in := &intake{g: g, kind: v.Kind, man: v.Manifest, ref: v.Ref, small: v.Small, id: "pending"}
+	defer in.endSpread()
+	defer in.unreserve()
+	if v.Small == nil {
+		if err := in.reserve(v.Ref.Digest); err != nil {
+			return artifact.Manifest{}, err
+		}
+		err := in.spreadStored(ctx)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
+			return artifact.Manifest{}, fmt.Errorf("%w: %v", ErrLost, err)
+		}
+		if err != nil {
+			return artifact.Manifest{}, err
+		}
+	}
+	return in.publish(ctx)
+}
+
+// publish is the end of step 5, and step 6.
+func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
+	start := time.Now()
+	p := artifact.Publication{Manifest: in.man}
+	for _, part := range append([]*intake{in}, in.with...) {
+		part.addTo(&p)
+		acks, err := part.awaitAcks(ctx)
+		if err != nil {
+			if won, ok := in.publishedByPeer(ctx); ok {
+				return won, nil
+			}
+			if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) { // peers applied the winning commit first
+				in.conflict(err)
+			}
+			return artifact.Manifest{}, err
+		}
+		p.Acks = append(p.Acks, acks...)
+	}
+	fault.Point(fault.AcksCounted)
+	won, err := in.g.config.Catalog.Publish(ctx, p)
+	if err != nil {
+		err = fmt.Errorf("publish: %w", err)
+		if artifact.IsRefusal(err) {
+			in.conflict(err)
+		}
+		return artifact.Manifest{}, artifact.NotAbsent(err)
+	}
+	fault.Point(fault.PublishDone)
+	in.g.stages.done(stagePublish, start)
+	in.g.reached("publish")
+	return won, nil
+}
+
+func (in *intake) addTo(p *artifact.Publication) {
+	switch in.kind {
+	case artifact.Info:
+		p.Manifest.Info, p.Info = in.ref, in.small
+	case artifact.Mod:
+		p.Manifest.Mod = in.ref
+		if in.ref.Size <= artifact.MaxInline {
+			p.Mod = in.small
+		}
+	case artifact.Zip:
+		p.Manifest.Zip = in.ref
+	}
+}
+
+// conflict raises the alarm because the cluster has committed other bytes or sums.
+func (in *intake) conflict(err error) {
+	in.g.config.Reporter.Alarm(in.id, FailConflict, err, Event{Module: in.man.Module, Kind: in.kind, Source: in.source})
+}
+
+// republish republishes inline bytes that the catalog has lost. They can be served even if that fails.
+func (in *intake) republish(ctx context.Context) {
+	if in.kind.IsBlob(in.ref.Size) {
+		return // a blob is in the store, not in the catalog
+	}
+	if _, err := in.publish(ctx); err != nil {
+		in.g.log.Warn("cannot restore an artifact that the catalog has lost", "module", in.man.Module.Path, "version", in.man.Module.Version, "kind", in.kind, "err", err)
+	}
+}

@@ -1,0 +1,254 @@
+package repack
+
+import (
+	"container/list"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+var errNoRoom = errors.New("the cache has no room for the zip")
+
+// directory keeps files within a size limit, and drops the least recently used ones.
+type directory struct {
+	Settings
+	unread error        // why Dir could not be listed; then nothing is added
+	bytes  atomic.Int64 // of all files and reservations; rises only under changing
+
+	// changing is held while files are named or deleted. Readers do not take it, so a disk that
+	// hangs in a write does not stop them.
+	changing    sync.Mutex
+	removals    []artifact.Removal // guarded by changing
+	removed     map[uint64]bool    // guarded by changing; the version keys of removals
+	undeletable map[string]int64   // guarded by changing; sizes by name, retried by erase
+
+	mu       sync.Mutex                        // guards the fields below
+	byDigest map[artifact.Digest]*list.Element // by original
+	recent   list.List                         // of *file; the front was used last
+}
+
+// openDirectory reads the files of earlier runs, and deletes unfinished and unknown ones.
+func openDirectory(s Settings) *directory {
+	d := &directory{Settings: s, byDigest: map[artifact.Digest]*list.Element{}, undeletable: map[string]int64{}}
+	entries, err := os.ReadDir(s.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.unread = err
+	}
+	var found []fs.FileInfo
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
+			found = append(found, info)
+		}
+	}
+	slices.SortFunc(found, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+	for _, info := range found {
+		d.bytes.Add(info.Size())
+		if name, ok := parseFileName(info.Name()); ok && !d.has(name.original) {
+			d.insert(&file{fileName: name, size: info.Size()})
+		} else {
+			d.unlink(info.Name(), info.Size())
+		}
+	}
+	d.shrink(s.Limit)
+	return d
+}
+
+func (d *directory) path(name string) string { return filepath.Join(d.Dir, name) }
+
+func (d *directory) has(original artifact.Digest) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.byDigest[original] != nil
+}
+
+func (d *directory) insert(f *file) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.byDigest[f.original] = d.recent.PushFront(f)
+}
+
+// use returns the file of an original, or nil, and marks it as recently used.
+func (d *directory) use(original artifact.Digest) *file {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	e := d.byDigest[original]
+	if e == nil {
+		return nil
+	}
+	d.recent.MoveToFront(e)
+	return e.Value.(*file)
+}
+
+// open returns a checked file. It drops a file that is missing or damaged.
+func (d *directory) open(original artifact.Digest) (Zip, error) {
+	f := d.use(original)
+	if f == nil {
+		return Zip{}, errNoRoom
+	}
+	opened, err := os.OpenFile(d.path(f.String()), os.O_RDONLY|disk.NoPoll, 0)
+	if err == nil {
+		if err = f.check(opened); err == nil {
+			return Zip{File: opened, Size: f.size, ETag: f.etag()}, nil
+		}
+		_ = opened.Close() // it was only read
+	}
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	d.drop(f)
+	return Zip{}, err
+}
+
+// add creates a file of a known size. write returns the checksum of its bytes.
+func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32, error)) (err error) {
+	if err := d.reserve(size); err != nil {
+		return err
+	}
+	var tmp *os.File
+	if err = os.MkdirAll(d.Dir, disk.DirPerm); err == nil {
+		tmp, err = os.CreateTemp(d.Dir, "zip"+disk.TempMark)
+	}
+	if err != nil {
+		d.bytes.Add(-size)
+		return err
+	}
+	name.sum, err = write(tmp)
+	info, statErr := tmp.Stat()
+	if err = errors.Join(err, statErr, tmp.Close()); err == nil && info.Size() != size {
+		err = fmt.Errorf("the repacked zip has %d bytes instead of %d", info.Size(), size)
+	}
+
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	if err == nil && d.removed[name.version] {
+		err = fmt.Errorf("%w: its version was removed", errNoRoom)
+	}
+	if err == nil {
+		err = os.Rename(tmp.Name(), d.path(name.String()))
+	}
+	if err != nil {
+		d.unlink(filepath.Base(tmp.Name()), size)
+		return err
+	}
+	d.insert(&file{fileName: name, size: size, checked: time.Now(), modified: info.ModTime()})
+	return nil
+}
+
+// reserve makes room for size more bytes, and counts them.
+func (d *directory) reserve(size int64) error {
+	limit := d.currentLimit()
+	if size > limit/2 || d.unread != nil { // one zip must not push out all others
+		return errNoRoom
+	}
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	if !d.shrink(limit - size) {
+		return errNoRoom
+	}
+	d.bytes.Add(size)
+	return nil
+}
+
+func (d *directory) currentLimit() int64 {
+	if d.Spare == nil {
+		return d.Limit
+	}
+	return min(d.Limit, d.bytes.Load()+min(d.Spare(), d.Limit))
+}
+
+// trim gives space back to a disk that runs low.
+func (d *directory) trim() {
+	if d.bytes.Load() == 0 {
+		return
+	}
+	limit := d.currentLimit()
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	d.shrink(limit)
+}
+
+// shrink drops files until at most limit bytes are in use, and reports whether that succeeded. The
+// caller holds changing.
+func (d *directory) shrink(limit int64) bool {
+	for d.bytes.Load() > limit {
+		d.mu.Lock()
+		oldest := d.recent.Back()
+		d.mu.Unlock()
+		if oldest == nil || !d.drop(oldest.Value.(*file)) {
+			return false
+		}
+	}
+	return true
+}
+
+// drop forgets f, and reports whether it is deleted. The caller holds changing.
+func (d *directory) drop(f *file) bool {
+	d.mu.Lock()
+	e := d.byDigest[f.original]
+	listed := e != nil && e.Value == f
+	if listed {
+		delete(d.byDigest, f.original)
+		d.recent.Remove(e)
+	}
+	d.mu.Unlock()
+	return !listed || d.unlink(f.String(), f.size)
+}
+
+// unlink deletes a file, or keeps counting its bytes. The caller holds changing.
+func (d *directory) unlink(name string, size int64) bool {
+	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		d.undeletable[name] = size
+		return false
+	}
+	delete(d.undeletable, name)
+	d.bytes.Add(-size)
+	return true
+}
+
+// erase deletes the files of removed versions, and keeps add from creating them again. It also
+// retries failed deletions. It returns how many files may still have a removed version.
+func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	if !slices.Equal(removals, d.removals) {
+		d.removals, d.removed = removals, map[uint64]bool{}
+		for _, r := range removals {
+			d.removed[versionKey(r.Module)] = true
+		}
+		for _, f := range d.all() {
+			if d.removed[f.version] {
+				d.drop(f)
+			}
+		}
+	}
+	for name, size := range d.undeletable {
+		if d.unlink(name, size) {
+			continue
+		}
+		if n, known := parseFileName(name); d.removed[n.version] || !known && len(removals) > 0 {
+			left, err = left+1, fmt.Errorf("%s cannot be deleted", d.path(name))
+		}
+	}
+	if d.unread != nil && len(removals) > 0 {
+		return left + 1, d.unread
+	}
+	return left, err
+}
+
+func (d *directory) all() (files []*file) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for e := d.recent.Front(); e != nil; e = e.Next() {
+		files = append(files, e.Value.(*file))
+	}
+	return files
+}

@@ -1,0 +1,86 @@
+package repack
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+)
+
+// recheckAfter is how long the check of an unmodified file is valid.
+const recheckAfter = time.Minute
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	errRotten  = errors.New("the file does not have the checksum in its name")
+)
+
+// fileName has all that the cache must know about a file, so there is no index on disk. Files are
+// not fsynced, because the checksum also reveals bytes that a crash has lost.
+type fileName struct {
+	version  uint64 // see versionKey
+	original artifact.Digest
+	sum      uint32 // CRC-32C of the file
+}
+
+// versionKey is equal for all spellings of a version that a removal covers.
+func versionKey(mv module.Version) uint64 {
+	sum := sha256.Sum256([]byte(names.Key(mv).String()))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+func (n fileName) String() string {
+	return fmt.Sprintf("%016x-%s-%08x.zip", n.version, n.original, n.sum)
+}
+
+func parseFileName(s string) (n fileName, ok bool) {
+	var digest string
+	if _, err := fmt.Sscanf(s, "%16x-%64s-%8x.zip", &n.version, &digest, &n.sum); err != nil {
+		return n, false
+	}
+	n.original, _ = artifact.ParseDigest(digest) // a malformed digest fails the comparison
+	return n, n.String() == s
+}
+
+// file is one complete repacked zip.
+type file struct {
+	fileName
+	size int64
+
+	mu       sync.Mutex // guards the fields below; held during a check, which other requests await
+	checked  time.Time  // zero: never in this process
+	modified time.Time  // of the file at that check
+}
+
+// etag has the checksum, so that it changes if a later release writes other bytes.
+func (f *file) etag() string { return fmt.Sprintf(`"uncompressed:%s-%08x"`, f.original, f.sum) }
+
+// check returns errRotten unless opened has the bytes of f. It keeps the offset of opened.
+func (f *file) check(opened *os.File) error {
+	info, err := opened.Stat()
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if info.Size() == f.size && info.ModTime().Equal(f.modified) && time.Since(f.checked) < recheckAfter {
+		return nil
+	}
+	sum := crc32.New(castagnoli)
+	n, err := io.Copy(sum, io.NewSectionReader(opened, 0, f.size+1))
+	if err != nil || n != f.size || sum.Sum32() != f.sum {
+		return errors.Join(errRotten, err)
+	}
+	f.checked, f.modified = time.Now(), info.ModTime()
+	return nil
+}

@@ -1,0 +1,257 @@
+// Package repack makes and caches module zips without compression.
+//
+// The go command inflates each zip twice, to hash it and to unpack it. go.sum covers the names and
+// contents of the files, not their compression. So a zip whose entries are stored has the same h1,
+// and costs the client much less processor time.
+//
+// Promises:
+//
+//   - A repacked zip has the h1 of its version's record. That is checked while it is written.
+//   - The same original gives the same bytes and the same ETag on all nodes.
+//   - A file is compared with its checksum before its first use in a process, after it was
+//     modified, and after a minute. A file that differs is deleted and made again.
+//   - The files, including unfinished ones, stay within the size limit. They give way when the
+//     disk runs low. They are in no catalog, backup or replication, and can be deleted at any time.
+//   - Concurrent requests share one repacking, and the number of repackings is bounded.
+//
+// The package checks no rights. The caller must have passed the guard for the original.
+package repack
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"log/slog"
+	"os"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/lru"
+)
+
+const (
+	clientWait = 10 * time.Second // after this time, the original is the faster answer
+	budget     = 2 * time.Minute  // for one repacking, with its wait for a slot
+	maxFlights = 256              // repackings that run or wait
+	maxAhead   = 1024             // versions that wait to be repacked ahead; more are dropped
+	retryAfter = time.Minute      // after a repacking has failed
+	trimEvery  = 2 * time.Second
+)
+
+// Settings say where repacked zips are kept. With the zero value, nothing is repacked.
+type Settings struct {
+	Dir   string // created on first use; the Cache deletes unknown files in it
+	Limit int64  // bytes
+
+	// Spare returns how many more bytes the disk can give to the cache. If the result is negative,
+	// the cache gives that much back. nil: only Limit counts.
+	Spare func() int64
+	// Writable returns an error while nothing may be written to the disk. It may be nil.
+	Writable func() error
+}
+
+// Config configures a Cache.
+type Config struct {
+	Settings
+	Manifest func(context.Context, module.Version) (artifact.Manifest, error)
+	OpenZip  func(context.Context, artifact.Manifest) (*os.File, error) // verified; nil: no space for it
+	IsLocal  func(artifact.Ref) bool                                    // the blob is on this node's disk
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer // may be nil
+}
+
+// Cache has the repacked zips of one node. It is safe for concurrent use.
+type Cache struct {
+	config   Config
+	files    *directory
+	flights  *flight.Group
+	slots    *fairshare.Pool                    // for clients; work ahead has one more
+	ahead    chan module.Version                // read by Run
+	failures *lru.Cache[artifact.Digest, error] // by original; ErrUnchanged does not expire
+	results  *prometheus.CounterVec
+	running  atomic.Int32 // repackings that may still add a file
+}
+
+// New returns a Cache with the files of earlier runs. The caller must call Close.
+func New(c Config) *Cache {
+	if c.Writable == nil {
+		c.Writable = func() error { return nil }
+	}
+	cache := &Cache{config: c, files: openDirectory(c.Settings),
+		flights: flight.NewGroup(flight.Limits{ClientWait: clientWait, MaxQueue: maxFlights}),
+		slots:   fairshare.New(max(2, runtime.GOMAXPROCS(0)/2)), ahead: make(chan module.Version, maxAhead),
+		failures: lru.New[artifact.Digest, error](1 << 20)}
+	if err := cache.files.unread; err != nil {
+		c.Log.Warn("/uncompressed sends the original zips, because its cache cannot be read", "err", err)
+	}
+	auto := promauto.With(c.Metrics)
+	cache.results = auto.NewCounterVec(prometheus.CounterOpts{Name: "modmirror_uncompressed_zips_total",
+		Help: "Zips below /uncompressed: cached, repacked, unchanged because that is better, " +
+			"fallback to the original after a fault, or damaged in the cache."}, []string{"result"})
+	for _, result := range []string{"cached", "repacked", "unchanged", "fallback", "damaged"} {
+		cache.results.WithLabelValues(result)
+	}
+	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_uncompressed_bytes",
+		Help: "Bytes of repacked zips on disk, at most --uncompressed-size."},
+		func() float64 { return float64(cache.Bytes()) })
+	return cache
+}
+
+// Zip is an open repacked zip. The caller must close File.
+type Zip struct {
+	File *os.File
+	Size int64
+	ETag string // strong, with its quotes; differs from that of the original
+}
+
+// Open returns the repacked form of the published zip of mv, whose digest is original. After an
+// error the caller can serve the original, unless the error matches [artifact.ErrDamaged].
+func (c *Cache) Open(ctx context.Context, mv module.Version, original artifact.Digest) (Zip, error) {
+	z, err := c.files.open(original)
+	if err == nil {
+		c.count("cached")
+		return z, nil
+	}
+	if errors.Is(err, errRotten) {
+		c.count("damaged")
+		c.config.Log.Warn("a repacked zip was damaged on disk, and is made again", "digest", original, "err", err)
+	}
+	if err = c.repackOnce(ctx, mv, original, c.slots); err == nil {
+		z, err = c.files.open(original)
+	}
+	if errors.Is(err, ErrUnchanged) {
+		c.count("unchanged")
+	} else if err != nil {
+		c.count("fallback")
+	}
+	return z, err
+}
+
+func (c *Cache) count(result string) { c.results.WithLabelValues(result).Inc() }
+
+// repackOnce runs or joins the repacking of a zip.
+func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original artifact.Digest,
+	slots fairshare.Taker) error {
+	if err, failed := c.failures.Get(original); failed {
+		return err
+	}
+	if c.config.Limit == 0 {
+		return errNoRoom
+	}
+	job := c.flights.Job(original.String(), budget, slots)
+	_, _, err := flight.Do(ctx, job, func(ctx context.Context) (any, error) {
+		if c.files.has(original) { // an earlier flight has just ended
+			return nil, nil
+		}
+		err := c.repack(ctx, mv, original)
+		switch {
+		case err == nil:
+			c.count("repacked")
+		case errors.Is(err, ErrUnchanged):
+			c.failures.Put(original, err, 0, 0)
+		case !errors.Is(err, errNoRoom) && ctx.Err() == nil:
+			c.failures.Put(original, err, int64(len(err.Error())), retryAfter)
+			c.config.Log.Warn("a zip cannot be repacked", "digest", original, "retry", retryAfter, "err", err)
+		}
+		return nil, err
+	})
+	return err
+}
+
+func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact.Digest) error {
+	c.running.Add(1)
+	defer c.running.Add(-1)
+	if err := c.config.Writable(); err != nil {
+		return fmt.Errorf("%w: %v", errNoRoom, err)
+	}
+	man, err := c.config.Manifest(ctx, mv)
+	if err != nil {
+		return err
+	}
+	if man.Zip.Digest != original {
+		return errors.New("the zip was dropped meanwhile")
+	}
+	f, err := c.config.OpenZip(ctx, man)
+	if f == nil || err != nil {
+		return cmp.Or(err, errNoRoom)
+	}
+	defer f.Close()
+	release, err := artifact.ReserveZip(ctx, f, man.Zip.Size)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), damaged(err))
+	}
+	defer release()
+	p, err := newPlan(f, man.Zip.Size)
+	if err != nil {
+		return err
+	}
+	return c.files.add(fileName{version: versionKey(mv), original: original}, p.size, func(w io.Writer) (uint32, error) {
+		sum := crc32.New(castagnoli)
+		h1, err := p.write(ctx, io.MultiWriter(w, sum))
+		if err == nil && h1 != man.ZipSum {
+			err = damaged(fmt.Errorf("its files have the sum %s, and the record has %s", h1, man.ZipSum))
+		}
+		return sum.Sum32(), err
+	})
+}
+
+// Expect notes that a client will probably ask for the zip of mv. It does not block.
+func (c *Cache) Expect(mv module.Version) {
+	select {
+	case c.ahead <- mv:
+	default:
+	}
+}
+
+// Run repacks expected zips one at a time, and frees disk space when needed, until ctx ends.
+func (c *Cache) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	defer g.Wait()
+	g.Go(func() {
+		for artifact.Sleep(ctx, trimEvery) {
+			c.files.trim()
+		}
+	})
+	slot := make(fairshare.Semaphore, 1)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case mv := <-c.ahead:
+			man, err := c.config.Manifest(ctx, mv)
+			if err == nil && !man.Zip.IsZero() && !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
+				_ = c.repackOnce(ctx, mv, man.Zip.Digest, slot) // the client's request reports a failure
+			}
+		}
+	}
+}
+
+// Erase deletes the repacked zips of removed versions, and returns how many remain.
+func (c *Cache) Erase(_ context.Context, removed []artifact.Removal) (left int, err error) {
+	return c.files.erase(removed)
+}
+
+// IsIdle reports whether no repacking runs.
+func (c *Cache) IsIdle() bool { return c.running.Load() == 0 }
+
+// Bytes returns the size of all files, including the final size of unfinished ones.
+func (c *Cache) Bytes() int64 { return c.files.bytes.Load() }
+
+// Close cancels the running repackings, and waits for them. Cached zips can still be opened.
+func (c *Cache) Close() {
+	now, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = c.flights.Close(now, 2*time.Second) // the next start deletes an unfinished file
+}

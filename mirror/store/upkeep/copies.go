@@ -1,0 +1,106 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/store"
+)
+
+// Cache is a place outside the store that can have the content of removed versions, such as the
+// clones of git repositories.
+type Cache interface {
+	// Erase deletes the content of the removed versions, and returns how many copies remain. It is
+	// called once a second with all removals, so it must remember which ones it has handled.
+	Erase(ctx context.Context, removed []artifact.Removal) (left int, err error)
+}
+
+// Copies deletes the unreferenced copies of removed versions: in caches, and in the trash, the
+// quarantine and unproven/ of the store. It reads all removals after each start, so a node that
+// was down misses none. An [Eraser] runs it.
+type Copies struct {
+	Removals func(ctx context.Context) ([]artifact.Removal, error)
+	Caches   []Cache
+
+	left atomic.Int64
+
+	// Owned by the goroutine of run:
+	epoch   uint64
+	removed []artifact.Removal
+	due     time.Time // the next search of the store; zero: at once
+	strays  int       // copies that the last search could not delete
+}
+
+// strayRetry is the wait after a search that left a copy.
+const strayRetry = 10 * time.Second
+
+func (c *Copies) pending() int64 {
+	if c == nil {
+		return 0
+	}
+	return c.left.Load()
+}
+
+func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
+	var logged time.Time
+	for artifact.Sleep(ctx, eraseTick) {
+		if err := c.erase(ctx, config.Store, drops); err != nil && ctx.Err() == nil && time.Since(logged) >= eraseRetry {
+			logged = time.Now()
+			config.Log.Warn("a copy of a removed version cannot be erased now", "err", err)
+		}
+	}
+}
+
+func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err error) {
+	if epoch := drops.Epoch(); epoch != c.epoch || c.due.IsZero() {
+		removed, err := c.Removals(ctx)
+		if err != nil {
+			return err
+		}
+		if !slices.Equal(removed, c.removed) { // an eviction raises the epoch too
+			c.due = time.Time{}
+		}
+		c.epoch, c.removed = epoch, removed
+	}
+	if !time.Now().Before(c.due) {
+		c.strays, err = c.eraseStrays(ctx, s, drops)
+		if c.due = time.Now().Add(eraseAll); c.strays > 0 || err != nil {
+			c.due = time.Now().Add(strayRetry)
+		}
+	}
+	left := c.strays
+	for _, cache := range c.Caches {
+		n, failed := cache.Erase(ctx, c.removed)
+		left, err = left+n, errors.Join(err, failed)
+	}
+	c.left.Store(int64(left))
+	return err
+}
+
+func (c *Copies) eraseStrays(ctx context.Context, s *store.Store, drops Drops) (left int, err error) {
+	if len(c.removed) == 0 {
+		return 0, nil
+	}
+	versions, digests := map[module.Version]bool{}, map[artifact.Digest]bool{}
+	for _, r := range c.removed {
+		versions[names.Key(r.Module)] = true
+	}
+	for z, err := range drops.Dropped(ctx) {
+		if err != nil {
+			return 0, err
+		}
+		if z.Removed {
+			digests[z.Ref.Digest] = true
+		}
+	}
+	return s.EraseStrays(ctx, func(d artifact.Digest, mv module.Version) bool {
+		return digests[d] || versions[names.Key(mv)]
+	}, func() bool { return drops.Epoch() == c.epoch })
+}

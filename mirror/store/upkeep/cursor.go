@@ -1,0 +1,93 @@
+package upkeep
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/store"
+)
+
+// cursor is the contents of follow.json: {"next":123,"node":"…"}.
+type cursor struct {
+	Format int    `json:"format,omitempty"` // absent: 1
+	Next   int64  `json:"next"`
+	Node   string `json:"node,omitempty"` // the node that wrote it
+	Doubt  bool   `json:"doubt,omitempty"`
+
+	Databases string `json:"databases,omitempty"` // with other checksum databases, skipped changes may become visible
+	Origin    string `json:"origin,omitempty"`    // where the zips are that the node has skipped or dropped
+}
+
+// OriginOf returns the [KeeperConfig.Origin] of the last process that used a store. It is empty if
+// that process stored all zips.
+func OriginOf(s *store.Store) string {
+	var c cursor
+	if b, err := s.ReadFile(cursorFile, maxCursor); err != nil || json.Unmarshal(b, &c) != nil || c.Format > 1 {
+		return ""
+	}
+	return c.Origin
+}
+
+func (p *puller) load() {
+	b, err := p.keeper.config.Store.ReadFile(cursorFile, maxCursor)
+	var c cursor
+	if err == nil {
+		err = json.Unmarshal(b, &c)
+	}
+	if err == nil && c.Format > 1 {
+		err = fmt.Errorf("it has format %d, and this version knows format 1", c.Format)
+	}
+	if err == nil && c.Next < 0 {
+		err = fmt.Errorf("next is %d", c.Next)
+	}
+	if err == nil && c.Node != p.keeper.config.Node {
+		err = fmt.Errorf("it belongs to node %q", artifact.Truncate(c.Node, 100))
+	}
+	if err != nil {
+		c.Next = 0
+		c.Doubt = c.Doubt || c.Node != "" && c.Node != p.keeper.config.Node
+		if !errors.Is(err, fs.ErrNotExist) {
+			p.keeper.log.Warn("cannot use the cursor of the blob follower; checking all blobs again", "file", cursorFile, "err", err)
+		}
+	}
+	if c.Databases != p.keeper.config.Databases {
+		c.Next = 0
+	}
+	moved := c.Origin != p.keeper.config.Origin
+	if moved && c.Origin != "" {
+		c.Next = 0
+	}
+	p.next, p.saved, p.rehash = c.Next, c.Next, c.Doubt
+	p.checked = Placement{Elsewhere: c.Next} // the last process may have dropped any earlier zip
+	if moved {
+		p.saved = -1
+	}
+	p.report()
+}
+
+// save writes a changed watermark to follow.json. Unless now is set, it does so only every
+// saveCursor.
+func (p *puller) save(now bool) {
+	if p.watermark() == p.saved || !now && time.Now().Before(p.saveAt) {
+		return
+	}
+	p.saveAt = time.Now().Add(saveCursor)
+	w := p.watermark()
+	b, err := json.Marshal(cursor{Next: w, Node: p.keeper.config.Node, Doubt: p.rehash, Databases: p.keeper.config.Databases,
+		Origin: p.keeper.config.Origin})
+	if err == nil {
+		fault.Point(fault.CursorSave)
+		err = p.keeper.config.Store.WriteFile(cursorFile, b)
+	}
+	if err != nil {
+		p.keeper.log.Warn("cannot save the cursor of the blob follower", "err", err)
+		return
+	}
+	fault.Point(fault.CursorSaved)
+	p.saved = w
+}

@@ -1,0 +1,289 @@
+package upkeep
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+)
+
+// Zips is the part of the catalog that an [Evictor] uses.
+type Zips interface {
+	// Stored iterates over the zips that manifests name.
+	Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, error]
+	// Used returns [artifact.StoredZip.Used] of m. ok is false if its zip is not stored.
+	Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error)
+	// Requested commits that clients have just requested the zips of modules.
+	Requested(ctx context.Context, modules []module.Version) error
+	// Drop commits that z is dropped. The error matches [artifact.ErrStale] if z was used or dropped since it was read.
+	Drop(ctx context.Context, z artifact.StoredZip) error
+}
+
+// EvictorConfig configures an [Evictor]. All fields but Metrics are required.
+type EvictorConfig struct {
+	MaxSize    int64         // bytes of all zips; 0: the Evictor does nothing
+	KeepRecent time.Duration // a zip stays for at least this time after a request
+
+	Catalog  Zips
+	Settle   func(ctx context.Context) error // see [Names]
+	IsOwner  func() bool                     // whether this node drops zips for the cluster now
+	Upstream gate.Upstream                   // used only while IsOwner reports true
+	Budget   time.Duration                   // time limit for the download of one zip
+	Private  func(modulePath string) bool
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer // nil: none
+}
+
+// Evictor keeps the cluster's zips below a total size. See the package doc.
+type Evictor struct {
+	config EvictorConfig
+	every  time.Duration // between two passes
+	grain  time.Duration // a request is committed only if the recorded one is older than this
+
+	failed map[module.Version]failure // owned by the goroutine that calls pass
+	over   atomic.Bool                // the last pass could not reach the limit
+
+	size          prometheus.Gauge
+	drops, unsafe prometheus.Counter
+
+	mu        sync.RWMutex
+	requested map[module.Version]bool // guarded by mu; zips requested since the last commit
+}
+
+// failure records that the upstream did not deliver a zip.
+type failure struct {
+	at   time.Time
+	gone bool // the upstream answered, so this was no outage
+}
+
+const (
+	maxCandidates = 4096            // zips that one pass may drop
+	maxRequested  = 1 << 18         // versions that wait for a commit
+	recheckGone   = 24 * time.Hour  // until a zip that the upstream lacks is probed again
+	commitEvery   = 5 * time.Second // until a request is committed, another node can drop its zip
+	scanRest      = 20              // the pause after a scan of the catalog, as a multiple of its time
+)
+
+// NewEvictor returns an Evictor. It starts nothing.
+func NewEvictor(c EvictorConfig) (*Evictor, error) {
+	limit := prometheus.NewGauge(prometheus.GaugeOpts{Name: "modmirror_room_limit_bytes", Help: "The value of --max-size."})
+	limit.Set(float64(c.MaxSize))
+	l := &Evictor{config: c, every: min(c.KeepRecent/10, time.Minute), grain: c.KeepRecent / 4,
+		failed: map[module.Version]failure{}, requested: map[module.Version]bool{},
+		size:   prometheus.NewGauge(prometheus.GaugeOpts{Name: "modmirror_room_zip_bytes", Help: "Bytes of all zips that the catalog names; 0 without --max-size."}),
+		drops:  prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_dropped_total", Help: "Zips that this node has dropped for the cluster."}),
+		unsafe: prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_kept_total", Help: "Drops that were not made because the upstream did not deliver the same zip."}),
+	}
+	return l, registerAll(c.Metrics, limit, l.size, l.drops, l.unsafe)
+}
+
+// Requested notes in memory that a client gets the zip of m.
+func (l *Evictor) Requested(m module.Version) {
+	if l.config.MaxSize == 0 {
+		return
+	}
+	l.mu.RLock()
+	skip := l.requested[m] || len(l.requested) >= maxRequested
+	l.mu.RUnlock()
+	if skip {
+		return
+	}
+	m = module.Version{Path: strings.Clone(m.Path), Version: strings.Clone(m.Version)} // copy them: they may point into a long request line
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.requested[m] = true
+}
+
+// Run commits requests and drops zips until ctx ends. It is called once.
+func (l *Evictor) Run(ctx context.Context) {
+	if l.config.MaxSize == 0 {
+		return
+	}
+	var commits sync.WaitGroup
+	defer commits.Wait()
+	commits.Go(func() { // a pass can take hours
+		for artifact.Sleep(ctx, min(l.every, commitEvery)) {
+			if err := l.commitRequests(ctx); err != nil {
+				l.config.Log.Debug("the last requests cannot be committed now", "err", err)
+			}
+		}
+	})
+	for wait := l.every; artifact.Sleep(ctx, wait); {
+		scan, err := l.pass(ctx)
+		if err != nil && !l.IsOver() && ctx.Err() == nil {
+			l.config.Log.Warn("the stored zips stay above --max-size for now", "err", err)
+		}
+		l.over.Store(err != nil)
+		wait = max(l.every, scanRest*scan)
+	}
+}
+
+// IsOver reports whether this node's last pass failed to get the zips below the limit.
+func (l *Evictor) IsOver() bool { return l.over.Load() }
+
+// commitRequests commits the requests that this node has noted. After an error they stay noted.
+func (l *Evictor) commitRequests(ctx context.Context) error {
+	l.mu.Lock()
+	modules := slices.Collect(maps.Keys(l.requested))
+	clear(l.requested)
+	l.mu.Unlock()
+	modules = slices.DeleteFunc(modules, func(m module.Version) bool {
+		used, stored, err := l.config.Catalog.Used(ctx, m)
+		return err == nil && (!stored || time.Since(used) < l.grain)
+	})
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	err := l.config.Catalog.Requested(ctx, modules)
+	if err != nil {
+		for _, m := range modules {
+			l.Requested(m)
+		}
+	}
+	return err
+}
+
+var errNoCandidates = errors.New("the remaining zips are private, were requested within --keep-recent, or are not available upstream")
+
+// pass drops zips until the rest fits. It returns the time of its catalog scan, and an error if
+// the zips still exceed the limit.
+func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
+	start := time.Now()
+	total, oldest, err := l.candidates(ctx)
+	if scan = time.Since(start); err != nil {
+		return scan, err
+	}
+	l.size.Set(float64(total))
+	if total <= l.config.MaxSize || !l.config.IsOwner() {
+		return scan, nil
+	}
+	settling, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	if err := l.config.Settle(settling); err != nil {
+		return scan, err
+	}
+	for _, z := range oldest {
+		gone, err := l.drop(ctx, z)
+		if err != nil {
+			return scan, fmt.Errorf("drop %s: %w", z.Module, err)
+		}
+		if gone {
+			total -= z.Ref.Size
+			l.size.Set(float64(total))
+		}
+		if total <= l.config.MaxSize || !l.config.IsOwner() {
+			return scan, nil
+		}
+	}
+	if len(oldest) == maxCandidates {
+		return scan, nil
+	}
+	return scan, errNoCandidates
+}
+
+// candidates returns the total size of all zips, and the next zips to drop, in order.
+func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifact.StoredZip, err error) {
+	maps.DeleteFunc(l.failed, func(_ module.Version, f failure) bool { return time.Since(f.at) > recheckGone })
+	rank := func(z artifact.StoredZip) time.Time { // a zip whose download always fails must not block the others
+		if at := l.failed[z.Module].at; at.After(z.Used) {
+			return at
+		}
+		return z.Used
+	}
+	trim := func() {
+		slices.SortFunc(oldest, func(a, b artifact.StoredZip) int { return rank(a).Compare(rank(b)) })
+		oldest = oldest[:min(len(oldest), maxCandidates)]
+	}
+	recent := time.Now().Add(-l.config.KeepRecent - l.grain)
+	for z, err := range l.config.Catalog.Stored(ctx) {
+		if err != nil {
+			return 0, nil, err
+		}
+		total += z.Ref.Size
+		if z.Private || l.config.Private(z.Module.Path) {
+			continue
+		}
+		if z.Used.After(recent) || l.failed[z.Module].gone {
+			continue
+		}
+		if oldest = append(oldest, z); len(oldest) == 2*maxCandidates {
+			trim()
+		}
+	}
+	trim()
+	return total, oldest, nil
+}
+
+// drop drops z if the upstream delivers it now, and reports whether z has left the catalog. An error is an outage.
+func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
+	err = l.probe(ctx, z)
+	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrRefused) || isMalware(err) {
+		l.noteFailure(z, true, err)
+		return false, nil
+	}
+	if err != nil {
+		l.noteFailure(z, false, err)
+		return false, err
+	}
+	if err := l.commitRequests(ctx); err != nil { // the catalog refuses the drop only for requests that it knows
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
+	defer cancel()
+	switch err := l.config.Catalog.Drop(ctx, z); {
+	case errors.Is(err, artifact.ErrStale):
+		_, stored, err := l.config.Catalog.Used(ctx, z.Module)
+		return !stored, err
+	case err != nil:
+		return false, err
+	}
+	l.drops.Inc()
+	l.config.Log.Info("dropped a zip to stay below --max-size", "module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
+	return true, nil
+}
+
+// isMalware reports whether the upstream has blocked a version. Another 403 may be a firewall.
+func isMalware(err error) bool {
+	var e interface{ IsMalware() bool }
+	return errors.As(err, &e) && e.IsMalware()
+}
+
+func (l *Evictor) noteFailure(z artifact.StoredZip, gone bool, why error) {
+	l.failed[z.Module] = failure{time.Now(), gone}
+	l.unsafe.Inc()
+	l.config.Log.Debug("a zip is not dropped", "module", z.Module.Path, "version", z.Module.Version, "err", why)
+}
+
+// probe returns nil if the upstream delivers exactly the bytes of z. A list or an info would not prove that: proxies keep them after they
+// have lost the zip. It writes nothing, so it works on a full disk.
+func (l *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
+	ctx, cancel := context.WithTimeout(ctx, l.config.Budget)
+	defer cancel()
+	return l.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
+		if source == "direct" {
+			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w", artifact.ErrRefused)
+		}
+		h := sha256.New()
+		if _, err := io.Copy(h, io.LimitReader(body, z.Ref.Size+1)); err != nil {
+			return err
+		}
+		if artifact.Digest(h.Sum(nil)) != z.Ref.Digest {
+			return fmt.Errorf("the upstream has other bytes than %v: %w", z.Ref, artifact.ErrRefused)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,112 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/gate"
+)
+
+// KeeperConfig configures a [Keeper]. Fields are required unless their comment gives a default.
+type KeeperConfig struct {
+	Store     *store.Store
+	Gate      *gate.Gate
+	Catalog   Catalog // nil: Run must not be called
+	Node      string  // this node's id; the cursor of another node is invalid here
+	Databases string  // this node's checksum databases; Catalog omits records of others
+
+	// Manifest returns the manifest of mv. It has no parts if the catalog does not know mv.
+	Manifest func(ctx context.Context, mv module.Version) (artifact.Manifest, error)
+	// Settle works as in [Names]. If it is nil, the catalog never counts as settled.
+	Settle func(ctx context.Context) error
+
+	// Pull stores the blob of kind k of man durably, with no time limit. lost marks a repair.
+	Pull func(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error
+	// PullZips stores many zips, and returns one error per zip: [errors.ErrUnsupported] if no bulk
+	// pull is possible now. If it is nil, there are no bulk pulls.
+	PullZips func(ctx context.Context, mans []artifact.Manifest) []error
+	// Read is called for each change that the Keeper has read.
+	Read func(ctx context.Context, mv module.Version)
+
+	// Placement returns the blobs that this node must store now. If it is nil, they are all.
+	Placement func(ctx context.Context) (Placement, error)
+	// Origin names the place of the other zips, for [OriginOf]. It is required with Placement.
+	Origin string
+
+	Scrub    ScrubberConfig // Every, Limit, Checks and Busy; NewKeeper sets the rest
+	Reporter *gate.Reporter
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer // nil: none
+	Step     func(step string)     // called after each step, for tests
+}
+
+// Keeper pulls missing blobs and repairs damaged ones. It is safe for concurrent use.
+type Keeper struct {
+	config   KeeperConfig
+	log      *slog.Logger
+	puller   puller
+	losses   *losses
+	scrub    *Scrubber
+	unproven *Unproven
+}
+
+// NewKeeper returns a Keeper. It starts nothing.
+func NewKeeper(c KeeperConfig) (*Keeper, error) {
+	kp := &Keeper{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
+	kp.puller.keeper, kp.puller.found = kp, make(chan *missing)
+	s := c.Scrub
+	s.Store, s.Node, s.Changes, s.Log, s.Metrics = c.Store, c.Node, c.Catalog, c.Log, c.Metrics
+	s.Named, s.Damaged = kp.findNamed, kp.foundByScrub
+	var err error
+	if kp.scrub, err = NewScrubber(s); err != nil {
+		return nil, err
+	}
+	return kp, registerAll(c.Metrics, kp.losses)
+}
+
+// Run pulls and repairs blobs until ctx ends. Call it once.
+func (kp *Keeper) Run(ctx context.Context) error {
+	if kp.config.Catalog == nil {
+		return errors.New("pull missing blobs: there is no catalog")
+	}
+	p := &kp.puller
+	p.ended = make(chan pulled, Pulls+bulkPulls)
+	p.load()
+	p.save(true) // a changed origin, before the first zip is skipped or dropped
+	kp.resume()
+	var others sync.WaitGroup
+	others.Go(func() { kp.locate(ctx) })
+	others.Go(func() { kp.unproven.Run(ctx) }) // may take minutes, and must not delay Progress
+	p.run(ctx)
+	others.Wait()
+	return nil
+}
+
+// Progress returns the puller's progress. It is zero before Run has read its cursor.
+func (kp *Keeper) Progress() Progress {
+	kp.puller.mu.Lock()
+	defer kp.puller.mu.Unlock()
+	return kp.puller.progress
+}
+
+// Scrubber returns the Keeper's Scrubber, which the caller must run.
+func (kp *Keeper) Scrubber() *Scrubber { return kp.scrub }
+
+// Unproven returns the checker of unproven/, for tests. Run runs it.
+func (kp *Keeper) Unproven() *Unproven { return kp.unproven }
+
+// ScrubReport combines the state of the scrub and of the repairs.
+type ScrubReport struct {
+	ScrubStatus
+	Health Health `json:"health"`
+}
+
+// Report returns the current ScrubReport.
+func (kp *Keeper) Report() ScrubReport { return ScrubReport{kp.scrub.Status(), kp.Health()} }

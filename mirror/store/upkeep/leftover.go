@@ -1,0 +1,136 @@
+package upkeep
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store"
+)
+
+// leftovers holds the ages of unreferenced and trashed blobs, as of the collector's last pass:
+//
+//	leftovers.json  {"format":1,"unnamed":{"ab01…":86400000000000},"trash":{"ab02…":0}}
+//
+// An age is the running time in nanoseconds since a pass first found the blob. The time of day and
+// the times of files are not used, because they can be wrong by years.
+//
+// An ack must protect its blob for 24 hours, even across a crash. So before the ack, forget
+// deletes the whole file, which never lists a blob that the memory does not. If the file is
+// missing or unreadable at the start, all ages restart from zero, and the garbage stays a day
+// longer.
+type leftovers struct {
+	store *store.Store
+	clock func() time.Time
+
+	mu    disk.Mutex // also held during file changes, so that an ack waits for them
+	known leftoverAges
+	seen  time.Time // when known was last brought up to date
+}
+
+type leftoverAges struct {
+	Format  int                      `json:"format"`
+	Unnamed map[string]time.Duration `json:"unnamed"`
+	Trash   map[string]time.Duration `json:"trash"`
+}
+
+const (
+	leftoverFile = "leftovers.json"
+	maxLeftovers = 1 << 18  // entries per map; further blobs get an age in later passes
+	maxLeftFile  = 64 << 20 // bytes
+)
+
+func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *leftovers {
+	l := &leftovers{store: s, clock: clock, seen: clock()}
+	b, err := l.store.ReadFile(leftoverFile, maxLeftFile)
+	if err == nil {
+		err = json.Unmarshal(b, &l.known)
+	}
+	if err == nil && l.known.Format != 1 {
+		err = fmt.Errorf("it has format %d, and this version knows format 1", l.known.Format)
+	}
+	if err != nil {
+		l.known = leftoverAges{}
+		if !errors.Is(err, fs.ErrNotExist) {
+			log.Warn("cannot read the ages of unreferenced blobs, so they are kept for another day", "file", leftoverFile, "err", err)
+		}
+	}
+	// An older release kept the ages here. They are not updated, so it must not find them again.
+	_ = os.RemoveAll(filepath.Join(s.Dir(), "leftovers"))
+	return l
+}
+
+// observe records the blobs that a pass found. Known blobs age by the time since the last pass.
+func (l *leftovers) observe(unnamed, trash []artifact.Digest) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.known.Unnamed)+len(l.known.Trash)+len(unnamed)+len(trash) == 0 {
+		return nil
+	}
+	if err := l.store.RemoveFile(leftoverFile); err != nil {
+		return err
+	}
+	now := l.clock()
+	passed := now.Sub(l.seen)
+	l.known, l.seen = leftoverAges{1, older(l.known.Unnamed, unnamed, passed), older(l.known.Trash, trash, passed)}, now
+	b, err := json.Marshal(l.known)
+	if err != nil {
+		return err
+	}
+	_ = l.store.WriteFile(leftoverFile, b) // on a full disk, the ages stay in memory only
+	return l.store.Err()
+}
+
+// older returns the ages of present after some time has passed.
+func older(ages map[string]time.Duration, present []artifact.Digest, passed time.Duration) map[string]time.Duration {
+	next := map[string]time.Duration{}
+	for _, d := range present {
+		if age, ok := ages[d.String()]; ok {
+			next[d.String()] = age + passed
+		}
+	}
+	for _, d := range present {
+		if _, ok := next[d.String()]; !ok && len(next) < maxLeftovers {
+			next[d.String()] = 0
+		}
+	}
+	return next
+}
+
+// age returns how long d has been unreferenced, and how long in the trash. A value is negative if
+// the last pass did not find d there.
+func (l *leftovers) age(d artifact.Digest) (unnamed, trash time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	of := func(ages map[string]time.Duration) time.Duration {
+		if age, ok := ages[d.String()]; ok {
+			return age + l.clock().Sub(l.seen)
+		}
+		return -1
+	}
+	return of(l.known.Unnamed), of(l.known.Trash)
+}
+
+// forget durably resets the age of d. l may be nil.
+func (l *leftovers) forget(d artifact.Digest) error {
+	if l == nil {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, ok := l.known.Unnamed[d.String()]; !ok {
+		return nil
+	}
+	if err := l.store.RemoveFile(leftoverFile); err != nil {
+		return err
+	}
+	delete(l.known.Unnamed, d.String())
+	return nil
+}

@@ -1,0 +1,399 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+)
+
+// Progress says how far this node has stored the blobs of the catalog.
+type Progress struct {
+	Watermark int64     // all wanted blobs of the changes before this seq are stored
+	Looked    int64     // the changes before this seq were read
+	Missing   int       // the number of blobs that are known to be missing
+	Bytes     int64     // their size
+	Since     time.Time // when the oldest of them was found missing, or zero
+}
+
+const (
+	cursorFile = "follow.json"
+	maxCursor  = 4 << 10 // bytes
+
+	maxMissing  = 1 << 16         // in memory; at this limit, the puller stops reading changes
+	saveCursor  = 5 * time.Second // between two writes of cursorFile
+	rescan      = 10 * time.Second
+	firstRepull = time.Second
+	lastRepull  = time.Minute
+	lastReheal  = time.Hour      // replaces lastRepull for repairs, which may be large downloads
+	forgedRetry = 24 * time.Hour // the catalog may reference another blob by then
+)
+
+// Pulls is the number of concurrent single pulls of a [Keeper].
+const Pulls = 4
+
+// puller pulls missing blobs, and keeps the cursor in follow.json. See the package doc.
+type puller struct {
+	keeper *Keeper
+
+	next    int64     // the seq of the first unread change
+	rehash  bool      // hash each stored blob, because another node wrote it; only load sets this
+	checked Placement // its wanted blobs below next are stored or queued
+	queue   missingQueue
+	active  int           // running pulls
+	bulks   int           // the bulk pulls among them
+	ended   chan pulled   // results of finished pulls
+	found   chan *missing // lost blobs, from want
+	saved   int64         // the watermark in follow.json
+	saveAt  time.Time     // the earliest next save
+	scanAt  time.Time     // the earliest next scan, after an error
+	bulkAt  time.Time     // the earliest next bulk pull
+	waiting bool          // due blobs wait for the end of a bulk pull
+
+	mu       sync.Mutex // guards the fields below
+	progress Progress
+	placed   Placement
+	isPlaced bool                    // placed was read
+	lacks    map[artifact.Digest]int // counts each digest in queue, without forged blobs
+}
+
+// pulled is the result of a pull, with one error per blob.
+type pulled struct {
+	what []*missing
+	errs []error
+	bulk bool
+}
+
+// seen returns the seq of the first unread change. It is 0 if the puller does not run, or does not
+// know its placement yet.
+func (p *puller) seen() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.keeper.config.Placement != nil && !p.isPlaced {
+		return 0
+	}
+	return p.progress.Looked
+}
+
+// lacking reports whether the puller knows that d is missing.
+func (p *puller) lacking(d artifact.Digest) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lacks[d] > 0
+}
+
+func (p *puller) full() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.lacks) >= maxMissing
+}
+
+// want hands a lost blob to the puller's loop. It blocks until the loop takes it, or ctx ends.
+func (p *puller) want(ctx context.Context, b *missing) {
+	select {
+	case p.found <- b:
+	case <-ctx.Done():
+	}
+}
+
+// take queues a lost blob. The watermark moves back to its change.
+func (p *puller) take(b *missing) {
+	known := false
+	for _, o := range p.queue.of[b.ref] {
+		o.lost = o.lost || b.lost
+		known = known || o.module == b.module && o.kind == b.kind
+	}
+	if known {
+		return
+	}
+	if b.seq >= p.next || p.queue.count >= maxMissing { // a later scan or scrub finds it
+		return
+	}
+	p.add(b)
+}
+
+func (p *puller) add(b *missing) {
+	p.queue.add(b)
+	if !b.forged {
+		p.lack(b.ref.Digest, 1)
+	}
+}
+
+// lack changes the count of d in p.lacks by more, which may be negative.
+func (p *puller) lack(d artifact.Digest, more int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.lacks == nil {
+		p.lacks = map[artifact.Digest]int{}
+	}
+	if p.lacks[d] += more; p.lacks[d] <= 0 {
+		delete(p.lacks, d)
+	}
+}
+
+// run is the loop. It owns all fields that mu does not guard.
+func (p *puller) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		wake := p.keeper.config.Catalog.Wake()
+		p.scan(ctx)
+		p.start(ctx)
+		p.report()
+		p.save(false)
+		timer := time.NewTimer(p.idle())
+		select {
+		case <-ctx.Done():
+		case <-wake:
+		case r := <-p.ended:
+			p.finish(r)
+		case b := <-p.found:
+			p.take(b)
+		case <-timer.C:
+		}
+		timer.Stop()
+	}
+	for p.active > 0 {
+		p.finish(<-p.ended)
+	}
+	p.save(true)
+	p.report()
+}
+
+// scan reads new changes, and looks for their blobs.
+func (p *puller) scan(ctx context.Context) {
+	if time.Now().Before(p.scanAt) || !p.place(ctx) || p.queue.count >= maxMissing {
+		return
+	}
+	for c, err := range p.keeper.config.Catalog.Changes(ctx, p.next) {
+		if err == nil && c.Seq < p.next {
+			err = fmt.Errorf("change %d instead of %d: %w", c.Seq, p.next, artifact.ErrDamaged)
+		}
+		if err == nil {
+			err = p.queueMissing(ctx, c)
+		}
+		if err != nil {
+			if ctx.Err() == nil {
+				p.keeper.log.Warn("the blob follower cannot go on for now", "seq", p.next, "err", err)
+				p.scanAt = time.Now().Add(rescan)
+			}
+			return
+		}
+		p.next = c.Seq + 1
+		if p.queue.count >= maxMissing {
+			return
+		}
+	}
+}
+
+// queueMissing queues the missing blobs of one change.
+func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
+	for k, ref := range blobsOf(c.Manifest) {
+		queued := slices.ContainsFunc(p.queue.of[ref], func(b *missing) bool { return b.seq == c.Seq && b.kind == k })
+		if queued || !p.keeper.Placement().Wants(c.Seq, k) {
+			continue
+		}
+		err := p.checkStored(ctx, c.Manifest, k)
+		switch {
+		case err == nil:
+		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged):
+			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: p.keeper.losses.has(ref.Digest)}
+			p.add(b)
+		case gate.IsForged(err):
+			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), forged: true}
+			b.putOff()
+			p.add(b)
+		default:
+			return err
+		}
+	}
+	p.keeper.config.Read(ctx, c.Manifest.Module)
+	return nil
+}
+
+// checkStored returns nil if a blob is stored durably, and is not forged.
+func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
+	var err error
+	if p.rehash {
+		err = p.keeper.config.Store.DurableIntact(ctx, man.Ref(k))
+	} else {
+		err = p.keeper.config.Store.Durable(man.Ref(k))
+	}
+	if err != nil {
+		return err
+	}
+	return p.keeper.config.Gate.Genuine(ctx, man, k)
+}
+
+// start starts the pulls that are due, up to [Pulls] at a time.
+func (p *puller) start(ctx context.Context) {
+	p.startBulk(ctx)
+	now := time.Now()
+	var left []*missing // kept for the next bulk pull
+	for p.active-p.bulks < Pulls && len(left) < Pulls {
+		b := p.queue.take(now)
+		if b == nil {
+			break
+		}
+		if p.bulks > 0 && b.mayComeInBulk() {
+			left = append(left, b)
+			continue
+		}
+		p.active++
+		lost := b.lost // the loop may change b.lost during the pull
+		go func() { p.ended <- pulled{what: []*missing{b}, errs: []error{p.pull(ctx, b, lost)}} }()
+	}
+	for _, b := range left {
+		p.queue.putBack(b)
+	}
+	p.waiting = len(left) > 0
+}
+
+func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
+	defer func() {
+		if v := recover(); v != nil { // a bug must not stop the other pulls
+			err = fmt.Errorf("panic: %v", v)
+		}
+	}()
+	if !p.needs(b, lost) {
+		return errNotNeeded
+	}
+	man, err := p.keeper.config.Manifest(ctx, b.module)
+	if err != nil {
+		return err
+	}
+	if man.Ref(b.kind) != b.ref {
+		return nil // the zip was dropped meanwhile
+	}
+	if p.keeper.config.Store.DurableIntact(ctx, b.ref) == nil { // a client's request has stored it meanwhile
+		if err := p.keeper.config.Gate.Genuine(ctx, man, b.kind); err != nil {
+			return err
+		}
+		if lost && p.keeper.losses.has(b.ref.Digest) {
+			return errJustBack
+		}
+		return nil
+	}
+	if err := p.keeper.config.Pull(ctx, man, b.kind, lost); err != nil {
+		return err
+	}
+	return p.keeper.config.Gate.Genuine(ctx, man, b.kind) // it may have been fetched for another version
+}
+
+// errNotNeeded means that the placement has changed since a blob was queued.
+var errNotNeeded = errors.New("this node need not store it")
+
+// errJustBack means that a lost blob is stored again, but [Keeper.Stored] has not been called yet.
+var errJustBack = errors.New("it is here again")
+
+func (p *puller) finish(r pulled) {
+	p.active--
+	if r.bulk {
+		p.bulks--
+	}
+	for i, b := range r.what {
+		p.finishOne(b, r.errs[i], r.bulk)
+	}
+}
+
+func (p *puller) finishOne(b *missing, err error, bulk bool) {
+	switch {
+	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost): // it has changed back
+		p.queue.putBack(b)
+	case errors.Is(err, errJustBack) && b.wait == 0: // Stored is about to be called
+		b.wait = firstRepull
+		b.at = time.Now().Add(b.wait)
+		p.queue.putBack(b)
+	case err == nil || errors.Is(err, errJustBack) || errors.Is(err, errNotNeeded):
+		p.queue.done(b)
+		if !b.forged {
+			p.lack(b.ref.Digest, -1)
+		}
+		if !errors.Is(err, errNotNeeded) {
+			p.keeper.Stored(b.ref.Digest, false) // no effect if Stored was called for it already
+		}
+	case gate.IsForged(err):
+		if !b.forged {
+			p.lack(b.ref.Digest, -1)
+		}
+		b.forged = true
+		b.putOff()
+		p.queue.putBack(b)
+	case bulk: // retried at once, in bulk or singly
+		p.notInBulk(b, err)
+		p.queue.putBack(b)
+	default:
+		p.failed(b, err)
+		p.queue.putBack(b)
+	}
+}
+
+// putOff delays the next check of a forged blob by forgedRetry.
+func (b *missing) putOff() {
+	b.wait = forgedRetry
+	b.at = time.Now().Add(b.wait)
+}
+
+// failed sets the time of the next try after a failed pull, and logs the failure.
+func (p *puller) failed(b *missing, err error) {
+	before, last := b.wait, lastRepull
+	if b.lost {
+		last = lastReheal
+	}
+	b.wait = min(max(2*b.wait, firstRepull), last)
+	b.at = time.Now().Add(b.wait/2 + rand.N(b.wait/2+1))
+	// Log the first failure, and those after which the wait has reached its maximum.
+	first, lasts := before == 0, b.wait == lastRepull && before < lastRepull
+	tries := p.keeper.losses.tried(b.ref.Digest, b.at, err)
+	if tries > 0 {
+		lasts = b.wait == last
+	}
+	switch {
+	case !first && !lasts || !p.keeper.losses.tries.Allow():
+	case tries > 0:
+		p.keeper.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
+			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "tries", tries, "retry", b.wait, "err", err)
+	default:
+		p.keeper.log.Info("a blob is missing here and could not be pulled", "module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "retry", b.wait, "err", err)
+	}
+}
+
+// watermark returns the seq before which every blob is durable.
+func (p *puller) watermark() int64 {
+	if b := p.queue.first(); b != nil {
+		return b.seq
+	}
+	return p.next
+}
+
+// idle returns how long the loop may sleep if no event wakes it.
+func (p *puller) idle() time.Duration {
+	now, wait := time.Now(), time.Hour
+	if at, ok := p.queue.due(); ok && p.active-p.bulks < Pulls && !(p.waiting && !at.After(now)) {
+		wait = min(wait, at.Sub(now))
+	}
+	if p.watermark() != p.saved {
+		wait = min(wait, p.saveAt.Sub(now))
+	}
+	if p.scanAt.After(now) {
+		wait = min(wait, p.scanAt.Sub(now))
+	}
+	return max(wait, time.Millisecond)
+}
+
+// report updates what Progress returns.
+func (p *puller) report() {
+	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
+	if b := p.queue.first(); b != nil {
+		now.Since = b.since // blobs are queued in the order of their seqs
+	}
+	p.mu.Lock()
+	p.progress = now
+	p.mu.Unlock()
+	p.keeper.config.Step("follow")
+}

@@ -1,0 +1,304 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/gate"
+)
+
+// ErrMissing is the error of a read of a published blob that is not in the store. On a node that is
+// behind, the blob may arrive at any moment.
+var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", artifact.ErrDamaged)
+
+// Unreadable handles a blob whose read failed with the error why. It quarantines a damaged blob,
+// and schedules its repair. An error means that the blob is still in place.
+func (kp *Keeper) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
+	d := man.Ref(kind).Digest
+	before := kp.puller.seen() // a blob of a later change is not lost, only not pulled yet
+	damage, err := kp.Condemn(ctx, d, ByRead, why)
+	if damage == store.Missing && kp.wasHere(ctx, man.Module, kind, d, before) && !kp.isDropped(ctx, man, kind) {
+		kp.lost(d, &loss{damage: damage, by: ByRead, reason: why.Error(), module: man.Module, kind: kind})
+	}
+	return err
+}
+
+// foundByScrub quarantines a damaged blob. If the store cannot write, it only logs the loss.
+func (kp *Keeper) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
+	_, err := kp.Condemn(ctx, d, ByScrub, why)
+	if kp.config.Store.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// findNamed checks that the blobs of one change are stored, and records those that are lost.
+func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
+	for k, ref := range blobsOf(c.Manifest) {
+		err := kp.config.Store.Named(ref)
+		if err == nil {
+			err = kp.config.Gate.Genuine(ctx, c.Manifest, k)
+		}
+		switch {
+		case err == nil:
+			continue
+		case errors.Is(err, artifact.ErrDamaged):
+			err = kp.foundByScrub(ctx, ref.Digest, err)
+		case errors.Is(err, fs.ErrNotExist) && (!kp.Placement().Wants(c.Seq, k) || kp.isDropped(ctx, c.Manifest, k)):
+			continue
+		case errors.Is(err, fs.ErrNotExist) && c.Seq < kp.puller.seen() && kp.isNewLoss(ref): // it was stored before
+			err = kp.lostAt(ctx, c, k, ref, ByScrub)
+		default:
+			continue
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at
+// the store last, because one of them may have just ended.
+func (kp *Keeper) isNewLoss(ref artifact.Ref) bool {
+	kp.losses.mu.Lock()
+	known := kp.losses.open[ref.Digest] != nil
+	kp.losses.mu.Unlock()
+	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.Named(ref), fs.ErrNotExist)
+}
+
+// isDropped reports whether a blob has left the catalog since man was read. Then its absence is no loss.
+func (kp *Keeper) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
+	now, err := kp.config.Manifest(ctx, man.Module)
+	return err == nil && now.Ref(k) != man.Ref(k)
+}
+
+// wasHere reports whether a blob that is now missing was in the store when the puller read its
+// change.
+func (kp *Keeper) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
+	if before == 0 || kp.puller.lacking(d) {
+		return false
+	}
+	seq, err := kp.config.Catalog.SeqOf(ctx, mv)
+	// The cache may have dropped a zip before it became an exception.
+	return err == nil && seq < before && Placement{Elsewhere: kp.Placement().Elsewhere}.Wants(seq, k)
+}
+
+// Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that the blob is still in its place.
+func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
+	damage, err := kp.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
+	switch {
+	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
+		return damage, err
+	case damage == store.Intact && errors.Is(why, ErrMissing): // it has arrived
+	case damage == store.Intact && err == nil:
+		kp.log.Warn("a read of a stored blob failed, but a second read found it intact", "digest", d, "err", why)
+	case damage == store.WrongBytes || damage == store.Unreadable:
+		kp.lost(d, &loss{damage: damage, by: by, reason: why.Error()})
+	}
+	if err != nil {
+		kp.log.Error("a damaged blob cannot be moved into quarantine", "digest", d, "err", err)
+	}
+	return damage, err
+}
+
+// lost records a loss, and asks locate to find the blob's version.
+func (kp *Keeper) lost(d artifact.Digest, l *loss) {
+	if kp.losses.add(d, l) {
+		kp.alarmLoss(d, l)
+	}
+	kp.losses.seek(d)
+}
+
+// overflowed returns the lost blobs that the puller does not know about, if the queue of seek has
+// overflowed.
+func (kp *Keeper) overflowed() map[artifact.Digest]bool {
+	wanted := map[artifact.Digest]bool{}
+	kp.losses.mu.Lock()
+	defer kp.losses.mu.Unlock()
+	if !kp.losses.more {
+		return wanted
+	}
+	kp.losses.more = false
+	for d := range kp.losses.open {
+		if !kp.puller.lacking(d) {
+			wanted[d] = true
+		}
+	}
+	return wanted
+}
+
+// lostAt records a lost blob whose change is known, and waits until the puller accepts it.
+func (kp *Keeper) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
+	for kp.puller.full() {
+		if !artifact.Sleep(ctx, rescan) {
+			return context.Cause(ctx)
+		}
+	}
+	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
+	l := &loss{damage: store.Missing, by: by, reason: why, module: c.Manifest.Module, kind: k}
+	if kp.losses.add(ref.Digest, l) {
+		kp.alarmLoss(ref.Digest, l)
+	}
+	kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
+	return nil
+}
+
+// alarmLoss counts and logs a loss.
+func (kp *Keeper) alarmLoss(d artifact.Digest, l *loss) {
+	kp.losses.count(l)
+	if l.by == ByScrub {
+		kp.scrub.Found()
+	}
+	kp.losses.mu.Lock()
+	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind} // both may still be unknown
+	kp.losses.mu.Unlock()
+	kp.config.Reporter.Happened(e, errors.New(l.reason))
+	if !kp.losses.lines.Allow() {
+		return
+	}
+	kp.log.Error("a stored blob is damaged: look at the disk; the right bytes are fetched from another node or the upstream",
+		"digest", d, "damage", l.damage, "by", finderNames[l.by], "err", l.reason)
+}
+
+// forgetLoss forgets a lost blob that no manifest references.
+func (kp *Keeper) forgetLoss(d artifact.Digest) {
+	kp.losses.mu.Lock()
+	delete(kp.losses.open, d)
+	kp.losses.mu.Unlock()
+	if err := kp.config.Store.Unnamed(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		kp.log.Warn("cannot mark a damaged blob as unreferenced", "digest", d, "err", err)
+	}
+}
+
+// Stored records that a blob was stored, from the upstream if up is set. It ends the blob's loss,
+// if there is one.
+func (kp *Keeper) Stored(d artifact.Digest, up bool) {
+	from := fromNode
+	if up {
+		from = fromUpstream
+	}
+	ls := kp.losses
+	ls.mu.Lock()
+	l := ls.open[d]
+	if l == nil {
+		ls.mu.Unlock()
+		return
+	}
+	delete(ls.open, d)
+	ls.healed[from]++
+	ls.mu.Unlock()
+	kp.config.Reporter.Happened(gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}, nil)
+	kp.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version, "kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
+}
+
+// resume takes over the damaged blobs that earlier processes found and did not heal.
+func (kp *Keeper) resume() {
+	list, err := kp.config.Store.Damaged()
+	if err != nil {
+		kp.log.Warn("cannot read the list of damaged blobs", "err", err)
+	}
+	for _, about := range list {
+		d, err := artifact.ParseDigest(about.Digest)
+		if err != nil || about.Replaced || about.Unnamed {
+			continue
+		}
+		if kp.losses.lines.Allow() {
+			kp.log.Warn("a blob that was found damaged before is not repaired yet", "digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
+		}
+		kp.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
+		kp.losses.seek(d)
+	}
+}
+
+// locateRest caps the pause after a walk of the catalog, which is nine times as long as the walk.
+const locateRest = time.Minute
+
+// locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until ctx ends.
+func (kp *Keeper) locate(ctx context.Context) {
+	for {
+		wanted := kp.overflowed()
+		if len(wanted) == 0 {
+			select {
+			case d := <-kp.losses.ask:
+				wanted[d] = true
+			case <-ctx.Done():
+				return
+			}
+		}
+		for range cap(kp.losses.ask) {
+			select {
+			case d := <-kp.losses.ask:
+				wanted[d] = true
+			default:
+			}
+		}
+		begin := time.Now()
+		kp.locateAll(ctx, wanted)
+		if !artifact.Sleep(ctx, min(9*time.Since(begin), locateRest)) {
+			return
+		}
+	}
+}
+
+func (kp *Keeper) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
+	whole := true
+	for c, err := range kp.config.Catalog.Changes(ctx, 0) {
+		if err != nil { // one row may be damaged; continue with the others
+			whole = false
+			continue
+		}
+		for k, ref := range blobsOf(c.Manifest) {
+			if !wanted[ref.Digest] || kp.config.Gate.IsKnownForgery(c.Manifest, k) {
+				continue
+			}
+			delete(wanted, ref.Digest)
+			if kp.losses.located(ref.Digest, c.Manifest.Module, k) {
+				kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
+			}
+		}
+		if len(wanted) == 0 {
+			return
+		}
+	}
+	if !whole || ctx.Err() != nil {
+		for d := range wanted { // an unreadable row may reference it
+			kp.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
+		}
+		return
+	}
+	for d := range wanted {
+		kp.forgetLoss(d)
+	}
+}
+
+// blobsOf yields the parts of a manifest that lie in the store.
+func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
+	return func(yield func(artifact.Kind, artifact.Ref) bool) {
+		for _, k := range []artifact.Kind{artifact.Mod, artifact.Zip} {
+			if ref := man.Ref(k); !ref.IsZero() && k.IsBlob(ref.Size) && !yield(k, ref) {
+				return
+			}
+		}
+	}
+}
+
+// Forged moves the watermark back to a change whose blob is forged.
+func (kp *Keeper) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
+	if kp.puller.seen() == 0 { // the puller will find the blob when it starts
+		return nil
+	}
+	seq, err := kp.config.Catalog.SeqOf(ctx, man.Module)
+	if err == nil {
+		kp.puller.want(ctx, &missing{seq: seq, module: man.Module, kind: kind, ref: man.Ref(kind), since: time.Now()})
+	}
+	return err
+}

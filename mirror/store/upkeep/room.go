@@ -1,0 +1,363 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store"
+)
+
+// RoomConfig configures a [Room]. All fields but Apart and Metrics are required.
+type RoomConfig struct {
+	Store *store.Store
+	Limit int64  // bytes of the stored zips and of those that are being downloaded
+	Other int64  // bytes that all other files of the data directory may have before they count too
+	Apart string // a directory of the store that SetAside covers
+
+	// CheckSpace returns an error if the disk has no space for need more bytes.
+	CheckSpace func(need int64) error
+	// MayHold reports whether the zip of a version may stay. Epoch rises when its answer may have
+	// changed.
+	MayHold func(mv module.Version) bool
+	Epoch   func() uint64
+
+	Log     *slog.Logger
+	Metrics prometheus.Registerer
+}
+
+// Room keeps the zips of an edge below a size at every moment. A download gets its room before its
+// first byte is written, and the least recently used zips are deleted for it. Unlike a [ZipCache],
+// a Room asks no other host before a drop. The methods of a nil Room do nothing.
+type Room struct {
+	config  RoomConfig
+	zips    *zipList
+	dropped prometheus.Counter
+	excess  atomic.Int64  // bytes by which the other files exceed RoomConfig.Other
+	aside   atomic.Int64  // bytes that SetAside has taken
+	listed  chan struct{} // closed when zips has all stored zips
+	turn    chan struct{} // downloads wait here in order, so that small ones cannot starve a large one
+
+	mu      sync.Mutex // guards the fields below, and every addition to zips or removal from it
+	pending int64      // bytes that running downloads may write
+	oldest  []usedZip  // the next candidates for a drop
+
+	pinMu  sync.Mutex
+	pinned map[module.Version]int // guarded by pinMu
+}
+
+const (
+	roomPoll   = 10 * time.Millisecond  // between two tries of a download that waits for room
+	roomStep   = 1 << 20                // the most bytes that a download without a length takes at once
+	roomMargin = 100 << 20              // the most disk space that zips leave to the catalog's growth
+	spaceLag   = 150 * time.Millisecond // until RoomConfig.CheckSpace sees a deletion
+)
+
+// NewRoom returns a Room. Downloads wait until the caller has started Run.
+func NewRoom(config RoomConfig) (*Room, error) {
+	r := &Room{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
+		turn: make(chan struct{}, 1), pinned: map[module.Version]int{}}
+	var err error
+	r.dropped, err = registerCache(config.Metrics, r.Status)
+	return r, err
+}
+
+// Requested notes that a client gets the zip of mv.
+func (r *Room) Requested(mv module.Version) {
+	if r != nil {
+		r.zips.touch(mv)
+	}
+}
+
+// Pin keeps the zip of mv from being dropped for a download until unpin is called. The zip need
+// not be stored yet.
+func (r *Room) Pin(mv module.Version) (unpin func()) {
+	if r == nil {
+		return func() {}
+	}
+	r.addPins(mv, 1)
+	return func() { r.addPins(mv, -1) }
+}
+
+// addPins returns the new number of pins of mv.
+func (r *Room) addPins(mv module.Version, more int) int {
+	r.pinMu.Lock()
+	defer r.pinMu.Unlock()
+	n := r.pinned[mv] + more
+	if r.pinned[mv] = n; n == 0 {
+		delete(r.pinned, mv)
+	}
+	return n
+}
+
+// Status returns the state of the cache, or nil.
+func (r *Room) Status() *CacheStatus {
+	if r == nil {
+		return nil
+	}
+	s := &CacheStatus{Limit: r.config.Limit, Other: r.config.Limit - r.capacity()}
+	s.Zips, s.Bytes = r.zips.total()
+	return s
+}
+
+// Err returns an [artifact.ErrNoSpace] if the other files have used up all room.
+func (r *Room) Err() error {
+	if r == nil || r.capacity() > 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: the catalog and the other files of this edge have used up its --cache-size; "+
+		"its operator must raise that, or delete its data directory", artifact.ErrNoSpace)
+}
+
+func (r *Room) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
+
+// SetAside gives size bytes of the limit to RoomConfig.Apart for the life of the Room. After a
+// success, further calls do nothing.
+func (r *Room) SetAside(size int64) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.aside.Load() > 0 {
+		return nil
+	}
+	if left := r.capacity() - r.pending - size; left < 0 || !r.shrink(left) {
+		return errRoomBusy
+	}
+	r.aside.Store(size)
+	return nil
+}
+
+var errRoomBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache-size", artifact.ErrNoSpace)
+
+// Download calls write with a body that takes its room before it is read. size is -1 if it is
+// unknown. When write returns, it must have stored or discarded the bytes.
+func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
+	b := &roomBody{room: r, body: body}
+	defer b.release()
+	if size < 0 {
+		size = r.step()
+	}
+	if err := r.await(ctx, size); err != nil {
+		return err
+	}
+	b.taken = size
+	r.makeDiskSpace(ctx)
+	if err := write(b); err != nil {
+		return cmp.Or(b.err, err)
+	}
+	return nil
+}
+
+func (r *Room) step() int64 { return min(roomStep, r.config.Limit/cacheSlack+1) }
+
+// await blocks until it has taken size bytes.
+func (r *Room) await(ctx context.Context, size int64) error {
+	select {
+	case <-r.listed:
+	case <-ctx.Done():
+		return fmt.Errorf("this edge still lists its cache: %w", artifact.ErrUnavailable)
+	}
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-ctx.Done():
+		return errRoomBusy
+	}
+	for {
+		if size > r.capacity() {
+			return cmp.Or(r.Err(), r.tooLarge())
+		}
+		if r.take(size) {
+			return nil
+		}
+		if !artifact.Sleep(ctx, roomPoll) {
+			return errRoomBusy
+		}
+	}
+}
+
+func (r *Room) tooLarge() error {
+	return fmt.Errorf("%w: the zip is larger than this edge's --cache-size of %s; its operator must raise that",
+		artifact.ErrNoSpace, disk.Size(r.config.Limit))
+}
+
+// take drops zips until size more bytes fit, and reports whether it has taken them.
+func (r *Room) take(size int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	left := r.capacity() - r.pending - size
+	if left < 0 || !r.shrink(left) {
+		return false
+	}
+	r.pending += size
+	return true
+}
+
+// makeDiskSpace drops zips if the disk would fill up before the limit is reached.
+func (r *Room) makeDiskSpace(ctx context.Context) {
+	r.mu.Lock()
+	pending := r.pending
+	r.mu.Unlock()
+	_, stored := r.zips.total()
+	need := pending + min(roomMargin, stored/cacheSlack)
+	if stored == 0 || r.config.CheckSpace(need) == nil {
+		return
+	}
+	r.mu.Lock()
+	r.shrink(stored - need)
+	r.mu.Unlock()
+	artifact.Sleep(ctx, spaceLag)
+}
+
+// shrink drops the least recently used zips, and reports whether the rest has at most goal bytes.
+// The caller holds mu.
+func (r *Room) shrink(goal int64) bool {
+	for sorted := false; ; {
+		if _, bytes := r.zips.total(); bytes <= goal {
+			return true
+		}
+		if len(r.oldest) == 0 && !sorted {
+			r.oldest, sorted = r.zips.all(), true
+			slices.SortFunc(r.oldest, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
+		}
+		if len(r.oldest) == 0 {
+			return false
+		}
+		z := r.oldest[0]
+		r.oldest = r.oldest[1:]
+		if z.used.Load() == z.at && r.zips.has(z.cachedZip) {
+			r.drop(z.cachedZip)
+		}
+	}
+}
+
+// drop deletes a zip unless it is pinned or reserved, and reports whether it did. The caller holds
+// mu.
+func (r *Room) drop(z *cachedZip) (dropped bool) {
+	err := r.config.Store.Erase(z.ref.Digest, func() bool {
+		dropped = r.addPins(z.module, 0) == 0
+		return dropped
+	})
+	if !dropped || err != nil { // the store reports a fault of the disk
+		return false
+	}
+	r.zips.remove(z)
+	r.dropped.Inc()
+	_ = r.config.Store.Unnamed(z.ref.Digest) // forgets a damaged copy, which most zips do not have
+	return true
+}
+
+// roomBody is the body of a download. It takes more room if it is longer than expected.
+type roomBody struct {
+	room        *Room
+	body        io.Reader
+	read, taken int64
+	err         error // why there is no more room
+}
+
+// Read does not wait for room, because two growing downloads could wait for each other.
+func (b *roomBody) Read(p []byte) (int, error) {
+	n, err := b.body.Read(p)
+	b.read += int64(n)
+	missing := b.read - b.taken
+	switch more := min(max(missing, b.room.step()), b.room.capacity()-b.taken); {
+	case missing <= 0:
+	case more < missing:
+		b.err = b.room.tooLarge()
+	case b.room.take(more):
+		b.taken += more
+	default:
+		b.err = errRoomBusy
+	}
+	if b.err != nil {
+		return 0, b.err
+	}
+	return n, err
+}
+
+// release counts the stored zip in place of its download.
+func (b *roomBody) release() {
+	b.room.mu.Lock()
+	defer b.room.mu.Unlock()
+	b.room.zips.addArrived()
+	b.room.pending -= b.taken
+}
+
+// Run lists the stored zips, and drops those that may not stay, until ctx ends. Call it once.
+func (r *Room) Run(ctx context.Context) {
+	if r == nil {
+		return
+	}
+	r.relist(ctx, r.zips.load())
+	if ctx.Err() != nil {
+		return // saving a part of the list would lose the rest
+	}
+	close(r.listed)
+	defer r.zips.save()
+	r.measureOther(ctx)
+	epoch, clean := r.config.Epoch(), r.sweep()
+	for listed := time.Now(); artifact.Sleep(ctx, cachePass); {
+		if time.Since(listed) >= cacheRelist { // other parts of the node remove blobs too
+			r.relist(ctx, nil)
+			r.zips.save()
+			r.measureOther(ctx)
+			listed, clean = time.Now(), false
+		}
+		if now := r.config.Epoch(); now != epoch || !clean {
+			epoch, clean = now, r.sweep()
+		}
+	}
+}
+
+func (r *Room) relist(ctx context.Context, used map[uint64]int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.zips.list(ctx, used)
+	r.shrink(r.capacity()) // the limit may be lower than in the last process
+}
+
+// sweep drops the zips that may not stay or do not fit. It reports whether nothing is left to do.
+func (r *Room) sweep() (clean bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	clean = r.pending == 0 // a running download may be of such a zip
+	for _, z := range r.zips.all() {
+		if !r.config.MayHold(z.module) && !r.drop(z.cachedZip) {
+			clean = false
+		}
+	}
+	return r.shrink(max(0, r.capacity()-r.pending)) && clean
+}
+
+// measureOther adds up the files that are neither zips nor downloads.
+func (r *Room) measureOther(ctx context.Context) {
+	dir := r.config.Store.Dir()
+	_, zips := r.zips.total()
+	var all int64
+	_ = filepath.WalkDir(dir+string(filepath.Separator), func(name string, e fs.DirEntry, err error) error {
+		if err != nil { // files come and go meanwhile
+			return nil
+		}
+		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, r.config.Apart) {
+			return fs.SkipDir
+		}
+		if info, err := e.Info(); err == nil && !e.IsDir() {
+			all += info.Size()
+		}
+		return ctx.Err()
+	})
+	_, zipsAfter := r.zips.total()
+	r.excess.Store(max(0, all-max(zips, zipsAfter)-r.config.Other))
+}

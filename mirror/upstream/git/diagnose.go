@@ -1,0 +1,110 @@
+package git
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
+)
+
+// Refused means that a repository denies this mirror access. It matches [artifact.ErrPolicy].
+type Refused struct {
+	Repository string // the module path of its root
+	Status     int    // of HTTP: 401 or 403
+}
+
+func (e *Refused) Error() string {
+	return fmt.Sprintf("%s: %d %s", e.Repository, e.Status, http.StatusText(e.Status))
+}
+func (e *Refused) Unwrap() error { return artifact.ErrPolicy }
+
+// answeredError means that a repository cannot be read, although its host answers.
+type answeredError struct{ error }
+
+func (e answeredError) Unwrap() error { return e.error }
+
+// Answered reports whether err proves that the host of a repository is reachable.
+func Answered(err error) bool { return errors.As(err, &answeredError{}) }
+
+// unlocatedError is a failure before the branches and tags of a repository were read.
+type unlocatedError struct{ error }
+
+func (e unlocatedError) Unwrap() error { return e.error }
+
+// Unlocated reports whether err leaves it unknown whether the path has a repository.
+func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
+
+var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: true}
+
+// diagnose finds out why ls-remote failed. The messages of git change between versions, so it
+// sends git's first request itself (git-scm.com/docs/http-protocol). If another attempt can
+// succeed, it returns the URL to try. That is the target of a redirect on the same host, as after
+// a rename. It is the same URL if the server accepts a renewed credential, or another form of it.
+func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (moved string, err error) {
+	failed := why
+	if !errors.Is(why, artifact.ErrUnavailable) {
+		failed = fmt.Errorf("%s: %w: %w", r.name, why, artifact.ErrUnavailable)
+	}
+	switch r.scheme {
+	case "file":
+		return "", r.diagnoseFile(failed)
+	case "http", "https":
+	default:
+		return "", r.diagnoseSSH(failed)
+	}
+	r.mu.Lock()
+	at := r.at
+	r.mu.Unlock()
+	login, err := r.source.login.get(ctx)
+	if err != nil {
+		return "", err
+	}
+	resp, login, err := r.source.login.probe(ctx, r.source.pages.client.Transport, at, login)
+	if err != nil {
+		return "", failed
+	}
+	defer func() {
+		if err != nil {
+			err = answeredError{err}
+		}
+	}()
+	switch status := resp.StatusCode; {
+	case status == http.StatusNotFound || status == http.StatusGone:
+		return "", r.noSuchRepository()
+	case status == http.StatusBadRequest: // some hosts' answer to a path with too many or too few elements
+		return "", r.missingUnlessLost(fmt.Errorf("%s: 400 Bad Request: %w", r.name, artifact.ErrUnavailable))
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return "", &Refused{r.name, status}
+	case redirects[status]:
+		to, err := resp.Location()
+		if err != nil {
+			return "", failed
+		}
+		base, isGit := strings.CutSuffix(to.String(), askRefs)
+		if originOf(to) != r.origin || to.User != nil || !isGit {
+			return "", fmt.Errorf("%s redirects to %s://%s, which is no git repository on the same host: %w",
+				r.name, to.Scheme, to.Host, artifact.ErrUnavailable)
+		}
+		if u, err := url.Parse(base); err != nil || len(base) > maxTag || !isPlain(u) {
+			return "", fmt.Errorf("%s redirects to a URL that is too long or has unusual characters: %w", r.name, artifact.ErrUnavailable)
+		}
+		return base, nil
+	case status != http.StatusOK:
+		return "", fmt.Errorf("%s: %d %s: %w", r.name, status, http.StatusText(status), artifact.ErrUnavailable)
+	case login != used:
+		return at, nil
+	}
+	return "", failed
+}
+
+func originOf(u *url.URL) string {
+	if u.Host == "" {
+		return ""
+	}
+	return u.Scheme + "://" + strings.ToLower(u.Host)
+}

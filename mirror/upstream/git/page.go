@@ -1,0 +1,250 @@
+package git
+
+import (
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/credential"
+)
+
+// pages finds repositories on unknown hosts as the go command does: by the HTML page of a module
+// path (go.dev/ref/mod#vcs-find). https://git.example.com/team/app/sub?go-get=1 says
+//
+//	<meta name="go-import" content="git.example.com/team/app git https://git.example.com/team/app.git">
+//
+// with the directory in the repository as an optional fourth word. The URL must use https. For a
+// private module it must be on the page's host, so that a page cannot send the mirror or its
+// credential to an address that the operator has not named.
+type pages struct {
+	client *http.Client
+	input  input
+	public bool // pages may lead to other hosts, which a Network checks
+
+	mu    sync.Mutex
+	known map[string]page // guarded by mu; by module path
+}
+
+type page struct {
+	Place
+	err   error // an absentError
+	at    time.Time
+	login credential.Login // used to read the page; without access, GitLab names only the group
+}
+
+const maxPages = 10_000
+
+func (s *Clones) newPages(transport http.RoundTripper, public bool) *pages {
+	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: func(next *http.Request, before []*http.Request) error {
+		if len(before) > 5 || next.URL.Scheme != "https" || !public && originOf(next.URL) != originOf(before[0].URL) {
+			return http.ErrUseLastResponse
+		}
+		return nil
+	}}
+	return &pages{client: client, input: s.inputs.pages, public: public, known: map[string]page{}}
+}
+
+// place returns the location of a module. It rereads a page that was cached before since. Each path
+// has its own page, because a repository can be below another one.
+func (p *pages) place(ctx context.Context, modulePath string, a *auth, since time.Time) (Place, error) {
+	login, errLogin := a.get(ctx)
+	p.mu.Lock()
+	known := p.known[modulePath]
+	p.mu.Unlock()
+	if known.at.After(since) && (errLogin != nil || known.login == login) {
+		return known.Place, known.err
+	}
+	if errLogin != nil {
+		return Place{}, errLogin
+	}
+	begin := time.Now()
+	found, err := p.fetch(ctx, modulePath, a, login)
+	if errors.Is(err, errBadPath) && known.URL != "" {
+		return Place{}, fmt.Errorf("the page of %s named a repository, and is now 400 Bad Request: %w", modulePath, artifact.ErrUnavailable)
+	}
+	if err != nil && !artifact.IsAbsent(err) {
+		return found, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.known) >= maxPages {
+		clear(p.known)
+	}
+	p.known[modulePath] = page{found, err, begin, login}
+	return found, err
+}
+
+// forget drops the page of a module whose repository refuses the credential. The host has made that
+// page for a client without access.
+func (p *pages) forget(modulePath string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.known, modulePath)
+}
+
+// forgetBelow drops the pages of a canonical path and of the paths below it.
+func (p *pages) forgetBelow(root string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.known, func(modulePath string, _ page) bool { return isWithin(names.Canonical(modulePath), root) })
+}
+
+// isAbove reports whether a page that refuses or redirects is only the start page of the host, or
+// that of a group. go get asks for these too, and a credential for one project may not open them.
+// The proof is a repository below the path, whose page has just accepted the credential.
+func (p *pages) isAbove(modulePath string, status int, login credential.Login) bool {
+	const recent = 10 * time.Second
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if status == http.StatusNotFound || p.known[modulePath].URL != "" {
+		return false
+	}
+	if !p.public && !strings.Contains(modulePath, "/") && status != http.StatusUnauthorized {
+		return true
+	}
+	for _, below := range p.known {
+		if below.login == login && strings.HasPrefix(below.Root, modulePath+"/") && time.Since(below.at) < recent {
+			return true
+		}
+	}
+	return false
+}
+
+// errBadPath is how some hosts answer for the paths above their repositories. go get asks for
+// those too.
+var errBadPath = absent("the host answers 400 Bad Request for its page")
+
+func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
+	elems := strings.Split(modulePath, "/")
+	for i := 1; i < len(elems); i++ { // git.example.com/team/app.git/sub names its repository
+		root := strings.Join(elems[:i+1], "/")
+		if at, ok := strings.CutSuffix(root, gitSuffix); ok {
+			return Place{URL: "https://" + at, Root: root}, nil
+		}
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+modulePath+"?go-get=1", nil)
+	if err != nil {
+		return Place{}, absent("%s leads to no repository", modulePath)
+	}
+	resp, login, err := a.send(p.client, req, login, true)
+	if err != nil {
+		if e := (*url.Error)(nil); errors.As(err, &e) {
+			err = e.Err // without the URL
+		}
+		return Place{}, fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable)
+	}
+	defer resp.Body.Close()
+	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
+	defer body.done()
+	found, err := readPage(body, modulePath, p.public)
+	cut := body.err
+	switch status := resp.StatusCode; {
+	case found.URL != "" || err != nil:
+		return found, err
+	case status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed && p.isAbove(modulePath, status, login):
+		return Place{}, absent("%s is above repositories, and no module", modulePath)
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return Place{}, &Refused{modulePath, status}
+	case redirects[status]:
+		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: add a credential to the entry, or `git:` with the URL of its repositories: %w",
+			modulePath, artifact.ErrUnavailable)
+	case status == http.StatusBadRequest:
+		return Place{}, fmt.Errorf("%s leads to no repository: %w", modulePath, errBadPath)
+	case status != http.StatusOK && status != http.StatusNotFound && status != http.StatusGone:
+		return Place{}, fmt.Errorf("the page of %s: %d %s: %w", modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
+	case cut != nil:
+		return Place{}, fmt.Errorf("the page of %s: %w: %w", modulePath, cut, artifact.ErrUnavailable)
+	case status == http.StatusNotFound:
+		if err := a.checkAfterNotFound(ctx, p.client.Transport, modulePath, login); err != nil {
+			return Place{}, err
+		}
+	}
+	return Place{}, absent("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
+}
+
+// readPage returns the Place that a page names for a module, or zero.
+func readPage(r io.Reader, modulePath string, public bool) (found Place, err error) {
+	d := xml.NewDecoder(r)
+	d.Strict, d.AutoClose, d.Entity = false, xml.HTMLAutoClose, xml.HTMLEntity
+	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags have ASCII only
+	for {
+		t, err := d.RawToken()
+		if err != nil { // the end, or malformed HTML; earlier tags count
+			return found, nil
+		}
+		if end, ok := t.(xml.EndElement); ok && strings.EqualFold(end.Name.Local, "head") {
+			return found, nil
+		}
+		tag, ok := t.(xml.StartElement)
+		if ok && strings.EqualFold(tag.Name.Local, "body") {
+			return found, nil
+		}
+		if !ok || !strings.EqualFold(tag.Name.Local, "meta") || attribute(tag, "name") != "go-import" {
+			continue
+		}
+		content := attribute(tag, "content")
+		f := strings.Fields(content)
+		if len(f) != 3 && len(f) != 4 || f[1] != "git" || modulePath != f[0] && !strings.HasPrefix(modulePath, f[0]+"/") {
+			continue
+		}
+		if len(content) > maxTag {
+			return Place{}, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w", modulePath, maxTag, artifact.ErrUnavailable)
+		}
+		if found.URL != "" {
+			return Place{}, fmt.Errorf("the page of %s has two go-import tags for it: %w", modulePath, artifact.ErrUnavailable)
+		}
+		if found, err = placeOf(f, public); err != nil {
+			return Place{}, err
+		}
+	}
+}
+
+// placeOf returns the Place for the fields of a go-import tag.
+func placeOf(f []string, public bool) (Place, error) {
+	host, _, _ := strings.Cut(f[0], "/")
+	u, err := url.Parse(f[2])
+	switch secure := err == nil && u.Scheme == "https"; {
+	case public && (!secure || !knownElem.MatchString(u.Hostname()) || strings.HasSuffix(u.Hostname(), ".") || u.RawQuery+u.Fragment != ""):
+		// git must read the same host from the URL as the Network does.
+		return Place{}, fmt.Errorf("the page of %s names the repository %.100q, and this mirror fetches from plain https URLs only: %w", f[0], f[2], artifact.ErrUnavailable)
+	case !public && len(f) == 4 && (!secure || !strings.EqualFold(u.Hostname(), host) || u.Port() != ""):
+		return Place{}, fmt.Errorf("the page of %s names a directory in a repository that is not on this host with https: add `git:` with its URL and `directory:` to the entry: %w", f[0], artifact.ErrUnavailable)
+	case !public && (!secure || !strings.EqualFold(u.Hostname(), host) || u.Port() != ""):
+		return Place{}, fmt.Errorf("the page of %s names a repository that is not on this host with https: add `git:` with its URL to the entry: %w", f[0], artifact.ErrUnavailable)
+	case !public && !isPlain(u):
+		return Place{}, fmt.Errorf("the page of %s names a repository by a URL with a query, dot elements or unusual characters: add `git:` with its URL to the entry: %w", f[0], artifact.ErrUnavailable)
+	}
+	u.User = nil
+	p := Place{URL: u.String(), Root: f[0]}
+	if len(f) == 4 {
+		if p.Dir = f[3]; !isDirectory(p.Dir) || !public && !plainPath.MatchString(p.Dir) {
+			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which cannot be one: %w", f[0], f[3], artifact.ErrUnavailable)
+		}
+	}
+	return p, nil
+}
+
+// isDirectory reports whether dir can name a directory in a repository.
+func isDirectory(dir string) bool {
+	return dir == path.Clean(dir) && !path.IsAbs(dir) && !strings.HasPrefix(dir, "..") && dir[0] != '-'
+}
+
+func attribute(tag xml.StartElement, name string) string {
+	for _, a := range tag.Attr {
+		if strings.EqualFold(a.Name.Local, name) {
+			return a.Value
+		}
+	}
+	return ""
+}

@@ -1,0 +1,170 @@
+package git
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
+)
+
+const (
+	maxOutput = 64 << 20 // bytes that a git process may print where no other limit is given
+	maxError  = 4 << 10  // bytes of its error output that are kept
+	waitDelay = 5 * time.Second
+)
+
+// runError is the failure of a git process.
+type runError struct {
+	command string
+	text    string // its error output in one line, without secrets and private names
+	raw     string // the same with private names; never shown
+	err     error
+	wrote   error // set if the cause is a failed write of its output
+}
+
+func (e *runError) Error() string {
+	if e.text != "" {
+		return fmt.Sprintf("git %s: %s", e.command, e.text)
+	}
+	return fmt.Sprintf("git %s: %v", e.command, e.err)
+}
+
+func (e *runError) Unwrap() error { return e.err }
+
+// gitFailed reports whether git itself exited with an error. It is false if git could not start or
+// was killed, or if its output could not be written.
+func gitFailed(err error) bool {
+	e, ok := errors.AsType[*runError](err)
+	var exit *exec.ExitError
+	return ok && e.wrote == nil && errors.As(e.err, &exit) && exit.ExitCode() > 0
+}
+
+// call is the input of a git process besides its arguments. A local command needs at most stdin.
+type call struct {
+	stdin  string
+	input  io.Reader // an alternative to stdin
+	url    string    // of the repository
+	login  credential.Login
+	config map[string]string // passed in the environment, which other users cannot read
+	env    []string
+	memory uint64 // bytes that the process may allocate; 0: no limit
+}
+
+// run runs git and returns what it prints. The error is a *runError, or that of ctx.
+func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) {
+	var out bytes.Buffer
+	err := r.runTo(ctx, &limited{w: &out, left: maxOutput}, c, args...)
+	return out.Bytes(), err
+}
+
+// runTo is run, and writes what git prints to w.
+func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) error {
+	cmd := exec.CommandContext(ctx, r.clones.program, args...)
+	cmd.Dir = r.clones.tmp()
+	cmd.Env = r.env(c)
+	if cmd.Stdin = c.input; c.stdin != "" {
+		cmd.Stdin = strings.NewReader(c.stdin)
+	}
+	if args[0] == "ls-remote" { // needs only the server, so a damaged clone must not make it fail
+		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
+	}
+	cmd.WaitDelay = waitDelay
+	endWithAll(cmd)
+	complaints := &tail{max: maxError}
+	out := &watched{w: w}
+	cmd.Stdout, cmd.Stderr = out, complaints
+	runtime.LockOSThread() // endWithParent treats this thread as the parent
+	err := cmd.Start()
+	if err == nil {
+		if c.memory > 0 {
+			limitMemory(cmd.Process.Pid, c.memory)
+		}
+		err = cmd.Wait()
+	}
+	runtime.UnlockOSThread()
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return fmt.Errorf("%s: git %s: %w: %w", r.name, args[0], context.Cause(ctx), artifact.ErrUnavailable)
+	case out.err != nil:
+		return &runError{command: args[0], err: out.err, wrote: out.err}
+	}
+	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(complaints.b), "?")), " ")
+	if c.login.In(text) {
+		text = "" // the server has echoed the credential
+	}
+	return &runError{command: args[0], text: r.conceal(text), raw: text, err: err}
+}
+
+// env returns the whole environment of a git process.
+func (r *repo) env(c call) []string {
+	s := r.clones
+	env := append([]string{
+		"HOME=" + s.home(), "XDG_CONFIG_HOME=" + s.home(), "TMPDIR=" + s.tmp(), "LC_ALL=C", "GIT_DIR=" + r.dir,
+		"GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0", "GIT_NO_REPLACE_OBJECTS=1", "GIT_LITERAL_PATHSPECS=1",
+		"GIT_ALLOW_PROTOCOL=" + r.scheme, "GIT_ALLOC_LIMIT=2g",
+	}, s.config.Env...)
+	if ssh := r.source.ssh.command(); ssh != "" {
+		env = append(env, "GIT_SSH_COMMAND="+ssh, "GIT_SSH_VARIANT=ssh")
+	}
+	n := 0
+	set := func(key, value string) {
+		env = append(env, fmt.Sprintf("GIT_CONFIG_KEY_%d=%s", n, key), fmt.Sprintf("GIT_CONFIG_VALUE_%d=%s", n, value))
+		n++
+	}
+	if header := c.login.ForGit(); header != "" {
+		set("http."+r.origin+"/.extraHeader", "Authorization: "+header)
+	}
+	for key, value := range c.config {
+		set(key, value)
+	}
+	return append(append(env, c.env...), fmt.Sprint("GIT_CONFIG_COUNT=", n))
+}
+
+// errOutputLimit means that a git process printed more than it may.
+var errOutputLimit = errors.New("the output is too large")
+
+type limited struct {
+	w    io.Writer
+	left int64
+}
+
+func (l *limited) Write(p []byte) (int, error) {
+	if l.left -= int64(len(p)); l.left < 0 {
+		return 0, errOutputLimit
+	}
+	return l.w.Write(p)
+}
+
+// watched remembers the error of w.
+type watched struct {
+	w   io.Writer
+	err error
+}
+
+func (w *watched) Write(p []byte) (n int, err error) {
+	n, w.err = w.w.Write(p)
+	return n, w.err
+}
+
+type tail struct {
+	b   []byte
+	max int
+}
+
+func (t *tail) Write(p []byte) (int, error) {
+	t.b = append(t.b, p...)
+	if over := len(t.b) - t.max; over > 0 {
+		t.b = append(t.b[:0], t.b[over:]...)
+	}
+	return len(p), nil
+}

@@ -1,0 +1,282 @@
+package git
+
+import (
+	"archive/zip"
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/klauspost/compress/flate"
+	"golang.org/x/mod/module"
+	modzip "golang.org/x/mod/zip"
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+)
+
+// maxArchive bounds the bytes of a commit's files. modzip has its own limit for the module's.
+const maxArchive = 4 << 30
+
+// zip returns the zip of a version as an open file without a name.
+func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
+	c, dir, version := rev.commit, rev.dir, rev.info.Version
+	ok, err := m.repo.has(ctx, c.hash)
+	if err == nil && !ok { // the clone was removed meanwhile
+		_, err = m.find(ctx, c.hash)
+	}
+	if err != nil {
+		return nil, artifact.NotAbsent(err)
+	}
+	if err := m.repo.clones.makeSpace(m.repo); err != nil {
+		return nil, err
+	}
+	archive, err := m.repo.clones.temporary()
+	if err != nil {
+		return nil, err
+	}
+	defer archive.Close()
+	if err := m.archive(ctx, archive, c, dir); err != nil {
+		return nil, err
+	}
+	directory := m.repo.clones.inputs.archives.meter(ctx)
+	defer directory.done()
+	files, err := filesIn(archive, dir, directory)
+	if errors.Is(err, errOutputLimit) {
+		return nil, m.aboveLimit("the names of its files exceed the limit of %d MiB, about 100,000 files", maxDirectory>>20)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
+	}
+	if dir != "" && !files.has("LICENSE") { // the module inherits the repository's LICENSE
+		b, ok, err := m.repo.findBlob(ctx, c.hash, "LICENSE")
+		if err != nil {
+			return nil, err
+		}
+		if b.size > modzip.MaxLICENSE {
+			return nil, m.noZip(version, "LICENSE is larger than %d MiB", modzip.MaxLICENSE>>20)
+		}
+		if ok {
+			text, err := m.repo.readBlob(ctx, b)
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, licence(text))
+		}
+	}
+	if err := module.Check(m.path, version); err != nil {
+		return nil, absent("%s@%s: create zip: %v", m.path, version, err)
+	}
+	checked, err := files.check(rev.file)
+	if errors.Is(err, gomod.ErrTooLarge) {
+		return nil, m.aboveLimit("%v", err)
+	}
+	if err != nil { // names or sizes that no zip of a module can have
+		return nil, m.noZip(version, "%v", err)
+	}
+	out, err := m.repo.clones.temporary()
+	if err != nil {
+		return nil, err
+	}
+	if err = files.write(ctx, out, m.path+"@"+version+"/", checked.Valid); err == nil {
+		_, err = out.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		out.Close()
+		return nil, fmt.Errorf("write the zip of %s@%s: %v: %w", m.path, version, err, artifact.ErrUnavailable)
+	}
+	return out, nil
+}
+
+// noZip is the error of a version whose files cannot be zipped.
+func (m *mod) noZip(version, format string, args ...any) error {
+	return fmt.Errorf("%w; use another version: %s@%s: create zip: %s", artifact.ErrNoZip, m.path, version, fmt.Sprintf(format, args...))
+}
+
+// aboveLimit is the error of a version that exceeds a limit of this mirror. The go command may make
+// a zip of it, so it must not be recorded as a version without one.
+func (m *mod) aboveLimit(format string, args ...any) error {
+	return answeredError{fmt.Errorf("this mirror makes no zip of this version of %s: %s; use another version: %w",
+		m.path, fmt.Sprintf(format, args...), artifact.ErrMalformed)}
+}
+
+// write writes a zip of the named files, with the same content as modzip.Create. It uses a faster
+// compressor, because compression takes most of the time once the commit is in the clone.
+func (l files) write(ctx context.Context, w io.Writer, prefix string, names []string) error {
+	deflate, err := flate.NewWriter(nil, 4)
+	if err != nil {
+		return err
+	}
+	buffered, chunk := bufio.NewWriterSize(w, 64<<10), make([]byte, 64<<10)
+	z := zip.NewWriter(buffered)
+	z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) {
+		deflate.Reset(w)
+		return deflate, nil
+	})
+	byName := map[string]modzip.File{}
+	for _, f := range l {
+		byName[f.Path()] = f
+	}
+	for _, name := range names {
+		to, err := z.Create(prefix + name)
+		if err != nil {
+			return err
+		}
+		from, err := byName[name].Open()
+		if err != nil {
+			return err
+		}
+		_, err = io.CopyBuffer(to, from, chunk)
+		if err := cmp.Or(err, from.Close(), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(z.Close(), buffered.Flush())
+}
+
+// archive writes the files below a directory of a commit to f. It uses the go command's options,
+// so that line endings are the same.
+func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) error {
+	args := []string{"-c", "core.autocrlf=input", "-c", "core.eol=lf", "archive", "--format=zip", "-0", "--prefix=prefix/", "--end-of-options", c.hash}
+	if dir != "" {
+		args = append(args, dir)
+	}
+	if err := m.repo.checkAttributes(); err != nil {
+		return err
+	}
+	// git loads all paths of the commit before it writes a byte, and nine small nested trees can
+	// expand to a billion paths. A second process counts the paths meanwhile, so that usual commits
+	// do not wait.
+	g, ctx := errgroup.WithContext(ctx)
+	tree := &treeCounter{m.repo.clones.inputs.tree}
+	g.Go(func() error { return m.repo.readTo(ctx, tree, "ls-tree", "-r", "-t", "-z", "--name-only", c.hash) })
+	g.Go(func() error { return m.repo.readTo(ctx, &limited{w: f, left: maxArchive}, args...) })
+	err := g.Wait()
+	if tree.left < 0 {
+		return m.aboveLimit("the paths of commit %s exceed the limit of %d MiB, about a million files", c.hash, maxTree>>20)
+	}
+	if errors.Is(err, errOutputLimit) {
+		return fmt.Errorf("%w: %s: the files of %s have more than %d bytes", artifact.ErrNoZip, m.repo.name, c.hash, int64(maxArchive))
+	}
+	return artifact.NotAbsent(err)
+}
+
+// treeCounter counts the zero-terminated paths of a commit, and fails if there are too many.
+type treeCounter struct{ left int } // bytes
+
+func (c *treeCounter) Write(p []byte) (int, error) {
+	const perEntry = 80 // bytes that git needs for an entry besides its path
+	if c.left -= len(p) + perEntry*bytes.Count(p, []byte{0}); c.left < 0 {
+		return 0, errOutputLimit
+	}
+	return len(p), nil
+}
+
+// checkAttributes returns an errDamaged if archives would differ from those of the go command.
+func (r *repo) checkAttributes() error {
+	b, err := os.ReadFile(filepath.Join(r.dir, "info", "attributes"))
+	if err != nil || string(b) != attributes {
+		return fmt.Errorf("%s: info/attributes is not as it was written: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
+	}
+	return nil
+}
+
+// temporary returns a file that vanishes when it is closed.
+func (s *Clones) temporary() (*os.File, error) {
+	f, err := os.CreateTemp(s.tmp(), "")
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+	}
+	if err := os.Remove(f.Name()); err != nil { // some systems cannot unlink an open file; Open removes it later
+		s.config.Log.Debug("a temporary file stays until the next start", "err", err)
+	}
+	return f, nil
+}
+
+type files []modzip.File
+
+func (l files) has(name string) bool {
+	return slices.ContainsFunc(l, func(f modzip.File) bool { return f.Path() == name })
+}
+
+// check is [modzip.CheckFiles]. That function parses the go.mod for its go line, which decides
+// about vendor directories. Its parser can need gigabytes, so it gets only that line.
+func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
+	l = slices.Clone(l)
+	for i, f := range l {
+		if f.Path() != "go.mod" || file == nil {
+			continue
+		}
+		if file.overLimit != nil {
+			return modzip.CheckedFiles{}, file.overLimit
+		}
+		l[i] = goLine{f, file.goVersion}
+	}
+	return modzip.CheckFiles(l)
+}
+
+// goLine is a go.mod of which only the go line can be read.
+type goLine struct {
+	modzip.File
+	version string // "" if there is no go line; that reads like a malformed line
+}
+
+func (f goLine) Open() (io.ReadCloser, error) {
+	return io.NopCloser(strings.NewReader("go " + f.version + "\n")), nil
+}
+
+// filesIn returns the files below a directory in an archive of git.
+func filesIn(archive *os.File, dir string, directory *meter) (list files, err error) {
+	size, err := archive.Seek(0, io.SeekEnd)
+	if err != nil {
+		return nil, err
+	}
+	metered := &meteredFile{archive, directory}
+	z, err := zip.NewReader(metered, size)
+	metered.meter = nil // the files are not kept in memory
+	if err != nil {
+		return nil, err
+	}
+	prefix := "prefix/"
+	if dir != "" {
+		prefix += dir + "/"
+	}
+	for _, f := range z.File {
+		if name, ok := strings.CutPrefix(f.Name, prefix); ok && name != "" && !strings.HasSuffix(name, "/") {
+			list = append(list, archived{name, f})
+		}
+	}
+	return list, nil
+}
+
+type archived struct {
+	name string
+	file *zip.File
+}
+
+func (f archived) Path() string                 { return f.name }
+func (f archived) Lstat() (fs.FileInfo, error)  { return f.file.FileInfo(), nil }
+func (f archived) Open() (io.ReadCloser, error) { return f.file.Open() }
+
+// licence is the LICENSE of the repository, in a module that has none.
+type licence []byte
+
+func (l licence) Path() string                 { return "LICENSE" }
+func (l licence) Lstat() (fs.FileInfo, error)  { return l, nil }
+func (l licence) Open() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(l)), nil }
+func (l licence) Name() string                 { return "LICENSE" }
+func (l licence) Size() int64                  { return int64(len(l)) }
+func (licence) Mode() fs.FileMode              { return 0o644 }
+func (licence) ModTime() time.Time             { return time.Time{} }
+func (licence) IsDir() bool                    { return false }
+func (licence) Sys() any                       { return nil }

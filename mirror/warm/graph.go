@@ -1,0 +1,229 @@
+package warm
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/warm/modlist"
+)
+
+// summary is the part of a go.mod that the module graph needs.
+type summary struct {
+	require []module.Version
+	pruned  bool // it lists all modules that its packages need (go.dev/ref/mod#graph-pruning)
+}
+
+// summarize returns the summary of the go.mod of a main module.
+func summarize(f *modfile.File) *summary {
+	s := &summary{pruned: f.Go != nil && (&gomod.File{Go: f.Go.Version}).Pruned()}
+	for _, r := range f.Require {
+		s.require = append(s.require, r.Mod)
+	}
+	return s
+}
+
+// mainModule is the module that is built. Only its replace and exclude directives count.
+type mainModule struct {
+	*summary
+	path    string
+	replace map[module.Version]module.Version
+	exclude map[module.Version]bool
+}
+
+func mainOf(f *modfile.File) mainModule {
+	m := mainModule{summary: summarize(f), replace: map[module.Version]module.Version{}, exclude: map[module.Version]bool{}}
+	if f.Module != nil {
+		m.path = f.Module.Mod.Path
+	}
+	for _, r := range f.Replace {
+		m.replace[r.Old] = r.New
+	}
+	for _, e := range f.Exclude {
+		m.exclude[e.Mod] = true
+	}
+	return m
+}
+
+// actual returns the version whose files the build uses for mv. If mv is excluded or replaced by a
+// directory, ok is false.
+func (m mainModule) actual(mv module.Version) (_ module.Version, ok bool) {
+	to, ok := m.replace[mv]
+	if !ok {
+		if to, ok = m.replace[module.Version{Path: mv.Path}]; !ok {
+			to = mv
+		}
+	}
+	return to, to.Version != "" && !m.exclude[mv]
+}
+
+// addBuild adds the files that "go mod download" fetches for m: the go.mod files of the module
+// graph, and the zips of the selected versions. If m is pruned, only the modules that it lists have
+// packages in the build. The other modules need their info instead.
+func (r *run) addBuild(ctx context.Context, m mainModule) error {
+	selected, err := r.selectVersions(ctx, m)
+	if err != nil {
+		return err
+	}
+	listed := map[string]bool{}
+	for _, mv := range m.require {
+		listed[mv.Path] = true
+	}
+	for path, v := range selected {
+		if mv, ok := m.actual(module.Version{Path: path, Version: v}); ok && path != m.path {
+			if listed[path] || !m.pruned {
+				r.item(mv).zip = true
+			}
+			r.selected[mv] = true
+		}
+	}
+	if len(r.selected) > maxVersions {
+		return errTooMany
+	}
+	return nil
+}
+
+// addSelected adds the infos of the versions that "go list -m all" prints. A go.sum does not say
+// which versions are selected, but they are the highest ones.
+func (r *run) addSelected() {
+	highest := map[string]string{}
+	for mv := range r.List.Versions {
+		if semver.Compare(mv.Version, highest[mv.Path]) > 0 {
+			highest[mv.Path] = mv.Version
+		}
+	}
+	for path, version := range highest {
+		r.selected[module.Version{Path: path, Version: version}] = true
+	}
+	for mv := range r.selected {
+		if r.items[mv] == nil {
+			r.item(mv).onlyInfo = true
+		}
+		r.items[mv].selected = true
+	}
+}
+
+// selectVersions reads the module graph level by level, and returns the highest version of each
+// path (go.dev/ref/mod#minimal-version-selection).
+func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]string, error) {
+	selected, expanded := map[string]string{}, map[module.Version]bool{}
+	require := func(s *summary) (next []module.Version) {
+		for _, mv := range s.require {
+			if !m.exclude[mv] && semver.Compare(mv.Version, selected[mv.Path]) > 0 {
+				selected[mv.Path] = mv.Version
+			}
+			if mv, ok := m.actual(mv); ok {
+				next = append(next, mv)
+			}
+		}
+		return next
+	}
+	// The graph ends at a pruned module only if the pruned main module requires it directly.
+	for level, prune := require(m.summary), m.pruned; len(level) > 0; prune = false {
+		if err := r.each(ctx, level, r.readMod); err != nil {
+			return nil, err
+		}
+		var next []module.Version
+		for _, mv := range level {
+			s := r.items[mv].summary
+			if s == nil || expanded[mv] {
+				continue
+			}
+			if below := require(s); !prune || !s.pruned {
+				expanded[mv] = true
+				next = append(next, below...)
+			}
+		}
+		level = next
+	}
+	return selected, nil
+}
+
+func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
+	if it.summary != nil {
+		return nil
+	}
+	if err := r.noteIfMissing(ctx, mv, artifact.Mod, it); err != nil {
+		return err
+	}
+	b, err := r.get(ctx, requestFor(mv, artifact.Mod), smallAnswer)
+	if len(b) == smallAnswer {
+		r.largeMod.Lock()
+		defer r.largeMod.Unlock()
+		b, err = r.get(ctx, requestFor(mv, artifact.Mod), gomod.MaxRead+1)
+	}
+	if err != nil {
+		return err
+	}
+	if len(b) > gomod.MaxRead {
+		return &failure{text: fmt.Sprintf("its go.mod is larger than %d MiB, so its requirements are not read; warm a go.sum instead", gomod.MaxRead>>20)}
+	}
+	f, err := gomod.Parse(b)
+	if err != nil {
+		return &failure{text: err.Error()}
+	}
+	it.summary = &summary{require: f.Require, pruned: f.Pruned()}
+	cost := 0
+	for _, mv := range f.Require {
+		cost += requirementCost + len(mv.Path) + len(mv.Version)
+	}
+	return r.memory.take(cost)
+}
+
+// addRoots adds the modules that were named as path@query, each with its build.
+func (r *run) addRoots(ctx context.Context) error {
+	var mu sync.Mutex
+	var roots []module.Version
+	err := r.each(ctx, r.List.Roots, func(ctx context.Context, query module.Version, _ *item) error {
+		mv, err := r.resolveRoot(ctx, query)
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			roots = append(roots, mv)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, query := range r.List.Roots { // only a query that failed belongs in the report
+		if modlist.Check(query) != nil && r.item(query).failure == nil {
+			delete(r.items, query)
+		}
+	}
+	if err := r.each(ctx, roots, r.readMod); err != nil {
+		return err
+	}
+	for _, mv := range roots {
+		if it := r.items[mv]; it.summary != nil {
+			it.zip = true
+			if err := r.addBuild(ctx, mainModule{summary: it.summary, path: mv.Path}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// resolve returns the version that "latest", a branch or a commit stands for.
+func (r *run) resolve(ctx context.Context, query module.Version) (module.Version, error) {
+	if modlist.Check(query) == nil {
+		return query, nil
+	}
+	req := artifact.Request{Op: artifact.OpQuery, Module: query}
+	if query.Version == "latest" {
+		req.Op = artifact.OpLatest
+	}
+	b, err := r.get(ctx, req, smallAnswer)
+	if err != nil {
+		return query, err
+	}
+	info, err := artifact.ParseInfo(b)
+	return module.Version{Path: query.Path, Version: info.Version}, err
+}

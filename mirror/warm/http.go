@@ -1,0 +1,189 @@
+package warm
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/warm/modlist"
+)
+
+// Path is where [Handler] answers on the client port.
+const Path = "/warm"
+
+const (
+	maxBody     = 8 << 20
+	maxLines    = 200_000
+	maxCalls    = 16 // at a time, on one node
+	bodyTimeout = time.Minute
+	callTimeout = 15 * time.Minute
+)
+
+// Handler answers "POST /warm?platform=linux/amd64", whose body is a file that package modlist
+// reads. It answers when the run has ended: with 200 if everything is stored, else with 422. The
+// body is the [Report], as JSON if the request accepts that.
+type Handler struct {
+	// Get is [mirror.Mirror.Get]. It is like Open, but also answers @latest, queries and
+	// cached-only requests.
+	Get       func(ctx context.Context, caller *http.Request, req artifact.Request) (*mirror.Content, error)
+	May       func(r *http.Request, modulePath string) error // see mirror.Access
+	Refused   func(r *http.Request, err error, at time.Time) // see mirror.Ledger; may be nil
+	SendError func(w http.ResponseWriter, r *http.Request, err error)
+
+	calls   atomic.Int32
+	memory  atomic.Int64 // see account
+	parsing sync.Mutex   // held while a body is parsed, which takes several times its size
+}
+
+// crossOrigin refuses cross-site requests, to which a browser would add its user's login.
+var crossOrigin = http.NewCrossOriginProtection()
+
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	rc := http.NewResponseController(w) // not every writer has deadlines
+	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
+	_ = rc.SetWriteDeadline(time.Now().Add(callTimeout + 2*bodyTimeout))
+	if r.Method != http.MethodPost {
+		w.Header().Set("Allow", http.MethodPost)
+		http.Error(w, "POST a go.sum, a go.mod or a list of versions", http.StatusMethodNotAllowed)
+		return
+	}
+	memory := &account{node: &h.memory}
+	defer memory.release() // the report takes memory until it is sent
+	report, err := h.warm(rc, r, memory)
+	if err != nil {
+		h.SendError(w, r, err)
+		return
+	}
+	status := http.StatusOK
+	if len(report.Problems) > 0 {
+		status = http.StatusUnprocessableEntity // not 5xx, which load balancers count against the node
+	}
+	contentType, write := "text/plain; charset=utf-8", report.Print
+	if strings.Contains(r.Header.Get("Accept"), "application/json") {
+		contentType, write = "application/json", func(w io.Writer) error { return json.NewEncoder(w).Encode(report) }
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	_ = write(w) // the client may be gone
+}
+
+func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *account) (Report, error) {
+	if err := crossOrigin.Check(r); err != nil {
+		return Report{}, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+	}
+	if err := h.May(r, ""); err != nil {
+		return Report{}, err
+	}
+	defer h.calls.Add(-1)
+	if h.calls.Add(1) > maxCalls {
+		return Report{}, fmt.Errorf("%d other calls of %s are running: %w", maxCalls, Path, artifact.ErrUnavailable)
+	}
+	c, err := h.parseRequest(r, memory)
+	if err != nil {
+		memory.release()
+		_, _ = io.CopyN(io.Discard, r.Body, maxBody) // a client that is still sending would miss the answer
+		if !errors.Is(err, artifact.ErrBadRequest) && !errors.Is(err, errBusy) {
+			err = fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
+		}
+		return Report{}, err
+	}
+	_ = rc.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
+	c.Source = local{h, r}
+	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &artifact.BudgetError{Budget: callTimeout})
+	defer cancel()
+	report, err := Run(ctx, c)
+	if revoked := h.May(r, ""); revoked != nil { // the report can name private modules
+		return Report{}, revoked
+	}
+	if err == errTooMany {
+		err = fmt.Errorf("%w: %w", err, artifact.ErrBadRequest)
+	}
+	return report, err
+}
+
+func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err error) {
+	c = Config{List: &modlist.List{}, Platforms: []string{"linux-amd64"}, Jobs: DefaultJobs, memory: memory}
+	if values := r.URL.Query()["platform"]; values != nil {
+		if c.Platforms, err = ParsePlatforms(values); err != nil {
+			return c, err
+		}
+	}
+	metered := &meteredBody{body: io.LimitReader(r.Body, maxBody+1), to: memory}
+	body, err := io.ReadAll(metered)
+	if err != nil {
+		return c, err
+	}
+	if len(body) == 0 || len(body) > maxBody {
+		return c, fmt.Errorf("send a go.sum, a go.mod or a list of up to %d MiB as the body (curl --data-binary)", maxBody>>20)
+	}
+	h.parsing.Lock()
+	defer h.parsing.Unlock()
+	if err := memory.take(metered.lines * lineCost); err != nil {
+		return c, err
+	}
+	return c, c.List.Parse("body", body)
+}
+
+// local is the [Source] of a Handler: the mirror of this process, with the rights of one caller.
+type local struct {
+	handler *Handler
+	caller  *http.Request
+}
+
+// open returns the content for req. The caller must close it.
+func (l local) open(ctx context.Context, req artifact.Request) (*mirror.Content, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	req.Tagged = true
+	c, err := l.handler.Get(ctx, l.caller, req)
+	if mirror.StatusOf(err) == http.StatusForbidden && l.handler.Refused != nil {
+		l.handler.Refused(l.caller, err, time.Now())
+	}
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), failureOf(mirror.StatusOf(err), mirror.Reason(err), false, false))
+	}
+	if err := failureOf(http.StatusOK, "", c.Uncommitted, c.Outage); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (l local) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
+	c, err := l.open(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	b := make([]byte, min(int64(limit), c.Size))
+	if _, err := io.ReadFull(c, b); err != nil {
+		return nil, &failure{http.StatusInternalServerError, "the mirror cannot read its copy; see modmirror status"}
+	}
+	return b, nil
+}
+
+func (l local) sums(ctx context.Context, mv module.Version) (sums, error) {
+	c, err := l.open(ctx, requestFor(mv, artifact.Mod))
+	if err != nil {
+		return sums{}, err
+	}
+	defer c.Close()
+	if c.Manifest.ModSum == "" {
+		return sums{}, failureOf(http.StatusNotFound, mv.String()+" is not stored", false, false)
+	}
+	return sums{c.Manifest.ModSum, c.Manifest.ZipSum}, nil
+}

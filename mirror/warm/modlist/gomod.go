@@ -1,0 +1,77 @@
+package modlist
+
+import (
+	"bytes"
+	"errors"
+	"go/version"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/modfile"
+
+	"modmirror/mirror/artifact/gomod"
+)
+
+// parseWith calls a parser of package modfile in bounded memory, and returns its first error. With
+// l.Skip, only the line of an unknown directive is skipped.
+func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) (*F, error), name string, data []byte) (*F, error) {
+	data, err := gomod.Shorten(name, data)
+	if err != nil {
+		return nil, err
+	}
+	f, err := parse(name, data, nil)
+	if all, ok := errors.AsType[modfile.ErrorList](err); ok && len(all) > 0 {
+		if l.Skip == nil {
+			return nil, &all[0]
+		}
+		lines := bytes.Split(data, []byte("\n"))
+		for _, e := range all {
+			if e.Pos.Line < 1 || e.Pos.Line > len(lines) || !strings.HasPrefix(e.Err.Error(), "unknown directive") { // the error has no type to match
+				return nil, &e
+			}
+			lines[e.Pos.Line-1] = nil
+		}
+		if f, err = parse(name, bytes.Join(lines, []byte("\n")), nil); err == nil {
+			l.Skip(&all[0])
+		}
+	}
+	return f, err
+}
+
+func (l *List) addMod(name string, data []byte) error {
+	f, err := parseWith(l, modfile.Parse, name, data)
+	if err != nil {
+		return err
+	}
+	l.Mains = append(l.Mains, f)
+	l.addToolchain(f.Go, f.Toolchain)
+	return nil
+}
+
+func (l *List) addWork(name string, data []byte) error {
+	f, err := parseWith(l, modfile.ParseWork, name, data)
+	if err != nil {
+		return err
+	}
+	l.addToolchain(f.Go, f.Toolchain)
+	return nil
+}
+
+// addToolchain adds the toolchain that an older go command downloads for these lines
+// (go.dev/doc/toolchain).
+func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
+	name := ""
+	if goLine != nil {
+		if name = "go" + goLine.Version; version.Lang(name) == name {
+			name += ".0"
+		}
+	}
+	if toolchain != nil && (toolchain.Name == "default" || version.Compare(toolchain.Name, name) > 0) {
+		name = toolchain.Name
+	}
+	// Go 1.21.0 was the first release that switches toolchains, so no release downloads it. A name
+	// with a suffix is a custom build.
+	if version.Compare(name, "go1.21.0") > 0 && !strings.Contains(name, "-") && !slices.Contains(l.Toolchains, name) {
+		l.Toolchains = append(l.Toolchains, name)
+	}
+}

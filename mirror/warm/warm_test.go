@@ -1,0 +1,152 @@
+package warm
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/warm/modlist"
+)
+
+func warmFrom(t *testing.T, h http.Handler, input string) Report {
+	l := &modlist.List{}
+	if err := l.Parse("input", []byte(input)); err != nil {
+		t.Fatal(err)
+	}
+	report, err := Run(t.Context(), Config{List: l, Jobs: 4, Source: Remote(func(ctx context.Context, path string, _ http.Header) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil))
+		return w.Result(), nil
+	})})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return report
+}
+
+// requested returns the files that up was asked for since the last call.
+func requested(up *mirrortest.Upstream) (paths []string) {
+	defer up.Reset()
+	for _, r := range up.Requests() {
+		if !strings.HasPrefix(r.Path, "/cached-only") {
+			paths = append(paths, r.Path)
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+func TestFetchesWhatTheGoCommandDownloads(t *testing.T) {
+	up := mirrortest.New()
+	defer up.Close()
+	for name, rest := range map[string]string{
+		"pruned@v1.0.0": "go 1.17\nrequire x.example/hidden v1.0.0",
+		"hidden@v1.0.0": "",
+		"old@v1.0.0":    "require x.example/mid v1.0.0\nrequire x.example/leaf v1.0.0\nrequire x.example/banned v1.0.0",
+		"mid@v1.0.0":    "go 1.20\nrequire x.example/leaf v1.1.0\nrequire x.example/old v1.0.0",
+		"leaf@v1.0.0":   "",
+		"leaf@v1.1.0":   "",
+		"fork@v1.2.0":   "",
+	} {
+		path, _, _ := strings.Cut(name, "@")
+		up.Add("x.example/" + name + "\n-- go.mod --\nmodule x.example/" + path + "\n" + rest + "\n")
+	}
+	for _, goLine := range []string{"1.16", "1.21"} {
+		dir, gomod := t.TempDir(), "module app\ngo "+goLine+`
+			require (
+				x.example/pruned v1.0.0
+				x.example/old v1.0.0
+				x.example/original v1.0.0
+			)
+			replace x.example/original => x.example/fork v1.2.0
+			exclude x.example/banned v1.0.0
+		`
+		if err := os.WriteFile(dir+"/go.mod", []byte(gomod), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, args := range []string{"mod download", "list -mod=readonly -m all"} {
+			cmd := exec.CommandContext(t.Context(), "go", append([]string{"-C", dir}, strings.Fields(args)...)...)
+			cmd.Env = append(os.Environ(), "GOENV=off", "GOWORK=off", "GOPROXY="+up.URL(), "GONOPROXY=none", "GOSUMDB=off", "GOMODCACHE="+dir+"/cache", "GOFLAGS=-modcacherw", "GOTOOLCHAIN=local")
+			if out, err := cmd.CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+		}
+		want := requested(up)
+		report := warmFrom(t, up, gomod)
+		if got := requested(up); !slices.Equal(got, want) || len(report.Problems) > 0 {
+			t.Errorf("go %s: %v\n got %v\nwant %v", goLine, report.Problems, got, want)
+		}
+	}
+	report := warmFrom(t, up, "x.example/pruned@latest\nx.example/none@latest\n")
+	if !slices.Contains(requested(up), "/x.example/hidden/@v/v1.0.0.zip") || report.Versions != 3 || len(report.Problems) != 1 {
+		t.Errorf("two queries: %+v, want a module, its dependency, and a failure", report)
+	}
+}
+
+func TestInfoOfAVersionThatIsNotBuilt(t *testing.T) {
+	const sum = "/go.mod h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=\n"
+	for status, problems := range map[int]int{200: 0, 403: 0, 404: 0, 503: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			var infos []string
+			report := warmFrom(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if strings.HasSuffix(r.URL.Path, ".info") {
+					infos = append(infos, r.URL.Path)
+					w.WriteHeader(status)
+				}
+				w.Write([]byte(`{"ModSum":"` + strings.Fields(sum)[1] + `"}`))
+			}), "x.example v1.0.0"+sum+"x.example v1.1.0"+sum)
+			if !slices.Equal(slices.Compact(infos), []string{"/x.example/@v/v1.1.0.info"}) || len(report.Problems) != problems {
+				t.Errorf("status %d: asked for %v, and got %+v", status, infos, report)
+			}
+		})
+	}
+}
+
+func TestModuleOfAPackage(t *testing.T) {
+	up := mirrortest.New()
+	defer up.Close()
+	up.Add("x.example/tool@v1.0.0\n-- go.mod --\nmodule x.example/tool\n")
+	up.Add("x.example/tool/sub@v1.1.0\n-- go.mod --\nmodule x.example/tool/sub\n")
+	for line, want := range map[string]string{
+		"x.example/tool/cmd/a/...@latest":     "tool/@v/v1.0.0.zip",
+		"x.example/tool/sub/cmd/a/...@latest": "tool/sub/@v/v1.1.0.zip",
+		"x.example/tool/sub/...@v1.0.0":       "tool/@v/v1.0.0.zip",
+		"x.example/none/cmd/...@latest":       "",
+	} {
+		report := warmFrom(t, up, line)
+		zips := slices.DeleteFunc(requested(up), func(path string) bool { return !strings.HasSuffix(path, ".zip") })
+		if got := strings.Join(zips, " "); !strings.HasSuffix(got, want) || (len(report.Problems) > 0) != (want == "") {
+			t.Errorf("%s: fetched %q with the problems %v, want %q", line, got, report.Problems, want)
+		}
+	}
+}
+
+func TestUncommittedIsNotStored(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		passing := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Modmirror-Committed", "false") })
+		if report := warmFrom(t, passing, "x.example v1.0.0"); len(report.Problems) != 1 {
+			t.Errorf("got %+v, want a failure", report)
+		}
+	})
+}
+
+func TestLatestInOutageIsAFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		older := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "@latest") {
+				w.Header().Set("Modmirror-Outage", "true")
+				w.Write([]byte(`{"Version":"v1.0.0"}`))
+			}
+		})
+		if report := warmFrom(t, older, "x.example@latest"); len(report.Problems) != 1 {
+			t.Errorf("got %+v, want a failure", report)
+		}
+	})
+}

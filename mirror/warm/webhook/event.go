@@ -1,0 +1,117 @@
+package webhook
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/warm/modlist"
+)
+
+const (
+	maxValues = 200_000 // a JSON value of two bytes can take 70 in memory
+	maxName   = 512     // bytes
+)
+
+// event has the fields of the push events of all git hosts.
+type event struct {
+	Ref, After string // GitHub, Gitea, GitLab
+	Project    struct {
+		WebURL string `json:"web_url"` // GitLab
+	}
+	Repository struct {
+		HTMLURL string                               `json:"html_url"` // GitHub, Gitea
+		Links   struct{ HTML struct{ Href string } } // Bitbucket Cloud
+		Slug    string                               // Bitbucket Data Center
+		Project struct{ Key string }
+	}
+	Push struct { // Bitbucket Cloud
+		Changes []struct{ New struct{ Type, Name string } }
+	}
+	Changes json.RawMessage // Bitbucket Data Center; other hosts have an object with this name
+}
+
+// parseEvent returns the new tags of an event, and the module path of the repository's root. That
+// is the host and path of its web page, or template with {path} and {name} of the repository filled
+// in. root is "" unless the event is a push.
+func parseEvent(body []byte, template string) (root string, tags []string, err error) {
+	if bytes.HasPrefix(body, []byte("payload=")) { // GitHub's default encoding
+		form, _ := url.ParseQuery(string(body)) // a broken form has no payload
+		body = []byte(form.Get("payload"))
+	}
+	if bytes.Count(body, []byte(",")) > maxValues {
+		return "", nil, fmt.Errorf("the event has more than %d values", maxValues)
+	}
+	var e event
+	if err := json.Unmarshal(body, &e); err != nil {
+		return "", nil, fmt.Errorf("the body is not a push event in JSON: %w", err)
+	}
+	if tags = e.tags(); e.Ref == "" && len(e.Push.Changes) == 0 && !bytes.HasPrefix(e.Changes, []byte("[")) {
+		return "", nil, nil
+	}
+	if len(tags) > maxWaiting {
+		return "", nil, fmt.Errorf("the event has more than %d tags; push fewer at a time", maxWaiting)
+	}
+	host, repo := "", strings.ToLower(e.Repository.Project.Key)+"/"+e.Repository.Slug
+	if u, err := url.Parse(cmp.Or(e.Repository.HTMLURL, e.Project.WebURL, e.Repository.Links.HTML.Href)); err == nil && u.Host != "" {
+		host, repo = strings.ToLower(u.Hostname()), strings.Trim(u.Path, "/")
+	}
+	if len(host)+len(repo)+len(template) > maxName {
+		return "", nil, fmt.Errorf("the name of the repository, with ?module=, is longer than %d bytes", maxName)
+	}
+	root = strings.NewReplacer("{path}", repo, "{name}", path.Base(repo)).Replace(cmp.Or(template, host+"/{path}"))
+	if module.CheckPath(root) != nil {
+		if len(tags) == 0 { // git hosts disable a webhook that fails often
+			return "", nil, nil
+		}
+		return "", nil, fmt.Errorf("%q is not a module path; add ?module=HOST/{path} to the URL of the webhook", root)
+	}
+	return root, tags, nil
+}
+
+func (e *event) tags() (tags []string) {
+	add := func(ref, commit string) {
+		if tag, ok := strings.CutPrefix(ref, "refs/tags/"); ok && strings.Trim(commit, "0") != "" { // a hash of zeros means a deleted tag
+			tags = append(tags, tag)
+		}
+	}
+	add(e.Ref, e.After)
+	for _, c := range e.Push.Changes {
+		if c.New.Type == "tag" {
+			tags = append(tags, c.New.Name)
+		}
+	}
+	var changes []struct{ RefID, ToHash string }
+	if json.Unmarshal(e.Changes, &changes) == nil {
+		for _, c := range changes {
+			add(c.RefID, c.ToHash)
+		}
+	}
+	return tags
+}
+
+// versionsOf returns the module versions that a tag can stand for (go.dev/ref/mod#vcs-version), the
+// likeliest first.
+func versionsOf(root, tag string) []module.Version {
+	if len(tag) > maxName {
+		return nil
+	}
+	dir, version := path.Split(tag)
+	modPath := strings.TrimSuffix(root+"/"+dir, "/")
+	all := []module.Version{{Path: modPath, Version: version}}
+	if modlist.Check(all[0]) != nil {
+		all[0].Path += "/" + semver.Major(version)
+		if dir == "" {
+			all = append(all, module.Version{Path: root, Version: version + "+incompatible"})
+		}
+	}
+	return slices.DeleteFunc(all, func(mv module.Version) bool { return modlist.Check(mv) != nil })
+}

@@ -1,0 +1,63 @@
+package web
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
+)
+
+// These limits keep an Activity at about 100 kB.
+const (
+	maxActivity = 100 // events
+	maxName     = 500 // bytes of a module path or a version
+	maxText     = 420 // bytes of a reason or a sender
+)
+
+// Activity keeps the newest events of this node. [Activity.Add] never waits for readers. The zero
+// value is ready to use.
+type Activity struct {
+	mu   sync.Mutex // guards the fields below
+	ring [maxActivity]Event
+	seq  uint64        // ID of the newest event; IDs start at 1 and have no gaps
+	more chan struct{} // closed by the next event; nil: no reader waits
+}
+
+// Add records e, and sets its ID and At. If the Activity is full, it drops the oldest event.
+func (a *Activity) Add(e Event) {
+	e.Module = artifact.Truncate(artifact.PlainText(e.Module), maxName)
+	e.Version = artifact.Truncate(artifact.PlainText(e.Version), maxName)
+	e.From = artifact.PublicText(errors.New(e.From), maxText)
+	e.Reason = artifact.PublicText(errors.New(e.Reason), maxText)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.seq++
+	e.ID, e.At = fmt.Sprint(a.seq), time.Now()
+	a.ring[a.seq%maxActivity] = e
+	if a.more != nil {
+		close(a.more)
+		a.more = nil
+	}
+}
+
+// Alarm records an event that needs the attention of an operator.
+func (a *Activity) Alarm(format string, args ...any) {
+	a.Add(Event{Label: "alarm", State: layout.Bad, Reason: fmt.Sprintf(format, args...)})
+}
+
+// Events implements [Source].
+func (a *Activity) Events() ([]Event, <-chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	out := make([]Event, 0, min(a.seq, maxActivity))
+	for seq := a.seq; seq > 0 && len(out) < maxActivity; seq-- {
+		out = append(out, a.ring[seq%maxActivity])
+	}
+	if a.more == nil {
+		a.more = make(chan struct{})
+	}
+	return out, a.more
+}

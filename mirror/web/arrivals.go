@@ -1,0 +1,103 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/stored"
+)
+
+const maxPublic = 100 // public modules that arrivals remembers
+
+// arrival is the highest stored version of a module.
+type arrival struct {
+	module.Version
+	position int64 // of its change in the catalog
+	at       time.Time
+}
+
+func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
+
+// arrivals follows the changes of the catalog for the front page. It reads them only when the page
+// is requested, so an idle node does no work. It does not check access rights.
+type arrivals struct {
+	mu          sync.Mutex // guards the fields below
+	next        int64      // position of the first unread change
+	own, public map[string]arrival
+}
+
+// cheapChanges is the number of changes that a request may apply without waiting for a slot for
+// costly pages.
+const cheapChanges = 500
+
+// current returns the arrivals of all private modules and of the last public ones, newest first.
+// After an error, the next call continues where this one stopped.
+func (a *arrivals) current(r *http.Request, c Config) (own, public []arrival, err error) {
+	ctx, position := r.Context(), c.Source.Position()
+	if a.behind(position) > cheapChanges {
+		var done func()
+		if ctx, done, err = c.Site.Costly(r); err != nil {
+			return nil, nil, err
+		}
+		defer done()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if err := a.catchUp(ctx, c); err != nil {
+		return nil, nil, err
+	}
+	return sorted(a.own), sorted(a.public), nil
+}
+
+func (a *arrivals) behind(position int64) int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return position - a.next
+}
+
+func sorted(m map[string]arrival) []arrival { return slices.SortedFunc(maps.Values(m), newestFirst) }
+
+func (a *arrivals) catchUp(ctx context.Context, c Config) error {
+	position := c.Source.Position()
+	if a.own == nil || position < a.next { // the catalog was replaced
+		a.next, a.own, a.public = 0, map[string]arrival{}, map[string]arrival{}
+	}
+	for change, err := range c.Source.Changes(ctx, a.next) {
+		if errors.Is(err, artifact.ErrDamaged) { // the health page reports it
+			continue
+		} else if err != nil {
+			return err
+		}
+		a.add(change)
+		a.next = change.Seq + 1
+	}
+	a.next = max(a.next, position)
+	return nil
+}
+
+func (a *arrivals) add(change artifact.Change) {
+	man := change.Manifest
+	modules := a.public
+	if man.Record.IsOwn() {
+		modules = a.own
+	}
+	old, known := modules[man.Module.Path]
+	isRelease := !man.Zip.IsZero() && stored.Compare(man.Module.Version, old.Version.Version) > 0
+	if isRelease || !known && man.Record.IsOwn() { // a private module is listed even without a zip
+		modules[man.Module.Path] = arrival{man.Module, change.Seq, change.At}
+	}
+	if len(a.public) > 2*maxPublic {
+		for _, old := range sorted(a.public)[maxPublic:] {
+			delete(a.public, old.Path)
+		}
+	}
+}

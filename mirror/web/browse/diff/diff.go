@@ -1,0 +1,156 @@
+// Package diff compares two versions of a module: files, lines, exported API, requirements, and new
+// imports that let code run programs, use the network or bypass memory safety.
+//
+// Both zips are hostile input. Each step has limits on time and memory, and the result says what a
+// limit has left out. A Go file is either checked for new imports, or counted in [Report.Unchecked].
+// Files are equal only if their bytes are, because an author can choose the checksums in a zip.
+package diff
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/web/browse"
+)
+
+// stepTime limits each of the three steps: files, imports and API.
+const stepTime = 4 * time.Second
+
+// Change says what has happened to a file, a name or a requirement.
+type Change string
+
+// The changes.
+const (
+	Added      Change = "added"
+	Removed    Change = "removed"
+	Changed    Change = "changed"
+	Uncompared Change = "not compared" // a file with the same size and checksum, after the time limit
+)
+
+// File is a file that differs.
+type File struct {
+	Name   string `json:"name"`
+	Change Change `json:"change"`
+}
+
+// Report is the difference between two versions, without the lines.
+type Report struct {
+	Files []File `json:"files"` // sorted by name
+
+	Imports   []Import `json:"newImports"`
+	Unchecked []string `json:"uncheckedFiles"` // Go files that may have further new imports
+
+	API          []Package     `json:"api"`
+	Requirements []Requirement `json:"requirements"`
+	Limits       []string      `json:"limits"` // sentences that say what else was left out
+}
+
+// Compare returns the changes from one version to another. It takes at most about 12 seconds.
+func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
+	return compare(ctx, from, to, stepTime)
+}
+
+func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) (*Report, error) {
+	r := &Report{Files: []File{}, Imports: []Import{}, Unchecked: []string{}, API: []Package{},
+		Requirements: []Requirement{}, Limits: []string{}}
+	steps := []func(context.Context, *browse.Module, *browse.Module) error{
+		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod}
+	for _, step := range steps {
+		stepCtx, cancel := context.WithTimeout(ctx, limit)
+		err := step(stepCtx, from, to)
+		if cancel(); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// Size returns about how many bytes of memory r takes.
+func (r *Report) Size() int64 {
+	size := 1<<10 + 16*len(r.Unchecked) + 200*len(r.Requirements) + 150*len(r.Imports)
+	for _, f := range r.Files {
+		size += 32 + len(f.Name)
+	}
+	for _, p := range r.API {
+		for _, s := range p.Symbols {
+			size += 64 + len(s.Name) + len(s.From) + len(s.To)
+		}
+	}
+	return int64(size)
+}
+
+func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) error {
+	var alike [2][]browse.File // Go files, and the others
+	for _, f := range to.Files("") {
+		switch old, ok := from.Stat(f.Name); {
+		case !ok:
+			r.Files = append(r.Files, File{f.Name, Added})
+		case old.Size != f.Size || old.CRC32 != f.CRC32:
+			r.Files = append(r.Files, File{f.Name, Changed})
+		case isBuilt(f.Name):
+			alike[0] = append(alike[0], f)
+		default:
+			alike[1] = append(alike[1], f)
+		}
+	}
+	for _, f := range from.Files("") {
+		if _, ok := to.Stat(f.Name); !ok {
+			r.Files = append(r.Files, File{f.Name, Removed})
+		}
+	}
+	buffer, uncompared := make([]byte, 64<<10), false
+	for _, f := range slices.Concat(alike[:]...) {
+		change, err := compareBytes(ctx, from, to, f, buffer)
+		if err != nil {
+			return err
+		} else if change != "" {
+			r.Files, uncompared = append(r.Files, File{f.Name, change}), uncompared || change == Uncompared
+		}
+	}
+	if uncompared {
+		r.Limits = append(r.Limits, `The time did not suffice for the files marked "not compared". `+
+			"They have the same size and CRC-32 in both versions, so they are equal unless the author has forged that.")
+	}
+	slices.SortFunc(r.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+	return nil
+}
+
+// compareBytes returns "" if f has the same contents in from, where it has the same size.
+func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, buffer []byte) (Change, error) {
+	if ctx.Err() != nil {
+		return Uncompared, nil
+	}
+	old, _ := from.Stat(f.Name)
+	a, b := from.Reader(old), to.Reader(f)
+	defer a.Close()
+	defer b.Close()
+	for left, half := f.Size, int64(len(buffer)/2); left > 0; left -= half {
+		if ctx.Err() != nil {
+			return Uncompared, nil
+		}
+		x, y := buffer[:min(left, half)], buffer[half:][:min(left, half)]
+		if _, err := io.ReadFull(a, x); err != nil {
+			return "", err
+		}
+		if _, err := io.ReadFull(b, y); err != nil {
+			return "", err
+		}
+		if !bytes.Equal(x, y) {
+			return Changed, nil
+		}
+	}
+	return "", nil
+}
+
+// isBuilt reports whether a file is Go source that can become part of a dependent's program.
+func isBuilt(name string) bool {
+	base := path.Base(name)
+	return strings.HasSuffix(base, ".go") && !strings.HasSuffix(base, "_test.go") && base[0] != '_' && base[0] != '.'
+}
+
+func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }

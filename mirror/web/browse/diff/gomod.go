@@ -1,0 +1,71 @@
+package diff
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/web/browse"
+)
+
+const maxRequirements = 2000 // in a report
+
+// Requirement is a line of the go.mod that differs.
+type Requirement struct {
+	Path     string `json:"path"` // a module, or "go" or "toolchain"
+	Change   Change `json:"change"`
+	From     string `json:"from,omitempty"`
+	To       string `json:"to,omitempty"`
+	Indirect bool   `json:"indirect"`
+}
+
+// IsModule reports whether r is neither the go line nor the toolchain line.
+func (r Requirement) IsModule() bool { return r.Path != "go" && r.Path != "toolchain" }
+
+// IsDowngrade reports whether r goes back to an older version of a module.
+func (r Requirement) IsDowngrade() bool {
+	return r.Change == Changed && semver.Compare(r.To, r.From) < 0
+}
+
+func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error {
+	var versions [2]map[string]string
+	indirect := map[string]bool{}
+	for i, m := range []*browse.Module{from, to} {
+		data, readErr := m.ReadFile("go.mod", gomod.MaxRead)
+		f, err := gomod.Parse(data)
+		if !errors.Is(readErr, fs.ErrNotExist) {
+			err = errors.Join(readErr, err)
+		}
+		if err != nil {
+			r.Limits = append(r.Limits, fmt.Sprintf("The requirements are not compared. In %s: %s.",
+				m.Version.Version, artifact.Clip(err.Error(), 300)))
+			return nil
+		}
+		versions[i] = map[string]string{}
+		for j, mv := range f.Require {
+			if semver.Compare(mv.Version, versions[i][mv.Path]) > 0 {
+				versions[i][mv.Path], indirect[mv.Path] = mv.Version, f.Indirect[j]
+			}
+		}
+		versions[i]["go"], versions[i]["toolchain"] = f.Go, f.Toolchain
+	}
+	all := compareMaps(versions[0], versions[1], func(path string, c Change, a, b string) Requirement {
+		return Requirement{path, c, a, b, indirect[path]}
+	})
+	group := func(r Requirement) int { // the go and toolchain lines, direct requirements, indirect ones
+		return slices.Index([]bool{!r.IsModule(), !r.Indirect, true}, true)
+	}
+	slices.SortStableFunc(all, func(a, b Requirement) int { return group(a) - group(b) })
+	if r.Requirements = all; len(all) > maxRequirements {
+		r.Requirements = slices.Clone(all[:maxRequirements])
+		r.Limits = append(r.Limits,
+			fmt.Sprintf("Only %d of %d changed requirements are listed.", maxRequirements, len(all)))
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package diff
+
+import (
+	"context"
+	"go/scanner"
+	"go/token"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"modmirror/mirror/web/browse"
+)
+
+const (
+	maxImports     = 5000 // in a report
+	maxFileImports = 100  // sensitive ones
+)
+
+// Import is a sensitive import that a file did not have before.
+type Import struct {
+	Path string `json:"import"` // "C" is cgo
+	File string `json:"file"`
+	Line int    `json:"line"`
+	// Known says that another file of the package has imported the same path before.
+	Known bool `json:"knownInPackage"`
+}
+
+func isSensitive(path string) bool {
+	return path == "os/exec" || path == "unsafe" || path == "C" || path == "net" || strings.HasPrefix(path, "net/")
+}
+
+// compareImports looks at each file by itself, whatever its build constraints are. Otherwise an old
+// file that no build uses could hide a new import of its package.
+func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) error {
+	oldFiles := map[string][]browse.File{}
+	for _, f := range from.Files("") {
+		if isBuilt(f.Name) {
+			oldFiles[dirOf(f.Name)] = append(oldFiles[dirOf(f.Name)], f)
+		}
+	}
+	known := map[string]map[string]bool{} // by directory
+	for _, f := range r.Files {
+		if f.Change == Removed || !isBuilt(f.Name) {
+			continue
+		}
+		now := header{}
+		if len(r.Imports) < maxImports {
+			now = readHeader(ctx, to, f.Name)
+		}
+		if !now.complete {
+			r.Unchecked = append(r.Unchecked, f.Name)
+		}
+		if len(now.imports) == 0 {
+			continue
+		}
+		old, dir := readHeader(ctx, from, f.Name), dirOf(f.Name) // an incomplete one only makes more imports new
+		for _, imp := range now.imports {
+			if old.has(imp.Path) && (now.ignored || !old.ignored) {
+				continue
+			}
+			if known[dir] == nil {
+				known[dir] = importsOf(ctx, from, oldFiles[dir])
+			}
+			imp.Known = known[dir][imp.Path]
+			r.Imports = append(r.Imports, imp)
+		}
+	}
+	return nil
+}
+
+func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[string]bool {
+	all := map[string]bool{}
+	for _, f := range files {
+		h := readHeader(ctx, m, f.Name)
+		for _, imp := range h.imports {
+			all[imp.Path] = all[imp.Path] || !h.ignored
+		}
+	}
+	return all
+}
+
+// header is the start of a Go file, up to the first declaration after the imports.
+type header struct {
+	imports  []Import // the sensitive ones
+	ignored  bool     // it has the build tag "ignore", as generators do
+	complete bool
+}
+
+func (h *header) has(path string) bool {
+	return slices.ContainsFunc(h.imports, func(imp Import) bool { return imp.Path == path })
+}
+
+// readHeader returns an incomplete header after any error or limit.
+func readHeader(ctx context.Context, m *browse.Module, name string) (h header) {
+	f, ok := m.Stat(name)
+	for limit := int64(8 << 10); ok && !h.complete && limit <= 2<<20 && ctx.Err() == nil; limit *= 16 {
+		src, err := m.Head(f, limit)
+		if err != nil {
+			break
+		}
+		h = scanHeader(name, src, f.Size <= limit)
+	}
+	return h
+}
+
+func scanHeader(name string, src []byte, wholeFile bool) (h header) {
+	var s scanner.Scanner
+	file := token.NewFileSet().AddFile("", -1, len(src))
+	s.Init(file, src, nil, scanner.ScanComments)
+	for len(h.imports) < maxFileImports {
+		switch pos, tok, text := s.Scan(); tok {
+		case token.COMMENT:
+			isTag := strings.HasPrefix(text, "//go:build") || strings.HasPrefix(text, "// +build")
+			h.ignored = h.ignored || isTag && slices.Contains(strings.Fields(text), "ignore")
+		case token.STRING:
+			if path, err := strconv.Unquote(text); err == nil && isSensitive(path) && !h.has(path) {
+				path = strings.Clone(path[:min(len(path), 100)])
+				h.imports = append(h.imports, Import{Path: path, File: name, Line: file.PositionFor(pos, false).Line})
+			}
+		case token.EOF, token.CONST, token.VAR, token.TYPE, token.FUNC:
+			// At the end of a part, "var" may be the start of a longer name.
+			h.complete = wholeFile || file.Offset(pos)+len("const")+utf8.UTFMax < len(src)
+			return h
+		}
+	}
+	return h
+}

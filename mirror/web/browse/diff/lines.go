@@ -1,0 +1,191 @@
+package diff
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/aymanbagabas/go-udiff/lcs"
+
+	"modmirror/mirror/web/browse"
+)
+
+const (
+	maxFileLines = 250_000
+	maxLineBytes = 1000 // that are shown
+	contextLines = 3
+)
+
+// Limits are the limits of [Lines] for one file.
+type Limits struct {
+	Bytes int64 // of each version
+	Lines int   // of the result
+}
+
+// Text is the difference between two versions of a file.
+type Text struct {
+	Hunks            [][]Line
+	Added, Removed   int   // lines, also those after the limit
+	FromSize, ToSize int64 // bytes
+	Binary           bool
+	TooLarge         bool // the lines are not compared
+	Cut              bool // Hunks ends at the limit
+}
+
+// Line is a line of a hunk. Its text shows control characters as their codes.
+type Line struct {
+	From, To int // line numbers; 0: that version does not have the line
+	Text     string
+	Note     string // what Text cannot show
+}
+
+// Lines compares a file, which one of the versions may lack.
+func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
+	old, _ := from.Stat(name)
+	now, _ := to.Stat(name)
+	t := &Text{FromSize: old.Size, ToSize: now.Size}
+	if t.TooLarge = max(old.Size, now.Size) > limits.Bytes; t.TooLarge {
+		return t, nil
+	}
+	var lines [2][]string
+	for i, m := range []*browse.Module{from, to} {
+		data, err := m.ReadFile(name, limits.Bytes)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		t.Binary = bytes.IndexByte(data[:min(len(data), 8000)], 0) >= 0
+		if t.TooLarge = bytes.Count(data, []byte("\n")) > maxFileLines; t.TooLarge || t.Binary {
+			return t, nil
+		}
+		lines[i] = slices.Collect(strings.Lines(string(data)))
+	}
+	t.addHunks(lines[0], lines[1], limits.Lines)
+	return t, nil
+}
+
+func (t *Text) addHunks(a, b []string, limit int) {
+	budget := limit * 100 // bytes, so that long lines cannot make a huge page
+	add := func(from, to int, text string) {
+		if t.Cut = t.Cut || limit == 0 || budget < 0; !t.Cut {
+			l := newLine(from, to, text)
+			t.Hunks[len(t.Hunks)-1] = append(t.Hunks[len(t.Hunks)-1], l)
+			limit, budget = limit-1, budget-len(l.Text)
+		}
+	}
+	edits, shown := editsOf(a, b), 0 // shown counts lines of a
+	for i, e := range edits {
+		t.Removed, t.Added = t.Removed+e.End-e.Start, t.Added+e.ReplEnd-e.ReplStart
+		if t.Cut {
+			continue
+		}
+		if i == 0 || e.Start-contextLines > shown {
+			t.Hunks, shown = append(t.Hunks, nil), max(e.Start-contextLines, 0)
+		}
+		for ; shown < e.Start; shown++ {
+			add(shown+1, shown+1+e.ReplStart-e.Start, a[shown])
+		}
+		for ; shown < e.End; shown++ {
+			add(shown+1, 0, a[shown])
+		}
+		for j := e.ReplStart; j < e.ReplEnd; j++ {
+			add(0, j+1, b[j])
+		}
+		end := min(e.End+contextLines, len(a))
+		if i+1 < len(edits) {
+			end = min(end, edits[i+1].Start)
+		}
+		for ; shown < end; shown++ {
+			add(shown+1, shown+1+e.ReplEnd-e.End, a[shown])
+		}
+	}
+}
+
+func newLine(from, to int, text string) Line {
+	l := Line{From: from, To: to}
+	text, ended := strings.CutSuffix(text, "\n")
+	text, crlf := strings.CutSuffix(text, "\r")
+	switch changed := from == 0 || to == 0; {
+	case len(text) > maxLineBytes:
+		text, l.Note = text[:maxLineBytes], fmt.Sprintf("%d more bytes are not shown", len(text)-maxLineBytes)
+	case changed && !ended:
+		l.Note = "no newline at the end"
+	case changed && crlf:
+		l.Note = "CRLF"
+	}
+	var b strings.Builder
+	for _, r := range text { // an invalid byte becomes U+FFFD
+		if r == '\t' || unicode.IsGraphic(r) {
+			b.WriteRune(r)
+		} else { // such as U+202E, which would make a browser show the code in another order
+			fmt.Fprintf(&b, "‹%U›", r)
+		}
+	}
+	l.Text = b.String()
+	return l
+}
+
+// editsOf returns the edits that turn a into b. Package lcs gives up after 100 differences, which
+// keeps it fast for any input. So it only gets the gaps between the lines that are unique in both
+// files and in the same order, as in Bram Cohen's patience diff.
+func editsOf(a, b []string) (edits []lcs.Diff) {
+	i, j := 0, 0
+	for _, anchor := range append(anchorsOf(a, b), pair{len(a), len(b)}) {
+		x, y := a[i:anchor.a], b[j:anchor.b]
+		switch {
+		case slices.Equal(x, y):
+		case len(x) == 0, len(y) == 0, len(x) == 1 && len(y) == 1:
+			edits = append(edits, lcs.Diff{Start: i, End: anchor.a, ReplStart: j, ReplEnd: anchor.b})
+		default:
+			for _, e := range lcs.DiffLines(x, y) {
+				e.Start, e.End, e.ReplStart, e.ReplEnd = i+e.Start, i+e.End, j+e.ReplStart, j+e.ReplEnd
+				edits = append(edits, e)
+			}
+		}
+		i, j = anchor.a+1, anchor.b+1
+	}
+	return edits
+}
+
+// pair is the index of a line in both files.
+type pair struct{ a, b int }
+
+// anchorsOf returns a longest sequence of unique lines that rises in both files.
+func anchorsOf(a, b []string) []pair {
+	type seen struct{ inA, inB, indexB int32 }
+	counts := make(map[string]seen, len(a))
+	for _, line := range a {
+		counts[line] = seen{inA: counts[line].inA + 1}
+	}
+	for j, line := range b {
+		if c, ok := counts[line]; ok {
+			counts[line] = seen{c.inA, c.inB + 1, int32(j)}
+		}
+	}
+	var unique []pair
+	var ends, previous []int // ends[n] ends the best sequence of length n+1; both index unique
+	for i, line := range a {
+		c := counts[line]
+		if c.inA != 1 || c.inB != 1 {
+			continue
+		}
+		n, _ := slices.BinarySearchFunc(ends, int(c.indexB), func(end, j int) int { return unique[end].b - j })
+		if previous = append(previous, -1); n > 0 {
+			previous[len(unique)] = ends[n-1]
+		}
+		if n == len(ends) {
+			ends = append(ends, 0)
+		}
+		ends[n], unique = len(unique), append(unique, pair{i, int(c.indexB)})
+	}
+	anchors := make([]pair, len(ends))
+	for n := len(ends) - 1; n >= 0; n-- {
+		if anchors[n] = unique[ends[n]]; n > 0 {
+			ends[n-1] = previous[ends[n]]
+		}
+	}
+	return anchors
+}

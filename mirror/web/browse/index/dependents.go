@@ -1,0 +1,215 @@
+package index
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact/gomod"
+)
+
+const (
+	maxGraphBytes = 64 << 20 // for public modules, and the same for private ones
+	maxFileBytes  = 256 << 10
+	maxEarlier    = 10
+)
+
+// graph has the requirements of all versions.
+type graph struct {
+	requirers map[string][]edge // by the required path
+	wanted    []string          // the distinct required versions
+	wantedIDs map[string]uint32
+
+	publicBytes, privateBytes int
+	missing                   []missingGoMod // this node does not have the file yet
+	skipped                   []*version     // the go.mod exceeds a limit
+}
+
+// edge is one requirement.
+type edge struct {
+	from   uint32 // index in state.versions
+	wanted uint32 // index in graph.wanted, times two; plus one if the requirement is indirect
+}
+
+// addEdges adds the requirements of a version, unless they exceed a limit.
+func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
+	used, cost := &g.publicBytes, 0
+	if private {
+		used = &g.privateBytes
+	}
+	for _, mv := range f.Require {
+		if cost += 10; g.requirers[mv.Path] == nil {
+			cost += 64 + len(mv.Path)
+		}
+		if _, ok := g.wantedIDs[mv.Version]; !ok {
+			cost += 56 + len(mv.Version)
+		}
+	}
+	if cost > min(maxFileBytes, maxGraphBytes-*used) {
+		return false
+	}
+	*used += cost
+	for i, mv := range f.Require {
+		id, ok := g.wantedIDs[mv.Version]
+		if !ok {
+			id = uint32(len(g.wanted))
+			g.wantedIDs[mv.Version], g.wanted = id, append(g.wanted, mv.Version)
+		}
+		if id *= 2; f.Indirect[i] {
+			id++
+		}
+		g.requirers[mv.Path] = append(g.requirers[mv.Path], edge{from, id})
+	}
+	return true
+}
+
+// Requirement is a line in the go.mod of a dependent.
+type Requirement struct {
+	Version  string `json:"version"`  // of the dependent
+	Requires string `json:"requires"` // the version of the required module
+	Indirect bool   `json:"indirect"`
+}
+
+// Dependent is a module that requires another one. Its Requirement is that of its newest version
+// that has one.
+type Dependent struct {
+	Path    string `json:"path"`
+	Private bool   `json:"private"`
+	Requirement
+	Newest string `json:"newest"` // its newest stored version, which may not have the requirement
+
+	last int32
+}
+
+// Dependents are the modules that require one module.
+type Dependents struct {
+	// Unread counts the versions whose go.mod has not arrived on this node, or exceeds a limit.
+	Unread int
+
+	reader   Reader
+	versions []*version
+	wanted   []string
+	edges    []edge
+	previous []int32 // the previous edge of the same module; both count from 1
+	buffer   []edge
+	groups   [4][]found
+}
+
+// found is a dependent in few bytes, because a popular module has many.
+type found struct {
+	edge
+	newest *version
+	last   int32 // of its chain of edges
+}
+
+// Dependents returns the modules that require path. If only is not "", it considers only the
+// requirements of that version.
+func (x *Index) Dependents(r Reader, path, only string) *Dependents {
+	x.mu.Lock()
+	s := x.stateLocked()
+	d := &Dependents{reader: r, versions: s.versions, wanted: s.wanted, edges: s.requirers[path]}
+	entries, unread := s.byPathLocked(), slices.Clone(s.skipped)
+	for _, m := range s.missing {
+		unread = append(unread, s.versions[m.id])
+	}
+	x.mu.Unlock()
+
+	for _, v := range unread {
+		if r.MayRead(v.entry.path) && shows(r, v) {
+			d.Unread++
+		}
+	}
+	// The edges of the module with id i are chained from last[i], so there is no map and no sorting.
+	last := make([]int32, len(entries))
+	d.previous = make([]int32, len(d.edges)+1)
+	for i, e := range d.edges {
+		if only == "" || d.wanted[e.wanted/2] == only {
+			id := d.versions[e.from].entry.id
+			d.previous[i+1], last[id] = last[id], int32(i+1)
+		}
+	}
+	for _, from := range entries {
+		if last[from.id] == 0 || from.path == path || !r.MayRead(from.path) {
+			continue
+		}
+		if e, ok := d.newestShown(last[from.id]); ok {
+			v, newest := d.versions[e.from], from.newest.Load()
+			if v != newest {
+				newest = cmp.Or(x.newestFor(r, from), v)
+			}
+			group := 0
+			if !from.private.Load() {
+				group = 2
+			}
+			if v != newest {
+				group++
+			}
+			d.groups[group] = append(d.groups[group], found{e, newest, last[from.id]})
+		}
+	}
+	return d
+}
+
+// All yields the dependents, private modules first. Within both groups, those come last whose newest
+// version does not have the requirement.
+func (d *Dependents) All() iter.Seq[Dependent] {
+	return func(yield func(Dependent) bool) {
+		for i, group := range d.groups {
+			for _, f := range group {
+				if !yield(Dependent{f.newest.entry.path, i < 2, d.requirement(f.edge), f.newest.name, f.last}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// IsCurrent reports whether the requirement is that of the dependent's newest version.
+func (d Dependent) IsCurrent() bool { return d.Version == d.Newest }
+
+// chain returns the edges of one module, newest first. The next call overwrites them.
+func (d *Dependents) chain(last int32) []edge {
+	for d.buffer = d.buffer[:0]; last != 0; last = d.previous[last] {
+		d.buffer = append(d.buffer, d.edges[last-1])
+	}
+	slices.SortFunc(d.buffer, d.compare)
+	return d.buffer
+}
+
+// newestShown returns the edge of the newest version that the reader may see.
+func (d *Dependents) newestShown(last int32) (edge, bool) {
+	for _, e := range d.chain(last) {
+		if shows(d.reader, d.versions[e.from]) {
+			return e, true
+		}
+	}
+	return edge{}, false
+}
+
+// compare puts the newest dependent first. If a go.mod names a module twice, the higher version counts.
+func (d *Dependents) compare(a, b edge) int {
+	if order := newestFirst(d.versions[a.from], d.versions[b.from]); order != 0 {
+		return order
+	}
+	return semver.Compare(d.wanted[b.wanted/2], d.wanted[a.wanted/2])
+}
+
+func (d *Dependents) requirement(e edge) Requirement {
+	return Requirement{d.versions[e.from].name, d.wanted[e.wanted/2], e.wanted%2 == 1}
+}
+
+// Earlier returns up to ten other versions that older versions of a dependent require.
+// Each comes with the newest version that requires it.
+func (d *Dependents) Earlier(of Dependent) (list []Requirement) {
+	seen := map[string]bool{of.Requires: true}
+	for _, e := range d.chain(of.last) {
+		r := d.requirement(e)
+		isOther := !seen[r.Requires] && r.Version != of.Version
+		if isOther && len(list) < maxEarlier && shows(d.reader, d.versions[e.from]) {
+			list, seen[r.Requires] = append(list, r), true
+		}
+	}
+	return list
+}

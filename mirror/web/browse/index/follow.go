@@ -1,0 +1,183 @@
+package index
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+)
+
+// follow reads the catalog's new changes and removals. It is the only writer of the fields that it
+// reads without the lock.
+func (x *Index) follow(ctx context.Context, p *pace) error {
+	x.mu.Lock()
+	s := x.stateLocked()
+	x.mu.Unlock()
+	if !x.hasChange(ctx, s.seq-1, s.at) {
+		s = newState(s.privateEpoch)
+		x.mu.Lock()
+		x.state = s
+		x.mu.Unlock()
+	}
+	if err := x.followRemovals(ctx, s); err != nil {
+		return err
+	}
+	x.retryMissing(ctx, s)
+	var damage error
+	for change, err := range x.catalog.Changes(ctx, s.seq) {
+		if err != nil { // the next job starts here again, and skips the versions that it has
+			damage = err
+		} else {
+			x.add(ctx, s, change.Manifest)
+		}
+		if damage == nil {
+			x.mu.Lock()
+			s.seq, s.at = change.Seq+1, change.At
+			x.mu.Unlock()
+		}
+		if err := p.rest(ctx); err != nil {
+			return err
+		}
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	s.synced = damage == nil
+	return damage
+}
+
+func (x *Index) followRemovals(ctx context.Context, s *state) error {
+	epoch := x.catalog.Epoch()
+	if s.removed != nil && epoch == s.epoch {
+		return nil
+	}
+	removals, err := x.catalog.Removals(ctx)
+	if err != nil {
+		return err
+	}
+	removed := make(map[module.Version]bool, len(removals))
+	for _, r := range removals {
+		removed[r.Module] = true
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, set := range []map[module.Version]bool{s.removed, removed} {
+		for mv := range set {
+			if v := s.byName[mv]; v != nil && v.gone.Swap(removed[mv]) != removed[mv] {
+				v.entry.findNewest()
+			}
+		}
+	}
+	for _, e := range s.entries {
+		e.changes++ // another version may now be the newest one that is served
+	}
+	s.removed, s.epoch = removed, epoch
+	return nil
+}
+
+func (e *entry) findNewest() {
+	var newest *version
+	for _, v := range e.versions {
+		if !v.gone.Load() && (newest == nil || newestFirst(v, newest) < 0) {
+			newest = v
+		}
+	}
+	e.newest.Store(newest)
+}
+
+// add adds a manifest, or its new parts.
+func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
+	private, goMod := x.catalog.IsPrivate(man), binary.BigEndian.Uint64(man.Mod.Digest[:])
+	x.mu.Lock()
+	v := s.byName[man.Module]
+	isNew := v == nil || v.goMod != goMod
+	if isNew {
+		v = s.newVersion(man.Module, goMod)
+	}
+	if private {
+		v.entry.private.Store(true)
+	}
+	v.hasZip.Store(!man.Zip.IsZero())
+	v.entry.changes++
+	id := uint32(len(s.versions) - 1)
+	x.mu.Unlock()
+	if isNew && !man.Mod.IsZero() {
+		x.addGoMod(ctx, s, missingGoMod{id, man.Mod})
+	}
+}
+
+func (s *state) newVersion(mv module.Version, goMod uint64) *version {
+	e := s.byPath[mv.Path]
+	if e == nil {
+		path := strings.Clone(mv.Path)
+		e = &entry{id: len(s.entries), path: path, lower: fold(path), names: noNames}
+		s.byPath[path], s.entries = e, append(s.entries, e)
+	}
+	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
+	if semver.Prerelease(v.name) == "" {
+		v.rank = 2
+	} else if !module.IsPseudoVersion(v.name) {
+		v.rank = 1
+	}
+	v.gone.Store(s.removed[mv])
+	old := s.byName[mv]
+	s.byName[v.module()], s.versions, e.versions = v, append(s.versions, v), append(e.versions, v)
+	if old != nil {
+		old.gone.Store(true)
+	}
+	if newest := e.newest.Load(); !v.gone.Load() && (newest == nil || newestFirst(v, newest) <= 0) {
+		e.newest.Store(v)
+	}
+	return v
+}
+
+// missingGoMod is a go.mod whose requirements are not in the index yet.
+type missingGoMod struct {
+	id  uint32 // index in state.versions
+	ref artifact.Ref
+}
+
+// retryMissing reads the go.mod files that arrived later than their manifests.
+func (x *Index) retryMissing(ctx context.Context, s *state) {
+	for range len(s.missing) {
+		x.addGoMod(ctx, s, s.missing[0])
+		x.mu.Lock()
+		s.missing = s.missing[1:]
+		x.mu.Unlock()
+	}
+}
+
+func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
+	data, readErr := x.readGoMod(ctx, m.ref)
+	f, err := gomod.Parse(data)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	switch v := s.versions[m.id]; {
+	case errors.Is(readErr, gomod.ErrTooLarge), errors.Is(err, gomod.ErrTooLarge):
+		s.skipped = append(s.skipped, v)
+	case readErr != nil:
+		s.missing = append(s.missing, m)
+	case err == nil && !s.addEdges(m.id, v.entry.private.Load(), f): // no build can use a malformed file
+		s.skipped = append(s.skipped, v)
+	}
+}
+
+func (x *Index) readGoMod(ctx context.Context, ref artifact.Ref) ([]byte, error) {
+	if ref.Size > gomod.MaxRead {
+		return nil, gomod.ErrTooLarge
+	}
+	f, err := x.catalog.Open(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data := make([]byte, ref.Size)
+	_, err = io.ReadFull(io.NewSectionReader(f, 0, ref.Size), data)
+	return data, err
+}

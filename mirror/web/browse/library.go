@@ -1,0 +1,82 @@
+// Package browse reads stored module zips for people: files, packages, documentation and source.
+//
+// A zip is hostile input. The package runs nothing of it and needs no toolchain. Every function
+// has limits on its input, and says in its result what it left out.
+//
+// The package knows nothing of rights. A caller gets the zip from the guard for each request and
+// passes it to [Library.Open]. Cached results depend only on the zip, never on the reader.
+package browse
+
+import (
+	"fmt"
+	"io"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/singleflight"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/lru"
+)
+
+// Library caches what was computed from zips. It is safe for concurrent use.
+type Library struct {
+	cache   *lru.Cache[string, any]
+	shared  singleflight.Group
+	parsing chan struct{} // lock; held while a large package is parsed, which can take 300 MB
+}
+
+// NewLibrary returns a Library that caches at most maxBytes.
+func NewLibrary(maxBytes int64) *Library {
+	return &Library{cache: lru.New[string, any](maxBytes), parsing: make(chan struct{}, 1)}
+}
+
+// Open returns a view of the verified zip of mv, which r reads. The view is valid as long as r is.
+// If the zip's directory is not cached, Open reads it in a turn: see [Module.Turn], which it sets.
+// The error may match [ErrDirectory].
+func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn Turn) (*Module, error) {
+	m := &Module{Version: mv, Turn: turn, library: l, key: ref.Digest.String() + " " + mv.String(), zip: r}
+	var err error
+	m.files, err = cached(m, "files", func() ([]File, int, error) { return readDirectory(mv, r, ref.Size) })
+	if err != nil {
+		return nil, fmt.Errorf("read the zip of %s: %w", mv, err)
+	}
+	return m, nil
+}
+
+// cached returns the result of compute for this zip and key. Concurrent callers share one call,
+// which runs on the goroutine of the first. compute also returns the size of its result in bytes.
+func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {
+	l, key := m.library, m.key+" "+key
+	work := func() (_ any, err error) {
+		if v, ok := l.cache.Get(key); ok {
+			return v, nil
+		}
+		defer recoverAs(&err)
+		v, size, err := compute()
+		if err == nil {
+			l.cache.Put(key, v, int64(size), 0)
+		}
+		return v, err
+	}
+	// The wait for a turn is shared under its own key. A caller that has a turn must not join it.
+	v, err, _ := l.shared.Do(fmt.Sprint(m.Turn != nil, key), func() (any, error) {
+		if _, ok := l.cache.Get(key); ok || m.Turn == nil {
+			return work()
+		}
+		done, err := m.Turn()
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+		return work()
+	})
+	result, _ := v.(T)
+	return result, err
+}
+
+// recoverAs turns a panic into an error. Packages go/doc and go/printer expect valid syntax trees.
+func recoverAs(err *error) {
+	if p := recover(); p != nil {
+		*err = fmt.Errorf("%w: %v", ErrSyntax, p)
+	}
+}

@@ -1,0 +1,136 @@
+package browse
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/textfile"
+)
+
+// PageLines is the number of lines on one page of a long file.
+const PageLines = 10_000
+
+const (
+	maxLine      = 16 << 10 // bytes shown of one line
+	maxPage      = 1 << 20  // bytes of a page, after which lines are cut at maxShortLine
+	maxShortLine = 200
+	sniffed      = 8000 // a NUL within these first bytes marks a binary file, as in git
+)
+
+// Source is one page of a file.
+type Source struct {
+	Binary      bool
+	First, Last int      // line numbers; Last < First if the page is empty
+	More        bool     // there is a next page
+	Hidden      bool     // the page has invisible or bidirectional control characters
+	Notes       []string // sentences about what differs from the bytes of the file
+	Lines       Markup   // an element with the ID "L12" for line 12, and so on
+}
+
+// Source returns a page of f. The first page is 1. The result is cached.
+func (m *Module) Source(f File, page int) (*Source, error) {
+	return cached(m, fmt.Sprint("source ", page, " ", f.Name), func() (*Source, int, error) {
+		s := &Source{First: (page-1)*PageLines + 1}
+		r := m.Reader(f)
+		defer r.Close()
+		in := bufio.NewReaderSize(r, maxLine)
+		head, _ := in.Peek(sniffed) // an error comes again with the next read
+		if isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff")); isUTF16 {
+			data, _ := m.ReadFile(f.Name, maxPage) // a larger file counts as binary
+			if text, err := textfile.Decode(data); err == nil && text != "" {
+				in, head = bufio.NewReaderSize(strings.NewReader(text), maxLine), nil
+				s.Notes = append(s.Notes, "The file is encoded in UTF-16.")
+			}
+		}
+		if s.Binary = bytes.IndexByte(head, 0) >= 0; s.Binary {
+			return s, 0, nil
+		}
+		text, whole, err := s.readLines(in)
+		if err != nil {
+			return nil, 0, fmt.Errorf("read %q: %v: %w", f.Name, err, artifact.ErrDamaged)
+		}
+		s.render(text, whole && strings.HasSuffix(f.Name, ".go"))
+		return s, len(s.Lines) + len(f.Name), nil
+	})
+}
+
+// readLines returns the lines of the page, each with a newline, and whether none of them is cut.
+func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error) {
+	var out []byte
+	cut, crlf := 0, false
+	for s.Last = 0; s.Last < s.First+PageLines-1; {
+		line, err := in.ReadSlice('\n')
+		if len(line) == 0 && err == io.EOF {
+			break
+		}
+		s.Last++
+		crlf = crlf || bytes.HasSuffix(line, []byte("\r\n"))
+		line = trimNewline(line)
+		shown, size := len(line), len(line)
+		if len(out) > maxPage {
+			shown = min(shown, maxShortLine)
+		}
+		if s.Last >= s.First {
+			out = append(out, line[:shown]...)
+		}
+		for err == bufio.ErrBufferFull {
+			line, err = in.ReadSlice('\n')
+			size += len(trimNewline(line))
+		}
+		if err != nil && err != io.EOF {
+			return "", false, err
+		}
+		if s.Last < s.First {
+			continue
+		}
+		if size > shown {
+			cut++
+			out = fmt.Appendf(out, " … (%d more bytes)", size-shown)
+		}
+		out = append(out, '\n')
+	}
+	_, err = in.Peek(1)
+	s.More = err == nil
+	if crlf {
+		s.Notes = append(s.Notes, "Lines end with CRLF.")
+	}
+	if cut > 0 {
+		s.Notes = append(s.Notes, fmt.Sprintf("Long lines are cut (%d on this page). The raw file has all of them.", cut))
+	} else if !utf8.Valid(out) {
+		s.Notes = append(s.Notes, `Bytes that are not UTF-8 are shown like \xE9.`)
+	}
+	return string(out), cut == 0, nil
+}
+
+func trimNewline(line []byte) []byte {
+	if rest, ok := bytes.CutSuffix(line, []byte("\n")); ok {
+		return bytes.TrimSuffix(rest, []byte("\r"))
+	}
+	return line
+}
+
+func (s *Source) render(text string, colour bool) {
+	if s.First == 1 {
+		text = strings.TrimPrefix(text, "\ufeff")
+	}
+	var lines, b builder
+	if colour && len(text) <= 2*maxPage {
+		lines.code(text, nil)
+	} else {
+		lines.text(text)
+	}
+	s.Hidden = lines.hidden
+	number := s.First
+	for line := range strings.Lines(lines.String()) {
+		n := strconv.Itoa(number)
+		b.html(`<span id="L`, n, `"><a href="#L`, n, `" tabindex="-1">`, n, "</a>", line, "</span>")
+		number++
+	}
+	s.Lines = Markup(b.String())
+}

@@ -1,0 +1,91 @@
+package layout
+
+import (
+	"fmt"
+	"html/template"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+// sharedFuncs are the functions that all templates may call.
+var sharedFuncs = template.FuncMap{
+	"at":            at,
+	"date":          func(t time.Time) string { return t.UTC().Format("2006-01-02") },
+	"size":          disk.Size,
+	"grouped":       grouped,
+	"count":         artifact.Count[int],
+	"count64":       count64,
+	"state":         func(s State, text string) Badge { return Badge{s, text} },
+	"moduleURL":     ModuleURL,
+	"packageURL":    PackageURL,
+	"sourceURL":     SourceURL,
+	"diffURL":       DiffURL,
+	"dependentsURL": DependentsURL,
+	"refusedURL":    RefusedURL,
+}
+
+// State is a level of health. Pages also show it as text, because not all readers see colours.
+type State uint8
+
+// The states, from good to bad.
+const (
+	OK   State = iota
+	Warn       // working, but needs attention
+	Bad        // not working
+
+	Note // neither good nor bad
+)
+
+// String returns the CSS class of s.
+func (s State) String() string { return [...]string{"ok", "warn", "bad", "note"}[s] }
+
+// Badge is a state with a text that describes it. It is the data of the template "pill".
+type Badge struct {
+	State State
+	Text  string
+}
+
+// Sign returns the symbol that is shown beside the text.
+func (b Badge) Sign() string { return [...]string{"✓", "!", "✕", "·"}[b.State] }
+
+// moment is a time, formatted for the template "when". page.js keeps the age in Text up to date.
+type moment struct{ Stamp, Full, Text string }
+
+func at(now, t time.Time) moment {
+	t = t.UTC()
+	return moment{t.Format(time.RFC3339), t.Format("2006-01-02 15:04:05 UTC"), age(now.Sub(t))}
+}
+
+func count64(n int64, what string) string {
+	if n != 1 {
+		what += "s"
+	}
+	return grouped(n) + " " + what
+}
+
+// age formats the time since an event. page.js must use the same format.
+func age(d time.Duration) string {
+	switch s := int64(d / time.Second); {
+	case s < 2:
+		return "now"
+	case s < 100:
+		return fmt.Sprintf("%d s ago", s)
+	case s < 100*60:
+		return fmt.Sprintf("%d min ago", s/60)
+	case s < 48*3600:
+		return fmt.Sprintf("%d h ago", s/3600)
+	default:
+		return fmt.Sprintf("%d days ago", s/86400)
+	}
+}
+
+// grouped formats a number with a thin space as the thousands separator.
+func grouped(n int64) string {
+	s := fmt.Sprint(n)
+	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
+		s = s[:i] + "\u202f" + s[i:]
+	}
+	return s
+}

@@ -1,0 +1,221 @@
+// Package layout is what all pages for people share: the frame with its menu, the style sheet, error
+// pages, security headers, links, and the limit for costly pages.
+//
+// A package of pages embeds a directory "assets" with its templates, and perhaps a style sheet:
+//
+//	//go:embed assets
+//	var files embed.FS
+//	var templates = layout.NewTemplates(files, nil)
+//
+// Each template starts with {{template "top" .}} and ends with {{template "bottom" .}}. Its data
+// embeds a [Frame]. Every link starts with {{.Root}}, the path prefix of a load balancer.
+//
+// # Promises
+//
+//   - Pages are complete without JavaScript.
+//   - The Content Security Policy allows only styles, scripts and images from this server.
+//   - No cache may keep a page, because pages depend on the reader's rights.
+package layout
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"modmirror/mirror/base/lru"
+)
+
+// Config configures a [Site]. The zero value is a site without logins.
+type Config struct {
+	Version string // of the program
+	SignIn  bool   // people can sign in at /signin
+
+	// Visitor identifies the sender of a request. If it is nil, all visitors are anonymous.
+	Visitor func(*http.Request) Visitor
+	// Client returns the address of the sender. If it is nil, there are no limits per client.
+	Client func(*http.Request) netip.Addr
+	// Downloads returns the number of module requests so far. Pages slow down while it rises.
+	// If it is nil, they never do.
+	Downloads func() uint64
+}
+
+// Visitor is the sender of a request, as the menu shows it.
+type Visitor struct {
+	Name    string // "": anonymous
+	Admin   bool
+	Session bool // the visitor has signed in, and can sign out
+}
+
+// Site renders the pages of one node. Make one with New.
+type Site struct {
+	config Config
+	costly *costly
+	pacer  pacer
+}
+
+// New returns a Site. It starts no goroutine.
+func New(c Config) *Site {
+	if c.Visitor == nil {
+		c.Visitor = func(*http.Request) Visitor { return Visitor{} }
+	}
+	if c.Downloads == nil {
+		c.Downloads = func() uint64 { return 0 }
+	}
+	s := &Site{config: c, pacer: pacer{paidAt: lru.New[reader, time.Time](1 << 20)}}
+	s.costly = newCostly(s)
+	return s
+}
+
+// Frame is the data of the header and footer of every page.
+type Frame struct {
+	Title, Host, Version string
+	Root                 string // prefix of every link; see Address
+	Here                 string // path and query of this page, without Root
+	Query                string // in the search field
+	Visitor              Visitor
+	SignIn               bool // see Config
+	Now                  time.Time
+}
+
+// Frame returns the frame of the page that r asks for.
+func (s *Site) Frame(r *http.Request, title string) Frame {
+	a := AddressOf(r)
+	return Frame{Title: title, Host: a.Host + a.Root, Root: a.Root, Here: r.URL.RequestURI(),
+		Version: s.config.Version, Visitor: s.config.Visitor(r), SignIn: s.config.SignIn, Now: time.Now().UTC()}
+}
+
+// In reports whether the page is below path. The menu marks that entry.
+func (f Frame) In(path string) bool { return strings.HasPrefix(f.Here, path) }
+
+// SignInURL returns the link that signs the visitor in, and then returns to this page.
+func (f Frame) SignInURL() string {
+	if f.In("/sign") {
+		return f.Root + "/signin"
+	}
+	return f.Root + "/signin?next=" + url.QueryEscape(f.Here)
+}
+
+// Handler returns a handler that calls serve, and sends its error as a page; see [Site.SendError].
+// If serve returns an error, it must have sent nothing.
+func (s *Site) Handler(serve func(http.ResponseWriter, *http.Request) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		setCommonHeaders(w)
+		if err := s.pace(r); err != nil {
+			s.SendError(w, r, err)
+			return
+		}
+		m := &meter{ResponseWriter: w}
+		if err := serve(m, r); err != nil {
+			s.SendError(m, r, err)
+		}
+		s.charge(r, m.cost())
+	})
+}
+
+func setCommonHeaders(w http.ResponseWriter) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", "no-store")
+}
+
+// ContentPolicy is the Content Security Policy of pages. It allows only files from this server, so
+// text that is injected into a page cannot act as a script or a style.
+const ContentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+// Render sends the named template as the response. After an error, it has sent nothing.
+func (t *Templates) Render(w http.ResponseWriter, r *http.Request, status int, name string, data any) error {
+	var b bytes.Buffer
+	if err := t.Execute(&b, name, data); err != nil {
+		return fmt.Errorf("page %s: %w", name, err)
+	}
+	SetPageHeaders(w)
+	send(w, r, status, htmlType, b.Bytes())
+	return nil
+}
+
+const htmlType = "text/html; charset=utf-8"
+
+// SetPageHeaders sets the headers of a page. It is for a page that is too large for Render's buffer.
+func SetPageHeaders(w http.ResponseWriter) {
+	setCommonHeaders(w)
+	h := w.Header()
+	h.Set("Content-Type", htmlType)
+	h.Set("Content-Security-Policy", ContentPolicy)
+	h.Set("X-Frame-Options", "DENY")
+	h.Set("Referrer-Policy", "same-origin") // with no-referrer, forms would send "Origin: null"
+}
+
+// SendText answers with plain text. A browser runs nothing in it, so it may be a module's file.
+func SendText(w http.ResponseWriter, r *http.Request, status int, text string) {
+	w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox")
+	send(w, r, status, "text/plain; charset=utf-8", []byte(text))
+}
+
+// SendJSON answers with indented JSON. After an error, it has sent nothing.
+func SendJSON(w http.ResponseWriter, r *http.Request, v any) error {
+	b, err := json.MarshalIndent(v, "", "\t")
+	if err == nil {
+		send(w, r, http.StatusOK, "application/json", append(b, '\n'))
+	}
+	return err
+}
+
+func send(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
+	setCommonHeaders(w)
+	reply(w, r, status, contentType, body)
+}
+
+func reply(w http.ResponseWriter, r *http.Request, status int, contentType string, body []byte) {
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(status)
+	if r.Method != http.MethodHead {
+		_, _ = w.Write(body) // Content-Length tells the client if the write fails
+	}
+}
+
+// Redirect leads the browser to a path of this site, such as "/account?added=1". The path has no
+// Root, and may come from the client: anything that could lead to another site becomes "/".
+func Redirect(w http.ResponseWriter, r *http.Request, path string) {
+	setCommonHeaders(w)
+	w.Header().Set("Location", AddressOf(r).Root+LocalPath(path))
+	w.WriteHeader(http.StatusSeeOther)
+}
+
+// LocalPath returns path if a browser reads it as a path of this site, and "/" otherwise.
+func LocalPath(path string) string {
+	odd := func(c rune) bool { return c <= ' ' || c == '\\' || c == 0x7f }
+	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsFunc(path, odd) {
+		return "/"
+	}
+	return path
+}
+
+// WantsHTML tells a browser from a terminal.
+func WantsHTML(r *http.Request) bool {
+	return strings.Contains(r.Header.Get("Accept"), "text/html") && !strings.HasPrefix(r.UserAgent(), "curl/")
+}
+
+// WantsJSON reports whether r asks for the JSON twin of a page, by ?format=json or its Accept header.
+func WantsJSON(r *http.Request) bool {
+	return r.URL.Query().Get("format") == "json" || strings.HasPrefix(r.Header.Get("Accept"), "application/json")
+}
+
+const formWait = 30 * time.Second // for the body of a form
+
+// ReadForm returns the fields in the body of a POST. The body may have at most limit bytes.
+func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, error) {
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(formWait)) // not every writer has deadlines
+	r.Body = http.MaxBytesReader(w, r.Body, limit)
+	if err := r.ParseForm(); err != nil {
+		return nil, BadRequest("the form is malformed, or larger than %d bytes", limit)
+	}
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
+	return r.PostForm, nil
+}

@@ -1,0 +1,194 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+// Config configures a [Page].
+type Config struct {
+	Site         *layout.Site
+	Source       Source
+	Modules      *stored.Modules
+	Private      func(path string) bool // reports whether a module is private; nil: none is
+	Entries      *private.List          // the private entries; nil: there are none
+	RequireLogin bool                   // clients need a login for all modules
+	Streams      int                    // maximum number of open event streams; 0: 64
+
+	// GOSUMDB returns the key of the own checksum database. nil or "": clients keep their default.
+	GOSUMDB func(context.Context) string
+
+	// Who checks the login of a request, and answers its ledger query within the client's rights.
+	// If it is nil, there is no /who.
+	Who func(*http.Request) (ledger.Answer, error)
+}
+
+// needsLogin reports whether clients need a login for some modules.
+func (c *Config) needsLogin() bool { return c.RequireLogin || c.Entries.NeedLogin() }
+
+// Page is an [http.Handler] for the paths in the package's documentation. Make one with New.
+type Page struct {
+	config Config
+	hub    *hub
+	now    func() time.Time
+
+	clusterCache
+	arrivals arrivals
+}
+
+// New returns a Page. The caller must call Close, which stops the goroutine that streams start.
+func New(c Config) (*Page, error) {
+	if c.Site == nil || c.Source == nil || c.Modules == nil {
+		return nil, errors.New("web: Site, Source and Modules are needed")
+	}
+	if c.Private == nil {
+		c.Private = func(string) bool { return false }
+	}
+	if c.GOSUMDB == nil {
+		c.GOSUMDB = func(context.Context) string { return "" }
+	}
+	if c.Streams <= 0 {
+		c.Streams = 64
+	}
+	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(chan struct{}, 1)}}
+	p.hub = newHub(p, c.Site.NewSlots(c.Streams, c.Streams/4, "open health pages"))
+	return p, nil
+}
+
+// ServeHTTP implements [http.Handler]. The method is GET or HEAD.
+func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	p.config.Site.Handler(p.serve).ServeHTTP(w, r)
+}
+
+func (p *Page) serve(w http.ResponseWriter, r *http.Request) error {
+	path := r.URL.EscapedPath()
+	var err error
+	switch {
+	case path == "/":
+		err = p.serveHome(w, r)
+	case path == "/health":
+		err = p.serveHealth(w, r)
+	case path == "/robots.txt":
+		layout.SendText(w, r, http.StatusOK, robots)
+	case path == "/events":
+		err = p.serveEvents(w, r)
+	case path == "/who" && p.config.Who != nil:
+		err = p.serveWho(w, r)
+	case strings.HasPrefix(path, layout.AssetsPrefix):
+		err = layout.ServeAsset(w, r)
+	default:
+		err = layout.NotFound("there is no page here")
+	}
+	return err
+}
+
+func (p *Page) frame(r *http.Request, title string) layout.Frame {
+	f := p.config.Site.Frame(r, title)
+	f.Now = p.now().UTC()
+	return f
+}
+
+// robots keeps crawlers away from all pages but the front page and the manual.
+const robots = "User-agent: *\nAllow: /$\nAllow: /manual/\nAllow: /assets/\nDisallow: /\n"
+
+// healthPage is the data of the template "health".
+type healthPage struct {
+	layout.Frame
+	Live   live
+	Recent recent
+}
+
+// live is the data of the template "live": the state of the cluster.
+type live struct {
+	Now time.Time
+	Cluster
+	Counts bool // show the numbers that count all versions
+}
+
+// live returns the part of the health page that all readers share. If the mirror serves private
+// modules, its counts include versions that some readers may not see.
+func (p *Page) live(now time.Time, c Cluster) live {
+	return live{now, c, len(p.config.Entries.Served()) == 0}
+}
+
+// recent is the data of the template "recent": the newest events.
+type recent struct {
+	Root   string // "" in streams, because all readers share them; page.js adds it
+	Now    time.Time
+	Events []Event
+}
+
+func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
+	c, err := p.clusterCache.cluster(r.Context(), p)
+	if err != nil {
+		return err
+	}
+	f := p.frame(r, "Health: modmirror")
+	data := healthPage{f, p.live(f.Now, c), recent{f.Root, f.Now, p.events()}}
+	return templates.Render(w, r, http.StatusOK, "health", data)
+}
+
+const maxEvents = 30 // on the health page
+
+func (p *Page) events() []Event {
+	all, _ := p.config.Source.Events()
+	return p.publicEvents(all)
+}
+
+// publicEvents returns the first maxEvents events that neither name nor count private versions. An
+// event about a private module usually has no name. It is kept, without its size, if it is a fault.
+func (p *Page) publicEvents(all []Event) []Event {
+	out := make([]Event, 0, maxEvents)
+	for _, e := range all {
+		if e.Module == "" {
+			e.Bytes = 0
+		}
+		isHidden := e.Module == "" && e.State == layout.OK || p.config.Private(e.Module)
+		if len(out) < maxEvents && !isHidden {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// clusterCache caches the state of the cluster, so that a thousand readers cost no more than one.
+type clusterCache struct {
+	lock chan struct{} // lock with a timeout; guards the fields below
+	last Cluster
+	at   time.Time
+}
+
+const (
+	cacheAge     = time.Second
+	cacheTimeout = 5 * time.Second
+)
+
+// cluster returns a state that is at most cacheAge old.
+func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
+	defer cancel()
+	select {
+	case g.lock <- struct{}{}:
+		defer func() { <-g.lock }()
+	case <-ctx.Done():
+		return Cluster{}, layout.Errorf(http.StatusServiceUnavailable, "the status of this node timed out; try again")
+	}
+	closed := p.hub.stop.Err() != nil // the node is stopping, so the cached state is wrong
+	if now := p.now(); closed || g.at.IsZero() || now.Sub(g.at) >= cacheAge || now.Before(g.at) {
+		// All readers share the result, so one that disconnects must not cancel the call.
+		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), cacheTimeout)
+		defer cancel()
+		g.last, g.at = p.config.Source.Cluster(look), now
+	}
+	return g.last, nil
+}
+
+const maxReason = 420 // bytes of an error text on a page

@@ -1,0 +1,62 @@
+package web
+
+import (
+	"testing"
+
+	"modmirror/mirror/web/layout"
+)
+
+// The sentence about the mirror's state reports the most serious condition.
+func TestSentence(t *testing.T) {
+	edit := func(nodes int, f func(*Cluster)) Cluster {
+		c := healthy(nodes)
+		if f != nil {
+			f(&c)
+		}
+		return c
+	}
+	kill := func(c *Cluster) {
+		n := &c.Zones[1].Nodes[0]
+		n.Unreachable, n.State = true, layout.Bad
+		c.Alive--
+	}
+	one := Cluster{Self: "a", Leader: "a", Voters: 1, Alive: 1, Zones: []Zone{{Nodes: []Node{{ID: "a"}}}}}
+	alone := func(f func(*Cluster)) Cluster { c := one; f(&c); return c }
+	for _, c := range []struct {
+		c     Cluster
+		state layout.State
+		text  string
+	}{
+		{one, layout.OK, "This mirror is healthy: stored modules are served, new versions are fetched."},
+		{alone(func(c *Cluster) { c.Offline = true }), layout.OK, "This mirror is healthy: stored modules are served, nothing is fetched (offline mode)."},
+		{alone(func(c *Cluster) { c.NotReady = "about to stop" }), layout.Bad, "This node is not ready: about to stop."},
+		{alone(func(c *Cluster) { c.WriteError = "the disk is full" }), layout.Warn, "Stored modules are served, but this node cannot store new versions: the disk is full."},
+		{edit(3, nil), layout.OK, "All 3 nodes in 2 zones are healthy: stored modules are served, new versions are fetched, and the cluster tolerates 1 voter failure."},
+		{edit(5, nil), layout.OK, "All 5 nodes in 2 zones are healthy: stored modules are served, new versions are fetched, and the cluster tolerates 2 voter failures."},
+		{edit(3, kill), layout.Warn, "1 of 3 nodes does not answer. Stored modules are served, new versions are fetched, and another voter failure would lose the quorum."},
+		{edit(5, kill), layout.Warn, "1 of 5 nodes does not answer. Stored modules are served, new versions are fetched, and the cluster tolerates 1 more voter failure."},
+		{edit(3, func(c *Cluster) { c.Alive = 1 }), layout.Bad, "Stored modules are served, but new versions are not committed: 1 of 3 voters answer, and 2 are needed."},
+		{edit(3, func(c *Cluster) { c.Leader = "" }), layout.Bad, "Stored modules are served, but new versions are not committed: the cluster has no leader."},
+		{edit(3, func(c *Cluster) { c.Zones[0].Nodes[1].State = layout.Warn }), layout.Warn, "1 of 3 nodes needs attention. Stored modules are served, new versions are fetched."},
+		{edit(3, func(c *Cluster) { c.Problems = []string{"x"} }), layout.Warn, "Stored modules are served, new versions are fetched, but there are problems."},
+	} {
+		if state, text := c.c.sentence(); state != c.state || text != c.text {
+			t.Errorf("%s %q,\nwant %s %q", state, text, c.state, c.text)
+		}
+	}
+}
+
+func TestHealthOfZone(t *testing.T) {
+	ok, warn, bad, dead := Node{}, Node{State: layout.Warn}, Node{State: layout.Bad}, Node{State: layout.Bad, Unreachable: true}
+	for _, c := range []struct {
+		nodes []Node
+		state layout.State
+		text  string
+	}{
+		{[]Node{ok, ok}, layout.OK, "healthy"}, {[]Node{ok, warn}, layout.Warn, "1 of 2 healthy"}, {[]Node{ok, dead}, layout.Warn, "1 of 2 healthy"}, {[]Node{dead, dead}, layout.Bad, "unreachable"}, {[]Node{bad, ok, ok}, layout.Warn, "2 of 3 healthy"},
+	} {
+		if state, text := (Zone{Nodes: c.nodes}).health(); state != c.state || text != c.text {
+			t.Errorf("%v: %s %q, want %s %q", c.nodes, state, text, c.state, c.text)
+		}
+	}
+}

@@ -1,0 +1,66 @@
+package web
+
+import (
+	"net/http"
+	"strings"
+
+	"modmirror/mirror/web/layout"
+)
+
+// setup holds the commands that make the go command use the mirror.
+type setup struct {
+	Login string // the command that signs a person in; "": no module needs a login
+	Lines []string
+	Undo  string
+	Note  string // about the own checksum database; "": there is none
+}
+
+// setup returns the commands for the address at which r arrived. GOPROXY does not end in "direct",
+// so that refused modules are not fetched elsewhere. A remaining GOPRIVATE would bypass the
+// mirror, so the commands remove or override it.
+func (p *Page) setup(r *http.Request) setup {
+	a := layout.AddressOf(r)
+	s := setup{Lines: []string{"go env -w GOPROXY=" + a.String()}, Undo: "go env -u GOPROXY"}
+	if key := p.config.GOSUMDB(r.Context()); key != "" {
+		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
+		s.Undo += " GOSUMDB"
+		s.Note = "Also remove old values of these variables from shell profiles and CI settings: " +
+			"there they override go env, and can silently bypass the mirror and its verification."
+	} else if served := p.config.Entries.Served(); len(served) > 0 {
+		// no public checksum database knows private modules
+		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"
+		s.Undo += " GONOSUMDB GONOPROXY"
+	}
+	if p.config.needsLogin() {
+		s.Login = "modmirror login " + a.String()
+	}
+	return s
+}
+
+// quote quotes s as one word for a shell.
+func quote(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool {
+		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+", r)
+	}) {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// setupText is the front page for a terminal.
+func (p *Page) setupText(r *http.Request) string {
+	var b strings.Builder
+	b.WriteString("modmirror: a Go module mirror that verifies. To use it:\n\n")
+	s := p.setup(r)
+	for _, line := range s.Lines {
+		b.WriteString("\t" + line + "\n")
+	}
+	if s.Login != "" {
+		b.WriteString("\nTo sign in for private modules, and set up all of this:\n\n\t" + s.Login + "\n")
+	}
+	if s.Note != "" {
+		b.WriteString("\n" + s.Note + "\n")
+	}
+	b.WriteString("\nTo undo: " + s.Undo + "\n")
+	return b.String()
+}

@@ -1,0 +1,108 @@
+package stored
+
+import (
+	"bytes"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/modfile"
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/fetch/resolve"
+)
+
+// Notices are the deprecation and the retractions in the newest stored go.mod of a module
+// (go.dev/ref/mod#go-mod-file-retract).
+type Notices struct {
+	Deprecated string // the author's message; "": the module is not deprecated
+
+	hasGoMod  bool // the author wrote the file; the go command did not make it up
+	retracted gomod.Retractions
+	reasons   []retraction
+}
+
+type retraction struct {
+	modfile.VersionInterval
+	reason string
+}
+
+// Retraction reports whether a version is retracted, with the author's reason if there is one.
+func (n *Notices) Retraction(version string) (reason string, ok bool) {
+	if !n.retracted.Contains(version) {
+		return "", false
+	}
+	for _, r := range n.reasons {
+		if semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0 {
+			return r.reason, true
+		}
+	}
+	return "", true
+}
+
+// noticesOf returns the notices of the module with these versions. An unreadable go.mod has none.
+func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
+	versions = withGoMod(versions)
+	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
+		mv := resolve.Newest(path, versions)
+		status, err := s.Status(r, mv)
+		if err == nil && !status.Mod.IsZero() {
+			return s.noticesIn(r, mv, status.Mod.Digest)
+		}
+		versions = slices.DeleteFunc(versions, func(v string) bool { return v == mv.Version })
+	}
+	return new(Notices)
+}
+
+func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.Digest) *Notices {
+	if n, ok := s.notices.Get(goMod); ok {
+		return n
+	}
+	data, err := s.GoMod(r, mv)
+	if err != nil {
+		return new(Notices)
+	}
+	n := parseNotices(data)
+	s.notices.Put(goMod, n, int64(256+len(n.Deprecated)+len(n.reasons)*(maxMessage+128))+n.retracted.Size(), 0)
+	return n
+}
+
+// Package modfile needs 250 times the size of a file, and copies the comment of a block for each of
+// its lines. So only files within these limits show their authors' messages.
+const (
+	maxCommented    = 128 << 10 // bytes
+	maxCommentLines = 32 << 20  // bytes of comments, times lines
+	maxMessage      = 500       // bytes
+)
+
+func parseNotices(data []byte) *Notices {
+	f, err := gomod.Parse(data)
+	if err != nil {
+		return new(Notices)
+	}
+	lines := bytes.Count(data, []byte("\n"))
+	n := &Notices{retracted: f.Retract, hasGoMod: lines > 1}
+	if len(data) > maxCommented || len(f.Retract) == 0 && !bytes.Contains(data, []byte("Deprecated:")) {
+		return n
+	}
+	if short, err := gomod.Shorten("go.mod", data); err != nil || (len(data)-len(short))*lines > maxCommentLines {
+		return n
+	}
+	full, err := modfile.ParseLax("go.mod", data, nil)
+	if err != nil {
+		return n
+	}
+	message := func(s string) string { return strings.Clone(artifact.Truncate(s, maxMessage)) }
+	if full.Module != nil {
+		n.Deprecated = message(full.Module.Deprecated)
+	}
+	for _, r := range full.Retract {
+		if r.Rationale != "" {
+			n.reasons = append(n.reasons, retraction{r.VersionInterval, message(r.Rationale)})
+		}
+	}
+	return n
+}

@@ -1,0 +1,211 @@
+// Package storedtest is a fake of a node's stored modules, for tests of pages.
+//
+// Modules below [Private] need the header "Authorization: Bearer reader" or "Bearer admin". Any other
+// credential is valid, and has no right.
+package storedtest
+
+import (
+	"archive/zip"
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/browse"
+	"modmirror/mirror/web/stored"
+)
+
+// Private starts the path of every private module.
+const Private = "corp.example.com/"
+
+// Released is the time of every version.
+var Released = time.Date(2026, 11, 26, 11, 0, 0, 0, time.UTC)
+
+// Fake implements [stored.Viewer].
+type Fake struct {
+	mu       sync.Mutex // guards the fields below
+	versions map[module.Version]*Version
+	audit    []string
+}
+
+// Version is a version of a Fake. A test may change it before its requests.
+type Version struct {
+	Mod, Zip   []byte // a nil Zip is not stored
+	Refusal    error
+	Advisories []stored.Advisory
+	Upstream   bool // only the upstream has it, until it is fetched
+}
+
+// New returns a Fake without modules.
+func New() *Fake { return &Fake{versions: map[module.Version]*Version{}} }
+
+// Modules returns the fake as pages use it.
+func (f *Fake) Modules() *stored.Modules {
+	return stored.New(stored.Config{Viewer: f, Library: browse.NewLibrary(16 << 20),
+		Advisories: func(mv module.Version) []stored.Advisory { return f.at(mv).Advisories },
+		Admin: func(r *http.Request) string {
+			if r.Header.Get("Authorization") == "Bearer admin" {
+				return "admin"
+			}
+			return ""
+		},
+		Audit: func(_ context.Context, actor, action, reason string) error {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.audit = append(f.audit, actor+": "+action+": "+reason)
+			return nil
+		}})
+}
+
+// Audit returns the rows of the audit.
+func (f *Fake) Audit() []string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.audit)
+}
+
+// Add stores "path@version" with these files, by name.
+func (f *Fake) Add(pathVersion string, files map[string]string) *Version {
+	path, version, _ := strings.Cut(pathVersion, "@")
+	var b bytes.Buffer
+	z := zip.NewWriter(&b)
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		w, _ := z.Create(pathVersion + "/" + name) // writes to memory do not fail
+		_, _ = w.Write([]byte(files[name]))
+	}
+	_ = z.Close()
+	v := &Version{Mod: []byte(cmp.Or(files["go.mod"], "module "+path+"\n")), Zip: b.Bytes()}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.versions[module.Version{Path: path, Version: version}] = v
+	return v
+}
+
+// All returns all versions, whatever the rights are.
+func (f *Fake) All() []module.Version {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	all := slices.Collect(maps.Keys(f.versions))
+	module.Sort(all)
+	return all
+}
+
+func (f *Fake) at(mv module.Version) Version {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if v := f.versions[mv]; v != nil {
+		return *v
+	}
+	return Version{Upstream: true}
+}
+
+// MayRead implements [stored.Viewer].
+func (f *Fake) MayRead(r *http.Request, path string) error {
+	switch login := r.Header.Get("Authorization"); {
+	case !strings.HasPrefix(path, Private), login == "Bearer reader", login == "Bearer admin":
+		return nil
+	case login == "":
+		return artifact.ErrLogin
+	}
+	return artifact.ErrPolicy
+}
+
+// Shows implements [stored.Viewer].
+func (f *Fake) Shows(r *http.Request, mv module.Version) bool {
+	return f.MayRead(r, mv.Path) == nil && !f.at(mv).Upstream
+}
+
+// Versions implements [stored.Viewer].
+func (f *Fake) Versions(r *http.Request, path string, held bool) (versions []string, err error) {
+	for _, mv := range f.All() {
+		if mv.Path == path && f.Shows(r, mv) && (!held || f.at(mv).Zip != nil) {
+			versions = append(versions, mv.Version)
+		}
+	}
+	return versions, f.MayRead(r, path)
+}
+
+// Listed implements [stored.Viewer].
+func (f *Fake) Listed(r *http.Request, path string) (versions []string, err error) {
+	for _, mv := range f.All() {
+		if mv.Path == path {
+			versions = append(versions, mv.Version)
+		}
+	}
+	return versions, f.MayRead(r, path)
+}
+
+// Status implements [stored.Viewer].
+func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err error) {
+	if err := f.MayRead(r, mv.Path); err != nil {
+		return s, err
+	}
+	v := f.at(mv)
+	s.Module, s.Refusal = mv, v.Refusal
+	if !v.Upstream {
+		s.Released, s.ModSum, s.ZipSum, s.Mod = Released, "h1:mod"+mv.Version, "h1:zip"+mv.Version, artifact.RefOf(v.Mod)
+		s.Record = artifact.Record{Database: "sum.example.com", ID: 44212345, Text: []byte("record")}
+		if v.Zip != nil {
+			s.Zip = artifact.RefOf(v.Zip)
+		}
+	}
+	return s, nil
+}
+
+// Open implements [stored.Viewer].
+func (f *Fake) Open(r *http.Request, mv module.Version, k artifact.Kind) (*mirror.Content, error) {
+	if k == artifact.Mod {
+		return f.open(r, mv, f.at(mv).Mod)
+	}
+	if err := cmp.Or(f.MayRead(r, mv.Path), f.at(mv).Refusal); err != nil {
+		return nil, err
+	}
+	return f.OpenRefused(r, mv)
+}
+
+// OpenRefused implements [stored.Viewer].
+func (f *Fake) OpenRefused(r *http.Request, mv module.Version) (*mirror.Content, error) {
+	return f.open(r, mv, f.at(mv).Zip)
+}
+
+func (f *Fake) open(r *http.Request, mv module.Version, data []byte) (*mirror.Content, error) {
+	s, err := f.Status(r, mv)
+	if err == nil && (data == nil || s.Record.IsZero()) {
+		err = artifact.NotExist("%s: not stored", mv)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &mirror.Content{File: file{bytes.NewReader(data)}, Size: int64(len(data)), Manifest: s.Manifest}, nil
+}
+
+type file struct{ *bytes.Reader }
+
+func (file) Close() error { return nil }
+
+// Fetch implements [stored.Viewer].
+func (f *Fake) Fetch(r *http.Request, mv module.Version) (string, error) {
+	listed, err := f.Listed(r, mv.Path)
+	if mv.Version == "" && len(listed) > 0 {
+		mv.Version = listed[len(listed)-1]
+	}
+	if err := cmp.Or(err, f.at(mv).Refusal); err != nil {
+		return "", err
+	}
+	if !slices.Contains(listed, mv.Version) {
+		return "", artifact.NotExist("%s: not found", mv)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.versions[mv].Upstream = false
+	return mv.Version, nil
+}

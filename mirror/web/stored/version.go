@@ -1,0 +1,109 @@
+package stored
+
+import (
+	"errors"
+	"slices"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/web/layout"
+)
+
+// Version is a module version with everything that a reader should know before using it.
+type Version struct {
+	mirror.Status
+	Latest     string // the version that pages show by default; "": none is stored
+	Advisories []Advisory
+	Notices    *Notices // of the module
+}
+
+// Advisory is a known flaw of a version.
+type Advisory struct {
+	advisory.Advisory
+	Fixed string `json:"fixed,omitempty"` // the first version without the flaw; "": none is known
+}
+
+// The states of a version. Clients can download only the last three.
+const (
+	Removed   = "removed"    // by an operator
+	Blocked   = "blocked"    // as malware, by the upstream
+	Held      = "held"       // too new for the policy
+	Refused   = "refused"    // by any other rule
+	NotStored = "not stored" // nothing is verified yet
+	ModOnly   = "go.mod only"
+	Verified  = "verified"
+)
+
+// IsStored reports whether the mirror has the record of v. It may lack the zip.
+func (v *Version) IsStored() bool { return !v.Record.IsZero() }
+
+// Rule returns the refusal of v by the policy or by a malware block, or nil.
+func (v *Version) Rule() *artifact.RefusedError {
+	e, _ := errors.AsType[*artifact.RefusedError](v.Refusal)
+	return e
+}
+
+// Removal returns the removal of v, or nil.
+func (v *Version) Removal() *artifact.RemovedError {
+	e, _ := errors.AsType[*artifact.RemovedError](v.Refusal)
+	return e
+}
+
+// State returns one of the states of a version.
+func (v *Version) State() string {
+	switch rule := v.Rule(); {
+	case v.Removal() != nil:
+		return Removed
+	case rule != nil && rule.Rule == policy.BlockRule:
+		return Blocked
+	case rule != nil && !rule.Until.IsZero():
+		return Held
+	case v.Refusal != nil:
+		return Refused
+	case !v.IsStored():
+		return NotStored
+	case v.Zip.IsZero():
+		return ModOnly
+	}
+	return Verified
+}
+
+// IsMalicious reports whether an advisory calls v malware.
+func (v *Version) IsMalicious() bool {
+	return slices.ContainsFunc(v.Advisories, func(a Advisory) bool { return a.Malicious })
+}
+
+// Badges returns the status of v in a few words. A version with a known flaw has no green badge.
+func (v *Version) Badges() (list []layout.Badge) {
+	add := func(s layout.State, text string) { list = append(list, layout.Badge{State: s, Text: text}) }
+	switch state := v.State(); {
+	case state == Held:
+		add(layout.Warn, "held until "+v.Rule().Until.UTC().Format("2006-01-02"))
+	case v.Refusal != nil:
+		add(layout.Bad, state)
+	case state != Verified:
+		add(layout.Note, state)
+	case len(v.Advisories) == 0:
+		add(layout.OK, state)
+	}
+	if v.IsMalicious() {
+		add(layout.Bad, "malicious")
+	} else if len(v.Advisories) > 0 {
+		add(layout.Warn, "vulnerable")
+	}
+	if _, ok := v.Notices.Retraction(v.Module.Version); ok {
+		add(layout.Warn, "retracted")
+	}
+	return list
+}
+
+// Header returns the data of the template "moduleHeader" for a tab of v.
+func (v *Version) Header(f layout.Frame, tab string) layout.ModuleHeader {
+	h := layout.ModuleHeader{Root: f.Root, Module: v.Module, Tab: tab, Badges: v.Badges(), Latest: v.Latest}
+	if v.Notices.Deprecated != "" {
+		h.Badges = append(h.Badges, layout.Badge{State: layout.Warn, Text: "deprecated"})
+	}
+	return h
+}

@@ -1,0 +1,124 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"regexp"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+const (
+	locksDir   = "locks"
+	lockExpiry = 5 * time.Minute // since the last renewal, by the server's clock
+	lockRenew  = 30 * time.Second
+	lockGiveUp = 3 * time.Minute // a backup stops if it cannot renew its lock for this long
+)
+
+// lockName matches the locks of backups, which end in a [rand.Text]. Other objects are foreign.
+var lockName = regexp.MustCompile("^" + locksDir + "/[A-Z2-7]{26,}$")
+
+// bucketLock keeps other backups out of a prefix. Each backup writes an object of its own, and then
+// lists those of the others, so of two backups at least one sees the other. This needs no
+// conditional write, and compares only times of the server.
+type bucketLock struct {
+	store bucket.Store
+	name  string
+}
+
+// withLock runs work while it holds the lock of s. If the lock is lost, the context of work ends.
+func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *bucketLock) error) (err error) {
+	l := &bucketLock{s, path.Join(locksDir, rand.Text())}
+	if err := l.write(ctx); err != nil {
+		_ = l.release(ctx) // the write may have taken effect; err has the cause of a failure here
+		return err
+	}
+	defer func() { err = errors.Join(err, l.release(ctx)) }()
+	if err := l.checkOthers(ctx); err != nil {
+		return err
+	}
+	held, cancel := context.WithCancelCause(ctx)
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		l.renew(held, cancel)
+	}()
+	if err = work(held, l); err != nil && held.Err() != nil {
+		err = context.Cause(held)
+	}
+	cancel(nil)
+	<-ended
+	return err
+}
+
+func (l *bucketLock) write(ctx context.Context) error {
+	const text = "modmirror backup is running\n"
+	return l.store.Put(ctx, l.name, strings.NewReader(text), int64(len(text)))
+}
+
+// checkOthers returns an error if another backup runs. It deletes the locks of killed backups.
+func (l *bucketLock) checkOthers(ctx context.Context) error {
+	own, err := l.store.Stat(ctx, l.name)
+	if err != nil {
+		return err
+	}
+	for o, err := range (bucketDir{store: l.store}).below(ctx, locksDir) {
+		if err != nil {
+			return err
+		}
+		switch name, age := path.Join(locksDir, o.Name), own.Written.Sub(o.Written); {
+		case name == l.name || !lockName.MatchString(name):
+		case age < lockExpiry:
+			return fmt.Errorf("another backup uses %s: if it was killed, try again in %v, or delete the object %s",
+				l.store, (lockExpiry - age).Round(time.Second), name)
+		default:
+			if err := deleteObject(ctx, l.store, name); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+var errLockLost = errors.New("this backup lost its lock on the bucket, and another one may run: repeat it")
+
+// check returns an error if another backup has deleted the lock, as after a long pause of this
+// process. It runs before each step that could harm the other backup.
+func (l *bucketLock) check(ctx context.Context) error {
+	_, err := l.store.Stat(ctx, l.name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return errLockLost
+	}
+	return err
+}
+
+// renew renews the lock until ctx ends, or calls lost.
+func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
+	giveUp := time.AfterFunc(lockGiveUp, func() { lost(errLockLost) })
+	defer giveUp.Stop()
+	for artifact.Sleep(ctx, lockRenew) {
+		switch err := l.check(ctx); {
+		case errors.Is(err, errLockLost):
+			lost(err)
+		case err == nil && l.write(ctx) == nil:
+			giveUp.Reset(lockGiveUp)
+		}
+	}
+}
+
+// release deletes the lock, also after an interrupt.
+func (l *bucketLock) release(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lockRenew)
+	defer cancel()
+	if err := deleteObject(ctx, l.store, l.name); err != nil {
+		return fmt.Errorf("the lock may stay, and then keeps other backups out for %v: %w", lockExpiry, err)
+	}
+	return nil
+}

@@ -1,0 +1,162 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"math"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb"
+)
+
+// OpenCatalog opens the catalog of a stopped mirror for reading.
+func OpenCatalog(dir string) (*replicate.Catalog, error) {
+	if err := HasCatalog(dir); err != nil {
+		return nil, err
+	}
+	return replicate.OpenCatalog(dir)
+}
+
+// ErrNoCatalog means that a directory is not the data directory of a mirror.
+var ErrNoCatalog = errors.New("there is no catalog.db; name the directory that modmirror serve uses")
+
+// HasCatalog returns an error if dir is not the data directory of a mirror. Commands that only
+// read call it first, so that they do not create one.
+func HasCatalog(dir string) error {
+	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("--data-dir: %w; name the directory that modmirror serve uses", err)
+	} else if err != nil {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
+	_, err := os.Stat(filepath.Join(dir, catalog.Name))
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("--data-dir %s: %w", dir, ErrNoCatalog)
+	}
+	if err != nil {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
+	return nil
+}
+
+// checkedCatalog is the catalog of a backup, after all its rows have passed their checks.
+type checkedCatalog struct {
+	*replicate.Catalog
+	manifest Manifest // computed from the catalog; only [Make] sets Made, Version and Node
+	blobs    blobList // all blobs that the catalog names
+}
+
+// openChecked opens the untrusted catalog at path, and checks all of it.
+func openChecked(ctx context.Context, path string, progress *progress.Bar) (*checkedCatalog, error) {
+	sum, err := sumOf(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	cat, err := replicate.OpenCatalogFile(path)
+	if err != nil {
+		return nil, err
+	}
+	c := &checkedCatalog{Catalog: cat, manifest: Manifest{Format: manifestFormat, Catalog: sum}}
+	if err := c.check(ctx, progress); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// check checks the rows of the catalog, and fills in manifest and blobs.
+func (c *checkedCatalog) check(ctx context.Context, progress *progress.Bar) (err error) {
+	for err := range c.Check(ctx, func(done, _ int) { progress.Set(done) }) {
+		return fmt.Errorf("the catalog is damaged: %w", err) // the first error is enough
+	}
+	if c.manifest.Point, err = c.Point(ctx); err != nil {
+		return err
+	}
+	for m, err := range c.Manifests(ctx) {
+		if err == nil {
+			err = c.blobs.add(m)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	c.manifest.Blobs = c.blobs.sum()
+	c.manifest.Databases, err = databasesOf(ctx, c.Catalog)
+	return err
+}
+
+// databasesOf lists the checksum databases that a catalog trusts, with their newest heads.
+func databasesOf(ctx context.Context, c *replicate.Catalog) ([]Database, error) {
+	st, err := c.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := []Database{}
+	for _, name := range st.Databases {
+		d := Database{Name: name}
+		if d.Key, err = c.DatabaseKey(ctx, name); err != nil {
+			return nil, err
+		}
+		head, err := headOf(ctx, c, name, math.MaxInt64)
+		if err == nil {
+			d.Size, d.Root = head.N, head.Hash.String()
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		all = append(all, d)
+	}
+	return all, nil
+}
+
+// headOf returns the newest committed head of a database with fewer than below records.
+func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64) (tlog.Tree, error) {
+	msg, err := c.TreeHead(ctx, name, below)
+	if err != nil {
+		return tlog.Tree{}, err
+	}
+	key, err := c.DatabaseKey(ctx, name)
+	if err != nil {
+		return tlog.Tree{}, err
+	}
+	verifier, err := note.NewVerifier(key)
+	if err != nil {
+		return tlog.Tree{}, err
+	}
+	return artifact.OpenTreeHead(verifier, msg)
+}
+
+// anchorHeads yields the older heads of a database that nodes also use to answer lookups.
+func anchorHeads(ctx context.Context, c *replicate.Catalog, name string, newest tlog.Tree) iter.Seq2[tlog.Tree, error] {
+	return func(yield func(tlog.Tree, error) bool) {
+		for _, below := range sumdb.AnchorBounds(newest.N) {
+			if head, err := headOf(ctx, c, name, below); !errors.Is(err, fs.ErrNotExist) && !yield(head, err) {
+				return
+			}
+		}
+	}
+}
+
+// sumOf returns the size and the SHA-256 of a file.
+func sumOf(ctx context.Context, path string) (s Sum, err error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return s, err
+	}
+	defer f.Close()
+	h := sha256.New()
+	s.Files = 1
+	s.Bytes, err = io.Copy(h, &limitedReader{ctx: ctx, r: f})
+	s.SHA256 = hexOf(h)
+	return s, err
+}

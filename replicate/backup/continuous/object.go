@@ -1,0 +1,49 @@
+package continuous
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"io"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Verify reads a blob in the bucket. The error matches [io/fs.ErrNotExist] if the bucket lacks it,
+// and [artifact.ErrDamaged] if it has other bytes.
+func Verify(ctx context.Context, store bucket.Store, ref artifact.Ref) error {
+	return verify(ctx, store, bucket.BlobName(ref.Digest), ref)
+}
+
+// Upload writes the bytes of r as the blob ref, and then calls [Verify].
+func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Reader) error {
+	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
+}
+
+func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {
+	r, _, err := store.Get(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	sum := sha256.New()
+	if _, err := io.Copy(sum, io.LimitReader(r, ref.Size+1)); err != nil {
+		return err
+	}
+	if artifact.Digest(sum.Sum(nil)) != ref.Digest {
+		return damaged(store, name, "the bucket returns other bytes than were written")
+	}
+	return nil
+}
+
+func upload(ctx context.Context, store bucket.Store, name string, ref artifact.Ref, r io.Reader) error {
+	if err := store.Put(ctx, name, r, ref.Size); err != nil {
+		return err
+	}
+	return verify(ctx, store, name, ref)
+}
+
+func uploadBytes(ctx context.Context, store bucket.Store, name string, data []byte) error {
+	return upload(ctx, store, name, artifact.RefOf(data), bytes.NewReader(data))
+}

@@ -1,0 +1,117 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate"
+)
+
+var (
+	// ErrForeign means that this cluster must neither write nor delete below the prefix.
+	ErrForeign = errors.New("this cluster writes nothing there")
+
+	// ErrUnclaimed means that the prefix is free for this cluster, whose leader has not written a
+	// segment yet. It matches [artifact.ErrUnavailable].
+	ErrUnclaimed = fmt.Errorf("the leader has not begun the backup to the bucket yet: %w", artifact.ErrUnavailable)
+)
+
+// backupMark is the mark of an ordinary backup, which manages its blobs by itself.
+const backupMark = "modmirror-backup"
+
+// Cluster is a node's access to its cluster.
+type Cluster struct {
+	Replica *replicate.Node
+	Sync    func(context.Context) error // waits until the node has applied all earlier commits
+}
+
+// Owner asks the bucket which cluster wrote the newest segment, and returns nil if it is c. Otherwise
+// the error matches [ErrForeign] or [ErrUnclaimed], or is a fault of the bucket. It works on every
+// node, and makes three requests.
+func Owner(ctx context.Context, store bucket.Store, c Cluster) error {
+	t, err := findTip(ctx, store, c)
+	if err == nil && t.owner != c.Replica.Cluster() {
+		return ErrUnclaimed
+	}
+	return err
+}
+
+// A tip is the end of a chain.
+type tip struct {
+	number int64    // 0: the chain is empty
+	owner  string   // id of a cluster
+	marked int64    // the number in the mark
+	intact *segment // the newest segment that can be read; may be nil
+}
+
+// findTip returns the end of the chain, if c may append to it.
+func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err error) {
+	last, m, err := lastNumber(ctx, store)
+	if err != nil {
+		return t, err
+	}
+	if last == 0 {
+		if _, err = store.Stat(ctx, backupMark); err == nil {
+			return t, fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
+		} else if errors.Is(err, fs.ErrNotExist) {
+			err = nil
+		}
+		return t, err
+	}
+	t = tip{number: last, marked: m.Segment, owner: m.Cluster}
+	if t.intact, err = newestIntact(ctx, store, 1, last); err != nil {
+		return t, err
+	}
+	if t.intact != nil && t.intact.Number >= m.Segment {
+		t.owner = t.intact.Cluster
+	}
+	switch t.owner {
+	case "":
+		return t, damaged(store, logPrefix, "no segment can be read, so the owner is unknown; "+
+			"if that lasts, give --bucket another prefix")
+	case c.Replica.Cluster():
+		return t, checkHistory(ctx, store, c, t.intact)
+	}
+	if ok, err := c.Replica.Catalog.Succeeds(ctx, t.owner); err != nil || ok {
+		return t, err
+	}
+	return t, fmt.Errorf("%s belongs to cluster %.64q, so %w; if that cluster was restored from this one, stop this one, "+
+		"and otherwise give --bucket another prefix", store, t.owner, ErrForeign)
+}
+
+// checkHistory returns an error if c has written s, but lacks its entries. The bucket then has
+// commits, such as revocations, that the cluster has lost.
+func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment) error {
+	if s == nil || s.Cluster != c.Replica.Cluster() {
+		return nil
+	}
+	p, err := c.Replica.Catalog.Point(ctx)
+	if err == nil && p.Index < s.Last { // this node may only be behind its cluster
+		if err = c.Sync(ctx); err == nil {
+			p, err = c.Replica.Catalog.Point(ctx)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	e, err := c.Replica.Bucket.Entry(s.Last)
+	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0 // a catalog may not count an empty entry
+	sameEntry := err != nil || s.LastSum == "" || entrySum(e) == s.LastSum
+	sameRoot := s.Point == nil || p.Seq > s.Point.Seq || p.Root == s.Point.Root
+	if err != nil && s.Point != nil && p.Seq > s.Point.Seq { // only the leaves can tell the histories apart
+		root, err := c.Replica.Catalog.RootAt(ctx, s.Point.Seq)
+		if err != nil {
+			return err
+		}
+		sameRoot = root == s.Point.Root
+	}
+	if reached && sameEntry && sameRoot {
+		return nil
+	}
+	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+
+		"run modmirror restore %[1]s, or give --bucket another prefix", store, ErrForeign)
+}

@@ -1,0 +1,214 @@
+package continuous
+
+import (
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/catalog"
+)
+
+// Is reports whether store has a continuous backup.
+func Is(ctx context.Context, store bucket.Store) (bool, error) {
+	if _, err := store.Stat(ctx, markName); !errors.Is(err, fs.ErrNotExist) {
+		return err == nil, err
+	}
+	first, err := firstNumber(ctx, store)
+	return first > 0, err
+}
+
+// Span is the time that a continuous backup covers.
+type Span struct {
+	First time.Time `json:"first"`
+	Last  time.Time `json:"last"` // the last change of an idle cluster can be long ago
+}
+
+// Moments returns the first and the last moment that [WriteCatalog] accepts. It reads a few
+// segments only, and does not prove that the others are intact.
+func Moments(ctx context.Context, store bucket.Store) (Span, error) {
+	c, err := openChain(ctx, store)
+	if err != nil {
+		return Span{}, err
+	}
+	// The segments that were written during the upload of a base outlive the base that they name.
+	for n := c.first; n < c.newest.Number; n++ {
+		s, err := readSegment(ctx, store, n)
+		if err == nil && s.Base.After+1 >= c.first {
+			return Span{s.Time, c.newest.Time}, nil
+		}
+		if err != nil && !isLost(err) {
+			return Span{}, err
+		}
+	}
+	return Span{c.newest.Time, c.newest.Time}, nil
+}
+
+// A chain is the segments in a bucket.
+type chain struct {
+	store       bucket.Store
+	first, last int64
+	marked      string   // the owner according to the mark
+	newest      *segment // the newest intact one
+}
+
+func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
+	c.store = store
+	var m mark
+	if c.last, m, err = lastNumber(ctx, store); err != nil {
+		return c, err
+	}
+	c.marked = m.Cluster
+	if c.last == 0 {
+		return c, fmt.Errorf("%s has no continuous backup: %w", store, fs.ErrNotExist)
+	}
+	if c.first, err = firstNumber(ctx, store); err != nil {
+		return c, err
+	}
+	if c.newest, err = newestIntact(ctx, store, c.first, c.last); err == nil && c.newest == nil {
+		err = damaged(store, logPrefix, "no segment can be read")
+	}
+	return c, err
+}
+
+// Moment describes a catalog that was read from a bucket.
+type Moment struct {
+	Time  time.Time     `json:"time"` // the catalog has no later commit
+	Point catalog.Point `json:"point"`
+}
+
+// WriteCatalog writes the catalog as of the time at to the new file path. The zero time means the
+// last moment. It only reads the bucket. The caller must check the rows of the file. A cluster that
+// is restored from the file may take over the bucket from its present owner.
+//
+// If a needed object is missing or damaged, the error matches [artifact.ErrDamaged] and names the
+// last moment before the damage. After an error, the file does not exist.
+func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path string) (Moment, error) {
+	c, err := openChain(ctx, store)
+	if err != nil {
+		return Moment{}, err
+	}
+	target := c.newest
+	if !at.IsZero() {
+		if target, err = segmentAt(ctx, store, c.first, c.last, at); err != nil {
+			return Moment{}, err
+		}
+	}
+	if !at.IsZero() && (target == nil || target.Base.After+1 < c.first && c.first > 1) {
+		span, err := Moments(ctx, store)
+		if err != nil {
+			return Moment{}, err
+		}
+		return Moment{}, fmt.Errorf("%s has no catalog of %s: its first moment is %s: %w",
+			store, formatTime(at), formatTime(span.First), artifact.ErrRefused)
+	}
+	if err := receiveBase(ctx, store, target.Base, path); err != nil {
+		return Moment{}, c.explain(ctx, lostBase{err}, target.Base, target.Number)
+	}
+	m, err := c.replay(ctx, path, target, at)
+	if err != nil {
+		return Moment{}, errors.Join(err, os.Remove(path))
+	}
+	return m, nil
+}
+
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// receiveBase writes the catalog of b to the new file path.
+func receiveBase(ctx context.Context, store bucket.Store, b base, path string) error {
+	r, _, err := store.Get(ctx, b.Name)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	var in io.Reader
+	if in, err = gzip.NewReader(r); err == nil {
+		err = catalog.Receive(path, in, b.Size)
+	}
+	if _, local := errors.AsType[*fs.PathError](err); err == nil || local || ctx.Err() != nil ||
+		errors.Is(err, artifact.ErrUnavailable) {
+		return err
+	}
+	return damaged(store, b.Name, err)
+}
+
+// replay applies the segments up to target to its base at path, and then the entries up to at.
+func (c chain) replay(ctx context.Context, path string, target *segment, at time.Time) (m Moment, err error) {
+	db := catalog.New(path, nil)
+	if err := db.Open(false); err != nil {
+		return m, err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	r := replayer{store: c.store, db: db, cluster: target.Cluster}
+	if n, err := r.applyUpTo(ctx, target); err != nil {
+		return m, c.explain(ctx, err, target.Base, n)
+	}
+	m.Time = target.Time
+	// A later segment can have entries from before at, for example after an outage of the bucket.
+	for s := target; s.Number < c.last; {
+		next, err := readSegment(ctx, c.store, s.Number+1)
+		if isLost(err) && !at.IsZero() && !at.After(s.Time) {
+			break
+		} else if err != nil {
+			return m, c.explain(ctx, err, target.Base, s.Number+1)
+		}
+		if at.IsZero() || !next.Time.After(at) { // the search for target could not read it
+			return m, fmt.Errorf("%s/%s was unreadable a moment ago, so the bucket is unreliable; try again: %w",
+				c.store, segmentName(next.Number), artifact.ErrUnavailable)
+		}
+		if next.Cluster != s.Cluster || next.Prev != s.Last {
+			break
+		}
+		entries := next.entries
+		if i := slices.IndexFunc(entries, func(e catalog.Entry) bool { return e.At.After(at) }); i >= 0 {
+			entries = entries[:i]
+		}
+		if err := db.Replay(entries); err != nil {
+			return m, err
+		}
+		if len(entries) > 0 {
+			m.Time = at
+		}
+		if len(entries) < len(next.entries) {
+			break
+		}
+		s = next
+	}
+	if m.Point, err = db.Point(ctx); err != nil {
+		return m, err
+	}
+	return m, errors.Join(db.AddPredecessor(c.newest.Cluster), db.AddPredecessor(c.marked))
+}
+
+// explain adds the last good moment to the error about a lost object. The catalog cannot be built
+// from b for segment bad and later ones.
+func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error {
+	if !isLost(lost) {
+		return lost
+	}
+	advice := "no earlier moment is left"
+	_, isBase := errors.AsType[lostBase](lost)
+	for n := bad - 1; n >= c.first; n-- {
+		s, err := readSegment(ctx, c.store, n)
+		if err != nil && !isLost(err) {
+			return errors.Join(lost, err)
+		}
+		if err == nil && s.Base.After+1 >= c.first && (!isBase || s.Base.Name != b.Name) {
+			advice = "the last moment before the damage is " + formatTime(s.Time) + ": restore that one"
+			break
+		}
+	}
+	return fmt.Errorf("the backup is incomplete (%v); %s: %w", lost, advice, artifact.ErrDamaged)
+}
+
+// lostBase is an error about a base, and not about a segment.
+type lostBase struct{ error }
+
+func (e lostBase) Unwrap() error { return e.error }

@@ -1,0 +1,57 @@
+package continuous
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/catalog"
+)
+
+// readAhead is the number of segments that are read at once. They share one transaction.
+const readAhead = 16
+
+// A replayer applies segments to a base.
+type replayer struct {
+	store   bucket.Store
+	db      *catalog.DB
+	cluster string
+}
+
+// applyUpTo applies the segments from the base of target up to target, and compares the result with
+// the catalog that the cluster had. After an error, bad is the number of the segment at fault.
+func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, err error) {
+	index := target.Base.Index
+	if p, err := r.db.Point(ctx); err != nil || p.Cluster != r.cluster || p.Index != index {
+		return target.Number, lostBase{damaged(r.store, target.Base.Name, "it is not the catalog that its segment names")}
+	}
+	for first := target.Base.After + 1; first <= target.Number; first += readAhead {
+		count := min(readAhead, target.Number-first+1)
+		segments, errs := make([]*segment, count), make([]error, count)
+		var g sync.WaitGroup
+		for i := range count {
+			g.Go(func() { segments[i], errs[i] = readSegment(ctx, r.store, first+i) })
+		}
+		g.Wait()
+		var entries []catalog.Entry
+		for i, s := range segments {
+			if errs[i] != nil {
+				return first + int64(i), errs[i]
+			}
+			// Between a base and its first segment, there can only be entries without an effect.
+			if s.Cluster != r.cluster || s.Prev > index && s.Number > target.Base.After+1 {
+				return s.Number, damaged(r.store, segmentName(s.Number), "it does not continue the segment before it")
+			}
+			entries, index = append(entries, s.entries...), max(index, s.Last)
+		}
+		if err := r.db.Replay(entries); err != nil {
+			return first, fmt.Errorf("apply the segments from %s/%s on: %w", r.store, segmentName(first), err)
+		}
+	}
+	p, err := r.db.Point(ctx)
+	if err == nil && target.Point != nil && p.Root != target.Point.Root {
+		err = damaged(r.store, segmentName(target.Number), "its entries do not lead to the catalog that the cluster had")
+	}
+	return target.Number, err
+}

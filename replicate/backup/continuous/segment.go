@@ -1,0 +1,150 @@
+package continuous
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strconv"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/catalog"
+)
+
+const (
+	markName    = "modmirror-continuous"
+	logPrefix   = "log/"
+	basePrefix  = "catalog/"
+	numberWidth = 20
+
+	// magic and the format begin a segment and the mark. A line of JSON, a body and the SHA-256 of
+	// all earlier bytes follow.
+	magic  = "modmirror continuous backup "
+	format = "1"
+
+	segmentBytes = 4 << 20  // of entries, above which a segment ends
+	maxSegment   = 32 << 20 // bytes that a reader accepts
+)
+
+// A segment has the entries Prev+1 to Last. In its body, each is a uvarint term, a byte type, a
+// uvarint of microseconds since 1970, and a string of data.
+type segment struct {
+	Number  int64          `json:"number"`
+	Cluster string         `json:"cluster"`
+	Time    time.Time      `json:"time"` // a whole second, after that of the segment before
+	Prev    uint64         `json:"prev"`
+	Last    uint64         `json:"last"`
+	LastSum string         `json:"lastSum,omitempty"` // see entrySum; "": unknown
+	Point   *catalog.Point `json:"point,omitempty"`   // the catalog at Last; nil: unknown
+	Base    base           `json:"base"`
+	Weight  int64          `json:"weight"` // of the segments since the base was named, see weigh
+
+	entries []catalog.Entry
+}
+
+// A base is a copy of the whole catalog.
+type base struct {
+	Name  string    `json:"name"`
+	Time  time.Time `json:"time"`
+	Size  int64     `json:"size"`  // before compression
+	Index uint64    `json:"index"` // of its last entry
+	After int64     `json:"after"` // the later entries are in the segments after this one
+}
+
+// A mark saves a listing of the whole chain, and shows the loss of its end.
+type mark struct {
+	Cluster string `json:"cluster"`
+	Segment int64  `json:"segment"`
+}
+
+func segmentName(number int64) string { return fmt.Sprintf("%s%0*d", logPrefix, numberWidth, number) }
+
+// parseNumber parses the number in the name of a segment or a base.
+func parseNumber(digits string) (n int64, ok bool) {
+	u, err := strconv.ParseUint(digits, 10, 62)
+	return int64(u), err == nil && len(digits) == numberWidth
+}
+
+// entrySum tells two histories of one cluster apart.
+func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
+
+func seal(header any, body []byte) ([]byte, error) {
+	line, err := json.Marshal(header)
+	if err != nil {
+		return nil, err
+	}
+	b := append(fmt.Appendf(nil, "%s%s\n%s\n", magic, format, line), body...)
+	sum := sha256.Sum256(b)
+	return append(b, sum[:]...), nil
+}
+
+// readSealed reads the output of seal.
+func readSealed(ctx context.Context, store bucket.Store, name string, header any) (body []byte, err error) {
+	r, _, err := store.Get(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	b, err := io.ReadAll(io.LimitReader(r, maxSegment))
+	if err != nil {
+		return nil, err
+	}
+	end := len(b) - sha256.Size
+	if end < 0 || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
+		return nil, damaged(store, name, "its checksum does not match")
+	}
+	first, rest, _ := bytes.Cut(b[:end], []byte("\n"))
+	if string(first) != magic+format {
+		return nil, fmt.Errorf("%s/%s has the format %.40q: %w", store, name, first, catalog.ErrNewer)
+	}
+	line, body, _ := bytes.Cut(rest, []byte("\n"))
+	if err := json.Unmarshal(line, header); err != nil {
+		return nil, damaged(store, name, err)
+	}
+	return body, nil
+}
+
+func damaged(store bucket.Store, name string, why any) error {
+	return fmt.Errorf("%s/%s: %v: %w", store, name, why, artifact.ErrDamaged)
+}
+
+// isLost reports whether err says that an object is missing or damaged, and is not an outage.
+func isLost(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged)
+}
+
+func (s *segment) encode() ([]byte, error) {
+	var body []byte
+	for _, e := range s.entries {
+		body = append(binary.AppendUvarint(body, e.Term), e.Type)
+		body = catalog.AppendString(binary.AppendUvarint(body, uint64(max(e.At.UnixMicro(), 0))), e.Data)
+	}
+	return seal(s, body)
+}
+
+func readSegment(ctx context.Context, store bucket.Store, number int64) (*segment, error) {
+	s, name := new(segment), segmentName(number)
+	body, err := readSealed(ctx, store, name, s)
+	if err != nil {
+		return nil, err
+	}
+	d, index := catalog.Decoder{Rest: body}, s.Prev
+	for len(d.Rest) > 0 && d.Err == nil {
+		index++
+		s.entries = append(s.entries, catalog.Entry{Index: index, Term: uint64(d.Int()), Type: d.Byte(),
+			At: time.UnixMicro(d.Int()).UTC(), Data: d.Bytes()})
+	}
+	if d.Err != nil || index != s.Last || s.Number != number || s.Cluster == "" ||
+		s.Base.After < 0 || s.Base.After >= number || s.Base.Index > s.Last || !strings.HasPrefix(s.Base.Name, basePrefix) {
+		return nil, damaged(store, name, "it is not a valid segment of this number")
+	}
+	return s, nil
+}

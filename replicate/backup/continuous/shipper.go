@@ -1,0 +1,225 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/catalog"
+)
+
+const (
+	shipEvery  = 4 * time.Second  // between two segments
+	checkEvery = 30 * time.Second // between two looks of an idle cluster at the chain, and two marks
+
+	// A new base is due when the segments since the last one outweigh it. A small segment counts as
+	// minWeight, because it costs a restore one request.
+	minWeight     = 64 << 10
+	minBaseWeight = 64 << 20
+)
+
+// errMoved means that the chain does not end where the shipper has left it.
+var errMoved = fmt.Errorf("the chain of segments has changed meanwhile: %w", artifact.ErrUnavailable)
+
+// A shipper appends the committed entries to the chain. One goroutine uses it.
+type shipper struct {
+	w    *Writer
+	last bool // the node is about to stop
+
+	tip             *tip // nil: unknown, as after any error
+	checked, marked time.Time
+	upload          *baseUpload   // a base that no segment names yet; may be nil
+	nextUpload      time.Time     // of a base that can wait
+	rest            time.Duration // least wait after the failure of this round
+}
+
+func (s *shipper) round(ctx context.Context) (time.Duration, error) {
+	begin := time.Now()
+	s.rest = 0
+	err := s.ship(ctx)
+	if errors.Is(err, errMoved) { // for example, by a late write of the last leader
+		s.tip = nil
+		err = s.ship(ctx)
+	}
+	if s.w.owned.Store(err == nil); err != nil {
+		s.tip = nil // a write that failed may have had its effect
+		if errors.Is(err, ErrForeign) {
+			s.dropUpload()
+			return checkEvery, err
+		}
+		return s.rest, err
+	}
+	s.w.health.shipped(begin)
+	return shipEvery - time.Since(begin), nil
+}
+
+// ship writes segments until the bucket has all entries that were applied before the call.
+func (s *shipper) ship(ctx context.Context) error {
+	c := s.w.config
+	if err := c.Replica.Bucket.Supported(); err != nil {
+		return err
+	}
+	if s.tip == nil {
+		t, err := findTip(ctx, c.Bucket, c.Cluster)
+		if err != nil {
+			return err
+		}
+		s.tip, s.checked = &t, time.Now()
+	}
+	goal, err := c.Replica.Catalog.Applied(ctx)
+	for more := true; more && err == nil; more = s.tip.intact == nil || s.tip.intact.Last < goal {
+		var next *segment
+		if next, err = s.next(ctx); next != nil && err == nil {
+			err = s.append(ctx, next)
+		}
+	}
+	if err == nil && time.Since(s.checked) >= checkEvery {
+		err = s.checkTip(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	s.planBase(ctx)
+	return s.writeMark(ctx)
+}
+
+// next returns the next segment, or nil if there is nothing to write.
+func (s *shipper) next(ctx context.Context) (*segment, error) {
+	replica, prev := s.w.config.Replica, s.tip.intact
+	if prev != nil && prev.Number == s.tip.number && prev.Cluster == replica.Cluster() {
+		next := &segment{Prev: prev.Last, Base: prev.Base, Weight: prev.Weight}
+		if b, ok := s.finishedBase(); ok {
+			next.Base, next.Weight = b, 0
+		}
+		err := s.fill(ctx, next)
+		if next.Base.Index > next.Last { // the base must wait for a later segment
+			next.Base, next.Weight = prev.Base, prev.Weight
+		}
+		if err == nil && len(next.entries) == 0 && next.Base.Name == prev.Base.Name {
+			return nil, nil
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return next, err
+		}
+	}
+	// The chain is empty, of a predecessor or damaged at its end, or the log lacks the next entry.
+	b, err := s.awaitBase(ctx)
+	if err != nil {
+		return nil, err
+	}
+	next := &segment{Prev: b.Index, Base: b, Time: b.Time}
+	if err := s.fill(ctx, next); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	return next, nil
+}
+
+// fill adds the entries after next.Prev. The error matches [fs.ErrNotExist] if the log lacks one.
+func (s *shipper) fill(ctx context.Context, next *segment) error {
+	replica := s.w.config.Replica
+	p, err := replica.Catalog.Point(ctx)
+	if err != nil {
+		return err
+	}
+	now, size := time.Now(), 0
+	for next.Last = next.Prev; next.Last < p.Index && size < segmentBytes; next.Last++ {
+		e, err := replica.Bucket.Entry(next.Last + 1)
+		if err != nil {
+			return err
+		}
+		next.entries, next.Time, size = append(next.entries, e), e.At, size+len(e.Data)
+	}
+	if next.Last >= p.Index {
+		next.Point, next.Time = &p, now
+	}
+	next.Weight += int64(max(size, minWeight))
+	return nil
+}
+
+// append writes next as the new end of the chain, and reads it back.
+func (s *shipper) append(ctx context.Context, next *segment) error {
+	c := s.w.config
+	next.Number, next.Cluster = s.tip.number+1, c.Replica.Cluster()
+	if prev := s.tip.intact; prev != nil && next.Time.Before(prev.Time) {
+		next.Time = prev.Time
+	}
+	next.Time = next.Time.Truncate(time.Second).Add(time.Second).UTC()
+	if e, err := c.Replica.Bucket.Entry(next.Last); err == nil {
+		next.LastSum = entrySum(e)
+	}
+	data, err := next.encode()
+	if err != nil {
+		return err
+	}
+	// The condition of Create is not enough: a server may ignore it, and pruning frees old numbers.
+	if err := s.checkTip(ctx); err != nil {
+		return err
+	}
+	name := segmentName(next.Number)
+	if err := c.Bucket.Create(ctx, name, data); errors.Is(err, bucket.ErrExists) {
+		return errMoved
+	} else if err != nil {
+		return err
+	}
+	if err := verify(ctx, c.Bucket, name, artifact.RefOf(data)); err != nil {
+		return err
+	}
+	if s.tip.owner != next.Cluster {
+		c.Log.Info("this cluster now writes its backup to the bucket", "bucket", c.Bucket.String(), "before", s.tip.owner)
+		s.marked = time.Time{}
+	}
+	next.entries = nil
+	s.tip.number, s.tip.owner, s.tip.intact = next.Number, next.Cluster, next
+	return nil
+}
+
+// checkTip returns errMoved if the chain has grown, or has lost its newest intact segment.
+func (s *shipper) checkTip(ctx context.Context) error {
+	t, found := s.tip, false
+	for n, err := range numbers(ctx, s.w.config.Bucket, max(t.number-1, 0)) {
+		if err != nil {
+			return err
+		}
+		if found = n == t.number; !found {
+			return errMoved
+		}
+	}
+	if !found && t.intact != nil && t.intact.Number == t.number {
+		return errMoved
+	}
+	s.checked = time.Now()
+	return nil
+}
+
+func (s *shipper) writeMark(ctx context.Context) error {
+	if s.tip.marked == s.tip.number || !s.last && time.Since(s.marked) < checkEvery {
+		return nil
+	}
+	data, err := seal(mark{s.tip.owner, s.tip.number}, nil)
+	if err == nil {
+		err = uploadBytes(ctx, s.w.config.Bucket, markName, data)
+	}
+	if err == nil {
+		s.tip.marked, s.marked = s.tip.number, time.Now()
+	}
+	return err
+}
+
+// forgetProgress unconfirms all blobs and tiles if the prefix has no segment: it may have been
+// emptied.
+func (s *shipper) forgetProgress(ctx context.Context) error {
+	c := s.w.config
+	if first, err := firstNumber(ctx, c.Bucket); err != nil || first > 0 {
+		return err
+	}
+	s.w.relist.Store(true)
+	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err != nil || p.Seq == 0 {
+		return err
+	}
+	return c.Replica.Bucket.Commit(ctx, catalog.BucketCommand{Address: p.Address, Begin: true})
+}

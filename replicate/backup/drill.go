@@ -1,0 +1,254 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	gosumdb "golang.org/x/mod/sumdb"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+)
+
+// Start starts a mirror on a data directory, without upstream or peers. The mirror answers at url.
+// stop ends it, and returns when the directory is no longer in use.
+//
+// The mirror must serve every stored artifact, regardless of rights, policy and removals. A
+// refused version is not a fault of the backup, and a later policy may allow it.
+type Start func(ctx context.Context, dir string) (url string, stop func() error, err error)
+
+// Drill tests a backup. It restores the backup into a temporary directory below temp, starts a
+// mirror there, and verifies a sample of the served artifacts and records. Then it removes the
+// directory. An empty temp means [os.TempDir]. o.Dir is ignored.
+func Drill(ctx context.Context, o RestoreOptions, temp string, start Start) (DrillReport, error) {
+	d := drill{restore: newRestore(o)}
+	d.restore.isDrill = true
+	defer d.restore.copier.progress.Done()
+	src, err := o.openSource(ctx)
+	if err != nil {
+		return d.report, fmt.Errorf("restore from %s: %w", o.From, err)
+	}
+	if err := errors.Join(d.run(ctx, src, temp, start), src.Close()); err != nil {
+		return d.report, fmt.Errorf("check of the backup %s: %w", o.From, err)
+	}
+	return d.report, nil
+}
+
+type drill struct {
+	restore *restore
+	report  DrillReport
+	url     string // of the mirror on the restored directory
+	client  *http.Client
+}
+
+// DrillReport is the result of [Drill].
+type DrillReport struct {
+	Restore   RestoreReport `json:"restore"`
+	Ready     float64       `json:"readySeconds"` // from the start of the mirror until it is ready
+	Asked     int           `json:"askedVersions"`
+	Artifacts int           `json:"artifacts"`
+	Lookups   int           `json:"lookups"`
+	Bytes     int64         `json:"bytes"`
+	Ask       float64       `json:"askSeconds"`
+	Seconds   float64       `json:"seconds"` // from the start of the restore until the mirror is ready
+}
+
+// Print prints the report for people.
+func (d DrillReport) Print(w io.Writer) error {
+	d.Restore.printChecked(w)
+	_, err := fmt.Fprintf(w, "checked: a mirror without network served %s of %s (%s), "+
+		"and %s that the go command's own code verified with nothing cached\n"+
+		"the backup is good: restored in %s (copied in %s, checked in %s), ready after %s: "+
+		"a client would have been served again after %s\n",
+		artifact.Count(d.Artifacts, "artifact"), artifact.Count(d.Asked, "module version"), disk.Size(d.Bytes),
+		artifact.Count(d.Lookups, "lookup"),
+		seconds(d.Restore.Seconds), seconds(d.Restore.Copy), seconds(d.Restore.Verify), seconds(d.Ready), seconds(d.Seconds))
+	return err
+}
+
+func (d *drill) run(ctx context.Context, src restoreSource, temp string, start Start) (err error) {
+	dir, err := os.MkdirTemp(temp, "modmirror-drill-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	d.restore.Dir = filepath.Join(dir, "data")
+	if err := d.restore.run(ctx, src); err != nil {
+		return err
+	}
+	d.report.Restore = d.restore.report
+	some, err := sampleManifests(ctx, d.restore.Dir, d.report.Restore.Checked.Manifests)
+	if err != nil {
+		return err
+	}
+	if s, ok := src.(*continuousSource); ok {
+		some = slices.DeleteFunc(some, func(m artifact.Manifest) bool { return d.report.Restore.Continuous.absent[m.Zip.Digest] })
+		if err := d.fetchSample(ctx, s, some); err != nil {
+			return err
+		}
+	}
+	began := time.Now()
+	var stop func() error
+	if d.url, stop, err = start(ctx, d.restore.Dir); err == nil {
+		defer func() { err = errors.Join(err, stop()) }()
+		d.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: nil}}
+		defer d.client.CloseIdleConnections()
+		_, err = d.get(ctx, "/readyz", 1<<20)
+	}
+	if err != nil {
+		return fmt.Errorf("start a mirror on the restored data: %w", err)
+	}
+	d.report.Ready = time.Since(began).Seconds()
+	d.report.Seconds = d.report.Restore.Seconds + d.report.Ready
+	asked := time.Now()
+	err = d.ask(ctx, some)
+	d.report.Ask = time.Since(asked).Seconds()
+	return err
+}
+
+// get requests a path from the mirror. Anything but a 200 with at most limit bytes is an error.
+func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url+path, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := d.client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
+	if err == nil && (resp.StatusCode != http.StatusOK || int64(len(b)) > limit) {
+		err = fmt.Errorf("%s: %s: %.300s", path, resp.Status, b)
+	}
+	return b, err
+}
+
+// drillSample is the number of versions that a drill requests. The restore has checked the rest.
+const drillSample = 25
+
+// ask requests module versions and verifies them, as a client with an empty cache does.
+func (d *drill) ask(ctx context.Context, ms []artifact.Manifest) error {
+	clients := map[string]*drillClient{}
+	for _, db := range d.report.Restore.Manifest.Databases {
+		c := &drillClient{ctx: ctx, drill: d, name: db.Name, key: db.Key}
+		c.client = gosumdb.NewClient(c)
+		clients[db.Name] = c
+	}
+	for _, man := range ms {
+		if err := d.askArtifacts(ctx, man); err != nil {
+			return fmt.Errorf("ask the restored mirror for %s: %w", man.Module, err)
+		}
+		d.report.Asked++
+		if man.Record.IsOwn() { // needs no lookup; the own log was checked with the catalog
+			continue
+		}
+		if err := clients[man.Record.Database].check(man); err != nil {
+			return fmt.Errorf("ask the restored mirror for the record of %s: %w", man.Module, err)
+		}
+		d.report.Lookups++
+	}
+	return nil
+}
+
+// sampleManifests picks at most drillSample evenly spaced manifests from the catalog in dir.
+func sampleManifests(ctx context.Context, dir string, total int) (ms []artifact.Manifest, err error) {
+	c, err := OpenCatalog(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	step, i := max(1, total/drillSample), 0
+	for m, err := range c.Manifests(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if i++; (i-1)%step == 0 && len(ms) < drillSample {
+			ms = append(ms, m)
+		}
+	}
+	return ms, nil
+}
+
+func (d *drill) askArtifacts(ctx context.Context, man artifact.Manifest) error {
+	path, errPath := module.EscapePath(man.Module.Path)
+	version, errVersion := module.EscapeVersion(man.Module.Version)
+	if err := errors.Join(errPath, errVersion); err != nil {
+		return err
+	}
+	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+		ref := man.Ref(kind)
+		if ref.IsZero() {
+			continue
+		}
+		b, err := d.get(ctx, "/"+path+"/@v/"+version+"."+kind.String(), ref.Size)
+		if err != nil {
+			return err
+		}
+		if got := artifact.RefOf(b); got != ref {
+			return fmt.Errorf("the %s has %d bytes with the SHA-256 %s, but the catalog says %d with %s",
+				kind, got.Size, got.Digest, ref.Size, ref.Digest)
+		}
+		d.report.Artifacts++
+		d.report.Bytes += ref.Size
+	}
+	return nil
+}
+
+// drillClient verifies records with the go command's checksum database client and an empty cache.
+type drillClient struct {
+	ctx      context.Context
+	drill    *drill
+	name     string
+	key      string
+	client   *gosumdb.Client
+	security string // the first security error
+}
+
+// check compares the sums in man with those in the mirror's answer to a lookup.
+func (c *drillClient) check(man artifact.Manifest) error {
+	for _, want := range []struct{ version, sum string }{{man.Module.Version + "/go.mod", man.ModSum}, {man.Module.Version, man.ZipSum}} {
+		if want.sum == "" {
+			continue
+		}
+		lines, err := c.client.Lookup(man.Module.Path, want.version)
+		if c.security != "" {
+			err = errors.Join(errors.New(c.security), err)
+		}
+		if err != nil {
+			return err
+		}
+		if line := man.Module.Path + " " + want.version + " " + want.sum; !slices.Contains(lines, line) {
+			return fmt.Errorf("%s says %q, but the catalog says %q", c.name, lines, line)
+		}
+	}
+	return nil
+}
+
+// ReadRemote implements [gosumdb.ClientOps], as the methods below do.
+func (c *drillClient) ReadRemote(path string) ([]byte, error) {
+	return c.drill.get(c.ctx, "/sumdb/"+c.name+path, 1<<20)
+}
+
+func (c *drillClient) ReadConfig(file string) ([]byte, error) {
+	if file == "key" {
+		return []byte(c.key), nil
+	}
+	return []byte{}, nil // no tree head is known
+}
+
+func (c *drillClient) WriteConfig(string, []byte, []byte) error { return nil }
+func (c *drillClient) ReadCache(string) ([]byte, error)         { return nil, fs.ErrNotExist }
+func (c *drillClient) WriteCache(string, []byte)                {}
+func (c *drillClient) Log(string)                               {}
+func (c *drillClient) SecurityError(msg string)                 { c.security = strings.TrimSpace(msg) }

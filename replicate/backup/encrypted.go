@@ -1,0 +1,303 @@
+package backup
+
+import (
+	"archive/tar"
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"filippo.io/age"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate/catalog"
+)
+
+// Names in an encrypted directory. The package documentation describes the layout.
+const (
+	encryptedMarkText = "modmirror encrypted backup 1\n"
+	indexName         = "index.json"
+	packsDir          = "packs"
+	encryptedSuffix   = ".tar.age"
+)
+
+// packSize is the number of blob bytes at which a pack ends. Tests change it. A later release may
+// only raise it, because a rebuilt pack must hold its whole range.
+var packSize int64 = 1 << 30
+
+// encryptedIndex is index.json. It is plain text, because the next backup needs it and has no key.
+type encryptedIndex struct {
+	Format      int                   `json:"format"`
+	Recipients  string                `json:"recipients"` // SHA-256 of the list of keys
+	Point       catalog.Point         `json:"point"`      // of the newest catalog that any file was made from
+	Packs       []pack                `json:"packs"`
+	Generations []encryptedGeneration `json:"generations"`
+}
+
+// pack is a file with the blobs and tiles of the versions last changed at From <= seq < Through.
+type pack struct {
+	Name    string           `json:"name"`
+	From    int64            `json:"from"`
+	Through int64            `json:"through"`
+	Trees   map[string]int64 `json:"trees"` // for each checksum database, the tree size that the tiles cover
+	File    Sum              `json:"file"`  // of the encrypted file
+}
+
+func (p pack) file() string { return path.Join(packsDir, p.Name+encryptedSuffix) }
+
+type encryptedGeneration struct {
+	Name  string        `json:"name"`
+	Point catalog.Point `json:"point"`
+	File  Sum           `json:"file"`
+}
+
+func (g encryptedGeneration) file() string {
+	return path.Join(generationsDir, g.Name+encryptedSuffix)
+}
+
+// encryptedDir is a locked directory with encrypted backups.
+type encryptedDir struct {
+	files
+	index encryptedIndex
+	to    *Recipients
+}
+
+// prepare reads the index, and removes the leftovers of an interrupted backup.
+func (s *encryptedDir) prepare(ctx context.Context) (err error) {
+	s.index, err = readIndex(ctx, s)
+	if errors.Is(err, fs.ErrNotExist) {
+		all, errList := s.archives(ctx)
+		if errList != nil {
+			return errList
+		}
+		if len(all) > 0 {
+			return fmt.Errorf("%s/%s is missing, so the files there cannot be identified: "+
+				"name another directory", s, indexName)
+		}
+		s.index = encryptedIndex{Format: manifestFormat, Recipients: s.to.sum}
+		err = s.save(ctx) // before any other file, or a leftover would look like a lost index
+	}
+	if err != nil {
+		return err
+	}
+	if s.index.Recipients != s.to.sum {
+		return usageError("the backups in %s are for other recipients, and a new backup would depend on their files: "+
+			"name another directory", s)
+	}
+	return s.sweep(ctx)
+}
+
+// archives returns the names of all packs and generations, whether or not the index lists them.
+func (s *encryptedDir) archives(ctx context.Context) (all []string, err error) {
+	for _, dir := range []string{packsDir, generationsDir} {
+		names, err := s.entries(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range names {
+			if strings.HasSuffix(name, encryptedSuffix) {
+				all = append(all, path.Join(dir, name))
+			}
+		}
+	}
+	return all, nil
+}
+
+// sweep removes the files that the index does not list.
+func (s *encryptedDir) sweep(ctx context.Context) error {
+	known := map[string]bool{}
+	for _, p := range s.index.Packs {
+		known[p.file()] = true
+	}
+	for _, g := range s.index.Generations {
+		known[g.file()] = true
+	}
+	all, err := s.archives(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range all {
+		if known[name] {
+			continue
+		}
+		if err := beforeChange(); err != nil {
+			return err
+		}
+		if err := s.remove(ctx, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func readIndex(ctx context.Context, d files) (x encryptedIndex, err error) {
+	b, err := readAll(ctx, d, indexName, maxIndex)
+	if err != nil {
+		return x, err
+	}
+	if err := json.Unmarshal(b, &x); err != nil {
+		return x, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrRefused)
+	}
+	if x.Format != manifestFormat {
+		return x, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
+			indexName, x.Format, manifestFormat, artifact.ErrRefused)
+	}
+	return x, nil
+}
+
+// maxIndex limits the size of index.json. A pack or a generation takes about 400 bytes.
+const maxIndex = 64 << 20
+
+// save writes the index. This commits the files that it lists.
+func (s *encryptedDir) save(ctx context.Context) error {
+	if err := beforeChange(); err != nil {
+		return err
+	}
+	b, err := json.Marshal(s.index)
+	if err != nil {
+		return err
+	}
+	return s.replace(ctx, indexName, append(b, '\n'))
+}
+
+// saveAndSweep writes the index, and only then removes the files that it no longer lists.
+func (s *encryptedDir) saveAndSweep(ctx context.Context) error {
+	if err := s.save(ctx); err != nil {
+		return err
+	}
+	return s.sweep(ctx)
+}
+
+// beforeChange runs before each change to an encrypted directory. Tests interrupt a backup there.
+var beforeChange = func() error { return nil }
+
+// toEncryptedDir adds a generation to an encrypted directory. Plain text goes only to the system's
+// temporary directory, never below path.
+func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *Recipients) (err error) {
+	d, lock, err := openBackupDir(ctx, path, encryptedMarkText)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	packs := filepath.Join(path, packsDir)
+	if err := cmp.Or(os.MkdirAll(packs, 0o700), disk.Sweep(packs), disk.Sweep(d.generations())); err != nil {
+		return err
+	}
+	work := workPath(os.TempDir())
+	return m.writeEncrypted(ctx, d, work, keep, to)
+}
+
+// writeEncrypted adds a generation to a locked directory. It creates the local directory work for
+// the plain text, and removes it.
+func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep int, to *Recipients) error {
+	s := &encryptedDir{files: d, to: to}
+	if err := s.prepare(ctx); err != nil {
+		return err
+	}
+	return m.withCatalog(ctx, work, func(c *checkedCatalog) (err error) {
+		if s.index.Point != (catalog.Point{}) {
+			if err := checkOrder(s.index.Point, c.manifest.Point); err != nil {
+				return err
+			}
+		}
+		if err := m.addPacks(ctx, s, work, c); err != nil {
+			return err
+		}
+		if err := m.repairPacks(ctx, s, work, c); err != nil {
+			return err
+		}
+		if err := m.addGeneration(ctx, s, work, c); err != nil {
+			return err
+		}
+		m.report.Removed, err = s.prune(ctx, keep)
+		return err
+	})
+}
+
+// addGeneration adds the catalog in work, unless the newest generation is up to date. The same
+// write of the index drops the generations whose file is missing or damaged.
+func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
+	var all []encryptedGeneration
+	for _, g := range s.index.Generations {
+		damage, err := m.checkFile(ctx, s, g.file(), g.File)
+		if err != nil {
+			return err
+		}
+		if errors.Is(damage, fs.ErrNotExist) || errors.Is(damage, artifact.ErrDamaged) {
+			m.reportDamage("generation %s cannot be restored, and is removed: %v", g.Name, damage)
+			continue
+		}
+		if damage != nil { // the file may be intact, so keep it
+			m.reportDamage("generation %s cannot be read: %v", g.Name, damage)
+		}
+		all = append(all, g)
+		m.report.Generation, m.report.Unchanged = g.Name, damage == nil && g.Point == c.manifest.Point
+	}
+	if !m.report.Unchanged {
+		g, err := m.makeGeneration(ctx, s, work, c)
+		if err != nil {
+			return err
+		}
+		all, m.report.Generation = append(all, g), g.Name
+	} else if len(all) == len(s.index.Generations) {
+		return nil
+	}
+	s.index.Generations, s.index.Point = all, c.manifest.Point
+	return s.saveAndSweep(ctx)
+}
+
+func (m *maker) makeGeneration(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) (g encryptedGeneration, err error) {
+	g = encryptedGeneration{Name: c.manifest.Made.Format(nameTimeFormat), Point: c.manifest.Point}
+	g.File, err = s.createTar(ctx, g.file(), c.manifest, func(t tarWriter) error {
+		return errors.Join(t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)), t.manifest(c.manifest))
+	})
+	return g, err
+}
+
+// createTar writes an encrypted tar, and returns its checksum.
+func (s *encryptedDir) createTar(ctx context.Context, name string, m Manifest, fill func(tarWriter) error) (Sum, error) {
+	if err := beforeChange(); err != nil {
+		return Sum{}, err
+	}
+	return s.create(ctx, name, func(f io.Writer) error {
+		return s.to.encrypt(f, func(w io.Writer) error {
+			t := tarWriter{tar.NewWriter(w), m.Made}
+			return errors.Join(fill(t), t.Close())
+		})
+	})
+}
+
+// encrypt encrypts the output of fill.
+func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
+	out := bufio.NewWriterSize(to, 1<<20)
+	encrypted, err := age.Encrypt(out, r.keys...)
+	if err != nil {
+		return err
+	}
+	if err := fill(encrypted); err != nil {
+		return err // no Close: without the final chunk, readers see that the file is incomplete
+	}
+	return errors.Join(encrypted.Close(), out.Flush())
+}
+
+// prune removes all but the newest keep generations. All packs stay.
+func (s *encryptedDir) prune(ctx context.Context, keep int) (removed []string, err error) {
+	if keep == 0 || len(s.index.Generations) <= keep {
+		return nil, nil
+	}
+	for _, g := range s.index.Generations[:len(s.index.Generations)-keep] {
+		removed = append(removed, g.Name)
+	}
+	s.index.Generations = slices.Clone(s.index.Generations[len(removed):])
+	return removed, s.saveAndSweep(ctx)
+}

@@ -1,0 +1,134 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/sumdb"
+)
+
+// markOf returns the mark of the backups in d. It is "" for a continuous backup.
+func (d bucketDir) markOf(ctx context.Context) (string, error) {
+	if live, err := continuous.Is(ctx, d.store); err != nil || live {
+		return "", err
+	}
+	switch err := checkMark(ctx, d, backupMarkText); {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", errors.New("there is no backup below this prefix: " +
+			"name the address of serve --bucket, or the one that modmirror backup wrote to")
+	case errors.Is(err, ErrUsage):
+		return encryptedMarkText, nil
+	default:
+		return backupMarkText, err
+	}
+}
+
+// openBucketSource opens a backup of any kind in o.Bucket. It never writes there.
+func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, error) {
+	d := bucketDir{store: o.Bucket}
+	switch mark, err := d.markOf(ctx); {
+	case err != nil:
+		return nil, err
+	case mark == "" && o.Generation != "":
+		return nil, usageError("--generation: a continuous backup has no generations; choose a moment with --at")
+	case mark == "":
+		return &continuousSource{bucketDir: d, at: o.At}, nil
+	case !o.At.IsZero():
+		return nil, errNoMoments
+	case mark == encryptedMarkText:
+		return openEncryptedSource(ctx, d, o.Generation, o.Identities)
+	}
+	g, err := chooseGeneration(ctx, d, o.Generation)
+	if err != nil || o.Generation != "" {
+		return &bucketSource{d, g}, err
+	}
+	unfinished, err := d.unfinished(ctx)
+	for _, name := range unfinished {
+		if name > g.name {
+			fmt.Fprintf(o.Log, "warning: the newer generation %q has no %s: its backup has not finished, or the object is lost\n",
+				name, manifestName)
+		}
+	}
+	return &bucketSource{d, g}, err
+}
+
+var errNoMoments = usageError("--at is for the continuous backup of serve --bucket: " +
+	"choose a generation of this backup with --generation, see --list")
+
+// bucketSource is one unencrypted generation in a bucket.
+type bucketSource struct {
+	bucketDir
+	generation
+}
+
+func (s *bucketSource) Close() error { return nil }
+
+func (s *bucketSource) catalog(ctx context.Context, path string) error {
+	return s.copyCatalog(ctx, s.bucketDir, path)
+}
+
+func (s *bucketSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
+
+func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+	sizes, err := s.blobSizes(ctx, blobsDir)
+	if err != nil {
+		return s.manifest, err
+	}
+	for _, ref := range c.blobs.refs { // fail before the long copy
+		if sizes[ref.Digest] != ref.Size && !store.Has(ref) {
+			return s.manifest, c.missingBlob(ref)
+		}
+	}
+	to.from = []blobSource{s.bucketDir}
+	return s.manifest, to.copyAll(ctx, store, c.blobs)
+}
+
+// bucketTiles is the tiles of one database in a bucket, as a [sumdb.Source].
+type bucketTiles struct {
+	dir      bucketDir
+	database string
+	bad      sync.Map // errors by path; many records can need one lost tile
+}
+
+func (s *bucketTiles) String() string { return s.dir.String() + "/" + tilePrefix(s.database) }
+
+func (s *bucketTiles) Get(ctx context.Context, path string, _ int64) ([]byte, error) {
+	if err, known := s.bad.Load(path); known {
+		return nil, err.(error)
+	}
+	b, err := s.read(ctx, path)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
+		s.bad.Store(path, err)
+	}
+	return b, err
+}
+
+// read returns the start of the tile's object, which has the widest form of the tile.
+func (s *bucketTiles) read(ctx context.Context, path string) ([]byte, error) {
+	t, err := tlog.ParseTilePath(strings.TrimPrefix(path, "/"))
+	if err != nil {
+		return nil, err
+	}
+	name := tlog.Tile{H: t.H, L: t.L, N: t.N, W: 1 << t.H}.Path()
+	file, err := readAll(ctx, s.dir, tilePrefix(s.database)+name, sumdb.MaxTileFile)
+	if err != nil {
+		return nil, err
+	}
+	stored, hashes, err := sumdb.ParseTileFile(name, file)
+	if err != nil {
+		return nil, err
+	}
+	if stored.W < t.W {
+		return nil, fmt.Errorf("it has only %d hashes: %w", stored.W, fs.ErrNotExist)
+	}
+	return hashes[:t.W*tlog.HashSize], nil
+}

@@ -1,0 +1,263 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+	"modmirror/replicate"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
+)
+
+// continuousSource is one moment of the continuous backup of --bucket. A restore takes the catalog
+// and the tiles. The blobs stay in the bucket, where the restored node reads them.
+type continuousSource struct {
+	bucketDir
+	at time.Time // zero: the last moment
+
+	span   continuous.Span
+	moment continuous.Moment
+	last   *replicate.Catalog // of the last moment, if that is readable and not the chosen one
+	unread error              // why the last moment is not readable
+}
+
+func (s *continuousSource) Close() error { return nil }
+
+func (s *continuousSource) closeLast() {
+	if s.last != nil {
+		_ = s.last.Close() // read only
+	}
+}
+
+func (s *continuousSource) catalog(ctx context.Context, path string) (err error) {
+	if s.span, err = continuous.Moments(ctx, s.store); err != nil {
+		return err
+	}
+	if s.at.Equal(s.span.First.Truncate(time.Second)) { // the operator has copied the printed time
+		s.at = s.span.First
+	}
+	if !s.at.IsZero() && s.at.Before(s.span.First) {
+		return usageError("--at %s is too early for this backup: its first moment is %s, and its last %s",
+			formatMoment(s.at), formatMoment(s.span.First), formatMoment(s.span.Last))
+	}
+	if s.moment, err = continuous.WriteCatalog(ctx, s.store, s.at, path); err != nil || s.at.IsZero() {
+		return err
+	}
+	// Only the last catalog tells which revocations and removals the restore undoes.
+	path = filepath.Join(filepath.Dir(path), "last-"+catalog.Name)
+	last, err := continuous.WriteCatalog(ctx, s.store, time.Time{}, path)
+	if err == nil && last.Point != s.moment.Point {
+		s.last, err = replicate.OpenCatalogFile(path)
+	}
+	if ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) {
+		return err
+	}
+	s.unread = err // this damage may be the reason for --at
+	return nil
+}
+
+func (s *continuousSource) matches(m Manifest) error {
+	if m.Point != s.moment.Point {
+		return fmt.Errorf("the catalog is at entry %d, and the replay ended at %d: %w",
+			m.Point.Index, s.moment.Point.Index, artifact.ErrRefused)
+	}
+	return nil
+}
+
+// fill copies no blob.
+func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+	m := c.manifest
+	m.Made = s.moment.Time.UTC()
+	return m, nil
+}
+
+// ContinuousReport is the part of a [RestoreReport] about a continuous backup.
+type ContinuousReport struct {
+	Bucket      string          `json:"bucket"`
+	Moment      time.Time       `json:"moment"`
+	Span        continuous.Span `json:"span"`
+	Earlier     bool            `json:"earlier,omitempty"` // the bucket has later changes
+	Unread      string          `json:"unread,omitempty"`  // why the later changes are unknown
+	Unconfirmed int             `json:"unconfirmed"`       // blobs that the old cluster had not read back
+	Trashed     int             `json:"trashed,omitempty"` // blobs that the node will take out of the trash
+	Rescued     int             `json:"rescued,omitempty"` // blobs that only the replaced mirror had
+	Missing     []string        `json:"missing,omitempty"` // artifacts that the bucket should have, and lacks
+	Erased      []string        `json:"erased,omitempty"`  // artifacts that were removed or dropped later
+	Untiled     int             `json:"untiled,omitempty"` // records whose lookup needs a missing tile
+	NoHead      []string        `json:"noHead,omitempty"`  // databases that lack tiles of their newest head
+
+	absent map[artifact.Digest]bool // the blobs of Missing and Erased
+}
+
+// incomplete describes the objects that a complete backup would have. It is "" if none is missing.
+func (r *ContinuousReport) incomplete() string {
+	switch {
+	case len(r.Missing) > 0:
+		return fmt.Sprintf("it lacks %s, the first is the %s", artifact.Count(len(r.Missing), "blob"), r.Missing[0])
+	case len(r.NoHead) > 0:
+		return "it lacks tiles of the newest tree head of " + r.NoHead[0]
+	case r.Untiled > 0:
+		return "it lacks the tiles of " + artifact.Count(r.Untiled, "record")
+	}
+	return ""
+}
+
+// fillContinuous copies the tiles, and finds the objects that the bucket lacks. Those are no reason
+// to refuse the restore: they follow the catalog with a delay, and the upstream may have them.
+func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
+	rep := &ContinuousReport{Bucket: s.String(), Moment: s.moment.Time, Span: s.span,
+		Earlier: s.last != nil || s.unread != nil, absent: map[artifact.Digest]bool{}}
+	if s.unread != nil {
+		rep.Unread = s.unread.Error()
+	}
+	r.report.Continuous = rep
+	r.copier.progress.Stage("tiles", -1)
+	for _, db := range c.manifest.Databases {
+		if db.Size == 0 {
+			continue
+		}
+		newest, err := collectAvailable(ctx, r.Dir, c.Catalog, db.Name, &bucketTiles{dir: s.bucketDir, database: db.Name})
+		if err != nil {
+			return fmt.Errorf("tiles of %s: %w", db.Name, err)
+		}
+		if !newest {
+			rep.NoHead = append(rep.NoHead, db.Name)
+		}
+	}
+	// The proofs were checked with the catalog. This finds the records that lack tiles.
+	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
+	defer f.close()
+	for m, err := range c.Manifests(ctx) {
+		if err != nil {
+			return err
+		}
+		f.report.Manifests++
+		f.checkRecord(ctx, m)
+	}
+	rep.Untiled, f.report.Problems = len(f.report.Problems), nil
+	r.report.Checked = f.report
+	return s.findBlobs(ctx, c, rep, func(m artifact.Manifest, kind artifact.Kind) bool { return r.rescue(ctx, f, m, kind) })
+}
+
+// rescue copies a blob from the replaced mirror, whose copy may be the last one. It reports
+// whether the restored directory has the blob now.
+func (r *restore) rescue(ctx context.Context, f *checker, m artifact.Manifest, kind artifact.Kind) bool {
+	if r.report.Replaced == "" {
+		return false
+	}
+	old, err := store.OpenReadOnly(r.report.Replaced)
+	if err != nil {
+		return false
+	}
+	defer old.Close()
+	ref := m.Ref(kind)
+	r.copier.from = []blobSource{storeBlobs{old, r.report.Replaced}}
+	if r.copier.copyOne(ctx, f.store, ref, blobUse{m.Module, kind}) != nil {
+		return false
+	}
+	if f.checkBlob(ctx, m, kind, ref) != nil {
+		_ = f.store.Remove(ref.Digest) // if it stays, the report still lists it
+		return false
+	}
+	return true
+}
+
+// findBlobs compares the blobs that c names with a listing of the bucket.
+func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep *ContinuousReport,
+	rescue func(artifact.Manifest, artifact.Kind) bool) error {
+	progress, err := c.BucketProgress(ctx, s.String())
+	if err != nil {
+		return err
+	}
+	stored, err := s.blobSizes(ctx, blobsDir)
+	if err != nil {
+		return err
+	}
+	trashed, err := s.blobSizes(ctx, trashDir)
+	if err != nil {
+		return err
+	}
+	for change, err := range c.Changes(ctx, 0) {
+		if err != nil {
+			return err
+		}
+		for kind, ref := range blobsOf(change.Manifest) {
+			use := blobUse{change.Manifest.Module, kind}
+			if !progress.Confirmed(change.Seq) {
+				rep.Unconfirmed++
+			}
+			switch {
+			case stored[ref.Digest] == ref.Size:
+			case trashed[ref.Digest] == ref.Size:
+				rep.Trashed++
+			case s.wasErased(ctx, use):
+				rep.Erased, rep.absent[ref.Digest] = append(rep.Erased, use.String()), true
+			case rescue(change.Manifest, kind):
+				rep.Rescued++
+			default:
+				rep.Missing, rep.absent[ref.Digest] = append(rep.Missing, use.String()), true
+			}
+		}
+	}
+	return nil
+}
+
+// wasErased reports whether the cluster gave up an artifact after the chosen moment.
+func (s *continuousSource) wasErased(ctx context.Context, use blobUse) bool {
+	if s.last == nil {
+		return false
+	}
+	m, err := s.last.Manifest(ctx, use.module)
+	return err == nil && m.Ref(use.kind).IsZero()
+}
+
+func formatMoment(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// printMoment says which moment was restored, and which changes may be lost.
+func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
+	fmt.Fprintf(w, "continuous backup of cluster %s at entry %d, as of %s", p.Cluster, p.Index, formatMoment(r.Moment))
+	if r.Earlier {
+		fmt.Fprintf(w, "; the changes up to %s are left out\n", formatMoment(r.Span.Last))
+	} else {
+		fmt.Fprintln(w, ", its last moment, with revocations, removals and policy")
+		fmt.Fprintln(w, "if the cluster ran on without its bucket, make its later revocations, removals and policy changes again")
+	}
+}
+
+// printGaps says which objects the bucket has and lacks.
+func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
+	fmt.Fprintf(w, "the catalog names %s, of which the bucket lists %d; %d not confirmed by the old cluster\n",
+		artifact.Count(blobs.Files, "blob"), blobs.Files-r.Rescued-len(r.absent), r.Unconfirmed)
+	if r.Trashed > 0 {
+		fmt.Fprintf(w, "in the bucket's trash: %s, which the node moves back\n", artifact.Count(r.Trashed, "blob"))
+	}
+	if r.Rescued > 0 {
+		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", artifact.Count(r.Rescued, "blob"))
+	}
+	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
+	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
+	if r.Untiled > 0 || len(r.NoHead) > 0 {
+		fmt.Fprintf(w, "! the bucket lacks tiles: the node fetches them, and until then the lookups of %s can fail\n",
+			artifact.Count(r.Untiled, "record"))
+	}
+	if r.Unread != "" {
+		fmt.Fprintf(w, "! repeat the removals and policy changes made after this moment, which cannot be listed: %s\n",
+			r.Unread)
+	}
+}
+
+func printSome(w io.Writer, what string, all []string) {
+	const maxPrinted = 20
+	for _, one := range all[:min(len(all), maxPrinted)] {
+		fmt.Fprintf(w, "%s: %s\n", what, one)
+	}
+	if more := len(all) - maxPrinted; more > 0 {
+		fmt.Fprintf(w, "%s: %d more; restore --json lists all\n", what, more)
+	}
+}

@@ -1,0 +1,312 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"strings"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/store"
+	"modmirror/replicate"
+	"modmirror/sumdb"
+)
+
+// FsckReport is the result of [Fsck].
+type FsckReport struct {
+	Manifests int      `json:"manifests"`
+	Records   int      `json:"records"`
+	Blobs     int      `json:"blobs"`
+	Unproven  int      `json:"unproven,omitempty"` // always 0
+	Bytes     int64    `json:"bytes"`
+	InBucket  int      `json:"inBucket,omitempty"` // zips that a node with --cache-size does not store
+	Root      string   `json:"root"`
+	Problems  []string `json:"problems"`
+}
+
+// Print prints the report for people.
+func (r FsckReport) Print(w io.Writer) error {
+	for _, p := range r.Problems {
+		fmt.Fprintln(w, p)
+	}
+	if r.InBucket > 0 {
+		fmt.Fprintf(w, "not checked, because of --cache-size: %s in the bucket only\n", artifact.Count(r.InBucket, "zip"))
+	}
+	verdict := "all is well"
+	if n := len(r.Problems); n > 0 {
+		verdict = artifact.Count(n, "problem")
+	}
+	_, err := fmt.Fprintf(w, "%s: %d module versions, %d records, %d blobs of %d bytes, root %s\n",
+		verdict, r.Manifests, r.Records, r.Blobs, r.Bytes, r.Root)
+	return err
+}
+
+// Fsck checks the data directory of a stopped node, and changes nothing. If log is a terminal, it
+// shows progress. Damage goes into the report. An error means that the directory could not be
+// checked, and matches [replicate.ErrLocked] if a node runs there.
+func Fsck(ctx context.Context, dir string, log io.Writer) (FsckReport, error) {
+	c, err := OpenCatalog(dir)
+	if err != nil {
+		return FsckReport{}, err
+	}
+	defer c.Close()
+	store, err := store.OpenReadOnly(dir)
+	if err != nil {
+		return FsckReport{}, err
+	}
+	defer store.Close()
+	f := newChecker(dir, c, store, progress.New(log))
+	defer f.close()
+	defer f.progress.Done()
+	if f.placed, err = PlacedIn(ctx, c.Reader, store); err != nil {
+		f.problem("catalog: %v", err)
+	}
+	err = f.run(ctx)
+	return f.report, err
+}
+
+// checker checks one data directory.
+type checker struct {
+	dir      string
+	catalog  *replicate.Catalog
+	store    *store.Store
+	placed   Placed
+	progress *progress.Bar
+	report   FsckReport
+
+	blobs     map[artifact.Digest]bool // checked blobs, which versions may share; false: refused
+	databases map[string]*fsckDatabase // nil value: it could not be opened
+}
+
+type fsckDatabase struct {
+	tiles *sumdb.TileStore
+	head  tlog.Tree
+}
+
+func newChecker(dir string, c *replicate.Catalog, store *store.Store, progress *progress.Bar) *checker {
+	f := &checker{dir: dir, catalog: c, store: store, progress: progress,
+		blobs: map[artifact.Digest]bool{}, databases: map[string]*fsckDatabase{}}
+	seq, root := c.Root()
+	f.report.Root = fmt.Sprintf("%d:%s", seq, root)
+	return f
+}
+
+func (f *checker) close() {
+	for _, db := range f.databases {
+		if db != nil {
+			_ = db.tiles.Close() // read only
+		}
+	}
+}
+
+func (f *checker) problem(format string, args ...any) {
+	f.report.Problems = append(f.report.Problems, fmt.Sprintf(format, args...))
+}
+
+func (f *checker) run(ctx context.Context) error {
+	f.report.Problems = append([]string{}, f.report.Problems...) // in JSON, at least an empty list
+	f.progress.Stage("catalog", -1)
+	for err := range f.catalog.Check(ctx, func(done, _ int) { f.progress.Set(done) }) {
+		f.problem("catalog: %v", err)
+	}
+	st, err := f.catalog.Status(ctx)
+	if err != nil {
+		return err
+	}
+	f.checkForks(ctx, st.Frozen)
+	if err := f.checkManifests(ctx); err != nil {
+		return err
+	}
+	if err := f.checkTiles(ctx, st.Databases); err != nil {
+		return err
+	}
+	return f.checkOtherBlobs(ctx)
+}
+
+// checkTiles checks all tiles of each database, even those that no record needs. It also checks
+// the path from each anchor head to the newest head.
+func (f *checker) checkTiles(ctx context.Context, databases []string) error {
+	f.progress.Stage("tiles", -1)
+	for _, name := range databases {
+		db, err := f.database(ctx, name)
+		if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errReported) {
+			continue // it has no head, or checkRecord has reported it
+		}
+		if err != nil {
+			f.problem("checksum database %s: %v", name, err)
+			continue
+		}
+		for err := range db.tiles.Check(ctx) {
+			f.problem("tiles of %s: %v", name, err)
+		}
+		for a, err := range anchorHeads(ctx, f.catalog, name, db.head) {
+			if err == nil {
+				err = sumdb.CheckEdge(db.tiles, a, db.head)
+			}
+			if err != nil {
+				f.problem("anchor of %s: %v", name, err)
+			}
+		}
+	}
+	return ctx.Err()
+}
+
+var errReported = errors.New("see above")
+
+// checkForks reports the databases that signed two histories and are still frozen.
+func (f *checker) checkForks(ctx context.Context, frozen []string) {
+	for _, name := range frozen {
+		if fork, err := f.catalog.Fork(ctx, name); err != nil {
+			f.problem("fork of %s: %v", name, err)
+		} else {
+			f.problem("%s", strings.TrimSuffix(fork.String(), "\n"))
+		}
+	}
+}
+
+func (f *checker) checkManifests(ctx context.Context) error {
+	f.progress.Stage("artifacts", -1)
+	for m, err := range f.catalog.Manifests(ctx) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if err != nil {
+			f.problem("catalog: %v", err)
+			continue
+		}
+		f.report.Manifests++
+		f.progress.Set(f.report.Manifests)
+		f.checkBlobs(ctx, m)
+		f.checkRecord(ctx, m)
+	}
+	return nil
+}
+
+// checkBlobs checks the artifacts of m that are in the store. The catalog checks the inline ones.
+func (f *checker) checkBlobs(ctx context.Context, m artifact.Manifest) {
+	for kind, ref := range blobsOf(m) {
+		if f.placed.MayLack(ctx, m, kind) && errors.Is(f.store.Named(ref), fs.ErrNotExist) {
+			f.report.InBucket++
+			continue
+		}
+		passed, counted := f.blobs[ref.Digest]
+		if passed { // the blob passed for another version, and must match this one too
+			if err := f.store.CheckOf(ctx, m, kind); errors.Is(err, artifact.ErrRefused) {
+				f.problem("%s %s: %v", m.Module, kind, err)
+			}
+			continue
+		}
+		if !counted {
+			f.report.Blobs++
+			f.report.Bytes += ref.Size
+		}
+		err := f.checkBlob(ctx, m, kind, ref)
+		if err != nil {
+			f.problem("%s %s: %v", m.Module, kind, err)
+		}
+		f.blobs[ref.Digest] = !errors.Is(err, artifact.ErrRefused) // a refused blob may still fit the next version that names it
+	}
+}
+
+func (f *checker) checkBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind, ref artifact.Ref) error {
+	if err := f.store.Verify(ctx, ref); err != nil {
+		return orUnproven(f.store, err)
+	}
+	file, err := f.store.Open(ref)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if kind == artifact.Mod {
+		return checkModSum(file, m)
+	}
+	if kind != artifact.Zip {
+		return nil // an info has no sum, so its digest is the only check
+	}
+	sums, err := artifact.CheckZip(ctx, file, ref.Size, m.Module)
+	if err != nil {
+		return err
+	}
+	if sums.H1 != m.ZipSum {
+		return fmt.Errorf("the zip's sum is %s, but the catalog says %s", sums.H1, m.ZipSum)
+	}
+	return nil
+}
+
+// checkModSum checks a go.mod that is stored as a blob. The catalog checks the inline ones.
+func checkModSum(file io.Reader, m artifact.Manifest) error {
+	b, err := io.ReadAll(file)
+	if err != nil {
+		return err
+	}
+	if sum := artifact.ModSum(b); sum != m.ModSum {
+		return fmt.Errorf("the go.mod's sum is %s, but the catalog says %s", sum, m.ModSum)
+	}
+	return nil
+}
+
+// checkRecord checks that the directory has all tiles that a client with an empty cache needs to
+// verify m. The cluster's own log is part of the catalog, and is checked with it.
+func (f *checker) checkRecord(ctx context.Context, m artifact.Manifest) {
+	if m.Record.IsOwn() {
+		f.report.Records++
+		return
+	}
+	db, err := f.database(ctx, m.Record.Database)
+	if err != nil {
+		f.problem("%s: checksum database %s: %v", m.Module, m.Record.Database, err)
+		return
+	}
+	f.report.Records++
+	if err := sumdb.CheckOffline(db.tiles, db.head, m.Record); err != nil {
+		f.problem("%s: record %d of %s: %v", m.Module, m.Record.ID, m.Record.Database, err)
+	}
+}
+
+func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, error) {
+	if db, ok := f.databases[name]; ok {
+		if db == nil {
+			return nil, errReported
+		}
+		return db, nil
+	}
+	f.databases[name] = nil
+	head, err := headOf(ctx, f.catalog, name, math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+	tiles, err := sumdb.OpenTilesReadOnly(sumdb.TilesDir(f.dir, name))
+	if err != nil {
+		return nil, err
+	}
+	f.databases[name] = &fsckDatabase{tiles, head}
+	return f.databases[name], nil
+}
+
+// checkOtherBlobs checks the digests of the blobs that no manifest names. A crash may leave such
+// blobs, and the mirror removes them later.
+func (f *checker) checkOtherBlobs(ctx context.Context) error {
+	f.progress.Stage("other blobs", -1)
+	for ref, err := range f.store.All() {
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			f.problem("store: %v", err)
+			continue
+		}
+		if f.blobs[ref.Digest] {
+			continue
+		}
+		if err := f.store.Verify(ctx, ref); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			f.problem("blob %s: %v", ref.Digest, err)
+		}
+	}
+	return nil
+}

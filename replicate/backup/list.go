@@ -1,0 +1,80 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
+)
+
+// Listing is the result of [List].
+type Listing struct {
+	Span        *continuous.Span   `json:"span,omitempty"` // of a continuous backup
+	Generations []ListedGeneration `json:"generations,omitempty"`
+}
+
+// ListedGeneration is a value for [RestoreOptions.Generation].
+type ListedGeneration struct {
+	Name  string        `json:"name"`
+	Point catalog.Point `json:"point"`
+}
+
+// List returns the generations or the moments that a restore with o can choose from. It needs no
+// key, and checks no content.
+func List(ctx context.Context, o RestoreOptions) (l Listing, err error) {
+	if err := l.read(ctx, o); err != nil {
+		return Listing{}, fmt.Errorf("list the backup %s: %w", o.From, err)
+	}
+	return l, nil
+}
+
+func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
+	var d files = backupDir{path: o.From}
+	if o.Bucket != nil {
+		b := bucketDir{store: o.Bucket}
+		mark, err := b.markOf(ctx)
+		if err != nil {
+			return err
+		}
+		if d = b; mark == "" {
+			span, err := continuous.Moments(ctx, o.Bucket)
+			l.Span = &span
+			return err
+		}
+	} else if !IsDir(o.From) {
+		return usageError("--list needs a backup directory or an s3:// address; a tar is one generation")
+	}
+	if checkMark(ctx, d, encryptedMarkText) == nil {
+		index, err := readIndex(ctx, d)
+		for _, g := range index.Generations {
+			l.Generations = append(l.Generations, ListedGeneration{g.Name, g.Point})
+		}
+		return err
+	}
+	if err := checkMark(ctx, d, backupMarkText); err != nil {
+		return err
+	}
+	all, err := listGenerations(ctx, d)
+	for _, g := range all {
+		l.Generations = append(l.Generations, ListedGeneration{g.name, g.manifest.Point})
+	}
+	return err
+}
+
+// Print prints the listing for people.
+func (l Listing) Print(w io.Writer) error {
+	if l.Span != nil {
+		_, err := fmt.Fprintf(w, "continuous backup: --at takes any moment from %s to %s\n",
+			formatMoment(l.Span.First), formatMoment(l.Span.Last))
+		return err
+	}
+	for _, g := range l.Generations {
+		fmt.Fprintf(w, "%s  cluster %s at entry %d, %s\n", artifact.PlainText(g.Name),
+			artifact.PlainText(g.Point.Cluster), g.Point.Index, artifact.Count(int(g.Point.Manifests), "module version"))
+	}
+	_, err := fmt.Fprintf(w, "%s; --generation takes a name\n", artifact.Count(len(l.Generations), "generation"))
+	return err
+}

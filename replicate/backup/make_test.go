@@ -1,0 +1,325 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb"
+	"modmirror/sumdb/sumdbtest"
+)
+
+// stopped is the data directory of a stopped mirror.
+type stopped struct {
+	t      *testing.T
+	dir    string
+	db     *sumdbtest.Database
+	number *int // of modules
+
+	committed *int64 // size of the newest tree head
+	records   *[]artifact.Record
+}
+
+// newStopped makes a mirror with number modules. The checksum database has the sum of a zip built
+// from the source text in known. The mirror stores a zip built from the text in held.
+func newStopped(t *testing.T, number int, known, held string) stopped {
+	t.Helper()
+	s := stopped{t, filepath.Join(t.TempDir(), "data"), sumdbtest.New("sum.example.com/backup"), new(int), new(int64), new([]artifact.Record)}
+	s.addModules(number, known, held)
+	return s
+}
+
+// grow extends the checksum database to this many records, and adds five modules to the mirror.
+func (s stopped) grow(records int) {
+	s.t.Helper()
+	s.db.Grow(records - int(s.db.Size()) - 5)
+	s.addModules(5, "package m\n", "package m\n")
+}
+
+func (s stopped) addModules(number int, known, held string) {
+	s.t.Helper()
+	t, ctx := s.t, s.t.Context()
+	n, err := replicate.Open(ctx, replicate.Config{Dir: s.dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	store, err := store.Open(s.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tiles, err := sumdb.OpenTiles(sumdb.TilesDir(s.dir, s.db.Name()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	zip := func(i int, text string) (module.Version, []byte, []byte) {
+		m := module.Version{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0"}
+		mod := fmt.Sprintf("module %s\n", m.Path)
+		return m, []byte(mod), mirrortest.Zip(m, map[string]string{"go.mod": mod, "a.go": text})
+	}
+	ids := map[int]int64{}
+	first := *s.number
+	*s.number += number
+	for i := first; i < first+number; i++ {
+		m, mod, z := zip(i, known)
+		ids[i] = s.db.Add(m, mirrortest.ZipSum(z), mirrortest.ModSum(mod))
+	}
+	size := s.db.Size()
+	base, proof := *s.committed, tlog.TreeProof(nil)
+	if base > 0 {
+		proof = s.db.ProveTree(size, base)
+	}
+	if err := errors.Join(n.SumDBs.TrustDatabase(ctx, s.db.Key()), n.SumDBs.CommitTreeHead(ctx, s.db.Name(), s.db.Head(size), base, proof)); err != nil {
+		t.Fatal(err)
+	}
+	tree := sumdb.Collector{Head: tlog.Tree{N: size, Hash: s.db.Root(size)}, Store: tiles, From: []sumdb.Source{s.db}}
+	for i := first; i < first+number; i++ {
+		m, mod, z := zip(i, known)
+		text := sumdbtest.Text(m, mirrortest.ZipSum(z), mirrortest.ModSum(mod))
+		r := artifact.Record{Database: s.db.Name(), ID: ids[i], Text: []byte(text), TreeSize: size, Proof: s.db.Prove(size, ids[i])}
+		man, err := artifact.NewManifest(m, r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, _, z = zip(i, held)
+		man.Mod, man.Zip = artifact.RefOf(mod), artifact.RefOf(z)
+		d, err := newDraft(store, man.Zip, strings.NewReader(string(z)), artifact.ErrDamaged)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, errZip := d.Commit()
+		_, errPublish := n.Publisher.Publish(ctx, artifact.Publication{Manifest: man, Mod: mod})
+		if err := errors.Join(errZip, errPublish); err != nil {
+			t.Fatal(err)
+		}
+		*s.records = append(*s.records, r)
+	}
+	if err := errors.Join(tree.Records(ctx, *s.records), tiles.Close(), store.Close(), n.Close()); err != nil {
+		t.Fatal(err)
+	}
+	*s.committed = size
+}
+
+// backup makes a backup of the source that open returns.
+func (s stopped) backup(to string, open func(c *replicate.Catalog) (*Source, error)) Report {
+	s.t.Helper()
+	c, err := OpenCatalog(s.dir)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	defer c.Close()
+	from, err := open(c)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	rep, err := Make(s.t.Context(), from, Options{To: to})
+	if err := errors.Join(err, from.Close()); err != nil {
+		s.t.Fatal(err)
+	}
+	return rep
+}
+
+// restore restores a backup into dir.
+func (s stopped) restore(from, dir string) (RestoreReport, error) {
+	return Restore(s.t.Context(), s.restoreOptions(from, dir))
+}
+
+func (s stopped) restoreOptions(from, dir string) RestoreOptions {
+	s.t.Helper()
+	spec, err := sumdb.ParseSpec(s.db.Key())
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	audit := func(action, reason string) catalog.Audit {
+		return catalog.Audit{Time: time.Now(), Actor: "test", Action: action, Reason: reason}
+	}
+	return RestoreOptions{From: from, Dir: dir, Databases: []sumdb.Spec{spec}, Audit: audit, Log: io.Discard}
+}
+
+// addInfo changes an existing version: it adds the info of the first module.
+func (s stopped) addInfo() {
+	s.t.Helper()
+	n, err := replicate.Open(s.t.Context(), replicate.Config{Dir: s.dir})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	man, err := artifact.NewManifest(module.Version{Path: "example.com/m0", Version: "v1.0.0"}, (*s.records)[0])
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	info := []byte(`{"Version":"v1.0.0","Time":"2024-05-06T07:08:09Z"}`)
+	man.Info = artifact.RefOf(info)
+	_, err = n.Publisher.Publish(s.t.Context(), artifact.Publication{Manifest: man, Info: info})
+	if err := errors.Join(err, n.Close()); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// addPrivate adds a module that is in the cluster's own log.
+func (s stopped) addPrivate() artifact.Manifest {
+	s.t.Helper()
+	n, err := replicate.Open(s.t.Context(), replicate.Config{Dir: s.dir})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	store, err := store.Open(s.dir)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	m := module.Version{Path: "corp.example.com/p", Version: "v1.0.0"}
+	mod := []byte("module corp.example.com/p\n")
+	z := mirrortest.Zip(m, map[string]string{"go.mod": string(mod), "a.go": "package p\n"})
+	man, err := artifact.NewManifest(m, artifact.NewOwnRecord(m, mirrortest.ZipSum(z), artifact.ModSum(mod)))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	man.Mod, man.Zip = artifact.RefOf(mod), artifact.RefOf(z)
+	d, err := newDraft(store, man.Zip, strings.NewReader(string(z)), artifact.ErrDamaged)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	_, errZip := d.Commit()
+	man, errPublish := n.Publisher.Publish(s.t.Context(), artifact.Publication{Manifest: man, Mod: mod})
+	if err := errors.Join(errZip, errPublish, store.Close(), n.Close()); err != nil {
+		s.t.Fatal(err)
+	}
+	return man
+}
+
+// A backup includes the cluster's own log. The restored cluster proves the old records, and starts
+// a new log.
+func TestBackupOfPrivateModule(t *testing.T) {
+	s := newStopped(t, 2, "package m\n", "package m\n")
+	old := s.addPrivate()
+	if rep, err := Fsck(t.Context(), s.dir, nil); err != nil || len(rep.Problems) > 0 || rep.Records != 3 {
+		t.Errorf("fsck: %+v, %v", rep, err)
+	}
+	for _, to := range []string{filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "backup.tar")} {
+		s.backup(to, func(c *replicate.Catalog) (*Source, error) { return FromStopped(t.Context(), s.dir, c) })
+		dir := filepath.Join(t.TempDir(), "restored")
+		if rep, err := s.restore(to, dir); err != nil || rep.Checked.Records != 3 {
+			t.Fatalf("restore from %s: %+v, %v", to, rep, err)
+		}
+		n, err := replicate.Open(t.Context(), replicate.Config{Dir: dir})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if have, err := n.Catalog.Manifest(t.Context(), old.Module); err != nil || have.Record.Database != old.Record.Database || n.Catalog.Proven(t.Context(), have) != nil {
+			t.Errorf("restored from %s: %+v, %v", to, have, err)
+		}
+		m := module.Version{Path: "corp.example.com/p", Version: "v1.1.0"}
+		mod := []byte("module corp.example.com/p\n")
+		man, err := artifact.NewManifest(m, artifact.NewOwnRecord(m, old.ZipSum, artifact.ModSum(mod)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		man.Mod = artifact.RefOf(mod)
+		next, err := n.Publisher.Publish(t.Context(), artifact.Publication{Manifest: man, Mod: mod})
+		if err != nil || next.Record.ID != old.Record.ID+1 || next.Record.Database == old.Record.Database || next.Record.Database != artifact.OwnLog+n.Cluster() {
+			t.Errorf("the next version is committed as %+v, %v", next.Record, err)
+		}
+		if err := n.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A catalog names zips by their SHA-256 only. A restore detects a forged zip by its go.sum hash,
+// and no node starts on the result.
+func TestForgedZip(t *testing.T) {
+	s := newStopped(t, 1, "package right\n", "package wrong\n")
+	for _, to := range []string{filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "backup.tar")} {
+		s.backup(to, func(c *replicate.Catalog) (*Source, error) { return FromStopped(t.Context(), s.dir, c) })
+		dir := filepath.Join(t.TempDir(), "restored")
+		if _, err := s.restore(to, dir); err == nil || !strings.Contains(err.Error(), "example.com/m0@v1.0.0 zip: the zip's sum is h1:") {
+			t.Errorf("restore from %s: %v, want a refusal of the zip", to, err)
+		}
+		if n, err := replicate.Open(t.Context(), replicate.Config{Dir: dir}); err == nil {
+			t.Errorf("a node starts on what was restored from %s", to)
+			_ = n.Close()
+		}
+	}
+}
+
+// fakeNode is a running node. If wrong is set, it supplies the bytes of blobs.
+type fakeNode struct {
+	name   string
+	c      *replicate.Catalog
+	store  *store.Store
+	db     *sumdbtest.Database
+	bucket *buckettest.Memory
+	wrong  func(ref artifact.Ref) (io.Reader, error)
+}
+
+func (n fakeNode) String() string { return "node " + n.name }
+
+func (n fakeNode) Catalog(ctx context.Context) (io.ReadCloser, error) {
+	r, w := io.Pipe()
+	go func() { _ = w.CloseWithError(n.c.Send(ctx, w)) }()
+	return r, nil
+}
+
+func (n fakeNode) Blob(_ context.Context, ref artifact.Ref) (io.ReadCloser, error) {
+	if n.wrong != nil {
+		r, err := n.wrong(ref)
+		return io.NopCloser(r), err
+	}
+	return n.store.Open(ref)
+}
+
+func (n fakeNode) BucketBlob(ctx context.Context, ref artifact.Ref) (io.ReadCloser, error) {
+	return bucketDir{store: n.bucket}.Blob(ctx, ref)
+}
+
+func (n fakeNode) Tiles(string) sumdb.Source { return n.db }
+
+// A backup asks the nodes in turn for an intact blob, and reports each blob that the first node
+// could not supply.
+func TestMakeFromNodes(t *testing.T) {
+	s := newStopped(t, 20, "package m\n", "package m\n")
+	store, err := store.OpenReadOnly(s.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	to := filepath.Join(t.TempDir(), "backup")
+	rep := s.backup(to, func(c *replicate.Catalog) (*Source, error) {
+		sound := fakeNode{name: "c", c: c, store: store, db: s.db}
+		lacks, damaged := sound, sound
+		lacks.name, lacks.wrong = "a", func(artifact.Ref) (io.Reader, error) { return nil, fs.ErrNotExist }
+		damaged.name, damaged.wrong = "b", func(ref artifact.Ref) (io.Reader, error) {
+			return strings.NewReader(strings.Repeat("x", int(ref.Size))), nil
+		}
+		return FromRunning("A", []Node{lacks, damaged, sound}, "")
+	})
+	if rep.NewBlobs != 20 || len(rep.Healed) != 20 || rep.Manifest.Node != "A" {
+		t.Errorf("the backup has %d new blobs, %d of them not from the first node; it is of node %q", rep.NewBlobs, len(rep.Healed), rep.Manifest.Node)
+	}
+	for _, h := range rep.Healed {
+		if !strings.Contains(h, "was taken from node c: node a: file does not exist\nnode b: it is damaged") {
+			t.Errorf("a blob was healed: %q", h)
+		}
+	}
+	dir := filepath.Join(t.TempDir(), "restored")
+	got, err := s.restore(to, dir)
+	if err != nil || got.Checked.Blobs != 20 || got.Checked.Records != 20 {
+		t.Fatalf("restore: %+v, %v", got, err)
+	}
+	if rep, err := Fsck(t.Context(), dir, nil); err != nil || len(rep.Problems) > 0 || rep.Manifests != 20 {
+		t.Errorf("fsck of what was restored: %+v, %v", rep, err)
+	}
+}

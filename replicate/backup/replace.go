@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/replicate"
+)
+
+// restoreNote is the progress file of a restore. No node starts on a directory that has one. After
+// an interruption, the next restore continues from it.
+type restoreNote struct {
+	Aside     string          `json:"aside,omitempty"` // subdirectory of Dir that gets the files of the replaced mirror
+	Moved     bool            `json:"moved,omitempty"` // all files are in Aside
+	Heads     []Database      `json:"heads,omitempty"` // tree heads of the replaced mirror
+	Forks     []artifact.Fork `json:"forks,omitempty"` // its forks that no operator has acknowledged
+	ReadError string          `json:"blind,omitempty"` // why Heads and Forks could not be read
+}
+
+const (
+	asidePrefix = "replaced-"
+	workPrefix  = ".restore-"
+)
+
+// loadNote returns the note of an interrupted restore, or else a new one. It writes nothing.
+func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
+	earlier, err := replicate.RestoreNote(r.Dir)
+	if err != nil {
+		return note, err
+	}
+	if earlier != nil {
+		err := json.Unmarshal(earlier, &note)
+		if a := note.Aside; err == nil && a != "" && (!strings.HasPrefix(a, asidePrefix) || filepath.Base(a) != a) {
+			err = fmt.Errorf("%q", a)
+		}
+		if err != nil {
+			return note, fmt.Errorf("%s has an unfinished restore whose progress file is damaged: %w; "+
+				"remove the directory", r.Dir, err)
+		}
+		return note, nil
+	}
+	empty, err := isEmptyDir(r.Dir, func(name string) bool { // ignore files that a crash leaves
+		return isKept(name) || strings.HasPrefix(name, replicate.RestoringName+".")
+	})
+	if err != nil || empty {
+		return note, err
+	}
+	if !r.Replace {
+		return note, usageError("--data-dir %s is not empty: name another directory, "+
+			"or pass --replace to move its files aside", r.Dir)
+	}
+	inside, err := r.isMovedAside()
+	if err != nil {
+		return note, err
+	}
+	if inside {
+		return note, usageError("--data-dir %s holds the backup %s, which would be moved aside while it is read: "+
+			"move the backup elsewhere first", r.Dir, r.From)
+	}
+	note.Aside = asidePrefix + time.Now().UTC().Format(nameTimeFormat)
+	note.Heads, note.Forks, err = headsIn(ctx, r.Dir)
+	if errors.Is(err, replicate.ErrLocked) {
+		return note, fmt.Errorf("--data-dir %s: a mirror runs on this directory; stop it first", r.Dir)
+	}
+	if err != nil {
+		note.ReadError = err.Error()
+	}
+	return note, nil
+}
+
+// isMovedAside reports whether the backup is below an entry of Dir that a restore moves aside.
+func (r *restore) isMovedAside() (bool, error) {
+	path, dir := r.From, r.Dir
+	if path == "-" || r.Bucket != nil {
+		return false, nil
+	}
+	for _, p := range []*string{&path, &dir} {
+		real, err := filepath.EvalSymlinks(*p)
+		if err == nil {
+			real, err = filepath.Abs(real)
+		}
+		if err != nil {
+			return false, err
+		}
+		*p = real
+	}
+	rel, err := filepath.Rel(dir, path)
+	if err != nil || !filepath.IsLocal(rel) {
+		return false, nil // on another volume, or outside
+	}
+	first, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
+	return !isKept(first), nil
+}
+
+// isKept reports whether a restore leaves this entry of a data directory where it is.
+func isKept(name string) bool {
+	return name == replicate.RestoringName || name == "lost+found" ||
+		strings.HasPrefix(name, workPrefix) || strings.HasPrefix(name, asidePrefix)
+}
+
+// markDir writes the note to an empty directory, before any other file. A directory with a mirror
+// is marked later, by moveAside, after the catalog of the backup has passed its checks.
+func (r *restore) markDir(note restoreNote) error {
+	if r.hasNote() || note.Aside != "" {
+		return nil
+	}
+	r.marked = true
+	return replicate.NoteRestore(r.Dir, note)
+}
+
+// unmarkDir undoes markDir.
+func (r *restore) unmarkDir() error {
+	if !r.marked {
+		return nil
+	}
+	return errors.Join(os.Remove(filepath.Join(r.Dir, replicate.RestoringName)), disk.SyncDir(r.Dir))
+}
+
+// workDir makes a temporary directory in Dir, and removes those of interrupted restores.
+func (r *restore) workDir() (string, error) {
+	if err := removeMatches(filepath.Join(r.Dir, workPrefix+"*")); err != nil {
+		return "", err
+	}
+	return os.MkdirTemp(r.Dir, workPrefix)
+}
+
+func (r *restore) hasNote() bool {
+	note, err := replicate.RestoreNote(r.Dir)
+	return err == nil && note != nil
+}
+
+// moveAside writes the note and moves the files of the existing mirror aside. From here on, no
+// node starts on the directory until a restore completes.
+func (r *restore) moveAside(note restoreNote) error {
+	if !r.hasNote() {
+		if err := replicate.NoteRestore(r.Dir, note); err != nil {
+			return err
+		}
+	}
+	if note.Aside == "" {
+		return nil
+	}
+	aside := filepath.Join(r.Dir, note.Aside)
+	r.report.Replaced = aside
+	if note.Moved {
+		return nil
+	}
+	if err := os.MkdirAll(aside, 0o700); err != nil {
+		return err
+	}
+	entries, err := os.ReadDir(r.Dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if isKept(e.Name()) {
+			continue
+		}
+		if err := os.Rename(filepath.Join(r.Dir, e.Name()), filepath.Join(aside, e.Name())); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(disk.SyncDir(aside), disk.SyncDir(r.Dir)); err != nil {
+		return err
+	}
+	note.Moved = true
+	return replicate.NoteRestore(r.Dir, note)
+}

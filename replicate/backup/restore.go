@@ -1,0 +1,340 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb"
+)
+
+// RestoreOptions configure [Restore] and [Drill].
+type RestoreOptions struct {
+	From       string       // a directory, a tar file, or - for a tar that is read from In
+	In         io.Reader    // only for -
+	Bucket     bucket.Store // if set, the backup is there, and From only names it
+	Generation string       // of a directory; "": the newest
+	At         time.Time    // the moment of a continuous backup; zero: the last
+	Dir        string       // the data directory to create
+	Databases  []sumdb.Spec // the checksum databases that the operator trusts
+	Replace    bool         // move an existing mirror in Dir aside
+	Reason     string       // reason to allow an older tree head; "": refuse it
+	Log        io.Writer    // gets the list of problems, and progress if it is a terminal
+	Identities Identities   // keys for an encrypted backup
+
+	// Audit returns an entry for the audit of the new cluster, with the operator as actor.
+	Audit func(action, reason string) catalog.Audit
+}
+
+// Restore turns a backup into the data directory of the first node of a new cluster.
+func Restore(ctx context.Context, o RestoreOptions) (RestoreReport, error) {
+	r := newRestore(o)
+	defer r.copier.progress.Done()
+	src, err := o.openSource(ctx)
+	if err == nil {
+		err = errors.Join(r.run(ctx, src), src.Close())
+	}
+	if err != nil {
+		return r.report, fmt.Errorf("restore from %s: %w", o.From, err)
+	}
+	return r.report, nil
+}
+
+func (o RestoreOptions) openSource(ctx context.Context) (restoreSource, error) {
+	if o.Bucket != nil {
+		return openBucketSource(ctx, o)
+	}
+	if !o.At.IsZero() {
+		return nil, errNoMoments
+	}
+	return openRestoreSource(ctx, o.From, o.Generation, o.In, o.Identities)
+}
+
+func newRestore(o RestoreOptions) *restore {
+	return &restore{RestoreOptions: o, copier: copier{progress: progress.New(o.Log)}}
+}
+
+// restore is the state of one call of [Restore].
+type restore struct {
+	RestoreOptions
+	marked  bool // this process wrote the note to an empty directory
+	isDrill bool
+	copier  copier
+	report  RestoreReport
+}
+
+// RestoreReport is the result of [Restore].
+type RestoreReport struct {
+	Dir        string            `json:"dataDir"`
+	Node       string            `json:"node"`
+	Cluster    string            `json:"cluster"`
+	Manifest   Manifest          `json:"manifest"`
+	Replaced   string            `json:"replaced,omitempty"`  // directory with the files of the replaced mirror
+	Older      []string          `json:"older,omitempty"`     // tree heads that went back
+	Tokens     []RestoredToken   `json:"tokens,omitempty"`    // tokens that are valid again
+	Allowed    []string          `json:"allowed,omitempty"`   // removed versions that are served again
+	Unblocked  []string          `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
+	Policy     int64             `json:"policy,omitzero"`     // version of the replaced policy, if the backup's text differs
+	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
+	Continuous *ContinuousReport `json:"continuous,omitempty"`
+	Checked    FsckReport        `json:"checked"`
+	Copy       float64           `json:"copySeconds"`
+	Verify     float64           `json:"checkSeconds"`
+	Seconds    float64           `json:"seconds"` // total
+	audit      []catalog.Audit   // entries for the new cluster
+}
+
+// Print prints the report for people.
+func (r RestoreReport) Print(w io.Writer) error {
+	r.printChecked(w)
+	for _, o := range r.Older {
+		fmt.Fprintf(w, "! rolled back: %s\n", o)
+	}
+	r.printTokens(w)
+	r.printRemovals(w)
+	r.OwnSumDB.Print(w)
+	if r.Replaced != "" {
+		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
+	}
+	flags := "--data-dir " + r.Dir
+	if r.Continuous != nil {
+		flags += " --bucket " + r.Continuous.Bucket
+		if slices.ContainsFunc(r.OwnSumDB, func(n InheritedName) bool { return n.Bucket == r.Continuous.Bucket }) {
+			flags += " --own-sumdb-bucket"
+		}
+		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
+			"and then takes the bucket over from the old cluster")
+		fmt.Fprintln(w, "that permanently ends the backup of the old cluster; for a trial, use restore --check instead")
+	}
+	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
+		"start it with modmirror serve %s, and the others with empty directories\n",
+		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
+	return err
+}
+
+func (r RestoreReport) printChecked(w io.Writer) {
+	m := r.Manifest
+	if r.Continuous != nil {
+		r.Continuous.printMoment(w, m.Point)
+		defer r.Continuous.printGaps(w, m.Blobs)
+	} else {
+		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",
+			m.Point.Cluster, m.Point.Index, m.Made.Format(time.RFC3339))
+	}
+	fmt.Fprintf(w, "checked: catalog of %s, root %d:%s; %s, %s",
+		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
+		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
+	if r.Continuous == nil || r.Checked.Blobs > 0 {
+		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash", artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
+	}
+	fmt.Fprintln(w)
+	for _, d := range m.Databases {
+		if r.Continuous != nil && slices.Contains(r.Continuous.NoHead, d.Name) {
+			fmt.Fprintf(w, "checked: %s, signed tree head of %d records\n", d.Name, d.Size)
+			continue
+		}
+		fmt.Fprintf(w, "checked: %s, signed tree head of %d records, and the tiles that lead to it\n", d.Name, d.Size)
+	}
+}
+
+func seconds(s float64) time.Duration {
+	return time.Duration(s * float64(time.Second)).Round(10 * time.Millisecond)
+}
+
+func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
+	began := time.Now()
+	if err := os.MkdirAll(r.Dir, 0o700); err != nil {
+		return fmt.Errorf("--data-dir: %w", err)
+	}
+	lock, err := replicate.Lock(r.Dir)
+	if errors.Is(err, replicate.ErrLocked) {
+		return fmt.Errorf("--data-dir %s: a mirror runs on this directory; stop it first", r.Dir)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	note, err := r.loadNote(ctx)
+	if err != nil {
+		return err
+	}
+	if err := r.markDir(note); err != nil {
+		return err
+	}
+	work, err := r.workDir()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
+	if s, ok := src.(*continuousSource); ok {
+		defer s.closeLast() // its file is below work
+	}
+	path := filepath.Join(work, catalog.Name)
+	c, err := r.open(ctx, src, path, note)
+	if err != nil {
+		return errors.Join(err, r.unmarkDir())
+	}
+	defer c.Close()
+	if err := r.moveAside(note); err != nil {
+		return err
+	}
+	if err := r.fill(ctx, src, work, c, began); err != nil {
+		return fmt.Errorf("%w; the partial restore is in %s, and no mirror starts on it", err, r.Dir)
+	}
+	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
+		return err
+	}
+	if err := errors.Join(r.listLostChanges(ctx, src, c, note), c.Close()); err != nil {
+		return err
+	}
+	id, err := replicate.Refound(r.Dir, path, r.report.audit...)
+	r.report.Dir, r.report.Node, r.report.Cluster, r.report.Seconds = r.Dir, id.Node, id.Cluster, time.Since(began).Seconds()
+	return err
+}
+
+// open copies the catalog of the backup to path. It fails if the catalog is damaged or not
+// acceptable.
+func (r *restore) open(ctx context.Context, src restoreSource, path string, note restoreNote) (*checkedCatalog, error) {
+	r.copier.progress.Stage("catalog", -1)
+	if err := src.catalog(ctx, path); err != nil {
+		return nil, err
+	}
+	c, err := openChecked(ctx, path, r.copier.progress)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", catalog.Name, err)
+	}
+	if err := r.accept(ctx, src, c, note); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// accept returns an error if c must not be restored into Dir.
+func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatalog, note restoreNote) error {
+	if err := cmp.Or(r.checkKeys(c), src.matches(c.manifest)); err != nil {
+		return err
+	}
+	p := c.manifest.Point
+	r.report.audit = []catalog.Audit{r.Audit("restore", fmt.Sprintf("from a backup of cluster %s at entry %d, "+
+		"root %d:%s", p.Cluster, p.Index, p.Seq, p.Root))}
+	if err := r.refuseRollback(ctx, c, note); err != nil {
+		return err
+	}
+	if _, ok := src.(*continuousSource); ok { // its blobs stay in the bucket
+		return nil
+	}
+	return r.checkSpace(c)
+}
+
+// checkKeys returns an error if the backup trusts a key that the operator does not. With a key of
+// their own, an attacker could sign any forged backup.
+func (r *restore) checkKeys(c *checkedCatalog) error {
+	for _, db := range c.manifest.Databases {
+		if !slices.ContainsFunc(r.Databases, func(s sumdb.Spec) bool { return s.Name == db.Name && s.Key == db.Key }) {
+			return fmt.Errorf("the backup trusts the checksum database %s by the key %s, and --sumdb does not: "+
+				"if you trust this key, add it to --sumdb: %w", db.Name, db.Key, artifact.ErrRefused)
+		}
+	}
+	return nil
+}
+
+// checkSpace returns an error if the backup does not fit on the disk. It accepts a resumed restore,
+// which may have copied most blobs already.
+func (r *restore) checkSpace(c *checkedCatalog) error {
+	space, ok := disk.ReadUsage(r.Dir)
+	need := c.manifest.Blobs.Bytes + c.manifest.Catalog.Bytes
+	if ok && uint64(need) > space.Free && (r.marked || !r.hasNote()) {
+		return fmt.Errorf("%s free on the disk of %s, and the backup has %s",
+			disk.Size(int64(space.Free)), r.Dir, disk.Size(need))
+	}
+	return nil
+}
+
+// fill copies the blobs and tiles, and checks them as fsck does.
+func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *checkedCatalog, began time.Time) (err error) {
+	store, err := store.Open(r.Dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	if r.report.Manifest, err = src.fill(ctx, &r.copier, store, work, c); err != nil {
+		return err
+	}
+	if s, ok := src.(*continuousSource); ok {
+		err := r.fillContinuous(ctx, s, store, c)
+		r.report.Copy = time.Since(began).Seconds()
+		if err == nil && r.isDrill {
+			err = r.awaitComplete(ctx, s, store, c)
+		}
+		return err
+	}
+	for _, db := range c.manifest.Databases {
+		if db.Size == 0 {
+			continue
+		}
+		if err := r.copyTiles(ctx, src, work, c, db.Name); err != nil {
+			return fmt.Errorf("tiles of %s: %w", db.Name, err)
+		}
+	}
+	r.report.Copy = time.Since(began).Seconds()
+	err = r.verify(ctx, store, c)
+	r.report.Verify = time.Since(began).Seconds() - r.report.Copy
+	return err
+}
+
+// copyTiles authenticates and copies the tiles of a database. Packed tiles are below work by now.
+func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string, c *checkedCatalog, database string) error {
+	collect := func(from sumdb.Source) error {
+		return collectDatabase(ctx, r.Dir, c.Catalog, database, everyRecord, []sumdb.Source{from}, 0)
+	}
+	root := work
+	switch s := src.(type) {
+	case *bucketSource:
+		return collect(&bucketTiles{dir: s.bucketDir, database: database})
+	case *dirSource:
+		root = s.path
+	}
+	tiles, err := sumdb.OpenTilesReadOnly(sumdb.TilesDir(root, database))
+	if err != nil {
+		return err
+	}
+	return errors.Join(collect(tiles.Source(sumdb.TilesDir(src.String(), database))), tiles.Close())
+}
+
+// verify checks every artifact and every proof in the data directory.
+func (r *restore) verify(ctx context.Context, store *store.Store, c *checkedCatalog) error {
+	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
+	defer f.close()
+	if err := f.checkManifests(ctx); err != nil {
+		return err
+	}
+	var names []string
+	for _, db := range c.manifest.Databases {
+		names = append(names, db.Name)
+	}
+	if err := f.checkTiles(ctx, names); err != nil {
+		return err
+	}
+	r.report.Checked = f.report
+	if n := len(f.report.Problems); n > 0 {
+		for _, p := range f.report.Problems {
+			fmt.Fprintln(r.Log, p)
+		}
+		return fmt.Errorf("the backup has %s, see above; the first: %s: %w",
+			artifact.Count(n, "problem"), f.report.Problems[0], artifact.ErrRefused)
+	}
+	return nil
+}

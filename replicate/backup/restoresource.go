@@ -1,0 +1,206 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store"
+	"modmirror/replicate/catalog"
+)
+
+// restoreSource reads an untrusted backup. Callers use catalog, matches and fill in this order.
+type restoreSource interface {
+	// catalog copies the catalog to a new file at path, without checking its rows.
+	catalog(ctx context.Context, path string) error
+
+	// matches compares the manifest of the backup with m, which is computed from the catalog.
+	matches(m Manifest) error
+
+	// fill commits every blob that c names to store, and returns the manifest of the backup.
+	// Packed tiles are unpacked below the temporary directory work, and are not yet authenticated.
+	fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (Manifest, error)
+
+	String() string
+	Close() error
+}
+
+// openRestoreSource opens a directory, a tar file, or the tar on in if path is "-". name selects
+// the generation of a directory.
+func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids Identities) (restoreSource, error) {
+	if path == "-" {
+		return openTarSource("the standard input", io.NopCloser(in), ids)
+	}
+	fi, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if mark, err := readFile(path, backupMark, maxManifest); fi.IsDir() && err == nil && string(mark) == encryptedMarkText {
+		return openEncryptedSource(ctx, backupDir{path, encryptedMarkText}, name, ids)
+	}
+	if fi.IsDir() {
+		return openDirSource(ctx, path, name)
+	}
+	if name != "" {
+		return nil, usageError("--generation: a tar is one generation")
+	}
+	if !fi.Mode().IsRegular() {
+		return nil, fmt.Errorf("it has the type %v, but must be a directory or a file", fi.Mode().Type())
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return openTarSource(path, f, ids)
+}
+
+// dirSource is one generation of a directory.
+type dirSource struct {
+	backupDir
+	generation
+	store *store.Store
+}
+
+func openDirSource(ctx context.Context, path, name string) (s *dirSource, err error) {
+	s = &dirSource{backupDir: backupDir{path, backupMarkText}}
+	if err := checkMark(ctx, s, s.mark); errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("not a backup directory: there is no file %s", backupMark)
+	} else if err != nil {
+		return nil, err
+	}
+	if err := s.checkEntries("", []string{backupMark, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}); err != nil {
+		return nil, err
+	}
+	if s.generation, err = chooseGeneration(ctx, s, name); err != nil {
+		return nil, err
+	}
+	if err := s.checkEntries(filepath.Join(generationsDir, s.name), []string{catalog.Name, manifestName}); err != nil {
+		return nil, err
+	}
+	s.store, err = store.OpenReadOnly(path)
+	return s, err
+}
+
+// chooseGeneration returns the generation with this name, or the newest one if name is "".
+func chooseGeneration(ctx context.Context, d files, name string) (generation, error) {
+	if name != "" {
+		if !filepath.IsLocal(name) || filepath.Base(name) != name || strings.HasPrefix(name, ".") {
+			return generation{}, usageError("--generation %q is not a valid name", name)
+		}
+		return readGeneration(ctx, d, name)
+	}
+	all, err := listGenerations(ctx, d)
+	if err != nil {
+		return generation{}, fmt.Errorf("%w; --generation takes another one", err)
+	}
+	if len(all) == 0 {
+		return generation{}, errNoGeneration
+	}
+	return all[len(all)-1], nil
+}
+
+var errNoGeneration = errors.New("it contains no complete backup")
+
+// checkEntries returns an error if dir contains anything but the known files and directories.
+func (d backupDir) checkEntries(dir string, known []string) error {
+	entries, err := os.ReadDir(filepath.Join(d.path, dir))
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if !slices.Contains(known, e.Name()) || !e.IsDir() && !e.Type().IsRegular() {
+			return fmt.Errorf("%q does not belong in a backup: %w", filepath.Join(dir, e.Name()), artifact.ErrRefused)
+		}
+	}
+	return nil
+}
+
+func (s *dirSource) Close() error { return s.store.Close() }
+
+func (s *dirSource) catalog(ctx context.Context, path string) error {
+	return s.copyCatalog(ctx, s.backupDir, path)
+}
+
+// copyCatalog copies the catalog of g to a new file at path, and compares its checksum.
+func (g generation) copyCatalog(ctx context.Context, d files, path string) error {
+	name := generationFile(g.name, catalog.Name)
+	f, err := d.open(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	h, want := sha256.New(), g.manifest.Catalog
+	n, err := writeCatalog(path, want.Bytes, io.TeeReader(&limitedReader{ctx: ctx, r: f}, h))
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if got := hexOf(h); n != want.Bytes || got != want.SHA256 {
+		return fmt.Errorf("%s is damaged: it has %d bytes or more with the SHA-256 %s, and %s says %d with %s: %w",
+			name, n, got, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)
+	}
+	return nil
+}
+
+// writeCatalog copies at most size+1 bytes of r to a new file at path. It checks the disk space
+// first, so that a forged backup cannot fill the disk.
+func writeCatalog(path string, size int64, r io.Reader) (int64, error) {
+	if space, ok := disk.ReadUsage(filepath.Dir(path)); ok && size > 0 && uint64(size) > space.Free {
+		return 0, fmt.Errorf("%s free for %s, and the catalog of the backup has %s: %w",
+			disk.Size(int64(space.Free)), path, disk.Size(size), artifact.ErrNoSpace)
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	n, err := io.Copy(f, io.LimitReader(r, size+1))
+	return n, errors.Join(err, f.Close())
+}
+
+func (s *dirSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
+
+// checkAgainst returns an error if m, from a backup, differs from found, computed from its catalog.
+func (m Manifest) checkAgainst(found Manifest) error {
+	found.Made, found.Version, found.Node = m.Made, m.Version, m.Node
+	a, errA := m.encode()
+	b, errB := found.encode()
+	if err := errors.Join(errA, errB); err != nil {
+		return err
+	}
+	// The manifest of a tar comes last, so this is the first check of its catalog's checksum.
+	if got, want := found.Catalog, m.Catalog; got != want && found.Point == m.Point && found.Blobs == m.Blobs {
+		return fmt.Errorf("%s is damaged: it has %d bytes with the SHA-256 %s, and %s says %d with %s: %w",
+			catalog.Name, got.Bytes, got.SHA256, manifestName, want.Bytes, want.SHA256, artifact.ErrRefused)
+	}
+	if !bytes.Equal(a, b) {
+		return fmt.Errorf("%s does not match the catalog: it says entry %d, root %d:%s, %d blobs of %d bytes; "+
+			"the catalog has entry %d, root %d:%s, %d blobs of %d bytes: %w", manifestName,
+			m.Point.Index, m.Point.Seq, m.Point.Root, m.Blobs.Files, m.Blobs.Bytes,
+			found.Point.Index, found.Point.Seq, found.Point.Root, found.Blobs.Files, found.Blobs.Bytes, artifact.ErrRefused)
+	}
+	return nil
+}
+
+func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+	for _, ref := range c.blobs.refs { // fail before the long copy
+		if !s.store.Has(ref) && !store.Has(ref) {
+			return s.manifest, c.missingBlob(ref)
+		}
+	}
+	to.from = []blobSource{storeBlobs{s.store, s.path}}
+	return s.manifest, to.copyAll(ctx, store, c.blobs)
+}
+
+func (c *checkedCatalog) missingBlob(ref artifact.Ref) error {
+	return fmt.Errorf("%s (%s) is missing, or has another size than %d bytes: %w",
+		blobFile(ref.Digest), c.blobs.of[ref.Digest], ref.Size, artifact.ErrRefused)
+}

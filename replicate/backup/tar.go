@@ -1,0 +1,149 @@
+package backup
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/store"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb"
+)
+
+// toFile writes a tar file. The file gets its name when it is complete and durable.
+func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err error) {
+	dir := filepath.Dir(path)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+"-*")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name()) // fails harmlessly after the rename
+	if to != nil {
+		dir = "" // keep plain text away from the destination
+	}
+	if err := errors.Join(m.toTar(ctx, f, dir, to), f.Close()); err != nil {
+		return err
+	}
+	return disk.Install(f.Name(), path)
+}
+
+// workPath returns an unused name below dir for the temporary copy of the catalog and the tiles.
+func workPath(dir string) string { return filepath.Join(dir, ".modmirror-backup-"+rand.Text()) }
+
+// toTar writes a tar to w, encrypted if there are recipients. Its temporary files are below dir,
+// or below [os.TempDir] if dir is "".
+func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipients) error {
+	if to != nil {
+		return to.encrypt(w, func(w io.Writer) error { return m.toTar(ctx, w, dir, nil) })
+	}
+	work := workPath(cmp.Or(dir, os.TempDir()))
+	return m.withCatalog(ctx, work, func(c *checkedCatalog) error {
+		out := bufio.NewWriterSize(w, 1<<20)
+		t := tarWriter{tar.NewWriter(out), c.manifest.Made}
+		if err := t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)); err != nil {
+			return err
+		}
+		if err := m.tarBlobs(ctx, t, work, c.blobs); err != nil {
+			return err
+		}
+		if err := m.collectTiles(ctx, work, c, nil); err != nil {
+			return err
+		}
+		if err := t.tiles(ctx, work, c.manifest.Databases); err != nil {
+			return err
+		}
+		return errors.Join(t.manifest(c.manifest), t.Close(), out.Flush())
+	})
+}
+
+// tarBlobs checks each blob in a temporary store below work, and then adds it to t.
+func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs blobList) (err error) {
+	store, err := store.Open(work)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	m.progress.Stage("blobs", len(blobs.refs))
+	for _, ref := range blobs.refs {
+		d, err := m.fetch(ctx, store, ref, blobs.of[ref.Digest])
+		if err != nil {
+			return err
+		}
+		err = t.add(blobFile(ref.Digest), ref.Size, io.NewSectionReader(d, 0, ref.Size))
+		d.Discard()
+		if err != nil {
+			return err
+		}
+		m.countBlob(ref, true)
+	}
+	return nil
+}
+
+// tarWriter writes the files of a backup.
+type tarWriter struct {
+	*tar.Writer
+	made time.Time
+}
+
+func (t tarWriter) add(name string, size int64, r io.Reader) error {
+	if err := t.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: t.made.Truncate(time.Second)}); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if _, err := io.Copy(t.Writer, r); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return t.Flush() // fails if r had too few bytes
+}
+
+func (t tarWriter) manifest(m Manifest) error {
+	text, err := m.encode()
+	if err != nil {
+		return err
+	}
+	return t.add(manifestName, int64(len(text)), bytes.NewReader(text))
+}
+
+// file adds the file at path.
+func (t tarWriter) file(ctx context.Context, name, path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	fi, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return t.add(name, fi.Size(), &limitedReader{ctx: ctx, r: f})
+}
+
+// tiles adds the tiles below work, for each database in the order of their names.
+func (t tarWriter) tiles(ctx context.Context, work string, databases []Database) error {
+	for _, db := range databases {
+		dir := sumdb.TilesDir(work, db.Name)
+		err := fs.WalkDir(os.DirFS(dir), "tile", func(name string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() {
+				return err
+			}
+			return t.file(ctx, tilePrefix(db.Name)+name, filepath.Join(dir, filepath.FromSlash(name)))
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a database without a head has no tiles
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,99 @@
+package tend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// An Erasure says what the bucket still has of a removed version.
+type Erasure struct {
+	Bucket   string    `json:"bucket"`
+	Erased   bool      `json:"erased"`          // blobs/ does not have the zip
+	Trash    []string  `json:"trash,omitempty"` // names of its copies in the trash
+	Until    time.Time `json:"until,omitzero"`  // when they expire
+	Versions int       `json:"versions"`        // object versions of the zip that the server keeps
+	Objects  []string  `json:"objects"`         // names of the zip in blobs/
+}
+
+// erasureWait is how long [Tender.AwaitErasure] takes at most.
+const erasureWait = 15 * time.Second
+
+// AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and
+// works on every node. The result is nil if the versions never had a zip. An error means that the
+// erasure or its check is incomplete.
+func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
+	ctx, cancel := context.WithTimeout(ctx, erasureWait)
+	defer cancel()
+	if err := t.config.Sync(ctx); err != nil {
+		return nil, fmt.Errorf("cannot check the erasure in the bucket; repeat this command: %w", err)
+	}
+	var zips []artifact.Digest
+	e := &Erasure{Bucket: t.config.Bucket.String()}
+	for z, err := range t.config.Replica.Retention.Dropped(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(removed, z.Module) {
+			zips, e.Objects = append(zips, z.Ref.Digest), append(e.Objects, bucket.BlobName(z.Ref.Digest))
+		}
+	}
+	if len(zips) == 0 {
+		return nil, nil
+	}
+	for _, name := range e.Objects {
+		if err := t.awaitGone(ctx, name); err != nil {
+			return e, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
+				"see modmirror cluster status, and repeat this command to check", e.Bucket, err)
+		}
+	}
+	e.Erased = true
+	for _, d := range zips {
+		if err := t.findRemains(ctx, d, e); err != nil {
+			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w", e.Bucket, err)
+		}
+	}
+	return e, nil
+}
+
+func (t *Tender) awaitGone(ctx context.Context, name string) error {
+	for {
+		found, err := t.exists(ctx, name)
+		if !found && err == nil {
+			return nil
+		}
+		if !artifact.Sleep(ctx, tick/2) {
+			return cmp.Or(err, errors.New("the object still exists"))
+		}
+	}
+}
+
+// findRemains adds the trash copy and the object versions of an erased zip to e.
+func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
+	versions := 0
+	switch o, err := t.config.Bucket.Stat(ctx, trashName(d)); {
+	case err == nil:
+		versions-- // the current object is not an old version
+		e.Trash, e.Until = append(e.Trash, o.Name), o.Written.Add(t.config.TrashKeep).UTC()
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	for _, name := range []string{bucket.BlobName(d), trashName(d)} {
+		n, err := t.config.Bucket.Versions(ctx, name)
+		if err != nil {
+			return err
+		}
+		versions += n
+	}
+	e.Versions += max(versions, 0)
+	return nil
+}

@@ -1,0 +1,183 @@
+package tend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+const (
+	batchSize  = 1 << 14     // zips for one pass over all manifests
+	lateUpload = time.Minute // an earlier leader has ended its uploads after this time
+	sweepEvery = time.Hour
+)
+
+// An eraser erases zips and sweeps the trash during one term of office. One goroutine uses it.
+type eraser struct {
+	*Tender
+	erasure, sweep schedule
+	thorough       bool // the next sweep also looks at the zips that have not expired
+
+	state   *state    // nil until the catalog has a drop
+	epoch   uint64    // of the catalog's drops, at the last look
+	looked  int64     // the drops before this seq had their first look
+	again   int64     // the drops before this seq get their second look after againAt
+	againAt time.Time // zero: no drop waits for its second look
+}
+
+// lead returns when this node no longer leads.
+func (e *eraser) lead(ctx context.Context) {
+	defer e.report(jobErase, nil)
+	defer e.report(jobSweep, nil)
+	for ok := true; ok && e.config.Replica.InOffice(); ok = artifact.Sleep(ctx, tick) {
+		epoch := e.config.Replica.Retention.Epoch()
+		if epoch != e.epoch || e.leftover.Load() != nil || e.erasure.isDue() {
+			e.epoch = epoch
+			err := e.eraseDue(ctx)
+			e.erasure.next(e.nextLook(), err)
+			e.report(jobErase, err)
+		}
+		if e.sweep.isDue() {
+			err := e.sweepTrash(ctx)
+			e.sweep.next(sweepEvery, err)
+			e.report(jobSweep, err)
+		}
+	}
+}
+
+func (e *eraser) nextLook() time.Duration {
+	if e.againAt.IsZero() {
+		return sweepEvery
+	}
+	return lateUpload
+}
+
+// eraseDue looks at new drops, and a second time at those that no upload can race with any more.
+// It makes no request while the catalog has no drops.
+func (e *eraser) eraseDue(ctx context.Context) error {
+	c := e.config
+	leftover := e.leftover.Swap(nil)
+	if e.state == nil {
+		if err := e.loadState(ctx); e.state == nil {
+			return err
+		}
+		e.looked = e.state.Erased
+	}
+	if leftover != nil {
+		e.looked = min(e.looked, *leftover)
+	}
+	// The walk goes by module, and may miss a drop that is committed meanwhile.
+	end, _ := c.Replica.Catalog.Root()
+	next, err := e.eraseRange(ctx, e.looked, math.MaxInt64)
+	if err != nil {
+		return err
+	}
+	e.looked = min(next, end)
+	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err == nil && !e.againAt.IsZero() && !time.Now().Before(e.againAt) && p.Seq >= e.again {
+		if _, err := e.eraseRange(ctx, e.state.Erased, e.again); err != nil {
+			return err
+		}
+		e.state.Erased, e.againAt = e.again, time.Time{}
+		err = e.save(ctx, eraseState, *e.state)
+	}
+	if e.againAt.IsZero() && e.looked > e.state.Erased {
+		e.again, e.againAt = e.looked, time.Now().Add(lateUpload)
+	}
+	return err
+}
+
+// loadState sets e.state if the catalog has a drop.
+func (e *eraser) loadState(ctx context.Context) error {
+	for _, err := range e.config.Replica.Retention.Dropped(ctx) {
+		if err != nil {
+			return err
+		}
+		s, err := e.load(ctx, eraseState)
+		if err == nil {
+			e.state = &s
+		}
+		return err
+	}
+	return nil
+}
+
+// eraseRange erases the zips that were dropped in a range of seqs, and returns the seq after the last.
+func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, failed error) {
+	var batch []artifact.DroppedZip
+	next = from
+	for z, err := range e.config.Replica.Retention.Dropped(ctx) {
+		if err != nil {
+			return from, err
+		}
+		if z.Seq < from || z.Seq >= to {
+			continue
+		}
+		next = max(next, z.Seq+1)
+		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil {
+			return from, err
+		} else if found {
+			batch = append(batch, z)
+		}
+		if len(batch) == batchSize {
+			failed, batch = cmp.Or(failed, e.eraseBatch(ctx, batch)), nil
+		}
+	}
+	return next, cmp.Or(failed, e.eraseBatch(ctx, batch))
+}
+
+func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (kept error) {
+	if len(batch) == 0 {
+		return nil
+	}
+	refs := e.newReferences()
+	for _, z := range batch {
+		refs.live[z.Ref.Digest] = false
+	}
+	if err := refs.read(ctx); err != nil {
+		return err
+	}
+	for _, z := range batch {
+		switch err := e.erase(ctx, z, refs); {
+		case errors.Is(err, errKept): // one such object must not stop the others
+			kept = err
+		case err != nil:
+			return err
+		}
+	}
+	return kept
+}
+
+// erase moves a zip to the trash, unless it is in use again.
+func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *references) error {
+	d := z.Ref.Digest
+	if free, err := refs.isFree(ctx, z); !free {
+		return err
+	}
+	if err := e.checkOwner(ctx); err != nil {
+		return err
+	}
+	if err := e.copy(ctx, bucket.BlobName(d), trashName(d), d); err != nil {
+		return err
+	}
+	if expires := time.Now().Add(e.config.TrashKeep); expires.Before(e.sweep.at) {
+		e.sweep.at = expires
+	}
+	if free, err := refs.isFree(ctx, z); !free { // the copy may have taken minutes
+		return err
+	}
+	err := e.delete(ctx, bucket.BlobName(d))
+	if free, _ := refs.isFree(ctx, z); !free { // even a failed delete may have had its effect
+		e.sweep.at, e.thorough = time.Time{}, true
+	}
+	if err == nil {
+		e.metrics.erased.Inc()
+		e.config.Log.Debug("a zip has moved to the trash of the bucket", "digest", d)
+	}
+	return err
+}

@@ -1,0 +1,147 @@
+package tend
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+const (
+	trashPrefix = "trash/sha256/"
+	eraseState  = "upkeep/erase.json"
+	scrubState  = "upkeep/scrub.json"
+	maxState    = 4 << 10 // bytes
+)
+
+func trashName(d artifact.Digest) string {
+	return trashPrefix + strings.TrimPrefix(bucket.BlobName(d), bucket.Blobs)
+}
+
+// digestOf is the inverse of nameOf. ok is false for the name of a foreign object.
+func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Digest, ok bool) {
+	d, err := artifact.ParseDigest(path.Base(name))
+	return d, err == nil && nameOf(d) == name
+}
+
+// exists reports whether the bucket has an object.
+func (t *Tender) exists(ctx context.Context, name string) (bool, error) {
+	_, err := t.config.Bucket.Stat(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// read copies an object to w, and returns its digest and size.
+func (t *Tender) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
+	r, _, err := t.config.Bucket.Get(ctx, name)
+	if err != nil {
+		return artifact.Ref{}, err
+	}
+	defer r.Close()
+	sum := sha256.New()
+	size, err := io.Copy(io.MultiWriter(sum, w), io.LimitReader(r, artifact.MaxZip+1))
+	return artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: size}, err
+}
+
+// verify returns an error for which isLost is true if an object is missing or has another digest.
+func (t *Tender) verify(ctx context.Context, name string, want artifact.Digest) error {
+	got, err := t.read(ctx, name, io.Discard)
+	if err == nil && got.Digest != want {
+		err = fmt.Errorf("%s/%s has other bytes than were written: %w", t.config.Bucket, name, artifact.ErrDamaged)
+	}
+	return err
+}
+
+func isLost(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged)
+}
+
+// copy copies an object that should have the digest d, and reads the copy back. A damaged object is
+// copied too, but only if a second read returns the same bytes.
+func (t *Tender) copy(ctx context.Context, from, to string, d artifact.Digest) error {
+	f, err := os.CreateTemp(t.config.TempDir, "bucket-copy-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	got, err := t.read(ctx, from, f)
+	if err == nil && got.Digest != d {
+		err = t.verify(ctx, from, got.Digest)
+	}
+	if err != nil {
+		return err
+	}
+	if err := t.config.Bucket.Put(ctx, to, io.NewSectionReader(f, 0, got.Size), got.Size); err != nil {
+		return err
+	}
+	return t.verify(ctx, to, got.Digest)
+}
+
+// errKept means that an object exists after a successful delete.
+var errKept = errors.New("the bucket reported the delete as done, and still has the object")
+
+// delete deletes an object if this cluster owns the prefix, and checks that it is gone.
+func (t *Tender) delete(ctx context.Context, name string) error {
+	if err := t.checkOwner(ctx); err != nil {
+		return err
+	}
+	if err := t.config.Bucket.Delete(ctx, name); err != nil {
+		return err
+	}
+	found, err := t.exists(ctx, name)
+	if found {
+		return fmt.Errorf("%s/%s: %w; check its retention and permissions", t.config.Bucket, name, errKept)
+	}
+	return err
+}
+
+// state is the position of the erasure or the scrub, for the next leader.
+type state struct {
+	Format  int       `json:"format"`
+	Cluster string    `json:"cluster"`
+	Erased  int64     `json:"erased,omitzero"` // the zips of all drops before this seq are erased
+	Done    time.Time `json:"done,omitzero"`   // the end of the last scrub
+	Listed  string    `json:"listed,omitzero"` // an unfinished scrub has compared the names up to this one
+	Sample  int64     `json:"sample,omitzero"` // the next sample begins at this seq
+}
+
+func (t *Tender) load(ctx context.Context, name string) (s state, err error) {
+	r, _, err := t.config.Bucket.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s, nil
+	} else if err != nil {
+		return s, err
+	}
+	defer r.Close()
+	data, err := io.ReadAll(io.LimitReader(r, maxState))
+	if err != nil || json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != t.config.Replica.Cluster() {
+		return state{}, err
+	}
+	return s, nil
+}
+
+func (t *Tender) save(ctx context.Context, name string, s state) error {
+	s.Format, s.Cluster = 1, t.config.Replica.Cluster()
+	data, err := json.Marshal(s)
+	if err != nil {
+		return err
+	}
+	if err := t.checkOwner(ctx); err != nil {
+		return err
+	}
+	return t.config.Bucket.Put(ctx, name, bytes.NewReader(data), int64(len(data)))
+}

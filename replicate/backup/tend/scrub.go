@@ -1,0 +1,256 @@
+package tend
+
+import (
+	"context"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+const (
+	firstScrub  = 10 * time.Minute // of an office, before the leader looks whether a scrub is due
+	namesInPage = 1000             // of one request of a listing
+	sampleBlobs = 1000             // that a scrub reads in full, at most
+	sampleBytes = 1 << 30          // after which the sample ends
+	maxPause    = 20 * time.Second // between two requests of a background scrub
+)
+
+// namesInPart is how many names a scrub compares with one pass over the catalog, at 8 bytes each.
+const namesInPart = 1 << 18
+
+// AskScrub starts a scrub at full speed on this node, unless one runs already. If start is false, it
+// ends that scrub.
+func (t *Tender) AskScrub(start bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if running := t.asked.Swap(start); start && !running {
+		t.scrubbed = Status{Done: t.scrubbed.Done}
+	}
+}
+
+// runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
+func (t *Tender) runScrubs(ctx context.Context) {
+	due := schedule{at: time.Now().Add(firstScrub)}
+	for artifact.Sleep(ctx, tick) {
+		switch {
+		case t.asked.Load():
+			err := (&scrub{Tender: t, asked: true, part: namesInPart, sample: sampleBlobs}).run(ctx)
+			if err != nil {
+				t.update(func(s *Status) { s.Error = err.Error() })
+			}
+			t.asked.Store(false)
+		case t.config.ScrubEvery == 0 || !t.config.Replica.InOffice():
+			due = schedule{at: time.Now().Add(firstScrub)}
+			t.report(jobScrub, nil)
+		case due.isDue():
+			s := &scrub{Tender: t, part: namesInPart, sample: sampleBlobs}
+			err := s.run(ctx)
+			due.next(time.Until(s.state.Done.Add(t.config.ScrubEvery)), err)
+			t.report(jobScrub, err)
+		}
+	}
+}
+
+// A scrub is one comparison of the bucket with the catalog.
+type scrub struct {
+	*Tender
+	asked  bool // by an operator
+	part   int  // names for one pass over the catalog
+	sample int  // blobs to read in full
+
+	state state
+	pause time.Duration
+	seed  maphash.Seed
+}
+
+// run scrubs the bucket, if an operator asked for it or the period is over.
+func (s *scrub) run(ctx context.Context) (err error) {
+	if s.state, err = s.load(ctx, scrubState); err != nil {
+		return err
+	}
+	if age := time.Since(s.state.Done); !s.asked && age >= 0 && age < s.config.ScrubEvery {
+		s.update(func(st *Status) { st.Done = s.state.Done })
+		return nil
+	}
+	s.update(func(st *Status) { *st = Status{Done: s.state.Done} })
+	if s.asked {
+		s.state.Listed = ""
+	} else {
+		changes, _ := s.config.Replica.Catalog.Root()
+		s.pause = min(maxPause, s.config.ScrubEvery/time.Duration(2*(changes/namesInPage+sampleBlobs)))
+	}
+	if err := s.checkOwner(ctx); err != nil {
+		return err
+	}
+	s.seed = maphash.MakeSeed()
+	for {
+		if err := s.comparePart(ctx); err != nil {
+			return err
+		}
+		if s.state.Listed == "" {
+			break
+		}
+		if err := s.save(ctx, scrubState, s.state); err != nil {
+			return err
+		}
+	}
+	if err := s.readSample(ctx); err != nil {
+		return err
+	}
+	s.state.Done = time.Now().UTC()
+	if err := s.save(ctx, scrubState, s.state); err != nil {
+		return err
+	}
+	s.update(func(st *Status) { st.Done, st.Complete = s.state.Done, true })
+	return nil
+}
+
+// wait spaces the requests of a background scrub. It fails if the scrub must end.
+func (s *scrub) wait(ctx context.Context) error {
+	for left := s.pause; ; left -= tick {
+		if s.asked != s.Tender.asked.Load() || !s.asked && !s.config.Replica.InOffice() || ctx.Err() != nil {
+			return errInterrupted
+		}
+		if left <= 0 {
+			return nil
+		}
+		artifact.Sleep(ctx, min(left, tick))
+	}
+}
+
+// comparePart compares the next names of the listing with the catalog, and moves s.state.Listed. At
+// the end of the listing, that is "".
+func (s *scrub) comparePart(ctx context.Context) error {
+	c := s.config
+	// Only a blob that was confirmed before the listing must be in it.
+	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err != nil {
+		return err
+	}
+	l, err := s.list(ctx)
+	if err != nil {
+		return err
+	}
+	var lost []int64
+	for change, err := range c.Replica.Catalog.Changes(ctx, 0) {
+		if err != nil {
+			return err
+		}
+		lacks := func(ref artifact.Ref) bool { return l.covers(ref) && !l.has(ref) }
+		if progress.Confirmed(change.Seq) && slices.ContainsFunc(blobsOf(change.Manifest), lacks) {
+			lost = append(lost, change.Seq)
+		}
+	}
+	if err := s.found(ctx, lost...); err != nil {
+		return err
+	}
+	for z, err := range c.Replica.Retention.Dropped(ctx) {
+		if err != nil {
+			return err
+		}
+		if first := s.leftover.Load(); l.has(z.Ref) && (first == nil || z.Seq < *first) {
+			s.leftover.Store(&z.Seq)
+		}
+	}
+	s.state.Listed = l.last
+	return nil
+}
+
+func (s *scrub) found(ctx context.Context, seqs ...int64) error {
+	n, err := s.markLost(ctx, seqs)
+	s.update(func(st *Status) { st.Found += n })
+	return err
+}
+
+// A listing is the blobs in a range of names, as hashes of digest and size.
+type listing struct {
+	after, last string // last is "" at the end of the bucket
+	seed        maphash.Seed
+	hashes      []uint64 // sorted
+}
+
+func (l *listing) covers(ref artifact.Ref) bool {
+	name := bucket.BlobName(ref.Digest)
+	return name > l.after && (name <= l.last || l.last == "")
+}
+
+func (l *listing) has(ref artifact.Ref) bool {
+	_, ok := slices.BinarySearch(l.hashes, maphash.Comparable(l.seed, ref))
+	return ok
+}
+
+func (s *scrub) list(ctx context.Context) (*listing, error) {
+	l, names := &listing{after: s.state.Listed, seed: s.seed}, 0
+	for o, err := range s.config.Bucket.List(ctx, bucket.Blobs, l.after) {
+		if err != nil {
+			return nil, err
+		}
+		if d, ok := digestOf(o.Name, bucket.BlobName); ok {
+			l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
+			s.update(func(st *Status) { st.Listed++ })
+		}
+		if names++; names == s.part {
+			l.last = o.Name
+			break
+		}
+		if names%namesInPage == 0 {
+			if err := s.wait(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	slices.Sort(l.hashes)
+	return l, nil
+}
+
+// readSample reads the next confirmed blobs in full. After the newest, it continues with the oldest.
+func (s *scrub) readSample(ctx context.Context) error {
+	c := s.config
+	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err != nil {
+		return err
+	}
+	blobs, bytes := 0, int64(0)
+	for _, seqs := range [][2]int64{{s.state.Sample, progress.Seq}, {0, s.state.Sample}} {
+		for change, err := range c.Replica.Catalog.Changes(ctx, seqs[0]) {
+			if err != nil || blobs >= s.sample || bytes >= sampleBytes {
+				return err
+			}
+			if change.Seq >= seqs[1] {
+				break
+			}
+			if !progress.Confirmed(change.Seq) {
+				continue
+			}
+			for _, ref := range blobsOf(change.Manifest) {
+				if err := s.readBlob(ctx, change.Seq, ref); err != nil {
+					return err
+				}
+				blobs, bytes = blobs+1, bytes+ref.Size
+			}
+			s.state.Sample = change.Seq + 1
+		}
+	}
+	return nil
+}
+
+func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error {
+	if err := s.wait(ctx); err != nil {
+		return err
+	}
+	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
+	if err != nil && !isLost(err) {
+		return err
+	}
+	s.update(func(st *Status) { st.Read++ })
+	if err == nil {
+		return nil
+	}
+	if _, current, err := s.config.Replica.Catalog.Change(ctx, seq); err != nil || !current {
+		return err // the zip may be erased by now
+	}
+	return s.found(ctx, seq)
+}

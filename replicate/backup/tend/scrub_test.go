@@ -1,0 +1,170 @@
+package tend
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/buckettest"
+)
+
+func (s *site) publishMany(n int) (all []zip) {
+	for i := range n {
+		all = append(all, s.commit(s.newZip(fmt.Sprint("m", i))))
+	}
+	pass(soon)
+	return all
+}
+
+// scrubNow returns the status at the end of a scrub on request.
+func (s *site) scrubNow() *Status {
+	s.tender.AskScrub(true)
+	pass(soon)
+	return s.tender.Status(s.Context())
+}
+
+func TestScrubRepairs(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(5)
+		s.bucket.Set(all[0].blob, nil)
+		s.bucket.Set(all[1].blob, []byte("short"))
+		s.bucket.Set(all[2].blob, []byte(strings.ToUpper(all[2].data)))
+		if st := s.scrubNow(); st.Asked || !st.Complete || st.Listed != 4 || st.Found != 3 || st.Unrepaired != 0 {
+			s.Errorf("status = %+v", st)
+		}
+		for _, z := range all {
+			if s.want(z, "blobs"); !s.confirmed(z) {
+				s.Errorf("%s is not confirmed", z.module)
+			}
+		}
+	})
+}
+
+// Nodes drop only confirmed zips.
+func TestBadObjectIsUnconfirmedUntilRepaired(t *testing.T) {
+	for name, find := range map[string]func(*site, zip){
+		"by a scrub":  func(s *site, _ zip) { s.tender.AskScrub(true) },
+		"by a reader": func(s *site, z zip) { s.tender.Report(z.module) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(s *site) {
+				z, other := s.publish("m"), s.publish("other")
+				s.bucket.Set(z.blob, nil)
+				s.on(buckettest.Put, z.blob, always(buckettest.ErrDenied))
+				find(s, z)
+				pass(time.Minute)
+				if st := s.tender.Status(s.Context()); s.confirmed(z) || !s.confirmed(other) || st.Unrepaired != 1 {
+					s.Errorf("progress = %+v, status = %+v", s.progress(), st)
+				}
+				s.bucket.SetFault(nil)
+				pass(2 * time.Minute)
+				if s.want(z, "blobs"); !s.confirmed(z) {
+					s.Error("the repaired zip is not confirmed")
+				}
+			})
+		})
+	}
+}
+
+func TestOutageIsNoLoss(t *testing.T) {
+	run(t, func(s *site) {
+		z := s.publish("m")
+		for _, fault := range []func(){
+			func() { s.on(buckettest.List, bucket.Blobs, always(buckettest.ErrDown)) },
+			func() { s.on(buckettest.Get, z.blob, always(buckettest.ErrDown)) },
+		} {
+			fault()
+			if st := s.scrubNow(); st.Complete || st.Found != 0 || !strings.Contains(st.Error, "down") || !s.confirmed(z) {
+				s.Errorf("status = %+v", st)
+			}
+		}
+		s.every = time.Hour
+		s.restart()
+		if pass(firstScrub + 2*time.Minute); !strings.Contains(s.problems(), "scrub of the bucket fails") {
+			s.Errorf("problems = %q", s.problems())
+		}
+	})
+}
+
+// Each blob belongs to exactly one part of the listing, even if it is lost.
+func TestScrubInParts(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(12)
+		for part := 1; part <= 7; part++ {
+			for _, z := range all[part%2*6:][:6] {
+				s.bucket.Set(z.blob, nil)
+			}
+			s.tender.update(func(st *Status) { *st = Status{} })
+			scrub := &scrub{Tender: s.tender, part: part, seed: maphash.MakeSeed()}
+			s.bucket.Fail(buckettest.ErrDown, buckettest.Put) // no repair during the comparison
+			for more := true; more; more = scrub.state.Listed != "" {
+				s.must(scrub.comparePart(s.Context()))
+			}
+			if st := s.tender.Status(s.Context()); st.Listed != 6 || st.Found != 6 {
+				s.Fatalf("parts of %d names: %+v", part, st)
+			}
+			s.bucket.SetFault(nil)
+			pass(time.Minute)
+		}
+	})
+}
+
+// The test also shows that the pace and the period outlast a change of the leader.
+func TestBackgroundScrubIsSlowAndPeriodic(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(20)
+		var mu sync.Mutex
+		var reads []time.Time
+		s.bucket.SetFault(func(_ context.Context, _ buckettest.Op, name string) error {
+			if mu.Lock(); strings.HasPrefix(name, bucket.Blobs) {
+				reads = append(reads, time.Now())
+			}
+			mu.Unlock()
+			return nil
+		})
+		s.every = 720 * time.Hour
+		for range 2 {
+			s.restart()
+			pass(firstScrub + 10*time.Minute)
+		}
+		mu.Lock()
+		got := reads
+		mu.Unlock()
+		if len(got) != 1+len(all) || got[len(all)].Sub(got[0]) != time.Duration(len(all))*maxPause {
+			s.Errorf("requests for blobs at %v, want one listing and %d reads, %v apart", got, len(all), maxPause)
+		}
+
+		s.every = time.Hour
+		s.restart()
+		s.bucket.Set(all[0].blob, nil)
+		pass(firstScrub + time.Minute)
+		s.want(all[0], "")
+		pass(time.Hour)
+		s.want(all[0], "blobs")
+	})
+}
+
+func TestSampleRotates(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(5)
+		for _, z := range all {
+			s.bucket.Set(z.blob, []byte(strings.ToUpper(z.data)))
+		}
+		for round, want := range []string{"++---", "++++-", "+++++"} {
+			s.must((&scrub{Tender: s.tender, part: namesInPart, sample: 2}).run(s.Context()))
+			pass(soon)
+			got := ""
+			for _, z := range all {
+				got += map[bool]string{true: "+", false: "-"}[string(s.bucket.Bytes(z.blob)) == z.data]
+			}
+			if st := s.tender.Status(s.Context()); got != want || st.Read != 2 {
+				s.Errorf("after scrub %d, %d blobs were read, and the repaired ones are %s, want %s", round+1, st.Read, got, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,117 @@
+package tend
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate/backup/continuous"
+)
+
+// Status describes the running or last scrub of the bucket on one node.
+type Status struct {
+	Asked      bool      `json:"asked"`          // the scrub that an operator started still runs
+	Complete   bool      `json:"complete"`       // the counts are those of a whole scrub
+	Done       time.Time `json:"done,omitzero"`  // the end of the last scrub that this node knows of
+	Listed     int       `json:"listed"`         // blobs
+	Read       int       `json:"read"`           // blobs that were read in full
+	Found      int       `json:"found"`          // versions with a lost or damaged blob
+	Unrepaired int64     `json:"unrepaired"`     // changes that wait for another upload, whatever found them
+	Error      string    `json:"error,omitzero"` // why the scrub of an operator ended early
+}
+
+// Status returns the state of the scrub, without a request.
+func (t *Tender) Status(ctx context.Context) *Status {
+	t.mu.Lock()
+	st, lostTo := t.scrubbed, t.lostTo
+	st.Asked = t.asked.Load()
+	t.mu.Unlock()
+	p, _ := t.config.Replica.Bucket.Progress(ctx, t.config.Bucket.String()) // the catalog reports its own damage
+	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)            // many losses move p.Seq back
+	return &st
+}
+
+func (t *Tender) update(f func(*Status)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f(&t.scrubbed)
+	if !t.scrubbed.Done.IsZero() {
+		t.metrics.scrubbed.Set(float64(t.scrubbed.Done.Unix()))
+	}
+}
+
+// A job is one kind of the leader's work.
+type job int
+
+const (
+	jobErase job = iota
+	jobSweep
+	jobScrub
+)
+
+var jobFaults = [...]string{
+	jobErase: "removed or dropped zips are not erased in the bucket yet",
+	jobSweep: "the trash of the bucket cannot be swept",
+	jobScrub: "the scrub of the bucket fails",
+}
+
+// failingLimit is the time after which the failure of a job is a problem.
+const failingLimit = 30 * time.Second
+
+type failure struct {
+	err   error
+	since time.Time
+}
+
+// report records the result of a job, and logs the begin of a failure.
+func (t *Tender) report(j job, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch f := &t.failures[j]; {
+	case err == nil || errors.Is(err, errInterrupted) || errors.Is(err, context.Canceled):
+		*f = failure{}
+	case f.err == nil:
+		*f = failure{err, time.Now()}
+		t.config.Log.Info(jobFaults[j], "err", err)
+	default:
+		f.err = err
+	}
+}
+
+// Problems calls add for each lasting fault. Only the leader has any. The texts name no module.
+// Package continuous reports a foreign prefix, and the blobs that cannot be uploaded again.
+func (t *Tender) Problems(add func(kind, format string, args ...any)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for j, f := range t.failures {
+		if f.err == nil || errors.Is(f.err, continuous.ErrForeign) || time.Since(f.since) < failingLimit {
+			continue
+		}
+		if errors.Is(f.err, artifact.ErrDamaged) { // the text about a damaged row can name a private module
+			add("bucket", "%s: the catalog or an object is damaged; see the leader's log", jobFaults[j])
+		} else {
+			add("bucket", "%s: %v", jobFaults[j], f.err)
+		}
+	}
+}
+
+type metrics struct {
+	lost, erased prometheus.Counter
+	scrubbed     prometheus.Gauge
+}
+
+func newMetrics(r prometheus.Registerer) metrics {
+	with := promauto.With(r)
+	return metrics{
+		lost: with.NewCounter(prometheus.CounterOpts{Name: "modmirror_bucket_lost_versions_total",
+			Help: "Versions with a confirmed blob that this node found lost or damaged in the bucket."}),
+		erased: with.NewCounter(prometheus.CounterOpts{Name: "modmirror_bucket_erased_zips_total",
+			Help: "Removed and dropped zips that this node has moved to the trash of the bucket."}),
+		scrubbed: with.NewGauge(prometheus.GaugeOpts{Name: "modmirror_bucket_scrub_timestamp_seconds",
+			Help: "End of the last scrub of the bucket that this node knows of, or 0."}),
+	}
+}

@@ -1,0 +1,177 @@
+// Package tend scrubs the blobs in a cluster's bucket, and erases its removed and dropped zips.
+//
+//	blobs/sha256/ab/<hex>  a blob, written by package continuous
+//	trash/sha256/ab/<hex>  an erased zip, for Config.TrashKeep
+//	upkeep/erase.json      {"format":1,"cluster":"c1","erased":1200}
+//	upkeep/scrub.json      {"format":1,"cluster":"c1","done":"2026-01-02T03:04:05Z","sample":1000}
+//
+// The two states only save work. One that is unreadable or of another cluster counts as absent.
+//
+// # Scrub
+//
+// Once per period, the leader compares the listing of blobs/ with the confirmed blobs of the
+// catalog, and reads a sample in full. A lost or damaged blob becomes unconfirmed in the catalog.
+// Then no node drops its copy, and package continuous uploads it again.
+//
+// # Erasure
+//
+// The leader erases a zip only if the catalog names it as removed or dropped, no manifest references
+// it, and this cluster owns the prefix. It copies the zip to the trash, reads the copy back, deletes
+// the zip, and checks that it is gone. After a crash, the next leader repeats these steps.
+//
+// A bucket has no transactions, so two races remain:
+//
+//   - An upload ends after the erasure. The leader looks again once the uploads have passed the
+//     drop, and each scrub looks for such zips too.
+//   - The zip is published again just before the delete. The trash then has it. A sweep of the trash
+//     copies back every zip that the catalog references. That also serves a cluster that was
+//     restored to a moment before the removal.
+//
+// The sweep deletes an expired zip if the catalog still names it as erased, or blobs/ has it intact.
+// An object that the catalog does not know is never deleted, in blobs/ or in trash/.
+package tend
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
+)
+
+// Config configures a [Tender]. All fields but Metrics are required.
+type Config struct {
+	continuous.Cluster
+	// Settle returns nil once the catalog has all commits, unless it cannot be trusted.
+	Settle     func(context.Context) error
+	Bucket     bucket.Store
+	TempDir    string        // for one zip at a time; the node empties it when it starts
+	ScrubEvery time.Duration // 0: only on request
+	TrashKeep  time.Duration
+	Log        *slog.Logger
+	Metrics    prometheus.Registerer
+}
+
+// A Tender is one node's part in the scrub and the erasure. It is safe for concurrent use.
+type Tender struct {
+	config   Config
+	metrics  metrics
+	reports  chan module.Version
+	leftover atomic.Pointer[int64] // the first drop whose zip a scrub found in blobs/
+	asked    atomic.Bool           // an operator waits for a scrub
+
+	mu       sync.Mutex
+	scrubbed Status                  // guarded by mu
+	lostTo   int64                   // guarded by mu; the changes that this node marked as lost end here
+	failures [len(jobFaults)]failure // guarded by mu
+}
+
+const (
+	tick       = time.Second
+	lastRetry  = 5 * time.Minute
+	maxReports = 1024 // waiting; the next scrub or reader finds further ones
+)
+
+// New returns a Tender. It makes no request.
+func New(c Config) *Tender {
+	t := &Tender{config: c, reports: make(chan module.Version, maxReports)}
+	t.metrics = newMetrics(c.Metrics)
+	return t
+}
+
+// Run works until ctx ends.
+func (t *Tender) Run(ctx context.Context) {
+	var g sync.WaitGroup
+	defer g.Wait()
+	g.Go(func() { t.commitReports(ctx) })
+	g.Go(func() { t.runScrubs(ctx) })
+	for artifact.Sleep(ctx, tick) {
+		if t.config.Replica.InOffice() {
+			(&eraser{Tender: t, thorough: true}).lead(ctx)
+		}
+	}
+}
+
+// Report tells the cluster that a reader found an object of mv lost or damaged. It does not block.
+func (t *Tender) Report(mv module.Version) {
+	select {
+	case t.reports <- mv:
+	default:
+	}
+}
+
+// commitReports commits the reports in batches, and keeps them while there is no quorum.
+func (t *Tender) commitReports(ctx context.Context) {
+	var seqs []int64
+	for artifact.Sleep(ctx, tick) {
+		for len(t.reports) > 0 && len(seqs) < maxReports {
+			if seq, err := t.config.Replica.Catalog.SeqOf(ctx, <-t.reports); err == nil {
+				seqs = append(seqs, seq)
+			}
+		}
+		if len(seqs) == 0 {
+			continue
+		}
+		if _, err := t.markLost(ctx, seqs); err == nil {
+			seqs = nil
+		}
+	}
+}
+
+// markLost makes changes unconfirmed, and returns how many of them were confirmed.
+func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
+	c := t.config
+	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err != nil {
+		return 0, err
+	}
+	seqs = slices.Compact(slices.Sorted(slices.Values(seqs)))
+	if seqs = slices.DeleteFunc(seqs, func(seq int64) bool { return !p.Confirmed(seq) }); len(seqs) == 0 {
+		return 0, nil
+	}
+	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
+		return 0, err
+	}
+	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs))
+	t.metrics.lost.Add(float64(len(seqs)))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lostTo = max(t.lostTo, slices.Max(seqs)+1)
+	return len(seqs), nil
+}
+
+// checkOwner returns nil if this cluster may write and delete below the prefix.
+func (t *Tender) checkOwner(ctx context.Context) error {
+	return continuous.Owner(ctx, t.config.Bucket, t.config.Cluster)
+}
+
+// A schedule says when a job runs next. The zero value is due.
+type schedule struct {
+	at    time.Time
+	retry time.Duration
+}
+
+func (s *schedule) isDue() bool { return !time.Now().Before(s.at) }
+
+// next schedules the job after wait, or after a growing pause if it failed.
+func (s *schedule) next(wait time.Duration, err error) {
+	if err == nil {
+		s.retry = 0
+	} else {
+		s.retry = min(max(2*s.retry, tick), lastRetry)
+		wait = s.retry
+	}
+	s.at = time.Now().Add(wait)
+}
+
+// errInterrupted ends a job that is no longer this node's, or no longer wanted.
+var errInterrupted = errors.New("it was interrupted")

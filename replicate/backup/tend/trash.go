@@ -1,0 +1,118 @@
+package tend
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// sweepTrash copies back the zips that are in use again, and deletes expired ones.
+func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
+	p, err := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String())
+	if err != nil {
+		return err
+	}
+	all := e.thorough || len(p.Missing) > 0 // the trash may have a missing zip
+	batch := map[artifact.Digest]time.Time{}
+	for o, err := range e.config.Bucket.List(ctx, trashPrefix, "") {
+		if err != nil {
+			return err
+		}
+		if d, ok := digestOf(o.Name, trashName); ok && (all || time.Since(o.Written) >= e.config.TrashKeep) {
+			batch[d] = o.Written
+		}
+		if len(batch) == batchSize {
+			failed = cmp.Or(failed, e.sweepBatch(ctx, batch))
+			clear(batch)
+		}
+	}
+	if failed = cmp.Or(failed, e.sweepBatch(ctx, batch)); failed == nil {
+		e.thorough = false
+	}
+	return failed
+}
+
+// sweepBatch handles some zips. written has the time at which each came to the trash.
+func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]time.Time) (kept error) {
+	if len(written) == 0 {
+		return nil
+	}
+	refs, drops := e.newReferences(), map[artifact.Digest]artifact.DroppedZip{}
+	for d := range written {
+		refs.live[d] = false
+	}
+	if err := refs.read(ctx); err != nil {
+		return err
+	}
+	for z, err := range e.config.Replica.Retention.Dropped(ctx) {
+		if err != nil {
+			return err
+		}
+		if _, ok := written[z.Ref.Digest]; ok {
+			drops[z.Ref.Digest] = z
+		}
+	}
+	now, err := e.serverTime(ctx)
+	if err != nil {
+		return err
+	}
+	for d, at := range written {
+		z, dropped := drops[d]
+		expired, needless := now.Sub(at) >= e.config.TrashKeep, false
+		switch {
+		case refs.live[d]:
+			needless, err = e.copyBack(ctx, d, expired)
+		case dropped && expired:
+			needless, err = refs.isFree(ctx, z)
+		default:
+			continue
+		}
+		if needless && expired {
+			err = e.delete(ctx, trashName(d))
+		}
+		if errors.Is(err, errKept) {
+			kept = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return kept
+}
+
+// serverTime returns the time by the bucket's clock, so that a wrong clock of this node cannot empty
+// the trash.
+func (e *eraser) serverTime(ctx context.Context) (time.Time, error) {
+	if err := e.save(ctx, eraseState, *cmp.Or(e.state, &state{})); err != nil {
+		return time.Time{}, err
+	}
+	o, err := e.config.Bucket.Stat(ctx, eraseState)
+	return o.Written, err
+}
+
+// copyBack makes sure that blobs/ has a zip of the trash. Unless verify is set, it trusts an existing
+// object. intact reports that it has read the right bytes from blobs/.
+func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (intact bool, err error) {
+	if !verify {
+		if found, err := e.exists(ctx, bucket.BlobName(d)); found || err != nil {
+			return false, err
+		}
+	} else if err := e.verify(ctx, bucket.BlobName(d), d); !isLost(err) {
+		return err == nil, err
+	}
+	if err := e.verify(ctx, trashName(d), d); isLost(err) {
+		return false, nil // the scrub finds that the zip is lost
+	} else if err != nil {
+		return false, err
+	}
+	if err := e.checkOwner(ctx); err != nil {
+		return false, err
+	}
+	if err = e.copy(ctx, trashName(d), bucket.BlobName(d), d); err == nil {
+		e.config.Log.Info("a zip is in use again, and was copied back from the trash of the bucket", "digest", d)
+	}
+	return false, err
+}

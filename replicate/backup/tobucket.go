@@ -1,0 +1,225 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb"
+)
+
+// toBucket adds a generation to a prefix of a bucket, encrypted if there are recipients. The local
+// disk holds the catalog, the tiles, and the files that are being uploaded.
+func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Recipients) error {
+	mark := backupMarkText
+	if to != nil {
+		mark = encryptedMarkText
+	}
+	d := bucketDir{store: s, temp: workPath(os.TempDir())}
+	if _, err := d.checkPrefix(ctx, mark); err != nil { // not even a lock may go into a foreign prefix
+		return err
+	}
+	return withLock(ctx, s, func(ctx context.Context, lock *bucketLock) error {
+		d.lock = lock
+		empty, err := d.checkPrefix(ctx, mark) // another backup may have ended meanwhile
+		if empty {
+			err = d.replace(ctx, backupMark, []byte(mark))
+		}
+		if err != nil {
+			return err
+		}
+		if to != nil {
+			return m.writeEncrypted(ctx, d, d.temp, keep, to)
+		}
+		if err := d.removeUnfinished(ctx); err != nil {
+			return err
+		}
+		return m.withCatalog(ctx, d.temp, func(c *checkedCatalog) error { return m.writeDir(ctx, d, d.temp, c, keep) })
+	})
+}
+
+// sharedBucket returns a warning if two addresses are in one bucket, or "".
+func sharedBucket(backup, live string) string {
+	name := func(address string) string {
+		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
+		return name
+	}
+	if name(backup) != name(live) {
+		return ""
+	}
+	return "the continuous backup " + live + " is in a bucket of the same name, and one mistake can delete both"
+}
+
+// doctorProbe is the object that [bucket.CheckConditional] leaves.
+const doctorProbe = "conditional-write-probe"
+
+// checkPrefix returns an error unless the prefix is empty, or has backups with this mark.
+func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, err error) {
+	live, err := continuous.Is(ctx, d.store)
+	if err != nil {
+		return false, err
+	}
+	if live {
+		return false, usageError("%s is the continuous backup of a cluster (serve --bucket), "+
+			"and a copy there would be lost with it: name another bucket", d)
+	}
+	if err := checkMark(ctx, d, mark); !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	for o, err := range d.store.List(ctx, "", "") {
+		if err != nil {
+			return false, err
+		}
+		if isFolder := o.Name == ""; !isFolder && !lockName.MatchString(o.Name) && o.Name != doctorProbe {
+			return false, usageError("%s is not empty and is not a backup: name an empty prefix", d)
+		}
+	}
+	return true, nil
+}
+
+// removeUnfinished removes the catalogs that an interrupted backup left without a manifest.
+func (d bucketDir) removeUnfinished(ctx context.Context) error {
+	names, err := d.unfinished(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := d.remove(ctx, generationFile(name, catalog.Name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err error) {
+	sizes, err := d.blobSizes(ctx, blobsDir)
+	if err != nil {
+		return err
+	}
+	drafts, err := store.Open(d.temp)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, drafts.Close()) }()
+	err = m.forEach(ctx, c.blobs, func(ctx context.Context, ref artifact.Ref) error {
+		size, have := sizes[ref.Digest]
+		if have && (m.verify || size != ref.Size) {
+			damage, err := m.checkFile(ctx, d, blobFile(ref.Digest), sumOfRef(ref))
+			if err != nil {
+				return err
+			}
+			if have = damage == nil; !have {
+				m.reportDamage("%s was damaged in the backup, and is replaced: %v", c.blobs.of[ref.Digest], damage)
+			}
+		}
+		if !have {
+			if err := d.putBlob(ctx, m, drafts, ref, c.blobs.of[ref.Digest]); err != nil {
+				return err
+			}
+		}
+		m.countBlob(ref, !have)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := m.collectTiles(ctx, d.temp, c, nil); err != nil {
+		return err
+	}
+	for _, db := range c.manifest.Databases {
+		if db.Size == 0 {
+			continue
+		}
+		if err := d.putTiles(ctx, m, db.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d bucketDir) putBlob(ctx context.Context, m *maker, drafts *store.Store, ref artifact.Ref, use blobUse) error {
+	draft, err := m.fetch(ctx, drafts, ref, use)
+	if err != nil {
+		return err
+	}
+	defer draft.Discard()
+	err = d.put(ctx, blobFile(ref.Digest), io.NewSectionReader(draft, 0, ref.Size), sumOfRef(ref))
+	if errors.Is(err, artifact.ErrDamaged) { // the next backup would trust its size
+		err = errors.Join(err, d.remove(ctx, blobFile(ref.Digest)))
+	}
+	return err
+}
+
+// putTiles uploads the collected tiles that the bucket lacks, or has in another width. A tile of
+// the newest head also serves all earlier generations.
+func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) error {
+	prefix, dir := tilePrefix(database), sumdb.TilesDir(d.temp, database)
+	sizes := map[string]int64{}
+	for o, err := range d.below(ctx, prefix+"tile") {
+		if err != nil {
+			return err
+		}
+		sizes["tile/"+o.Name] = o.Size
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxCopies)
+	err := fs.WalkDir(os.DirFS(dir), "tile", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		g.Go(func() error { return d.putTile(ctx, m, prefix+name, filepath.Join(dir, name), sizes[name]) })
+		return nil
+	})
+	return errors.Join(err, g.Wait())
+}
+
+// putTile uploads a file, unless the object of this size has its content already.
+func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, size int64) error {
+	sum, err := sumOf(ctx, file)
+	if err != nil || size == sum.Bytes && !m.verify {
+		return err
+	}
+	if size == sum.Bytes {
+		damage, err := m.checkFile(ctx, d, name, sum)
+		if damage == nil {
+			return err
+		}
+		m.reportDamage("%s was damaged in the backup, and is replaced: %v", name, damage)
+	}
+	if err := d.lock.check(ctx); err != nil { // another backup may have written a wider tile
+		return err
+	}
+	return d.putFile(ctx, name, file, sum)
+}
+
+func (d bucketDir) publish(ctx context.Context, making string, m Manifest) (string, error) {
+	text, err := m.encode()
+	if err != nil {
+		return "", err
+	}
+	name := m.Made.Format(nameTimeFormat)
+	err = d.putFile(ctx, generationFile(name, catalog.Name), filepath.Join(making, catalog.Name), m.Catalog)
+	if err != nil {
+		return "", err
+	}
+	return name, d.replace(ctx, generationFile(name, manifestName), text)
+}
+
+// removeGeneration removes the manifest first, so that no restore finds half a generation.
+func (d bucketDir) removeGeneration(ctx context.Context, name string) error {
+	if err := d.remove(ctx, generationFile(name, manifestName)); err != nil {
+		return err
+	}
+	return d.remove(ctx, generationFile(name, catalog.Name))
+}

@@ -1,0 +1,152 @@
+package sites
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+)
+
+// byCentre marks the policy, the removals and the blocks that a site has adopted. The site ends
+// only these when the centre does.
+const byCentre = "the centre"
+
+// adoption is a set of rules with its statement. It never changes.
+type adoption struct {
+	issue
+	body  []byte
+	rules *rules.Rules
+}
+
+// issue is a statement with the note that it came in.
+type issue struct {
+	rules.Statement
+	signed []byte
+}
+
+// maxSkew is how far in the future a statement can be issued by a centre whose clock is only wrong.
+const maxSkew = 24 * time.Hour
+
+// isOlder reports whether i must not replace o. The thief of a key can sign any index and time, and
+// must not lock out the rules that the next key signs. So between keys only a plausible time counts.
+func (i issue) isOlder(o issue) bool {
+	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
+		return i.Before(o.Statement)
+	}
+	limit := time.Now().Add(maxSkew)
+	if i.Issued.After(limit) != o.Issued.After(limit) {
+		return i.Issued.After(limit)
+	}
+	return i.Issued.Before(o.Issued)
+}
+
+// hasSignerOf reports whether both come from the same cluster and key.
+func (i issue) hasSignerOf(o issue) bool {
+	return i.Cluster == o.Cluster && rules.KeyID(i.signed) == rules.KeyID(o.signed)
+}
+
+func (s *Site) newAdoption(st rules.Statement, signed, body []byte) (*adoption, error) {
+	if err := st.Check(body); err != nil {
+		return nil, err
+	}
+	if old := s.held.Load(); old != nil && old.Digest == st.Digest {
+		return &adoption{issue{st, bytes.Clone(signed)}, old.body, old.rules}, nil
+	}
+	r, err := rules.Decode(body)
+	return &adoption{issue{st, bytes.Clone(signed)}, bytes.Clone(body), &r}, err
+}
+
+// row returns a as the catalog stores it. The body is compressed to fit into one entry of the log.
+func (a *adoption) row() (catalog.Adopted, error) {
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	_, err := w.Write(a.body)
+	err = errors.Join(err, w.Close())
+	return catalog.Adopted{Statement: a.signed, Body: packed.Bytes()}, err
+}
+
+// storedRules describes the adopted rules in the catalog. It is zero if there are none.
+type storedRules struct {
+	issue
+	id [32]byte
+}
+
+// load reads the rules in the catalog, and holds them if they are newer. Their signature was
+// checked before the commit, with a key that may be replaced by now.
+func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
+	row, err := s.config.Replica.Sites.Adopted(ctx)
+	if err != nil || row.Statement == nil {
+		return stored, err
+	}
+	stored.id, stored.signed = row.ID(), row.Statement
+	if stored.Statement, err = rules.OpenTrusted(row.Statement); err != nil {
+		return stored, fmt.Errorf("the adopted rules: %w", err)
+	}
+	if held := s.held.Load(); held != nil && !held.isOlder(stored.issue) {
+		return stored, nil
+	}
+	var body []byte
+	r, err := gzip.NewReader(bytes.NewReader(row.Body))
+	if err == nil {
+		body, err = io.ReadAll(io.LimitReader(r, rules.MaxBody))
+	}
+	a, invalid := s.newAdoption(stored.Statement, row.Statement, body)
+	if err := errors.Join(err, invalid); err != nil {
+		return stored, fmt.Errorf("the adopted rules: %w", err)
+	}
+	_ = s.hold(a, true) // it fails only if still newer rules have just arrived
+	return stored, nil
+}
+
+// removals returns the versions that a site must remove. These include the disowned ones, because
+// a site may have stored them as private versions while they were adopted.
+func (a *adoption) removals() map[module.Version]artifact.Removal {
+	all := map[module.Version]artifact.Removal{}
+	add := func(m module.Version, at time.Time, reason string) {
+		all[m] = artifact.Removal{Module: m, Time: at, By: byCentre, Reason: reason}
+	}
+	for _, d := range a.rules.Shadowed {
+		if !d.Adopted {
+			add(module.Version{Path: d.Module, Version: d.Version}, a.Issued,
+				"it was published by a stranger, and is not the private module")
+		}
+	}
+	for _, r := range a.rules.Removals {
+		add(r.At(), r.Time, r.Reason)
+	}
+	return all
+}
+
+// nextPolicy returns the command that replaces the stored policy. ok is false if that one stays.
+// A site without a link keeps its own policy while the centre has none.
+func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.PolicyCommand, ok bool, err error) {
+	want := a.rules.Policy
+	if want.Version == 0 {
+		if stored.Version == 0 || !s.obeys() && !strings.HasPrefix(stored.By, byCentre) {
+			return c, false, nil
+		}
+		want.Text = "rules: []\n"
+	}
+	if want.Text == stored.Text {
+		return c, false, nil
+	}
+	c = catalog.PolicyCommand{Version: stored.Version + 1, Text: want.Text,
+		By: fmt.Sprintf("%s (its policy %d)", byCentre, want.Version)}
+	parsed, err := policy.ParseStored(want.Text)
+	if err != nil {
+		return c, true, fmt.Errorf("policy %d of the centre cannot be read; upgrade modmirror here: %w", want.Version, err)
+	}
+	c.Keys = parsed.Keys()
+	return c, true, nil
+}

@@ -1,0 +1,162 @@
+// Package sites carries the rules of one cluster to others. Every node has both ends:
+//
+//	Centre  signs with the cluster's key, and collects its rules as a reader may know them
+//	Site    adopts signed rules, as an edge, an obeying follower or the importer of a bundle
+//
+// Package rules has the signed form. This package moves no bytes between the two ends.
+//
+// Promises:
+//
+//   - The rules for a reader name no private module beyond its right, and no URL of a feed.
+//   - A node that knows of newer rules on another node signs nothing.
+//   - Older rules never replace newer ones.
+//   - A site enforces its rules from the moment it has them, also if it cannot commit.
+//   - Removals that an operator has made at the site stay.
+package sites
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+)
+
+// CentreConfig configures a [Centre]. All fields are required.
+type CentreConfig struct {
+	Replica      *replicate.Node
+	Feeds        *advisory.Feeds
+	Private      *private.List
+	RequireLogin bool
+	Databases    []string // verifier keys of the public checksum databases
+	NoBlocks     bool     // this node ignores malware blocks
+
+	// Sync waits until this node has applied all that is committed.
+	Sync func(context.Context) error
+	// CheckCurrent returns an error if this node knows that it lacks a change of the rules.
+	CheckCurrent func(context.Context) error
+	// IsPrivate also reports the private modules that no entry matches any more.
+	IsPrivate func(modulePath string) bool
+	// AliasOf returns the path of the repository that a stored private version was read from, or "".
+	AliasOf func(context.Context, module.Version) string
+}
+
+// Centre signs for a cluster. Its methods can be called concurrently.
+type Centre struct {
+	config CentreConfig
+
+	mu   sync.Mutex
+	last *collection // guarded by mu; nil before the first use
+}
+
+// NewCentre returns a Centre. It does no work until it is used.
+func NewCentre(c CentreConfig) *Centre { return &Centre{config: c} }
+
+// Key returns the verifier key of the cluster, and makes a key if there is none. It needs a quorum,
+// so that it never returns a key that is replaced.
+func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
+	if err := c.config.Sync(ctx); err != nil {
+		return "", err
+	}
+	key, _, err := c.key(ctx)
+	return key.Verifier, err
+}
+
+// ReplaceKey makes a new signing key, and returns its verifier key.
+func (c *Centre) ReplaceKey(ctx context.Context, by string) (verifier string, err error) {
+	if err := c.config.Sync(ctx); err != nil {
+		return "", err
+	}
+	old, _, err := c.config.Replica.Sites.SigningKey(ctx)
+	if err != nil {
+		return "", err
+	}
+	return c.makeKey(ctx, old.Verifier, by)
+}
+
+func (c *Centre) key(ctx context.Context) (catalog.SigningKey, catalog.Position, error) {
+	key, at, err := c.config.Replica.Sites.SigningKey(ctx)
+	if err != nil || key.Verifier != "" {
+		return key, at, err
+	}
+	if _, err := c.makeKey(ctx, "", "modmirror"); errors.Is(err, artifact.ErrStale) { // another request was first
+		if err := c.config.Sync(ctx); err != nil {
+			return key, at, err
+		}
+	} else if err != nil {
+		return key, at, err
+	}
+	return c.config.Replica.Sites.SigningKey(ctx)
+}
+
+func (c *Centre) makeKey(ctx context.Context, replaces, by string) (verifier string, err error) {
+	cmd := catalog.SigningKeyCommand{Replaces: replaces, Time: now(), By: by}
+	if cmd.Signer, cmd.Verifier, err = rules.NewKey(); err == nil {
+		err = c.config.Replica.Sites.SetKey(ctx, cmd)
+	}
+	if err != nil {
+		return "", fmt.Errorf("make a signing key: %w", err)
+	}
+	return cmd.Verifier, nil
+}
+
+func now() time.Time { return time.Now().UTC().Round(0) }
+
+// Sign returns a signed statement about body. For rules, use [Centre.SignRules].
+func (c *Centre) Sign(ctx context.Context, kind, forWhom string, body []byte) ([]byte, error) {
+	return c.sign(ctx, rules.Statement{Kind: kind, For: forWhom, Digest: sha256.Sum256(body)})
+}
+
+// SignRules returns a signed statement about r.Body, with the index at which it was collected.
+func (c *Centre) SignRules(ctx context.Context, r Collected, forWhom string) ([]byte, error) {
+	return c.sign(ctx, rules.Statement{Kind: rules.KindRules, Index: r.Index, For: forWhom, Digest: r.Digest})
+}
+
+// sign completes st and signs it. Without an index, it gets the current one.
+func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
+	if err := c.config.CheckCurrent(ctx); err != nil {
+		return nil, err
+	}
+	key, at, err := c.key(ctx)
+	if err != nil {
+		return nil, err
+	}
+	signer, err := note.NewSigner(key.Signer)
+	if err != nil {
+		return nil, fmt.Errorf("the signing key has not arrived on this node: %w", artifact.ErrUnavailable)
+	}
+	if st.Cluster, st.Issued = at.Cluster, now(); st.Index == 0 {
+		st.Index = at.Index
+	}
+	return rules.Sign(signer, st)
+}
+
+// NoteOtherRules notes that a site has other rules than this node. Each node refreshes its feeds at
+// its own time. Until they agree, a site behind a balancer downloads their copies in turn.
+func (c *Centre) NoteOtherRules() { c.config.Feeds.RefreshEarly() }
+
+// OpenFeed opens the advisory feed with a SHA-256 in hexadecimal. The error matches
+// [io/fs.ErrNotExist] if this node has another copy by now.
+func (c *Centre) OpenFeed(digest string) (body io.ReadCloser, size int64, err error) {
+	f, err := c.config.Feeds.OpenDigest(digest)
+	if err != nil {
+		return nil, 0, err
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, errors.Join(err, f.Close())
+	}
+	return f, info.Size(), nil
+}

@@ -1,0 +1,155 @@
+package sites
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate/catalog"
+)
+
+const (
+	// recollectAfter lets the index of unchanged rules follow the log. Otherwise a site that has
+	// used another node would take the rules of this node for older ones.
+	recollectAfter = 5 * time.Second
+	maxViews       = 256 // different sets of read patterns that are cached
+)
+
+// Collected are the rules for one reader. Callers share them, and must not change them.
+type Collected struct {
+	Rules  rules.Rules
+	Body   []byte // the encoded Rules
+	Digest [sha256.Size]byte
+	Index  uint64 // of the log entry up to which they are current
+}
+
+// facts are all that the rules for any reader are made of.
+type facts struct {
+	catalog.Decisions
+	aliases      map[module.Version]string // of removed private versions
+	entries      []private.Entry
+	withdrawn    []withdrawn
+	ownDatabases []rules.OwnDatabase
+	feeds        map[string]string
+	vulnDB       string
+}
+
+// withdrawn is a stored module that an entry refuses by now. A site may have it too, and must stop
+// serving it. The entry itself stays secret.
+type withdrawn struct {
+	path      string
+	wasPublic bool
+}
+
+// collection has the facts at one moment, and the rules that were made of them.
+type collection struct {
+	facts
+	epoch uint64
+	time  time.Time
+	index uint64
+	views map[string]Collected // by the joined read patterns
+}
+
+func (c *Centre) epoch() uint64 {
+	r := c.config.Replica
+	return r.Sites.Epoch() + r.Own.Epoch() + c.config.Feeds.Changes() + c.config.Private.Epoch()
+}
+
+// Rules returns the current rules as a reader with these patterns may know them.
+func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if epoch := c.epoch(); c.last == nil || c.last.epoch != epoch || time.Since(c.last.time) > recollectAfter {
+		if err := c.collect(ctx, epoch); err != nil {
+			return Collected{}, artifact.NotAbsent(fmt.Errorf("collect the rules: %w", err))
+		}
+	}
+	key := strings.Join(read, ",")
+	v, ok := c.last.views[key]
+	if !ok {
+		var err error
+		if v.Rules, err = c.rulesFor(read, c.last.facts); err != nil {
+			return Collected{}, err
+		}
+		if v.Body, err = v.Rules.Encode(); err != nil {
+			return Collected{}, err
+		}
+		if v.Digest = sha256.Sum256(v.Body); len(c.last.views) == maxViews {
+			clear(c.last.views)
+		}
+		c.last.views[key] = v
+	}
+	v.Index = c.last.index
+	return v, nil
+}
+
+// collect replaces c.last. The caller holds c.mu.
+func (c *Centre) collect(ctx context.Context, epoch uint64) error {
+	decisions, at, err := c.config.Replica.Sites.Decisions(ctx)
+	if err != nil {
+		return err
+	}
+	f := facts{Decisions: decisions, aliases: map[module.Version]string{},
+		entries: c.config.Private.Entries(), feeds: c.config.Feeds.Digests(), vulnDB: c.config.Feeds.SignedVulnDB()}
+	if c.config.NoBlocks {
+		f.Blocks = nil
+	}
+	for _, r := range f.Removals {
+		if c.config.Private.IsPrivate(r.Module.Path) {
+			f.aliases[r.Module] = c.config.AliasOf(ctx, r.Module)
+		}
+	}
+	ownNames, err := c.config.Replica.Own.Names(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range ownNames {
+		f.ownDatabases = append(f.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
+	}
+	if c.last != nil && slices.Equal(c.last.entries, f.entries) { // no refused module was stored since
+		f.withdrawn = c.last.withdrawn
+	} else if f.withdrawn, err = c.findWithdrawn(ctx, f.entries); err != nil {
+		return err
+	}
+	next := &collection{facts: f, epoch: epoch, time: time.Now(), index: at.Index, views: map[string]Collected{}}
+	if c.last != nil && reflect.DeepEqual(c.last.facts, f) {
+		next.views = c.last.views
+	}
+	c.last = next
+	return nil
+}
+
+func isRefused(e private.Entry) bool { return !e.Public && !e.Served }
+
+// findWithdrawn reads all stored module paths, if an entry refuses modules.
+func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawn, _ error) {
+	if !slices.ContainsFunc(entries, isRefused) {
+		return nil, nil
+	}
+	stored := c.config.Replica.Catalog
+	for after := ""; ; {
+		page, err := stored.Modules(ctx, "", after, 0)
+		if err != nil || len(page) == 0 {
+			return found, err
+		}
+		for _, after = range page {
+			if e := c.config.Private.Of(after); e == nil || !isRefused(*e) {
+				continue
+			}
+			public, _, err := stored.PublicVersions(ctx, after)
+			if err != nil {
+				return nil, err
+			}
+			found = append(found, withdrawn{after, len(public) > 0})
+		}
+	}
+}

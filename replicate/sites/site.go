@@ -1,0 +1,249 @@
+package sites
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/remote/rules"
+	"modmirror/replicate"
+)
+
+// ErrOlder means that a site has newer rules than those that it was given.
+var ErrOlder = errors.New("this mirror has newer rules, and keeps them")
+
+// SiteConfig configures a [Site]. All fields are required.
+type SiteConfig struct {
+	Replica *replicate.Node
+	Feeds   *advisory.Feeds
+	Sync    func(context.Context) error // waits until this node has applied all that is committed
+	Log     *slog.Logger
+}
+
+// Link connects a site that obeys a centre all the time.
+type Link struct {
+	// OpenFeed gets an advisory feed from the centre, by its SHA-256 in hexadecimal.
+	OpenFeed func(ctx context.Context, digest string) (io.ReadCloser, error)
+	// Changed is called with all rules that come into force on this node, in order. It must not
+	// block, and of the methods of Site it may call only Current. It may be nil.
+	Changed func(*rules.Rules)
+}
+
+// Site puts the rules of a centre in force on one node. It does nothing until it gets rules.
+//
+// Rules are first held in memory, where the guard sees them (overlay.go). Then the site commits
+// the signed rules, and after them their differences from the catalog as ordinary commands
+// (commit.go). So the eraser, the pages and the audit need not know about a centre.
+type Site struct {
+	config SiteConfig
+
+	link    atomic.Pointer[Link]     // nil: the site takes rules from bundles only
+	held    atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
+	pending atomic.Bool              // the catalog may lack a part of held; set under mu
+	changes atomic.Uint64            // rises after held or pending has changed
+	failure atomic.Pointer[error]    // of the last attempt to commit; nil: none
+
+	mu         sync.Mutex
+	committing chan struct{} // lock; held while commands are proposed
+	wake       chan struct{}
+}
+
+// OpenSite returns a Site with the rules that the catalog has. The caller runs [Site.Run].
+func OpenSite(ctx context.Context, c SiteConfig) *Site {
+	s := &Site{config: c, committing: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+	if _, err := s.load(ctx); err != nil { // a node with a damaged catalog must start, to be repaired
+		s.failure.Store(&err)
+	}
+	return s
+}
+
+// Obey makes the site follow a centre all the time. Call it once, before Run.
+func (s *Site) Obey(l Link) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.link.Store(&l)
+	if a := s.held.Load(); a != nil {
+		s.enforce(a, true) // the last run may have ended before all commands were committed
+	}
+}
+
+func (s *Site) obeys() bool { return s != nil && s.link.Load() != nil }
+
+// Current returns the rules in force on this node, or nil. The caller must not change them.
+func (s *Site) Current() *rules.Rules {
+	if a := s.held.Load(); a != nil {
+		return a.rules
+	}
+	return nil
+}
+
+// Statement returns the newest statement about the rules in force. It is zero if there are none.
+func (s *Site) Statement() rules.Statement {
+	if a := s.held.Load(); a != nil {
+		return a.Statement
+	}
+	return rules.Statement{}
+}
+
+// Adopt checks signed rules, and puts them in force. Equal rules may be adopted again. The caller
+// must compare the statement's For with its nonce.
+//
+// A site that obeys returns at once, and commits in the background. Another site returns when the
+// whole cluster has the rules. If it cannot commit, they are in force on this node, and Run tries
+// again.
+func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier) error {
+	st, err := rules.Open(signed, key, rules.KindRules)
+	if err != nil {
+		return err
+	}
+	a, err := s.newAdoption(st, signed, body)
+	if err != nil {
+		return err
+	}
+	if s.obeys() {
+		return s.hold(a, false)
+	}
+	// Another node may have adopted newer rules. Without a quorum, the commit reports the fault.
+	_ = s.config.Sync(ctx)
+	if _, err := s.load(ctx); err != nil {
+		return err
+	}
+	if err := s.hold(a, false); err != nil {
+		return err
+	}
+	if err := s.commit(ctx); err != nil {
+		return fmt.Errorf("the rules are in force on this node only, until it can commit them: %w", err)
+	}
+	return nil
+}
+
+// hold puts a in force on this node, unless it is older. stored says that it is from the catalog.
+func (s *Site) hold(a *adoption, stored bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.held.Load()
+	same := old != nil && old.Digest == a.Digest
+	switch {
+	case old == nil:
+	case a.isOlder(old.issue) && same:
+		return nil
+	case a.isOlder(old.issue):
+		return fmt.Errorf("%w: they are from %s (entry %d), and these are from %s (entry %d)", ErrOlder,
+			old.Issued.Format(time.RFC3339), old.Index, a.Issued.Format(time.RFC3339), a.Index)
+	case !a.hasSignerOf(old.issue):
+		s.config.Log.Warn("the rules now come from another cluster or key; if the centre was restored, it may lack recent rules",
+			"cluster", a.Cluster, "former", old.Cluster)
+	case same && (stored || s.obeys()):
+		s.held.Store(a) // only the statement is new
+		return nil
+	}
+	if !same && !stored {
+		s.config.Log.Info("the centre's rules are in force", "index", a.Index, "policy", a.rules.Policy.Version,
+			"removals", len(a.rules.Removals), "blocks", len(a.rules.Blocks))
+	}
+	// Without a link, the node that has committed stored rules also commits their differences.
+	s.enforce(a, !stored || s.obeys())
+	return nil
+}
+
+// enforce makes a the rules of this node. The caller holds s.mu.
+func (s *Site) enforce(a *adoption, pending bool) {
+	s.held.Store(a)
+	s.pending.Store(pending)
+	s.changes.Add(1)
+	pins := advisory.Pins{Digests: a.rules.Feeds, VulnDB: a.rules.VulnDB}
+	if l := s.link.Load(); l != nil {
+		if pins.Open = l.OpenFeed; l.Changed != nil {
+			l.Changed(a.rules)
+		}
+	}
+	s.config.Feeds.Pin(pins)
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// PutFeed takes an advisory feed that the rules in force name, by its SHA-256 in hexadecimal. The
+// error matches [io/fs.ErrNotExist] if they do not name it.
+func (s *Site) PutFeed(ctx context.Context, digest string, body io.Reader) error {
+	return s.config.Feeds.Put(ctx, digest, body)
+}
+
+const (
+	// runStep is the pause after each round of Run. An edge changes its catalog with each drop.
+	runStep = 200 * time.Millisecond
+	// retryAfter is the pause after a failed commit.
+	retryAfter = 2 * time.Second
+)
+
+// Run commits pending rules, and loads those that other nodes commit, until ctx ends.
+func (s *Site) Run(ctx context.Context) {
+	replica := s.config.Replica
+	var seen uint64 // the catalog's epoch at the last round, plus 1
+	for ctx.Err() == nil {
+		changed := replica.Wake()
+		if epoch := replica.Sites.Epoch() + 1; epoch != seen || s.pending.Load() {
+			if err := s.round(ctx); err != nil {
+				artifact.Sleep(ctx, retryAfter)
+				continue
+			}
+			if seen = epoch; s.held.Load() != nil {
+				artifact.Sleep(ctx, runStep)
+			}
+		}
+		select {
+		case <-changed:
+		case <-s.wake:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (s *Site) round(ctx context.Context) error {
+	_, err := s.load(ctx)
+	if err == nil && s.held.Load() != nil && (s.pending.Load() || s.obeys()) {
+		err = s.commit(ctx)
+	}
+	if err == nil || ctx.Err() != nil {
+		s.failure.Store(nil)
+	} else if s.failure.Swap(&err) == nil {
+		s.config.Log.Error("the centre's rules cannot be read from or written to the catalog", "err", err)
+	}
+	return err
+}
+
+// Problems calls add if the catalog lacks rules of the centre. The text names no module.
+func (s *Site) Problems(add func(kind, format string, args ...any)) {
+	if s.failure.Load() != nil && s.pending.Load() {
+		add("rules", "the centre's rules are in force in this node's memory only; "+
+			"removed zips are not erased, and a restart can lose the rules; see the node's log")
+	}
+}
+
+// CheckOwnPolicy returns an error if the site obeys a centre. s may be nil.
+func (s *Site) CheckOwnPolicy() error {
+	if s.obeys() {
+		return fmt.Errorf("this mirror obeys the policy of its centre; apply policies and ask for waivers there: %w",
+			artifact.ErrPolicy)
+	}
+	return nil
+}
+
+// CheckUndo returns an error if the site obeys a centre, and r is the centre's removal. s may be nil.
+func (s *Site) CheckUndo(r artifact.Removal) error {
+	if s.obeys() && r.By == byCentre {
+		return fmt.Errorf("the centre has removed %s, and this mirror obeys it; undo the removal there: %w",
+			r.Module, artifact.ErrPolicy)
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+package sites
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/remote/rules"
+)
+
+// rulesFor returns the rules for a reader with these patterns.
+func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
+	v, err := newView(read, f.entries, c.config.IsPrivate)
+	if err != nil {
+		return rules.Rules{}, err
+	}
+	r := rules.Rules{Read: slices.Clone(read), Private: v.entriesOf(f), RequireLogin: c.config.RequireLogin,
+		Databases: c.config.Databases, OwnDatabases: f.ownDatabases, Feeds: f.feeds, VulnDB: f.vulnDB,
+		Removals: v.removalsOf(f)}
+	if f.Policy.Version > 0 {
+		r.Policy.Version = f.Policy.Version
+		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.knowsPattern); err != nil {
+			// The text of err may name a private module.
+			return r, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
+				f.Policy.Version, artifact.ErrUnavailable)
+		}
+	}
+	for _, b := range f.Blocks {
+		if m := b.Module; v.knowsPath(m.Path) {
+			r.Blocks = append(r.Blocks, rules.Refusal{Module: m.Path, Version: m.Version, Time: b.Time, Reason: b.Reason})
+		}
+	}
+	for m, o := range f.Ownership {
+		if v.list.IsServed(m.Path) && v.knowsPath(m.Path) {
+			r.Shadowed = append(r.Shadowed, rules.Decision{Module: m.Path, Version: m.Version, Adopted: o == artifact.Adopted})
+		}
+	}
+	return r, nil
+}
+
+// view decides which names a reader may know.
+type view struct {
+	read      []names.Pattern
+	list      *private.List
+	entries   []entry
+	isPrivate func(modulePath string) bool
+}
+
+type entry struct {
+	private.Entry
+	pattern names.Pattern
+}
+
+func newView(read []string, entries []private.Entry, isPrivate func(string) bool) (v view, err error) {
+	v.isPrivate = isPrivate
+	for text := range strings.SplitSeq(strings.Join(read, ","), ",") {
+		if p, err := names.Compile(text); err == nil { // as in package auth, an invalid pattern gives no right
+			v.read = append(v.read, p)
+		}
+	}
+	for _, e := range entries {
+		v.entries = append(v.entries, entry{e, names.StoredPattern(e.Match)})
+	}
+	v.list, err = private.New(entries...)
+	return v, err
+}
+
+func (v view) hasRight(modulePath string) bool {
+	return slices.ContainsFunc(v.read, func(p names.Pattern) bool { return p.Match(modulePath) })
+}
+
+// knowsPath reports whether the reader may learn that a module exists.
+func (v view) knowsPath(modulePath string) bool {
+	e := v.list.Of(modulePath)
+	if e == nil {
+		return !v.isPrivate(modulePath) || v.hasRight(modulePath)
+	}
+	return e.Public || e.Served && (e.Anyone || v.hasRight(modulePath))
+}
+
+// knowsPattern reports whether p may match a module that the reader may know. In doubt it reports
+// true, because a site must not lack a rule.
+func (v view) knowsPattern(p names.Pattern) bool {
+	var covering []entry
+	for _, e := range v.entries {
+		if !e.Public && (p.Narrower(e.pattern) || p.Same(e.pattern)) {
+			covering = append(covering, e)
+		}
+	}
+	if len(covering) == 0 {
+		return p.IsGlob() || v.list.IsHidden(p.String()) || v.knowsPath(p.String())
+	}
+	return slices.ContainsFunc(v.entries, func(e entry) bool {
+		overridden := slices.ContainsFunc(covering, func(c entry) bool { return c.pattern.Narrower(e.pattern) })
+		hasRight := slices.ContainsFunc(v.read, func(r names.Pattern) bool {
+			return r.MayOverlap(p) && r.MayOverlap(e.pattern)
+		})
+		return !overridden && e.pattern.MayOverlap(p) && (e.Public || e.Served && (e.Anyone || hasRight))
+	})
+}
+
+// entriesOf returns the entries for the reader. It gets all served ones, also beyond its right: a
+// site must not take these modules for public ones, and any client can find the patterns by a 401.
+func (v view) entriesOf(f facts) (all []private.Entry) {
+	listed := map[string]bool{}
+	add := func(e private.Entry) {
+		if match := strings.ToLower(strings.TrimSuffix(e.Match, "/")); !listed[match] {
+			all, listed[match] = append(all, e), true
+		}
+	}
+	for _, e := range f.entries {
+		if !isRefused(e) {
+			add(private.Entry{Match: e.Match, Public: e.Public, Served: e.Served, Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})
+		}
+	}
+	for _, w := range f.withdrawn {
+		if w.wasPublic || v.hasRight(w.path) {
+			add(private.Entry{Match: w.path})
+		}
+	}
+	return all
+}
+
+// removalsOf returns the removals for the reader. A removal also applies to the alias of a version.
+// A site may lack the info that names the alias, so it gets a second removal.
+func (v view) removalsOf(f facts) (all []rules.Refusal) {
+	listed := map[string]bool{}
+	add := func(path string, r artifact.Removal) {
+		if key := path + "@" + r.Module.Version; !listed[key] && v.knowsPath(path) {
+			all = append(all, rules.Refusal{Module: path, Version: r.Module.Version, Time: r.Time, Reason: r.Reason})
+			listed[key] = true
+		}
+	}
+	for _, r := range f.Removals {
+		add(r.Module.Path, r)
+	}
+	for _, r := range f.Removals {
+		if alias := f.aliases[r.Module]; v.list.IsServed(alias) {
+			add(alias, r)
+		}
+	}
+	return all
+}

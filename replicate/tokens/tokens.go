@@ -1,0 +1,233 @@
+// Package tokens issues, lists and revokes the sessions and personal tokens of people.
+//
+// A sign-in at the provider gives a session, and a session makes personal tokens with its rights.
+// A pasted token gives a session too. That session, and every token made with it, ends with the
+// pasted token at the latest. So only the provider can prolong a person's access.
+//
+// The catalog enforces these rules when it applies a command, so a revocation cannot be overtaken by
+// a request that was checked before it. The text of every error is meant for the person.
+package tokens
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/replicate/catalog"
+)
+
+// Default lifetimes.
+const (
+	DefaultLifetime = 30 * 24 * time.Hour // of a personal token
+	DefaultMax      = 90 * 24 * time.Hour
+	DefaultSession  = 12 * time.Hour
+)
+
+// commitTimeout bounds the wait for a leader, because a person waits for the answer.
+const commitTimeout = 8 * time.Second
+
+// Catalog reads and commits tokens. A replicate.Tokens implements it.
+type Catalog interface {
+	TokenByID(ctx context.Context, id string) (catalog.Token, error)
+	OwnedTokens(ctx context.Context, owner string) ([]catalog.Token, error)
+	Issue(ctx context.Context, c catalog.IssueCommand) error
+	RevokeOwned(ctx context.Context, owner, id, by string) error
+}
+
+// Config configures Tokens.
+type Config struct {
+	Catalog Catalog
+	Sync    func(context.Context) error // waits until Catalog has all committed entries
+	Max     time.Duration               // the longest lifetime of a personal token; 0: DefaultMax
+	Session time.Duration               // the lifetime of a session; 0: DefaultSession
+	Log     *slog.Logger                // nil discards
+}
+
+// Tokens has the sessions and personal tokens of a cluster. An error of its methods matches
+// [artifact.ErrUnavailable] without a quorum or below feature level 9, and [artifact.ErrPolicy] for
+// a refusal.
+type Tokens struct {
+	config Config
+	rounds rounds
+}
+
+// New returns Tokens.
+func New(c Config) *Tokens {
+	c.Max = cmp.Or(c.Max, DefaultMax)
+	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	return &Tokens{config: c, rounds: rounds{sync: c.Sync, turn: make(chan struct{}, 1)}}
+}
+
+// Lifetimes returns the default and the longest lifetime of a personal token, and that of a session.
+func (s *Tokens) Lifetimes() (standard, longest, session time.Duration) {
+	return min(DefaultLifetime, s.config.Max), s.config.Max, s.config.Session
+}
+
+// ReaderOf returns the reader that has a token.
+func ReaderOf(t catalog.Token) auth.Reader {
+	return auth.Reader{Name: t.Holder(), Person: t.Person(), Session: t.Kind == catalog.Session,
+		Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires, Used: t.Used, Token: t.ID(), Hash: t.Hash}
+}
+
+// Identity is a person for whom the provider vouches.
+type Identity struct {
+	Name  string // the claim that identifies the person, not escaped
+	Read  []string
+	Admin bool
+	Began time.Time // when the sign-in began; zero: now
+}
+
+// SignIn returns a new session. The person's older tokens lose the rights that id lacks.
+func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret string, t catalog.Token, err error) {
+	secret, hash := catalog.NewSessionSecret()
+	t = newToken(catalog.Session, hash, label, s.config.Session)
+	t.Owner, t.Admin = catalog.OwnerOf(catalog.PersonName(id.Name)), id.Admin
+	t.Read = slices.Compact(slices.Sorted(slices.Values(id.Read)))
+	t, err = s.commit(ctx, catalog.IssueCommand{Token: t, Began: cmp.Or(id.Began, t.Created)})
+	return secret, t, err
+}
+
+// Deny ends the tokens of a person whom the provider knows, but who has no rights here any more.
+// name is as in [Identity].
+func (s *Tokens) Deny(ctx context.Context, name string) error {
+	owner := catalog.OwnerOf(catalog.PersonName(name))
+	all, err := s.config.Catalog.OwnedTokens(ctx, owner)
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return s.revoke(ctx, owner, "", owner)
+}
+
+// Session returns a new session for the reader of a pasted token.
+func (s *Tokens) Session(ctx context.Context, r *auth.Reader, label string) (secret string, t catalog.Token, err error) {
+	secret, hash := catalog.NewSessionSecret()
+	t, err = s.derive(ctx, r, newToken(catalog.Session, hash, label, s.config.Session))
+	return secret, t, err
+}
+
+// Request asks for a personal token.
+type Request struct {
+	Hash     [sha256.Size]byte // from [catalog.NewPersonalSecret]
+	Label    string
+	Lifetime time.Duration // 0: the default; a longer one than the maximum is shortened
+}
+
+// Issue returns a new personal token with the rights of r. A repeated request returns the same token.
+func (s *Tokens) Issue(ctx context.Context, r *auth.Reader, q Request) (catalog.Token, error) {
+	if q.Lifetime <= 0 {
+		q.Lifetime = DefaultLifetime
+	}
+	return s.derive(ctx, r, newToken(catalog.Personal, q.Hash, q.Label, min(q.Lifetime, s.config.Max)))
+}
+
+func newToken(kind catalog.TokenKind, hash [sha256.Size]byte, label string, lifetime time.Duration) catalog.Token {
+	now := time.Now().UTC().Round(0)
+	return catalog.Token{Kind: kind, Hash: hash, Label: catalog.Label(label), Created: now,
+		Expires: now.Add(lifetime).Truncate(time.Second)}
+}
+
+func (s *Tokens) derive(ctx context.Context, r *auth.Reader, t catalog.Token) (catalog.Token, error) {
+	if r.Token == "" {
+		return catalog.Token{}, refuse("a JWT cannot sign in or make tokens; use a token of this mirror")
+	}
+	t.Admin = r.Admin
+	return s.commit(ctx, catalog.IssueCommand{Token: t, From: r.Token, FromHash: r.Hash, Began: t.Created})
+}
+
+func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.Token, error) {
+	wait, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	if err := s.config.Catalog.Issue(wait, c); err != nil {
+		return catalog.Token{}, explain(err, "no new token or session can be made now; existing ones keep working")
+	}
+	t, err := s.config.Catalog.TokenByID(ctx, c.Token.ID())
+	if errors.Is(err, fs.ErrNotExist) {
+		return t, refuse("the new token was revoked at once")
+	} else if err != nil {
+		return t, err
+	}
+	s.config.Log.Info("a token is issued", "kind", t.Kind.String(), "owner", t.Owner, "id", t.ID(), "admin", t.Admin,
+		"expires", t.Expires)
+	return t, nil
+}
+
+func refuse(format string, args ...any) error {
+	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), artifact.ErrPolicy)
+}
+
+// explain adds the consequence to the error of a command that could not be committed.
+func explain(err error, consequence string) error {
+	switch {
+	case errors.Is(err, artifact.ErrNoQuorum), errors.Is(err, context.DeadlineExceeded):
+		return fmt.Errorf("%s: %w", consequence, artifact.ErrNoQuorum)
+	case errors.Is(err, artifact.ErrUnavailable):
+		return fmt.Errorf("%s: %w", consequence, err)
+	}
+	return err
+}
+
+// ByHash returns the personal token whose secret has a hash. The error matches [fs.ErrNotExist] if
+// this node has none.
+func (s *Tokens) ByHash(ctx context.Context, hash [sha256.Size]byte) (catalog.Token, error) {
+	t, err := s.config.Catalog.TokenByID(ctx, catalog.HashID(hash))
+	if err == nil && (t.Hash != hash || t.Kind != catalog.Personal) {
+		return catalog.Token{}, fmt.Errorf("token: %w", fs.ErrNotExist)
+	}
+	return t, err
+}
+
+// List returns the personal tokens and sessions of r's owner, oldest first.
+func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, error) {
+	if r.Token == "" { // the name of a JWT comes from its issuer, and owns nothing
+		return nil, nil
+	}
+	all, err := s.config.Catalog.OwnedTokens(ctx, r.Name)
+	return slices.DeleteFunc(all, func(t catalog.Token) bool { return t.Kind == catalog.Rotated }), err
+}
+
+// Revoke revokes one of the tokens that List returns, and all that were made with it. An empty id
+// means the credential of r.
+func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog.Token, error) {
+	all, err := s.List(ctx, r)
+	if err != nil {
+		return catalog.Token{}, err
+	}
+	id = cmp.Or(id, r.Token)
+	i := slices.IndexFunc(all, func(t catalog.Token) bool { return t.ID() == id })
+	switch {
+	case i >= 0:
+		return all[i], s.revoke(ctx, r.Name, id, r.Name)
+	case id == r.Token:
+		return catalog.Token{}, refuse("%s is no personal token, so only an admin can end it", r.Name)
+	}
+	return catalog.Token{}, refuse("%s has no token %.100q; see modmirror token list", r.Name, id)
+}
+
+// RevokePerson revokes all tokens and sessions of a person, and ends sign-ins that have begun. It
+// returns the tokens that this node knew of.
+func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog.Token, error) {
+	all, err := s.config.Catalog.OwnedTokens(ctx, catalog.OwnerOf(person))
+	if err != nil {
+		return nil, err
+	}
+	return all, s.revoke(ctx, catalog.OwnerOf(person), "", by)
+}
+
+func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	err := s.config.Catalog.RevokeOwned(ctx, owner, id, by)
+	if errors.Is(err, fs.ErrNotExist) { // another request was faster
+		return nil
+	}
+	return explain(err, "the revocation is not in force; try again later")
+}
