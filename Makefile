@@ -8,8 +8,7 @@
 # make deep    what the project must pass: race (with the LONG tests), slow, browser, signin, s3, differential, more of the simulation,
 #              alerts, chart, faults, systemd, wan, fuzz, mutants, and vet and staticcheck of the tests with build tags
 # make slow    the SLOW tests: upgrades from older commits, which are compiled for that, the limits of memory, and huge inputs
-# make manual  copy README.md and docs/ into the program, after an edit of them
-# make screenshots  take the pictures in docs/images with Chromium, and make manual
+# make screenshots  take the pictures in docs/images with Chromium
 # make version copy the number in cmd/modmirror/VERSION into the Helm chart, after an edit of it
 # make browser the pages in Chromium
 # make signin  from an empty laptop to a build: three nodes, an OIDC provider, Chromium and the go command
@@ -101,7 +100,7 @@ FIRST = $(or $(SEED),1)
 CHAOS = 10m
 CHAOS_SEED =
 
-.PHONY: serve cluster image build quick test deep vet check check-tagged unit race slow sim differential faults chaos fuzz mutants manual screenshots browser signin versitygw s3 chromium ssh alerts chart systemd wan soak real bench bench-cluster bench-backup bench-refill bench-wan bench-scrub clean
+.PHONY: serve cluster image build quick test deep vet check check-tagged unit race slow sim differential faults chaos fuzz mutants screenshots browser signin versitygw s3 chromium ssh alerts chart systemd wan soak real bench bench-cluster bench-backup bench-refill bench-wan bench-scrub clean
 
 serve: build
 	./bin/modmirror serve
@@ -222,12 +221,8 @@ fuzz:
 mutants:
 	$(IN_MEMORY) go test -vet=off -tags mutants -count=1 -v -timeout 40m -run '^TestMutants(AreJudged)?$$/$(MUTANT)' ./cmd/e2e/repotest
 
-manual:
-	go generate ./mirror/web/manual
-
 screenshots: chromium
 	go test -vet=off -tags browser -count=1 -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
-	@$(MAKE) --no-print-directory manual
 
 # The page for people in a real browser. Where there is none and none can be installed, make says so loudly.
 browser: chromium

@@ -14,12 +14,17 @@
 // answer. [Mirror.Open] takes the same way for code. The node's route table has all other routes;
 // handlers.go makes their handlers.
 //
+//	auth       who is the reader?
 //	guard      may this reader have this content?
-//	offer      which versions is the client offered, given the rules and any outage?
-//	resolve    which versions exist?
-//	fetch      where do the bytes come from? It uses gate, transfer and upkeep.
-//	prefetch   which files will the client ask for next?
-//	repack     the same zip without compression
+//	fetch      which versions exist, and where do their bytes come from?
+//	upstream   the sources: module proxies and git
+//	store      this disk and the bucket, and the gate in front of them
+//	remote     other mirrors: the one that this mirror follows, and the centre of an edge
+//	artifact   the types that all packages share
+//	base       helpers that know nothing of the protocol
+//
+// Three packages below this one use it: web has the pages for people, warm fetches modules on
+// request, and accesslog writes the access log. Package mirrortest has a fake upstream.
 //
 // Promises:
 //

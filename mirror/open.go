@@ -12,7 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/predict"
+	"modmirror/mirror/fetch/prefetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -231,9 +231,9 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	if err != nil {
 		return fetch.Artifact{}, err
 	}
-	var run *predict.Run
+	var run *prefetch.Run
 	if !req.CachedOnly {
-		run = m.prefetcher.Asked(ctx, predict.File{Module: req.Module, Kind: req.Kind}, !man.Ref(req.Kind).IsZero())
+		run = m.prefetcher.Asked(ctx, prefetch.File{Module: req.Module, Kind: req.Kind}, !man.Ref(req.Kind).IsZero())
 	}
 	a, err := m.fetcher.Get(ctx, req, man, id)
 	if err == nil && req.Kind == artifact.Mod && !a.Uncommitted {

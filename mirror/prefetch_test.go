@@ -12,7 +12,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/predict"
 	"modmirror/mirror/fetch/prefetch"
 )
 
@@ -35,7 +34,7 @@ func (g *rig) graph(lines ...string) {
 
 func modPath(name string) string { return "/example.com/" + name + "/@v/v1.0.0.mod" }
 
-func modFile(mv module.Version) predict.File { return predict.File{Module: mv, Kind: artifact.Mod} }
+func modFile(mv module.Version) prefetch.File { return prefetch.File{Module: mv, Kind: artifact.Mod} }
 
 // await waits until the upstream has been asked for the go.mod files of names, and none of the
 // mirror's fetches runs.

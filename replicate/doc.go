@@ -118,4 +118,16 @@
 // for disk space, and proposals fail with the reason. Everything resumes when there is space. The
 // exception is a follower that has deleted entries and cannot write their replacements: it stops
 // as after a fault.
+//
+// # The packages below it
+//
+// The node stands on two of them, and the others stand on the node.
+//
+//	catalog        the state machine, in one bbolt file
+//	peer           discovery, identity and transport
+//	cluster        which node fetches, sends and stores each blob
+//	backup         backup, restore and fsck, also in a bucket
+//	sites          rules between clusters: a centre collects and signs them, a site adopts them
+//	tokens         the sessions and personal tokens of people
+//	replicatetest  networks with faults, for tests
 package replicate

@@ -85,4 +85,11 @@
 // lookup reuses. The cursor is written after the tiles that it covers, so a stale one only repeats
 // work. A tile is written to a temporary file, fsynced and renamed, and then its directory is
 // fsynced. [OpenTiles] removes leftover temporary files.
+//
+// # The packages below it
+//
+//	own        the cluster's own checksum database
+//	witness    cosignatures for its tree heads
+//	relay      an edge's verified copy of its centre's own checksum database
+//	sumdbtest  a fake checksum database
 package sumdb

@@ -1,7 +1,7 @@
 // Command modmirror runs a Go module mirror. It is a GOPROXY that verifies every file against the
 // checksum database before storing it, and a proxy of that database.
 //
-// Package cli has the commands, and package server the server. CONTRIBUTING.md has the layout.
+// The commands and the server are in cmd/internal. CONTRIBUTING.md explains the tree.
 package main
 
 import (

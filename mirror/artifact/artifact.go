@@ -14,6 +14,9 @@
 // with a record.
 //
 // The package imports no other package of the module, uses no network and writes no file.
+//
+// Below it, package names parses paths, patterns and ranges of versions, and package gomod reads
+// go.mod files.
 package artifact
 
 import (

@@ -15,6 +15,11 @@
 //
 // An [Access] caches readers until they expire or [Config.Changes] changes. It keeps and compares
 // only hashes of credentials, so timing reveals nothing about a secret.
+//
+// The packages below it:
+//
+//	oidc     verifies the JWTs of an OIDC issuer, and signs people in there
+//	private  says which module paths are private
 package auth
 
 import (

@@ -18,6 +18,13 @@
 //     passes the verified bytes on.
 //
 // The package checks no reading rights. Use [modmirror/mirror.Mirror.Open] for that.
+//
+// The packages below it:
+//
+//	resolve   which versions exist? Lists, @latest, queries, and "no such module"
+//	offer     which of them is a client offered, given the rules and any outage?
+//	prefetch  which files will the client ask for next?
+//	transfer  copies of blobs from peers and the bucket
 package fetch
 
 import (

@@ -22,6 +22,14 @@
 // The go.mod and the checksums of a refused version stay available. The go command reads them for
 // versions that it does not build, so a refusal would break builds that use a newer version.
 // The exception is a public version under a private entry ([Guard.CheckShadowed]).
+//
+// The packages below it:
+//
+//	policy    the operator's rules that refuse versions
+//	advisory  the OSV feeds that those rules name
+//	malware   rechecks of stored versions at the upstream, and their blocks
+//	shadow    public versions under a private entry
+//	ledger    which client fetched which version
 package guard
 
 import (

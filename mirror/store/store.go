@@ -24,6 +24,13 @@
 // one may succeed although the bytes are lost. Reads continue. Two conditions are temporary:
 //   - A full disk fails one draft, with [artifact.ErrNoSpace].
 //   - While a write takes longer than [disk.Hung], the store refuses other writes.
+//
+// The packages below it:
+//
+//	gate    verifies every artifact before it is stored; only gate and a restore write blobs
+//	upkeep  pulls missing blobs, scrubs, evicts and collects garbage
+//	repack  zips without compression for /uncompressed, and their cache
+//	bucket  an object store and the names of its objects; bucket/s3 is the S3 client
 package store
 
 import (

@@ -28,6 +28,8 @@
 //   - Every failure has a class; see [Error].
 //
 // The package holds no state that a crash could damage.
+//
+// Package git, below it, makes module versions from git repositories.
 package upstream
 
 import (

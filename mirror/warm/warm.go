@@ -7,6 +7,9 @@
 //
 // A version counts as stored only if the mirror has committed it, and its sums are those of the
 // caller's go.sum files.
+//
+// Below it, package modlist reads lists of versions, such as go.sum files. Package webhook fetches a
+// private version when its git host reports a push.
 package warm
 
 import (

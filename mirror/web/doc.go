@@ -1,4 +1,4 @@
-// Package web serves the front page and the health page. The packages below it serve the others.
+// Package web serves the front page and the health page.
 //
 //	GET /                        search, the reader's private modules, recent releases, setup
 //	GET /health                  state, nodes by zone, problems, activity
@@ -31,4 +31,13 @@
 //     no count of versions.
 //   - Untrusted text, such as module paths and reasons, is always escaped. The Content Security
 //     Policy allows only styles, scripts, images and events from this server.
+//
+// # The packages below it
+//
+//	pages     the pages about stored modules: overview, documentation, source, changes and search
+//	manual    the built-in manual
+//	stored    the stored modules as a page's reader may see them
+//	layout    the frame, styles and limits that all pages share
+//	markdown  untrusted Markdown as safe HTML
+//	browse    reads a stored zip within limits; browse/diff compares two, browse/index searches all
 package web

@@ -66,6 +66,9 @@
 // A restore first writes a progress file to the data directory, which keeps nodes from starting
 // there. The next restore completes an interrupted one, and reuses its blobs. An existing mirror
 // is untouched until the catalog of the backup is checked. Then its files move to a subdirectory.
+//
+// Below it, package continuous writes and reads the continuous backup in a bucket. Package tend
+// scrubs that bucket, and erases removed and dropped zips in it.
 package backup
 
 import (

@@ -26,7 +26,7 @@ import (
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/manual"
-	"modmirror/mirror/web/overview"
+	"modmirror/mirror/web/pages"
 	"modmirror/mirror/web/stored"
 	"modmirror/mirror/web/stored/storedtest"
 )
@@ -65,14 +65,14 @@ func (s *stage) Changes(_ context.Context, from int64) iter.Seq2[artifact.Change
 	}
 }
 
-func (s *stage) copies(ctx context.Context, mvs []module.Version) ([]overview.Copies, error) {
-	c := overview.Copies{Committed: time.Now().Add(-time.Hour)}
+func (s *stage) copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
+	c := pages.Copies{Committed: time.Now().Add(-time.Hour)}
 	for _, z := range s.Cluster(ctx).Zones {
 		for _, n := range z.Nodes {
-			c.Holders = append(c.Holders, overview.Holder{Node: n.Name, Zone: z.Name, Holds: n.Missing == 0, Known: !n.Unreachable})
+			c.Holders = append(c.Holders, pages.Holder{Node: n.Name, Zone: z.Name, Holds: n.Missing == 0, Known: !n.Unreachable})
 		}
 	}
-	return slices.Repeat([]overview.Copies{c}, len(mvs)), nil
+	return slices.Repeat([]pages.Copies{c}, len(mvs)), nil
 }
 
 // who returns ledger rows with long names.
@@ -144,7 +144,7 @@ func newPages(t *testing.T) (*stage, http.Handler) {
 	mux := http.NewServeMux()
 	mux.Handle("/", p)
 	mux.Handle("/manual/", manual.Handler(site))
-	mux.Handle("/modules/", overview.Handler(overview.Config{Site: site, Modules: modules, Copies: s.copies}))
+	mux.Handle("/modules/", pages.NewOverview(pages.OverviewConfig{Site: site, Modules: modules, Copies: s.copies}))
 	return s, mux
 }
 

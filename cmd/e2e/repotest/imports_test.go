@@ -1,134 +1,170 @@
 package repotest
 
 import (
-	"fmt"
+	"io/fs"
+	"os"
 	"os/exec"
 	"path"
 	"slices"
 	"strings"
 	"testing"
+
+	"modmirror/cmd/e2e/harness"
 )
 
-// A tree is a directory and its packages in layers, from the top down. A package may import only
-// packages of lower layers. A package without an entry shares that of its parent directory.
-type tree struct {
-	dir    string
-	layers []string // the packages of each layer, relative to dir
+// layers orders the contents of each folder that has more than one package of the program. "." is the
+// folder's own package. An entry, and all below it, may import only the entries after the next ">".
+var layers = map[string]string{
+	".":   "cmd > replicate > sumdb > mirror > .",
+	"cmd": "modmirror > internal",
+
+	"cmd/internal":          "cli > server > bundle > importer > client > api > config",
+	"cmd/internal/cli":      ". > doctor setup dist > help",
+	"cmd/internal/server":   ". > listener account console debug",
+	"cmd/internal/bundle":   "export receive > .",
+	"cmd/internal/importer": ". > source",
+	"cmd/internal/client":   ". > login",
+	"cmd/internal/api":      ". > edges",
+	"cmd/internal/config":   ". > runfile",
+
+	"replicate":        "backup sites tokens cluster > . > catalog peer",
+	"replicate/backup": ". tend > continuous",
+
+	"sumdb": "own relay > . witness",
+
+	"mirror":              "web warm accesslog > . > fetch > remote store > guard > upstream > auth > base > artifact",
+	"mirror/web":          ". pages manual > stored > layout markdown browse",
+	"mirror/web/browse":   "diff index > .",
+	"mirror/warm":         ". webhook > modlist",
+	"mirror/fetch":        "offer prefetch > . > resolve transfer",
+	"mirror/remote":       "edge feed > rules",
+	"mirror/store":        "upkeep repack > gate > . bucket",
+	"mirror/store/bucket": "s3 > .",
+	"mirror/guard":        ". > policy shadow malware ledger > advisory",
+	"mirror/upstream":     ". > git",
+	"mirror/auth":         "oidc > . > private",
+	"mirror/base":         "flight credential > disk fairshare lru progress textfile units",
+	"mirror/base/disk":    ". > fault",
+	"mirror/artifact":     ". names gomod",
 }
 
-// The three libraries do not import each other. The program imports them, and all import the base.
-var (
-	program = tree{"cmd/modmirror", []string{
-		".",
-		"cli",
-		"node doctor setup dist",
-		"bundle",
-		"accesslog debug importer help web",
-		"control",
-		"admin backup warm",
-		"edges",
-		"sites backup/tend",
-		"config backup/continuous",
-		"front laptop people",
-		"runfile progress",
-	}}
-	libraries = []tree{
-		{"mirror", []string{
-			".",
-			"offer prefetch",
-			"fetch",
-			"guard resolve transfer edge",
-			"upkeep feed malware repack access browse",
-			"gate upstream policy shadow flight rules",
-			"store bucket git advisory ledger private predict",
-			"names credential fairshare gomod units",
-			"versions",
-		}},
-		{"replicate", []string{"cluster", ".", "catalog peer"}},
-		{"sumdb", []string{"own relay", ". witness"}},
+// layerOf returns the number of an entry's layer in a folder, or -1 if it has none.
+func layerOf(folder, entry string) int {
+	return slices.IndexFunc(strings.Split(layers[folder], ">"), func(layer string) bool {
+		return slices.Contains(strings.Fields(layer), entry)
+	})
+}
+
+// fork returns the deepest folder that has two different packages, and its entry for each of them.
+func fork(a, b string) (folder, entryA, entryB string) {
+	as, bs := strings.Split(a+"/.", "/"), strings.Split(b+"/.", "/")
+	i := 0
+	for as[i] == bs[i] {
+		i++
 	}
-	base = tree{"mirror", []string{"disk", "artifact lru textfile"}}
-)
-
-// A position is the entry of a package in a tree.
-type position struct {
-	tree  *tree
-	layer int
-	entry string
+	return path.Join(".", path.Join(as[:i]...)), as[i], bs[i]
 }
 
-// positions returns the position of each entry, by its directory.
-func positions() map[string]position {
-	all := map[string]position{}
-	for _, tr := range []*tree{&program, &libraries[0], &libraries[1], &libraries[2], &base} {
-		for i, layer := range tr.layers {
-			for name := range strings.FieldsSeq(layer) {
-				dir := path.Join(tr.dir, name)
-				all[dir] = position{tr, i, dir}
-			}
-		}
-	}
-	return all
+// within reports whether pkg is one of the folders, or is below one.
+func within(pkg string, folders ...string) bool {
+	return slices.ContainsFunc(folders, func(folder string) bool { return strings.HasPrefix(pkg+"/", folder+"/") })
 }
 
-// positionOf returns the position of a package. Packages do not inherit the entry of a tree's top
-// directory.
-func positionOf(all map[string]position, pkg string) (position, error) {
-	for dir := pkg; dir != "."; dir = path.Dir(dir) {
-		if p, ok := all[dir]; ok && (dir == pkg || dir != p.tree.dir) {
-			return p, nil
-		}
-	}
-	return position{}, fmt.Errorf("%s is in no layer: add it to imports_test.go", pkg)
+// ownDir returns the directory of an import path, and whether it is in this module.
+func ownDir(importPath string) (dir string, ours bool) {
+	return path.Join(".", strings.TrimPrefix(importPath, "modmirror")), within(importPath, "modmirror")
 }
 
-func (p position) mayImport(other position) bool {
-	if p.tree == other.tree {
-		return p.entry == other.entry || p.layer < other.layer
-	}
-	return p.tree == &program || other.tree == &base
-}
-
-// A package imports only lower layers. So the program links no test code, which is in no layer, and
-// only replicate imports Raft and bbolt.
-func TestImports(t *testing.T) {
-	const module = "modmirror/"
-	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f",
-		`{{.ImportPath}} {{join .Imports " "}}`, module+program.dir)
-	out, err := list.Output()
+// programImports returns the imports of each of our packages that the program links, by directory.
+func programImports(t *testing.T) map[string][]string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f",
+		`{{.ImportPath}} {{join .Imports " "}}`, "modmirror/cmd/modmirror").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
-	all, linked := positions(), map[string]bool{}
+
+	imports := map[string][]string{}
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Fields(line)
-		pkg, ours := strings.CutPrefix(fields[0], module)
-		if !ours {
-			continue
+		if dir, ours := ownDir(fields[0]); ours {
+			imports[dir] = fields[1:]
 		}
-		from, err := positionOf(all, pkg)
-		if err != nil || slices.Contains(fields[1:], "testing") {
-			t.Errorf("the program links %s, which has no layer or is test code (%v)", pkg, err)
-			continue
-		}
-		linked[from.entry] = true
-		for _, imported := range fields[1:] {
-			if name, ours := strings.CutPrefix(imported, module); ours {
-				if to, err := positionOf(all, name); err == nil && !from.mayImport(to) {
-					t.Errorf("%s imports %s, which is not below it", pkg, name)
-				}
-			} else if isStorage(imported) && from.tree.dir != "replicate" {
-				t.Errorf("%s imports %s, which is for replicate only", pkg, imported)
+	}
+	return imports
+}
+
+// Every import goes down in the layers, so the program links no test code. Only the Raft node and its
+// catalog import Raft and bbolt. The core of replicate and sumdb know nothing of the GOPROXY protocol.
+func TestImports(t *testing.T) {
+	t.Parallel()
+	imports := programImports(t)
+
+	for pkg, list := range imports {
+		isCore := pkg == "replicate" || within(pkg, "replicate/catalog", "replicate/cluster", "replicate/peer")
+		for _, imported := range list {
+			isStorage := strings.HasPrefix(imported, "github.com/hashicorp/raft") || within(imported, "go.etcd.io/bbolt")
+			if imported == "testing" || isStorage && !isCore {
+				t.Errorf("%s must not import %s", pkg, imported)
+			}
+
+			dir, ours := ownDir(imported)
+			if !ours {
+				continue
+			}
+			folder, from, to := fork(pkg, dir)
+			if layer := layerOf(folder, from); layer < 0 || layer >= layerOf(folder, to) {
+				t.Errorf("%s imports %s, but the layers of %s are %q", pkg, dir, folder, layers[folder])
+			}
+			if (isCore || within(pkg, "sumdb")) && folder == "." && !within(dir, "mirror/artifact", "mirror/base") {
+				t.Errorf("%s imports %s; of the other folders, it may use only mirror/artifact and mirror/base", pkg, dir)
 			}
 		}
 	}
-	for dir := range all {
-		if !linked[dir] {
-			t.Errorf("the program does not link %s: remove its entry", dir)
+
+	for folder, order := range layers {
+		for entry := range strings.FieldsSeq(strings.ReplaceAll(order, ">", "")) {
+			dir := path.Join(folder, entry)
+			if _, linked := imports[dir]; !linked && (entry == "." || layers[dir] == "") {
+				t.Errorf("the program does not link %s: remove it from the layers", dir)
+			}
 		}
 	}
 }
 
-func isStorage(pkg string) bool {
-	return strings.HasPrefix(pkg, "github.com/hashicorp/raft") || strings.HasPrefix(pkg, "go.etcd.io/bbolt")
+// A listing of any folder of code is short, and the tree in CONTRIBUTING.md has the folders
+// of the program.
+func TestTree(t *testing.T) {
+	t.Parallel()
+	const maxFolders = 12
+
+	children := map[string]int{}
+	for _, top := range []string{"cmd", "mirror", "replicate", "sumdb"} {
+		err := fs.WalkDir(os.DirFS(harness.Path()), top, func(name string, d fs.DirEntry, err error) error {
+			switch {
+			case err != nil || !d.IsDir():
+				return err
+			case d.Name() == "testdata":
+				return fs.SkipDir
+			}
+			children[path.Dir(name)]++
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	for folder, n := range children {
+		if n > maxFolders {
+			t.Errorf("%s has %d folders, want at most %d: group them", folder, n, maxFolders)
+		}
+	}
+
+	diagram := harness.CodeFence.FindString(harness.ReadFile(t, harness.Path("CONTRIBUTING.md")))
+	words := strings.FieldsFunc(diagram, func(r rune) bool { return strings.ContainsRune(" \n,;/()", r) })
+	for pkg := range programImports(t) {
+		if pkg != "." && !slices.Contains(words, path.Base(pkg)) {
+			t.Errorf("the tree in CONTRIBUTING.md lacks %s", pkg)
+		}
+	}
 }

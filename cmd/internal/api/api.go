@@ -15,6 +15,8 @@
 //
 // The command creates the secret of a token, so no node sees a secret before its first use.
 // A policy is one entry of the Raft log, so a crash cannot leave half of it in force.
+//
+// Package edges, below it, is the centre's end of the link to its edges.
 package api
 
 import (

@@ -3,6 +3,13 @@
 // serve, edge and follow run a node; see package server. The other commands reach a running node through
 // package client, or work on the data directory of a stopped one. The root command fills the flags
 // from the environment and the configuration file before RunE is called.
+//
+// The packages below it:
+//
+//	doctor  the checks of modmirror doctor
+//	setup   modmirror init and install: the files of a new mirror, and their place on each machine
+//	help    the layout of help texts
+//	dist    man pages, completions and the SBOM of a package
 package cli
 
 import (

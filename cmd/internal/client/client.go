@@ -1,6 +1,8 @@
 // Package client connects commands to a mirror. [Client] uses the internal port of a running
 // node, and [Server] its client port. [Client.Stopped] opens the data directory of a stopped node.
 // Without flags, each finds the node on this machine. [Target] chooses between the two ports.
+//
+// Package login, below it, stores a developer's token and sets up the go command.
 package client
 
 import (

@@ -8,6 +8,8 @@
 //	config file modmirror.yaml:3: unknown setting "upstraem" (did you mean upstream?)
 //
 // [Private] and [Issuers] are structured settings: in the file, their entries are mappings.
+//
+// Package runfile, below it, is the file by which commands find a running node on this machine.
 package config
 
 import (

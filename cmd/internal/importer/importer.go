@@ -1,4 +1,5 @@
-// Package importer copies the versions of another store into a running mirror.
+// Package importer copies the versions of another store into a running mirror. Package source,
+// below it, reads those stores.
 //
 // The command reads the source, so the node needs no access to it. For each version it sends up to
 // three requests to the internal port:

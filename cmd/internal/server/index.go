@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/web/browse/index"
-	"modmirror/mirror/web/search"
+	"modmirror/mirror/web/pages"
 	"modmirror/replicate"
 )
 
@@ -26,7 +26,7 @@ const indexWait = 2 * time.Second
 func (n *Node) openSearch() http.Handler {
 	x := index.New(indexCatalog{n.replica.Retention, n}, n.mirror.Answered)
 	n.closers.add(x.Close)
-	return search.New(search.Config{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
+	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
 }
 
 // indexCatalog implements [index.Catalog].

@@ -1,5 +1,5 @@
-// Package server opens, runs and closes one node of a mirror. It connects the packages mirror, sumdb
-// and replicate, which do not import each other.
+// Package server opens, runs and closes one node of a mirror. It connects the packages mirror,
+// sumdb and replicate.
 //
 // Where to start:
 //
@@ -14,6 +14,13 @@
 //	ready.go       when a node is ready; status.go and problems.go have its reports
 //
 // The tests run whole clusters in simulated time; see testdata/simulation.md.
+//
+// The packages below it:
+//
+//	listener  the client port: TLS and path prefixes
+//	account   sign-in, the approval of modmirror login, and a person's tokens
+//	console   administration in the browser, and the page about a refusal
+//	debug     the archive of modmirror debug
 package server
 
 import (

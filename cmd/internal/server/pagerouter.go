@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"modmirror/cmd/internal/server/account/session"
+	"modmirror/cmd/internal/server/account"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
@@ -39,7 +39,7 @@ func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = g.withSession(r)
 		if g.confidential(r) {
-			w = session.LeadToSignIn(w, r)
+			w = account.LeadToSignIn(w, r)
 		}
 		h.ServeHTTP(w, r)
 	})
@@ -47,7 +47,7 @@ func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 
 // withSession returns r with its session as the credential. An ended session counts as none.
 func (g pageGuard) withSession(r *http.Request) *http.Request {
-	secret := session.Secret(r)
+	secret := account.SessionSecret(r)
 	if secret == "" {
 		return r
 	}

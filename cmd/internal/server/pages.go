@@ -9,7 +9,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
-	"modmirror/mirror/web/overview"
+	"modmirror/mirror/web/pages"
 )
 
 // openPages opens the frame of all pages, and the pages of package web.
@@ -32,7 +32,7 @@ func (n *Node) openPages() (err error) {
 
 // modulePages returns the handler of /modules/.
 func (n *Node) modulePages() http.Handler {
-	return overview.Handler(overview.Config{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies})
+	return pages.NewOverview(pages.OverviewConfig{Site: n.site, Modules: n.stored, Copies: pageSource{n}.copies})
 }
 
 // visitor returns the owner of the credential of r, for the menu.

@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
-	"modmirror/mirror/web/overview"
+	"modmirror/mirror/web/pages"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
@@ -220,19 +220,19 @@ func (s pageSource) Changes(ctx context.Context, from int64) iter.Seq2[artifact.
 	return s.n.replica.Catalog.Changes(ctx, from)
 }
 
-// copies implements [overview.Config.Copies].
-func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]overview.Copies, error) {
+// copies implements [pages.OverviewConfig.Copies].
+func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.Copies, error) {
 	holders, err := s.n.cluster.Holders(s.n.store).Of(ctx, s.n.cluster.Observer.View(ctx), mvs)
 	if err != nil {
 		return nil, err
 	}
-	all := make([]overview.Copies, len(mvs))
+	all := make([]pages.Copies, len(mvs))
 	for i, mv := range mvs {
 		for _, h := range holders[i] {
-			all[i].Holders = append(all[i].Holders, overview.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
+			all[i].Holders = append(all[i].Holders, pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
 		if s.n.bucket != nil {
-			all[i].Holders = append(all[i].Holders, overview.Holder{Node: "bucket", Holds: s.n.isConfirmed(ctx, mv), Known: true})
+			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: s.n.isConfirmed(ctx, mv), Known: true})
 		}
 		position, err := s.n.replica.Catalog.SeqOf(ctx, mv)
 		if err != nil {

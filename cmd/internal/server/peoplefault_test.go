@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/server/account/device"
+	"modmirror/cmd/internal/server/account"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/tokens"
 )
@@ -23,7 +23,7 @@ func (z *zones) browserOf(id tokens.Identity, at *simNode) (browser, laptop visi
 
 // startLogin starts a device flow, and returns the form field with its code, and the body of a poll.
 func (v visitor) startLogin(body string) (code, poll string) {
-	var s device.Started
+	var s account.DeviceStarted
 	_ = json.Unmarshal([]byte(v.want(200, "POST /v1/device", body)), &s)
 	return "code=" + s.UserCode, `{"deviceCode":"` + s.DeviceCode + `"}`
 }
@@ -36,8 +36,8 @@ func TestTypedCodeOfAnAdmin(t *testing.T) {
 		dev, _ := z.browserOf(tokens.Identity{Name: "dev@example.com"}, z.nodes[0])
 		near, far := visitor{t: z.t, node: z.nodes[1]}, visitor{t: z.t, node: z.nodes[1], from: "198.51.100.7:1"}
 		gets := func(poll string, status int) {
-			var p device.Polled
-			if json.Unmarshal([]byte(near.want(200, "POST /v1/device/poll", poll)), &p) != nil || p.Token == nil {
+			var p account.DevicePolled
+			if json.Unmarshal([]byte(near.want(200, "POST /v1/device/poll", poll)), &p) != nil || p.DeviceToken == nil {
 				z.t.Errorf("the login is %s", p.State)
 				return
 			}

@@ -11,9 +11,8 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/web"
-	"modmirror/mirror/web/changes"
-	"modmirror/mirror/web/code"
 	"modmirror/mirror/web/manual"
+	"modmirror/mirror/web/pages"
 )
 
 // routes returns the route table: every route of the client port, and every operator route of the
@@ -35,7 +34,7 @@ func (n *Node) routes() []Route {
 	rules := api.Rules{Log: n.cluster.Raft, Catalog: storedOrigins{n.replica.Catalog, n.modules},
 		People: n.people, Expiry: n.expiry, Private: n.modules, Bucket: n.tender, Site: n.adopter, Key: n.centre.Key}
 	diagnosis := mirror.Options{AfterStop: true} // also answered by a node that serves no modules
-	codePages := page(mirror.Options{NamesModule: true}, code.New(n.site, n.stored))
+	codePages := page(mirror.Options{NamesModule: true}, pages.NewCode(n.site, n.stored))
 	searchPages := n.openSearch()
 	console, waivers := n.console(), n.waivers()
 	refused := page(mirror.Options{NamesModule: true}, console.Refused())
@@ -89,7 +88,7 @@ func (n *Node) routes() []Route {
 		{"/pkg/", ClientPort, anyClient, codePages},
 		{"/src/", ClientPort, anyClient, codePages},
 		{"/raw/", ClientPort, anyClient, codePages},
-		{"/diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, changes.New(n.site, n.stored))},
+		{"/diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, pages.NewChanges(n.site, n.stored))},
 		{"/dependents/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, searchPages)},
 		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.pages)},
 		{"/who", ClientPort, loggedIn, page(diagnosis, n.pages)},

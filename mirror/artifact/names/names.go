@@ -10,6 +10,8 @@
 //
 // A canonical path is for comparing only. Sources, records and the catalog keep the real spelling,
 // because the hash of a zip depends on it (go.dev/ref/mod#go-sum-files).
+//
+// A [Range] is a set of versions, such as >=v1.4.0 <v1.4.3.
 package names
 
 import (

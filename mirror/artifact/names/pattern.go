@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"golang.org/x/mod/module"
-
-	"modmirror/mirror/artifact/versions"
 )
 
 // Pattern is a pattern as in GOPRIVATE: globs of path elements, which match a module path or its
@@ -199,7 +197,7 @@ func member(class string) string {
 // Selector is a set of versions of modules. The zero Selector contains all.
 type Selector struct {
 	Patterns []Pattern // nil: all modules
-	Versions versions.Range
+	Versions Range
 }
 
 // ParseSelector parses patterns with commas between them, and an optional range of versions:
@@ -216,7 +214,7 @@ func ParseSelector(text string) (s Selector, err error) {
 			s.Patterns = append(s.Patterns, p)
 		}
 	}
-	s.Versions, err = versions.Parse(within)
+	s.Versions, err = ParseRange(within)
 	return s, err
 }
 

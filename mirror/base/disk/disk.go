@@ -6,6 +6,8 @@
 //
 // After a crash, a file written by [Replace] has either all old or all new bytes. A temporary file
 // with [TempMark] in its name may remain. Directories created by [MakeDir] survive a crash.
+//
+// Package fault, below it, has the failpoints of a build with the tag faults.
 package disk
 
 import "fmt"

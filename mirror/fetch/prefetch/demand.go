@@ -8,7 +8,6 @@ import (
 
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/fetch/predict"
 )
 
 const (
@@ -37,10 +36,10 @@ func newDemand(results *prometheus.CounterVec) *demand {
 		requested: lru.New[string, bool](namesBytes), unasked: map[string]bool{}}
 }
 
-func keyOf(f predict.File) string { return flight.Key(f.Kind, f.Module) }
+func keyOf(f File) string { return flight.Key(f.Kind, f.Module) }
 
 // noteRequest reports whether this is the first request for a prefetched file.
-func (d *demand) noteRequest(f predict.File) (useful bool) {
+func (d *demand) noteRequest(f File) (useful bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lastRequest = time.Now()
@@ -54,7 +53,7 @@ func (d *demand) noteRequest(f predict.File) (useful bool) {
 	return useful
 }
 
-func (d *demand) wasRequested(f predict.File) bool {
+func (d *demand) wasRequested(f File) bool {
 	_, ok := d.requested.Get(keyOf(f))
 	return ok
 }
@@ -65,7 +64,7 @@ func (d *demand) isIdle() bool {
 	return time.Since(d.lastRequest) >= idleAfter
 }
 
-func (d *demand) notePrefetched(f predict.File) {
+func (d *demand) notePrefetched(f File) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.wasRequested(f) { // a client asked during the fetch

@@ -2,7 +2,7 @@
 //
 // A go command that loads a module graph asks for few go.mod files at a time, and waits for each.
 // The mirror knows the requirements of a go.mod as soon as it has verified it, and fetches them
-// together. Infos, zips and further go.mod files are fetched when package predict finds a pattern
+// together. Infos, zips and further go.mod files are fetched when a [Run] finds a pattern
 // in a client's requests.
 //
 // Prefetching follows graph pruning (go.dev/ref/mod#graph-pruning). The go command does not read
@@ -31,7 +31,6 @@ import (
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/predict"
 )
 
 const (
@@ -57,9 +56,9 @@ type Prefetcher struct {
 	config  Config
 	demand  *demand
 	results *prometheus.CounterVec
-	slots   fairshare.Semaphore              // for flights; there is always a free one
-	seen    *lru.Cache[string, bool]         // recently queued files
-	runs    *lru.Cache[string, *predict.Run] // by client
+	slots   fairshare.Semaphore      // for flights; there is always a free one
+	seen    *lru.Cache[string, bool] // recently queued files
+	runs    *lru.Cache[string, *Run] // by client
 
 	parses  chan struct{} // a slot for each go.mod that is being parsed or waits
 	parsing sync.Mutex    // limits parsing to one processor
@@ -74,7 +73,7 @@ type Prefetcher struct {
 }
 
 type queued struct {
-	predict.File
+	File
 	inGraph bool // a go.mod whose requirements the client will follow
 }
 
@@ -90,7 +89,7 @@ func New(c Config) *Prefetcher {
 	}
 	p := &Prefetcher{config: c, demand: newDemand(results), results: results,
 		slots: make(fairshare.Semaphore, maxFetches), parses: make(chan struct{}, maxParses),
-		seen: lru.New[string, bool](namesBytes), runs: lru.New[string, *predict.Run](maxRuns * predict.MaxBytes)}
+		seen: lru.New[string, bool](namesBytes), runs: lru.New[string, *Run](maxRuns * maxRunBytes)}
 	p.open, p.stop = context.WithCancel(context.Background())
 	return p
 }
@@ -106,7 +105,7 @@ func (p *Prefetcher) CacheSizes() map[string]func() int64 {
 // Asked notes a client's request, and queues the files that will probably follow. It returns the
 // client's run for Served. A run begins with a file that had to be fetched, so the result is nil
 // while the mirror has all files.
-func (p *Prefetcher) Asked(ctx context.Context, f predict.File, published bool) *predict.Run {
+func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 	if p.config.Off {
 		return nil
 	}
@@ -127,15 +126,15 @@ func (p *Prefetcher) Asked(ctx context.Context, f predict.File, published bool) 
 }
 
 // runOf returns the run of a client, or nil. With renew, it begins or extends the run.
-func (p *Prefetcher) runOf(client string, renew bool) *predict.Run {
+func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	run, ok := p.runs.Get(client)
 	if renew {
 		if !ok {
-			run = new(predict.Run)
+			run = new(Run)
 		}
-		p.runs.Put(client, run, predict.MaxBytes, idleAfter)
+		p.runs.Put(client, run, maxRunBytes, idleAfter)
 	}
 	return run
 }
@@ -148,14 +147,14 @@ func (p *Prefetcher) mayFetch(mv module.Version) bool {
 }
 
 // isNew reports whether f may be fetched and was not queued recently.
-func (p *Prefetcher) isNew(f predict.File) bool {
+func (p *Prefetcher) isNew(f File) bool {
 	_, seen := p.seen.Get(keyOf(f))
 	return !seen && p.mayFetch(f.Module)
 }
 
 // Served queues the requirements of a go.mod that the client of run gets. It does not block. It
 // skips a private go.mod, whose requirements may be private without matching an entry.
-func (p *Prefetcher) Served(run *predict.Run, mv module.Version, goMod []byte) {
+func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	if run == nil || !p.mayFetch(mv) {
 		return
 	}
@@ -178,7 +177,7 @@ func (p *Prefetcher) Served(run *predict.Run, mv module.Version, goMod []byte) {
 
 // queueRequirements queues the go.mod files that the go command will read after that of mv. It
 // tells run, which may be nil, about all requirements.
-func (p *Prefetcher) queueRequirements(run *predict.Run, mv module.Version, goMod []byte) {
+func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte) {
 	if len(goMod) > gomod.MaxRead {
 		return
 	}
@@ -194,7 +193,7 @@ func (p *Prefetcher) queueRequirements(run *predict.Run, mv module.Version, goMo
 			p.countDropped(len(f.Require) - i)
 			break
 		}
-		if file := (predict.File{Module: r, Kind: artifact.Mod}); p.isNew(file) {
+		if file := (File{Module: r, Kind: artifact.Mod}); p.isNew(file) {
 			files = append(files, queued{file, true})
 		}
 	}

@@ -15,14 +15,13 @@ import (
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/predict"
 )
 
 // The tests with a whole mirror are in package mirror.
 
 var helloV = module.Version{Path: "example.com/hello", Version: "v1.0.0"}
 
-func modFile(mv module.Version) predict.File { return predict.File{Module: mv, Kind: artifact.Mod} }
+func modFile(mv module.Version) File { return File{Module: mv, Kind: artifact.Mod} }
 
 // bench is a Prefetcher whose fetches succeed at once.
 type bench struct {
@@ -141,7 +140,7 @@ func TestLookAheadIsBounded(t *testing.T) {
 func TestLookAheadIsUseless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newBench(t)
-		at := func(name string) predict.File {
+		at := func(name string) File {
 			return modFile(module.Version{Path: "example.com/" + name, Version: "v1.0.0"})
 		}
 		a.demand.notePrefetched(at("a"))

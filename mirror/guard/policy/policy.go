@@ -35,7 +35,6 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
-	"modmirror/mirror/artifact/versions"
 	"modmirror/mirror/guard/advisory"
 )
 
@@ -55,7 +54,7 @@ type rule struct {
 	key                   string // see [Policy.Keys]
 	line                  int
 	except                index
-	versions              versions.Range
+	versions              names.Range
 	since                 time.Time
 
 	wait           time.Duration // of a hold

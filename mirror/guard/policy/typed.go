@@ -16,7 +16,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact/names"
-	"modmirror/mirror/artifact/versions"
 	"modmirror/mirror/base/units"
 )
 
@@ -90,14 +89,14 @@ func (v *values) wait(n *yaml.Node) time.Duration {
 }
 
 // ranges reads a range of versions, or a list of alternatives.
-func (v *values) ranges(n *yaml.Node) versions.Range {
+func (v *values) ranges(n *yaml.Node) names.Range {
 	if v.stored {
-		return parsed(v, n, versions.ParseStored)
+		return parsed(v, n, names.StoredRange)
 	}
 	if n != nil && n.Kind == yaml.SequenceNode {
 		var texts []string
 		for _, item := range v.list(n) {
-			if texts = append(texts, parsed(v, item, versions.Parse).String()); slices.Contains(texts, "") {
+			if texts = append(texts, parsed(v, item, names.ParseRange).String()); slices.Contains(texts, "") {
 				v.fail(item, `"*" is every version; leave out the key versions`)
 			}
 		}
@@ -105,13 +104,13 @@ func (v *values) ranges(n *yaml.Node) versions.Range {
 			v.fail(n, "the list of versions is empty; for every version, leave out the key")
 		}
 		if len(texts) == 2 && isBound(texts[0], ">") && isBound(texts[1], "<") {
-			if _, err := versions.Parse(texts[0] + " " + texts[1]); err == nil {
+			if _, err := names.ParseRange(texts[0] + " " + texts[1]); err == nil {
 				v.fail(n, "the items of a list are alternatives, so these two contain every version; write %q", texts[0]+" "+texts[1])
 			}
 		}
 		v.rewrite(n, strings.Join(texts, " || "))
 	}
-	r := parsed(v, n, versions.Parse)
+	r := parsed(v, n, names.ParseRange)
 	v.doubt(n, r.Doubt())
 	return r
 }

@@ -5,6 +5,9 @@
 //
 // The package knows nothing of rights. A caller gets the zip from the guard for each request and
 // passes it to [Library.Open]. Cached results depend only on the zip, never on the reader.
+//
+// Below it, package diff compares two zips, and package index is a node's index for search and
+// dependents.
 package browse
 
 import (

@@ -1,14 +1,10 @@
 // Package manual serves README.md and docs/ at /manual/, so that the manual matches the program.
-//
-// Only files of the package can be embedded, so pages.txt and images/ are generated copies. After
-// an edit of the manual, run "make manual". TestCurrent fails until then.
 package manual
-
-//go:generate go test -run TestCurrent -update
 
 import (
 	"bytes"
 	"embed"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"path"
@@ -17,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/markdown"
 )
@@ -25,18 +22,6 @@ import (
 var files embed.FS
 
 var templates = layout.NewTemplates(files, nil)
-
-// bundle has each file after a line with separator and the file's name, such as docs/access.md.
-//
-//go:embed pages.txt
-var bundle string
-
-// images has the pictures of docs/images.
-//
-//go:embed images
-var images embed.FS
-
-const separator = "\n======== "
 
 // page is one file of the manual.
 type page struct {
@@ -49,9 +34,15 @@ type page struct {
 
 var pages = sync.OnceValue(func() (all []*page) {
 	title := regexp.MustCompile(`(?m)^# (.*)`)
-	for _, part := range strings.Split(bundle, separator)[1:] {
-		p := &page{Title: "Overview"}
-		p.file, p.text, _ = strings.Cut(part, "\n")
+	docs, _ := fs.Glob(modmirror.Manual, "docs/*.md") // the pattern is valid
+
+	for _, file := range append([]string{"README.md"}, docs...) {
+		text, err := modmirror.Manual.ReadFile(file)
+		if err != nil {
+			panic(err) // the file is embedded, so this is a bug
+		}
+
+		p := &page{Title: "Overview", file: file, text: string(text)}
 		if m := title.FindStringSubmatch(p.text); m != nil && p.file != "README.md" {
 			p.Name, p.Title = strings.TrimSuffix(path.Base(p.file), ".md"), strings.ReplaceAll(m[1], "`", "")
 		}
@@ -103,7 +94,7 @@ func Handler(site *layout.Site) http.Handler {
 			layout.Redirect(w, r, "/manual/")
 			return nil
 		}
-		if picture, err := images.ReadFile(name); err == nil {
+		if picture, err := modmirror.Manual.ReadFile("docs/" + name); err == nil && path.Dir(name) == "images" {
 			w.Header().Set("Content-Type", "image/png")
 			w.Header().Set("Cache-Control", "no-cache")
 			http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(picture))

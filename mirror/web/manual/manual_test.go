@@ -1,11 +1,8 @@
 package manual
 
 import (
-	"errors"
-	"flag"
 	"image/png"
 	"io/fs"
-	"maps"
 	"net/http/httptest"
 	"net/url"
 	"os"
@@ -14,33 +11,32 @@ import (
 	"strings"
 	"testing"
 
+	"modmirror"
 	"modmirror/mirror/web/layout"
 )
 
-var update = flag.Bool("update", false, "rewrite pages.txt and images/")
-
-// The built-in manual equals README.md and docs/.
+// The program serves each page of README.md and docs/ as it is in the repository.
 func TestCurrent(t *testing.T) {
+	t.Parallel()
 	top := os.DirFS("../../..")
-	names, err := fs.Glob(top, "docs/*.md")
-	if err != nil || len(names) == 0 {
+	files, err := fs.Glob(top, "docs/*.md")
+	if err != nil || len(files) == 0 {
 		t.Fatalf("docs/ has no pages: %v", err)
 	}
-	want := `Generated from README.md and docs/ by "make manual". DO NOT EDIT.` + "\n"
-	for _, name := range append([]string{"README.md"}, names...) {
-		text, err := fs.ReadFile(top, name)
+
+	h := Handler(layout.New(layout.Config{}))
+	for _, file := range append(files, "README.md") {
+		want, err := fs.ReadFile(top, file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		want += separator + name + "\n" + string(text)
-	}
-	if *update {
-		if err := errors.Join(os.WriteFile("pages.txt", []byte(want), 0o644),
-			os.RemoveAll("images"), os.CopyFS("images", os.DirFS("../../../docs/images"))); err != nil {
-			t.Fatal(err)
+
+		url := "/manual/" + strings.TrimPrefix(strings.TrimPrefix(file, "docs/"), "README.md")
+		w := httptest.NewRecorder()
+		h.ServeHTTP(w, httptest.NewRequest("GET", url, nil))
+		if w.Body.String() != string(want) {
+			t.Errorf("GET %s: status %d, and the text is not that of %s", url, w.Code, file)
 		}
-	} else if bundle != want || !maps.Equal(filesIn(t, images, "images"), filesIn(t, top, "docs/images")) {
-		t.Error(`the built-in manual is out of date: run "make manual"`)
 	}
 }
 
@@ -65,7 +61,7 @@ func filesIn(t *testing.T, from fs.FS, dir string) map[string]string {
 // Each picture of a page is served as a PNG file, and each picture is on a page.
 func TestPictures(t *testing.T) {
 	t.Parallel()
-	h, unused := Handler(layout.New(layout.Config{})), filesIn(t, images, "images")
+	h, unused := Handler(layout.New(layout.Config{})), filesIn(t, modmirror.Manual, "docs/images")
 	sources := regexp.MustCompile(`<img [^>]*src="\./([^"]*)"`)
 	for _, p := range pages() {
 		shown := sources.FindAllStringSubmatch(string(p.rendered().HTML), -1)
@@ -82,7 +78,7 @@ func TestPictures(t *testing.T) {
 		}
 	}
 	for name := range unused {
-		t.Errorf(`no page shows %s: delete it from docs/images, and run "make manual"`, name)
+		t.Errorf(`no page shows %s: delete it from docs/images`, name)
 	}
 }
 

@@ -3,7 +3,7 @@
 //
 //	/signin, /signin/callback  sign-in with an OIDC provider, or with a pasted token
 //	/signout                   a form that ends the session
-//	/device, /v1/device…       see package device
+//	/device, /v1/device…       the approval of a login; see logins.go
 //	/account                   rights, tokens and sessions
 //	/v1/setup                  the settings that the go command needs
 //
@@ -20,8 +20,6 @@ import (
 	"net/http"
 	"net/netip"
 
-	"modmirror/cmd/internal/server/account/device"
-	"modmirror/cmd/internal/server/account/session"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/web/layout"
@@ -46,14 +44,15 @@ type Config struct {
 	Address      func(*http.Request) netip.Addr // of the client, behind the balancers
 	Setup        func(*http.Request) Setup      // for the sender of the request
 
-	// Ask sends a message to [Pages.AnswerPeer] of all other nodes; see [device.Config].
+	// Ask sends a message to [Pages.AnswerPeer] of all other nodes, and returns the first answer
+	// that is not null.
 	Ask func(ctx context.Context, m PeerMessage) (json.RawMessage, error)
 }
 
 // Pages serves the routes of this package. It starts no goroutine.
 type Pages struct {
 	config    Config
-	logins    *device.Logins
+	logins    *deviceLogins
 	finished  finishedStates
 	sealKey   []byte        // random for each boot
 	callbacks *layout.Slots // any client can make the node call the provider
@@ -63,8 +62,8 @@ type Pages struct {
 // New returns Pages.
 func New(c Config) *Pages {
 	p := &Pages{config: c, sealKey: []byte(rand.Text()), callbacks: c.Site.NewSlots(128, 32, "sign-ins")}
-	p.logins = device.New(device.Config{Issue: p.issueForDevice,
-		Ask: func(ctx context.Context, m device.Message) (json.RawMessage, error) {
+	p.logins = newDeviceLogins(loginsConfig{Issue: p.issueForDevice,
+		Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 			return c.Ask(ctx, PeerMessage{Device: &m})
 		}})
 	p.routes = map[string]func(http.ResponseWriter, *http.Request) error{
@@ -96,7 +95,7 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 	switch {
 	case serve == nil:
 		return layout.NotFound("there is no page here")
-	case !p.config.Confidential(r) || !session.FitsURL(r):
+	case !p.config.Confidential(r) || !keepsCookies(r):
 		return layout.Errorf(http.StatusForbidden, "Sign-in works over https only, or over http on this machine. "+
 			"A balancer must send X-Forwarded-Proto: https, and be listed in --trusted-proxies.")
 	}
@@ -105,9 +104,9 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 
 // PeerMessage is the body of POST /v1/signin on the internal port. One of its fields is set.
 type PeerMessage struct {
-	Device *device.Message `json:"device,omitempty"`
-	State  string          `json:"state,omitempty"` // asks whether the node has finished this sign-in
-	Seal   *Seal           `json:"seal,omitempty"`  // asks whether the node has made this seal
+	Device *deviceMessage `json:"device,omitempty"`
+	State  string         `json:"state,omitempty"` // asks whether the node has finished this sign-in
+	Seal   *Seal          `json:"seal,omitempty"`  // asks whether the node has made this seal
 }
 
 // AnswerPeer answers another node. The answer is nil if this node knows nothing of the subject.

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/cmd/internal/server/account/session"
 	"modmirror/mirror/auth/oidc"
 )
 
@@ -61,22 +60,22 @@ const (
 )
 
 func (a attempt) save(w http.ResponseWriter, r *http.Request) {
-	older := session.Names(r, attemptCookie) // browsers send the oldest first
+	older := cookieNames(r, attemptCookie) // browsers send the oldest first
 	for _, name := range older[:max(len(older)-maxAttempts+1, 0)] {
-		session.SetCookie(w, r, name, "", 0)
+		setCookie(w, r, name, "", 0)
 	}
 	b, _ := json.Marshal(a) // these fields cannot fail
-	session.SetCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptTime)
+	setCookie(w, r, attemptCookie+a.State, base64.RawURLEncoding.EncodeToString(b), attemptTime)
 }
 
 // takeAttempt returns the browser's attempt for the state in the URL, and deletes its cookie.
 func takeAttempt(w http.ResponseWriter, r *http.Request) (a attempt, ok bool) {
 	name := attemptCookie + r.URL.Query().Get("state")
-	b, err := base64.RawURLEncoding.DecodeString(session.Cookie(r, name))
+	b, err := base64.RawURLEncoding.DecodeString(cookieValue(r, name))
 	if err != nil || json.Unmarshal(b, &a) != nil {
 		return attempt{}, false
 	}
-	session.SetCookie(w, r, name, "", 0)
+	setCookie(w, r, name, "", 0)
 	age := time.Since(a.Began)
 	return a, -time.Minute < age && age < attemptTime // the clocks of nodes differ
 }

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/cmd/internal/server/account/device"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web/layout"
@@ -26,12 +25,12 @@ func readJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	return nil
 }
 
-// deviceError gives the errors of package device their status.
+// deviceError gives the errors of a login their status.
 func deviceError(err error) error {
 	switch {
-	case errors.Is(err, device.ErrTooMany):
+	case errors.Is(err, errTooMany):
 		return layout.Errorf(http.StatusTooManyRequests, "%v", err)
-	case errors.Is(err, device.ErrUnknown):
+	case errors.Is(err, errUnknownCode):
 		return layout.NotFound("%v", err)
 	}
 	return err
@@ -43,7 +42,7 @@ func (p *Pages) clientOf(r *http.Request) string {
 }
 
 func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
-	var s device.Start
+	var s DeviceStart
 	if err := readJSON(w, r, &s); err != nil {
 		return err
 	}
@@ -61,7 +60,7 @@ func (p *Pages) startDevice(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (p *Pages) pollDevice(w http.ResponseWriter, r *http.Request) error {
-	var poll device.Poll
+	var poll DevicePoll
 	if err := readJSON(w, r, &poll); err != nil {
 		return err
 	}
@@ -72,14 +71,14 @@ func (p *Pages) pollDevice(w http.ResponseWriter, r *http.Request) error {
 	return layout.SendJSON(w, r, polled)
 }
 
-func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s device.Start) (*device.Token, error) {
+func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error) {
 	secret, hash := catalog.NewPersonalSecret()
 	q := tokens.Request{Hash: hash, Label: s.Label, Lifetime: time.Duration(s.Lifetime) * time.Second}
 	t, err := p.config.People.Issue(ctx, approver, q)
 	if err != nil {
 		return nil, err
 	}
-	return &device.Token{Secret: secret, ID: t.ID(), Name: t.Holder(), Person: t.Person(),
+	return &DeviceToken{Secret: secret, ID: t.ID(), Name: t.Holder(), Person: t.Person(),
 		Read: append([]string{}, t.Read...), Admin: t.Admin, Expires: t.Expires}, nil
 }
 
@@ -87,13 +86,13 @@ func (p *Pages) issueForDevice(ctx context.Context, approver *auth.Reader, s dev
 type devicePage struct {
 	layout.Frame
 	Reader  *auth.Reader // with the rights that the token gets
-	Key     device.Key
-	Request device.Request
+	Key     deviceKey
+	Request deviceRequest
 	Browser netip.Addr
 	Until   time.Time // the latest expiry of the token
 	Problem string
 
-	Remote       bool // see [device.Request.IsRemote]
+	Remote       bool // see [deviceRequest.IsRemote]
 	MustConfirm  bool // an approval needs the typed confirmation
 	WithheldRole bool // the login asks for the person's admin role, and does not get it
 
@@ -107,7 +106,7 @@ func (devicePage) Confirmation() string { return "I ran this command" }
 // showDevice asks for a code, or shows the login of a link. It takes no code from the URL: a code
 // needs no proof, so the person must type it.
 func (p *Pages) showDevice(w http.ResponseWriter, r *http.Request) error {
-	return p.serveDevice(w, r, device.Key{Link: r.URL.Query().Get("link")}, "", "")
+	return p.serveDevice(w, r, deviceKey{Link: r.URL.Query().Get("link")}, "", "")
 }
 
 func (p *Pages) decideDevice(w http.ResponseWriter, r *http.Request) error {
@@ -115,18 +114,18 @@ func (p *Pages) decideDevice(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	key := device.Key{UserCode: form.Get("code"), Link: form.Get("link")}
+	key := deviceKey{UserCode: form.Get("code"), Link: form.Get("link")}
 	return p.serveDevice(w, r, key, form.Get("decision"), form.Get("confirm"))
 }
 
-func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key device.Key, decision, typed string) error {
+func (p *Pages) serveDevice(w http.ResponseWriter, r *http.Request, key deviceKey, decision, typed string) error {
 	reader, err := p.config.Access.Reader(r)
 	if err != nil {
 		return err
 	}
 	page := devicePage{Frame: p.config.Site.Frame(r, "Log in a computer"), Reader: reader, Key: key,
 		Browser: p.config.Address(r), Approved: decision == "approve"}
-	if key == (device.Key{}) {
+	if key == (deviceKey{}) {
 		return templates.Render(w, r, http.StatusOK, "code", page)
 	}
 	q, err := p.logins.Look(r.Context(), reader, key)

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/cmd/internal/server/account/session"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/web/layout"
@@ -129,7 +128,7 @@ func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
-	session.SetCookie(w, r, session.Name, secret, time.Until(token.Expires))
+	setCookie(w, r, sessionCookie, secret, time.Until(token.Expires))
 	layout.Redirect(w, r, page.Next)
 	return nil
 }
@@ -152,14 +151,14 @@ func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
-	session.SetCookie(w, r, session.Name, secret, time.Until(token.Expires))
+	setCookie(w, r, sessionCookie, secret, time.Until(token.Expires))
 	layout.Redirect(w, r, page.Next)
 	return nil
 }
 
 // signOut deletes the cookie, also if the session cannot be revoked now.
 func (p *Pages) signOut(w http.ResponseWriter, r *http.Request) error {
-	session.SetCookie(w, r, session.Name, "", 0)
+	setCookie(w, r, sessionCookie, "", 0)
 	reader, err := p.config.Access.Reader(r)
 	if err == nil && reader.Session {
 		_, err = p.config.People.Revoke(r.Context(), reader, "")

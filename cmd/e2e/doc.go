@@ -1,0 +1,19 @@
+// Package e2e tests the whole product, with real processes and the real go command.
+//
+// The packages below it:
+//
+//	harness   starts nodes, clusters and their fake sources for all these tests
+//	repotest  checks the repository: docs, deploy files, imports, build tags and mutants
+//
+// Each of the others needs more than Go, and has the make target of its name:
+//
+//	faults   kills, stops and cuts off processes that are built with failpoints
+//	wan      nine nodes in three zones, in network namespaces
+//	browser  the pages in Chromium; browser/signin signs in with another project's OIDC provider
+//	s3       the bucket, with the S3 server that s3/versitygw pins
+//	systemd  the packages, in containers
+//	chart    the Helm chart
+//	real     the public Go module proxy and sum.golang.org
+//	soak     mixed load for half an hour
+//	bench    measurements against nginx and other limits
+package e2e

@@ -1,0 +1,70 @@
+package account
+
+import (
+	"net/http"
+	"net/netip"
+	"net/url"
+	"strings"
+	"time"
+
+	"modmirror/mirror/web/layout"
+)
+
+// sessionCookie is the name of the session cookie, without its prefix.
+//
+// A session is a token of the cluster, so it works on every node. Its secret is the cookie:
+//
+//	Set-Cookie: __Host-modmirror-session=mmt_…; Path=/; Max-Age=43200; HttpOnly; Secure; SameSite=Lax
+//
+// The prefix __Host- keeps other hosts of the domain from setting the cookie (RFC 6265bis, section
+// 4.1.3.2). Not all browsers accept it over http on loopback, so the name has no prefix there.
+const sessionCookie = "modmirror-session"
+
+// keepsCookies reports whether the client's URL has https, or names the client's own machine. Browsers
+// keep a Secure cookie only there.
+func keepsCookies(r *http.Request) bool {
+	a := layout.AddressOf(r)
+	host := (&url.URL{Host: a.Host}).Hostname()
+	addr, _ := netip.ParseAddr(host) // the zero address is not loopback
+	return a.Scheme == "https" || host == "localhost" || addr.IsLoopback()
+}
+
+// SessionSecret returns the value of the session cookie of r, or "".
+func SessionSecret(r *http.Request) string { return cookieValue(r, sessionCookie) }
+
+// cookieValue returns the value of a cookie that [setCookie] has set, or "".
+func cookieValue(r *http.Request, name string) string {
+	c, err := r.Cookie(fullCookieName(r, name))
+	if err != nil {
+		return ""
+	}
+	return c.Value
+}
+
+// setCookie sets a cookie for a time. A time of 0 deletes the cookie. SameSite is Lax, because
+// the provider's redirect and links in a chat come from other sites.
+func setCookie(w http.ResponseWriter, r *http.Request, name, value string, lasts time.Duration) {
+	c := &http.Cookie{Name: fullCookieName(r, name), Value: value, Path: "/", MaxAge: int(lasts / time.Second),
+		Secure: true, HttpOnly: true, SameSite: http.SameSiteLaxMode}
+	if c.MaxAge <= 0 {
+		c.MaxAge = -1
+	}
+	http.SetCookie(w, c)
+}
+
+// cookieNames returns the names of the cookies of r that begin with prefix, as [cookieValue] takes them.
+func cookieNames(r *http.Request, prefix string) (names []string) {
+	for _, c := range r.Cookies() {
+		if rest, ok := strings.CutPrefix(c.Name, fullCookieName(r, prefix)); ok {
+			names = append(names, prefix+rest)
+		}
+	}
+	return names
+}
+
+func fullCookieName(r *http.Request, name string) string {
+	if layout.AddressOf(r).Scheme == "https" {
+		return "__Host-" + name
+	}
+	return name
+}

@@ -1,0 +1,71 @@
+package account
+
+import (
+	"context"
+	"errors"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+)
+
+// deviceMessage asks a node about one of its own logins. It has a Poll or a Key.
+type deviceMessage struct {
+	Poll     *DevicePoll  `json:"poll,omitempty"`
+	Key      deviceKey    `json:"key,omitzero"`
+	Approver *auth.Reader `json:"approver,omitempty"`
+	Deny     bool         `json:"deny,omitempty"`
+}
+
+// deviceAnswer is the answer of the node that has the login.
+type deviceAnswer struct {
+	Request *deviceRequest `json:"request,omitempty"` // for a Key; nil: the login is already decided
+	Polled  DevicePolled   `json:"polled,omitzero"`
+
+	Problem   string `json:"problem,omitempty"` // why the token was not made
+	Temporary bool   `json:"temporary,omitempty"`
+}
+
+// answerError is the error of an Answer.
+type answerError struct{ *deviceAnswer }
+
+func (p answerError) Error() string { return p.Problem }
+
+func (p answerError) Unwrap() error {
+	if p.Temporary {
+		return artifact.ErrUnavailable
+	}
+	return artifact.ErrPolicy
+}
+
+func (a *deviceAnswer) err() error {
+	if a.Problem == "" {
+		return nil
+	}
+	return answerError{a}
+}
+
+// Answer carries out a message. It returns nil if this node does not have the login.
+func (l *deviceLogins) Answer(ctx context.Context, m deviceMessage) *deviceAnswer {
+	if m.Poll == nil {
+		return l.table.decide(m)
+	}
+	e, state := l.table.poll(*m.Poll)
+	switch {
+	case e == nil:
+		return nil
+	case state != Approved:
+		return &deviceAnswer{Polled: DevicePolled{State: state}}
+	}
+	token, err := l.config.Issue(ctx, e.approver, e.DeviceStart)
+	if err == nil {
+		l.table.endDelivery(e, Expired)
+		return &deviceAnswer{Polled: DevicePolled{Approved, token}}
+	}
+	a := &deviceAnswer{Problem: artifact.PublicText(err, artifact.MaxReason), Temporary: !errors.Is(err, artifact.ErrPolicy)}
+	if a.Temporary {
+		l.table.endDelivery(e, Approved)
+	} else {
+		l.table.endDelivery(e, Denied)
+	}
+	return a
+}

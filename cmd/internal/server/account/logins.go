@@ -1,0 +1,208 @@
+package account
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+)
+
+// loginLifetime is how long a login waits for its approval.
+const loginLifetime = 10 * time.Minute
+
+// DeviceStart is the body of POST /v1/device.
+type DeviceStart struct {
+	Label    string `json:"label"`           // the host name, as the caller claims it
+	Lifetime int64  `json:"lifetime"`        // of the token, in seconds; 0: the default
+	Port     uint16 `json:"port,omitempty"`  // on 127.0.0.1, for the proof; 0: there is no link
+	Admin    bool   `json:"admin,omitempty"` // asks for the approver's admin role
+}
+
+// DeviceStarted is the answer to a [DeviceStart].
+type DeviceStarted struct {
+	DeviceCode  string `json:"deviceCode"`
+	UserCode    string `json:"userCode"`
+	URL         string `json:"url"`
+	URLComplete string `json:"urlComplete,omitempty"`
+	Interval    int    `json:"interval"`  // seconds between polls
+	ExpiresIn   int    `json:"expiresIn"` // seconds
+}
+
+// DevicePoll is the body of POST /v1/device/poll.
+type DevicePoll struct {
+	DeviceCode string `json:"deviceCode"`
+	Proof      string `json:"proof,omitempty"`
+}
+
+// DevicePolled is the answer to a [DevicePoll].
+type DevicePolled struct {
+	State DeviceState `json:"state"`
+	*DeviceToken
+}
+
+// DeviceState is the state of a login.
+type DeviceState string
+
+// The states of a login. After its token is delivered, a login is expired.
+const (
+	Pending  DeviceState = "pending"
+	Approved DeviceState = "approved"
+	Denied   DeviceState = "denied"
+	Expired  DeviceState = "expired"
+)
+
+// DeviceToken is the personal token of an approved login.
+type DeviceToken struct {
+	Secret  string    `json:"token"`
+	ID      string    `json:"id"`
+	Name    string    `json:"name"`
+	Person  string    `json:"person"`
+	Read    []string  `json:"read"`
+	Admin   bool      `json:"admin"`
+	Expires time.Time `json:"expires"`
+}
+
+// deviceRequest is a login as the person sees it.
+type deviceRequest struct {
+	DeviceStart
+	From  netip.Addr `json:"from"`
+	At    time.Time  `json:"at"`
+	Proof string     `json:"proof,omitempty"` // only in the answer to an approval by link
+}
+
+// IsRemote reports whether nothing ties the login to the browser's machine, so that a stranger may
+// have sent the code. Such a login needs a typed confirmation, and never gets the admin role.
+func (q deviceRequest) IsRemote(key deviceKey, browser netip.Addr) bool {
+	return key.Link == "" && q.From != browser
+}
+
+// deviceKey names a login to a person. One of its fields is set.
+type deviceKey struct {
+	UserCode string `json:"userCode,omitempty"` // as typed
+	Link     string `json:"link,omitempty"`
+}
+
+// Errors of [deviceLogins].
+var (
+	errUnknownCode = errors.New("this code is wrong, has expired, or was already used")
+	errTooMany     = errors.New("too many attempts; wait a minute")
+)
+
+// loginsConfig configures [deviceLogins].
+type loginsConfig struct {
+	// Issue makes a personal token with the rights of the approver.
+	Issue func(ctx context.Context, approver *auth.Reader, s DeviceStart) (*DeviceToken, error)
+	// Ask sends a message to [deviceLogins.Answer] of all other nodes, and returns the first answer that is
+	// not null. Without one, it returns an error if a node did not answer.
+	Ask func(ctx context.Context, m deviceMessage) (json.RawMessage, error)
+}
+
+// deviceLogins has the pending logins of "modmirror login". It starts no goroutine. The flow
+// follows RFC 8628, but the mirror runs it, so it works with any provider.
+//
+//	POST /v1/device       {"label":"laptop","port":54321}
+//	                      {"deviceCode":"…","userCode":"BCDF-GHJK","url":"…/device","urlComplete":"…/device?link=…"}
+//	POST /v1/device/poll  {"deviceCode":"…","proof":"…"}
+//	                      {"state":"approved","token":"mmt_…"}
+//
+// A signed-in person approves a login in one of two ways:
+//
+//   - The person types the user code. That proves nothing about the machine (RFC 8628, section 5.4);
+//     see [deviceRequest.IsRemote].
+//   - The person opens the link. The browser then takes a proof to the port on its own machine, and
+//     the poll needs that proof. So a stranger who sends the link gets nothing.
+//
+// A login is in the memory of the node that started it, so anonymous callers write nothing to the
+// Raft log. The other nodes ask that node. The token is made by the poll, and is delivered once.
+type deviceLogins struct {
+	config     loginsConfig
+	table      loginTable
+	wrongCodes limiter // by reader
+	wrongPolls limiter // by address
+}
+
+func newDeviceLogins(c loginsConfig) *deviceLogins {
+	return &deviceLogins{config: c,
+		wrongCodes: limiter{burst: 10, every: time.Minute}, wrongPolls: limiter{burst: 100, every: 100 * time.Millisecond}}
+}
+
+// Start begins a login, which the person approves at the URL page. client names the caller's
+// network, for the limits.
+func (l *deviceLogins) Start(s DeviceStart, from netip.Addr, client, page string) (DeviceStarted, error) {
+	e := newPendingLogin(deviceRequest{DeviceStart: s, From: from, At: time.Now()}, client)
+	if !l.table.add(e) {
+		return DeviceStarted{}, errTooMany
+	}
+	started := DeviceStarted{DeviceCode: e.deviceCode, UserCode: e.userCode[:4] + "-" + e.userCode[4:], URL: page,
+		Interval: 2, ExpiresIn: int(loginLifetime / time.Second)}
+	if s.Port != 0 {
+		started.URLComplete = page + "?link=" + e.link
+	}
+	return started, nil
+}
+
+// Look returns the login that a reader is about to decide on.
+func (l *deviceLogins) Look(ctx context.Context, r *auth.Reader, key deviceKey) (deviceRequest, error) {
+	return l.decide(ctx, r, deviceMessage{Key: key})
+}
+
+// Decide approves or denies a login. If it is approved, its token gets the rights of r.
+func (l *deviceLogins) Decide(ctx context.Context, r *auth.Reader, key deviceKey, approve bool) (deviceRequest, error) {
+	if approve {
+		return l.decide(ctx, r, deviceMessage{Key: key, Approver: r})
+	}
+	return l.decide(ctx, r, deviceMessage{Key: key, Deny: true})
+}
+
+// decide counts each attempt before the lookup, so that a lucky guess is refused like the others.
+func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessage) (deviceRequest, error) {
+	if !l.wrongCodes.take(r.Name) {
+		return deviceRequest{}, errTooMany
+	}
+	a := l.Answer(ctx, m)
+	if a == nil {
+		var err error
+		if a, err = l.askOthers(ctx, m); err != nil {
+			return deviceRequest{}, fmt.Errorf("%w, or belongs to a node that does not answer", errUnknownCode)
+		}
+	}
+	if a == nil || a.Request == nil {
+		return deviceRequest{}, errUnknownCode
+	}
+	l.wrongCodes.refund(r.Name)
+	return *a.Request, nil
+}
+
+// Poll returns the state of a login, and the token if it is approved.
+func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (DevicePolled, error) {
+	m := deviceMessage{Poll: &p}
+	a := l.Answer(ctx, m)
+	if a == nil {
+		if !l.wrongPolls.take(client) {
+			return DevicePolled{}, errTooMany
+		}
+		var err error
+		if a, err = l.askOthers(ctx, m); err != nil {
+			return DevicePolled{}, fmt.Errorf("a node that may have this login does not answer; if that lasts, log in again: %w",
+				artifact.ErrUnavailable)
+		} else if a == nil {
+			return DevicePolled{State: Expired}, nil
+		}
+		l.wrongPolls.refund(client)
+	}
+	return a.Polled, a.err()
+}
+
+func (l *deviceLogins) askOthers(ctx context.Context, m deviceMessage) (a *deviceAnswer, err error) {
+	b, err := l.config.Ask(ctx, m)
+	if err != nil || b == nil {
+		return nil, err
+	}
+	err = json.Unmarshal(b, &a)
+	return a, err
+}

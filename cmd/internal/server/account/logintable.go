@@ -1,0 +1,148 @@
+package account
+
+import (
+	"crypto/rand"
+	"crypto/subtle"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"modmirror/mirror/auth"
+)
+
+const (
+	maxLogins    = 2048 // on one node
+	maxPerClient = 32   // undecided logins from one address, which may be that of an office
+)
+
+// codeLetters have no vowels, so a code is no word (RFC 8628, section 6.1). A code has 34 bits.
+const codeLetters = "BCDFGHJKLMNPQRSTVWXZ"
+
+// pendingLogin is a login.
+type pendingLogin struct {
+	deviceRequest
+	client                     string
+	deviceCode, userCode, link string
+
+	// The fields below are guarded by table.mu. They do not change during a delivery.
+	state      DeviceState
+	approver   *auth.Reader
+	proof      string // that the poll must bring; "": none
+	delivering bool   // a poll is making the token
+}
+
+func newPendingLogin(q deviceRequest, client string) *pendingLogin {
+	e := &pendingLogin{deviceRequest: q, client: client, deviceCode: rand.Text(), link: rand.Text(), state: Pending}
+	for len(e.userCode) < 8 {
+		if c := rand.Text()[:1]; strings.Contains(codeLetters, c) {
+			e.userCode += c
+		}
+	}
+	return e
+}
+
+// loginTable has the logins of this node.
+type loginTable struct {
+	mu      sync.Mutex
+	entries []*pendingLogin // guarded by mu; oldest first
+}
+
+// add reports whether the client may start another login. A full table drops the oldest login of
+// the client that has most, so a flood displaces only itself.
+func (t *loginTable) add(e *pendingLogin) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.dropExpired()
+	undecided := 0
+	for _, other := range t.entries {
+		if other.client == e.client && other.state == Pending {
+			undecided++
+		}
+	}
+	if undecided >= maxPerClient {
+		return false
+	}
+	if len(t.entries) >= maxLogins {
+		counts, most := map[string]int{}, ""
+		for _, other := range t.entries {
+			if counts[other.client]++; counts[other.client] > counts[most] {
+				most = other.client
+			}
+		}
+		i := slices.IndexFunc(t.entries, func(other *pendingLogin) bool { return other.client == most })
+		t.entries = slices.Delete(t.entries, i, i+1)
+	}
+	t.entries = append(t.entries, e)
+	return true
+}
+
+func (t *loginTable) dropExpired() {
+	now := time.Now()
+	t.entries = slices.DeleteFunc(t.entries, func(e *pendingLogin) bool { return now.Sub(e.At) >= loginLifetime })
+}
+
+// find returns the first login that matches, or nil. The caller holds mu.
+func (t *loginTable) find(matches func(*pendingLogin) bool) *pendingLogin {
+	t.dropExpired()
+	if i := slices.IndexFunc(t.entries, matches); i >= 0 {
+		return t.entries[i]
+	}
+	return nil
+}
+
+func equal(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+
+var withoutSeparators = strings.NewReplacer("-", "", " ", "")
+
+// decide carries out a message with a key.
+func (t *loginTable) decide(m deviceMessage) *deviceAnswer {
+	code, byLink := withoutSeparators.Replace(strings.ToUpper(strings.TrimSpace(m.Key.UserCode))), m.Key.Link != ""
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.find(func(e *pendingLogin) bool {
+		return byLink && equal(e.link, m.Key.Link) || !byLink && equal(e.userCode, code)
+	})
+	switch {
+	case e == nil:
+		return nil
+	case e.state == Approved && e.proof != "" && !byLink: // the browser could not deliver the proof
+	case e.state != Pending:
+		return &deviceAnswer{}
+	}
+	q := e.deviceRequest
+	switch {
+	case m.Deny:
+		e.state = Denied
+	case m.Approver != nil:
+		if byLink {
+			q.Proof = rand.Text()
+		}
+		e.state, e.approver, e.proof = Approved, m.Approver, q.Proof
+	}
+	return &deviceAnswer{Request: &q}
+}
+
+// poll returns the login and its state for the caller. If that is Approved, the caller makes the
+// token, and must call endDelivery.
+func (t *loginTable) poll(p DevicePoll) (*pendingLogin, DeviceState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.find(func(e *pendingLogin) bool { return equal(e.deviceCode, p.DeviceCode) })
+	switch {
+	case e == nil:
+		return nil, Expired
+	case e.state != Approved:
+		return e, e.state
+	case e.delivering, e.proof != "" && !equal(e.proof, p.Proof):
+		return e, Pending
+	}
+	e.proof, e.delivering = "", true
+	return e, Approved
+}
+
+func (t *loginTable) endDelivery(e *pendingLogin, next DeviceState) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e.state, e.delivering = next, false
+}

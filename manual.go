@@ -1,0 +1,13 @@
+// Package modmirror embeds the manual, which each node serves at /manual/.
+//
+// This is the only code at the top of the repository. It stands here because a package can embed
+// only files in or below its own directory, and README.md is the manual's first page. The program
+// is in cmd/modmirror, and CONTRIBUTING.md explains the tree.
+package modmirror
+
+import "embed"
+
+// Manual has README.md, and the pages and pictures of docs/, under their names in the repository.
+//
+//go:embed README.md docs/*.md docs/images
+var Manual embed.FS

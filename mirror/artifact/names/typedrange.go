@@ -1,0 +1,108 @@
+package names
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+)
+
+// ParseRange parses a range as people write it. The empty string means all versions. A misleading
+// range, which selects other versions than it appears to, is an error.
+func ParseRange(s string) (Range, error) {
+	r, err := StoredRange(s)
+	if err != nil {
+		return r, err
+	}
+	excluding := 0
+	for _, all := range r.alternatives {
+		if !slices.ContainsFunc(all, func(c comparison) bool { return c.op != "!=" }) {
+			excluding++
+		}
+		if err := r.mistake(all); err != nil {
+			return Range{}, fmt.Errorf("version range %.80q: %w", r.text, err)
+		}
+	}
+	if excluding > 1 {
+		return Range{}, fmt.Errorf(`version range %.80q: each alternative contains the versions that the other excludes; write it like "!=v1.0.0 !=v1.0.1"`, r.text)
+	}
+	return r, nil
+}
+
+var (
+	commitOrDate = regexp.MustCompile(`^v\d{7,}\.?$`)
+	twoVersions  = regexp.MustCompile(`^(v\d+\.\d+\.\d+)-v?(\d+\.\d+\.\d+)$`)
+	pseudoLike   = regexp.MustCompile(`^v0\.0\.0-[0-9a-f]{7,40}$|^v0\.0\.0-\d{14}-|[-.]0\.\d{14}(-|$)`)
+)
+
+// mistake returns why an alternative misleads, or nil.
+func (r Range) mistake(all []comparison) error {
+	for i, a := range all {
+		rev, _ := module.PseudoVersionRev(a.version)
+		switch ends := twoVersions.FindStringSubmatch(a.version); {
+		case commitOrDate.MatchString(a.version):
+			return fmt.Errorf("%s is a commit or a date; write a tag or a pseudo-version", strings.Trim(a.version, "v."))
+		case a.op == "=" && ends != nil && !strings.Contains(r.text, "="+a.version):
+			return fmt.Errorf(`that is one pre-release; write ">=%s <=v%s", or "=%s" if you mean it`, ends[1], ends[2], a.version)
+		case a.op == "=" && pseudoLike.MatchString(a.version) && len(rev) != 12 && !strings.Contains(r.text, "="+a.version):
+			return fmt.Errorf("%s is not a whole pseudo-version, which has a time and 12 digits of the commit; copy it from go.mod", a.version)
+		}
+		for j, b := range all {
+			if i != j && a.overrides(b) {
+				return fmt.Errorf("a version must meet both %s and %s; separate alternatives with ||", a, b)
+			}
+		}
+	}
+	return nil
+}
+
+// overrides reports whether it is pointless to combine c and o: one makes the other redundant, or
+// no version meets both.
+func (c comparison) overrides(o comparison) bool {
+	switch {
+	case c.op == "!=" || o.op == "!=":
+		return false
+	case c.op[0] == o.op[0]:
+		return true
+	case c.op != "=":
+		return false
+	case semver.IsValid(c.version):
+		return true
+	}
+	missing := 3 - strings.Count(c.version, ".")
+	low := c.version + strings.Repeat("0.", missing-1) + "0-0"
+	high := c.version + strings.Repeat("999999999.", missing-1) + "999999999"
+	return o.admits(low) == o.admits(high)
+}
+
+func (c comparison) String() string {
+	return strings.TrimPrefix(c.op, "=") + strings.TrimSuffix(c.version, ".")
+}
+
+// Doubt returns a remark if r probably misses versions that it is meant for, or "".
+func (r Range) Doubt() string {
+	for _, all := range r.alternatives {
+		for _, c := range all {
+			if c.op[0] == '>' && semver.Compare(c.version, "v0.0.0") == 0 {
+				return fmt.Sprintf("%s excludes the pseudo-versions v0.0.0-…; to include them, leave it out", c)
+			}
+		}
+	}
+	return ""
+}
+
+// HasMajor reports whether r may contain a version of a major version, such as v2.
+func (r Range) HasMajor(major string) bool {
+	candidates := []string{major + ".0.0-0", major + ".999999999.0"}
+	for _, all := range r.alternatives {
+		for _, c := range all {
+			if semver.Major(strings.TrimSuffix(c.version, ".")) == major && (c.op != "<" || semver.Compare(c.version, major+".0.0") > 0) {
+				return true
+			}
+		}
+	}
+	return slices.ContainsFunc(candidates, r.Contains)
+}

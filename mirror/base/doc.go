@@ -1,0 +1,11 @@
+// Package base has no code. The packages below it are helpers that every other package may use.
+//
+//	disk        durable files, free space, and the health of a disk; disk/fault has the failpoints
+//	flight      one fetch for equal requests
+//	fairshare   limits for each client
+//	lru         a cache that is bounded in bytes
+//	credential  secrets for other hosts, from files and GitHub Apps
+//	textfile    text files in the encodings that editors write
+//	units       sizes and durations as people write them
+//	progress    the progress bar of long commands
+package base

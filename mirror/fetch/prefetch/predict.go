@@ -1,0 +1,212 @@
+package prefetch
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+)
+
+const (
+	// window is the most entries of a list that are predicted ahead of the client.
+	window = 32
+	// maxRunBytes bounds the memory of a Run, which is enough for about 4,000 versions. It ignores
+	// further ones.
+	maxRunBytes = 1 << 20
+
+	versionBytes = 200 // memory for a version, without its name
+	evidence     = 3   // requests that must fit a pattern before it counts
+	growth       = 4   // entries that are predicted for each one that the client has asked for
+)
+
+// File is one artifact of a version.
+type File struct {
+	Module module.Version
+	Kind   artifact.Kind
+}
+
+// Run is the recent requests of one client. It predicts which artifacts that client asks for next.
+//
+// The go command works in phases. In each phase it walks a list of versions that its earlier
+// requests have revealed:
+//
+//	command              first                           then                           then
+//	go mod download all  go.mod files of the graph       infos of the build list        zips, in the same order
+//	go mod download      go.mod files of the graph       infos of its own requirements  zips, in the same order
+//	go list -m all       go.mod files of the graph       infos of the build list
+//	go build             zips, each with its go.mod      infos, in the same order
+//
+// A request does not name its command. So a Run works like the read-ahead of a file system: it
+// predicts the next entries of a list only after the client has begun to walk that list. It never
+// predicts a zip for a client that has asked for none. A client that leaves a list wastes at most
+// window entries of it.
+//
+// A Run has no disk, network or clock. The zero value is ready, and safe for concurrent use.
+type Run struct {
+	mu       sync.Mutex // guards all below
+	versions map[module.Version]*runVersion
+	bytes    int
+
+	// The first three lists are in the order of the client's requests.
+	graph []*runVersion // the go.mod was requested first
+	infos []*runVersion // the info was requested before the zip
+	zips  []*runVersion // the zip was requested before the info
+	build []*runVersion // the highest version of each module in the graph, sorted by path
+
+	listsAll     bool // the client asked for the info of a requirement whose go.mod it did not load
+	modsAfterZip int  // number of go.mod files that were requested after their zip
+}
+
+// runVersion is the state of a module version in a Run.
+type runVersion struct {
+	module.Version
+	asked, predicted kinds
+
+	loaded     bool // it is in Run.graph
+	selected   bool // it is in Run.build
+	transitive bool // an unpruned go.mod requires it, so the main module need not list it
+}
+
+// kinds is a set of kinds of artifacts.
+type kinds uint8
+
+func (s kinds) has(k artifact.Kind) bool { return s&(1<<k) != 0 }
+func (s *kinds) add(k artifact.Kind)     { *s |= 1 << k }
+
+// Asked notes a request, and returns the files that the client will probably ask for soon, in that
+// order. It returns no file twice.
+func (r *Run) Asked(f File) []File {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	v := r.version(f.Module)
+	if v == nil || v.asked.has(f.Kind) {
+		return nil
+	}
+	v.asked.add(f.Kind)
+	switch f.Kind {
+	case artifact.Mod:
+		return r.afterMod(v)
+	case artifact.Info:
+		return r.afterInfo(v)
+	}
+	return r.afterZip(v)
+}
+
+func (r *Run) afterMod(v *runVersion) []File {
+	switch {
+	case v.asked.has(artifact.Zip):
+		r.modsAfterZip++
+	case v.asked.has(artifact.Info):
+		return ahead(r.build, v, artifact.Mod)
+	default:
+		v.loaded = true
+		r.graph = append(r.graph, v)
+		r.addToBuild(v)
+	}
+	return nil
+}
+
+func (r *Run) afterInfo(v *runVersion) []File {
+	if v.asked.has(artifact.Zip) {
+		return ahead(r.zips, v, artifact.Info)
+	}
+	r.infos = append(r.infos, v)
+	if r.listsAll = r.listsAll || v.selected && !v.loaded; r.listsAll {
+		return ahead(r.build, v, artifact.Info)
+	}
+	roots := slices.DeleteFunc(slices.Clone(r.graph), func(v *runVersion) bool { return v.transitive || !v.selected })
+	return ahead(roots, v, artifact.Info)
+}
+
+func (r *Run) afterZip(v *runVersion) []File {
+	if v.asked.has(artifact.Info) {
+		return ahead(r.infos, v, artifact.Zip)
+	}
+	r.zips = append(r.zips, v)
+	if r.modsAfterZip < evidence {
+		return nil
+	}
+	return missing([]*runVersion{v}, artifact.Mod)
+}
+
+// Requires notes the requirements in the go.mod of mv. pruned says whether it has graph pruning
+// (go.dev/ref/mod#graph-pruning). It reports whether the client follows the requirements. While a
+// client lists or builds modules, it reads only the go line.
+func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	by := r.versions[mv]
+	if by == nil || !by.loaded {
+		return by == nil || !(r.listsAll && by.selected) && r.modsAfterZip < evidence
+	}
+	for _, required := range list {
+		if v := r.version(required); v != nil {
+			v.transitive = v.transitive || by.transitive || !pruned
+			r.addToBuild(v)
+		}
+	}
+	return true
+}
+
+// version returns the entry of mv, or nil if the Run is full.
+func (r *Run) version(mv module.Version) *runVersion {
+	cost := versionBytes + len(mv.Path) + len(mv.Version)
+	if v := r.versions[mv]; v != nil || r.bytes+cost > maxRunBytes {
+		return v
+	}
+	if r.versions == nil {
+		r.versions = make(map[module.Version]*runVersion)
+	}
+	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version) // they may be parts of a long request line
+	r.versions[mv] = &runVersion{Version: mv}
+	r.bytes += cost
+	return r.versions[mv]
+}
+
+// addToBuild puts v in the build list, unless that has a higher version of the module.
+func (r *Run) addToBuild(v *runVersion) {
+	i, found := slices.BinarySearchFunc(r.build, v, func(a, b *runVersion) int { return strings.Compare(a.Path, b.Path) })
+	switch {
+	case !found:
+		r.build = slices.Insert(r.build, i, v)
+	case semver.Compare(v.Version.Version, r.build[i].Version.Version) > 0:
+		r.build[i].selected = false
+		r.build[i] = v
+	default:
+		return
+	}
+	v.selected = true
+}
+
+// ahead returns the files of kind k that follow v in list, if the client is walking the list. That
+// is assumed once the client has asked for three quarters of the entries up to v. The last quarter
+// allows for reordered requests, and for files in the client's own cache.
+func ahead(list []*runVersion, v *runVersion, k artifact.Kind) []File {
+	position, asked := slices.Index(list, v)+1, 0
+	for _, earlier := range list[:position] {
+		if earlier.asked.has(k) {
+			asked++
+		}
+	}
+	if asked < evidence || 4*asked < 3*position {
+		return nil
+	}
+	rest := list[position:]
+	return missing(rest[:min(len(rest), growth*asked, window)], k)
+}
+
+// missing returns the files of kind k in list that are neither asked for nor predicted, and marks
+// them as predicted.
+func missing(list []*runVersion, k artifact.Kind) (files []File) {
+	for _, v := range list {
+		if !v.asked.has(k) && !v.predicted.has(k) {
+			v.predicted.add(k)
+			files = append(files, File{v.Version, k})
+		}
+	}
+	return files
+}

@@ -1,0 +1,115 @@
+package pages
+
+import (
+	"bufio"
+	"bytes"
+	"embed"
+	"errors"
+	"net/http"
+	"path"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/web/browse"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+//go:embed assets/code.*
+var codeAssets embed.FS
+
+var codeTemplates = layout.NewTemplates(codeAssets, nil)
+
+const largeBody = 2 << 20 // bytes of an answer that needs a slot while it is sent
+
+type codeHandler struct {
+	site    *layout.Site
+	modules *stored.Modules
+	large   *layout.Slots // a slow client keeps its page in memory, also after the cache has dropped it
+}
+
+// NewCode returns the handler of the documentation and the source of stored modules:
+//
+//	/pkg/IMPORTPATH[@VERSION]   documentation; ?GOOS=windows chooses the platform
+//	/src/MODULE@VERSION/NAME    a directory or a file; ?page=2 continues a long one
+//	/raw/MODULE@VERSION/NAME    the bytes of a file, as plain text
+//
+// Every request opens the zip through the guard, also if its page is cached. The cache holds nothing
+// that depends on the reader: links to other modules are added for each request.
+func NewCode(site *layout.Site, modules *stored.Modules) http.Handler {
+	return &codeHandler{site, modules, site.NewSlots(8, 4, "large pages")}
+}
+
+func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	serve := p.serveDocs
+	if strings.HasPrefix(r.URL.Path, "/src/") {
+		serve = p.serveSource
+	} else if strings.HasPrefix(r.URL.Path, "/raw/") {
+		serve = p.serveRaw
+	}
+	p.site.Handler(func(w http.ResponseWriter, r *http.Request) error {
+		err := serve(w, r)
+		if errors.Is(err, browse.ErrSyntax) {
+			return layout.Errorf(http.StatusUnprocessableEntity, "this mirror cannot read the Go files of the package; see their source")
+		}
+		return err
+	}).ServeHTTP(w, r)
+}
+
+// open opens the zip of a version. Work that is not cached waits for a turn.
+func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, error) {
+	return p.modules.Zip(r, mv, p.site.Turns(r))
+}
+
+// codeView is the data that all pages of documentation and source have.
+type codeView struct {
+	layout.Frame
+	Header  layout.ModuleHeader
+	Refused bool   // so the reader is an admin
+	Crumbs  []link // from the module to the current file or directory
+}
+
+type link struct{ Name, URL string }
+
+// newView returns the view of a file or directory. url returns the link to one of its parents.
+func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string, url func(string) string) codeView {
+	frame := p.site.Frame(r, title)
+	crumbs := []link{{v.Module.Path, url("")}}
+	for i := 1; i <= len(name); i++ {
+		if i == len(name) || name[i] == '/' {
+			crumbs = append(crumbs, link{path.Base(name[:i]), url(name[:i])})
+		}
+	}
+	crumbs[len(crumbs)-1].URL = ""
+	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs}
+}
+
+// bodyMark is the place of the body in a template.
+const bodyMark = "<template></template>"
+
+// render sends a page. It streams the body, which can have 30 MB, from the cache.
+func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any, body browse.Markup, links browse.Links) error {
+	if len(body) > largeBody {
+		free, err := p.large.Take(r)
+		if err != nil {
+			return err
+		}
+		defer free()
+	}
+	var page bytes.Buffer
+	if err := codeTemplates.Execute(&page, name, data); err != nil {
+		return err
+	}
+	layout.SetPageHeaders(w)
+	if r.Method == http.MethodHead {
+		return nil
+	}
+	before, after, _ := bytes.Cut(page.Bytes(), []byte(bodyMark))
+	out := bufio.NewWriterSize(w, 32<<10)
+	_, _ = out.Write(before) // an error means that the client has left
+	_ = body.Write(out, links)
+	_, _ = out.Write(after)
+	_ = out.Flush()
+	return nil
+}

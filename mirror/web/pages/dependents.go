@@ -1,0 +1,131 @@
+package pages
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/web/browse/index"
+	"modmirror/mirror/web/layout"
+)
+
+const (
+	pageDependents = 100
+	maxClients     = 100 // rows of the ledger
+)
+
+// dependents is the data of the template "dependents", and its JSON.
+type dependents struct {
+	layout.Frame `json:"-"`
+	Header       layout.ModuleHeader `json:"-"`
+
+	Module string `json:"module"`
+	Latest string `json:"latest,omitempty"`  // its latest stored version
+	Only   string `json:"version,omitempty"` // the list has only the requirements of this version
+	paging
+	Private    int         `json:"private"`
+	Behind     int         `json:"behind"`
+	List       []dependent `json:"dependents"`
+	Incomplete []string    `json:"incomplete,omitempty"` // why dependents may be missing
+
+	Clients *clients `json:"clients,omitempty"` // nil: the ledger needs a login
+}
+
+type dependent struct {
+	index.Dependent
+	Behind  bool                `json:"behind"`
+	Earlier []index.Requirement `json:"earlier,omitempty"`
+}
+
+type clients struct {
+	ledger.Answer     // the most recent rows
+	Total         int `json:"total"`
+}
+
+func (p *searchHandler) serveDependents(w http.ResponseWriter, r *http.Request) error {
+	target, _, err := layout.ParseTarget(r, "/dependents/")
+	if err != nil {
+		return err
+	}
+	data := dependents{Frame: p.config.Site.Frame(r, "Dependents of "+target.Path), Module: target.Path,
+		Only: cmp.Or(r.URL.Query().Get("version"), target.Version), List: []dependent{}}
+	// A module that is not stored can have dependents too.
+	data.Header = layout.ModuleHeader{Root: data.Root, Module: module.Version{Path: target.Path}, Tab: "Dependents"}
+	if v, err := p.config.Stored.Find(r, data.Header.Module); err == nil {
+		data.Header, data.Latest = v.Header(data.Frame, "Dependents"), v.Latest
+	} else if err := p.config.Stored.MayRead(r, target.Path); err != nil {
+		return err
+	}
+	if module.CheckPath(target.Path) != nil || data.Only != "" && !semver.IsValid(data.Only) {
+		return layout.BadRequest("this is not a valid module path or version")
+	}
+	if err := p.findDependents(r, &data); err != nil {
+		return err
+	}
+	data.Clients = p.clientsOf(r, module.Version{Path: data.Module, Version: data.Only})
+	if layout.WantsJSON(r) {
+		return layout.SendJSON(w, r, data)
+	}
+	return searchTemplates.Render(w, r, http.StatusOK, "dependents", data)
+}
+
+func (p *searchHandler) findDependents(r *http.Request, data *dependents) error {
+	wait, cancel := context.WithTimeout(r.Context(), p.config.Wait)
+	defer cancel()
+	if !p.config.Index.Update(wait) {
+		data.Incomplete = append(data.Incomplete, notCaughtUp)
+	}
+	_, done, err := p.config.Site.Costly(r)
+	if err != nil {
+		return err
+	}
+	defer done()
+	found, page := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only), pageOf(r)
+	if found.Unread > 0 {
+		data.Incomplete = append(data.Incomplete, "The requirements of "+artifact.Count(found.Unread, "stored version")+
+			" are unknown. Their go.mod files have not reached this node, or exceed a limit of the index.")
+	}
+	total := 0
+	for d := range found.All() {
+		behind := d.IsCurrent() && d.Requires != data.Latest && semver.Compare(d.Requires, data.Latest) < 0
+		if behind {
+			data.Behind++
+		}
+		if d.Private {
+			data.Private++
+		}
+		if total/pageDependents == page-1 {
+			data.List = append(data.List, dependent{d, behind, found.Earlier(d)})
+		}
+		total++
+	}
+	data.paging = newPaging(page, pageDependents, total)
+	return nil
+}
+
+// clientsOf returns the clients that the ledger shows to the reader, or nil if it needs a login.
+func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
+	query := r.Clone(r.Context())
+	query.Form = url.Values{"q": {mv.String()}}
+	answer, err := p.config.Who(query)
+	if errors.Is(err, artifact.ErrLogin) {
+		return nil
+	} else if err != nil {
+		answer = ledger.Answer{Warnings: []string{mirror.Reason(err)}}
+	}
+	// The query is a pattern, which also matches the modules below the path.
+	rows := append([]ledger.Row{}, answer.Rows...)
+	rows = slices.DeleteFunc(rows, func(row ledger.Row) bool { return row.Module != mv.Path })
+	slices.SortStableFunc(rows, func(a, b ledger.Row) int { return b.Last.Compare(a.Last) })
+	answer.Rows = rows[:min(len(rows), maxClients)]
+	return &clients{answer, len(rows)}
+}

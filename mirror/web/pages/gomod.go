@@ -1,0 +1,53 @@
+package pages
+
+import (
+	"regexp"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/markdown"
+)
+
+const maxGoModShown = 256 << 10 // bytes
+
+// goMod is a go.mod whose requirements are links. Each requirement gets one, stored or not, so the
+// links say nothing about other modules.
+type goMod struct {
+	Stored   bool
+	TooLarge bool
+	Go       string // the version of the language
+	Requires int
+	Spans    []span
+
+	size int // estimated bytes of memory
+}
+
+// span is a piece of text with its link, if it has one.
+type span struct{ Text, URL string }
+
+// versionedPath matches a path and a version, as in a require, exclude or replace directive.
+var versionedPath = regexp.MustCompile(`"?([A-Za-z0-9][\w.~/-]*)"?[ \t]+"?(v[0-9][\w.+-]*)"?`)
+
+func parseGoMod(data []byte, tooLarge bool) goMod {
+	g := goMod{Stored: true, TooLarge: tooLarge || len(data) > maxGoModShown}
+	if f, err := gomod.Parse(data); err == nil {
+		g.Go, g.Requires = f.Go, len(f.Require)
+	}
+	if g.TooLarge {
+		return g
+	}
+	text, shown := markdown.Decode(data), 0
+	for _, at := range versionedPath.FindAllStringSubmatchIndex(text, -1) {
+		path, version := text[at[2]:at[3]], text[at[4]:at[5]]
+		if module.Check(path, version) == nil {
+			link := span{text[at[0]:at[1]], layout.ModuleURL(path, module.CanonicalVersion(version))}
+			g.Spans, shown = append(g.Spans, span{Text: text[shown:at[0]]}, link), at[1]
+		}
+	}
+	g.Spans = append(g.Spans, span{Text: strings.TrimRight(text[shown:], "\n")})
+	g.size = 2*len(text) + 64*len(g.Spans)
+	return g
+}

@@ -1,0 +1,101 @@
+package pages
+
+import (
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+// packageURLs returns the documentation of the packages that this reader may see, by import path.
+// The standard library is in no module, so its links lead to pkg.go.dev.
+func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths []string) map[string]string {
+	urls, root := map[string]string{}, layout.AddressOf(r).Root
+	l := linker{modules: p.modules, request: r, from: zip.Version.Path, required: requirements(zip),
+		found: map[string]*module.Version{}}
+	for _, importPath := range importPaths {
+		isBelow := strings.HasPrefix(importPath+"/", l.from+"/")
+		if isStandard(importPath) {
+			urls[importPath] = "https://pkg.go.dev/" + importPath
+		} else if isBelow && zip.HasPackage(dirIn(l.from, importPath)) {
+			urls[importPath] = root + layout.PackageURL(importPath, zip.Version.Version)
+		} else if version, ok := l.versionOf(importPath); ok {
+			urls[importPath] = root + layout.PackageURL(importPath, version)
+		}
+	}
+	return urls
+}
+
+// linker finds the modules of imported packages, for one request.
+type linker struct {
+	modules  *stored.Modules
+	request  *http.Request
+	from     string                     // path of the module that has the links
+	required map[string]string          // the versions that its go.mod requires, by module path
+	found    map[string]*module.Version // results of lookUp
+}
+
+const (
+	maxLookups = 300       // paths that one page asks the catalog about
+	maxGoMod   = 256 << 10 // bytes; it is read for each request
+)
+
+// versionOf returns the version to link: the required one if it is stored and allowed, or else ""
+// for the latest. It returns false if the reader may see no module that can have the package.
+func (l *linker) versionOf(importPath string) (version string, ok bool) {
+	for p := importPath; p != "." && p != l.from; p = path.Dir(p) {
+		found, known := l.found[p]
+		if !known && len(l.found) < maxLookups {
+			found = l.lookUp(p)
+			l.found[p] = found
+		}
+		if found != nil {
+			return found.Version, true
+		} else if l.required[p] != "" {
+			break
+		}
+	}
+	return "", false
+}
+
+// lookUp returns the version of a module to link, or nil.
+func (l *linker) lookUp(modulePath string) *module.Version {
+	mv := module.Version{Path: modulePath, Version: l.required[modulePath]}
+	if mv.Version != "" && l.modules.Shows(l.request, mv) {
+		if status, err := l.modules.Status(l.request, mv); err == nil && status.Refusal == nil && !status.Zip.IsZero() {
+			return &mv
+		}
+	}
+	if held, err := l.modules.Versions(l.request, modulePath, true); err == nil && len(held) > 0 {
+		return &module.Version{Path: modulePath}
+	}
+	return nil
+}
+
+// requirements returns the required versions by path. Without them, links lead to the latest ones.
+func requirements(zip *stored.Zip) map[string]string {
+	required := map[string]string{}
+	data, _ := zip.ReadFile("go.mod", maxGoMod)
+	if file, err := gomod.Parse(data); err == nil {
+		for _, mv := range file.Require {
+			required[mv.Path] = mv.Version
+		}
+	}
+	return required
+}
+
+// standardLibrary has the top directories of the standard library.
+var standardLibrary = strings.Fields(`archive bufio builtin bytes cmp compress container context crypto database debug embed
+	encoding errors expvar flag fmt go hash html image index io iter log maps math mime net os path plugin reflect regexp
+	runtime slices sort strconv strings structs sync syscall testing text time unicode unique unsafe uuid weak`)
+
+func isStandard(importPath string) bool {
+	top, _, _ := strings.Cut(importPath, "/")
+	return slices.Contains(standardLibrary, top)
+}

@@ -1,0 +1,74 @@
+package pages
+
+import (
+	"time"
+
+	"modmirror/mirror"
+	"modmirror/mirror/web/stored"
+)
+
+// listJSON is a page of the versions of a module.
+type listJSON struct {
+	Path       string       `json:"path"`
+	Latest     string       `json:"latest"`
+	Deprecated string       `json:"deprecated,omitempty"`
+	Total      int          `json:"total"`
+	Versions   []statusJSON `json:"versions"`
+	Next       string       `json:"next,omitempty"` // the value of "from" for the next page
+}
+
+// statusJSON is the status of a version.
+type statusJSON struct {
+	Path       string            `json:"path"`
+	Version    string            `json:"version"`
+	State      string            `json:"state"` // see [stored.Version.State]
+	Released   time.Time         `json:"released,omitzero"`
+	Refusal    *refusalJSON      `json:"refusal,omitempty"`
+	Advisories []stored.Advisory `json:"advisories,omitempty"`
+	Retracted  bool              `json:"retracted,omitempty"`
+	Retraction string            `json:"retraction,omitempty"` // the author's reason
+	Deprecated string            `json:"deprecated,omitempty"`
+	Record     *recordJSON       `json:"record,omitempty"`
+}
+
+type refusalJSON struct {
+	Rule    string    `json:"rule,omitempty"`
+	Reason  string    `json:"reason"`
+	Since   time.Time `json:"since,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+	Contact string    `json:"contact,omitempty"`
+}
+
+type recordJSON struct {
+	Database string `json:"database"`
+	ID       int64  `json:"id"`
+	Sum      string `json:"sum"`
+	GoModSum string `json:"goModSum"`
+}
+
+func listOf(v *stored.Version, l versionList) listJSON {
+	out := listJSON{Path: v.Module.Path, Latest: v.Latest, Deprecated: v.Notices.Deprecated, Total: l.Total,
+		Versions: []statusJSON{}, Next: l.Next}
+	for _, other := range l.Versions {
+		out.Versions = append(out.Versions, statusOf(other))
+	}
+	return out
+}
+
+func statusOf(v *stored.Version) statusJSON {
+	out := statusJSON{Path: v.Module.Path, Version: v.Module.Version, State: v.State(), Released: v.Released,
+		Advisories: v.Advisories, Deprecated: v.Notices.Deprecated}
+	out.Retraction, out.Retracted = v.Notices.Retraction(v.Module.Version)
+	switch rule, removal := v.Rule(), v.Removal(); {
+	case removal != nil:
+		out.Refusal = &refusalJSON{Reason: removal.Reason, Since: removal.Time}
+	case rule != nil:
+		out.Refusal = &refusalJSON{rule.Rule, rule.Reason, rule.Since, rule.Until, rule.Contact}
+	case v.Refusal != nil:
+		out.Refusal = &refusalJSON{Reason: mirror.Reason(v.Refusal)}
+	}
+	if v.IsStored() {
+		out.Record = &recordJSON{v.Record.Database, v.Record.ID, v.ZipSum, v.ModSum}
+	}
+	return out
+}

@@ -1,0 +1,162 @@
+package pages
+
+import (
+	"cmp"
+	"context"
+	"embed"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/web/browse/index"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+//go:embed assets/search.* assets/dependents.html
+var searchAssets embed.FS
+var searchTemplates = layout.NewTemplates(searchAssets, nil)
+
+const (
+	maxQueryLen = 200 // bytes
+	pageHits    = 50
+)
+
+// SearchConfig configures [NewSearch]. All fields are required.
+type SearchConfig struct {
+	Site   *layout.Site
+	Stored *stored.Modules
+	Index  *index.Index
+	// Wait is how long a page waits for the index. After that, the page says that it is incomplete.
+	Wait time.Duration
+	// Who answers the ledger query of a request, as /who does.
+	Who func(*http.Request) (ledger.Answer, error)
+}
+
+type searchHandler struct{ config SearchConfig }
+
+// NewSearch returns the handler of the pages that the node's index answers:
+//
+//	GET /search?q=TEXT         modules by path; private packages also by synopsis and exported name
+//	GET /dependents/MODULE     the stored modules that require a module, and the clients that fetched it
+//
+// Both take page=N, and format=json. No answer depends on a module that the reader may not download.
+func NewSearch(c SearchConfig) http.Handler { return &searchHandler{c} }
+
+// ServeHTTP implements [http.Handler].
+func (p *searchHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	serve := p.serveDependents
+	if r.URL.Path == "/search" {
+		serve = p.serveSearch
+	}
+	p.config.Site.Handler(serve).ServeHTTP(w, r)
+}
+
+// indexReader implements [index.Reader] for one request.
+type indexReader struct {
+	stored  *stored.Modules
+	request *http.Request
+}
+
+func (r indexReader) MayRead(path string) bool     { return r.stored.MayRead(r.request, path) == nil }
+func (r indexReader) Shows(mv module.Version) bool { return r.stored.Shows(r.request, mv) }
+
+func (r indexReader) MayDownload(mv module.Version) bool {
+	status, err := r.stored.Status(r.request, mv)
+	return err == nil && status.Refusal == nil && !status.Zip.IsZero()
+}
+
+// paging is the place of a page among the pages of a list.
+type paging struct {
+	Total int `json:"total"`
+	Prev  int `json:"-"`
+	Next  int `json:"nextPage,omitempty"`
+}
+
+// pageOf returns the number of the page that r asks for, from 1 on.
+func pageOf(r *http.Request) int {
+	n, _ := strconv.Atoi(r.URL.Query().Get("page"))
+	return min(max(n, 1), 1<<20)
+}
+
+func newPaging(page, size, total int) paging {
+	p := paging{Total: total, Prev: page - 1}
+	if page*size < total {
+		p.Next = page + 1
+	}
+	return p
+}
+
+// searchResults is the data of the template "search", and its JSON.
+type searchResults struct {
+	layout.Frame `json:"-"`
+	Hits         []searchHit `json:"hits"`
+	paging
+	Incomplete []string `json:"incomplete,omitempty"` // why hits may be missing
+}
+
+type searchHit struct {
+	index.Hit
+	Latest string         `json:"latest,omitempty"`
+	Badges []layout.Badge `json:"-"`
+}
+
+const notCaughtUp = "This node is still indexing the stored modules. Reload the page in a moment."
+
+func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) error {
+	text := strings.TrimSpace(r.URL.Query().Get("q"))
+	if len(text) > maxQueryLen {
+		return layout.BadRequest("the search text is too long; the limit is %d bytes", maxQueryLen)
+	}
+	data := searchResults{Frame: p.config.Site.Frame(r, cmp.Or(text, "All modules")+": modmirror"), Hits: []searchHit{}}
+	data.Query = text
+	if err := p.search(r, &data); err != nil {
+		return err
+	}
+	if layout.WantsJSON(r) {
+		return layout.SendJSON(w, r, data)
+	}
+	return searchTemplates.Render(w, r, http.StatusOK, "search", data)
+}
+
+func (p *searchHandler) search(r *http.Request, data *searchResults) error {
+	asker := indexReader{p.config.Stored, r}
+	wait, cancel := context.WithTimeout(r.Context(), p.config.Wait)
+	defer cancel()
+	if !p.config.Index.Update(wait) {
+		data.Incomplete = append(data.Incomplete, notCaughtUp)
+	}
+	p.config.Index.UpdateNames(wait, asker)
+	_, done, err := p.config.Site.Costly(r)
+	if err != nil {
+		return err
+	}
+	defer done()
+	page := pageOf(r)
+	found := p.config.Index.Search(asker, data.Query, (page-1)*pageHits, pageHits)
+	data.paging = newPaging(page, pageHits, found.Total)
+	if found.Pending > 0 {
+		data.Incomplete = append(data.Incomplete, "The synopses and names of "+
+			artifact.Count(found.Pending, "private module")+" are not indexed yet. Reload the page in a moment.")
+	}
+	if found.Cut > 0 {
+		data.Incomplete = append(data.Incomplete, "Some packages of "+
+			artifact.Count(found.Cut, "private module")+" exceed the size limit of the index.")
+	}
+	for _, h := range found.Hits {
+		row := searchHit{Hit: h}
+		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {
+			row.Latest = v.Latest
+			row.Badges = slices.DeleteFunc(v.Header(data.Frame, "").Badges,
+				func(b layout.Badge) bool { return b.State == layout.OK })
+		}
+		data.Hits = append(data.Hits, row)
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package pages
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+const (
+	pageVersions  = 50
+	maxVersionLen = 200 // bytes
+	copiesTimeout = 3 * time.Second
+)
+
+// versionList is a page of the versions of a module, newest first.
+type versionList struct {
+	Stored, Total int // versions on all pages; Total includes those that only the source lists
+	From          int // position of the first version on this page, from 1
+	Versions      []*stored.Version
+	Next          string // first version of the next page; "": this is the last page
+}
+
+// list returns up to size versions of the module of v, starting at from. With listed, it includes
+// the versions that are not stored.
+func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int, listed bool) (l versionList, err error) {
+	all, err := s.Modules.Versions(r, v.Module.Path, false)
+	if l.Stored = len(all); err == nil && listed {
+		var more []string
+		more, err = s.Modules.Listed(r, v.Module.Path)
+		all = append(all, more...)
+		slices.Sort(all)
+		all = slices.Compact(all)
+	}
+	if l.Total = len(all); err != nil || len(all) == 0 {
+		return l, err
+	}
+	page, err := l.selectPage(r.Context(), all, from, size)
+	if err != nil {
+		return l, err
+	}
+	for _, version := range page {
+		other, err := s.Modules.Sibling(r, v, version)
+		if err == nil {
+			l.Versions = append(l.Versions, other)
+		} else if mirror.StatusOf(err) >= http.StatusInternalServerError { // otherwise the reader has no right to it
+			return l, err
+		}
+	}
+	return l, nil
+}
+
+// selectPage returns the page that starts at version from, newest first, and sets l.From and
+// l.Next. If all versions are newer than from, the page has only the oldest. A module may have
+// hundreds of thousands of versions, so it does not sort them all, and stops when ctx ends.
+func (l *versionList) selectPage(ctx context.Context, all []string, from string, size int) ([]string, error) {
+	var page []string // sorted; the extra element becomes l.Next
+	oldest := all[0]
+	l.From = 1
+	for i, v := range all {
+		if i%1024 == 0 && ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+		if stored.Compare(v, oldest) < 0 {
+			oldest = v
+		}
+		switch {
+		case from != "" && stored.Compare(v, from) > 0:
+			l.From++
+			continue
+		case len(page) > size && stored.Compare(v, page[size]) < 0:
+			continue
+		}
+		at, _ := slices.BinarySearchFunc(page, v, func(a, b string) int { return stored.Compare(b, a) })
+		page = slices.Insert(page, at, v)
+		page = page[:min(len(page), size+1)]
+	}
+	if len(page) == 0 {
+		l.From--
+		return []string{oldest}, nil
+	}
+	if len(page) > size {
+		l.Next = page[size]
+		page = page[:size]
+	}
+	return page, nil
+}
+
+func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, v *stored.Version) error {
+	from := r.URL.Query().Get("from")
+	if len(from) > maxVersionLen {
+		return layout.BadRequest("the version is too long")
+	}
+	ctx, done, err := s.Site.Costly(r)
+	if err != nil {
+		return err
+	}
+	l, err := s.list(r.WithContext(ctx), v, from, pageVersions, true)
+	if done(); err != nil {
+		return err
+	}
+	if layout.WantsJSON(r) {
+		return layout.SendJSON(w, r, listOf(v, l))
+	}
+	f := s.Site.Frame(r, "Versions of "+v.Module.Path)
+	return overviewTemplates.Render(w, r, http.StatusOK, "versions", struct {
+		layout.Frame
+		Header  layout.ModuleHeader
+		List    versionList
+		Entries []versionRow
+	}{f, v.Header(f, "Versions"), l, s.entries(r.Context(), f, l.Versions)})
+}
+
+// entries adds the copies to versions. If the nodes cannot say, the page does without them.
+func (s *overviewHandler) entries(ctx context.Context, f layout.Frame, versions []*stored.Version) (entries []versionRow) {
+	var mvs []module.Version
+	for _, v := range versions {
+		if v.IsStored() {
+			mvs = append(mvs, v.Module)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, copiesTimeout)
+	defer cancel()
+	copies, err := s.Copies(ctx, mvs)
+	for _, v := range versions {
+		e := versionRow{Frame: f, Version: v}
+		if v.IsStored() && err == nil {
+			e.Copies, copies = copies[0], copies[1:]
+		}
+		entries = append(entries, e)
+	}
+	return entries
+}
