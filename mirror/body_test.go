@@ -14,6 +14,10 @@ import (
 // FAULTS 40: a client that announces a body and never sends it is answered, and loses its
 // connection.
 func TestAnnouncedBodies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	g := newRig(t)
 	for header, status := range map[string]int{
 		"POST /example.com/hello/@v/list HTTP/1.1\r\nContent-Length: 1000":         405,

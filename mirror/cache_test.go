@@ -16,6 +16,10 @@ import (
 
 // Each cache takes about as much memory as it reports, when it is full of small entries.
 func TestCachesTakeWhatTheySay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	const child = "TEST_OWN_HEAP"
 	if os.Getenv(child) == "" { // in this process, earlier tests may free memory during the measurement
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")

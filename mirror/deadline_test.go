@@ -29,6 +29,10 @@ func (w *timed) Write(p []byte) (int, error) {
 
 // FAULTS 28: every answer has a write deadline that depends on its size, on every route.
 func TestWriteDeadlines(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	const big = 20 << 20
 	g := newRig(t, func(c *setup) {
 		c.ClientWait = 5 * time.Minute

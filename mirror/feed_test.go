@@ -21,6 +21,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/mirrortest/property"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store"
 )
@@ -149,7 +150,7 @@ func askIndex(t testing.TB, m *site, method, query string) (a indexAnswer) {
 // A client reads pages of any size while versions are published. It ends with the last change of
 // each version. Only the change at which a page begins may come twice.
 func TestIndexPages(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		f := newMemFeed()
 		m := newIndexMirror(t, f)
 		publish := func() {

@@ -183,6 +183,10 @@ func TestNobodyWaitsForADeadDisk(t *testing.T) {
 
 // A mirror can be closed even if its disk operations hang.
 func TestCloseWhileTheDiskHangs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	c := newCluster(t, 1)
 	n := c.nodes[0]
 	gate, hangs := make(chan struct{}), make(chan struct{}, 1)

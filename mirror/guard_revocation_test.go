@@ -82,6 +82,10 @@ func (g *rig) begin(path string) *http.Response {
 }
 
 func TestRevocationEndsADownload(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	g, token := newWatched(t)
 	mv, data := module.Version{Path: "example.com/plans", Version: "v1.0.0"}, make([]byte, 24<<20) // larger than the socket buffers
 	rand.Read(data)

@@ -23,6 +23,10 @@ import (
 // Two nodes fetch a tag at the same time from two mirrors of a repository. All nodes serve the
 // info, go.mod and zip of one of them. There is an alarm only if the mirrors differ.
 func TestPrivateFromTwoGitMirrors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	for wantAlarms, texts := range [][2]string{{"same", "same"}, {"first", "second"}} {
 		c := newPrivateCluster(t)
@@ -126,6 +130,10 @@ func TestVersionWithoutZip(t *testing.T) {
 
 // One node gets the push event and another has the clone. The third node is up to date, too.
 func TestPushEvent(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	h := gittest.New(t)
 	h.Create("team/secret", gittest.Commit{Tags: []string{"v1.0.0"}}, gittest.Commit{})

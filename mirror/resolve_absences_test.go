@@ -39,6 +39,10 @@ func (n nothing) Query(_ context.Context, path, query string) ([]byte, error) {
 
 // FAULTS 40: requests for 100,000 missing names do not grow the memory, and evict no other answer.
 func TestRandomPathsLeaveMemoryFlat(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	b := newBench(t, nil, newMemIndex(), func(c *setup) {
 		c.ListTTL, c.ListBytes, c.Upstream, c.Checksums = time.Hour, 64<<10, nothing{}, nothing{}
 	})

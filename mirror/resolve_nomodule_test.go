@@ -123,6 +123,10 @@ func TestNoModuleWhileUpstreamRefuses(t *testing.T) {
 
 // Random names leave nothing in the catalog, and do not keep useful ones out.
 func TestRandomNamesAreNotKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	g := newToolRig(t)
 	g.install()
 	eventually(t, func() bool {

@@ -294,6 +294,10 @@ func TestBulkOfAnEarlierVersion(t *testing.T) {
 
 // Pulls in bulk keep to the limit.
 func TestBulkKeepsToTheLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	c, _, _ := newBulkCluster(t, 0, func(cf *setup) { cf.PullLimit = 1 << 20 })
 	c.set(func() { c.down[2] = true })
 	r := rand.NewChaCha8([32]byte{1})

@@ -118,6 +118,10 @@ func (n *node) isCollected(what string, ref artifact.Ref, want bool) {
 
 // A blob stays while its publication waits for a quorum, and for a day after that.
 func TestWaitingBlobIsKept(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	c := newCluster(t, 3, func(cf *setup) { cf.OnQuorumLoss = passThrough })
 	n := c.nodes[0]
 	c.set(func() { c.quorum = false })
@@ -148,6 +152,10 @@ func (n *node) manifestOf(mv module.Version) artifact.Manifest {
 // An ack for an old leftover keeps the blob for another day, even if the node crashes right
 // afterwards. So does a publication of this node.
 func TestAckRenews(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	unread := iotest.ErrReader(errors.New("the bytes are here"))
 	for what, ack := range map[string]func(n *node, ref artifact.Ref) error{
 		"an ack": func(n *node, ref artifact.Ref) error {
@@ -212,6 +220,10 @@ func (x *meanwhile) Changes(ctx context.Context, from int64) iter.Seq2[artifact.
 // A commit at any moment of a pass keeps its blob, or restores it from the trash. No node pulls
 // the blob again.
 func TestCommitDuringPass(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for at := 1; at <= 3; at++ { // commit at the shard's check, before the move, or after it
 		t.Run(fmt.Sprint(at), func(t *testing.T) {
 			c := newCluster(t, 3, func(cf *setup) { cf.Garbage.Names = &meanwhile{node: cf.Garbage.Names.(*node)} })
@@ -245,6 +257,10 @@ func TestCommitDuringPass(t *testing.T) {
 // A named blob in the trash is restored by a client, the keeper, an ack or the next pass. If it is
 // damaged, it is pulled from a peer.
 func TestTrashIsBroughtBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for what, need := range map[string]func(n *node, ref artifact.Ref){
 		"a client": func(n *node, _ artifact.Ref) { n.want(zipPath, 200, "PK") },
 		"an ack": func(n *node, ref artifact.Ref) {

@@ -249,6 +249,10 @@ func TestScrubHealsWithTheSameBytesOnly(t *testing.T) {
 // Range. That holds for a single node, and for a cluster without an upstream. The damaged bytes
 // are quarantined and counted.
 func TestReadHeals(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for _, alone := range []bool{true, false} {
 		for _, how := range []string{"flip", "truncate", "remove"} {
 			for _, method := range []string{"GET", "HEAD", "Range"} {
@@ -333,6 +337,10 @@ func (n *node) readAs(how, path, zip string) {
 // A short read of a large zip cuts one answer short. The blob is then repaired, and the next
 // answer is whole. A small zip is read and repaired before its answer begins.
 func TestReadOfShrinkingFile(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for _, size := range []int{1 << 10, 24 << 20} { // 24 MiB exceeds the connection's buffers
 		c, n := solo(t, false)
 		body := make([]byte, size)

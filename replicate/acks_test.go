@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/property"
 	"modmirror/replicate/catalog"
 )
 
@@ -87,7 +88,7 @@ func TestAcks(t *testing.T) {
 func TestAckRule(t *testing.T) {
 	t.Parallel()
 	ref, other := artifact.RefOf([]byte("a")), artifact.RefOf([]byte("b"))
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		starts := map[string]uint64{}
 		for i := range rapid.SampledFrom([]int{1, 2, 3, 4, 5}).Draw(rt, "voters") {
 			starts[string(rune('A'+i))] = uint64(rapid.IntRange(1, 3).Draw(rt, "start"))

@@ -26,6 +26,10 @@ func changesOf(t *testing.T, n *Node, from int64) (all []artifact.Change) {
 
 // Changes yields the final state of every manifest, in seq order.
 func TestChanges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	n := openNode(t, Config{Dir: t.TempDir()})
 	db := trusting(t, n)

@@ -67,6 +67,10 @@ func copyFile(from, to string) error {
 // If files are lost, outdated or damaged, Open explains the problem and changes nothing. The
 // offline check reports it too.
 func TestLostAndOldFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	catalogOf := func(dir string) string { return filepath.Join(dir, "catalog.db") }
 	jsonOf := func(dir string) string { return filepath.Join(dir, "node.json") }

@@ -298,6 +298,10 @@ modmirror_replicate_fault 0
 
 // If the only voter cannot lead, the error of Open gives the reason.
 func TestNoLeaderSaysWhy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
 		openNode(t, Config{Dir: dir}).Close()

@@ -33,6 +33,10 @@ func founded(t *testing.T) *cluster {
 
 // Three new nodes found a cluster of three voters. Only one of them writes the first entry.
 func TestFound(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c := founded(t)
 	c.db = trusting(t, c.leader())

@@ -175,6 +175,10 @@ var errDied = errors.New("died")
 // After a crash at any step of a recovery, the directory belongs to either the old or the new
 // cluster. Repeating the recovery is harmless.
 func TestRecoveryDies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c, i, _, tail := lost(t)
 	id, err := readIdentity(filepath.Join(c.dirs[i], "node.json"))
@@ -305,6 +309,10 @@ func logOf(t *testing.T, dir string) (first, last uint64) {
 
 // An impossible or needless recovery is refused with the reason, and changes nothing.
 func TestRecoverRefuses(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	single := t.TempDir()
 	openNode(t, Config{Dir: single}).Close()

@@ -105,6 +105,10 @@ func receive(m *machine, sent io.Reader) (*sink, error) {
 // If any byte of a snapshot is changed or missing, the snapshot is refused and removed, and the
 // old catalog stays. The last bytes are in no used page, so only the checksum covers them.
 func TestDamagedSnapshot(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	full := fullMachine(t)
 	sent := full.sent()

@@ -222,6 +222,10 @@ func TestDistantVoters(t *testing.T) {
 
 // A lan follower of a wan leader may start a pre-vote, but never raises the term.
 func TestMixedProfiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	simulate(t, func(t *testing.T) {
 		c := newDistantCluster(t)
 		c.config = func(i int, conf *Config) {

@@ -247,6 +247,10 @@ func someTile(n int64) tlog.Tile {
 
 // One client alternates between three nodes that each lack something, while the head advances.
 func TestRoundRobin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c := newCluster(t, 3, 60000, nil)
 	ms := []module.Version{c.log(t, c.nodes[0], "first")}
@@ -304,6 +308,10 @@ func TestRoundRobinOffline(t *testing.T) {
 // Without sources, a node that lacks the newest records, heads and tiles gets them from its peers.
 // It never answers 404.
 func TestLaggingNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c := newCluster(t, 3, 3000, nil)
 	var ms []module.Version

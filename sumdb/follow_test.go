@@ -42,6 +42,10 @@ func (w *watched) Next(ctx context.Context) (int64, error) {
 // After a pass, a node answers alone for every committed record, to new clients and to clients
 // with any committed head. It got all tiles from the node that did the lookups.
 func TestFollower(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c := newCluster(t, 1, 60000, nil)
 	var ms []module.Version

@@ -94,6 +94,10 @@ func TestOneSourceHangs(t *testing.T) {
 // A hanging source delays one lookup per minute by its hedge delay. Once it answers, it is asked
 // first again.
 func TestHangingSourceIsAskedLast(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		first, second, db := twins(t, 3)

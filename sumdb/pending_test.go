@@ -222,6 +222,10 @@ func TestWaitingHeadsAreBounded(t *testing.T) {
 
 // Three nodes without a quorum share one URL. New and old records verify at each node in turn.
 func TestRoundRobinWithoutQuorum(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	c := newCluster(t, 3, 60000, nil)
 	var ms []module.Version

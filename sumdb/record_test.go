@@ -227,6 +227,10 @@ func TestCVE_2026_56865_ForgedTileOfLevel1(t *testing.T) {
 
 // Forged tiles of level 0 and 1 that agree with each other and with the forged text, under the genuine head.
 func TestCVE_2026_56865_ForgedPairOfTiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	forged := sumdbtest.Text(hello, sumdbtest.Sum("x"), sumdbtest.Sum("y"))
 	for _, size := range []int{300, 65536, 65536 + 300} {

@@ -21,6 +21,10 @@ import (
 )
 
 func TestSupported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		l := newLab(t, 10, nil)
@@ -208,6 +212,10 @@ func TestLookupReadsThrough(t *testing.T) {
 
 // An answer is rebuilt when the head moves, so that it uses the best anchor.
 func TestComposedAnswersFollowTheHead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	l := newLab(t, 300, nil)
 	kept := l.seed(t, "kept")
@@ -385,6 +393,10 @@ func TestTileReadThroughIsAuthenticated(t *testing.T) {
 // A client that switches between nodes never fails, although the nodes serve different heads and
 // store different tiles.
 func TestClientBetweenNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	l := newLab(t, 1000, nil)
 	nodes := []*DB{l.DB, open(t, Config{Key: l.src.Key(), Catalog: l.cat, Direct: l.src}), open(t, Config{Key: l.src.Key(), Catalog: l.cat, Direct: l.src})}

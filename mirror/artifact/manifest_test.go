@@ -12,6 +12,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
 	"pgregory.net/rapid"
+
+	"modmirror/mirror/mirrortest/property"
 )
 
 // sum returns a well-formed h1 that stands for s.
@@ -158,7 +160,7 @@ func drawManifest(t *rapid.T, name string) Manifest {
 }
 
 func TestMergeIsStable(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		m, n := drawManifest(t, "m"), drawManifest(t, "n")
 		got, err := m.Merge(n)
 		if err != nil && !reflect.DeepEqual(got, m) {

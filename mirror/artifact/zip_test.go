@@ -288,6 +288,10 @@ func zip64(b []byte) []byte {
 func TestCheckZipEqualsDirhash(t *testing.T) { compareWithDirhash(t, honestZips()) }
 
 func TestCheckZipOfManyEntries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	compareWithDirhash(t, map[string][]byte{"200,001 entries": mirrortest.ManyEntries(hello, 200_001)})
 }
 
@@ -479,6 +483,10 @@ func TestLyingZipCostsNothing(t *testing.T) {
 // A zip with a flipped byte is refused, has another h1, or looks the same to a reader. In the last
 // case, the digest still differs.
 func TestCheckZipUnderFlippedBytes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for _, name := range []string{"as the go command writes it", "without data descriptors", "zip64 without need"} {
 		good := honestZips()[name]
 		want, err := check(t, good)

@@ -24,6 +24,10 @@ func zipOfNames(n int, format string) *bytes.Reader {
 }
 
 func TestZipMemory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	usual := zipOfNames(100_000, strings.Repeat("folder/", 14)+"%d.go")
 	if err := artifact.CheckZipMemory(usual, usual.Size()); err != nil {
 		t.Errorf("100,000 files that share their folders: %v", err)

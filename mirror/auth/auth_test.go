@@ -242,6 +242,10 @@ func TestGuessing(t *testing.T) {
 
 // Guesses from many addresses do not fill the memory.
 func TestGuessersAreBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	a, _ := newAccess(nil)
 	for i := range maxGuessers + 100 {
 		_ = a.May(request(fmt.Sprint(i), "Bearer x"), "")

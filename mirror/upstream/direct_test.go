@@ -45,6 +45,10 @@ func fixedLookup(list ...string) func(context.Context, string, string) ([]netip.
 
 // "direct" follows pages to other public hosts, and never to a local address. After a proxy's 404, a failed search does not fail go get.
 func TestDirect(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	h, local := gittest.New(t), gittest.New(t)
 	h.Create("oss/lib", gittest.Commit{Files: map[string]string{"a.go": "package a"}, Tags: []string{"v1.0.0"}})

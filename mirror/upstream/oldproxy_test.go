@@ -65,6 +65,10 @@ func newMovingRouter(t *testing.T, c Config) (r *Router, use func(dir, oldProxy 
 }
 
 func TestOldProxyBeforeGit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	old := mirrortest.New()
 	defer old.Close()

@@ -268,6 +268,10 @@ func TestMissingSealedFiles(t *testing.T) {
 // A kill or a full disk may interrupt a backup before any change to the directory. Earlier
 // generations stay restorable, and the next backup completes.
 func TestInterruptedSealedBackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	defer func(size int64, f func() error) { packSize, beforeChange = size, f }(packSize, beforeChange)
 	packSize = 1500
 	s := newStopped(t, 6, "package m\n", "package m\n")

@@ -69,6 +69,10 @@ func TestAudit(t *testing.T) {
 
 // The audit is bounded, and its row numbers show that old rows were deleted.
 func TestAuditIsBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	m := newMachine(t)
 	const more = 3

@@ -80,6 +80,10 @@ func TestDamagedCatalogIsNotSent(t *testing.T) {
 
 // A catalog that is sent during writes is a consistent state, at the index that it reports.
 func TestSendIsOnePoint(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	db := replicatetest.NewDatabase(t, "sum.example.org")
 	const number = 120

@@ -11,6 +11,10 @@ import (
 )
 
 func TestBucketProgress(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	const a, b, changes = "s3://a", "s3://b", MaxBucketMissing + 4
 	m := retentionMachine{machine: newMachine(t)}

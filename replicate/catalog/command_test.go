@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/property"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -102,7 +103,7 @@ func TestPublicationCodec(t *testing.T) {
 		}
 		return PublishCommand{artifact.Publication{Manifest: m, Info: data(rt, "info bytes"), Mod: data(rt, "go.mod bytes")}}
 	})
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		cmds := rapid.SliceOfN(publication, 1, 3).Draw(rt, "commands")
 		entry := entryOf(t, cmds...)
 		if got, err := ParseEntry(entry); err != nil || !reflect.DeepEqual(got, cmds) {

@@ -81,6 +81,10 @@ var damagedBytes = []int{0, 5, 8, 10, 11, 12, 14, 16, 19, 20, 23, 24, 27, 28, 31
 // After any change to a number in a page, the catalog is refused, returns errors, or is unchanged.
 // The process never crashes.
 func TestDamagedCatalogPages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	good := branched(t)
 	m := newMachine(t)

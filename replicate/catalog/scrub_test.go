@@ -69,6 +69,10 @@ func TestScrubInParts(t *testing.T) {
 
 // A flipped bit is this node's fault: the answer is 503, never "refused" or "unknown".
 func TestTurnedRowsAreDamage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	mod := module.Version{Path: "example.com/a", Version: "v1.0.0"}
 	for name, tt := range map[string]struct {

@@ -19,14 +19,19 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/property"
 )
 
 // For any sequence of commands, the catalog agrees with the model. Its bytes at an entry do not
 // depend on batching, repeated entries, crashes or snapshots.
 func TestStateMachine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	w, dir := newWorld(t), inMemory(t)
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		r := &run{t: t, rt: rt, dir: dir, model: newModel(w)}
 		r.straight, r.crooked = r.machine(), r.machine()
 		r.dumps = []string{dump(t, r.straight.catalog)}

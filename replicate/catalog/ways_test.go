@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/mirrortest/property"
 	"modmirror/replicate/replicatetest"
 )
 
@@ -130,8 +131,12 @@ func (m *machine) snapshotInto(to *machine) {
 
 // The final catalog does not depend on batching, repeated entries, restarts or snapshots.
 func TestSameStateByEveryWay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		u := newUniverse(t, rt)
 		a := newMachine(t)
 		applied := 0
@@ -182,6 +187,10 @@ func TestSameStateByEveryWay(t *testing.T) {
 // A flipped bit in a publication never changes what is committed. The exception is the zip's
 // digest, which no record covers. The proposer verifies it, and the first publication fixes it.
 func TestFlippedPublication(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	m := newMachine(t)
 	db := replicatetest.NewDatabase(t, "sum.example.org")
@@ -205,6 +214,10 @@ func TestFlippedPublication(t *testing.T) {
 }
 
 func TestFlippedTreeHead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	m := newMachine(t)
 	db := replicatetest.NewDatabase(t, "sum.example.org")

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"modmirror/mirror/mirrortest/property"
 )
 
 // founding simulates fresh nodes that found a cluster over a network that delays, loses and
@@ -238,8 +240,12 @@ func (f *founding) check(rt *rapid.T) {
 // Despite any delay, loss, repetition or restart, nodes that expect a majority found at most one
 // cluster. Each of its founders has accepted that proposal and no other.
 func TestFoundingRule(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	all := inMemory(t)
-	rapid.Check(t, func(rt *rapid.T) {
+	property.Check(t, func(rt *rapid.T) {
 		f := &founding{t: t, expect: 3}
 		f.nodes = make([]*foundingNode, rapid.IntRange(3, 5).Draw(rt, "nodes"))
 		dir, err := os.MkdirTemp(all, "")

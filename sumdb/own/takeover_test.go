@@ -288,6 +288,10 @@ func TestTurnOnForLongLog(t *testing.T) {
 // Clusters are restored from random backups while the others run. Requests and commands fail, lose
 // their answers or are delayed, signers restart, and the bucket spoils one copy of some segments.
 func TestNoForkAtRandom(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for seed := range uint64(12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) { runAtRandom(t, w, seed) })

@@ -7,8 +7,11 @@ package harness
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
+	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -42,6 +45,13 @@ func Main(m *testing.M, program func()) {
 		os.Unsetenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")); err != nil {
 		panic(err)
 	}
+
+	// Tests of processes mostly wait, so a small machine runs more of them than it has processors.
+	// The flags are parsed later, so -parallel still decides.
+	if err := flag.Set("test.parallel", strconv.Itoa(max(4, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
+
 	testscript.Main(m, map[string]func(){"modmirror": program})
 }
 

@@ -30,9 +30,14 @@ type Site struct {
 	Bin      string // the mirror; by default this very test binary, see TestMain
 }
 
-// NewSite starts an empty upstream and its database. It starts no mirror.
+// NewSite starts an empty upstream and its database. It starts no mirror. With -short, it
+// skips the test, because a site is for real processes.
 func NewSite(t *testing.T) *Site {
 	t.Helper()
+	if testing.Short() {
+		t.Skip("starts real processes")
+	}
+
 	dir := t.TempDir()
 	s := &Site{T: t, Upstream: mirrortest.New(), DB: sumdbtest.New(DatabaseName), Dir: dir, Data: filepath.Join(dir, "data"),
 		Bin: filepath.Join(binDir(), "modmirror")}

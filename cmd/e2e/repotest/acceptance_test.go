@@ -34,28 +34,6 @@ func TestAcceptance(t *testing.T) {
 	}
 }
 
-// Each name in the Makefile's lists is a test, and stands in one list only. A renamed test would
-// otherwise return to make quick unnoticed.
-func TestMakefileNamesTests(t *testing.T) {
-	makefile := strings.ReplaceAll(harness.ReadFile(t, harness.Path("Makefile")), "\\\n", " ")
-	lists := regexp.MustCompile(`(?m)^(SLOW|LONG|MEDIUM) = (.+)$`).FindAllStringSubmatch(makefile, -1)
-	if len(lists) != 3 {
-		t.Fatalf("the Makefile has %d of the lists SLOW, LONG and MEDIUM", len(lists))
-	}
-	have, listOf := testNames(t), map[string]string{}
-	for _, list := range lists {
-		for name := range strings.FieldsSeq(list[2]) {
-			if !have["Test"+name] {
-				t.Errorf("%s names Test%s, which does not exist", list[1], name)
-			}
-			if other := listOf[name]; other != "" {
-				t.Errorf("%s is in %s and in %s", name, other, list[1])
-			}
-			listOf[name] = list[1]
-		}
-	}
-}
-
 // replicate/FORMATS.md names every route of the internal port: those of the route table, and those
 // that the packages peer and cluster add.
 func TestFormatsPageHasTheRoutes(t *testing.T) {

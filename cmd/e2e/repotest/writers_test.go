@@ -19,6 +19,10 @@ import (
 
 // Only the gate and backups write blobs: no other package begins a draft of the store.
 func TestOnlyTheGateWritesBlobs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	const store = "modmirror/mirror/store"
 	may := []string{store, "modmirror/mirror/store/gate", "modmirror/replicate/backup"}
 	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Deps", "modmirror/...")

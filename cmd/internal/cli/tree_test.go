@@ -54,6 +54,10 @@ func TestCommandsLookAlike(t *testing.T) {
 
 // Every command follows the rule for exit codes. No node runs.
 func TestExitCodesOfAllCommands(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	places, system := runfile.Places, runfile.SystemDataDir
 	t.Cleanup(func() { runfile.Places, runfile.SystemDataDir = places, system })
 	runfile.Places, runfile.SystemDataDir = func() []runfile.Place { return nil }, t.TempDir()

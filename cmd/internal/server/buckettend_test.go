@@ -20,6 +20,10 @@ func (c caches) follower() *simNode {
 // No node has a copy of the bad objects. A follower finds them, one by a client's request and one by
 // a scrub, and the leader uploads them again.
 func TestBucketIsRepairedWithoutALocalCopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
@@ -40,6 +44,10 @@ func TestBucketIsRepairedWithoutALocalCopy(t *testing.T) {
 }
 
 func TestNextLeaderErasesInTheBucket(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 2)
 		time.Sleep(time.Minute)

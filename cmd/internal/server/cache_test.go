@@ -112,6 +112,10 @@ func (c caches) countBlobReads() func(...artifact.Ref) int {
 
 // Three caches of a tenth of the data serve all of it without the upstream.
 func TestCachesServeFromTheBucket(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 10*cacheFits)
 		c.awaitFit(refs)
@@ -154,6 +158,10 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 
 // A miss asks the nodes of its zone, then the bucket, and then the other zones.
 func TestCachesAskTheirZoneFirst(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCachesIn(t, 2, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
@@ -172,6 +180,10 @@ func TestCachesAskTheirZoneFirst(t *testing.T) {
 }
 
 func TestCachesWhileTheBucketHangs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		old, oldRefs := c.fill("old", 2*cacheFits)
 		c.awaitFit(oldRefs)
@@ -202,6 +214,10 @@ func TestCachesWhileTheBucketHangs(t *testing.T) {
 
 // A zip stays while it is not confirmed, even if the bucket has its bytes.
 func TestCachesKeepUnconfirmedZips(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		_, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
@@ -234,6 +250,10 @@ func TestCachesKeepUnconfirmedZips(t *testing.T) {
 
 // The checker of the simulation fails if a node drops a zip whose object is damaged.
 func TestCachesKeepTheLastGoodCopy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", cacheFits)
 		time.Sleep(time.Minute)
@@ -249,6 +269,10 @@ func TestCachesKeepTheLastGoodCopy(t *testing.T) {
 
 // All nodes pull a dropped zip again when it stops being confirmed.
 func TestCachesPullExceptions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)
@@ -272,6 +296,10 @@ func TestCachesPullExceptions(t *testing.T) {
 }
 
 func TestCacheOfNewAndChangedNodes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		_, refs := c.fill("m", 3*cacheFits)
 		c.awaitFit(refs)
@@ -315,6 +343,10 @@ func TestCacheOfNewAndChangedNodes(t *testing.T) {
 
 // The leader's reads of log/ succeed, and the caches are within their size.
 func TestCacheReportsFailingReads(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	withCaches(t, func(t *testing.T, c caches) {
 		mods, refs := c.fill("m", 2*cacheFits)
 		c.awaitFit(refs)

@@ -191,6 +191,10 @@ func TestFromRefusalToWaiver(t *testing.T) {
 }
 
 func TestAdminPages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 1, nil, func(z *zones) {
 		z.sleep(30 * time.Second) // for the feature level
 		m, lead := z.add("m", 1, 1000)[0], z.lead().node

@@ -194,6 +194,10 @@ func TestNoForkOnFirstDayOfKey(t *testing.T) {
 // All data directories are rolled back to a snapshot, but the key directories are not. No node may
 // sign, regardless of which node signed before.
 func TestNoForkAfterRollback(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	forkScenario(t, func(f *forkSite) {
 		c, k := f.signing(3)
 		saved := c.copyData()

@@ -124,6 +124,10 @@ func TestPeopleAtANodeThatIsCutOff(t *testing.T) {
 
 // A node that hears its peers, but cannot apply the log, trusts no old session, token or policy.
 func TestPeopleAtAnOutdatedNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 1, nil, func(z *zones) {
 		z.sleep(30 * time.Second) // for the feature level
 		lead, ms := z.lead().node, z.add("m", 2, 1000)

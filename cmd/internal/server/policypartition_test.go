@@ -20,6 +20,10 @@ import (
 // A node that is cut off keeps its policy, also for zips that it would pass through uncommitted.
 // The clock is simulated.
 func TestPolicyDuringAPartition(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 1, func(n *simNode) { n.sim.loss = config.LossPassThrough }, func(z *zones) {
 		z.sleep(30 * time.Second) // for the feature level
 		lead, ms := z.lead().node, z.add("m", 2, 1000)

@@ -110,6 +110,10 @@ func TestPrivateIsAsFast(t *testing.T) {
 
 // A node that lacks a private entry, as during a rollout, tells no client that the module exists.
 func TestPrivateOnNodeWithoutEntry(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 1, func(n *simNode) {
 		if n.name != "c1" {
 			servePrivate(n)

@@ -14,6 +14,10 @@ import (
 // One node was down when the last head was signed, so its own note shows no rollback. The other
 // nodes report the rollback to that node and to the operator.
 func TestNoForkAfterRollbackThatOneNodeMissed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	runForkSite(t, false, func(f *forkSite) {
 		c, k := f.signing(3)
 		time.Sleep(3 * time.Second) // followers note a head within a second

@@ -32,6 +32,10 @@ func (s lateStream) Accept() (net.Conn, error) {
 // A restarted node is not ready until a reachable leader has sent it the missed commits, however
 // long that takes. Without a leader, it serves its stored modules after some seconds.
 func TestReadyOnceCaughtUp(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 1, nil, func(z *zones) {
 		c1 := z.named("c1")
 		readyAfter := func() time.Duration {

@@ -167,6 +167,10 @@ func (b *simBucket) lacks() error {
 // A fault of the bucket shows on every node, and the nodes stay ready. An idle cluster makes few
 // requests, and a leader that stops writes the last changes.
 func TestBucketOfACluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	dir := simDir(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(1, dir, trace)

@@ -42,6 +42,10 @@ var (
 // TestSimulation runs whole clusters through faults, and checks the promises throughout and at the
 // end.
 func TestSimulation(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for i := range *simSeeds {
 		seed := *simFirst + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

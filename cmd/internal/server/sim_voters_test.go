@@ -18,6 +18,10 @@ import (
 // The first three nodes are in one zone. When nodes of other zones join, the votes are spread. The
 // leadership moves to the preferred node, and stays where an operator puts it.
 func TestVotersAndLeaderOfZones(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	dir := simDir(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
 		s, err := newSim(7, dir, trace)

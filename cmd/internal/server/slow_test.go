@@ -14,6 +14,10 @@ import (
 // A node with a slow disk delays other nodes' clients once, by some seconds, and not while it
 // reports itself as slow. When its disk recovers, it becomes an owner again.
 func TestSlowDiskHoldsUpNobody(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 2, nil, func(z *zones) {
 		b1 := z.named("b1")
 		slow := z.named("a2") // it does not vote

@@ -51,6 +51,10 @@ func idleNodes(s *harness.Cluster) (out []*Node) {
 // A version that was served can be verified through a quorum, even if the answering node is lost.
 // Like its blobs, the tiles of its record are on a quorum of disks before it is published.
 func TestTilesAreSpreadBeforeTheRecord(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	s := harness.NewCluster(t, 3)
 	s.Load()

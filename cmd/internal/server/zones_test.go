@@ -181,6 +181,10 @@ func (z *zones) fromAfar(zone string) (n int64) {
 
 // Each blob enters each zone once, whether clients ask all nodes at once or only one.
 func TestOneTransferAZone(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 3, nil, func(z *zones) {
 		mods := z.add("m", 24, 100_000)
 		var wg sync.WaitGroup
@@ -212,6 +216,10 @@ func TestOneTransferAZone(t *testing.T) {
 
 // If clients ask all nodes at once, the cluster asks the upstream once.
 func TestOneFetchACluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 3, nil, func(z *zones) {
 		var paths []string
 		for _, m := range z.add("m", 4, 1000) {
@@ -238,6 +246,10 @@ func TestOneFetchACluster(t *testing.T) {
 // If clients look a record up at all nodes at once, the cluster asks the checksum database once for
 // it and for each of its tiles. A zone that is cut off asks by itself.
 func TestOneLookupACluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 3, nil, func(z *zones) {
 		lookup := func(m module.Version) string { return "/sumdb/" + simDatabase + "/lookup/" + m.Path + "@" + m.Version }
 		first, rest, last := z.add("first", 1, 1000)[0], z.add("m", 4, 1000), z.add("last", 1, 1000)[0]
@@ -270,6 +282,10 @@ func TestOneLookupACluster(t *testing.T) {
 
 // A zone that is cut off asks the upstream itself, once for all its nodes.
 func TestZoneCutOffFetches(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	passing := func(n *simNode) { n.extra = append(n.extra, "--on-quorum-loss", config.LossPassThrough) }
 	inZones(t, 3, passing, func(z *zones) {
 		z.cutOff("c")
@@ -290,6 +306,10 @@ func TestZoneCutOffFetches(t *testing.T) {
 // If the upstream stops answering one node, other nodes fetch in its place after a few failures,
 // also for its own clients. When the upstream answers again, the node fetches again.
 func TestUpstreamFallsSilent(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 2, nil, func(z *zones) {
 		a1, b1 := z.named("a1"), z.named("b1")
 		owns := func(m module.Version) bool {
@@ -337,6 +357,10 @@ func TestUpstreamFallsSilent(t *testing.T) {
 // If a zone gets only login pages or 403 from the upstream, these answers do not count for other
 // zones.
 func TestZoneBehindAPortal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
 		inZones(t, 1, nil, func(z *zones) {
 			z.source.set(func() { z.source.portal[z.named("a1").ip] = status })
@@ -357,6 +381,10 @@ func TestZoneBehindAPortal(t *testing.T) {
 // A client of a newly isolated zone waits only until its nodes notice that they have no quorum, and
 // not for the longest election.
 func TestZoneCutOffAnswersSoon(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	passing := func(n *simNode) {
 		n.extra = append(n.extra, "--raft-profile", "wan", "--on-quorum-loss", config.LossPassThrough)
 	}
@@ -390,6 +418,10 @@ func (z *zones) cutOff(zone string) {
 
 // If a relay dies during a pull, the blob is transferred again, and is not lost.
 func TestRelayDies(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 3, nil, func(z *zones) {
 		for _, m := range z.add("m", 20, 1<<20) {
 			path := harness.ArtifactPath(m, artifact.Zip)
@@ -456,6 +488,10 @@ func (z *zones) askedBy(zone string) (n int) {
 // queries and the checksum database. If no other zone answers, it says so and serves its stored
 // modules.
 func TestZoneWithoutUpstream(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	noUpstream := func(n *simNode) {
 		if n.zone == "c" {
 			n.extra = append(n.extra, "--no-upstream")
@@ -504,6 +540,10 @@ func TestZoneWithoutUpstream(t *testing.T) {
 // --wan-limit limits background copies between zones. It limits neither copies within a zone nor
 // clients.
 func TestZonesHeldToWANLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	limit := func(n *simNode) { n.extra = append(n.extra, "--wan-limit", "64KiB") }
 	inZones(t, 2, limit, func(z *zones) {
 		const size = 500_000
@@ -539,6 +579,10 @@ func TestZonesHeldToWANLimit(t *testing.T) {
 // A relay pauses a background pull while clients need the link. Nodes that wait for the relay keep
 // waiting, and do not pull the blob themselves.
 func TestRelayMakesRoom(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	limit := func(n *simNode) { n.extra = append(n.extra, "--wan-limit", "64KiB") }
 	inZones(t, 2, limit, func(z *zones) {
 		c1 := z.named("c1").serving().n
@@ -580,6 +624,10 @@ func TestRelayMakesRoom(t *testing.T) {
 // A node whose client wants a new zip gets one of the copies that the commit needs, and does not
 // pull it again.
 func TestNewBlobGoesWhereItIsWanted(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	inZones(t, 2, nil, func(z *zones) {
 		b1 := z.named("b1").serving().n
 		mods := z.addOwned(4, 100_000, func(m module.Version) bool { return len(b1.cluster.Owners.Of(m.String()).Ahead) == 0 })

@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	"pgregory.net/rapid"
+
+	"modmirror/mirror/mirrortest/property"
 )
 
 func TestCostIsBounded(t *testing.T) {
@@ -29,7 +31,7 @@ func TestCostIsBounded(t *testing.T) {
 
 // A cache keeps the most recently used entries within its limit, and its links never break.
 func TestCache(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		const limit = 4*EntryCost + 100
 		c := New[string, int](limit)
 		var order []string // used last comes last

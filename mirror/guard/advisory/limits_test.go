@@ -12,6 +12,10 @@ import (
 )
 
 func TestCostlyFeeds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	const n = 1 << 20
 	var versions strings.Builder
 	for i := range 100_000 {

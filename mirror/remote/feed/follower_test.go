@@ -280,6 +280,10 @@ func TestFollowsAll(t *testing.T) {
 
 // A refused version is owed and blocks no other. It is retried with backoff, also after a restart.
 func TestRefusedIsOwed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	synctest.Test(t, func(t *testing.T) {
 		var logs bytes.Buffer
 		p := newPlace(t, t.TempDir())
@@ -583,6 +587,10 @@ func TestClaimStopsAtTheCursor(t *testing.T) {
 
 // More hopeless versions than the retry list can hold do not block the feed, and stay counted.
 func TestHopelessGiveWay(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for what, broken := range map[string]error{"refused": artifact.ErrRefused, "lost at the source": artifact.ErrUnavailable} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPlace(t, t.TempDir())

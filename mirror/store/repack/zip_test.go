@@ -93,6 +93,10 @@ func TestGoldenBytes(t *testing.T) {
 }
 
 func TestOddZipsKeepTheirSum(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	code, link := deflated("a.go", source), deflated("link", "a.go")
 	link.SetMode(fs.ModeSymlink | 0o777)

@@ -114,6 +114,10 @@ func (h *home) run(ok func(Health) bool) {
 // If more blobs are lost at once than fit into the queue, all are still located before the next
 // scrub. Otherwise the node would count as holding them.
 func TestManyLossesAreLocated(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	h := newHome(t, 1100)
 	for _, man := range h.manifests {
 		h.lost(man.Zip.Digest, &loss{damage: store.WrongBytes, by: ByScrub, reason: "test"})

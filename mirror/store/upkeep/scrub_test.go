@@ -150,6 +150,10 @@ func (s *shelf) readings() []reading {
 // Every blob is read once per period, evenly spread and never faster than the limit. After a
 // downtime longer than the period, only the limit applies.
 func TestScrubKeepsItsPromise(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	const every, blobs, limit = 720 * time.Hour, 120, 20 << 10
 	synctest.Test(t, func(t *testing.T) {
 		s := newShelf(t, blobs, 8<<10, every, limit)
@@ -220,6 +224,10 @@ func TestScrubKeepsItsPromise(t *testing.T) {
 // A scrub that is on schedule raises no alarm, however few blobs there are. Stopping a requested
 // round leaves the periodic one where it was.
 func TestScrubOfFewBlobs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	for blobs := range 4 {
 		synctest.Test(t, func(t *testing.T) {
 			const every = 720 * time.Hour
@@ -269,6 +277,10 @@ func TestScrubLimit(t *testing.T) {
 
 // After a crash, the scrub resumes at its last saved position, and skips no blob.
 func TestScrubResumes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	synctest.Test(t, func(t *testing.T) {
 		const blobs = 100
 		s := newShelf(t, blobs, 1<<10, 0, 0)
@@ -314,6 +326,10 @@ func TestScrubResumes(t *testing.T) {
 
 // Every blob is read, even if scrub.json is unusable.
 func TestScrubStateOfNoUse(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	future := time.Now().Add(1e6 * time.Hour).Format(time.RFC3339)
 	round := func(text string) string { return `{"format":2,"began":"1999-01-01T00:00:00Z","cursor":{` + text + `}}` }
 	const earlier = `{"began":"1999-01-01T00:00:00Z","round":"1999-01-01T00:00:00Z","asked":true,"part":"7f","after":"7fff","since":"1999-01-01T00:00:00Z","parts":{"00":{"blobs":3}}}`

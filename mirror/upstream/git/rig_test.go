@@ -22,6 +22,10 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
+	if testing.Short() {
+		t.Skip("runs git many times")
+	}
+
 	t.Helper()
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Fatal("git is not installed; on Debian: apt-get install git")

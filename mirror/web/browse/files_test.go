@@ -118,6 +118,10 @@ type I interface { io.Closer; M() error }
 }
 
 func TestDirectoryIsBounded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	t.Parallel()
 	files, long := map[string]string{}, strings.Repeat("x", maxFileName-10)
 	for i := range maxDirectory / len(long) {

@@ -153,6 +153,10 @@ func longNames() map[string]string {
 }
 
 func TestListsAreBoundedInBytes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	s := newCodeSite(t)
 	const at = "example.com/m@v1.0.0"
 	s.Add(at, longNames())

@@ -330,6 +330,10 @@ func TestFlush(t *testing.T) {
 // Pruning keeps every moment within --bucket-keep, and all objects of others. Segments go on during
 // the upload of a base.
 func TestPruning(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	bubble(t, func(t *testing.T, b *buckettest.Memory) {
 		foreign := []string{"catalog/00000000000000000000-notes", "catalog/x", "log/00000000000000000001.bak", "log/1", "readme"}
 		for _, name := range foreign {

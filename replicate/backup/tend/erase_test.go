@@ -18,6 +18,10 @@ import (
 )
 
 func TestRemovedZipGoesThroughTheTrash(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	run(t, func(s *site) {
 		gone, stays := s.publish("gone"), s.publish("stays")
 		unknown := artifact.RefOf([]byte("unknown")).Digest
@@ -52,6 +56,10 @@ func TestRemovedZipGoesThroughTheTrash(t *testing.T) {
 }
 
 func TestDroppedZipIsErasedAndCanReturn(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	run(t, func(s *site) {
 		db := replicatetest.NewDatabase(s.T, "sum.example.com")
 		m := db.AddModule("example.com/m", "v1.0.0", "module example.com/m\n")
@@ -222,6 +230,10 @@ func TestNewLeaderSkipsErasedZips(t *testing.T) {
 }
 
 func TestRestoreToEarlierMoment(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	run(t, func(old *site) {
 		removed := old.publish("removed")
 		moment := time.Now()

@@ -116,6 +116,10 @@ func TestScrubInParts(t *testing.T) {
 
 // The test also shows that the pace and the period outlast a change of the leader.
 func TestBackgroundScrubIsSlowAndPeriodic(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
 	run(t, func(s *site) {
 		all := s.publishMany(20)
 		var mu sync.Mutex
