@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -100,6 +102,15 @@ func TestReleasedCommands(t *testing.T) {
 	keepsRelease(t, "flags.txt", flags)
 }
 
+// foreignVariables are the variables of other programs that modmirror reads.
+var foreignVariables = []string{"ATHENS_GONOSUM_PATTERNS", "BROWSER", "DISPLAY", "GOENV", "GOGC", "GOMEMLIMIT",
+	"GOPROXY", "NETRC", "NOTIFY_SOCKET", "SSH_CONNECTION", "SSH_TTY", "WAYLAND_DISPLAY",
+	"AWS_ACCESS_KEY_ID", "AWS_CA_BUNDLE", "AWS_CONFIG_FILE", "AWS_CONTAINER_AUTHORIZATION_TOKEN",
+	"AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+	"AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_DEFAULT_REGION", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_STS",
+	"AWS_PROFILE", "AWS_REGION", "AWS_ROLE_ARN", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN",
+	"AWS_SHARED_CREDENTIALS_FILE", "AWS_WEB_IDENTITY_TOKEN_FILE"}
+
 // A variable counts as read if it sets the command's flag, or if the command's error names it.
 func TestReleasedVariables(t *testing.T) {
 	variable := func(f *pflag.Flag) string {
@@ -119,7 +130,7 @@ func TestReleasedVariables(t *testing.T) {
 		})
 	}
 	source := harness.ProductSource(t)
-	for _, name := range []string{"ATHENS_GONOSUM_PATTERNS", "GOENV", "GOGC", "GOPROXY", "NOTIFY_SOCKET"} { // of other programs
+	for _, name := range foreignVariables {
 		if strings.Contains(source, strconv.Quote(name)) {
 			have = append(have, "modmirror "+name)
 		}
@@ -218,7 +229,44 @@ func TestReleasedRoutes(t *testing.T) {
 			t.Logf("%s: %.200q", got, body)
 		}
 	}
+	if *recordRelease {
+		wantAllRoutes(t, have)
+	}
 	keepsRelease(t, "routes.txt", have)
+}
+
+// wantAllRoutes fails the test for each row of the route table that no item of routes.txt reaches.
+func wantAllRoutes(t *testing.T, items []string) {
+	t.Helper()
+	var c config.Node
+	c.Flags(pflag.NewFlagSet("serve", pflag.ContinueOnError))
+	c.DataDir, c.Offline, c.Cluster.PeerListen = t.TempDir(), true, "localhost:0"
+	n, err := server.Open(t.Context(), c, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+
+	for _, route := range n.Routes() {
+		for name, port := range map[string]server.Ports{"client": server.ClientPort, "internal": server.InternalPort} {
+			if route.Ports&port != 0 && !slices.ContainsFunc(items, routeItem(name, route).MatchString) {
+				t.Errorf("testdata/release/routes.txt needs a line for %q of the %s port", route.Pattern, name)
+			}
+		}
+	}
+}
+
+// routeVariable matches the variable parts of a route's path.
+var routeVariable = regexp.MustCompile(`MODULE|VERSION|QUERY|\{.*\}`)
+
+// routeItem returns the form of the items that reach a route on a port.
+func routeItem(port string, route server.Route) *regexp.Regexp {
+	method := cmp.Or(strings.TrimSuffix(route.Pattern, route.Path()), "GET ")
+	path := routeVariable.ReplaceAllLiteralString(route.Path(), `\S+`)
+	if path != "/" && strings.HasSuffix(path, "/") {
+		path += `\S*`
+	}
+	return regexp.MustCompile("^" + port + " " + method + path + "([? ]|$)")
 }
 
 // serveFlags returns the flags of modmirror serve.

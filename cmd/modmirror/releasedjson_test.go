@@ -3,10 +3,12 @@ package main
 import (
 	"bytes"
 	"cmp"
-	"encoding"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -15,14 +17,25 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/bundle/export"
+	"modmirror/cmd/internal/bundle/receive"
 	"modmirror/cmd/internal/cli"
 	"modmirror/cmd/internal/cli/doctor"
+	"modmirror/cmd/internal/cli/setup"
+	"modmirror/cmd/internal/client/login"
+	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/importer"
+	"modmirror/cmd/internal/server/account"
+	"modmirror/mirror/artifact"
 	downloads "modmirror/mirror/guard/ledger"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/feed"
+	"modmirror/mirror/remote/rules"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/warm"
+	"modmirror/mirror/web/browse/diff"
+	"modmirror/mirror/web/browse/index"
 	"modmirror/replicate"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
@@ -30,181 +43,341 @@ import (
 	"modmirror/sumdb"
 )
 
-// Every JSON document is taken from the running product. Its Go type adds the keys that appear only
-// in other states, such as after a fault.
+// JSON documents are taken from the running product. The Go type of a document adds the keys that
+// appear only in other states, such as after a fault.
 func TestReleasedJSON(t *testing.T) {
 	t.Parallel()
-	s := newReleaseSite(t)
-	var keys jsonKeys
-	add := func(name string, like any, text []byte) {
-		t.Helper()
-		var value any
-		if err := json.NewDecoder(bytes.NewReader(text)).Decode(&value); err != nil {
-			t.Errorf("%s: %v: %s", name, err, text)
-			return
+	d := &documents{releaseSite: newReleaseSite(t)}
+	d.here, d.trust = "--data-dir="+d.Data, "--sumdb="+d.DB.Key()
+	d.server = []string{"--server", d.node.URL, "--token-file", d.Write("admin-token", d.admin)}
+
+	d.addRules()
+	d.addOperations()
+	d.addRoutes()
+	d.addWaivers()
+	d.addTokens()
+	d.addLogin()
+	d.addPages()
+	d.addBundles()
+
+	d.End(d.node.Process)
+	d.addStopped()
+	d.addMembership()
+	d.addTypes()
+
+	if *recordRelease {
+		d.wantAllCommands()
+	}
+	keepsRelease(t, "json.txt", d.keys)
+}
+
+// documents collects the keys of the JSON documents of a site.
+type documents struct {
+	*releaseSite
+	keys jsonKeys
+
+	here, trust string   // the flags --data-dir and --sumdb
+	server      []string // the flags that reach the client port with the admin token
+}
+
+// add adds the first document in text. like has its Go type, or is nil.
+func (d *documents) add(name string, like any, text []byte) {
+	d.T.Helper()
+	var value any
+	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&value); err != nil {
+		d.T.Errorf("%s: %v: %s", name, err, text)
+		return
+	}
+	d.keys.add(name+": ", reflect.TypeOf(like), value)
+}
+
+func (d *documents) route(path string, like any) {
+	d.T.Helper()
+	_, body := d.request(http.MethodGet, path)
+	d.add("GET "+path, like, body)
+}
+
+// command adds and returns the output of a command with --json.
+func (d *documents) command(name string, like any, args ...string) []byte {
+	d.T.Helper()
+	// A finding exits with 1.
+	out, errs, _ := d.Modmirror(slices.Concat(strings.Fields(name), args, []string{"--json"})...)
+	d.add("modmirror "+name, like, []byte(cmp.Or(out, errs)))
+	return []byte(out)
+}
+
+// wantAllCommands fails the test for each command with --json that has no document.
+func (d *documents) wantAllCommands() {
+	for _, cmd := range userCommands(cli.Root(config.Build{Version: "devel"})) {
+		path := cmd.CommandPath()
+		covers := func(key string) bool { return strings.HasPrefix(key, path+":") }
+		if cmd.Flags().Lookup("json") != nil && !slices.ContainsFunc(d.keys, covers) {
+			d.T.Errorf("TestReleasedJSON needs the output of %s --json", path)
 		}
-		keys.add(name+": ", reflect.TypeOf(like), value)
 	}
-	route := func(path string, like any) {
-		t.Helper()
-		_, body := s.request(http.MethodGet, path)
-		add("GET "+path, like, body)
-	}
-	command := func(name string, like any, args ...string) {
-		t.Helper()
-		out, errs, _ := s.Modmirror(slices.Concat(strings.Fields(name), args, []string{"--json"})...) // a finding exits with 1
-		add("modmirror "+name, like, []byte(cmp.Or(out, errs)))
-	}
-	here, trust := "--data-dir="+s.Data, "--sumdb="+s.DB.Key()
-	server := []string{"--server", s.node.URL, "--token-file", s.Write("admin-token", s.admin)}
-	rules, saved := s.Write("policy.yaml", "rules: [{deny: example.com/other}]"), filepath.Join(s.Dir, "backup")
+}
+
+func (d *documents) addRules() {
+	policy := d.Write("policy.yaml", "contact: security\nrules: [{deny: example.com/other, reason: suspicion}]")
+	d.command("policy test", api.PolicyReport{}, policy, d.here)
+	d.command("policy apply", api.Policy{}, policy, d.here)
+	d.command("policy show", api.Policy{}, d.here)
+	d.command("policy history", []api.Policy{}, d.here)
+	d.command("remove", api.Removal{}, "example.com/other@v1.0.0", "--reason=licence", d.here)
+	d.command("remove --list", []api.Removal{}, d.here)
+	d.command("blocks", api.BlocksReport{}, d.here)
+	d.command("private shadowed", api.ShadowedReport{}, d.here)
+	d.command("private check", nil, harness.CompanyHost+"/plans", d.PrivateFlag())
+	d.command("token list", []api.Token{}, d.here)
+	d.command("who", downloads.Answer{}, "example.com/lib", d.here)
+	d.command("affected", api.Affected{}, d.here)
+}
+
+func (d *documents) addOperations() {
 	tree := mirrortest.New()
 	defer tree.Close()
 	tree.Add(harness.CompanyArchive("example.com/lib"))
-	if err := tree.WriteTree(filepath.Join(s.Dir, "tree")); err != nil {
-		t.Fatal(err)
+	if err := tree.WriteTree(filepath.Join(d.Dir, "tree")); err != nil {
+		d.T.Fatal(err)
 	}
 
-	command("policy test", api.PolicyReport{}, rules, here)
-	command("policy apply", api.Policy{}, rules, here)
-	command("policy show", api.Policy{}, here)
-	command("remove", api.Removal{}, "example.com/other@v1.0.0", "--reason=licence", here)
-	command("remove --list", []api.Removal{}, here)
-	command("token list", []api.Token{}, here)
-	command("who", downloads.Answer{}, "example.com/lib", here)
-	command("affected", api.Affected{}, here)
-	command("status", api.Status{}, server...)
-	command("cluster status", cluster.View{}, here)
-	command("cluster members", []cluster.MemberView{}, here)
-	command("cluster audit", []catalog.Audit{}, here)
-	command("gc", upkeep.Garbage{}, "--dry-run", here)
-	command("scrub", upkeep.ScrubReport{}, here)
-	command("prove", sumdb.Verdict{}, "example.com/lib@v1.0.0", trust, here)
-	command("warm", warm.Report{}, append(server, "example.com/lib@v1.0.0")...)
-	command("import", struct {
+	d.command("version", nil)
+	d.command("status", api.Status{}, d.server...)
+	d.command("cluster status", cluster.View{}, d.here)
+	d.command("cluster members", []cluster.MemberView{}, d.here)
+	d.command("cluster audit", []catalog.Audit{}, d.here)
+	d.command("cluster token", nil, "--new")
+	d.command("gc", upkeep.Garbage{}, "--dry-run", d.here)
+	d.command("scrub", upkeep.ScrubReport{}, d.here)
+	d.command("scrub --stop", nil, d.here)
+	d.command("reload", api.Reloaded{}, d.here)
+	d.command("debug", nil, "--seconds=0", d.here)
+	d.command("prove", sumdb.Verdict{}, "example.com/lib@v1.0.0", d.trust, d.here)
+	d.command("warm", warm.Report{}, append(d.server, "example.com/lib@v1.0.0")...)
+	d.command("import", struct {
 		importer.Report
 		Problems []importer.Problem `json:"problems"`
-	}{}, "tree", here)
-	command("backup", backup.Report{}, saved, here)
-	route("/status", api.Status{})
-	route("/index?parts=1", feed.Entry{})
-	route("/prove/example.com/lib@v1.0.0", sumdb.Proof{})
-	route("/example.com/lib/@v/v1.0.0.info", nil)
-	route("/v1/tokens", []api.Token{})
-	route("/v1/policy", api.Policy{})
-	route("/v1/removals", []api.Removal{})
-	route("/v1/who?q=example.com/lib", downloads.Answer{})
-	route("/v1/affected", api.Affected{})
+	}{}, "tree", d.here)
+	d.command("backup", backup.Report{}, "backup", d.here)
+}
 
-	s.End(s.node.Process)
-	command("config check", cli.SettingList{})
-	command("doctor", doctor.Report{}, "--offline", trust, here, "--listen", s.node.Listen, "--peer-listen", s.node.Peer)
-	command("restore --check", backup.DrillReport{}, saved, trust)
-	command("restore", backup.RestoreReport{}, saved, trust, "--data-dir=restored")
-	if err := os.Remove(harness.SomeBlob(t, s.Data)); err != nil {
-		t.Fatal(err)
+func (d *documents) addRoutes() {
+	d.route("/status", api.Status{})
+	d.route("/index?parts=1", feed.Entry{})
+	d.route("/prove/example.com/lib@v1.0.0", sumdb.Proof{})
+	d.route("/example.com/lib/@v/v1.0.0.info", nil)
+	d.route("/v1/tokens", []api.Token{})
+	d.route("/v1/policy", api.Policy{})
+	d.route("/v1/policy/history", []api.Policy{})
+	d.route("/v1/removals", []api.Removal{})
+	d.route("/v1/blocks", api.BlocksReport{})
+	d.route("/v1/shadowed", api.ShadowedReport{})
+	d.route("/v1/who?q=example.com/lib", downloads.Answer{})
+	d.route("/v1/affected", api.Affected{})
+	d.route("/v1/cluster", cluster.View{})
+	d.route("/v1/audit", []catalog.Audit{})
+	d.route("/v1/scrub", api.ScrubReport{})
+	d.route("/v1/setup", account.Setup{})
+	d.route("/v1/me", api.Me{})
+	d.route("/v1/me/tokens", []api.Token{})
+}
+
+func (d *documents) addWaivers() {
+	request := func(version string) string {
+		d.T.Helper()
+		m := d.Add("example.com/other@" + version + "\n-- go.mod --\nmodule example.com/other\n")
+		var w api.Waiver
+		out := d.command("waiver request", w, append(d.server, m.String(), "--reason=a fix")...)
+		if err := json.Unmarshal(out, &w); err != nil {
+			d.T.Fatal(err)
+		}
+		return w.ID
 	}
-	command("fsck", backup.FsckReport{}, here)
-	command("cluster recover --show", replicate.Remains{}, here)
 
+	d.command("waiver approve", api.Waiver{}, request("v1.1.0"), "--until=14d", d.here)
+	d.command("waiver decline", api.Waiver{}, request("v1.2.0"), "--reason=no need", d.here)
+	d.command("waiver list", []api.Waiver{}, d.here)
+	d.route("/v1/waivers", []api.Waiver{})
+}
+
+func (d *documents) addTokens() {
+	type withSecret struct {
+		api.Token
+		Secret string `json:"secret"`
+	}
+	d.command("token add", withSecret{}, "ci", "--read=*", d.here)
+	d.command("token rotate", withSecret{}, "ci", d.here)
+	d.command("token revoke", api.Token{}, "ci", d.here)
+	d.command("token revoke --person", api.PersonRevoked{}, "dev@example.com", d.here)
+}
+
+func (d *documents) addLogin() {
+	type report struct {
+		Changes []login.Change `json:"changes"`
+	}
+	cmd := exec.CommandContext(d.T.Context(), d.Bin, "login", d.node.URL, "--no-browser", "--netrc", "--json")
+	cmd.Env = d.Env()
+	d.add("modmirror login", report{}, []byte(d.ApproveLogin(cmd, d.node.Process, d.admin)))
+	d.command("whoami", api.Me{})
+	d.command("logout", report{})
+}
+
+// addPages adds the JSON of pages. Most of their types are not exported, so the modules are chosen
+// to show the optional keys.
+func (d *documents) addPages() {
+	const app = harness.CompanyHost + "/app"
+	client := harness.CompanyLogin(d.node.Process, d.admin)
+	for i, rest := range []string{"require example.com/lib v1.0.0\n",
+		"require example.com/lib v1.1.0\nretract v1.0.0 // a flaw\n"} {
+		m := d.Vault.Add(fmt.Sprintf("%s@v1.%d.0\n-- go.mod --\n// Deprecated: old\nmodule %[1]s\n%[3]s"+
+			"-- app.go --\n// Package app starts.\npackage app\nfunc Start%[2]d() {}\n", app, i, rest))
+		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+			d.Want(client, harness.ArtifactPath(m, kind), http.StatusOK)
+		}
+	}
+
+	// A node indexes modules in the background.
+	const search, dependents = "/search?format=json&q=start1", "/dependents/example.com/lib?format=json"
+	for path, want := range map[string]string{search: "Start1", dependents: `"earlier"`} {
+		answer := func() string { return d.Want(client, path, http.StatusOK) }
+		d.Await(want+" in "+path, func() bool { return strings.Contains(answer(), want) }, answer)
+	}
+
+	d.route(search, struct {
+		Hits []index.Hit `json:"hits"`
+	}{})
+	d.route(dependents, nil)
+	d.route(dependents+"&version=v1.0.0", nil)
+	d.route("/diff/"+app+"?format=json", diff.Report{})
+	d.route("/modules/"+app+"?format=json", nil)
+	d.route("/modules/example.com/lib@v1.0.0?format=json", nil)
+	d.route("/modules/example.com/other@v1.0.0?format=json", nil)
+}
+
+func (d *documents) addBundles() {
+	d.command("signing-key", api.SigningKey{}, d.here)
+	d.command("export", export.Report{}, "bundle.tar", "example.com/lib@v1.0.0", d.here)
+	d.command("import bundle.tar", struct {
+		receive.Report
+		Problems []importer.Problem `json:"problems"`
+	}{}, d.here)
+}
+
+// addStopped adds the commands that need no running node, and those of an offline node.
+func (d *documents) addStopped() {
+	d.command("init", nil, "setup", "--name=goproxy.example.com", "--nodes=a,b,c")
+	d.command("sumdb key", nil, "sum.example.org", "next.key")
+	d.command("config check", cli.SettingList{})
+	d.command("doctor", doctor.Report{}, "--offline", d.trust, d.here,
+		"--listen", d.node.Listen, "--peer-listen", d.node.Peer)
+	d.command("restore --list", backup.Listing{}, "backup")
+	d.command("restore --check", backup.DrillReport{}, "backup", d.trust)
+	d.command("restore", backup.RestoreReport{}, "backup", d.trust, "--data-dir=restored")
+	d.addOffline(filepath.Join(d.Dir, "restored"))
+
+	if err := os.Remove(harness.SomeBlob(d.T, d.Data)); err != nil {
+		d.T.Fatal(err)
+	}
+	d.command("fsck", backup.FsckReport{}, d.here)
+	d.command("cluster recover --show", replicate.Remains{}, d.here)
+}
+
+// addOffline starts an offline node on dir. Its private entry covers a stored public module, and
+// its catalog has a fork.
+func (d *documents) addOffline(dir string) {
+	forked := d.DB.Fork(10)
+	forked.Grow(1)
+	n, err := replicate.Open(d.T.Context(), replicate.Config{Dir: dir})
+	if err != nil {
+		d.T.Fatal(err)
+	}
+	fork := artifact.Fork{Database: d.DB.Name(), A: d.DB.Head(11), B: forked.Head(11)}
+	if err := errors.Join(n.SumDBs.CommitFork(d.T.Context(), fork), n.Close()); err != nil {
+		d.T.Fatal(err)
+	}
+
+	there := "--data-dir=" + dir
+	p := d.Start("--offline", there, d.PrivateFlag(fmt.Sprintf("{match: example.com, upstream: %q}", d.Vault.URL())))
+	d.command("sumdb retire", nil, harness.CompanyName, "--force", "--yes", there)
+	d.command("sumdb ack-fork", nil, d.DB.Name(), there)
+	d.command("private adopt", api.ShadowedReport{}, "example.com/lib", there)
+	d.command("private disown", api.ShadowedReport{}, "example.com/other", there)
+
+	d.Want(p, "/example.org/missing/@v/v1.0.0.zip", http.StatusNotFound)
+	wanted := func() string { return string(d.command("wanted", nil, there)) }
+	d.Await("wanted module", func() bool { return strings.Contains(wanted(), "example.org/missing") }, wanted)
+	d.End(p)
+}
+
+// addMembership adds the commands that change the members of a cluster.
+func (d *documents) addMembership() {
+	s := harness.PolicySite{Cluster: harness.NewCluster(d.T, 3)}
+	for i, n := range s.Nodes {
+		n.Name = fmt.Sprint("pod-", i) // as in a StatefulSet
+	}
+	s.Run()
+	s.Voters(3)
+
+	first, second, third := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	awaitLeader := func(n *harness.Node) {
+		s.Sees(first, "leader "+n.Name, func(v cluster.View) bool { return v.NameOf(v.Leader) == n.Name })
+	}
+	if s.Leader() == first {
+		s.Does(s.At(first, "cluster", "transfer", second.Name)...)
+		awaitLeader(second)
+	}
+	d.command("cluster transfer", nil, s.At(first, first.Name)...)
+	awaitLeader(first)
+
+	d.command("cluster demote", nil, s.At(first, third.Name, "--yes")...)
+	d.command("cluster promote", nil, s.At(first, third.Name, "--yes")...)
+	third.Kill() // its directory keeps all three members, which a recovery needs
+	d.command("cluster shrink", nil, s.At(first, "pod", "2", "--yes")...)
+	d.command("cluster remove", nil, s.At(first, second.Name, "--yes")...)
+
+	first.Kill()
+	second.Kill()
+	d.command("cluster recover", struct {
+		Survivor replicate.Remains `json:"survivor"`
+	}{}, "--data-dir", third.Dir, "--reason=a drill", "--yes")
+	d.command("cluster reset", nil, "--data-dir", second.Dir, "--keep-blobs", "--force", "--yes")
+}
+
+// addTypes adds the documents that only their Go types describe.
+func (d *documents) addTypes() {
 	for name, like := range map[string]any{
-		"body of POST /v1/tokens":        api.TokenRequest{},
-		"body of POST /v1/tokens/revoke": api.Revocation{},
-		"body of POST /v1/policy":        api.PolicyRequest{},
-		"body of POST /v1/removals":      api.Removal{},
-		"message to --refusals-to":       downloads.Refusal{},
+		"body of POST /v1/tokens":          api.TokenRequest{},
+		"body of POST /v1/tokens/revoke":   api.Revocation{},
+		"body of POST /v1/tokens/rotate":   api.Rotation{},
+		"body of POST /v1/policy":          api.PolicyRequest{},
+		"body of POST /v1/removals":        api.Removal{},
+		"body of POST /v1/blocks":          api.BlocksRequest{},
+		"body of POST /v1/shadowed":        api.Decision{},
+		"body of POST /v1/signing-key":     api.SigningKeyRequest{},
+		"body of POST /v1/waivers":         api.WaiverRequest{},
+		"body of POST /v1/waivers/approve": api.WaiverDecision{},
+		"body of POST /v1/waivers/decline": api.WaiverDecision{},
+		"body of POST /v1/scrub":           api.ScrubRequest{},
+		"body of POST /v1/gc":              api.GCRequest{},
+		"body of POST /v1/device":          account.DeviceStart{},
+		"body of POST /v1/device/poll":     account.DevicePoll{},
+		"body of POST /v1/edge/poll":       edge.Poll{},
+		"body of POST /v1/edge/readers":    edge.Credentials{},
+		"body of POST /v1/edge/feed":       edge.Feed{},
+		"body of POST /v1/edge/ledger":     edge.Batch{},
+
+		"POST /v1/scrub":        api.ScrubStarted{},
+		"POST /v1/device":       account.DeviceStarted{},
+		"POST /v1/device/poll":  account.DevicePolled{},
+		"POST /v1/edge/poll":    edge.News{},
+		"POST /v1/edge/readers": edge.Readers{},
+		"POST /v1/edge/sums":    edge.Sums{},
+
+		"message to --refusals-to":     downloads.Refusal{},
+		"rules of an edge or a bundle": rules.Rules{},
+		"logins.json":                  login.State{},
+		"modmirror install":            setup.Installed{}, // it needs root and systemd
 	} {
-		keys.add(name+": ", reflect.TypeOf(like), nil)
+		d.keys.add(name+": ", reflect.TypeOf(like), nil)
 	}
-	keepsRelease(t, "json.txt", keys)
-}
-
-// jsonKeys has lines such as "GET /status: .node.applied number". "[]" is an element of an array, and
-// ".*" a value of a map.
-type jsonKeys []string
-
-// add adds the keys of a decoded value, and of its Go type. Either may be nil.
-func (k *jsonKeys) add(path string, typ reflect.Type, value any) {
-	for typ != nil && typ.Kind() == reflect.Pointer {
-		typ = typ.Elem()
-	}
-	if typ != nil && isOpaque(typ) {
-		if value == nil {
-			value = zeroJSON(typ)
-		}
-		typ = nil
-	}
-	object, isObject := value.(map[string]any)
-	list, isList := value.([]any)
-	switch {
-	case typ == nil && !isObject && !isList:
-		if value != nil {
-			*k = append(*k, path+" "+strings.Replace(reflect.TypeOf(value).Name(), "float64", "number", 1))
-		}
-	case typ == nil && isObject:
-		for key, v := range object {
-			k.add(path+"."+key, nil, v)
-		}
-	case typ == nil:
-		for _, v := range list {
-			k.add(path+"[]", nil, v)
-		}
-	case typ.Kind() == reflect.Struct && (isObject || value == nil):
-		known := k.addFields(path, typ, object)
-		for key, v := range object {
-			if !slices.Contains(known, key) {
-				k.add(path+"."+key, nil, v)
-			}
-		}
-	case typ.Kind() == reflect.Map && (isObject || value == nil):
-		k.add(path+".*", typ.Elem(), nil)
-	case typ.Kind() == reflect.Slice && (isList || value == nil):
-		if len(list) == 0 {
-			list = []any{nil}
-		}
-		for _, v := range list {
-			k.add(path+"[]", typ.Elem(), v)
-		}
-	}
-}
-
-// addFields adds the fields of a struct, and returns their keys. If the product printed the object,
-// a missing key counts only if it is optional. So an unused type cannot hide the removal of a key.
-func (k *jsonKeys) addFields(path string, typ reflect.Type, object map[string]any) (keys []string) {
-	for f := range typ.Fields() {
-		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if f.Anonymous && name == "" && f.Type.Kind() == reflect.Struct {
-			keys = append(keys, k.addFields(path, f.Type, object)...)
-			continue
-		}
-		name = cmp.Or(name, f.Name)
-		value, printed := object[name]
-		if f.IsExported() && name != "-" && (printed || object == nil || strings.Contains(options, "omit")) {
-			keys = append(keys, name)
-			k.add(path+"."+name, f.Type, value)
-		}
-	}
-	return keys
-}
-
-// isOpaque reports whether the JSON of a type does not follow from its fields or elements.
-func isOpaque(typ reflect.Type) bool {
-	switch reflect.New(typ).Interface().(type) {
-	case json.Marshaler, encoding.TextMarshaler:
-		return true
-	}
-	kind := typ.Kind()
-	return kind != reflect.Struct && kind != reflect.Map && (kind != reflect.Slice || typ.Elem().Kind() == reflect.Uint8)
-}
-
-// zeroJSON returns the decoded JSON of a type's empty value, or nil.
-func zeroJSON(typ reflect.Type) (value any) {
-	zero := reflect.New(typ)
-	if typ.Kind() == reflect.Slice {
-		zero.Elem().Set(reflect.MakeSlice(typ, 0, 0))
-	}
-	if text, err := json.Marshal(zero.Interface()); err != nil || json.Unmarshal(text, &value) != nil {
-		return nil
-	}
-	return value
 }
