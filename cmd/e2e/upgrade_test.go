@@ -1,3 +1,5 @@
+//go:build slow
+
 package e2e
 
 import (
@@ -92,13 +94,25 @@ func TestRollingUpgrade(t *testing.T) {
 		runRelease(s, old)
 		upgrade(s, old, func(string) {})
 	})
-	t.Run(harness.LastRelease, func(t *testing.T) {
+	t.Run(harness.SecondRelease, func(t *testing.T) {
 		t.Parallel()
-		s, old := harness.NewCompany(t, 3), harness.Release(t, harness.LastRelease)
-		s.Source = append(s.Source, s.KeyFlag(), s.PrivateFlag())
-		runRelease(s.PolicySite.Cluster, old)
-		data := seedCompany(s, old)
-		upgrade(s.PolicySite.Cluster, old, data.check)
+		data := startCompany(t, harness.SecondRelease)
+		upgrade(data.Cluster, data.release, func(step string) {
+			if step == "mixed" {
+				data.checkNewerPolicy()
+			}
+			data.check(step)
+		})
+		data.checkOldBackup()
+	})
+	t.Run(harness.ThirdRelease, func(t *testing.T) {
+		t.Parallel()
+		data := startCompany(t, harness.ThirdRelease)
+		people := seedPeople(data)
+		upgrade(data.Cluster, data.release, func(step string) {
+			data.check(step)
+			people.check()
+		})
 		data.checkOldBackup()
 	})
 }

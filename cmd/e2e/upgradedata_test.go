@@ -1,9 +1,13 @@
+//go:build slow
+
 package e2e
 
 import (
+	"encoding/json"
 	"net/http"
 	"path/filepath"
 	"strings"
+	"testing"
 
 	"golang.org/x/mod/module"
 
@@ -15,6 +19,7 @@ import (
 // policy, a removal and an own checksum database.
 type companyData struct {
 	*harness.Company
+	release                  harness.OldRelease
 	old                      *harness.Site // runs the commands of the old release
 	private, denied, removed module.Version
 	token, revoked           string
@@ -22,12 +27,16 @@ type companyData struct {
 	laptop                   *harness.CompanyLaptop // remembers the tree heads that it has seen
 }
 
-// seedCompany creates the state with the commands of the old release, which all nodes run.
-func seedCompany(s *harness.Company, old harness.OldRelease) *companyData {
-	s.T.Helper()
+// startCompany starts three nodes of a release, and creates the state with its commands.
+func startCompany(t *testing.T, commit string) *companyData {
+	t.Helper()
+	s, old := harness.NewCompany(t, 3), harness.Release(t, commit)
+	s.Source = append(s.Source, s.KeyFlag(), s.PrivateFlag())
+	runRelease(s.Cluster, old)
+
 	commands, n := *s.Site, s.Nodes[0]
 	commands.Bin = old.Bin
-	d := &companyData{Company: s, old: &commands, backup: filepath.Join(s.Dir, "old-backup"),
+	d := &companyData{Company: s, release: old, old: &commands, backup: filepath.Join(s.Dir, "old-backup"),
 		private: s.AddPrivate("plans"), denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
 	s.Signed(n.Process) // so the feature level has risen
 	d.token, d.revoked = d.addToken(d.old, n, "dev"), d.addToken(d.old, n, "former")
@@ -56,10 +65,6 @@ func (d *companyData) check(step string) {
 	zip := harness.ArtifactPath(d.private, artifact.Zip)
 	first, last := d.Nodes[0], d.Nodes[len(d.Nodes)-1]
 	added := []string{d.addToken(d.old, first, step+"-old"), d.addToken(d.Site, last, step+"-new")}
-	if step == "mixed" { // the old nodes could not parse this policy, and would serve nothing
-		file := d.Write("newer.yaml", "rules: [{advisories: /feed.json, refuse: fixable}]")
-		wantFailure(d.Company.PolicySite.Cluster.Site, "needs feature level 8", d.At(first, "policy", "apply", file, "--skip-feed-check")...)
-	}
 	for _, n := range d.Nodes {
 		for _, token := range append(added, d.token) {
 			d.Becomes(harness.CompanyLogin(n.Process, token), zip, http.StatusOK)
@@ -85,6 +90,15 @@ func (d *companyData) check(step string) {
 	}
 }
 
+// checkNewerPolicy offers the upgraded first node a policy that the second release cannot parse.
+// The node must refuse it, because the old nodes would then serve nothing.
+func (d *companyData) checkNewerPolicy() {
+	d.T.Helper()
+	file := d.Write("newer.yaml", "rules: [{advisories: /feed.json, refuse: fixable}]")
+	apply := d.At(d.Nodes[0], "policy", "apply", file, "--skip-feed-check")
+	wantFailure(d.Site, "needs feature level 8", apply...)
+}
+
 // checkOldBackup has this release restore the generation that the old release made.
 func (d *companyData) checkOldBackup() {
 	d.T.Helper()
@@ -93,4 +107,44 @@ func (d *companyData) checkOldBackup() {
 		d.T.Fatalf("generations: %q, %v", all, err)
 	}
 	d.Has(d.Does("restore", "--check", d.backup, "--generation", filepath.Base(all[0]), "--sumdb", d.DB.Key()), "the backup is good")
+}
+
+// peopleData is state that the third release adds: a personal token, a waiver and the signing key.
+type peopleData struct {
+	company          *companyData
+	personal, waiver string // the token's secret, and the waiver's id
+	waived           module.Version
+	signingKey       string
+}
+
+// seedPeople creates the state with the old release, which all nodes run.
+func seedPeople(d *companyData) *peopleData {
+	d.T.Helper()
+	n := d.Nodes[0]
+	p := &peopleData{company: d, personal: personalToken(d.T, n.Process, d.token, "laptop"),
+		waived:     d.Add("example.com/denied@v1.1.0\n-- go.mod --\nmodule example.com/denied\n"),
+		signingKey: d.old.Does(d.At(n, "signing-key")...)}
+
+	var asked struct{ ID string }
+	out := d.old.Does("waiver", "request", p.waived.String(), "--reason", "a fix", "--json",
+		"--server", n.URL, "--token-file", d.Write("personal-token", p.personal))
+	if err := json.Unmarshal([]byte(out), &asked); err != nil {
+		d.T.Fatal(err)
+	}
+	p.waiver = asked.ID
+	d.old.Does(d.At(n, "waiver", "approve", p.waiver, "--until", "14d")...)
+	return p
+}
+
+// check verifies the state on every node.
+func (p *peopleData) check() {
+	d := p.company
+	d.T.Helper()
+	for _, n := range d.Nodes {
+		person := harness.CompanyLogin(n.Process, p.personal)
+		d.Want(person, zipAt(d.private), http.StatusOK)
+		d.Says(person, "/v1/waivers", http.StatusOK, p.waiver)
+		d.Want(n.Process, zipAt(p.waived), http.StatusOK)
+	}
+	d.Has(d.Does(d.At(d.Nodes[0], "signing-key")...), p.signingKey)
 }

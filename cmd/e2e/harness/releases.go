@@ -16,8 +16,9 @@ import (
 
 // The commits of the releases. Their clusters, data directories and backups keep working.
 const (
-	FirstRelease = "5844b85"
-	LastRelease  = "2bacdab" // testdata/release lists its interface
+	FirstRelease  = "5844b85"
+	SecondRelease = "2bacdab"  // adds private modules, tokens, the policy and the own checksum database
+	ThirdRelease  = "3ce9d491" // adds the bucket, bundles, edges, logins and waivers
 )
 
 // OldRelease is modmirror as it was at a commit.
