@@ -1,0 +1,69 @@
+//go:build slow
+
+package e2e
+
+import (
+	"net/http"
+	"testing"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/artifact"
+)
+
+// The files release*_test.go have the real binary of a release write something, and this tree read
+// it. Keep them on their release when a newer one comes, because its files stay in use.
+
+// releaseSite returns a copy of s that runs the nodes and commands of the third release.
+func releaseSite(t *testing.T, s *harness.Site) *harness.Site {
+	t.Helper()
+	old := *s
+	old.Bin = harness.Release(t, harness.ThirdRelease).Bin
+	return &old
+}
+
+// ruledModules has one version for each kind of answer that the rules of a mirror can give.
+type ruledModules struct {
+	company                          *harness.Company
+	public, private, denied, removed module.Version
+}
+
+func addRuledModules(s *harness.Company) ruledModules {
+	return ruledModules{company: s, public: s.AddPublic("lib"), private: s.AddPrivate("plans"),
+		denied: s.AddPublic("denied"), removed: s.AddPublic("removed")}
+}
+
+// fetch makes the mirror store all four versions. The reader needs the right to the private one.
+func (m ruledModules) fetch(reader *harness.Process) {
+	m.company.T.Helper()
+	for _, mv := range []module.Version{m.public, m.private, m.denied, m.removed} {
+		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+			m.company.Want(reader, harness.ArtifactPath(mv, kind), http.StatusOK)
+		}
+	}
+}
+
+// refuse applies the policy and then the removal, with the commands and at the mirror of s.
+func (m ruledModules) refuse(s *harness.Site) {
+	s.T.Helper()
+	policy := m.company.Write("policy.yaml", "rules: [{deny: "+m.denied.Path+", reason: suspicion}]")
+	s.Does("policy", "apply", policy, "--data-dir", s.Data)
+	s.Does("remove", m.removed.String(), "--reason", "licence", "--data-dir", s.Data)
+}
+
+// check verifies that p serves the allowed versions, and refuses the others with their reasons.
+func (m ruledModules) check(p *harness.Process, token string) {
+	s := m.company
+	s.T.Helper()
+	reader := harness.CompanyLogin(p, token)
+	for _, kind := range []artifact.Kind{artifact.Mod, artifact.Zip} {
+		s.Says(p, harness.ArtifactPath(m.public, kind), http.StatusOK, string(s.Upstream.Artifact(m.public, kind)))
+		s.Says(reader, harness.ArtifactPath(m.private, kind), http.StatusOK, string(s.Vault.Artifact(m.private, kind)))
+	}
+	s.Says(p, lookupPath(m.public), http.StatusOK, s.Record(m.public))
+
+	s.Want(p, zipAt(m.private), http.StatusUnauthorized)
+	s.Says(p, zipAt(m.denied), http.StatusForbidden, "suspicion")
+	s.Says(p, zipAt(m.removed), http.StatusForbidden, "licence")
+}

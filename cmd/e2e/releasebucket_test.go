@@ -1,0 +1,88 @@
+//go:build slow
+
+package e2e
+
+import (
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// releaseBucket is a bucket with the continuous backup, the zips and the own checksum database of a
+// stopped node of the third release.
+type releaseBucket struct {
+	*harness.Company
+	modules ruledModules
+	token   string
+	reach   []string // the flags that reach the bucket
+	serve   []string // the node's flags
+}
+
+func newReleaseBucket(t *testing.T) *releaseBucket {
+	t.Helper()
+	s := harness.NewCompany(t, 0)
+	old := releaseSite(t, s.Site)
+	b := &releaseBucket{Company: s, modules: addRuledModules(s)}
+	_, b.reach = servedBucket(t)
+	b.serve = append([]string{s.KeyFlag(), s.PrivateFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, b.reach...)
+
+	p := old.Start(b.serve...)
+	s.Signed(p) // so the feature level has risen
+	b.token = strings.TrimSpace(old.Does("token", "add", "ci", "--read", harness.CompanyHost, "--data-dir", s.Data))
+	b.modules.fetch(harness.CompanyLogin(p, b.token))
+	s.AwaitSigned(p, 4)
+	b.modules.refuse(old)
+	b.End(p) // it writes its last changes to the bucket
+	return b
+}
+
+// restore starts a node from the bucket alone. The node has no public upstream.
+func (b *releaseBucket) restore() *harness.Process {
+	b.T.Helper()
+	b.Data = filepath.Join(b.Dir, "restored")
+	b.Does(append([]string{"restore", "s3://test", "--sumdb", b.DB.Key(), "--data-dir", b.Data}, b.reach...)...)
+
+	b.Upstream.Close()
+	return b.Start(b.serve...)
+}
+
+// checkOwnSumDB verifies that the own checksum database of p has its records, and signs new ones.
+func (b *releaseBucket) checkOwnSumDB(p *harness.Process, records int64) {
+	b.T.Helper()
+	b.AwaitSigned(p, records)
+	private := b.modules.private
+	b.Says(harness.CompanyLogin(p, b.token), companyLookup(private), http.StatusOK, b.Record(private))
+	if err := b.Laptop(p.URL, nil).Run("mod download "+b.AddPrivate("open/fresh").String(), ""); err != nil {
+		b.T.Error(err)
+	}
+}
+
+// The bucket of a release serves a restore by this tree, and a node of this tree goes on with it.
+func TestBucketOfRelease(t *testing.T) {
+	t.Parallel()
+	t.Run("restore", func(t *testing.T) {
+		t.Parallel()
+		b := newReleaseBucket(t)
+
+		p := b.restore()
+		b.modules.check(p, b.token)
+		b.checkOwnSumDB(p, 4)
+	})
+	t.Run("upgrade", func(t *testing.T) {
+		t.Parallel()
+		b := newReleaseBucket(t)
+
+		p, later := b.Start(b.serve...), b.AddPublic("later")
+		zip := b.Want(p, zipAt(later), http.StatusOK)
+		b.AwaitSigned(p, 5)
+		b.End(p)
+
+		p = b.restore()
+		b.modules.check(p, b.token)
+		b.Says(p, zipAt(later), http.StatusOK, zip)
+		b.checkOwnSumDB(p, 5)
+	})
+}

@@ -1,0 +1,112 @@
+//go:build slow
+
+package e2e
+
+import (
+	"net/http"
+	"path/filepath"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// newOfficeOf returns a branch office whose centre runs bin, and has an own checksum database. The
+// commands of the office run bin too.
+func newOfficeOf(t *testing.T, bin string) *branchOffice {
+	t.Helper()
+	o := newBranchOffice(t, harness.CompanyHost)
+	o.End(o.centre)
+
+	o.Bin, o.Data = bin, filepath.Join(o.Dir, "centre")
+	o.startCentre(o.KeyFlag())
+	o.Signed(o.centre)
+	o.newToken("office", harness.CompanyHost)
+	return o
+}
+
+// startEdgeOf starts an edge that runs bin.
+func (o *branchOffice) startEdgeOf(bin string) *harness.Process {
+	o.T.Helper()
+	defer func(centre string) { o.Bin = centre }(o.Bin)
+	o.Bin = bin
+	return o.startEdge()
+}
+
+// awaitLedger waits until the centre's ledger has a token's download of a version at the edge.
+func (o *branchOffice) awaitLedger(version, token string) {
+	o.T.Helper()
+	var out string
+	o.Await("ledger row at the centre", func() bool {
+		out, _ = o.Site.Command("who", version, "--data-dir", o.Data)
+		return harness.HasLine(out, token, "office")
+	}, func() string { return out })
+}
+
+// releaseBinaries returns modmirror of the third release, and of this tree.
+func releaseBinaries(t *testing.T) (old, current string) {
+	t.Helper()
+	s := harness.NewSite(t)
+	return releaseSite(t, s).Bin, s.Bin
+}
+
+// An edge is upgraded while its centre is away. It has the files, rules and tokens of the old edge,
+// and later sends the ledger rows that the old edge could not send.
+func TestEdgeDirectoryOfRelease(t *testing.T) {
+	t.Parallel()
+	old, current := releaseBinaries(t)
+	o := newOfficeOf(t, old)
+	modules := addRuledModules(o.Company)
+	token, unsent := o.Reader("builder", harness.CompanyHost), o.Reader("latecomer", harness.CompanyHost)
+
+	edge := o.startEdgeOf(old)
+	modules.fetch(harness.CompanyLogin(edge, token))
+	o.Want(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK)
+	o.Want(harness.CompanyLogin(edge, unsent), modAt(modules.private), http.StatusOK)
+	modules.refuse(o.Site)
+	o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
+	o.cut()
+	o.Want(harness.CompanyLogin(edge, unsent), zipAt(modules.public), http.StatusOK)
+	o.End(edge)
+
+	edge = o.startEdgeOf(current)
+	modules.check(edge, token)
+	o.Says(harness.CompanyLogin(edge, token), companyLookup(modules.private), http.StatusOK, o.Record(modules.private))
+
+	o.connect()
+	o.Becomes(edge, "/readyz?writes", http.StatusOK)
+	o.End(edge) // it sends its ledger when it stops
+	o.awaitLedger(modules.public.String(), "latecomer")
+}
+
+// Edges and centres may be upgraded in any order. Rights, rules and the ledger cross the link.
+func TestEdgeLinkWithRelease(t *testing.T) {
+	t.Parallel()
+	old, current := releaseBinaries(t)
+	for _, tt := range []struct{ name, centre, edge string }{
+		{"old edge", current, old},
+		{"old centre", old, current},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			o := newOfficeOf(t, tt.centre)
+			modules := addRuledModules(o.Company)
+			token, stranger := o.Reader("builder", harness.CompanyHost), o.Reader("stranger", "other.example")
+			edge := o.startEdgeOf(tt.edge)
+			reader := harness.CompanyLogin(edge, token)
+
+			modules.fetch(reader)
+			o.Want(harness.CompanyLogin(edge, stranger), zipAt(modules.private), http.StatusForbidden)
+			o.Says(reader, companyLookup(modules.private), http.StatusOK, o.Record(modules.private))
+
+			modules.refuse(o.Site)
+			o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
+			modules.check(edge, token)
+
+			o.atCentre("token", "revoke", "builder")
+			o.Becomes(reader, zipAt(modules.private), http.StatusUnauthorized)
+
+			o.End(edge) // it sends its ledger when it stops
+			o.awaitLedger(modules.private.String(), "builder")
+		})
+	}
+}
