@@ -49,6 +49,7 @@ type chaos struct {
 // CHAOS sets the duration (45s), and CHAOS_NODES the number of nodes (3). CHAOS_SEED repeats the
 // faults of an earlier run.
 func TestChaos(t *testing.T) {
+	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	if text := os.Getenv("CHAOS_SEED"); text != "" {
 		var err error

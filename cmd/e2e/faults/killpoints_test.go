@@ -55,6 +55,7 @@ var replicationCases = []killCase{
 // served. The go command's next try succeeds and verifies. All nodes have the same catalog root,
 // and no temporary files are left.
 func TestKillAtEachPoint(t *testing.T) {
+	t.Parallel()
 	var met struct {
 		sync.Mutex
 		points map[fault.Name]bool

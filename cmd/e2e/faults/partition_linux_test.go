@@ -22,6 +22,7 @@ import (
 // different bytes for one zip. After the split, all nodes have the majority's bytes, and versions
 // that only the two had are committed. There are only a few elections.
 func TestSplitThreeTwo(t *testing.T) {
+	t.Parallel()
 	s := newNetSite(t, 5, 36)
 	s.begin()
 	var old []module.Version
@@ -98,6 +99,7 @@ func (s *netSite) committed(n *harness.Node, m module.Version) {
 // An isolated follower that is configured to fail on quorum loss refuses new versions, and serves
 // committed ones. The other nodes are not affected. Then the same holds for an isolated leader.
 func TestMinorityAlone(t *testing.T) {
+	t.Parallel()
 	s := newNetSite(t, 3, 37)
 	for _, n := range s.Nodes {
 		n.Extra = append(n.Extra, "--on-quorum-loss", "fail")
@@ -146,6 +148,7 @@ func TestMinorityAlone(t *testing.T) {
 // leader, or between two followers. Each time a connected majority continues, and every node
 // answers its requests.
 func TestOneWayPartition(t *testing.T) {
+	t.Parallel()
 	s := newNetSite(t, 3, 38)
 	s.begin()
 	s.everywhere(s.fresh(nil, 50<<10))
@@ -191,6 +194,7 @@ func TestOneWayPartition(t *testing.T) {
 // A network with delays and a loss of a third of all packets makes builds slow, but does not fail
 // them.
 func TestLossyNetwork(t *testing.T) {
+	t.Parallel()
 	s := newNetSite(t, 3, 39)
 	s.begin()
 	s.settled()
