@@ -90,10 +90,17 @@ test: ## what a change must pass: gofmt, vet, and go test ./...
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass, and its share of release-check
 	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
-	@$(MAKE) release-check SHARES=16
+	@$(MAKE) share
 
-release-check: ## before a release: the tests that are too slow for each commit. SHARES=16 runs a 16th of them
-	+@$(call stages,race sim differential wan fuzz mutants)
+RELEASE_CHECK = race sim differential wan fuzz mutants
+
+release-check: ## before a release: the tests that are too slow for each commit
+	+@$(call stages,$(RELEASE_CHECK))
+
+# Most stages compile the program in a way of their own, which takes a minute. So a commit gets a part of only one stage.
+share: SHARES = 12
+share: ## a twelfth of one stage of release-check, chosen by the commit's hash
+	+@$(call stages,'$(call share,$(RELEASE_CHECK)) SHARES=$(SHARES) TURN=$(shell echo $$(($(TURN) / $(words $(RELEASE_CHECK)))))')
 
 
 ##@ The parts of test and deep
