@@ -84,8 +84,8 @@ stages = for stage in $(1); do start=$$(date +%s); $(MAKE) $$stage || exit 1; \
 quick: format ## before a commit: go test -short ./...
 	$(IN_MEMORY) go test -short -p 3 ./...
 
-test: ## what a change must pass: gofmt, vet, and go test ./...
-	+@$(call stages,vet build unit)
+test: format ## what a change must pass: gofmt, and go test ./...
+	+@$(call stages,build unit)
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass, and its share of release-check
@@ -121,20 +121,14 @@ only = -run '^($(subst $() ,|,$(strip $(1))))$$'
 format:
 	@out=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$out" || { echo "gofmt -w $$out"; exit 1; }
 
-# The analysers and the compiler spend a fifth of their time collecting garbage. Tests must not inherit this setting.
-LESS_GC = GOGC=400
-
-vet: format ## gofmt, and go vet of the code without build tags
-	$(LESS_GC) go vet ./...
-
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
 TAGS = alerts,bench,browser,mutants,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
-STATICCHECK = $(LESS_GC) go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
+STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 check: ## go vet and staticcheck, with all build tags
-	$(LESS_GC) go vet -tags $(TAGS) ./...
+	go vet -tags $(TAGS) ./...
 	go vet -tags faults ./mirror/base/disk/fault
 	go vet $(FAULT_TESTS)
 	$(STATICCHECK) -tags $(TAGS) ./...
@@ -152,7 +146,7 @@ slow: ## upgrades from older commits, which it compiles; the limits of memory; t
 RACE = $(IN_MEMORY) CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 go test -race -vet=off -parallel 3 -timeout 40m
 
 race-cluster: ## the race detector on the cluster's code, with the quick tests
-	$(RACE) -short ./cmd/internal/server ./mirror ./replicate ./replicate/catalog ./replicate/cluster ./replicate/peer ./sumdb/...
+	$(RACE) -short ./cmd/internal/server ./mirror ./mirror/fetch/... ./mirror/store/... ./replicate/... ./sumdb/...
 
 # Without the race detector, which makes processes so slow that they lose each other without any fault.
 faults: ## kill, stop and cut off real processes; CHAOS=10m gives the random faults more time, CHAOS_SEED=7 repeats them
@@ -175,7 +169,7 @@ s3: versitygw ## the bucket, with a real S3 server on loopback
 	$(IN_MEMORY) VERSITYGW=$(CURDIR)/bin/versitygw $(GO_TEST) -tags s3 -parallel 3 -timeout 10m ./cmd/e2e/s3
 
 chart: build ## render the Helm chart, check it against the Kubernetes types, and run its command lines
-	cd cmd/e2e/chart && $(STATICCHECK) . && $(LESS_GC) go test -count=1 -timeout 15m .
+	cd cmd/e2e/chart && $(STATICCHECK) . && go test -count=1 -timeout 15m .
 
 alerts: promtool ## have Prometheus' promtool evaluate the alerts in their cases
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
@@ -300,7 +294,7 @@ ip:
 	@command -v ip >/dev/null || $(call apt,iproute2)
 
 versitygw:
-	cd cmd/e2e/s3/versitygw && $(LESS_GC) go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
+	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
 
 # promtool of Debian's package prometheus, of which nothing is installed: its server would start.
 promtool:

@@ -61,7 +61,7 @@ func TestDebugArchiveAndAccessLog(t *testing.T) {
 	s.Has(files["status.json"], "(private entry 2) refuses")
 	s.Has(files["cluster.json"], `"nodes"`)
 	s.Has(files["metrics.txt"], "modmirror_mirror_requests_total{")
-	s.Has(files["goroutines.txt"], "node.Serve")
+	s.Has(files["goroutines.txt"], "server.Serve")
 	s.Has(files["heap.pprof"], "inuse_space")
 	s.Has(files["cpu.pprof"], "nanoseconds")
 	clusterToken := strings.Split(harness.ReadFile(t, filepath.Join(s.Data, "cluster-token")), ".")[1]

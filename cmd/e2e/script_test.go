@@ -29,6 +29,10 @@ func goCache(t *testing.T) string {
 // TestScript runs testdata/script: the real go command against real modmirror processes, whose upstream and checksum
 // database live in this test and misbehave when told to. The scripts' own commands are in scriptcmd_test.go.
 func TestScript(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts real processes")
+	}
+
 	cache := goCache(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 filepath.Join("testdata", "script"),
