@@ -67,8 +67,12 @@ func TestBucketOfRelease(t *testing.T) {
 		t.Parallel()
 		b := newReleaseBucket(t)
 
+		fetched := b.Vault.Count(zipAt(b.modules.private))
 		p := b.restore()
 		b.modules.check(p, b.token)
+		if again := b.Vault.Count(zipAt(b.modules.private)); fetched == 0 || again != fetched {
+			t.Errorf("the source sent the private zip %d times before the restore, and %d times in all", fetched, again)
+		}
 		b.checkOwnSumDB(p, 4)
 	})
 	t.Run("upgrade", func(t *testing.T) {

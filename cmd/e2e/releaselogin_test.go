@@ -72,14 +72,19 @@ func TestLoginOfRelease(t *testing.T) {
 	run("go", "mod", "download", s.AddPrivate("plans").String())
 	s.Has(run(modmirror, "whoami"), front.URL, harness.CompanyHost)
 
+	logins := filepath.Join(s.Dir, ".config", "modmirror", "logins.json")
+	personalTokens := func() string { return s.Does("token", "list", "--kind", "personal", "--data-dir", s.Data) }
+	s.Has(harness.ReadFile(t, logins), front.URL)
+	s.Has(personalTokens(), "dev")
+
 	run(modmirror, "logout")
 	if after := harness.ReadFile(t, settings); after != before {
 		t.Errorf("the settings after logout:\n%s\nwant:\n%s", after, before)
 	}
-	if _, err := os.Stat(filepath.Join(s.Dir, ".config", "modmirror", "logins.json")); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(logins); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("logins.json after logout: %v", err)
 	}
-	if list := s.Does("token", "list", "--kind", "personal", "--data-dir", s.Data); strings.Contains(list, "dev") {
+	if list := personalTokens(); strings.Contains(list, "dev") {
 		t.Errorf("logout has not revoked the token:\n%s", list)
 	}
 }

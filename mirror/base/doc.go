@@ -1,4 +1,4 @@
-// Package base has no code. The packages below it are helpers that every other package may use.
+// Package base has no code. The packages below it are helpers for all packages but artifact.
 //
 //	disk        durable files, free space, and the health of a disk; disk/fault has the failpoints
 //	flight      one fetch for equal requests

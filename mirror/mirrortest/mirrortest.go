@@ -22,6 +22,8 @@
 //
 // Equal archives give equal bytes, always. An Upstream may be used by many goroutines, and changed while it serves.
 // After Close nothing of it is left running. What it serves can be written as a tree for a file:// GOPROXY, too.
+//
+// Package property, below it, gives property tests their seed.
 package mirrortest
 
 import (

@@ -52,4 +52,6 @@
 // A received catalog ends in its SHA-256 (sealedstream.go), and goes to a temporary file that the
 // next start removes. That file is fsynced, checked completely and renamed over catalog.db. Then
 // the directory is fsynced. A crash leaves the old or the new catalog, each with its own index.
+//
+// Package catalogtest, below it, has helpers for tests.
 package catalog

@@ -1,6 +1,9 @@
 // Package replicatetest makes input that a catalog accepts: an in-memory checksum database that
 // signs trees and proves records, and publications of invented modules. It does not import the
 // catalog.
+//
+// Below it, package faultproxy puts a bad network between processes, and package wannet simulates
+// datacenters.
 package replicatetest
 
 import (

@@ -18,6 +18,8 @@
 //
 // Every cosignature is verified. Refusals are not signed, and the time in a cosignature is not compared with a clock.
 // Only TLS therefore shows that an answer is current and comes from the witness.
+//
+// Package witnesstest, below it, is a fake witness for tests.
 package witness
 
 import (

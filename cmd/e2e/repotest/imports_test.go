@@ -101,10 +101,17 @@ func TestImports(t *testing.T) {
 	imports := programImports(t)
 
 	for pkg, list := range imports {
-		isCore := pkg == "replicate" || within(pkg, "replicate/catalog", "replicate/cluster", "replicate/peer")
+		for dir := pkg; dir != "."; dir = path.Dir(dir) {
+			if layerOf(path.Dir(dir), path.Base(dir)) < 0 {
+				t.Errorf("the program links %s, which is in no layer: it is test code, or needs a place", pkg)
+			}
+		}
+
+		hasStorage := pkg == "replicate" || pkg == "replicate/catalog"
+		isCore := hasStorage || within(pkg, "replicate/cluster", "replicate/peer", "sumdb")
 		for _, imported := range list {
 			isStorage := strings.HasPrefix(imported, "github.com/hashicorp/raft") || within(imported, "go.etcd.io/bbolt")
-			if imported == "testing" || isStorage && !isCore {
+			if imported == "testing" || isStorage && !hasStorage {
 				t.Errorf("%s must not import %s", pkg, imported)
 			}
 
@@ -116,7 +123,7 @@ func TestImports(t *testing.T) {
 			if layer := layerOf(folder, from); layer < 0 || layer >= layerOf(folder, to) {
 				t.Errorf("%s imports %s, but the layers of %s are %q", pkg, dir, folder, layers[folder])
 			}
-			if (isCore || within(pkg, "sumdb")) && folder == "." && !within(dir, "mirror/artifact", "mirror/base") {
+			if isCore && folder == "." && !within(dir, "mirror/artifact", "mirror/base") {
 				t.Errorf("%s imports %s; of the other folders, it may use only mirror/artifact and mirror/base", pkg, dir)
 			}
 		}

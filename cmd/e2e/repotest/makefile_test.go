@@ -177,8 +177,9 @@ func TestPromisesAreAlwaysTested(t *testing.T) {
 		t.Errorf("CONTRIBUTING.md has %d promises, want at least 11", len(promises))
 	}
 	for _, row := range promises {
-		if test := submatch(regexp.MustCompile("`(Test\\w+)`"), row); !slices.Contains(always, test) {
-			t.Errorf("go test ./... does not run the test of this promise: %s", row)
+		tests := regexp.MustCompile(`\bTest\w+`).FindAllString(row, -1)
+		if len(tests) == 0 || slices.ContainsFunc(tests, func(test string) bool { return !slices.Contains(always, test) }) {
+			t.Errorf("go test ./... does not run the tests of this promise: %s", row)
 		}
 	}
 }
@@ -186,14 +187,12 @@ func TestPromisesAreAlwaysTested(t *testing.T) {
 // make check has the build tags of all tests in this module.
 func TestEveryTestIsChecked(t *testing.T) {
 	t.Parallel()
-	var tags []string
-	for _, c := range goCommands(dryRun(t, "check"), "vet") {
-		tags = append(tags, c.tags...)
-	}
-	withoutFaults := slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return tag == "faults" })
+	commands := goCommands(dryRun(t, "check"), "vet")
 
 	for _, f := range testFiles(t) {
-		if f.module == "." && !f.compilesWith(tags...) && !f.compilesWith(withoutFaults...) {
+		isNamedAsFile := path.Dir(f.name) == "cmd/e2e/faults" && f.compilesWith("faults") // see FAULT_TESTS
+		isSeen := slices.ContainsFunc(commands, func(c goCommand) bool { return c.compiles(f) })
+		if f.module == "." && !isSeen && !isNamedAsFile {
 			t.Errorf("make check does not see %s: add its build tag to TAGS", f.name)
 		}
 	}
@@ -228,5 +227,22 @@ func TestSharesAddUp(t *testing.T) {
 	}
 	if whole := mutantsOf(); len(whole) != len(want) {
 		t.Errorf("make mutants tries %d of %d", len(whole), len(want))
+	}
+}
+
+// Successive hashes take each stage of release-check in turn, and then its next part.
+func TestShareRotates(t *testing.T) {
+	t.Parallel()
+	for turn, want := range map[string]string{
+		"0":  "=== make race SHARES=12 TURN=0:",
+		"5":  "=== make mutants SHARES=12 TURN=0:",
+		"1":  "-sim.first 2 -sim.seeds 2",
+		"7":  "-sim.first 4 -sim.seeds 2",
+		"67": "-sim.first 24 -sim.seeds 2",
+		"73": "-sim.first 2 -sim.seeds 2",
+	} {
+		if out := dryRun(t, "share", "TURN="+turn); !strings.Contains(out, want) {
+			t.Errorf("make share TURN=%s lacks %q:\n%s", turn, want, out)
+		}
 	}
 }

@@ -41,11 +41,9 @@ var (
 
 // TestSimulation runs whole clusters through faults, and checks the promises throughout and at the
 // end.
+//
+// It runs with -short too, so that the race detector sees a whole cluster under faults in each commit.
 func TestSimulation(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
 	for i := range *simSeeds {
 		seed := *simFirst + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -13,6 +13,8 @@
 // Keys come from the issuer's discovery document (OpenID Connect Discovery 1.0, section 4). They
 // are saved in a file, and refreshed hourly. If the issuer is down, they stay valid for a week,
 // also across a restart. An unknown key triggers a refresh, at most every 30 seconds.
+//
+// Package oidctest, below it, is a fake issuer for tests.
 package oidc
 
 import (

@@ -3,6 +3,8 @@
 //
 // A bucket is not trusted. It may be down, lose an object, or return other bytes. So every reader
 // checks the bytes, and a caller that depends on a write or a delete reads the result back.
+//
+// Package buckettest, below it, is a fake object store for tests.
 package bucket
 
 import (

@@ -26,6 +26,8 @@
 //   - All spellings of a repository share a clone. A private version has one spelling (spelling.go).
 //   - An error about a private module names no other repository, and no path on the server.
 //   - Clones are a cache. They are removed if damaged or over the size limit, and made on demand.
+//
+// Package gittest, below it, is a git host for tests.
 package git
 
 import (

@@ -3,6 +3,8 @@
 // Every answer has passed the guard. Nothing is fetched, and nothing enters the ledger. A reader
 // without the right to a path gets the same error whether or not the module exists. The zip of a
 // refused version opens only for an admin, with a row in the audit. A removed zip never opens.
+//
+// Package storedtest, below it, has stored modules for tests.
 package stored
 
 import (

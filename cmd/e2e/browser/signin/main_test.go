@@ -1,11 +1,11 @@
 //go:build signin
 
-// Package signintest follows a developer from an empty laptop to a build, with three nodes, Chromium,
+// Package signin follows a developer from an empty laptop to a build, with three nodes, Chromium,
 // the go command, and an OIDC provider of another project. It is a module of its own, so that the
 // provider is no dependency of the mirror.
 //
 // If MODMIRROR_SHOTS names a directory, the test saves pictures of the pages there.
-package signintest
+package signin
 
 import (
 	"testing"

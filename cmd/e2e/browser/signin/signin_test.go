@@ -1,6 +1,6 @@
 //go:build signin
 
-package signintest
+package signin
 
 import (
 	"encoding/json"

@@ -25,7 +25,7 @@ type deviceAnswer struct {
 	Temporary bool   `json:"temporary,omitempty"`
 }
 
-// answerError is the error of an Answer.
+// answerError is the error of a [deviceAnswer].
 type answerError struct{ *deviceAnswer }
 
 func (p answerError) Error() string { return p.Problem }

@@ -146,7 +146,7 @@ func TestGuessesAndExpiry(t *testing.T) {
 			p.isUsedUp(deviceKey{UserCode: "AAAA-AAAA"})
 		}
 		if _, err := p.other.Look(t.Context(), stranger, typed); !errors.Is(err, errTooMany) {
-			t.Errorf("the right code after 10 wrong ones: %v, want ErrTooMany", err)
+			t.Errorf("the right code after 10 wrong ones: %v, want errTooMany", err)
 		}
 		for range 20 { // right codes do not count, and other readers are not affected
 			if _, err := p.other.Look(t.Context(), victim, typed); err != nil {

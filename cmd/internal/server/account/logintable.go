@@ -25,7 +25,7 @@ type pendingLogin struct {
 	client                     string
 	deviceCode, userCode, link string
 
-	// The fields below are guarded by table.mu. They do not change during a delivery.
+	// The fields below are guarded by loginTable.mu. They do not change during a delivery.
 	state      DeviceState
 	approver   *auth.Reader
 	proof      string // that the poll must bring; "": none
