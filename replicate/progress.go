@@ -3,6 +3,7 @@ package replicate
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -33,11 +34,27 @@ type Progress struct {
 	core    *raftCore
 }
 
-// AwaitApplied waits until entry index is in this node's catalog.
+// AwaitApplied waits until this node's catalog has the effects of all entries up to index.
+//
+// The index may be that of a barrier: a snapshot raises a node's applied index to the last entry
+// of any kind. Another node's catalog reaches that index only with the next command, which may
+// never come.
 func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
-	return p.awaitCatalog(ctx, fmt.Sprintf("entry %d is committed, but not applied on this node yet", index), func(s catalog.Tx) (bool, error) {
+	waiting := fmt.Sprintf("entry %d is committed, but not applied on this node yet", index)
+	begin := time.Now()
+
+	return p.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
 		have, _ := s.Applied()
-		return have >= index, nil
+		if have >= index {
+			return true, nil
+		}
+
+		// An ordinary wait ends sooner, and does not read the log.
+		if time.Since(begin) < p.core.timing.heartbeat() || p.core.raft.CommitIndex() < index {
+			return false, nil
+		}
+		last, err := p.lastForCatalog(have, index)
+		return err == nil && last == have, nil // an entry may be gone after a snapshot, so try again
 	})
 }
 
@@ -52,6 +69,7 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 		}
 		select {
 		case <-next:
+		case <-time.After(p.core.timing.heartbeat()): // a committed barrier wakes no reader
 		case <-p.core.closing:
 			return errClosed
 		case <-p.core.refusal.done:
@@ -84,7 +102,12 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err := p.core.wait(ctx, p.core.raft.VerifyLeader); err != nil {
 		return 0, fmt.Errorf("verify the leadership: %w: %w", err, artifact.ErrUnavailable)
 	}
-	return p.lastForCatalog(ctx, commit)
+
+	applied, err := p.catalog.Applied(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return p.lastForCatalog(applied, commit)
 }
 
 // SettledIndex returns an index that covers every entry that was in any node's log before the
@@ -104,13 +127,9 @@ func (p *Progress) SettledIndex(ctx context.Context) (uint64, error) {
 	return p.catalog.Applied(ctx)
 }
 
-// lastForCatalog returns the last index up to commit whose entry reaches the catalog. Barriers
-// and no-ops do not, so AwaitApplied would block on their index.
-func (p *Progress) lastForCatalog(ctx context.Context, commit uint64) (uint64, error) {
-	applied, err := p.catalog.Applied(ctx)
-	if err != nil {
-		return 0, err
-	}
+// lastForCatalog returns the last index up to commit whose entry reaches the catalog, and at least
+// applied. Barriers and no-ops do not reach it.
+func (p *Progress) lastForCatalog(applied, commit uint64) (uint64, error) {
 	for i := commit; i > applied; i-- {
 		var entry raft.Log
 		if err := p.core.store.GetLog(i, &entry); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"modmirror/mirror/artifact"
 )
@@ -29,6 +30,36 @@ func TestCommittedIndexIsApplied(t *testing.T) {
 			if err := n.Progress.AwaitApplied(ctx, index); err != nil {
 				t.Errorf("node %d: %v", i, err)
 			}
+		}
+	})
+}
+
+// A snapshot that ends at a barrier raises the applied index of only one node. The others reach that
+// index too, without another write.
+func TestAwaitAppliedPassesBarriers(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.publish("example.com/a", "v1.0.0")
+		time.Sleep(time.Minute) // simulated; the nodes register and raise the level, and then write nothing
+		lead := c.leader()
+		if err := errors.Join(lead.core.raft.Barrier(0).Error(), lead.core.raft.Snapshot().Error()); err != nil {
+			t.Fatal(err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), longEnough)
+		defer cancel()
+		index, err := lead.Catalog.Applied(ctx)
+		if err != nil || index != lead.core.raft.LastIndex() {
+			t.Fatalf("the leader has applied entry %d, %v; want the barrier %d", index, err, lead.core.raft.LastIndex())
+		}
+		for i, n := range c.nodes {
+			if err := n.Progress.AwaitApplied(ctx, index); err != nil {
+				t.Errorf("node %d: %v", i, err)
+			}
+		}
+
+		if err := lead.Progress.AwaitApplied(ctx, index+1); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("the wait for an entry that does not exist: %v", err)
 		}
 	})
 }
