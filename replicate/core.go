@@ -104,8 +104,10 @@ func (c *raftCore) electionWait(begin time.Time) time.Duration {
 	if since := c.liveness.noteLeader(c.hasLeader()); !since.IsZero() && since.Before(begin) {
 		begin = since
 	}
-	return 5*c.timing.heartbeat() - time.Since(begin)
+	return c.electionTime() - time.Since(begin)
 }
+
+func (c *raftCore) electionTime() time.Duration { return 5 * c.timing.heartbeat() }
 
 // stopping reports whether raft has ended, or is about to end because of Close or a disk fault.
 func (c *raftCore) stopping() bool {

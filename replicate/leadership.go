@@ -34,6 +34,12 @@ func (n *Node) Leaderless() error {
 	return fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
 }
 
+// LeaderLost returns since when this node has had no leader, or the zero time.
+func (n *Node) LeaderLost() time.Time { return n.core.liveness.noteLeader(n.core.hasLeader()) }
+
+// ElectionTime returns how long a quorum may need to elect a leader.
+func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
+
 // InOffice reports whether this node leads and has applied all entries of earlier terms. Its
 // catalog is then the newest, or was at most one [Node.Lease] ago.
 func (n *Node) InOffice() bool {

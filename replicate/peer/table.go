@@ -37,6 +37,8 @@ type Seen struct {
 	Healthy bool            // it answered recently
 	Asked   bool            // a poll has ended, with or without an answer
 	Err     error           // why it is not healthy
+	Since   time.Time       // when Healthy last changed, or the first poll ended
+	OneWay  bool            // its polls keep arriving, while those of this node keep failing
 }
 
 // Table polls the status of each other member. The caller must call Run.
@@ -59,6 +61,7 @@ type row struct {
 	polling bool
 	heard   time.Time // when it last sent its status with a poll
 	misses  int
+	calls   int // its polls that have arrived while it was not healthy
 	due     time.Time
 	times   [tripSamples]time.Duration // durations of the last polls, in a ring
 	next    int                        // next index to write in times
@@ -73,6 +76,7 @@ const (
 	tableAtOnce  = 16
 	maxStatus    = 64 << 10
 	maxMisses    = 2 // one lost answer does not make a member unhealthy
+	oneWayCalls  = 3 // polls of an unhealthy member that show a one-way link; a starting one sends fewer
 )
 
 // NewTable returns an empty table.
@@ -195,7 +199,7 @@ func (t *Table) postpone(m Member) {
 func (t *Table) poll(ctx context.Context, m Member) {
 	ctx, cancel := context.WithTimeout(ctx, t.timeout(m.ID))
 	defer cancel()
-	begin := time.Now()
+	begin, calls := time.Now(), t.callsOf(m.ID)
 	var own []byte
 	if t.config.OwnStatus != nil {
 		own = t.config.OwnStatus(ctx)
@@ -222,16 +226,41 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		}
 		t.wake()
 		if r.misses++; r.misses >= maxMisses || !r.Healthy || ClassOf(err) != "" {
-			r.Healthy, r.Err = false, err
+			r.setHealth(err, now)
 		}
+
+		if now.Sub(r.heard) > 4*t.config.Interval {
+			r.calls = 0
+		}
+		r.OneWay = min(calls, r.calls) >= oneWayCalls
 		return
 	}
-	r.misses, r.Healthy, r.Err, r.Status, r.Parsed, r.At, r.Sent = 0, true, nil, b, parsed, now, begin
+
+	r.setHealth(nil, now)
+	r.misses, r.calls, r.OneWay = 0, 0, false
+	r.Status, r.Parsed, r.At, r.Sent = b, parsed, now, begin
 	r.took(now.Sub(begin))
 	if every := t.interval(r); begin.Sub(r.heard) < 4*every && (r.heard.Before(begin) || t.config.Link.Self().Node > m.ID) {
 		// Let the member poll first. If both polled at once, the node with the larger id waits.
 		r.due = begin.Add(every * 5 / 4)
 	}
+}
+
+func (t *Table) callsOf(id string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.rows[id]; r != nil {
+		return r.calls
+	}
+	return 0
+}
+
+// setHealth records why the member is not healthy, or nil. The caller holds mu.
+func (r *row) setHealth(err error, now time.Time) {
+	if r.Healthy != (err == nil) || r.Since.IsZero() {
+		r.Since = now
+	}
+	r.Healthy, r.Err = err == nil, err
 }
 
 // Heard records the status that a member sent with its poll, as if this node had polled it. A
@@ -259,6 +288,9 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 		t.wake()
 	}
 	r.heard = now
+	if !r.Healthy {
+		r.calls++
+	}
 	if !r.Healthy || r.misses > 0 {
 		return
 	}
@@ -319,7 +351,8 @@ func (t *Table) Missed(id string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.rows[id]; r != nil {
-		r.Healthy, r.Err, r.misses, r.due = false, err, maxMisses, time.Time{}
+		r.setHealth(err, time.Now())
+		r.misses, r.due = maxMisses, time.Time{}
 		t.wake()
 	}
 }

@@ -229,3 +229,45 @@ func TestNewMemberIsAskedAtOnce(t *testing.T) {
 func healthy(tab *Table) []Seen {
 	return slices.DeleteFunc(tab.All(), func(s Seen) bool { return !s.Healthy })
 }
+
+// A member that polls this node and answers no poll is on a one-way link. A dead one is not.
+func TestOneWayLink(t *testing.T) {
+	a, b := start(t, "a", nil), start(t, "b", nil)
+	var answers atomic.Bool
+	b.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if !answers.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		io.WriteString(w, "{}")
+	}))
+	member := b.Self().Member()
+	tab := NewTable(TableConfig{Link: a.Link, Interval: time.Hour, Members: func() []Member { return []Member{member} }})
+	tab.due(time.Now())
+
+	round := func(calls int) Seen {
+		for range calls {
+			tab.Heard("b", json.RawMessage("{}"))
+		}
+		tab.poll(t.Context(), member)
+		s, _ := tab.Get("b")
+		return s
+	}
+	first := round(0)
+	if s := round(oneWayCalls - 1); s.OneWay || s.Healthy {
+		t.Errorf("a member that is starting: %+v", s)
+	}
+	if s := round(1); !s.OneWay || s.Since != first.Since {
+		t.Errorf("a member that keeps polling: %+v, want one way since %v", s, first.Since)
+	}
+
+	tab.rows["b"].heard = time.Now().Add(-5 * time.Hour)
+	if s := round(0); s.OneWay {
+		t.Errorf("a member that polls no more: %+v", s)
+	}
+
+	round(oneWayCalls)
+	answers.Store(true)
+	if s := round(1); s.OneWay || !s.Healthy || !s.Since.After(first.Since) {
+		t.Errorf("a member that answers again: %+v", s)
+	}
+}

@@ -1,0 +1,80 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+)
+
+// QuorumLoss describes why a node can commit nothing. The zero value means that it knows of no
+// obstacle. A commit can still fail then, because a node needs a few seconds to notice a loss.
+type QuorumLoss struct {
+	// Since is when the node noticed that it hears no leader, or cannot reach the leader or a
+	// majority of the voters.
+	Since time.Time
+
+	// Own is true if the node has evidence that the rest of the cluster works. A node that is cut
+	// off in both directions has none: the others could as well be down.
+	Own bool
+}
+
+// QuorumLoss reports whether this node can commit. It answers from memory, and never waits.
+func (c *Cluster) QuorumLoss() QuorumLoss {
+	replica := c.config.Replica
+	return c.config.Members.quorumLoss(replica.LeaderLost(), replica.ElectionTime())
+}
+
+// quorumLoss combines Raft's knowledge with the statuses. leaderLost is zero if there is a leader.
+func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) QuorumLoss {
+	since := leaderLost
+	if since.IsZero() {
+		// A dead leader is silent too, before Raft notices. So only a one-way link counts.
+		lead, _ := m.Leader()
+		if s, _ := m.Seen(lead.ID); s.OneWay {
+			return QuorumLoss{Since: s.Since, Own: true}
+		}
+		since = m.majorityLost()
+	}
+
+	if since.IsZero() {
+		return QuorumLoss{}
+	}
+	return QuorumLoss{Since: since, Own: m.othersCommit(since, election)}
+}
+
+// majorityLost returns since when too many voters have been silent to store a blob, or zero.
+func (m *Members) majorityLost() time.Time {
+	var voters int
+	var silent []time.Time
+	for _, p := range m.peers() {
+		if !p.Voter {
+			continue
+		}
+		voters++
+		if s, ok := m.Seen(p.ID); ok && s.Asked && !s.Healthy {
+			silent = append(silent, s.Since)
+		}
+	}
+
+	spare := Quorum{Voters: voters, Alive: voters}.Spare()
+	if voters == 0 || len(silent) <= spare {
+		return time.Time{}
+	}
+	slices.SortFunc(silent, time.Time.Compare)
+	return silent[spare]
+}
+
+// othersCommit reports whether a reachable peer can commit, although this node has been unable to
+// since the given time. The peer must say so for longer than an election: its status may predate
+// the loss, and after a partition it may answer before the leader has connected again.
+func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
+	for _, entry := range m.all() {
+		s, seen, ok := m.LastStatus(entry.ID)
+		if !ok || !seen.Healthy || !s.InOffice && s.Writes != "ok" {
+			continue
+		}
+		if seen.At.Sub(since) > election && seen.At.Sub(seen.Since) > election {
+			return true
+		}
+	}
+	return false
+}
