@@ -150,6 +150,18 @@ func TestReloadOfKeysAndIssuers(t *testing.T) {
 	s.Want(reader, zip, 200)
 	harness.Soon(t, "a cosigned head", func() bool { return w.Tree(harness.CompanyName).N == 1 })
 	harness.Soon(t, "a line of the level debug", func() bool { return strings.Contains(s.p.Output(), "level=DEBUG") })
+
+	// A reload after which the key could not sign changes nothing.
+	witness := fmt.Sprintf("own-sumdb-witness: [%q]", w.Key()+" "+server.URL)
+	s.reload(key, 2, "must keep most of the witnesses")
+	second := filepath.Join(s.Dir, "second.key")
+	s.Does("sumdb", "key", harness.CompanyName, second)
+	if err := os.Rename(second, s.Key.File); err != nil {
+		t.Fatal(err)
+	}
+	s.reload(key+witness, 2, s.file+":1", "put the previous file back", s.Key.Verifier, "the node keeps its settings")
+	s.Want(reader, harness.ArtifactPath(s.AddPrivate("later"), artifact.Zip), 200)
+	s.AwaitSigned(s.p, 2)
 }
 
 // newJobIssuer starts an OIDC issuer, and returns its URL and a JWT of the subject "job".

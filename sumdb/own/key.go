@@ -176,25 +176,46 @@ func (k *Key) parseSecret(secret string) (err error) {
 // claim checks that a key that is new to the catalog belongs to the cluster. It writes the
 // cluster's id into the file of an unused key.
 func (k *Key) claim(st artifact.OwnState) error {
+	isUnused, err := k.checkOwner(st)
+	if err != nil || !isUnused {
+		return err
+	}
+
+	if err := k.bind(st.Cluster); err != nil {
+		return unwritable(st, err)
+	}
+	if isUnused, err = k.checkOwner(st); isUnused { // another cluster may have been faster
+		return unwritable(st, errors.New("the line is gone"))
+	}
+	return err
+}
+
+// checkOwner refuses a key that another cluster has used, or may have used.
+func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	used := len(k.marks()) > 0 // read first: another node writes the cluster's id before its mark
 	owner, err := k.owner()
 	if err == nil && owner == "" {
 		if used {
-			return refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", newName)
+			return false, refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", newName)
 		}
-		byHand := fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 		if age := time.Since(k.created); age > newKeyAge || age < -maxSkew || k.created.Before(st.Refounded) {
-			return refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", byHand, newName)
+			return false, refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", bindByHand(st), newName)
 		}
-		if err := k.bind(st.Cluster); err != nil {
-			return refuse("the key file names no cluster, and cannot be written (%v): %s", err, byHand)
-		}
-		owner, err = k.owner()
+		return true, nil
 	}
+
 	if err == nil && owner != st.Cluster {
-		return refuse("the key belongs to cluster %s, and this is cluster %s: %s", owner, st.Cluster, newName)
+		return false, refuse("the key belongs to cluster %s, and this is cluster %s: %s", owner, st.Cluster, newName)
 	}
-	return err
+	return false, err
+}
+
+func unwritable(st artifact.OwnState, err error) error {
+	return refuse("the key file names no cluster, and cannot be written (%v): %s", err, bindByHand(st))
+}
+
+func bindByHand(st artifact.OwnState) string {
+	return fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 }
 
 // markPrefix begins the paths of the files in which nodes note their last head.

@@ -125,12 +125,13 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 
 // readChain returns the newest segment, from a bucket that is fit for the name.
 func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest segment, err error) {
+	if err := s.checkBucket(last); err != nil {
+		return newest, err
+	}
+
 	var hint int64
 	if last != nil && last.Bucket != "" {
-		if hint = last.Segment; s.Bucket == nil || s.Bucket.String() != last.Bucket {
-			return newest, refuse("its records must go to %s: start this node with that --bucket, or %s",
-				last.Bucket, giveUp)
-		}
+		hint = last.Segment
 	}
 	if !s.conditional {
 		trying, cancel := context.WithTimeout(ctx, signTime)
@@ -145,6 +146,14 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 		s.newest = newest
 	}
 	return newest, err
+}
+
+// checkBucket refuses if the name is bound to a bucket that this node lacks.
+func (s *signer) checkBucket(last *artifact.OwnName) error {
+	if last != nil && last.Bucket != "" && (s.Bucket == nil || s.Bucket.String() != last.Bucket) {
+		return refuse("its records must go to %s: start this node with that --bucket, or %s", last.Bucket, giveUp)
+	}
+	return nil
 }
 
 // ErrUnconditional means that the bucket cannot keep two clusters from signing.

@@ -34,6 +34,11 @@ func (refusal) Is(target error) bool { return target == errRefusal }
 
 func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
 
+var (
+	errNoCluster = fmt.Errorf("the cluster has no id yet: %w", artifact.ErrUnavailable)
+	errEnded     = refuse("this cluster was restored or recovered, and clients may have heads that it lacks: %s", newName)
+)
+
 // signer signs the log with one key.
 type signer struct {
 	*Config
@@ -127,13 +132,8 @@ func (s *signer) rest(ctx context.Context, id int64) {
 
 // read returns the name of the key, or nil if it is new, and the state of the log.
 func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.OwnState, err error) {
-	all, err := s.names(ctx)
-	if err != nil {
+	if last, err = s.name(ctx); err != nil {
 		return nil, st, err
-	}
-	last = all.find(s.key.Name)
-	if last != nil && last.Key != s.key.Verifier {
-		return nil, st, refuse("the cluster knows this name by the key %s: %s", last.Key, newName)
 	}
 	if last != nil && !s.bound {
 		s.bound = true
@@ -153,6 +153,28 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	return last, st, err
 }
 
+// name returns the name of the key, or nil if it is new.
+func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
+	all, err := s.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	last := all.find(s.key.Name)
+	if last != nil && last.Key != s.key.Verifier {
+		return nil, refuse("the cluster knows this name by the key %s: %s", last.Key, newName)
+	}
+	return last, nil
+}
+
+// checkWitnesses refuses unless keys has a majority of the witnesses of the last head.
+func checkWitnesses(last *artifact.OwnName, keys []string) error {
+	if last != nil && !last.Retired && !artifact.IsMajority(keys, last.Witnesses) {
+		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s", last.Witnesses, newName)
+	}
+	return nil
+}
+
 // isDue reports whether a log of this size needs a new head after last.
 func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 	if last == nil {
@@ -164,10 +186,10 @@ func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 
 func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
 	if st.Cluster == "" {
-		return fmt.Errorf("the cluster has no id yet: %w", artifact.ErrUnavailable)
+		return errNoCluster
 	}
-	if last != nil && !last.Retired && !artifact.IsMajority(s.Witnesses.Keys(), last.Witnesses) {
-		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s", last.Witnesses, newName)
+	if err := checkWitnesses(last, s.Witnesses.Keys()); err != nil {
+		return err
 	}
 	saved, err := s.save(ctx, last, st) // it has a timeout for each request, because a whole log takes minutes
 	if err != nil {
@@ -230,7 +252,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 // if a majority of the witnesses has no newer head, no client has one.
 func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
 	if len(last.Witnesses) == 0 {
-		return refuse("this cluster was restored or recovered, and clients may have heads that it lacks: %s", newName)
+		return errEnded
 	}
 	h := last.OwnHead
 	h.Cluster, h.By = st.Cluster, s.Node.ID()

@@ -132,6 +132,9 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	if err != nil {
 		return result, read.Locate(err)
 	}
+	if err := r.checkKeys(keys); err != nil {
+		return result, read.Locate(err)
+	}
 	verifier, err := openIssuers(n, next.Access.OIDC)
 	if err != nil {
 		return result, read.Locate(err)
@@ -169,6 +172,20 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	n.agreement.set(*next)
 	result.Restart, result.Warnings = append(result.Restart, read.Restart...), read.Warnings()
 	return result, nil
+}
+
+// checkKeysTime bounds the check of new signing keys, which may read the bucket.
+const checkKeysTime = 10 * time.Second
+
+// checkKeys returns an error if a key could not sign after the reload.
+func (r *reloader) checkKeys(k signingKeys) error {
+	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTime)
+	defer cancel()
+
+	if err := r.n.ownSumDB.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
+		return config.Errorf("--own-sumdb-key-file: %v", err)
+	}
+	return nil
 }
 
 // openPrivateSources opens the sources of entries. A node without upstream access has none.
