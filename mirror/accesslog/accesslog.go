@@ -20,8 +20,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
+	"modmirror/mirror/base/logqueue"
 )
 
 const (
@@ -41,14 +40,8 @@ type Config struct {
 	// Identify calls done with the name of the client, now or later. It must not block.
 	Identify func(r *http.Request, at time.Time, done func(client string))
 
-	Log     *slog.Logger
-	Dropped prometheus.Counter // from [NewDropped]
-}
-
-// NewDropped registers the counter of dropped lines. reg may be nil.
-func NewDropped(reg prometheus.Registerer) prometheus.Counter {
-	return promauto.With(reg).NewCounter(prometheus.CounterOpts{Name: "modmirror_access_log_dropped_total",
-		Help: "Lines that the access log lacks, because its file was too slow or could not be written."})
+	Log    *slog.Logger
+	Health *logqueue.Health // learns of writes and of dropped lines
 }
 
 // Log is an open access log.
@@ -107,7 +100,7 @@ func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 		select {
 		case l.queue <- ln:
 		default:
-			l.config.Dropped.Inc()
+			l.config.Health.Drop(1)
 		}
 	})
 }

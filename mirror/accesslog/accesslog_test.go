@@ -14,11 +14,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
+	"modmirror/mirror/base/logqueue"
 )
 
 func testConfig() Config {
 	return Config{Routes: []string{"/", "/sumdb/", "/pkg/", "/signin/callback"}, Log: slog.New(slog.DiscardHandler),
+		Health:     new(logqueue.Health),
 		IsPrivate:  func(path string) bool { return strings.HasPrefix(strings.ToLower(path), "corp.example/") },
 		IsUnlisted: func(path string) bool { return path == "old.example/m" },
 		Address:    func(*http.Request) string { return "192.0.2.7" },
@@ -122,8 +123,7 @@ func TestRotation(t *testing.T) {
 func TestSlowFileDelaysNoRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, metrics := testConfig(), prometheus.NewRegistry()
-		c.Dropped = NewDropped(metrics)
+		c := testConfig()
 		r, w := io.Pipe()
 		l := start(c, w)
 		const requests = maxQueued + 1000
@@ -132,8 +132,7 @@ func TestSlowFileDelaysNoRequest(t *testing.T) {
 		}
 		l.Close() // gives up
 		written, _ := io.ReadAll(r)
-		families, _ := metrics.Gather()
-		lines, dropped := strings.Count(string(written), "\n"), int(families[0].GetMetric()[0].GetCounter().GetValue())
+		lines, dropped := strings.Count(string(written), "\n"), int(c.Health.Dropped())
 		if dropped == 0 || lines+dropped != requests {
 			t.Errorf("%d lines are written and %d dropped, of %d", lines, dropped, requests)
 		}

@@ -2,6 +2,7 @@ package accesslog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -16,6 +17,8 @@ const (
 	warnEvery = time.Minute
 )
 
+var errDelayed = errors.New("it was too slow, or an earlier write has failed")
+
 // run writes the queued lines to out until Close is called and the queue is empty.
 func (l *Log) run(out io.WriteCloser) {
 	defer close(l.closed)
@@ -23,15 +26,18 @@ func (l *Log) run(out io.WriteCloser) {
 	var (
 		batch  bytes.Buffer
 		warned time.Time
+		said   int64 // dropped lines that a warning has counted
 	)
-	for l.collect(&batch) {
-		n, err := out.Write(batch.Bytes())
+	for health := l.config.Health; l.collect(&batch); {
+		n, err := health.Write(out, batch.Bytes())
 		if err != nil {
-			l.config.Dropped.Add(float64(bytes.Count(batch.Bytes()[n:], []byte("\n"))))
+			health.Drop(bytes.Count(batch.Bytes()[n:], []byte("\n")))
 		}
-		if err != nil && time.Since(warned) >= warnEvery {
-			warned = time.Now()
-			l.config.Log.Warn("the access log cannot be written, and lines are dropped", "err", err)
+
+		if dropped := health.Dropped(); dropped > said && time.Since(warned) >= warnEvery {
+			l.config.Log.Warn("the access log cannot be written, and lines are dropped", "lines", dropped-said,
+				"err", cmp.Or(err, errDelayed))
+			warned, said = time.Now(), dropped
 		}
 		batch.Reset()
 	}
@@ -70,7 +76,16 @@ func openOutput(name string) (*output, error) {
 		return &output{file: os.Stdout}, nil
 	}
 	o := &output{name: name}
-	return o, o.reopen()
+	if err := o.reopen(); err != nil && !isPipeWithoutReader(name, err) {
+		return nil, err
+	}
+	return o, nil
+}
+
+// isPipeWithoutReader reports whether a later write may open the file after all.
+func isPipeWithoutReader(name string, openErr error) bool {
+	info, err := os.Stat(name)
+	return errors.Is(openErr, syscall.ENXIO) && err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
 func (o *output) reopen() error {

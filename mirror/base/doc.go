@@ -7,5 +7,6 @@
 //	credential  secrets for other hosts, from files and GitHub Apps
 //	textfile    text files in the encodings that editors write
 //	units       sizes and durations as people write them
+//	logqueue    a log whose reader cannot stop the program
 //	progress    the progress bar of long commands
 package base

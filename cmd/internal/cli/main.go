@@ -20,6 +20,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
+	"modmirror/mirror/base/logqueue"
 	"modmirror/replicate/backup"
 )
 
@@ -43,14 +44,26 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 	if err == nil {
 		return 0
 	}
+
+	cmd, _, _ := root.Find(args) // an unknown command is a usage error already
+	if runsNode(cmd) {
+		queue := logqueue.New(stderr, nil) // a log that hangs must not keep the process from ending
+		defer queue.Close()
+		stderr = queue
+	}
 	if !errors.Is(err, client.ErrReported) {
 		fmt.Fprintf(stderr, "modmirror: %s\n", config.HideCredentials(err.Error()))
 	}
-	cmd, _, _ := root.Find(args) // an unknown command is a usage error already
+
 	if errors.Is(err, config.ErrUsage) || errors.Is(err, backup.ErrUsage) || namesMissingFile(cmd, err) {
 		return 2
 	}
 	return 1
+}
+
+// runsNode reports whether cmd is one of the commands that run a node.
+func runsNode(cmd *cobra.Command) bool {
+	return cmd != nil && cmd.Parent() == cmd.Root() && slices.Contains([]string{"serve", "follow", "edge"}, cmd.Name())
 }
 
 // namesMissingFile reports whether err is about a missing file that an argument or a setting names.

@@ -103,10 +103,9 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	level, _ := config.ParseLevel(c.LogLevel) // Check has parsed it
 	c.Origin.Level.Set(level)
 	c.Origin.Signals = reloads
-	log, err := config.LoggerAt(cmd.ErrOrStderr(), c.LogFormat, &c.Origin.Level)
-	if err != nil {
-		return err
-	}
+	log := openNodeLog(cmd.ErrOrStderr(), c)
+	defer c.Origin.Log.Close()
+
 	if fault.Enabled {
 		log.Warn("this build is for tests: a file can tell it to die, to hang and to fail", "file", os.Getenv("MODMIRROR_FAULTS"))
 	}

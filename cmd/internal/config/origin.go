@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/logqueue"
 )
 
 // Reloadable has the settings that a running node can change. [Origin.Read] copies their fields.
@@ -25,6 +26,7 @@ var readAtStart = []string{"cluster-token-file", "bucket-ca-file"}
 // Origin is where the settings of a running node came from, so that the node can read them again.
 type Origin struct {
 	Level   slog.LevelVar   // of the node's log
+	Log     *logqueue.Queue // in front of standard error; may be nil
 	Signals <-chan struct{} // has an element after a SIGHUP; may be nil
 
 	fixed   []runfile.Setting // flags and variables, which do not change while a process runs

@@ -9,12 +9,12 @@ import (
 
 // withAccessLog returns the handler of the client port. Without --access-log, that is the router.
 func withAccessLog(n *Node) (http.Handler, error) {
-	settings, dropped := n.config.AccessLog, accesslog.NewDropped(n.metrics)
+	settings := n.config.AccessLog
 	if settings.File == "" {
 		return n.router, nil
 	}
 	proxies := n.config.Access.Proxies()
-	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Dropped: dropped,
+	c := accesslog.Config{File: settings.File, ShowPrivate: settings.Private, Log: n.log, Health: &n.logs.access,
 		IsPrivate:  n.modules.IsHidden,
 		IsUnlisted: func(path string) bool { return n.modules.Of(path) == nil && n.isPrivate(path) },
 		Address:    func(r *http.Request) string { return proxies.Addr(r).String() },

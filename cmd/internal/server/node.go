@@ -132,6 +132,7 @@ type Node struct {
 	diskWatch diskWatch
 	health    *disk.Health // faults and hangs, shared by all parts that write
 
+	logs            *logHealth
 	reporter        *reporter
 	evidence        *forkEvidence
 	unusedDatabases atomic.Int32 // entries of --sumdb that the cluster has not accepted
@@ -158,6 +159,7 @@ func newNode(c config.Node, log *slog.Logger) *Node {
 		disk: disk.NewSpace(c.DataDir, c.LowDisk.Of, log), health: disk.NewHealth(),
 	}
 	n.reporter, n.reloader = &reporter{n: n}, newReloader(n)
+	n.logs = newLogHealth(c, n.metrics)
 	n.evidence = &forkEvidence{dataDir: c.DataDir, log: log, activity: &n.activity, files: map[string][]string{}}
 	n.diskWatch = diskWatch{n.health, log, &n.activity}
 	n.health.OnFailure(n.diskWatch.onFault)

@@ -1,0 +1,89 @@
+package e2e
+
+import (
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// serveWithLog starts a node whose standard error is log, and does not wait for it.
+func serveWithLog(s *harness.Site, log *os.File, args ...string) *harness.Process {
+	s.T.Helper()
+	addr, err := harness.FreeAddress()
+	if err != nil {
+		s.T.Fatal(err)
+	}
+
+	cmd := exec.Command(s.Bin, slices.Concat([]string{"serve", "--listen", addr, "--peer-listen", "127.0.0.1:0"}, s.Flags(), args)...)
+	cmd.Env, cmd.Stderr = s.Env(), log
+	if err := cmd.Start(); err != nil {
+		s.T.Fatal(err)
+	}
+	p := &harness.Process{URL: "http://" + addr, Cmd: cmd, Exited: make(chan struct{})}
+	go func() { p.Err = cmd.Wait(); close(p.Exited) }()
+	s.T.Cleanup(p.Kill)
+	return p
+}
+
+// fullPipe returns a pipe that takes no more bytes.
+func fullPipe(t *testing.T) (r, w *os.File) {
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { r.Close(); w.Close() })
+
+	_ = w.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
+	_, _ = w.Write(make([]byte, 2<<20)) // it ends at the deadline
+	return r, w
+}
+
+// Whatever happens to the reader of its log, a node starts, serves, reports the problem, and stops.
+func TestLogWithoutReader(t *testing.T) {
+	t.Parallel()
+	for fault, problem := range map[string]string{
+		"hangs":     "the log takes no more lines",
+		"has ended": "the log cannot be written (broken pipe)",
+	} {
+		t.Run(fault, func(t *testing.T) {
+			t.Parallel()
+			s := harness.NewSite(t)
+			s.Load()
+			r, w := fullPipe(t)
+			if fault == "has ended" {
+				r.Close()
+			}
+			accessLog := filepath.Join(s.Dir, "access.pipe")
+			if err := syscall.Mkfifo(accessLog, 0o600); err != nil {
+				t.Fatal(err)
+			}
+
+			p := serveWithLog(s, w, "--log-level", "debug", "--access-log", accessLog)
+			failing := serveWithLog(s, w, "--listen", "no address")
+			if err := p.WaitReady(30 * time.Second); err != nil {
+				t.Fatal(err)
+			}
+			s.Want(p, "/example.com/hello/@v/v1.0.0.zip", http.StatusOK)
+			harness.Soon(t, "the problems of both logs", func() bool {
+				status := s.Want(p, "/status", http.StatusOK)
+				return strings.Contains(status, problem) && strings.Contains(status, "the access log cannot be written")
+			})
+			s.Says(p, "/metrics", http.StatusOK, `modmirror_problems{kind="log"} 2`)
+			s.End(p)
+
+			select {
+			case <-failing.Exited:
+			case <-time.After(30 * time.Second):
+				t.Error("a node that cannot start does not end")
+			}
+		})
+	}
+}

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/logqueue"
+)
+
+// logHealth watches the logs of a node.
+type logHealth struct {
+	own    *logqueue.Health // of standard error
+	access logqueue.Health
+}
+
+func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
+	h := &logHealth{own: new(logqueue.Health)}
+	if c.Origin != nil && c.Origin.Log != nil {
+		h.own = &c.Origin.Log.Health
+	}
+
+	count := func(name, help string, of *logqueue.Health) {
+		metrics.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help},
+			func() float64 { return float64(of.Dropped()) }))
+	}
+	count("modmirror_log_dropped_total", "Lines that the log lacks, because its reader or its disk did not take them.", h.own)
+	count("modmirror_access_log_dropped_total",
+		"Lines that the access log lacks, because its file was too slow or could not be written.", &h.access)
+	return h
+}
+
+func (h *logHealth) problems(l *problemList) {
+	if err := h.own.Err(); err != nil {
+		l.add("log", "the log %v; check the program that reads the node's standard error, or the disk that it goes to", err)
+	}
+	if err := h.access.Err(); err != nil {
+		l.add("log", "the access log %v; check the disk of --access-log, or the program that reads it", err)
+	}
+}

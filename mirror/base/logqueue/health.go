@@ -1,0 +1,72 @@
+package logqueue
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"sync"
+	"time"
+)
+
+const (
+	stallTime = 5 * time.Second // a write that takes longer is a fault
+	dropTime  = time.Minute     // how long a dropped line counts as a fault
+)
+
+// Health watches the writes to a log. The zero value is ready to use.
+type Health struct {
+	mu        sync.Mutex // guards the fields below
+	began     time.Time  // of the running write; zero: there is none
+	err       error      // of the last write
+	dropped   int64
+	droppedAt time.Time
+}
+
+// Write writes p to w. Only one call may run at a time.
+func (h *Health) Write(w io.Writer, p []byte) (int, error) {
+	h.mu.Lock()
+	h.began = time.Now()
+	h.mu.Unlock()
+
+	n, err := w.Write(p)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.began, h.err = time.Time{}, err
+	return n, err
+}
+
+// Drop counts lines that the log lacks.
+func (h *Health) Drop(lines int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.dropped, h.droppedAt = h.dropped+int64(lines), time.Now()
+}
+
+// Dropped returns the number of lines that the log lacks.
+func (h *Health) Dropped() int64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.dropped
+}
+
+// Err returns the current fault of the log, as words that follow its name. It names no file.
+func (h *Health) Err() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	cause := h.err
+	if e, ok := errors.AsType[*fs.PathError](cause); ok {
+		cause = e.Err
+	}
+	switch {
+	case !h.began.IsZero() && time.Since(h.began) >= stallTime:
+		return errors.New("takes no more lines")
+	case cause != nil:
+		return fmt.Errorf("cannot be written (%w)", cause)
+	case h.dropped > 0 && time.Since(h.droppedAt) < dropTime:
+		return errors.New("has lost lines within the last minute")
+	}
+	return nil
+}

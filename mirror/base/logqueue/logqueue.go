@@ -1,0 +1,194 @@
+// Package logqueue keeps a log whose reader stalls or leaves, or whose disk is full, from stopping
+// the program.
+//
+// Promises:
+//
+//   - A write waits for at most 100 ms, and all writes together for a tenth of the time. So a
+//     healthy log has each line before the program goes on, also if the program then crashes.
+//   - Up to 1 MiB of lines wait for the log, in order. A write that fails is repeated.
+//   - Further lines are dropped and counted. The log says so where they are missing.
+package logqueue
+
+import (
+	"bytes"
+	"io"
+	"sync"
+	"time"
+)
+
+const (
+	maxQueued  = 1 << 20 // bytes
+	maxWait    = 100 * time.Millisecond
+	waitShare  = 10 // writers wait for one part in this many of the time
+	retryEvery = time.Second
+	closeWait  = 2 * time.Second // for the last lines
+)
+
+// A Queue writes lines to a log in the background. Each call of Write is one line.
+type Queue struct {
+	Health Health
+
+	out     io.Writer
+	notice  func(dropped int) []byte
+	added   chan struct{} // has an element after a line was added
+	closing chan struct{}
+	closed  chan struct{}
+
+	mu       sync.Mutex
+	lines    []*line   // guarded by mu; the first is being written
+	size     int       // guarded by mu; bytes of lines
+	waitFrom time.Time // guarded by mu; writers may wait for their share of the time since then
+}
+
+// line is a line of the log, or a gap.
+type line struct {
+	text    []byte
+	dropped int           // guarded by Queue.mu; the number of lines in the gap
+	written chan struct{} // nil: no writer waits
+}
+
+// New returns a queue in front of out. notice makes the line that stands for dropped lines, and may
+// be nil. The caller must call Close.
+func New(out io.Writer, notice func(dropped int) []byte) *Queue {
+	q := &Queue{out: out, notice: notice,
+		added: make(chan struct{}, 1), closing: make(chan struct{}), closed: make(chan struct{})}
+	go q.run()
+	return q
+}
+
+// Write queues or drops p. It returns no error.
+func (q *Queue) Write(p []byte) (int, error) {
+	began := time.Now()
+	written, patience := q.add(p, began)
+	select {
+	case q.added <- struct{}{}:
+	default:
+	}
+	if written == nil {
+		return len(p), nil
+	}
+
+	timer := time.NewTimer(patience)
+	defer timer.Stop()
+	select {
+	case <-written:
+	case <-timer.C:
+	}
+
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waitFrom = q.waitFrom.Add(waitShare * time.Since(began))
+	return len(p), nil
+}
+
+// add queues or drops p. If the writer should wait, add returns for what, and for how long.
+func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	isIdle := len(q.lines) == 0
+	if !isIdle && q.size+len(p) > maxQueued {
+		if q.lines[len(q.lines)-1].dropped == 0 {
+			q.lines = append(q.lines, new(line))
+		}
+		q.lines[len(q.lines)-1].dropped++
+		q.Health.Drop(1)
+		return nil, 0
+	}
+
+	ln := &line{text: bytes.Clone(p)}
+	q.lines, q.size = append(q.lines, ln), q.size+len(p)
+
+	if earliest := now.Add(-waitShare * maxWait); q.waitFrom.Before(earliest) {
+		q.waitFrom = earliest
+	}
+	if patience = now.Sub(q.waitFrom) / waitShare; isIdle && patience > 0 {
+		ln.written = make(chan struct{})
+	}
+	return ln.written, patience
+}
+
+// Close writes the remaining lines. It does not wait long for a log that hangs.
+func (q *Queue) Close() {
+	close(q.closing)
+	select {
+	case <-q.closed:
+	case <-time.After(closeWait):
+	}
+}
+
+// run writes lines until Close is called, and the queue is empty or the log fails.
+func (q *Queue) run() {
+	defer close(q.closed)
+	for {
+		select {
+		case <-q.added:
+			if !q.flush() {
+				return
+			}
+		case <-q.closing:
+			q.flush()
+			return
+		}
+	}
+}
+
+// flush writes all lines. It returns false if it has given up.
+func (q *Queue) flush() bool {
+	for {
+		text, ok := q.first()
+		if !ok {
+			return true
+		}
+		if !q.write(text) {
+			return false
+		}
+		q.removeFirst()
+	}
+}
+
+// first returns the text of the first line. If that is a gap, it ends here.
+func (q *Queue) first() (text []byte, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.lines) == 0 {
+		return nil, false
+	}
+
+	ln := q.lines[0]
+	if ln.dropped > 0 && q.notice != nil {
+		ln.text = q.notice(ln.dropped)
+		q.size += len(ln.text)
+	}
+	ln.dropped = 0
+	return ln.text, true
+}
+
+func (q *Queue) removeFirst() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	ln := q.lines[0]
+	q.lines[0] = nil
+	q.lines, q.size = q.lines[1:], q.size-len(ln.text)
+	if ln.written != nil {
+		close(ln.written)
+	}
+}
+
+// write repeats until the log has all of text. After Close, it gives up at an error.
+func (q *Queue) write(text []byte) bool {
+	for isLast := false; ; {
+		n, err := q.Health.Write(q.out, text)
+		if err == nil || isLast {
+			return err == nil
+		}
+
+		text = text[n:]
+		select {
+		case <-time.After(retryEvery):
+		case <-q.closing:
+			isLast = true
+		}
+	}
+}
