@@ -1,0 +1,201 @@
+// Package retry outlasts the passing faults of other hosts. The go command never repeats a request,
+// so one failed answer would fail a build. All parts of the product use this package for that:
+//
+//	Mark, MarkTransport, MarkStatus   the code that talks to a host says that an error may pass
+//	Loop                              repeats a client's whole request while it fails that way
+//	Host                              remembers one host's failures, and holds requests back from it
+//	Send                              asks again if an answer stalls
+//
+// Only the outermost caller loops: the handler of a client's request, or a command. So no slot or
+// lock is held during a pause, and the retries of several layers do not multiply. An error without
+// a mark is never repeated. That covers refusals, failed checks and the faults of this node, which
+// a balancer must get at once.
+//
+// A fault is repeated for a window of time, [DefaultWindow] unless the operator sets another. The
+// window begins with the first failure of the request, or earlier if the host was failing already.
+// So a host that has failed for a whole window is down, and costs a request no time. A node passes
+// the age of a fault on to other nodes and edges in a header:
+//
+//	HTTP/1.1 503 Service Unavailable
+//	Modmirror-Fault-Age: 12
+//
+// A window of 0 turns everything off: each request is sent once.
+package retry
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Fault marks an error as a fault of another host that may pass. It changes neither the text nor
+// the class of the error. A Fault is never changed after it was returned.
+type Fault struct {
+	Err       error
+	Since     time.Time // when a run of failures began; zero if this failure may be a single one
+	NotBefore time.Time // when the host allows the next request; zero if it has not said
+
+	status  int  // of HTTP; 0 if there was no answer
+	counted bool // a Host has counted the failure already, here or on another node
+}
+
+func (f *Fault) Error() string { return f.Err.Error() }
+func (f *Fault) Unwrap() error { return f.Err }
+
+// RetryIn returns how long the host has asked to wait, or 0.
+func (f *Fault) RetryIn() time.Duration { return max(0, time.Until(f.NotBefore)) }
+
+// Of returns the mark of err, or nil. An error that has become an answer on its way, such as "not
+// found" or a refusal, has none.
+func Of(err error) *Fault {
+	if err == nil {
+		return nil
+	}
+
+	f, ok := errors.AsType[*Fault](err)
+	if !ok || !artifact.IsFailure(err) || artifact.IsRefusal(err) {
+		return nil
+	}
+	return f
+}
+
+// Mark marks err as a fault that may pass. It returns nil and marked errors unchanged.
+func Mark(err error) error {
+	if err == nil || Of(err) != nil {
+		return err
+	}
+	return &Fault{Err: err}
+}
+
+// MarkSince marks err as a fault that has lasted since a time, for a caller that watches the host
+// itself. It replaces an earlier mark.
+func MarkSince(err error, since time.Time) error {
+	if err == nil {
+		return nil
+	}
+	return &Fault{Err: err, Since: since, counted: true}
+}
+
+// MarkTransport marks the error of a request that got no complete answer. A canceled request and
+// an invalid certificate do not pass, and stay unmarked.
+func MarkTransport(err error) error {
+	if errors.Is(err, context.Canceled) || errors.As(err, new(*tls.CertificateVerificationError)) {
+		return err
+	}
+	return Mark(err)
+}
+
+// MarkStatus marks the error for an HTTP answer if its status is 408, 429 or a 5xx other than 501.
+// It reads Retry-After and [AgeHeader] from h, which may be nil.
+func MarkStatus(err error, status int, h http.Header) error {
+	passes := status == http.StatusRequestTimeout || status == http.StatusTooManyRequests ||
+		status >= http.StatusInternalServerError && status != http.StatusNotImplemented
+	if err == nil || !passes {
+		return err
+	}
+
+	f := &Fault{Err: err, status: status}
+	f.Since, f.counted = parseAge(h)
+	if wait := ParseRetryAfter(h.Get("Retry-After"), time.Now()); wait > 0 {
+		f.NotBefore = time.Now().Add(wait)
+	}
+	return f
+}
+
+// ParseRetryAfter parses a Retry-After header (RFC 9110, section 10.2.3). It returns at most an
+// hour, and 0 for a malformed value or a past time.
+func ParseRetryAfter(s string, now time.Time) time.Duration {
+	var d time.Duration
+	if n, err := strconv.Atoi(s); err == nil {
+		d = time.Duration(min(max(n, 0), 3600)) * time.Second
+	} else if t, err := http.ParseTime(s); err == nil {
+		d = t.Sub(now)
+	}
+	return max(0, min(d, time.Hour))
+}
+
+// Either returns err for a request that one of several sources could have answered. others are
+// their errors, and may be nil. The result has the mark of the source that is most likely to
+// answer soon, so that a source which is down for good does not end the wait for another.
+func Either(err error, others ...error) error {
+	own := Of(err)
+	best := own
+	for _, other := range others {
+		if f := Of(other); f != nil && (best == nil || f.isYounger(best)) {
+			best = f
+		}
+	}
+
+	if err == nil || best == own {
+		return err
+	}
+	return best.on(err)
+}
+
+func (f *Fault) isYounger(other *Fault) bool {
+	if a, b := f.RetryIn(), other.RetryIn(); a != b {
+		return a < b
+	}
+	return !other.Since.IsZero() && (f.Since.IsZero() || f.Since.After(other.Since))
+}
+
+// AfterPeer is [artifact.AfterPeer] for two nodes that have asked the same host. If both meet a run
+// of failures, the older one counts. So a client does not wait anew at each node that a balancer
+// tries.
+func AfterPeer(err, ofPeer error) error {
+	err = artifact.AfterPeer(err, ofPeer)
+	own, peer := Of(err), Of(ofPeer)
+	if own == nil || peer == nil || peer.Since.IsZero() || !peer.Since.Before(own.Since) {
+		return err
+	}
+
+	older := own.on(err)
+	older.Since = peer.Since
+	return older
+}
+
+// on returns a copy of the mark on another error.
+func (f *Fault) on(err error) *Fault {
+	c := *f
+	c.Err = err
+	return &c
+}
+
+// AgeHeader says that an error answer is about a fault of another host, and for how many seconds
+// that has lasted. Clocks differ, so it is not a time.
+const AgeHeader = "Modmirror-Fault-Age"
+
+// SetAge sets AgeHeader for the answer to a request that failed with err, if err is marked.
+func SetAge(h http.Header, err error) {
+	f := Of(err)
+	if f == nil {
+		return
+	}
+
+	seconds := 0
+	if !f.Since.IsZero() {
+		seconds = int(time.Since(f.Since)/time.Second) + 1
+	}
+	h.Set(AgeHeader, strconv.Itoa(seconds))
+}
+
+// MarkAged marks the error of another node if its answer has AgeHeader.
+func MarkAged(err error, h http.Header) error {
+	if since, ok := parseAge(h); ok {
+		return MarkSince(err, since)
+	}
+	return err
+}
+
+func parseAge(h http.Header) (since time.Time, ok bool) {
+	seconds, err := strconv.ParseUint(h.Get(AgeHeader), 10, 31)
+	if err != nil || seconds == 0 {
+		return time.Time{}, err == nil
+	}
+	return time.Now().Add(-time.Duration(seconds) * time.Second), true
+}

@@ -1,0 +1,310 @@
+package retry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"modmirror/mirror/artifact"
+)
+
+const (
+	failingAfter = 3 // failures in a row; fewer can be chance
+
+	// A failing host gets one request at a time, its trial, and one a second on average. Other
+	// requests wait trialWait for the result, and are refused until the trial is trialLimit old.
+	trialEvery = time.Second
+	trialWait  = time.Second
+	trialLimit = 5 * time.Second
+
+	freshFor    = 10 * time.Second // how long a failure proves that the host still fails
+	downFor     = 10 * time.Minute // how long a host that is not asked counts as down
+	longestHold = 5 * time.Minute  // of a Retry-After, so that one wrong header cannot stop a node for long
+	maxFiles    = 1024             // failing files that are remembered
+)
+
+// Host is the health of one host. It is safe for concurrent use. A nil Host admits every request.
+//
+// A caller asks Admit before each request, and gives its result to Note. The key names the file
+// that is asked for. One file that keeps failing holds back only the requests for it.
+//
+//	healthy   every request is admitted
+//	failing   3 failures in a row: one request at a time is admitted, and the others are refused
+//	silent    not even a probe is answered (silence.go): requests are refused, and probes go on
+//	held      the host has answered 429 with Retry-After: requests are refused until then
+//
+// A refusal is a [Fault], so a [Loop] waits for the host. Any answer makes the host healthy.
+type Host struct {
+	window time.Duration
+
+	mu       sync.Mutex // guards the fields below
+	all      streak
+	firstKey string // of the first failure in all; further failures of it do not count there
+	files    map[string]*streak
+	held     time.Time // see above
+	cause    string    // of the last failure; names no module, because all clients may read it
+
+	trial      chan struct{} // closed when the running trial ends; nil if none runs
+	trialBegan time.Time
+
+	silence
+}
+
+// NewHost returns a Host, or nil if window is 0. probe sends a request that a live host answers at
+// once, and returns the error of its transport. If probe is nil, the host never counts as silent.
+// Otherwise the caller must call Close.
+func NewHost(window time.Duration, probe func(context.Context) error) *Host {
+	if window <= 0 {
+		return nil
+	}
+	return &Host{window: window, files: map[string]*streak{}, silence: silence{probe: probe}}
+}
+
+// streak is a run of failures without an answer in between.
+type streak struct {
+	failures    int
+	since, last time.Time // of the first and the last failure
+	notBefore   time.Time // from the Retry-After of the last failure
+	trials      *rate.Limiter
+	err         error // the last failure
+}
+
+// isOver reports whether the last failure is too old to say anything about the host.
+func (s *streak) isOver(now time.Time, window time.Duration) bool {
+	keep := max(window/2, freshFor)
+	if s.last.Sub(s.since) >= window-longestPause {
+		keep = downFor
+	}
+	return now.Sub(s.last) > keep && now.After(s.notBefore)
+}
+
+func (s *streak) isFailing() bool { return s != nil && s.failures >= failingAfter }
+
+// add counts a failure.
+func (s *streak) add(f *Fault, now time.Time) {
+	if s.failures == 0 {
+		s.since, s.trials = now, rate.NewLimiter(rate.Every(trialEvery), 2)
+	}
+	s.failures++
+	s.last, s.err = now, f.Err
+	s.notBefore = now.Add(min(f.RetryIn(), longestHold))
+}
+
+// streaks returns the current streak of a file, or nil, and forgets those that are over. The caller
+// holds h.mu.
+func (h *Host) streaks(key string, now time.Time) (file *streak) {
+	if h.all.isOver(now, h.window) {
+		h.all = streak{}
+	}
+
+	file = h.files[key]
+	if file != nil && file.isOver(now, h.window) {
+		delete(h.files, key)
+		return nil
+	}
+	return file
+}
+
+// Admit returns nil if a request may be sent now. Otherwise it returns a [Fault] that matches
+// [artifact.ErrUnavailable].
+func (h *Host) Admit(ctx context.Context, key string) error {
+	if h == nil {
+		return nil
+	}
+
+	h.mu.Lock()
+	trial, wait := h.trial, trialWait-time.Since(h.trialBegan)
+	h.mu.Unlock()
+	if trial != nil && wait > 0 {
+		select {
+		case <-trial:
+		case <-ctx.Done():
+		case <-time.After(wait):
+		}
+	}
+
+	return h.admitNow(key)
+}
+
+func (h *Host) admitNow(key string) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	file := h.streaks(key, now)
+
+	switch {
+	case now.Before(h.notBefore(file)):
+		return h.refusal(file, now)
+	case h.isSilent():
+		return h.admitSilent(now)
+	case h.all.isFailing():
+		busy := h.trial != nil && now.Sub(h.trialBegan) < trialLimit
+		if busy || !h.all.trials.AllowN(now, 1) {
+			return h.refusal(file, now)
+		}
+		h.beginTrial(now)
+	case file.isFailing() && !file.trials.AllowN(now, 1):
+		return h.refusal(file, now)
+	}
+	return nil
+}
+
+// notBefore returns the end of the Retry-After that applies to a file. The caller holds h.mu.
+func (h *Host) notBefore(file *streak) time.Time {
+	t := h.held
+	if file != nil && file.notBefore.After(t) {
+		t = file.notBefore
+	}
+	if h.all.isFailing() && h.all.notBefore.After(t) {
+		t = h.all.notBefore
+	}
+	return t
+}
+
+// failingSince returns when the failures of the host or the file began, or zero if they may be
+// single or over. The caller holds h.mu.
+func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
+	for _, s := range []*streak{&h.all, file} {
+		if !s.isFailing() || now.Sub(s.last) > freshFor && now.After(s.notBefore) {
+			continue
+		}
+		if since.IsZero() || s.since.Before(since) {
+			since = s.since
+		}
+	}
+	return since
+}
+
+// refusal returns the error for a request that is not sent. The caller holds h.mu.
+func (h *Host) refusal(file *streak, now time.Time) error {
+	err := fmt.Errorf("not asked now, because its last requests failed (%s): %w", h.cause, artifact.ErrUnavailable)
+	if file != nil {
+		err = file.err
+	}
+	return &Fault{Err: err, Since: h.failingSince(file, now), NotBefore: h.notBefore(file), counted: true}
+}
+
+// The caller of beginTrial and endTrial holds h.mu.
+func (h *Host) beginTrial(now time.Time) {
+	h.endTrial()
+	h.trial, h.trialBegan = make(chan struct{}), now
+}
+
+func (h *Host) endTrial() {
+	if h.trial != nil {
+		close(h.trial)
+		h.trial = nil
+	}
+}
+
+// Note records the result of a request, and returns err. A [Fault] gets the age of the failures.
+func (h *Host) Note(key string, err error) error {
+	if h == nil {
+		return err
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := Of(err)
+
+	switch {
+	case f != nil && !f.counted:
+		return h.noteFailure(key, f.on(err))
+	case f != nil && f.status == 0: // a refusal, or a failure that Send has counted
+	case f != nil, !artifact.IsFailure(err), artifact.IsRefusal(err): // a mirror that reports another host's fault answers too
+		h.noteAnswer()
+		delete(h.files, key)
+	default: // the request was canceled, or failed on this node
+		h.endTrial()
+	}
+	return err
+}
+
+// noteFailure counts f, and completes it. The caller holds h.mu.
+func (h *Host) noteFailure(key string, f *Fault) error {
+	now := time.Now()
+	file := h.streaks(key, now)
+	if file == nil {
+		if len(h.files) >= maxFiles {
+			clear(h.files)
+		}
+		file = &streak{}
+		h.files[key] = file
+	}
+	file.add(f, now)
+
+	if h.all.failures == 0 {
+		h.firstKey = key
+	}
+	h.all.add(f, now)
+	rateLimited := f.status == http.StatusTooManyRequests // concerns all files
+	if key == h.firstKey && h.all.failures == 2 && !rateLimited {
+		h.all.failures = 1
+	}
+
+	if rateLimited && file.notBefore.After(h.held) {
+		h.held = file.notBefore
+	}
+	if f.status != 0 {
+		h.noteAlive(now)
+	}
+	h.cause = causeOf(f)
+	h.endTrial()
+
+	f.Since, f.counted, f.status = h.failingSince(file, now), true, 0
+	return f
+}
+
+// Alive records that bytes of a body have arrived. A host that fills the link is not silent.
+func (h *Host) Alive() {
+	if h == nil {
+		return
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.noteAlive(time.Now())
+}
+
+// noteHeader ends the wait of other requests before a long download ends.
+func (h *Host) noteHeader() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.noteAnswer()
+}
+
+// noteAnswer makes the host healthy. The caller holds h.mu.
+func (h *Host) noteAnswer() {
+	h.all = streak{}
+	h.noteAlive(time.Now())
+	h.endTrial()
+}
+
+// causeOf returns a few words for a failure that name neither a module nor an address.
+func causeOf(f *Fault) string {
+	if number, ok := errors.AsType[syscall.Errno](f); ok {
+		return number.Error()
+	}
+
+	switch {
+	case f.status != 0:
+		return fmt.Sprintf("%d %s", f.status, http.StatusText(f.status))
+	case errors.As(f, new(*net.DNSError)):
+		return "its name does not resolve"
+	case isTimeout(f):
+		return "no answer in time"
+	}
+	return "no complete answer"
+}
+
+func isTimeout(err error) bool {
+	var t interface{ Timeout() bool }
+	return errors.Is(err, context.DeadlineExceeded) || errors.As(err, &t) && t.Timeout()
+}

@@ -1,0 +1,132 @@
+package retry
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// DefaultWindow outlasts a fault of half a minute, with time for the attempt after it.
+const DefaultWindow = 35 * time.Second
+
+// The pause between two attempts doubles from firstPause to longestPause. Each is shortened by up
+// to a half at random, so that clients do not return together.
+const (
+	firstPause   = 50 * time.Millisecond
+	longestPause = 3 * time.Second
+)
+
+// minAttempts are made even if they outlast the window, unless the host is down. One download can
+// take longer than the window before it breaks off.
+const minAttempts = 3
+
+// Loop repeats work that fails with a [Fault]. The zero value repeats nothing.
+type Loop struct {
+	Window time.Duration // how long a fault is repeated
+
+	// Limit bounds the time of all attempts together, from the second one on. 0 means no limit.
+	Limit time.Duration
+
+	// Judge, if not nil, returns the mark that counts for an error, in place of [Of].
+	Judge func(error) *Fault
+
+	// Waits, if not nil, is called before each pause, with the error and the number of attempts so
+	// far.
+	Waits func(err error, attempts int)
+}
+
+// Do calls f until it succeeds, fails without a mark, or the window or ctx has ended. It returns
+// the last error. f must be safe to repeat, and must use the context that it gets.
+func (l Loop) Do(ctx context.Context, f func(context.Context) error) error {
+	if l.Window <= 0 {
+		return f(ctx)
+	}
+
+	start := time.Now()
+	err := f(ctx)
+	if err == nil || l.judge(err) == nil {
+		return err
+	}
+
+	if l.Limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadlineCause(ctx, start.Add(l.Limit), &artifact.BudgetError{Budget: l.Limit})
+		defer cancel()
+	}
+
+	firstFailure := time.Now()
+	for attempts := 1; err != nil; attempts++ {
+		fault := l.judge(err)
+		if fault == nil {
+			break
+		}
+
+		wait, ok := l.pause(fault, firstFailure, attempts)
+		if ok && l.Waits != nil && ctx.Err() == nil {
+			l.Waits(err, attempts)
+		}
+		if !ok || !artifact.Sleep(ctx, wait) {
+			return givenUp(err, fault, firstFailure)
+		}
+		err = f(ctx)
+	}
+	return err
+}
+
+func (l Loop) judge(err error) *Fault {
+	if l.Judge != nil {
+		return l.Judge(err)
+	}
+	return Of(err)
+}
+
+// pause returns the time until the next attempt. If ok is false, there is none.
+func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.Duration, ok bool) {
+	end := firstFailure.Add(l.Window)
+	if attempts < minAttempts {
+		end = time.Now().Add(l.Window)
+	}
+	if down := f.Since.Add(l.Window); !f.Since.IsZero() && down.Before(end) {
+		end = down
+	}
+
+	left, asked := time.Until(end), f.RetryIn()
+	return min(asked+backoff(attempts), left), asked < left
+}
+
+func backoff(attempts int) time.Duration {
+	d := min(firstPause<<min(attempts-1, 10), longestPause)
+	return d - rand.N(d/2)
+}
+
+// givenUp returns err with a mark that is at least as old as the wait for it. A loop further out,
+// such as that of an edge, then counts the time that has passed here.
+func givenUp(err error, f *Fault, firstFailure time.Time) error {
+	f = f.on(err)
+	if f.Since.IsZero() || firstFailure.Before(f.Since) {
+		f.Since = firstFailure
+	}
+	return f
+}
+
+// briefWait is the longest Retry-After that Briefly waits for.
+const briefWait = 2 * time.Second
+
+// Briefly is Do for a caller that has an older answer to fall back on. It only gets past single
+// failures, and returns as soon as the host is known to fail. So it may run inside Do.
+func (l Loop) Briefly(ctx context.Context, f func(context.Context) error) error {
+	for attempts := 1; ; attempts++ {
+		err := f(ctx)
+		fault := Of(err)
+		if fault == nil || l.Window <= 0 {
+			return err
+		}
+
+		single := fault.Since.IsZero() && attempts <= failingAfter && fault.RetryIn() <= briefWait
+		if !single || !artifact.Sleep(ctx, fault.RetryIn()+backoff(attempts)) {
+			return err
+		}
+	}
+}

@@ -1,0 +1,111 @@
+package retry
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+	"time"
+)
+
+const (
+	firstCopyAfter = 10 * time.Second // the wait for each further copy is twice as long
+	checkEvery     = 500 * time.Millisecond
+)
+
+// Send calls send for an admitted request, and again while no call has returned for long. It returns
+// the first result, and gives later ones to discard, which may be nil. It fails if the host is
+// silent for the whole window.
+//
+// send must be safe to run several times at once, and must return soon after its context ends. The
+// context of the result lasts until the caller calls release, which it must do after a success.
+func Send[T any](ctx context.Context, h *Host, key string, send func(context.Context) (T, error),
+	discard func(T)) (_ T, release func(), _ error) {
+	if h == nil {
+		v, err := send(ctx)
+		return v, func() {}, err
+	}
+
+	c := copies[T]{send: send, results: make(chan result[T])}
+	defer c.end(discard)
+	c.start(ctx)
+
+	began := time.Now()
+	nextCopy := firstCopyAfter
+	tick := time.NewTicker(checkEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case r := <-c.results:
+			release = c.take(r)
+			if r.err != nil {
+				release()
+			} else {
+				h.noteHeader()
+			}
+			return r.value, release, r.err
+		case <-tick.C:
+		}
+
+		if err := h.checkWaiting(began); err != nil {
+			var none T
+			return none, nil, err
+		}
+		if time.Since(began) >= nextCopy && ctx.Err() == nil && h.admitNow(key) == nil {
+			c.start(ctx)
+			nextCopy = 2*time.Since(began) + firstCopyAfter
+		}
+	}
+}
+
+// copies are the running calls of one Send.
+type copies[T any] struct {
+	send    func(context.Context) (T, error)
+	results chan result[T]
+	cancels []context.CancelFunc // nil for the call whose result was taken
+}
+
+type result[T any] struct {
+	call  int // index in cancels
+	value T
+	err   error
+}
+
+func (c *copies[T]) start(ctx context.Context) {
+	ctx, cancel := context.WithCancel(ctx)
+	r := result[T]{call: len(c.cancels)}
+	c.cancels = append(c.cancels, cancel)
+
+	go func() {
+		defer func() {
+			if p := recover(); p != nil { // a bug must not end the other requests
+				r.err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			}
+			c.results <- r
+		}()
+		r.value, r.err = c.send(ctx)
+	}()
+}
+
+// take returns the function that ends the context of r.
+func (c *copies[T]) take(r result[T]) context.CancelFunc {
+	cancel := c.cancels[r.call]
+	c.cancels[r.call] = nil
+	return cancel
+}
+
+// end cancels the other calls, and waits for them.
+func (c *copies[T]) end(discard func(T)) {
+	running := 0
+	for _, cancel := range c.cancels {
+		if cancel != nil {
+			cancel()
+			running++
+		}
+	}
+
+	for range running {
+		if r := <-c.results; r.err == nil && discard != nil {
+			discard(r.value)
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package retry
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// A request without an answer proves little: a module proxy can need minutes for a new version
+// (go.dev/issue/70042). So it stays open, and a probe shows whether the host answers at all.
+const (
+	suspectAfter = 2 * time.Second // without any answer of the host; then it gets a probe
+	silentAfter  = 3 * time.Second // without an answer to the probe; then the host is silent
+	probeEvery   = 5 * time.Second // earlier probes stay open, so that a slow host is heard too
+	probeTimeout = 15 * time.Second
+
+	// silentTrialEvery admits a real request now and then, in case only the probe is unanswered.
+	silentTrialEvery = 30 * time.Second
+)
+
+// silence is the part of a Host that tells a silent host from a slow answer. Host.mu guards it.
+type silence struct {
+	probe func(context.Context) error
+
+	alive       time.Time // when the host last sent anything
+	probed      time.Time // when the last probe began
+	silentSince time.Time // zero: the host is not silent
+	confirmed   time.Time // when a probe was last found unanswered
+	nextTrial   time.Time
+
+	probes     sync.WaitGroup
+	probing    context.Context // of the running probes; nil if there were none since Close
+	stopProbes context.CancelFunc
+}
+
+func (s *silence) isSilent() bool { return !s.silentSince.IsZero() }
+
+func (s *silence) noteAlive(now time.Time) { s.alive, s.silentSince = now, time.Time{} }
+
+// Silent returns since when the host has answered nothing, not even a probe, or zero. While the
+// host is silent, each call also sends a probe if one is due.
+func (h *Host) Silent() time.Time {
+	if h == nil {
+		return time.Time{}
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.isSilent() {
+		h.startProbe(time.Now())
+	}
+	return h.silentSince
+}
+
+// admitSilent is Admit for a silent host. The caller holds h.mu.
+func (h *Host) admitSilent(now time.Time) error {
+	h.startProbe(now)
+
+	// While probes confirm the silence, nobody should pay for a trial often. Without them, the host
+	// may have been back for long.
+	if now.Before(h.nextTrial) && now.Sub(h.confirmed) <= freshFor {
+		return h.silenceError(now)
+	}
+	if h.trial != nil && now.Sub(h.trialBegan) < trialLimit {
+		return h.silenceError(now)
+	}
+
+	h.nextTrial = now.Add(silentTrialEvery)
+	h.beginTrial(now)
+	return nil
+}
+
+// silenceError returns the error for a request to a silent host. The caller holds h.mu.
+func (h *Host) silenceError(now time.Time) *Fault {
+	f := &Fault{counted: true}
+	f.Err = fmt.Errorf("no answer to any request for %v: %w", now.Sub(h.silentSince).Round(time.Second), artifact.ErrSilent)
+	if now.Sub(h.confirmed) <= freshFor {
+		f.Since = h.silentSince
+	}
+	return f
+}
+
+// startProbe sends a probe in the background, if one is due. The caller holds h.mu.
+func (h *Host) startProbe(now time.Time) {
+	if h.probe == nil || now.Sub(h.probed) < probeEvery {
+		return
+	}
+	h.probed = now
+
+	if h.probing == nil {
+		h.probing, h.stopProbes = context.WithCancel(context.Background())
+	}
+	ctx, cancel := context.WithTimeout(h.probing, probeTimeout)
+
+	h.probes.Go(func() {
+		defer cancel()
+		verdict := time.AfterFunc(silentAfter, func() { h.noteUnanswered(now) })
+		err := h.probe(ctx)
+		verdict.Stop()
+
+		if ctx.Err() == nil && !isTimeout(err) { // a refused connection is no silence either
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.noteAlive(time.Now())
+		}
+	})
+}
+
+// noteUnanswered makes the host silent, unless it has sent anything since the probe began.
+func (h *Host) noteUnanswered(probed time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !h.alive.Before(probed) {
+		return
+	}
+
+	h.confirmed = time.Now()
+	if !h.isSilent() {
+		h.silentSince = h.confirmed.Add(-suspectAfter - silentAfter)
+		h.nextTrial = h.confirmed.Add(silentTrialEvery)
+	}
+}
+
+// checkWaiting is called for a request that has had no answer since it began. It returns an error
+// once the host has been silent for the whole window.
+func (h *Host) checkWaiting(began time.Time) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	now := time.Now()
+	if now.Sub(began) < suspectAfter || now.Sub(h.alive) < suspectAfter {
+		return nil
+	}
+
+	h.startProbe(now)
+	if !h.isSilent() {
+		return nil
+	}
+
+	f := h.silenceError(now)
+	if f.Since.IsZero() || now.Sub(f.Since) < h.window {
+		return nil
+	}
+	h.endTrial()
+	return f
+}
+
+// Close ends the running probes, and waits for them. The Host stays usable.
+func (h *Host) Close() {
+	if h == nil {
+		return
+	}
+
+	h.mu.Lock()
+	if h.probing != nil {
+		h.stopProbes()
+		h.probing = nil
+	}
+	h.probed = time.Now() // so no probe begins during the wait
+	h.mu.Unlock()
+
+	h.probes.Wait()
+}
