@@ -17,20 +17,32 @@ import (
 // serveWithLog starts a node whose standard error is log, and does not wait for it.
 func serveWithLog(s *harness.Site, log *os.File, args ...string) *harness.Process {
 	s.T.Helper()
-	addr, err := harness.FreeAddress()
-	if err != nil {
-		s.T.Fatal(err)
-	}
-
+	addr := freeAddress(s.T)
 	cmd := exec.Command(s.Bin, slices.Concat([]string{"serve", "--listen", addr, "--peer-listen", "127.0.0.1:0"}, s.Flags(), args)...)
 	cmd.Env, cmd.Stderr = s.Env(), log
+	return startCommand(s.T, cmd, "http://"+addr)
+}
+
+// startCommand starts a node that the test has prepared itself. The test's end kills it.
+func startCommand(t *testing.T, cmd *exec.Cmd, url string) *harness.Process {
+	t.Helper()
 	if err := cmd.Start(); err != nil {
-		s.T.Fatal(err)
+		t.Fatal(err)
 	}
-	p := &harness.Process{URL: "http://" + addr, Cmd: cmd, Exited: make(chan struct{})}
+
+	p := &harness.Process{URL: url, Cmd: cmd, Exited: make(chan struct{})}
 	go func() { p.Err = cmd.Wait(); close(p.Exited) }()
-	s.T.Cleanup(p.Kill)
+	t.Cleanup(p.Kill)
 	return p
+}
+
+func freeAddress(t *testing.T) string {
+	t.Helper()
+	addr, err := harness.FreeAddress()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return addr
 }
 
 // fullPipe returns a pipe that takes no more bytes.

@@ -18,6 +18,7 @@ import (
 const (
 	showProcess    = "systemctl show -p MainPID --value modmirror"
 	restoreAsRoot  = "modmirror backup /backup; systemctl stop modmirror; find /var/lib/modmirror/ -mindepth 1 -delete; modmirror restore /backup --data-dir /var/lib/modmirror; systemctl start modmirror"
+	portState      = `curl -s -m 5 -o /dev/null http://localhost:3000/healthz || { test $? = 7 && echo refused; }`
 	settingsDigest = "sha256sum /etc/modmirror/modmirror.yaml"
 )
 
@@ -48,10 +49,11 @@ func TestSystemdDeb(t *testing.T) {
 	m.run("curl -sS -o /dev/null -w '%{http_code}' http://localhost:3000" + zip + " > /tmp/code 2>&1 &")
 	s.Await("request for the zip", func() bool { return s.Upstream.Count(zip) > 0 }, func() string { return m.run("cat /tmp/code") })
 	m.run("systemctl stop --no-block modmirror")
-	m.await("curl -s http://localhost:3000/readyz || echo closed", "^closed$")
+	m.await("curl -s http://localhost:3000/readyz", "draining")
 	s.Upstream.Release()
 	m.await("cat /tmp/code", "^200$")
 	m.await(showProcess, "^0$")
+	m.await(portState, "^refused$")
 	s.Upstream.Down(true) // from here on, only stored data can answer
 
 	// A wrong setting fails the start, and systemd does not retry.

@@ -19,6 +19,7 @@ import (
 	"modmirror/cmd/internal/cli/help"
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
 	"modmirror/cmd/internal/server"
 	"modmirror/mirror/base/logqueue"
 	"modmirror/replicate/backup"
@@ -47,6 +48,8 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 
 	cmd, _, _ := root.Find(args) // an unknown command is a usage error already
 	if runsNode(cmd) {
+		runfile.RemoveSocket() // clients must not wait for a node that may fail again and again
+
 		queue := logqueue.New(stderr, nil) // a log that hangs must not keep the process from ending
 		defer queue.Close()
 		stderr = queue

@@ -17,7 +17,7 @@
 //
 // The packages below it:
 //
-//	listener  the client port: TLS and path prefixes
+//	listener  the client port: its socket, TLS and path prefixes
 //	account   sign-in, the approval of modmirror login, and a person's tokens
 //	console   administration in the browser, and the page about a refusal
 //	debug     the archive of modmirror debug

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
@@ -26,13 +27,14 @@ const startupWait = 2 * time.Second
 
 // Serve opens a node, serves until ctx ends, drains, and closes the node.
 func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
-	ln, err := listener.Listen(ctx, c.Listen) // first, so that a wrong address creates no files
+	socket, err := listener.Listen(ctx, c.Listen) // first, so that a wrong address creates no files
 	if err != nil {
 		return err
 	}
-	defer ln.Close()
+	defer socket.Release()
+
 	n := newNode(c, log)
-	n.membership.clientAddr = ln.Addr()
+	n.membership.clientAddr = socket.Addr()
 	defer func() { err = errors.Join(err, n.diskWatch.close(n.Close)) }()
 	n.closers.background(ctx, tuneGC) // early, so that opening needs no collection
 
@@ -40,42 +42,20 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if err != nil {
 		return err
 	}
-	if cert != nil {
-		ln = listener.ExplainTLS(ln)
-	} else {
-		ln = mirror.GatherWrites(ln)
-	}
-	bounded := fairshare.NewConns(ln, listener.MaxConnections(c.Limits.Connections, log), c.Limits.PerClient, n.metrics)
-	bounded.Proxies = c.Access.Proxies()
-	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // Validate has checked them
-	srv := &http.Server{
-		Handler:           fairshare.LimitFields(bounded.Proxies.Handler(fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port)))),
-		ConnState:         bounded.State,
-		ConnContext:       forConn,
-		ReadHeaderTimeout: 10 * time.Second,
-		IdleTimeout:       2 * time.Minute,
-		MaxHeaderBytes:    32 << 10,
-		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
-	}
-	if cert != nil {
-		srv.TLSConfig = cert.TLS()
-	}
 	work, stopWork := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWork()
 	g, work := errgroup.WithContext(work)
-	opened := make(chan struct{})
-	g.Go(func() error {
-		select { // until then, clients wait in the listen queue
-		case <-opened:
-		case <-time.After(startupWait):
-		}
-		if err := serveOn(srv, bounded); !errors.Is(err, http.ErrServerClosed) {
-			return fmt.Errorf("serve %s: %w", c.Listen, err)
-		}
-		return nil
-	})
+	srv := n.newServer(socket, cert, log)
+	srv.Failed = func(err error) { g.Go(func() error { return fmt.Errorf("serve %s: %w", c.Listen, err) }) }
+
+	start := sync.OnceFunc(srv.Start) // until then, clients wait in the listen queue
+	if socket.Inherited {
+		n.port.Hold(c.Limits.ClientWait) // these clients have no other node, and their TLS handshakes cannot wait
+		start()
+	}
+	defer time.AfterFunc(startupWait, start).Stop()
 	err = n.open(ctx)
-	close(opened)
+	start()
 	if err != nil {
 		errs := errors.Join(srv.Close(), g.Wait())
 		if ctx.Err() != nil && errors.Is(err, ctx.Err()) { // stopped while opening
@@ -89,8 +69,10 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if !c.IsEdge() {
 		log.Info("other nodes can join", "peers", n.membership.link.Self().Address)
 	}
-	log.Info("serving", "url", c.Scheme()+"://"+ln.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
+	log.Info("serving", "url", c.Scheme()+"://"+socket.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
 	runfile.NotifyStarted("serving on " + c.Listen)
+	socket.Keep(n.isAlone()) // now, so that the port also outlasts a crash
+
 	g.Go(func() error { return n.run(work) })
 	if cert != nil {
 		g.Go(func() error { cert.Run(work); return nil })
@@ -104,7 +86,12 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 		case <-ctx.Done():
 		case <-work.Done():
 		}
-		return drain(ctx, c, n, srv, log)
+
+		var handOver func(context.Context) error
+		if socket.Keep(n.isAlone()) {
+			handOver = srv.HandOver
+		}
+		return drain(ctx, c, n, srv, handOver, log)
 	})
 	if err := n.diskWatch.unlessHung(work, c.DrainDelay+c.DrainTime+HungWait, "the work of this mirror", g.Wait); err != nil {
 		return err
@@ -115,10 +102,54 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	return nil
 }
 
+// isAlone reports whether the cluster has no other node. Only then should clients wait for a
+// restart. A closed port sends them, or their balancer, to another node.
+func (n *Node) isAlone() bool { return len(n.members.Others()) == 0 }
+
+// newServer returns the server of the client port. cert is nil for plain HTTP.
+func (n *Node) newServer(socket *listener.Socket, cert *listener.Certificate, log *slog.Logger) *listener.Server {
+	c, ln := n.config, mirror.GatherWrites(socket)
+	if cert != nil {
+		ln = listener.ExplainTLS(socket)
+	}
+	bounded := fairshare.NewConns(ln, listener.MaxConnections(c.Limits.Connections, log), c.Limits.PerClient, n.metrics)
+	bounded.Proxies = c.Access.Proxies()
+
+	prefixes, _ := config.ParsePrefixes(c.PathPrefix) // Validate has checked them
+	handler := fairshare.LimitFields(bounded.Proxies.Handler(fairshare.LimitStreams(listener.StripPrefixes(prefixes, &n.port))))
+
+	return &listener.Server{Socket: socket, Listener: bounded, New: func() *http.Server {
+		srv := &http.Server{
+			Handler:           handler,
+			ConnState:         bounded.State,
+			ConnContext:       forConn,
+			ReadHeaderTimeout: 10 * time.Second,
+			IdleTimeout:       2 * time.Minute,
+			MaxHeaderBytes:    32 << 10,
+			ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		}
+		if cert != nil {
+			srv.TLSConfig = cert.TLS()
+		}
+		return srv
+	}}
+}
+
+// clientServer is the part of a server that drain needs.
+type clientServer interface {
+	Shutdown(context.Context) error
+	Close() error
+}
+
+// lastFetchWait is how long fetches without a client may delay the next process.
+const lastFetchWait = time.Second
+
 // drain stops the server within --drain-delay and --drain-timeout. It cancels unfinished fetches
 // shortly before it closes connections, so that their clients are told to retry. An answer that is
 // cut off is no error: the client sees a short body, never a wrong one.
-func drain(ctx context.Context, c config.Node, n *Node, srv *http.Server, log *slog.Logger) error {
+//
+// handOver is [listener.Server.HandOver] if the next process gets the port, and otherwise nil.
+func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOver func(context.Context) error, log *slog.Logger) error {
 	n.mirror.Drain()
 	log.Info("draining", "cause", context.Cause(ctx))
 	n.pages.Close() // ends the event streams; browsers reconnect to another node
@@ -131,10 +162,16 @@ func drain(ctx context.Context, c config.Node, n *Node, srv *http.Server, log *s
 	toAnswer := max(c.DrainTime/10, min(c.DrainTime/2, 2*time.Second)) // a busy machine needs more than milliseconds
 	fetches, cancelFetches := context.WithTimeout(ctx, c.DrainTime-toAnswer)
 	defer cancelFetches()
+
+	began := time.Now()
+	if handOver != nil && handOver(fetches) == nil {
+		defer time.AfterFunc(lastFetchWait, cancelFetches).Stop()
+	}
+
 	var g errgroup.Group
 	g.Go(func() error {
 		if err := n.mirror.Close(fetches); err != nil {
-			log.Warn("fetches in flight were cut", "after", c.DrainTime-toAnswer)
+			log.Warn("fetches in flight were cut", "after", time.Since(began).Round(100*time.Millisecond))
 		}
 		return nil
 	})
@@ -166,13 +203,6 @@ func (n *Node) openCertificate() (*listener.Certificate, error) {
 
 func forConn(ctx context.Context, conn net.Conn) context.Context {
 	return fairshare.ForConn(mirror.WithConn(ctx, fairshare.Accepted(conn)), conn)
-}
-
-func serveOn(srv *http.Server, ln net.Listener) error {
-	if srv.TLSConfig == nil {
-		return srv.Serve(ln)
-	}
-	return srv.ServeTLS(ln, "", "")
 }
 
 // SignalError is the cause of a context that a signal has cancelled.

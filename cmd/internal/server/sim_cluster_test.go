@@ -289,7 +289,7 @@ func (n *simNode) stop() {
 		return
 	}
 	if l.n.mirror != nil {
-		if err := drain(l.ctx, l.n.config, l.n, &http.Server{}, l.n.log); err != nil {
+		if err := drain(l.ctx, l.n.config, l.n, &http.Server{}, nil, l.n.log); err != nil {
 			n.sim.trace.add(n.name, "drains: %v", err)
 		}
 	}

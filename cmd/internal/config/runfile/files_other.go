@@ -5,6 +5,7 @@ package runfile
 import (
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 )
 
@@ -18,3 +19,8 @@ func sameOwner(a, b fs.FileInfo) bool            { return false }
 func openNoFollow(path string) (*os.File, error) { return os.Open(path) }
 func lockFile(*os.File) error                    { return errors.ErrUnsupported }
 func isLocked(*os.File) bool                     { return false }
+
+// This system has no systemd.
+
+func rights(uintptr) []byte                    { return nil }
+func send(*net.UnixConn, string, []byte) error { return errors.ErrUnsupported }

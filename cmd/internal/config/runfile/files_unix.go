@@ -5,6 +5,7 @@ package runfile
 import (
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"syscall"
 )
@@ -40,4 +41,22 @@ func lockFile(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK
 func isLocked(f *os.File) bool {
 	err := syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB) // ends when f is closed
 	return errors.Is(err, syscall.EWOULDBLOCK)
+}
+
+// rights returns the control data that passes fd to another process.
+func rights(fd uintptr) []byte { return syscall.UnixRights(int(fd)) }
+
+// send sends one datagram. WriteMsgUnix refuses a connected socket of that kind.
+func send(conn *net.UnixConn, message string, control []byte) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+
+	var sendErr error
+	err = raw.Write(func(fd uintptr) (done bool) {
+		sendErr = syscall.Sendmsg(int(fd), []byte(message), control, nil, 0)
+		return !errors.Is(sendErr, syscall.EAGAIN)
+	})
+	return errors.Join(err, sendErr)
 }

@@ -3,6 +3,8 @@ package runfile
 import (
 	"net"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -15,15 +17,63 @@ import (
 // first node of a new cluster. Errors are left to systemd, which reports a start without this
 // message as timed out.
 func NotifyStarted(status string) {
+	_ = notify("READY=1\nSTATUS="+strings.ReplaceAll(status, "\n", " "), nil)
+}
+
+// socketName is the name of the client port in the file descriptor store of systemd.
+const socketName = "client-port"
+
+// StoreSocket asks systemd to keep ln open until the service is stopped, and to pass it to the next
+// process. That needs FileDescriptorStoreMax in the unit. StoreSocket may be called again, and
+// reports whether the message was sent.
+func StoreSocket(ln *net.TCPListener) bool {
+	raw, err := ln.SyscallConn() // File would make the socket block
+	if err != nil {
+		return false
+	}
+
+	sent := false
+	_ = raw.Control(func(fd uintptr) { sent = notify("FDSTORE=1\nFDNAME="+socketName, rights(fd)) })
+	return sent
+}
+
+// RemoveSocket undoes [StoreSocket], also that of an earlier process. It does not wait for systemd.
+func RemoveSocket() { _ = notify("FDSTOREREMOVE=1\nFDNAME="+socketName, nil) }
+
+// TakeSocket returns the socket that an earlier process has stored, or nil; see sd_listen_fds(3).
+// Only the first call can return one.
+func TakeSocket() *net.TCPListener {
+	const firstFD = 3
+	if os.Getenv("LISTEN_PID") != strconv.Itoa(os.Getpid()) {
+		return nil
+	}
+	_ = os.Unsetenv("LISTEN_PID")
+
+	i := slices.Index(strings.Split(os.Getenv("LISTEN_FDNAMES"), ":"), socketName)
+	if i < 0 {
+		return nil
+	}
+	f := os.NewFile(uintptr(firstFD+i), socketName)
+	defer f.Close() // the listener has a copy, which git does not inherit
+
+	ln, _ := net.FileListener(f) // after an error, the node opens a new socket
+	tcp, _ := ln.(*net.TCPListener)
+	return tcp
+}
+
+// notify sends a message and its control data to systemd, and reports whether that has worked.
+func notify(message string, control []byte) bool {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
-		return
+		return false
 	}
-	conn, err := net.Dial("unixgram", socket)
+
+	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket, Net: "unixgram"})
 	if err != nil {
-		return
+		return false
 	}
 	defer conn.Close()
+
 	_ = conn.SetWriteDeadline(time.Now().Add(time.Minute))
-	_, _ = conn.Write([]byte("READY=1\nSTATUS=" + strings.ReplaceAll(status, "\n", " ")))
+	return send(conn, message, control) == nil
 }

@@ -1,16 +1,14 @@
-// Package listener is the client port of a node: its listener, TLS, path prefixes, and its answers
-// while the node starts. The route table is in package server.
+// Package listener is the client port of a node: its socket and server, TLS, path prefixes, and its
+// answers while the node starts. The route table is in package server.
 package listener
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"sync/atomic"
-	"syscall"
+	"time"
 
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
@@ -22,10 +20,21 @@ type Port struct {
 	handler   atomic.Pointer[http.Handler]
 	waitsFor  atomic.Pointer[string]
 	lastError atomic.Pointer[string]
+
+	hold   time.Duration
+	opened chan struct{} // closed by Open; nil: requests do not wait
 }
 
+// Hold makes each request wait up to d for Open, except those of monitors. Call it before the first
+// request.
+func (p *Port) Hold(d time.Duration) { p.hold, p.opened = d, make(chan struct{}) }
+
 // Open passes all further requests to h.
-func (p *Port) Open(h http.Handler) { p.handler.Store(&h) }
+func (p *Port) Open(h http.Handler) {
+	if p.handler.Swap(&h) == nil && p.opened != nil {
+		close(p.opened)
+	}
+}
 
 // IsOpen reports whether Open was called.
 func (p *Port) IsOpen() bool { return p.handler.Load() != nil }
@@ -59,11 +68,30 @@ func (p *Port) state() string {
 	return "opening its files"
 }
 
+// await returns the handler for r, or nil if the port is not open in time.
+func (p *Port) await(r *http.Request) *http.Handler {
+	if h := p.handler.Load(); h != nil || p.opened == nil {
+		return h
+	}
+
+	switch r.URL.Path {
+	case "/healthz", "/readyz", "/metrics", "/status":
+		return nil
+	}
+	select {
+	case <-p.opened:
+	case <-r.Context().Done():
+	case <-time.After(p.hold):
+	}
+	return p.handler.Load()
+}
+
 func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if h := p.handler.Load(); h != nil {
+	if h := p.await(r); h != nil {
 		(*h).ServeHTTP(w, r)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
 	if r.URL.Path == "/healthz" { // a supervisor must not restart a node that waits
@@ -85,19 +113,6 @@ func PublicText(s string) string {
 		return ""
 	}
 	return artifact.PublicText(errors.New(s), 420)
-}
-
-// Listen opens the client port.
-func Listen(ctx context.Context, addr string) (net.Listener, error) {
-	var lc net.ListenConfig
-	ln, err := lc.Listen(ctx, "tcp", addr)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("--listen %s: another process uses this address; stop it or choose another one", addr)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("--listen %s: %w", addr, err)
-	}
-	return ln, nil
 }
 
 // MaxConnections lowers wanted to three quarters of the limit of open files, if necessary. The rest

@@ -2,9 +2,12 @@ package listener
 
 import (
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // While a node opens, its process is healthy but not ready, and the answer says why.
@@ -40,4 +43,23 @@ func TestFrontWhileOpening(t *testing.T) {
 	if _, body := get("/readyz"); strings.Contains(body, "last:") {
 		t.Errorf("after the hurdle: %q", body)
 	}
+}
+
+func TestHeldRequestsWaitForOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Port
+		p.Hold(time.Minute)
+		get := func(path string, status int, after time.Duration) {
+			w, began := httptest.NewRecorder(), time.Now()
+			p.ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+			if took := time.Since(began); w.Code != status || took != after {
+				t.Errorf("%s: %d after %v, want %d after %v", path, w.Code, took, status, after)
+			}
+		}
+
+		get("/readyz", 503, 0)
+		get("/example.com/m/@v/list", 503, time.Minute)
+		time.AfterFunc(time.Second, func() { p.Open(http.NotFoundHandler()) })
+		get("/example.com/m/@v/list", 404, time.Second)
+	})
 }
