@@ -4,6 +4,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -34,6 +35,24 @@ func NewAuthority(t *testing.T, dir string) *Authority {
 // Issue writes name.pem and name.key, for localhost and the further addresses.
 func (a *Authority) Issue(name string, until time.Time, further ...net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
 	a.t.Helper()
+	return a.issue(name, until, nil, further)
+}
+
+// Server is [Authority.Issue] for a server of the test that also has further host names.
+func (a *Authority) Server(name string, hosts ...string) tls.Certificate {
+	a.t.Helper()
+	cert, key := a.issue(name, a.Cert.NotAfter, hosts, nil)
+	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key}
+}
+
+// Env returns the variables with which git and Go programs trust the authority, and no other one.
+func (a *Authority) Env() []string {
+	file, empty := filepath.Join(a.Dir, "ca.pem"), a.t.TempDir()
+	return []string{"SSL_CERT_FILE=" + file, "GIT_SSL_CAINFO=" + file, "SSL_CERT_DIR=" + empty, "GIT_SSL_CAPATH=" + empty}
+}
+
+func (a *Authority) issue(name string, until time.Time, hosts []string, further []net.IP) (*x509.Certificate, *ecdsa.PrivateKey) {
+	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		a.t.Fatal(err)
@@ -43,7 +62,7 @@ func (a *Authority) Issue(name string, until time.Time, further ...net.IP) (*x50
 		a.t.Fatal(err)
 	}
 	tmpl := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: until,
-		DNSNames: []string{"localhost"}, IPAddresses: append([]net.IP{net.IPv4(127, 0, 0, 1)}, further...),
+		DNSNames: append([]string{"localhost"}, hosts...), IPAddresses: append([]net.IP{net.IPv4(127, 0, 0, 1)}, further...),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth}}
 	parent, signer := a.Cert, a.key
 	if parent == nil {

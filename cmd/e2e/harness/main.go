@@ -1,6 +1,7 @@
 // Package harness runs real modmirror processes for tests. A [Site] is a fake upstream with its
 // checksum database and one mirror in front of them. A [Cluster] has several nodes. A [Company] adds
-// private modules, tokens and an own checksum database.
+// private modules, tokens and an own checksum database. In a [SpoiledSite], the sources fail now
+// and then.
 //
 // A package that starts processes calls [Main] from its TestMain.
 package harness

@@ -11,7 +11,8 @@ import (
 // Samples are the results of the rounds of one measurement.
 type Samples []float64
 
-func (s Samples) median() float64 {
+// Median returns the median, or NaN if there is no sample.
+func (s Samples) Median() float64 {
 	if len(s) == 0 {
 		return math.NaN()
 	}
@@ -27,7 +28,7 @@ func (s Samples) String() string {
 	case 1:
 		return Number(s[0])
 	}
-	return fmt.Sprintf("%s (%s..%s)", Number(s.median()), Number(slices.Min(s)), Number(slices.Max(s)))
+	return fmt.Sprintf("%s (%s..%s)", Number(s.Median()), Number(slices.Min(s)), Number(slices.Max(s)))
 }
 
 // Number writes f with about three digits, or all digits before the point.
@@ -60,14 +61,14 @@ type Row struct {
 	Aim          Aim
 }
 
-func (r Row) ratio() float64 { return r.Mirror.median() / r.Peer.median() }
+func (r Row) ratio() float64 { return r.Mirror.Median() / r.Peer.Median() }
 
 // Verdict says whether the row meets its aim, or is empty if it has none.
 func (r Row) Verdict() string {
 	switch {
 	case r.Aim.Met == nil:
 		return ""
-	case r.Aim.Met(r.Mirror.median(), r.ratio()):
+	case r.Aim.Met(r.Mirror.Median(), r.ratio()):
 		return "met"
 	}
 	return "**not met**"

@@ -1,0 +1,141 @@
+package harness
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+// publicModules is the number of public modules in a project. They form a tree of depth 3.
+const publicModules = 20
+
+// reuseAfter is the number of projects after which a repository gets a new tag. A node remembers
+// the tags for 5 seconds, and that many builds take longer.
+const reuseAfter = 25
+
+// Project is a program that builds through a [SpoiledSite]. Any goroutine may call its methods.
+type Project struct {
+	Root module.Version // the public module that requires all other public ones
+
+	ctx   context.Context
+	dir   string // has a directory for each running command
+	env   []string
+	files map[string]string
+}
+
+// NewProject publishes versions that the mirror has never seen, and returns a project that needs
+// them. With private modules, it also needs two repositories. Both are new, but after some
+// projects the second is an old one with a new tag.
+func (s *SpoiledSite) NewProject() *Project {
+	s.T.Helper()
+	s.projects++
+	version := fmt.Sprintf("v1.%d.0", s.projects)
+	p := &Project{Root: s.addTree(0, version), ctx: s.T.Context(), dir: s.Dir}
+	require, front, database := []module.Version{p.Root}, s.fronts[s.projects%len(s.fronts)].Listen, s.DB.Key()
+
+	if s.config.Private {
+		for _, repo := range []string{fmt.Sprint("team/once", s.projects), fmt.Sprint("team/again", s.projects%reuseAfter)} {
+			require = append(require, s.addTag(repo, version))
+		}
+		if s.token == "" || s.config.Edge { // an edge has to ask its centre about a new token
+			s.token = s.addToken(fmt.Sprint("job", s.projects))
+		}
+		front, database = "any:"+s.token+"@"+front, s.Key.Verifier
+	}
+
+	p.files = sourceFiles("app", require)
+	p.env = slices.Concat(s.Env(), s.Client, []string{"GOPROXY=https://" + front, "GOSUMDB=" + database,
+		"GOFLAGS=-modcacherw -mod=mod", "GOENV=off", "GOTOOLCHAIN=local"})
+	return p
+}
+
+// addTree publishes a version of public module number i, and of the modules below it in the tree.
+func (s *SpoiledSite) addTree(i int, version string) module.Version {
+	var require []module.Version
+	for child := 4*i + 1; child <= 4*i+4 && child < publicModules; child++ {
+		require = append(require, s.addTree(child, version))
+	}
+
+	m := module.Version{Path: fmt.Sprint("example.com/lib", i), Version: version}
+	files := sourceFiles(m.Path, require)
+	data := make([]byte, s.random.IntN(64<<10))
+	for i := range data {
+		data[i] = byte(s.random.Uint32())
+	}
+	files["data.bin"] = string(data)
+
+	s.Upstream.AddZip(m, mirrortest.Zip(m, files), []byte(files["go.mod"]), nil)
+	zip, mod := s.Upstream.Sums(m)
+	s.DB.Add(m, zip, mod)
+	s.DB.Grow(s.random.IntN(40)) // so the records are in several tiles
+	return m
+}
+
+// addTag tags a new commit in a repository of the git host. It creates a missing repository.
+func (s *SpoiledSite) addTag(repo, version string) module.Version {
+	s.T.Helper()
+	m := module.Version{Path: gitHost + "/" + repo, Version: version}
+	if _, err := os.Stat(filepath.Join(s.git.Dir, repo)); err != nil {
+		s.git.Create(repo, gittest.Commit{Files: sourceFiles(m.Path, nil), Tags: []string{version}})
+		return m
+	}
+
+	const stream = "commit refs/heads/main\nmark :1\ncommitter a <a@example.com> %d +0000\ndata 0\nfrom refs/heads/main^0\n" +
+		"M 644 inline VERSION\ndata %d\n%s\nreset refs/tags/%[3]s\nfrom :1\n"
+	s.git.Git(repo, strings.NewReader(fmt.Sprintf(stream, 1_700_000_000+s.projects, len(version), version)), "fast-import", "--quiet")
+	return m
+}
+
+// sourceFiles returns the files of a module that imports each module that it requires.
+func sourceFiles(path string, require []module.Version) map[string]string {
+	mod, code := "module "+path+"\n\ngo 1.16\n", "package lib\n" // not pruned, so each go.mod is read
+	for _, m := range require {
+		mod += "require " + m.Path + " " + m.Version + "\n"
+		code += "import _ \"" + m.Path + "\"\n"
+	}
+	return map[string]string{"go.mod": mod, "lib.go": code}
+}
+
+// Build downloads and verifies all modules of the project. See [Project.Go].
+func (p *Project) Build() (time.Duration, error) { return p.Go("mod", "download", "all") }
+
+// Go runs the go command in a new copy of the project, with an empty module cache and no go.sum.
+// It returns how long the command took.
+func (p *Project) Go(args ...string) (took time.Duration, err error) {
+	dir, err := os.MkdirTemp(p.dir, "client-")
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	for name, text := range p.files {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			return 0, err
+		}
+	}
+
+	ctx, cancel := context.WithTimeout(p.ctx, 3*time.Minute)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir = dir // the go command looks for no packages in a folder whose name begins with _
+	cmd.Env = slices.Concat(p.env, []string{"GOPATH=" + filepath.Join(dir, "_gopath"), "GOCACHE=" + filepath.Join(dir, "_cache")})
+
+	begin := time.Now()
+	out, err := cmd.CombinedOutput()
+	took = time.Since(begin)
+	if err != nil {
+		return took, fmt.Errorf("go %s for %s: %w after %v\n%s",
+			strings.Join(args, " "), p.Root, err, took.Round(time.Millisecond), Tail(string(out), 2000))
+	}
+	return took, nil
+}

@@ -1,0 +1,182 @@
+package harness
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+// gitHost is the name of the git host of a [SpoiledSite].
+const gitHost = "git.example.test"
+
+// SpoiledConfig describes a [SpoiledSite].
+type SpoiledConfig struct {
+	Nodes   int  // 1 or 3
+	Edge    bool // clients ask an edge, whose centre are the nodes
+	Private bool // projects have private modules too, and clients use the own checksum database
+
+	Bin     string // the mirror; "": that of [NewSite]
+	Seed    uint64
+	Latency time.Duration // of each Spoiler
+	Flags   []string      // further flags of the nodes and the edge
+}
+
+// SpoiledSite is a running mirror that reaches each of its neighbours through a [Spoiler]:
+//
+//	go command → (edge → ToCentre →) nodes → ToUpstream → module proxy and checksum database
+//	                                       → ToGit      → go-import pages and repositories
+//
+// Each go command asks one node, so no balancer hides a failure. Only the test's goroutine may call
+// the methods.
+type SpoiledSite struct {
+	*Company
+	ToUpstream, ToGit *Spoiler
+	ToCentre          *Spoiler // nil without an edge
+
+	config   SpoiledConfig
+	git      *gittest.Host
+	client   *http.Client // trusts the site's authority
+	fronts   []*Node      // the nodes that clients ask, in turn
+	random   *rand.Rand
+	projects int    // made so far
+	token    string // of the last project
+}
+
+// NewSpoiledSite starts a site, and returns when it is ready. It spoils nothing yet.
+func NewSpoiledSite(t *testing.T, c SpoiledConfig) *SpoiledSite {
+	t.Helper()
+	s := &SpoiledSite{Company: NewCompany(t, c.Nodes), config: c, git: gittest.New(t), random: rand.New(rand.NewPCG(c.Seed, 0))}
+	if c.Bin != "" {
+		s.Bin = c.Bin
+	}
+
+	ca, roots := NewAuthority(t, s.Dir), x509.NewCertPool()
+	roots.AddCert(ca.Cert)
+	s.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 64}}
+	t.Cleanup(s.client.CloseIdleConnections)
+
+	certificate := ca.Server("server", gitHost)
+	spoiler := func(next http.Handler) *Spoiler {
+		return NewSpoiler(t, SpoilerConfig{Next: next, Certificate: certificate, Seed: s.random.Uint64(), Latency: c.Latency})
+	}
+	s.ToUpstream, s.ToGit = spoiler(s.Upstream), spoiler(s.git.Mux)
+	s.Client = ca.Env()
+
+	s.startNodes()
+	if c.Edge {
+		s.ToCentre = spoiler(s.centre())
+		s.startEdge()
+	}
+	return s
+}
+
+func (s *SpoiledSite) startNodes() {
+	s.T.Helper()
+	flags := []string{"--upstream", s.ToUpstream.URL}
+	if s.config.Private {
+		entry := "{match: " + gitHost + ", user: mirror, password-file: " + s.Write("password", gittest.Password) + "}"
+		flags = append(flags, s.KeyFlag(), "--config", s.Write("modmirror.yaml", "private: ["+entry+"]\n"))
+	}
+
+	s.Source = nil
+	proxy := "HTTPS_PROXY=" + s.ToGit.Tunnel(gitHost)
+	for _, n := range s.Nodes {
+		n.Env = []string{proxy, gittest.NoFsync}
+		if len(s.Nodes) == 1 {
+			s.launch(n, slices.Concat(flags, []string{"--data-dir", n.Dir})...)
+		} else {
+			s.launch(n, slices.Concat(flags, s.Args(n))...)
+		}
+	}
+
+	s.awaitReady(s.Nodes...)
+	if len(s.Nodes) > 1 {
+		s.Voters(len(s.Nodes))
+	}
+	if s.config.Private {
+		for _, n := range s.Nodes {
+			s.Signed(n.Process)
+		}
+	}
+}
+
+func (s *SpoiledSite) startEdge() {
+	s.T.Helper()
+	addr, err := FreeAddress()
+	if err != nil {
+		s.T.Fatal(err)
+	}
+
+	edge := &Node{Name: "edge", Listen: addr, Dir: filepath.Join(s.Dir, "edge")}
+	token := s.Write("edge-token", s.addToken("office", "--edge"))
+	s.launch(edge, "--edge", s.ToCentre.URL, "--edge-token-file", token, "--cache-size", "1GB", "--data-dir", edge.Dir)
+	s.awaitReady(edge)
+	if s.config.Private {
+		s.Signed(edge.Process)
+	}
+}
+
+// launch starts a node or the edge with TLS, because the go command sends tokens over HTTPS only.
+func (s *SpoiledSite) launch(n *Node, args ...string) {
+	s.T.Helper()
+	n.Env = append(n.Env, s.Client...)
+	common := []string{"--sumdb", s.DB.Key(), "--listen-cert", "server.pem", "--listen-key", "server.key"}
+	s.LaunchWith(n, slices.Concat(args, common, s.config.Flags)...)
+	n.URL, n.Client = "https://"+n.Listen, s.client
+}
+
+// awaitReady waits for nodes, and makes them those that clients ask.
+func (s *SpoiledSite) awaitReady(nodes ...*Node) {
+	s.T.Helper()
+	for _, n := range nodes {
+		if err := n.WaitReady(time.Minute); err != nil {
+			s.T.Fatalf("%s: %v", n.Name, err)
+		}
+	}
+	s.fronts = nodes
+}
+
+// centre returns a handler that sends each request to the next node, and never to a second one.
+func (s *SpoiledSite) centre() http.Handler {
+	var turn atomic.Int64
+	return &httputil.ReverseProxy{Transport: s.client.Transport, ErrorLog: log.New(io.Discard, "", 0),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "https", Host: s.Nodes[int(turn.Add(1))%len(s.Nodes)].Listen})
+		}}
+}
+
+// addToken returns a new token that may read the private modules.
+func (s *SpoiledSite) addToken(name string, flags ...string) string {
+	s.T.Helper()
+	args := append([]string{"token", "add", name, "--read", gitHost}, flags...)
+	if len(s.Nodes) == 1 {
+		return strings.TrimSpace(s.Does(append(args, "--data-dir", s.Nodes[0].Dir)...))
+	}
+	return strings.TrimSpace(s.Does(s.At(s.Nodes[0], args...)...))
+}
+
+// Sources returns the Spoilers in front of the upstream and the git host.
+func (s *SpoiledSite) Sources() []*Spoiler { return []*Spoiler{s.ToUpstream, s.ToGit} }
+
+// Spoil spoils a share of the answers of every Spoiler with [QuickFaults]. The upstream also has
+// late tiles.
+func (s *SpoiledSite) Spoil(share float64) {
+	s.ToUpstream.Spoil(share, append(slices.Clone(QuickFaults), LateTile)...)
+	s.ToGit.Spoil(share, QuickFaults...)
+	if s.ToCentre != nil {
+		s.ToCentre.Spoil(share, QuickFaults...)
+	}
+}

@@ -1,0 +1,322 @@
+package harness
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Fault is one way to spoil an answer.
+type Fault string
+
+// The faults of a [Spoiler]. Over HTTP/1.1, a stream reset closes the connection.
+const (
+	Status429       Fault = "429"
+	RetryAfter      Fault = "429 with Retry-After: 1"
+	Status500       Fault = "500"
+	Status502       Fault = "502"
+	Status503       Fault = "503"
+	Status504       Fault = "504"
+	ConnectionReset Fault = "connection reset before the header"
+	BrokenBody      Fault = "connection closed in the body"
+	StreamReset     Fault = "stream reset before the header"
+	BodyReset       Fault = "stream reset in the body"
+	HeaderStall     Fault = "stall before the header"
+	BodyStall       Fault = "stall in the body"
+	LateTile        Fault = "tile 404 for a second" // spares all other files
+)
+
+// QuickFaults are the faults of any server that a client notices at once.
+var QuickFaults = []Fault{Status429, RetryAfter, Status500, Status502, Status503, Status504,
+	ConnectionReset, BrokenBody, StreamReset, BodyReset}
+
+// SpoilerConfig describes a [Spoiler].
+type SpoilerConfig struct {
+	Next        http.Handler // gives the true answers
+	Certificate tls.Certificate
+	Seed        uint64
+	Latency     time.Duration // before each answer
+}
+
+// Spoiler is an HTTPS server on loopback that spoils answers of another handler. It offers HTTP/2
+// on every second connection. It is safe for concurrent use.
+//
+// The seed, the URL and the number of earlier requests for that URL decide about an answer. So the
+// order in which requests for different files arrive changes nothing.
+type Spoiler struct {
+	URL string
+
+	t      testing.TB
+	config SpoilerConfig
+
+	mu       sync.Mutex // guards the fields below
+	ports    []*port
+	share    float64
+	faults   []Fault
+	left     int                  // the number of answers that may still be spoiled; negative: any
+	asked    map[string]int       // by URL
+	late     map[string]time.Time // until when a tile is missing
+	requests int
+	spoiled  int
+}
+
+// NewSpoiler starts a Spoiler that spoils nothing yet. The end of the test stops it.
+func NewSpoiler(t testing.TB, c SpoilerConfig) *Spoiler {
+	t.Helper()
+	s := &Spoiler{t: t, config: c, asked: map[string]int{}, late: map[string]time.Time{}}
+	t.Cleanup(s.Refuse)
+
+	var connections atomic.Int64
+	secure := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		protocols := []string{"http/1.1"}
+		if connections.Add(1)%2 == 1 {
+			protocols = []string{"h2", "http/1.1"}
+		}
+		return &tls.Config{Certificates: []tls.Certificate{c.Certificate}, NextProtos: protocols}, nil
+	}}
+	s.URL = "https://" + s.addPort(http.HandlerFunc(s.serve), secure)
+	return s
+}
+
+// Tunnel returns a value for HTTPS_PROXY with which a client reaches the Spoiler under the name
+// host. The client reaches no other host.
+func (s *Spoiler) Tunnel(host string) string {
+	s.t.Helper()
+	return "http://" + s.addPort(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodConnect || r.Host != host+":443" {
+			http.Error(w, "no such host", http.StatusBadGateway)
+			return
+		}
+		tunnel(w, strings.TrimPrefix(s.URL, "https://"))
+	}), nil)
+}
+
+func tunnel(w http.ResponseWriter, addr string) {
+	client, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return
+	}
+	defer client.Close()
+
+	server, err := net.Dial("tcp", addr)
+	if err != nil {
+		return
+	}
+	defer server.Close()
+
+	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
+	go func() {
+		_, _ = io.Copy(server, client) // an error ends the tunnel, as the end of the data does
+		server.Close()
+	}()
+	_, _ = io.Copy(client, server)
+}
+
+// Spoil spoils a share of all further answers, from 0 to 1. Each gets one of the faults.
+func (s *Spoiler) Spoil(share float64, faults ...Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.share, s.faults, s.left = share, faults, -1
+}
+
+// SpoilOne spoils a single answer. Each answer until then has the given chance to be that one.
+func (s *Spoiler) SpoilOne(chance float64, f Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.share, s.faults, s.left = chance, []Fault{f}, 1
+}
+
+// Refuse closes the ports and all their connections, until [Spoiler.Heal].
+func (s *Spoiler) Refuse() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, p := range s.ports {
+		p.close()
+	}
+}
+
+// Heal ends all faults for further requests. An answer that has stalled never continues.
+func (s *Spoiler) Heal() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.share = 0
+	clear(s.late)
+
+	for _, p := range s.ports {
+		if err := p.open(); err != nil {
+			s.t.Error(err)
+		}
+	}
+}
+
+// Counts returns how many requests have arrived, and how many of their answers were spoiled.
+func (s *Spoiler) Counts() (requests, spoiled int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.requests, s.spoiled
+}
+
+// choose counts a request, and returns its fault or "".
+func (s *Spoiler) choose(r *http.Request) Fault {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	url := r.URL.RequestURI()
+	s.requests++
+	s.asked[url]++
+	if time.Now().Before(s.late[url]) {
+		s.spoiled++
+		return LateTile
+	}
+
+	faults := s.faults
+	if !strings.Contains(url, "/tile/") {
+		faults = slices.DeleteFunc(slices.Clone(faults), func(f Fault) bool { return f == LateTile })
+	}
+	dice := rand.New(rand.NewChaCha8(sha256.Sum256(fmt.Appendln(nil, s.config.Seed, url, s.asked[url]))))
+	if s.left == 0 || len(faults) == 0 || dice.Float64() >= s.share {
+		return ""
+	}
+
+	s.left--
+	s.spoiled++
+	f := faults[dice.IntN(len(faults))]
+	if f == LateTile {
+		s.late[url] = time.Now().Add(time.Second)
+	}
+	return f
+}
+
+func (s *Spoiler) serve(w http.ResponseWriter, r *http.Request) {
+	f := s.choose(r)
+	if !artifact.Sleep(r.Context(), s.config.Latency) {
+		return
+	}
+
+	switch f {
+	case "":
+		s.config.Next.ServeHTTP(w, r)
+	case Status429, Status500, Status502, Status503, Status504:
+		status, _ := strconv.Atoi(string(f)) // the name of the fault is its status
+		http.Error(w, "spoiled", status)
+	case RetryAfter:
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, "spoiled", http.StatusTooManyRequests)
+	case LateTile:
+		http.NotFound(w, r)
+	case BrokenBody, BodyReset, BodyStall:
+		s.sendHalf(w, r)
+		abort(r, f)
+	default:
+		abort(r, f)
+	}
+}
+
+// sendHalf sends the header of the true answer and half of its body. If there is no body, it sends
+// nothing, because the header alone would be a complete answer.
+func (s *Spoiler) sendHalf(w http.ResponseWriter, r *http.Request) {
+	answer := httptest.NewRecorder()
+	s.config.Next.ServeHTTP(answer, r)
+	body := answer.Body.Bytes()
+	if len(body) == 0 || r.Method == http.MethodHead {
+		return
+	}
+
+	maps.Copy(w.Header(), answer.Header())
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(answer.Code)
+	_, _ = w.Write(body[:len(body)/2]) // the client may have left
+	_ = http.NewResponseController(w).Flush()
+}
+
+// abort ends the handler without a complete answer.
+func abort(r *http.Request, f Fault) {
+	conn := r.Context().Value(connKey{}).(*tls.Conn).NetConn().(*net.TCPConn)
+	switch f {
+	case ConnectionReset:
+		_ = conn.SetLinger(0) // another request may have closed it
+		conn.Close()
+	case BrokenBody:
+		conn.Close()
+	case HeaderStall, BodyStall:
+		_, _ = io.Copy(io.Discard, r.Body) // or the server does not notice that the client leaves
+		<-r.Context().Done()
+	}
+	panic(http.ErrAbortHandler)
+}
+
+// connKey is the key of a request's connection in its context.
+type connKey struct{}
+
+// port is a server that can be closed and opened again at the same address.
+type port struct {
+	addr    string
+	handler http.Handler
+	secure  *tls.Config // nil: plain HTTP
+
+	server *http.Server // nil while the port is closed
+	ended  sync.WaitGroup
+}
+
+func (s *Spoiler) addPort(handler http.Handler, secure *tls.Config) (addr string) {
+	s.t.Helper()
+	addr, err := FreeAddress()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	p := &port{addr: addr, handler: handler, secure: secure}
+	if err := p.open(); err != nil {
+		s.t.Fatal(err)
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ports = append(s.ports, p)
+	return addr
+}
+
+func (p *port) open() error {
+	if p.server != nil {
+		return nil
+	}
+
+	l, err := net.Listen("tcp", p.addr)
+	if err != nil {
+		return err
+	}
+	if p.secure != nil {
+		l = tls.NewListener(l, p.secure)
+	}
+
+	server := &http.Server{Handler: p.handler, ErrorLog: log.New(io.Discard, "", 0),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }}
+	p.server = server
+	p.ended.Go(func() { _ = server.Serve(l) }) // it ends with ErrServerClosed
+	return nil
+}
+
+func (p *port) close() {
+	if p.server == nil {
+		return
+	}
+
+	p.server.Close()
+	p.ended.Wait()
+	p.server = nil
+}

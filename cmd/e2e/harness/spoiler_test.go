@@ -1,0 +1,142 @@
+package harness
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// newTestSpoiler returns a Spoiler whose true answer is "body", and a function that asks it and
+// describes the result.
+func newTestSpoiler(t *testing.T, seed uint64, http2 bool) (*Spoiler, func(context.Context, string) string) {
+	ca, roots := NewAuthority(t, t.TempDir()), x509.NewCertPool()
+	roots.AddCert(ca.Cert)
+	next := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "body") })
+	s := NewSpoiler(t, SpoilerConfig{Next: next, Certificate: ca.Server("server"), Seed: seed})
+
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: http2}}
+	t.Cleanup(client.CloseIdleConnections)
+	return s, func(ctx context.Context, path string) string {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URL+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := client.Do(req)
+		if err != nil {
+			return describe(err)
+		}
+		defer resp.Body.Close()
+
+		body, err := io.ReadAll(resp.Body)
+		return strings.Join(strings.Fields(fmt.Sprintln(resp.StatusCode, resp.Header.Get("Retry-After"), string(body), describe(err))), " ")
+	}
+}
+
+func describe(err error) string {
+	switch {
+	case err == nil:
+		return ""
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "refused"
+	case errors.Is(err, syscall.ECONNRESET):
+		return "reset"
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return "EOF"
+	case errors.Is(err, context.DeadlineExceeded):
+		return "stall"
+	case strings.Contains(err.Error(), "stream error"): // net/http exports no type for it
+		return "stream reset"
+	}
+	return err.Error()
+}
+
+func TestSpoilerFaults(t *testing.T) {
+	for _, c := range []struct {
+		fault Fault
+		http2 bool
+		want  string
+	}{
+		{Status429, false, "429 spoiled"},
+		{RetryAfter, false, "429 1 spoiled"},
+		{Status504, true, "504 spoiled"},
+		{ConnectionReset, false, "reset"},
+		{BrokenBody, false, "200 bo EOF"},
+		{BrokenBody, true, "200 bo EOF"},
+		{StreamReset, false, "EOF"},
+		{StreamReset, true, "stream reset"},
+		{BodyReset, true, "200 bo stream reset"},
+		{HeaderStall, true, "stall"},
+		{BodyStall, false, "200 bo stall"},
+		{LateTile, false, "404 404 page not found"},
+	} {
+		t.Run(string(c.fault), func(t *testing.T) {
+			t.Parallel()
+			limit := time.Minute
+			if strings.HasSuffix(c.want, "stall") {
+				if testing.Short() {
+					t.Skip("waits for seconds")
+				}
+				limit = 2 * time.Second
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+
+			s, get := newTestSpoiler(t, 1, c.http2)
+			s.SpoilOne(1, c.fault)
+			if got := get(ctx, "/tile/1"); got != c.want {
+				t.Errorf("the first answer is %q, want %q", got, c.want)
+			}
+			if got := get(t.Context(), "/tile/2"); got != "200 body" {
+				t.Errorf("the second answer is %q, want the true one", got)
+			}
+		})
+	}
+}
+
+func TestSpoilerRefusesUntilItHeals(t *testing.T) {
+	s, get := newTestSpoiler(t, 1, true)
+	s.Refuse()
+	if got := get(t.Context(), "/"); got != "refused" {
+		t.Errorf("after Refuse: %q", got)
+	}
+
+	s.Heal()
+	if got := get(t.Context(), "/"); got != "200 body" {
+		t.Errorf("after Heal: %q", got)
+	}
+}
+
+func TestSpoilerFollowsItsSeed(t *testing.T) {
+	const requests = 500
+	failures := func(seed uint64) (failed []int) {
+		s, get := newTestSpoiler(t, seed, false)
+		s.Spoil(0.1, Status500, LateTile)
+		for i := range requests {
+			if get(t.Context(), fmt.Sprint("/", i%10)) != "200 body" {
+				failed = append(failed, i)
+			}
+		}
+
+		if asked, spoiled := s.Counts(); asked != requests || spoiled != len(failed) {
+			t.Errorf("Counts() = %d, %d, want %d, %d", asked, spoiled, requests, len(failed))
+		}
+		return failed
+	}
+
+	first := failures(1)
+	if len(first) < 35 || len(first) > 65 {
+		t.Errorf("%d of %d answers are spoiled, want about a tenth", len(first), requests)
+	}
+	if !slices.Equal(first, failures(1)) || slices.Equal(first, failures(2)) {
+		t.Error("the seed does not decide which answers are spoiled")
+	}
+}
