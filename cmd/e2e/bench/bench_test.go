@@ -77,36 +77,21 @@ func TestBench(t *testing.T) {
 	t.Run("import", b.importStore)
 	t.Run("bundle", b.bundle)
 	t.Run("bucket", b.bucket)
+	t.Run("outages", b.outages)
 	t.Run("capacity", b.capacity)
 	t.Run("capacity-many", b.manyVersions)
 }
 
 func newBench(t *testing.T) *bench {
 	t.Helper()
-	b := &bench{t: t, bin: os.Getenv("MODMIRROR_BENCH_BINARY"), dir: os.Getenv("BENCH_DIR"), rounds: 5, seconds: 3 * time.Second,
+	b := &bench{t: t, bin: os.Getenv("MODMIRROR_BENCH_BINARY"), dir: os.Getenv("BENCH_DIR"),
+		rounds: positive(t, "BENCH_ROUNDS", 5), seconds: time.Duration(positive(t, "BENCH_SECONDS", 3)) * time.Second,
 		columns: [2]string{"nginx", "modmirror"}, table: "table.md"}
 	if b.bin == "" {
 		t.Fatal("MODMIRROR_BENCH_BINARY is not set: run this by `make bench`")
 	}
-	for _, tool := range []string{nginxPath(), "wrk"} {
-		if _, err := exec.LookPath(tool); err != nil {
-			t.Fatalf("%v: on Debian, apt-get install nginx-light wrk", err)
-		}
-	}
 	if b.dir == "" {
 		b.dir = filepath.Join(os.TempDir(), "modmirror-bench")
-	}
-	for name, set := range map[string]func(int){
-		"BENCH_ROUNDS":  func(n int) { b.rounds = n },
-		"BENCH_SECONDS": func(n int) { b.seconds = time.Duration(n) * time.Second },
-	} {
-		if v := os.Getenv(name); v != "" {
-			n, err := strconv.Atoi(v)
-			if err != nil || n < 1 {
-				t.Fatalf("%s=%q: want a positive number", name, v)
-			}
-			set(n)
-		}
 	}
 	if err := os.MkdirAll(b.dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -120,6 +105,29 @@ func newBench(t *testing.T) *bench {
 	t.Cleanup(cancel)
 	b.ctx = ctx
 	return b
+}
+
+// needTool returns an error that says how to install a missing program. Not all parts need them.
+func needTool(name string) error {
+	if _, err := exec.LookPath(name); err != nil {
+		return fmt.Errorf("%w: on Debian, apt-get install nginx-light wrk", err)
+	}
+	return nil
+}
+
+// positive returns the number in an environment variable, or otherwise if that is not set.
+func positive(t *testing.T, name string, otherwise int) int {
+	t.Helper()
+	v := os.Getenv(name)
+	if v == "" {
+		return otherwise
+	}
+
+	n, err := strconv.Atoi(v)
+	if err != nil || n < 1 {
+		t.Fatalf("%s=%q: want a positive number", name, v)
+	}
+	return n
 }
 
 func report(t *testing.T, err error) {
@@ -148,6 +156,10 @@ func (b *bench) print(took time.Duration) {
 
 // versionLine returns the short version string of a program.
 func versionLine(name string, args ...string) string {
+	if needTool(name) != nil {
+		return "no " + name
+	}
+
 	out, _ := exec.Command(name, args...).CombinedOutput() // wrk exits with 1
 	line, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 	line = strings.TrimPrefix(line, "nginx version: ")

@@ -31,6 +31,10 @@ var measured = regexp.MustCompile(`(?m)^measured requests=(\d+) us=(\d+) bytes=(
 
 // wrk requests the paths in file from s as fast as possible, for the duration d.
 func (b *bench) wrk(s *server, file string, connections int, d time.Duration) (round, error) {
+	if err := needTool("wrk"); err != nil {
+		return round{}, err
+	}
+
 	before, err := harness.CPUOf(s.pids)
 	if err != nil {
 		return round{}, err

@@ -62,6 +62,9 @@ func startNginx(ctx context.Context, name, dir, root, upstream string) (*server,
 	if err := tmpl.Execute(f, vars); err != nil {
 		return nil, err
 	}
+	if err := needTool(nginxPath()); err != nil {
+		return nil, err
+	}
 	cmd := exec.Command(nginxPath(), "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log"))
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
