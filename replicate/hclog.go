@@ -2,12 +2,18 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
+	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLogger passes raft's messages to slog. Its warnings and infos describe normal elections and
@@ -68,15 +74,70 @@ func level(l hclog.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
+// levelOf is level, except for messages that raft rates too high. A broken connection is no error,
+// because raft opens a new one. Package cluster logs a peer that stays away.
+func levelOf(l hclog.Level, msg string, args []any) slog.Level {
+	var err error
+	for _, a := range args {
+		if e, ok := a.(error); ok {
+			err = e
+		}
+	}
+
+	switch msg {
+	case "failed to get previous log":
+		if errors.Is(err, raft.ErrLogNotFound) { // a request has overtaken its entry, or the node was away
+			return slog.LevelDebug
+		}
+	case "peer has newer term, stopping replication":
+		return slog.LevelInfo
+	case "failed to heartbeat to", "failed to appendEntries to", "failed to pipeline appendEntries",
+		"failed to start pipeline replication to", "failed to make requestVote RPC",
+		"failed to decode incoming command", "failed to flush response", "failed to accept connection":
+		if isDisconnect(err) || isStarting(err) || errors.Is(err, errDeposed) {
+			return slog.LevelDebug
+		}
+	case "failed to send snapshot to", "failed to install snapshot", "failed to copy snapshot":
+		if isDisconnect(err) { // a long transfer starts over
+			return slog.LevelInfo
+		}
+	}
+	return level(l)
+}
+
+// isStarting reports whether [Network.Dial] failed because one of the two nodes is starting.
+func isStarting(err error) bool {
+	var refusal interface{ Starting() bool }
+	return errors.As(err, &refusal) && refusal.Starting()
+}
+
+// isDisconnect reports whether err says only that a connection has ended, or could not be opened.
+func isDisconnect(err error) bool {
+	if decoding, ok := err.(interface{ Cause() error }); ok { // msgpack's errors have no Unwrap
+		err = decoding.Cause()
+	}
+	if err == nil {
+		return false
+	}
+
+	_, isNet := errors.AsType[*net.OpError](err)
+	ends := []error{io.EOF, io.ErrUnexpectedEOF, net.ErrClosed, os.ErrDeadlineExceeded, context.DeadlineExceeded,
+		raft.ErrPipelineShutdown, raft.ErrTransportShutdown}
+	return isNet || slices.ContainsFunc(ends, func(end error) bool {
+		return errors.Is(err, end) || err.Error() == end.Error() // raft sends a peer's error as text
+	})
+}
+
 func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
-	ctx := context.Background()
-	if !r.log.Enabled(ctx, level(l)) {
+	ctx, at := context.Background(), levelOf(l, msg, args)
+	if !r.log.Enabled(ctx, at) {
 		return
 	}
+
 	missed := 0
 	if l == hclog.Error {
 		var due bool
-		if missed, due = r.repeats.due(msg); !due {
+		if missed, due = r.repeats.due(at.String() + msg); !due {
 			return
 		}
 	}
@@ -92,7 +153,7 @@ func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
 	if missed > 0 {
 		out = append(out, "missed", missed)
 	}
-	r.log.Log(ctx, level(l), "raft: "+msg, out...)
+	r.log.Log(ctx, at, "raft: "+msg, out...)
 }
 
 func (r *raftLogger) Debug(msg string, args ...any) { r.Log(hclog.Debug, msg, args...) }

@@ -3,15 +3,21 @@ package replicate
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"modmirror/replicate/peer"
 )
 
 func TestRaftLog(t *testing.T) {
@@ -31,6 +37,29 @@ func TestRaftLog(t *testing.T) {
 	}
 	if n := strings.Count(got, "\n"); n != 2 {
 		t.Errorf("%d lines, want 2:\n%s", n, got)
+	}
+}
+
+// A connection that ends is no error. Another cause with the same message is one.
+func TestRaftLogOfConnections(t *testing.T) {
+	reset := &net.OpError{Op: "read", Err: syscall.ECONNRESET}
+	for _, tt := range []struct {
+		msg  string
+		err  error
+		want slog.Level
+	}{
+		{"failed to heartbeat to", fmt.Errorf("raft stream: %w", reset), slog.LevelDebug},
+		{"failed to heartbeat to", errors.New(raft.ErrTransportShutdown.Error()), slog.LevelDebug},
+		{"failed to heartbeat to", peer.RefuseStarting(peer.Hello{}), slog.LevelDebug},
+		{"failed to heartbeat to", peer.RefuseRemoved(peer.Hello{}), slog.LevelError},
+		{"failed to decode incoming command", errors.New("unknown rpc type 9"), slog.LevelError},
+		{"failed to copy snapshot", io.ErrUnexpectedEOF, slog.LevelInfo},
+		{"failed to copy snapshot", syscall.EIO, slog.LevelError},
+		{"failed to get log", io.EOF, slog.LevelError},
+	} {
+		if got := levelOf(hclog.Error, tt.msg, []any{"error", tt.err}); got != tt.want {
+			t.Errorf("levelOf(%q, %v) = %v, want %v", tt.msg, tt.err, got, tt.want)
+		}
 	}
 }
 

@@ -247,7 +247,8 @@ func (q *proposalQueue) date(batch []*proposal) (cmd []byte, err error) {
 // announcer tells the followers of a commit at once. raft does so only with the next entry or
 // after CommitTimeout, which would delay a follower that waits to apply its own proposal.
 //
-// It sends the same request that raft would send, so a late or lost one is harmless.
+// It sends the same request that raft would send, so a late or lost one is harmless. So is one that
+// arrives before its entry: the follower refuses it.
 type announcer struct {
 	core *raftCore
 

@@ -23,6 +23,7 @@ type Network interface {
 	net.Listener
 
 	// Dial opens a Raft connection to the node id at addr. It must fail if another node answers.
+	// An error whose method Starting returns true is not logged as an error.
 	Dial(ctx context.Context, id, addr string) (net.Conn, error)
 
 	// Forward passes body to [Proposer.Accept] of the leader, and returns its answer.
@@ -141,6 +142,8 @@ func (t *netTransport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(t.inbox.receiveHeartbeat)
 }
 
+var errDeposed = errors.New("this node leads no more")
+
 // AppendEntries implements raft.Transport. A heartbeat that the follower refuses is an error: raft
 // would count the refusal towards the leader's lease (hashicorp/raft#666).
 func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
@@ -148,7 +151,7 @@ func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress
 ) error {
 	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
 	if err == nil && resp.Term > req.Term && req.PrevLogEntry == 0 && len(req.Entries) == 0 {
-		return fmt.Errorf("heartbeat of term %d: the node is in term %d", req.Term, resp.Term)
+		return fmt.Errorf("heartbeat of term %d: the node is in term %d: %w", req.Term, resp.Term, errDeposed)
 	}
 	return err
 }

@@ -88,6 +88,8 @@ func (l *Link) refused(from string, r *Refusal) {
 	}
 	now := time.Now()
 	switch {
+	case r.Class == Fresh: // a restarted member learns its cluster from the catalog, a moment later
+		l.log.Debug("a node was refused for now", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusals.allow(host+" "+r.Text, now):
 		l.log.Warn("a node or program was refused", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusals.full(now) && l.logged.allow("refusals", now):

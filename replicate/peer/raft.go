@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"time"
 )
@@ -20,7 +21,7 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 	f, err := readFrame(tc)
 	var r *Refusal
 	switch _, isNet := errors.AsType[net.Error](err); {
-	case isNet, err != nil && l.ctx.Err() != nil:
+	case isNet, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), err != nil && l.ctx.Err() != nil:
 		tc.Close() // cut off, so no refusal can be sent
 		return
 	case err != nil:

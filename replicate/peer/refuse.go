@@ -80,6 +80,9 @@ func (r *Refusal) Permanent() bool {
 	return true
 }
 
+// Starting reports whether a node may be refused only because it is still opening its catalog.
+func (r *Refusal) Starting() bool { return r.Class == Starting || r.Class == Fresh }
+
 func (r *Refusal) check() error {
 	if !slices.Contains(classes, r.Class) {
 		r.Class = Refused // from a later version; the text is enough
