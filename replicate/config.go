@@ -113,6 +113,10 @@ type Monitor interface {
 	// answer, a proposal fails sooner.
 	Silent(id string) bool
 
+	// OneWay reports whether a peer reaches this node, which has been unable to reach it for
+	// seconds. If that peer leads, a proposal fails at once.
+	OneWay(id string) bool
+
 	// Trip returns the current round trip to a peer. ok is false if it is unknown.
 	Trip(id string) (trip time.Duration, ok bool)
 
@@ -124,6 +128,7 @@ type noMonitor struct{}
 
 func (noMonitor) Fit(string) bool                   { return true }
 func (noMonitor) Silent(string) bool                { return false }
+func (noMonitor) OneWay(string) bool                { return false }
 func (noMonitor) Trip(string) (time.Duration, bool) { return 0, false }
 func (noMonitor) LeaderPinned() bool                { return false }
 

@@ -31,7 +31,26 @@ func (n *Node) Leaderless() error {
 	if since := c.liveness.noteLeader(c.hasLeader()); since.IsZero() || time.Since(since) < c.timing.heartbeat() {
 		return nil
 	}
-	return fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
+	return errLeaderless
+}
+
+var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNoQuorum)
+
+// CutOff is [Node.Leaderless], but returns nil while an election may still succeed. After an error,
+// a client should no longer wait for an entry.
+func (n *Node) CutOff() error {
+	// raft needs up to three heartbeat timeouts to give up a leader. The statuses tell sooner.
+	c := n.core
+	last := c.raft.LastContact()
+	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeat()
+	if quiet && n.Proposer.majoritySilent() {
+		return errLeaderless
+	}
+
+	if !n.Proposer.hopeless(time.Now()) {
+		return nil
+	}
+	return n.Leaderless()
 }
 
 // LeaderLost returns since when this node has had no leader, or the zero time.

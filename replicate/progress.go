@@ -50,12 +50,36 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 		}
 
 		// An ordinary wait ends sooner, and does not read the log.
-		if time.Since(begin) < p.core.timing.heartbeat() || p.core.raft.CommitIndex() < index {
+		if time.Since(begin) < p.core.timing.heartbeat() {
 			return false, nil
 		}
-		last, err := p.lastForCatalog(have, index)
-		return err == nil && last == have, nil // an entry may be gone after a snapshot, so try again
+		if p.core.raft.CommitIndex() >= index {
+			return p.onlyBarriers(have, index), nil
+		}
+
+		if time.Since(begin) > p.core.electionTime() && p.core.electionWait(time.Now()) <= 0 {
+			return false, fmt.Errorf("%s, and no leader reaches it: %w", waiting, artifact.ErrNoQuorum)
+		}
+		return false, nil
 	})
+}
+
+// Covered returns an index up to which this node's catalog has the effects of all entries. It is
+// the commit index if only barriers follow the applied entry. Compare it with the applied index of
+// another node, see [Progress.AwaitApplied].
+func (p *Progress) Covered(ctx context.Context) (uint64, error) {
+	have, err := p.catalog.Applied(ctx)
+	if commit := p.core.raft.CommitIndex(); err == nil && commit > have && p.onlyBarriers(have, commit) {
+		return commit, nil
+	}
+	return have, err
+}
+
+// onlyBarriers reports whether no entry after applied and up to commit reaches the catalog. It is
+// false if a snapshot has just replaced one of them.
+func (p *Progress) onlyBarriers(applied, commit uint64) bool {
+	last, err := p.lastForCatalog(applied, commit)
+	return err == nil && last == applied
 }
 
 // awaitCatalog waits until ok returns true. waiting is the text of the error if the wait fails.

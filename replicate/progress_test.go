@@ -56,6 +56,9 @@ func TestAwaitAppliedPassesBarriers(t *testing.T) {
 			if err := n.Progress.AwaitApplied(ctx, index); err != nil {
 				t.Errorf("node %d: %v", i, err)
 			}
+			if covered, err := n.Progress.Covered(ctx); covered != index {
+				t.Errorf("node %d: Covered = %d, %v; want %d", i, covered, err, index)
+			}
 		}
 
 		if err := lead.Progress.AwaitApplied(ctx, index+1); !errors.Is(err, context.DeadlineExceeded) {

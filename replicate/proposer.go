@@ -63,10 +63,12 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		if !errors.Is(err, errMoved) || p.network == nil {
 			return r, err
 		}
-		left := p.core.electionWait(begin)
-		hopeless := left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority()
+		hopeless := p.hopeless(begin) || p.monitor.OneWay(p.leader().ID)
 		if hopeless && ctx.Err() == nil { // the caller must learn that its context has ended
-			return catalog.Result{}, fmt.Errorf("%w: %w", err, artifact.ErrNoQuorum)
+			if !errors.Is(err, artifact.ErrNoQuorum) {
+				err = fmt.Errorf("%w: %w", err, artifact.ErrNoQuorum)
+			}
+			return catalog.Result{}, err
 		}
 		select {
 		case <-moved:
@@ -79,12 +81,17 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	}
 }
 
+// hopeless reports whether a call that started at begin should stop waiting for a leader.
+func (p *Proposer) hopeless(begin time.Time) bool {
+	left := p.core.electionWait(begin)
+	return left <= 0 || left <= 3*p.core.timing.heartbeat() && p.inMinority()
+}
+
 // inMinority reports whether there is no leader, and too many voters are silent to elect one. A
-// voter that is just starting is silent too, so propose still waits for one round of election.
-func (p *Proposer) inMinority() bool {
-	if p.core.hasLeader() {
-		return false
-	}
+// voter that is just starting is silent too, so hopeless still allows for one round of election.
+func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.majoritySilent() }
+
+func (p *Proposer) majoritySilent() bool {
 	voters, alive := p.core.voters(), 0
 	for _, id := range voters {
 		if id == p.core.id || !p.monitor.Silent(id) {

@@ -290,6 +290,18 @@ tests:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
             exp_annotations: {summary: "a:3000 is cut off from the leader", runbook_url: "docs/troubleshooting.md#no-leader"}
       - {eval_time: 10m, alertname: ModmirrorNoLeader, exp_alerts: []}
+  - name: "a node cannot dial out"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_problems{job="modmirror", instance="a:3000", kind="link"}', values: "1x60"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: ModmirrorLinkBroken, exp_alerts: []}
+      - eval_time: 10m
+        alertname: ModmirrorLinkBroken
+        exp_alerts:
+          - exp_labels: {instance: "a:3000", job: "modmirror", kind: "link", severity: "warning"}
+            exp_annotations: {summary: "a:3000 cannot reach a node that is running", runbook_url: "docs/troubleshooting.md#a-node-cannot-reach-another"}
+      - {eval_time: 40m, alertname: ModmirrorProblem, exp_alerts: []}
   - name: "a voter is lost, and one node sees none at all"
     interval: 1m
     input_series:
@@ -1069,6 +1081,7 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorConflict, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorConnectionsRefused, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorCutOff, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorLinkBroken, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorDiskFault, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorDiskFillsUp, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorDiskFull, exp_alerts: []}

@@ -152,6 +152,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off from the leader"
           runbook_url: docs/troubleshooting.md#no-leader
+      # Both ends of such a link look healthy to the other nodes.
+      - alert: ModmirrorLinkBroken
+        expr: modmirror_problems{kind="link"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a node that is running"
+          runbook_url: docs/troubleshooting.md#a-node-cannot-reach-another
       # Uses the node that reaches the most voters. Five minutes allow for a restart.
       - alert: ModmirrorVoterLost
         expr: min by (job) (modmirror_cluster_members{role="voter",alive="false"}) > 0
@@ -494,7 +502,7 @@ groups:
           runbook_url: docs/bucket.md#faults
       # The kinds that are left out have alerts of their own. A rolling change of settings takes less time.
       - alert: ModmirrorProblem
-        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
+        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -57,6 +57,7 @@ type Cluster struct {
 
 	config   Config
 	status   *ownStatus
+	links    *links
 	caughtUp atomic.Bool
 }
 
@@ -71,6 +72,7 @@ func New(cfg Config) *Cluster {
 		Observer: &Observer{members: m, replica: replica, self: cfg.Status, voters: cfg.Voters,
 			nodes: replica.Table, level: replica.Levels.Level, leafTime: replica.Catalog.TimeAt, agrees: replica.Roots.Agrees},
 		config: cfg,
+		links:  &links{members: m, log: cfg.Log},
 	}
 	c.Owners = &Owners{members: m, fetches: cfg.Fetches, slow: c.Speed.Slow, silent: cfg.Silent,
 		entry: cfg.Entry, repository: cfg.Repository}
@@ -135,4 +137,17 @@ func (c *Cluster) Poll(ctx context.Context) {
 	c.Speed.poll(ctx)
 	c.Observer.poll(ctx)
 	c.Raft.compareRoots()
+	c.links.poll(time.Now())
+}
+
+// Problems passes the faults to add that only this node can see, so that its status can carry them.
+func (c *Cluster) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
+	if text := c.links.problem(time.Now()); text != "" {
+		add("link", "%s", text)
+	}
+
+	st, _ := c.config.Replica.Status(ctx) // the catalog reports its own damage
+	if text := clockProblem(st.Clock, time.Now()); text != "" {
+		add("clock", "%s", text)
+	}
 }

@@ -69,6 +69,9 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 		if d := replica.Slow(); d > 0 && why == nil {         // new artifacts wait for the leader's log
 			why = fmt.Errorf("writes to its log took %v", d.Round(time.Second))
 		}
+		if why == nil && c.links.unreachedByMost(time.Now()) {
+			why = errors.New("most other nodes cannot connect to it")
+		}
 		if lead, ok := members.Leader(); why == nil || !ok || lead.ID != members.self().ID {
 			continue
 		}

@@ -205,6 +205,12 @@ func (m *Members) Silent(id string) bool {
 	return ok && s.Asked && !s.Healthy
 }
 
+// OneWay reports whether another member reaches this node, and this node does not reach it.
+func (m *Members) OneWay(id string) bool {
+	s, _ := m.Seen(id)
+	return s.OneWay
+}
+
 // Trip returns the round trip to another member, if it is reachable.
 func (m *Members) Trip(id string) (time.Duration, bool) {
 	s, ok := m.Seen(id)

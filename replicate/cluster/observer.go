@@ -106,9 +106,6 @@ func (o *Observer) View(ctx context.Context) View {
 	if st.Diverged != "" {
 		v.Problems = append(v.Problems, st.Diverged)
 	}
-	if p := clockProblem(st.Clock, time.Now()); p != "" {
-		v.Problems = append(v.Problems, p)
-	}
 	return v
 }
 

@@ -173,7 +173,7 @@ func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64, 
 		if err != nil || !ok {
 			return false, answers
 		}
-		if answers = true; s.Applied >= index {
+		if answers = true; max(s.Applied, s.Covered) >= index {
 			return true, true
 		}
 		if !artifact.Sleep(ctx, pause) {

@@ -31,7 +31,7 @@ const behindIsSlow = 3 * time.Second
 // poll compares this node's applied index with the leader's. Call it every few seconds. Without a
 // reachable leader, the node does not count as behind.
 func (s *Speed) poll(ctx context.Context) {
-	have, err := s.replica.Catalog.Applied(ctx)
+	have, err := s.replica.Progress.Covered(ctx)
 	leader, ok := s.members.LeaderStatus()
 	if err != nil || !ok {
 		leader.Applied = have

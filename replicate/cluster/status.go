@@ -42,6 +42,11 @@ type Status struct {
 	Signs     []string             `json:"signs,omitempty"`     // names of the own checksum database for which it has a usable key
 	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"` // by name: a signed head that its log does not contain
 
+	// Covered is set if it exceeds Applied, see [replicate.Progress.Covered].
+	Covered uint64 `json:"covered,omitempty"`
+	// Unreached has the IDs of the members that do not answer the node. nil: an older release.
+	Unreached []string `json:"unreached,omitzero"`
+
 	Follows bool            `json:"follows,omitempty"` // it runs with --follow
 	Feed    json.RawMessage `json:"feed,omitempty"`    // its progress in following; see package feed
 }

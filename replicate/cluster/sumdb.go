@@ -170,5 +170,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 func (l *RaftLog) askOwn(ctx context.Context, m peer.Member, question []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, ownWait)
 	defer cancel()
+	ctx, stop := l.Members.WhileAlive(ctx, m)
+	defer stop()
 	return l.Link.Call(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/own"}, question, maxAnswer)
 }

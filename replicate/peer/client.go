@@ -24,6 +24,8 @@ type Request struct {
 	Body   io.Reader // nil: none
 	Size   int64     // of Body, if it is known and Body is not a *bytes.Reader; 0: unknown
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
+
+	poll bool // sent by a Table, which finds out whether the node is reachable
 }
 
 func (l *Link) newTransports() (control, bulk *http.Transport) {
@@ -39,8 +41,14 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 			return tc, nil
 		}
 	}
+
+	// After a partition, TCP's backoff can keep a connection silent for many seconds. A new one
+	// works at once.
+	pings := http2Config()
+	pings.SendPingTimeout, pings.PingTimeout = 5*time.Second, 5*time.Second
+
 	control = &http.Transport{
-		Protocols: &h2, DialTLSContext: dial(protoH2, 0), HTTP2: http2Config(),
+		Protocols: &h2, DialTLSContext: dial(protoH2, 0), HTTP2: pings,
 		MaxConnsPerHost: 2, // requests share one; without a limit, each of a burst would start a handshake
 		IdleConnTimeout: idleTime, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
@@ -54,17 +62,40 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 
 // Do sends a request. If either node refuses the other, the error wraps a *Refusal. The caller
 // checks any other status, and closes the body. A control request without a deadline has 30
-// seconds, body included. A bulk transfer fails after 30 seconds without progress.
+// seconds, body included. A bulk transfer fails after 30 seconds without progress. The wait for the
+// header also ends with [ErrUnreachable], see [Table].
 func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	cancel := context.CancelFunc(func() {})
 	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
 		ctx, cancel = context.WithTimeout(ctx, callTime)
 	}
-	resp, err := l.do(ctx, q)
+	resp, err := l.doWhileReachable(ctx, q)
 	if err != nil {
 		cancel()
 		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)
 	}
+	resp.Body = &callBody{resp.Body, cancel}
+	return resp, nil
+}
+
+// doWhileReachable lets a body that has begun go on, because it may be what delays the polls.
+func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response, error) {
+	reachable := l.table.Load().reachable(q)
+	if err := context.Cause(reachable); err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	stop := context.AfterFunc(reachable, cancel)
+	resp, err := l.do(ctx, q)
+	if !stop() && err != nil {
+		err = context.Cause(reachable)
+	}
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+
 	resp.Body = &callBody{resp.Body, cancel}
 	return resp, nil
 }
@@ -122,7 +153,7 @@ func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 		defer tc.NetConn().Close()
 		deadline, _ := ctx.Deadline()
 		tc.SetDeadline(deadline)
-		io.WriteString(tc, "GET /v1/hello HTTP/1.1\r\nHost: "+addr+"\r\n\r\n")
+		io.WriteString(tc, "GET /v1/hello HTTP/1.1\r\nHost: "+addr+"\r\n"+helloHeader+": "+l.Self().header()+"\r\n\r\n")
 		_, derr = tc.Read(make([]byte, 1))
 	}
 	if derr != nil && ClassOf(l.refusedDial(derr, addr)) != "" {

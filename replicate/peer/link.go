@@ -88,6 +88,7 @@ type Link struct {
 	inFlight atomic.Int64            // requests of other nodes
 	retired  atomic.Bool             // see Retire
 	forming  atomic.Pointer[forming] // nil until Form has read its file
+	table    atomic.Pointer[Table]   // nil until NewTable
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc

@@ -349,3 +349,24 @@ func TestDialerChecksWhoAnswers(t *testing.T) {
 	_, err = a.Do(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/x"})
 	wantRefusal(t, err, OtherNode, "node b was expected", "(z)")
 }
+
+// A connection that breaks is not taken for a node of another version.
+func TestBrokenConnectionIsNoRefusal(t *testing.T) {
+	a, b := start(t, "a", nil), start(t, "b", nil)
+	b.Handle("/", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	if _, err := a.Do(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/work"}); err == nil || ClassOf(err) != "" {
+		t.Errorf("a request that breaks off: %v", err)
+	}
+
+	stream, err := a.dialTLS(t.Context(), b.addr(), protoRaft, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stream.CloseWrite()
+	io.Copy(io.Discard, stream) // until b has closed its end
+
+	b.Close()
+	if all := strings.Join(b.logs.lines, ""); strings.Contains(all, "refused") {
+		t.Errorf("the log blames the caller:\n%s", all)
+	}
+}

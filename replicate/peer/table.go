@@ -46,6 +46,9 @@ type Seen struct {
 // A poll carries the sender's own status, so one poll a round serves both nodes. They alternate,
 // because each must know whether it can reach the other. A member whose polls have no status is
 // polled in every round.
+//
+// While the polls of a member keep timing out, the link sends it no other request, and fails them
+// with [ErrUnreachable]. So no client waits for a timeout that this node can foresee.
 type Table struct {
 	config TableConfig
 	slots  chan struct{}
@@ -65,6 +68,9 @@ type row struct {
 	due     time.Time
 	times   [tripSamples]time.Duration // durations of the last polls, in a ring
 	next    int                        // next index to write in times
+
+	reachable context.Context         // ended while its polls time out
+	giveUp    context.CancelCauseFunc // ends reachable
 }
 
 const (
@@ -76,6 +82,7 @@ const (
 	tableAtOnce  = 16
 	maxStatus    = 64 << 10
 	maxMisses    = 2 // one lost answer does not make a member unhealthy
+	giveUpMisses = 3 // after these, other requests no longer wait for the member
 	oneWayCalls  = 3 // polls of an unhealthy member that show a one-way link; a starting one sends fewer
 )
 
@@ -84,7 +91,35 @@ func NewTable(c TableConfig) *Table {
 	if c.Interval == 0 {
 		c.Interval = tableEvery
 	}
-	return &Table{config: c, slots: make(chan struct{}, tableAtOnce), kick: make(chan struct{}, 1), rows: map[string]*row{}}
+	t := &Table{config: c, slots: make(chan struct{}, tableAtOnce), kick: make(chan struct{}, 1), rows: map[string]*row{}}
+	c.Link.table.Store(t)
+	return t
+}
+
+// ErrUnreachable is the error of a request to a member whose polls time out.
+var ErrUnreachable = errors.New("the node has answered no status request for several seconds")
+
+// reachable returns a context that ends when requests like q should no longer wait. t may be nil.
+func (t *Table) reachable(q Request) context.Context {
+	if t == nil || q.poll {
+		return context.Background()
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.rows[q.Node]; r != nil && r.Address == q.Addr {
+		return r.reachable
+	}
+	return context.Background()
+}
+
+// setReachable lets requests pass, or makes them fail. The caller holds mu.
+func (r *row) setReachable(ok bool) {
+	if !ok {
+		r.giveUp(ErrUnreachable)
+	} else if r.reachable == nil || r.reachable.Err() != nil {
+		r.reachable, r.giveUp = context.WithCancelCause(context.Background())
+	}
 }
 
 // Run polls until ctx ends. It polls all members at once, because wake-ups are most of the cost of
@@ -164,10 +199,12 @@ func (t *Table) due(now time.Time) (out []Member) {
 		r := t.rows[m.ID]
 		if r == nil {
 			r = &row{Seen: Seen{Err: errors.New("not asked yet")}}
+			r.setReachable(true)
 			t.rows[m.ID] = r
 		}
 		if r.Address != m.Address {
 			r.due = now // the member has a new address
+			r.setReachable(true)
 		}
 		r.Member = m
 		// A member that is due soon is polled with the others.
@@ -197,14 +234,15 @@ func (t *Table) postpone(m Member) {
 }
 
 func (t *Table) poll(ctx context.Context, m Member) {
-	ctx, cancel := context.WithTimeout(ctx, t.timeout(m.ID))
+	timeout := t.timeout(m.ID)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	begin, calls := time.Now(), t.callsOf(m.ID)
 	var own []byte
 	if t.config.OwnStatus != nil {
 		own = t.config.OwnStatus(ctx)
 	}
-	b, err := t.config.Link.Call(ctx, Request{Node: m.ID, Addr: m.Address, Path: "/v1/status"}, own, maxStatus)
+	b, err := t.config.Link.Call(ctx, Request{Node: m.ID, Addr: m.Address, Path: "/v1/status", poll: true}, own, maxStatus)
 	if err == nil && !json.Valid(b) {
 		err = errors.New("its status is not JSON")
 	}
@@ -233,10 +271,14 @@ func (t *Table) poll(ctx context.Context, m Member) {
 			r.calls = 0
 		}
 		r.OneWay = min(calls, r.calls) >= oneWayCalls
+
+		// A quick failure costs a request no time, and a restarted member should get requests at once.
+		r.setReachable(r.misses < giveUpMisses || now.Sub(begin) < timeout/2)
 		return
 	}
 
 	r.setHealth(nil, now)
+	r.setReachable(true)
 	r.misses, r.calls, r.OneWay = 0, 0, false
 	r.Status, r.Parsed, r.At, r.Sent = b, parsed, now, begin
 	r.took(now.Sub(begin))

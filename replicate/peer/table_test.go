@@ -125,7 +125,7 @@ func TestTable(t *testing.T) {
 
 // A distant node is polled half as often, unless it has missed a poll.
 func TestTableInterval(t *testing.T) {
-	tab := NewTable(TableConfig{})
+	tab := NewTable(TableConfig{Link: new(Link)})
 	far, near := 2*farTrip, farTrip/2
 	for _, tt := range []struct {
 		name string
@@ -269,5 +269,44 @@ func TestOneWayLink(t *testing.T) {
 	answers.Store(true)
 	if s := round(1); s.OneWay || !s.Healthy || !s.Since.After(first.Since) {
 		t.Errorf("a member that answers again: %+v", s)
+	}
+}
+
+// Requests do not wait for a member whose polls time out, and reach it again after its next answer.
+func TestUnreachableMember(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for the timeout of a poll")
+	}
+	t.Parallel()
+	a, b := start(t, "a", nil), start(t, "b", nil)
+	var answers atomic.Bool
+	b.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !answers.Load() {
+			<-r.Context().Done()
+		}
+		io.WriteString(w, "{}")
+	}))
+	member := b.Self().Member()
+	tab := NewTable(TableConfig{Link: a.Link, Members: func() []Member { return []Member{member} }})
+	tab.due(time.Now())
+	call := func() error {
+		_, err := a.Call(t.Context(), Request{Node: "b", Addr: b.addr(), Path: "/v1/work"}, nil, 100)
+		return err
+	}
+
+	waiting := make(chan error, 1)
+	go func() { waiting <- call() }()
+	tab.Missed("b", errors.New("it did not answer"))
+	tab.poll(t.Context(), member)
+	for _, err := range []error{<-waiting, call()} {
+		if !errors.Is(err, ErrUnreachable) {
+			t.Errorf("a request to a silent member: %v", err)
+		}
+	}
+
+	answers.Store(true)
+	tab.poll(t.Context(), member)
+	if err := call(); err != nil {
+		t.Errorf("a request to a member that is back: %v", err)
 	}
 }

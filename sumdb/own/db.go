@@ -45,7 +45,7 @@ type Node interface {
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
-// Config configures a DB. Only Keys, Relay, LostHeads and the fields about the bucket may be empty.
+// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the fields about the bucket may be empty.
 type Config struct {
 	Catalog   Catalog
 	Node      Node
@@ -58,6 +58,8 @@ type Config struct {
 	Alarm  func(format string, args ...any)                                // tells the operator that a key does not sign
 	Log    *slog.Logger
 
+	// CutOff returns an error if no entry can arrive here for now, so that clients need not wait.
+	CutOff func() error
 	// Relay returns the result of [DB.Relayed] on a node that is ahead of this one.
 	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
 	// LostHeads returns the results of [DB.LostHeads] on the other nodes, for one name.
@@ -91,6 +93,10 @@ const (
 
 // New returns a DB. It answers at once, and signs while Run runs.
 func New(c Config) *DB {
+	if c.CutOff == nil {
+		c.CutOff = func() error { return nil }
+	}
+
 	db := &DB{config: c, records: lru.New[module.Version, record](recordBytes), tiles: lru.New[string, tile](tileBytes)}
 	db.signing.Store(&signerSet{replaced: make(chan struct{})})
 	db.Replace(c.Keys, c.Witnesses)

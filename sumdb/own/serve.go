@@ -17,6 +17,9 @@ import (
 // headWait is how long a client waits for a head or a tile that is on its way. It outlasts an election.
 const headWait = 15 * time.Second
 
+// cutOffPoll is how often a waiting client checks [Config.CutOff].
+const cutOffPoll = 250 * time.Millisecond
+
 // Has reports whether the log has this name, or is about to get it from a key of this node. If the
 // names cannot be read, it returns true for all but the public names, so that clients get the error
 // instead of a 404.
@@ -60,8 +63,13 @@ func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.
 		if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 			return n, err
 		}
+		if err := db.config.CutOff(); err != nil {
+			return nil, fmt.Errorf("checksum database %s gets no new signed head: %w", name, err)
+		}
+
 		select {
 		case <-applied:
+		case <-time.After(cutOffPoll):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-timeout:

@@ -191,6 +191,9 @@ func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 		if time.Since(begin) >= headWait {
 			return artifact.Resuming(name)
 		}
+		if err := db.config.CutOff(); err != nil {
+			return fmt.Errorf("%w: %w", artifact.Resuming(name), err)
+		}
 	}
 	return nil
 }

@@ -78,7 +78,10 @@ func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 		if synced || !errors.Is(err, fs.ErrNotExist) {
 			return data, err
 		}
-		if wait.Err() != nil {
+
+		// The client has a newer head, so the other nodes have gone on. The error does not match
+		// artifact.ErrNoQuorum, because the client should ask one of them instead of waiting here.
+		if wait.Err() != nil || db.config.CutOff() != nil {
 			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w", t.Path(), artifact.ErrUnavailable)
 		}
 		if synced = db.config.Sync(wait) == nil; !synced {

@@ -256,7 +256,9 @@ func (o operator) forward(r *http.Request, body []byte) (answer any, done bool, 
 				return answer, true, err
 			}
 		}
-		if !artifact.Sleep(ctx, 250*time.Millisecond) {
+
+		hopeless := o.n.replica.CutOff() != nil || o.n.cluster.QuorumLoss().Own
+		if hopeless || !artifact.Sleep(ctx, 250*time.Millisecond) {
 			return nil, true, err
 		}
 	}

@@ -82,7 +82,7 @@ func (n *Node) openOwnSumDB() error {
 	c, hide := keys.db, n.signers.hideFiles
 	c.Witnesses = n.signers.witnesses
 	c.Catalog, c.Node, c.Sync, c.Commit = n.replica.Own, n.replica, n.cluster.Raft.Sync, n.sumDBs.Commit
-	c.Relay = n.cluster.Raft.AskOwn
+	c.Relay, c.CutOff = n.cluster.Raft.AskOwn, n.replica.CutOff
 	c.LostHeads = func(name string) (heads []tlog.Tree) {
 		for _, s := range n.members.Reachable() {
 			if head, ok := s.LostHeads[name]; ok {

@@ -45,6 +45,7 @@ func (r *reporter) problems(ctx context.Context) problemList {
 			l.addOwnName(name, others)
 		}
 	}
+	r.n.cluster.Problems(ctx, l.add)
 	r.n.edge.addProblems(&l)
 	r.n.blocks.Problems(ctx, l.add)
 	r.n.adopter.Problems(l.add)
@@ -234,6 +235,8 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 		add(err == nil && leader.Seq-st.Seq > maxLag, 10*time.Minute, "behind",
 			"the catalog has been far behind the leader's for 10 minutes; check the disk and the network")
 	}
+	add(max(r.n.slowestWrite(), r.n.replica.Slow()) > 0, 5*time.Minute, "slow-disk",
+		"writes to the disk have been slow for 5 minutes, so other nodes fetch in its place; check the disk")
 	others := r.n.members.Reachable()
 	for _, db := range r.n.databases {
 		st, err := db.Status(ctx)

@@ -62,7 +62,13 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 	if err := n.disk.Err(0); err != nil {
 		return fmt.Errorf("%w; stored modules are served", err)
 	}
-	return cmp.Or(writable(st), n.edge.writable())
+	if err := writable(st); err != nil {
+		return err
+	}
+	if !n.cluster.QuorumLoss().Since.IsZero() {
+		return errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
+	}
+	return n.edge.writable()
 }
 
 // leftBehind returns an error if this node cannot write its catalog and lacks versions that a

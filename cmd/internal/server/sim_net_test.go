@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -28,6 +29,7 @@ type simNet struct {
 	listeners map[string]*simListener // by address
 	zones     map[string]string       // by host
 	cut       map[way]bool
+	noDial    map[way]bool      // see blockDials
 	slow      map[way]float64   // probability of a lost packet
 	changed   map[way]time.Time // when each direction was last cut, opened or healed
 	dark      map[string]bool   // hosts without power
@@ -40,7 +42,8 @@ type way struct{ from, to string }
 
 func newSimNet(seed uint64) *simNet {
 	return &simNet{rng: rand.New(rand.NewPCG(seed, 1)), listeners: map[string]*simListener{}, zones: map[string]string{}, cut: map[way]bool{},
-		slow: map[way]float64{}, changed: map[way]time.Time{}, dark: map[string]bool{}, conns: map[*simConn]bool{}}
+		noDial: map[way]bool{},
+		slow:   map[way]float64{}, changed: map[way]time.Time{}, dark: map[string]bool{}, conns: map[*simConn]bool{}}
 }
 
 // setCut blocks or unblocks traffic from one host to another.
@@ -51,6 +54,39 @@ func (n *simNet) setCut(from, to string, cut bool) {
 		n.cut[w], n.changed[w] = cut, time.Now()
 	}
 	n.wake()
+}
+
+// blockDials drops the connections that one host opens to the internal port of another, old and
+// new. Connections in the other direction work, as with a firewall.
+func (n *simNet) blockDials(from, to string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.noDial[way{from, to}] = true
+	for c := range n.conns {
+		if c.host.ip == from && c.remote == simAddr(to+":3001") {
+			c.in.mute()
+			c.out.mute()
+		}
+	}
+}
+
+func (n *simNet) mayDial(w way) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.noDial[w] && !n.cut[w] && !n.cut[way{w.to, w.from}]
+}
+
+// resetPeers resets all connections between nodes.
+func (n *simNet) resetPeers() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for c := range n.conns {
+		if strings.HasSuffix(c.remote.String(), ":3001") {
+			reset := &net.OpError{Op: "read", Net: "tcp", Err: syscall.ECONNRESET}
+			c.in.fail(reset)
+			c.out.fail(reset)
+		}
+	}
 }
 
 // setLoss makes a link lose a fraction of its traffic.
@@ -73,6 +109,7 @@ func (n *simNet) heal() {
 		n.changed[w] = time.Now()
 	}
 	clear(n.cut)
+	clear(n.noDial)
 	clear(n.slow)
 	n.wake()
 }
@@ -218,7 +255,7 @@ func (h *simHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		if h.isDead() {
 			return nil, dialError(syscall.ENETDOWN)
 		}
-		if !h.net.isCut(way{h.ip, ip}) && !h.net.isCut(way{ip, h.ip}) {
+		if h.net.mayDial(way{h.ip, ip}) {
 			if c, err := h.connect(addr, ip); !errors.Is(err, errDark) {
 				return c, err
 			}

@@ -122,6 +122,10 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Profile = st.Profile
 	s.Term, s.Applied, s.Seq, s.Root = st.Term, st.Applied, st.Seq, st.Root.String()
 	s.InOffice, s.Lease = r.n.replica.InOffice(), r.n.replica.Lease()
+	if covered, _ := r.n.replica.Progress.Covered(ctx); covered > s.Applied { // an error leaves 0
+		s.Covered = covered
+	}
+	s.Unreached = r.n.members.Unreached()
 	s.Proves = r.n.provenSeq(ctx)
 	r.describeStorage(&s.MemberView)
 	s.Problems, s.Signs, s.LostHeads = r.problems(ctx), r.signingNames(ctx), r.n.ownSumDB.LostHeads()

@@ -1,0 +1,122 @@
+package cluster
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"modmirror/replicate/peer"
+)
+
+// linkPatience is how long a link must be broken before it is reported. Nodes notice the end and
+// the return of a peer a few seconds apart, and replace a reset connection sooner.
+const linkPatience = 10 * time.Second
+
+// links finds the members that run, and that this node cannot reach. To all other nodes, both ends
+// of such a link look healthy. It also logs which members do not answer.
+type links struct {
+	members *Members
+	log     *slog.Logger
+
+	mu        sync.Mutex
+	disputed  map[string]time.Time // guarded by mu; since when others have reached a silent member
+	unreached time.Time            // guarded by mu; since when most others have not reached this node
+	logged    map[string]bool      // guarded by mu; members whose silence is in the log
+}
+
+// Unreached returns the IDs of the members that do not answer, for [Status.Unreached].
+func (m *Members) Unreached() []string {
+	ids := []string{}
+	for _, o := range m.Others() {
+		if s, _ := m.Seen(o.ID); !s.Healthy {
+			ids = append(ids, o.ID)
+		}
+	}
+	return ids
+}
+
+// poll compares this node's polls with those of its peers. Call it every few seconds.
+func (l *links) poll(now time.Time) {
+	all, statuses, self := l.members.all(), l.members.Reachable(), l.members.self().ID
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	disputed := map[string]time.Time{}
+	for _, s := range all {
+		reaches := func(o Status) bool { return o.Unreached != nil && !slices.Contains(o.Unreached, s.ID) }
+		if !s.Healthy && slices.ContainsFunc(statuses, reaches) {
+			disputed[s.ID] = earliest(l.disputed[s.ID], now)
+		}
+	}
+	l.disputed = disputed
+
+	complaints := slices.DeleteFunc(statuses, func(o Status) bool { return !slices.Contains(o.Unreached, self) })
+	if len(complaints) > len(all)/2 {
+		l.unreached = earliest(l.unreached, now)
+	} else {
+		l.unreached = time.Time{}
+	}
+
+	l.logChanges(all, now)
+}
+
+// earliest returns since, or now if since is zero.
+func earliest(since, now time.Time) time.Time {
+	if since.IsZero() {
+		return now
+	}
+	return since
+}
+
+// hasLasted reports whether a state that began at since is older than linkPatience. Zero means
+// that the state does not hold.
+func hasLasted(since, now time.Time) bool { return !since.IsZero() && now.Sub(since) >= linkPatience }
+
+// logChanges logs once when a member has fallen silent, and once when it is back. The caller holds
+// mu.
+func (l *links) logChanges(all []peer.Seen, now time.Time) {
+	logged := map[string]bool{}
+	for _, s := range all {
+		switch was := l.logged[s.ID]; {
+		case s.Healthy && was:
+			l.log.Info("a node answers again", "node", s.Name)
+		case !s.Healthy && hasLasted(s.Since, now):
+			logged[s.ID] = true
+			if !was {
+				l.log.Warn("a node does not answer; see modmirror cluster status", "node", s.Name, "err", s.Err)
+			}
+		}
+	}
+	l.logged = logged
+}
+
+// problem returns a message about the broken links from this node, or "". It has no addresses.
+func (l *links) problem(now time.Time) string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	var names []string
+	for _, s := range l.members.all() {
+		if s.OneWay || !s.Healthy && hasLasted(l.disputed[s.ID], now) {
+			names = append(names, s.Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+
+	slices.Sort(names)
+	return fmt.Sprintf("this node cannot reach the internal port of a running node (%s); check firewalls, "+
+		"name resolution and --advertise; modmirror cluster status on this node has the error", strings.Join(names, ", "))
+}
+
+// unreachedByMost reports whether most other members have been unable to reach this node for a
+// while. If this node leads, they can commit nothing, and Raft does not notice.
+func (l *links) unreachedByMost(now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return hasLasted(l.unreached, now)
+}
