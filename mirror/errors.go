@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -165,6 +166,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
 	case status >= http.StatusBadGateway, status == http.StatusTooManyRequests:
 		w.Header().Set("Retry-After", retryAfter(err))
+		retry.SetAge(w.Header(), err)
 	}
 	a.write(w, r, status)
 }

@@ -21,6 +21,7 @@ type Options struct {
 	Stream      bool // the answer lasts until the client leaves or its credential ends
 	OwnLogin    bool // the handler checks a login itself; the answer ends if that is revoked
 	NamesModule bool // the path may name a private module, so it is not logged
+	Repeat      bool // the handler is called again after a passing fault; see [Config.Retry]
 	Form        bool // the route takes POST with a body, in place of GET and HEAD
 }
 

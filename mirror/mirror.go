@@ -35,6 +35,8 @@
 //   - 404 means "known not to exist", because the go command then asks its next proxy. A failed
 //     check of a go.mod or zip is 403. A malformed info or list, which has no checksum, is 502. An
 //     outage is 503, and a timeout 504. See [StatusOf].
+//   - A request that meets a passing fault of another host is repeated, because the go command
+//     never does that; see [Config.Retry]. A stored answer never waits.
 //   - Clients may cache a list or @latest for one minute beyond its age in package resolve.
 //   - Every request ends within ClientWait and the time to send the answer: a minute, and a second
 //     for each 32 KiB. The go command itself has no timeout. Every queue, cache and body is
@@ -63,6 +65,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/offer"
 	"modmirror/mirror/fetch/prefetch"
@@ -105,6 +108,9 @@ type Config struct {
 	Blocks   guard.Blocks
 	Policy   *policy.Enforcer
 	Shadowed *shadow.Finder
+
+	// Retry repeats the requests of clients. Its Limit is ClientWait.
+	Retry retry.Loop
 
 	RequireLogin bool // all requests need a login, except those of routes with Options.NoLogin
 	// CentreRequiresLogin has the effect of RequireLogin while it reports true. It may be nil.
@@ -205,6 +211,7 @@ func New(c Config) (*Mirror, error) {
 	}
 	flights := flight.NewGroup(c.Limits)
 	flights.Epoch = c.Private.Epoch
+	c.Retry.Limit = flights.ClientWait
 	events := newReporter(&c, metrics)
 	sources := fetch.NewSources(c.Upstream, c.Private, events, c.Metrics)
 	if c.Upstream != nil && c.Private != nil {
@@ -213,7 +220,8 @@ func New(c Config) (*Mirror, error) {
 
 	var fetcher *fetch.Fetcher // the only upward reference: the resolver reads the directories of zips
 	resolver := resolve.New(resolve.Config{Settings: c.Settings, Index: c.Index, Upstream: c.Upstream, Peers: c.Peers,
-		Private: c.Private, Shadowed: c.Shadowed, Flights: flights, Events: events, Log: c.Log, Metrics: c.Metrics,
+		Private: c.Private, Shadowed: c.Shadowed, Flights: flights, Retry: c.Retry,
+		Events: events, Log: c.Log, Metrics: c.Metrics,
 		OpenZip: func(ctx context.Context, man artifact.Manifest) (*os.File, error) {
 			return fetcher.OpenZip(ctx, man)
 		},
@@ -221,14 +229,14 @@ func New(c Config) (*Mirror, error) {
 	guard := newGuard(&c, resolver)
 	fetcher, err = fetch.New(fetch.Config{Upkeep: c.Upkeep, Site: c.Site, Index: c.Index, Store: c.Store,
 		Upstream: c.Upstream, Checksums: c.Checksums, Peers: c.Peers, Proofs: c.Proofs, Private: c.Private,
-		Resolver: resolver, Guard: guard, Flights: flights, Load: metrics,
+		Resolver: resolver, Guard: guard, Flights: flights, Load: metrics, RetryFor: c.Retry.Window,
 		PassThrough: c.OnQuorumLoss == passThrough, CheckSpace: c.CheckSpace, Starved: c.Starved,
 		Events: events, Log: c.Log, Metrics: c.Metrics, Step: c.Step})
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	filter := offer.New(offer.Config{Guard: guard, Resolver: resolver, Fetcher: fetcher, Private: c.Private,
-		OwnSumDB: c.OwnSumDB, Starved: c.Starved, ClientWait: flights.ClientWait})
+		OwnSumDB: c.OwnSumDB, Starved: c.Starved, ClientWait: flights.ClientWait, Retry: c.Retry})
 	prefetcher := prefetch.New(prefetch.Config{Fetch: fetcher.FetchAhead, Flights: flights, Private: c.Private,
 		Metrics: c.Metrics, Off: c.Upstream == nil || c.NoLookAhead})
 

@@ -45,11 +45,24 @@ func (m *Mirror) Get(ctx context.Context, r *http.Request, req artifact.Request)
 	return m.get(ctx, &reader{request: r}, req)
 }
 
-func (m *Mirror) get(ctx context.Context, rd *reader, req artifact.Request) (*Content, error) {
+func (m *Mirror) get(ctx context.Context, rd *reader, req artifact.Request) (c *Content, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	rd.id, rd.stopper = m.ids.of(rd.request), stopFunc(cancel)
 	defer rd.watch.End()
+
+	loop := m.config.Retry
+	if rd.looking { // a person sees the reason at once, and can load the page again
+		loop.Window = 0
+	}
+	err = loop.Do(ctx, func(ctx context.Context) (err error) {
+		c, err = m.getOnce(ctx, rd, req)
+		return err
+	})
+	return c, err
+}
+
+func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) (*Content, error) {
 	if err := m.admit(rd, Options{}); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard"
 )
@@ -22,7 +24,7 @@ const TaggedHeader = "Modmirror-Tagged"
 
 // ServeHTTP answers a request of the GOPROXY protocol.
 func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	m.serve(w, r, Options{}, m.serveModule)
+	m.serve(w, r, Options{Repeat: true}, m.serveModule)
 }
 
 // bodyWait bounds the wait for an announced body. After the answer, the HTTP server reads the rest
@@ -67,10 +69,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	}()
 	err := checkMethod(r, o)
 	if err == nil {
-		err = m.admit(&w.reader, o)
-	}
-	if err == nil {
-		err = handle(w, r)
+		err = m.repeat(w, r, o, handle)
 	}
 	if err == nil {
 		return
@@ -82,6 +81,25 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	}
 	w.outcome = outcomeOf(StatusOf(w.err))
 	m.writeError(w, r, w.id, w.err)
+}
+
+// repeat admits and handles a request, and does so again after a passing fault if o allows it. The
+// credential is part of each attempt, because its check can need another host too.
+func (m *Mirror) repeat(w *response, r *http.Request, o Options, handle func(*response, *http.Request) error) error {
+	var loop retry.Loop
+	if o.Repeat {
+		loop = m.config.Retry
+	}
+
+	return loop.Do(r.Context(), func(ctx context.Context) error {
+		if ctx != w.request.Context() {
+			w.request = r.WithContext(ctx)
+		}
+		if err := m.admit(&w.reader, o); err != nil {
+			return err
+		}
+		return handle(w, w.request)
+	})
 }
 
 func checkMethod(r *http.Request, o Options) error {

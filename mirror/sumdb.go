@@ -41,7 +41,7 @@ func (c *Config) gosumdb(ctx context.Context) string {
 // and passes other requests to the handler public. That handler gets no credentials, and no lookups
 // of private modules.
 func (m *Mirror) SumDB(public http.Handler) http.Handler {
-	return m.handler(Options{}, classSumDB, func(w *response, r *http.Request) error {
+	return m.handler(Options{Repeat: true}, classSumDB, func(w *response, r *http.Request) error {
 		escaped := r.URL.EscapedPath()
 		cachedOnly := strings.HasPrefix(escaped, artifact.CachedOnlyPrefix)
 		path, err := artifact.DecodePath(escaped)

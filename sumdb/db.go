@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 )
 
 // Catalog is the replicated state. Every node checks each command with pure functions before it
@@ -86,6 +87,10 @@ type Config struct {
 	// MayAsk returns an error if a module's name must not leave the mirror for another reason. It
 	// is only called for uncommitted records, so it may be slower than Private. Nil: no limit.
 	MayAsk func(modulePath string) error
+
+	// Retry repeats the request of a client after a passing fault. The requests of other nodes and
+	// calls of [DB.Record] are made once.
+	Retry retry.Loop
 
 	LookupBudget time.Duration // timeout of one lookup, tiles and head included; 0: 120 s
 	HeadInterval time.Duration // how often to poll for a newer head; 0: an hour

@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // statusError is an error in the request, with its HTTP status.
@@ -78,6 +79,7 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
 		h.Set("Retry-After", "5")
+		retry.SetAge(h, err)
 	}
 	w.WriteHeader(status)
 	_, _ = w.Write([]byte(body)) // fails only if the client is gone or used HEAD
@@ -122,12 +124,12 @@ func classified(err error) bool {
 
 // worse returns the more serious of two errors: a failed check, then a malformed answer, then no
 // answer. An absence counts least, because an outage of other sources must not look like an
-// absence.
+// absence. The result is repeated as long as one of the two faults may pass.
 func worse(a, b error) error {
 	if a == nil || b != nil && severity(b) > severity(a) {
-		return b
+		a, b = b, a
 	}
-	return a
+	return retry.Either(a, b)
 }
 
 func severity(err error) int {

@@ -100,9 +100,11 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 
 func askOne[T any](ctx context.Context, from *sources, s *source, f func(context.Context, *source) (T, error)) result[T] {
 	r := result[T]{source: s}
-	if r.unsupported = !from.supported(ctx, s); r.unsupported {
+	if ok, err := from.supported(ctx, s); !ok {
+		r.unsupported, r.err = err == nil, err
 		return r
 	}
+
 	r.err = from.catchPanic(fmt.Sprintf("ask %s", s), func() (err error) {
 		r.val, err = f(ctx, s)
 		return err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 const (
@@ -71,7 +72,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	case errors.Is(err2, fs.ErrNotExist):
 		return r, err2
 	}
-	return r, fmt.Errorf("%w; before that: %v", err2, err)
+	return r, retry.AfterPeer(err2, err)
 }
 
 // owner returns the node to ask for m. It returns nil if that is this node, if m or its absence is
@@ -136,7 +137,7 @@ func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error)
 	if why == nil {
 		why = artifact.ErrUnavailable
 	}
-	return nil, fmt.Errorf("%s: %w", strings.TrimSpace(w.body.String()), why)
+	return nil, retry.MarkAged(fmt.Errorf("%s: %w", strings.TrimSpace(w.body.String()), why), w.header)
 }
 
 // bodyWriter buffers a response. Those of a checksum database are small.
@@ -153,5 +154,5 @@ func (w *bodyWriter) Write(b []byte) (int, error) { return w.body.Write(b) }
 // ServeOwner answers a node that takes this one for the owner; see [Config.Owner]. Unlike
 // ServeHTTP it never asks an owner, so two nodes that disagree do not wait for each other.
 func (srv *server) ServeOwner(w http.ResponseWriter, r *http.Request) {
-	srv.answer(w, r, r.URL.Path, (*records).find)
+	srv.answer(w, r, r.URL.Path, (*records).find, retry.Loop{})
 }

@@ -14,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 )
 
 // How long others may cache an answer. A tile never changes. A lookup stays valid too, because the
@@ -66,14 +67,31 @@ func newServer(recs *records) *server {
 func (srv *server) ServeHTTP(w http.ResponseWriter, r *http.Request) { srv.serve(w, r, r.URL.Path) }
 
 func (srv *server) serve(w http.ResponseWriter, r *http.Request, path string) {
-	srv.answer(w, r, path, (*records).findViaOwner)
+	srv.answer(w, r, path, (*records).findViaOwner, srv.Retry)
 }
 
 // answer serves path, and uses find for lookups that may ask a source.
-func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, find recordFinder) {
-	class, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, find recordFinder, loop retry.Loop) {
+	var class string
+	err := loop.Do(r.Context(), func(ctx context.Context) (err error) {
+		if ctx != r.Context() {
+			r = r.WithContext(ctx)
+		}
+		class, err = srv.answerOnce(w, r, path, find)
+		return err
+	})
+
+	status := http.StatusOK
+	if err != nil {
+		status = writeError(w, srv.Log, err)
+	}
+	srv.metrics.countAnswer(class, status)
+}
+
+// answerOnce returns the class of the request for the metrics. After an error, it has sent nothing.
+func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string, find recordFinder) (class string, err error) {
+	class, _, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	heldOnly := isHeldOnly(r)
-	var err error
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		class = "other"
@@ -94,11 +112,7 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 		class = "other"
 		err = &statusError{http.StatusNotFound, "a checksum database has /supported, /latest, /lookup and /tile"}
 	}
-	status := http.StatusOK
-	if err != nil {
-		status = writeError(w, srv.Log, err)
-	}
-	srv.metrics.countAnswer(class, status)
+	return class, err
 }
 
 func isHeldOnly(r *http.Request) bool {
@@ -116,7 +130,11 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOn
 	ctx, cancel := context.WithTimeout(r.Context(), supportedBudget)
 	defer cancel()
 	if _, err := srv.currentHead(ctx, heldOnly); err != nil {
-		return fmt.Errorf("no lookup can be answered yet: %v: %w", err, artifact.ErrUnavailable)
+		class := artifact.ErrUnavailable
+		if errors.Is(err, artifact.ErrNoQuorum) {
+			class = artifact.ErrNoQuorum
+		}
+		return retry.Either(fmt.Errorf("no lookup can be answered yet: %v: %w", err, class), err)
 	}
 	newReply(nil, typeText, cacheNever).send(w, r)
 	return nil

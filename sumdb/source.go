@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/retry"
 )
 
 // Source is a GOPROXY's /sumdb/<name>, a peer, or the database itself. It is not trusted.
@@ -29,7 +31,7 @@ const (
 	fetchBudget     = 30 * time.Second // timeout of a tile or /latest
 
 	supportedFor   = time.Minute     // how long an answer to /supported is cached
-	unsupportedFor = 5 * time.Second // how long a failure of /supported is cached
+	unsupportedFor = 5 * time.Second // how long an unusual answer to /supported is cached
 	failingFor     = 2 * time.Second // how long a source is demoted after a failure
 	hangingFor     = time.Minute     // how long a source is demoted after it exceeded the hedge delay
 
@@ -72,6 +74,20 @@ func (s *source) isDemoted(c class, now time.Time) bool {
 	}
 	s.demoted[c] = now.Add(c.hedgeDelay())
 	return false
+}
+
+// noteSupport caches the result of a request for /supported.
+func (s *source) noteSupport(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case err == nil, errors.Is(err, fs.ErrNotExist):
+		s.usable, s.until = err == nil, time.Now().Add(supportedFor)
+	case retry.Of(err) == nil:
+		s.usable, s.until = false, time.Now().Add(unsupportedFor)
+	case s.usable:
+		s.until = time.Now().Add(unsupportedFor)
+	}
 }
 
 // setError records err for the health page.

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // sources fetches tiles, heads and records from peers, proxies and the database.
@@ -19,10 +20,11 @@ type sources struct {
 	*shared
 	list  []*source // proxies and the database; never changed
 	known peerSet
+	late  *retry.Host // since when tiles of a signed tree are missing; it holds no request back
 }
 
 func newSources(all *shared) *sources {
-	from := &sources{shared: all}
+	from := &sources{shared: all, late: retry.NewHost(all.Retry.Window, nil)}
 	if all.Offline {
 		return from
 	}
@@ -97,30 +99,33 @@ func demotedLast(c class, all []*source) []*source {
 }
 
 // supported reports whether s serves this database. The answer is cached for at most a minute, so
-// a proxy that gains support or comes back is used again.
-func (from *sources) supported(ctx context.Context, s *source) bool {
+// a proxy that gains support or comes back is used again. A passing fault is no answer: the last
+// one stays, and without any the fault is returned.
+func (from *sources) supported(ctx context.Context, s *source) (bool, error) {
 	if !s.proxy {
-		return true
+		return true, nil
 	}
+
 	s.mu.Lock()
 	usable, known := s.usable, time.Now().Before(s.until)
 	s.mu.Unlock()
 	if known {
-		return usable
+		return usable, nil
 	}
+
 	_, err := from.doShared(ctx, fmt.Sprintf("supported %d %s",
 		s.id, s), supportedBudget, func(ctx context.Context) (any, error) {
 		_, err := from.get(ctx, s, "/supported", maxLookup)
-		keep := supportedFor
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			keep = unsupportedFor
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.usable, s.until = err == nil, time.Now().Add(keep)
+		s.noteSupport(err)
 		return nil, err
 	})
-	return err == nil
+	if retry.Of(err) == nil {
+		return err == nil, nil
+	}
+	if usable {
+		return true, nil
+	}
+	return false, err
 }
 
 // fetch is get, but concurrent callers share one request.
@@ -129,6 +134,9 @@ func (from *sources) fetch(ctx context.Context, s *source, path string, limit in
 		s.id, s, path, limit), s.budget(), func(ctx context.Context) (any, error) {
 		return from.get(ctx, s, path, limit)
 	})
+	if errors.Is(err, context.DeadlineExceeded) && !s.peer { // the caller's time can end before the request's
+		return nil, retry.Mark(err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -185,6 +193,7 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		order = demotedLast(classTile, slices.Concat(from.list, from.peers()))
 	}
 	var err error
+	var isLate bool
 	for a := range askInOrder(ctx, from, classTile, order, func(ctx context.Context, s *source) ([]byte, error) {
 		if how.without[s] {
 			return nil, fmt.Errorf("%s: its tiles were bad: %w", s, artifact.ErrUnavailable)
@@ -192,9 +201,14 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		return from.tileAt(ctx, s, t)
 	}) {
 		if a.err == nil {
-			return a.val, nil
+			return a.val, from.late.Note(t.Path(), nil)
 		}
 		err = worse(err, a.err)
+		isLate = isLate || !a.source.peer && errors.Is(a.err, fs.ErrNotExist)
+	}
+	if isLate { // a database publishes a head first, and its caches get the tiles a moment later
+		late := from.late.Note(t.Path(), retry.Mark(artifact.ErrUnavailable))
+		return nil, retry.Either(notAbsent(err), late)
 	}
 	if err == nil {
 		err = ctx.Err()

@@ -57,7 +57,10 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 	order := v.trees.sources.order(classTile)
 	liars := make(map[*source]bool)
 	for i, s := range order {
-		if v.ctx.Err() != nil || !v.trees.sources.supported(v.ctx, s) {
+		if v.ctx.Err() != nil {
+			break
+		}
+		if ok, _ := v.trees.sources.supported(v.ctx, s); !ok {
 			continue
 		}
 		hashes, err2 := v.readAt(indexes, s, len(order)-i)

@@ -69,7 +69,7 @@ func cmdMirror(ts *testscript.TestScript, neg bool, args []string) {
 
 func startMirror(ts *testscript.TestScript, w *world, args []string) {
 	work := ts.Getenv("WORK")
-	env := []string{"PATH=" + ts.Getenv("PATH"), "HOME=" + ts.Getenv("HOME"), harness.NoInternet, harness.QuickExit}
+	env := []string{"PATH=" + ts.Getenv("PATH"), "HOME=" + ts.Getenv("HOME"), harness.NoInternet, harness.NoRetries, harness.QuickExit}
 	given := []string{"--data-dir", filepath.Join(work, "data"), "--drain-delay", "0s"}
 	if !slices.Contains(args, "--upstream") {
 		given = append(given, "--upstream", ts.Getenv("UPSTREAM"))

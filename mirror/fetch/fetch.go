@@ -30,6 +30,7 @@ package fetch
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
@@ -97,6 +98,7 @@ type Config struct {
 	Flights   *flight.Group
 	Load      Load
 
+	RetryFor    time.Duration          // see [transfer.Config]
 	PassThrough bool                   // without a quorum, serve verified public artifacts uncommitted
 	CheckSpace  func(need int64) error // see [gate.Config]
 	Starved     func() error           // why the peers' commits cannot arrive here now, or nil
@@ -137,7 +139,7 @@ func New(c Config) (_ *Fetcher, err error) {
 		return nil, err
 	}
 	f.puller = transfer.NewPuller(transfer.Config{Peers: c.Peers, Manifest: f.catalog.Manifest, Store: c.Store,
-		Gate: f.gate, Flights: c.Flights, CheckSpace: c.CheckSpace, Limit: c.PullLimit, Bucket: c.Bucket,
+		Gate: f.gate, Flights: c.Flights, CheckSpace: c.CheckSpace, Limit: c.PullLimit, Bucket: c.Bucket, RetryFor: c.RetryFor,
 		Events: c.Events, Log: c.Log, Metrics: c.Metrics, Step: c.Step})
 	damaged := func(d artifact.Digest, why error) { f.reportDamage(d, upkeep.ByPeer, why) }
 	f.Blobs = transfer.NewServer(f.puller, damaged, c.Load.Busy)

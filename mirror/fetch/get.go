@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/gate"
 )
@@ -91,6 +92,9 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 		// The artifact exists, so a "not found" is an outage. So are different bytes with the same
 		// sum.
 		err = fmt.Errorf("%w; the upstream: %v", missing, err)
+	}
+	if isLost { // the bucket or a peer may return before the upstream
+		err = retry.Either(err, missing)
 	}
 	return a, err
 }

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/gate"
 )
 
@@ -74,7 +75,7 @@ func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k a
 		return got, ownerErr
 	}
 	got, _, err := f.fetchUpstream(ctx, mv, k, id)
-	return got, artifact.AfterPeer(err, ownerErr)
+	return got, retry.AfterPeer(err, ownerErr)
 }
 
 // askOwner asks the owner to fetch an artifact. If done is false, this node must fetch it. That

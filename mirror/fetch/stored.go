@@ -9,6 +9,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/store/upkeep"
 )
@@ -77,7 +78,7 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	}
 	f.config.Log.Info("no other node has the bytes that are missing here",
 		"module", man.Module.Path, "version", man.Module.Version, "kind", k, "digest", man.Ref(k).Digest, "err", err)
-	return Artifact{}, fmt.Errorf("%w; other nodes: %v", lost, err)
+	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", lost, err), err)
 }
 
 // OpenZip opens the zip of a held version. The file is nil if this node has no disk space for it.

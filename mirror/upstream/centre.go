@@ -52,6 +52,8 @@ const taggedHeader = "Modmirror-Tagged"
 // requestIDLine begins the last line of each error that a mirror sends.
 const requestIDLine = "request id: "
 
+var errNotCentre = errors.New("this answer is not from a modmirror; the centre may be down")
+
 // centreError is statusError for a centre.
 func centreError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
@@ -61,7 +63,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	switch class := classOf(e.Status); {
 	case class == artifact.ErrUnavailable:
 	case !isMirror:
-		e.class, e.Err = artifact.ErrUnavailable, errors.New("this answer is not from a modmirror; the centre may be down")
+		e.class, e.Err = artifact.ErrUnavailable, errNotCentre
 	case e.Status == http.StatusUnauthorized:
 		e.class, e.Reason = artifact.ErrUnavailable, ""
 		e.Err = errors.New("the centre does not accept the token of this edge; tell the edge's operator")

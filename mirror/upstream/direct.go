@@ -3,6 +3,7 @@ package upstream
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -11,7 +12,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -38,7 +41,8 @@ func (l *List) addDirect(c Config) error {
 		return err
 	}
 	l.clones, l.hosts = clones, hosts
-	d := &direct{repositories: repositories{git: source, name: "direct"}, alone: hosts == nil, modules: map[string]bool{}}
+	d := &direct{repositories: repositories{git: source, name: "direct"}, alone: hosts == nil,
+		retry: retry.Loop{Window: c.RetryFor}, modules: map[string]bool{}}
 	l.entries = append(l.entries, &Entry{src: &watched{source: d}, direct: true, metrics: l.metrics})
 	return nil
 }
@@ -47,6 +51,7 @@ func (l *List) addDirect(c Config) error {
 type direct struct {
 	repositories
 	alone bool // the list has no proxy
+	retry retry.Loop
 
 	mu      sync.Mutex
 	modules map[string]bool // guarded by mu; escaped paths that this source has served
@@ -70,6 +75,22 @@ func (d *direct) isModule(q request, served bool) bool {
 	return d.modules[path]
 }
 
+// search is read. A failed search can end as the 404 of the proxy, which no client repeats. So
+// search gets past single failures itself, unless they have taken long.
+func (d *direct) search(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
+	const quick = 3 * time.Second
+	start := time.Now()
+
+	_, _ = retry.Briefly(ctx, d.retry, func(ctx context.Context) (any, error) {
+		body, size, err = d.read(ctx, q)
+		if !q.notFoundBefore || !git.Unlocated(err) || time.Since(start) > quick {
+			return nil, nil
+		}
+		return nil, err
+	})
+	return body, size, err
+}
+
 func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	absent := func(reason string) error {
 		return &Error{Source: d.name, URL: d.name, Status: http.StatusNotFound, Reason: reason}
@@ -77,7 +98,7 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	if q.kind == "sumdb" || q.kind == "probe" {
 		return nil, absent("git repositories have modules only")
 	}
-	body, size, err := d.read(ctx, q)
+	body, size, err := d.search(ctx, q)
 	known := d.isModule(q, err == nil)
 	var refused *git.Refused
 	var dns *net.DNSError

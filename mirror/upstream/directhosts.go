@@ -26,8 +26,8 @@ const (
 )
 
 var (
-	errNeverReached = errors.New("this node has never reached it")
-	errConnecting   = errors.New("no connection yet")
+	errNeverReached error = git.NoRoute("this node has never reached it")
+	errConnecting   error = git.NoRoute("no connection yet")
 )
 
 // checkedHosts is the [git.Network] of a "direct" that follows a proxy. It fails quickly for hosts

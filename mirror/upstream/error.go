@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 )
 
 // errOff is the answer of the entry "off", in the go command's words.
@@ -138,7 +139,7 @@ func isTimeout(err error) bool {
 
 // statusError returns the error for a status other than 200. It reads the start of the body.
 func statusError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
-	e := &Error{Source: source, URL: url, Status: resp.StatusCode, RetryAfter: retryAfter(resp.Header.Get("Retry-After"), time.Now())}
+	e := &Error{Source: source, URL: url, Status: resp.StatusCode, RetryAfter: retry.ParseRetryAfter(resp.Header.Get("Retry-After"), time.Now())}
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
 	reason := plainReason(resp.Header.Get("Content-Type"), b)
 	if why := malwareReason(resp.StatusCode, b); why != "" {
@@ -149,18 +150,6 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	}
 	e.Reason = reason
 	return e
-}
-
-// retryAfter parses a Retry-After header (RFC 9110, section 10.2.3). It returns at most an hour,
-// and 0 for a malformed value or a past time.
-func retryAfter(s string, now time.Time) time.Duration {
-	d := time.Duration(0)
-	if n, err := strconv.Atoi(s); err == nil {
-		d = time.Duration(min(n, 3600)) * time.Second
-	} else if t, err := http.ParseTime(s); err == nil {
-		d = t.Sub(now)
-	}
-	return max(0, min(d, time.Hour))
 }
 
 // plainReason returns the first line of a text/plain body, cut to 600 bytes, if it is printable.

@@ -60,18 +60,6 @@ func TestPlainReason(t *testing.T) {
 	}
 }
 
-func TestRetryAfter(t *testing.T) {
-	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	for in, want := range map[string]time.Duration{
-		"": 0, "x": 0, "-5": 0, "0": 0, "120": 2 * time.Minute, "99999999": time.Hour, "99999999999999999999": 0,
-		"Fri, 02 Jan 2026 03:05:05 GMT": time.Minute, "Fri, 02 Jan 2026 03:00:00 GMT": 0, "Fri, 02 Jan 2027 03:00:00 GMT": time.Hour,
-	} {
-		if got := retryAfter(in, now); got != want {
-			t.Errorf("retryAfter(%q) = %v, want %v", in, got, want)
-		}
-	}
-}
-
 func TestMetrics(t *testing.T) {
 	u, m := start(t)
 	r := prometheus.NewRegistry()

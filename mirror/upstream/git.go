@@ -11,11 +11,13 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -77,6 +79,7 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		if err != nil {
 			return nil, err
 		}
+		app.Health = retry.NewHost(c.RetryFor, nil)
 		login = app.Login
 	}
 	if files.Name() != "" {
@@ -113,8 +116,12 @@ type repositories struct {
 	name string
 }
 
-func (r *repositories) String() string { return r.name }
-func (*repositories) close()           {}
+func (r *repositories) String() string         { return r.name }
+func (*repositories) close()                   {}
+func (r *repositories) silentSince() time.Time { return r.git.Silent() }
+
+// hostFor implements source. Package git watches its hosts itself.
+func (*repositories) hostFor(request) *retry.Host { return nil }
 
 func (r *repositories) open(ctx context.Context, q request) (*response, error) {
 	if q.kind == "probe" {

@@ -5,15 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strings"
-	"syscall"
 	"time"
 
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 )
 
 // httpSource is a source that is reached over http or https.
@@ -25,12 +23,16 @@ type httpSource struct {
 	c       Config
 	network *network
 	slots   *slots
+
+	// A proxy can fail for its checksum database alone, so each has its own health.
+	modules, checksums *retry.Host
 }
 
 func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 	base := *u
 	base.User = nil
 	s := &httpSource{base: &base, c: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
+	s.modules, s.checksums = retry.NewHost(c.RetryFor, s.probe), retry.NewHost(c.RetryFor, s.probe)
 	if u.User != nil {
 		password, _ := u.User.Password()
 		login := credential.Basic(u.User.Username(), password)
@@ -40,7 +42,42 @@ func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 }
 
 func (s *httpSource) String() string { return s.base.String() }
-func (s *httpSource) close()         { s.network.close() }
+
+func (s *httpSource) close() {
+	s.modules.Close()
+	s.checksums.Close()
+	s.network.close()
+}
+
+// hostFor implements source. A feed's answer may take long on purpose, and the other two kinds are
+// background work with a pace of its own.
+func (s *httpSource) hostFor(q request) *retry.Host {
+	switch q.kind {
+	case "index", "probe", "recheck":
+		return nil
+	case "sumdb":
+		return s.checksums
+	}
+	return s.modules
+}
+
+// silentSince implements source.
+func (s *httpSource) silentSince() time.Time { return s.modules.Silent() }
+
+// probe asks for the base URL, which costs a server next to nothing. Any status is an answer. It
+// takes no slot, because unanswered requests may hold them all.
+func (s *httpSource) probe(ctx context.Context) error {
+	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: http.Header{"User-Agent": {s.c.UserAgent}}}
+	if login := s.credential(); !login.IsZero() { // a balancer may refuse others without asking its backend
+		req.Header.Set("Authorization", login.Authorization())
+	}
+
+	resp, _, err := s.network.roundTrip(req.WithContext(ctx))
+	if err == nil {
+		resp.Body.Close()
+	}
+	return err
+}
 
 func (s *httpSource) credential() credential.Login {
 	if s.login == nil {
@@ -63,54 +100,83 @@ func (s *httpSource) url(q request) *url.URL {
 	return &u
 }
 
-// open sends the request, and repeats it once after a broken connection or a gateway error. Both
-// are typical of a restarting upstream, and the go command itself never retries. open also repeats
-// the request if a refused credential has changed meanwhile.
+// open sends the request, unless its host is spared. A copy of a stalled request shares its slot.
 func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
+	host := s.hostFor(q)
+	if err := host.Admit(ctx, q.path); err != nil {
+		return nil, s.spared(q, err)
+	}
+
 	leave, err := s.acquireSlot(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	turn := time.Now()
-	login := s.credential()
-	a, err := s.try(ctx, q, login, leave)
-	if e := (*Error)(nil); err != nil && ctx.Err() == nil && errors.As(err, &e) {
-		now := s.credential()
-		if e.refusesLogin() && now != login || e.transient() && sleepBeforeRetry(ctx, 50*time.Millisecond+rand.N(200*time.Millisecond)) {
-			a, err = s.try(ctx, q, now, leave)
-		}
+
+	sentAt := time.Now()
+	send := func(ctx context.Context) (*response, error) { return s.send(ctx, q) }
+	a, release, err := retry.Send(ctx, host, q.path, send, func(late *response) { late.body.Close() })
+	if err == nil {
+		a.body = &slotBody{ReadCloser: a.body, host: host, leave: func() { release(); leave() }}
+		return a, nil
 	}
-	if err != nil {
-		leave()
-		if e := (*Error)(nil); errors.As(err, &e) {
-			e.sentAt = turn
-		}
+
+	leave()
+	if e, ok := errors.AsType[*Error](err); ok {
+		e.sentAt = sentAt
 		return nil, err
 	}
-	return a, nil
+	return nil, s.spared(q, err)
 }
 
-// transient reports whether an immediate retry is likely to succeed.
-func (e *Error) transient() bool {
-	switch {
-	case e.Status == http.StatusBadGateway || e.Status == http.StatusServiceUnavailable:
-		return e.RetryAfter == 0
-	case e.Status != 0:
-		return false
+// spared returns the error for a request that its [retry.Host] has refused or ended.
+func (s *httpSource) spared(q request, err error) error {
+	if _, ok := errors.AsType[*Error](err); !ok { // otherwise it is the last error for the same file
+		err = &Error{Source: s.String(), URL: s.url(q).String(), Err: err}
 	}
-	return errors.Is(e.Err, syscall.ECONNRESET) || errors.Is(e.Err, io.EOF) || errors.Is(e.Err, io.ErrUnexpectedEOF)
+	return sparedError{err}
+}
+
+// sparedError says nothing new about the host.
+type sparedError struct{ error }
+
+func (e sparedError) Unwrap() error { return e.error }
+
+// send sends the request, and again if a refused credential has changed meanwhile.
+func (s *httpSource) send(ctx context.Context, q request) (*response, error) {
+	login := s.credential()
+	a, err := s.try(ctx, q, login)
+
+	if e, ok := errors.AsType[*Error](err); ok && ctx.Err() == nil && e.refusesLogin() {
+		if now := s.credential(); now != login {
+			return s.try(ctx, q, now)
+		}
+	}
+	return a, err
+}
+
+// slotBody is a body that holds a slot of its host until it is closed.
+type slotBody struct {
+	io.ReadCloser
+	host  *retry.Host
+	leave func()
+}
+
+func (b *slotBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if n > 0 {
+		b.host.Alive()
+	}
+	return n, err
+}
+
+func (b *slotBody) Close() error {
+	defer b.leave()
+	return b.ReadCloser.Close()
 }
 
 // refusesLogin reports whether the upstream refuses the credential, or demands one.
 func (e *Error) refusesLogin() bool {
 	return !e.otherHost && (e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden)
-}
-
-// sleepBeforeRetry waits for d. It reports false if ctx ends first, or would leave too little time
-// for a retry.
-func sleepBeforeRetry(ctx context.Context, d time.Duration) bool {
-	end, ok := ctx.Deadline()
-	return (!ok || time.Until(end) >= 2*d) && artifact.Sleep(ctx, d)
 }
 
 // acquireSlot waits for a slot of the host. The caller calls leave when the body is closed.
@@ -137,9 +203,8 @@ func (s *httpSource) slotTimeout(ctx context.Context, q request) time.Duration {
 	return s.headerTimeout(ctx, q)
 }
 
-// try sends one request and follows redirects. On success, closing the body calls leave. On
-// failure, the caller must call it.
-func (s *httpSource) try(ctx context.Context, q request, login credential.Login, leave func()) (*response, error) {
+// try sends one request and follows redirects.
+func (s *httpSource) try(ctx context.Context, q request, login credential.Login) (*response, error) {
 	target := s.url(q)
 	asked := target.String()
 	reqCtx, cancel := context.WithCancelCause(ctx)
@@ -160,7 +225,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login,
 		if err == io.EOF {
 			err = fmt.Errorf("closed the connection without an answer: %w", err)
 		}
-		return nil, transportError(ctx, s.String(), asked, err)
+		return nil, markTransport(transportError(ctx, s.String(), asked, err))
 	}
 	b := &idleBody{ReadCloser: resp.Body, d: s.idleTimeout(q), ctx: reqCtx, done: func() { cancel(nil) }}
 	b.timer = time.AfterFunc(b.d, func() {
@@ -175,14 +240,24 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login,
 		}
 		e := read(s.String(), asked, resp, b, login)
 		e.otherHost = resp.Request != nil && origin(resp.Request.URL) != origin(s.base)
-		return nil, e
+		if errors.Is(e, errNotCentre) { // a balancer without backends
+			return nil, retry.Mark(e)
+		}
+		return nil, retry.MarkStatus(e, resp.StatusCode, resp.Header)
 	}
 	if enc := resp.Header.Get("Content-Encoding"); enc != "" && enc != "identity" {
 		b.Close()
 		return nil, portalError(s.String(), asked, "the answer is encoded as %.20q, which was not asked for", enc)
 	}
-	b.done = func() { cancel(nil); leave() }
 	return &response{url: asked, contentType: resp.Header.Get("Content-Type"), header: resp.Header, size: resp.ContentLength, body: b}, nil
+}
+
+// markTransport marks e as a passing fault, unless the mirror's own settings have caused it.
+func markTransport(e *Error) error {
+	if errors.Is(e, errPlainHTTP) || errors.Is(e, errBadProxy) {
+		return e
+	}
+	return retry.MarkTransport(e)
 }
 
 // idleTimeout returns how long to wait for the next byte.

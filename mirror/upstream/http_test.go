@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 var anyModule = module.Version{Path: "example.com/Hello", Version: "v1.0.0"}
@@ -357,7 +358,7 @@ func TestTimeouts(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked []time.Time
-				l, err := Parse(tt.goproxy, Config{Transport: hang(tt.header, &asked)})
+				l, err := Parse(tt.goproxy, Config{Transport: hang(tt.header, &asked), IdleTimeout: 30 * time.Second})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -445,39 +446,32 @@ func TestStalls(t *testing.T) {
 	}
 }
 
-func TestRetry(t *testing.T) {
+// The caller repeats the faults that may pass, so this package sends each request once.
+func TestPassingFaultsAreMarked(t *testing.T) {
 	u, m := start(t)
 	for _, tt := range []struct {
-		name string
-		set  func()
-		want int
+		name   string
+		set    func()
+		marked bool
 	}{
-		{"503", func() { u.Status("/", 503, "") }, 2},
-		{"502", func() { u.Status("/", 502, "") }, 2},
-		{"503 with a time", func() { u.Status("/", 503, "", "Retry-After", "9") }, 1},
-		{"500", func() { u.Status("/", 500, "") }, 1},
-		{"429", func() { u.Status("/", 429, "") }, 1},
-		{"404", func() { u.Status("/", 404, "") }, 1},
-		{"no answer", func() { u.Down(true) }, 2},
+		{"429", func() { u.Status("/", 429, "") }, true},
+		{"500", func() { u.Status("/", 500, "") }, true},
+		{"503 with a time", func() { u.Status("/", 503, "", "Retry-After", "9") }, true},
+		{"no answer", func() { u.Down(true) }, true},
+		{"a body that breaks off", func() { u.Truncate(m, artifact.Zip, 10) }, true},
+		{"403", func() { u.Status("/", 403, "") }, false},
+		{"404", func() { u.Status("/", 404, "") }, false},
+		{"407", func() { u.Status("/", 407, "") }, false},
 	} {
 		u.Heal()
 		tt.set()
 		u.Reset()
-		l := parse(t, u.URL(), Config{}) // a new list, without an idle connection that may have broken
-		if _, err := l.Versions(t.Context(), m.Path); err == nil || u.Count(listPath) != tt.want {
-			t.Errorf("%s: asked %d times, want %d: %v", tt.name, u.Count(listPath), tt.want, err)
+		l := parse(t, u.URL(), Config{RetryFor: retry.DefaultWindow}) // without an idle connection that may have broken
+
+		_, err := fetch(t, l, m, artifact.Zip)
+		if err == nil || u.Count(zipPath) != 1 || retry.Of(err) != nil != tt.marked {
+			t.Errorf("%s: asked %d times, and the mark is %v: %v", tt.name, u.Count(zipPath), retry.Of(err) != nil, err)
 		}
-	}
-	// The caller does not notice a restart of the upstream.
-	n := 0
-	l := parse(t, "https://a.example", Config{Transport: roundTrip(func(*http.Request) (*http.Response, error) {
-		if n++; n == 1 {
-			return nil, io.EOF
-		}
-		return &http.Response{StatusCode: 200, ContentLength: 7, Body: io.NopCloser(strings.NewReader("v1.0.0\n"))}, nil
-	})})
-	if b, err := l.Versions(t.Context(), m.Path); err != nil || string(b) != "v1.0.0\n" {
-		t.Errorf("after one broken connection: %q, %v", b, err)
 	}
 }
 

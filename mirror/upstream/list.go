@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -217,6 +218,13 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 		defer func() { err = l.explain(err) }()
 	}
 	best, bestRank := error(nil), absent
+	var all []error
+	defer func() {
+		if err == best && bestRank == failed {
+			err = retry.Either(err, all...)
+		}
+	}()
+
 	for i, e := range l.entries {
 		left := len(l.entries) - i
 		if !e.direct && l.hosts != nil && !l.hosts.reached.Load() {
@@ -242,6 +250,7 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 		if own != nil {
 			return own
 		}
+		all = append(all, err)
 		if rank >= invalid {
 			l.log.Warn("upstream answered wrongly", "upstream", e.String(), "kind", q.kind, "err", unwrapUse(err))
 		}

@@ -58,6 +58,11 @@ func (m *metrics) start(kind string) (done func(bytes int64, err error)) {
 	m.inFlight.Inc()
 	return func(bytes int64, err error) {
 		m.inFlight.Dec()
+		if errors.As(err, new(sparedError)) {
+			m.requests.WithLabelValues(kind, "unavailable").Inc()
+			return
+		}
+
 		m.requests.WithLabelValues(kind, outcome(err)).Inc()
 		m.seconds.WithLabelValues(kind).Observe(time.Since(begin).Seconds())
 		m.bytes.WithLabelValues(kind).Add(float64(bytes))

@@ -19,6 +19,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/upstream/git"
 )
 
 // reach ranks addresses from public to internal. A redirect must not lead to a higher reach than
@@ -154,14 +155,16 @@ func refusePublicHost(host string) error {
 
 var errPlainHTTP = errors.New("http to a public address would send the names of private modules unencrypted: use https")
 
-var errInnerAddress = errors.New("leads to an address of an inner network")
+var errInnerAddress error = git.NoRoute("leads to an address of an inner network")
+
+var errBadProxy = errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used")
 
 // proxy is [http.ProxyFromEnvironment] with a fixed error text. The original could show a
 // password.
 func proxy(req *http.Request) (*url.URL, error) {
 	u, err := http.ProxyFromEnvironment(req)
 	if err != nil {
-		return nil, errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used")
+		return nil, errBadProxy
 	}
 	return u, nil
 }
@@ -181,7 +184,7 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 		MaxIdleConnsPerHost:    min(c.MaxPerHost, 16),
 		IdleConnTimeout:        time.Minute,
 		DisableCompression:     true,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 15 * time.Second},
+		HTTP2:                  &http.HTTP2Config{SendPingTimeout: 10 * time.Second, PingTimeout: 10 * time.Second},
 	}
 }
 

@@ -14,12 +14,12 @@ import (
 
 const (
 	// silentAfter is the number of consecutive unanswered requests that make an entry silent. A
-	// broken connection explains one, and its retry two. A live upstream answers one of three.
+	// live upstream answers one of three.
 	silentAfter = 3
 
 	silentMinWait    = 5 * time.Second // a request that timed out sooner does not count
 	silentCheckEvery = time.Second     // how often [List.Watch] checks
-	probeEvery       = time.Minute
+	probeEvery       = 5 * time.Second
 )
 
 // errBusy means that a request was not sent, because the host has no free slot.
@@ -33,12 +33,17 @@ type watched struct {
 	unanswered int        // number of consecutive unanswered requests
 	since      time.Time  // when the first of them was sent
 	err        error      // of the last of them
+
+	refusals
 }
 
 func (w *watched) open(ctx context.Context, q request) (*response, error) {
 	begin := time.Now()
 	a, err := w.source.open(ctx, q)
-	w.record(begin, err)
+	if !errors.As(err, new(sparedError)) {
+		w.record(begin, err)
+		w.noteRefusal(q, err)
+	}
 	return a, err
 }
 
@@ -68,6 +73,10 @@ func (w *watched) record(begin time.Time, err error) {
 
 // silent returns why the source counts as silent, or nil if it does not.
 func (w *watched) silent() error {
+	if since := w.silentSince(); !since.IsZero() {
+		return fmt.Errorf("no answer since %s: %w", since.UTC().Format(time.RFC3339), artifact.ErrSilent)
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.unanswered < silentAfter {
@@ -103,7 +112,7 @@ func (l *List) Silent() (err error) {
 // Probe sends a dummy request to each silent entry. Any response ends the silence.
 func (l *List) Probe(ctx context.Context) {
 	for _, e := range l.entries {
-		if e.src.silent() == nil {
+		if e.src.silent() == nil || !e.src.silentSince().IsZero() { // the latter has probes of its own
 			continue
 		}
 		if a, err := e.src.open(ctx, request{kind: "probe", path: "/"}); err == nil {
@@ -112,8 +121,8 @@ func (l *List) Probe(ctx context.Context) {
 	}
 }
 
-// Watch logs when the list becomes silent or recovers, and probes it while it is silent. It
-// returns when ctx ends.
+// Watch logs when the list becomes silent or recovers, and probes it while it is silent. It also
+// checks refusals; see [List.Refusing]. It returns when ctx ends.
 func (l *List) Watch(ctx context.Context) {
 	tick := time.NewTicker(silentCheckEvery)
 	defer tick.Stop()
@@ -125,6 +134,8 @@ func (l *List) Watch(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+		l.checkRefusals(ctx)
+
 		err := l.Silent()
 		switch {
 		case err == nil && was != nil:

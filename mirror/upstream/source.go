@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"golang.org/x/mod/module"
+
+	"modmirror/mirror/base/retry"
 )
 
 // request describes one GET for a source.
@@ -48,8 +50,12 @@ type response struct {
 
 // source is a module proxy, a directory or a set of git repositories.
 type source interface {
-	// open sends q. ctx must last until the caller has closed the body. An error is an *Error.
+	// open sends q. ctx must last until the caller has closed the body. An error wraps an *Error.
 	open(ctx context.Context, q request) (*response, error)
+	// hostFor returns the Host that must get the result of q, or nil.
+	hostFor(q request) *retry.Host
+	// silentSince is [retry.Host.Silent] for the modules of the source.
+	silentSince() time.Time
 	String() string // the URL without secrets
 	close()
 }
@@ -57,9 +63,15 @@ type source interface {
 // ask sends q to src and passes the body to use, which need not read all of it. If use fails after
 // a failed read, ask returns the source's *Error. Other errors of use are wrapped in a *useError.
 func ask(ctx context.Context, src source, m *metrics, q request, use func(body io.Reader, size int64) error) (err error) {
-	done := m.start(q.kind)
+	done, start := m.start(q.kind), time.Now()
 	var b body
-	defer func() { done(b.n, err) }()
+	defer func() {
+		done(b.n, err)
+		err = src.hostFor(q).Note(q.path, err)
+		if ctx.Err() != nil && retry.Of(err) != nil && time.Since(start) > retry.DefaultWindow {
+			err = retry.MarkSince(err, start) // it has had all its time, so no second one follows
+		}
+	}()
 
 	a, err := src.open(ctx, q)
 	if err != nil {
@@ -85,6 +97,8 @@ func ask(ctx context.Context, src source, m *metrics, q request, use func(body i
 	switch {
 	case err == nil:
 		return nil
+	case b.err != nil && a.header != nil: // it came over the network
+		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
 	}
@@ -182,8 +196,10 @@ type dirSource struct {
 	needsFiles bool // the directory must have files; if it is empty, it is not mounted
 }
 
-func (f *dirSource) String() string { return f.name }
-func (*dirSource) close()           {}
+func (f *dirSource) String() string            { return f.name }
+func (*dirSource) hostFor(request) *retry.Host { return nil }
+func (*dirSource) silentSince() time.Time      { return time.Time{} }
+func (*dirSource) close()                      {}
 
 func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 	name := strings.TrimSuffix(f.name, "/") + q.path

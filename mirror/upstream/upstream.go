@@ -25,7 +25,8 @@
 //   - Every wait is bounded: for a slot of the host, the response header, the next byte, and in
 //     total by ctx. A body that stays below 1 KiB/s for a minute counts as stalled.
 //   - Every body has a size limit, and must have its declared length.
-//   - Every failure has a class; see [Error].
+//   - Every failure has a class; see [Error]. One that may pass is a [retry.Fault], which the caller
+//     repeats. A stalled request is sent again, and a failing host is spared; see [Config.RetryFor].
 //
 // The package holds no state that a crash could damage.
 //
@@ -49,8 +50,11 @@ type Config struct {
 	Log       *slog.Logger          // nil discards
 	Metrics   prometheus.Registerer // nil: no metrics
 
-	// IdleTimeout limits the wait for the next byte of a body. Default: 30 s.
+	// IdleTimeout limits the wait for the next byte of a body. Default: 15 s.
 	IdleTimeout time.Duration
+
+	// RetryFor is the window of the [retry.Host] of each server. 0: each request is sent once.
+	RetryFor time.Duration
 
 	// HeaderTimeout limits the wait for a response header if another entry could be asked, or if
 	// the context has no deadline. If the deadline is closer, each entry gets an equal share, so
@@ -92,7 +96,7 @@ const (
 
 func (c Config) withDefaults() Config {
 	c.UserAgent = cmp.Or(c.UserAgent, "modmirror")
-	c.IdleTimeout = cmp.Or(c.IdleTimeout, 30*time.Second)
+	c.IdleTimeout = cmp.Or(c.IdleTimeout, 15*time.Second)
 	c.HeaderTimeout = cmp.Or(c.HeaderTimeout, 30*time.Second)
 	c.MaxPerHost = cmp.Or(c.MaxPerHost, 64)
 	if c.Log == nil {

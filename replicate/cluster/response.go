@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/retry"
 	"modmirror/replicate/peer"
 )
 
@@ -54,6 +55,7 @@ func Answering(f func(r *http.Request) (any, error)) http.Handler {
 func SendError(w http.ResponseWriter, err error) {
 	class, text := artifact.ErrorClass(err)
 	w.Header().Set(classHeader, class)
+	retry.SetAge(w.Header(), err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	status := http.StatusUnprocessableEntity // never 404; the peer reads the class
 	if errors.Is(err, artifact.ErrNoSpace) {
@@ -72,7 +74,7 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 		return nil, false, fmt.Errorf("%w: the response is truncated or too long: %v", artifact.ErrUnavailable, err)
 	}
 	if class := resp.Header.Get(classHeader); class != "" {
-		return nil, true, artifact.ClassError(class, string(body))
+		return nil, true, retry.MarkAged(artifact.ClassError(class, string(body)), resp.Header)
 	}
 	why := artifact.ErrUnavailable
 	switch resp.StatusCode {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/replicate/catalog"
 )
 
@@ -25,7 +26,7 @@ func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	}
 	err := s.rounds.await(ctx)
 	if err != nil && !errors.Is(err, artifact.ErrNoQuorum) {
-		return false, fmt.Errorf("this node may lack a new token; try again: %w", artifact.ErrUnavailable)
+		return false, retry.Mark(fmt.Errorf("this node may lack a new token; try again: %w", artifact.ErrUnavailable))
 	}
 	return true, nil
 }

@@ -76,8 +76,12 @@ func (s *Site) Start(args ...string) *Process {
 
 // Env returns the environment for the processes of a test.
 func (s *Site) Env() []string {
-	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.Dir, NoInternet, NoMetadata, QuickExit, NoTelemetry}
+	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.Dir, NoInternet, NoMetadata, NoRetries, QuickExit, NoTelemetry}
 }
+
+// NoRetries makes a mirror answer at once in an outage that a test has staged. A test of passing
+// faults sets --retry-for, which takes precedence.
+const NoRetries = "MODMIRROR_RETRY_FOR=0"
 
 // NoMetadata keeps a mirror that lacks keys for its bucket from asking a cloud's metadata address.
 const NoMetadata = "AWS_EC2_METADATA_DISABLED=true"

@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"modmirror/mirror/base/retry"
 )
 
 // Limits bound the resources that clients and upstreams can use. docs/configure.md lists them,
@@ -16,6 +18,7 @@ type Limits struct {
 	PerHost     int // requests to one upstream host at a time
 	CacheMiB    int // infos, go.mods and small zips in memory
 
+	RetryFor   time.Duration // how long a passing fault of another host is repeated
 	ClientWait time.Duration // for a fetch
 	Fetch      time.Duration // for anything but a zip
 	Zip        time.Duration
@@ -30,6 +33,7 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 	fs.IntVar(&l.PerHost, "max-per-upstream", 64, "maximum `number` of concurrent requests to one upstream host")
 	l.CacheMiB = 64
 	fs.Var((*MiB)(&l.CacheMiB), "cache-memory", "memory cache for .info files, go.mod files and small zips, in `MiB` or with a unit")
+	fs.DurationVar(&l.RetryFor, "retry-for", retry.DefaultWindow, "how long a client waits while the mirror repeats a request that another host fails; 0: not at all")
 	fs.DurationVar(&l.ClientWait, "client-wait", 5*time.Minute, "how long a client waits for a fetch before it gets 504; the fetch continues")
 	fs.DurationVar(&l.Fetch, "fetch-timeout", 150*time.Second, "timeout for fetching and verifying any file but a zip")
 	fs.DurationVar(&l.Zip, "zip-timeout", 10*time.Minute, "timeout for fetching and verifying a zip")
@@ -60,6 +64,9 @@ func (l *Limits) validate() error {
 		if d <= 0 {
 			return Errorf("--%s: want a positive duration such as 90s", name)
 		}
+	}
+	if l.RetryFor < 0 {
+		return Errorf("--retry-for: want a duration such as 35s, or 0")
 	}
 	return nil
 }

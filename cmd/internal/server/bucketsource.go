@@ -20,6 +20,7 @@ func (n *Node) useBucket(c *fetch.Upkeep) error {
 		Store:     n.bucket,
 		Confirmed: n.isConfirmed,
 		Faulty:    n.tender.Report,
+		RetryFor:  n.config.Limits.RetryFor,
 		Log:       n.log,
 		Metrics:   n.metrics,
 	})

@@ -113,6 +113,7 @@ func (o *obedience) openLink() (err error) {
 		Token:         o.wholeToken,
 		Dir:           filepath.Join(n.config.DataDir, "edge"),
 		Transport:     n.env.upstream,
+		RetryFor:      n.config.Limits.RetryFor,
 		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
 		Adopt:         n.adopter.Adopt,
 		Ledger:        n.ledger.Own(),

@@ -20,7 +20,7 @@ type issuers struct {
 // openIssuers returns the verifier of a list of issuers. It contacts none of them.
 func openIssuers(n *Node, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
-	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream, Log: n.log})
+	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream, RetryFor: n.config.Limits.RetryFor, Log: n.log})
 	if err != nil {
 		return nil, config.Errorf("--oidc: %v", err)
 	}

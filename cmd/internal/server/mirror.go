@@ -98,6 +98,7 @@ func (n *Node) mirrorConfig() mirror.Config {
 		Policy:   &n.policy.Enforcer,
 		Shadowed: n.blocks.Shadowed,
 
+		Retry:        n.retry,
 		RequireLogin: n.config.Access.RequireLogin,
 		LoginAdvice:  layout.LoginAdvice,
 		OnQuorumLoss: n.config.Cluster.OnLoss,

@@ -47,6 +47,7 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/remote/feed"
@@ -78,6 +79,7 @@ type Node struct {
 	metrics   *prometheus.Registry
 	modules   *private.List // the private entries
 	started   time.Time
+	retry     retry.Loop       // around the requests of clients
 	upstream  *upstream.List   // for public modules; nil: no upstream access
 	sources   *upstream.Router // for all modules; nil: no upstream access
 	replica   *replicate.Node
@@ -159,6 +161,7 @@ func newNode(c config.Node, log *slog.Logger) *Node {
 		disk: disk.NewSpace(c.DataDir, c.LowDisk.Of, log), health: disk.NewHealth(),
 	}
 	n.reporter, n.reloader = &reporter{n: n}, newReloader(n)
+	n.retry = newRetryLoop(n)
 	n.logs = newLogHealth(c, n.metrics)
 	n.evidence = &forkEvidence{dataDir: c.DataDir, log: log, activity: &n.activity, files: map[string][]string{}}
 	n.diskWatch = diskWatch{n.health, log, &n.activity}

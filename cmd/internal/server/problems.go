@@ -76,6 +76,9 @@ func (r *reporter) problems(ctx context.Context) problemList {
 	if r.n.follower != nil {
 		l.addFollower(r.n.follower.Status())
 	}
+	if err := r.n.upstream.Refusing(); err != nil {
+		l.add("upstream", "%v", err)
+	}
 	silent := r.n.sources.Private()
 	for _, match := range slices.Sorted(maps.Keys(silent)) {
 		if silent[match] {

@@ -185,6 +185,7 @@ func (n *simNode) start() {
 	var c config.Node
 	fs := pflag.NewFlagSet(n.name, pflag.ContinueOnError)
 	c.Flags(fs)
+	c.Limits.RetryFor = 0
 	if err := errors.Join(fs.Parse(n.args()), c.Validate()); err != nil {
 		panic(err)
 	}

@@ -46,6 +46,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 		Log:     n.log,
 		Metrics: n.metrics,
 
+		Retry:        n.retry,
 		LookupBudget: n.config.Limits.Lookup,
 	}
 	c.Peers = func() (out []sumdb.Source) {

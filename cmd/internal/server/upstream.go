@@ -24,6 +24,7 @@ import (
 func (n *Node) gitConfig() git.Config {
 	c := config.Git(filepath.Join(n.config.DataDir, "git"))
 	c.Log, c.RefsTTL, c.FillAfter = n.log, n.config.ListTTL, 2*time.Second
+	c.RetryFor = n.config.Limits.RetryFor
 	c.CheckSpace = func() error { return n.disk.Err(0) }
 	c.Stored = func(ctx context.Context, mv module.Version) []byte {
 		man, err := n.replica.Catalog.Manifest(ctx, mv)
@@ -144,6 +145,7 @@ func (n *Node) upstreamConfig() upstream.Config {
 		Direct:    n.config.Upstream != "",
 
 		MaxPerHost: n.config.Limits.PerHost,
+		RetryFor:   n.config.Limits.RetryFor,
 	}
 }
 

@@ -20,12 +20,13 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/retry"
 )
 
 const (
 	fresh     = time.Hour          // keys are refreshed after this time, or if one is missing
 	stale     = 7 * 24 * time.Hour // keys stay valid this long while the issuer is down
-	pause     = 30 * time.Second   // the least time between two fetches
+	pause     = 30 * time.Second   // the least time between two fetches, unless a token waits and the last one met a fault
 	fetchTime = 10 * time.Second
 	maxAnswer = 1 << 20 // bytes of a document of the issuer
 )
@@ -35,6 +36,7 @@ type keySet struct {
 	issuer string
 	file   string
 	client *http.Client
+	health *retry.Host
 	log    *slog.Logger
 
 	mu      sync.Mutex // guards the fields below
@@ -54,7 +56,8 @@ type savedKeys struct {
 }
 
 func newKeySet(issuer string, c Config) *keySet {
-	s := &keySet{issuer: issuer, log: c.Log, file: filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
+	s := &keySet{issuer: issuer, log: c.Log, health: retry.NewHost(c.RetryFor, nil),
+		file: filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
 		client: &http.Client{Transport: c.Transport, Timeout: fetchTime, CheckRedirect: func(req *http.Request, via []*http.Request) error {
 			if !isSecure(req.URL, issuer) || len(via) > 5 {
 				return errors.New("want https, and at most 5 redirects")
@@ -84,22 +87,29 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	}
 	if !errors.Is(err, errUnknownKey) {
 		if age > fresh {
-			s.read(now) // in the background, for later tokens
+			s.read(now, false) // in the background, for later tokens
 		}
 		return err
 	}
-	if reading := s.read(now); reading != nil {
+	if reading := s.read(now, true); reading != nil {
 		select {
 		case <-reading:
 		case <-ctx.Done():
 			return fmt.Errorf("read the keys of the issuer: %w: %w", context.Cause(ctx), artifact.ErrUnavailable)
 		}
 	}
+
 	if keys, age = s.known(now); age < stale {
-		return claims(token, keys, into...)
+		if err = claims(token, keys, into...); !errors.Is(err, errUnknownKey) {
+			return err
+		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if age < stale && s.problem == nil { // only the issuer's current keys prove that it lacks this one
+		return err
+	}
 	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w", cmp.Or(s.problem, errors.New("this node is closing")), artifact.ErrUnavailable)
 }
 
@@ -112,10 +122,11 @@ func (s *keySet) known(now time.Time) ([]jose.JSONWebKey, time.Duration) {
 
 // read starts a fetch of the keys, unless one was tried within pause. It returns a channel that is
 // closed when the running fetch ends, or nil if none runs.
-func (s *keySet) read(now time.Time) <-chan struct{} {
+func (s *keySet) read(now time.Time, tokenWaits bool) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.reading != nil || s.closed || now.Sub(s.tried) < pause {
+	again := tokenWaits && s.health != nil && retry.Of(s.problem) != nil // at the pace of s.health
+	if s.reading != nil || s.closed || now.Sub(s.tried) < pause && !again {
 		return s.reading
 	}
 	s.tried, s.reading = now, make(chan struct{})
@@ -161,6 +172,11 @@ func (s *keySet) close() {
 
 // fetch asks the issuer for its keys.
 func (s *keySet) fetch(ctx context.Context, now time.Time) (have savedKeys, keys []jose.JSONWebKey, err error) {
+	if err := s.health.Admit(ctx, s.issuer); err != nil {
+		return have, nil, err
+	}
+	defer func() { err = s.health.Note(s.issuer, err) }()
+
 	doc, err := s.discover(ctx)
 	if err != nil {
 		return have, nil, err
@@ -185,7 +201,7 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 	}
 	resp, err := s.client.Do(req)
 	if err != nil {
-		return nil, err
+		return nil, retry.MarkTransport(err)
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
@@ -193,11 +209,11 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 			"system:service-account-issuer-discovery to the group system:unauthenticated", from, resp.Status)
 	}
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", from, resp.Status)
+		return nil, retry.MarkStatus(fmt.Errorf("%s answers %s", from, resp.Status), resp.StatusCode, resp.Header)
 	}
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err == nil && len(b) > maxAnswer {
-		err = fmt.Errorf("%s has more than %d bytes", from, maxAnswer)
+		return nil, fmt.Errorf("%s has more than %d bytes", from, maxAnswer)
 	}
-	return b, err
+	return b, retry.MarkTransport(err)
 }

@@ -58,6 +58,7 @@ type Config struct {
 	Issuers   []Issuer
 	Dir       string            // for the saved keys; created if needed
 	Transport http.RoundTripper // to the issuers; nil: the default one
+	RetryFor  time.Duration     // the window of the [retry.Host] of each issuer; may be 0
 	Log       *slog.Logger
 }
 

@@ -18,6 +18,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/retry"
 )
 
 // App is a GitHub App that is installed in an organisation. It exchanges its private key for a
@@ -30,6 +32,9 @@ type App struct {
 	api    string // URL without a slash at the end
 	client *http.Client
 
+	// Health holds requests back while GitHub fails. It may be nil. Set it before the first use.
+	Health *retry.Host
+
 	turn  chan bool // lock; guards the fields below, and is held while GitHub is asked
 	login Login
 	until time.Time // when login expires
@@ -39,12 +44,15 @@ type App struct {
 // renewal is how long before its expiry a token is replaced, so that running fetches can finish.
 const renewal = 10 * time.Minute
 
+// answerTime is short, because a stalled request holds up all fetches, and a new one costs little.
+const answerTime = 10 * time.Second
+
 // maxAnswer bounds an answer of GitHub, in bytes.
 const maxAnswer = 1 << 20
 
 // OpenApp returns an App at the GitHub that has the repository at a URL. transport may be nil.
 func OpenApp(id, key string, repository *url.URL, owner string, transport http.RoundTripper) (*App, error) {
-	a := &App{ID: id, Key: key, Owner: owner, turn: make(chan bool, 1), api: apiOf(repository), client: &http.Client{Transport: transport, Timeout: 30 * time.Second,
+	a := &App{ID: id, Key: key, Owner: owner, turn: make(chan bool, 1), api: apiOf(repository), client: &http.Client{Transport: transport, Timeout: answerTime,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
 	if _, err := a.key(); err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
@@ -74,7 +82,15 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 	if now := time.Now(); a.until.Sub(now) > renewal || now.Before(a.until) && now.Before(a.again) {
 		return a.login, nil
 	}
-	login, until, err := a.renew(ctx)
+
+	var login Login
+	var until time.Time
+	err := a.Health.Admit(ctx, a.ID)
+	if err == nil {
+		login, until, err = a.renew(ctx)
+		err = a.Health.Note(a.ID, err)
+	}
+
 	switch {
 	case err == nil:
 		a.login, a.until = login, until
@@ -128,7 +144,7 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 	req.Header.Set("User-Agent", "modmirror")
 	resp, err := a.client.Do(req)
 	if err != nil {
-		return err
+		return retry.MarkTransport(err)
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
@@ -138,9 +154,15 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 	case http.StatusUnauthorized:
 		return errors.New("GitHub does not know this id with this key (401 Unauthorized): compare both with the settings of the app, and the clock of this machine")
 	default:
-		return fmt.Errorf("%s %s: %d %s", method, a.api+path, resp.StatusCode, http.StatusText(resp.StatusCode))
+		err := fmt.Errorf("%s %s: %d %s", method, a.api+path, resp.StatusCode, http.StatusText(resp.StatusCode))
+		return retry.MarkStatus(err, resp.StatusCode, resp.Header)
 	}
-	if err := json.NewDecoder(io.LimitReader(resp.Body, maxAnswer)).Decode(v); err != nil {
+
+	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err != nil {
+		return retry.MarkTransport(fmt.Errorf("%s %s: %w", method, a.api+path, err))
+	}
+	if err := json.Unmarshal(b, v); err != nil {
 		return fmt.Errorf("%s %s: the answer is no JSON that is expected", method, a.api+path)
 	}
 	return nil

@@ -64,6 +64,12 @@ func Of(err error) *Fault {
 	return f
 }
 
+// IsSingle reports whether err is a fault of a host that may have answered just before and after.
+func IsSingle(err error) bool {
+	f := Of(err)
+	return f != nil && f.Since.IsZero()
+}
+
 // Mark marks err as a fault that may pass. It returns nil and marked errors unchanged.
 func Mark(err error) error {
 	if err == nil || Of(err) != nil {
@@ -121,12 +127,13 @@ func ParseRetryAfter(s string, now time.Time) time.Duration {
 
 // Either returns err for a request that one of several sources could have answered. others are
 // their errors, and may be nil. The result has the mark of the source that is most likely to
-// answer soon, so that a source which is down for good does not end the wait for another.
+// answer soon, so that a source which is down for good does not end the wait for another. A "not
+// found" carries such a mark too, for a caller that has further sources.
 func Either(err error, others ...error) error {
-	own := Of(err)
+	own, _ := errors.AsType[*Fault](err)
 	best := own
 	for _, other := range others {
-		if f := Of(other); f != nil && (best == nil || f.isYounger(best)) {
+		if f, ok := errors.AsType[*Fault](other); ok && (best == nil || f.isYounger(best)) {
 			best = f
 		}
 	}

@@ -114,19 +114,18 @@ func givenUp(err error, f *Fault, firstFailure time.Time) error {
 // briefWait is the longest Retry-After that Briefly waits for.
 const briefWait = 2 * time.Second
 
-// Briefly is Do for a caller that has an older answer to fall back on. It only gets past single
-// failures, and returns as soon as the host is known to fail. So it may run inside Do.
-func (l Loop) Briefly(ctx context.Context, f func(context.Context) error) error {
+// Briefly is [Loop.Do] for a caller that has an older answer to fall back on. It only gets past
+// single failures, and returns as soon as the host is known to fail. So it may run inside Do.
+func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, error)) (T, error) {
 	for attempts := 1; ; attempts++ {
-		err := f(ctx)
-		fault := Of(err)
-		if fault == nil || l.Window <= 0 {
-			return err
+		v, err := f(ctx)
+		if l.Window <= 0 || !IsSingle(err) || attempts > failingAfter {
+			return v, err
 		}
 
-		single := fault.Since.IsZero() && attempts <= failingAfter && fault.RetryIn() <= briefWait
-		if !single || !artifact.Sleep(ctx, fault.RetryIn()+backoff(attempts)) {
-			return err
+		asked := Of(err).RetryIn()
+		if asked > briefWait || !artifact.Sleep(ctx, asked+backoff(attempts)) {
+			return v, err
 		}
 	}
 }

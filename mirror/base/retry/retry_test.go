@@ -64,15 +64,8 @@ func (s *server) serve(ctx context.Context, key string) error {
 
 // once is one attempt.
 func (s *server) once(ctx context.Context, key string) error {
-	if err := s.host.Admit(ctx, key); err != nil {
-		return err
-	}
-
-	_, release, err := Send(ctx, s.host, key, func(ctx context.Context) (int, error) { return 0, s.serve(ctx, key) }, nil)
-	if err == nil {
-		release()
-	}
-	return s.host.Note(key, err)
+	_, err := Ask(ctx, s.host, key, func(ctx context.Context) (int, error) { return 0, s.serve(ctx, key) }, nil)
+	return err
 }
 
 // get is the request of a client.
@@ -205,6 +198,18 @@ func TestRetryAfter(t *testing.T) {
 				t.Errorf("%d: afterwards: %v", c.code, err)
 			}
 		})
+	}
+}
+
+func TestParseRetryAfter(t *testing.T) {
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	for in, want := range map[string]time.Duration{
+		"": 0, "x": 0, "-5": 0, "0": 0, "120": 2 * time.Minute, "99999999": time.Hour, "99999999999999999999": 0,
+		"Fri, 02 Jan 2026 03:05:05 GMT": time.Minute, "Fri, 02 Jan 2026 03:00:00 GMT": 0, "Fri, 02 Jan 2027 03:00:00 GMT": time.Hour,
+	} {
+		if got := ParseRetryAfter(in, now); got != want {
+			t.Errorf("ParseRetryAfter(%q) = %v, want %v", in, got, want)
+		}
 	}
 }
 
@@ -390,7 +395,7 @@ func TestBrieflyGetsPastSingleFailures(t *testing.T) {
 		})
 		briefly := func(key string) (time.Duration, error) {
 			start := time.Now()
-			err := Loop{Window: DefaultWindow}.Briefly(t.Context(), func(ctx context.Context) error { return s.once(ctx, key) })
+			_, err := Briefly(t.Context(), Loop{Window: DefaultWindow}, func(ctx context.Context) (int, error) { return 0, s.once(ctx, key) })
 			return time.Since(start), err
 		}
 
@@ -413,7 +418,7 @@ func TestZeroWindowSendsOnce(t *testing.T) {
 	calls := 0
 	fail := func(context.Context) error { calls++; return status(503) }
 	_ = Loop{}.Do(t.Context(), fail)
-	_ = Loop{}.Briefly(t.Context(), fail)
+	_, _ = Briefly(t.Context(), Loop{}, func(ctx context.Context) (int, error) { return 0, fail(ctx) })
 	if calls != 2 || NewHost(0, nil) != nil {
 		t.Errorf("%d calls, want 2", calls)
 	}

@@ -12,6 +12,20 @@ const (
 	checkEvery     = 500 * time.Millisecond
 )
 
+// Ask is [Host.Admit], [Send] and [Host.Note], for a result that is complete when send returns.
+func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Context) (T, error),
+	discard func(T)) (v T, err error) {
+	if err := h.Admit(ctx, key); err != nil {
+		return v, err
+	}
+
+	v, release, err := Send(ctx, h, key, send, discard)
+	if err == nil {
+		release()
+	}
+	return v, h.Note(key, err)
+}
+
 // Send calls send for an admitted request, and again while no call has returned for long. It returns
 // the first result, and gives later ones to discard, which may be nil. It fails if the host is
 // silent for the whole window.

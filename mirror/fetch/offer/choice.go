@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
@@ -225,7 +226,10 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 	}
 	found, err := c.retractionsOf(ctx, c.At(newest), true)
 	if err != nil && !c.cachedOnly && c.fault == nil {
-		if found, err = c.retractionsOf(c.asking, c.At(newest), false); artifact.IsFailure(err) {
+		found, err = retry.Briefly(c.asking, c.config.Retry, func(ctx context.Context) (gomod.Retractions, error) {
+			return c.retractionsOf(ctx, c.At(newest), false)
+		})
+		if artifact.IsFailure(err) {
 			c.fault = err
 		}
 	}

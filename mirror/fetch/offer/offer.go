@@ -22,6 +22,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -48,6 +49,7 @@ type Config struct {
 	OwnSumDB   Signer        // nil: there is none
 	Starved    func() error  // see [fetch.Config]
 	ClientWait time.Duration
+	Retry      retry.Loop // only its Briefly is used
 }
 
 // Filter filters the answers of one node. It is safe for concurrent use.

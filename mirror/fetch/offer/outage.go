@@ -11,14 +11,16 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 )
 
 // failedFetch is a client's request for an artifact that failed because of an outage.
 type failedFetch struct {
-	req artifact.Request
-	at  time.Time
+	req    artifact.Request
+	at     time.Time
+	single bool // the source may have answered the next request
 }
 
 // failedFetchTTL is how long a failed fetch is remembered if no client asks for the module's list.
@@ -31,7 +33,9 @@ func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
 		errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnrecorded) {
 		return false
 	}
-	f.failed.Put(req.Module.Path, failedFetch{req, time.Now()}, int64(128+len(req.Module.String())), failedFetchTTL)
+
+	failed := failedFetch{req, time.Now(), f.config.Retry.Window > 0 && retry.IsSingle(err)}
+	f.failed.Put(req.Module.Path, failed, int64(128+len(req.Module.String())), failedFetchTTL)
 	return true
 }
 
@@ -151,14 +155,21 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	if v := last.req.Module.Version; !ok || isHeld(v) || !slices.Contains(offered, v) {
 		return false
 	}
-	if time.Since(last.at) < resolve.RetryWait {
+	if time.Since(last.at) < resolve.RetryWait && !last.single {
 		return true
 	}
+
 	trying, cancel := context.WithTimeout(ctx, f.staleWait)
 	defer cancel()
-	_, err := f.CheckRequest(trying, last.req, guard.Alias{}, "")
-	if err == nil {
-		err = f.config.Fetcher.Ensure(trying, last.req, "")
+	_, err := retry.Briefly(trying, f.config.Retry, func(ctx context.Context) (any, error) {
+		if _, err := f.CheckRequest(ctx, last.req, guard.Alias{}, ""); err != nil {
+			return nil, err
+		}
+		return nil, f.config.Fetcher.Ensure(ctx, last.req, "")
+	})
+
+	if last.single && trying.Err() != nil && ctx.Err() == nil { // a large zip is on its way
+		return false
 	}
 	if f.NoteFetch(last.req, err) || ctx.Err() != nil {
 		return true
@@ -170,8 +181,11 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 // signs reports whether the own checksum database signs new records. It tests this with the newest
 // version, which the go command is about to look up for its retractions.
 func (f *Filter) signs(ctx context.Context, newest module.Version) bool {
-	return f.config.OwnSumDB.Signs(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
+	record := func(ctx context.Context) (artifact.Record, error) {
 		return f.config.Fetcher.Record(ctx, newest, false, "")
+	}
+	return f.config.OwnSumDB.Signs(ctx, newest, f.staleWait, func(ctx context.Context) (artifact.Record, error) {
+		return retry.Briefly(ctx, f.config.Retry, record)
 	})
 }
 

@@ -7,19 +7,26 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/gate"
 )
 
 // GuardView implements the Catalog and the Source of package guard.
 type GuardView struct {
 	Catalog // with unlisted versions
-	gate.Checksums
-	r *Resolver
+	sums    gate.Checksums
+	r       *Resolver
 }
 
 // ForGuard returns the guard's view of the catalog, the upstream and the checksum database.
 func (r *Resolver) ForGuard(sums gate.Checksums) GuardView {
 	return GuardView{Catalog{r.config.Index}, sums, r}
+}
+
+// Record returns the record of a version. It gets past single failures, because a version of
+// unknown age is left out of lists.
+func (v GuardView) Record(ctx context.Context, mv module.Version) (artifact.Record, error) {
+	return retry.Briefly(ctx, v.r.config.Retry, func(ctx context.Context) (artifact.Record, error) { return v.sums.Record(ctx, mv) })
 }
 
 // IsUnlisted is [Resolver.IsUnlisted].

@@ -10,7 +10,27 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 )
+
+// brief is an Upstream that gets past single failures. Its callers fall back on an older answer
+// after any error, and the go command would take an older version without a word.
+type brief struct {
+	upstream Upstream
+	retry    retry.Loop
+}
+
+func (b brief) Versions(ctx context.Context, path string) ([]byte, error) {
+	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Versions(ctx, path) })
+}
+
+func (b brief) Latest(ctx context.Context, path string) ([]byte, error) {
+	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Latest(ctx, path) })
+}
+
+func (b brief) Query(ctx context.Context, path, query string) ([]byte, error) {
+	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Query(ctx, path, query) })
+}
 
 // WithFallback returns the result of ask, which asks for the info that req names. If the upstream
 // does not answer within [Settings.StaleWait], WithFallback returns the catalog's answer, if any,
@@ -29,7 +49,7 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 	for _, wait := range []time.Duration{first, total} {
 		timeout := &flight.WaitError{Wait: wait}
 		asking, cancel := context.WithTimeoutCause(ctx, wait-time.Since(start), timeout)
-		out, err = ask(asking)
+		out, err = retry.Briefly(asking, r.config.Retry, ask)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return out, nil, err

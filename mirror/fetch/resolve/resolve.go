@@ -4,7 +4,8 @@
 //
 //   - A list has the upstream's versions and the held ones, whose go.mod and zip are stored.
 //   - While the upstream answers, a list or @latest is younger than twice [Settings.ListTTL].
-//     While it is down, the last answer is served at any age (pathcache.go).
+//     While it is down, the last answer is served at any age (pathcache.go). A single failure is
+//     no outage: the upstream is asked again at once (outage.go).
 //   - The owner of a module path asks the upstream for the whole cluster. Lists and @latest go
 //     through the Raft log, so all nodes agree once they have applied it.
 //   - A held version can be installed in an outage. It always has an info (outage.go), and the
@@ -35,6 +36,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/shadow"
 	"modmirror/mirror/store/gate"
 )
@@ -73,6 +75,7 @@ type Config struct {
 	Private  *private.List  // nil: all modules are public
 	Shadowed *shadow.Finder // nil: no public version is stored under a private entry
 	Flights  *flight.Group
+	Retry    retry.Loop // only its Briefly is used: the caller repeats a request that has no older answer
 
 	// OpenZip opens the zip of a held version. The file is nil if this node has no disk space for
 	// it.
@@ -108,6 +111,10 @@ func New(c Config) *Resolver {
 	c.StaleWait = cmp.Or(max(c.StaleWait, 0), 3*time.Second)
 	c.NegativeTTL = min(cmp.Or(max(c.NegativeTTL, 0), 30*time.Second), MaxNegativeTTL)
 	c.ListBytes = cmp.Or(max(c.ListBytes, 0), 32<<20)
+	if c.Upstream != nil {
+		c.Upstream = brief{c.Upstream, c.Retry}
+	}
+
 	visible := visibleIndex{c.Index, c.Private, c.Shadowed}
 	r := &Resolver{
 		Catalog: Catalog{visible},
@@ -250,7 +257,7 @@ func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module
 		return nil, context.Cause(ctx)
 	case !ok:
 		v, ownErr := here()
-		return v, artifact.AfterPeer(ownErr, err)
+		return v, retry.AfterPeer(ownErr, err)
 	case err != nil:
 		return nil, err
 	}

@@ -17,11 +17,12 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/gate"
 )
 
-// BucketConfig configures a [Bucket]. All fields but Metrics are required.
+// BucketConfig configures a [Bucket]. All fields but RetryFor and Metrics are required.
 type BucketConfig struct {
 	Store bucket.Store
 	// Confirmed reports whether the catalog says that the bucket has the blobs of a version. The
@@ -30,14 +31,17 @@ type BucketConfig struct {
 	// Faulty is called for each version whose object is lost or has wrong bytes. It must not block.
 	Faulty func(module.Version)
 
-	Log     *slog.Logger
-	Metrics prometheus.Registerer
+	RetryFor time.Duration // the window of the bucket's [retry.Host]
+	Log      *slog.Logger
+	Metrics  prometheus.Registerer
 }
 
 // Bucket reads published blobs from the cluster's bucket. It is safe for concurrent use.
 type Bucket struct {
 	config BucketConfig
-	hung   atomic.Pointer[time.Time] // when a request last got no answer within bucketWait
+	health *retry.Host
+	hangs  atomic.Int32              // requests in a row that got no answer within bucketWait
+	hung   atomic.Pointer[time.Time] // when the last of them ended, if there are several
 	reads  *prometheus.CounterVec
 	bytes  prometheus.Counter
 	lines  *rate.Limiter // of the log; a bucket can lose all objects
@@ -63,7 +67,7 @@ const (
 
 // NewBucket returns a Bucket. It makes no request.
 func NewBucket(c BucketConfig) *Bucket {
-	b := &Bucket{config: c, lines: rate.NewLimiter(1, 20)}
+	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), lines: rate.NewLimiter(1, 20)}
 	b.reads = promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "modmirror_bucket_reads_total", Help: "Reads of blobs from the bucket, by outcome.",
 	}, []string{"outcome"})
@@ -106,8 +110,18 @@ func (b *Bucket) Verify(ctx context.Context, mv module.Version, k artifact.Kind,
 
 // fetch passes the object of a blob to accept, with one request. It reports a faulty object.
 func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Reader, string) error) error {
+	key := w.Ref.Digest.String()
+	if err := b.health.Admit(ctx, key); err != nil {
+		return &bucketError{"failed", err}
+	}
+
 	confirmed := b.config.Confirmed(ctx, w.Module) // first, because an upload may end during the request
 	err := b.get(ctx, w.Ref, accept)
+	if ctx.Err() == nil && mayPass(err) && !errors.Is(err, fs.ErrPermission) {
+		err = retry.Mark(err)
+	}
+	err = b.health.Note(key, err)
+
 	outcome := "failed"
 	switch {
 	case err == nil:
@@ -163,13 +177,14 @@ func (b *Bucket) get(ctx context.Context, ref artifact.Ref, accept func(io.Reade
 		defer cancel() // before Close, which may wait for a read that hangs
 	}
 	if !timer.Stop() {
-		if wait == bucketWait {
+		if wait == bucketWait && b.hangs.Add(1) > 1 {
 			b.hung.Store(new(time.Now()))
 		}
 		b.note(false)
 		return fmt.Errorf("no answer within %v: %w", wait, artifact.ErrUnavailable)
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		b.hangs.Store(0)
 		b.hung.Store(nil)
 		b.note(true)
 	} else if ctx.Err() == nil {

@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/store/bucket/buckettest"
 )
 
-// A hanging bucket costs the first miss bucketWait, and later ones less. A slow one still delivers.
+// A hanging bucket costs the first two misses bucketWait, and later ones less. A slow one still delivers.
 func TestHangingBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m buckettest.Memory
@@ -36,6 +36,7 @@ func TestHangingBucket(t *testing.T) {
 				t.Errorf("delay %v: %v after %v, want %v after %v", delay, err, wait, want, wantWait)
 			}
 		}
+		read(time.Hour, bucketWait, artifact.ErrUnavailable)
 		read(time.Hour, bucketWait, artifact.ErrUnavailable)
 		read(time.Hour, bucketShortWait, artifact.ErrUnavailable)
 		time.Sleep(bucketHungFor)

@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
@@ -23,6 +24,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
@@ -61,6 +63,7 @@ type Config struct {
 	Gate       *gate.Gate
 	Flights    *flight.Group
 	CheckSpace func(need int64) error // see [gate.Config]
+	RetryFor   time.Duration          // the window of the peers' [retry.Host]; may be 0
 	Limit      int64                  // bytes a second of all background pulls; 0: no limit
 
 	Events  *gate.Reporter
@@ -72,6 +75,7 @@ type Config struct {
 // Puller pulls blobs from peers. It is safe for concurrent use.
 type Puller struct {
 	config       Config
+	peerFaults   *retry.Host         // since when pulls from peers fail; it holds no request back
 	slots        fairshare.Semaphore // of pulls for clients
 	unstored     fairshare.Semaphore // one slot, for pullUnstored
 	urgent       atomic.Int64        // running pulls that a client waits for
@@ -84,7 +88,7 @@ func NewPuller(c Config) *Puller {
 	pulls := promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "modmirror_mirror_pulls_total", Help: "Blobs pulled from other nodes or the bucket, by outcome.",
 	}, []string{"outcome"})
-	return &Puller{config: c, limit: NewLimiter(c.Limit),
+	return &Puller{config: c, peerFaults: retry.NewHost(c.RetryFor, nil), limit: NewLimiter(c.Limit),
 		slots: make(fairshare.Semaphore, c.Flights.MaxZipFetches), unstored: make(fairshare.Semaphore, 1),
 		done: pulls.WithLabelValues("done"), failed: pulls.WithLabelValues("failed")}
 }
@@ -180,7 +184,7 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	if errors.Is(err, fs.ErrNotExist) { // a node of this zone that failed may have the blob
 		err = near
 	}
-	return false, fmt.Errorf("%w; the bucket: %v", err, inBucket)
+	return false, retry.Either(fmt.Errorf("%w; the bucket: %v", err, inBucket), near, inBucket)
 }
 
 // fromPeers is [Peers.Fetch] with a check of the size. It reports whether accept succeeded.
@@ -198,7 +202,16 @@ func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
 		accepted = err == nil
 		return err
 	})
-	return accepted, err
+
+	if ctx.Err() == nil && mayPass(err) {
+		err = retry.Mark(err)
+	}
+	return accepted, p.peerFaults.Note(fmt.Sprint(w.Reach, w.Ref.Digest), err)
+}
+
+// mayPass reports whether the error of a transfer is an outage that is not this node's own.
+func mayPass(err error) bool {
+	return errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrNoSpace)
 }
 
 // count counts a pull in the metrics, and returns its error.

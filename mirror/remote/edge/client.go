@@ -26,6 +26,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/rules"
 )
@@ -36,6 +37,9 @@ type Config struct {
 	Token     func() string     // called for each request, so that the token can be rotated
 	Dir       string            // for the id of this edge and the hashes of tokens; New creates it
 	Transport http.RoundTripper // nil: a new one
+
+	// RetryFor is the window of the [retry.Host] for questions that a client waits for. It may be 0.
+	RetryFor time.Duration
 
 	// OfflineTokens is how long remembered tokens work after the last contact with the centre.
 	OfflineTokens time.Duration
@@ -55,6 +59,7 @@ type Client struct {
 	config   Config
 	instance string
 	tokens   *memory
+	health   *retry.Host
 	asking   *fairshare.Pool // divides the questions about unknown credentials among clients
 	offers   chan offer      // the newest rules that Adopt has not got yet
 	tried    chan struct{}   // closed when the first poll has ended
@@ -81,8 +86,11 @@ func New(c Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the id of this edge: %w", err)
 	}
-	return &Client{config: c, instance: instance, tokens: loadMemory(c, key), asking: fairshare.New(maxAsking),
-		offers: make(chan offer, 1), tried: make(chan struct{})}, nil
+
+	client := &Client{config: c, instance: instance, tokens: loadMemory(c, key), asking: fairshare.New(maxAsking),
+		offers: make(chan offer, 1), tried: make(chan struct{})}
+	client.health = retry.NewHost(c.RetryFor, client.probe)
+	return client, nil
 }
 
 func newTransport() *http.Transport {
@@ -115,6 +123,7 @@ func (c *Client) Run(ctx context.Context) {
 		g.Go(func() { f(ctx) })
 	}
 	g.Wait()
+	c.health.Close()
 	c.leave(context.WithoutCancel(ctx))
 	if t, ok := c.config.Transport.(*http.Transport); ok {
 		t.CloseIdleConnections()
@@ -133,9 +142,25 @@ const sumsTimeout = 10 * time.Minute
 // Sums returns the centre's signed record of a private version. The centre fetches the version if
 // it must. The error has the class of the centre's status.
 func (c *Client) Sums(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error) {
-	var s Sums
-	_, err = c.call(ctx, SumsPath, sumsTimeout, mv, &s)
+	s, err := retry.Ask(ctx, c.health, mv.String(), func(ctx context.Context) (s Sums, err error) {
+		_, err = c.call(ctx, SumsPath, sumsTimeout, mv, &s)
+		return s, err
+	}, nil)
 	return s.Zip, s.Mod, s.Info, err
+}
+
+// probe asks whether the centre answers at all.
+func (c *Client) probe(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.config.URL+"/healthz", nil)
+	if err != nil {
+		return err
+	}
+
+	resp, err := c.config.Transport.RoundTrip(req)
+	if err == nil {
+		resp.Body.Close()
+	}
+	return err
 }
 
 // OpenFeed returns an advisory feed of the centre. The caller must check its digest and bound its size.
@@ -187,7 +212,7 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return p, unavailable("the answer of the centre is cut short: %v", err)
+		return p, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
 	}
 	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader)) // open refuses a part
 	if _, err := p.open(signed, AnswerKind, body); err != nil {
@@ -227,9 +252,9 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration, q
 	if err != nil {
 		defer cancel()
 		if !silent.Stop() {
-			return nil, p, unavailable("the centre has not answered within %v", timeout)
+			return nil, p, retry.Mark(unavailable("the centre has not answered within %v", timeout))
 		}
-		return nil, p, unavailable("the centre cannot be reached: %v", err)
+		return nil, p, retry.Either(unavailable("the centre cannot be reached: %v", err), retry.MarkTransport(err))
 	}
 	resp.Body = cancelOnClose{resp.Body, cancel}
 	if resp.StatusCode != http.StatusOK {
@@ -257,9 +282,10 @@ func refusalOf(resp *http.Response) error {
 	status := resp.StatusCode
 	if resp.Header.Get(CentreHeader) == "" {
 		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
-			return unavailable("the server has no routes for edges (status %d); upgrade the centre, or check its URL", status)
+			return retry.Mark(unavailable("the server has no routes for edges (status %d); check that a node of the centre "+
+				"runs behind this URL, or upgrade the centre", status))
 		}
-		return unavailable("the centre or a proxy before it answers with status %d", status)
+		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status), status, resp.Header)
 	}
 	switch status {
 	case http.StatusUnauthorized, http.StatusTooManyRequests: // 429 follows many 401
@@ -269,7 +295,7 @@ func refusalOf(resp *http.Response) error {
 	case http.StatusForbidden:
 		return fmt.Errorf("%s: %w", text, artifact.ErrPolicy)
 	}
-	return unavailable("the centre answers with status %d: %s", status, text)
+	return retry.MarkStatus(unavailable("the centre answers with status %d: %s", status, text), status, resp.Header)
 }
 
 func unavailable(format string, args ...any) error {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -29,6 +30,7 @@ const (
 type linkState struct {
 	contact time.Time     // of the last signed answer to a poll
 	err     error         // of the last poll
+	failing time.Time     // since when the polls fail
 	proven  bool          // the centre has signed an answer, and no impostor has answered a poll since
 	slow    time.Duration // how much later than asked the last answer came
 	mark    Mark          // the newest one
@@ -133,9 +135,12 @@ func (c *Client) notePoll(err error) {
 	last := c.state()
 	c.update(func(s *linkState) {
 		s.proven = s.proven && !errors.Is(err, ErrImpostor)
-		if s.err = err; err == nil {
+		if err == nil {
 			s.contact = time.Now()
+		} else if s.err == nil {
+			s.failing = time.Now()
 		}
+		s.err = err
 	})
 	text := func(err error) string { return artifact.PublicText(err, artifact.MaxPlainText) } // without ports
 	switch {
@@ -187,7 +192,7 @@ func linkError(err error) error {
 	return unavailable("%v", err)
 }
 
-var errOlder = unavailable("a node of the centre lacks a change that this edge has seen")
+var errOlder = retry.Mark(unavailable("a node of the centre lacks a change that this edge has seen"))
 
 func (c *Client) report(link linkState) Report {
 	r := Report{Instance: c.instance, Version: c.config.Version,

@@ -1,6 +1,7 @@
 package edge
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/retry"
 )
 
 const (
@@ -86,24 +88,39 @@ func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 	select {
 	case <-c.tried:
 	case <-ctx.Done():
-		return Reader{}, unavailable("the centre has not answered since this edge started")
+		return Reader{}, retry.Mark(unavailable("the centre has not answered since this edge started"))
 	}
-	if link := c.state(); link.err != nil && (!link.proven || time.Since(link.contact) > minOffline) {
-		return Reader{}, link.err
+	if err := c.state().refusal(c.config.RetryFor); err != nil {
+		return Reader{}, err
 	}
+
 	for range 3 { // a revocation can overtake the answer, and another node may answer the next time
 		var a Readers
-		if a, err = c.readers(ctx, []Credential{q}); err == nil {
-			if c.tokens.learn(a.Mark, q, a.List[0]) {
-				return a.List[0], nil
-			}
-			err = errOlder
+		a, err = retry.Ask(ctx, c.health, ReadersPath, func(ctx context.Context) (Readers, error) {
+			return c.readers(ctx, []Credential{q})
+		}, nil)
+		if err == nil && c.tokens.learn(a.Mark, q, a.List[0]) {
+			return a.List[0], nil
 		}
-		if !c.state().works() {
+
+		err = cmp.Or(err, errOlder)
+		if !c.state().works() || c.health != nil && retry.Of(err) != nil { // the client's request is repeated
 			break
 		}
 	}
 	return Reader{}, err
+}
+
+// refusal returns why no credential is sent to the centre now, or nil. A credential must not go to
+// a server that has not proven to be the centre, and a client should not wait for one that is down.
+func (s linkState) refusal(retryFor time.Duration) error {
+	if s.err == nil || s.proven && time.Since(s.contact) <= max(minOffline, retryFor+pollWait) {
+		return nil
+	}
+	if retry.Of(s.err) == nil {
+		return s.err
+	}
+	return retry.MarkSince(s.err, s.failing)
 }
 
 // readers asks the centre about credentials. Every error matches [artifact.ErrUnavailable].

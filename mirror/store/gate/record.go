@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/retry"
 )
 
 // The go command tries its next proxy after a 404, so only the upstream may say that a version
@@ -95,7 +96,7 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (m
 		case waiting.Err() != nil:
 		case err == nil:
 			return man, slot.Take(ctx)
-		case !artifact.IsAbsent(err):
+		case !artifact.IsAbsent(err) && !retry.IsSingle(err):
 			return man, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 )
 
 // Refused means that a repository denies this mirror access. It matches [artifact.ErrPolicy].
@@ -66,7 +67,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	}
 	resp, login, err := r.source.login.probe(ctx, r.source.pages.client.Transport, at, login)
 	if err != nil {
-		return "", failed
+		return "", r.source.markTransport(failed, err)
 	}
 	defer func() {
 		if err != nil {
@@ -95,11 +96,12 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 		}
 		return base, nil
 	case status != http.StatusOK:
-		return "", fmt.Errorf("%s: %d %s: %w", r.name, status, http.StatusText(status), artifact.ErrUnavailable)
+		err := fmt.Errorf("%s: %d %s: %w", r.name, status, http.StatusText(status), artifact.ErrUnavailable)
+		return "", retry.MarkStatus(err, status, resp.Header)
 	case login != used:
 		return at, nil
 	}
-	return "", failed
+	return "", retry.Mark(failed) // the host answers now
 }
 
 func originOf(u *url.URL) string {

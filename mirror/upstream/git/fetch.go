@@ -1,6 +1,7 @@
 package git
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // errMoved means that a branch or tag has moved since the refs were listed.
@@ -193,19 +195,50 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 // fetch runs git fetch. The caller holds r.changing.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
 	return r.contactHost(ctx, l, func(c call) error {
-		limit := r.clones.config.MaxClone
+		config := &r.clones.config
+		limits := watchLimits{size: config.MaxClone, firstByte: config.MaxStall, stall: config.MaxStall}
 		if l == fillLane {
-			limit = min(limit, maxFillBytes)
+			limits.size = min(limits.size, maxFillBytes)
 		}
-		ctx, stop := r.watch(ctx, limit)
+
+		// Over http, git sees each byte, also those that a server sends while it packs. Over ssh,
+		// only the growth of the clone shows that the server works.
+		silence := r.allowedSilence()
+		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1", fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, silence.Seconds())))
+		if r.scheme == "ssh" {
+			limits.firstByte = min(2*silence, config.MaxStall)
+		}
+
+		watched, stop := r.watch(ctx, limits)
 		defer stop()
-		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=0") // a server is quiet while it packs; watch detects stalls
+		start := time.Now()
 		c.stdin = strings.Join(refspecs, "\n") + "\n"
 		args := append([]string{"fetch", "--quiet", "--force", "--no-tags", "--no-auto-gc",
 			"--no-write-fetch-head", "--stdin"}, options...)
-		_, err := r.run(ctx, c, append(args, "--end-of-options", c.url)...)
-		return err
+		_, err := r.run(watched, c, append(args, "--end-of-options", c.url)...)
+
+		if r.origin != "" && (gitFailed(err) || errors.Is(err, errStalled)) {
+			err = retry.Mark(err)
+			if time.Since(start) >= silence {
+				r.stalls++
+			}
+		}
+		return r.source.host(r.origin).Note("fetch "+r.url, err)
 	})
+}
+
+// firstSilence is how long a server may send nothing before its fetch begins anew.
+const firstSilence = 20 * time.Second
+
+// allowedSilence returns how long the next fetch waits for the server. A server can be quiet for
+// minutes while it packs a large repository, so the time grows with each fetch that it has ended.
+// The caller holds r.changing.
+func (r *repo) allowedSilence() time.Duration {
+	config := &r.clones.config
+	if config.RetryFor <= 0 {
+		return config.MaxStall
+	}
+	return min(cmp.Or(config.firstSilence, firstSilence)<<(2*min(r.stalls, 4)), config.MaxStall)
 }
 
 // maxFetch bounds a fetch. It exceeds any request's deadline, so that a large history can arrive.

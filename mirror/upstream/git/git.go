@@ -64,6 +64,10 @@ type Config struct {
 	MaxClone int64         // bytes of one clone at which its fetch is stopped. Default: 10 GiB
 	MaxStall time.Duration // how long a fetch may receive nothing. Default: 10 minutes
 
+	// RetryFor is the window of the [retry.Host] of each host. With 0, each request is sent once,
+	// and only MaxStall ends a stalled fetch.
+	RetryFor time.Duration
+
 	// FillAfter is the delay before the history is fetched ahead (fill.go). 0: never.
 	FillAfter time.Duration
 
@@ -93,6 +97,8 @@ type Config struct {
 
 	// Refuses reports whether an entry refuses a module path. nil: no entry does.
 	Refuses func(modulePath string) bool
+
+	firstSilence time.Duration // replaces the constant, for tests
 }
 
 // Clones keeps the clones of repositories in a directory.

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 )
 
 // Login returns the credential for repositories on https. A nil Login means none.
@@ -87,7 +88,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 
 // isOutage reports whether a status says that the host cannot answer now.
 func isOutage(status int) bool {
-	return status == http.StatusTooManyRequests || status >= http.StatusBadGateway
+	return status == http.StatusTooManyRequests || status >= http.StatusInternalServerError && status != http.StatusNotImplemented
 }
 
 // askRefs is the request that git begins with (git-scm.com/docs/http-protocol).
@@ -126,8 +127,8 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	resp, _, err := a.probe(ctx, via, url, login)
 	switch {
 	case err != nil || isOutage(resp.StatusCode): // the cause could name another private repository
-		return fmt.Errorf("the page of %s is 404, and the host does not answer whether the credential is valid: %w",
-			modulePath, artifact.ErrUnavailable)
+		return retry.Mark(fmt.Errorf("the page of %s is 404, and the host does not answer whether the credential is valid: %w",
+			modulePath, artifact.ErrUnavailable))
 	case resp.StatusCode == http.StatusUnauthorized:
 		return &Refused{modulePath, resp.StatusCode}
 	}

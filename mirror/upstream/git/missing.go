@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/retry"
 )
 
 func (r *repo) noSuchRepository() error { return absent("%s: there is no such repository", r.name) }
@@ -26,6 +28,9 @@ var (
 	// gitLacks matches the texts of git itself, which also appear if the server's disk is not
 	// mounted. The second is for a path that is a file, such as REPOSITORY/config.
 	gitLacks = regexp.MustCompile(`does not appear to be a git repository|invalid gitfile format`)
+
+	// sshRefuses matches the texts of ssh and of forges for faults that only the operator can mend.
+	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key|load key|too many authentication|unable to negotiate|ssh: not found`)
 )
 
 // diagnoseSSH is diagnose for ssh.
@@ -38,8 +43,10 @@ func (r *repo) diagnoseSSH(failed error) error {
 		return r.noSuchRepository()
 	case gitLacks.MatchString(e.raw):
 		return r.missingUnlessLost(failed)
+	case sshRefuses.MatchString(e.raw):
+		return failed
 	}
-	return failed
+	return retry.Mark(failed)
 }
 
 // missingUnlessLost classifies an answer that means either a missing repository or a broken host.

@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/retry"
 )
 
 // pages finds repositories on unknown hosts as the go command does: by the HTML page of a module
@@ -28,6 +29,7 @@ import (
 // private module it must be on the page's host, so that a page cannot send the mirror or its
 // credential to an address that the operator has not named.
 type pages struct {
+	source *Source
 	client *http.Client
 	input  input
 	public bool // pages may lead to other hosts, which a Network checks
@@ -45,14 +47,15 @@ type page struct {
 
 const maxPages = 10_000
 
-func (s *Clones) newPages(transport http.RoundTripper, public bool) *pages {
+func (s *Source) newPages(transport http.RoundTripper) *pages {
+	public := s.public != nil
 	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: func(next *http.Request, before []*http.Request) error {
 		if len(before) > 5 || next.URL.Scheme != "https" || !public && originOf(next.URL) != originOf(before[0].URL) {
 			return http.ErrUseLastResponse
 		}
 		return nil
 	}}
-	return &pages{client: client, input: s.inputs.pages, public: public, known: map[string]page{}}
+	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, known: map[string]page{}}
 }
 
 // place returns the location of a module. It rereads a page that was cached before since. Each path
@@ -68,14 +71,18 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	if errLogin != nil {
 		return Place{}, errLogin
 	}
+
 	begin := time.Now()
-	found, err := p.fetch(ctx, modulePath, a, login)
-	if errors.Is(err, errBadPath) && known.URL != "" {
-		return Place{}, fmt.Errorf("the page of %s named a repository, and is now 400 Bad Request: %w", modulePath, artifact.ErrUnavailable)
-	}
+	name, _, _ := strings.Cut(modulePath, "/")
+	host := p.source.host("https://" + strings.ToLower(name))
+	found, err := retry.Ask(ctx, host, modulePath, func(ctx context.Context) (Place, error) {
+		found, err := p.fetch(ctx, modulePath, a, login)
+		return found, p.checkLost(ctx, modulePath, known.URL != "", err)
+	}, nil)
 	if err != nil && !artifact.IsAbsent(err) {
 		return found, err
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.known) >= maxPages {
@@ -84,6 +91,32 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	p.known[modulePath] = page{found, err, begin, login}
 	return found, err
 }
+
+// checkLost returns the error of a page, or an outage if the page does not prove that a known
+// module is gone. A bot check, a maintenance notice and a login form have no go-import tag either.
+func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool, err error) error {
+	now := "has no go-import tag now; a bot check or a login page may stand in its place"
+	switch {
+	case errors.Is(err, errBadPath):
+		now = "is now 400 Bad Request"
+	case !errors.As(err, new(noTagError)):
+		return err
+	}
+
+	if recorded := p.source.clones.config.Recorded; !wasNamed && recorded != nil {
+		versions, _ := recorded(ctx, modulePath) // an unreadable catalog knows no module
+		wasNamed = len(versions) > 0
+	}
+	if !wasNamed {
+		return err
+	}
+	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w", modulePath, now, artifact.ErrUnavailable))
+}
+
+// noTagError is the absence of a module whose page has status 200.
+type noTagError struct{ error }
+
+func (e noTagError) Unwrap() error { return e.error }
 
 // forget drops the page of a module whose repository refuses the credential. The host has made that
 // page for a client without access.
@@ -142,7 +175,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		if e := (*url.Error)(nil); errors.As(err, &e) {
 			err = e.Err // without the URL
 		}
-		return Place{}, fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable)
+		return Place{}, p.source.markTransport(fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable), err)
 	}
 	defer resp.Body.Close()
 	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
@@ -162,15 +195,21 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	case status == http.StatusBadRequest:
 		return Place{}, fmt.Errorf("%s leads to no repository: %w", modulePath, errBadPath)
 	case status != http.StatusOK && status != http.StatusNotFound && status != http.StatusGone:
-		return Place{}, fmt.Errorf("the page of %s: %d %s: %w", modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
+		err := fmt.Errorf("the page of %s: %d %s: %w", modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
+		return Place{}, retry.MarkStatus(err, status, resp.Header)
 	case cut != nil:
-		return Place{}, fmt.Errorf("the page of %s: %w: %w", modulePath, cut, artifact.ErrUnavailable)
+		return Place{}, retry.MarkTransport(fmt.Errorf("the page of %s: %w: %w", modulePath, cut, artifact.ErrUnavailable))
 	case status == http.StatusNotFound:
 		if err := a.checkAfterNotFound(ctx, p.client.Transport, modulePath, login); err != nil {
 			return Place{}, err
 		}
 	}
-	return Place{}, absent("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
+
+	err = absent("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
+	if resp.StatusCode == http.StatusOK {
+		err = noTagError{err}
+	}
+	return Place{}, err
 }
 
 // readPage returns the Place that a page names for a module, or zero.

@@ -129,12 +129,12 @@ func TestKnownHosts(t *testing.T) {
 // not.
 func TestPagesAboveARepository(t *testing.T) {
 	t.Parallel()
-	p := newRig(t).source().clones.newPages(roundTrip(func(q *http.Request) *http.Response {
+	p := newRig(t).source().newPages(roundTrip(func(q *http.Request) *http.Response {
 		if q.URL.Path == "/team/app" {
 			return htmlPage(http.StatusOK, `<meta name="go-import" content="git.example/team/app git https://git.example/team/app">`)
 		}
 		return htmlPage(http.StatusForbidden, "")
-	}), false)
+	}))
 	for _, tt := range []struct {
 		path   string
 		absent bool

@@ -27,7 +27,10 @@ func (s *Clones) Public(n Network) (*Source, error) {
 	if err := checkVersion(s.program, 37); err != nil { // an older git ignores http.curloptResolve
 		return nil, err
 	}
-	return &Source{clones: s, public: n, pages: s.newPages(n, true)}, nil
+
+	source := &Source{clones: s, public: n}
+	source.pages = source.newPages(n)
+	return source, nil
 }
 
 // route binds a git process to the route that the Network has approved. git does not resolve the

@@ -47,7 +47,8 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 		return false
 	}
 	err := r.contactHost(ctx, commitLane, func(c call) error {
-		ctx, stop := r.watch(ctx, r.clones.config.MaxClone)
+		silence := r.allowedSilence()
+		ctx, stop := r.watch(ctx, watchLimits{r.clones.config.MaxClone, silence, silence})
 		defer stop()
 		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, alone))
 		if err != nil {
@@ -154,6 +155,9 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 	}
 	if resp.StatusCode != http.StatusOK {
 		resp.Body.Close()
+		if isOutage(resp.StatusCode) {
+			return nil, fmt.Errorf("status %d", resp.StatusCode)
+		}
 		return nil, fmt.Errorf("status %d: %w", resp.StatusCode, errNoPack)
 	}
 	return resp.Body, nil

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // errDamaged means that the clone lacks objects or files that it should have.
@@ -71,6 +72,7 @@ type cloneDir struct {
 	changing chan bool    // lock; held during a fetch, which does not block readers
 	changes  atomic.Int64 // fetches that have ended
 	fills    int          // attempts so far; guarded by changing
+	stalls   int          // fetches that were ended for their silence; guarded by changing
 
 	mu         sync.Mutex // guards what follows
 	newest     *refs      // the latest refs of any of its repos
@@ -210,9 +212,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 		return refs, at, err
 	}
 	begin := time.Now()
-	out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
-	defer out.done()
-	if err := r.listRefs(ctx, out); err != nil {
+	out, err := r.askForRefs(ctx)
+	if err != nil {
 		if artifact.IsAbsent(err) {
 			r.mu.Lock()
 			r.absence, r.absentAt = err, begin
@@ -220,6 +221,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 		}
 		return nil, begin, err
 	}
+	defer out.done()
+
 	r.source.answered.Store(&begin)
 	r.mu.Lock()
 	last, now, movedTo := r.refs, r.newest, ""
@@ -239,6 +242,18 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	defer r.mu.Unlock()
 	r.refs, r.newest, r.listedAt, r.absence, r.lost = now, now, begin, nil, time.Time{}
 	return now, begin, nil
+}
+
+// askForRefs lists the refs at the host. After a success, the caller calls done on the result.
+func (r *repo) askForRefs(ctx context.Context) (*refsWriter, error) {
+	return retry.Ask(ctx, r.source.host(r.origin), r.url, func(ctx context.Context) (*refsWriter, error) {
+		out := &refsWriter{meter: r.clones.inputs.refs.meter(ctx)}
+		if err := r.listRefs(ctx, out); err != nil {
+			out.done()
+			return nil, err
+		}
+		return out, nil
+	}, func(late *refsWriter) { late.done() })
 }
 
 // listRefs writes the output of ls-remote to out. After a redirect within the host, it uses the
@@ -297,7 +312,7 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 	}
 	if public != nil {
 		if err := c.route(ctx, public); err != nil {
-			return fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable)
+			return r.source.markTransport(fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable), err)
 		}
 	}
 	return f(c)

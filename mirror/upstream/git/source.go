@@ -27,6 +27,7 @@ type Source struct {
 	public Network              // nil: the modules are private
 	failed atomic.Pointer[repo] // the last repository with an outage, or nil
 
+	hosts    hosts
 	answered atomic.Pointer[time.Time] // when a repository last listed its refs
 }
 
@@ -35,8 +36,8 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.serial++
-	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh,
-		pages: s.newPages(s.config.Transport, false)}
+	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
+	source.pages = source.newPages(s.config.Transport)
 	s.sources = append(s.sources, source)
 	return source
 }
@@ -44,6 +45,10 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 // Close forgets the rule and the idle repositories of s. Their clones stay on the disk, and running
 // requests finish.
 func (s *Source) Close() {
+	for _, h := range s.hosts.all() {
+		h.Close()
+	}
+
 	c := s.clones
 	c.mu.Lock()
 	defer c.mu.Unlock()

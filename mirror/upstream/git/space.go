@@ -161,7 +161,8 @@ func (r *repo) repack(ctx context.Context) {
 			args = append(args, "--keep-pack="+p.Name())
 		}
 	}
-	ctx, stop := r.watch(ctx, 2*r.clones.config.MaxClone) // the old packs stay until the new one is complete
+	config := &r.clones.config
+	ctx, stop := r.watch(ctx, watchLimits{2 * config.MaxClone, config.MaxStall, config.MaxStall}) // the old packs stay until the new one is complete
 	defer stop()
 	_, err := r.read(ctx, args...)
 	if err == nil {
@@ -174,28 +175,40 @@ func (r *repo) repack(ctx context.Context) {
 	r.measure()
 }
 
+// watchLimits are the limits of a git process that writes to the clone.
+type watchLimits struct {
+	size      int64         // bytes of the clone
+	firstByte time.Duration // until the clone first grows
+	stall     time.Duration // without growth afterwards
+}
+
 // watch returns a context for a git process that writes to the clone. It ends if the disk is full,
 // the clone is too large, or the process stalls. The caller calls stop.
-func (r *repo) watch(ctx context.Context, limit int64) (_ context.Context, stop func()) {
+func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	config := &r.clones.config
+	objects := filepath.Join(r.dir, "objects")
+	size, changed, allowed := sizeOf(objects), time.Now(), limits.firstByte
+
 	var g sync.WaitGroup
 	g.Go(func() {
-		for size, changed := int64(0), time.Now(); artifact.Sleep(ctx, time.Second); {
-			if now := sizeOf(filepath.Join(r.dir, "objects")); now != size {
-				size, changed = now, time.Now()
+		for artifact.Sleep(ctx, time.Second) {
+			if now := sizeOf(objects); now != size {
+				size, changed, allowed = now, time.Now(), limits.stall
 			}
 			switch err := r.clones.makeSpace(r); {
 			case err != nil:
 				cancel(err)
-			case size > limit:
-				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, limit>>20))
-			case time.Since(changed) > config.MaxStall:
-				cancel(fmt.Errorf("no progress for %v", config.MaxStall))
+			case size > limits.size:
+				cancel(fmt.Errorf("%w: the limit is %d MiB", errTooLarge, limits.size>>20))
+			case time.Since(changed) > allowed:
+				cancel(fmt.Errorf("%w for %v", errStalled, allowed))
 			}
 		}
 	})
 	return ctx, func() { cancel(nil); g.Wait() }
 }
 
-var errTooLarge = errors.New("the clone is too large")
+var (
+	errTooLarge = errors.New("the clone is too large")
+	errStalled  = errors.New("no progress")
+)

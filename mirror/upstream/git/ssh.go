@@ -42,7 +42,7 @@ func (s SSH) command() string {
 		return ""
 	}
 	c := "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes" +
-		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=20 -i " + s.Key
+		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=10 -i " + s.Key
 	if s.KnownHosts != "" {
 		c += " -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile=" + s.KnownHosts
 	}

@@ -1,0 +1,80 @@
+package server
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+	"modmirror/replicate/cluster"
+)
+
+// clientRetries decides which errors a client of this node waits for. Sources mark their own
+// passing faults. This type adds those of the cluster, which only the node as a whole can judge.
+type clientRetries struct {
+	n        *Node
+	repeated prometheus.Counter
+
+	mu          sync.Mutex // guards the fields below
+	seq         int64      // of the catalog, when the cluster began to fail
+	since, last time.Time  // the first and the last failure at that seq
+}
+
+// newRetryLoop returns the loop around the requests of clients.
+func newRetryLoop(n *Node) retry.Loop {
+	r := &clientRetries{n: n, repeated: promauto.With(n.metrics).NewCounter(prometheus.CounterOpts{
+		Name: "modmirror_retried_requests_total",
+		Help: "Requests of clients that met a passing fault of another host, and were repeated.",
+	})}
+
+	limits := n.config.Limits
+	return retry.Loop{Window: limits.RetryFor, Limit: limits.ClientWait, Judge: r.judge, Waits: r.count}
+}
+
+func (r *clientRetries) count(_ error, attempts int) {
+	if attempts == 1 {
+		r.repeated.Inc()
+	}
+}
+
+// judge is [retry.Loop.Judge].
+func (r *clientRetries) judge(err error) *retry.Fault {
+	fault := retry.Of(err)
+	if fault == nil && !errors.Is(err, artifact.ErrNoQuorum) && !errors.Is(err, cluster.ErrNoFetcher) {
+		return nil
+	}
+
+	loss := r.n.cluster.QuorumLoss()
+	switch {
+	case loss.Own: // a balancer must ask another node at once
+		return nil
+	case fault != nil:
+		return fault
+	case r.n.checkWritable() != nil:
+		return nil
+	case !loss.Since.IsZero():
+		return &retry.Fault{Err: err, Since: loss.Since}
+	}
+	return &retry.Fault{Err: err, Since: r.failingSince()}
+}
+
+// failingSince is for a cluster that fails although this node has a leader: it has not noticed the
+// loss yet, the other disks are full, or no node can fetch. Any commit shows that such a fault is
+// over.
+func (r *clientRetries) failingSince() time.Time {
+	const forgetAfter = 10 * time.Minute
+	seq, _ := r.n.replica.Catalog.Root()
+	now := time.Now()
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if seq != r.seq || now.Sub(r.last) > forgetAfter {
+		r.seq, r.since = seq, now
+	}
+	r.last = now
+	return r.since
+}
