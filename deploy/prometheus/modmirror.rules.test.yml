@@ -821,6 +821,18 @@ tests:
         exp_alerts:
           - exp_labels: {job: "modmirror", match: "corp.example", severity: "warning"}
             exp_annotations: {summary: "No node can reach the source of the private modules corp.example; stored versions are still served", runbook_url: "docs/troubleshooting.md#the-upstream-does-not-answer"}
+  - name: "the upstream refuses a node"
+    interval: 1m
+    input_series:
+      - {series: 'modmirror_problems{job="modmirror", instance="a:3000", kind="upstream"}', values: "1x60"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: ModmirrorUpstreamRefuses, exp_alerts: []}
+      - {eval_time: 40m, alertname: ModmirrorProblem, exp_alerts: []}
+      - eval_time: 10m
+        alertname: ModmirrorUpstreamRefuses
+        exp_alerts:
+          - exp_labels: {job: "modmirror", instance: "a:3000", kind: "upstream", severity: "warning"}
+            exp_annotations: {summary: "The upstream refuses every request of a:3000; stored modules are still served", runbook_url: "docs/troubleshooting.md#the-upstream-refuses-the-mirror"}
   - name: "answers from what is held are slow"
     interval: 1m
     input_series:
@@ -1128,6 +1140,7 @@ tests:
       - {eval_time: 8h, alertname: ModmirrorUncommitted, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorUnderReplicated, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorUpstreamFailing, exp_alerts: []}
+      - {eval_time: 8h, alertname: ModmirrorUpstreamRefuses, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorVerificationFailed, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorPrivateSourceRefuses, exp_alerts: []}
       - {eval_time: 8h, alertname: ModmirrorVoterLost, exp_alerts: []}

@@ -468,6 +468,13 @@ groups:
         annotations:
           summary: No node can reach the source of the private modules {{ $labels.match }}; stored versions are still served
           runbook_url: docs/troubleshooting.md#the-upstream-does-not-answer
+      - alert: ModmirrorUpstreamRefuses
+        expr: modmirror_problems{kind="upstream"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The upstream refuses every request of {{ $labels.instance }}; stored modules are still served
+          runbook_url: docs/troubleshooting.md#the-upstream-refuses-the-mirror
       # The node hears other nodes, but cannot apply its log. It is not ready.
       - alert: ModmirrorRulesOutdated
         expr: modmirror_problems{kind="outdated"} > 0
@@ -502,7 +509,7 @@ groups:
           runbook_url: docs/bucket.md#faults
       # The kinds that are left out have alerts of their own. A rolling change of settings takes less time.
       - alert: ModmirrorProblem
-        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
+        expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
