@@ -139,7 +139,7 @@ check: ## go vet and staticcheck, with all build tags
 unit: ssh ## go test ./...
 	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -timeout 20m ./...
 
-slow: ## upgrades from older commits, which it compiles; the limits of memory; the blob store on the real disk
+slow: balancers ## upgrades from older commits, which it compiles; the limits of memory; HAProxy and nginx; the blob store on the real disk
 	$(GO_TEST) -tags slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
@@ -292,6 +292,14 @@ ssh:
 
 ip:
 	@command -v ip >/dev/null || $(call apt,iproute2)
+
+# Debian starts a server that it installs. The tests start their own.
+install_server = command -v $(1) >/dev/null || test -x /usr/sbin/$(1) || \
+	{ $(call apt,$(2)); systemctl disable --quiet --now $(1) 2>/dev/null || true; }
+
+balancers:
+	@$(call install_server,haproxy,haproxy)
+	@$(call install_server,nginx,nginx-light)
 
 versitygw:
 	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw

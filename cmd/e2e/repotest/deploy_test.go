@@ -168,12 +168,12 @@ func TestDeployKubernetes(t *testing.T) {
 	}
 }
 
-// The balancer files keep the settings that proved necessary. `make systemd` runs the real
-// balancers.
+// The balancer files keep the settings that proved necessary. `make slow` and `make systemd` run
+// the real balancers.
 func TestDeployBalancers(t *testing.T) {
 	comment := regexp.MustCompile(`#.*`)
 	nginx := comment.ReplaceAllString(harness.ReadDeploy(t, "balancer/nginx.conf"), "")
-	first, again, _ := strings.Cut(nginx, "location @again")
+	first, again, _ := strings.Cut(nginx, "location @again {")
 	if strings.Contains(first, "http_503") || !strings.Contains(first, "proxy_next_upstream error timeout;") {
 		t.Error("nginx.conf takes out nodes for saying 503 to new versions")
 	}

@@ -1,0 +1,206 @@
+//go:build slow
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+const balancedZip = "/example.com/hello/@v/v1.0.0.zip"
+
+// The files of deploy/balancer, with the real programs and their real timeouts.
+func TestBalancers(t *testing.T) {
+	tests := map[string]func(*testing.T){}
+	for _, fault := range []string{"frozen", "without power"} {
+		for _, scheme := range []string{"http", "https"} {
+			tests[scheme+" node "+fault] = func(t *testing.T) { testDeadNode(t, fault, scheme) }
+		}
+	}
+	for program := range balancerFiles {
+		tests[program+" slow fetch"] = func(t *testing.T) { testSlowFetch(t, program) }
+		tests[program+" early 503"] = func(t *testing.T) { testEarly503(t, program) }
+		tests[program+" late 503"] = func(t *testing.T) { testLate503(t, program) }
+	}
+	atOnce(t, tests)
+}
+
+// Requests and builds that have reached a dead node pass within a minute.
+func testDeadNode(t *testing.T, fault, scheme string) {
+	s := harness.NewCluster(t, 0)
+	s.Load()
+	flags := s.Flags()
+	var ca *harness.Authority
+	if scheme == "https" {
+		ca = harness.NewAuthority(t, s.Dir)
+		ca.Issue("node", time.Now().Add(time.Hour))
+		flags = append(flags, "--listen-cert", "node.pem", "--listen-key", "node.key")
+	}
+
+	var nodes []*harness.Process
+	var cables []*cable
+	var addrs []string
+	for _, name := range []string{"a", "b", "c"} {
+		addr := freeAddress(t)
+		p, err := harness.Launch(s.Bin, s.Dir, filepath.Join(s.Dir, name+".log"), addr, s.Env(), slices.Concat(flags, []string{"--data-dir", name}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(p.Kill)
+		if ca != nil {
+			p.URL, p.Client = "https://"+addr, &http.Client{Transport: &http.Transport{TLSClientConfig: tlsTrusting(ca)}}
+		}
+		if err := p.WaitReady(time.Minute); err != nil {
+			t.Fatal(err)
+		}
+		c := newCable(t, addr)
+		nodes, cables, addrs = append(nodes, p), append(cables, c), append(addrs, c.ln.Addr().String())
+	}
+	urls := []string{startBalancer(t, "haproxy", addrs, ca), startBalancer(t, "nginx", addrs, ca)}
+
+	var clients []*http.Client
+	for i := range 30 {
+		clients = append(clients, clientAt(i))
+	}
+	askAll := func(when string) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var g sync.WaitGroup
+		for _, url := range urls {
+			for _, client := range clients {
+				g.Go(func() {
+					if err := getAll(ctx, client, url+balancedZip); err != nil {
+						t.Errorf("%s: %v", when, err)
+					}
+				})
+			}
+			g.Go(func() {
+				if _, err := s.Download(url, harness.App); err != nil || ctx.Err() != nil {
+					t.Errorf("%s, a build through %s: %v, %v", when, url, err, ctx.Err())
+				}
+			})
+		}
+		g.Wait()
+	}
+	askAll("before the fault")
+	askAll("with open connections")
+
+	if fault == "without power" {
+		cables[0].pull(t)
+	}
+	if err := nodes[0].Cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	askAll("at the fault")
+	askAll("afterwards")
+}
+
+// fakeNodes returns the addresses of three nodes that are ready, and that give requests for modules
+// to answer.
+func fakeNodes(t *testing.T, answer func(node int, w http.ResponseWriter, r *http.Request)) (addrs []string) {
+	for i := range 3 {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/readyz" {
+				answer(i, w, r)
+			}
+		}))
+		t.Cleanup(server.Close)
+		addrs = append(addrs, server.Listener.Addr().String())
+	}
+	return addrs
+}
+
+// waitUntil reports whether the client of r has stayed until then.
+func waitUntil(r *http.Request, end time.Time) bool {
+	select {
+	case <-time.After(time.Until(end)):
+		return true
+	case <-r.Context().Done():
+		return false
+	}
+}
+
+// A fetch may take as long as --client-wait allows, which is 7.5 timeouts, also if a node
+// breaks off late. A command is sent once.
+func testSlowFetch(t *testing.T, program string) {
+	const timeout = 4 * time.Second
+	done := sync.OnceValue(func() time.Time { return time.Now().Add(timeout * 15 / 2) })
+	var commands atomic.Int32
+	var brokeOff atomic.Bool
+	url := startBalancer(t, program, fakeNodes(t, func(_ int, w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != balancedZip {
+			commands.Add(1)
+		} else if time.Until(done()) < 2*timeout && !brokeOff.Swap(true) {
+			panic(http.ErrAbortHandler)
+		}
+		if waitUntil(r, done()) {
+			fmt.Fprint(w, "done")
+		}
+	}), nil, " 40s", " "+timeout.String())
+
+	var g sync.WaitGroup
+	for _, path := range []string{balancedZip, "/v1/sumdb/retire"} {
+		g.Go(func() {
+			if got := statusAndBody(t.Context(), http.DefaultClient, url+path); got != "200 done" {
+				t.Errorf("%s: %s", path, got)
+			}
+		})
+	}
+	if g.Wait(); commands.Load() != 1 {
+		t.Errorf("the nodes have got the command %d times", commands.Load())
+	}
+}
+
+// After a 503 that comes at once, another node is asked. All in all, there are three requests.
+func testEarly503(t *testing.T, program string) {
+	var asked atomic.Int32
+	url := startBalancer(t, program, fakeNodes(t, func(node int, w http.ResponseWriter, r *http.Request) {
+		asked.Add(1)
+		if node == 0 || r.URL.Path != balancedZip {
+			http.Error(w, "the reason", http.StatusServiceUnavailable)
+		}
+	}), nil)
+
+	for i := range 30 {
+		if err := getAll(t.Context(), clientAt(i), url+balancedZip); err != nil {
+			t.Error(err)
+		}
+
+		asked.Store(0)
+		if got := statusAndBody(t.Context(), clientAt(i), url+"/example.com/new/@v/list"); got != "503 the reason\n" || asked.Load() > 3 {
+			t.Errorf("after %d requests: %s", asked.Load(), got)
+		}
+	}
+}
+
+// Each node waits 35 s for a failing source, from its own first request on. The client does not
+// wait for one node after the other.
+func testLate503(t *testing.T, program string) {
+	var ends []func() time.Time
+	for range 3 {
+		ends = append(ends, sync.OnceValue(func() time.Time { return time.Now().Add(35 * time.Second) }))
+	}
+	url := startBalancer(t, program, fakeNodes(t, func(node int, w http.ResponseWriter, r *http.Request) {
+		if waitUntil(r, ends[node]()) {
+			http.Error(w, "the reason", http.StatusServiceUnavailable)
+		}
+	}), nil)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if got := statusAndBody(ctx, http.DefaultClient, url+balancedZip); !strings.HasPrefix(got, "503 the reason") {
+		t.Error(got)
+	}
+}

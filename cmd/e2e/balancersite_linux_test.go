@@ -1,0 +1,161 @@
+//go:build slow
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+var balancerFiles = map[string]string{"haproxy": "haproxy.cfg", "nginx": "nginx.conf"}
+
+// atOnce runs subtests that mostly wait, all at the same time.
+func atOnce(t *testing.T, tests map[string]func(*testing.T)) {
+	var g sync.WaitGroup
+	for name, test := range tests {
+		g.Go(func() { t.Run(name, test) })
+	}
+	g.Wait()
+}
+
+// startBalancer runs a program with its file of deploy/balancer in front of three nodes, and returns
+// its URL. With an authority, it follows the file's advice for TLS on the nodes. edits has further
+// pairs of old and new text.
+func startBalancer(t *testing.T, program string, nodes []string, ca *harness.Authority, edits ...string) string {
+	t.Helper()
+	dir, addr := t.TempDir(), freeAddress(t)
+	text := harness.ReadDeploy(t, "balancer/"+balancerFiles[program])
+	edits = append(edits, "a.example.com:3000", nodes[0], "b.example.com:3000", nodes[1], "c.example.com:3000", nodes[2],
+		"bind :80", "bind "+addr, "listen 80", "listen "+addr, "abns@modmirror", "abns@"+strings.ReplaceAll(addr, ":", "-"))
+	if ca != nil {
+		text = regexp.MustCompile(`#(default-server ssl|proxy_ssl_)`).ReplaceAllString(text, "$1")
+		edits = append(edits, "proxy_pass http://", "proxy_pass https://", "goproxy.example.com", "localhost",
+			"/etc/"+program+"/ca.pem", filepath.Join(ca.Dir, "ca.pem"))
+	}
+	text = strings.NewReplacer(edits...).Replace(text)
+
+	file := filepath.Join(dir, "config")
+	args := []string{"-db", "-f", file}
+	if program == "nginx" {
+		args = []string{"-p", dir, "-c", file}
+		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
+			text += kind + "_temp_path " + kind + ";\n"
+		}
+		text = "daemon off; master_process off; pid pid; error_log stderr; events {}\nhttp {\naccess_log off;\n" + text + "}\n"
+	}
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	path, err := exec.LookPath(program)
+	if err != nil {
+		path = "/usr/sbin/" + program // not in the PATH of most users
+	}
+	cmd := exec.Command(path, args...)
+	cmd.Stderr = t.Output()
+	p := startCommand(t, cmd, "http://"+addr)
+	if err := p.WaitReady(30 * time.Second); err != nil {
+		t.Fatal(err)
+	}
+	return p.URL
+}
+
+// clientAt returns a client with an address of its own, because HAProxy chooses the node by it.
+func clientAt(i int) *http.Client {
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 2, byte(1+i))}}
+	return &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext}}
+}
+
+// statusAndBody returns the status and body of a GET, or its error.
+func statusAndBody(ctx context.Context, client *http.Client, url string) string {
+	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	resp, err := client.Do(req)
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return err.Error()
+	}
+	return fmt.Sprintf("%d %s", resp.StatusCode, body)
+}
+
+// cable forwards connections to a node.
+type cable struct {
+	ln *net.TCPListener
+
+	mu    sync.Mutex
+	conns []*net.TCPConn // guarded by mu
+}
+
+func newCable(t *testing.T, to string) *cable {
+	var config net.ListenConfig
+	config.SetMultipathTCP(false) // such a socket takes no filter
+	plain, err := config.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ln := plain.(*net.TCPListener)
+	t.Cleanup(func() { ln.Close() })
+
+	c := &cable{ln: ln}
+	go func() {
+		for conn, err := ln.AcceptTCP(); err == nil; conn, err = ln.AcceptTCP() {
+			c.mu.Lock()
+			c.conns = append(c.conns, conn)
+			c.mu.Unlock()
+			go carry(conn, to)
+		}
+	}()
+	return c
+}
+
+// carry ends when either side closes, at the latest when the node is killed.
+func carry(conn net.Conn, to string) {
+	defer conn.Close()
+	node, err := net.Dial("tcp", to)
+	if err != nil {
+		return
+	}
+
+	go func() { _, _ = io.Copy(node, conn); node.Close() }()
+	_, _ = io.Copy(conn, node)
+}
+
+// pull makes the kernel drop every packet for the cable, as if its machine had lost power.
+func (c *cable) pull(t *testing.T) {
+	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
+	drop := func(conn syscall.Conn) {
+		raw, _ := conn.SyscallConn()
+		_ = raw.Control(func(fd uintptr) { // it fails for a closed connection
+			if err := unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+
+	drop(c.ln)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		drop(conn)
+	}
+}
