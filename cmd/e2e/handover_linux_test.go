@@ -87,6 +87,12 @@ func (s *supervisor) start(args ...string) *harness.Process {
 	return startCommand(s.T, cmd, "")
 }
 
+func tlsTrusting(ca *harness.Authority) *tls.Config {
+	roots := x509.NewCertPool()
+	roots.AddCert(ca.Cert)
+	return &tls.Config{RootCAs: roots}
+}
+
 // getAll returns an error unless the answer is a complete 200.
 func getAll(ctx context.Context, client *http.Client, url string) error {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -110,8 +116,6 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	s, addr := newSupervisor(t), freeAddress(t)
 	ca := harness.NewAuthority(t, s.Dir)
 	ca.Issue("node", time.Now().Add(time.Hour))
-	roots := x509.NewCertPool()
-	roots.AddCert(ca.Cert)
 	flags := []string{"--listen", addr, "--listen-cert", filepath.Join(s.Dir, "node.pem"), "--listen-key", filepath.Join(s.Dir, "node.key")}
 
 	add := func(name string) module.Version {
@@ -121,7 +125,7 @@ func TestRestartFailsNoRequest(t *testing.T) {
 
 	var clients []*http.Client
 	for _, transport := range []*http.Transport{{DisableKeepAlives: true}, {}, {ForceAttemptHTTP2: true}} {
-		transport.TLSClientConfig, transport.TLSHandshakeTimeout = &tls.Config{RootCAs: roots}, 10*time.Second // as in the go command
+		transport.TLSClientConfig, transport.TLSHandshakeTimeout = tlsTrusting(ca), 10*time.Second // as in the go command
 		clients = append(clients, &http.Client{Transport: transport})
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -172,17 +176,33 @@ func TestRestartFailsNoRequest(t *testing.T) {
 	allGoOn("of the next process")
 }
 
+func isOpen(addr string) bool {
+	conn, err := net.Dial("tcp", addr)
+	if err == nil {
+		conn.Close()
+	}
+	return err == nil
+}
+
+// A node that others have joined closes its port, so that its clients go to them.
+func TestMemberKeepsNoPort(t *testing.T) {
+	t.Parallel()
+	s, addr, peers := newSupervisor(t), freeAddress(t), freeAddress(t)
+	token := filepath.Join(s.Dir, "token")
+	if err := os.WriteFile(token, []byte(s.Does("cluster", "token", "--new")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	first := s.start("--listen", addr, "--peer-listen", peers, "--cluster-token-file", token, "--node-id", "first")
+	s.Start("--join", peers, "--cluster-token-file", token, "--node-id", "second", "--data-dir", "second")
+	s.End(first)
+	harness.Soon(t, "a closed port", func() bool { return !isOpen(addr) })
+}
+
 // The stored port is closed if the node listens elsewhere, or cannot start.
 func TestStoredPortIsGivenUp(t *testing.T) {
 	t.Parallel()
 	s, first, second := newSupervisor(t), freeAddress(t), freeAddress(t)
-	isOpen := func(addr string) bool {
-		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			conn.Close()
-		}
-		return err == nil
-	}
 
 	for _, addr := range []string{first, second} {
 		p := s.start("--listen", addr)
