@@ -2,18 +2,16 @@ package warm
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/warm/modlist"
 )
 
@@ -27,7 +25,7 @@ func (f *failure) Error() string { return artifact.PlainText(f.text) }
 
 const (
 	requestTimeout = 10 * time.Minute
-	retryPause     = time.Second
+	applyLag       = time.Second // until every node has applied a commit
 )
 
 // How many bytes of an answer are read.
@@ -49,7 +47,7 @@ func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 		return err
 	}
 	for _, k := range kinds {
-		if _, err := r.get(ctx, requestFor(mv, k), firstByte); err != nil {
+		if _, err := r.Source.get(ctx, requestFor(mv, k), firstByte); err != nil {
 			return err
 		}
 	}
@@ -70,7 +68,7 @@ func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
 	if modlist.Check(mv) != nil {
 		return nil
 	}
-	_, err := r.get(ctx, requestFor(mv, artifact.Info), firstByte)
+	_, err := r.Source.get(ctx, requestFor(mv, artifact.Info), firstByte)
 	if f, ok := errors.AsType[*failure](err); ok && f.status < http.StatusInternalServerError {
 		return nil
 	}
@@ -94,11 +92,11 @@ func (r *run) noteIfMissing(ctx context.Context, mv module.Version, k artifact.K
 
 // compare compares the record of a stored version with its go.sum lines.
 func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) error {
-	s, err := r.Source.sums(ctx, mv)
-	if _, ok := errors.AsType[*failure](err); ok { // the node may not have applied the commit yet
-		artifact.Sleep(ctx, retryPause)
+	var s sums
+	err := retry.Loop{Window: applyLag, Judge: notAppliedYet}.Do(ctx, func(ctx context.Context) (err error) {
 		s, err = r.Source.sums(ctx, mv)
-	}
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -108,14 +106,12 @@ func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) 
 	return nil
 }
 
-// get asks the source, and retries once after an outage.
-func (r *run) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
-	b, err := r.Source.get(ctx, req, limit)
-	if f, ok := errors.AsType[*failure](err); !ok || f.status < http.StatusInternalServerError {
-		return b, err
+// notAppliedYet takes a 404 for a passing fault, because another node may have stored the version.
+func notAppliedYet(err error) *retry.Fault {
+	if f, ok := errors.AsType[*failure](err); ok && f.status == http.StatusNotFound {
+		return &retry.Fault{Err: err}
 	}
-	artifact.Sleep(ctx, retryPause)
-	return r.Source.get(ctx, req, limit)
+	return nil
 }
 
 func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
@@ -123,6 +119,7 @@ func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
 }
 
 // Source is the mirror of a run. A [failure] concerns one version, and other errors end the run.
+// A Source outlasts passing faults by itself.
 type Source interface {
 	// get makes the mirror store the answer to req, and returns its first bytes.
 	get(ctx context.Context, req artifact.Request, limit int) ([]byte, error)
@@ -145,44 +142,4 @@ func failureOf(status int, reason string, uncommitted, outage bool) error {
 		return &failure{http.StatusServiceUnavailable, "the mirror cannot get the newest version now; see modmirror status"}
 	}
 	return nil
-}
-
-// Remote is the [Source] of modmirror warm. It sends a GET request to a mirror's client port.
-type Remote func(ctx context.Context, path string, h http.Header) (*http.Response, error)
-
-func (send Remote) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
-	return send.read(ctx, req.Path(), limit)
-}
-
-func (send Remote) sums(ctx context.Context, mv module.Version) (s sums, err error) {
-	path := strings.TrimSuffix(requestFor(mv, artifact.Mod).Path(), ".mod")
-	b, err := send.read(ctx, "/prove"+strings.Replace(path, "/@v/", "@", 1), smallAnswer)
-	if err != nil {
-		return s, err
-	}
-	if err := json.Unmarshal(b, &s); err != nil {
-		return s, fmt.Errorf("the server does not answer like modmirror: the proof of %s: %w", mv, err)
-	}
-	return s, nil
-}
-
-// read asks for a range. It does not use HEAD, because the reason of an error is in the body.
-func (send Remote) read(ctx context.Context, path string, limit int) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	resp, err := send(ctx, path, http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, mirror.TaggedHeader: {"true"}})
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, int64(max(limit, artifact.MaxPlainText))))
-	if err != nil {
-		return nil, &failure{http.StatusBadGateway, "the answer of the mirror broke off: " + err.Error()}
-	}
-	reason := string(b[:min(len(b), artifact.MaxPlainText)])
-	uncommitted, outage := resp.Header.Get("Modmirror-Committed") == "false", resp.Header.Get("Modmirror-Outage") == "true"
-	if err := failureOf(resp.StatusCode, reason, uncommitted, outage); err != nil {
-		return nil, err
-	}
-	return b, nil
 }

@@ -152,11 +152,11 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	if err := r.noteIfMissing(ctx, mv, artifact.Mod, it); err != nil {
 		return err
 	}
-	b, err := r.get(ctx, requestFor(mv, artifact.Mod), smallAnswer)
+	b, err := r.Source.get(ctx, requestFor(mv, artifact.Mod), smallAnswer)
 	if len(b) == smallAnswer {
 		r.largeMod.Lock()
 		defer r.largeMod.Unlock()
-		b, err = r.get(ctx, requestFor(mv, artifact.Mod), gomod.MaxRead+1)
+		b, err = r.Source.get(ctx, requestFor(mv, artifact.Mod), gomod.MaxRead+1)
 	}
 	if err != nil {
 		return err
@@ -220,7 +220,7 @@ func (r *run) resolve(ctx context.Context, query module.Version) (module.Version
 	if query.Version == "latest" {
 		req.Op = artifact.OpLatest
 	}
-	b, err := r.get(ctx, req, smallAnswer)
+	b, err := r.Source.get(ctx, req, smallAnswer)
 	if err != nil {
 		return query, err
 	}

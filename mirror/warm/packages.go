@@ -27,7 +27,7 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Ver
 		}
 		mv, err := r.resolve(ctx, module.Version{Path: prefix, Version: query.Version})
 		if err == nil {
-			_, err = r.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
+			_, err = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
 		}
 		if f, ok := errors.AsType[*failure](err); !ok || f.status != http.StatusNotFound && f.status != http.StatusGone {
 			return mv, err

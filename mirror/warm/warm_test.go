@@ -10,7 +10,10 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/warm/modlist"
 )
@@ -20,11 +23,14 @@ func warmFrom(t *testing.T, h http.Handler, input string) Report {
 	if err := l.Parse("input", []byte(input)); err != nil {
 		t.Fatal(err)
 	}
-	report, err := Run(t.Context(), Config{List: l, Jobs: 4, Source: Remote(func(ctx context.Context, path string, _ http.Header) (*http.Response, error) {
+
+	send := func(ctx context.Context, path string, _ http.Header) (*http.Response, error) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil))
 		return w.Result(), nil
-	})})
+	}
+	host := outlast.Config{Window: retry.DefaultWindow}.Host("the mirror", nil)
+	report, err := Run(t.Context(), Config{List: l, Jobs: 4, Source: Remote{send, host}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,4 +155,37 @@ func TestLatestInOutageIsAFailure(t *testing.T) {
 			t.Errorf("got %+v, want a failure", report)
 		}
 	})
+}
+
+func TestWhichAnswersAreRepeated(t *testing.T) {
+	const ofNode = "reason\nrequest id: 1\n"
+	for name, c := range map[string]struct {
+		status        int
+		body          string
+		header, value string
+		repeated      bool
+	}{
+		"a balancer without a node": {502, "<html>", "Server", "x", true},
+		"a balancer's limit":        {429, "<html>", "Retry-After", "1", true},
+		"no leader":                 {200, "", "Modmirror-Committed", "false", true},
+		"a node that stops":         {503, ofNode, retry.AgeHeader, "3", true},
+		"a node that has waited":    {503, ofNode, retry.AgeHeader, "36", false},
+		"a malformed upstream":      {502, ofNode, "Retry-After", "5", false},
+		"too many wrong tokens":     {429, ofNode, "Retry-After", "5", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			end := time.Now().Add(20 * time.Second)
+			report := warmFrom(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				if time.Now().Before(end) {
+					w.Header().Set(c.header, c.value)
+					w.WriteHeader(c.status)
+					w.Write([]byte(c.body))
+				}
+			}), "x.example v1.0.0")
+
+			if passed := len(report.Problems) == 0; passed != c.repeated || !passed && report.Seconds > 0 {
+				t.Errorf("%s: %+v", name, report)
+			}
+		})
+	}
 }

@@ -138,11 +138,13 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if c.Conn, err = c.node.Dial(cmd.Context()); err != nil {
+
+	bar := progress.New(cmd.ErrOrStderr())
+	if c.Conn, err = c.node.DialForLong(cmd.Context(), waitWith(bar)); err != nil {
 		return err
 	}
 	defer c.Conn.Close()
-	bar := progress.New(cmd.ErrOrStderr())
+
 	c.Progress = bar.Versions
 	report, err := export.Run(cmd.Context(), c.Config)
 	bar.Done()

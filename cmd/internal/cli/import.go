@@ -60,6 +60,7 @@ type importRun struct {
 	s3         config.S3
 	tempDir    string
 	asJSON     bool
+	bar        *progress.Bar
 
 	exporterKey string // for bundles
 	sumDBs      []string
@@ -142,6 +143,8 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
+	c.bar = progress.New(cmd.ErrOrStderr())
 	switch bundles, err := areBundles(args, ids); {
 	case err != nil:
 		return err
@@ -152,7 +155,7 @@ func (c *importRun) run(cmd *cobra.Command, args []string) error {
 }
 
 func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Identities) error {
-	conn, err := c.node.Dial(cmd.Context())
+	conn, err := c.node.DialForLong(cmd.Context(), waitWith(c.bar))
 	if err != nil {
 		return err
 	}
@@ -182,10 +185,11 @@ func (c *importRun) openWithWork(ctx context.Context, from, work string, ids bac
 		if err != nil {
 			return nil, err
 		}
-		return source.OpenBucket(objects, work), nil
+		return source.OpenBucket(objects, work, waitWith(c.bar)), nil
 	}
 	if isURL(from) {
-		return source.OpenProxy(ctx, source.ProxyConfig{URL: from, Login: c.login, Work: work, Wanted: c.Sums, IsPrivate: c.isPrivate})
+		return source.OpenProxy(ctx, source.ProxyConfig{URL: from, Login: c.login, Work: work, Wait: waitWith(c.bar),
+			Wanted: c.Sums, IsPrivate: c.isPrivate})
 	}
 	return source.Open(ctx, from, work, ids)
 }
@@ -201,12 +205,11 @@ func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, err
 func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 	layout, total := c.Source.Describe()
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s is %s\n", from, layout)
-	bar := progress.New(cmd.ErrOrStderr())
 	problems := []importer.Problem{}
-	c.Progress = func(done int) { bar.Versions(done, total) }
-	c.Problem = c.problemsTo(cmd, bar, &problems)
+	c.Progress = func(done int) { c.bar.Versions(done, total) }
+	c.Problem = c.problemsTo(cmd, &problems)
 	report, stopped := importer.Run(cmd.Context(), c.Config)
-	bar.Done()
+	c.bar.Done()
 	err := printReport(cmd.OutOrStdout(), c.asJSON, struct {
 		importer.Report
 		Problems []importer.Problem `json:"problems"`
@@ -221,13 +224,13 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 }
 
 // problemsTo returns a function that prints a problem, or with --json, appends it to all.
-func (c *importRun) problemsTo(cmd *cobra.Command, bar *progress.Bar, all *[]importer.Problem) func(importer.Problem) {
+func (c *importRun) problemsTo(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
 	return func(p importer.Problem) {
 		if c.asJSON {
 			*all = append(*all, p)
 			return
 		}
-		bar.Done()
+		c.bar.Done()
 		fmt.Fprintln(cmd.OutOrStdout(), p)
 	}
 }

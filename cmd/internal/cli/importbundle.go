@@ -13,7 +13,6 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/importer"
-	"modmirror/mirror/base/progress"
 	"modmirror/mirror/base/textfile"
 	"modmirror/replicate/backup"
 )
@@ -59,7 +58,7 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	}
 	if c.DryRun {
 		r.Databases, err = config.ParseDatabases(c.sumDBs)
-	} else if r.Conn, err = c.node.Dial(cmd.Context()); err == nil {
+	} else if r.Conn, err = c.node.DialForLong(cmd.Context(), waitWith(c.bar)); err == nil {
 		defer r.Conn.Close()
 	}
 	if err != nil {
@@ -69,14 +68,14 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 		return config.Errorf("%v; name another directory with --temp-dir", err)
 	}
 	defer os.RemoveAll(r.Work)
-	bar, problems := progress.New(cmd.ErrOrStderr()), []importer.Problem{}
-	r.Progress, r.Problem = bar.Versions, c.problemsTo(cmd, bar, &problems)
+	problems := []importer.Problem{}
+	r.Progress, r.Problem = c.bar.Versions, c.problemsTo(cmd, &problems)
 	r.Begin = func(file string, b bundle.Contents) {
-		bar.Done()
+		c.bar.Done()
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is part %d of %d of the bundle %s\n", file, b.Part, b.Parts, b.ID)
 	}
 	report, stopped := receive.Run(cmd.Context(), r)
-	bar.Done()
+	c.bar.Done()
 	err = printReport(cmd.OutOrStdout(), c.asJSON, struct {
 		receive.Report
 		Problems []importer.Problem `json:"problems"`

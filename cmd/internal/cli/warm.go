@@ -40,10 +40,7 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 	asJSON := fs.Bool("json", false, "print the report as JSON")
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		bar := progress.New(cmd.ErrOrStderr())
-		get := func(ctx context.Context, path string, h http.Header) (*http.Response, error) {
-			return server.Do(ctx, http.MethodGet, path, h, nil)
-		}
-		c := warm.Config{Jobs: *jobs, Progress: bar.Versions, Source: warm.Remote(get)}
+		c := warm.Config{Jobs: *jobs, Progress: bar.Versions}
 		if err := checkJobs(*jobs); err != nil {
 			return err
 		}
@@ -57,6 +54,11 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 		if _, err := server.Locate(); err != nil {
 			return err
 		}
+
+		source := warmSource(server, bar)
+		defer source.Host.Close()
+		c.Source = source
+
 		report, err := warm.Run(cmd.Context(), c)
 		bar.Done()
 		for _, err := range skipped {
@@ -71,6 +73,21 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 		return client.ErrReported
 	}
 	return cmd
+}
+
+// warmSource returns a located mirror as the source of a run. The caller closes its Host.
+func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
+	send := func(ctx context.Context, path string, h http.Header) (*http.Response, error) {
+		return server.Do(ctx, http.MethodGet, path, h, nil)
+	}
+	probe := func(ctx context.Context) error {
+		resp, err := send(ctx, "/healthz", nil)
+		if err != nil {
+			return err
+		}
+		return resp.Body.Close()
+	}
+	return warm.Remote{Send: send, Host: waitWith(bar).Host("the mirror at "+server.URL, probe)}
 }
 
 var errNoBuilds = config.Errorf("nothing to warm; name a go.sum, a go.mod, a directory or MODULE@VERSION")

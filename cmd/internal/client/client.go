@@ -6,7 +6,6 @@
 package client
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -229,12 +228,6 @@ func (c *Client) View(ctx context.Context) (v cluster.View, err error) {
 	return v, err
 }
 
-// Conn is an open link to the nodes of one cluster.
-type Conn struct {
-	*peer.Link
-	Node peer.Member // the node that was dialed
-}
-
 // ErrNoNode means that a node could not be reached.
 var ErrNoNode = errors.New("no node answers")
 
@@ -279,17 +272,7 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	cluster.Store(node.Cluster)
 	m := node.Member()
 	m.Address = c.Peer
-	return &Conn{link, m}, nil
-}
-
-// Call sends one request to the node that was dialed.
-func (k *Conn) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	resp, err := k.Do(ctx, peer.Request{Node: k.Node.ID, Addr: k.Node.Address, Method: method, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
-	if err != nil {
-		return nil, fmt.Errorf("the node at %s: %w", k.Node.Address, err)
-	}
-	b, _, err := cluster.ReadAnswer(resp)
-	return b, err
+	return &Conn{Link: link, Node: m}, nil
 }
 
 // Timeout limits one command. It is long because a membership change waits for a quorum.

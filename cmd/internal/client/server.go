@@ -23,6 +23,7 @@ import (
 	"modmirror/cmd/internal/client/login"
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror/base/retry"
 )
 
 // Server calls the client port of a running mirror.
@@ -152,7 +153,8 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate", server, untrusted.Err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s", server, err, runfile.OfOtherUsers())
+		return nil, retry.MarkTransport(fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
+			server, err, runfile.OfOtherUsers()))
 	}
 	return resp, nil
 }

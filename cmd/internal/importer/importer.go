@@ -20,6 +20,7 @@
 //     incomplete, or matches none of its go.sum lines.
 //   - A module that is private in the mirror, in a backup, or by Config.NoLookup is not looked up in
 //     a checksum database.
+//   - The source and the target each repeat their own requests after a passing fault.
 //   - A dry run stores nothing, and sends no module name to a checksum database.
 //
 // The catalog is the only state of an import. After a crash or a full disk, the same command skips
@@ -38,6 +39,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/gate"
@@ -73,13 +75,10 @@ type Config struct {
 	Progress func(done int)
 }
 
-// retries are the pauses before each retry of a version. Together they outlast an election.
-var retries = []time.Duration{time.Second, 3 * time.Second, 10 * time.Second}
-
 // maxFailing is how many modules in a row may be unavailable before the import stops.
 const maxFailing = 20
 
-// errNoNode ends an import, after the retries.
+// errNoNode ends an import.
 var errNoNode = errors.New("the mirror does not answer")
 
 type run struct {
@@ -113,7 +112,7 @@ func (r *run) importAll(parent context.Context) error {
 			break
 		}
 		g.Go(func() error {
-			out, err := r.importWithRetries(ctx, v)
+			out, err := r.importVersion(ctx, v)
 			if err != nil && ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
@@ -121,25 +120,6 @@ func (r *run) importAll(parent context.Context) error {
 		})
 	}
 	return cmp.Or(g.Wait(), listErr, context.Cause(parent))
-}
-
-func (r *run) importWithRetries(ctx context.Context, v source.Version) (outcome, error) {
-	if v.Err != nil {
-		return outcome{}, v.Err
-	}
-	for try := 0; ; try++ {
-		out, err := r.importVersion(ctx, v)
-		if !isTemporary(err) || errors.Is(err, artifact.ErrNoSpace) || try == len(retries) {
-			return out, err
-		}
-		if !artifact.Sleep(ctx, retries[try]) {
-			return out, err
-		}
-	}
-}
-
-func isTemporary(err error) bool {
-	return errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrStale) || errors.Is(err, context.DeadlineExceeded)
 }
 
 // count adds the outcome of a version to the report. It returns an error if the import must stop.
@@ -162,7 +142,7 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	}
 	r.problem(Differs, mv, out.differences...)
 	r.Progress(r.report.Versions)
-	if !isTemporary(err) {
+	if !client.IsTemporary(err) {
 		clear(r.failing)
 	} else if r.failing[mv.Path] = true; len(r.failing) >= maxFailing {
 		return fmt.Errorf("%d modules in a row failed, the last with: %w", maxFailing, err)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,9 +13,13 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/warm/modlist"
+	"modmirror/replicate/cluster"
 )
 
 // fake is both a source of 1000 versions and a mirror. The mirror fails with err until a set time.
@@ -24,6 +29,7 @@ type fake struct {
 	err    error
 	until  time.Time
 	listed atomic.Int64
+	host   *outlast.Host
 }
 
 func (f *fake) Versions(context.Context) iter.Seq2[source.Version, error] {
@@ -36,11 +42,16 @@ func (f *fake) Versions(context.Context) iter.Seq2[source.Version, error] {
 	}
 }
 
-func (f *fake) State(context.Context, module.Version) (State, error) {
-	if time.Now().Before(f.until) {
-		return State{}, f.err
-	}
-	return State{Mod: true, Zip: true}, nil
+func (f *fake) State(ctx context.Context, mv module.Version) (State, error) {
+	return State{Mod: true, Zip: true}, f.host.Do(ctx, mv.Path, func(context.Context) error {
+		if !time.Now().Before(f.until) {
+			return nil
+		}
+		w := httptest.NewRecorder()
+		cluster.SendError(w, f.err)
+		_, err := client.ReadAnswer(w.Result())
+		return err
+	})
 }
 
 func TestOutages(t *testing.T) {
@@ -49,14 +60,14 @@ func TestOutages(t *testing.T) {
 		lasts time.Duration
 		stops bool
 	}{
-		"an election":          {artifact.ErrNoQuorum, 10 * time.Second, false},
+		"an election":          {artifact.ErrNoQuorum, 30 * time.Second, false},
 		"a lost quorum":        {artifact.ErrNoQuorum, time.Hour, true},
 		"no checksum database": {artifact.ErrUnavailable, time.Hour, true},
 		"a full disk":          {artifact.ErrNoSpace, time.Second, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			const jobs = 4
-			f := &fake{err: c.err, until: time.Now().Add(c.lasts)}
+			f := &fake{err: c.err, until: time.Now().Add(c.lasts), host: outlast.Config{Window: retry.DefaultWindow}.Host("", nil)}
 			report, err := Run(t.Context(), Config{Source: f, Target: f, Sums: &modlist.List{}, Jobs: jobs, Problem: func(Problem) {}, Progress: func(done int) {
 				if ahead := int(f.listed.Load()) - done; !c.stops && ahead > jobs {
 					t.Errorf("%s: %d versions wait in memory", name, ahead)
@@ -64,6 +75,9 @@ func TestOutages(t *testing.T) {
 			}})
 			if errors.Is(err, c.err) != c.stops || report.Complete == c.stops || c.stops && report.Versions > 2*maxFailing || !c.stops && report.Stored != 1000 {
 				t.Errorf("%s: %+v, %v", name, report, err)
+			}
+			if report.Seconds > 40 {
+				t.Errorf("%s: the import waited for %v s, want one window", name, report.Seconds)
 			}
 		})
 	}

@@ -35,6 +35,9 @@ type files struct {
 }
 
 func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome, err error) {
+	if v.Err != nil {
+		return out, v.Err
+	}
 	if err := modlist.Check(v.Module); err != nil {
 		return out, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}

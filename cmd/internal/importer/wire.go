@@ -20,7 +20,6 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/store/gate"
-	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )
 
@@ -163,9 +162,10 @@ func (n Remote) Import(ctx context.Context, o gate.Offer) error {
 	return n.ImportProven(ctx, o, "", nil)
 }
 
-// ImportProven is Import with the answer of a checksum database to the version's lookup.
+// ImportProven is Import with the answer of a checksum database to the version's lookup. The zip
+// must be an [io.ReaderAt], so that it can be sent again.
 func (n Remote) ImportProven(ctx context.Context, o gate.Offer, database string, lookup []byte) error {
-	q, body := queryOf(o.Module), []io.Reader{bytes.NewReader(lookup), bytes.NewReader(o.Info), bytes.NewReader(o.Mod)}
+	q := queryOf(o.Module)
 	if database != "" {
 		q.Set("database", database)
 		q.Set("record", strconv.Itoa(len(lookup)))
@@ -178,9 +178,15 @@ func (n Remote) ImportProven(ctx context.Context, o gate.Offer, database string,
 	}
 	if o.Zip != nil {
 		q.Set("zip", strconv.FormatInt(o.ZipSize, 10))
-		body = append(body, o.Zip)
 	}
-	_, err := n.call(ctx, http.MethodPost, importPath, q, io.MultiReader(body...))
+
+	_, err := n.call(ctx, http.MethodPost, importPath, q, func() io.Reader {
+		body := []io.Reader{bytes.NewReader(lookup), bytes.NewReader(o.Info), bytes.NewReader(o.Mod)}
+		if o.Zip != nil {
+			body = append(body, io.NewSectionReader(o.Zip.(io.ReaderAt), 0, o.ZipSize))
+		}
+		return io.MultiReader(body...)
+	})
 	return err
 }
 
@@ -188,15 +194,29 @@ func queryOf(mv module.Version) url.Values {
 	return url.Values{"module": {mv.Path}, "version": {mv.Version}}
 }
 
-func (n Remote) call(ctx context.Context, method, path string, q url.Values, body io.Reader) ([]byte, error) {
+// call sends a request until a passing fault is over. body may be nil.
+func (n Remote) call(ctx context.Context, method, path string, q url.Values, body func() io.Reader) (b []byte, err error) {
+	r := peer.Request{Method: method, Path: path + "?" + q.Encode()}
+	err = n.Conn.Host.Do(ctx, r.Path, func(ctx context.Context) error {
+		if body != nil {
+			r.Body = body()
+		}
+		b, err = n.callOnce(ctx, r)
+		return err
+	})
+	return b, err
+}
+
+func (n Remote) callOnce(ctx context.Context, r peer.Request) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	node := n.Conn.Node
-	resp, err := n.Conn.Do(ctx, peer.Request{Node: node.ID, Addr: node.Address, Method: method, Path: path + "?" + q.Encode(), Body: body})
+
+	resp, err := n.Conn.Send(ctx, r)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %v: %w", errNoNode, err, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("%w: %w: %w", errNoNode, err, artifact.ErrUnavailable)
 	}
-	b, _, err := cluster.ReadAnswer(resp)
+
+	b, err := client.ReadAnswer(resp)
 	if resp.StatusCode == http.StatusNotFound {
 		return nil, errOldNode
 	}

@@ -5,18 +5,21 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
 )
 
-// Bar is a progress bar on a terminal. The zero value shows nothing.
+// Bar is a progress bar on a terminal. The zero value shows nothing. It is safe for concurrent use.
 type Bar struct {
 	w        io.Writer
 	terminal bool
-	bar      *progressbar.ProgressBar
-	logged   time.Time // when Versions last wrote a line
+
+	mu     sync.Mutex // guards the fields below, and writes to w
+	bar    *progressbar.ProgressBar
+	logged time.Time // when Versions last wrote a line
 }
 
 // New returns a Bar that writes to w.
@@ -27,16 +30,28 @@ func New(w io.Writer) *Bar {
 
 // Stage starts a new bar with total steps, or -1 if the number is not known.
 func (p *Bar) Stage(name string, total int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stage(name, total)
+}
+
+func (p *Bar) stage(name string, total int) {
 	if !p.terminal {
 		return
 	}
-	p.Done()
+	p.done()
 	p.bar = progressbar.NewOptions(total, progressbar.OptionSetWriter(p.w), progressbar.OptionSetDescription(name),
 		progressbar.OptionShowCount(), progressbar.OptionThrottle(100*time.Millisecond), progressbar.OptionClearOnFinish())
 }
 
 // Set shows that n steps are done.
 func (p *Bar) Set(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.set(n)
+}
+
+func (p *Bar) set(n int) {
 	if p.bar != nil {
 		_ = p.bar.Set(n) // a closed terminal must not stop the work
 	}
@@ -44,6 +59,12 @@ func (p *Bar) Set(n int) {
 
 // Done removes the bar, so that other output can follow.
 func (p *Bar) Done() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.done()
+}
+
+func (p *Bar) done() {
 	if p.bar != nil {
 		_ = p.bar.Finish()
 		p.bar = nil
@@ -53,10 +74,14 @@ func (p *Bar) Done() {
 // Versions is Stage and Set for a count of versions. Without a terminal, it writes a line every
 // 10 s, so that the log of a long job shows progress.
 func (p *Bar) Versions(done, total int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
 	if p.bar == nil {
-		p.Stage("versions", total)
+		p.stage("versions", total)
 	}
-	p.Set(done)
+	p.set(done)
+
 	if p.terminal || time.Since(p.logged) < 10*time.Second {
 		return
 	}
@@ -64,5 +89,18 @@ func (p *Bar) Versions(done, total int) {
 		fmt.Fprintf(p.w, "%d versions\n", done)
 	} else {
 		fmt.Fprintf(p.w, "%d of %d versions\n", done, total)
+	}
+}
+
+// Println writes a line in place of the bar, which returns with the next step.
+func (p *Bar) Println(line string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.bar != nil {
+		_ = p.bar.Clear()
+	}
+	if p.w != nil {
+		fmt.Fprintln(p.w, line)
 	}
 }

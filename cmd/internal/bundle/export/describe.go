@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/replicate/cluster"
 )
@@ -37,10 +38,11 @@ type want struct {
 
 // answer describes the want with the same index. It has the small files, as far as the guard allows.
 type answer struct {
-	Index   int    `json:"index"`
-	Status  int    `json:"status,omitzero"` // of a client's request for the first file that is missing
-	Reason  string `json:"reason,omitzero"`
-	Private bool   `json:"private,omitzero"` // if no pattern matches, there is nothing else
+	Index    int    `json:"index"`
+	Status   int    `json:"status,omitzero"` // of a client's request for the first file that is missing
+	Reason   string `json:"reason,omitzero"`
+	FaultAge string `json:"faultAge,omitzero"` // the value of retry.AgeHeader for that request
+	Private  bool   `json:"private,omitzero"`  // if no pattern matches, there is nothing else
 
 	Database string       `json:"database,omitzero"`
 	ID       int64        `json:"id,omitzero"`
@@ -51,6 +53,12 @@ type answer struct {
 	Info     []byte       `json:"info,omitzero"` // of a list: @latest
 	Zip      artifact.Ref `json:"zip,omitzero"`
 	List     []byte       `json:"list,omitzero"`
+}
+
+func (a *answer) setError(err error) {
+	h := http.Header{}
+	retry.SetAge(h, err)
+	a.Status, a.Reason, a.FaultAge = mirror.StatusOf(err), mirror.Reason(err), h.Get(retry.AgeHeader)
 }
 
 // Describe answers the question in the body with a line of JSON for each want, in any order.
@@ -91,7 +99,7 @@ func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) 
 		describe = s.describeList
 	}
 	if err := describe(ctx, w, &a); err != nil {
-		a.Status, a.Reason = mirror.StatusOf(err), mirror.Reason(err)
+		a.setError(err)
 	}
 	return a
 }

@@ -14,6 +14,7 @@
 //   - Every file passes the guard, like a client's download. A zip passes it again in step 3.
 //   - No file of a private module leaves unless a pattern asks for it.
 //   - A bundle gets its name only when it is complete, durable and in the audit.
+//   - After a passing fault, such as a restart of the node, each step goes on where it was.
 package export
 
 import (

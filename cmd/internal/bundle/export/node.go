@@ -1,23 +1,21 @@
 package export
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/artifact"
-	"modmirror/replicate/cluster"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/replicate/peer"
 )
 
@@ -41,8 +39,7 @@ func (n node) do(ctx context.Context, method, path string, body []byte) (*http.R
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(silence, func() { cancel(fmt.Errorf("the node has sent nothing for %v", silence)) })
 	end := func() { timer.Stop(); cancel(nil); release() }
-	resp, err := n.conn.Do(ctx, peer.Request{Node: n.conn.Node.ID, Addr: n.conn.Node.Address, Method: method,
-		Path: "/v1/export" + path, Body: bytes.NewReader(body)})
+	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: "/v1/export" + path, Body: bytes.NewReader(body)})
 	if err != nil {
 		end()
 		return nil, fmt.Errorf("the mirror does not answer: %w", err)
@@ -59,7 +56,19 @@ type watchedBody struct {
 
 func (b *watchedBody) Read(p []byte) (int, error) {
 	b.timer.Reset(silence)
-	return b.ReadCloser.Read(p)
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && err != io.EOF {
+		err = brokeOff(err)
+	}
+	return n, err
+}
+
+// brokeOff returns the error for an answer that has ended early.
+func brokeOff(err error) error {
+	if retry.Of(err) != nil {
+		return err
+	}
+	return retry.Mark(fmt.Errorf("the answer of the mirror broke off: %v", err))
 }
 
 func (b *watchedBody) Close() error {
@@ -76,14 +85,29 @@ func (n node) stream(ctx context.Context, method, path string, body []byte) (io.
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
-	if _, _, err = cluster.ReadAnswer(resp); resp.StatusCode == http.StatusNotFound && path == "" {
+	if _, err = client.ReadAnswer(resp); resp.StatusCode == http.StatusNotFound && path == "" {
 		return nil, errOldNode
 	}
 	return nil, err
 }
 
-// call is a [client.CallFunc].
-func (n node) call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+// call sends a request until a passing fault is over.
+func (n node) call(ctx context.Context, method, path string, body []byte) (b []byte, err error) {
+	err = n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		b, err = n.callOnce(ctx, method, path, body)
+		return err
+	})
+	return b, err
+}
+
+// ask is call with JSON bodies; see [client.Ask].
+func (n node) ask(ctx context.Context, method, path string, request, response any) error {
+	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		return client.Ask(ctx, n.callOnce, method, path, request, response)
+	})
+}
+
+func (n node) callOnce(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	r, err := n.stream(ctx, method, path, body)
 	if err != nil {
 		return nil, err
@@ -93,7 +117,7 @@ func (n node) call(ctx context.Context, method, path string, body []byte) ([]byt
 }
 
 func (n node) state(ctx context.Context) (st state, err error) {
-	err = client.Ask(ctx, n.call, http.MethodGet, "", nil, &st)
+	err = n.ask(ctx, http.MethodGet, "", nil, &st)
 	return st, err
 }
 
@@ -104,64 +128,108 @@ func (n node) get(ctx context.Context, path string, _ http.Header) (*http.Respon
 	return n.do(ctx, http.MethodGet, filePath(path), nil)
 }
 
-// describe calls f with the answer to each want, one at a time.
+// describe calls f once with the answer to each want, one at a time.
 func (n node) describe(ctx context.Context, q question, f func(index int, a answer) error) error {
 	first := 0
-	for q.Wants = range slices.Chunk(q.Wants, questionSize) {
-		body, err := json.Marshal(q)
-		if err != nil {
+	for wants := range slices.Chunk(q.Wants, questionSize) {
+		d := &description{node: n, question: q, pending: map[int]*answer{}, deliver: f}
+		for i := range wants {
+			d.pending[first+i] = nil
+		}
+		if err := d.complete(ctx); err != nil {
 			return err
 		}
-		r, err := n.stream(ctx, http.MethodPost, "/versions", body)
-		if err != nil {
-			return err
-		}
-		err = readAnswers(r, len(q.Wants), func(a answer) error { return f(first+a.Index, a) })
-		if r.Close(); err != nil {
-			return err
-		}
-		first += len(q.Wants)
+		first += len(wants)
 	}
 	return nil
 }
 
-func readAnswers(r io.Reader, count int, f func(answer) error) error {
+// description gets the answers to some wants of a question.
+type description struct {
+	node     node
+	question question
+	pending  map[int]*answer // by index of the want; its last answer if that was an outage, else nil
+	deliver  func(index int, a answer) error
+}
+
+// errOutage means that the node has answered for all wants, but cannot get some of them now.
+var errOutage = errors.New("it cannot get a version now")
+
+// complete asks until no want is pending. If an outage lasts, its answers are the final ones.
+func (d *description) complete(ctx context.Context) error {
+	var err error
+	for err == nil && len(d.pending) > 0 {
+		err = d.node.conn.Host.Do(ctx, "/versions", func(ctx context.Context) error {
+			before := len(d.pending)
+			err := d.askOnce(ctx)
+			if retry.Of(err) != nil && !errors.Is(err, errOutage) && len(d.pending) < before {
+				return nil // this fault gets a window of its own
+			}
+			return err
+		})
+	}
+	if !errors.Is(err, errOutage) {
+		return err
+	}
+
+	for i, a := range d.pending {
+		if a == nil { // the Host has held the request back
+			return err
+		}
+		if err := d.deliver(i, *a); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askOnce asks for the pending wants, and delivers all answers that are no outage.
+func (d *description) askOnce(ctx context.Context) error {
+	indexes := slices.Sorted(maps.Keys(d.pending))
+	q := d.question
+	q.Wants = nil
+	for _, i := range indexes {
+		q.Wants = append(q.Wants, d.question.Wants[i])
+	}
+
+	body, err := json.Marshal(q)
+	if err != nil {
+		return err
+	}
+	r, err := d.node.stream(ctx, http.MethodPost, "/versions", body)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+
+	var outage error
 	in := json.NewDecoder(r)
-	for range count {
+	for range indexes {
 		var a answer
-		if err := in.Decode(&a); err != nil || a.Index < 0 || a.Index >= count {
-			return fmt.Errorf("the answer of the mirror broke off: %v", err)
+		if err := in.Decode(&a); err != nil {
+			return brokeOff(err)
 		}
-		if err := f(a); err != nil {
+		if a.Index < 0 || a.Index >= len(indexes) {
+			return fmt.Errorf("the mirror answers for version %d of %d", a.Index, len(indexes))
+		}
+
+		i := indexes[a.Index]
+		if err := a.mark(fmt.Errorf("%w: %s", errOutage, a.Reason)); retry.Of(err) != nil {
+			d.pending[i], outage = &a, retry.Either(err, outage)
+			continue
+		}
+		delete(d.pending, i)
+		if err := d.deliver(i, a); err != nil {
 			return err
 		}
 	}
-	return nil
+	return outage
 }
 
-// zipStream is the answer of [Server.Zips].
-type zipStream struct {
-	*bufio.Reader
-	io.Closer
-}
-
-func (n node) zips(ctx context.Context, versions []module.Version) (zipStream, error) {
-	body, err := json.Marshal(versions)
-	if err != nil {
-		return zipStream{}, err
+// mark marks err if a is about an outage. A 500 or 502 of the node itself does not pass.
+func (a answer) mark(err error) error {
+	if a.FaultAge == "" && a.Status < http.StatusServiceUnavailable {
+		return err
 	}
-	r, err := n.stream(ctx, http.MethodPost, "/zips", body)
-	return zipStream{bufio.NewReaderSize(r, 64<<10), r}, err
-}
-
-// next returns the stream at the start of the next zip.
-func (z zipStream) next() (io.Reader, error) {
-	reason, err := z.ReadSlice('\n')
-	if err != nil {
-		return nil, fmt.Errorf("the answer of the mirror broke off: %w", err)
-	}
-	if reason = bytes.TrimSpace(reason); len(reason) > 0 {
-		return nil, fmt.Errorf("the mirror no longer serves it: %s", artifact.PlainText(string(reason)))
-	}
-	return z, nil
+	return outlast.MarkStatus(err, a.Status, http.Header{retry.AgeHeader: {a.FaultAge}})
 }

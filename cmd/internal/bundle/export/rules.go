@@ -12,7 +12,6 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/bundle"
-	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/remote/rules"
@@ -58,7 +57,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 		return nil, nil, nil
 	}
 	var s signedRules
-	if err := client.Ask(ctx, r.node.call, http.MethodGet, "/rules", nil, &s); err != nil {
+	if err := r.node.ask(ctx, http.MethodGet, "/rules", nil, &s); err != nil {
 		return nil, nil, err
 	}
 	all, err := rules.Decode(s.Body)
@@ -82,14 +81,20 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	return files, feeds, r.spool.err
 }
 
-func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (file, error) {
-	body, err := r.node.stream(ctx, http.MethodGet, "/feed?digest="+digest.String(), nil)
-	if err != nil {
-		return file{}, err
-	}
-	defer body.Close()
-	f := file{offset: r.spool.size}
+func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err error) {
 	f.Name, f.Digest = bundle.Place{Role: bundle.Feed, Digest: digest}.Name(), digest
-	f.Size, err = io.Copy(r.spool, body)
+	path := "/feed?digest=" + digest.String()
+
+	err = r.Conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		body, err := r.node.stream(ctx, http.MethodGet, path, nil)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+
+		f.offset = r.spool.size
+		f.Size, err = io.Copy(r.spool, body)
+		return err
+	})
 	return f, err
 }

@@ -3,6 +3,7 @@ package export
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"iter"
@@ -18,6 +19,7 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
@@ -110,6 +112,7 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 		c, err = s.Mirror.Get(r.Context(), auth.OperatorRequest(r.Context()), req)
 	}
 	if err != nil {
+		retry.SetAge(w.Header(), err)
 		http.Error(w, mirror.Reason(err), mirror.StatusOf(err))
 		return
 	}
@@ -119,7 +122,7 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 }
 
 // Zips sends the zips of the versions in the body, each after an empty line. If the mirror no longer
-// serves one, a line with the reason ends the answer.
+// serves one, the answer ends with two lines: the reason, and an [answer] with the status.
 func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 	var versions []module.Version
 	if err := cluster.ReadJSON(r, bundle.MaxContents, &versions); err != nil {
@@ -130,7 +133,10 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 	for _, mv := range versions {
 		c, err := s.open(r.Context(), mv, artifact.Zip)
 		if err != nil {
-			fmt.Fprintln(w, artifact.PlainText(mirror.Reason(err)))
+			var a answer
+			a.setError(err)
+			fmt.Fprintln(w, artifact.PlainText(a.Reason))
+			_ = json.NewEncoder(w).Encode(a) // the command may be gone
 			return
 		}
 		fmt.Fprintln(w)

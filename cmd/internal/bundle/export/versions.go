@@ -11,7 +11,6 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
-	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/warm"
@@ -37,7 +36,8 @@ type request struct {
 
 // addBuilds adds the versions that the operator's files and arguments need.
 func (r *run) addBuilds(ctx context.Context) error {
-	needs, err := warm.Plan(ctx, warm.Config{Source: warm.Remote(r.node.get), List: r.Builds, Platforms: r.Platforms, Jobs: r.Jobs})
+	needs, err := warm.Plan(ctx, warm.Config{Source: warm.Remote{Send: r.node.get, Host: r.Conn.Host},
+		List: r.Builds, Platforms: r.Platforms, Jobs: r.Jobs})
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (r *run) addChanges(ctx context.Context) error {
 	for more := r.Since != "" || r.All; more; {
 		var page changes
 		path := "/changes?after=" + url.QueryEscape(after.Format(time.RFC3339Nano))
-		if err := client.Ask(ctx, r.node.call, http.MethodGet, path, nil, &page); err != nil {
+		if err := r.node.ask(ctx, http.MethodGet, path, nil, &page); err != nil {
 			return err
 		}
 		var requests []request

@@ -70,7 +70,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 		r.report.Bytes += size
 	}
 	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
-	if err := client.Ask(ctx, r.node.call, http.MethodPost, "", audit, nil); err != nil {
+	if err := r.node.ask(ctx, http.MethodPost, "", audit, nil); err != nil {
 		return fmt.Errorf("record the export in the audit: %w", err)
 	}
 	for i, name := range r.report.Files {
@@ -93,16 +93,14 @@ func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, file
 	if err != nil {
 		return fmt.Errorf("sign the list of contents: %w", err)
 	}
-	zips, err := r.node.zips(ctx, versions)
-	if err != nil {
-		return err
-	}
-	defer zips.Close()
+
+	zips := &zipStream{ctx: ctx, node: r.node, versions: versions}
+	defer zips.close()
 	return r.writeDurably(f, func(w io.Writer) error {
 		return bundle.Write(w, c, signature, func(bundle.File) (io.Reader, error) {
 			next := files[0]
 			if files = files[1:]; next.zip != nil {
-				return zips.next()
+				return zips.next(), nil
 			}
 			return r.spool.open(next), context.Cause(ctx)
 		})

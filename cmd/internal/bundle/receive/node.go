@@ -30,12 +30,19 @@ const (
 	feedTimeout = 15 * time.Minute
 )
 
+// ask sends a request until a passing fault is over.
+func (n *node) ask(ctx context.Context, method, path string, request, response any) error {
+	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		return client.Ask(ctx, n.conn.Call, method, path, request, response)
+	})
+}
+
 func (n *node) post(ctx context.Context, path string, request, response any) error {
-	return client.Ask(ctx, n.conn.Call, http.MethodPost, "/v1/import/"+path, request, response)
+	return n.ask(ctx, http.MethodPost, "/v1/import/"+path, request, response)
 }
 
 func (n *node) state(ctx context.Context) (st state, err error) {
-	err = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/import/bundles", nil, &st)
+	err = n.ask(ctx, http.MethodGet, "/v1/import/bundles", nil, &st)
 	return st, err
 }
 
@@ -73,18 +80,24 @@ func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string,
 }
 
 func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
-	body, err := b.Open(feed)
-	if err != nil {
+	path := "/v1/import/feed?digest=" + feed.Digest.String()
+	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
+		body, err := b.Open(feed)
+		if err != nil {
+			return err
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, feedTimeout)
+		defer cancel()
+		resp, err := n.conn.Send(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: body})
+		switch {
+		case errors.Is(err, bundle.ErrAltered): // the transport reports the error of the body as its own
+			return bundle.ErrAltered
+		case err == nil:
+			_, err = client.ReadAnswer(resp)
+		}
 		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, feedTimeout)
-	defer cancel()
-	resp, err := n.conn.Do(ctx, peer.Request{Node: n.conn.Node.ID, Addr: n.conn.Node.Address, Method: http.MethodPost,
-		Path: "/v1/import/feed?digest=" + feed.Digest.String(), Body: body})
-	if err == nil {
-		_, _, err = cluster.ReadAnswer(resp)
-	}
-	return err
+	})
 }
 
 // takeProofs sends the head with the tiles that connect it to the mirror's, and then all tiles.
@@ -126,7 +139,7 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 }
 
 // others returns the other nodes that run. Each node fetches the tiles of committed records from its
-// peers, so one that misses an offer is no problem. The offer adds those for bundles that come late.
+// peers, so an offer to them is not repeated. The offer adds those for bundles that come late.
 func (n *node) others(ctx context.Context) (all []*node) {
 	var view cluster.View
 	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // then there are none

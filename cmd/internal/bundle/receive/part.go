@@ -121,7 +121,7 @@ func (p *part) importRules(ctx context.Context) (err error) {
 }
 
 func (p *part) importLists(ctx context.Context) error {
-	var g errgroup.Group
+	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(p.Jobs)
 	var done atomic.Int32
 	for _, path := range p.lists {

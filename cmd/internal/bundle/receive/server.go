@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -102,8 +103,12 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 		}
 		tiles[t] = data
 	}
-	if err = db.OfferTiles(r.Context(), offer.Head, tiles); errors.Is(err, sumdb.ErrGap) {
+
+	switch err = db.OfferTiles(r.Context(), offer.Head, tiles); {
+	case errors.Is(err, sumdb.ErrGap):
 		return tileAnswer{Gap: true}, nil
+	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil: // the command must not wait for that
+		return nil, fmt.Errorf("%s: %w", strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error()), artifact.ErrRefused)
 	}
 	return tileAnswer{}, err
 }

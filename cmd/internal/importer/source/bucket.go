@@ -9,11 +9,12 @@ import (
 	"iter"
 	"path"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -28,10 +29,13 @@ type Objects interface {
 type bucketSource struct {
 	objects Objects
 	work    string
+	host    *outlast.Host
 }
 
 // OpenBucket returns the versions in a bucket. work is a directory for downloads.
-func OpenBucket(objects Objects, work string) Source { return &bucketSource{objects, work} }
+func OpenBucket(objects Objects, work string, wait outlast.Config) Source {
+	return &bucketSource{objects, work, wait.Host(objects.String(), nil)}
+}
 
 // Describe has no count, which would take a second listing.
 func (b *bucketSource) Describe() (string, int) { return "a bucket", -1 }
@@ -83,35 +87,59 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
-// listRetries are the pauses before a failed listing continues.
-var listRetries = []time.Duration{time.Second, 3 * time.Second, 10 * time.Second}
-
-// names yields the names of all objects. After a short outage, it continues at the last name.
+// names yields the names of all objects. After a passing fault, it continues at the last name.
 func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		for after, try := "", 0; ; try++ {
-			var failed error
-			for o, err := range b.objects.List(ctx, "", after) {
-				if err == nil && o.Name <= after {
-					err = errors.New("the server does not sort its listing; copy the bucket to a directory, and import that")
+		after, done := "", false
+		list := func(ctx context.Context) error {
+			start := after
+			for o, err := range b.objects.List(ctx, "", start) {
+				switch {
+				case err != nil && after != start:
+					return nil // this fault gets a window of its own
+				case err != nil:
+					return markBucket(err)
+				case o.Name <= after:
+					return errors.New("the server does not sort its listing; copy the bucket to a directory, and import that")
 				}
-				if failed = err; err != nil {
+
+				b.host.Reached()
+				if after = o.Name; !yield(o.Name, nil) {
 					break
 				}
-				if after, try = o.Name, 0; !yield(o.Name, nil) {
-					return
-				}
 			}
-			if failed == nil {
-				return
-			}
-			temporary := errors.Is(failed, artifact.ErrUnavailable) && !errors.Is(failed, fs.ErrPermission)
-			if !temporary || try == len(listRetries) || !artifact.Sleep(ctx, listRetries[try]) {
-				yield("", failed)
+			done = true
+			return nil
+		}
+
+		for !done {
+			if err := b.host.Do(ctx, "", list); err != nil {
+				yield("", err)
 				return
 			}
 		}
 	}
+}
+
+// get calls use with the body of an object, and again after a passing fault.
+func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader) error) error {
+	return b.host.Download(ctx, name, func(ctx context.Context) (io.ReadCloser, error) {
+		body, _, err := b.objects.Get(ctx, name)
+		return body, markBucket(err)
+	}, use)
+}
+
+// markBucket marks an error of a bucket if it may pass.
+func markBucket(err error) error {
+	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+
+	var answer interface{ Status() int }
+	if errors.As(err, &answer) && answer.Status() != 0 {
+		return outlast.MarkStatus(err, answer.Status(), nil)
+	}
+	return retry.MarkTransport(err)
 }
 
 // bucketFiles are the object names of a version.
@@ -141,26 +169,21 @@ func (b *bucketSource) filesOf(name string) (f bucketFiles, ok bool) {
 	return f, true
 }
 
-func (f bucketFiles) Read(ctx context.Context, k artifact.Kind) ([]byte, error) {
+func (f bucketFiles) Read(ctx context.Context, k artifact.Kind) (b []byte, err error) {
 	name := f.mod
 	if k == artifact.Info {
 		name = f.info
 	}
-	r, _, err := f.from.objects.Get(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return readSmall(r, k)
+
+	err = f.from.get(ctx, name, func(r io.Reader) (err error) {
+		b, err = readSmall(r, k)
+		return err
+	})
+	return b, err
 }
 
 func (f bucketFiles) OpenZip(ctx context.Context) (*Zip, error) {
 	return downloadZip(f.from.work, func(save func(io.Reader) error) error {
-		r, _, err := f.from.objects.Get(ctx, f.zip)
-		if err != nil {
-			return err
-		}
-		defer r.Close()
-		return save(r)
+		return f.from.get(ctx, f.zip, save)
 	})
 }

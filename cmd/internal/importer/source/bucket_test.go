@@ -11,11 +11,16 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/buckettest"
 )
+
+var patient = outlast.Config{Window: retry.DefaultWindow}
 
 // bucketOf returns a bucket in which each object contains its name.
 func bucketOf(names string) *buckettest.Memory {
@@ -77,7 +82,7 @@ func TestBucketLayouts(t *testing.T) {
 	} {
 		m, work := bucketOf(c.objects), t.TempDir()
 		var got []string
-		for v, err := range OpenBucket(m, work).Versions(t.Context()) {
+		for v, err := range OpenBucket(m, work, patient).Versions(t.Context()) {
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -124,7 +129,7 @@ func TestBucketListingStreamsAndContinues(t *testing.T) {
 			s.Set(fmt.Sprintf("a.example/@v/v1.0.%d.zip", i), []byte{})
 		}
 		count := 0
-		for v, err := range OpenBucket(s, "").Versions(t.Context()) {
+		for v, err := range OpenBucket(s, "", patient).Versions(t.Context()) {
 			if count++; err != nil || !v.Mod || !v.Zip || s.listed != 2*count {
 				t.Fatalf("version %d, after %d names: %+v, %v", count, s.listed, v, err)
 			}
@@ -138,22 +143,36 @@ func TestBucketListingStreamsAndContinues(t *testing.T) {
 func TestBucketFaultsAreErrors(t *testing.T) {
 	work := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		if got := contents(t, OpenBucket(bucketOf("blobs/sha256/ab/ab01"), work), nil); !strings.Contains(got, "has no module versions") {
+		if got := contents(t, OpenBucket(bucketOf("blobs/sha256/ab/ab01"), work, patient), nil); !strings.Contains(got, "has no module versions") {
 			t.Errorf("a bucket without versions: %s", got)
 		}
 		m := bucketOf("a.example/@v/v1.0.0.mod a.example/@v/v1.0.0.zip")
 		for _, fault := range []error{buckettest.ErrDown, buckettest.ErrDenied} {
 			m.Fail(fault)
-			if got := contents(t, OpenBucket(m, work), nil); !strings.Contains(got, fault.Error()) {
+			if got := contents(t, OpenBucket(m, work, patient), nil); !strings.Contains(got, fault.Error()) {
 				t.Errorf("got %s, want %v", got, fault)
 			}
 		}
 		m.Fail(buckettest.ErrDown, buckettest.Get)
-		for v := range OpenBucket(m, work).Versions(t.Context()) {
+		for v := range OpenBucket(m, work, patient).Versions(t.Context()) {
 			_, modErr := v.Read(t.Context(), artifact.Mod)
 			_, zipErr := v.OpenZip(t.Context())
 			if !errors.Is(modErr, artifact.ErrUnavailable) || !errors.Is(zipErr, artifact.ErrUnavailable) {
 				t.Errorf("reads during an outage: %v, %v", modErr, zipErr)
+			}
+		}
+	})
+}
+
+func TestBucketOutageIsOutlasted(t *testing.T) {
+	work := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		m := bucketOf("a.example/@v/v1.0.0.mod a.example/@v/v1.0.0.zip")
+		for v := range OpenBucket(m, work, patient).Versions(t.Context()) {
+			m.Fail(buckettest.ErrDown, buckettest.Get)
+			time.AfterFunc(30*time.Second, func() { m.SetFault(nil) })
+			if got, want := describe(t, v), "a.example@v1.0.0 v1.0.0.mod v1.0.0.zip"; got != want {
+				t.Errorf("got %q, want %q", got, want)
 			}
 		}
 	})

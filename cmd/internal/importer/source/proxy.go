@@ -17,6 +17,8 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm/modlist"
 )
@@ -26,6 +28,7 @@ type ProxyConfig struct {
 	URL   string
 	Login credential.Files // zero: none
 	Work  string           // directory for downloads
+	Wait  outlast.Config
 
 	// Wanted is used if the proxy cannot list its contents. Then only these versions are read, and
 	// all other versions of the private modules among them.
@@ -39,11 +42,12 @@ type proxy struct {
 	base    string
 	login   *credential.File // nil: none
 	client  *http.Client
+	host    *outlast.Host
 	layout  string
 	listing listing // nil: none
 }
 
-// Time limits for one request.
+// Time limits for one file, with its repeated requests.
 const (
 	smallTimeout = 3 * time.Minute
 	zipTimeout   = 15 * time.Minute
@@ -68,17 +72,21 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 			return nil, err
 		}
 	}
+
+	p.host = c.Wait.Host(p.base, p.probe)
 	if err := p.findListing(ctx); err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
 }
 
+var errRedirect = errors.New("more than 5 redirects, or one from https to http")
+
 // checkRedirect sends the credential only to its own scheme, host and port.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	first := via[0].URL
 	if len(via) > 5 || first.Scheme == "https" && r.URL.Scheme != "https" {
-		return errors.New("more than 5 redirects, or one from https to http")
+		return errRedirect
 	}
 	if r.URL.Scheme != first.Scheme || r.URL.Host != first.Host {
 		r.Header.Del("Authorization")
@@ -89,41 +97,79 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 func (p *proxy) Describe() (string, int) { return p.layout, -1 }
 
 func (p *proxy) Close() error {
+	p.host.Close()
 	p.client.CloseIdleConnections()
 	return nil
 }
 
-// get calls use with the body at a URL. If another try may help, the error matches artifact.ErrUnavailable.
-func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use func(io.Reader) error) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+// probe sends a request that a live proxy answers at once.
+func (p *proxy) probe(ctx context.Context) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, p.base+"/", nil)
 	if err != nil {
 		return err
+	}
+
+	resp, err := p.client.Transport.RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	return resp.Body.Close()
+}
+
+// get calls use with the body at a URL, and again after a passing fault. If a later import may
+// succeed, the error matches artifact.ErrUnavailable.
+func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use func(io.Reader) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
+		fmt.Errorf("download %s: not complete after %v: %w", url, timeout, artifact.ErrUnavailable))
+	defer cancel()
+
+	open := func(ctx context.Context) (io.ReadCloser, error) { return p.open(ctx, url) }
+	return p.host.Download(ctx, url, open, func(body io.Reader) error {
+		err := use(body)
+		switch {
+		case err == nil, artifact.IsRefusal(err):
+			return err
+		case retry.Of(err) != nil:
+			return fmt.Errorf("download %s: %w", url, err)
+		}
+		return fmt.Errorf("download %s: %v: %w", url, err, artifact.ErrUnavailable)
+	})
+}
+
+// open sends one request, and returns the body of a 200.
+func (p *proxy) open(ctx context.Context, url string) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
 	}
 	if p.login != nil {
 		req.Header.Set("Authorization", p.login.Login().Authorization())
 	}
+
 	resp, err := p.client.Do(req)
 	if err != nil {
-		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
-	}
-	defer resp.Body.Close()
-	class := artifact.ErrPolicy
-	switch code := resp.StatusCode; {
-	case code == http.StatusOK:
-		if err = use(resp.Body); err != nil && !artifact.IsRefusal(err) {
-			err = fmt.Errorf("download %s: %v: %w", url, err, artifact.ErrUnavailable)
+		failed := fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+		if errors.Is(err, errRedirect) || retry.Of(retry.MarkTransport(err)) == nil {
+			return nil, failed
 		}
-		return err
+		return nil, retry.Mark(failed)
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	resp.Body.Close()
+
+	code, class := resp.StatusCode, artifact.ErrPolicy
+	switch {
 	case code == http.StatusNotFound, code == http.StatusGone, code == http.StatusNotImplemented:
 		class = fs.ErrNotExist
 	case code == http.StatusUnauthorized:
 		class = ErrLogin
-	case code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
+	case code == http.StatusRequestTimeout, code == http.StatusTooManyRequests, code >= http.StatusInternalServerError:
 		class = artifact.ErrUnavailable
 	}
-	return fmt.Errorf("%s answers %d %s: %w", url, resp.StatusCode, http.StatusText(resp.StatusCode), class)
+	err = fmt.Errorf("%s answers %d %s: %w", url, code, http.StatusText(code), class)
+	return nil, outlast.MarkStatus(err, code, resp.Header)
 }
 
 func (p *proxy) version(mv module.Version, zip bool) Version {

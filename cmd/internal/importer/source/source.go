@@ -77,7 +77,8 @@ func CopyZip(dir string, r io.Reader) (*Zip, error) {
 	return downloadZip(dir, func(save func(io.Reader) error) error { return save(r) })
 }
 
-// downloadZip returns the bytes that get passes to save, as a temporary file in dir.
+// downloadZip returns the bytes that get passes to save, as a temporary file in dir. Each call
+// of save starts anew.
 func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, error) {
 	f, err := os.CreateTemp(dir, "*.zip")
 	if err != nil {
@@ -85,6 +86,15 @@ func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, 
 	}
 	z := &Zip{File: f, temporary: true}
 	err = get(func(r io.Reader) (err error) {
+		if z.Size > 0 {
+			if _, err := f.Seek(0, io.SeekStart); err != nil {
+				return err
+			}
+			if err := f.Truncate(0); err != nil {
+				return err
+			}
+		}
+
 		if z.Size, err = io.Copy(f, io.LimitReader(r, artifact.MaxZip+1)); z.Size > artifact.MaxZip {
 			return tooLarge(artifact.Zip)
 		}

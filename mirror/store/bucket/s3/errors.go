@@ -27,6 +27,9 @@ type failure struct {
 func (f *failure) Error() string   { return f.text }
 func (f *failure) Unwrap() []error { return f.classes }
 
+// Status returns the HTTP status of the server's answer, or 0.
+func (f *failure) Status() int { return f.answer.StatusCode }
+
 // answerOf returns the server's answer that caused err, if there is one.
 func answerOf(err error) minio.ErrorResponse {
 	if f, ok := errors.AsType[*failure](err); ok {

@@ -1,0 +1,78 @@
+package outlast
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+)
+
+// stallTime is how long a body may pause before it is asked for again.
+const stallTime = 15 * time.Second
+
+// silenceCheck is when a request without an answer looks whether the whole host is silent.
+const silenceCheck = 7 * time.Second
+
+var errStalled = fmt.Errorf("no data for %v", stallTime)
+
+// Download is Do for a request with a body, and also asks again if the answer stalls. open returns
+// the body of a good answer, or an error with its mark. It may run several times at once. use reads
+// the body, anew in each attempt, and must wrap the errors of the reader.
+func (h *Host) Download(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
+	use func(io.Reader) error) error {
+	var health *retry.Host
+	if h != nil {
+		health = h.health
+	}
+
+	return h.Do(ctx, key, func(ctx context.Context) error {
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+
+		check := time.AfterFunc(silenceCheck, func() {
+			if !health.Silent().IsZero() {
+				h.say("it answers no request")
+			}
+		})
+		body, release, err := retry.Send(ctx, health, key, open, func(late io.ReadCloser) { late.Close() })
+		check.Stop()
+		if err != nil {
+			return err
+		}
+		defer release()
+		defer body.Close()
+
+		return use(&watchedBody{ctx, cancel, body, health})
+	})
+}
+
+// watchedBody ends a body that stalls, and marks its errors. Those of the caller's disk stay unmarked.
+type watchedBody struct {
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	body   io.Reader
+	health *retry.Host
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	timer := time.AfterFunc(stallTime, func() { b.cancel(errStalled) })
+	n, err := b.body.Read(p)
+	timer.Stop()
+
+	if n > 0 {
+		b.health.Alive()
+	}
+	if err == nil || err == io.EOF {
+		return n, err
+	}
+
+	if b.ctx.Err() != nil {
+		err = context.Cause(b.ctx)
+	}
+	err = fmt.Errorf("the answer broke off: %v: %w", err, artifact.ErrUnavailable)
+	return n, retry.Mark(&statusError{err, http.StatusOK})
+}

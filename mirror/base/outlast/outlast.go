@@ -1,0 +1,211 @@
+// Package outlast applies package retry to a command that sends many requests, such as an import.
+// The command loops around each request, and nothing further out repeats it.
+//
+// # Promises
+//
+//   - A host that has never answered costs no wait, because its address is probably mistyped.
+//   - An outage costs one window, not one for each request. The time that a node has waited for its
+//     own source counts.
+//   - A request fails only after it was sent, unless the host has forbidden that with Retry-After.
+//   - The user gets one line about a wait, and none about a single failure.
+package outlast
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+)
+
+// Config says how a command waits. The zero value repeats nothing.
+type Config struct {
+	Window time.Duration     // how long a fault is repeated
+	Say    func(line string) // tells the user of a wait, from any goroutine; nil: nothing
+}
+
+// A fault is brief, and may be chance, within these limits.
+const (
+	briefAttempts = 3
+	briefTime     = 2 * time.Second
+)
+
+// quietPause is the longest Retry-After that is waited for without a word. A node always asks for it.
+const quietPause = 5 * time.Second
+
+// Host repeats the requests to one host. It is safe for concurrent use. A nil Host sends each
+// request once.
+type Host struct {
+	config Config
+	name   string
+	health *retry.Host
+
+	mu      sync.Mutex // guards the fields below
+	reached bool       // the host has answered
+	said    time.Time
+	givenUp map[int]time.Time // by HTTP status, when a request last ended with it
+}
+
+// Host returns a Host, or nil if the window is 0. name is for people, such as "the mirror at URL".
+// For probe, see [retry.NewHost]. The caller must call Close.
+func (c Config) Host(name string, probe func(context.Context) error) *Host {
+	if c.Window <= 0 {
+		return nil
+	}
+	return &Host{config: c, name: name, health: retry.NewHost(c.Window, probe), givenUp: map[int]time.Time{}}
+}
+
+// Close ends the probes.
+func (h *Host) Close() {
+	if h != nil {
+		h.health.Close()
+	}
+}
+
+// Reached records that the host has answered, also if that was not within Do.
+func (h *Host) Reached() {
+	if h == nil {
+		return
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.reached = true
+}
+
+// Do calls send, and again while it fails with a [retry.Fault]. key names the file that send asks
+// for. If ctx ends during a wait, Do returns its cause.
+func (h *Host) Do(ctx context.Context, key string, send func(context.Context) error) error {
+	if h == nil {
+		return send(ctx)
+	}
+
+	r := &request{host: h, key: key, send: send, began: time.Now()}
+	err := retry.Loop{Window: h.config.Window, Judge: r.judge, Waits: r.waits}.Do(ctx, r.attempt)
+	switch {
+	case retry.Of(err) == nil:
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	default:
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.givenUp[statusOf(err)] = time.Now()
+	}
+	return err
+}
+
+// isWorthWaiting reports whether err gets a whole window. A status for which a request has just
+// waited in vain does not. retry.Host misses that outage if the host answers for its stored files
+// in between.
+func (h *Host) isWorthWaiting(err error) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	status := statusOf(err)
+	return h.reached && (status == 0 || time.Since(h.givenUp[status]) > h.config.Window)
+}
+
+// say tells the user of a wait, at most once in a window.
+func (h *Host) say(reason string) {
+	h.mu.Lock()
+	due := time.Since(h.said) > h.config.Window
+	if due {
+		h.said = time.Now()
+	}
+	h.mu.Unlock()
+
+	if due && h.config.Say != nil {
+		h.config.Say(fmt.Sprintf("waiting up to %v for %s: %s", h.config.Window, h.name, artifact.PlainText(reason)))
+	}
+}
+
+// request is one call of Do.
+type request struct {
+	host  *Host
+	key   string
+	send  func(context.Context) error
+	began time.Time
+
+	attempts    int       // that were sent
+	last        error     // of the last of them
+	firstFailed time.Time // zero: none has failed
+}
+
+// attempt sends the first request also to a failing host. A few broken files in a row look like an
+// outage, and must not fail the files after them.
+func (r *request) attempt(ctx context.Context) error {
+	health := r.host.health
+	if refusal := health.Admit(ctx, r.key); refusal != nil && (r.attempts > 0 || retry.Of(refusal).RetryIn() > 0) {
+		return r.heldBack(refusal)
+	}
+
+	r.attempts++
+	r.last = r.send(ctx)
+	if retry.Of(r.last) == nil || statusOf(r.last) != 0 {
+		r.host.Reached()
+	}
+	if retry.Of(r.last) == nil && ctx.Err() == nil {
+		_ = health.Note(r.key, nil) // an error without a mark is an answer
+		return r.last
+	}
+	return health.Note(r.key, r.last)
+}
+
+// heldBack gives a refusal of retry.Host the request's own error, if it has one.
+func (r *request) heldBack(refusal error) error {
+	if r.last == nil {
+		return refusal
+	}
+
+	f := retry.Of(refusal)
+	return &retry.Fault{Err: r.last, Since: f.Since, NotBefore: f.NotBefore}
+}
+
+func (r *request) judge(err error) *retry.Fault {
+	f := retry.Of(err)
+	if f == nil || r.host.isWorthWaiting(err) {
+		return f
+	}
+
+	if r.attempts < briefAttempts && time.Since(r.began)+f.RetryIn() < briefTime {
+		return f
+	}
+	return nil
+}
+
+func (r *request) waits(err error, _ int) {
+	if r.firstFailed.IsZero() {
+		r.firstFailed = time.Now()
+	}
+
+	if time.Since(r.firstFailed) >= briefTime || retry.Of(err).RetryIn() > quietPause {
+		r.host.say(err.Error())
+	}
+}
+
+// statusError is an error for which the host has sent an answer.
+type statusError struct {
+	error
+	status int
+}
+
+func (e *statusError) Unwrap() error { return e.error }
+
+// statusOf returns the HTTP status of the answer that has caused err, or 0 if there was none.
+func statusOf(err error) int {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status
+	}
+	return 0
+}
+
+// MarkStatus is [retry.MarkStatus] for the requests of a Host.
+func MarkStatus(err error, status int, h http.Header) error {
+	if err == nil {
+		return nil
+	}
+	return retry.MarkStatus(&statusError{err, status}, status, h)
+}

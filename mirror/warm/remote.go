@@ -1,0 +1,97 @@
+package warm
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry"
+)
+
+// Remote is the [Source] of a command.
+type Remote struct {
+	// Send sends a GET request to a mirror's client port. An error that may pass is a [retry.Fault].
+	Send func(ctx context.Context, path string, h http.Header) (*http.Response, error)
+	Host *outlast.Host // nil: no request is repeated
+}
+
+func (m Remote) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
+	return m.read(ctx, req.Path(), limit)
+}
+
+func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error) {
+	path := strings.TrimSuffix(requestFor(mv, artifact.Mod).Path(), ".mod")
+	b, err := m.read(ctx, "/prove"+strings.Replace(path, "/@v/", "@", 1), smallAnswer)
+	if err != nil {
+		return s, err
+	}
+	if err := json.Unmarshal(b, &s); err != nil {
+		return s, fmt.Errorf("the server does not answer like modmirror: the proof of %s: %w", mv, err)
+	}
+	return s, nil
+}
+
+// read asks for a range. It does not use HEAD, because the reason of an error is in the body.
+func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+
+	open := func(ctx context.Context) (io.ReadCloser, error) { return m.open(ctx, path, limit) }
+	err = m.Host.Download(ctx, path, open, func(body io.Reader) (err error) {
+		if b, err = io.ReadAll(io.LimitReader(body, int64(max(limit, artifact.MaxPlainText)))); err != nil {
+			return brokenAnswer{err}
+		}
+		return nil
+	})
+
+	if errors.As(err, new(brokenAnswer)) {
+		return nil, &failure{http.StatusBadGateway, err.Error()}
+	}
+	return b, err
+}
+
+// brokenAnswer is the error of a body. If it lasts, it fails only its version.
+type brokenAnswer struct{ error }
+
+func (e brokenAnswer) Unwrap() error { return e.error }
+
+// open sends one request, and returns the body of an answer that is no failure.
+func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser, error) {
+	resp, err := m.Send(ctx, path, http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, mirror.TaggedHeader: {"true"}})
+	if err != nil {
+		return nil, err
+	}
+
+	uncommitted, outage := resp.Header.Get("Modmirror-Committed") == "false", resp.Header.Get("Modmirror-Outage") == "true"
+	if failureOf(resp.StatusCode, "", uncommitted, outage) == nil {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is enough
+	failed := failureOf(resp.StatusCode, string(text[:min(len(text), artifact.MaxPlainText)]), uncommitted, outage)
+	switch {
+	case resp.StatusCode < http.StatusMultipleChoices:
+		return nil, outlast.MarkStatus(failed, http.StatusServiceUnavailable, nil)
+	case isFinal(resp, text):
+		return nil, failed
+	}
+	return nil, outlast.MarkStatus(failed, resp.StatusCode, resp.Header)
+}
+
+// isFinal reports whether a node, and not a balancer, has sent an error that is no outage. A node's
+// 429 is about a wrong token, and its 502 about a failed check. Only a node adds a request id.
+func isFinal(resp *http.Response, text []byte) bool {
+	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
+		bytes.Contains(text, []byte("\nrequest id: "))
+}
