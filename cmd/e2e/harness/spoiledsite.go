@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git/gittest"
 )
 
@@ -132,7 +133,8 @@ func (s *SpoiledSite) startEdge() {
 // launch starts a node or the edge with TLS, because the go command sends tokens over HTTPS only.
 func (s *SpoiledSite) launch(n *Node, args ...string) {
 	s.T.Helper()
-	n.Env = append(n.Env, s.Client...)
+	window := "MODMIRROR_RETRY_FOR=" + retry.DefaultWindow.String() // not a flag, so that an older release runs too
+	n.Env = slices.Concat(n.Env, s.Client, []string{window})
 	common := []string{"--sumdb", s.DB.Key(), "--listen-cert", "server.pem", "--listen-key", "server.key"}
 	s.LaunchWith(n, slices.Concat(args, common, s.config.Flags)...)
 	n.URL, n.Client = "https://"+n.Listen, s.client
