@@ -34,7 +34,7 @@ func (n *Node) openFollower() error {
 	n.follower, err = feed.New(feed.Config{
 		Source: site, Target: skipDropped{acquirer{n.mirror}, n}, Dir: n.config.DataDir, Cluster: n.replica.Cluster, Lead: owner.isSelf, Heard: owner.heardClaims,
 		Parallel: c.Parallel, Zips: n.mirror.Fetcher().AcquireZips(c.Parallel), Once: c.Once != nil, Policy: feedCatalog{n.replica.Catalog, n}.PolicyVersion,
-		Private: n.edge != nil, Log: n.log, Metrics: n.metrics,
+		Private: n.edge != nil, RetryFor: n.config.Limits.RetryFor, Log: n.log, Metrics: n.metrics,
 	})
 	return err
 }

@@ -38,6 +38,7 @@ type Config struct {
 	Zips     int            // concurrent zips among them; 0: Parallel
 	Private  bool           // also copy the private modules that Source lets this mirror read
 	Once     bool           // Run returns when every entry is copied or has failed
+	RetryFor time.Duration  // with Once, how long an entry is tried while its fault may pass
 
 	// Policy returns the version of the target's policy. It is nil if the target has no policy.
 	Policy func(context.Context) int64

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // place is an in-memory source and target. Versions are published one part at a time.
@@ -705,6 +706,27 @@ func TestOnce(t *testing.T) {
 			}
 			if tt.want == "" && !p.has("example.com/m9@v1.0.0 zip") {
 				t.Errorf("%s: not all is here", name)
+			}
+		})
+	}
+}
+
+func TestOnceOutlastsAPassingFault(t *testing.T) {
+	for lasts, want := range map[time.Duration]error{30 * time.Second: nil, time.Minute: ErrIncomplete} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPlace(t, t.TempDir())
+			p.publish("example.com/m", "zip")
+			p.broken[""] = retry.Mark(artifact.ErrUnavailable)
+			heal := time.AfterFunc(lasts, func() {
+				p.mu.Lock()
+				defer p.mu.Unlock()
+				clear(p.broken)
+			})
+			defer heal.Stop()
+
+			f := p.follower(func(c *Config) { c.Once, c.RetryFor = true, retry.DefaultWindow })
+			if err := f.Run(t.Context()); !errors.Is(err, want) {
+				t.Errorf("a fault of %v: %v, want %v", lasts, err, want)
 			}
 		})
 	}

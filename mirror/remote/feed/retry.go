@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // Limits of retries. A refused version is likely to be refused again, so its interval grows
@@ -50,10 +51,24 @@ func (f *Follower) addOwed(e Entry, err error, refused bool, now time.Time) bool
 	wait := min(firstRetry<<min(o.Tries-1, 20), last)
 	if f.config.Once {
 		wait = min(wait, firstRetry)
+		o.mayPass = f.mayPass(o, err, now)
 	}
 	o.next = now.Add(wait/2 + rand.N(wait/2+1))
 	f.dirty = true
 	return true
+}
+
+// mayPass reports whether err is a passing fault that has lasted for less than Config.RetryFor.
+func (f *Follower) mayPass(o *Owed, err error, now time.Time) bool {
+	if o.processTries == 1 {
+		o.failingSince = now
+	}
+
+	fault := retry.Of(err)
+	if fault != nil && !fault.Since.IsZero() && fault.Since.Before(o.failingSince) {
+		o.failingSince = fault.Since
+	}
+	return fault != nil && now.Sub(o.failingSince) < f.config.RetryFor
 }
 
 // clearOwed removes an entry that is copied or excluded. A newer entry of the same version stays
@@ -86,11 +101,12 @@ func (f *Follower) giveUp() bool {
 	return true
 }
 
-// triedAll reports whether this process has tried each owed version onceTries times.
+// triedAll reports whether this process has tried each owed version onceTries times, and
+// waits for no passing fault.
 func (f *Follower) triedAll() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return !slices.ContainsFunc(f.state.Owed, func(o Owed) bool { return o.trying || o.processTries < onceTries })
+	return !slices.ContainsFunc(f.state.Owed, func(o Owed) bool { return o.trying || o.mayPass || o.processTries < onceTries })
 }
 
 // retry retries the owed versions, a few at a time, until ctx ends.

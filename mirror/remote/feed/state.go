@@ -56,6 +56,10 @@ type Owed struct {
 	next         time.Time // earliest time of the next attempt
 	trying       bool
 	processTries int // attempts by this process
+
+	// Only with Config.Once:
+	failingSince time.Time // of the version or its host, in this process
+	mayPass      bool      // see Follower.mayPass
 }
 
 func (o *Owed) entry() Entry {
