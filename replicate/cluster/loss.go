@@ -3,6 +3,8 @@ package cluster
 import (
 	"slices"
 	"time"
+
+	"modmirror/replicate/peer"
 )
 
 // QuorumLoss describes why a node can commit nothing. The zero value means that it knows of no
@@ -12,8 +14,8 @@ type QuorumLoss struct {
 	// majority of the voters.
 	Since time.Time
 
-	// Own is true if the node has evidence that the rest of the cluster works. A node that is cut
-	// off in both directions has none: the others could as well be down.
+	// Own is true if the node has evidence that the rest of the cluster works: a peer says so, or
+	// the machines of all peers are out of reach. Nodes that have stopped or hang are no evidence.
 	Own bool
 }
 
@@ -38,7 +40,14 @@ func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) Quoru
 	if since.IsZero() {
 		return QuorumLoss{}
 	}
-	return QuorumLoss{Since: since, Own: m.othersCommit(since, election)}
+	return QuorumLoss{Since: since, Own: m.othersCommit(since, election) || m.isAlone()}
+}
+
+// isAlone reports whether this node reaches the machine of no other member. One broken link is then
+// more likely than the loss of all those machines. With one other member, both are as likely.
+func (m *Members) isAlone() bool {
+	others := m.all()
+	return len(others) > 1 && !slices.ContainsFunc(others, func(s peer.Seen) bool { return !s.NoRoute })
 }
 
 // majorityLost returns since when too many voters have been silent to store a blob, or zero.

@@ -24,7 +24,14 @@ func TestQuorumLoss(t *testing.T) {
 		{"the leader has just died", time.Time{}, func(f *fakeCluster) { silent(f, 0, 1); commits(f, 1) }, QuorumLoss{}},
 		{"an election, with an outdated status", ago(2), func(f *fakeCluster) { commits(f, 1) }, QuorumLoss{Since: ago(2)}},
 		{"no node has a leader", ago(60), func(*fakeCluster) {}, QuorumLoss{Since: ago(60)}},
-		{"cut off from all", ago(60), func(f *fakeCluster) {
+		{"no other machine reacts", ago(4), func(f *fakeCluster) {
+			f.seen = f.seen[:4]
+			for i := range 4 {
+				silent(f, i, 3)
+				f.seen[i].NoRoute = true
+			}
+		}, QuorumLoss{ago(4), true}},
+		{"all other nodes hang or have stopped", ago(60), func(f *fakeCluster) {
 			for i := range 4 {
 				commits(f, i)
 				silent(f, i, 58)

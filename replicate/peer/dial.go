@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
+	"syscall"
 	"time"
 )
 
@@ -16,7 +18,7 @@ const serverSuffix = ".modmirror.internal"
 func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Duration) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
 	defer cancel()
-	nc, err := l.config.Network.Dial(ctx, addr)
+	nc, err := l.dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -34,6 +36,25 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 	}
 	c.stall = stall
 	return tc, nil
+}
+
+// noRouteAfter is how long a machine may take to accept or refuse a connection.
+const noRouteAfter = 2 * time.Second
+
+// dial connects to addr, and remembers whether its machine has reacted. It does so even if the node
+// there has stopped or hangs.
+func (l *Link) dial(ctx context.Context, addr string) (net.Conn, error) {
+	ignored := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
+	nc, err := l.config.Network.Dial(ctx, addr)
+	ignored.Stop()
+
+	switch {
+	case errors.Is(err, syscall.ENETUNREACH), errors.Is(err, syscall.EHOSTUNREACH):
+		l.noRoute.Store(addr, true)
+	case err == nil, errors.Is(err, syscall.ECONNREFUSED):
+		l.noRoute.Delete(addr)
+	}
+	return nc, err
 }
 
 func (l *Link) clientTLS(proto string) *tls.Config {

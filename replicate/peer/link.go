@@ -89,6 +89,7 @@ type Link struct {
 	retired  atomic.Bool             // see Retire
 	forming  atomic.Pointer[forming] // nil until Form has read its file
 	table    atomic.Pointer[Table]   // nil until NewTable
+	noRoute  sync.Map                // the addresses whose machines ignore connections; see dial
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc

@@ -39,6 +39,7 @@ type Seen struct {
 	Err     error           // why it is not healthy
 	Since   time.Time       // when Healthy last changed, or the first poll ended
 	OneWay  bool            // its polls keep arriving, while those of this node keep failing
+	NoRoute bool            // its polls fail, and its machine neither accepts nor refuses connections
 }
 
 // Table polls the status of each other member. The caller must call Run.
@@ -271,6 +272,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 			r.calls = 0
 		}
 		r.OneWay = min(calls, r.calls) >= oneWayCalls
+		_, r.NoRoute = t.config.Link.noRoute.Load(m.Address)
 
 		// A quick failure costs a request no time, and a restarted member should get requests at once.
 		r.setReachable(r.misses < giveUpMisses || now.Sub(begin) < timeout/2)
@@ -279,7 +281,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 
 	r.setHealth(nil, now)
 	r.setReachable(true)
-	r.misses, r.calls, r.OneWay = 0, 0, false
+	r.misses, r.calls, r.OneWay, r.NoRoute = 0, 0, false, false
 	r.Status, r.Parsed, r.At, r.Sent = b, parsed, now, begin
 	r.took(now.Sub(begin))
 	if every := t.interval(r); begin.Sub(r.heard) < 4*every && (r.heard.Before(begin) || t.config.Link.Self().Node > m.ID) {

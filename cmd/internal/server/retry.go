@@ -50,7 +50,7 @@ func (r *clientRetries) judge(err error) *retry.Fault {
 
 	loss := r.n.cluster.QuorumLoss()
 	switch {
-	case loss.Own: // a balancer must ask another node at once
+	case loss.Own && !retry.IsSingle(err): // a balancer must ask another node at once
 		return nil
 	case fault != nil:
 		return fault
