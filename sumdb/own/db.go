@@ -80,6 +80,7 @@ type DB struct {
 
 	cached  atomic.Pointer[names]
 	stalled atomic.Pointer[artifact.OwnName] // the head that Signs last waited for without success
+	awaited atomic.Pointer[awaited]
 	records *lru.Cache[module.Version, record]
 	tiles   *lru.Cache[string, tile] // by path
 	lookups sync.Map                 // name → *atomic.Int64

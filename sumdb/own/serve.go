@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // headWait is how long a client waits for a head or a tile that is on its way. It outlasts an election.
@@ -58,6 +59,8 @@ func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.
 	if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 		return n, err
 	}
+
+	start := time.Now()
 	for timeout := time.After(headWait); ; {
 		applied := db.config.Node.Wake()
 		if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
@@ -73,9 +76,32 @@ func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-timeout:
-			return nil, fmt.Errorf("checksum database %s gets no new signed head: it needs a quorum, its key, and its witnesses or bucket; see modmirror status: %w", name, artifact.ErrUnavailable)
+			err := fmt.Errorf("checksum database %s gets no new signed head: it needs a quorum, its key, and its witnesses or bucket; see modmirror status: %w", name, artifact.ErrUnavailable)
+			return nil, retry.MarkSince(err, db.awaitedSince(ctx, name, start))
 		}
 	}
+}
+
+// awaited is a head after which clients have waited in vain for the next one.
+type awaited struct {
+	name  string
+	size  int64
+	since time.Time
+}
+
+// awaitedSince returns since when clients have waited for the next head of a name. The caller has
+// waited since start.
+func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) time.Time {
+	now := awaited{name: name, since: start}
+	if head, _ := db.headNow(ctx, name, 0); head != nil {
+		now.size = head.Tree.N
+	}
+
+	if last := db.awaited.Load(); last != nil && last.name == now.name && last.size == now.size {
+		return last.since
+	}
+	db.awaited.Store(&now)
+	return start
 }
 
 // headNow is covering without waiting. Both results are nil if such a head may still come.
