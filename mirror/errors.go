@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"strconv"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -34,7 +33,7 @@ func StatusOf(err error) int {
 		return http.StatusPreconditionFailed
 	case errors.Is(err, artifact.ErrBadRequest):
 		return http.StatusBadRequest
-	case errors.Is(err, artifact.ErrLogin) && retryIn(err) > 0: // after too many wrong credentials
+	case errors.Is(err, artifact.ErrLogin) && retry.In(err) > 0: // after too many wrong credentials
 		return http.StatusTooManyRequests
 	case errors.Is(err, artifact.ErrLogin):
 		return http.StatusUnauthorized
@@ -86,24 +85,6 @@ var advice = map[int]string{
 	http.StatusBadGateway:          "try again, or contact the operator of this mirror\n",
 	http.StatusServiceUnavailable:  "try again later\n",
 	http.StatusGatewayTimeout:      "try again later\n",
-}
-
-// retryAfter returns the Retry-After of err: the upstream's value, between a second and an hour.
-func retryAfter(err error) string {
-	in := retryIn(err)
-	if in <= 0 {
-		return "5"
-	}
-	return strconv.Itoa(int(min(max(in+time.Second-1, time.Second), time.Hour) / time.Second))
-}
-
-// retryIn returns how long err asks a client to wait, or 0.
-func retryIn(err error) time.Duration {
-	var e interface{ RetryIn() time.Duration }
-	if !errors.As(err, &e) {
-		return 0
-	}
-	return e.RetryIn()
 }
 
 // absentCacheControl returns the Cache-Control of a 404 that this mirror caches for ttl. Other
@@ -165,8 +146,7 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	case status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
 	case status >= http.StatusBadGateway, status == http.StatusTooManyRequests:
-		w.Header().Set("Retry-After", retryAfter(err))
-		retry.SetAge(w.Header(), err)
+		retry.SetHeaders(w.Header(), err)
 	}
 	a.write(w, r, status)
 }

@@ -214,6 +214,7 @@ func New(c Config) (*Mirror, error) {
 	c.Retry.Limit = flights.ClientWait
 	events := newReporter(&c, metrics)
 	sources := fetch.NewSources(c.Upstream, c.Private, events, c.Metrics)
+	sources.Repeated = c.Retry.Window > 0
 	if c.Upstream != nil && c.Private != nil {
 		c.Upstream = sources
 	}

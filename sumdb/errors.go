@@ -78,8 +78,7 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	h["Cache-Control"] = cacheNever
 	h.Set("Content-Length", strconv.Itoa(len(body)))
 	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
-		h.Set("Retry-After", "5")
-		retry.SetAge(h, err)
+		retry.SetHeaders(h, err)
 	}
 	w.WriteHeader(status)
 	_, _ = w.Write([]byte(body)) // fails only if the client is gone or used HEAD

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/gate"
 )
@@ -30,6 +31,10 @@ type Upstream interface {
 // concerns the mirror's credentials, not the client's. So the client gets a 502, which is not
 // cached, and the operator gets an alarm.
 type Sources struct {
+	// Repeated says that requests are repeated after a fault, so a single one needs no operator.
+	// Set it before the first use.
+	Repeated bool
+
 	upstream Upstream
 	private  *private.List
 	events   *gate.Reporter
@@ -151,6 +156,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	s.mu.Unlock()
 	switch {
 	case answered || errors.Is(ctx.Err(), context.Canceled):
+	case s.Repeated && retry.IsSingle(err):
 	case refused:
 		s.alarm(e.Match, "refused", "refuses this mirror; renew the credentials of the entry", err)
 		return &credentialsError{e.Match}

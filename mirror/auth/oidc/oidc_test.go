@@ -1,6 +1,7 @@
 package oidc
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -22,6 +23,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // fakeIssuer is an issuer of tokens with one key at a time. It is reached without a network.
@@ -98,7 +100,7 @@ func (f *fakeIssuer) sign(alg jose.SignatureAlgorithm, key any, kid string, chan
 
 func (f *fakeIssuer) verifier(dir string) *Verifier {
 	f.t.Helper()
-	v, err := New(Config{Dir: dir, Transport: f, Log: slog.New(slog.DiscardHandler), Issuers: []Issuer{{URL: f.url, Audience: "mirror", Rules: []Rule{
+	v, err := New(Config{Dir: dir, Transport: f, RetryFor: retry.DefaultWindow, Log: slog.New(slog.DiscardHandler), Issuers: []Issuer{{URL: f.url, Audience: "mirror", Rules: []Rule{
 		{Claims: map[string][]string{"repository_owner": {"acme"}}, Read: []string{"git.example.com/acme"}},
 		{Claims: map[string][]string{"repository": {"acme/shop"}, "ref_protected": {"true"}}, Read: []string{"git.example.com/keys"}},
 	}}}})
@@ -211,6 +213,34 @@ func TestKeys(t *testing.T) {
 		ok("the keys are old", v)
 		if n := f.asked.Load(); n != 2 {
 			t.Errorf("the issuer was asked %d times for its keys, want twice", n)
+		}
+	})
+}
+
+// A token with a new key waits for an issuer that fails, and is not called invalid.
+func TestNewKeyWhileIssuerFails(t *testing.T) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		f := newIssuer(t)
+		v := f.verifier(dir)
+		verify := func(ctx context.Context) error {
+			_, err := v.Verify(ctx, f.token(nil))
+			return err
+		}
+		if err := verify(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+
+		time.Sleep(pause)
+		f.rotate("2")
+		f.down.Store(true)
+		if err := verify(t.Context()); !errors.Is(err, artifact.ErrUnavailable) {
+			t.Errorf("while the issuer is down: %v, want ErrUnavailable", err)
+		}
+
+		time.AfterFunc(10*time.Second, func() { f.down.Store(false) })
+		if err := (retry.Loop{Window: 20 * time.Second}).Do(t.Context(), verify); err != nil {
+			t.Errorf("after a fault of 10 s: %v", err)
 		}
 	})
 }

@@ -177,6 +177,27 @@ func (f *Fault) on(err error) *Fault {
 // that has lasted. Clocks differ, so it is not a time.
 const AgeHeader = "Modmirror-Fault-Age"
 
+// In returns how long err asks a client to wait, or 0. Any error with a method RetryIn can ask.
+func In(err error) time.Duration {
+	var e interface{ RetryIn() time.Duration }
+	if !errors.As(err, &e) {
+		return 0
+	}
+	return e.RetryIn()
+}
+
+// SetHeaders sets Retry-After and [AgeHeader] for the answer to a client whose request failed with
+// err. Retry-After is the wait that err asks for, up to an hour, or else 5 seconds.
+func SetHeaders(h http.Header, err error) {
+	wait := 5 * time.Second
+	if in := In(err); in > 0 {
+		wait = min(in+time.Second-1, time.Hour)
+	}
+
+	h.Set("Retry-After", strconv.Itoa(int(wait/time.Second)))
+	SetAge(h, err)
+}
+
 // SetAge sets AgeHeader for the answer to a request that failed with err, if err is marked.
 func SetAge(h http.Header, err error) {
 	f := Of(err)

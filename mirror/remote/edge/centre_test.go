@@ -121,6 +121,9 @@ func status(code int, header ...string) func(*http.Request) (*http.Response, err
 }
 
 func bodyOf(r *http.Request) []byte {
+	if r.GetBody == nil {
+		return nil
+	}
 	body, _ := r.GetBody()
 	b, _ := io.ReadAll(body)
 	return b
@@ -143,6 +146,10 @@ func digestOf(text string) string {
 }
 
 func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == "/healthz" {
+		return status(http.StatusOK)(r)
+	}
+
 	var q struct {
 		Poll
 		List []Credential
@@ -214,10 +221,10 @@ type site struct {
 
 const offlineTime = time.Hour
 
-func startSite(t *testing.T, centre *fakeCentre, dir string) *site {
+func startSite(t *testing.T, centre *fakeCentre, dir string, changes ...func(*Config)) *site {
 	s := &site{t: t, ledger: ledger.Open(ledger.Config{Dir: dir + "/ledger"})}
 	var err error
-	s.Client, err = New(Config{URL: "https://centre.example/", Dir: dir, Transport: centre, OfflineTokens: offlineTime,
+	config := Config{URL: "https://centre.example/", Dir: dir, Transport: centre, OfflineTokens: offlineTime,
 		Token: centre.token, Ledger: s.ledger,
 		Adopt: func(_ context.Context, _, body []byte, _ note.Verifier) error {
 			s.mu.Lock()
@@ -226,7 +233,11 @@ func startSite(t *testing.T, centre *fakeCentre, dir string) *site {
 				s.rules = string(body)
 			}
 			return s.adoptErr
-		}})
+		}}
+	for _, change := range changes {
+		change(&config)
+	}
+	s.Client, err = New(config)
 	if err != nil {
 		t.Fatal(err)
 	}

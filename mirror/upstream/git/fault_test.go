@@ -347,6 +347,9 @@ type server struct {
 	asked atomic.Int32 // how many requests it answered
 	down  atomic.Bool  // it answers 503
 	back  atomic.Bool  // acme/moving is there; otherwise it is acme/moved
+
+	// fault, if set, sees each request first, and reports whether it has answered it.
+	fault atomic.Pointer[func(http.ResponseWriter, *http.Request) bool]
 }
 
 func (r *rig) server() *server {
@@ -359,6 +362,9 @@ func (r *rig) server() *server {
 		Env: []string{"GIT_PROJECT_ROOT=" + r.dir, "GIT_HTTP_EXPORT_ALL=1", "GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=safe.directory", "GIT_CONFIG_VALUE_0=*"}, Stderr: io.Discard}
 	s := &server{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+		if fault := s.fault.Load(); fault != nil && (*fault)(w, q) {
+			return
+		}
 		if _, password, _ := q.BasicAuth(); password != "s3cret" {
 			w.Header().Set("WWW-Authenticate", `Basic realm="git"`)
 			http.Error(w, "log in", http.StatusUnauthorized)

@@ -1,0 +1,130 @@
+package mirror
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/fetch"
+	"modmirror/mirror/store/bucket/buckettest"
+)
+
+func retrying(c *setup) { c.Retry = retry.Loop{Window: retry.DefaultWindow} }
+
+// flaky is an Upstream that fails the next requests for artifacts and lists.
+type flaky struct {
+	fetch.Upstream
+	failures atomic.Int32
+}
+
+func (f *flaky) fault() error {
+	if f.failures.Add(-1) < 0 {
+		return nil
+	}
+	return retry.Mark(artifact.ErrUnavailable)
+}
+
+// wrap is an option of a rig or a bench.
+func (f *flaky) wrap(c *setup) { f.Upstream, c.Upstream = c.Upstream, f }
+
+func (f *flaky) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(io.Reader, int64, string) error) error {
+	if err := f.fault(); err != nil {
+		return err
+	}
+	return f.Upstream.Fetch(ctx, m, k, accept)
+}
+
+func (f *flaky) Versions(ctx context.Context, path string) ([]byte, error) {
+	if err := f.fault(); err != nil {
+		return nil, err
+	}
+	return f.Upstream.Versions(ctx, path)
+}
+
+func TestPassingFaultFailsNoRequest(t *testing.T) {
+	var up flaky
+	g := newRig(t, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+	for _, file := range []string{"list", "v1.0.0.info", "v1.0.0.mod"} {
+		up.failures.Store(2)
+		g.want("/example.com/hello/@v/"+file, 200, "")
+	}
+
+	up.failures.Store(2)
+	c, err := g.Open(t.Context(), new(http.Request), helloV, artifact.Zip)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}
+
+// The answer tells an edge or another mirror that it need not wait again.
+func TestLastingFaultHasItsAge(t *testing.T) {
+	var up flaky
+	g := newRig(t, up.wrap, func(c *setup) { c.Retry.Window = 100 * time.Millisecond })
+	up.failures.Store(1000)
+
+	a := g.want("/example.com/hello/@v/v1.0.0.zip", 503, "try again later")
+	if age := a.header.Get(retry.AgeHeader); age == "" || age == "0" {
+		t.Errorf("%s: %q", retry.AgeHeader, age)
+	}
+}
+
+func TestOneFailureHidesNoVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var up flaky
+		b := newOutageBench(t, retrying, up.wrap)
+		b.set(fourVersions+"v1.2.0\n", newestInfo, nil, 0)
+		time.Sleep(time.Hour)
+
+		up.failures.Store(2)
+		b.want(listOf, 200, fourVersions+"v1.2.0\n")
+
+		// A stored answer does not wait for an upstream that stays down.
+		up.failures.Store(1000)
+		time.Sleep(time.Hour)
+		start := time.Now()
+		b.want(listOf, 200, upToHeld)
+		if took := time.Since(start); took > time.Second {
+			t.Errorf("the stored list took %v", took)
+		}
+	})
+}
+
+func TestOneFailedDownloadHidesNoVersion(t *testing.T) {
+	g := newRig(t, retrying)
+	g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+	g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+	newer := g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
+
+	zip := artifact.Request{Op: artifact.OpArtifact, Module: newer, Kind: artifact.Zip}
+	g.filter.NoteFetch(zip, retry.Mark(artifact.ErrUnavailable))
+	g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+}
+
+// The bucket has the only copy, and the upstream has dropped the version.
+func TestPassingFaultOfTheBucket(t *testing.T) {
+	b := new(bucketRig)
+	g := newRig(t, b.option)
+	path, zip := b.moveZip(helloV, g)
+	g.up.Status("/", http.StatusNotFound, "")
+	g.start(b.option, retrying)
+
+	var faults flaky
+	faults.failures.Store(2)
+	b.SetFault(func(context.Context, buckettest.Op, string) error {
+		if faults.fault() != nil {
+			return artifact.ErrUnavailable
+		}
+		return nil
+	})
+	g.want(path, 200, string(zip))
+}

@@ -1,0 +1,65 @@
+package upstream
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestRefusing(t *testing.T) {
+	for name, c := range map[string]struct {
+		servedBefore bool
+		refused      string // a prefix of paths
+		status       int
+		want         string
+	}{
+		"the password has expired":     {true, "/", 401, "401 Unauthorized; check the credentials in --upstream"},
+		"a firewall blocks it":         {true, "/", 403, "403 Forbidden"},
+		"the proxy wants a login":      {true, "/", 407, "HTTPS_PROXY"},
+		"it has never served a file":   {false, "/", 401, "401 Unauthorized"},
+		"it refuses only some modules": {true, "/example.com/new", 403, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var refusing atomic.Bool
+			l := parse(t, "https://a.example", Config{Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+				status := http.StatusOK
+				if refusing.Load() && strings.HasPrefix(r.URL.Path, c.refused) {
+					status = c.status
+				}
+				return &http.Response{StatusCode: status, ContentLength: -1, Body: io.NopCloser(strings.NewReader("v1.0.0\n"))}, nil
+			})})
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			go l.Watch(ctx)
+
+			if c.servedBefore {
+				if _, err := l.Versions(ctx, "example.com/old"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			refusing.Store(true)
+			for i := range 5 {
+				if _, err := l.Versions(ctx, fmt.Sprint("example.com/new", i)); err == nil {
+					t.Fatalf("%s: no refusal", name)
+				}
+			}
+
+			time.Sleep(time.Hour)
+			if err := l.Refusing(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s: Refusing = %v, want %q", name, err, c.want)
+			}
+
+			refusing.Store(false)
+			time.Sleep(2 * refusalCheckEvery)
+			if err := l.Refusing(); err != nil {
+				t.Errorf("%s: after the repair, Refusing = %v", name, err)
+			}
+		})
+	}
+}
