@@ -133,7 +133,7 @@ func Either(err error, others ...error) error {
 	own, _ := errors.AsType[*Fault](err)
 	best := own
 	for _, other := range others {
-		if f, ok := errors.AsType[*Fault](other); ok && (best == nil || f.isYounger(best)) {
+		if f, ok := errors.AsType[*Fault](other); ok && (best == nil || f.windowUsed() < best.windowUsed()) {
 			best = f
 		}
 	}
@@ -144,11 +144,13 @@ func Either(err error, others ...error) error {
 	return best.on(err)
 }
 
-func (f *Fault) isYounger(other *Fault) bool {
-	if a, b := f.RetryIn(), other.RetryIn(); a != b {
-		return a < b
+// windowUsed returns how much of a window has passed when the host may be asked again. A run of
+// failures counts as longer than any pause that [Briefly] waits for.
+func (f *Fault) windowUsed() time.Duration {
+	if f.Since.IsZero() {
+		return f.RetryIn()
 	}
-	return !other.Since.IsZero() && (f.Since.IsZero() || f.Since.After(other.Since))
+	return briefWait + time.Since(f.Since) + f.RetryIn()
 }
 
 // AfterPeer is [artifact.AfterPeer] for two nodes that have asked the same host. If both meet a run

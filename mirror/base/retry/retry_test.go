@@ -423,3 +423,24 @@ func TestZeroWindowSendsOnce(t *testing.T) {
 		t.Errorf("%d calls, want 2", calls)
 	}
 }
+
+func TestEitherWaitsForRetryAfterIfTheOtherSourceIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			retryAfter, downFor time.Duration
+			wantPause           bool
+		}{
+			{time.Second, 100 * time.Millisecond, true},
+			{20 * time.Second, time.Hour, true},
+			{time.Minute, 5 * time.Second, false},
+		} {
+			limited := &Fault{Err: status(429), NotBefore: time.Now().Add(c.retryAfter)}
+			down := MarkSince(status(503), time.Now().Add(-c.downFor))
+			for _, err := range []error{Either(limited, down), Either(down, limited)} {
+				if f := Of(err); (f.RetryIn() > 0) != c.wantPause || f.Since.IsZero() != c.wantPause {
+					t.Errorf("%+v: got %+v", c, f)
+				}
+			}
+		}
+	})
+}
