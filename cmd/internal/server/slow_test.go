@@ -63,3 +63,25 @@ func TestBadlyConnected(t *testing.T) {
 		})
 	})
 }
+
+// A disk that stays slow is a problem on the other nodes too.
+func TestSlowDiskIsReported(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	inZones(t, 1, inOneZone, func(z *zones) {
+		lead, slow, _ := z.roles()
+		slow.disk.setSlow(2 * time.Second)
+		for _, m := range z.add("m", 18, 1000) {
+			z.get(lead, harness.ArtifactPath(m, artifact.Zip))
+			z.sleep(20 * time.Second)
+		}
+
+		if got := z.problemsOn(lead); !strings.Contains(got, slow.label()+": writes to the disk have been slow") {
+			t.Errorf("the problems are %q", got)
+		}
+		slow.disk.setSlow(0)
+		z.awaits("the problem ends", func() bool { return z.problemsOn(lead) == "" })
+	})
+}
