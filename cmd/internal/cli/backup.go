@@ -3,12 +3,17 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/time/rate"
 
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup"
 )
@@ -61,7 +66,7 @@ Use --recipient to encrypt it with age.`,
 				return err
 			}
 		}
-		if o.Bucket, err = openBackupBucket(build, &conn, args[0]); err != nil {
+		if o.Bucket, err = openBackupBucket(build, &conn, args[0], cmd.ErrOrStderr()); err != nil {
 			return err
 		}
 		setPrivateUmask()
@@ -82,15 +87,34 @@ Use --recipient to encrypt it with age.`,
 
 // openBackupBucket opens the bucket that the argument of backup or restore names. It returns nil
 // for a path.
-func openBackupBucket(build config.Build, conn *config.S3, arg string) (bucket.Store, error) {
+func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Writer) (bucket.Store, error) {
 	if config.IsBucket(arg) {
-		return conn.Open(build, arg)
+		return openPatientBucket(build, conn, arg, log)
 	}
 	if scheme, _, ok := strings.Cut(arg, "://"); ok && !strings.ContainsAny(scheme, `/\`) {
 		return nil, config.Errorf("%s:// is not supported: name a directory, a .tar file, or s3://NAME/PREFIX "+
 			"with --bucket-endpoint for the server", scheme)
 	}
 	return nil, nil
+}
+
+// waitLineEvery is the least time between two lines about a bucket that fails.
+const waitLineEvery = 10 * time.Second
+
+// openPatientBucket opens a bucket for a long command, which outlasts passing faults and says so.
+func openPatientBucket(build config.Build, conn *config.S3, address string, log io.Writer) (bucket.Store, error) {
+	client, err := conn.Client(build, address)
+	if err != nil {
+		return nil, err
+	}
+	if warning := client.Warning(); warning != "" {
+		fmt.Fprintln(log, "warning:", warning)
+	}
+
+	lines := rate.Sometimes{Interval: waitLineEvery}
+	return bucket.Patient{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, Waits: func(err error, _ int) {
+		lines.Do(func() { fmt.Fprintf(log, "waiting for the bucket, for up to %v: %v\n", retry.DefaultWindow, err) })
+	}}}, nil
 }
 
 // backUp backs up a stopped node, or the cluster of a running one.

@@ -120,6 +120,10 @@ func describeErasure(e *tend.Erasure) string {
 		s = fmt.Sprintf("the zip is erased in %s; its trash keeps a copy until %s (--trash-keep): %s",
 			at, e.Until.Format(time.RFC3339), artifact.PlainText(strings.Join(e.Trash, ", ")))
 	}
+	if e.Unknown {
+		s += fmt.Sprintf("\nthis server's object versions cannot be counted; if the bucket has versioning, delete the old versions of %s, "+
+			"and of its copy in trash/", artifact.PlainText(strings.Join(e.Objects, ", ")))
+	}
 	if e.Versions > 0 {
 		s += fmt.Sprintf("\nthe server still keeps %s of the zip; delete the old versions of %s, and of its copy in trash/, with the server's tools",
 			artifact.Count(e.Versions, "object version"), artifact.PlainText(strings.Join(e.Objects, ", ")))

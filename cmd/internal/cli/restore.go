@@ -74,7 +74,7 @@ offline mirror there, verifies its responses, and removes the directory.`,
 				return err
 			}
 		}
-		if o.Bucket, err = openBackupBucket(build, &conn, args[0]); err != nil {
+		if o.Bucket, err = openBackupBucket(build, &conn, args[0], cmd.ErrOrStderr()); err != nil {
 			return err
 		}
 		if o.Reason != "" {

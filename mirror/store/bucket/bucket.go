@@ -41,7 +41,8 @@ type Store interface {
 	// the order of their bytes.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	// Versions returns the number of versions of an object that the server keeps, without delete
-	// markers. It is 0 for a deleted object in a bucket without versioning.
+	// markers. It is 0 for a deleted object in a bucket without versioning. The error matches
+	// [errors.ErrUnsupported] if the server's answer cannot be understood.
 	Versions(ctx context.Context, name string) (int, error)
 	// String returns the address, as s3://NAME/PREFIX.
 	String() string

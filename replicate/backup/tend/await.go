@@ -18,11 +18,12 @@ import (
 // An Erasure says what the bucket still has of a removed version.
 type Erasure struct {
 	Bucket   string    `json:"bucket"`
-	Erased   bool      `json:"erased"`          // blobs/ does not have the zip
-	Trash    []string  `json:"trash,omitempty"` // names of its copies in the trash
-	Until    time.Time `json:"until,omitzero"`  // when they expire
-	Versions int       `json:"versions"`        // object versions of the zip that the server keeps
-	Objects  []string  `json:"objects"`         // names of the zip in blobs/
+	Erased   bool      `json:"erased"`            // blobs/ does not have the zip
+	Trash    []string  `json:"trash,omitempty"`   // names of its copies in the trash
+	Until    time.Time `json:"until,omitzero"`    // when they expire
+	Versions int       `json:"versions"`          // object versions of the zip that the server keeps
+	Unknown  bool      `json:"unknown,omitempty"` // the server's object versions cannot be counted
+	Objects  []string  `json:"objects"`           // names of the zip in blobs/
 }
 
 // erasureWait is how long [Tender.AwaitErasure] takes at most.
@@ -89,7 +90,10 @@ func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure)
 	}
 	for _, name := range []string{bucket.BlobName(d), trashName(d)} {
 		n, err := t.config.Bucket.Versions(ctx, name)
-		if err != nil {
+		if errors.Is(err, errors.ErrUnsupported) {
+			e.Unknown = true
+			return nil
+		} else if err != nil {
 			return err
 		}
 		versions += n

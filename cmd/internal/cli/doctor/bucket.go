@@ -33,6 +33,9 @@ func (e *exam) bucket(ctx context.Context) {
 		return
 	}
 	e.ok("bucket", "%s is at %s; the credential is %s", store, store.Server(), credential)
+	if warning := store.Warning(); warning != "" {
+		e.add(Warn, "bucket", "set an https --bucket-endpoint, and --bucket-ca-file for a private CA", "%s", warning)
+	}
 	(&bucketProbe{e, store, "doctor/" + rand.Text()}).run(ctx)
 }
 
@@ -74,6 +77,8 @@ func (p *bucketProbe) try(ctx context.Context, bad Status, permission string, re
 	switch {
 	case err == nil:
 		p.ok("bucket", "%s works", permission)
+	case errors.Is(err, errors.ErrUnsupported):
+		p.add(Warn, "bucket", "if the bucket has versioning, add a lifecycle rule that expires old versions", "%v", err)
 	case errors.Is(err, fs.ErrPermission):
 		p.add(bad, "bucket", policyAdvice, "%s: %v", permission, err)
 	default:

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 )
 
 // failure is an error that matches only its classes. The cause is text, because a missing key file
@@ -85,6 +87,30 @@ func isTemporary(err error) bool {
 	default:
 		return answer.Code == "RequestTimeout" || answer.Code == "SlowDown" || answer.Code == "InternalError"
 	}
+}
+
+// markPassing marks failed, the error for cause, if a [retry.Loop] should outlast it.
+func markPassing(ctx context.Context, cause, failed error) error {
+	answer := answerOf(cause)
+	switch {
+	case ctx.Err() != nil || errors.Is(cause, errNotS3) || isUntrusted(cause):
+		return failed
+	case answer.StatusCode == 0 || isTemporary(cause):
+		return retry.Mark(failed)
+	}
+	return retry.MarkStatus(failed, answer.StatusCode, nil)
+}
+
+// isOtherDialect reports whether the server has answered a listing, but not in Amazon's form.
+func isOtherDialect(err error) bool {
+	switch answer := answerOf(err); answer.StatusCode {
+	case 0:
+		_, network := errors.AsType[net.Error](err)
+		return err != nil && !network && !errors.Is(err, errStalled) && !errors.Is(err, io.ErrUnexpectedEOF)
+	case http.StatusBadRequest, http.StatusMethodNotAllowed:
+		return !isRefusal(answer) && !isTemporary(err)
+	}
+	return false
 }
 
 func isUntrusted(err error) bool {

@@ -3,14 +3,21 @@ package s3
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
+	"time"
+	"unicode"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
-	"gopkg.in/ini.v1"
+
+	"modmirror/mirror/base/textfile"
 )
 
 // profile is a section of the files that the AWS tools share.
@@ -22,11 +29,14 @@ type profile struct {
 
 // readProfile reads the profile that AWS_PROFILE names, or the default one if it exists.
 func (c *Config) readProfile() (profile, error) {
-	p := profile{name: cmp.Or(c.Env["AWS_PROFILE"], "default"), settings: map[string]string{}}
-	found := false
+	name := cmp.Or(c.Env["AWS_PROFILE"], c.Env["AWS_DEFAULT_PROFILE"], "default")
+	p, found := profile{name: name, settings: map[string]string{}}, false
+
 	for _, f := range []struct{ variable, name string }{{"AWS_CONFIG_FILE", "config"}, {"AWS_SHARED_CREDENTIALS_FILE", "credentials"}} {
 		file := c.Env[f.variable]
-		if file == "" && c.Home != "" {
+		if rest, ok := strings.CutPrefix(file, "~/"); ok && c.Home != "" {
+			file = filepath.Join(c.Home, rest)
+		} else if file == "" && c.Home != "" {
 			file = filepath.Join(c.Home, ".aws", f.name)
 		}
 		data, err := os.ReadFile(file)
@@ -35,46 +45,133 @@ func (c *Config) readProfile() (profile, error) {
 		} else if err != nil { // a service often may not read its home directory
 			continue
 		}
-		sections, err := ini.Load(data)
-		if err != nil { // its text quotes a line, which may have a key
-			return p, fmt.Errorf("%s is not a valid INI file", file)
+
+		section, err := parseSection(data, p.name)
+		if err != nil {
+			return p, fmt.Errorf("%s is not a valid INI file: %v", file, err)
 		}
-		for _, name := range []string{p.name, "profile " + p.name} {
-			if section, err := sections.GetSection(name); err == nil {
-				found = true
-				maps.Copy(p.settings, section.KeysHash())
-				if section.HasKey("aws_access_key_id") || section.HasKey("credential_process") || section.HasKey("sso_role_name") {
-					p.keysIn = file
-				}
-			}
+		found = found || section != nil
+		maps.Copy(p.settings, section)
+		if section["aws_access_key_id"] != "" || p.settings["aws_access_key_id"] == "" &&
+			(section["credential_process"] != "" || section["sso_role_name"] != "") {
+			p.keysIn = file
 		}
 	}
+
 	if !found && p.name != "default" {
 		return p, fmt.Errorf("AWS_PROFILE: the shared files have no profile %q", p.name)
 	}
 	return p, nil
 }
 
-// source returns the keys of the profile: fixed ones, those of a program, or those of single
-// sign-on.
-func (p profile) source(client *http.Client) source {
-	return source{name: fmt.Sprintf("the profile %s in %s", p.name, p.keysIn), fetch: func(ctx context.Context) (keys, error) {
-		if _, err := ini.Load(p.keysIn); err != nil {
-			return keys{}, fmt.Errorf("%s is missing, or not a valid INI file", p.keysIn)
+// parseSection returns the settings of a profile, or nil. It follows Python's configparser, as the
+// AWS command line does: names have any case, and a value keeps its quotes, # and ;. The INI readers
+// of minio-go and aws-sdk-go-v2 change such secrets. Errors quote no line, which may have a key.
+func parseSection(data []byte, name string) (settings map[string]string, err error) {
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return nil, errors.New("it is not text")
+	}
+
+	inSection, wanted, keyIndent := false, false, -1
+	for i, raw := range strings.Split(text, "\n") {
+		line := strings.TrimSpace(raw)
+		indent := len(raw) - len(strings.TrimLeft(raw, " \t"))
+		switch separator := strings.IndexAny(line, "=:"); {
+		case line == "" || line[0] == '#' || line[0] == ';':
+		case keyIndent >= 0 && indent > keyIndent: // a nested setting, such as one of "s3 ="
+		case line[0] == '[' && strings.Contains(line, "]"):
+			header := line[1:strings.LastIndex(line, "]")]
+			words := splitWords(header)
+			inSection, keyIndent = true, -1
+			wanted = header == name || len(words) == 2 && words[0] == "profile" && words[1] == name
+			if wanted && settings == nil {
+				settings = map[string]string{}
+			}
+		case separator <= 0 || !inSection:
+			return nil, fmt.Errorf("line %d is neither a [section] nor a setting in one", i+1)
+		default:
+			if keyIndent = indent; wanted {
+				settings[strings.ToLower(strings.TrimSpace(line[:separator]))] = strings.TrimSpace(line[separator+1:])
+			}
 		}
-		var k keys
-		done := make(chan error, 1)
-		go func() { // minio-go cannot interrupt a credential_process
+	}
+	return settings, nil
+}
+
+// splitWords splits text at spaces. Quotes keep words together, and a backslash escapes a quote or
+// a space.
+func splitWords(text string) (words []string) {
+	var word strings.Builder
+	var quote rune
+	begun, runes := false, []rune(text)
+	for i := 0; i < len(runes); i++ {
+		switch r := runes[i]; {
+		case r == '\\' && quote != '\'' && i+1 < len(runes) && strings.ContainsRune(`"' `, runes[i+1]):
+			i++
+			word.WriteRune(runes[i])
+		case r == quote:
+			quote = 0
+		case quote == 0 && (r == '"' || r == '\''):
+			quote = r
+		case quote == 0 && unicode.IsSpace(r):
+			if begun {
+				words = append(words, word.String())
+			}
+			word.Reset()
+			begun = false
+			continue
+		default:
+			word.WriteRune(r)
+		}
+		begun = true
+	}
+
+	if begun {
+		words = append(words, word.String())
+	}
+	return words
+}
+
+// profileSource returns the keys of a profile: fixed ones, those of single sign-on, or those of a
+// program. It reads the files again for each renewal.
+func (c *Config) profileSource(first profile, client *http.Client) source {
+	return source{name: fmt.Sprintf("the profile %s in %s", first.name, first.keysIn), fetch: func(ctx context.Context) (keys, error) {
+		p, err := c.readProfile()
+		switch s := p.settings; {
+		case err != nil:
+			return keys{}, err
+		case p.keysIn == "":
+			return keys{}, fmt.Errorf("%s is missing, or no longer has the keys", first.keysIn)
+		case s["aws_access_key_id"] != "":
+			return keys{AccessKeyID: s["aws_access_key_id"], SecretAccessKey: s["aws_secret_access_key"],
+				SessionToken: cmp.Or(s["aws_session_token"], s["aws_security_token"])}, nil
+		case s["sso_role_name"] != "":
 			file := credentials.FileAWSCredentials{Filename: p.keysIn, Profile: p.name}
-			var err error
-			k, err = file.RetrieveWithCredContext(&credentials.CredContext{Client: client, Context: ctx})
-			done <- err
-		}()
-		select {
-		case err := <-done:
-			return k, err
-		case <-ctx.Done():
-			return keys{}, ctx.Err()
+			return file.RetrieveWithCredContext(&credentials.CredContext{Client: client, Context: ctx})
 		}
+		return runProcess(ctx, splitWords(p.settings["credential_process"]))
 	}}
+}
+
+// runProcess returns the keys that a credential_process prints.
+func runProcess(ctx context.Context, args []string) (keys, error) {
+	if len(args) == 0 {
+		return keys{}, errors.New("credential_process is empty")
+	}
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	cmd.WaitDelay = time.Second
+	out, err := cmd.Output()
+	if err != nil {
+		return keys{}, fmt.Errorf("credential_process: %v", err)
+	}
+
+	var v struct {
+		AccessKeyID, SecretAccessKey, SessionToken string
+		Expiration                                 time.Time
+	}
+	if json.Unmarshal(out, &v) != nil {
+		return keys{}, errors.New("credential_process does not print the JSON of keys")
+	}
+	return keys{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.SessionToken, Expiration: v.Expiration}, nil
 }

@@ -3,6 +3,7 @@ package s3
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"iter"
@@ -30,7 +31,7 @@ func (s *Store) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 	if err != nil {
 		return nil, bucket.Object{}, err
 	}
-	return &objectBody{body, func(err error) error { return s.fail(ctx, "get", name, err) }}, describe(name, info), nil
+	return &objectBody{body, func(err error) error { return markPassing(ctx, err, s.fail(ctx, "get", name, err)) }}, describe(name, info), nil
 }
 
 func describe(name string, info minio.ObjectInfo) bucket.Object {
@@ -134,10 +135,13 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 
 // Versions implements [bucket.Store].
 func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
-	key := s.address.Prefix + name
+	key, unknown := s.address.Prefix+name, false
 	err = s.do(ctx, "versions", name, func(ctx context.Context) error {
 		n = 0
 		for info := range s.client.ListObjectsIter(ctx, s.address.Bucket, minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}) {
+			if unknown = isOtherDialect(info.Err) && ctx.Err() == nil; unknown {
+				return nil
+			}
 			if info.Err != nil {
 				return info.Err
 			}
@@ -147,6 +151,9 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 		}
 		return ctx.Err()
 	})
+	if unknown {
+		return 0, fmt.Errorf("%s lists object versions in a form of its own: %w", s, errors.ErrUnsupported)
+	}
 	if answerOf(err).StatusCode != http.StatusNotImplemented {
 		return n, err
 	}

@@ -7,7 +7,8 @@
 //
 // A request is sent up to three times if the server throttles or fails, or if the connection
 // breaks. It fails after 30 s below about 1 KiB/s. After a refusal, the client asks its source of
-// keys again, and repeats the request if there are new ones. Errors contain no secret.
+// keys again, and repeats the request if there are new ones. Errors contain no secret. Those
+// that may pass have the mark of package retry.
 //
 // The package reads no AWS_ variable itself, and asks a metadata address only if
 // [Config.CloudMetadata] is set.
@@ -87,6 +88,14 @@ func (s *Store) Server() string {
 	return fmt.Sprintf("%s, region %s", s.client.EndpointURL(), s.region)
 }
 
+// Warning describes a risk of the endpoint, or is "".
+func (s *Store) Warning() string {
+	if u := s.client.EndpointURL(); !isProtected(u) {
+		return fmt.Sprintf("the bucket's endpoint %s has no TLS, so the network can read private modules and change the backup; use https", u)
+	}
+	return ""
+}
+
 // Credential gets the keys, and says which they are and where they come from, without a secret.
 func (s *Store) Credential(ctx context.Context) (string, error) {
 	k, err := s.keys.get(ctx, false)
@@ -120,7 +129,7 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 		}
 		again := i < len(pauses)
 		if f, ok := err.(final); ok {
-			err, again = f.error, false
+			return s.fail(ctx, operation, name, f.error)
 		}
 		if isRefusal(answerOf(err)) {
 			k, errKeys := s.keys.get(ctx, true)
@@ -129,7 +138,7 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 			again = again && isTemporary(err) && artifact.Sleep(ctx, pauses[i])
 		}
 		if !again {
-			return s.fail(ctx, operation, name, err)
+			return markPassing(ctx, err, s.fail(ctx, operation, name, err))
 		}
 	}
 }

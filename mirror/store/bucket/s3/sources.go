@@ -60,7 +60,7 @@ func (c *Config) source(p profile, region string, client *http.Client) (source, 
 		return source{}, fmt.Errorf("the profile %s assumes a role, which needs another program: use a profile with "+
 			"credential_process = aws configure export-credentials --profile %[1]s", p.name)
 	case p.keysIn != "":
-		return p.source(client), nil
+		return c.profileSource(p, client), nil
 	case env["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"] != "" && c.CloudMetadata:
 		return c.containerRole("http://" + ecsHost + env["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])
 	case env["AWS_CONTAINER_CREDENTIALS_FULL_URI"] != "":

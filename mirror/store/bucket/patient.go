@@ -1,0 +1,146 @@
+package bucket
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"iter"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+)
+
+// Patient is a [Store] for long commands. It repeats each request that fails with a [retry.Fault],
+// and continues a body or a listing that breaks off. Create is not repeated, because the second
+// attempt could not tell its own object from another writer's.
+type Patient struct {
+	Store
+	Loop retry.Loop
+}
+
+// Get implements [Store].
+func (p Patient) Get(ctx context.Context, name string) (io.ReadCloser, Object, error) {
+	b := &patientBody{ctx: ctx, store: p, name: name}
+	err := p.Loop.Do(ctx, func(context.Context) (err error) {
+		b.body, b.object, err = p.Store.Get(ctx, name) // the body outlives the attempt
+		return err
+	})
+	if err != nil {
+		return nil, Object{}, err
+	}
+	return b, b.object, nil
+}
+
+// patientBody reads an object again after a fault, and skips the bytes that the caller has.
+type patientBody struct {
+	ctx    context.Context
+	store  Patient
+	name   string
+	object Object
+	body   io.ReadCloser // nil after a fault
+	read   int64
+}
+
+func (b *patientBody) Read(p []byte) (n int, err error) {
+	err = b.store.Loop.Do(b.ctx, func(context.Context) (err error) {
+		if b.body == nil {
+			err = b.reopen()
+		}
+		if err == nil {
+			n, err = b.body.Read(p)
+			b.read += int64(n)
+		}
+		if retry.Of(err) == nil {
+			return err
+		}
+
+		_ = b.Close()
+		if n > 0 { // the next call continues
+			return nil
+		}
+		return err
+	})
+	return n, err
+}
+
+func (b *patientBody) reopen() error {
+	body, now, err := b.store.Store.Get(b.ctx, b.name)
+	if err != nil {
+		return err
+	}
+
+	if now.Size != b.object.Size || !now.Written.Equal(b.object.Written) {
+		err = fmt.Errorf("%s/%s has changed while it was read: %w", b.store, b.name, artifact.ErrUnavailable)
+	} else {
+		_, err = io.CopyN(io.Discard, body, b.read)
+	}
+	if err != nil {
+		_ = body.Close()
+		return err
+	}
+	b.body = body
+	return nil
+}
+
+func (b *patientBody) Close() error {
+	body := b.body
+	if b.body = nil; body == nil {
+		return nil
+	}
+	return body.Close()
+}
+
+// Stat implements [Store].
+func (p Patient) Stat(ctx context.Context, name string) (o Object, err error) {
+	err = p.Loop.Do(ctx, func(ctx context.Context) (err error) { o, err = p.Store.Stat(ctx, name); return err })
+	return o, err
+}
+
+// Put implements [Store]. It repeats a request only if r is an [io.Seeker].
+func (p Patient) Put(ctx context.Context, name string, r io.Reader, size int64) error {
+	seeker, ok := r.(io.Seeker)
+	if !ok {
+		return p.Store.Put(ctx, name, r, size)
+	}
+	start, err := seeker.Seek(0, io.SeekCurrent)
+	if err != nil { // a pipe has the method, too
+		return p.Store.Put(ctx, name, r, size)
+	}
+
+	return p.Loop.Do(ctx, func(ctx context.Context) error {
+		if _, err := seeker.Seek(start, io.SeekStart); err != nil {
+			return err
+		}
+		return p.Store.Put(ctx, name, r, size)
+	})
+}
+
+// Delete implements [Store].
+func (p Patient) Delete(ctx context.Context, name string) error {
+	return p.Loop.Do(ctx, func(ctx context.Context) error { return p.Store.Delete(ctx, name) })
+}
+
+// List implements [Store].
+func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		for last, more := after, true; more; {
+			more = false
+			err := p.Loop.Do(ctx, func(ctx context.Context) error {
+				from := last
+				for o, err := range p.Store.List(ctx, prefix, from) {
+					if more = retry.Of(err) != nil && last != from; more { // each fault has a window of its own
+						return nil
+					}
+					if err != nil || !yield(o, nil) {
+						return err
+					}
+					last = o.Name
+				}
+				return nil
+			})
+			if err != nil {
+				yield(Object{}, err)
+			}
+		}
+	}
+}
