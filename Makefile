@@ -195,6 +195,7 @@ race: ssh ## all tests without a build tag, with the race detector
 # unit runs the first seed of the simulation, and the first two of the differential test. The other seeds are shared.
 SEEDS = $(if $(SEED),1,24)
 FIRST = $(or $(SEED),2)
+YEARS = 48
 DIFFERENTIAL = 8
 
 # seed_flags returns the flags of the test $(1) for a share of $(3) seeds from $(2) on. Its seeds must be consecutive.
@@ -202,8 +203,12 @@ seed_flags = $(shell count=$$((($(3) + $(SHARES) - 1) / $(SHARES))); \
 	echo -$(1).first $$(($(2) + $(TURN) * count % $(3))) -$(1).seeds $$count)
 
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
-sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED
+sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED; without SEED also year
 	$(GO_TEST) -timeout 0 -run '^TestSimulation$$' ./cmd/internal/server $(call seed_flags,sim,$(FIRST),$(SEEDS))
+	$(if $(SEED),,@$(MAKE) year)
+
+year: ## an operator's bad years, each with a seed of its own: YEARS seeds from FIRST on
+	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestBadYear$$' ./cmd/internal/server $(call seed_flags,year,$(FIRST),$(YEARS))
 
 differential: ## random go commands through the mirror and with GOPROXY=direct, for DIFFERENTIAL seeds
 	$(IN_MEMORY) $(GO_TEST) -timeout 0 -run '^TestSameAsDirect$$' ./cmd/e2e $(call seed_flags,differential,3,$(DIFFERENTIAL))

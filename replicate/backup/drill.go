@@ -61,11 +61,17 @@ type DrillReport struct {
 	Bytes     int64         `json:"bytes"`
 	Ask       float64       `json:"askSeconds"`
 	Seconds   float64       `json:"seconds"` // from the start of the restore until the mirror is ready
+
+	Rules     Rules    `json:"rules"`
+	Continues []string `json:"continues,omitempty"` // names of the own checksum database that their bucket can continue
+	Current   bool     `json:"current"`             // the cluster of the backup runs on this machine
+	Warnings  []string `json:"warnings,omitempty"`
 }
 
 // Print prints the report for people.
 func (d DrillReport) Print(w io.Writer) error {
 	d.Restore.printChecked(w)
+	d.printCatalog(w)
 	_, err := fmt.Fprintf(w, "checked: a mirror without network served %s of %s (%s), "+
 		"and %s that the go command's own code verified with nothing cached\n"+
 		"the backup is good: restored in %s (copied in %s, checked in %s), ready after %s: "+
@@ -87,6 +93,10 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 		return err
 	}
 	d.report.Restore = d.restore.report
+	if err := d.checkCatalog(ctx, src); err != nil {
+		return err
+	}
+
 	some, err := sampleManifests(ctx, d.restore.Dir, d.report.Restore.Checked.Manifests)
 	if err != nil {
 		return err

@@ -39,6 +39,13 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	if s.span, err = continuous.Moments(ctx, s.store); err != nil {
 		return err
 	}
+	if next, err := continuous.MovedTo(ctx, s.store); err != nil {
+		return err
+	} else if next != "" && s.at.IsZero() {
+		return fmt.Errorf("this backup ended at %s, and went on in %s: restore that one; if it is lost, add --at %[1]s: %[3]w",
+			formatMoment(s.span.Last), next, artifact.ErrRefused)
+	}
+
 	if s.at.Equal(s.span.First.Truncate(time.Second)) { // the operator has copied the printed time
 		s.at = s.span.First
 	}

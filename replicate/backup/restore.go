@@ -17,6 +17,7 @@ import (
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate"
+	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/catalog"
 	"modmirror/sumdb"
 )
@@ -37,6 +38,10 @@ type RestoreOptions struct {
 
 	// Audit returns an entry for the audit of the new cluster, with the operator as actor.
 	Audit func(action, reason string) catalog.Audit
+
+	// Only [Drill] uses these, and both may be nil.
+	OpenBucket continuous.Opener               // opens the bucket that has the records of the own checksum database
+	Running    func(context.Context) []Running // returns the clusters that run on this machine
 }
 
 // Restore turns a backup into the data directory of the first node of a new cluster.
@@ -82,12 +87,13 @@ type RestoreReport struct {
 	Node       string            `json:"node"`
 	Cluster    string            `json:"cluster"`
 	Manifest   Manifest          `json:"manifest"`
-	Replaced   string            `json:"replaced,omitempty"`  // directory with the files of the replaced mirror
-	Older      []string          `json:"older,omitempty"`     // tree heads that went back
-	Tokens     []RestoredToken   `json:"tokens,omitempty"`    // tokens that are valid again
-	Allowed    []string          `json:"allowed,omitempty"`   // removed versions that are served again
-	Unblocked  []string          `json:"unblocked,omitempty"` // versions that were blocked as malware after the backup
-	Policy     int64             `json:"policy,omitzero"`     // version of the replaced policy, if the backup's text differs
+	Replaced   string            `json:"replaced,omitempty"`   // directory with the files of the replaced mirror
+	Older      []string          `json:"older,omitempty"`      // tree heads that went back
+	Tokens     []RestoredToken   `json:"tokens,omitempty"`     // tokens that are valid again
+	Allowed    []string          `json:"allowed,omitempty"`    // removed versions that are served again
+	Unblocked  []string          `json:"unblocked,omitempty"`  // versions that were blocked as malware after the backup
+	Policy     int64             `json:"policy,omitzero"`      // version of the replaced policy, if the backup's text differs
+	LiveBucket string            `json:"liveBucket,omitempty"` // address of the old cluster's continuous backup, if that is not the source
 	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
 	Continuous *ContinuousReport `json:"continuous,omitempty"`
 	Checked    FsckReport        `json:"checked"`
@@ -106,6 +112,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	r.printTokens(w)
 	r.printRemovals(w)
 	r.OwnSumDB.Print(w)
+	PrintLiveBucket(w, r.LiveBucket)
 	if r.Replaced != "" {
 		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
 	}
@@ -116,13 +123,22 @@ func (r RestoreReport) Print(w io.Writer) error {
 			flags += " --own-sumdb-bucket"
 		}
 		fmt.Fprintln(w, "the zips stay in the bucket: the node needs its usual settings with the same --bucket, "+
-			"and then takes the bucket over from the old cluster")
-		fmt.Fprintln(w, "that permanently ends the backup of the old cluster; for a trial, use restore --check instead")
+			"and then takes the bucket over, unless the old cluster still runs")
+		fmt.Fprintln(w, "for a trial, add --bucket-read-only")
 	}
 	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
 		"start it with modmirror serve %s, and the others with empty directories\n",
 		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
 	return err
+}
+
+// PrintLiveBucket tells an operator who goes on from other data that a continuous backup exists. An
+// empty address means that there is none.
+func PrintLiveBucket(w io.Writer, address string) {
+	if address != "" {
+		fmt.Fprintf(w, "! the continuous backup in %s may be newer: if it still exists, modmirror restore %[1]s loses less\n"+
+			"  a node with that --bucket takes its revocations, removals and policy, and reports the rest\n", artifact.PlainText(address))
+	}
 }
 
 func (r RestoreReport) printChecked(w io.Writer) {
@@ -196,6 +212,11 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
 		return err
+	}
+	if r.report.Continuous == nil {
+		if r.report.LiveBucket, err = c.BucketAddress(ctx); err != nil {
+			return err
+		}
 	}
 	if err := errors.Join(r.listLostChanges(ctx, src, c, note), c.Close()); err != nil {
 		return err

@@ -166,7 +166,8 @@ func (c *Reader) BucketAddress(ctx context.Context) (address string, err error) 
 // afterPrefix begins the rows of bucket cfg that list the predecessors of this cluster, from
 // bucketLevel on. A predecessor is always older, so two clusters never succeed each other.
 //
-//	after/<cluster>  byte 1
+//	after/<cluster>            byte 1
+//	after/<cluster>/<segment>  byte 1; it was restored from a continuous backup that ended there
 const afterPrefix = "after/"
 
 func (s Tx) addPredecessor(cluster string) error {
@@ -183,6 +184,26 @@ func (s Tx) addPredecessor(cluster string) error {
 // cluster. It is for a copy of the catalog, and not for a running node.
 func (c *DB) AddPredecessor(cluster string) error {
 	return c.Update(func(s Tx) error { return s.addPredecessor(cluster) })
+}
+
+// SharesPast reports whether the clusters of two catalogs are the same, or descend from one cluster.
+func (c *Reader) SharesPast(ctx context.Context, other *Reader) (bool, error) {
+	ours, errOurs := c.lineage(ctx)
+	theirs, errTheirs := other.lineage(ctx)
+	shared := slices.ContainsFunc(ours, func(cluster string) bool { return slices.Contains(theirs, cluster) })
+	return shared, errors.Join(errOurs, errTheirs)
+}
+
+// lineage returns the ids of the cluster and its predecessors.
+func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
+	err = c.read(ctx, func(s Tx) error {
+		all = []string{s.Cluster()}
+		for k := range withPrefix(s.bucket(bucketConfig), []byte(afterPrefix)) {
+			all = append(all, string(k[len(afterPrefix):]))
+		}
+		return nil
+	})
+	return all, err
 }
 
 // Succeeds reports whether this cluster was restored or recovered from the cluster with that id,

@@ -25,7 +25,9 @@ func reported(v View) (out []string) {
 			if !m.Alive {
 				break
 			}
-			if names[p.Text] == nil {
+			if names[p.Text] == nil && p.Kind == "bucket-owner" { // its remedy also ends the problems that follow from it
+				out = slices.Insert(out, 0, p.Text)
+			} else if names[p.Text] == nil {
 				out = append(out, p.Text)
 			}
 			names[p.Text] = append(names[p.Text], m.Name)

@@ -71,6 +71,11 @@ type Config struct {
 	UseBucket bool
 	// OthersUseBucket reports whether another node has UseBucket, or is not known to lack it.
 	OthersUseBucket func() bool
+	// OwnsBucket reports whether the continuous backup in Bucket is this cluster's. If it is nil, a
+	// restored cluster takes its names over at once.
+	OwnsBucket func(context.Context) (bool, error)
+	// OpenBucket returns the bucket at an earlier address, so that a name can leave it.
+	OpenBucket func(address string) (Bucket, error)
 }
 
 // DB is the cluster's own checksum database on one node.

@@ -33,10 +33,11 @@
 // cluster signs them.
 //
 //   - A restored cluster adopts the records that it lacks, and appends a segment with its own id.
-//     The earlier cluster finds that segment in place of its next one, and stops.
+//     The earlier cluster finds that segment in place of its next one, and stops. The restored
+//     cluster does this only when it owns the prefix of the continuous backup, so a trial does not.
 //   - The catalog binds a name to the bucket before the first segment, and then takes no other heads.
 //     It releases the name only after a segment has ended the chain. So while the newest segment is
-//     open, no client has a head beyond it.
+//     open, no client has a head beyond it. Only an operator can release it from a bucket that is gone.
 //   - The key signs each segment, and each is stored twice. The bucket is trusted only to obey the
 //     condition, and not to lose both copies of the newest segment.
 //

@@ -205,7 +205,8 @@ func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	}
 
 	if err == nil && owner != st.Cluster {
-		return false, refuse("the key belongs to cluster %s, and this is cluster %s: %s", owner, st.Cluster, newName)
+		return false, refuse("the key belongs to cluster %s, and this is cluster %s. "+
+			"If this mirror has lost its data, run modmirror restore first. Otherwise, %s", owner, st.Cluster, newName)
 	}
 	return false, err
 }

@@ -75,10 +75,14 @@ func (n NameStatus) advice(working string) string {
 		return "after a restore or recovery, it waits for its witnesses to confirm its last head. If they do not, " + change
 	case n.State == Inherited:
 		return "it ended with a restore or recovery, and verifies no newer versions. Now " + change
+	case n.Lost > 0 && n.InBucket:
+		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. "+
+			"To keep GOSUMDB, run modmirror restore with the bucket. Otherwise %s", n.Lost, change)
 	case n.Lost > 0:
 		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. Now %s", n.Lost, change)
 	case n.Stalled && n.InBucket:
-		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and most witnesses. If the key is lost, " + change
+		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and most witnesses. " +
+			"If the bucket is gone for good, " + unbind + ". If the key is lost, " + change
 	case n.Stalled:
 		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + change
 	}

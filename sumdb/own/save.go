@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	refusalTime = time.Minute     // how long a refusal stands without a new look at the bucket
-	agreeTime   = 5 * time.Second // how often a signer without the option asks about the other nodes
+	refusalTime = 10 * time.Second // how long a refusal stands without a new look at the bucket
+	agreeTime   = 5 * time.Second  // how often a signer without the option asks about the other nodes
 )
 
 // giveUp is the advice if a name cannot continue from its bucket.
@@ -27,11 +27,15 @@ type saver struct {
 	adopted     int64   // number of a segment whose records the log has
 	conditional bool    // the server has passed the test
 	hopeless    bool    // the bucket cannot continue a name that is inherited or unknown
+	waited      bool    // the cluster has had its time to get the prefix
+
+	audited time.Time // when the idle signer last looked at the chain
 
 	refusal   error // the last one, with its time and the epoch of the names
 	refusedAt time.Time
 	refusedIn uint64
 
+	behind  atomic.Bool   // the chain has gone on without this cluster; a new record would rule out a way back
 	decided atomic.Bool   // a takeover is ruled out, so other records need not wait
 	saved   chan struct{} // has an element after a head was saved
 }
@@ -46,7 +50,8 @@ func (s *signer) isBucketDue(last *artifact.OwnName) bool {
 	case last.Retired:
 		return s.Bucket != nil && !last.Inherited
 	}
-	return !last.Saved || s.turnsOff()
+	// While the nodes have different addresses, only the leader moves an idle name.
+	return !last.Saved || s.turnsOff() || s.isElsewhere(last) && s.Node.InOffice()
 }
 
 // turnsOff reports whether no node has the option. While nodes disagree, all use the bucket.
@@ -66,6 +71,9 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 		return segment{}, s.refusal
 	}
 	g, err := s.saveNow(ctx, last, st)
+	if err == nil {
+		s.behind.Store(false)
+	}
 	if !errors.Is(err, errRefusal) {
 		return g, err
 	}
@@ -77,11 +85,17 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 		return segment{}, s.release(ctx, last, last.Segment)
 	}
 	s.refusal, s.refusedAt, s.refusedIn = err, time.Now(), epoch
-	s.decided.Store(true)
+	if err != errNotOwner {
+		s.decided.Store(true)
+	}
 	return segment{}, err
 }
 
 func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
+	if s.isElsewhere(last) {
+		return segment{}, s.leave(ctx, last, st)
+	}
+
 	newest, err := s.readChain(ctx, last)
 	if err != nil {
 		return segment{}, err
@@ -93,8 +107,13 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	ended := newest.state == chainOff || newest.state == chainPartial
 	handedOver := ended && (last.Bucket == "" || newest.number == last.Segment)
 	if newest.number > 0 && newest.cluster != st.Cluster && !handedOver {
-		return segment{}, refuse("cluster %s has taken over this name in the bucket, after a restore or recovery: "+
-			"stop this cluster, and send its clients to that one. To keep this cluster instead, %s", newest.cluster, giveUp)
+		s.behind.Store(last.IsActive() && last.Bucket != "")
+		if s.mayTakeBack(ctx, last, newest) {
+			return s.takeOver(ctx, last, st, newest)
+		}
+		return segment{}, refuse("cluster %s has taken over this name in the bucket, after a restore or recovery. "+
+			"If that cluster is a trial, stop it and run modmirror bucket take-over. "+
+			"Otherwise stop this cluster, and send its clients to that one. If neither works, %s", newest.cluster, giveUp)
 	}
 	if last.Bucket != "" && newest.number > last.Segment && (newest.state == chainOff || newest.state == chainRetired) {
 		if newest.state == chainRetired && !last.Retired {
@@ -102,7 +121,9 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		}
 		return segment{}, s.release(ctx, last, newest.number)
 	}
-	if err := s.checkPrefix(ctx, newest.to); err != nil {
+	if err := s.checkPrefix(ctx, newest.to); errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
+		return s.takeOver(ctx, last, st, newest) // the data was rolled back
+	} else if err != nil {
 		return segment{}, err
 	}
 	if err := s.checkHistory(ctx, st.Size); err != nil {
@@ -117,8 +138,7 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		return segment{}, s.endChain(ctx, last, st, newest)
 	case newest.number < last.Segment:
 		return segment{}, refuse("the bucket has lost segment %d of own/, and a restored cluster may have written more: "+
-			"put the objects back. If no other cluster has this name, restart all nodes without --own-sumdb-bucket, "+
-			"and then with it. Otherwise, %s", last.Segment, giveUp)
+			"if no other cluster has this name, %s. Otherwise put the objects back, or %s", last.Segment, unbind, giveUp)
 	}
 	return s.extend(ctx, newest, st, last.Tree.N)
 }
@@ -150,8 +170,9 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 
 // checkBucket refuses if the name is bound to a bucket that this node lacks.
 func (s *signer) checkBucket(last *artifact.OwnName) error {
-	if last != nil && last.Bucket != "" && (s.Bucket == nil || s.Bucket.String() != last.Bucket) {
-		return refuse("its records must go to %s: start this node with that --bucket, or %s", last.Bucket, giveUp)
+	if last != nil && last.Bucket != "" && !s.isElsewhere(last) && (s.Bucket == nil || s.Bucket.String() != last.Bucket) {
+		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is gone for good, %s",
+			last.Bucket, unbind)
 	}
 	return nil
 }
@@ -177,7 +198,7 @@ func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 
 func otherHistory(saved tlog.Tree) error {
 	return refuse("the log does not begin with the %d records in the bucket, so the data was rolled back, or has records "+
-		"that were never signed: restore a backup from before the difference, or %s", saved.N, giveUp)
+		"that were never signed: run modmirror restore with the bucket, or with a backup from before the difference, or %s", saved.N, giveUp)
 }
 
 // extend writes segments after newest, until this cluster has an open one with all records of st.

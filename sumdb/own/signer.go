@@ -85,9 +85,12 @@ func (s *signer) step(ctx context.Context) error {
 		return err
 	}
 	if !s.isDue(last, st.Size) {
+		if err := s.auditChain(ctx, last); err != nil {
+			return err
+		}
 		s.problem.Store(nil)
-		// No Raft entry wakes the signer when the other nodes turn the bucket off too, so it polls.
-		if last.Bucket != "" && s.Bucket != nil && !s.UseBucket {
+		// No Raft entry wakes the signer for that audit, or when the other nodes turn the bucket off too.
+		if last.Bucket != "" && s.Bucket != nil {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, agreeTime)
 			defer cancel()

@@ -27,7 +27,11 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	case newest.number < known.Segment || newest.state == chainOpen && newest.to.N < known.Tree.N:
 		return segment{}, refuse("the bucket lacks records that were signed before the restore, so it may lack later ones: "+
 			"put the objects of own/ back, or %s", giveUp)
-	case last == nil && newest.number > 0 && (st.Refounded.IsZero() || newest.state != chainOpen):
+	case last == nil && newest.state == chainOpen && st.Refounded.IsZero():
+		return segment{}, refuse("the bucket shows that cluster %s has used this key. If this mirror has lost its data, "+
+			"stop all nodes and run modmirror restore %s into an empty directory, which keeps GOSUMDB. Otherwise, %s",
+			newest.cluster, s.Bucket, newName)
+	case last == nil && newest.number > 0 && newest.state != chainOpen:
 		return segment{}, refuse("the bucket shows that cluster %s has used this key, "+
 			"and this cluster cannot continue its log: %s", newest.cluster, newName)
 	case newest.state == chainRetired:
@@ -39,6 +43,10 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 		s.decided.Store(true)
 		return segment{}, nil
 	}
+	if err := s.awaitOwner(ctx); err != nil {
+		return segment{}, err
+	}
+
 	err := s.adopt(ctx, known.Segment, newest)
 	if errors.Is(err, errDamaged) && known.Segment > 1 { // a repair may have moved records to earlier segments
 		err = s.adopt(ctx, 1, newest)
@@ -165,12 +173,25 @@ func (db *DB) Resuming(ctx context.Context) error {
 	return nil
 }
 
+// AwaitResumed is [DB.Resuming], after a wait that outlasts the takeover of a restored cluster.
+func (db *DB) AwaitResumed(ctx context.Context) error {
+	for _, s := range db.signers() {
+		if err := db.awaitTakeover(ctx, s.key.Name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (db *DB) isResuming(ctx context.Context, name string) bool {
 	all, err := db.names(ctx)
 	if err != nil {
 		return false // the catalog reports its own damage
 	}
 	n, s := all.find(name), db.signer(name)
+	if n != nil && n.IsActive() && n.Bucket != "" && s != nil && s.behind.Load() {
+		return true
+	}
 	if n != nil && (!n.Inherited || n.Retired || n.Bucket != "") {
 		return n.IsResuming()
 	}
@@ -188,7 +209,7 @@ func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if time.Since(begin) >= headWait {
+		if time.Since(begin) >= ownerWait {
 			return artifact.Resuming(name)
 		}
 		if err := db.config.CutOff(); err != nil {

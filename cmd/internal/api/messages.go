@@ -77,6 +77,28 @@ type Retirement struct {
 	Next string         `json:"next"` // the GOSUMDB value that remains; "": none
 }
 
+// TakeOverRequest gives a cluster the prefix of its bucket.
+type TakeOverRequest struct {
+	By     string `json:"by"`
+	DryRun bool   `json:"dryRun"`
+}
+
+// TakeOver lists the changes that a TakeOverRequest undoes.
+type TakeOver struct {
+	continuous.Difference
+	Owned bool `json:"owned"` // there was nothing to take over
+}
+
+// UnbindRequest frees the names of the own checksum database from a lost bucket.
+type UnbindRequest TakeOverRequest
+
+// Unbound is a name that an UnbindRequest frees.
+type Unbound struct {
+	Name      string `json:"name"`
+	Bucket    string `json:"bucket"`
+	Inherited bool   `json:"inherited"` // it is from before a restore or recovery
+}
+
 // NodePrefix is the prefix of /status and /prove on the internal port, where they need no login.
 const NodePrefix = "/v1/node"
 

@@ -134,6 +134,7 @@ type survivorReport struct {
 	InBucket int `json:"inBucket,omitempty"` // zips that a node with --cache-size has left to its bucket
 
 	OwnSumDB backup.Inherited `json:"ownSumDB,omitempty"`
+	Bucket   string           `json:"bucket,omitempty"` // address of the cluster's continuous backup
 }
 
 type missingBlob struct {
@@ -150,6 +151,9 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 		return rem, err
 	}
 	if rem.OwnSumDB, err = backup.InheritedFrom(ctx, v.Own()); err != nil {
+		return rem, err
+	}
+	if rem.Bucket, err = v.BucketAddress(ctx); err != nil {
 		return rem, err
 	}
 	store, err := store.OpenReadOnly(dir)
@@ -256,6 +260,7 @@ func (r survivorReport) printPlan(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n", n.Name)
 	}
+	backup.PrintLiveBucket(w, r.Bucket)
 	if voters := r.voters(); voters < 3 {
 		fmt.Fprintf(w, "  note   there are only %d voters: without the other one, a survivor cannot know what was committed\n", voters)
 	}

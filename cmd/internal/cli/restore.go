@@ -10,6 +10,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/backup"
 	"modmirror/replicate/catalog"
 )
@@ -37,7 +38,8 @@ With --replace, existing data moves into a subdirectory. Restore refuses if that
 tree head than the backup. To override this, set --force-older-head and --reason.
 
 With --check, the command only tests the backup. It restores into a temporary directory, starts an
-offline mirror there, verifies its responses, and removes the directory.`,
+offline mirror there, verifies its responses, and removes the directory. It also checks that the own
+checksum database can continue, and that the backup is that of the cluster on this machine.`,
 		Example: `  modmirror restore /backups/modmirror --check
   modmirror restore /backups/modmirror --data-dir /var/lib/modmirror
   modmirror restore s3://acme-modmirror/prod --at '2h ago' --data-dir /var/lib/modmirror`,
@@ -101,6 +103,8 @@ offline mirror there, verifies its responses, and removes the directory.`,
 			start := func(ctx context.Context, dir string) (string, func() error, error) {
 				return server.StartOffline(ctx, build, dir, sumdbs)
 			}
+			o.Running = runningClusters
+			o.OpenBucket = func(address string) (bucket.Store, error) { return openPatientBucket(build, &conn, address, o.Log) }
 			rep, err := backup.Drill(cmd.Context(), o, temp, start)
 			if err != nil {
 				return err

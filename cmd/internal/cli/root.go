@@ -62,8 +62,8 @@ Exit codes:
 	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
 		reloadCommand(), configCommand(build), doctorCommand(build),
 		debugCommand(), clusterCommand(), sumDBCommand())
-	group("Stored data", importCommand(build), exportCommand(), backupCommand(build), restoreCommand(build), scrubCommand(), gcCommand(),
-		fsckCommand(), wantedCommand())
+	group("Stored data", importCommand(build), exportCommand(), backupCommand(build), restoreCommand(build), bucketCommand(),
+		scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
 	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
 	for _, c := range root.Commands() {
 		addConfigFlag(c, build)

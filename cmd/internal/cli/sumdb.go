@@ -24,7 +24,7 @@ func sumDBCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(sumDBKeyCommand(), retireCommand(), ackForkCommand())
+	cmd.AddCommand(sumDBKeyCommand(), retireCommand(), unbindCommand(), ackForkCommand())
 	return cmd
 }
 

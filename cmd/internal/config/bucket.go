@@ -17,6 +17,7 @@ type Bucket struct {
 	Keep      time.Duration // how far back a restore can go
 	CacheSize Size          // 0: the node keeps all zips
 	OwnSumDB  bool          // records of the own log go to the bucket before their head is served
+	ReadOnly  bool          // the node is a trial: it reads zips, and writes nothing
 	S3        S3
 }
 
@@ -25,6 +26,7 @@ func (c *Bucket) flags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.Keep, "bucket-keep", 7*24*time.Hour, "how far back a restore from the bucket can go")
 	fs.Var(&c.CacheSize, "cache-size", "with --bucket or on an edge, keep only this much of the zips on this node, such as 50GB; 0: all")
 	fs.BoolVar(&c.OwnSumDB, "own-sumdb-bucket", false, "serve a head of the own checksum database only after its records are in the bucket")
+	fs.BoolVar(&c.ReadOnly, "bucket-read-only", false, "for a trial: read zips from the bucket, write no backup, and sign nothing")
 	c.S3.Flags(fs)
 }
 
@@ -34,6 +36,8 @@ func (c *Bucket) validate(isEdge bool) error {
 		return Errorf("--cache-size needs --bucket, which keeps the other zips; without a bucket, see --max-size")
 	case c.URL == "" && c.OwnSumDB:
 		return Errorf("--own-sumdb-bucket needs --bucket")
+	case c.URL == "" && c.ReadOnly:
+		return Errorf("--bucket-read-only needs --bucket")
 	case c.URL == "":
 		return nil
 	case c.Keep < 0:

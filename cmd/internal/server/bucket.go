@@ -4,9 +4,8 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/bucket/s3"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/backup/tend"
@@ -22,29 +21,59 @@ func bucketAddress(url string) string {
 
 // openBucketStore sets n.bucket if the node has a bucket. It makes no request, so that a node
 // starts while the bucket is down.
-func (n *Node) openBucketStore() error {
+func (n *Node) openBucketStore() (err error) {
 	c := &n.config.Bucket
-	if n.bucket = n.env.bucket; n.bucket != nil || c.URL == "" {
+	if c.URL == "" {
 		return nil
 	}
-	store, err := c.S3.Open(n.config.Build, c.URL)
-	if err != nil {
+	if n.bucket, err = n.openBucketAt(c.URL); err != nil {
 		return err
 	}
-	n.bucket = store
-	if metrics, ok := n.bucket.(prometheus.Collector); ok {
-		n.metrics.MustRegister(metrics)
+
+	if client, ok := n.bucket.(*s3.Store); ok {
+		n.metrics.MustRegister(client)
+		if warning := client.Warning(); warning != "" {
+			n.log.Warn(warning)
+		}
+	}
+	if c.ReadOnly {
+		n.bucket = bucket.ReadOnly{Store: n.bucket}
 	}
 	return nil
 }
 
-// openBackup opens the writer of the continuous backup, if the node has a bucket.
+func (n *Node) openBucketAt(address string) (bucket.Store, error) {
+	if n.env.bucket != nil {
+		return n.env.bucket(address), nil
+	}
+	return n.config.Bucket.S3.Open(n.config.Build, address)
+}
+
+// openOtherBucket returns the objects below an address that the cluster used before.
+func (n *Node) openOtherBucket(address string) (bucket.Store, error) {
+	if store, ok := n.otherBuckets.Load(address); ok {
+		return store.(bucket.Store), nil
+	}
+
+	store, err := n.openBucketAt(address)
+	if err == nil {
+		n.otherBuckets.Store(address, store)
+	}
+	return store, err
+}
+
+func (n *Node) continuous() continuous.Cluster {
+	return continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync}
+}
+
+// openBackup opens the writer of the continuous backup, if the node writes to a bucket.
 func (n *Node) openBackup() error {
-	if n.bucket == nil {
+	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
 	n.backup = continuous.NewWriter(continuous.Config{
-		Cluster:    continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync},
+		Cluster:    n.continuous(),
+		Open:       n.openOtherBucket,
 		Bucket:     n.bucket,
 		Keep:       n.config.Bucket.Keep,
 		Blobs:      n.store,
@@ -67,13 +96,13 @@ func (n *Node) flushBackup(ctx context.Context) {
 	}
 }
 
-// openTender opens the scrub and the erasure of the bucket, if the node has one.
+// openTender opens the scrub and the erasure of the bucket, if the node writes to one.
 func (n *Node) openTender() error {
-	if n.bucket == nil {
+	if n.backup == nil {
 		return nil
 	}
 	n.tender = tend.New(tend.Config{
-		Cluster:    continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync},
+		Cluster:    n.continuous(),
 		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
 		Bucket:     n.bucket,
 		TempDir:    filepath.Join(n.store.Dir(), "tmp"),
@@ -83,4 +112,18 @@ func (n *Node) openTender() error {
 		Metrics:    n.metrics,
 	})
 	return nil
+}
+
+// addBucket adds the faults of the backup, and those of this node's reads.
+func (l *problemList) addBucket(ctx context.Context, n *Node) {
+	if n.backup != nil {
+		n.backup.Problems(ctx, l.add)
+		n.tender.Problems(l.add)
+	}
+	if n.config.Bucket.ReadOnly {
+		l.add("settings", "this node is a trial: with --bucket-read-only, it writes no backup and signs nothing")
+	}
+	if n.inBucket != nil && n.inBucket.IsFailing() {
+		l.add("bucket", "this node cannot read the bucket, so it may answer 503 for zips that it lacks; run modmirror doctor on it")
+	}
 }

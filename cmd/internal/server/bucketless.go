@@ -2,10 +2,31 @@ package server
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/cluster"
 )
+
+// lostAfter is how long all nodes may lack blobs before these count as lost.
+const lostAfter = 20 * time.Second
+
+// addLostBlobs explains why a node gets no vote, if it waits for blobs that the voters lack too.
+func (l *problemList) addLostBlobs(ctx context.Context, n *Node, others []cluster.Status) {
+	p := n.mirror.Keeper().Progress()
+	if !p.Failing || time.Since(p.Since) < lostAfter || len(others)+1 < len(n.replica.Table.Members()) ||
+		slices.ContainsFunc(others, func(s cluster.Status) bool { return s.Missing == 0 }) {
+		return
+	}
+	address, _ := n.replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	if in, _ := n.replica.Bucket.Progress(ctx, address); in.Confirmed(p.Watermark) {
+		return // the bucket has the blob, and is down or not set
+	}
+
+	l.add("damage", "no node, bucket or upstream delivers some published blobs, and until then new nodes get no vote; "+
+		"the node's log names the versions: run modmirror import with a backup that has them, or else modmirror remove")
+}
 
 // addForgottenBucket explains the missing zips of a node without --bucket whose data comes from a
 // cluster with one. A node with peers gets time to copy the zips from them.

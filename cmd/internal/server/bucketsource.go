@@ -9,6 +9,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/transfer"
+	"modmirror/replicate/backup/continuous"
 )
 
 // useBucket makes the bucket, if there is one, a source of published blobs.
@@ -16,10 +17,16 @@ func (n *Node) useBucket(c *fetch.Upkeep) error {
 	if n.bucket == nil {
 		return nil
 	}
+
+	faulty := func(module.Version) {}
+	if n.tender != nil {
+		faulty = n.tender.Report
+	}
 	c.Bucket = transfer.NewBucket(transfer.BucketConfig{
 		Store:     n.bucket,
+		Moving:    continuous.Moving{Store: n.bucket, Cluster: n.continuous(), Open: n.openOtherBucket},
 		Confirmed: n.isConfirmed,
-		Faulty:    n.tender.Report,
+		Faulty:    faulty,
 		RetryFor:  n.config.Limits.RetryFor,
 		Log:       n.log,
 		Metrics:   n.metrics,

@@ -62,10 +62,15 @@ func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.R
 }
 
 // Ready fails if another cluster has taken the prefix over, because that one may delete objects.
+// A trial has no zip that must last.
 func (o bucketOrigin) Ready(ctx context.Context) error {
+	if o.n.config.Bucket.ReadOnly {
+		return nil
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, o.n.config.Limits.Fetch)
 	defer cancel()
-	return continuous.Owner(ctx, o.n.bucket, continuous.Cluster{Replica: o.n.replica, Sync: o.n.cluster.Raft.Sync})
+	return continuous.Owner(ctx, o.n.bucket, o.n.continuous())
 }
 
 // Verify reads the whole object. Its size would not reveal wrong bytes, and this node may have the

@@ -116,6 +116,8 @@ type Node struct {
 	router    *router
 	closers   closers
 
+	otherBuckets sync.Map // address → bucket.Store
+
 	ledger *api.Ledger
 	edges  *edges.Server
 
@@ -146,7 +148,7 @@ type Node struct {
 type environment struct {
 	network  peer.Network
 	upstream http.RoundTripper // to upstreams and checksum databases
-	bucket   bucket.Store
+	bucket   func(address string) bucket.Store
 	disk     func(root *os.Root) disk.Disk
 	catalog  func(*replicate.Config) // edits the configuration before use
 	mirror   func(*mirror.Config)    // edits the configuration before use
@@ -225,6 +227,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if n.backup != nil {
+		n.backup.CatchUp(ctx)
+	}
 	if err := (edgeHost{n}).open(); err != nil {
 		return err
 	}
@@ -240,7 +245,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 func (n *Node) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, f := range []func(context.Context){
-		n.disk.Run, n.diskWatch.watchHangs, n.blocks.Run, n.ownSumDB.Run, n.signing.Run, n.evictor.Run, n.eraser.Run,
+		n.disk.Run, n.diskWatch.watchHangs, n.watchDataFiles, n.blocks.Run, n.ownSumDB.Run, n.signing.Run, n.evictor.Run, n.eraser.Run,
 		n.reporter.poll, n.membership.confirmMembership, n.membership.checkSeeds, n.expiry.Run, n.edges.Run, n.reloader.run, n.adopter.Run,
 	} {
 		g.Go(func() error { f(ctx); return nil })

@@ -1,17 +1,15 @@
 package server
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"io"
-	"iter"
 	"slices"
 	"time"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 	"modmirror/sumdb/own"
@@ -27,7 +25,7 @@ const (
 
 // checkOwnBucket refuses --own-sumdb-bucket if the server is known to ignore conditional writes.
 func (n *Node) checkOwnBucket(ctx context.Context) error {
-	if !n.config.Bucket.OwnSumDB || n.bucket == nil {
+	if !n.config.Bucket.OwnSumDB || n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
@@ -41,10 +39,22 @@ func (n *Node) checkOwnBucket(ctx context.Context) error {
 // connectOwnBucket gives the own checksum database the bucket, also without --own-sumdb-bucket. A
 // name needs it until all nodes run without that option.
 func (n *Node) connectOwnBucket(c *own.Config) {
-	if n.bucket == nil {
+	if n.backup == nil {
 		return
 	}
-	c.Bucket, c.UseBucket = ownBucket{n.bucket}, n.config.Bucket.OwnSumDB
+
+	c.Bucket, c.UseBucket = continuous.OwnBucket{Store: n.bucket}, n.config.Bucket.OwnSumDB
+	c.OpenBucket = func(address string) (own.Bucket, error) {
+		store, err := n.openOtherBucket(address)
+		return continuous.OwnBucket{Store: store}, err
+	}
+	c.OwnsBucket = func(ctx context.Context) (bool, error) {
+		err := continuous.Owner(ctx, n.bucket, n.continuous())
+		if errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed) {
+			return false, nil
+		}
+		return err == nil, err
+	}
 	c.OthersUseBucket = func() bool { // asked only on a node without the option
 		digests, _ := n.agreement.own()
 		return slices.ContainsFunc(n.members.Others(), func(m peer.Member) bool {
@@ -53,46 +63,6 @@ func (n *Node) connectOwnBucket(c *own.Config) {
 			return !heard || s.Settings == nil || signs && setting != digests[ownBucketFlag]
 		})
 	}
-}
-
-// ownBucket is a [bucket.Store] as an [own.Bucket].
-type ownBucket struct{ bucket.Store }
-
-func (b ownBucket) Read(ctx context.Context, name string, limit int64) ([]byte, error) {
-	r, _, err := b.Get(ctx, name)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.LimitReader(r, limit))
-}
-
-func (b ownBucket) Create(ctx context.Context, name string, data []byte) (created bool, err error) {
-	if err = b.Store.Create(ctx, name, data); errors.Is(err, bucket.ErrExists) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
-func (b ownBucket) Replace(ctx context.Context, name string, data []byte) error {
-	return b.Put(ctx, name, bytes.NewReader(data), int64(len(data)))
-}
-
-func (b ownBucket) List(ctx context.Context, prefix, after string) iter.Seq2[string, error] {
-	return func(yield func(string, error) bool) {
-		for o, err := range b.Store.List(ctx, prefix, after) {
-			if !yield(o.Name, err) {
-				return
-			}
-		}
-	}
-}
-
-func (b ownBucket) IsConditional(ctx context.Context) (ok bool, err error) {
-	if err = bucket.CheckConditional(ctx, b.Store); errors.Is(err, bucket.ErrUnconditional) {
-		return false, nil
-	}
-	return err == nil, err
 }
 
 // resumingPublisher holds back new private versions while the own log may still take over records
@@ -104,7 +74,7 @@ type resumingPublisher struct {
 
 func (p resumingPublisher) Publish(ctx context.Context, pub artifact.Publication) (artifact.Manifest, error) {
 	if r := pub.Manifest.Record; r.IsOwn() && r.TreeSize == 0 {
-		if err := p.log.Resuming(ctx); err != nil {
+		if err := p.log.AwaitResumed(ctx); err != nil {
 			return artifact.Manifest{}, err
 		}
 	}

@@ -1,15 +1,20 @@
 package server
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
 	"modmirror/mirror/store/bucket/buckettest"
 )
 
@@ -21,6 +26,22 @@ func (c *forkCluster) useOwnBucket(b *simBucket) *forkCluster {
 	}
 	return c
 }
+
+// operate sends the request of a command to the first node.
+func (c *forkCluster) operate(handler func(operator, api.Request) (any, error), request any) any {
+	c.site.t.Helper()
+	body, err := json.Marshal(request)
+	c.site.must(err)
+
+	l := c.nodes[0].serving()
+	r := httptest.NewRequestWithContext(l.ctx, http.MethodPost, "/", bytes.NewReader(body))
+	answer, err := handler(operator{l.n}, api.Request{Request: r, Caller: &auth.Reader{}})
+	c.site.must(err)
+	return answer
+}
+
+// takeOver does what modmirror bucket take-over does.
+func (c *forkCluster) takeOver() { c.operate(operator.takeOver, api.TakeOverRequest{By: "operator"}) }
 
 // awaitName waits until the status of a name on a node is as wanted.
 func (c *forkCluster) awaitName(k *simName, n *simNode, inBucket bool, problem string) {
@@ -59,6 +80,9 @@ func TestNoForkAfterRestoreWithBucket(t *testing.T) {
 			f.t.Fatalf("a private version before the takeover: %d %s", a.status, a.body)
 		}
 		b.SetFault(nil)
+		c.awaitName(k, l.node, true, "does not own its prefix")
+		old.signs(k)
+		c.takeOver()
 		c.signs(k)
 
 		a, _ := l.ask(harness.ArtifactPath(moved, artifact.Zip))
@@ -69,7 +93,11 @@ func TestNoForkAfterRestoreWithBucket(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		c.held = append(c.held, old.held...)
 		c.signs(k)
-		old.refuses(k, forkStalled("active", "has taken over this name"))
+
+		old.awaitName(k, old.nodes[0], true, "has taken over this name")
+		if status, body := k.lookup(old.nodes[0].serving().audited(), f.newVersions()[0].String()); status != http.StatusServiceUnavailable {
+			f.t.Errorf("the old cluster answers %d %s", status, body)
+		}
 	})
 }
 
@@ -86,6 +114,7 @@ func TestNoForkAfterRecoveryWithBucket(t *testing.T) {
 		c := old.recoverFrom(survivor, old.held)
 		c.awaitName(k, c.nodes[0], true, "start this node with that --bucket")
 		c.useOwnBucket(b).restart()
+		c.takeOver()
 		c.signs(k)
 
 		m := f.newVersions()[0]

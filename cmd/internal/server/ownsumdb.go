@@ -28,6 +28,9 @@ func readSigningKeys(c *config.Node) (k signingKeys, err error) {
 	if k.db, k.witnesses, err = c.OwnSumDB.Read(c.SumDB); err != nil {
 		return k, err
 	}
+	if c.Bucket.ReadOnly { // a trial must not sign under the names of production
+		k.db.Keys = nil
+	}
 	for _, key := range k.db.Keys {
 		if key.File, err = filepath.Abs(key.File); err != nil { // a relative name could match a word of a message
 			return k, err

@@ -40,7 +40,8 @@ func (l *problemList) add(kind, format string, args ...any) {
 func (r *reporter) problems(ctx context.Context) problemList {
 	var l problemList
 	others := r.n.members.Reachable()
-	if st, _ := r.n.signing.Status(ctx); st != nil { // the catalog reports its own damage
+	l.addBucket(ctx, r.n)                                                           // first, because its advice can save the own checksum database
+	if st, _ := r.n.signing.Status(ctx); st != nil && !r.n.config.Bucket.ReadOnly { // the catalog reports its own damage
 		for _, name := range st.Names {
 			l.addOwnName(name, others)
 		}
@@ -49,14 +50,8 @@ func (r *reporter) problems(ctx context.Context) problemList {
 	r.n.edge.addProblems(&l)
 	r.n.blocks.Problems(ctx, l.add)
 	r.n.adopter.Problems(l.add)
-	if r.n.backup != nil {
-		r.n.backup.Problems(ctx, l.add)
-		r.n.tender.Problems(l.add)
-		if r.n.inBucket.IsFailing() {
-			l.add("bucket", "this node cannot read the bucket, so it may answer 503 for zips that it lacks; run modmirror doctor on it")
-		}
-	}
 	l.addForgottenBucket(ctx, r, len(others) == 0)
+	l.addLostBlobs(ctx, r.n, others)
 	for _, text := range r.n.agreement.differences(r.n.replica.Registration.Self().Name, others) {
 		l.add("settings", "%s", text)
 	}

@@ -150,6 +150,8 @@ func (n *Node) routes() []Route {
 		{"POST /v1/members", InternalPort, clusterToken, operatorAPI(operator.changeMembers)},
 		{"POST /v1/ack-fork", InternalPort, clusterToken, operatorAPI(operator.ackFork)},
 		{"POST /v1/retire", InternalPort, clusterToken, operatorAPI(operator.retire)},
+		{"POST /v1/unbind", InternalPort, clusterToken, operatorAPI(operator.unbind)},
+		{"POST /v1/take-over", InternalPort, clusterToken, operatorAPI(operator.takeOver)},
 		{"GET /v1/node/status", InternalPort, clusterToken, operatorAPI(operator.status)},
 		{"GET /v1/node/prove/{version...}", InternalPort, clusterToken, operatorAPI(operator.prove)},
 		{"POST /v1/node/reload", InternalPort, clusterToken, operatorAPI(n.reloader.serve)},

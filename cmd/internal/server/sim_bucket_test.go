@@ -51,12 +51,12 @@ func (n *simNode) mayLack(k artifact.Kind, d artifact.Digest) bool {
 
 func (n *simNode) hasCache() bool { return slices.Contains(n.extra, "--cache-size") }
 
-// store returns the bucket for a node's environment, or nil.
-func (b *simBucket) store() bucket.Store {
-	if b == nil {
-		return nil
+// bucketAt returns the bucket for a node's environment.
+func (s *sim) bucketAt(address string) bucket.Store {
+	if b, ok := s.prefixes.Load(address); ok {
+		return b.(*simBucket)
 	}
-	return b
+	return s.bucket
 }
 
 var simBucketWrites = []buckettest.Op{buckettest.Put, buckettest.Create, buckettest.Delete}

@@ -44,6 +44,8 @@ type sim struct {
 	loss   string                    // --on-quorum-loss
 	short  bool                      // nodes keep a short log
 
+	prefixes sync.Map // address → *simBucket, if there is more than one
+
 	witnesses []int // of the own checksum database, as indexes of source.witnesses
 	copied    bool  // data directories are restored or copied, so the simulated disks do not know which blobs are durable
 
@@ -196,7 +198,7 @@ func (n *simNode) start() {
 	l.n = newNode(c, n.sim.trace.logger(l.name))
 	l.mount = &simMount{d: n.disk}
 	l.n.env = environment{network: l.host, upstream: l.host.transport(), catalog: l.catalog, disk: l.mount.open}
-	l.n.env.bucket = n.sim.bucket.store()
+	l.n.env.bucket = n.sim.bucketAt
 	n.downSince.Store(nil)
 	n.life.Store(l)
 	n.sim.lives.Go(l.run)

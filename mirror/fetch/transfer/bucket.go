@@ -22,9 +22,11 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// BucketConfig configures a [Bucket]. All fields but RetryFor and Metrics are required.
+// BucketConfig configures a [Bucket]. All fields but Moving, RetryFor and Metrics are required.
 type BucketConfig struct {
 	Store bucket.Store
+	// Moving replaces Store for blobs that are not confirmed. It may also look in earlier prefixes.
+	Moving bucket.Store
 	// Confirmed reports whether the catalog says that the bucket has the blobs of a version. The
 	// absence of any other blob is no fault.
 	Confirmed func(ctx context.Context, mv module.Version) bool
@@ -116,7 +118,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	}
 
 	confirmed := b.config.Confirmed(ctx, w.Module) // first, because an upload may end during the request
-	err := b.get(ctx, w.Ref, accept)
+	err := b.get(ctx, confirmed, w.Ref, accept)
 	if ctx.Err() == nil && mayPass(err) && !errors.Is(err, fs.ErrPermission) {
 		err = retry.Mark(err)
 	}
@@ -163,7 +165,12 @@ func (e *bucketError) Error() string {
 	return "the object is " + e.outcome
 }
 
-func (b *Bucket) get(ctx context.Context, ref artifact.Ref, accept func(io.Reader, string) error) error {
+func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, accept func(io.Reader, string) error) error {
+	store := b.config.Store
+	if !confirmed && b.config.Moving != nil {
+		store = b.config.Moving
+	}
+
 	wait := bucketWait
 	if at := b.hung.Load(); at != nil && time.Since(*at) < bucketHungFor {
 		wait = bucketShortWait
@@ -171,7 +178,7 @@ func (b *Bucket) get(ctx context.Context, ref artifact.Ref, accept func(io.Reade
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(wait, cancel)
-	body, object, err := b.config.Store.Get(ctx, bucket.BlobName(ref.Digest))
+	body, object, err := store.Get(ctx, bucket.BlobName(ref.Digest))
 	if err == nil {
 		defer body.Close()
 		defer cancel() // before Close, which may wait for a read that hangs

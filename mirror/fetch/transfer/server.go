@@ -69,7 +69,7 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 		return t, err
 	}
 	defer leave()
-	err = c.Bucket.get(ctx, ref, func(body io.Reader, _ string) (err error) {
+	err = c.Bucket.get(ctx, false, ref, func(body io.Reader, _ string) (err error) {
 		t, err = c.Gate.Temporary(ctx, ref, body)
 		return err
 	})

@@ -21,6 +21,7 @@ type Progress struct {
 	Missing   int       // the number of blobs that are known to be missing
 	Bytes     int64     // their size
 	Since     time.Time // when the oldest of them was found missing, or zero
+	Failing   bool      // a pull of that oldest one has failed
 }
 
 const (
@@ -390,6 +391,7 @@ func (p *puller) idle() time.Duration {
 func (p *puller) report() {
 	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
 	if b := p.queue.first(); b != nil {
+		now.Failing = b.wait > 0
 		now.Since = b.since // blobs are queued in the order of their seqs
 	}
 	p.mu.Lock()

@@ -47,6 +47,12 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	if p.Address == "" {
+		if err := u.w.noteMove(ctx); err != nil {
+			return 0, err
+		}
+	}
+
 	c := catalog.BucketCommand{Address: address, Begin: p.Address == "", From: p.Seq, To: p.Seq}
 	seqs := u.due(p.Missing)
 	retried := len(seqs)
@@ -59,7 +65,7 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	for seq := from; seq < min(end, from+blobBatch); seq++ {
 		seqs = append(seqs, seq)
 	}
-	results, fault := u.uploadAll(ctx, seqs)
+	results, fault := u.uploadAll(ctx, seqs, retried)
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
@@ -121,20 +127,23 @@ func (u *blobUploader) postpone(seq int64, why error) {
 }
 
 // uploadAll returns a result for each of the first changes in seqs. It stops early after batchTime,
-// and after a fault of the bucket.
-func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64) (results []error, fault error) {
+// and after a fault of the bucket. The first retried changes have failed before: their fault may be
+// that of one object, and must not hold the others back.
+func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int) (results []error, fault error) {
 	var g errgroup.Group
 	var failed atomic.Bool
 	g.SetLimit(parallelRequests)
 	results = make([]error, len(seqs))
 	begin, n := time.Now(), 0
 	for ; n < len(seqs) && !failed.Load() && time.Since(begin) < batchTime; n++ {
-		seq, result := seqs[n], &results[n]
+		seq, result, isRetry := seqs[n], &results[n], n < retried
 		g.Go(func() error {
 			if *result = u.uploadChange(ctx, seq); *result == nil || errors.Is(*result, errNotHere) {
 				return nil
 			}
-			failed.Store(true)
+			if !isRetry || !Answers(ctx, u.w.config.Bucket) {
+				failed.Store(true)
+			}
 			return *result
 		})
 	}
@@ -158,8 +167,8 @@ func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 
 func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind) error {
 	c, ref := u.w.config, m.Ref(kind)
-	// An earlier leader, change or cluster may have written it.
-	if err := Verify(ctx, c.Bucket, ref); !isLost(err) {
+	// An earlier leader, change or cluster may have written it. An unreadable object is replaced.
+	if err := Verify(ctx, c.Bucket, ref); err == nil || !isLost(err) && !Answers(ctx, c.Bucket) {
 		return err
 	}
 	f, err := c.Blobs.OpenContext(ctx, ref)

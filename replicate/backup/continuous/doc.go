@@ -5,6 +5,7 @@
 //
 //	modmirror-continuous   the mark: a cluster id, and the number of a recent segment
 //	log/<number>           a segment: committed entries of the Raft log (segment.go)
+//	log/<word>-<id>        a note from one cluster to another (notes.go)
 //	catalog/<number>-<id>  a base: a whole catalog, sealed and compressed with gzip
 //	blobs/sha256/ab/<hex>  a blob, as in a data directory
 //	sumdb/<name>/tile/8/…  a tile, as in a data directory
@@ -17,7 +18,12 @@
 // # Promises
 //
 //   - The newest segment decides which cluster owns the prefix, see [Owner]. Another cluster takes
-//     over only if it was restored or recovered from the owner. The old owner then stops.
+//     over by itself only if it was restored or recovered from the owner, lacks none of the owner's
+//     versions and tokens, and the owner does not answer its claim. Every other case needs
+//     [Writer.TakeOver]. The old owner then stops.
+//   - A cluster that starts from older data commits the revocations, removals, blocks and policy of
+//     the bucket again, unless the operator has restored an earlier moment of that bucket.
+//   - A loss of objects is a problem in the status, also after its repair.
 //   - The writer reads every object back before it relies on it.
 //   - A missing or damaged object is an error. The reader never returns an older catalog instead.
 //     Only the segments that are newer than the mark, those of the last minute, can vanish

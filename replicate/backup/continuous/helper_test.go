@@ -1,6 +1,7 @@
 package continuous
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -96,13 +97,15 @@ func (s *site) cluster() Cluster {
 // start starts a new writer, as a new leader does.
 func (s *site) start() {
 	s.crash()
-	w := NewWriter(Config{Cluster: s.cluster(), Bucket: s.bucket, Keep: s.keep, Blobs: s.blobs,
+	w := NewWriter(Config{Cluster: s.cluster(), Bucket: s.bucket, Open: s.open, Keep: s.keep, Blobs: s.blobs,
 		CheckSpace: func(int64) error { return nil }, Damaged: s.repair, Log: slog.New(slog.DiscardHandler)})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() { defer close(done); w.Run(ctx) }()
 	s.writer, s.crash = w, func() { cancel(); <-done }
 }
+
+func (s *site) open(string) (bucket.Store, error) { return nil, errors.ErrUnsupported }
 
 // A version is a published module version.
 type version struct {
@@ -177,6 +180,14 @@ func (s *site) wantProblem(kind, text string) {
 	}
 }
 
+// wantLoss checks that the status reports a loss, and ends the report.
+func (s *site) wantLoss() {
+	s.t.Helper()
+	s.wantProblem("bucket", "the bucket had lost")
+	must(s.t, s.cluster().NoteCheck(s.t.Context()))
+	pass(promised)
+}
+
 // wantBackedUp checks that the bucket has the node's catalog and the zips of versions.
 func (s *site) wantBackedUp(versions ...version) {
 	s.t.Helper()
@@ -210,8 +221,25 @@ func restore(t *testing.T, b *buckettest.Memory, at time.Time) *site {
 	path := filepath.Join(dir, "restored")
 	_, err := WriteCatalog(t.Context(), b, at, path)
 	must(t, err)
+	return refound(t, b, dir, path)
+}
+
+// backUp returns a function that founds a new cluster from the present catalog, as from a nightly backup.
+func (s *site) backUp() (restore func() *site) {
+	var saved bytes.Buffer
+	must(s.t, s.replica.Catalog.Send(s.t.Context(), &saved))
+	return func() *site {
+		dir := s.t.TempDir()
+		path := filepath.Join(dir, "restored")
+		must(s.t, catalog.Receive(path, bytes.NewReader(saved.Bytes()), 1<<30))
+		return refound(s.t, s.bucket, dir, path)
+	}
+}
+
+func refound(t *testing.T, b *buckettest.Memory, dir, path string) *site {
+	t.Helper()
 	must(t, replicate.NoteRestore(dir, "test"))
-	_, err = replicate.Refound(dir, path)
+	_, err := replicate.Refound(dir, path, catalog.Audit{Time: time.Now(), Actor: "operator", Action: "restore", Reason: "test"})
 	must(t, err)
 	c, err := replicate.OpenCatalog(dir)
 	must(t, err)

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
+	"io/fs"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
@@ -19,6 +21,18 @@ func Verify(ctx context.Context, store bucket.Store, ref artifact.Ref) error {
 // Upload writes the bytes of r as the blob ref, and then calls [Verify].
 func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Reader) error {
 	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
+}
+
+// Answers reports whether the bucket delivers its mark, or says that it has none. After a failed
+// request, that tells the fault of one object from an outage.
+func Answers(ctx context.Context, store bucket.Store) bool {
+	_, err := store.Stat(ctx, markName)
+	return err == nil || errors.Is(err, fs.ErrNotExist)
+}
+
+// IsUnreadable reports whether a read has failed because of its object, such as an archived one.
+func IsUnreadable(ctx context.Context, store bucket.Store, err error) bool {
+	return errors.Is(err, fs.ErrPermission) && Answers(ctx, store)
 }
 
 func verify(ctx context.Context, store bucket.Store, name string, ref artifact.Ref) error {

@@ -48,7 +48,8 @@ type tip struct {
 	intact *segment // the newest segment that can be read; may be nil
 }
 
-// findTip returns the end of the chain, if c may append to it.
+// findTip returns the end of the chain. The error matches [ErrForeign] unless c or a predecessor of c
+// has written it.
 func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err error) {
 	last, m, err := lastNumber(ctx, store)
 	if err != nil {
@@ -72,15 +73,16 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 	switch t.owner {
 	case "":
 		return t, damaged(store, logPrefix, "no segment can be read, so the owner is unknown; "+
-			"if that lasts, give --bucket another prefix")
+			"if that lasts and no other cluster uses the prefix, run modmirror bucket take-over")
 	case c.Replica.Cluster():
 		return t, checkHistory(ctx, store, c, t.intact)
 	}
 	if ok, err := c.Replica.Catalog.Succeeds(ctx, t.owner); err != nil || ok {
 		return t, err
 	}
-	return t, fmt.Errorf("%s belongs to cluster %.64q, so %w; if that cluster was restored from this one, stop this one, "+
-		"and otherwise give --bucket another prefix", store, t.owner, ErrForeign)
+	return t, fmt.Errorf("%s belongs to cluster %.64q, so %w; if this mirror has lost its data, stop all nodes and run "+
+		"modmirror restore %[1]s into an empty directory; if it is another mirror, give --bucket another prefix",
+		store, t.owner, ErrForeign)
 }
 
 // checkHistory returns an error if c has written s, but lacks its entries. The bucket then has
@@ -109,9 +111,15 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 		}
 		sameRoot = root == s.Point.Root
 	}
-	if reached && sameEntry && sameRoot {
+	hasRules, rulesKnown, err := s.Audit.isIn(ctx, c.Replica.Catalog.Reader)
+	if err != nil {
+		return err
+	}
+
+	if reached && sameEntry && sameRoot && (hasRules || !rulesKnown) {
 		return nil
 	}
 	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+
-		"run modmirror restore %[1]s, or give --bucket another prefix", store, ErrForeign)
+		"to get them, stop all nodes and run modmirror restore %[1]s into an empty directory; "+
+		"to go on without them, run modmirror bucket take-over", store, ErrForeign)
 }

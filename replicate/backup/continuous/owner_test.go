@@ -1,9 +1,11 @@
 package continuous
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -11,20 +13,28 @@ import (
 	"modmirror/replicate"
 )
 
-// wantFenced checks that s changes nothing in the bucket, and says why. No other writer may run.
+// wantFenced checks that s writes nothing but notes to the bucket, and says why. No other writer may run.
 func (s *site) wantFenced(why string) {
 	s.t.Helper()
-	before := changes(s.bucket)
+	s.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
+		isWrite := op == buckettest.Put || op == buckettest.Create || op == buckettest.Delete
+		if isWrite && (!strings.HasPrefix(name, logPrefix) || strings.HasPrefix(name, logPrefix+"0")) {
+			s.t.Errorf("a fenced cluster makes a %s of %s", op, name)
+		}
+		return nil
+	})
+	defer s.bucket.SetFault(nil)
+
 	v := s.commit("fenced")
 	pass(promised)
 	s.store(v)
 	pass(time.Minute)
 	s.wantProblem("bucket-owner", why)
-	if err := Owner(s.t.Context(), s.bucket, s.cluster()); !errors.Is(err, ErrForeign) {
-		s.t.Errorf("Owner() = %v, want ErrForeign", err)
+	if err := Owner(s.t.Context(), s.bucket, s.cluster()); !errors.Is(err, ErrForeign) && !errors.Is(err, ErrUnclaimed) {
+		s.t.Errorf("Owner() = %v", err)
 	}
-	if n := changes(s.bucket) - before; n > 0 || s.confirmed(v) {
-		s.t.Errorf("a fenced cluster makes %d writes, and has confirmed a zip: %v", n, s.confirmed(v))
+	if s.confirmed(v) {
+		s.t.Error("a fenced cluster has confirmed a zip")
 	}
 }
 
@@ -58,7 +68,8 @@ func TestOrdinaryBackupIsRefused(t *testing.T) {
 	})
 }
 
-// A restored cluster takes over, also at a moment before an earlier restore. The old one stops.
+// A restored cluster takes over, also at a moment before an earlier restore. The old one stops
+// when it comes back.
 func TestTakeover(t *testing.T) {
 	for _, unconditional := range []bool{false, true} {
 		t.Run(fmt.Sprint("unconditional=", unconditional), func(t *testing.T) {
@@ -73,11 +84,12 @@ func TestTakeover(t *testing.T) {
 				if err := Owner(t.Context(), b, second.cluster()); !errors.Is(err, ErrUnclaimed) || !second.confirmed(a) {
 					t.Errorf("after a restore, Owner() = %v, and the zip is confirmed: %v", err, second.confirmed(a))
 				}
-				pass(time.Second)
+				first.crash()
 				second.start()
 				v := second.publish("b")
-				pass(promised)
+				pass(ClaimWait + promised)
 				second.crash()
+				first.start()
 				first.wantFenced("stop this one")
 				second.wantBackedUp(a, v)
 
@@ -86,7 +98,7 @@ func TestTakeover(t *testing.T) {
 					t.Errorf("the earlier moment is %+v, want %+v", got, atEarly)
 				}
 				third.start()
-				pass(promised)
+				pass(ClaimWait + promised)
 				third.crash()
 				second.start()
 				second.wantFenced("belongs to cluster")
@@ -103,7 +115,7 @@ func TestTakeoverAfterLoss(t *testing.T) {
 		kept := b.Names(logPrefix)
 		second := restore(t, b, time.Time{})
 		second.start()
-		pass(promised)
+		pass(ClaimWait + promised)
 		second.close()
 		for _, name := range b.Names(logPrefix)[len(kept):] {
 			b.Set(name, nil)
@@ -112,7 +124,7 @@ func TestTakeoverAfterLoss(t *testing.T) {
 		must(t, err)
 		third := restore(t, b, span.Last)
 		third.start()
-		pass(promised)
+		pass(ClaimWait + promised)
 		third.wantBackedUp()
 	})
 }

@@ -32,6 +32,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			w.rebase.Store(true)
+			err = errors.Join(err, c.NoteLoss(ctx, "objects in log/ or catalog/"))
 		}
 		return firstPrune, err
 	}

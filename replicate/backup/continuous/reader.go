@@ -86,7 +86,7 @@ type Moment struct {
 
 // WriteCatalog writes the catalog as of the time at to the new file path. The zero time means the
 // last moment. It only reads the bucket. The caller must check the rows of the file. A cluster that
-// is restored from the file may take over the bucket from its present owner.
+// is restored from the file may take over the bucket, unless its present owner still runs.
 //
 // If a needed object is missing or damaged, the error matches [artifact.ErrDamaged] and names the
 // last moment before the damage. After an error, the file does not exist.
@@ -184,7 +184,13 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 	if m.Point, err = db.Point(ctx); err != nil {
 		return m, err
 	}
-	return m, errors.Join(db.AddPredecessor(c.newest.Cluster), db.AddPredecessor(c.marked))
+
+	for _, owner := range []string{c.newest.Cluster, c.marked} {
+		if owner != "" {
+			err = errors.Join(err, db.AddPredecessor(owner), db.AddPredecessor(chainEnd(owner, c.last)))
+		}
+	}
+	return m, err
 }
 
 // explain adds the last good moment to the error about a lost object. The catalog cannot be built

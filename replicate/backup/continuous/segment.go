@@ -44,6 +44,7 @@ type segment struct {
 	Last    uint64         `json:"last"`
 	LastSum string         `json:"lastSum,omitempty"` // see entrySum; "": unknown
 	Point   *catalog.Point `json:"point,omitempty"`   // the catalog at Last; nil: unknown
+	Audit   *auditMark     `json:"audit,omitempty"`   // its newest row of the audit; nil: unknown
 	Base    base           `json:"base"`
 	Weight  int64          `json:"weight"` // of the segments since the base was named, see weigh
 

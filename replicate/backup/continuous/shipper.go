@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"strings"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -14,7 +15,9 @@ import (
 
 const (
 	shipEvery  = 4 * time.Second  // between two segments
-	checkEvery = 30 * time.Second // between two looks of an idle cluster at the chain, and two marks
+	lookAfter  = 6 * time.Second  // an idle cluster looks at the end of the chain in the next round
+	checkEvery = 30 * time.Second // between two marks, and two looks at the prefix of another cluster
+	probeEvery = time.Minute      // between two looks at the base
 
 	// A new base is due when the segments since the last one outweigh it. A small segment counts as
 	// minWeight, because it costs a restore one request.
@@ -32,14 +35,22 @@ type shipper struct {
 
 	tip             *tip // nil: unknown, as after any error
 	checked, marked time.Time
+	probed          time.Time
 	upload          *baseUpload   // a base that no segment names yet; may be nil
 	nextUpload      time.Time     // of a base that can wait
 	rest            time.Duration // least wait after the failure of this round
+
+	foreign error // why the prefix was not this cluster's at the last look
+	audited int64 // number of the newest row of the audit that has caused a look
 }
 
 func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	s.rest = 0
+	if s.foreign != nil && s.stillForeign(ctx) != nil {
+		return shipEvery, s.foreign
+	}
+
 	err := s.ship(ctx)
 	if errors.Is(err, errMoved) { // for example, by a late write of the last leader
 		s.tip = nil
@@ -47,14 +58,31 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	}
 	if s.w.owned.Store(err == nil); err != nil {
 		s.tip = nil // a write that failed may have had its effect
-		if errors.Is(err, ErrForeign) {
+		switch {
+		case errors.Is(err, errClaiming):
+			return min(shipEvery, ClaimWait-time.Since(s.w.heir.claimed)), nil
+		case errors.Is(err, ErrForeign):
 			s.dropUpload()
-			return checkEvery, err
+			s.foreign, s.checked = err, time.Now()
+			return shipEvery, err
 		}
 		return s.rest, err
 	}
+
+	s.w.endDisplacement(ctx)
+	s.w.heir = succession{wrote: true}
 	s.w.health.shipped(begin)
 	return shipEvery - time.Since(begin), nil
+}
+
+// stillForeign returns the last refusal, unless it is time for another look. An operator's takeover
+// on any node adds a row to the audit, and so ends the wait.
+func (s *shipper) stillForeign(ctx context.Context) error {
+	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader) // the catalog reports its own damage
+	if last.Number != s.audited || time.Since(s.checked) >= checkEvery {
+		s.foreign, s.audited = nil, last.Number
+	}
+	return s.foreign
 }
 
 // ship writes segments until the bucket has all entries that were applied before the call.
@@ -65,11 +93,15 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 	if s.tip == nil {
 		t, err := findTip(ctx, c.Bucket, c.Cluster)
-		if err != nil {
+		if err := s.w.admit(ctx, t, err); err != nil {
 			return err
 		}
-		s.tip, s.checked = &t, time.Now()
+		if t.owner == c.Replica.Cluster() && (t.intact == nil || t.intact.Number < t.number) {
+			s.noteLoss(ctx, "the newest commits in log/")
+		}
+		s.tip, s.checked = &t, time.Time{}
 	}
+
 	goal, err := c.Replica.Catalog.Applied(ctx)
 	for more := true; more && err == nil; more = s.tip.intact == nil || s.tip.intact.Last < goal {
 		var next *segment
@@ -77,14 +109,35 @@ func (s *shipper) ship(ctx context.Context) error {
 			err = s.append(ctx, next)
 		}
 	}
-	if err == nil && time.Since(s.checked) >= checkEvery {
+	if err == nil && time.Since(s.checked) >= lookAfter {
 		err = s.checkTip(ctx)
 	}
 	if err != nil {
 		return err
 	}
+
+	s.probeBase(ctx)
 	s.planBase(ctx)
 	return s.writeMark(ctx)
+}
+
+// probeBase asks for a new base if the bucket has lost the current one.
+func (s *shipper) probeBase(ctx context.Context) {
+	if s.last || time.Since(s.probed) < probeEvery {
+		return
+	}
+
+	s.probed = time.Now()
+	if _, err := s.w.config.Bucket.Stat(ctx, s.chainBase().Name); errors.Is(err, fs.ErrNotExist) && s.upload == nil {
+		s.noteLoss(ctx, "the copy of the catalog in catalog/")
+		s.w.rebase.Store(true)
+	}
+}
+
+// noteLoss reports a loss. The repair does not depend on the report.
+func (s *shipper) noteLoss(ctx context.Context, what string) {
+	err := s.w.config.NoteLoss(ctx, what)
+	s.w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
 }
 
 // next returns the next segment, or nil if there is nothing to write.
@@ -107,6 +160,11 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 		}
 	}
 	// The chain is empty, of a predecessor or damaged at its end, or the log lacks the next entry.
+	return s.begin(ctx)
+}
+
+// begin returns a segment with a new base, which depends on no earlier segment.
+func (s *shipper) begin(ctx context.Context) (*segment, error) {
 	b, err := s.awaitBase(ctx)
 	if err != nil {
 		return nil, err
@@ -121,10 +179,15 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 // fill adds the entries after next.Prev. The error matches [fs.ErrNotExist] if the log lacks one.
 func (s *shipper) fill(ctx context.Context, next *segment) error {
 	replica := s.w.config.Replica
+	audit, err := lastAudit(ctx, replica.Catalog.Reader) // first, so that the row is not newer than p
+	if err != nil {
+		return err
+	}
 	p, err := replica.Catalog.Point(ctx)
 	if err != nil {
 		return err
 	}
+
 	now, size := time.Now(), 0
 	for next.Last = next.Prev; next.Last < p.Index && size < segmentBytes; next.Last++ {
 		e, err := replica.Bucket.Entry(next.Last + 1)
@@ -134,7 +197,7 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 		next.entries, next.Time, size = append(next.entries, e), e.At, size+len(e.Data)
 	}
 	if next.Last >= p.Index {
-		next.Point, next.Time = &p, now
+		next.Point, next.Audit, next.Time = &p, audit, now
 	}
 	next.Weight += int64(max(size, minWeight))
 	return nil
@@ -177,22 +240,48 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	return nil
 }
 
-// checkTip returns errMoved if the chain has grown, or has lost its newest intact segment.
+// checkTip returns errMoved if the chain has grown, or has lost its newest intact segment. The owner
+// also answers claims.
 func (s *shipper) checkTip(ctx context.Context) error {
 	t, found := s.tip, false
-	for n, err := range numbers(ctx, s.w.config.Bucket, max(t.number-1, 0)) {
+	var claims []string
+	for o, err := range s.w.config.Bucket.List(ctx, logPrefix, segmentName(max(t.number-1, 0))) {
 		if err != nil {
 			return err
 		}
-		if found = n == t.number; !found {
-			return errMoved
+		if n, ok := parseNumber(strings.TrimPrefix(o.Name, logPrefix)); ok {
+			if found = n == t.number; !found {
+				return errMoved
+			}
+		} else if cluster, ok := strings.CutPrefix(o.Name, claimNote); ok {
+			claims = append(claims, cluster)
 		}
 	}
+
+	own := t.owner == s.w.config.Replica.Cluster()
 	if !found && t.intact != nil && t.intact.Number == t.number {
+		if own {
+			s.noteLoss(ctx, "commits in log/, or the whole prefix")
+		}
 		return errMoved
+	}
+	if own {
+		s.answer(ctx, claims)
 	}
 	s.checked = time.Now()
 	return nil
+}
+
+// answer refuses the claims of other clusters. After a failure, the next look finds a claim again.
+func (s *shipper) answer(ctx context.Context, claims []string) {
+	c := s.w.config
+	for _, cluster := range claims {
+		if cluster == s.tip.owner {
+			_ = c.Bucket.Delete(ctx, claimNote+cluster)
+		} else if refuse(ctx, c.Bucket, cluster) == nil {
+			c.Log.Warn("a restored or recovered cluster has asked for this cluster's bucket, and was refused", "cluster", cluster)
+		}
+	}
 }
 
 func (s *shipper) writeMark(ctx context.Context) error {
@@ -218,8 +307,11 @@ func (s *shipper) forgetProgress(ctx context.Context) error {
 	}
 	s.w.relist.Store(true)
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
-	if err != nil || p.Seq == 0 {
+	if err != nil || p.Address == "" {
 		return err
+	}
+	if s.noteLoss(ctx, "commits in log/, or the whole prefix"); p.Seq == 0 {
+		return nil
 	}
 	return c.Replica.Bucket.Commit(ctx, catalog.BucketCommand{Address: p.Address, Begin: true})
 }

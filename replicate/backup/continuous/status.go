@@ -124,6 +124,11 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 		add("bucket-owner", "there is no backup: %v", err)
 		return
 	}
+	if loss, open := w.config.openLoss(ctx); open {
+		defer add("bucket", "at %s, the bucket had lost %s; the leader writes again what the cluster still has; "+
+			"find the cause, such as a lifecycle rule, and then run modmirror scrub", formatTime(loss.Time), loss.Reason)
+	}
+
 	for j, f := range s.failures {
 		if f.err != nil && time.Since(f.since) >= failingLimit {
 			add("bucket", "%s: %v", jobFaults[j], f.err)
@@ -139,7 +144,8 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 		return
 	}
 	if len(p.Missing) > 0 && s.oldest.why != nil && time.Since(s.oldest.since) >= missingLimit {
-		add("bucket-behind", "the bucket lacks the blobs of %s; the oldest: %v", artifact.Count(len(p.Missing), "version"), s.oldest.why)
+		add("bucket-behind", "the bucket lacks the blobs of %s; the oldest: %v; if no node has them, "+
+			"run modmirror import with a backup", artifact.Count(len(p.Missing), "version"), s.oldest.why)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
 		add("bucket-behind", "blobs have waited for their upload to the bucket for more than 30 minutes; modmirror status shows the progress")

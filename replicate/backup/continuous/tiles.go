@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"math/rand/v2"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -19,6 +21,8 @@ const (
 	tilesFollow = time.Minute      // after a commit, during which the node may still fetch its tiles
 	tilesIdle   = 10 * time.Minute // between two searches without a commit
 	tilesRelist = 24 * time.Hour   // between two listings of the bucket, which find lost tiles
+
+	maxTileFailures = 8 // after which a round ends
 )
 
 // A tileUploader uploads the tiles of the data directory that the bucket lacks. A tile only grows,
@@ -91,10 +95,12 @@ func (u *tileUploader) search(ctx context.Context, dir fs.FS) (names []string, e
 }
 
 func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string) error {
-	g, ctx := errgroup.WithContext(ctx)
+	var g errgroup.Group
+	var failures atomic.Int32
 	g.SetLimit(parallelRequests)
+	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] }) // the same tiles must not end every round
 	sizes := make([]int64, len(names))
-	for i := 0; i < len(names) && ctx.Err() == nil; i++ {
+	for i := 0; i < len(names) && ctx.Err() == nil && failures.Load() < maxTileFailures; i++ {
 		g.Go(func() error {
 			name := names[i]
 			data, err := fs.ReadFile(dir, name)
@@ -106,6 +112,8 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 			}
 			if err = uploadBytes(ctx, u.w.config.Bucket, name, data); err == nil {
 				sizes[i] = int64(len(data))
+			} else {
+				failures.Add(1)
 			}
 			return err
 		})

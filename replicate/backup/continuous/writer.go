@@ -17,6 +17,7 @@ import (
 type Config struct {
 	Cluster
 	Bucket     bucket.Store
+	Open       Opener
 	Keep       time.Duration // how far back a restore can go
 	Blobs      *store.Store  // its directory also has the tiles and the temporary copy of a base
 	CheckSpace func(need int64) error
@@ -30,6 +31,7 @@ type Config struct {
 type Writer struct {
 	config Config
 	health health
+	heir   succession
 	owned  atomic.Bool // the last look at the chain found this cluster's segment at its end
 	rebase atomic.Bool // an object that the last moment needs is lost
 	relist atomic.Bool // the bucket may have lost its tiles
@@ -120,7 +122,7 @@ func (w *Writer) repeat(ctx context.Context, j job, run round) {
 		if wait, err = run(ctx); ctx.Err() != nil {
 			return
 		}
-		if w.health.report(j, err); err == nil {
+		if w.health.report(j, err); err == nil || j == jobCatalog && errors.Is(err, ErrForeign) {
 			retry = firstRetry
 		} else {
 			wait, retry = max(wait, retry), min(2*retry, lastRetry)
@@ -142,8 +144,10 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	if !w.config.Replica.InOffice() {
 		return nil
 	}
+	defer w.endDisplacement(ctx)
+
 	shipper := &shipper{w: w, last: true}
-	if _, err := shipper.round(ctx); err != nil {
+	if _, err := shipper.round(ctx); err != nil || !w.owned.Load() {
 		return err
 	}
 	// The second round of the shipper carries the progress of the blobs.

@@ -42,7 +42,7 @@ func TestCatalogFollows(t *testing.T) {
 		idle := s.point()
 		before := b.Requests()
 		pass(15 * time.Minute) // includes a pruning
-		if n := b.Requests() - before; n > 4*15 {
+		if n := b.Requests() - before; n >= 10*15 {
 			t.Errorf("%d requests in 15 idle minutes", n)
 		}
 		if s.point() != idle {
@@ -128,6 +128,7 @@ func TestCrashAtEachRequest(t *testing.T) {
 				}
 				return buckettest.ErrDown
 			})
+			b.Address = fmt.Sprint("s3://memory/", at)
 			s.bucket = b
 			s.start()
 			pass(promised)
@@ -276,6 +277,7 @@ func TestProgressBeginsAgain(t *testing.T) {
 			b.Set(name, nil)
 		}
 		pass(checkEvery + 2*promised)
+		s.wantLoss()
 		s.wantBackedUp(v)
 	})
 }
@@ -401,6 +403,7 @@ func TestLostObjectsAreReplaced(t *testing.T) {
 				pass(time.Minute)
 				b.Set(pick(b), nil)
 				pass(2*firstPrune + time.Minute)
+				s.wantLoss()
 				s.wantBackedUp(v)
 			})
 		})

@@ -9,12 +9,14 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 )
 
 const (
 	batchSize  = 1 << 14     // zips for one pass over all manifests
 	lateUpload = time.Minute // an earlier leader has ended its uploads after this time
 	sweepEvery = time.Hour
+	lossSweep  = 30 * time.Second // after a loss; the leader has usually uploaded its own copy by then
 )
 
 // An eraser erases zips and sweeps the trash during one term of office. One goroutine uses it.
@@ -22,6 +24,7 @@ type eraser struct {
 	*Tender
 	erasure, sweep schedule
 	thorough       bool // the next sweep also looks at the zips that have not expired
+	missing        int  // exceptions of the bucket's progress, at the last look
 
 	state   *state    // nil until the catalog has a drop
 	epoch   uint64    // of the catalog's drops, at the last look
@@ -35,6 +38,7 @@ func (e *eraser) lead(ctx context.Context) {
 	defer e.report(jobErase, nil)
 	defer e.report(jobSweep, nil)
 	for ok := true; ok && e.config.Replica.InOffice(); ok = artifact.Sleep(ctx, tick) {
+		e.watchLosses(ctx)
 		epoch := e.config.Replica.Retention.Epoch()
 		if epoch != e.epoch || e.leftover.Load() != nil || e.erasure.isDue() {
 			e.epoch = epoch
@@ -48,6 +52,24 @@ func (e *eraser) lead(ctx context.Context) {
 			e.report(jobSweep, err)
 		}
 	}
+}
+
+// watchLosses makes the sweep due after a new loss, because the trash may have the zip.
+func (e *eraser) watchLosses(ctx context.Context) {
+	p, _ := e.config.Replica.Bucket.Progress(ctx, e.config.Bucket.String()) // the catalog reports its own damage
+	if soon := time.Now().Add(lossSweep); len(p.Missing) > e.missing && soon.Before(e.sweep.at) {
+		e.sweep.at = soon
+	}
+	e.missing = len(p.Missing)
+}
+
+// isLocal reports whether a request has failed because of its object, such as a locked or archived
+// one. That must not stop the work on the others.
+func (t *Tender) isLocal(ctx context.Context, err error) bool {
+	if errors.Is(err, errInterrupted) || isNotOwner(err) {
+		return false
+	}
+	return errors.Is(err, errKept) || continuous.Answers(ctx, t.config.Bucket)
 }
 
 func (e *eraser) nextLook() time.Duration {
@@ -119,7 +141,9 @@ func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, fa
 			continue
 		}
 		next = max(next, z.Seq+1)
-		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil {
+		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil && e.isLocal(ctx, err) {
+			failed = err
+		} else if err != nil {
 			return from, err
 		} else if found {
 			batch = append(batch, z)
@@ -144,7 +168,7 @@ func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (k
 	}
 	for _, z := range batch {
 		switch err := e.erase(ctx, z, refs); {
-		case errors.Is(err, errKept): // one such object must not stop the others
+		case err != nil && e.isLocal(ctx, err):
 			kept = err
 		case err != nil:
 			return err

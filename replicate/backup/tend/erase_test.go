@@ -265,12 +265,13 @@ func TestReplacedClusterDeletesNothing(t *testing.T) {
 		old.remove(during)
 		pass(soon)
 		s := old.restore(moment)
-		pass(time.Minute)
 		s.stop() // so that it repairs nothing
+		_, err := s.writer.TakeOver(s.Context(), "operator", false)
+		s.must(err)
 		release()
 		pass(soon)
 		old.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
-			if op == buckettest.Put || op == buckettest.Delete {
+			if (op == buckettest.Put || op == buckettest.Delete) && !strings.HasPrefix(name, "log/displaced-") {
 				old.Errorf("%s of %s after the takeover", op, name)
 			}
 			return nil

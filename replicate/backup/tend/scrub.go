@@ -1,13 +1,16 @@
 package tend
 
 import (
+	"cmp"
 	"context"
 	"hash/maphash"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
 )
 
 const (
@@ -15,6 +18,7 @@ const (
 	namesInPage = 1000             // of one request of a listing
 	sampleBlobs = 1000             // that a scrub reads in full, at most
 	sampleBytes = 1 << 30          // after which the sample ends
+	probeEvery  = time.Minute
 	maxPause    = 20 * time.Second // between two requests of a background scrub
 )
 
@@ -34,10 +38,21 @@ func (t *Tender) AskScrub(start bool) {
 // runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
 func (t *Tender) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
+	probe, early := schedule{at: time.Now().Add(probeEvery)}, false
 	for artifact.Sleep(ctx, tick) {
+		if probe.isDue() && t.config.ScrubEvery > 0 && t.config.Replica.InOffice() {
+			probe.next(probeEvery, nil)
+			if t.probe(ctx) && !early {
+				due, early = schedule{}, true
+			}
+		}
+
 		switch {
 		case t.asked.Load():
 			err := (&scrub{Tender: t, asked: true, part: namesInPart, sample: sampleBlobs}).run(ctx)
+			if err == nil {
+				err = t.config.NoteCheck(ctx)
+			}
 			if err != nil {
 				t.update(func(s *Status) { s.Error = err.Error() })
 			}
@@ -46,24 +61,49 @@ func (t *Tender) runScrubs(ctx context.Context) {
 			due = schedule{at: time.Now().Add(firstScrub)}
 			t.report(jobScrub, nil)
 		case due.isDue():
-			s := &scrub{Tender: t, part: namesInPart, sample: sampleBlobs}
+			s := &scrub{Tender: t, early: early, part: namesInPart, sample: sampleBlobs}
 			err := s.run(ctx)
+			early = early && err != nil
 			due.next(time.Until(s.state.Done.Add(t.config.ScrubEvery)), err)
 			t.report(jobScrub, err)
 		}
 	}
 }
 
+// probe reports whether the bucket has lost a confirmed blob that it picks at random. A rule or a
+// person that deletes objects rarely deletes only a few.
+func (t *Tender) probe(ctx context.Context) (lost bool) {
+	c := t.config
+	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
+	if err != nil || progress.Seq == 0 {
+		return false
+	}
+
+	for change, err := range c.Replica.Catalog.Changes(ctx, rand.N(progress.Seq)) {
+		if err != nil || change.Seq >= progress.Seq {
+			break
+		}
+		if refs := blobsOf(change.Manifest); len(refs) > 0 && progress.Confirmed(change.Seq) {
+			_, err := c.Bucket.Stat(ctx, bucket.BlobName(refs[0].Digest))
+			return isLost(err)
+		}
+	}
+	return false
+}
+
 // A scrub is one comparison of the bucket with the catalog.
 type scrub struct {
 	*Tender
 	asked  bool // by an operator
+	early  bool // a probe has found a loss
 	part   int  // names for one pass over the catalog
 	sample int  // blobs to read in full
 
 	state state
 	pause time.Duration
 	seed  maphash.Seed
+
+	unread error // why one blob could not be read; the scrub goes on, and fails at its end
 }
 
 // run scrubs the bucket, if an operator asked for it or the period is over.
@@ -71,12 +111,12 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if s.state, err = s.load(ctx, scrubState); err != nil {
 		return err
 	}
-	if age := time.Since(s.state.Done); !s.asked && age >= 0 && age < s.config.ScrubEvery {
+	if age := time.Since(s.state.Done); !s.asked && !s.early && age >= 0 && age < s.config.ScrubEvery {
 		s.update(func(st *Status) { st.Done = s.state.Done })
 		return nil
 	}
 	s.update(func(st *Status) { *st = Status{Done: s.state.Done} })
-	if s.asked {
+	if s.asked || s.early {
 		s.state.Listed = ""
 	} else {
 		changes, _ := s.config.Replica.Catalog.Root()
@@ -97,8 +137,8 @@ func (s *scrub) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := s.readSample(ctx); err != nil {
-		return err
+	if err := s.readSample(ctx); err != nil || s.unread != nil {
+		return cmp.Or(err, s.unread)
 	}
 	s.state.Done = time.Now().UTC()
 	if err := s.save(ctx, scrubState, s.state); err != nil {
@@ -242,9 +282,14 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 		return err
 	}
 	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
-	if err != nil && !isLost(err) {
-		return err
+	if err != nil && !isLost(err) && !continuous.IsUnreadable(ctx, s.config.Bucket, err) {
+		if !s.isLocal(ctx, err) {
+			return err
+		}
+		s.unread = err
+		return nil
 	}
+
 	s.update(func(st *Status) { st.Read++ })
 	if err == nil {
 		return nil

@@ -124,8 +124,8 @@ func TestBackgroundScrubIsSlowAndPeriodic(t *testing.T) {
 		all := s.publishMany(20)
 		var mu sync.Mutex
 		var reads []time.Time
-		s.bucket.SetFault(func(_ context.Context, _ buckettest.Op, name string) error {
-			if mu.Lock(); strings.HasPrefix(name, bucket.Blobs) {
+		s.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
+			if mu.Lock(); strings.HasPrefix(name, bucket.Blobs) && op != buckettest.Stat { // not a probe
 				reads = append(reads, time.Now())
 			}
 			mu.Unlock()
@@ -145,11 +145,73 @@ func TestBackgroundScrubIsSlowAndPeriodic(t *testing.T) {
 
 		s.every = time.Hour
 		s.restart()
-		s.bucket.Set(all[0].blob, nil)
+		s.bucket.Set(all[0].blob, []byte(strings.ToUpper(all[0].data))) // a probe does not see this
 		pass(firstScrub + time.Minute)
-		s.want(all[0], "")
+		s.want(all[0], "blobs(damaged)")
 		pass(time.Hour)
 		s.want(all[0], "blobs")
+	})
+}
+
+// A mass loss does not wait for the period of the scrub, and stays in the status after its repair.
+func TestLossIsFoundAndReported(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(5)
+		s.every = 720 * time.Hour
+		s.restart()
+		s.scrubNow()
+		for _, z := range all {
+			s.bucket.Set(z.blob, nil)
+		}
+
+		pass(probeEvery + 2*soon)
+		for _, z := range all {
+			s.want(z, "blobs")
+		}
+		reported := func() (found bool) {
+			s.writer.Problems(s.Context(), func(_, format string, _ ...any) { found = strings.Contains(format, "modmirror scrub") })
+			return found
+		}
+		s.restart()
+		if pass(soon); !reported() {
+			s.Error("the loss is no problem")
+		}
+		if s.scrubNow(); reported() {
+			s.Error("the advice does not end the problem")
+		}
+	})
+}
+
+// An archived object, and one with a lock, end no scrub and no erasure of the others.
+func TestOneBadObjectStopsNoOthers(t *testing.T) {
+	run(t, func(s *site) {
+		all := s.publishMany(6)
+		archived, flaky, locked, damaged, removed := all[0], all[1], all[2], all[4], all[5]
+		s.loseOnDisk(archived)
+		s.bucket.Set(damaged.blob, []byte(strings.ToUpper(damaged.data)))
+		s.bucket.SetFault(func(_ context.Context, op buckettest.Op, name string) error {
+			switch {
+			case name == archived.blob, name == locked.blob && op == buckettest.Delete:
+				return buckettest.ErrDenied
+			case name == flaky.blob && op == buckettest.Get:
+				return buckettest.ErrDown
+			}
+			return nil
+		})
+
+		if st := s.scrubNow(); st.Found != 2 || st.Complete || s.confirmed(archived) {
+			s.Errorf("status = %+v", st)
+		}
+		for _, z := range []zip{archived, flaky, locked, removed} {
+			s.remove(z)
+		}
+		fresh := s.commit(s.newZip("fresh"))
+		pass(time.Minute)
+		s.want(damaged, "blobs")
+		s.want(removed, "trash")
+		if s.want(fresh, "blobs"); !strings.Contains(s.problems(), "not erased") {
+			s.Errorf("problems = %q", s.problems())
+		}
 	})
 }
 

@@ -37,6 +37,7 @@ type site struct {
 	replica *replicate.Node
 	blobs   *store.Store
 	every   time.Duration
+	writer  *continuous.Writer
 	tender  *Tender
 	stop    func()
 }
@@ -85,7 +86,7 @@ func (s *site) restart() {
 	var g sync.WaitGroup
 	g.Go(func() { writer.Run(ctx) })
 	g.Go(func() { tender.Run(ctx) })
-	s.tender, s.stop = tender, func() { cancel(); g.Wait() }
+	s.writer, s.tender, s.stop = writer, tender, func() { cancel(); g.Wait() }
 }
 
 // restore founds a cluster from the bucket, as it was at a moment. The old cluster is not stopped.

@@ -88,7 +88,7 @@ func (t *Tender) Problems(add func(kind, format string, args ...any)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for j, f := range t.failures {
-		if f.err == nil || errors.Is(f.err, continuous.ErrForeign) || time.Since(f.since) < failingLimit {
+		if f.err == nil || isNotOwner(f.err) || time.Since(f.since) < failingLimit {
 			continue
 		}
 		if errors.Is(f.err, artifact.ErrDamaged) { // the text about a damaged row can name a private module
@@ -97,6 +97,10 @@ func (t *Tender) Problems(add func(kind, format string, args ...any)) {
 			add("bucket", "%s: %v", jobFaults[j], f.err)
 		}
 	}
+}
+
+func isNotOwner(err error) bool {
+	return errors.Is(err, continuous.ErrForeign) || errors.Is(err, continuous.ErrUnclaimed)
 }
 
 type metrics struct {

@@ -11,7 +11,9 @@
 //
 // Once per period, the leader compares the listing of blobs/ with the confirmed blobs of the
 // catalog, and reads a sample in full. A lost or damaged blob becomes unconfirmed in the catalog.
-// Then no node drops its copy, and package continuous uploads it again.
+// Then no node drops its copy, and package continuous uploads it again. An object that the server
+// refuses to deliver, such as an archived one, counts as lost. Between two scrubs, the leader looks
+// for one blob a minute, and starts the scrub early if that one is gone.
 //
 // # Erasure
 //
@@ -141,7 +143,8 @@ func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
 	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
 		return 0, err
 	}
-	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs))
+	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
+		"err", c.NoteLoss(ctx, "objects in blobs/"))
 	t.metrics.lost.Add(float64(len(seqs)))
 	t.mu.Lock()
 	defer t.mu.Unlock()

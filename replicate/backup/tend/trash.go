@@ -3,7 +3,6 @@ package tend
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -74,7 +73,7 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 		if needless && expired {
 			err = e.delete(ctx, trashName(d))
 		}
-		if errors.Is(err, errKept) {
+		if err != nil && e.isLocal(ctx, err) {
 			kept = err
 		} else if err != nil {
 			return err

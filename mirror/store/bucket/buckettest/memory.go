@@ -3,6 +3,7 @@ package buckettest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,8 +56,9 @@ var (
 // Memory is a [bucket.Store] in memory. The zero value is an empty bucket. Set the exported fields
 // before the first request.
 type Memory struct {
-	Unconditional bool // Create replaces an object
-	Versioned     bool // Versions also counts replaced and deleted objects
+	Address       string // "": s3://memory/test
+	Unconditional bool   // Create replaces an object
+	Versioned     bool   // Versions also counts replaced and deleted objects
 
 	mu       sync.Mutex
 	objects  map[string]object // guarded by mu
@@ -261,4 +263,4 @@ func (m *Memory) Versions(ctx context.Context, name string) (int, error) {
 }
 
 // String implements [bucket.Store].
-func (m *Memory) String() string { return "s3://memory/test" }
+func (m *Memory) String() string { return cmp.Or(m.Address, "s3://memory/test") }

@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
+	"modmirror/cmd/internal/config/runfile"
+	"modmirror/replicate/backup"
+)
+
+// runningClusters describes the clusters of the nodes on this machine, for a drill. It leaves out
+// the nodes that this user cannot ask. The drill says if none is left.
+func runningClusters(ctx context.Context) (all []backup.Running) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+
+	for _, node := range runfile.All() {
+		c := &client.Client{DataDir: node.DataDir}
+		var status api.Status
+		var running backup.Running
+		view, err := c.View(ctx)
+		if err != nil || c.Ask(ctx, http.MethodGet, api.NodePrefix+"/status", nil, &status) != nil ||
+			c.Ask(ctx, http.MethodGet, "/v1/audit", nil, &running.Audit) != nil {
+			continue
+		}
+
+		if running.Cluster = status.Node.Cluster; status.Bucket != nil {
+			running.Bucket = status.Bucket.Address
+		}
+		for _, m := range view.Nodes {
+			for _, p := range m.Problems {
+				if m.Alive && strings.HasPrefix(p.Kind, "bucket") {
+					running.Problems = append(running.Problems, p.Text)
+					running.Fenced = running.Fenced || p.Kind == "bucket-owner"
+				}
+			}
+		}
+		all = append(all, running)
+	}
+	return all
+}

@@ -1,0 +1,508 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/replicate"
+	"modmirror/replicate/backup"
+	"modmirror/replicate/catalog"
+)
+
+var (
+	yearFirst = flag.Uint64("year.first", 1, "the first seed of TestBadYear")
+	yearSeeds = flag.Uint64("year.seeds", 2, "the number of its seeds")
+)
+
+// yearAccidents is the number of accidents in a year. Ordinary work comes before each.
+const yearAccidents = 6
+
+// An operator has a bad year, and after each accident follows the first remedy in the status. No
+// revocation or removal is undone, no zip is lost, GOSUMDB stays, and the status ends clean. The
+// auditor of the name remembers every tree head, as a client does.
+func TestBadYear(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+
+	for seed := *yearFirst; seed < *yearFirst+*yearSeeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			runForkSite(t, false, func(f *forkSite) {
+				y := newYear(f, seed)
+				defer func() {
+					if f.t.Failed() {
+						f.t.Logf("make year FIRST=%d YEARS=1 repeats these steps:\n%s", seed, strings.Join(y.diary, "\n"))
+					}
+				}()
+				y.live()
+			})
+		})
+	}
+}
+
+// year is a mirror with a bucket and an own checksum database, and what its operator expects of it.
+type year struct {
+	*forkSite
+	rng     *rand.Rand
+	size    int  // nodes
+	cached  bool // the nodes have --cache-size, so the bucket has the only copy of most zips
+	name    *simName
+	key     []byte
+	c       *forkCluster // production
+	buckets []*simBucket // the last one is in use
+	diary   []string
+
+	tokens  []catalog.Token // not revoked yet
+	revoked []catalog.Token
+	removed []module.Version
+	zips    []yearZip // that the mirror must have
+
+	nightly  *forkCopy
+	snapshot *forkCopy // of the data directories of c
+	moments  []time.Time
+}
+
+type yearZip struct {
+	module.Version
+	stored time.Time
+}
+
+func newYear(f *forkSite, seed uint64) *year {
+	y := &year{forkSite: f, rng: rand.New(rand.NewPCG(seed, 41)), size: []int{3, 1}[seed%2], cached: seed%3 == 0, name: f.newKey("")}
+	y.addBucket()
+	y.key = y.name.pristine
+	y.start(f.machines(y.size))
+	y.settle()
+	y.key = y.c.usedKey(y.name)
+	return y
+}
+
+func (y *year) live() {
+	work := []func(){y.revoke, y.revoke, y.remove, y.backUp, y.takeSnapshot}
+	accidents := []func(){y.restoreLast, y.restoreEarlier, y.restoreNightly, y.startEmpty, y.trial, y.trialWhileDown,
+		y.recoverLagging, y.changePrefix, y.rollBack, y.emptyBucket, y.loseBucket}
+
+	for range yearAccidents {
+		for range 3 {
+			work[y.rng.IntN(len(work))]()
+			y.commit()
+		}
+		time.Sleep(15 * time.Second) // for the bucket
+
+		for before := len(y.diary); len(y.diary) == before; { // an accident that is not possible now notes nothing
+			accidents[y.rng.IntN(len(accidents))]()
+		}
+		y.settle()
+		y.checkRules()
+		y.checkZips()
+		y.checkDrill()
+	}
+}
+
+func (y *year) note(format string, args ...any) {
+	y.diary = append(y.diary, time.Now().Format(time.TimeOnly)+" "+fmt.Sprintf(format, args...))
+}
+
+func (y *year) bucket() *simBucket { return y.buckets[len(y.buckets)-1] }
+
+func (y *year) addBucket() {
+	b := &simBucket{}
+	b.Address = fmt.Sprint("s3://memory/", len(y.buckets))
+	y.buckets, y.moments = append(y.buckets, b), nil
+}
+
+func (y *year) replica() *replicate.Node { return y.c.nodes[0].serving().n.replica }
+
+// configure gives stopped machines the usual settings.
+func (y *year) configure(c *forkCluster, flags ...string) {
+	c.bucket = y.bucket()
+	for _, b := range y.buckets {
+		c.prefixes.Store(b.String(), b)
+	}
+	if y.cached {
+		flags = append(flags, "--cache-size=1KB")
+	}
+	for _, n := range c.nodes {
+		n.extra = append([]string{"--no-look-ahead", "--bucket", c.bucket.String(), "--" + ownBucketFlag}, flags...)
+		n.installKey(y.name, y.key)
+	}
+}
+
+// start makes c production, and starts it.
+func (y *year) start(c *forkCluster) {
+	if c.stop(); y.c != c {
+		y.snapshot = nil
+	}
+	y.c = c
+	y.configure(c)
+	c.restart()
+}
+
+// crash ends production without a last write to the bucket.
+func (y *year) crash() {
+	for _, n := range y.c.nodes {
+		n.fail(false)
+	}
+}
+
+func (y *year) options(b *simBucket) backup.RestoreOptions {
+	databases, err := config.ParseDatabases([]string{y.base.source.main.Key()})
+	y.must(err)
+	o := backup.RestoreOptions{Databases: databases, Log: io.Discard, Audit: forkAudit}
+	if b != nil {
+		o.From, o.Bucket = b.String(), b
+	}
+	return o
+}
+
+// restored returns new machines, of which the first has the result of modmirror restore.
+func (y *year) restored(size int, o backup.RestoreOptions) (*forkCluster, backup.RestoreReport) {
+	c := y.machines(size)
+	o.Dir = filepath.Join(y.dir, c.nodes[0].name+".restored")
+	report, err := backup.Restore(y.t.Context(), o)
+	y.must(err)
+	c.nodes[0].data = o.Dir
+	return c, report
+}
+
+// Ordinary work.
+
+func (y *year) commit() {
+	token := catalog.Token{Name: fmt.Sprint("t", y.versions), Read: []string{"corp.example"}, Created: time.Now(), By: "operator"}
+	token.NewSecret()
+	y.must(y.replica().Tokens.AddToken(y.t.Context(), token))
+	y.tokens = append(y.tokens, token)
+
+	y.c.signs(y.name)
+	m := y.c.held[len(y.c.held)-2]
+	if a, _ := y.c.nodes[0].serving().ask(harness.ArtifactPath(m, artifact.Zip)); a.status != http.StatusOK {
+		y.t.Fatalf("%v: %d %s", m, a.status, a.body)
+	}
+	y.zips = append(y.zips, yearZip{m, time.Now()})
+
+	time.Sleep(6 * time.Second)
+	y.moments = append(y.moments, time.Now())
+	time.Sleep(time.Second)
+}
+
+func (y *year) revoke() {
+	if len(y.tokens) == 0 {
+		return
+	}
+	i := y.rng.IntN(len(y.tokens))
+	token := y.tokens[i]
+	y.note("revoke %s", token.Name)
+
+	y.tokens = slices.Delete(y.tokens, i, i+1)
+	if y.replica().Tokens.RevokeToken(y.t.Context(), token.ID(), "operator") == nil { // restore --at may have ended it
+		y.revoked = append(y.revoked, token)
+	}
+}
+
+func (y *year) remove() {
+	if len(y.zips) == 0 {
+		return
+	}
+	i := y.rng.IntN(len(y.zips))
+	y.note("remove %v", y.zips[i].Version)
+	y.removeVersion(y.zips[i].Version)
+	y.removed, y.zips = append(y.removed, y.zips[i].Version), slices.Delete(y.zips, i, i+1)
+}
+
+func (y *year) removeVersion(m module.Version) {
+	_, err := y.replica().Retention.Remove(y.t.Context(), artifact.Removal{Module: m, Time: time.Now(), By: "operator", Reason: "a secret"})
+	y.must(err)
+}
+
+func (y *year) backUp() {
+	if !y.cached { // the backup of a stopped node needs all zips
+		y.note("back up")
+		y.nightly = new(y.c.backUp())
+	}
+}
+
+func (y *year) takeSnapshot() {
+	y.note("take snapshots of the disks")
+	y.snapshot = new(y.c.copyData())
+}
+
+// Accidents.
+
+func (y *year) restoreLast() {
+	y.note("all disks are lost; restore the bucket")
+	y.crash()
+	c, _ := y.restored(y.size, y.options(y.bucket()))
+	y.start(c)
+
+	time.Sleep(time.Minute)
+	if problem := y.firstProblem(); problem != "" {
+		y.t.Fatalf("the restore needs a further step: %s", problem)
+	}
+}
+
+// restoreEarlier goes back on purpose, and repeats the changes that the report lists.
+func (y *year) restoreEarlier() {
+	o := y.options(y.bucket())
+	o.At = y.moments[y.rng.IntN(len(y.moments))]
+	y.note("restore the bucket at %s", o.At.Format(time.TimeOnly))
+	y.crash()
+	c, report := y.restored(y.size, o)
+	y.start(c)
+
+	y.zips = slices.DeleteFunc(y.zips, func(z yearZip) bool { return z.stored.After(o.At) })
+	y.moments = nil
+	for _, t := range report.Tokens {
+		if t.Revoked && slices.ContainsFunc(y.revoked, func(r catalog.Token) bool { return r.ID() == t.ID }) {
+			y.must(y.replica().Tokens.RevokeToken(y.t.Context(), t.ID, "operator"))
+		}
+	}
+	for _, text := range report.Allowed {
+		path, version, _ := strings.Cut(text, "@")
+		y.removeVersion(module.Version{Path: path, Version: version})
+	}
+}
+
+func (y *year) restoreNightly() {
+	if y.nightly == nil {
+		return
+	}
+	y.note("all disks are lost; restore the nightly backup")
+	y.crash()
+	o := y.options(nil)
+	o.From = y.nightly.dirs[0]
+	c, _ := y.restored(1, o)
+	y.start(c)
+	y.checkRules() // at once
+}
+
+func (y *year) startEmpty() {
+	y.note("all disks are lost; the nodes start empty")
+	y.crash()
+	y.start(y.machines(y.size))
+}
+
+// startTrial starts a restored copy, which revokes all tokens and removes a version.
+func (y *year) startTrial(flags ...string) *forkCluster {
+	trial, _ := y.restored(1, y.options(y.bucket()))
+	y.configure(trial, flags...)
+	trial.restart()
+
+	l := trial.nodes[0].serving()
+	for _, token := range y.tokens {
+		_ = l.n.replica.Tokens.RevokeToken(l.ctx, token.ID(), "tester") // restore --at may have ended it
+	}
+	for _, z := range y.zips[:min(1, len(y.zips))] {
+		_, err := l.n.replica.Retention.Remove(l.ctx, artifact.Removal{Module: z.Version, Time: time.Now(), By: "tester", Reason: "a trial"})
+		y.must(err)
+	}
+	time.Sleep(time.Minute)
+	return trial
+}
+
+func (y *year) trial() {
+	flags := [][]string{nil, {"--bucket-read-only"}}[y.rng.IntN(2)]
+	y.note("a trial starts with production's settings and %q", flags)
+	trial := y.startTrial(flags...)
+	y.commit()
+	if problem := y.firstProblem(); problem != "" {
+		y.t.Fatalf("the trial has harmed production: %s", problem)
+	}
+	trial.stop()
+}
+
+func (y *year) trialWhileDown() {
+	y.note("a trial starts and signs while production is down")
+	y.c.stop()
+	trial := y.startTrial()
+	trial.signs(y.name)
+	trial.stop()
+
+	for _, n := range y.c.nodes {
+		n.start()
+	}
+	y.moments = nil // some are the trial's
+}
+
+func (y *year) recoverLagging() {
+	if len(y.c.nodes) < 3 {
+		return
+	}
+	y.note("two nodes are lost; recover the third, which was behind")
+	survivor := y.c.nodes[2]
+	survivor.stop()
+	time.Sleep(10 * time.Second)
+	all := y.c.nodes
+	y.c.nodes = all[:2]
+	y.revoke()
+	if y.rng.IntN(2) == 0 {
+		y.commit()
+	}
+	time.Sleep(10 * time.Second)
+	y.crash()
+
+	v, err := replicate.OpenSurvivor(survivor.data)
+	y.must(err)
+	_, err = v.Recover(forkAudit("recover", "two nodes are lost"))
+	y.must(errors.Join(err, v.Close()))
+	c := y.machines(1)
+	c.nodes[0].data = survivor.data
+	y.start(c)
+	y.checkRules()
+}
+
+func (y *year) changePrefix() {
+	y.note("change the prefix")
+	y.c.stop()
+	y.addBucket()
+	y.start(y.c)
+}
+
+func (y *year) rollBack() {
+	if y.snapshot == nil {
+		return
+	}
+	y.note("roll the data directories back")
+	y.c.useData(*y.snapshot)
+	y.snapshot = nil
+	y.configure(y.c)
+	for _, n := range y.c.nodes {
+		n.start()
+	}
+
+	time.Sleep(30 * time.Second)
+	y.checkRules()
+}
+
+func (y *year) emptyBucket() {
+	if y.cached {
+		return
+	}
+	y.note("a lifecycle rule empties the prefix")
+	for _, name := range y.bucket().Names("") {
+		y.bucket().Set(name, nil)
+	}
+	y.moments = nil
+
+	if time.Sleep(30 * time.Second); y.firstProblem() == "" {
+		y.t.Fatal("the loss is no problem in the status")
+	}
+}
+
+func (y *year) loseBucket() {
+	if y.cached {
+		return
+	}
+	y.note("the bucket is gone; set another one")
+	y.bucket().Fail(buckettest.ErrDown)
+	y.c.stop()
+	y.addBucket()
+	y.start(y.c)
+}
+
+// Remedies and checks.
+
+func (y *year) firstProblem() string {
+	l := y.c.nodes[0].serving()
+	if l == nil {
+		return "the first node does not serve"
+	}
+	if all := l.n.reporter.status(l.ctx).Problems; len(all) > 0 {
+		return all[0]
+	}
+	return ""
+}
+
+var yearRemedy = regexp.MustCompile(`modmirror (restore s3://\S+|[a-z]+( (take-over|unbind|key|retire))?)`)
+
+// settle follows the first remedy in the status, until there is no problem and the name signs.
+func (y *year) settle() {
+	problem := ""
+	for range 8 {
+		time.Sleep(40 * time.Second)
+		if problem = y.firstProblem(); problem != "" {
+			y.follow(problem)
+			continue
+		}
+
+		fresh := y.newVersions()
+		y.name.lacksOn(y.c.nodes, fresh)
+		time.Sleep(15 * time.Second) // for the head and the bucket
+		if problem = cmp.Or(y.firstProblem(), y.name.lacksOn(y.c.nodes, fresh)); problem == "" {
+			return
+		}
+	}
+	y.t.Fatalf("the mirror does not settle: %s", problem)
+}
+
+func (y *year) follow(problem string) {
+	y.note("  status: %s", problem)
+	switch remedy := yearRemedy.FindString(problem); remedy {
+	case "modmirror restore " + y.bucket().String():
+		y.c.stop()
+		c, _ := y.restored(y.size, y.options(y.bucket()))
+		y.start(c)
+	case "modmirror bucket take-over":
+		y.c.takeOver()
+	case "modmirror sumdb unbind":
+		y.c.operate(operator.unbind, api.UnbindRequest{By: "operator"})
+	case "modmirror scrub":
+		y.c.operate(operator.scrub, api.ScrubRequest{})
+	case "": // it may pass
+	default:
+		y.t.Fatalf("the first remedy is %s", remedy)
+	}
+}
+
+func (y *year) checkRules() {
+	y.t.Helper()
+	for _, n := range y.c.nodes {
+		l := n.serving()
+		for _, token := range y.revoked {
+			if _, err := l.n.replica.Catalog.TokenByID(l.ctx, token.ID()); err == nil {
+				y.t.Fatalf("%s accepts the revoked token %s", n.name, token.Name)
+			}
+		}
+		for _, m := range y.removed {
+			if a, _ := l.ask(harness.ArtifactPath(m, artifact.Zip)); a.status == http.StatusOK {
+				y.t.Fatalf("%s serves the removed %v", n.name, m)
+			}
+		}
+	}
+}
+
+func (y *year) checkZips() {
+	for i, z := range y.zips {
+		l := y.c.nodes[i%len(y.c.nodes)].serving()
+		if a, _ := l.ask("/cached-only" + harness.ArtifactPath(z.Version, artifact.Zip)); a.status != http.StatusOK {
+			y.t.Fatalf("%s has lost %v: %d %s", l.name, z.Version, a.status, a.body)
+		}
+	}
+}
+
+// checkDrill checks that a clean status means a good backup. A later accident may restore it.
+func (y *year) checkDrill() {
+	passed := errors.New("the drill has come as far as its mirror")
+	start := func(context.Context, string) (string, func() error, error) { return "", nil, passed }
+	if _, err := backup.Drill(y.t.Context(), y.options(y.bucket()), y.dir, start); !errors.Is(err, passed) {
+		y.t.Fatal(err)
+	}
+}

@@ -1,0 +1,265 @@
+package continuous
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+)
+
+// Difference is the changes that the catalog in a bucket has and a cluster lacks. It can name
+// private modules.
+type Difference struct {
+	Bucket  string    `json:"bucket"`
+	Owner   string    `json:"owner"`             // id of the cluster that wrote last
+	Moment  time.Time `json:"moment,omitzero"`   // of its last change
+	Unknown string    `json:"unknown,omitempty"` // why the catalog cannot be read; the lists are then empty
+
+	Revoked  []string `json:"revoked,omitempty"` // tokens, by name or owner
+	Removed  []string `json:"removed,omitempty"`
+	Blocked  []string `json:"blocked,omitempty"`
+	Policy   int64    `json:"policy,omitzero"`  // version of a later policy
+	Tokens   []string `json:"tokens,omitempty"` // new CI tokens
+	Versions int      `json:"versions"`         // new module versions
+	Some     []string `json:"some,omitempty"`   // the first of these versions
+	Forked   bool     `json:"forked,omitempty"` // its own checksum database has other records in the same places
+
+	related bool // both clusters descend from one
+	younger bool // they are related, and this cluster was restored or recovered after the owner began
+	revoked []catalog.Token
+	removed []artifact.Removal
+	blocked []artifact.Block
+	policy  artifact.Policy
+}
+
+const maxListed = 20
+
+// summary counts the changes other than restrictions, and names no module. It is "" if there are none.
+func (d Difference) summary() string {
+	var parts []string
+	if d.Unknown != "" {
+		parts = append(parts, "its catalog is damaged, so they cannot be listed")
+	}
+	if d.Versions > 0 {
+		parts = append(parts, artifact.Count(d.Versions, "version"))
+	}
+	if len(d.Tokens) > 0 {
+		parts = append(parts, artifact.Count(len(d.Tokens), "new token"))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// compare downloads the newest catalog in the bucket, and compares it with that of the cluster.
+func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
+	c := w.config
+	d := Difference{Bucket: c.Bucket.String(), Owner: t.owner}
+	if t.intact != nil {
+		if err := c.CheckSpace(t.intact.Base.Size); err != nil {
+			return d, fmt.Errorf("compare the catalog with that in the bucket: %w", err)
+		}
+	}
+	dir, err := os.MkdirTemp(filepath.Join(c.Blobs.Dir(), "tmp"), "compare-")
+	if err != nil {
+		return d, err
+	}
+	defer os.RemoveAll(dir)
+
+	path := filepath.Join(dir, catalog.Name)
+	moment, err := WriteCatalog(ctx, c.Bucket, time.Time{}, path)
+	if isLost(err) {
+		d.Unknown = err.Error()
+		return d, nil
+	} else if err != nil {
+		return d, err
+	}
+	theirs, err := replicate.OpenCatalogFile(path)
+	if err != nil {
+		return d, err
+	}
+	defer theirs.Close() // read only
+
+	d.Moment = moment.Time
+	ours := c.Replica.Catalog.Reader
+	err = errors.Join(d.addRules(ctx, ours, theirs.Reader), d.addVersions(ctx, ours, theirs.Reader), d.addFork(ctx, ours, theirs.Reader))
+	return d, err
+}
+
+func (d *Difference) addFork(ctx context.Context, ours, theirs *catalog.Reader) error {
+	names, errNames := theirs.Own().Names(ctx)
+	st, err := ours.Own().State(ctx)
+	if err := cmp.Or(errNames, err); err != nil {
+		return err
+	}
+
+	for _, n := range names {
+		size := min(st.Size, n.Tree.N)
+		if n.Retired || size == 0 {
+			continue
+		}
+		a, errOurs := ours.LogRoot(ctx, size)
+		b, errTheirs := theirs.LogRoot(ctx, size)
+		if err := cmp.Or(errOurs, errTheirs); err != nil {
+			return err
+		}
+		d.Forked = d.Forked || a != b
+	}
+	return nil
+}
+
+func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader) error {
+	we, errOurs := ours.Own().State(ctx)
+	they, errTheirs := theirs.Own().State(ctx)
+	last, errAudit := lastAudit(ctx, theirs)
+	related, errPast := ours.SharesPast(ctx, theirs)
+	if err := cmp.Or(errOurs, errTheirs, errAudit, errPast); err != nil {
+		return err
+	}
+
+	d.related, d.younger = related, related && we.Refounded.After(they.Refounded)
+	if has, _, err := last.isIn(ctx, ours); has || err != nil { // each change of a rule has a row in the audit
+		return err
+	}
+
+	// The other catalog cannot know a token that was created after the two histories parted.
+	parted := d.Moment
+	if began := slices.MaxFunc([]time.Time{we.Refounded, they.Refounded}, time.Time.Compare); we.Cluster != they.Cluster &&
+		!began.IsZero() && began.Before(parted) {
+		parted = began
+	}
+	return errors.Join(d.addTokens(ctx, ours, theirs, parted), d.addRefusals(ctx, ours, theirs))
+}
+
+func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader, parted time.Time) error {
+	now, unmatched := time.Now(), map[string]catalog.Token{}
+	if err := theirs.EachToken(ctx, func(t catalog.Token) { unmatched[string(t.Hash[:])] = t }); err != nil {
+		return err
+	}
+
+	err := ours.EachToken(ctx, func(t catalog.Token) {
+		if _, known := unmatched[string(t.Hash[:])]; !known && !t.Expired(now) && !t.Created.After(parted) {
+			d.revoked, d.Revoked = append(d.revoked, t), append(d.Revoked, cmp.Or(t.Name, t.Owner))
+		}
+		delete(unmatched, string(t.Hash[:]))
+	})
+
+	for _, t := range unmatched {
+		if t.Kind == catalog.CI && !t.Expired(now) {
+			d.Tokens = append(d.Tokens, t.Name)
+		}
+	}
+	slices.Sort(d.Tokens)
+	return err
+}
+
+// addRefusals adds the removals, the malware blocks and the policy.
+func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Reader) error {
+	removals, errRemovals := theirs.Retention().Removals(ctx)
+	blocks, errBlocks := theirs.Blocks().All(ctx)
+	kept, errKept := ours.Blocks().All(ctx)
+	later, errLater := theirs.Policies().Policy(ctx, 0)
+	current, errCurrent := ours.Policies().Policy(ctx, 0)
+	if err := cmp.Or(errRemovals, errBlocks, errKept, errLater, errCurrent); err != nil {
+		return err
+	}
+
+	for _, r := range removals {
+		if ours.Retention().CheckRemoved(ctx, r.Module) == nil {
+			d.removed, d.Removed = append(d.removed, r), append(d.Removed, r.Module.String())
+		}
+	}
+	for _, b := range blocks {
+		if !slices.ContainsFunc(kept, func(k artifact.Block) bool { return k.Module == b.Module }) {
+			b.Stored = false
+			d.blocked, d.Blocked = append(d.blocked, b), append(d.Blocked, b.Module.String())
+		}
+	}
+	if later.Text != current.Text && later.Time.After(current.Time) {
+		d.policy, d.Policy = later, later.Version
+	}
+	return nil
+}
+
+// addVersions counts the versions that ours lacks, or whose zip it has never had.
+func (d *Difference) addVersions(ctx context.Context, ours, theirs *catalog.Reader) error {
+	for m, err := range theirs.Manifests(ctx) {
+		if err != nil {
+			return err
+		}
+		have, err := ours.Manifest(ctx, m.Module)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err == nil && (m.Zip.IsZero() || !have.Zip.IsZero()) {
+			continue
+		}
+		if dropped, _, err := ours.Retention().LastDrop(ctx, m.Module); err != nil {
+			return err
+		} else if dropped > 0 {
+			continue
+		}
+
+		if d.Versions++; len(d.Some) < maxListed {
+			d.Some = append(d.Some, m.Module.String())
+		}
+	}
+	return nil
+}
+
+// takeRestrictions commits the revocations, removals, blocks and policy of d.
+func (w *Writer) takeRestrictions(ctx context.Context, d Difference) error {
+	replica, by := w.config.Replica, "the backup in the bucket"
+	for _, t := range d.revoked {
+		var err error
+		if t.Owner == "" {
+			err = replica.Tokens.RevokeToken(ctx, t.ID(), by)
+		} else {
+			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), by)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a token ends with its parent
+			return err
+		}
+	}
+	for _, r := range d.removed {
+		if _, err := replica.Retention.Remove(ctx, r); err != nil {
+			return err
+		}
+	}
+	for _, b := range d.blocked {
+		if err := replica.Blocks.Block(ctx, b); err != nil {
+			return err
+		}
+	}
+	if err := w.takePolicy(ctx, d.policy); err != nil {
+		return err
+	}
+
+	if len(d.revoked)+len(d.removed)+len(d.blocked) > 0 || d.Policy > 0 {
+		w.config.Log.Warn("the bucket is newer than this cluster's data: its revocations, removals and policy are in force again",
+			"bucket", d.Bucket, "revoked", len(d.revoked), "removed", len(d.removed), "blocked", len(d.blocked), "policy", d.Policy)
+	}
+	return nil
+}
+
+func (w *Writer) takePolicy(ctx context.Context, p artifact.Policy) error {
+	policies := w.config.Replica.Policies
+	current, err := policies.Policy(ctx, 0)
+	if err != nil || p.Version == 0 {
+		return err
+	}
+
+	c := catalog.PolicyCommand{Version: current.Version + 1, By: p.By, Text: p.Text}
+	for _, rule := range p.Rules {
+		c.Keys = append(c.Keys, rule.Key)
+	}
+	return policies.Apply(ctx, c)
+}

@@ -1,0 +1,87 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"slices"
+
+	"modmirror/mirror/store/bucket"
+)
+
+// maxEarlier bounds the earlier prefixes in which a node looks for a blob.
+const maxEarlier = 3
+
+// An Opener returns the objects below another address, with the settings of the node's bucket.
+type Opener func(address string) (bucket.Store, error)
+
+// Moving is a cluster's bucket whose Get also looks in the prefixes that the cluster used before.
+// After a change of --bucket, those may have the only copy of a blob.
+type Moving struct {
+	bucket.Store
+	Cluster Cluster
+	Open    Opener
+}
+
+// Get implements [bucket.Store].
+func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Object, error) {
+	body, o, err := m.Store.Get(ctx, name)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return body, o, err
+	}
+
+	for _, address := range m.Cluster.earlier(ctx, m.String()) {
+		if old, err := m.Open(address); err == nil { // an earlier bucket may be gone, which is no fault
+			if body, o, err := old.Get(ctx, name); err == nil {
+				return body, o, nil
+			}
+		}
+	}
+	return nil, o, err
+}
+
+// earlier returns the addresses that the cluster used before the current one, the newest first.
+func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
+	add := func(address string) {
+		if address != "" && address != current && len(all) < maxEarlier && !slices.Contains(all, address) {
+			all = append(all, address)
+		}
+	}
+
+	last, _ := c.Replica.Catalog.BucketAddress(ctx) // the catalog reports its own damage
+	add(last)
+	rows, _ := c.Replica.Catalog.Audits(ctx)
+	for _, a := range slices.Backward(rows) {
+		if a.Action == actionMove {
+			add(a.Reason)
+		}
+	}
+	return all
+}
+
+// noteMove records the address that the cluster used last, before the catalog forgets it.
+func (w *Writer) noteMove(ctx context.Context) error {
+	c := w.config
+	last, err := c.Replica.Catalog.BucketAddress(ctx)
+	if err != nil || last == "" || last == c.Bucket.String() {
+		return err
+	}
+	if err := c.audit(ctx, actionMove, last); err != nil {
+		return err
+	}
+	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
+		"because nodes read missing zips from there", "old", last, "bucket", c.Bucket.String())
+
+	// The note keeps an operator from restoring the old prefix by mistake. A trial leaves none.
+	old, err := c.Open(last)
+	if err != nil {
+		return nil
+	}
+	if t, err := findTip(ctx, old, c.Cluster); err == nil && t.owner == c.Replica.Cluster() {
+		if err := writeNote(ctx, old, movedName(t.number), c.Bucket.String()); err != nil {
+			c.Log.Warn("the old prefix does not show that it is outdated", "old", last, "err", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,81 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"strings"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket"
+)
+
+// Clusters tell each other about a prefix through small objects, the notes. Their names sort after
+// all segments, so the owner finds them in the listing with which it checks the end of its chain.
+const (
+	claimNote     = logPrefix + "claim-"     // + cluster: it takes the prefix over, unless the owner answers
+	refusedNote   = logPrefix + "refused-"   // + cluster: the owner has answered, so only an operator can give it the prefix
+	displacedNote = logPrefix + "displaced-" // + cluster: it has lost the prefix, and still runs
+	movedNote     = logPrefix + "moved-"     // + number of the last segment: it has the address of the owner's next prefix
+)
+
+// A displaced cluster renews its note. An older note is that of a cluster that has stopped.
+const (
+	displacedEvery = 5 * time.Minute
+	displacedFor   = 3 * displacedEvery
+)
+
+const maxNote = 4 << 10 // bytes
+
+func writeNote(ctx context.Context, store bucket.Store, name, text string) error {
+	return uploadBytes(ctx, store, name, []byte(text+"\n"))
+}
+
+// readNote returns the text of a note, or "" if there is none.
+func readNote(ctx context.Context, store bucket.Store, name string) (string, error) {
+	r, _, err := store.Get(ctx, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	defer r.Close()
+
+	text, err := io.ReadAll(io.LimitReader(r, maxNote))
+	return artifact.PlainText(strings.TrimSpace(string(text))), err
+}
+
+// refuse keeps a cluster from taking the prefix over by itself.
+func refuse(ctx context.Context, store bucket.Store, cluster string) error {
+	if err := writeNote(ctx, store, refusedNote+cluster, "the owner of this prefix was alive"); err != nil {
+		return err
+	}
+	return store.Delete(ctx, claimNote+cluster)
+}
+
+func movedName(last int64) string { return fmt.Sprint(movedNote, last) }
+
+// MovedTo returns the address at which the backup in store continues, or "".
+func MovedTo(ctx context.Context, store bucket.Store) (string, error) {
+	last, _, err := lastNumber(ctx, store)
+	if err != nil {
+		return "", err
+	}
+	return readNote(ctx, store, movedName(last))
+}
+
+// Displaced returns the id of a cluster that has lost the prefix to another one and still runs, or "".
+func Displaced(ctx context.Context, store bucket.Store) (string, error) {
+	for o, err := range store.List(ctx, displacedNote, "") {
+		if err != nil {
+			return "", err
+		}
+		if time.Since(o.Written) < displacedFor {
+			return artifact.PlainText(strings.TrimPrefix(o.Name, displacedNote)), nil
+		}
+	}
+	return "", nil
+}

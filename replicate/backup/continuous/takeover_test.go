@@ -1,0 +1,197 @@
+package continuous
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/replicate"
+	"modmirror/replicate/catalog"
+)
+
+func (s *site) addToken(name string) catalog.Token {
+	token := catalog.Token{Name: name, Read: []string{"corp.example"}, Created: time.Now(), By: "root"}
+	token.NewSecret()
+	must(s.t, s.replica.Tokens.AddToken(s.t.Context(), token))
+	return token
+}
+
+func (s *site) revoke(token catalog.Token) {
+	must(s.t, s.replica.Tokens.RevokeToken(s.t.Context(), token.ID(), "root"))
+}
+
+func (s *site) accepts(token catalog.Token) bool {
+	_, err := s.replica.Catalog.TokenByID(s.t.Context(), token.ID())
+	return err == nil
+}
+
+func (s *site) takeOver() Difference {
+	s.t.Helper()
+	d, err := s.writer.TakeOver(s.t.Context(), "operator", false)
+	must(s.t, err)
+	pass(promised)
+	return d
+}
+
+// A trial gets no prefix from an idle owner, whenever it starts. That lasts when the owner stops.
+func TestTrialCannotTakeOver(t *testing.T) {
+	for delay := time.Duration(0); delay < 2*shipEvery; delay += 1500 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *buckettest.Memory) {
+				production := newSite(t, b)
+				pass(time.Minute + delay)
+				trial := restore(t, b, time.Time{})
+				trial.start()
+				pass(time.Minute)
+				v := production.publish("a")
+				pass(promised)
+				production.wantBackedUp(v)
+
+				production.crash()
+				trial.start()
+				trial.wantFenced("still ran when this one started")
+			})
+		})
+	}
+}
+
+// Production was down when a trial started. It takes none of the trial's rules, shows that it has no
+// backup, and gets the prefix back for good.
+func TestTakeBack(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		production := newSite(t, b)
+		token := production.addToken("ci")
+		pass(promised)
+		production.crash()
+		trial := restore(t, b, time.Time{})
+		trial.start()
+		trial.revoke(token)
+		trial.publish("tried")
+		pass(ClaimWait + promised)
+
+		production.start()
+		pass(promised)
+		production.wantProblem("bucket-owner", "modmirror bucket take-over")
+		if id, err := Displaced(t.Context(), b); id != production.replica.Cluster() || !production.accepts(token) {
+			t.Errorf("Displaced() = %q, %v; the token works: %v", id, err, production.accepts(token))
+		}
+
+		later := production.addToken("later")
+		if d := production.takeOver(); !slices.Equal(d.Revoked, []string{"ci"}) || d.Versions != 1 || !production.accepts(later) {
+			t.Errorf("TakeOver() = %+v", d)
+		}
+		production.wantBackedUp()
+		if _, err := production.writer.TakeOver(t.Context(), "operator", false); !errors.Is(err, ErrOwned) {
+			t.Errorf("a second TakeOver() = %v", err)
+		}
+		if id, err := Displaced(t.Context(), b); id != "" || err != nil {
+			t.Errorf("Displaced() = %q, %v", id, err)
+		}
+
+		production.crash()
+		trial.wantFenced("still ran")
+	})
+}
+
+// A cluster from a nightly backup takes the bucket's restrictions before it serves. It needs an
+// operator only if it lacks versions.
+func TestNewestHistoryWins(t *testing.T) {
+	for _, newVersion := range []bool{false, true} {
+		t.Run(fmt.Sprint("newVersion=", newVersion), func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *buckettest.Memory) {
+				ctx, old := t.Context(), newSite(t, b)
+				leaked, kept, removed := old.addToken("leaked"), old.addToken("kept"), old.publish("a")
+				blocked := module.Version{Path: "example.com/bad", Version: "v1.0.0"}
+				pass(promised)
+				nightly := old.backUp()
+
+				old.revoke(leaked)
+				_, err := old.replica.Retention.Remove(ctx, artifact.Removal{Module: removed.Version, Time: time.Now(), By: "root", Reason: "secret"})
+				must(t, err)
+				must(t, old.replica.Blocks.Block(ctx, artifact.Block{Module: blocked, Time: time.Now(), Source: "upstream", Reason: "malware"}))
+				must(t, old.replica.Policies.Apply(ctx, catalog.PolicyCommand{Version: 1, By: "root", Text: "deny: []\n"}))
+				if newVersion {
+					old.publish("c")
+				}
+				pass(promised)
+				old.close()
+
+				s := nightly()
+				s.start()
+				s.crash()
+				s.writer.CatchUp(ctx)
+				policy, _ := s.replica.Policies.Policy(ctx, 0)
+				blocks, _ := s.replica.Blocks.All(ctx)
+				if s.accepts(leaked) || !s.accepts(kept) || s.replica.Retention.CheckRemoved(ctx, removed.Version) == nil ||
+					policy.Text != "deny: []\n" || len(blocks) != 1 {
+					t.Fatalf("tokens %v and %v, policy %+v, blocks %v", s.accepts(leaked), s.accepts(kept), policy, blocks)
+				}
+
+				s.start()
+				if pass(ClaimWait + promised); newVersion {
+					s.wantFenced("newer commits than this cluster (1 version)")
+					if d := s.takeOver(); !slices.Equal(d.Some, []string{"corp.example/c@v1.0.0"}) || d.Revoked != nil {
+						t.Errorf("TakeOver() = %+v", d)
+					}
+				}
+				s.wantBackedUp()
+			})
+		})
+	}
+}
+
+// The operator has chosen an earlier moment, and has seen what it undoes.
+func TestEarlierMomentIsExplicit(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		old := newSite(t, b)
+		token := old.addToken("ci")
+		pass(promised)
+		moment := time.Now()
+		pass(promised)
+		old.revoke(token)
+		pass(promised)
+		old.close()
+
+		s := restore(t, b, moment)
+		s.start()
+		pass(ClaimWait + promised)
+		if s.wantBackedUp(); !s.accepts(token) {
+			t.Error("the revocation is in force")
+		}
+	})
+}
+
+// The lost history has no version, and the Raft log no longer has the entry at which it ends.
+func TestRollbackOfARevocation(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		s, old := newSite(t, b), t.TempDir()
+		token := s.addToken("leaked")
+		pass(promised)
+		s.close()
+		must(t, os.CopyFS(old, os.DirFS(s.dir)))
+		s = openSite(t, b, s.dir)
+		s.start()
+		s.revoke(token)
+		pass(promised)
+		s.close()
+
+		s = openSite(t, b, old, func(c *replicate.Config) { c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = 2, 2, time.Second })
+		for i := range 16 {
+			s.publish(fmt.Sprint("m", i))
+		}
+		pass(promised)
+		s.start()
+		if s.wantFenced("old copy"); s.accepts(token) {
+			t.Error("the revoked token works")
+		}
+		s.takeOver()
+		s.wantBackedUp()
+	})
+}

@@ -1,0 +1,190 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/policy"
+	"modmirror/mirror/store/bucket"
+	"modmirror/replicate/backup/continuous"
+	"modmirror/replicate/catalog"
+	"modmirror/sumdb/own"
+)
+
+// Running describes a cluster that runs, so that a drill can tell whether a backup is that cluster's.
+type Running struct {
+	Cluster  string
+	Bucket   string          // the address of its continuous backup; "": none
+	Fenced   bool            // it writes nothing there
+	Problems []string        // of that backup
+	Audit    []catalog.Audit // a restore or recovery names the earlier cluster there
+}
+
+func (r Running) descendsFrom(cluster string) bool {
+	return slices.ContainsFunc(r.Audit, func(a catalog.Audit) bool {
+		return (a.Action == "restore" || a.Action == "recover") && strings.Contains(a.Reason, "cluster "+cluster+" ")
+	})
+}
+
+// checkCurrent returns an error if the backup is intact, but a cluster that runs is not in it. A
+// drill of a chosen moment or generation makes no such claim.
+func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
+	o, cluster := d.restore.RestoreOptions, d.report.Restore.Manifest.Point.Cluster
+	if !o.At.IsZero() || o.Generation != "" {
+		return nil
+	}
+	s, isContinuous := src.(*continuousSource)
+	if isContinuous {
+		if other, err := continuous.Displaced(ctx, s.store); err != nil {
+			return err
+		} else if other != "" {
+			return notCurrent(cluster, other, "see modmirror status on that one")
+		}
+	}
+	if o.Running == nil {
+		return nil
+	}
+
+	all := o.Running(ctx)
+	if i := slices.IndexFunc(all, func(r Running) bool { return r.Cluster == cluster }); i >= 0 {
+		if d.report.Current = true; isContinuous && all[i].Bucket == s.String() {
+			d.report.Warnings = append(d.report.Warnings, all[i].Problems...)
+		}
+		if isContinuous && (all[i].Fenced || all[i].Bucket != s.String()) {
+			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w", cluster, artifact.ErrRefused)
+		}
+		return nil
+	}
+	for _, r := range all {
+		if isContinuous && r.Bucket == s.String() {
+			return notCurrent(cluster, r.Cluster, "see modmirror status")
+		}
+		if !isContinuous && r.descendsFrom(cluster) {
+			return notCurrent(cluster, r.Cluster, "back it up to a new directory or prefix, or check an old backup with --generation")
+		}
+	}
+	return nil
+}
+
+func notCurrent(backed, running, advice string) error {
+	return fmt.Errorf("it is the backup of cluster %s, and not of the running cluster %s; %s: %w",
+		backed, running, advice, artifact.ErrRefused)
+}
+
+// checkOwnSumDB returns an error if a name that relies on a bucket could not continue from it.
+func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
+	names, errNames := c.Own().Names(ctx)
+	log, err := c.Own().State(ctx)
+	if err := errors.Join(errNames, err); err != nil {
+		return err
+	}
+
+	for _, n := range names {
+		if n.Retired {
+			continue
+		}
+		if n.Bucket == "" && len(n.Witnesses) > 0 {
+			d.warn("after a restore, the own checksum database %s continues only if its witnesses know no newer head", n.Name)
+			continue
+		}
+		if n.Bucket == "" {
+			d.warn("a restore ends the own checksum database %s, and every client must change GOSUMDB; set --own-sumdb-bucket", n.Name)
+			continue
+		}
+
+		store, err := d.bucketAt(src, n.Bucket)
+		if err == nil {
+			err = own.CheckChain(ctx, continuous.OwnBucket{Store: store}, n, log.Size, c.Own().Hashes(ctx))
+		}
+		switch {
+		case err == nil:
+			d.report.Continues = append(d.report.Continues, n.Name)
+		case errors.Is(err, own.ErrCannotContinue):
+			return fmt.Errorf("%w; see modmirror status on the leader", err)
+		case d.restore.Bucket != nil && d.restore.Bucket.String() == n.Bucket || ctx.Err() != nil:
+			return err
+		default: // a second backup is often checked where the cluster's bucket is out of reach
+			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
+		}
+	}
+	return nil
+}
+
+func (d *drill) bucketAt(src restoreSource, address string) (bucket.Store, error) {
+	if s, ok := src.(*continuousSource); ok && s.String() == address {
+		return s.store, nil
+	}
+	if d.restore.OpenBucket == nil {
+		return nil, errors.ErrUnsupported
+	}
+	return d.restore.OpenBucket(address)
+}
+
+func (d *drill) warn(format string, args ...any) {
+	d.report.Warnings = append(d.report.Warnings, artifact.PlainText(fmt.Sprintf(format, args...)))
+}
+
+// Rules counts the rules in a backup.
+type Rules struct {
+	Tokens   int   `json:"tokens"`
+	Removals int   `json:"removals"`
+	Policy   int64 `json:"policy"` // its version; 0: none
+}
+
+// checkRules returns an error if a restored node could not load its rules, and so would refuse versions.
+func (d *drill) checkRules(ctx context.Context, c *catalog.Reader) error {
+	rules := &d.report.Rules
+	removals, errRemovals := c.Retention().Removals(ctx)
+	stored, errPolicy := c.Policies().Policy(ctx, 0)
+	errTokens := c.EachToken(ctx, func(catalog.Token) { rules.Tokens++ })
+	if err := errors.Join(errRemovals, errPolicy, errTokens); err != nil {
+		return err
+	}
+
+	rules.Removals, rules.Policy = len(removals), stored.Version
+	if stored.Version > 0 {
+		if _, err := policy.ParseStored(stored.Text); err != nil {
+			return fmt.Errorf("this release cannot load policy %d: %w", stored.Version, err)
+		}
+	}
+	return nil
+}
+
+// checkCatalog makes the checks that need no mirror.
+func (d *drill) checkCatalog(ctx context.Context, src restoreSource) error {
+	c, err := OpenCatalog(d.restore.Dir)
+	if err != nil {
+		return err
+	}
+	defer c.Close() // read only
+
+	if err := d.checkCurrent(ctx, src); err != nil {
+		return err
+	}
+	return errors.Join(d.checkRules(ctx, c.Reader), d.checkOwnSumDB(ctx, src, c.Reader))
+}
+
+func (d DrillReport) printCatalog(w io.Writer) {
+	policy := "no policy"
+	if d.Rules.Policy > 0 {
+		policy = fmt.Sprint("policy ", d.Rules.Policy)
+	}
+	fmt.Fprintf(w, "checked: %s, %s, %s\n", artifact.Count(d.Rules.Tokens, "token"), artifact.Count(d.Rules.Removals, "removal"), policy)
+
+	for _, name := range d.Continues {
+		fmt.Fprintf(w, "checked: the own checksum database %s can continue from its bucket, if you have its key file\n", name)
+	}
+	if d.Current {
+		fmt.Fprintln(w, "checked: it is the backup of the cluster that runs on this machine")
+	} else {
+		fmt.Fprintln(w, "not compared with a running node: on a node, the drill of the newest backup also checks that it is that cluster's")
+	}
+	for _, warning := range d.Warnings {
+		fmt.Fprintf(w, "! %s\n", warning)
+	}
+}
