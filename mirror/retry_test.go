@@ -99,6 +99,23 @@ func TestOneFailureHidesNoVersion(t *testing.T) {
 	})
 }
 
+func TestHangingRefreshDelaysOneClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newOutageBench(t)
+		b.set(fourVersions, newestInfo, nil, time.Minute)
+		time.Sleep(time.Hour)
+
+		start := time.Now()
+		for range 5 {
+			b.want(listOf, 200, upToHeld)
+		}
+		if took := time.Since(start); took != b.resolver.Settings().StaleWait {
+			t.Errorf("five clients took %v", took)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestOneFailedDownloadHidesNoVersion(t *testing.T) {
 	g := newRig(t, retrying)
 	g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")

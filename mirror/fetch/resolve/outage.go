@@ -131,6 +131,8 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 	case e != nil && !failed && time.Since(e.at) < r.config.ListTTL: // the refresh has ended meanwhile
 		return false
 	}
+
+	start = p.waitingSince(path, start)
 	e, _, err := p.refreshWithin(ctx, path, max(0, r.config.StaleWait-time.Since(start)))
 	if flight.IsWaitError(err) { // answers of the upstream say nothing about a private source
 		return failed || r.config.Private.IsServed(path) || !r.hasAnswered(start)

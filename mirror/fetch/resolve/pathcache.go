@@ -7,6 +7,7 @@ import (
 	"hash/fnv"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -37,6 +38,8 @@ type pathCache struct {
 	memory epochCache[*entry]
 	locks  [64]chan struct{}  // by hash of the path; never held while another host is asked
 	epochs [256]atomic.Uint64 // by hash of the path; raised when its listing in the catalog changes
+
+	refreshing sync.Map // by path: the time.Time at which its running refresh began
 }
 
 // source is the part that differs between lists and @latest.
@@ -159,8 +162,8 @@ func (p *pathCache) stored(ctx context.Context, path string) (*entry, error) {
 // awaitRefresh waits for StaleWait if there is an older answer, and otherwise for ClientWait. If
 // the refresh fails, the client gets the older answer. A refusal is no failure.
 func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
-	total, start := p.config.Flights.ClientWait, time.Now()
-	first := min(p.config.StaleWait, total)
+	total, start := p.config.Flights.ClientWait, p.waitingSince(path, time.Now())
+	first := min(max(0, p.config.StaleWait-time.Since(start)), total)
 	e, outcome, err := p.refreshWithin(ctx, path, first)
 	if ctx.Err() == nil && artifact.IsFailure(err) {
 		if old == nil {
@@ -185,6 +188,15 @@ func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (
 		outcome = artifact.OutcomeHit
 	}
 	return e.answer, outcome, nil
+}
+
+// waitingSince returns when the running refresh of path began, or else start. StaleWait counts from
+// then, so that a refresh that hangs delays only its first clients.
+func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
+	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
+		return began.(time.Time)
+	}
+	return start
 }
 
 func (p *pathCache) serveStale(e *entry) (*Answer, artifact.Outcome, error) {
@@ -212,6 +224,10 @@ func (p *pathCache) refreshLater(path string) {
 }
 
 func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
+	began := time.Now()
+	p.refreshing.Store(path, began)
+	defer p.refreshing.CompareAndDelete(path, began)
+
 	epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
 	e, err := p.newest(ctx, path)
 	if err != nil {
