@@ -17,6 +17,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/replicate"
 	"modmirror/replicate/peer"
 )
@@ -186,7 +187,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			continue
 		}
 		if answered && a.mayDiffer(err) {
-			last = fmt.Errorf("node %s: %w", m.Name, err)
+			last = retry.Oldest(fmt.Errorf("node %s: %w", m.Name, err), last)
 			a.log.Info("the fetching node is unavailable; trying the next", "node", m.Name, "key", q.key, "err", err)
 			continue
 		}

@@ -153,11 +153,10 @@ func (f *Fault) windowUsed() time.Duration {
 	return briefWait + time.Since(f.Since) + f.RetryIn()
 }
 
-// AfterPeer is [artifact.AfterPeer] for two nodes that have asked the same host. If both meet a run
-// of failures, the older one counts. So a client does not wait anew at each node that a balancer
-// tries.
-func AfterPeer(err, ofPeer error) error {
-	err = artifact.AfterPeer(err, ofPeer)
+// Oldest returns err, given the error of another node that has asked the same host. If both nodes
+// meet a run of failures, the older one counts. So a client does not wait anew at each node that a
+// balancer tries.
+func Oldest(err, ofPeer error) error {
 	own, peer := Of(err), Of(ofPeer)
 	if own == nil || peer == nil || peer.Since.IsZero() || !peer.Since.Before(own.Since) {
 		return err
@@ -167,6 +166,9 @@ func AfterPeer(err, ofPeer error) error {
 	older.Since = peer.Since
 	return older
 }
+
+// AfterPeer is [artifact.AfterPeer] with the mark of [Oldest].
+func AfterPeer(err, ofPeer error) error { return Oldest(artifact.AfterPeer(err, ofPeer), ofPeer) }
 
 // on returns a copy of the mark on another error.
 func (f *Fault) on(err error) *Fault {
