@@ -155,7 +155,7 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 		return errors.New("GitHub does not know this id with this key (401 Unauthorized): compare both with the settings of the app, and the clock of this machine")
 	default:
 		err := fmt.Errorf("%s %s: %d %s", method, a.api+path, resp.StatusCode, http.StatusText(resp.StatusCode))
-		return retry.MarkStatus(err, resp.StatusCode, resp.Header)
+		return retry.MarkStatus(err, retry.StatusOf(resp), resp.Header)
 	}
 
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))

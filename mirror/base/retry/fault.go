@@ -96,6 +96,15 @@ func MarkTransport(err error) error {
 	return Mark(err)
 }
 
+// StatusOf returns the status of a git host's answer. GitHub and others limit the rate with 403 and
+// Retry-After, which counts as 429: it says nothing about the credential.
+func StatusOf(resp *http.Response) int {
+	if resp.StatusCode == http.StatusForbidden && resp.Header.Get("Retry-After") != "" {
+		return http.StatusTooManyRequests
+	}
+	return resp.StatusCode
+}
+
 // MarkStatus marks the error for an HTTP answer if its status is 408, 429 or a 5xx other than 501.
 // It reads Retry-After and [AgeHeader] from h, which may be nil.
 func MarkStatus(err error, status int, h http.Header) error {

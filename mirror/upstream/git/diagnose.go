@@ -74,7 +74,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 			err = answeredError{err}
 		}
 	}()
-	switch status := resp.StatusCode; {
+	switch status := retry.StatusOf(resp); {
 	case status == http.StatusNotFound || status == http.StatusGone:
 		return "", r.noSuchRepository()
 	case status == http.StatusBadRequest: // some hosts' answer to a path with too many or too few elements

@@ -30,7 +30,7 @@ var (
 	gitLacks = regexp.MustCompile(`does not appear to be a git repository|invalid gitfile format`)
 
 	// sshRefuses matches the texts of ssh and of forges for faults that only the operator can mend.
-	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key|load key|too many authentication|unable to negotiate|ssh: not found`)
+	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key verification|load key|too many authentication|unable to negotiate|ssh: not found`)
 )
 
 // diagnoseSSH is diagnose for ssh.

@@ -182,7 +182,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	defer body.done()
 	found, err := readPage(body, modulePath, p.public)
 	cut := body.err
-	switch status := resp.StatusCode; {
+	switch status := retry.StatusOf(resp); {
 	case found.URL != "" || err != nil:
 		return found, err
 	case status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed && p.isAbove(modulePath, status, login):

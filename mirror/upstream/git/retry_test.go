@@ -24,7 +24,11 @@ func TestFaultsOfAHostPass(t *testing.T) {
 	r.commit("acme/app", "a.go: package app", "v1.0.0")
 
 	for name, fault := range map[string]http.HandlerFunc{
-		"502":   func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
+		"502": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
+		"rate limit": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "0")
+			w.WriteHeader(http.StatusForbidden)
+		},
 		"reset": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 	} {
 		for _, first := range []int32{0, 3} { // of ls-remote, and of the fetch
