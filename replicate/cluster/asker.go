@@ -202,7 +202,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			continue
 		}
 		a.missed(m.ID, err)
-		a.log.Warn("the fetching node does not answer; trying the next", "node", m.Name, "key", q.key, "err", err)
+		a.log.Info("the fetching node does not answer; trying the next", "node", m.Name, "key", q.key, "err", err)
 	}
 	return reply[T]{}, last
 }
