@@ -28,7 +28,7 @@ func TestRealSpoiled(t *testing.T) {
 	first := strings.FieldsFunc(list, func(r rune) bool { return r == ',' || r == '|' })[0]
 
 	ca := harness.NewAuthority(t, t.TempDir())
-	certificate := ca.Server("server")
+	certificate := ca.Server("server", "sum.golang.org")
 	spoiler := func(url string) *harness.Spoiler {
 		s := harness.NewSpoiler(t, harness.SpoilerConfig{Next: &onceProxy{url: url}, Certificate: certificate, Seed: 1})
 		s.Spoil(0.1, append(slices.Clone(harness.QuickFaults), harness.LateTile)...)
@@ -36,18 +36,19 @@ func TestRealSpoiled(t *testing.T) {
 	}
 	upstream, database := spoiler(strings.TrimSuffix(first, "/")), spoiler("https://sum.golang.org")
 
+	// As by default, the mirror asks the upstream for the database first, and then the database.
+	env := append(ca.Env(), "HTTPS_PROXY="+database.Tunnel("sum.golang.org"))
 	for round := range 10 {
 		t.Run(fmt.Sprint(round+1), func(t *testing.T) {
 			dir := t.TempDir()
-			p, err := harness.StartProcess(bin, dir, filepath.Join(dir, "mirror.log"), append(ca.Env(), harness.NoInternet),
-				[]string{"--upstream", upstream.URL, "--sumdb", "sum.golang.org " + database.URL})
+			p, err := harness.StartProcess(bin, dir, filepath.Join(dir, "mirror.log"), env, []string{"--upstream", upstream.URL})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer p.Kill()
 
 			if err := downloadOwnModules(t, p.URL); err != nil {
-				t.Errorf("%v\nlog of the mirror:\n%s", err, harness.Tail(p.Output(), 6000))
+				t.Fatalf("%v\nlog of the mirror:\n%s", err, harness.Tail(p.Output(), 6000))
 			}
 		})
 	}
