@@ -40,7 +40,7 @@ const (
 //	silent    not even a probe is answered (silence.go): requests are refused, and probes go on
 //	held      the host has answered 429 with Retry-After: requests are refused until then
 //
-// A refusal is a [Fault], so a [Loop] waits for the host. Any answer makes the host healthy.
+// A refusal is a [Fault], so a [Loop] waits for the host. Any complete answer makes the host healthy.
 type Host struct {
 	window time.Duration
 
@@ -50,6 +50,7 @@ type Host struct {
 	files    map[string]*streak
 	held     time.Time // see above
 	cause    string    // of the last failure; names no module, because all clients may read it
+	inBody   bool      // a header has arrived since the last complete answer
 
 	trial      chan struct{} // closed when the running trial ends; nil if none runs
 	trialBegan time.Time
@@ -273,16 +274,23 @@ func (h *Host) Alive() {
 	h.noteAlive(time.Now())
 }
 
-// noteHeader ends the wait of other requests before a long download ends.
+// noteHeader ends the wait of other requests before a long download ends. Further headers count
+// only after a complete answer, because a host whose bodies all break off sends headers too.
 func (h *Host) noteHeader() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.noteAnswer()
+
+	if !h.inBody {
+		h.all = streak{}
+	}
+	h.inBody = true
+	h.noteAlive(time.Now())
+	h.endTrial()
 }
 
 // noteAnswer makes the host healthy. The caller holds h.mu.
 func (h *Host) noteAnswer() {
-	h.all = streak{}
+	h.all, h.inBody = streak{}, false
 	h.noteAlive(time.Now())
 	h.endTrial()
 }

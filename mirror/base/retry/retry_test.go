@@ -444,3 +444,32 @@ func TestEitherWaitsForRetryAfterIfTheOtherSourceIsDown(t *testing.T) {
 		}
 	})
 }
+
+func TestHostWhoseBodiesAllBreakOffIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := NewHost(DefaultWindow, nil)
+		get := func(key string, ofBody error) error {
+			return Loop{Window: DefaultWindow}.Do(t.Context(), func(ctx context.Context) error {
+				if err := h.Admit(ctx, key); err != nil {
+					return err
+				}
+				_, release, _ := Send(ctx, h, key, func(context.Context) (int, error) { return 0, nil }, nil)
+				release()
+				return h.Note(key, ofBody)
+			})
+		}
+
+		start := time.Now()
+		for _, key := range []string{"a", "b", "c", "d"} {
+			_ = get(key, Mark(errors.New("unexpected EOF")))
+		}
+		if took := time.Since(start); took > DefaultWindow+5*time.Second {
+			t.Errorf("four requests took %v, want one window", took)
+		}
+
+		artifact.Sleep(t.Context(), trialEvery)
+		if err := errors.Join(get("e", nil), get("f", nil), get("g", nil)); err != nil {
+			t.Errorf("after the outage: %v", err)
+		}
+	})
+}
