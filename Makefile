@@ -204,7 +204,7 @@ seed_flags = $(shell count=$$((($(3) + $(SHARES) - 1) / $(SHARES))); \
 
 # A seed that is stuck fails by itself and prints its goroutines, so the number of seeds needs no timeout.
 sim: ## simulate clusters under faults: SEEDS seeds from FIRST on, or one SEED; without SEED also year
-	$(GO_TEST) -timeout 0 -run '^TestSimulation$$' ./cmd/internal/server $(call seed_flags,sim,$(FIRST),$(SEEDS))
+	$(GO_TEST) -timeout 0 -run '^TestSimulation' ./cmd/internal/server $(call seed_flags,sim,$(FIRST),$(SEEDS))
 	$(if $(SEED),,@$(MAKE) year)
 
 year: ## an operator's bad years, each with a seed of its own: YEARS seeds from FIRST on

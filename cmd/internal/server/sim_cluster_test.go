@@ -46,6 +46,9 @@ type sim struct {
 
 	prefixes sync.Map // address → *simBucket, if there is more than one
 
+	retryFor      time.Duration // --retry-for
+	defaultLimits bool          // nodes have their default timeouts, and not shorter ones
+
 	witnesses []int // of the own checksum database, as indexes of source.witnesses
 	copied    bool  // data directories are restored or copied, so the simulated disks do not know which blobs are durable
 
@@ -156,7 +159,10 @@ func (n *simNode) args() []string {
 	args := []string{"--data-dir", n.data, "--node-id", n.label(), "--listen", n.ip + ":3000", "--peer-listen", n.ip + ":3001", "--advertise", n.ip + ":3001",
 		"--cluster-token-file", n.sim.token, "--upstream", "http://" + simUpstream, "--sumdb", n.sim.source.main.Key(),
 		"--zone", n.zone, "--role", n.role, "--voters", fmt.Sprint(n.sim.voters), "--on-quorum-loss", n.sim.loss,
-		"--client-wait", "40s", "--fetch-timeout", "40s", "--zip-timeout", "40s", "--lookup-timeout", "20s"}
+		"--retry-for", n.sim.retryFor.String()}
+	if !n.sim.defaultLimits {
+		args = append(args, "--client-wait", "40s", "--fetch-timeout", "40s", "--zip-timeout", "40s", "--lookup-timeout", "20s")
+	}
 	if len(join) > 1 {
 		args = append(args, "--join", strings.Join(join, ","))
 	}
@@ -187,7 +193,6 @@ func (n *simNode) start() {
 	var c config.Node
 	fs := pflag.NewFlagSet(n.name, pflag.ContinueOnError)
 	c.Flags(fs)
-	c.Limits.RetryFor = 0
 	if err := errors.Join(fs.Parse(n.args()), c.Validate()); err != nil {
 		panic(err)
 	}

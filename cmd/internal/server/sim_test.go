@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/note"
+
+	"modmirror/mirror/base/retry"
 )
 
 // Simulation of whole clusters. testdata/simulation.md lists the faults and the invariants.
@@ -30,6 +32,7 @@ import (
 //   - sim_health_test.go: the health that nodes report (I15).
 //   - sim_outage_test.go: requests and commands that must work in an outage (I16).
 //   - sim_bucket_test.go: a faulty bucket, and the backup in it (I17).
+//   - sim_hiccup_test.go, sim_passing_test.go: short faults, in a run of their own (I18).
 //   - sim_watchdog_test.go: fails a run that is stuck.
 //
 // The seed does not fix the order in which goroutines run, so the trace of a failed run is kept.
@@ -43,18 +46,21 @@ var (
 // end.
 //
 // It runs with -short too, so that the race detector sees a whole cluster under faults in each commit.
-func TestSimulation(t *testing.T) {
+func TestSimulation(t *testing.T) { simulateSeeds(t, (*sim).run) }
+
+// simulateSeeds runs a scenario for each seed of the flags.
+func simulateSeeds(t *testing.T, scenario func(*sim)) {
 	for i := range *simSeeds {
 		seed := *simFirst + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			simulate(t, seed)
+			simulate(t, seed, scenario)
 		})
 	}
 }
 
 // simulate runs one seed.
-func simulate(t *testing.T, seed uint64) {
+func simulate(t *testing.T, seed uint64, scenario func(*sim)) {
 	begin := time.Now()
 	dir := simDir(t)
 	simBubble(t, dir, func(t *testing.T, trace *simTrace) {
@@ -62,11 +68,14 @@ func simulate(t *testing.T, seed uint64) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if s.check.verifier, err = note.NewVerifier(s.source.main.Key()); err != nil {
+			t.Fatal(err)
+		}
 		endless := time.AfterFunc(2*time.Hour, func() { // a deadlock of channels lets the clock run on
 			debug.SetTraceback("all")
 			panic(fmt.Sprintf("seed %d has not ended after two simulated hours", seed))
 		})
-		s.run()
+		scenario(s)
 		endless.Stop()
 		c := s.check
 		c.mu.Lock()
@@ -103,11 +112,9 @@ func simDir(t *testing.T) string {
 
 // run is the simulation.
 func (s *sim) run() {
-	v, err := note.NewVerifier(s.source.main.Key())
-	if err != nil {
-		panic(err)
+	if s.seed%3 == 0 { // clients that wait send fewer requests, so most seeds do without
+		s.retryFor = retry.DefaultWindow
 	}
-	s.check.verifier = v
 	s.trace.add("sim", "seed %d: %d voters and %d replicas, without a quorum: %s, short log: %v", s.seed, s.voters, len(s.nodes)-s.voters, s.loss, s.short)
 	s.addModules()
 	s.publish(s.rng, simProbed.Path, simProbed.Version)

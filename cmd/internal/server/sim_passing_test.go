@@ -1,0 +1,361 @@
+package server
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/mod/module"
+	modsumdb "golang.org/x/mod/sumdb"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
+)
+
+// TestSimulationOfPassingFaults checks I18: a fault that passes within half a minute fails no build,
+// and a longer one costs little. The faults come one after the other, so that each is short.
+func TestSimulationOfPassingFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes seconds")
+	}
+	simulateSeeds(t, func(s *sim) { newSimPassing(s).run() })
+}
+
+// Limits of I18.
+const (
+	simShortFault = 30 * time.Second
+	simLongFault  = 100 * time.Second
+	simCalm       = 20 * time.Second // between two faults, so that no node takes them for one
+	simAtOnce     = 500 * time.Millisecond
+	simListWait   = 4 * time.Second // until an older list stands in
+	simPassingTTL = 5 * time.Second // --list-ttl
+)
+
+// simPassing is a cluster with the default time limits, whose faults all pass.
+type simPassing struct {
+	*sim
+	spoiler   *simSpoiler
+	databases map[string]string // GOSUMDB keys by name
+	stored    module.Version    // every node has it
+	published int
+}
+
+func newSimPassing(s *sim) *simPassing {
+	p := &simPassing{sim: s, databases: map[string]string{simDatabase: s.source.main.Key()}}
+	p.spoiler = &simSpoiler{source: s.source, trace: s.trace, rng: rand.New(rand.NewPCG(s.seed, 96)),
+		ended: make(chan struct{}), spoiled: map[string]simHiccup{}, lastFails: map[simCaller]bool{}}
+	s.source.http.Handler = p.spoiler
+
+	s.voters, s.retryFor, s.defaultLimits = 3, retry.DefaultWindow, true
+	if s.seed%5 == 0 {
+		s.voters = 1
+	}
+	s.nodes = s.nodes[:s.voters]
+	for _, n := range s.nodes {
+		n.role = config.RoleVoter
+		n.private = privateOf(fmt.Sprintf(`[{match: %s, upstream: %q}]`, simSecret, "http://"+simUpstream))
+		n.extra = []string{"--list-ttl", simPassingTTL.String()}
+	}
+
+	if s.voters > 1 {
+		if own := newSimOwn(s); own != nil {
+			p.databases[own.name] = own.gosumdb
+		}
+	}
+	return p
+}
+
+func (p *simPassing) run() {
+	defer p.end()
+	defer close(p.spoiler.ended)
+	p.trace.add("sim", "seed %d: %d voters, without a quorum: %s", p.seed, p.voters, p.loss)
+	for _, n := range p.nodes {
+		n.start()
+	}
+
+	episodes := []func(){p.singleFailures}
+	for _, how := range simHiccups {
+		episodes = append(episodes, func() { p.shortOutage(how) })
+	}
+	if p.voters > 1 {
+		episodes = append(episodes, func() { p.loseVoters(1) }, func() { p.loseVoters(2) })
+	}
+	p.rng.Shuffle(len(episodes), func(i, j int) { episodes[i], episodes[j] = episodes[j], episodes[i] })
+
+	whole := func() { p.awaitWhole(simSettle) }
+	p.steps(whole, p.rules.ensureReader, p.storeOne)
+	for _, episode := range append(episodes, p.longOutage) {
+		p.steps(whole, func() { p.sleep(simCalm) }, episode)
+	}
+}
+
+// newVersion publishes the first version of a module. Every fourth one is private.
+func (p *simPassing) newVersion() module.Version {
+	p.published++
+	m := module.Version{Path: simModule(p.published), Version: "v1.0.0"}
+	p.publish(p.rng, m.Path, m.Version)
+	return m
+}
+
+func (p *simPassing) storeOne() {
+	p.stored = p.newVersion()
+	for _, n := range p.nodes {
+		if err := n.serving().goGet(p.stored.Path, p.databases); err != nil {
+			p.check.violated("I8: go get through %s in a whole cluster: %v", n.name, err)
+		}
+	}
+}
+
+// get sends one request of a build.
+func (p *simPassing) get(l *simLife, path string) (body []byte, took time.Duration, err error) {
+	begin := time.Now()
+	a, _ := l.ask(path)
+	took = time.Since(begin)
+	p.trace.add("go", "%s %s: %d after %v %.200s", l.name, path, a.status, took, a.reason())
+
+	if a.status != http.StatusOK || a.aborted {
+		return nil, took, fmt.Errorf("%s: %d after %v: %s", path, a.status, took, a.reason())
+	}
+	return a.body, took, nil
+}
+
+// download sends the requests of "go mod download" for m, with an empty module cache.
+func (p *simPassing) download(l *simLife, m module.Version) error {
+	get := func(path string) ([]byte, error) {
+		body, _, err := p.get(l, path)
+		return body, err
+	}
+
+	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
+		k := simKey{m, kind}
+		if body, err := get(k.path()); err != nil {
+			return err
+		} else if !p.check.isGenuine(k, body) {
+			return fmt.Errorf("%v is wrong", k)
+		}
+	}
+
+	for name, key := range p.databases {
+		if name == simDatabase && isSimSecret(m) {
+			continue
+		}
+		if _, err := modsumdb.NewClient(&simSumClient{name: name, key: key, get: get}).Lookup(m.Path, m.Version); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// simBuilds is how many builds begin during a fault.
+const simBuilds = 4
+
+// during runs fault, which takes some time. Meanwhile, builds of new modules must pass through the
+// nodes in through, and stored answers must not wait.
+func (p *simPassing) during(name string, lasts time.Duration, through []*simNode, fault func()) {
+	p.trace.add("sim", "FAULT: %s for %v", name, lasts)
+
+	var clients sync.WaitGroup
+	for i := range simBuilds {
+		m, l := p.newVersion(), through[p.rng.IntN(len(through))].serving()
+		delay := time.Millisecond + time.Duration(min(i, 1))*time.Duration(p.rng.Int64N(int64(lasts)))
+		byName := p.rng.IntN(2) == 0
+
+		clients.Go(func() {
+			p.sleep(delay)
+			build := func() error { return p.download(l, m) }
+			if byName {
+				build = func() error { return l.goGet(m.Path, p.databases) }
+			}
+			if err := build(); err != nil {
+				p.check.violated("I18: %s for %v fails a build through %s that began after %v: %v", name, lasts, l.name, delay, err)
+			}
+			p.check.count("builds")
+		})
+	}
+
+	clients.Go(func() { p.askForStored(name, lasts, through) })
+	fault()
+	clients.Wait()
+}
+
+// askForStored checks for some time that stored answers do not wait.
+func (p *simPassing) askForStored(fault string, lasts time.Duration, through []*simNode) {
+	limits := map[string]time.Duration{
+		simKey{p.stored, artifact.Zip}.path():                    simAtOnce,
+		simKey{p.stored, artifact.Info}.path():                   simAtOnce,
+		"/sumdb/" + simDatabase + "/lookup/" + p.stored.String(): simAtOnce,
+		"/" + p.stored.Path + "/@v/list":                         simListWait,
+	}
+
+	for i, end := 0, time.Now().Add(lasts); p.pause(3*time.Second, nil) && time.Now().Before(end); i++ {
+		l := through[i%len(through)].serving()
+		for path, limit := range limits {
+			if _, took, err := p.get(l, path); err != nil || took > limit {
+				p.check.violated("I18: during %s, the stored %s takes %v through %s: %v", fault, path, took, l.name, err)
+			}
+		}
+	}
+}
+
+// singleFailures spoils a quarter of the answers. "go get MODULE@latest" must still get the newest
+// version, although the cluster holds an older one.
+func (p *simPassing) singleFailures() {
+	const newer = "v1.1.0"
+	var paths []string
+	for range 8 {
+		paths = append(paths, p.newVersion().Path)
+	}
+
+	p.trace.add("sim", "FAULT: single answers fail")
+	p.spoiler.spoilSingle(true)
+	defer p.spoiler.spoilSingle(false)
+	p.eachModule(paths, func(l *simLife, path string) {
+		if err := p.download(l, module.Version{Path: path, Version: "v1.0.0"}); err != nil {
+			p.check.violated("I18: single failures fail a build through %s: %v", l.name, err)
+		}
+	})
+
+	for _, path := range paths {
+		p.publish(p.rng, path, newer)
+	}
+	p.sleep(simPassingTTL + time.Second)
+
+	p.eachModule(paths, func(l *simLife, path string) {
+		if err := p.upgrade(l, module.Version{Path: path, Version: newer}); err != nil {
+			p.check.violated("I18: single failures fail go get %s@latest through %s: %v", path, l.name, err)
+		}
+		p.check.count("upgrades")
+	})
+}
+
+// upgrade downloads m, which must be in the list before and after that.
+func (p *simPassing) upgrade(l *simLife, m module.Version) error {
+	path := "/" + m.Path + "/@v/list"
+	isListed := func() error {
+		list, _, err := p.get(l, path)
+		if err == nil && !slices.Contains(strings.Fields(string(list)), m.Version) {
+			return fmt.Errorf("the list is %q", list)
+		}
+		return err
+	}
+
+	if err := isListed(); err != nil && !p.spoiler.hasStalled(path) { // then the older list stands in
+		return err
+	}
+	if err := p.download(l, m); err != nil {
+		return err
+	}
+	return isListed()
+}
+
+// anyOutage returns an outage of the upstream, the database, or both.
+func (p *simPassing) anyOutage(how simHiccup, lasts time.Duration) (o simOutage, name string) {
+	of := p.rng.IntN(3)
+	looksSlow := how == simStalledHeader && lasts > simShortFault // while the host answers others, it is not down
+	if how == simRefused || how == simLateTile || looksSlow {
+		of = 2
+	}
+
+	o = simOutage{how: how, upstream: of != 0, database: of != 1, end: time.Now().Add(lasts)}
+	return o, fmt.Sprintf("%q of %s", how, []string{"the database", "the upstream", "both sources"}[of])
+}
+
+// shortTime returns the longest time in every second call.
+func (p *simPassing) shortTime(longest time.Duration) time.Duration {
+	return min(time.Second+time.Duration(p.rng.Int64N(int64(2*longest))), longest).Round(time.Millisecond)
+}
+
+func (p *simPassing) shortOutage(how simHiccup) {
+	lasts := p.shortTime(simShortFault)
+	o, name := p.anyOutage(how, lasts)
+	p.during(name, lasts, p.nodes, func() { p.failPolitely(o, name) })
+}
+
+// failPolitely runs an outage. A node may send a few requests until it knows of that, and then about
+// one a second to each source. After a Retry-After, it may send no more.
+func (p *simPassing) failPolitely(o simOutage, name string) {
+	perNode := 30
+	switch seconds := int(time.Until(o.end) / time.Second); o.how {
+	case simLimitedFor:
+	case simLateTile: // the database answers, so only the pauses of each client limit these
+		perNode += 30*simBuilds + 3*simBuilds*seconds
+	default:
+		perNode += 4 * seconds // three sources, and net/http itself repeats a request after a reset
+	}
+
+	if got, limit := p.spoiler.fail(o), perNode*len(p.nodes); got > limit {
+		p.check.violated("I18: during %s, the source got %d requests, want at most %d", name, got, limit)
+	}
+}
+
+// loseVoters crashes the leader, or with it the quorum. They return in time for an election within
+// half a minute.
+func (p *simPassing) loseVoters(count int) {
+	leader := p.lead().node
+	others := slices.DeleteFunc(slices.Clone(p.nodes), func(n *simNode) bool { return n == leader })
+	lost, left := append([]*simNode{leader}, others[:count-1]...), others[count-1:]
+	if count > 1 && p.rng.IntN(2) == 0 {
+		lost, left = others, []*simNode{leader}
+	}
+
+	lasts, power := p.shortTime(simShortFault-8*time.Second), p.rng.IntN(2) == 0
+	p.during("the loss of "+artifact.Count(count, "voter"), lasts, left, func() {
+		for i, n := range lost { // a node that reaches no other machine fails at once, for its balancer
+			p.crash(n, power && i == 0)
+		}
+		p.sleep(lasts)
+		for _, n := range lost {
+			n.start()
+		}
+	})
+}
+
+// longOutage checks that requests for new versions end, and soon end at once.
+func (p *simPassing) longOutage() {
+	how := simHiccups[p.seed%uint64(len(simHiccups))]
+	laterWait := 4 * time.Second
+	if how == simStalledBody { // it shows late, at each node that tries, and behind a shared lookup
+		laterWait += time.Duration(len(p.nodes)+1) * 15 * time.Second
+	}
+	firstWait := retry.DefaultWindow + 20*time.Second + laterWait
+	known := firstWait + 5*time.Second
+
+	o, name := p.anyOutage(how, simLongFault)
+	p.trace.add("sim", "FAULT: %s for %v", name, simLongFault)
+
+	var clients sync.WaitGroup
+	for delay := time.Second; delay < simLongFault-10*time.Second; delay += 4 * time.Second {
+		m, l := p.newVersion(), p.anyNode().serving()
+		if isSimSecret(m) { // that source is asked too seldom for a node to know its state
+			continue
+		}
+		limit := max(known-delay, laterWait)
+
+		clients.Go(func() {
+			p.sleep(delay)
+			_, took, err := p.get(l, simKey{m, artifact.Zip}.path())
+			if announced := how == simLimitedFor && err == nil; announced && took <= firstWait {
+				return // the node knew that the wait would succeed
+			}
+			if took > min(limit, firstWait) {
+				p.check.violated("I18: after %v of %s, a request through %s takes %v", delay, name, l.name, took)
+			}
+		})
+	}
+	clients.Go(func() { p.askForStored(name, simLongFault, p.nodes) })
+	p.failPolitely(o, name)
+	clients.Wait()
+
+	p.sleep(10 * time.Second)
+	for _, n := range p.nodes {
+		if err := p.download(n.serving(), p.newVersion()); err != nil {
+			p.check.violated("I18: a build through %s fails 10s after the end of %s: %v", n.name, name, err)
+		}
+	}
+}
