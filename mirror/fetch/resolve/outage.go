@@ -32,6 +32,13 @@ func (b brief) Query(ctx context.Context, path, query string) ([]byte, error) {
 	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Query(ctx, path, query) })
 }
 
+// Pushed passes the event on to an upstream that caches the refs of repositories.
+func (b brief) Pushed(root string) {
+	if cached, ok := b.upstream.(interface{ Pushed(root string) }); ok {
+		cached.Pushed(root)
+	}
+}
+
 // WithFallback returns the result of ask, which asks for the info that req names. If the upstream
 // does not answer within [Settings.StaleWait], WithFallback returns the catalog's answer, if any,
 // as fallback or as a "not found". For RetryWait after that, it uses the catalog without calling
