@@ -1,6 +1,7 @@
 package fetch
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -60,6 +61,28 @@ func (im *Importer) Stored(ctx context.Context, mv module.Version) (man artifact
 	return im.f.catalog.Manifest(ctx, mv)
 }
 
+// Lacks reports whether a blob of man is published, and missing on this node. An import restores it.
+func (im *Importer) Lacks(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
+	ref := man.Ref(k)
+	if ref.IsZero() || !k.IsBlob(ref.Size) || im.f.config.Store.Has(ref) {
+		return false
+	}
+	return im.f.Keeper.Wants(ctx, man.Module, k)
+}
+
+// restore stores the files of o that the node lacks although they are published.
+func (im *Importer) restore(ctx context.Context, have artifact.Manifest, o gate.Offer) error {
+	if o.Mod != nil && im.Lacks(ctx, have, artifact.Mod) {
+		if err := im.f.gate.Admit(ctx, have, artifact.Mod, have.Mod, bytes.NewReader(o.Mod), "import", nil); err != nil {
+			return err
+		}
+	}
+	if o.Zip != nil && im.Lacks(ctx, have, artifact.Zip) {
+		return im.f.gate.Admit(ctx, have, artifact.Zip, have.Zip, o.Zip, "import", nil)
+	}
+	return nil
+}
+
 // checkName returns an error if the mirror stores no version with this name.
 func (im *Importer) checkName(mv module.Version) error {
 	c := &im.f.config
@@ -105,6 +128,9 @@ func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
 func (im *Importer) Import(ctx context.Context, o gate.Offer) error {
 	defer im.yield(ctx)
 	return im.run(ctx, o.Module, func(ctx context.Context, have artifact.Manifest) error {
+		if err := im.restore(ctx, have, o); err != nil {
+			return err
+		}
 		if err := im.f.gate.Import(ctx, have, o); err != nil {
 			return err
 		}

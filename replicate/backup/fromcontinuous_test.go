@@ -231,6 +231,30 @@ func TestDrillOfStoppedBackup(t *testing.T) {
 	})
 }
 
+// The data in the bucket is intact, but a cluster that runs is not in it.
+func TestDrillOfDisplacedCluster(t *testing.T) {
+	withContinuous(t, func(t *testing.T, v vault) {
+		drill := func(running ...Running) error {
+			o := v.options()
+			o.Running = func(context.Context) []Running { return running }
+			_, err := Drill(t.Context(), o, t.TempDir(), noMirror)
+			return err
+		}
+		var cluster string
+		withNode(t, v.s.dir, func(n *replicate.Node) { cluster = n.Cluster() })
+
+		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String()}, Running{Cluster: "trial", Bucket: v.String()}), errNoMirror.Error())
+		wantError(t, drill(Running{Cluster: "other", Bucket: "s3://other"}), errNoMirror.Error())
+		wantError(t, drill(Running{Cluster: "production", Bucket: v.String()}), "not of the running cluster production")
+		wantError(t, drill(Running{Cluster: cluster, Bucket: v.String(), Fenced: true}), "no longer writes this backup")
+
+		v.Set("log/displaced-production", []byte("this cluster runs\n"))
+		wantError(t, drill(), "not of the running cluster production")
+		time.Sleep(time.Hour)
+		wantError(t, drill(), errNoMirror.Error())
+	})
+}
+
 // A restore from a continuous backup has the checks of every restore, and resumes after an outage.
 func TestContinuousRestoreChecks(t *testing.T) {
 	withContinuous(t, func(t *testing.T, v vault) {

@@ -94,6 +94,7 @@ func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 		return cmp.Or(err, errChanged)
 	}
 
+	s.conditional = false // a setting of the bucket can change that
 	if _, err := s.save(ctx, last, st); errors.Is(err, errRefusal) || errors.Is(err, errChanged) {
 		return err
 	}

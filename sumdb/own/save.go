@@ -153,7 +153,7 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 	if last != nil && last.Bucket != "" {
 		hint = last.Segment
 	}
-	if !s.conditional {
+	if leaving := hint > 0 && last.IsActive() && s.turnsOff(); !s.conditional && !leaving {
 		trying, cancel := context.WithTimeout(ctx, signTime)
 		defer cancel()
 		if s.conditional, err = s.Bucket.IsConditional(trying); err != nil {
@@ -179,7 +179,7 @@ func (s *signer) checkBucket(last *artifact.OwnName) error {
 
 // ErrUnconditional means that the bucket cannot keep two clusters from signing.
 var ErrUnconditional = errors.New("--own-sumdb-bucket needs conditional writes (If-None-Match), " +
-	"and the server of --bucket ignores the condition: remove the option, or use another server")
+	"and the server of --bucket ignores the condition, as Ceph 16 does in a bucket with versioning: remove the option, or use another bucket")
 
 // checkPrefix refuses unless the log begins with a tree from the bucket.
 func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {

@@ -69,7 +69,7 @@ func TestIdleMakesFewRequests(t *testing.T) {
 		w.requests = 0
 		c.restart()
 		time.Sleep(time.Hour)
-		if c.stop(); w.requests > 20 {
+		if c.stop(); w.requests > 30 {
 			t.Errorf("%d requests", w.requests)
 		}
 	})

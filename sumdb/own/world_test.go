@@ -136,7 +136,9 @@ func (w *world) List(ctx context.Context, prefix, after string) iter.Seq2[string
 
 func (w *world) IsConditional(ctx context.Context) (bool, error) {
 	err := w.do(ctx, "probe", "probe", func() error { return nil })
-	return err == nil && !w.unconditional, err
+	conditional := false
+	w.locked(func() { conditional = !w.unconditional })
+	return err == nil && conditional, err
 }
 
 func (w *world) String() string { return "s3://test" }

@@ -13,12 +13,18 @@ import (
 )
 
 // runningClusters describes the clusters of the nodes on this machine, for a drill. It leaves out
-// the nodes that this user cannot ask. The drill says if none is left.
-func runningClusters(ctx context.Context) (all []backup.Running) {
+// the nodes that this user cannot ask. The drill says if none is left. dir is the data directory of the
+// settings: a node in a container announces itself only there.
+func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 
-	for _, node := range runfile.All() {
+	nodes := runfile.All()
+	if node, _ := runfile.Find(dir, "", func(runfile.Node) bool { return false }); node != nil {
+		nodes = append(nodes, *node)
+	}
+
+	for _, node := range nodes {
 		c := &client.Client{DataDir: node.DataDir}
 		var status api.Status
 		var running backup.Running

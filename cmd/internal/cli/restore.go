@@ -103,7 +103,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 			start := func(ctx context.Context, dir string) (string, func() error, error) {
 				return server.StartOffline(ctx, build, dir, sumdbs)
 			}
-			o.Running = runningClusters
+			o.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, o.Dir) }
 			o.OpenBucket = func(address string) (bucket.Store, error) { return openPatientBucket(build, &conn, address, o.Log) }
 			rep, err := backup.Drill(cmd.Context(), o, temp, start)
 			if err != nil {

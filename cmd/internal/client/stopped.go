@@ -34,6 +34,11 @@ func (c *Client) Stopped() (cat *replicate.Catalog, here bool, err error) {
 			return nil, false, err
 		}
 		return nil, backup.HasCatalog(c.DataDir) == nil, nil
+	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, backup.ErrNoCatalog):
+		// A running node still has its deleted catalog open.
+		if r, _ := runfile.Find(c.DataDir, "", func(runfile.Node) bool { return false }); r != nil {
+			return nil, false, nil
+		}
 	}
 	return cat, false, err
 }

@@ -49,8 +49,9 @@ func NewServer(m *fetch.Importer, prove Prover) *Server {
 // State returns the [State] of a version.
 func (s *Server) State(r api.Request) (any, error) {
 	man, err := s.mirror.Stored(r.Context(), moduleOf(r.Request))
-	return State{Private: s.mirror.IsPrivate(man.Module.Path), Info: !man.Info.IsZero(), Mod: !man.Mod.IsZero(),
-		Zip: !man.Zip.IsZero(), ModSum: man.ModSum, ZipSum: man.ZipSum}, err
+	has := func(k artifact.Kind) bool { return !man.Ref(k).IsZero() && !s.mirror.Lacks(r.Context(), man, k) }
+	return State{Private: s.mirror.IsPrivate(man.Module.Path), Info: !man.Info.IsZero(), Mod: has(artifact.Mod),
+		Zip: has(artifact.Zip), ModSum: man.ModSum, ZipSum: man.ZipSum}, err
 }
 
 // Prepare looks up the record of a version.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -27,6 +29,15 @@ func (kp *Keeper) Placement() Placement {
 	kp.puller.mu.Lock()
 	defer kp.puller.mu.Unlock()
 	return kp.puller.placed
+}
+
+// Wants reports whether the node must store the blob of kind k of a published version.
+func (kp *Keeper) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
+	if kp.config.Catalog == nil {
+		return true
+	}
+	seq, err := kp.config.Catalog.SeqOf(ctx, mv)
+	return err == nil && kp.Placement().Wants(seq, k)
 }
 
 // placeRetry is the wait after the placement could not be read.

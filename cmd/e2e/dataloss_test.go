@@ -1,0 +1,94 @@
+package e2e
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// The databases of the only node are deleted while it runs. It stops committing, and its advice saves the data.
+func TestFilesOfRunningNodeAreDeleted(t *testing.T) {
+	t.Parallel()
+	s := harness.NewSite(t)
+	path := zipAt(s.Add("example.com/m@v1.0.0\n-- go.mod --\nmodule example.com/m\n"))
+	p := s.Start()
+	zip := s.Want(p, path, http.StatusOK)
+
+	if err := errors.Join(os.Remove(filepath.Join(s.Data, "catalog.db")), os.RemoveAll(filepath.Join(s.Data, "raft"))); err != nil {
+		t.Fatal(err)
+	}
+	s.Becomes(p, "/readyz?writes", http.StatusServiceUnavailable)
+	s.Says(p, "/status", http.StatusOK, "run modmirror backup")
+
+	saved := filepath.Join(s.Dir, "saved")
+	s.Does("backup", saved, "--data-dir", s.Data)
+	p.Kill()
+	s.Data = filepath.Join(s.Dir, "restored")
+	s.Does("restore", saved, "--data-dir", s.Data, "--sumdb", s.DB.Key())
+	p = s.Start("--offline")
+	s.Says(p, path, http.StatusOK, zip)
+
+	// The old backup is intact, but the cluster that runs is not in it.
+	drill := exec.CommandContext(t.Context(), s.Bin, "restore", "--check", saved, "--sumdb", s.DB.Key())
+	drill.Env = append(s.Env(), "MODMIRROR_DATA_DIR="+s.Data)
+	if out, err := drill.CombinedOutput(); err == nil || !strings.Contains(string(out), "not of the running cluster") {
+		t.Errorf("the drill: %v\n%s", err, out)
+	}
+}
+
+// No node and no upstream has a zip. An import of a backup brings it back.
+func TestLostZipIsImported(t *testing.T) {
+	t.Parallel()
+	s := harness.NewSite(t)
+	path, saved := zipAt(s.Add("example.com/m@v1.0.0\n-- go.mod --\nmodule example.com/m\n")), filepath.Join(s.Dir, "saved")
+	p := s.Start()
+	zip := s.Want(p, path, http.StatusOK)
+	s.Does("backup", saved, "--data-dir", s.Data)
+	s.End(p)
+	if err := os.RemoveAll(filepath.Join(s.Data, "blobs")); err != nil {
+		t.Fatal(err)
+	}
+
+	p = s.Start("--offline")
+	s.Want(p, path, http.StatusServiceUnavailable)
+	s.Does("import", saved, "--data-dir", s.Data)
+	s.Says(p, path, http.StatusOK, zip)
+}
+
+// The bucket loses own/. The drill fails, and the advice in the status keeps GOSUMDB.
+func TestOwnRecordsAreLost(t *testing.T) {
+	t.Parallel()
+	s := harness.NewCompany(t, 0)
+	live, toLive := servedBucket(t)
+	serve := append([]string{s.KeyFlag(), "--bucket", "s3://test", "--own-sumdb-bucket"}, toLive...)
+	drillSays := func(code int, text string) {
+		t.Helper()
+		harness.Soon(t, "the drill says "+text, func() bool {
+			out, got := s.Site.Command(slices.Concat([]string{"restore", "--check", "s3://test", "--sumdb", s.DB.Key()}, toLive)...)
+			return got == code && strings.Contains(out, text)
+		})
+	}
+	p := s.Start(serve...)
+	drillSays(0, "can continue from its bucket")
+
+	s.End(p)
+	for _, name := range live.Names("own/") {
+		live.Set(name, nil)
+	}
+	drillSays(1, "every client would have to change GOSUMDB")
+
+	p = s.Start(serve...)
+	harness.Soon(t, "the status has the advice", func() bool { return strings.Contains(s.Want(p, "/status", http.StatusOK), "modmirror sumdb unbind") })
+	s.Does("sumdb", "unbind", "--yes", "--data-dir", s.Data)
+	drillSays(0, "can continue from its bucket")
+	if out := s.Does("bucket", "take-over", "--data-dir", s.Data); !strings.Contains(out, "nothing is left to do") {
+		t.Errorf("take-over of the cluster's own prefix:\n%s", out)
+	}
+}

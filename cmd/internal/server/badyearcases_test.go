@@ -1,0 +1,124 @@
+package server
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/replicate/backup"
+)
+
+// These are fixed scenarios with the steps of TestBadYear. Seed 1 has one node, and seed 3 also a cache.
+func inYear(t *testing.T, seed uint64, test func(y *year)) {
+	runForkSite(t, false, func(f *forkSite) {
+		y := newYear(f, seed)
+		y.commit()
+		time.Sleep(time.Minute)
+		test(y)
+	})
+}
+
+// A zip is lost on the nodes, in the bucket and at its source. The status says why new nodes get no
+// vote, and its last remedy gives them one.
+func TestZipThatIsLostEverywhere(t *testing.T) {
+	inYear(t, 3, func(y *year) {
+		y.crash()
+		for _, name := range y.bucket().Names("blobs/") {
+			y.bucket().Set(name, nil)
+		}
+		for number := 1; number <= y.versions; number++ {
+			y.base.source.tagPrivate(number, 1)
+		}
+		c, _ := y.restored(3, y.options(y.bucket()))
+		y.configure(c)
+		y.c = c
+		for _, n := range c.nodes {
+			n.start()
+		}
+		time.Sleep(time.Second)
+		y.await(func() string {
+			if c.nodes[0].serving() == nil {
+				return "the first node does not serve"
+			}
+			return ""
+		})
+		l := c.nodes[0].serving()
+		c.operate(operator.scrub, api.ScrubRequest{})
+		y.await(func() string {
+			if all := strings.Join(l.n.reporter.status(l.ctx).Problems, "\n"); !strings.Contains(all, "new nodes get no vote") {
+				return "problems: " + all
+			}
+			return ""
+		})
+
+		for number := 1; number <= y.versions; number++ {
+			y.removeVersion(y.base.source.tagPrivate(number, 1))
+		}
+		y.await(c.lacks)
+	})
+}
+
+// A trial with --bucket-read-only serves from the bucket, and writes nothing, even if production is down.
+func TestReadOnlyTrial(t *testing.T) {
+	inYear(t, 3, func(y *year) {
+		y.c.stop()
+		writes := y.bucket().Requests(simBucketWrites...)
+		y.zips = append(y.zips, y.zips[0])
+		y.zips[0].Version = y.newVersions()[0] // the trial removes the first
+
+		trial := y.startTrial("--bucket-read-only")
+		l := trial.nodes[0].serving()
+		if a, _ := l.ask("/cached-only" + harness.ArtifactPath(y.zips[1].Version, artifact.Zip)); a.status != http.StatusOK {
+			y.t.Errorf("a zip of the bucket: %d %s", a.status, a.body)
+		}
+		problems := strings.Join(l.n.reporter.status(l.ctx).Problems, "\n")
+		if trial.stop(); y.bucket().Requests(simBucketWrites...) > writes || !strings.Contains(problems, "is a trial") {
+			y.t.Errorf("the trial has written, or does not say that it is one: %s", problems)
+		}
+	})
+}
+
+// After a move, the old prefix lacks later revocations. It is restored only as a chosen moment.
+func TestOldPrefixIsOutdated(t *testing.T) {
+	inYear(t, 3, func(y *year) {
+		old := y.bucket()
+		y.changePrefix()
+		y.settle()
+		old.Fail(buckettest.ErrDenied, simBucketWrites...)
+		y.checkDrill()
+
+		o := y.options(old)
+		o.Dir = y.t.TempDir()
+		if _, err := backup.Restore(y.t.Context(), o); !errors.Is(err, artifact.ErrRefused) || !strings.Contains(err.Error(), y.bucket().String()) {
+			y.t.Errorf("Restore() of the old prefix = %v", err)
+		}
+		o.At = time.Now()
+		_, err := backup.Restore(y.t.Context(), o)
+		y.must(err)
+
+		old.Fail(buckettest.ErrDown)
+		y.checkZips()
+	})
+}
+
+// TestBadYear has found this: production appended a record before it had adopted those of the trial.
+func TestNameComesBackFromATrial(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		y.trialWhileDown()
+		time.Sleep(10 * time.Second)
+		l := y.c.nodes[0].serving()
+		if a, _ := l.ask(harness.ArtifactPath(y.newVersions()[0], artifact.Zip)); a.status != http.StatusServiceUnavailable {
+			y.t.Errorf("a new private version while the trial has the name: %d", a.status)
+		}
+
+		y.settle()
+		y.checkZips()
+		y.checkDrill()
+	})
+}
