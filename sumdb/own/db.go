@@ -74,8 +74,9 @@ type Config struct {
 	// OwnsBucket reports whether the continuous backup in Bucket is this cluster's. If it is nil, a
 	// restored cluster takes its names over at once.
 	OwnsBucket func(context.Context) (bool, error)
-	// OpenBucket returns the bucket at an earlier address, so that a name can leave it.
-	OpenBucket func(address string) (Bucket, error)
+	// OpenBucket returns the bucket at an earlier address, so that a name can leave it. With
+	// toWrite, it fails with [ErrInUse] if a running cluster still has its backup there.
+	OpenBucket func(ctx context.Context, address string, toWrite bool) (Bucket, error)
 }
 
 // DB is the cluster's own checksum database on one node.

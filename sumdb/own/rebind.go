@@ -20,6 +20,9 @@ const (
 // unbind is the advice if an intact cluster cannot continue its chain.
 const unbind = "run modmirror sumdb unbind, which keeps GOSUMDB"
 
+// ErrInUse keeps a copy of a data directory from moving a name away from its original.
+var ErrInUse = errors.New("the prefix is in use")
+
 // errNotOwner is a refusal that rules no takeover out: an operator may still give the cluster its prefix.
 var errNotOwner = refuse("this cluster does not own its prefix in the bucket, so it does not take the name over: " +
 	"follow the advice about the bucket in modmirror cluster status")
@@ -67,10 +70,13 @@ func (s *signer) leave(ctx context.Context, last *artifact.OwnName, st artifact.
 	earlier.waited = true
 
 	var err error
-	if c.Bucket, err = s.OpenBucket(last.Bucket); err == nil {
+	if c.Bucket, err = s.OpenBucket(ctx, last.Bucket, !last.Inherited); err == nil {
 		_, err = earlier.saveNow(ctx, last, st)
 	}
 	switch {
+	case errors.Is(err, ErrInUse):
+		return refuse("its records are in %s, which a running node still uses: "+
+			"give all nodes the same --bucket, or for a trial set --bucket-read-only", last.Bucket)
 	case err == errNotOwner:
 		return refuse("its records are in %s: start this node with that --bucket, or %s", last.Bucket, giveUp)
 	case errors.Is(err, errChanged) || errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrStale):

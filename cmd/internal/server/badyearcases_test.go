@@ -3,6 +3,8 @@ package server
 import (
 	"errors"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -104,6 +106,46 @@ func TestOldPrefixIsOutdated(t *testing.T) {
 
 		old.Fail(buckettest.ErrDown)
 		y.checkZips()
+	})
+}
+
+// A copy of the data directory has the id of production. With another prefix, it must neither sign
+// nor mark the prefix of production as outdated.
+func TestCopyWithAnotherPrefix(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		trial, production := y.machines(1), y.bucket()
+		trial.useData(y.c.copyData())
+		y.addBucket()
+		y.configure(trial)
+		y.buckets = y.buckets[:1]
+
+		own := len(production.Names("own/"))
+		trial.restart()
+		trial.awaitName(y.name, trial.nodes[0], true, "which a running node still uses")
+		time.Sleep(time.Minute)
+		if y.checkDrill(); len(production.Names("own/")) != own {
+			y.t.Error("the copy has written to own/")
+		}
+		y.commit()
+	})
+}
+
+// The zips of a running node are deleted, and no client asks for them.
+func TestDeletedZipsAreNoticed(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		l := y.c.nodes[0].serving()
+		l.n.mirror.Keeper().Scrubber().Start(0)
+		time.Sleep(time.Minute)
+		zips, err := filepath.Glob(filepath.Join(l.n.config.DataDir, "blobs/sha256/*/*"))
+		for _, zip := range zips {
+			err = errors.Join(err, os.Remove(zip))
+		}
+		y.must(err)
+
+		time.Sleep(10 * time.Minute)
+		if bad := l.n.mirror.Keeper().Health().Bad; len(zips) == 0 || int(bad) != len(zips) {
+			y.t.Errorf("the node has noticed the loss of %d of %d zips", bad, len(zips))
+		}
 	})
 }
 

@@ -44,8 +44,15 @@ func (n *Node) connectOwnBucket(c *own.Config) {
 	}
 
 	c.Bucket, c.UseBucket = continuous.OwnBucket{Store: n.bucket}, n.config.Bucket.OwnSumDB
-	c.OpenBucket = func(address string) (own.Bucket, error) {
+	c.OpenBucket = func(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
 		store, err := n.openOtherBucket(address)
+		inUse := false
+		if err == nil && toWrite {
+			inUse, err = continuous.InUse(ctx, store)
+		}
+		if inUse {
+			err = own.ErrInUse
+		}
 		return continuous.OwnBucket{Store: store}, err
 	}
 	c.OwnsBucket = func(ctx context.Context) (bool, error) {

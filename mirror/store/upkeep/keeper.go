@@ -84,6 +84,7 @@ func (kp *Keeper) Run(ctx context.Context) error {
 	var others sync.WaitGroup
 	others.Go(func() { kp.locate(ctx) })
 	others.Go(func() { kp.unproven.Run(ctx) }) // may take minutes, and must not delay Progress
+	others.Go(func() { kp.spotCheck(ctx) })
 	p.run(ctx)
 	others.Wait()
 	return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"math/rand/v2"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -64,6 +65,33 @@ func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
 		}
 	}
 	return nil
+}
+
+// spotEvery is the time between two looks at a random blob.
+const spotEvery = 30 * time.Second
+
+// spotCheck starts the scrub early if a random blob is gone, until ctx ends. A clean-up in the wrong
+// directory deletes many blobs, and the next scrub may be weeks away.
+func (kp *Keeper) spotCheck(ctx context.Context) {
+	for kp.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
+		stored := kp.Progress().Watermark
+		if stored > 0 && kp.config.Store.Err() == nil && kp.isNextZipGone(ctx, stored) && kp.scrub.Status().Asked.IsZero() {
+			kp.scrub.Start(kp.config.Scrub.Limit)
+		}
+	}
+}
+
+// isNextZipGone looks at the first zip after a random change below the seq end.
+func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
+	for c, err := range kp.config.Catalog.Changes(ctx, rand.N(end)) {
+		if err != nil || c.Seq >= end {
+			break
+		}
+		if zip := c.Manifest.Zip; !zip.IsZero() {
+			return kp.Placement().Wants(c.Seq, artifact.Zip) && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
+		}
+	}
+	return false
 }
 
 // isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at

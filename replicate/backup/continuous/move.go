@@ -78,10 +78,16 @@ func (w *Writer) noteMove(ctx context.Context) error {
 	if err != nil {
 		return nil
 	}
-	if t, err := findTip(ctx, old, c.Cluster); err == nil && t.owner == c.Replica.Cluster() {
-		if err := writeNote(ctx, old, movedName(t.number), c.Bucket.String()); err != nil {
-			c.Log.Warn("the old prefix does not show that it is outdated", "old", last, "err", err)
-		}
+	t, err := findTip(ctx, old, c.Cluster)
+	if err != nil || t.owner != c.Replica.Cluster() {
+		return nil
+	}
+	inUse, err := InUse(ctx, old)
+	if err == nil && !inUse {
+		err = writeNote(ctx, old, movedName(t.number), c.Bucket.String())
+	}
+	if err != nil {
+		c.Log.Warn("the old prefix does not show that it is outdated", "old", last, "err", err)
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package continuous
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -54,6 +55,22 @@ func refuse(ctx context.Context, store bucket.Store, cluster string) error {
 		return err
 	}
 	return store.Delete(ctx, claimNote+cluster)
+}
+
+// InUse reports whether a running cluster owns the prefix. It takes [ClaimWait]. A copy of a data
+// directory has the id of its original, so only this tells it from the owner.
+func InUse(ctx context.Context, store bucket.Store) (bool, error) {
+	asker := "question-" + rand.Text()
+	if err := writeNote(ctx, store, claimNote+asker, "a cluster with another --bucket asks whether this prefix is in use"); err != nil {
+		return false, err
+	}
+	if !artifact.Sleep(ctx, ClaimWait) {
+		return false, context.Cause(ctx)
+	}
+
+	answer, err := readNote(ctx, store, refusedNote+asker)
+	_, _ = store.Delete(ctx, claimNote+asker), store.Delete(ctx, refusedNote+asker) // a note that stays does no harm
+	return answer != "", err
 }
 
 func movedName(last int64) string { return fmt.Sprint(movedNote, last) }

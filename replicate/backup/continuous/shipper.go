@@ -279,7 +279,7 @@ func (s *shipper) answer(ctx context.Context, claims []string) {
 		if cluster == s.tip.owner {
 			_ = c.Bucket.Delete(ctx, claimNote+cluster)
 		} else if refuse(ctx, c.Bucket, cluster) == nil {
-			c.Log.Warn("a restored or recovered cluster has asked for this cluster's bucket, and was refused", "cluster", cluster)
+			c.Log.Warn("a copy of this cluster has asked for its bucket, and was refused", "cluster", cluster)
 		}
 	}
 }

@@ -134,7 +134,8 @@ func chainEnd(owner string, number int64) string { return fmt.Sprint(owner, "/",
 
 func (w *Writer) olderError(missed string) error {
 	return fmt.Errorf("%s has newer commits than this cluster (%s), so %w; to get them, stop all nodes and run "+
-		"modmirror restore %[1]s into an empty directory; to go on without them, run modmirror bucket take-over",
+		"modmirror restore %[1]s into an empty directory, which undoes the changes made here; "+
+		"to go on without them, run modmirror bucket take-over",
 		w.config.Bucket, missed, ErrForeign)
 }
 
