@@ -260,7 +260,7 @@ soak: ## mixed load for half an hour (SOAK=5m: shorter); then goroutines and mem
 BENCH_TEST = MODMIRROR_BENCH_BINARY=$(CURDIR)/bin/modmirror $(GO_TEST) -tags bench -v
 
 bench: build $(if $(BENCH),$(if $(findstring bucket,$(BENCH)),versitygw),versitygw) ## measure against nginx; BENCH=zips measures one part
-	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 60m -run '^TestBench$$/($(BENCH))' ./cmd/e2e/bench
+	VERSITYGW=$(CURDIR)/bin/versitygw $(BENCH_TEST) -timeout 75m -run '^TestBench$$/($(BENCH))' ./cmd/e2e/bench
 
 bench-cluster: build ## three nodes on loopback against a single one; BENCH=loss measures one part
 	$(BENCH_TEST) -timeout 60m -run '^TestBenchCluster$$/($(BENCH))' ./cmd/e2e/bench

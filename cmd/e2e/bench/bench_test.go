@@ -101,7 +101,11 @@ func newBench(t *testing.T) *bench {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { report(t, os.RemoveAll(b.work)) })
-	ctx, cancel := context.WithTimeout(context.Background(), 55*time.Minute)
+	deadline, ok := t.Deadline()
+	if !ok {
+		deadline = time.Now().Add(24 * time.Hour)
+	}
+	ctx, cancel := context.WithDeadline(context.Background(), deadline.Add(-5*time.Minute))
 	t.Cleanup(cancel)
 	b.ctx = ctx
 	return b

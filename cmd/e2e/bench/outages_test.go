@@ -18,7 +18,7 @@ import (
 
 const (
 	outageLatency = 20 * time.Millisecond // of each answer of a source or the centre
-	fewBuilds     = 3                     // in a row whose builds each wait for many seconds
+	fewBuilds     = 2                     // in a row whose builds each wait for many seconds
 )
 
 // outageSetUp is one way to run the mirror.
@@ -84,7 +84,8 @@ type outageBench struct {
 
 // outages measures first builds while the mirror's neighbours fail. A first build is `go mod
 // download` with an empty cache, for 20 public and 2 private versions that the mirror has never
-// seen. BENCH_BUILDS sets their number at 10 %, by default 100. BENCH_SEED chooses other faults.
+// seen. BENCH_BUILDS sets their number at 10 %, by default 100. The rows for 1 % and for no
+// faults get a quarter of that. BENCH_SEED chooses other faults.
 func (b *bench) outages(t *testing.T) {
 	o := &outageBench{bench: b, builds: positive(t, "BENCH_BUILDS", 100), seed: uint64(positive(t, "BENCH_SEED", 1))}
 	defer o.print(t)
@@ -126,7 +127,7 @@ func (o *outageBench) start(t *testing.T, setUp outageSetUp, flags ...string) (*
 func (o *outageBench) hundredth(t *testing.T, setUp outageSetUp) {
 	s, _ := o.start(t, setUp)
 	clean, spoiled := o.newRow(setUp, "none"), o.newRow(setUp, "1 % of all answers")
-	for range (o.builds + 2) / 3 {
+	for range (o.builds + 3) / 4 {
 		s.Spoil(0)
 		clean.build(t, s, s.NewProject())
 		s.Spoil(0.01)
@@ -188,8 +189,12 @@ func (o *outageBench) timed(t *testing.T, target outageTarget) {
 		})
 	}
 
+	lengths := []time.Duration{3 * time.Second, 10 * time.Second, 30 * time.Second}
+	if target.setUp.Edge && !target.centre { // in a shorter one, the edge only waits for its centre
+		lengths = lengths[2:]
+	}
 	for _, kind := range outageKinds {
-		for _, length := range []time.Duration{3 * time.Second, 10 * time.Second, 30 * time.Second} {
+		for _, length := range lengths {
 			run(kind, length)
 		}
 	}
