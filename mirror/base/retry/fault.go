@@ -42,6 +42,7 @@ type Fault struct {
 
 	status  int  // of HTTP; 0 if there was no answer
 	counted bool // a Host has counted the failure already, here or on another node
+	unsent  bool // a Host has held the request back
 }
 
 func (f *Fault) Error() string { return f.Err.Error() }

@@ -10,24 +10,17 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"modmirror/mirror/artifact"
 )
 
 const (
-	failingAfter = 3 // failures in a row; fewer can be chance
-
 	// A failing host gets one request at a time, its trial, and one a second on average. Other
 	// requests wait trialWait for the result, and are refused until the trial is trialLimit old.
 	trialEvery = time.Second
 	trialWait  = time.Second
 	trialLimit = 5 * time.Second
 
-	freshFor    = 10 * time.Second // how long a failure proves that the host still fails
-	downFor     = 10 * time.Minute // how long a host that is not asked counts as down
-	longestHold = 5 * time.Minute  // of a Retry-After, so that one wrong header cannot stop a node for long
-	maxFiles    = 1024             // failing files that are remembered
+	maxFiles = 1024 // failing files that are remembered
 )
 
 // Host is the health of one host. It is safe for concurrent use. A nil Host admits every request.
@@ -66,36 +59,6 @@ func NewHost(window time.Duration, probe func(context.Context) error) *Host {
 		return nil
 	}
 	return &Host{window: window, files: map[string]*streak{}, silence: silence{probe: probe}}
-}
-
-// streak is a run of failures without an answer in between.
-type streak struct {
-	failures    int
-	since, last time.Time // of the first and the last failure
-	notBefore   time.Time // from the Retry-After of the last failure
-	trials      *rate.Limiter
-	err         error // the last failure
-}
-
-// isOver reports whether the last failure is too old to say anything about the host.
-func (s *streak) isOver(now time.Time, window time.Duration) bool {
-	keep := max(window/2, freshFor)
-	if s.last.Sub(s.since) >= window-longestPause {
-		keep = downFor
-	}
-	return now.Sub(s.last) > keep && now.After(s.notBefore)
-}
-
-func (s *streak) isFailing() bool { return s != nil && s.failures >= failingAfter }
-
-// add counts a failure.
-func (s *streak) add(f *Fault, now time.Time) {
-	if s.failures == 0 {
-		s.since, s.trials = now, rate.NewLimiter(rate.Every(trialEvery), 2)
-	}
-	s.failures++
-	s.last, s.err = now, f.Err
-	s.notBefore = now.Add(min(f.RetryIn(), longestHold))
 }
 
 // streaks returns the current streak of a file, or nil, and forgets those that are over. The caller
@@ -154,7 +117,21 @@ func (h *Host) admitNow(key string) error {
 	case file.isFailing() && !file.trials.AllowN(now, 1):
 		return h.refusal(file, now)
 	}
+
+	h.all.admit(now)
+	file.admit(now)
 	return nil
+}
+
+// HasFailed reports whether the last request for a file has failed.
+func (h *Host) HasFailed(key string) bool {
+	if h == nil {
+		return false
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.streaks(key, time.Now()) != nil
 }
 
 // notBefore returns the end of the Retry-After that applies to a file. The caller holds h.mu.
@@ -173,10 +150,7 @@ func (h *Host) notBefore(file *streak) time.Time {
 // single or over. The caller holds h.mu.
 func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
 	for _, s := range []*streak{&h.all, file} {
-		if !s.isFailing() || now.Sub(s.last) > freshFor && now.After(s.notBefore) {
-			continue
-		}
-		if since.IsZero() || s.since.Before(since) {
+		if s.provesFailure(now) && (since.IsZero() || s.since.Before(since)) {
 			since = s.since
 		}
 	}
@@ -189,7 +163,7 @@ func (h *Host) refusal(file *streak, now time.Time) error {
 	if file != nil {
 		err = file.err
 	}
-	return &Fault{Err: err, Since: h.failingSince(file, now), NotBefore: h.notBefore(file), counted: true}
+	return &Fault{Err: err, Since: h.failingSince(file, now), NotBefore: h.notBefore(file), counted: true, unsent: true}
 }
 
 // The caller of beginTrial and endTrial holds h.mu.
@@ -223,6 +197,10 @@ func (h *Host) Note(key string, err error) error {
 		h.noteAnswer()
 		delete(h.files, key)
 	default: // the request was canceled, or failed on this node
+		h.all.asked = time.Time{}
+		if file := h.files[key]; file != nil {
+			file.asked = time.Time{}
+		}
 		h.endTrial()
 	}
 	return err

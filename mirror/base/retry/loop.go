@@ -111,15 +111,28 @@ func givenUp(err error, f *Fault, firstFailure time.Time) error {
 	return f
 }
 
-// briefWait is the longest Retry-After that Briefly waits for.
+// IsPaused reports whether a host has failed once, and asks for a pause that Do will wait out. If
+// sent is false, the request of err was held back for that pause.
+func (l Loop) IsPaused(err error) (paused, sent bool) {
+	if !IsSingle(err) {
+		return false, false
+	}
+
+	f := Of(err)
+	return f.RetryIn() > 0 && f.RetryIn() < l.Window, !f.unsent
+}
+
+// briefWait is the longest Retry-After that Briefly waits for, and the time after which it begins
+// no further attempt.
 const briefWait = 2 * time.Second
 
 // Briefly is [Loop.Do] for a caller that has an older answer to fall back on. It only gets past
 // single failures, and returns as soon as the host is known to fail. So it may run inside Do.
 func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, error)) (T, error) {
+	start := time.Now()
 	for attempts := 1; ; attempts++ {
 		v, err := f(ctx)
-		if l.Window <= 0 || !IsSingle(err) || attempts > failingAfter {
+		if l.Window <= 0 || !IsSingle(err) || attempts > failingAfter || time.Since(start) > briefWait {
 			return v, err
 		}
 

@@ -258,6 +258,68 @@ func TestStalledAnswerIsAskedForAgain(t *testing.T) {
 	})
 }
 
+func TestFailedCopyEndsNoSlowRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, n int, _ time.Duration) (time.Duration, error) {
+			if key != "/" && n == 1 {
+				return time.Minute, nil
+			}
+			return 0, status(503)
+		})
+		if took, err := s.get("file"); err != nil || took != time.Minute {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+// A gateway needs long to find its backend dead. Once that is known, a request costs one attempt.
+func TestHostThatFailsSlowly(t *testing.T) {
+	const attempt = 18 * time.Second
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, _ int, _ time.Duration) (time.Duration, error) {
+			if key == "/" {
+				return 0, nil
+			}
+			return attempt, status(504)
+		})
+		loop := Loop{Window: DefaultWindow}
+
+		for _, most := range []time.Duration{3*attempt + time.Second, attempt} {
+			start := time.Now()
+			err := loop.Do(t.Context(), func(ctx context.Context) error {
+				_, err := Briefly(ctx, loop, func(ctx context.Context) (int, error) { return 0, s.once(ctx, "file") })
+				return err
+			})
+			if err == nil || time.Since(start) > most {
+				t.Errorf("after %v, want at most %v: %v", time.Since(start), most, err)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+func TestFirstFailureAfterAnOutageIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, n int, _ time.Duration) (time.Duration, error) {
+			if key == "hiccup" && n > 1 {
+				return 0, nil
+			}
+			return 0, status(500)
+		})
+		s.getAll("down", 2)
+
+		time.Sleep(time.Minute)
+		if took, err := s.get("still down"); err == nil || took > time.Second {
+			t.Errorf("in the outage, after %v: %v", took, err)
+		}
+
+		time.Sleep(time.Minute)
+		if _, err := s.get("hiccup"); err != nil {
+			t.Errorf("after the outage: %v", err)
+		}
+	})
+}
+
 func TestSlowHostIsNotDown(t *testing.T) {
 	for name, probe := range map[string]time.Duration{"quick probes": 0, "slow probes": 6 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {

@@ -27,7 +27,8 @@ func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Cont
 }
 
 // Send calls send for an admitted request, and again while no call has returned for long. It returns
-// the first result, and gives later ones to discard, which may be nil. It fails if the host is
+// the first result, and gives later ones to discard, which may be nil. The fault of a copy is no
+// result, because the first call may still succeed. It fails if the host is
 // silent for the whole window.
 //
 // send must be safe to run several times at once, and must return soon after its context ends. The
@@ -51,6 +52,13 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 		select {
 		case r := <-c.results:
 			release = c.take(r)
+			if r.call > 0 && Of(r.err) != nil {
+				release()
+				_ = h.Note(key, r.err)
+				nextCopy = time.Since(began) + firstCopyAfter
+				continue
+			}
+
 			if r.err != nil {
 				release()
 			} else {
@@ -75,7 +83,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 type copies[T any] struct {
 	send    func(context.Context) (T, error)
 	results chan result[T]
-	cancels []context.CancelFunc // nil for the call whose result was taken
+	cancels []context.CancelFunc // nil for a call whose result was taken
 }
 
 type result[T any] struct {
