@@ -16,6 +16,7 @@ import (
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/store/bucket/buckettest"
+	"modmirror/mirror/upstream"
 )
 
 func retrying(c *setup) { c.Retry = retry.Loop{Window: retry.DefaultWindow} }
@@ -144,4 +145,36 @@ func TestPassingFaultOfTheBucket(t *testing.T) {
 		return nil
 	})
 	g.want(path, 200, string(zip))
+}
+
+// The mirror must not ask for the list again, so another file shows whether the upstream is down.
+func TestOneRetryAfterHidesNoVersion(t *testing.T) {
+	for name, c := range map[string]struct {
+		prefix string
+		status int
+		whole  bool
+	}{
+		"503 for the list":   {"/example.com/hello/@v/list", 503, true},
+		"429 for the list":   {"/example.com/hello/@v/list", 429, true},
+		"503 for everything": {"/", 503, false},
+	} {
+		g := newRig(t)
+		g.want("/example.com/hello/@v/v1.0.0.mod", 200, "")
+		g.want("/example.com/hello/@v/v1.0.0.zip", 200, "")
+		g.add(strings.Replace(hello, "v1.0.0", "v1.1.0", 1))
+		list, err := upstream.Parse(g.up.URL(), upstream.Config{RetryFor: retry.DefaultWindow})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(list.Close)
+		g.start(retrying, func(c *setup) { c.Upstream, c.ListTTL, c.NoLookAhead = list, time.Nanosecond, true })
+		g.want("/example.com/hello/@v/list", 200, "v1.1.0")
+
+		g.up.Status(c.prefix, c.status, "", "Retry-After", "20")
+		for range 2 {
+			if a := g.want("/example.com/hello/@v/list", 200, ""); strings.Contains(a.body, "v1.1.0") != c.whole {
+				t.Errorf("%s: the list is %q", name, a.body)
+			}
+		}
+	}
 }

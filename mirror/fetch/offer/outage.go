@@ -34,8 +34,7 @@ func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
 		return false
 	}
 
-	failed := failedFetch{req, time.Now(), f.config.Retry.Window > 0 && retry.IsSingle(err)}
-	f.failed.Put(req.Module.Path, failed, int64(128+len(req.Module.String())), failedFetchTTL)
+	f.remember(failedFetch{req, time.Now(), f.config.Retry.Window > 0 && retry.IsSingle(err)})
 	return true
 }
 
@@ -112,8 +111,9 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	isHeld := func(v string) bool { _, ok := slices.BinarySearch(held, v); return ok }
 	isSigned := func(v string) bool { return c.OwnSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
 
-	onlyHeld := cannotCommit || len(only(offered, isHeld)) < len(offered) &&
-		(stale && c.Resolver.IsDown(ctx, req, start) || f.fetchesFail(ctx, path, offered, isHeld))
+	missing := only(offered, func(v string) bool { return !isHeld(v) })
+	onlyHeld := cannotCommit || len(missing) > 0 &&
+		(stale && f.listFails(ctx, req, missing, start) || f.fetchesFail(ctx, path, offered, isHeld))
 	versions := held
 	if !onlyHeld {
 		versions = slices.Concat(offered, held)
@@ -149,6 +149,25 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	return resolve.NewAnswer(artifact.FormatList(kept))
 }
 
+// listFails reports whether the source is down, after a stale answer to req. One failure with a
+// Retry-After does not show that, so fetchesFail then decides by the newest of the missing versions.
+func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
+	down := f.config.Resolver.IsDown(ctx, req, start)
+	if !down || !f.config.Resolver.IsPaused(req) {
+		return down
+	}
+
+	if _, known := f.failed.Get(req.Module.Path); !known {
+		f.remember(failedFetch{goModOf(resolve.Newest(req.Module.Path, missing), false), time.Now(), true})
+	}
+	return false
+}
+
+func (f *Filter) remember(failed failedFetch) {
+	mv := failed.req.Module
+	f.failed.Put(mv.Path, failed, int64(128+len(mv.String())), failedFetchTTL)
+}
+
 // fetchesFail reports whether a fetch of an offered version has failed, and still fails.
 func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string, isHeld func(string) bool) bool {
 	last, ok := f.failed.Get(path)
@@ -171,7 +190,11 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	if last.single && trying.Err() != nil && ctx.Err() == nil { // a large zip is on its way
 		return false
 	}
+	if paused, sent := f.config.Retry.IsPaused(err); last.single && paused && !sent {
+		return false
+	}
 	if f.NoteFetch(last.req, err) || ctx.Err() != nil {
+		f.remember(failedFetch{last.req, time.Now(), ctx.Err() != nil && last.single})
 		return true
 	}
 	f.failed.Delete(path)

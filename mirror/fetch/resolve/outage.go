@@ -133,7 +133,7 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 	e, _ := p.memory.Get(path)
 	failed := e != nil && !e.failed.IsZero()
 	switch {
-	case failed && time.Since(e.failed) < RetryWait:
+	case failed && e.hasJustFailed():
 		return true
 	case e != nil && !failed && time.Since(e.at) < r.config.ListTTL: // the refresh has ended meanwhile
 		return false
@@ -145,4 +145,11 @@ func (r *Resolver) IsDown(ctx context.Context, req artifact.Request, start time.
 		return failed || r.config.Private.IsServed(path) || !r.hasAnswered(start)
 	}
 	return err != nil || !e.failed.IsZero()
+}
+
+// IsPaused reports whether the source has failed only once for req, and could not be asked again
+// because of its Retry-After.
+func (r *Resolver) IsPaused(req artifact.Request) bool {
+	e, _ := r.cacheOf(req.Op).memory.Get(req.Module.Path)
+	return e != nil && !e.failed.IsZero() && e.paused
 }

@@ -15,6 +15,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
 )
 
 // pathCache has all lists, or all @latest, by module path.
@@ -63,6 +64,8 @@ type entry struct {
 	counted  int       // number of held versions that were considered, or upstreamOnly
 	at       time.Time // when the answer was valid
 	failed   time.Time // when a refresh last failed
+	passing  bool      // it failed with a fault that is repeated
+	paused   bool      // and that was a single failure with a Retry-After
 	epoch    uint64    // the epoch of the path when the catalog was read
 }
 
@@ -71,6 +74,15 @@ const upstreamOnly = -1
 
 // RetryWait is the time before a failed request to the upstream is repeated.
 const RetryWait = 5 * time.Second
+
+// hasJustFailed reports whether it is too soon for another refresh. After a passing fault the time
+// is short, because package retry spares the host.
+func (e *entry) hasJustFailed() bool {
+	if e.passing {
+		return time.Since(e.failed) < time.Second
+	}
+	return time.Since(e.failed) < RetryWait
+}
 
 // cost returns the approximate memory of e, in bytes.
 func (e *entry) cost() int64 {
@@ -117,7 +129,7 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 		switch age := time.Since(e.at); {
 		case age < p.config.ListTTL || cachedOnly:
 			return e.answer, artifact.OutcomeHit, nil
-		case time.Since(e.failed) < RetryWait:
+		case e.hasJustFailed():
 			return p.serveStale(e)
 		case age < 2*p.config.ListTTL && !p.config.Private.IsFromGit(path):
 			p.refreshLater(path)
@@ -270,7 +282,8 @@ func (p *pathCache) newest(ctx context.Context, path string) (*entry, error) {
 		}
 	}
 	failed := *old
-	failed.failed = time.Now()
+	failed.failed, failed.passing = time.Now(), p.config.Retry.Window > 0 && retry.Of(err) != nil
+	failed.paused, _ = p.config.Retry.IsPaused(err)
 	return &failed, nil
 }
 
