@@ -254,7 +254,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 
 // markTransport marks e as a passing fault, unless the mirror's own settings have caused it.
 func markTransport(e *Error) error {
-	if errors.Is(e, errPlainHTTP) || errors.Is(e, errBadProxy) {
+	if errors.Is(e, errPlainHTTP) || errors.Is(e, errBadProxy) || errors.As(e, new(proxyRefusal)) {
 		return e
 	}
 	return retry.MarkTransport(e)
@@ -262,10 +262,15 @@ func markTransport(e *Error) error {
 
 // idleTimeout returns how long to wait for the next byte.
 func (s *httpSource) idleTimeout(q request) time.Duration {
-	if q.lastResort || q.share <= 0 {
-		return s.c.IdleTimeout
+	idle := s.c.IdleTimeout
+	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) { // the next attempt has more patience
+		idle /= 2
 	}
-	return min(s.c.IdleTimeout, q.share)
+
+	if q.lastResort || q.share <= 0 {
+		return idle
+	}
+	return min(idle, q.share)
 }
 
 // headerTimeout returns how long to wait for the header.

@@ -358,7 +358,7 @@ func TestTimeouts(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked []time.Time
-				l, err := Parse(tt.goproxy, Config{Transport: hang(tt.header, &asked), IdleTimeout: 30 * time.Second})
+				l, err := Parse(tt.goproxy, Config{Transport: hang(tt.header, &asked)})
 				if err != nil {
 					t.Fatal(err)
 				}

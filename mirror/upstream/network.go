@@ -169,6 +169,20 @@ func proxy(req *http.Request) (*url.URL, error) {
 	return u, nil
 }
 
+// proxyRefusal is the status with which an HTTP proxy refuses a tunnel to an https upstream.
+type proxyRefusal int
+
+func (s proxyRefusal) Error() string {
+	return fmt.Sprintf("the HTTP proxy answers %d %s", int(s), http.StatusText(int(s)))
+}
+
+func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
+	if resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusProxyAuthRequired {
+		return proxyRefusal(resp.StatusCode)
+	}
+	return nil
+}
+
 // dialControl is called with a socket before it is connected.
 type dialControl = func(ctx context.Context, network, address string, c syscall.RawConn) error
 
@@ -176,6 +190,7 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 	d := &net.Dialer{Timeout: 15 * time.Second, KeepAlive: 15 * time.Second, ControlContext: withUserTimeout(control)}
 	return &http.Transport{
 		Proxy:                  proxy,
+		OnProxyConnectResponse: checkTunnel,
 		DialContext:            d.DialContext,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},

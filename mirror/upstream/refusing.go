@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -32,6 +33,10 @@ type refusals struct {
 
 // refusalStatus returns the status if err says that the source refuses this node, or else 0.
 func refusalStatus(err error) int {
+	if status, ok := errors.AsType[proxyRefusal](err); ok {
+		return int(status)
+	}
+
 	e, ok := errors.AsType[*Error](err)
 	if !ok || e.malware || !e.refusesLogin() && e.Status != http.StatusProxyAuthRequired {
 		return 0
@@ -52,7 +57,12 @@ func (r *refusals) noteRefusal(q request, err error) {
 		r.served, r.modules, r.confirmed = &q, nil, false
 	case status != 0:
 		r.refused, r.status = q, status
-		if len(r.modules) < refusingAfter && !slices.Contains(r.modules, q.module.Path) {
+
+		// For one package, the go command asks about all paths above it.
+		isRelated := func(path string) bool {
+			return strings.HasPrefix(path+"/", q.module.Path+"/") || strings.HasPrefix(q.module.Path, path+"/")
+		}
+		if len(r.modules) < refusingAfter && !slices.ContainsFunc(r.modules, isRelated) {
 			r.modules = append(r.modules, q.module.Path)
 		}
 	case isClearAbsence(err) && !r.confirmed: // it is an answer too

@@ -5,11 +5,15 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"modmirror/mirror/base/retry"
 )
 
 func TestRefusing(t *testing.T) {
@@ -61,5 +65,33 @@ func TestRefusing(t *testing.T) {
 				t.Errorf("%s: after the repair, Refusing = %v", name, err)
 			}
 		})
+	}
+}
+
+func TestOneRefusedPackageIsNoProblem(t *testing.T) {
+	l := parse(t, "https://a.example", Config{Transport: &hosts{says: map[string]any{"a.example": 403}}})
+	for _, path := range []string{"blocked.example/x", "blocked.example/x/y", "blocked.example"} {
+		_, _ = l.Versions(t.Context(), path)
+	}
+	if err := l.Refusing(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestProxyRefusesTheTunnel(t *testing.T) {
+	httpProxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusProxyAuthRequired)
+	}))
+	defer httpProxy.Close()
+	transport := newTransport(Config{}, func(*http.Request) (*url.URL, error) { return url.Parse(httpProxy.URL) }, nil)
+	l := parse(t, "https://a.example", Config{Transport: transport, RetryFor: retry.DefaultWindow})
+
+	for i := range refusingAfter {
+		if _, err := l.Versions(t.Context(), fmt.Sprint("example.com/m", i)); err == nil || retry.Of(err) != nil {
+			t.Errorf("want an error that is not repeated: %v", err)
+		}
+	}
+	if err := l.Refusing(); err == nil || !strings.Contains(err.Error(), "HTTPS_PROXY") {
+		t.Errorf("Refusing = %v", err)
 	}
 }

@@ -95,3 +95,14 @@ func TestCentreThatHasWaited(t *testing.T) {
 		}
 	})
 }
+
+func TestBodyThatBeginsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := parse(t, "https://a.example", Config{RetryFor: retry.DefaultWindow, Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
+			return &http.Response{StatusCode: 200, Header: http.Header{}, ContentLength: 1, Body: &dripping{r.Context(), 1, 20 * time.Second, 1}}, nil
+		})})
+		if took, err := repeat(t, l, "example.com/m"); err != nil || took > 36*time.Second {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}

@@ -45,7 +45,7 @@ func TestSlowBody(t *testing.T) {
 		took  time.Duration
 		ok    bool
 	}{
-		{"a byte now and then", 1, 14 * time.Second, 0, 70 * time.Second, false},
+		{"a byte now and then", 1, 29 * time.Second, 0, 87 * time.Second, false},
 		{"below the rate", 1000, time.Second, 0, time.Minute, false},
 		{"above the rate", 1100, time.Second, 0, 272 * time.Second, true},
 		{"slow after a good start", 1, 10 * time.Second, 200_000, 2 * time.Minute, false},

@@ -50,7 +50,8 @@ type Config struct {
 	Log       *slog.Logger          // nil discards
 	Metrics   prometheus.Registerer // nil: no metrics
 
-	// IdleTimeout limits the wait for the next byte of a body. Default: 15 s.
+	// IdleTimeout limits the wait for the next byte of a body. With RetryFor, the first attempt
+	// at a file waits half as long. Default: 30 s.
 	IdleTimeout time.Duration
 
 	// RetryFor is the window of the [retry.Host] of each server. 0: each request is sent once.
@@ -96,7 +97,7 @@ const (
 
 func (c Config) withDefaults() Config {
 	c.UserAgent = cmp.Or(c.UserAgent, "modmirror")
-	c.IdleTimeout = cmp.Or(c.IdleTimeout, 15*time.Second)
+	c.IdleTimeout = cmp.Or(c.IdleTimeout, 30*time.Second)
 	c.HeaderTimeout = cmp.Or(c.HeaderTimeout, 30*time.Second)
 	c.MaxPerHost = cmp.Or(c.MaxPerHost, 64)
 	if c.Log == nil {

@@ -217,6 +217,9 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 			"--no-write-fetch-head", "--stdin"}, options...)
 		_, err := r.run(watched, c, append(args, "--end-of-options", c.url)...)
 
+		if err == nil && time.Since(start) < firstSilence {
+			r.stalls = 0
+		}
 		if r.origin != "" && (gitFailed(err) || errors.Is(err, errStalled)) {
 			err = retry.Mark(err)
 			if time.Since(start) >= silence {

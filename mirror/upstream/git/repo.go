@@ -72,7 +72,7 @@ type cloneDir struct {
 	changing chan bool    // lock; held during a fetch, which does not block readers
 	changes  atomic.Int64 // fetches that have ended
 	fills    int          // attempts so far; guarded by changing
-	stalls   int          // fetches that were ended for their silence; guarded by changing
+	stalls   int          // long fetches that have failed since the last quick one; guarded by changing
 
 	mu         sync.Mutex // guards what follows
 	newest     *refs      // the latest refs of any of its repos
