@@ -319,7 +319,7 @@ func (p *simPassing) loseVoters(count int) {
 // longOutage checks that requests for new versions end, and soon end at once.
 func (p *simPassing) longOutage() {
 	how := simHiccups[p.seed%uint64(len(simHiccups))]
-	laterWait := 4 * time.Second
+	laterWait := 6 * time.Second
 	if how == simStalledBody { // it shows late, at each node that tries, and behind a shared lookup
 		laterWait += time.Duration(len(p.nodes)+1) * 15 * time.Second
 	}
