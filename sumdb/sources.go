@@ -208,6 +208,9 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 	}
 	if isLate { // a database publishes a head first, and its caches get the tiles a moment later
 		late := from.late.Note(t.Path(), retry.Mark(artifact.ErrUnavailable))
+		if time.Since(retry.Of(late).Since) < time.Second { // concurrent lookups share one 404, and each counts it
+			late = retry.MarkSince(late, time.Time{})
+		}
 		return nil, retry.Either(notAbsent(err), late)
 	}
 	if err == nil {
