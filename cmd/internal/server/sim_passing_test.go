@@ -214,7 +214,6 @@ func (p *simPassing) singleFailures() {
 
 	p.trace.add("sim", "FAULT: single answers fail")
 	p.spoiler.spoilSingle(true)
-	defer p.spoiler.spoilSingle(false)
 	p.eachModule(paths, func(l *simLife, path string) {
 		if err := p.download(l, module.Version{Path: path, Version: "v1.0.0"}); err != nil {
 			p.check.violated("I18: single failures fail a build through %s: %v", l.name, err)
@@ -232,6 +231,9 @@ func (p *simPassing) singleFailures() {
 		}
 		p.check.count("upgrades")
 	})
+
+	p.spoiler.spoilSingle(false)
+	p.sleep(15 * time.Second) // a stalled body of the look-ahead fails only then
 }
 
 // upgrade downloads m, which must be in the list before and after that.
