@@ -18,9 +18,13 @@ const (
 	longestPause = 3 * time.Second
 )
 
-// minAttempts are made even if they outlast the window, unless the host is down. One download can
-// take longer than the window before it breaks off.
-const minAttempts = 3
+// Some attempts are made even if they outlast the window, unless the host is down. One download can
+// take longer than the window before it breaks off. And while a slow request meets only single
+// failures, its host answers in between, so the request gets further with each attempt.
+const (
+	minAttempts       = 3
+	minSingleAttempts = 6
+)
 
 // Loop repeats work that fails with a [Fault]. The zero value repeats nothing.
 type Loop struct {
@@ -85,7 +89,8 @@ func (l Loop) judge(err error) *Fault {
 // pause returns the time until the next attempt. If ok is false, there is none.
 func (l Loop) pause(f *Fault, firstFailure time.Time, attempts int) (wait time.Duration, ok bool) {
 	end := firstFailure.Add(l.Window)
-	if attempts < minAttempts {
+	single := f.counted && f.Since.IsZero() // a Host has seen no run of failures
+	if attempts < minAttempts || single && attempts < minSingleAttempts {
 		end = time.Now().Add(l.Window)
 	}
 	if down := f.Since.Add(l.Window); !f.Since.IsZero() && down.Before(end) {

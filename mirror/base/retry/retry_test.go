@@ -298,6 +298,42 @@ func TestHostThatFailsSlowly(t *testing.T) {
 	})
 }
 
+func TestEarlierHiccupShortensNoWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, during(45*time.Second, outages["503"]))
+		_ = s.once(t.Context(), "hiccup")
+
+		time.Sleep(15 * time.Second)
+		if _, failed := s.getAll("file", 3); failed > 0 {
+			t.Errorf("%d requests fail in an outage of 30 s", failed)
+		}
+	})
+}
+
+// Each attempt gets one file further, and takes long.
+func TestSlowRequestOutlastsSingleFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, n int, _ time.Duration) (time.Duration, error) {
+			if key != "/" && n == 1 {
+				return 0, status(504)
+			}
+			return 0, nil
+		})
+		err := Loop{Window: DefaultWindow}.Do(t.Context(), func(ctx context.Context) error {
+			time.Sleep(20 * time.Second)
+			for _, key := range []string{"page", "tags", "commit", "record"} {
+				if err := s.once(ctx, key); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestFirstFailureAfterAnOutageIsRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(t, func(key string, n int, _ time.Duration) (time.Duration, error) {

@@ -45,11 +45,14 @@ func (s *streak) pause(now time.Time) time.Duration {
 
 // isOver reports whether the last failure is too old to say anything about the host.
 func (s *streak) isOver(now time.Time, window time.Duration) bool {
-	keep := max(window/2, freshFor)
-	if s.last.Sub(s.since) >= window-longestPause {
+	keep := longestPause + time.Second // an earlier hiccup must not shorten the window of an outage
+	switch {
+	case s.last.Sub(s.since) >= window-longestPause:
 		keep = downFor
+	case s.isFailing():
+		keep = max(window/2, freshFor)
 	}
-	return s.pause(now) > keep && now.After(s.notBefore)
+	return s.pause(now) > keep && now.After(s.notBefore.Add(longestPause+time.Second))
 }
 
 // provesFailure reports whether the host or file is known to fail now.
