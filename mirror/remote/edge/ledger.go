@@ -31,6 +31,8 @@ func (c *Client) sendLedger(ctx context.Context) {
 	if c.config.Ledger == nil || c.config.Ledger.MarkUnsent(ctx) != nil {
 		return
 	}
+
+	failures := 0
 	for cluster := ""; artifact.Sleep(ctx, sendEvery); {
 		link := c.state()
 		if !link.works() {
@@ -44,7 +46,12 @@ func (c *Client) sendLedger(ctx context.Context) {
 		if err == nil {
 			err = c.repeat(ctx)
 		}
-		if err != nil && link.backlog.IsZero() && ctx.Err() == nil {
+
+		failures++
+		if err == nil {
+			failures = 0
+		}
+		if failures == 2 && ctx.Err() == nil { // a single failure needs no operator
 			c.config.Log.Warn("cannot send the ledger to the centre; the rows wait", "err", err)
 		}
 		c.update(func(s *linkState) {

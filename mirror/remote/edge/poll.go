@@ -30,6 +30,7 @@ const (
 type linkState struct {
 	contact time.Time     // of the last signed answer to a poll
 	err     error         // of the last poll
+	logged  string        // the last error that was logged since the link worked
 	failing time.Time     // since when the polls fail
 	proven  bool          // the centre has signed an answer, and no impostor has answered a poll since
 	slow    time.Duration // how much later than asked the last answer came
@@ -132,7 +133,17 @@ func (c *Client) notePoll(err error) {
 	if errors.Is(err, ErrRevoked) {
 		c.tokens.suspend()
 	}
+
 	last := c.state()
+	logged := last.logged
+	switch {
+	case err == nil:
+		logged = ""
+	case last.works() && retry.Of(err) != nil: // a single failure needs no operator
+	default:
+		logged = artifact.PublicText(err, artifact.MaxPlainText) // without ports
+	}
+
 	c.update(func(s *linkState) {
 		s.proven = s.proven && !errors.Is(err, ErrImpostor)
 		if err == nil {
@@ -140,13 +151,13 @@ func (c *Client) notePoll(err error) {
 		} else if s.err == nil {
 			s.failing = time.Now()
 		}
-		s.err = err
+		s.err, s.logged = err, logged
 	})
-	text := func(err error) string { return artifact.PublicText(err, artifact.MaxPlainText) } // without ports
+
 	switch {
-	case err == nil && !last.works():
+	case err == nil && (last.logged != "" || last.contact.IsZero()):
 		c.config.Log.Info("the centre answers", "centre", c.config.URL, "edge", c.tokens.standing().Name)
-	case err != nil && (last.err == nil || text(err) != text(last.err)):
+	case err != nil && logged != last.logged:
 		c.config.Log.Warn("the link to the centre fails", "centre", c.config.URL, "err", err)
 	}
 }
