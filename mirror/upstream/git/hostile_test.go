@@ -79,7 +79,7 @@ func TestHostilePages(t *testing.T) {
 		"git --upload-pack=false://", "git https://a.test./m", "git https://ａ.test/m", "git https://a.test/m ../x", "git https://a.test/m /x", "git https://a.test/m --output=x",
 	} {
 		for _, public := range []bool{false, true} {
-			if p, _ := readPage(strings.NewReader(`<meta name="go-import" content="a.test/m `+content+`">`), "a.test/m", public); p.URL != "" {
+			if p, _, _ := readPage(strings.NewReader(`<meta name="go-import" content="a.test/m `+content+`">`), "a.test/m", public); p.URL != "" {
 				t.Errorf("%s leads to %+v", content, p)
 			}
 		}

@@ -113,7 +113,7 @@ func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool,
 	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w", modulePath, now, artifact.ErrUnavailable))
 }
 
-// noTagError is the absence of a module whose page has status 200.
+// noTagError is the absence of a module whose page has status 200, and no go-import tag at all.
 type noTagError struct{ error }
 
 func (e noTagError) Unwrap() error { return e.error }
@@ -180,7 +180,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	defer resp.Body.Close()
 	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
 	defer body.done()
-	found, err := readPage(body, modulePath, p.public)
+	found, tagged, err := readPage(body, modulePath, p.public)
 	cut := body.err
 	switch status := retry.StatusOf(resp); {
 	case found.URL != "" || err != nil:
@@ -206,45 +206,48 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	}
 
 	err = absent("%s leads to no repository: its page has no go-import tag for it that names git", modulePath)
-	if resp.StatusCode == http.StatusOK {
+	if resp.StatusCode == http.StatusOK && !tagged {
 		err = noTagError{err}
 	}
 	return Place{}, err
 }
 
-// readPage returns the Place that a page names for a module, or zero.
-func readPage(r io.Reader, modulePath string, public bool) (found Place, err error) {
+// readPage returns the Place that a page names for a module, or zero. tagged reports whether the
+// page has any go-import tag.
+func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged bool, err error) {
 	d := xml.NewDecoder(r)
 	d.Strict, d.AutoClose, d.Entity = false, xml.HTMLAutoClose, xml.HTMLEntity
 	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags have ASCII only
 	for {
 		t, err := d.RawToken()
 		if err != nil { // the end, or malformed HTML; earlier tags count
-			return found, nil
+			return found, tagged, nil
 		}
 		if end, ok := t.(xml.EndElement); ok && strings.EqualFold(end.Name.Local, "head") {
-			return found, nil
+			return found, tagged, nil
 		}
 		tag, ok := t.(xml.StartElement)
 		if ok && strings.EqualFold(tag.Name.Local, "body") {
-			return found, nil
+			return found, tagged, nil
 		}
 		if !ok || !strings.EqualFold(tag.Name.Local, "meta") || attribute(tag, "name") != "go-import" {
 			continue
 		}
+
+		tagged = true
 		content := attribute(tag, "content")
 		f := strings.Fields(content)
 		if len(f) != 3 && len(f) != 4 || f[1] != "git" || modulePath != f[0] && !strings.HasPrefix(modulePath, f[0]+"/") {
 			continue
 		}
 		if len(content) > maxTag {
-			return Place{}, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w", modulePath, maxTag, artifact.ErrUnavailable)
+			return Place{}, tagged, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w", modulePath, maxTag, artifact.ErrUnavailable)
 		}
 		if found.URL != "" {
-			return Place{}, fmt.Errorf("the page of %s has two go-import tags for it: %w", modulePath, artifact.ErrUnavailable)
+			return Place{}, tagged, fmt.Errorf("the page of %s has two go-import tags for it: %w", modulePath, artifact.ErrUnavailable)
 		}
 		if found, err = placeOf(f, public); err != nil {
-			return Place{}, err
+			return Place{}, tagged, err
 		}
 	}
 }
