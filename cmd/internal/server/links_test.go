@@ -73,7 +73,7 @@ func TestCutOffNodeWaitsForNothing(t *testing.T) {
 				z.sleep(time.Minute)
 
 				node := cut.serving().n
-				if loss := node.cluster.QuorumLoss(); loss.Since.IsZero() || loss.Own != tt.oneWay {
+				if loss := node.cluster.QuorumLoss(); loss.Since.IsZero() || !loss.Own {
 					t.Errorf("QuorumLoss = %+v", loss)
 				}
 

@@ -190,7 +190,7 @@ func TestQuietServer(t *testing.T) {
 	h := gittest.New(t)
 	h.Create("a/lib", signed("lib", "", "a/lib"))
 	s := hosted(t, h, "file://"+h.Dir, SSH{})
-	s.clones.program = wrapGit(t, `[ "$1" != fetch ] || [ "$GIT_HTTP_LOW_SPEED_LIMIT" = 0 ] || exit 1`)
+	s.clones.program = wrapGit(t, `[ "$1" != fetch ] || [ "$GIT_HTTP_LOW_SPEED_TIME" = 600 ] || exit 1`)
 	wantFrom(t, s, "a/lib", "lib")
 }
 
