@@ -146,7 +146,8 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	}
 
 	err := ours.EachToken(ctx, func(t catalog.Token) {
-		if _, known := unmatched[string(t.Hash[:])]; !known && !t.Expired(now) && !t.Created.After(parted) {
+		there, known := unmatched[string(t.Hash[:])]
+		if ended := !known || isCurtailed(t, there); ended && !t.Expired(now) && !t.Created.After(parted) {
 			d.revoked, d.Revoked = append(d.revoked, t), append(d.Revoked, cmp.Or(t.Name, t.Owner))
 		}
 		delete(unmatched, string(t.Hash[:]))
@@ -159,6 +160,13 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	}
 	slices.Sort(d.Tokens)
 	return err
+}
+
+// isCurtailed reports whether the other catalog has rotated a secret, or has taken rights from it.
+// That counts as a revocation, because no command can repeat the change.
+func isCurtailed(ours, theirs catalog.Token) bool {
+	rotated := ours.Kind == catalog.CI && theirs.Kind == catalog.Rotated
+	return rotated || ours.Admin && !theirs.Admin || !slices.Equal(ours.Read, theirs.Read)
 }
 
 // addRefusals adds the removals, the malware blocks and the policy.

@@ -195,3 +195,35 @@ func TestRollbackOfARevocation(t *testing.T) {
 		s.wantBackedUp()
 	})
 }
+
+// The bucket still has the hashes of a former secret, and of a token that has lost rights.
+func TestCurtailedTokensStayEnded(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		ctx, old := t.Context(), newSite(t, b)
+		signIn := func(person string, read ...string) catalog.Token {
+			token := catalog.Token{Kind: catalog.Session, Owner: catalog.OwnerOf(person), Read: read,
+				Created: time.Now().UTC(), Expires: time.Now().UTC().Add(time.Hour).Truncate(time.Second)}
+			_, token.Hash = catalog.NewSessionSecret()
+			must(t, old.replica.Tokens.Issue(ctx, catalog.IssueCommand{Token: token, Began: token.Created}))
+			return token
+		}
+		rotated := old.addToken("rotated")
+		demoted, kept := signIn("alice", "corp.example", "secret.example"), signIn("bob", "corp.example")
+		pass(promised)
+		nightly := old.backUp()
+
+		next := catalog.Token{Name: rotated.Name, Created: time.Now().UTC(), By: "root"}
+		next.NewSecret()
+		must(t, old.replica.Tokens.Rotate(ctx, catalog.RotateCommand{Token: next, Overlap: 5}))
+		signIn("alice", "corp.example")
+		pass(promised)
+		old.close()
+
+		s := nightly()
+		s.start()
+		pass(promised)
+		if s.accepts(rotated) || s.accepts(demoted) || !s.accepts(kept) {
+			t.Errorf("accepted: rotated %v, demoted %v, kept %v", s.accepts(rotated), s.accepts(demoted), s.accepts(kept))
+		}
+	})
+}
