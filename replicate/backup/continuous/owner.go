@@ -120,6 +120,6 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 		return nil
 	}
 	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+
-		"to get them, stop all nodes and run modmirror restore %[1]s into an empty directory; "+
-		"to go on without them, run modmirror bucket take-over", store, ErrForeign)
+		"to get them, stop all nodes and run modmirror restore %[1]s into an empty directory, which undoes the changes made here; "+
+		"to go on without them, as after a trial on a copy of this directory, run modmirror bucket take-over", store, ErrForeign)
 }

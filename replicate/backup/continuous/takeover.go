@@ -201,6 +201,11 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		writeNote(ctx, c.Bucket, displacedNote+c.Replica.Cluster(), "this cluster runs, and has no backup") == nil {
 		h.noted = time.Now()
 	}
+	if t.owner == c.Replica.Cluster() && h.wrote { // a process that has not stopped has lost no commits
+		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a trial, "+
+			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
+			"modmirror restore %[1]s into an empty directory", c.Bucket, ErrForeign)
+	}
 	if t.owner == c.Replica.Cluster() {
 		return foreign
 	}

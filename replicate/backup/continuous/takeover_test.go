@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -224,6 +225,32 @@ func TestCurtailedTokensStayEnded(t *testing.T) {
 		pass(promised)
 		if s.accepts(rotated) || s.accepts(demoted) || !s.accepts(kept) {
 			t.Errorf("accepted: rotated %v, demoted %v, kept %v", s.accepts(rotated), s.accepts(demoted), s.accepts(kept))
+		}
+	})
+}
+
+// A trial on a copy of the data directory has the id of production. A restore would bring its changes
+// into production, so the first remedy is to take the prefix back.
+func TestTakeBackFromACopiedDirectory(t *testing.T) {
+	bubble(t, func(t *testing.T, b *buckettest.Memory) {
+		production, dir := newSite(t, b), t.TempDir()
+		token := production.addToken("ci")
+		pass(promised)
+		must(t, os.CopyFS(dir, os.DirFS(production.dir)))
+
+		trial := openSite(t, b, dir)
+		trial.revoke(token)
+		trial.start()
+		pass(2 * promised)
+		trial.close()
+
+		_, remedy, _ := strings.Cut(production.problems(), "modmirror ")
+		if !strings.HasPrefix(remedy, "bucket take-over") {
+			t.Errorf("problems = %q", production.problems())
+		}
+		production.takeOver()
+		if production.wantBackedUp(); !production.accepts(token) {
+			t.Error("production has taken the trial's revocation")
 		}
 	})
 }
