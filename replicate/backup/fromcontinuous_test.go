@@ -295,3 +295,12 @@ func TestContinuousRestoreChecks(t *testing.T) {
 		must(t, err)
 	})
 }
+
+// The bucket may have been down for days, so only a comparison can tell which data is newer.
+func TestLiveBucketIsComparedFirst(t *testing.T) {
+	var out strings.Builder
+	PrintLiveBucket(&out, "s3://acme/prod")
+	if _, first, _ := strings.Cut(out.String(), "modmirror "); !strings.HasPrefix(first, "status") {
+		t.Errorf("the first remedy is not the status: %s", &out)
+	}
+}

@@ -136,8 +136,9 @@ func (r RestoreReport) Print(w io.Writer) error {
 // empty address means that there is none.
 func PrintLiveBucket(w io.Writer, address string) {
 	if address != "" {
-		fmt.Fprintf(w, "! the continuous backup in %s may be newer: if it still exists, modmirror restore %[1]s loses less\n"+
-			"  a node with that --bucket takes its revocations, removals and policy, and reports the rest\n", artifact.PlainText(address))
+		fmt.Fprintf(w, "! the continuous backup in %s may be newer, or older: start the node with that --bucket, and read modmirror status\n"+
+			"  the node takes later revocations, removals and policy from there, and says if modmirror restore %[1]s loses less\n",
+			artifact.PlainText(address))
 	}
 }
 
