@@ -68,6 +68,9 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 			return notCurrent(cluster, r.Cluster, "back it up to a new directory or prefix, or check an old backup with --generation")
 		}
 	}
+	if len(all) > 0 { // no error, because one machine may check the backups of several mirrors
+		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster, all[0].Cluster)
+	}
 	return nil
 }
 
@@ -182,7 +185,7 @@ func (d DrillReport) printCatalog(w io.Writer) {
 	if d.Current {
 		fmt.Fprintln(w, "checked: it is the backup of the cluster that runs on this machine")
 	} else {
-		fmt.Fprintln(w, "not compared with a running node: on a node, the drill of the newest backup also checks that it is that cluster's")
+		fmt.Fprintln(w, "not checked: whether the backup is that of a running cluster; for that, check the newest backup on one of its nodes")
 	}
 	for _, warning := range d.Warnings {
 		fmt.Fprintf(w, "! %s\n", warning)

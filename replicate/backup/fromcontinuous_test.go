@@ -304,3 +304,15 @@ func TestLiveBucketIsComparedFirst(t *testing.T) {
 		t.Errorf("the first remedy is not the status: %s", &out)
 	}
 }
+
+// A mirror that has started empty is no successor of the cluster in its old backup.
+func TestDrillWarnsOfAnotherCluster(t *testing.T) {
+	d := &drill{restore: &restore{}}
+	d.restore.Running = func(context.Context) []Running { return []Running{{Cluster: "empty"}} }
+	d.report.Restore.Manifest.Point.Cluster = "lost"
+
+	err := d.checkCurrent(t.Context(), nil)
+	if got := strings.Join(d.report.Warnings, "\n"); err != nil || !strings.Contains(got, "runs cluster empty") {
+		t.Errorf("checkCurrent() = %v, with the warnings %q", err, got)
+	}
+}
