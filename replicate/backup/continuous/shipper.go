@@ -97,7 +97,7 @@ func (s *shipper) ship(ctx context.Context) error {
 			return err
 		}
 		if t.owner == c.Replica.Cluster() && (t.intact == nil || t.intact.Number < t.number) {
-			s.noteLoss(ctx, "the newest commits in log/")
+			s.w.noteLoss(ctx, "the newest commits in log/")
 		}
 		s.tip, s.checked = &t, time.Time{}
 	}
@@ -129,15 +129,15 @@ func (s *shipper) probeBase(ctx context.Context) {
 
 	s.probed = time.Now()
 	if _, err := s.w.config.Bucket.Stat(ctx, s.chainBase().Name); errors.Is(err, fs.ErrNotExist) && s.upload == nil {
-		s.noteLoss(ctx, "the copy of the catalog in catalog/")
+		s.w.noteLoss(ctx, "the copy of the catalog in catalog/")
 		s.w.rebase.Store(true)
 	}
 }
 
 // noteLoss reports a loss. The repair does not depend on the report.
-func (s *shipper) noteLoss(ctx context.Context, what string) {
-	err := s.w.config.NoteLoss(ctx, what)
-	s.w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
+func (w *Writer) noteLoss(ctx context.Context, what string) {
+	err := w.config.NoteLoss(ctx, what)
+	w.config.Log.Warn("the bucket has lost objects, and the leader writes them again", "what", what, "err", err)
 }
 
 // next returns the next segment, or nil if there is nothing to write.
@@ -261,7 +261,7 @@ func (s *shipper) checkTip(ctx context.Context) error {
 	own := t.owner == s.w.config.Replica.Cluster()
 	if !found && t.intact != nil && t.intact.Number == t.number {
 		if own {
-			s.noteLoss(ctx, "commits in log/, or the whole prefix")
+			s.w.noteLoss(ctx, "commits in log/, or the whole prefix")
 		}
 		return errMoved
 	}
@@ -310,7 +310,7 @@ func (s *shipper) forgetProgress(ctx context.Context) error {
 	if err != nil || p.Address == "" {
 		return err
 	}
-	if s.noteLoss(ctx, "commits in log/, or the whole prefix"); p.Seq == 0 {
+	if s.w.noteLoss(ctx, "commits in log/, or the whole prefix"); p.Seq == 0 {
 		return nil
 	}
 	return c.Replica.Bucket.Commit(ctx, catalog.BucketCommand{Address: p.Address, Begin: true})

@@ -32,6 +32,7 @@ type tileUploader struct {
 	sizes                   map[string]int64 // of the tiles in the bucket, by name
 	applied                 uint64
 	listed, changed, walked time.Time
+	probed                  time.Time
 }
 
 func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
@@ -48,7 +49,7 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	if u.walked.Sub(u.changed) > tilesFollow && time.Since(u.walked) < tilesIdle {
 		return tilesEvery, nil
 	}
-	if time.Since(u.listed) > tilesRelist {
+	if time.Since(u.listed) > tilesRelist || u.isOneLost(ctx) {
 		if err := u.list(ctx); err != nil {
 			return 0, err
 		}
@@ -65,6 +66,20 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	return wait, err
 }
 
+// isOneLost looks for one tile that the bucket had, at most once in probeEvery.
+func (u *tileUploader) isOneLost(ctx context.Context) bool {
+	if time.Since(u.probed) < probeEvery {
+		return false
+	}
+
+	u.probed = time.Now()
+	for name := range u.sizes { // the order is random
+		_, err := u.w.config.Bucket.Stat(ctx, name)
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return false
+}
+
 func (u *tileUploader) list(ctx context.Context) error {
 	sizes := map[string]int64{}
 	for o, err := range u.w.config.Bucket.List(ctx, tilePrefix, "") {
@@ -72,6 +87,13 @@ func (u *tileUploader) list(ctx context.Context) error {
 			return err
 		}
 		sizes[o.Name] = o.Size
+	}
+
+	for name := range u.sizes {
+		if _, ok := sizes[name]; !ok {
+			u.w.noteLoss(ctx, "tiles in sumdb/")
+			break
+		}
 	}
 	u.sizes, u.listed = sizes, time.Now()
 	return nil

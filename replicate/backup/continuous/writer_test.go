@@ -309,6 +309,12 @@ func TestTiles(t *testing.T) {
 		if n := changes(b) - before; n > 1 { // the mark
 			t.Errorf("a new leader repeats %d writes", n)
 		}
+
+		b.Set(dir+"tile/8/0/001", nil)
+		pass(tilesIdle + 2*tilesFollow)
+		if s.wantLoss(); !bytes.Equal(b.Bytes(dir+"tile/8/0/001"), tile(2)) {
+			t.Error("the lost tile was not written again")
+		}
 	})
 }
 
