@@ -130,6 +130,56 @@ func TestCopyWithAnotherPrefix(t *testing.T) {
 	})
 }
 
+// A clone of production's machine starts with production's settings.
+func TestCopyOfARunningNode(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		clone := y.machines(1)
+		clone.useData(y.c.copyData())
+		y.configure(clone)
+		clone.nodes[0].refusals = make(chan error, 1)
+		clone.nodes[0].start()
+
+		select {
+		case err := <-clone.nodes[0].refusals:
+			if !strings.Contains(err.Error(), "--bucket-read-only") {
+				y.t.Errorf("the start of the clone: %v", err)
+			}
+		case <-time.After(time.Minute):
+			y.t.Error("the clone runs")
+		}
+
+		y.configure(clone, "--bucket-read-only")
+		clone.nodes[0].refusals = nil
+		clone.restart()
+		y.commit()
+		time.Sleep(time.Minute)
+		if problem := y.firstProblem(); problem != "" {
+			y.t.Errorf("the clone has harmed production: %s", problem)
+		}
+		y.checkDrill()
+	})
+}
+
+// A trial from an older backup lets no revoked token in.
+func TestReadOnlyTrialTakesRevocations(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		y.backUp()
+		y.revoke()
+		time.Sleep(time.Minute)
+
+		o := y.options(nil)
+		o.From = y.nightly.dirs[0]
+		trial, _ := y.restored(1, o)
+		y.configure(trial, "--bucket-read-only")
+		trial.restart()
+
+		l := trial.nodes[0].serving()
+		if _, err := l.n.replica.Catalog.TokenByID(l.ctx, y.revoked[0].ID()); err == nil {
+			y.t.Error("the trial accepts the revoked token")
+		}
+	})
+}
+
 // The zips of a running node are deleted, and no client asks for them.
 func TestDeletedZipsAreNoticed(t *testing.T) {
 	inYear(t, 1, func(y *year) {

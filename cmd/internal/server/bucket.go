@@ -71,7 +71,23 @@ func (n *Node) openBackup() error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
-	n.backup = continuous.NewWriter(continuous.Config{
+	n.backup = n.newBackupWriter()
+	return n.metrics.Register(n.backup)
+}
+
+// catchUpWithBucket takes the revocations and other restrictions that the bucket has and this node
+// lacks. A trial needs them too, and its writer is used for nothing else.
+func (n *Node) catchUpWithBucket(ctx context.Context) {
+	switch {
+	case n.backup != nil:
+		n.backup.CatchUp(ctx)
+	case n.bucket != nil:
+		n.newBackupWriter().CatchUp(ctx)
+	}
+}
+
+func (n *Node) newBackupWriter() *continuous.Writer {
+	return continuous.NewWriter(continuous.Config{
 		Cluster:    n.continuous(),
 		Open:       n.openOtherBucket,
 		Bucket:     n.bucket,
@@ -83,7 +99,6 @@ func (n *Node) openBackup() error {
 		},
 		Log: n.log,
 	})
-	return n.metrics.Register(n.backup)
 }
 
 // flushBackup writes the last changes to the bucket, while the node still leads.

@@ -213,6 +213,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.joinCluster(ctx, specs); err != nil {
 		return err
 	}
+	if err := n.refuseCopy(ctx); err != nil {
+		return err
+	}
 	if err := n.openStore(); err != nil {
 		return err
 	}
@@ -227,9 +230,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if n.backup != nil {
-		n.backup.CatchUp(ctx)
-	}
+	n.catchUpWithBucket(ctx)
 	if err := (edgeHost{n}).open(); err != nil {
 		return err
 	}

@@ -63,6 +63,8 @@ type sim struct {
 
 // simNode is a machine. Its disk is replaced by a wipe.
 type simNode struct {
+	refusals chan error // if set, it gets the error with which a start is refused
+
 	sim     *sim
 	name    string // of the machine
 	number  int
@@ -232,7 +234,9 @@ func (l *simLife) run() {
 		err = l.n.run(l.ctx)
 		watch.Wait()
 	}
-	if err != nil && l.ctx.Err() == nil {
+	if err != nil && l.node.refusals != nil {
+		l.node.refusals <- err
+	} else if err != nil && l.ctx.Err() == nil {
 		l.node.sim.trace.add(l.node.name, "%s ends by itself: %v", l.name, err)
 		if !errors.Is(err, syscall.EIO) { // EIO is an injected fault
 			l.node.sim.check.violated("%s ends by itself: %v", l.name, err)
