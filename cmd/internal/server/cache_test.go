@@ -37,7 +37,6 @@ func withCachesIn(t *testing.T, eachZone int, test func(t *testing.T, c caches))
 	inZones(t, eachZone, func(n *simNode) {
 		if n.sim.bucket == nil {
 			n.sim.bucket = &simBucket{sim: n.sim}
-			n.sim.source.set(func() { n.sim.source.steady = true })
 		}
 		n.extra = append(n.extra, "--bucket", n.sim.bucket.String(), cacheFlag)
 	}, func(z *zones) { test(z.t, caches{z}) })

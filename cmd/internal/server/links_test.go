@@ -86,7 +86,7 @@ func TestCutOffNodeWaitsForNothing(t *testing.T) {
 				ask := func(path string, want int) {
 					atOnce(path, func() {
 						if a, _ := cut.serving().ask(path); a.status != want {
-							t.Errorf("%s: %d, want %d: %.300s", path, a.status, want, a.body)
+							t.Errorf("%s: %d, want %d: %s", path, a.status, want, a.body)
 						}
 					})
 				}
