@@ -77,6 +77,7 @@ func TestBench(t *testing.T) {
 	t.Run("import", b.importStore)
 	t.Run("bundle", b.bundle)
 	t.Run("bucket", b.bucket)
+	t.Run("bucket-upload", b.firstUpload)
 	t.Run("outages", b.outages)
 	t.Run("capacity", b.capacity)
 	t.Run("capacity-many", b.manyVersions)

@@ -8,18 +8,26 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
 )
 
+// A small object mostly waits for round trips, so many are uploaded at a time. A few large ones fill
+// the link, and more of them would only delay the commits on their way to the bucket.
 const (
 	parallelRequests = 4
-	blobsEvery       = 2 * time.Second
-	blobBatch        = 1024             // changes of one round, at most
-	batchTime        = 10 * time.Second // after which a round begins no further upload
-	firstBlobRetry   = 5 * time.Second
-	lastBlobRetry    = 10 * time.Minute
+	parallelUploads  = 48
+	uploadingBytes   = 8 << 20 // of all running uploads; a blob counts with a quarter of that at most
+)
+
+const (
+	blobsEvery     = 2 * time.Second
+	blobBatch      = 1024             // changes of one round, at most
+	batchTime      = 10 * time.Second // after which a round begins no further upload
+	firstBlobRetry = 5 * time.Second
+	lastBlobRetry  = 10 * time.Minute
 )
 
 // errNotHere means that a blob is neither in the bucket nor intact on this node. The node's keeper
@@ -32,6 +40,7 @@ type blobUploader struct {
 	w       *Writer
 	retries map[int64]retry // of the exceptions, by seq
 	ahead   int64           // next change to upload while the exceptions are full
+	failing bool            // the bucket failed in the last round, so it gets few requests at a time
 }
 
 type retry struct {
@@ -132,12 +141,20 @@ func (u *blobUploader) postpone(seq int64, why error) {
 func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int) (results []error, fault error) {
 	var g errgroup.Group
 	var failed atomic.Bool
-	g.SetLimit(parallelRequests)
+	link := semaphore.NewWeighted(uploadingBytes)
+
 	results = make([]error, len(seqs))
 	begin, n := time.Now(), 0
 	for ; n < len(seqs) && !failed.Load() && time.Since(begin) < batchTime; n++ {
 		seq, result, isRetry := seqs[n], &results[n], n < retried
+		weight := u.weightOf(ctx, seq)
+		if link.Acquire(ctx, weight) != nil {
+			break
+		}
+
 		g.Go(func() error {
+			defer link.Release(weight)
+
 			if *result = u.uploadChange(ctx, seq); *result == nil || errors.Is(*result, errNotHere) {
 				return nil
 			}
@@ -147,7 +164,21 @@ func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int)
 			return *result
 		})
 	}
-	return results[:n], g.Wait()
+
+	fault = g.Wait()
+	u.failing = failed.Load()
+	return results[:n], fault
+}
+
+// weightOf returns the part of uploadingBytes that the upload of a change takes.
+func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
+	const least, most = uploadingBytes / parallelUploads, uploadingBytes / parallelRequests
+	if u.failing {
+		return most
+	}
+
+	change, _, _ := u.w.config.Replica.Catalog.Change(ctx, seq) // uploadChange reports an error
+	return min(max(change.Manifest.Zip.Size, least), most)
 }
 
 // uploadChange confirms the blobs of a change. A change that a later one supersedes has none: its

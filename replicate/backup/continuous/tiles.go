@@ -119,7 +119,7 @@ func (u *tileUploader) search(ctx context.Context, dir fs.FS) (names []string, e
 func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string) error {
 	var g errgroup.Group
 	var failures atomic.Int32
-	g.SetLimit(parallelRequests)
+	g.SetLimit(parallelUploads)
 	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] }) // the same tiles must not end every round
 	sizes := make([]int64, len(names))
 	for i := 0; i < len(names) && ctx.Err() == nil && failures.Load() < maxTileFailures; i++ {
