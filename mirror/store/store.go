@@ -346,7 +346,7 @@ func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int, pace func
 		}
 		return n, err
 	})
-	return s.verifyFrom(ctx, f, bufio.NewReaderSize(slow, piece), r)
+	return s.verifyFrom(ctx, f, bufio.NewReaderSize(slow, int(min(int64(piece), r.Size+1))), r)
 }
 
 // Named checks the directory entry of r without reading the blob. The error matches
