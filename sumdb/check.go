@@ -88,8 +88,10 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	if r.ID < 0 || r.ID >= head.N {
 		return fmt.Errorf("record id %d of %s is not in the tree of %d records: %w", r.ID, r.Database, head.N, artifact.ErrRefused)
 	}
+
 	v := &heldTiles{store: store}
-	proof, err := proveRecord(head, r, tlog.TileHashReader(head, v))
+	read := func(indexes []int64) ([]tlog.Hash, error) { return store.hasher.read(head, v, indexes) }
+	proof, err := proveRecord(head, r, tlog.HashReaderFunc(read))
 	switch {
 	case v.err != nil:
 		return fmt.Errorf("record %d of %s: %w", r.ID, r.Database, v.err)

@@ -49,7 +49,7 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 		if try > 0 {
 			r.from, r.skipStore = c.From[try-1:try], true
 		}
-		hashes, err := tlog.TileHashReader(c.Head, r).ReadHashes(indexes)
+		hashes, err := c.Store.hasher.read(c.Head, r, indexes)
 		if err == nil {
 			err = r.err
 		}

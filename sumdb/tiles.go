@@ -53,6 +53,7 @@ type TileStore struct {
 	root     *os.Root // nil: there is no directory, and no tile
 	readOnly bool
 	hot      *lru.Cache[tileKey, []byte] // the widest durable tiles; their bytes are never changed
+	hasher   *hasher                     // for the proofs of CheckOffline and Collector
 	names    atomic.Uint64               // numbers the temporary files
 	sync     func(*os.File) error        // (*os.File).Sync, except in tests
 	latch    *disk.Latch                 // stops writes after the first fault, and while a write hangs
@@ -118,6 +119,7 @@ func newTileStore(root *os.Root) *TileStore {
 	return &TileStore{
 		root:     root,
 		hot:      lru.New[tileKey, []byte](hotTiles),
+		hasher:   newHasher(),
 		sync:     (*os.File).Sync,
 		latch:    disk.NewLatch(disk.HungLimit()),
 		busy:     make(map[tileKey]chan struct{}),

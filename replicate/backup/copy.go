@@ -76,7 +76,7 @@ func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) 
 	if err != nil {
 		return nil, err
 	}
-	_, err = io.CopyBuffer(struct{ io.Writer }{d}, r, make([]byte, bufferSize))
+	_, err = d.ReadFrom(r)
 	if got := d.Ref(); err == nil && got != ref {
 		err = fmt.Errorf("it is damaged: it has %d bytes with the SHA-256 %s: %w", got.Size, got.Digest, damaged)
 	}
@@ -110,11 +110,16 @@ const (
 	maxCopies  = 8         // concurrent copies, which mostly wait for fsync
 )
 
-// copyAll copies the blobs that store lacks.
+// copyAll copies the blobs that store lacks. If it returns nil, all blobs are durable.
 func (c *copier) copyAll(ctx context.Context, store *store.Store, blobs blobList) error {
-	return c.forEach(ctx, blobs, func(ctx context.Context, ref artifact.Ref) error {
+	err := c.forEach(ctx, blobs, func(ctx context.Context, ref artifact.Ref) error {
 		return c.copyOne(ctx, store, ref, blobs.of[ref.Digest])
 	})
+	if err != nil {
+		return err
+	}
+
+	return store.SyncPlaced(blobs.refs)
 }
 
 // forEach calls do for several blobs at a time, until the first error.
@@ -134,6 +139,7 @@ func (c *copier) forEach(ctx context.Context, blobs blobList, do func(context.Co
 	return context.Cause(ctx)
 }
 
+// copyOne copies a blob unless store has it. The caller must make it durable.
 func (c *copier) copyOne(ctx context.Context, store *store.Store, ref artifact.Ref, use blobUse) error {
 	have := store.Has(ref)
 	if have && c.verify {
@@ -150,7 +156,7 @@ func (c *copier) copyOne(ctx context.Context, store *store.Store, ref artifact.R
 		if err != nil {
 			return err
 		}
-		if _, err := d.Commit(); err != nil {
+		if err := d.Place(); err != nil {
 			return err
 		}
 	}

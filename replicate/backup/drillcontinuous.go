@@ -75,9 +75,7 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	}
 	f := newChecker(dir, c, blobs, d.restore.copier.progress)
 	defer f.close()
-	for _, m := range sample {
-		f.checkBlobs(ctx, m)
-	}
+	f.checkBlobs(ctx, sample)
 	if len(f.report.Problems) > 0 {
 		return fmt.Errorf("%s: %w", f.report.Problems[0], artifact.ErrRefused)
 	}

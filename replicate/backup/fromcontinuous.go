@@ -172,7 +172,7 @@ func (r *restore) rescue(ctx context.Context, f *checker, m artifact.Manifest, k
 		_ = f.store.Remove(ref.Digest) // if it stays, the report still lists it
 		return false
 	}
-	return true
+	return f.store.Durable(ref) == nil
 }
 
 // findBlobs compares the blobs that c names with a listing of the bucket.

@@ -7,9 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"math"
+	"runtime"
 	"strings"
 
 	"golang.org/x/mod/sumdb/tlog"
+	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/progress"
@@ -80,7 +82,7 @@ type checker struct {
 	progress *progress.Bar
 	report   FsckReport
 
-	blobs     map[artifact.Digest]bool // checked blobs, which versions may share; false: refused
+	blobs     map[artifact.Digest]bool // checked blobs, which versions may share
 	databases map[string]*fsckDatabase // nil value: it could not be opened
 }
 
@@ -170,8 +172,13 @@ func (f *checker) checkForks(ctx context.Context, frozen []string) {
 	}
 }
 
+// checkBatch is the number of versions whose blobs are checked side by side.
+const checkBatch = 1024
+
 func (f *checker) checkManifests(ctx context.Context) error {
 	f.progress.Stage("artifacts", -1)
+
+	var batch []artifact.Manifest
 	for m, err := range f.catalog.Manifests(ctx) {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -180,40 +187,77 @@ func (f *checker) checkManifests(ctx context.Context) error {
 			f.problem("catalog: %v", err)
 			continue
 		}
+
 		f.report.Manifests++
-		f.progress.Set(f.report.Manifests)
-		f.checkBlobs(ctx, m)
 		f.checkRecord(ctx, m)
+
+		batch = append(batch, m)
+		if len(batch) == checkBatch {
+			f.checkBlobs(ctx, batch)
+			f.progress.Set(f.report.Manifests)
+			batch = batch[:0]
+		}
 	}
-	return nil
+
+	f.checkBlobs(ctx, batch)
+	f.progress.Set(f.report.Manifests)
+	return ctx.Err()
 }
 
-// checkBlobs checks the artifacts of m that are in the store. The catalog checks the inline ones.
-func (f *checker) checkBlobs(ctx context.Context, m artifact.Manifest) {
-	for kind, ref := range blobsOf(m) {
-		if f.placed.MayLack(ctx, m, kind) && errors.Is(f.store.Named(ref), fs.ErrNotExist) {
-			f.report.InBucket++
-			continue
-		}
-		passed, counted := f.blobs[ref.Digest]
-		if passed { // the blob passed for another version, and must match this one too
-			if err := f.store.CheckOf(ctx, m, kind); errors.Is(err, artifact.ErrRefused) {
-				f.problem("%s %s: %v", m.Module, kind, err)
+// blobCheck is the check of one artifact that is stored as a blob.
+type blobCheck struct {
+	manifest artifact.Manifest
+	kind     artifact.Kind
+	err      error
+}
+
+// checkBlobs checks the stored artifacts of some versions on all processors, and reports in the
+// order of the versions. The catalog checks the inline artifacts.
+func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest) {
+	var checks []*blobCheck
+	var g errgroup.Group
+	g.SetLimit(runtime.GOMAXPROCS(0))
+
+	for _, m := range manifests {
+		for kind, ref := range blobsOf(m) {
+			if f.placed.MayLack(ctx, m, kind) && errors.Is(f.store.Named(ref), fs.ErrNotExist) {
+				f.report.InBucket++
+				continue
 			}
-			continue
+
+			c := &blobCheck{manifest: m, kind: kind}
+			checks = append(checks, c)
+			g.Go(func() error {
+				c.err = f.checkBlob(ctx, m, kind, ref)
+				return nil
+			})
 		}
-		if !counted {
-			f.report.Blobs++
-			f.report.Bytes += ref.Size
-		}
-		err := f.checkBlob(ctx, m, kind, ref)
-		if err != nil {
-			f.problem("%s %s: %v", m.Module, kind, err)
-		}
-		f.blobs[ref.Digest] = !errors.Is(err, artifact.ErrRefused) // a refused blob may still fit the next version that names it
+	}
+	_ = g.Wait() // each check has its own error
+
+	for _, c := range checks {
+		f.reportBlob(c)
 	}
 }
 
+// reportBlob adds a check to the report. If versions share a blob, it counts once, and so does its
+// damage. But it must match each of them.
+func (f *checker) reportBlob(c *blobCheck) {
+	ref := c.manifest.Ref(c.kind)
+	isShared := f.blobs[ref.Digest]
+	if !isShared {
+		f.blobs[ref.Digest] = true
+		f.report.Blobs++
+		f.report.Bytes += ref.Size
+	}
+
+	isLost := errors.Is(c.err, artifact.ErrDamaged) || errors.Is(c.err, fs.ErrNotExist)
+	if c.err != nil && !(isShared && isLost) {
+		f.problem("%s %s: %v", c.manifest.Module, c.kind, c.err)
+	}
+}
+
+// checkBlob is safe for concurrent use.
 func (f *checker) checkBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind, ref artifact.Ref) error {
 	if err := f.store.Verify(ctx, ref); err != nil {
 		return orUnproven(f.store, err)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"testing"
@@ -67,7 +68,7 @@ func TestBenchBackup(t *testing.T) {
 	for range rounds {
 		b.round(took)
 	}
-	for _, what := range []string{"cp -r; sync", "backup to a directory", "its processor time", "encrypted backup", "processor time, encrypted", "backup again, nothing new", "backup --verify", "backup to a tar", "cp -r of the backup; sync", "restore", "restore from a tar", "restore --check"} {
+	for _, what := range []string{"cp -r; sync", "backup to a directory", "its processor time", "encrypted backup", "processor time, encrypted", "backup again, nothing new", "backup --verify", "backup to a tar", "cp -r of the backup; sync", "inflating and hashing", "restore", "restore from a tar", "restore --check"} {
 		s := took[what]
 		slices.Sort(s)
 		median := s[len(s)/2]
@@ -245,6 +246,7 @@ func (b *backupBench) round(took map[string][]float64) {
 	time1("backup --verify", func() { b.does(b.bin, "backup", at("backup"), "--data-dir", b.data, "--verify") })
 	time1("cp -r of the backup; sync", copied(at("backup"), at("cp")))
 	b.gone(at("cp"))
+	time1("inflating and hashing", b.inflateAll)
 	var rep backup.RestoreReport
 	time1("restore", func() {
 		out := b.does(b.bin, "restore", at("backup"), "--data-dir", at("restored"), "--sumdb", key, "--json")
@@ -262,6 +264,39 @@ func (b *backupBench) round(took map[string][]float64) {
 	time1("restore from a tar", func() { b.does(b.bin, "restore", at("backup.tar"), "--data-dir", at("restored"), "--sumdb", key) })
 	b.gone(at("restored"))
 	b.gone(at("backup.tar"))
+}
+
+// inflateAll checks all zips of the mirror on all processors, and writes nothing. A restore cannot
+// be faster.
+func (b *backupBench) inflateAll() {
+	c, err := backup.OpenCatalog(b.data)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer c.Close()
+
+	blobs, err := store.OpenReadOnly(b.data)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer blobs.Close()
+
+	var g errgroup.Group
+	g.SetLimit(runtime.GOMAXPROCS(0))
+	for m, err := range c.Manifests(b.t.Context()) {
+		report(b.t, err)
+		g.Go(func() error {
+			f, err := blobs.Open(m.Zip)
+			if err != nil {
+				return err
+			}
+			defer f.Close()
+
+			_, err = artifact.CheckZip(b.t.Context(), f, m.Zip.Size, m.Module)
+			return err
+		})
+	}
+	report(b.t, g.Wait())
 }
 
 func (b *backupBench) does(name string, args ...string) []byte {
