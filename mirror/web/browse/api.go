@@ -25,6 +25,8 @@ type API struct {
 	Package
 	Symbols  []Symbol // sorted by name; a command has none
 	Problems []string // sentences that say what was left out
+
+	withShapes bool
 }
 
 // Symbol is an exported name.
@@ -32,43 +34,63 @@ type Symbol struct {
 	Name string // also its anchor in the documentation, such as "Client.Do"
 	Kind string // const, var, func, type, method or field
 	Decl string // one line without comments; a struct's or interface's members are symbols themselves
+
+	// Shape is equal for declarations that mean the same to a caller. Only [Exports.API] sets it,
+	// and not for a constant whose value it cannot compute.
+	Shape string
 }
 
 // API returns the exported names of the package in dir. It parses the package on each call. The
 // error matches [fs.ErrNotExist] if dir has no package.
-func (m *Module) API(dir string) (api *API, err error) {
+func (m *Module) API(dir string) (*API, error) { return m.readAPI(dir, nil) }
+
+// readAPI also adds the package's constants to exports, unless that is nil.
+func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	defer recoverAs(&err)
 	defer m.reserve(dir)()
+
 	p, err := m.parse(dir, "")
 	if err != nil {
 		return nil, err
 	}
+	if exports != nil {
+		exports.addScope(p)
+	}
+
 	d, err := p.exported(nil)
 	if err != nil {
 		return nil, err
 	}
-	api = &API{Package: p.Package, Problems: p.problems}
+	api = &API{Package: p.Package, Problems: p.problems, withShapes: exports != nil}
 	api.Synopsis = synopsis(d.Doc)
 	if p.Name == "main" {
 		return api, nil
 	}
+
 	api.addAll(slices.Concat(d.Consts, d.Vars), d.Funcs)
 	for _, t := range d.Types {
 		api.addType(t.Decl.Specs[0].(*ast.TypeSpec))
 		api.addAll(slices.Concat(t.Consts, t.Vars), t.Funcs)
 		for _, f := range t.Methods {
-			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl))
+			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
 		}
 	}
 	slices.SortStableFunc(api.Symbols, func(a, b Symbol) int { return cmp.Compare(a.Name, b.Name) })
 	return api, nil
 }
 
-func (a *API) add(name, kind, decl string) {
+func (a *API) add(name, kind, decl string, shape func() string) {
 	if !token.IsExported(name[strings.IndexByte(name, '.')+1:]) || len(a.Symbols) == maxSymbols {
 		return
 	}
-	if a.Symbols = append(a.Symbols, Symbol{name, kind, decl}); len(a.Symbols) == maxSymbols {
+
+	s := Symbol{Name: name, Kind: kind, Decl: decl}
+	if a.withShapes && kind != "const" {
+		s.Shape = kind + shape()
+	}
+
+	a.Symbols = append(a.Symbols, s)
+	if len(a.Symbols) == maxSymbols {
 		a.Problems = append(a.Problems, "The package has too many exported names. Some are left out.")
 	}
 }
@@ -83,17 +105,21 @@ func (a *API) addAll(values []*doc.Value, funcs []*doc.Func) {
 			} else if len(spec.Values) > 0 { // otherwise a constant repeats the previous type
 				typ = ""
 			}
+
+			typeShape := typeParams(nil).lazyShape(spec.Type)
 			for i, name := range spec.Names {
-				decl := kind + " " + name.Name + typ
+				decl, shape := kind+" "+name.Name+typ, typeShape
 				if i < len(spec.Values) && (kind == "const" || typ == "") {
 					decl += " = " + oneLine(spec.Values[i])
+					shape = func() string { return valueShape(spec.Values[i]) }
 				}
-				a.add(name.Name, kind, decl)
+				a.add(name.Name, kind, decl, shape)
 			}
 		}
 	}
+
 	for _, f := range funcs {
-		a.add(f.Name, "func", oneLine(f.Decl))
+		a.add(f.Name, "func", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
 	}
 }
 
@@ -109,14 +135,18 @@ func (a *API) addType(spec *ast.TypeSpec) {
 			head.Type = &ast.InterfaceType{Methods: &ast.FieldList{List: embedded}}
 		}
 	}
-	a.add(spec.Name.Name, "type", "type "+oneLine(&head))
+
+	params := typeParamsOf(spec.TypeParams)
+	a.add(spec.Name.Name, "type", "type "+oneLine(&head), params.lazyShape(&head))
+
 	for _, f := range members(spec) {
-		typ := oneLine(f.Type)
+		typ, shape := oneLine(f.Type), params.lazyShape(f.Type)
 		for _, name := range f.Names {
-			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+"."+name.Name+" "+typ)
+			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+"."+name.Name+" "+typ, shape)
 		}
 		if name := embeddedName(f); name != nil && kind == "field" {
-			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+" embeds "+typ)
+			a.add(spec.Name.Name+"."+name.Name, kind, spec.Name.Name+" embeds "+typ,
+				func() string { return "embedded" + shape() })
 		}
 	}
 }

@@ -1,0 +1,264 @@
+package browse
+
+import (
+	"go/ast"
+	"go/constant"
+	"go/token"
+	"math"
+	"strconv"
+	"strings"
+)
+
+// This file computes constants. Package go/types has no limit on time or memory: forty lines that
+// each double a string would stop the node.
+
+const (
+	maxConstantText  = 64 << 10
+	maxConstantBits  = 1024 // the compiler accepts 512
+	maxConstantDepth = 5000
+	maxTypeChain     = 20
+)
+
+// constValue is the value of a constant expression. If it needs a name from another module, it is a
+// formula in which only the known parts are computed, such as "30 * time.Second".
+type constValue struct {
+	exact     constant.Value // nil for a formula
+	text      string
+	typ       string // "": untyped, or not known
+	basic     string // the predeclared type behind typ; "": not known
+	compound  bool   // as an operand, text needs parentheses
+	isUnknown bool   // the expression is invalid, or has met a limit
+}
+
+var unknownValue = constValue{isUnknown: true}
+
+// basicTypes has the predeclared types, with their bits if they are unsigned.
+var basicTypes = map[string]uint{
+	"uint8": 8, "byte": 8, "uint16": 16, "uint32": 32, "uint64": 64, "uint": 64, "uintptr": 64,
+	"int8": 0, "int16": 0, "int32": 0, "rune": 0, "int64": 0, "int": 0,
+	"float32": 0, "float64": 0, "string": 0, "bool": 0,
+}
+
+// with returns a value that has the type of v.
+func (v constValue) with(x constant.Value) constValue {
+	switch {
+	case v.basic == "string" && x.Kind() == constant.Int:
+		code, _ := constant.Int64Val(x)
+		x = constant.MakeString(string(rune(code)))
+	case v.basic == "float32", v.basic == "float64":
+		x = constant.ToFloat(x)
+	case v.basic != "" && x.Kind() == constant.Float:
+		x = constant.ToInt(x)
+	}
+	if x.Kind() == constant.Unknown || x.Kind() == constant.Int && constant.BitLen(x) > maxConstantBits {
+		return unknownValue
+	}
+
+	v.exact, v.text = x, x.ExactString()
+	if x.Kind() != constant.Float {
+		return v
+	}
+
+	f, _ := constant.Float64Val(x)
+	if math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0 || len(v.text) > maxConstantBits {
+		return unknownValue // a sum with 1e600000000 would take 250 MB
+	}
+	v.text = strconv.FormatFloat(f, 'g', -1, 64)
+	if !strings.ContainsAny(v.text, ".e") {
+		v.text += ".0"
+	}
+	return v
+}
+
+func (v constValue) operand() string {
+	if v.compound {
+		return "(" + v.text + ")"
+	}
+	return v.text
+}
+
+// hasForeignType reports whether another module decides how v is divided or complemented.
+func (v constValue) hasForeignType() bool { return v.typ != "" && v.basic == "" }
+
+// basicOf returns the predeclared type behind a name, or "".
+func (s *scope) basicOf(name string) string {
+	for i := 0; i < maxTypeChain && s.types[name] != ""; i++ {
+		name = s.types[name]
+	}
+	if _, ok := basicTypes[name]; !ok {
+		return ""
+	}
+	return name
+}
+
+func (s *scope) convert(v constValue, typ string) constValue {
+	v.typ, v.basic = typ, s.basicOf(typ)
+	if v.exact == nil {
+		return v
+	}
+	return v.with(v.exact)
+}
+
+// nameOf returns "Name" or "pkg.Name", or "" for another expression.
+func nameOf(x ast.Expr) string {
+	switch x := ast.Unparen(x).(type) {
+	case *ast.Ident:
+		return x.Name
+	case *ast.SelectorExpr:
+		if pkg, ok := x.X.(*ast.Ident); ok {
+			return pkg.Name + "." + x.Sel.Name
+		}
+	}
+	return ""
+}
+
+func (e *Exports) valueOf(c *constDecl) constValue {
+	if c.value != nil {
+		return *c.value
+	}
+	c.value = &unknownValue // ends a cycle
+
+	v := e.eval(c, c.expr)
+	if c.typ != nil {
+		v = c.scope.convert(v, e.asWritten(c.typ).text)
+	}
+	c.value = &v
+	return v
+}
+
+// eval computes a part of the expression of c.
+func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
+	if e.left <= 0 || e.depth == maxConstantDepth {
+		return unknownValue
+	}
+	e.depth++
+	defer func() {
+		e.depth--
+		// Package constant panics for invalid operations, such as 1/0.
+		if recover() != nil || !e.spend(len(v.text)) || len(v.text) > maxConstantText {
+			v = unknownValue
+		}
+	}()
+
+	switch x := x.(type) {
+	case *ast.BasicLit:
+		if x.Kind != token.IMAG && e.spend(len(x.Value)) {
+			return v.with(constant.MakeFromLiteral(x.Value, x.Kind, 0))
+		}
+	case *ast.ParenExpr:
+		return e.eval(c, x.X)
+	case *ast.Ident, *ast.SelectorExpr:
+		if name := nameOf(x); name != "" {
+			return e.evalName(c, name)
+		}
+	case *ast.CallExpr:
+		return e.evalCall(c, x)
+	case *ast.UnaryExpr:
+		return unaryValue(x.Op, e.eval(c, x.X))
+	case *ast.BinaryExpr:
+		return binaryValue(e.eval(c, x.X), x.Op, e.eval(c, x.Y))
+	}
+	return e.asWritten(x)
+}
+
+func (e *Exports) asWritten(x ast.Expr) constValue {
+	if e.left <= 0 || !e.spendOn(x) {
+		return unknownValue
+	}
+	if name := nameOf(x); name != "" {
+		return constValue{text: name}
+	}
+	return constValue{text: oneLine(x)}
+}
+
+func (e *Exports) evalName(c *constDecl, name string) (v constValue) {
+	switch other := c.scope.constants[name]; {
+	case other != nil:
+		return e.valueOf(other)
+	case name == "iota":
+		return v.with(constant.MakeInt64(int64(c.iota)))
+	case name == "true", name == "false":
+		return v.with(constant.MakeBool(name == "true"))
+	case name == elided:
+		return unknownValue
+	}
+
+	pkg, member, _ := strings.Cut(name, ".")
+	var imported *scope
+	if dir, ok := c.imports[pkg]; ok {
+		imported = e.scopeOf(dir)
+	}
+	if imported == nil || imported.constants[member] == nil {
+		return constValue{text: name}
+	}
+
+	v = e.valueOf(imported.constants[member])
+	if imported.types[v.typ] != "" {
+		v.typ = pkg + "." + v.typ
+	}
+	return v
+}
+
+func (e *Exports) evalCall(c *constDecl, call *ast.CallExpr) constValue {
+	var last constValue
+	var args []string
+	for _, arg := range call.Args {
+		last = e.eval(c, arg)
+		if last.isUnknown {
+			return last
+		}
+		args = append(args, last.text)
+	}
+
+	name := e.asWritten(call.Fun).text
+	switch {
+	case len(args) != 1 || last.exact == nil:
+	case c.scope.basicOf(name) != "":
+		return c.scope.convert(last, name)
+	case name == "len":
+		length := len(constant.StringVal(last.exact))
+		return constValue{typ: "int", basic: "int"}.with(constant.MakeInt64(int64(length)))
+	}
+	return constValue{text: name + "(" + strings.Join(args, ", ") + ")"}
+}
+
+func unaryValue(op token.Token, x constValue) constValue {
+	if x.exact == nil || op == token.XOR && x.hasForeignType() {
+		return constValue{text: op.String() + x.operand(), typ: x.typ, isUnknown: x.isUnknown}
+	}
+	return x.with(constant.UnaryOp(op, x.exact, basicTypes[x.basic]))
+}
+
+func binaryValue(x constValue, op token.Token, y constValue) constValue {
+	if x.isUnknown || y.isUnknown {
+		return unknownValue
+	}
+
+	typed := x
+	if x.typ == "" {
+		typed = y
+	}
+	if x.exact == nil || y.exact == nil || op == token.QUO && typed.hasForeignType() {
+		return constValue{text: x.operand() + " " + op.String() + " " + y.operand(), compound: true}
+	}
+
+	switch op {
+	case token.SHL, token.SHR:
+		count, ok := constant.Uint64Val(constant.ToInt(y.exact))
+		if !ok || count > maxConstantBits {
+			return unknownValue
+		}
+		return x.with(constant.Shift(constant.ToInt(x.exact), op, uint(count)))
+	case token.EQL, token.NEQ, token.LSS, token.LEQ, token.GTR, token.GEQ:
+		return constValue{}.with(constant.MakeBool(constant.Compare(x.exact, op, y.exact)))
+	case token.QUO:
+		x, y = typed.with(x.exact), typed.with(y.exact)
+		if x.isUnknown || y.isUnknown {
+			return unknownValue
+		}
+		if x.exact.Kind() == constant.Int && y.exact.Kind() == constant.Int {
+			op = token.QUO_ASSIGN // asks for the division of integers
+		}
+	}
+	return typed.with(constant.BinaryOp(x.exact, op, y.exact))
+}

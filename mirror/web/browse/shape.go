@@ -1,0 +1,123 @@
+package browse
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"go/ast"
+	"io"
+	"strconv"
+)
+
+// typeParams has the type parameters of a declaration, and for each a name made from its position.
+type typeParams map[string]string
+
+func typeParamsOf(list *ast.FieldList) typeParams {
+	if list == nil {
+		return nil
+	}
+
+	params, position := typeParams{}, 0
+	for _, f := range list.List {
+		for _, name := range f.Names {
+			params[name.Name] = strconv.Itoa(position)
+			position++
+		}
+	}
+	return params
+}
+
+// funcShape returns the shape of a function or method.
+func funcShape(f *ast.FuncDecl) string {
+	if f.Recv == nil || len(f.Recv.List) == 0 {
+		return typeParamsOf(f.Type.TypeParams).shape(f.Type)
+	}
+
+	var names []*ast.Ident // the receiver's type, and then its parameters
+	receiver := f.Recv.List[0].Type
+	for n := range ast.Preorder(receiver) {
+		if name, ok := n.(*ast.Ident); ok {
+			names = append(names, name)
+		}
+	}
+	params := typeParamsOf(&ast.FieldList{List: []*ast.Field{{Names: names[min(len(names), 1):]}}})
+
+	_, isPointer := ast.Unparen(receiver).(*ast.StarExpr)
+	return strconv.FormatBool(isPointer) + params.shape(f.Type)
+}
+
+// valueShape returns the shape of a variable that takes its type from a value.
+func valueShape(value ast.Expr) string {
+	if f, ok := value.(*ast.FuncLit); ok {
+		return typeParams(nil).shape(f.Type)
+	}
+	return oneLine(value)
+}
+
+// lazyShape computes a shape once, because thousands of names can share a type. node may be nil.
+func (p typeParams) lazyShape(node ast.Node) func() string {
+	var shape string
+	return func() string {
+		if shape == "" && node != nil {
+			shape = p.shape(node)
+		}
+		return shape
+	}
+}
+
+// shape returns a hash of a type. It ignores the names and the grouping of parameters, results and
+// type parameters, and the spelling of the empty interface.
+func (p typeParams) shape(node ast.Node) string {
+	h := sha256.New()
+	ast.Inspect(node, func(n ast.Node) bool { return p.write(h, n) })
+	return string(h.Sum(nil))
+}
+
+// write writes one node, and reports whether its children remain to be written.
+func (p typeParams) write(w io.Writer, node ast.Node) bool {
+	switch n := node.(type) {
+	case *ast.Ident:
+		fmt.Fprintln(w, cmp.Or(p[n.Name], n.Name))
+	case *ast.BasicLit:
+		fmt.Fprintln(w, n.Kind, n.Value)
+	case *ast.SelectorExpr:
+		fmt.Fprintln(w, p.shape(n.X), n.Sel.Name)
+	case *ast.UnaryExpr:
+		fmt.Fprintln(w, n.Op, p.shape(n.X))
+	case *ast.BinaryExpr:
+		fmt.Fprintln(w, n.Op, p.shape(n.X), p.shape(n.Y))
+	case *ast.ChanType:
+		fmt.Fprintln(w, "chan", n.Dir, p.shape(n.Value))
+
+	case *ast.FuncType:
+		p.writeParams(w, n.TypeParams)
+		p.writeParams(w, n.Params)
+		p.writeParams(w, n.Results)
+	case *ast.TypeSpec:
+		p.writeParams(w, n.TypeParams)
+		fmt.Fprintln(w, n.Assign.IsValid(), p.shape(n.Type))
+	case *ast.InterfaceType:
+		fmt.Fprintln(w, "any")
+		return len(n.Methods.List) > 0
+
+	case *ast.CommentGroup:
+	default:
+		fmt.Fprintf(w, "%T\n", n) // nil ends the children of a node
+		return true
+	}
+	return false
+}
+
+func (p typeParams) writeParams(w io.Writer, list *ast.FieldList) {
+	fmt.Fprintln(w, "parameters", list.NumFields())
+	if list == nil {
+		return
+	}
+
+	for _, f := range list.List {
+		shape := p.shape(f.Type)
+		for range max(len(f.Names), 1) {
+			fmt.Fprint(w, shape)
+		}
+	}
+}
