@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/browse"
@@ -25,6 +26,7 @@ const (
 type Package struct {
 	Path    string   `json:"path"`
 	Change  Change   `json:"change"`
+	Names   Counts   `json:"names,omitzero"`
 	Symbols []Symbol `json:"symbols,omitempty"` // of a changed package: removed, then changed, then added
 	More    int      `json:"more,omitempty"`    // symbols that are not listed
 }
@@ -37,59 +39,165 @@ type Symbol struct {
 	To     string `json:"to,omitempty"`
 }
 
+// apiComparison is the state of the step that compares the APIs.
+type apiComparison struct {
+	*Report
+	from, to *browse.Exports
+	left     int // symbols that the report can still list
+}
+
+// compareAPI compares the packages whose files differ. A constant can take its value from another
+// package, so it then follows each changed constant to the packages that import it.
 func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error {
-	dirs := map[string]bool{}
+	c := apiComparison{r, from.Exports(ctx), to.Exports(ctx), maxSymbols}
+	importers := sync.OnceValue(func() map[string][]string { return importersIn(ctx, c.to) })
+
+	queued := map[string]bool{}
 	for _, f := range r.Files {
-		if f.Change != Uncompared && isBuilt(f.Name) && isPublic(dirOf(f.Name)) {
-			dirs[dirOf(f.Name)] = true
+		if f.Change != Uncompared && isBuilt(f.Name) {
+			queued[dirOf(f.Name)] = true
 		}
 	}
-	left := maxSymbols
-	for i, dir := range slices.Sorted(maps.Keys(dirs)) {
-		if ctx.Err() != nil || len(r.API) == maxPackages {
-			r.Limits = append(r.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
-				artifact.Count(len(dirs)-i, "package"), to.ImportPath(dir)))
+	queue := slices.SortedFunc(maps.Keys(queued), func(a, b string) int {
+		return cmp.Or(trueFirst(isPublic(a), isPublic(b)), cmp.Compare(a, b))
+	})
+
+	for len(queue) > 0 {
+		sources, complete := c.comparePackages(ctx, queue)
+		if !complete {
 			break
 		}
-		old, hadPackage := r.declarations(from, dir)
-		now, hasPackage := r.declarations(to, dir)
-		p := Package{Path: to.ImportPath(dir), Change: changeOf(hadPackage, hasPackage)}
-		if hadPackage && hasPackage {
-			all := compareMaps(old, now,
-				func(name string, c Change, a, b string) Symbol { return Symbol{name, c, a, b} })
-			slices.SortStableFunc(all, func(a, b Symbol) int { return cmp.Compare(b.Change, a.Change) })
-			p.Symbols = slices.Clone(all[:min(len(all), left, maxPackageSymbols)])
-			p.More, left = len(all)-len(p.Symbols), left-len(p.Symbols)
+
+		queue = nil
+		for _, source := range sources {
+			for _, dir := range importers()[source] {
+				if !queued[dir] {
+					queued[dir], queue = true, append(queue, dir)
+				}
+			}
 		}
-		if hadPackage != hasPackage || len(p.Symbols)+p.More > 0 {
-			r.API = append(r.API, p)
+		if len(sources) > 0 && ctx.Err() != nil {
+			r.Limits = append(r.Limits, "The time did not suffice to follow changed constants into other packages.")
+			break
 		}
 	}
+
+	slices.SortFunc(r.API, func(a, b Package) int { return cmp.Compare(a.Path, b.Path) })
 	return nil
+}
+
+// comparePackages adds the public packages in dirs to the report. It returns the directories with
+// changed constants.
+func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (sources []string, complete bool) {
+	for i, dir := range dirs {
+		if ctx.Err() != nil || len(c.API) == maxPackages {
+			c.Limits = append(c.Limits, fmt.Sprintf("The API of %s is not compared, from %s on.",
+				artifact.Count(len(dirs)-i, "package"), c.to.ImportPath(dir)))
+			return nil, false
+		}
+
+		old, hadPackage := c.declarations(c.from, dir)
+		now, hasPackage := c.declarations(c.to, dir)
+		var symbols []Symbol
+		if hadPackage && hasPackage {
+			symbols = compareSymbols(old, now)
+		}
+
+		if slices.ContainsFunc(symbols, func(s Symbol) bool { return s.Change == Changed && now[s.Name].Kind == "const" }) {
+			sources = append(sources, dir)
+		}
+		if isPublic(dir) && (hadPackage != hasPackage || len(symbols) > 0) {
+			c.addPackage(Package{Path: c.to.ImportPath(dir), Change: changeOf(hadPackage, hasPackage)}, symbols)
+		}
+	}
+	return sources, true
+}
+
+func (c *apiComparison) addPackage(p Package, symbols []Symbol) {
+	for _, s := range symbols {
+		p.Names.add(s.Change)
+		c.Summary.Names.add(s.Change)
+	}
+
+	p.Symbols = slices.Clone(symbols[:min(len(symbols), c.left, maxPackageSymbols)])
+	p.More = len(symbols) - len(p.Symbols)
+	c.left -= len(p.Symbols)
+	c.API = append(c.API, p)
+}
+
+func compareSymbols(old, now map[string]browse.Symbol) (list []Symbol) {
+	for name, a := range old {
+		if _, ok := now[name]; !ok {
+			list = append(list, Symbol{name, Removed, a.Decl, ""})
+		}
+	}
+
+	for name, b := range now {
+		a, existed := old[name]
+		same := a.Shape == b.Shape
+		if a.Shape == "" || b.Shape == "" {
+			same = a.Decl == b.Decl
+		}
+		if !same {
+			list = append(list, Symbol{name, changeOf(existed, true), a.Decl, b.Decl})
+		}
+	}
+
+	slices.SortFunc(list, func(a, b Symbol) int {
+		return cmp.Or(cmp.Compare(b.Change, a.Change), cmp.Compare(a.Name, b.Name))
+	})
+	return list
+}
+
+// importersIn returns, for each directory of a module, the directories that import it.
+func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
+	importers, seen := map[string][]string{}, map[string]bool{}
+	for _, f := range m.Files("") {
+		dir := dirOf(f.Name)
+		if seen[dir] || !isBuilt(f.Name) || ctx.Err() != nil {
+			continue
+		}
+		seen[dir] = true
+
+		imports, _, _ := m.Imports(dir) // the step for files reports a damaged zip
+		for _, path := range imports {
+			if imported, ok := m.DirOf(path); ok && len(m.Files(imported)) > 0 {
+				importers[imported] = append(importers[imported], dir)
+			}
+		}
+	}
+	return importers
 }
 
 // isPublic reports whether other modules are meant to import the package in dir.
 func isPublic(dir string) bool {
-	return !slices.ContainsFunc(strings.Split(dir, "/"), func(elem string) bool {
-		return elem == "internal" || elem == "testdata" || elem == "vendor" || strings.IndexAny(elem, "_.") == 0
+	return !isAside(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
+}
+
+// isAside reports whether the pattern "./..." skips dir.
+func isAside(dir string) bool {
+	return slices.ContainsFunc(strings.Split(dir, "/"), func(elem string) bool {
+		return elem == "testdata" || elem == "vendor" || strings.IndexAny(elem, "_.") == 0
 	})
 }
 
 // declarations returns the exported declarations in dir by name, and whether it can be imported.
-func (r *Report) declarations(m *browse.Module, dir string) (map[string]string, bool) {
+func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.Symbol, bool) {
 	api, err := m.API(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && api.Name == "main" {
 		return nil, false
 	} else if err != nil {
 		api = &browse.API{Problems: []string{"It cannot be read."}}
 	}
-	if len(api.Problems) > 0 && len(r.Limits) < maxProblems {
+
+	if isPublic(dir) && len(api.Problems) > 0 && len(r.Limits) < maxProblems {
 		r.Limits = append(r.Limits, fmt.Sprintf("The API of %s in %s may be incomplete. %s",
 			m.ImportPath(dir), m.Version.Version, api.Problems[0]))
 	}
-	all := make(map[string]string, len(api.Symbols))
+
+	all := make(map[string]browse.Symbol, len(api.Symbols))
 	for _, s := range api.Symbols {
-		all[s.Name] = s.Decl
+		all[s.Name] = s
 	}
 	return all, true
 }

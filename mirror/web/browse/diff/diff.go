@@ -36,11 +36,15 @@ const (
 type File struct {
 	Name   string `json:"name"`
 	Change Change `json:"change"`
+	// Generated says that the file has Go's mark of generated code in each version that has the file.
+	// An author can put that mark on any file.
+	Generated bool `json:"generated,omitempty"`
 }
 
 // Report is the difference between two versions, without the lines.
 type Report struct {
-	Files []File `json:"files"` // sorted by name
+	Summary Summary `json:"summary"`
+	Files   []File  `json:"files"` // sorted by name
 
 	Imports   []Import `json:"newImports"`
 	Unchecked []string `json:"uncheckedFiles"` // Go files that may have further new imports
@@ -51,6 +55,7 @@ type Report struct {
 }
 
 // Compare returns the changes from one version to another. It takes at most about 12 seconds.
+// If from is the zero Module, all of to is new.
 func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
 	return compare(ctx, from, to, stepTime)
 }
@@ -67,6 +72,8 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 			return nil, err
 		}
 	}
+
+	r.summarize()
 	return r, nil
 }
 
@@ -74,7 +81,7 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 func (r *Report) Size() int64 {
 	size := 1<<10 + 16*len(r.Unchecked) + 200*len(r.Requirements) + 150*len(r.Imports)
 	for _, f := range r.Files {
-		size += 32 + len(f.Name)
+		size += 40 + len(f.Name)
 	}
 	for _, p := range r.API {
 		for _, s := range p.Symbols {
@@ -89,9 +96,9 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 	for _, f := range to.Files("") {
 		switch old, ok := from.Stat(f.Name); {
 		case !ok:
-			r.Files = append(r.Files, File{f.Name, Added})
+			r.Files = append(r.Files, File{Name: f.Name, Change: Added})
 		case old.Size != f.Size || old.CRC32 != f.CRC32:
-			r.Files = append(r.Files, File{f.Name, Changed})
+			r.Files = append(r.Files, File{Name: f.Name, Change: Changed})
 		case isBuilt(f.Name):
 			alike[0] = append(alike[0], f)
 		default:
@@ -100,7 +107,7 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 	}
 	for _, f := range from.Files("") {
 		if _, ok := to.Stat(f.Name); !ok {
-			r.Files = append(r.Files, File{f.Name, Removed})
+			r.Files = append(r.Files, File{Name: f.Name, Change: Removed})
 		}
 	}
 	buffer, uncompared := make([]byte, 64<<10), false
@@ -109,7 +116,8 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 		if err != nil {
 			return err
 		} else if change != "" {
-			r.Files, uncompared = append(r.Files, File{f.Name, change}), uncompared || change == Uncompared
+			r.Files = append(r.Files, File{Name: f.Name, Change: change})
+			uncompared = uncompared || change == Uncompared
 		}
 	}
 	if uncompared {

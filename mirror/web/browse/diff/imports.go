@@ -1,6 +1,7 @@
 package diff
 
 import (
+	"cmp"
 	"context"
 	"go/scanner"
 	"go/token"
@@ -24,6 +25,11 @@ type Import struct {
 	Line int    `json:"line"`
 	// Known says that another file of the package has imported the same path before.
 	Known bool `json:"knownInPackage"`
+	// KnownInModule says that some package of the module has.
+	KnownInModule bool `json:"knownInModule"`
+	Generated     bool `json:"generated,omitempty"` // see [File]
+
+	inCommand bool
 }
 
 func isSensitive(path string) bool {
@@ -39,11 +45,13 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 			oldFiles[dirOf(f.Name)] = append(oldFiles[dirOf(f.Name)], f)
 		}
 	}
+
 	known := map[string]map[string]bool{} // by directory
 	for _, f := range r.Files {
 		if f.Change == Removed || !isBuilt(f.Name) {
 			continue
 		}
+
 		now := header{}
 		if len(r.Imports) < maxImports {
 			now = readHeader(ctx, to, f.Name)
@@ -54,6 +62,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 		if len(now.imports) == 0 {
 			continue
 		}
+
 		old, dir := readHeader(ctx, from, f.Name), dirOf(f.Name) // an incomplete one only makes more imports new
 		for _, imp := range now.imports {
 			if old.has(imp.Path) && (now.ignored || !old.ignored) {
@@ -63,10 +72,67 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 				known[dir] = importsOf(ctx, from, oldFiles[dir])
 			}
 			imp.Known = known[dir][imp.Path]
+			imp.inCommand = now.command
 			r.Imports = append(r.Imports, imp)
 		}
 	}
+
+	// These only make warnings milder, so they come last, and the time limit hides nothing.
+	r.markKnownInModule(ctx, from)
+	r.markGenerated(ctx, from, to)
+	if ctx.Err() != nil && len(r.Imports) > 0 {
+		r.Limits = append(r.Limits, "The time did not suffice to sort the new imports. The module may have had some before.")
+	}
 	return nil
+}
+
+// markKnownInModule counts only the old files that a dependent's program can contain. Otherwise a
+// tool or a test's data would excuse the first os/exec of a library.
+func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
+	missing := map[string]bool{} // not found in a library yet
+	for _, imp := range r.Imports {
+		if !imp.Known {
+			missing[imp.Path] = true
+		}
+	}
+
+	inCommand := map[string]bool{}
+	for _, f := range from.Files("") {
+		if len(missing) == 0 || !isBuilt(f.Name) || isAside(dirOf(f.Name)) {
+			continue
+		}
+		h := readHeader(ctx, from, f.Name)
+		for _, imp := range h.imports {
+			switch {
+			case h.ignored || !missing[imp.Path]:
+			case h.command:
+				inCommand[imp.Path] = true
+			default:
+				delete(missing, imp.Path)
+			}
+		}
+	}
+
+	for i, imp := range r.Imports {
+		r.Imports[i].KnownInModule = imp.Known || !missing[imp.Path] || imp.inCommand && inCommand[imp.Path]
+	}
+}
+
+func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
+	generated := map[string]bool{}
+	for i, f := range r.Files {
+		if !strings.HasSuffix(f.Name, ".go") {
+			continue
+		}
+		isMarked := f.Change == Removed || readHeader(ctx, to, f.Name).generated
+		if isMarked && (f.Change == Added || readHeader(ctx, from, f.Name).generated) {
+			r.Files[i].Generated, generated[f.Name] = true, true
+		}
+	}
+
+	for i, imp := range r.Imports {
+		r.Imports[i].Generated = generated[imp.File]
+	}
 }
 
 func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[string]bool {
@@ -82,9 +148,11 @@ func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[s
 
 // header is the start of a Go file, up to the first declaration after the imports.
 type header struct {
-	imports  []Import // the sensitive ones
-	ignored  bool     // it has the build tag "ignore", as generators do
-	complete bool
+	imports   []Import // the sensitive ones
+	ignored   bool     // it has the build tag "ignore", as generators do
+	generated bool     // it has the comment of go.dev/s/generatedcode
+	command   bool     // its package is main
+	complete  bool
 }
 
 func (h *header) has(path string) bool {
@@ -108,11 +176,19 @@ func scanHeader(name string, src []byte, wholeFile bool) (h header) {
 	var s scanner.Scanner
 	file := token.NewFileSet().AddFile("", -1, len(src))
 	s.Init(file, src, nil, scanner.ScanComments)
+
+	pkg := ""
 	for len(h.imports) < maxFileImports {
 		switch pos, tok, text := s.Scan(); tok {
 		case token.COMMENT:
 			isTag := strings.HasPrefix(text, "//go:build") || strings.HasPrefix(text, "// +build")
 			h.ignored = h.ignored || isTag && slices.Contains(strings.Fields(text), "ignore")
+
+			isMark := strings.HasPrefix(text, "// Code generated ") && strings.HasSuffix(text, " DO NOT EDIT.")
+			h.generated = h.generated || isMark && pkg == ""
+		case token.IDENT:
+			pkg = cmp.Or(pkg, text)
+			h.command = pkg == "main"
 		case token.STRING:
 			if path, err := strconv.Unquote(text); err == nil && isSensitive(path) && !h.has(path) {
 				path = strings.Clone(path[:min(len(path), 100)])

@@ -1,0 +1,165 @@
+package diff
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Summary is a report in numbers.
+type Summary struct {
+	Files        Counts `json:"files"`
+	Generated    int    `json:"generatedFiles"`
+	Tests        int    `json:"testFiles"` // that are not generated
+	Packages     Counts `json:"packages"`
+	Names        Counts `json:"names"` // in changed packages
+	Requirements Counts `json:"requirements"`
+}
+
+// Counts counts changes by their kind.
+type Counts struct {
+	Removed int `json:"removed"`
+	Changed int `json:"changed"`
+	Added   int `json:"added"`
+}
+
+func (c *Counts) add(change Change) {
+	switch change {
+	case Removed:
+		c.Removed++
+	case Changed:
+		c.Changed++
+	case Added:
+		c.Added++
+	}
+}
+
+// String returns a text such as "1 removed, 3 added", or "" if there is no change.
+func (c Counts) String() string {
+	var parts []string
+	add := func(n int, change Change) {
+		if n > 0 {
+			parts = append(parts, fmt.Sprint(n, " ", change))
+		}
+	}
+
+	add(c.Removed, Removed)
+	add(c.Changed, Changed)
+	add(c.Added, Added)
+	return strings.Join(parts, ", ")
+}
+
+func (r *Report) summarize() {
+	for _, f := range r.Files {
+		r.Summary.Files.add(f.Change)
+		if f.Generated {
+			r.Summary.Generated++
+		} else if f.isTest() {
+			r.Summary.Tests++
+		}
+	}
+
+	for _, p := range r.API {
+		r.Summary.Packages.add(p.Change)
+	}
+	for _, q := range r.Requirements {
+		r.Summary.Requirements.add(q.Change)
+	}
+}
+
+// isTest does not trust the directory testdata, because a package can import from there.
+func (f File) isTest() bool { return strings.HasSuffix(f.Name, "_test.go") }
+
+// FilesToRead returns all files: Go source, then other files, then tests, then generated files.
+func (r *Report) FilesToRead() []File {
+	var groups [4][]File
+	for _, f := range r.Files {
+		i := 1
+		switch {
+		case f.Generated:
+			i = 3
+		case f.isTest():
+			i = 2
+		case isBuilt(f.Name):
+			i = 0
+		}
+		groups[i] = append(groups[i], f)
+	}
+	return slices.Concat(groups[:]...)
+}
+
+// MayBreak reports whether p has more than additions.
+func (p Package) MayBreak() bool { return p.Change == Removed || p.Names.Removed+p.Names.Changed > 0 }
+
+// PackagesToRead returns all packages of the API, first those that may break a caller.
+func (r *Report) PackagesToRead() []Package {
+	return slices.SortedStableFunc(slices.Values(r.API), func(a, b Package) int {
+		return trueFirst(a.MayBreak(), b.MayBreak())
+	})
+}
+
+// isNotable reports whether an import is new for its package. The exception is one more unsafe in
+// generated code, which the compiler of protocol buffers writes into each file. The mark of
+// generated code excuses nothing else, because an author can forge it.
+func (imp Import) isNotable() bool {
+	isRoutine := imp.KnownInModule && imp.Generated && imp.Path == "unsafe"
+	return !imp.Known && !isRoutine
+}
+
+// ImportsToRead returns all imports: those that are new for the module, then the notable ones.
+func (r *Report) ImportsToRead() []Import {
+	return slices.SortedStableFunc(slices.Values(r.Imports), func(a, b Import) int {
+		return cmp.Or(trueFirst(!a.KnownInModule, !b.KnownInModule), trueFirst(a.isNotable(), b.isNotable()),
+			trueFirst(a.Path == "os/exec", b.Path == "os/exec"), trueFirst(!a.Generated, !b.Generated))
+	})
+}
+
+// ImportGroup has the new imports of one path.
+type ImportGroup struct {
+	Path      string
+	Imports   []Import
+	Generated int  // imports in generated files
+	Packages  int  // that did not have the import
+	Notable   bool // some import is more than routine
+}
+
+// GroupImports groups the imports that are new for the module, and the others. It keeps the order.
+func GroupImports(imports []Import) (fresh, known []ImportGroup) {
+	counted := map[[2]string]bool{} // by path and directory
+	for _, imp := range imports {
+		groups := &fresh
+		if imp.KnownInModule {
+			groups = &known
+		}
+		i := slices.IndexFunc(*groups, func(g ImportGroup) bool { return g.Path == imp.Path })
+		if i < 0 {
+			i = len(*groups)
+			*groups = append(*groups, ImportGroup{Path: imp.Path})
+		}
+
+		g := &(*groups)[i]
+		g.Imports = append(g.Imports, imp)
+		g.Notable = g.Notable || imp.isNotable()
+		if imp.Generated {
+			g.Generated++
+		}
+
+		key := [2]string{imp.Path, dirOf(imp.File)}
+		if !imp.Known && !counted[key] {
+			counted[key] = true
+			g.Packages++
+		}
+	}
+	return fresh, known
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
+}
