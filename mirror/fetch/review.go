@@ -1,0 +1,113 @@
+package fetch
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
+)
+
+// Limits of the review copies on one node.
+const (
+	maxReviews     = 8
+	maxReviewBytes = 1 << 30 // two zips of the largest size fit
+	reviewTime     = 30 * time.Minute
+)
+
+// Review returns a verified zip that the rules do not let into the store. The version must have a
+// published record. The caller must check the reader's rights and the removals.
+//
+// The zip is a temporary file on this node, which no manifest names. So clients, peers, edges,
+// bundles and backups cannot reach it. Storing it would also end a hold, which spares stored zips.
+func (f *Fetcher) Review(ctx context.Context, mv module.Version, id string) (Artifact, error) {
+	man, err := f.Lookup(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip})
+	switch {
+	case err != nil:
+		return Artifact{}, err
+	case f.config.Upstream == nil:
+		return Artifact{}, artifact.ErrOffline
+	case man.Record.IsZero():
+		return Artifact{}, fmt.Errorf("its record cannot be stored now: %w", artifact.ErrNoQuorum)
+	}
+
+	key := "review " + mv.String() + " " + man.ZipSum
+	if a, ok := f.reviews.open(key); ok {
+		return a, nil
+	}
+
+	flights := f.config.Flights
+	_, _, err = flight.Do(ctx, flights.Job(key, flights.ZipBudget, flights.Zips), func(ctx context.Context) (any, error) {
+		zip, err := f.gate.Review(ctx, man, id)
+		if err == nil {
+			f.reviews.add(flights.Context(), key, zip)
+		}
+		return nil, err
+	})
+	if err != nil {
+		return Artifact{}, err
+	}
+
+	if a, ok := f.reviews.open(key); ok {
+		return a, nil
+	}
+	return Artifact{}, fmt.Errorf("other reviews have displaced its copy: %w", artifact.ErrUnavailable)
+}
+
+// reviews keeps the review copies, so that the pages of one review share a download.
+type reviews struct {
+	mu     sync.Mutex
+	copies []*reviewCopy // guarded by mu; oldest first
+}
+
+type reviewCopy struct {
+	key  string
+	zip  gate.Temporary
+	drop context.CancelFunc
+}
+
+func (r *reviews) open(key string) (Artifact, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for _, c := range slices.Backward(r.copies) {
+		if c.key == key {
+			file, ref, err := c.zip.Open()
+			return Artifact{Ref: ref, File: file}, err == nil
+		}
+	}
+	return Artifact{}, false
+}
+
+// add keeps zip until reviewTime has passed, ctx ends, or newer copies need its room.
+func (r *reviews) add(ctx context.Context, key string, zip gate.Temporary) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	ctx, drop := context.WithTimeout(ctx, reviewTime)
+	added := &reviewCopy{key, zip, drop}
+	r.copies = append(r.copies, added)
+	context.AfterFunc(ctx, func() { r.remove(added) })
+
+	var size int64
+	for i, c := range slices.Backward(r.copies) {
+		size += c.zip.Size()
+		if size > maxReviewBytes || len(r.copies)-i > maxReviews {
+			c.drop()
+		}
+	}
+}
+
+func (r *reviews) remove(c *reviewCopy) {
+	r.mu.Lock()
+	r.copies = slices.DeleteFunc(r.copies, func(other *reviewCopy) bool { return other == c })
+	r.mu.Unlock()
+
+	_ = c.zip.Close() // never fails
+}
