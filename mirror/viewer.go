@@ -17,7 +17,7 @@ import (
 )
 
 // Viewer shows the stored modules to the sender of a request, for pages. It applies the checks of a
-// download. It never asks the upstream, and looking at a zip does not count as a use of it.
+// download. Only Fetch and OpenRefused ask the upstream. Looking at a zip does not count as a use.
 type Viewer struct{ m *Mirror }
 
 // Viewer returns the Viewer of m.
@@ -137,26 +137,28 @@ func (v Viewer) Open(r *http.Request, mv module.Version, k artifact.Kind) (*Cont
 	return v.m.get(r.Context(), &reader{request: r, looking: true}, req)
 }
 
-// OpenRefused opens a stored zip although the rules refuse its version. It still checks the reader's
-// rights, and never opens a removed version. The caller must check that the reader is an admin.
+// OpenRefused opens a verified zip although the rules refuse its version. If the zip is not stored,
+// it fetches a temporary copy ([fetch.Fetcher.Review]). It still checks the reader's rights, and
+// never opens a removed version. The caller must check that the reader is an admin.
 func (v Viewer) OpenRefused(r *http.Request, mv module.Version) (*Content, error) {
-	ctx := r.Context()
-	man, alias, err := v.manifest(r, mv)
-	err = cmp.Or(v.m.admit(&reader{request: r}, Options{}), err)
-	if err == nil {
-		err = v.m.guard.CheckRemoved(ctx, mv, false)
-	}
-	if err == nil && alias.Path != "" {
-		err = v.m.guard.CheckRemoved(ctx, module.Version{Path: alias.Path, Version: mv.Version}, false)
+	man, err := v.mayReview(r, mv)
+	if err == nil && man.Record.IsZero() {
+		man, err = v.fetchRecord(r, mv)
 	}
 	if err != nil {
 		return nil, err
 	}
-	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip, CachedOnly: true}
-	a, err := v.m.read(ctx, req, v.m.ids.of(r))
+
+	a, err := v.readRefused(r.Context(), man, v.m.ids.of(r))
+	if err == nil { // the fetch may have taken minutes
+		_, err = v.mayReview(r, mv)
+	}
 	if err != nil {
+		a.Close()
 		return nil, err
 	}
+
+	man.Zip = a.Ref
 	return (&Content{Manifest: man}).with(a), nil
 }
 

@@ -121,6 +121,7 @@ type Fetcher struct {
 	gate         *gate.Gate
 	puller       *transfer.Puller
 	pending      *pending
+	reviews      reviews
 	priorities   *priorities
 	acquireLimit *rate.Limiter       // nil: none
 	inspections  fairshare.Semaphore // of blobs that seem damaged

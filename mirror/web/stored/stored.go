@@ -1,6 +1,6 @@
 // Package stored is how pages ask the node about stored modules, for the reader of one request.
 //
-// Every answer has passed the guard. Nothing is fetched, and nothing enters the ledger. A reader
+// Every answer has passed the guard. Only reviews fetch, and nothing enters the ledger. A reader
 // without the right to a path gets the same error whether or not the module exists. The zip of a
 // refused version opens only for an admin, with a row in the audit. A removed zip never opens.
 //
@@ -221,10 +221,14 @@ func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error)
 		return nil, refused
 	}
 	c, err := s.OpenRefused(r, mv)
-	if guard.IsRefusal(err) || artifact.IsAbsent(err) {
+	if guard.IsRefusal(err) {
 		return nil, refused
 	} else if err != nil {
-		return nil, err
+		return nil, reviewError(mv, err)
+	}
+	if s.config.Admin(r) == "" { // the token was revoked during the fetch
+		c.Close()
+		return nil, refused
 	}
 	key := admin + " " + mv.String()
 	if _, ok := s.audited.Get(key); !ok {
