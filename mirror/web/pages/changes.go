@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"embed"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -15,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/browse/diff"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -44,17 +46,21 @@ var (
 type changesHandler struct {
 	site    *layout.Site
 	stored  *stored.Modules
-	reports *lru.Cache[[2]artifact.Digest, *diff.Report] // by the zips
+	reports *lru.Cache[[2]string, *diff.Report] // by the zips
 }
 
-// NewChanges returns the handler of the page that shows what changed between two stored versions:
+// NewChanges returns the handler of the page that shows what changed between two versions:
 //
-//	GET /diff/MODULE?from=VERSION&to=VERSION
+//	GET  /diff/MODULE?from=VERSION&to=VERSION
+//	POST /diff/MODULE?from=VERSION&to=VERSION   fetches both versions first
 //
 // Without to, it is the latest version. Without from, it is the stored version before to. The
 // parameter page selects further files, file selects one file, and format=json omits the lines.
+//
+// An admin also gets refused versions, stored or not. If there is no earlier version, all of a
+// refused version counts as new.
 func NewChanges(site *layout.Site, modules *stored.Modules) http.Handler {
-	p := &changesHandler{site, modules, lru.New[[2]artifact.Digest, *diff.Report](reportCacheBytes)}
+	p := &changesHandler{site, modules, lru.New[[2]string, *diff.Report](reportCacheBytes)}
 	return site.Handler(p.serve)
 }
 
@@ -65,12 +71,14 @@ type comparison struct {
 	Path, From, To string
 	Choices        []string
 	Problem        *layout.Error // why there is no report
-	Missing        string        // the version that is not stored
+	Missing        []string      // versions that the reader can fetch
 	Refused        []string      // versions that only an admin sees
 
 	*diff.Report
-	New, Known       []diff.Import
-	MoreImports      int // that do not fit on the page
+	New, Known       []diff.ImportGroup // new for the module, or only for some files
+	NewModules       []diff.Requirement
+	Packages         []diff.Package // of API, in reading order
+	MoreImports      int            // that do not fit on the page
 	UncheckedFiles   []string
 	Shown            []changedFile
 	Only             string // the one file that was asked for
@@ -92,6 +100,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	query := r.URL.Query()
 	to, err := p.stored.Find(r, module.Version{Path: target.Path, Version: cmp.Or(query.Get("to"), target.Version)})
 	if err != nil {
@@ -106,16 +115,17 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	if r.Method == http.MethodPost {
+		return p.fetch(w, r, from, to)
+	}
+
 	data := &comparison{Frame: p.site.Frame(r, "Changes in "+to.Module.String()), Path: target.Path, To: to.Module.Version,
 		Only: query.Get("file")}
 	data.Header = to.Header(data.Frame, "Changes")
 	if from != nil {
 		data.From = from.Module.Version
 	}
-	data.Choices = slices.DeleteFunc(append(held[:min(len(held), maxChoices)], data.From, data.To),
-		func(v string) bool { return v == "" })
-	stored.Sort(data.Choices)
-	data.Choices = slices.Compact(data.Choices)
+	data.Choices = p.choices(r, data, held)
 
 	status := http.StatusOK
 	if err := p.compare(r, data, from, to); err != nil {
@@ -124,15 +134,65 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
+
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, struct {
 			Module string `json:"module"`
-			From   string `json:"from"` // "": no earlier version is stored, and there is no report
+			From   string `json:"from"` // "": no earlier version is stored
 			To     string `json:"to"`
 			*diff.Report
 		}{data.Path, data.From, data.To, data.Report})
 	}
 	return changesTemplates.Render(w, r, status, "changes", data)
+}
+
+// choices returns the versions in the form, newest first.
+func (p *changesHandler) choices(r *http.Request, data *comparison, held []string) []string {
+	listed, _ := p.stored.Listed(r, data.Path) // the stored versions suffice
+	listed = slices.Clone(listed)
+	stored.Sort(listed)
+
+	all := slices.Concat(held[:min(len(held), maxChoices)], listed[:min(len(listed), maxChoices)], []string{data.To})
+	if data.From != "" {
+		all = append(all, data.From)
+	}
+	stored.Sort(all)
+	return slices.Compact(all)
+}
+
+// isMissing reports whether v needs a fetch that no known rule forbids. v may be nil.
+func isMissing(v *stored.Version) bool { return v != nil && v.Refusal == nil && v.Zip.IsZero() }
+
+// fetch stores both versions as a download would, and leads back to the comparison.
+func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to *stored.Version) error {
+	if _, err := layout.ReadForm(w, r, 1<<10); err != nil {
+		return err
+	}
+
+	back := "/diff/" + to.Module.Path + "?" + r.URL.Query().Encode()
+	if !r.URL.Query().Has("to") {
+		back += "&to=" + url.QueryEscape(to.Module.Version)
+	}
+
+	for _, v := range []*stored.Version{from, to} {
+		if !isMissing(v) {
+			continue
+		}
+		_, err := p.stored.Fetch(r, v.Module)
+		if err == nil {
+			continue
+		}
+
+		// The fetch may have shown that the version is held. The comparison handles that.
+		if now, unread := p.stored.Status(r, v.Module); unread != nil || now.Refusal == nil {
+			e := *layout.ErrorOf(err)
+			e.Link, e.Label = back, "Back to the comparison"
+			return &e
+		}
+	}
+
+	layout.Redirect(w, r, back)
+	return nil
 }
 
 // findFrom returns the named version, or else the last one before to that clients can download, or nil.
@@ -153,74 +213,118 @@ func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name stri
 	return nil, nil
 }
 
-// compare fills in the report and the lines. Without from, it only checks that to can be shown.
+// compare fills in the report and the lines. from may be nil.
 func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *stored.Version) error {
-	var zips []*stored.Zip
-	for _, v := range []*stored.Version{to, from} {
-		// Without from, the page shows no file, so an admin needs no row in the audit.
-		if v == nil || from == nil && to.Refusal != nil && data.Visitor.Admin {
-			return nil
+	for _, v := range []*stored.Version{from, to} {
+		switch {
+		case isMissing(v):
+			data.Missing = slices.Compact(append(data.Missing, v.Module.Version))
+		case v != nil && v.Refusal != nil:
+			data.Refused = slices.Compact(append(data.Refused, v.Module.Version))
+		}
+	}
+
+	zips := [2]*browse.Module{new(browse.Module), nil}
+	for i, v := range slices.Backward([]*stored.Version{from, to}) {
+		if v == nil {
+			continue
 		}
 		z, err := p.stored.Zip(r, v.Module, p.site.Turns(r))
 		if err != nil {
-			if v.Refusal == nil && v.Zip.IsZero() {
-				data.Missing = v.Module.Version
+			if !isMissing(v) {
+				data.Missing = nil // a fetch would not help
 			}
 			return err
 		}
 		defer z.Close()
 		z.Turn = nil // one turn covers the rest
-		if zips = append(zips, z); v.Refusal != nil {
-			data.Refused = append(data.Refused, v.Module.Version)
-		}
+		zips[i] = z.Module
 	}
+	if from == nil && to.Refusal == nil {
+		return nil
+	}
+
 	ctx, done, err := p.site.Costly(r)
 	if err != nil {
 		return err
 	}
 	defer done()
-	key := [2]artifact.Digest{from.Zip.Digest, to.Zip.Digest}
-	report, ok := p.reports.Get(key)
-	if !ok {
-		if report, err = diff.Compare(ctx, zips[1].Module, zips[0].Module); err != nil || r.Context().Err() != nil {
-			return cmp.Or(err, r.Context().Err())
-		}
-		var ttl time.Duration
-		if len(report.Limits)+len(report.Unchecked) > 0 {
-			ttl = retryLimits
-		}
-		p.reports.Put(key, report, report.Size(), ttl)
+
+	data.Report, err = p.report(ctx, zips[0], zips[1])
+	if err != nil || layout.WantsJSON(r) {
+		return err
 	}
-	data.setReport(report)
-	if layout.WantsJSON(r) {
-		return nil
-	}
-	return data.addFiles(ctx, zips[1], zips[0], r.URL.Query().Get("page"))
+	data.arrange()
+	return data.addFiles(ctx, zips[0], zips[1], r.URL.Query().Get("page"))
 }
 
-func (p *comparison) setReport(r *diff.Report) {
-	p.Report = r
-	for _, imp := range r.Imports {
-		if imp.Known {
-			p.Known = append(p.Known, imp)
-		} else {
-			p.New = append(p.New, imp)
+func (p *changesHandler) report(ctx context.Context, from, to *browse.Module) (*diff.Report, error) {
+	key := [2]string{from.Key(), to.Key()}
+	if report, ok := p.reports.Get(key); ok {
+		return report, nil
+	}
+
+	report, err := diff.Compare(ctx, from, to)
+	if err != nil || errors.Is(ctx.Err(), context.Canceled) {
+		return nil, cmp.Or(err, ctx.Err())
+	}
+
+	var ttl time.Duration
+	if len(report.Limits)+len(report.Unchecked) > 0 {
+		ttl = retryLimits
+	}
+	p.reports.Put(key, report, report.Size(), ttl)
+	return report, nil
+}
+
+// arrange puts the parts of the report into the order of the page.
+func (p *comparison) arrange() {
+	size := func(imp diff.Import) int { return len(p.Path) + len(imp.Path) + 2*len(imp.File) }
+	listed := layout.Fit(p.ImportsToRead(), size)
+	p.New, p.Known = diff.GroupImports(listed)
+	p.MoreImports = len(p.Imports) - len(listed)
+	p.UncheckedFiles = p.Unchecked[:min(len(p.Unchecked), maxListed)]
+
+	for _, r := range p.Requirements {
+		if r.IsModule() && r.Change == diff.Added {
+			p.NewModules = append(p.NewModules, r)
 		}
 	}
-	size := func(imp diff.Import) int { return len(p.Path) + len(imp.Path) + 2*len(imp.File) }
-	p.New, p.Known = layout.Fit(p.New, size), layout.Fit(p.Known, size)
-	p.MoreImports = len(r.Imports) - len(p.New) - len(p.Known)
-	p.UncheckedFiles = r.Unchecked[:min(len(r.Unchecked), maxListed)]
+	p.Packages = p.PackagesToRead()
+}
+
+// HasNotableKnown reports whether an import that the module had before still deserves a look.
+func (p *comparison) HasNotableKnown() bool {
+	return slices.ContainsFunc(p.Known, func(g diff.ImportGroup) bool { return g.Notable })
+}
+
+// GeneratedURL returns the address of the first generated file.
+func (p *comparison) GeneratedURL() string {
+	i := len(p.Files) - p.Summary.Generated
+	return p.URL("page", i/changesPageFiles+1) + "#f" + strconv.Itoa(i%changesPageFiles)
+}
+
+// importList is the data of the template "importGroups".
+type importList struct {
+	Root, Path, To string
+	Groups         []diff.ImportGroup
+}
+
+// List returns groups with the data for their links.
+func (p *comparison) List(groups []diff.ImportGroup) importList {
+	return importList{p.Root, p.Path, p.To, groups}
 }
 
 // addFiles adds one page of files, with the lines of as many as fit.
-func (p *comparison) addFiles(ctx context.Context, from, to *stored.Zip, number string) (err error) {
+func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, number string) (err error) {
 	p.Page, _ = strconv.Atoi(number)
 	p.Page = min(max(p.Page, 1), max(len(p.Files)-1, 0)/changesPageFiles+1)
-	list, limits := p.Files[(p.Page-1)*changesPageFiles:], amongOthers
-	if p.Prev = p.Page - 1; len(list) > changesPageFiles {
+	list, limits := p.FilesToRead()[(p.Page-1)*changesPageFiles:], amongOthers
+	p.Prev = p.Page - 1
+	if len(list) > changesPageFiles {
 		list, p.Next = list[:changesPageFiles], p.Page+1
 	}
+
 	if p.Only != "" {
 		i := slices.IndexFunc(p.Files, func(f diff.File) bool { return f.Name == p.Only })
 		if i < 0 {
@@ -228,11 +332,12 @@ func (p *comparison) addFiles(ctx context.Context, from, to *stored.Zip, number 
 		}
 		list, limits = p.Files[i:i+1], alone
 	}
+
 	lines, size := 0, int64(0)
 	for _, f := range list {
 		shown := changedFile{File: f}
 		if p.Only != "" || lines < changesPageLines && size < changesPageBytes && f.Change != diff.Uncompared && ctx.Err() == nil {
-			if shown.Text, err = diff.Lines(from.Module, to.Module, f.Name, limits); err != nil {
+			if shown.Text, err = diff.Lines(from, to, f.Name, limits); err != nil {
 				return err
 			}
 			size += min(shown.FromSize, limits.Bytes) + min(shown.ToSize, limits.Bytes)
