@@ -107,9 +107,9 @@ func wantAllowed(st guardState, reader string) int {
 	return wantRight(st, reader)
 }
 
-// An admin may read a refused zip, if it is still stored.
+// An admin may read a refused zip, stored or not, but no removed one.
 func wantSource(st guardState, reader string) int {
-	if reader == "admin" && (st.refusal == "rule: deny" || st.refusal == "rule: upstream-block") {
+	if reader == "admin" && st.refusal != "was removed" {
 		return wantRight(st, reader)
 	}
 	return wantAllowed(st, reader)
@@ -152,9 +152,9 @@ func wantLatest(st guardState, reader string) int {
 	return wantRight(st, reader)
 }
 
-// An admin may look into a refused zip, but not into a removed or missing one.
+// An admin may look into a refused zip, but not into a removed one.
 func wantNoImage(st guardState, reader string) int {
-	opens := st.refusal == "" || reader == "admin" && st.refusal != "was removed" && st.refusal != "rule: hold"
+	opens := st.refusal == "" || reader == "admin" && st.refusal != "was removed"
 	if opens {
 		return cmp.Or(st.denial(reader), http.StatusNotFound)
 	}
@@ -246,8 +246,13 @@ func guardRows() map[string][]guardRow {
 		"/pkg/":        {{url: "/pkg/{path}@{version}", want: wantPackage}},
 		"/src/":        {{url: "/src/{path}@{version}/a.go", want: wantSource}},
 		"/raw/":        {{url: "/raw/{path}@{version}/a.go", want: wantSource}},
-		"/diff/":       {{url: "/diff/{path}?from={version}&to={version}", want: wantSource}},
 		"/dependents/": {{url: "/dependents/{path}", want: wantPathRight}},
+		"/diff/": {
+			{url: "/diff/{path}?from={version}&to={version}", want: wantSource},
+			{url: "/diff/{path}?to={version}&format=json", want: wantSource},
+			{method: "POST", url: "/diff/{path}?from={version}&to={version}", want: wantSource},
+			{url: "/{path}/@v/{version}.zip", want: wantAllowed}, // a review has opened nothing
+		},
 		"/index": {
 			{url: "/index", want: ok, shows: func(st guardState, _ string) bool { return !st.private && st.refusal == "" }},
 			{url: "/index?private=1", want: wantLogin("", http.StatusOK), shows: func(st guardState, reader string) bool {

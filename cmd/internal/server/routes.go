@@ -89,6 +89,7 @@ func (n *Node) routes() []Route {
 		{"/src/", ClientPort, anyClient, codePages},
 		{"/raw/", ClientPort, anyClient, codePages},
 		{"/diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, pages.NewChanges(n.site, n.stored))},
+		{"POST /diff/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, pages.NewChanges(n.site, n.stored))},
 		{"/dependents/", ClientPort, anyClient, page(mirror.Options{NamesModule: true}, searchPages)},
 		{"/events", ClientPort, anyClient, page(mirror.Options{AfterStop: true, Stream: true}, n.pages)},
 		{"/who", ClientPort, loggedIn, page(diagnosis, n.pages)},
