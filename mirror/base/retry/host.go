@@ -84,22 +84,41 @@ func (h *Host) Admit(ctx context.Context, key string) error {
 	}
 
 	h.mu.Lock()
-	trial, wait := h.trial, trialWait-time.Since(h.trialBegan)
-	h.mu.Unlock()
-	if trial != nil && wait > 0 {
+	defer h.mu.Unlock()
+
+	if trial := h.trial; trial != nil {
+		wait := h.waitForTrial()
+		h.mu.Unlock()
 		select {
 		case <-trial:
 		case <-ctx.Done():
 		case <-time.After(wait):
 		}
+		h.mu.Lock()
 	}
 
-	return h.admitNow(key)
+	return h.admit(key)
 }
 
+// waitForTrial returns how long a request waits for the running trial. At the end of the window, a
+// refusal fails a build, so the last trial gets all of its time. The caller holds h.mu.
+func (h *Host) waitForTrial() time.Duration {
+	end := h.all.since.Add(h.window)
+	if !h.trialBegan.After(end.Add(trialEvery)) && !time.Now().Before(end) && !h.isSilent() {
+		return trialLimit - time.Since(h.trialBegan)
+	}
+	return trialWait - time.Since(h.trialBegan)
+}
+
+// admitNow is Admit without the wait for a trial.
 func (h *Host) admitNow(key string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	return h.admit(key)
+}
+
+// The caller of admit holds h.mu.
+func (h *Host) admit(key string) error {
 	now := time.Now()
 	file := h.streaks(key, now)
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -108,7 +109,10 @@ var outages = map[string]func() (time.Duration, error){
 	"slow 504": func() (time.Duration, error) { return 900 * time.Millisecond, status(504) },
 	"429":      func() (time.Duration, error) { return time.Millisecond, status(429, "Retry-After", "2") },
 	"reset":    func() (time.Duration, error) { return 0, MarkTransport(io.ErrUnexpectedEOF) },
-	"silence":  func() (time.Duration, error) { return never, nil },
+	"DNS": func() (time.Duration, error) {
+		return 0, MarkTransport(fmt.Errorf("%w: %w", &net.DNSError{IsNotFound: true}, artifact.ErrUnavailable))
+	},
+	"silence": func() (time.Duration, error) { return never, nil },
 }
 
 func during(length time.Duration, fault func() (time.Duration, error)) func(string, int, time.Duration) (time.Duration, error) {
@@ -137,6 +141,25 @@ func TestFaultOfHalfAMinuteFailsNoRequest(t *testing.T) {
 			}
 		}
 	}
+}
+
+// The host returns at the end of the window, and its first answer takes seconds.
+func TestLastTrialIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer(t, func(key string, _ int, at time.Duration) (time.Duration, error) {
+			switch {
+			case key == "/":
+				return 0, nil
+			case at < DefaultWindow-3*time.Second:
+				return 0, status(503)
+			}
+			return 4 * time.Second, nil
+		})
+
+		if _, failed := s.getAll("file", 50); failed > 0 {
+			t.Errorf("%d requests fail", failed)
+		}
+	})
 }
 
 func TestHostThatIsDownCostsNoTime(t *testing.T) {
