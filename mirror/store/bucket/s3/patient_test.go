@@ -68,6 +68,19 @@ func TestPatient(t *testing.T) {
 	}
 }
 
+func TestRetryAfterReachesTheCaller(t *testing.T) {
+	s := newServer(t)
+	store := s.open(t, Config{})
+	s.next(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Retry-After", "600")
+		answer(503, "SlowDown")(w, r)
+	})
+
+	if _, err := store.Stat(t.Context(), "a"); retry.Of(err) == nil || retry.In(err) == 0 {
+		t.Errorf("Stat() = %v, which asks for no pause", err)
+	}
+}
+
 func TestVersionsInAnotherDialect(t *testing.T) {
 	s := newServer(t)
 	store := s.open(t, Config{})

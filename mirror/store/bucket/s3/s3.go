@@ -29,6 +29,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 )
 
@@ -124,18 +125,27 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 		if err != nil {
 			return s.fail(ctx, operation, name, err, fs.ErrPermission)
 		}
-		if err = attempt(ctx); err == nil {
+
+		var retryAfter string
+		if err = attempt(context.WithValue(ctx, retryAfterKey{}, &retryAfter)); err == nil {
 			return nil
 		}
+
 		again := i < len(pauses)
 		if f, ok := err.(final); ok {
 			return s.fail(ctx, operation, name, f.error)
 		}
+
+		wait := retry.ParseRetryAfter(retryAfter, time.Now())
+		if isTemporary(err) && (wait > time.Second || wait > 0 && !again) { // the caller may have other sources
+			return &retry.Fault{Err: s.fail(ctx, operation, name, err), NotBefore: time.Now().Add(wait)}
+		}
+
 		if isRefusal(answerOf(err)) {
 			k, errKeys := s.keys.get(ctx, true)
 			again = again && errKeys == nil && k != used
 		} else {
-			again = again && isTemporary(err) && artifact.Sleep(ctx, pauses[i])
+			again = again && isTemporary(err) && artifact.Sleep(ctx, max(wait, pauses[i]))
 		}
 		if !again {
 			return markPassing(ctx, err, s.fail(ctx, operation, name, err))

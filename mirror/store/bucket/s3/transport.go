@@ -48,10 +48,18 @@ type transport struct {
 // operationKey is the key of a context's value that names the method of Store.
 type operationKey struct{}
 
+// retryAfterKey is the key of a *string that gets the Retry-After of the last answer. The errors of
+// minio-go have no headers.
+type retryAfterKey struct{}
+
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	operation, _ := req.Context().Value(operationKey{}).(string)
 	resp, err := t.send(req)
 	t.requests.WithLabelValues(operation, resultOf(resp)).Inc()
+
+	if retryAfter, ok := req.Context().Value(retryAfterKey{}).(*string); ok && resp != nil {
+		*retryAfter = resp.Header.Get("Retry-After")
+	}
 	return resp, err
 }
 
