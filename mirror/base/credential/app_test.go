@@ -17,6 +17,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"modmirror/mirror/base/retry"
 )
 
 type roundTrip func(*http.Request) *http.Response
@@ -86,6 +88,9 @@ func TestApp(t *testing.T) {
 	a.until = time.Now().Add(-time.Minute)
 	if l, err := a.Login(t.Context()); !l.IsZero() || err == nil || !strings.Contains(err.Error(), "GitHub App 1234 with the key in "+name) || !strings.Contains(err.Error(), "502") {
 		t.Errorf("an expired token: %v", err)
+	}
+	if _, err := a.Login(t.Context()); retry.Of(err) == nil {
+		t.Errorf("the request of a client is not repeated after %v", err)
 	}
 	down = false
 	for id, say := range map[string]string{"1": "does not know this id", "1234": "not installed"} {

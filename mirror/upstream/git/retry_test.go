@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -47,6 +49,36 @@ func TestFaultsOfAHostPass(t *testing.T) {
 				t.Errorf("%s from request %d on: %v", name, first, err)
 			}
 		}
+	}
+}
+
+// Every second connection fails, so both ls-remote and the fetch meet a fault.
+func TestFaultsOverSSHPass(t *testing.T) {
+	r := newRig(t)
+	r.commit("acme/app", "a.go: package app", "v1.0.0")
+
+	dir := t.TempDir()
+	const program = `#!/bin/sh
+for last; do :; done
+rm "$0.failed" 2>/dev/null && exec sh -c "$last"
+touch "$0.failed"
+echo 'kex_exchange_identification: read: Connection reset by peer' >&2
+exit 255
+`
+	for name, text := range map[string]string{"key": "a key", "hosts": "a host", "ssh": program} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rule, err := ParseRule("github.com/acme/*", "ssh://git@git.example"+r.dir+"/{path}")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s := r.source(func(c *Config) { c.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH")} })
+	ssh := SSH{Key: filepath.Join(dir, "key"), KnownHosts: filepath.Join(dir, "hosts")}
+	if err := getGoMod(t, s.clones.Source("ssh", rule, nil, ssh)); err != nil {
+		t.Error(err)
 	}
 }
 
