@@ -29,7 +29,7 @@ import (
 )
 
 var (
-	yearFirst = flag.Uint64("year.first", 1, "the first seed of TestBadYear")
+	yearFirst = flag.Uint64("year.first", 2, "the first seed of TestBadYear")
 	yearSeeds = flag.Uint64("year.seeds", 2, "the number of its seeds")
 )
 

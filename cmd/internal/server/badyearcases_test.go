@@ -132,9 +132,17 @@ func TestCopyWithAnotherPrefix(t *testing.T) {
 
 // A clone of production's machine starts with production's settings.
 func TestCopyOfARunningNode(t *testing.T) {
+	t.Run("production is idle", func(t *testing.T) { testCopyOfARunningNode(t, func(*year) {}) })
+	t.Run("production has gone on", func(t *testing.T) { testCopyOfARunningNode(t, (*year).commit) })
+}
+
+func testCopyOfARunningNode(t *testing.T, meanwhile func(*year)) {
 	inYear(t, 1, func(y *year) {
 		clone := y.machines(1)
 		clone.useData(y.c.copyData())
+		meanwhile(y)
+		time.Sleep(15 * time.Second) // for the bucket
+
 		y.configure(clone)
 		clone.nodes[0].refusals = make(chan error, 1)
 		clone.nodes[0].start()
@@ -178,6 +186,44 @@ func TestReadOnlyTrialTakesRevocations(t *testing.T) {
 			y.t.Error("the trial accepts the revoked token")
 		}
 	})
+}
+
+// The bucket is down while a trial starts.
+func TestReadOnlyTrialTakesRevocationsLater(t *testing.T) {
+	inYear(t, 1, func(y *year) {
+		y.backUp()
+		y.revoke()
+		time.Sleep(time.Minute)
+
+		o := y.options(nil)
+		o.From = y.nightly.dirs[0]
+		trial, _ := y.restored(1, o)
+		y.configure(trial, "--bucket-read-only")
+		y.bucket().Fail(artifact.ErrUnavailable)
+		trial.restart()
+		y.bucket().SetFault(nil)
+		time.Sleep(time.Minute)
+
+		l := trial.nodes[0].serving()
+		if _, err := l.n.replica.Catalog.TokenByID(l.ctx, y.revoked[0].ID()); err == nil {
+			y.t.Error("the trial accepts the revoked token")
+		}
+	})
+}
+
+// The disks are rolled back, and the operator also changes the prefix.
+func TestOldDataWithANewPrefix(t *testing.T) {
+	for seed := uint64(1); seed <= 2; seed++ { // one node, and three
+		inYear(t, seed, func(y *year) {
+			y.takeSnapshot()
+			y.revoke()
+			time.Sleep(time.Minute)
+
+			y.c.stop()
+			y.addBucket()
+			y.rollBack() // checks the rules
+		})
+	}
 }
 
 // The zips of a running node are deleted, and no client asks for them.

@@ -45,7 +45,7 @@ func (n *Node) refuseCopy(ctx context.Context) error {
 func (n *Node) originalRuns(ctx context.Context) bool {
 	looking, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	if continuous.Owner(looking, n.bucket, n.continuous()) != nil { // the writer will not write either
+	if !continuous.WrittenBy(looking, n.bucket, n.continuous()) { // the writer will not write either
 		return false
 	}
 

@@ -266,6 +266,8 @@ func (n *Node) run(ctx context.Context) error {
 	if n.backup != nil {
 		g.Go(func() error { n.backup.Run(ctx); return nil })
 		g.Go(func() error { n.tender.Run(ctx); return nil })
+	} else if n.bucket != nil {
+		g.Go(func() error { n.newBackupWriter().RunReadOnly(ctx); return nil })
 	}
 	if n.cache != nil {
 		g.Go(func() error { n.cache.Run(ctx); return nil })

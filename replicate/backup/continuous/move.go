@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"time"
 
 	"modmirror/mirror/store/bucket"
 )
@@ -60,12 +61,33 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 	return all
 }
 
+// learnFromLastPrefix is learnFromChain for the prefix before a change of --bucket. Without it, old
+// data and an empty prefix would together undo revocations.
+func (w *Writer) learnFromLastPrefix(ctx context.Context, patience time.Duration) error {
+	c := w.config
+	last, err := c.Replica.Catalog.BucketAddress(ctx)
+	if err != nil || last == "" || last == c.Bucket.String() {
+		return err
+	}
+
+	c.Bucket, err = c.Open(last)
+	if err != nil {
+		return err
+	}
+	return NewWriter(c).learnFromChain(ctx, patience)
+}
+
 // noteMove records the address that the cluster used last, before the catalog forgets it.
 func (w *Writer) noteMove(ctx context.Context) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)
 	if err != nil || last == "" || last == c.Bucket.String() {
 		return err
+	}
+
+	if err := w.learnFromLastPrefix(ctx, lastRetry); err != nil { // the old bucket may be gone for good
+		c.Log.Warn("the old prefix cannot be read: if this cluster started from older data, "+
+			"repeat the later revocations and removals", "old", last, "err", err)
 	}
 	if err := c.audit(ctx, actionMove, last); err != nil {
 		return err

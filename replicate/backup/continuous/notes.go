@@ -57,6 +57,27 @@ func refuse(ctx context.Context, store bucket.Store, cluster string) error {
 	return store.Delete(ctx, claimNote+cluster)
 }
 
+// answerClaims refuses claims while the shipper pauses after a failure, until ctx ends. Such a pause
+// is longer than a claim waits.
+func (w *Writer) answerClaims(ctx context.Context) {
+	for artifact.Sleep(ctx, lookAfter) {
+		if !w.holds.Load() || w.owned.Load() {
+			continue
+		}
+
+		looking, cancel := context.WithTimeout(ctx, shipEvery)
+		for o, err := range w.config.Bucket.List(looking, claimNote, "") {
+			if err != nil { // the shipper reports the faults of the bucket
+				break
+			}
+			if cluster := strings.TrimPrefix(o.Name, claimNote); cluster != w.config.Replica.Cluster() {
+				_ = refuse(looking, w.config.Bucket, cluster)
+			}
+		}
+		cancel()
+	}
+}
+
 // InUse reports whether a running cluster owns the prefix. It takes [ClaimWait]. A copy of a data
 // directory has the id of its original, so only this tells it from the owner.
 func InUse(ctx context.Context, store bucket.Store) (bool, error) {

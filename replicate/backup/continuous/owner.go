@@ -40,6 +40,13 @@ func Owner(ctx context.Context, store bucket.Store, c Cluster) error {
 	return err
 }
 
+// WrittenBy reports whether c or a copy of its data directory wrote the newest segment. It reports
+// false if the bucket fails.
+func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
+	t, _ := findTip(ctx, store, c)
+	return t.owner == c.Replica.Cluster()
+}
+
 // A tip is the end of a chain.
 type tip struct {
 	number int64    // 0: the chain is empty

@@ -62,6 +62,7 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 		case errors.Is(err, errClaiming):
 			return min(shipEvery, ClaimWait-time.Since(s.w.heir.claimed)), nil
 		case errors.Is(err, ErrForeign):
+			s.w.holds.Store(false)
 			s.dropUpload()
 			s.foreign, s.checked = err, time.Now()
 			return shipEvery, err
@@ -69,6 +70,7 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 		return s.rest, err
 	}
 
+	s.w.holds.Store(true)
 	s.w.endDisplacement(ctx)
 	s.w.heir = succession{wrote: true}
 	s.w.health.shipped(begin)

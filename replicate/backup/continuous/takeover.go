@@ -52,6 +52,50 @@ func (w *Writer) CatchUp(ctx context.Context) {
 	ctx, cancel = context.WithTimeout(ctx, startCatchUp)
 	defer cancel()
 	_ = w.admit(ctx, t, err)
+	if err == nil {
+		_ = w.learnFromLastPrefix(ctx, startLook)
+	}
+}
+
+// RunReadOnly replaces [Writer.Run] in a trial. It repeats the work of CatchUp until that succeeds
+// or ctx ends.
+func (w *Writer) RunReadOnly(ctx context.Context) {
+	for wait := firstRetry; artifact.Sleep(ctx, wait); {
+		if !w.config.Replica.InOffice() {
+			continue
+		}
+
+		err := w.learnFromChain(ctx, lastRetry)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		w.config.Log.Warn("this trial lacks the bucket's later revocations and removals, and asks again", "err", err)
+		wait = min(2*wait, lastRetry)
+	}
+}
+
+// learnFromChain takes the restrictions that the cluster has missed, and writes nothing to the
+// bucket. patience bounds the first requests.
+func (w *Writer) learnFromChain(ctx context.Context, patience time.Duration) error {
+	c := w.config
+	looking, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	t, err := findTip(looking, c.Bucket, c.Cluster)
+
+	switch {
+	case err != nil && !errors.Is(err, ErrForeign):
+		return err
+	case t.number == 0, w.isNew(ctx), err == nil && t.owner == c.Replica.Cluster():
+		return nil
+	case err != nil:
+		return w.learn(ctx, t, false, false)
+	}
+
+	chosen, err := c.Replica.Catalog.Succeeds(ctx, chainEnd(t.owner, t.number))
+	if err != nil {
+		return err
+	}
+	return w.learn(ctx, t, true, chosen)
 }
 
 // isNew reports whether the cluster has neither a predecessor nor an earlier backup in a bucket.

@@ -63,6 +63,26 @@ func TestTrialCannotTakeOver(t *testing.T) {
 	}
 }
 
+// After an outage of the bucket, the owner's next attempt may be half a minute away.
+func TestTrialCannotTakeOverAfterAnOutage(t *testing.T) {
+	for outage := 70 * time.Second; outage < 100*time.Second; outage += 10 * time.Second {
+		t.Run(outage.String(), func(t *testing.T) {
+			bubble(t, func(t *testing.T, b *buckettest.Memory) {
+				production := newSite(t, b)
+				trial := restore(t, b, time.Time{})
+				b.Fail(artifact.ErrUnavailable)
+				pass(outage)
+
+				b.SetFault(nil)
+				trial.start()
+				pass(time.Minute)
+
+				production.wantBackedUp()
+			})
+		})
+	}
+}
+
 // Production was down when a trial started. It takes none of the trial's rules, shows that it has no
 // backup, and gets the prefix back for good.
 func TestTakeBack(t *testing.T) {

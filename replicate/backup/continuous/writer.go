@@ -33,6 +33,7 @@ type Writer struct {
 	health health
 	heir   succession
 	owned  atomic.Bool // the last look at the chain found this cluster's segment at its end
+	holds  atomic.Bool // like owned, but a failed look does not change it
 	rebase atomic.Bool // an object that the last moment needs is lost
 	relist atomic.Bool // the bucket may have lost its tiles
 
@@ -89,11 +90,13 @@ func (w *Writer) lead(ctx context.Context) {
 	w.health.begin()
 	defer w.health.end()
 	defer w.owned.Store(false)
+	defer w.holds.Store(false)
 
 	term, cancel := context.WithCancel(ctx)
 	shipper := &shipper{w: w}
 	var g sync.WaitGroup
 	g.Go(func() { w.repeat(term, jobCatalog, shipper.round); shipper.dropUpload() })
+	g.Go(func() { w.answerClaims(term) })
 	g.Go(func() { w.repeat(term, jobBlobs, newBlobUploader(w).round) })
 	g.Go(func() { w.repeat(term, jobTiles, (&tileUploader{w: w}).round) })
 	g.Go(func() {
