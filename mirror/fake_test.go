@@ -94,6 +94,16 @@ func (x *memIndex) Versions(_ context.Context, path string) ([]string, error) {
 	return out, nil
 }
 
+func (x *memIndex) FirstVersion(ctx context.Context, path string) (string, error) {
+	versions, err := x.Versions(ctx, path)
+	return append(versions, "")[0], err
+}
+
+func (x *memIndex) HasLongListing(ctx context.Context, path string) bool {
+	l, _ := x.Listing(ctx, path)
+	return len(l.Versions) > 0
+}
+
 func (x *memIndex) Held(_ context.Context, path string, skip func(string) bool) ([]string, error) {
 	defer x.meanwhile("versions")
 	x.mu.Lock()

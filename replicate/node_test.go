@@ -151,6 +151,11 @@ func TestVersionsAndModules(t *testing.T) {
 	if got, err := n.Catalog.Versions(t.Context(), "example.com/none"); err != nil || len(got) != 0 {
 		t.Errorf("Versions(unknown) = %q, %v", got, err)
 	}
+	for path, want := range map[string]string{"example.com/a": want[0], "example.com/none": ""} {
+		if got, err := n.Catalog.FirstVersion(t.Context(), path); got != want || err != nil {
+			t.Errorf("FirstVersion(%s) = %q, %v, want %q", path, got, err, want)
+		}
+	}
 	all, err := n.Catalog.Modules(t.Context(), "example.com/a", "", 0)
 	if err != nil || len(all) != 4 || !slices.Contains(all, "example.com/a") {
 		t.Fatalf("Modules() = %q, %v, want 4", all, err)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"iter"
+	"math"
 	"sync"
 	"time"
 
@@ -97,13 +98,24 @@ func (c *Reader) Inline(ctx context.Context, d artifact.Digest) (data []byte, er
 
 // Versions returns the committed versions of a module path, in any order. The list may be empty.
 func (c *Reader) Versions(ctx context.Context, path string) ([]string, error) {
-	return c.versions(ctx, path, func(string, []byte) bool { return true })
+	return c.versions(ctx, path, math.MaxInt, anyVersion)
 }
+
+// FirstVersion returns the first result of Versions, or "". It reads no further ones.
+func (c *Reader) FirstVersion(ctx context.Context, path string) (string, error) {
+	versions, err := c.versions(ctx, path, 1, anyVersion)
+	if len(versions) == 0 {
+		return "", err
+	}
+	return versions[0], err
+}
+
+func anyVersion(string, []byte) bool { return true }
 
 // Held returns the versions whose go.mod and zip are committed. It omits those for which skip, if
 // not nil, returns true. Skipping a row is ten times faster than reading it.
 func (c *Reader) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
-	return c.versions(ctx, path, func(version string, row []byte) bool {
+	return c.versions(ctx, path, math.MaxInt, func(version string, row []byte) bool {
 		if skip != nil && skip(version) {
 			return false
 		}
@@ -112,13 +124,14 @@ func (c *Reader) Held(ctx context.Context, path string, skip func(version string
 	})
 }
 
-func (c *Reader) versions(ctx context.Context, path string, wanted func(version string, row []byte) bool) (versions []string, err error) {
+func (c *Reader) versions(ctx context.Context, path string, limit int,
+	wanted func(version string, row []byte) bool) (versions []string, err error) {
 	prefix := []byte(path + "@")
 	err = c.read(ctx, func(s Tx) error {
 		foreign := s.Foreign(c.own)
 		cur := s.bucket(bucketManifests).Cursor()
 		n := 0
-		for k, v := cur.Seek(prefix); bytes.HasPrefix(k, prefix); k, v = cur.Next() {
+		for k, v := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(versions) < limit; k, v = cur.Next() {
 			if n++; n%pageSize == 0 && ctx.Err() != nil { // there may be hundreds of thousands
 				return context.Cause(ctx)
 			}
@@ -147,6 +160,18 @@ func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, 
 		return err
 	})
 	return l, err
+}
+
+// HasLongListing reports whether the listing of path is too long to be an empty one. It does not
+// decode the listing, which may have thousands of versions.
+func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
+	const numbers = 5 * binary.MaxVarintLen64 // two times and three lengths
+
+	_ = c.read(ctx, func(s Tx) error { // Listing reports the error
+		long = len(s.bucket(bucketListings).Get([]byte(path))) > len(path)+numbers
+		return nil
+	})
+	return long
 }
 
 // KnowsListing reports whether l is committed, apart from its times. It fails if l is malformed.

@@ -58,6 +58,7 @@ type Filter struct {
 	staleWait time.Duration
 	failed    *lru.Cache[string, failedFetch]       // by module path
 	retracted *lru.Cache[string, gomod.Retractions] // by path@version
+	filtered  *lru.Cache[string, filteredList]      // see list.go
 	parsing   fairshare.Semaphore                   // one slot; held while a go.mod is read and parsed
 	longLists *fairshare.Large                      // limits the long lists that are filtered at once
 }
@@ -67,7 +68,8 @@ func New(c Config) *Filter {
 	const cacheBytes = 4 << 20
 	return &Filter{config: c, staleWait: c.Resolver.Settings().StaleWait,
 		failed: lru.New[string, failedFetch](cacheBytes), retracted: lru.New[string, gomod.Retractions](cacheBytes),
-		parsing: make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2)}
+		filtered: lru.New[string, filteredList](2 * cacheBytes),
+		parsing:  make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2)}
 }
 
 // rules are the rules for one module path, or for its alias, at one moment.
@@ -156,18 +158,20 @@ func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.
 		_, err := f.CheckInfo(ctx, req, alias, a.Body)
 		return a, err
 	}
+	if req.Op == artifact.OpList {
+		return f.allowedList(ctx, req, alias, a)
+	}
+
 	r, err := f.rulesOf(ctx, req.Module.Path, alias)
 	if err != nil || r.AllowsAll() {
 		return a, err
 	}
+
 	c, cancel, err := r.newChoice(ctx, req.CachedOnly)
 	if err != nil {
 		return nil, err
 	}
 	defer cancel()
-	if req.Op == artifact.OpList {
-		return c.list(ctx, a)
-	}
 	return c.latest(ctx, a)
 }
 

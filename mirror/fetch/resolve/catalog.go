@@ -24,6 +24,8 @@ type Index interface {
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
 	// Versions returns the versions of path that have any published artifact, in any order.
 	Versions(ctx context.Context, path string) ([]string, error)
+	// FirstVersion returns one of those, or "". Its cost must not grow with their number.
+	FirstVersion(ctx context.Context, path string) (string, error)
 	// Held returns the versions of path with a published go.mod and zip. skip may be nil.
 	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
 	// Modules returns at most limit published module paths that begin with prefix and sort after
@@ -31,6 +33,8 @@ type Index interface {
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
 	// Listing returns the upstream's last list and @latest of path.
 	Listing(ctx context.Context, path string) (artifact.Listing, error)
+	// HasLongListing is a cheap test that must be false for a listing without versions and @latest.
+	HasLongListing(ctx context.Context, path string) bool
 	// PublishListing replaces the list if l.Listed is set, and @latest if l.Latested is set.
 	PublishListing(ctx context.Context, l artifact.Listing) error
 }

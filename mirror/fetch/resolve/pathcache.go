@@ -346,15 +346,20 @@ func (p *pathCache) put(path string, e *entry) {
 	p.memory.Put(path, e, e.cost(), 0) // an outage needs the answer at any age
 }
 
-// published updates the memory after a version of path was published.
-func (p *pathCache) published(ctx context.Context, path string) {
+// published updates the memory after mv was published. An empty version stands for several.
+func (p *pathCache) published(ctx context.Context, mv module.Version) {
+	path := mv.Path
 	defer p.lock(path)()
 	p.absent.Delete(p.key(path))
 	e, ok := p.memory.Get(path)
 	if !ok || e.counted == upstreamOnly {
 		return
 	}
+
 	if e.versions != nil {
+		if !p.IsOffline() && slices.Contains(e.versions, mv.Version) { // it is listed, held or not
+			return
+		}
 		if merged, cacheable, err := p.source.merge(ctx, path, e); err == nil && cacheable {
 			p.put(path, merged)
 			return

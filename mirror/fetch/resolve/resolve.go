@@ -178,20 +178,25 @@ func (r *Resolver) cacheOf(op artifact.Op) *pathCache {
 
 // Published must be called after an artifact of mv was published in this node's catalog.
 func (r *Resolver) Published(ctx context.Context, mv module.Version) {
-	r.UpdateLists(ctx, mv.Path)
+	r.list.published(ctx, mv)
+	r.latest.published(ctx, mv)
 	if r.visible.hides(ctx, mv) { // the requests below would name it to a public upstream
 		return
 	}
+
 	r.noModules.published(mv)
-	if l, err := r.Index.Listing(ctx, mv.Path); err == nil && isNoModule(l) && !r.IsOffline() {
+	if r.IsOffline() || r.Index.HasLongListing(ctx, mv.Path) {
+		return
+	}
+	if l, err := r.Index.Listing(ctx, mv.Path); err == nil && isNoModule(l) {
 		r.list.refreshLater(mv.Path)
 	}
 }
 
 // UpdateLists adds the newly held versions of a module to its cached list and @latest.
 func (r *Resolver) UpdateLists(ctx context.Context, path string) {
-	r.list.published(ctx, path)
-	r.latest.published(ctx, path)
+	r.list.published(ctx, module.Version{Path: path})
+	r.latest.published(ctx, module.Version{Path: path})
 }
 
 // Relisted must be called after a log entry has changed the catalog's listing of path, or with "",

@@ -21,18 +21,18 @@ func IsUnlisted(l *private.List, man artifact.Manifest) bool {
 
 // IsPrivate reports whether the name of a module is secret: its entry says so, or it is unlisted.
 func IsPrivate(l *private.List, published interface {
-	Versions(ctx context.Context, path string) ([]string, error)
+	FirstVersion(ctx context.Context, path string) (string, error)
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 }, modulePath string) bool {
 	if modulePath == "" || l.Of(modulePath) != nil {
 		return l.IsPrivate(modulePath)
 	}
 	ctx := context.Background() // the answer must not depend on a client's timeout
-	versions, err := published.Versions(ctx, modulePath)
-	if err != nil || len(versions) == 0 {
+	first, err := published.FirstVersion(ctx, modulePath)
+	if err != nil || first == "" {
 		return false
 	}
-	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: versions[0]})
+	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: first})
 	return err != nil || IsUnlisted(l, man) // a row that cannot be read may be of a private module
 }
 
@@ -71,6 +71,22 @@ func (x visibleIndex) Versions(ctx context.Context, path string) ([]string, erro
 	return x.filter(ctx, path, versions, err)
 }
 
+func (x visibleIndex) FirstVersion(ctx context.Context, path string) (string, error) {
+	first, err := x.Index.FirstVersion(ctx, path)
+	if first == "" {
+		return "", err
+	}
+
+	visible, err := x.filter(ctx, path, []string{first}, err)
+	if len(visible) == 0 && err == nil { // rare: a later version may still be visible
+		visible, err = x.Versions(ctx, path)
+	}
+	if len(visible) == 0 {
+		return "", err
+	}
+	return visible[0], err
+}
+
 func (x visibleIndex) Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error) {
 	versions, err := x.Index.Held(ctx, path, skip)
 	return x.filter(ctx, path, versions, err)
@@ -103,12 +119,12 @@ func (x visibleIndex) Listing(ctx context.Context, path string) (artifact.Listin
 // a private one. The listing of a private source is committed only after one of its versions.
 func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.Listing) bool {
 	if x.private.Of(path) == nil {
-		versions, err := x.Index.Versions(ctx, path)
-		return err == nil && len(versions) > 0 && x.hides(ctx, module.Version{Path: path, Version: versions[0]})
+		first, err := x.Index.FirstVersion(ctx, path)
+		return err == nil && first != "" && x.hides(ctx, module.Version{Path: path, Version: first})
 	}
 	if !x.private.IsPrivate(path) || isNoModule(l) {
 		return false
 	}
-	versions, err := x.Versions(ctx, path)
-	return err == nil && len(versions) == 0
+	first, err := x.FirstVersion(ctx, path)
+	return err == nil && first == ""
 }
