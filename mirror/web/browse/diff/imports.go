@@ -1,6 +1,7 @@
 package diff
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"go/scanner"
@@ -46,7 +47,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 		}
 	}
 
-	known := map[string]map[string]bool{} // by directory
+	known := map[string]map[use]bool{} // by directory
 	for _, f := range r.Files {
 		if f.Change == Removed || !isBuilt(f.Name) {
 			continue
@@ -65,13 +66,13 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 
 		old, dir := readHeader(ctx, from, f.Name), dirOf(f.Name) // an incomplete one only makes more imports new
 		for _, imp := range now.imports {
-			if old.has(imp.Path) && (now.ignored || !old.ignored) {
+			if old.has(imp.Path) && !now.reachesFurther(old) {
 				continue
 			}
 			if known[dir] == nil {
 				known[dir] = importsOf(ctx, from, oldFiles[dir])
 			}
-			imp.Known = known[dir][imp.Path]
+			imp.Known = known[dir][use{imp.Path, now.command}]
 			imp.inCommand = now.command
 			r.Imports = append(r.Imports, imp)
 		}
@@ -135,12 +136,21 @@ func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 	}
 }
 
-func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[string]bool {
-	all := map[string]bool{}
+// use is an import in a directory. Build tags let a command share the directory of a library.
+type use struct {
+	path      string
+	inCommand bool
+}
+
+// importsOf returns the uses that files excuse. A library excuses a command, but not the reverse.
+func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[use]bool {
+	all := map[use]bool{}
 	for _, f := range files {
 		h := readHeader(ctx, m, f.Name)
 		for _, imp := range h.imports {
-			all[imp.Path] = all[imp.Path] || !h.ignored
+			if !h.ignored {
+				all[use{imp.Path, h.command}], all[use{imp.Path, true}] = true, true
+			}
 		}
 	}
 	return all
@@ -149,10 +159,18 @@ func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[s
 // header is the start of a Go file, up to the first declaration after the imports.
 type header struct {
 	imports   []Import // the sensitive ones
-	ignored   bool     // it has the build tag "ignore", as generators do
+	preamble  []byte   // the text before the package clause
+	ignored   bool     // it mentions the build tag "ignore", as generators do
+	excluded  bool     // that tag is sure to keep it out of builds
 	generated bool     // it has the comment of go.dev/s/generatedcode
 	command   bool     // its package is main
 	complete  bool
+}
+
+// reachesFurther reports whether a dependent may now build a file that it could not build before.
+func (h *header) reachesFurther(old header) bool {
+	mayHaveLostTag := old.ignored && !bytes.Equal(h.preamble, old.preamble)
+	return !h.excluded && (mayHaveLostTag || old.command && !h.command)
 }
 
 func (h *header) has(path string) bool {
@@ -184,8 +202,13 @@ func scanHeader(name string, src []byte, wholeFile bool) (h header) {
 			isTag := strings.HasPrefix(text, "//go:build") || strings.HasPrefix(text, "// +build")
 			h.ignored = h.ignored || isTag && slices.Contains(strings.Fields(text), "ignore")
 
+			startsLine := file.PositionFor(pos, false).Column == 1
+			h.excluded = h.excluded || text == "//go:build ignore" && startsLine && h.preamble == nil
+
 			isMark := strings.HasPrefix(text, "// Code generated ") && strings.HasSuffix(text, " DO NOT EDIT.")
 			h.generated = h.generated || isMark && pkg == ""
+		case token.PACKAGE:
+			h.preamble = src[:file.Offset(pos)]
 		case token.IDENT:
 			pkg = cmp.Or(pkg, text)
 			h.command = pkg == "main"
