@@ -183,20 +183,24 @@ func (e *Exports) evalName(c *constDecl, name string) (v constValue) {
 		return unknownValue
 	}
 
-	pkg, member, _ := strings.Cut(name, ".")
-	var imported *scope
-	if dir, ok := c.imports[pkg]; ok {
-		imported = e.scopeOf(dir)
-	}
-	if imported == nil || imported.constants[member] == nil {
-		return constValue{text: name}
+	pkg, member, isQualified := strings.Cut(name, ".")
+	if !isQualified {
+		pkg, member = ".", name
 	}
 
-	v = e.valueOf(imported.constants[member])
-	if imported.types[v.typ] != "" {
-		v.typ = pkg + "." + v.typ
+	for _, dir := range c.imports[pkg] {
+		imported := e.scopeOf(dir)
+		if !e.spend(len(dir)) || imported == nil || imported.constants[member] == nil {
+			continue
+		}
+
+		v = e.valueOf(imported.constants[member])
+		if isQualified && imported.types[v.typ] != "" {
+			v.typ = pkg + "." + v.typ
+		}
+		return v
 	}
-	return v
+	return constValue{text: name}
 }
 
 func (e *Exports) evalCall(c *constDecl, call *ast.CallExpr) constValue {

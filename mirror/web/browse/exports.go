@@ -1,14 +1,13 @@
 package browse
 
 import (
+	"cmp"
 	"context"
 	"go/ast"
 	"go/token"
 	"path"
 	"strconv"
 	"strings"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 )
@@ -17,11 +16,14 @@ import (
 // step of a computation, and each 32 bytes of their texts cost one unit.
 const constantBudget = 1_000_000
 
+const maxNameHeads = 4 // files that are read for the name of an imported package
+
 // Exports reads the APIs of a module for a comparison. It belongs to one goroutine.
 type Exports struct {
 	*Module
 	ctx    context.Context
 	scopes map[string]*scope // by directory; nil: it has no readable package
+	names  map[string]string // of packages, by directory
 	left   int               // of constantBudget
 	depth  int               // of the current computation
 }
@@ -35,8 +37,8 @@ type scope struct {
 // constDecl is one constant, with the type and expression that it may repeat from an earlier line.
 type constDecl struct {
 	scope     *scope
-	imports   map[string]string // the file's imports from this module: directories by name
-	typ, expr ast.Expr          // typ may be nil
+	imports   map[string][]string // the file's imports from this module: directories by name
+	typ, expr ast.Expr            // typ may be nil
 	iota      int
 	value     *constValue // nil: not computed yet
 }
@@ -46,7 +48,7 @@ func (m *Module) Key() string { return m.key }
 
 // Exports returns a reader of the APIs of m. After ctx has ended, constants load no more packages.
 func (m *Module) Exports(ctx context.Context) *Exports {
-	return &Exports{Module: m, ctx: ctx, scopes: map[string]*scope{}, left: constantBudget}
+	return &Exports{Module: m, ctx: ctx, scopes: map[string]*scope{}, names: map[string]string{}, left: constantBudget}
 }
 
 // API is like [Module.API], but each symbol has its Shape, and constants show their values.
@@ -130,9 +132,10 @@ func (e *Exports) addScope(p *parsed) {
 	}
 }
 
-// ownImports assumes that a package is named like its directory.
-func (e *Exports) ownImports(file *ast.File) map[string]string {
-	imports := map[string]string{}
+// ownImports returns the directories of this module that a file imports, by their names in the file.
+// Only the name "." can have several.
+func (e *Exports) ownImports(file *ast.File) map[string][]string {
+	imports := map[string][]string{}
 	for _, spec := range file.Imports {
 		importPath, _ := strconv.Unquote(spec.Path.Value) // a malformed one is not in the module
 		dir, ok := e.DirOf(importPath)
@@ -140,15 +143,28 @@ func (e *Exports) ownImports(file *ast.File) map[string]string {
 		switch {
 		case !ok || !e.spendOn(spec):
 		case spec.Name != nil:
-			imports[spec.Name.Name] = dir
-		case dir == "":
-			prefix, _, _ := module.SplitPathVersion(importPath)
-			imports[path.Base(prefix)] = dir
+			imports[spec.Name.Name] = append(imports[spec.Name.Name], dir)
 		default:
-			imports[path.Base(dir)] = dir
+			imports[e.packageName(dir)] = []string{dir}
 		}
 	}
 	return imports
+}
+
+// packageName returns the name of the package in dir, such as "redis" for go-redis/v9. If its first
+// files do not tell, it guesses from the path.
+func (e *Exports) packageName(dir string) string {
+	if name, ok := e.names[dir]; ok {
+		return name
+	}
+
+	p := Package{Dir: dir, Path: e.ImportPath(dir)}
+	if e.ctx.Err() == nil {
+		_, _ = e.summarize(&p, e.goFiles(dir, false), new(maxNameHeads)) // the comparison of files reports damage
+	}
+
+	e.names[dir] = cmp.Or(p.Name, path.Base(p.Path))
+	return e.names[dir]
 }
 
 // addGroup adds constants or types. c has the scope and the imports of their file.

@@ -85,6 +85,22 @@ func TestConstantChangesThroughOtherPackages(t *testing.T) {
 	}
 }
 
+func TestConstantChangesThroughEachKindOfImport(t *testing.T) {
+	t.Parallel()
+	for _, decls := range []string{
+		`import "a.org/m/internal/go-lib"; const Max = lib.C`,
+		`import . "a.org/m/internal/go-lib"; const Max = C`,
+	} {
+		from, to := source(decls), source(decls)
+		from["internal/go-lib/c.go"] = "package lib\nconst C = 1"
+		to["internal/go-lib/c.go"] = "package lib\nconst C = 2"
+
+		if got := newDecls(reportOf(t, from, to)); got != "const Max = 2" {
+			t.Errorf("%s: got %q", decls, got)
+		}
+	}
+}
+
 // A constant that cannot be computed is named, and does not hide the change beside it.
 func TestHostileConstants(t *testing.T) {
 	t.Parallel()
