@@ -18,9 +18,10 @@ const (
 
 // graph has the requirements of all versions.
 type graph struct {
-	requirers map[string][]edge // by the required path
-	wanted    []string          // the distinct required versions
+	requirers map[string]*requirers // by the required path
+	wanted    []string              // the distinct required versions
 	wantedIDs map[string]uint32
+	votes     map[*entry]vote // of private modules
 
 	publicBytes, privateBytes int
 	missing                   []missingGoMod // this node does not have the file yet
@@ -41,7 +42,7 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 	}
 	for _, mv := range f.Require {
 		if cost += 10; g.requirers[mv.Path] == nil {
-			cost += 64 + len(mv.Path)
+			cost += 80 + len(mv.Path)
 		}
 		if _, ok := g.wantedIDs[mv.Version]; !ok {
 			cost += 56 + len(mv.Version)
@@ -60,9 +61,22 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 		if id *= 2; f.Indirect[i] {
 			id++
 		}
-		g.requirers[mv.Path] = append(g.requirers[mv.Path], edge{from, id})
+
+		list := g.requirers[mv.Path]
+		if list == nil {
+			list = new(requirers)
+			g.requirers[mv.Path] = list
+		}
+		list.edges = append(list.edges, edge{from, id})
 	}
 	return true
+}
+
+// compact frees the spare capacity that the lists got while they grew.
+func (g *graph) compact() {
+	for _, list := range g.requirers {
+		list.edges = slices.Clone(list.edges)
+	}
 }
 
 // Requirement is a line in the go.mod of a dependent.
@@ -109,7 +123,10 @@ type found struct {
 func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 	x.mu.Lock()
 	s := x.stateLocked()
-	d := &Dependents{reader: r, versions: s.versions, wanted: s.wanted, edges: s.requirers[path]}
+	d := &Dependents{reader: r, versions: s.versions, wanted: s.wanted}
+	if list := s.requirers[path]; list != nil {
+		d.edges = list.edges
+	}
 	entries, unread := s.byPathLocked(), slices.Clone(s.skipped)
 	for _, m := range s.missing {
 		unread = append(unread, s.versions[m.id])

@@ -2,9 +2,9 @@ package index
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -48,6 +48,9 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	if !s.synced {
+		s.compact()
+	}
 	s.synced = damage == nil
 	return damage
 }
@@ -69,13 +72,13 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	defer x.mu.Unlock()
 	for _, set := range []map[module.Version]bool{s.removed, removed} {
 		for mv := range set {
-			if v := s.byName[mv]; v != nil && v.gone.Swap(removed[mv]) != removed[mv] {
+			if v := s.find(mv); v != nil && v.gone.Swap(removed[mv]) != removed[mv] {
 				v.entry.findNewest()
 			}
 		}
 	}
 	for _, e := range s.entries {
-		e.changes++ // another version may now be the newest one that is served
+		s.pending[e]++ // another version may now be the newest one that is served
 	}
 	s.removed, s.epoch = removed, epoch
 	return nil
@@ -93,9 +96,9 @@ func (e *entry) findNewest() {
 
 // add adds a manifest, or its new parts.
 func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
-	private, goMod := x.catalog.IsPrivate(man), binary.BigEndian.Uint64(man.Mod.Digest[:])
+	private, goMod := x.catalog.IsPrivate(man), shortDigest(man.Mod)
 	x.mu.Lock()
-	v := s.byName[man.Module]
+	v := s.find(man.Module)
 	isNew := v == nil || v.goMod != goMod
 	if isNew {
 		v = s.newVersion(man.Module, goMod)
@@ -103,8 +106,16 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	if private {
 		v.entry.private.Store(true)
 	}
-	v.hasZip.Store(!man.Zip.IsZero())
-	v.entry.changes++
+
+	hasZip := !man.Zip.IsZero()
+	hadZip := v.hasZip.Swap(hasZip)
+	if hasZip || hadZip || isNew && v.entry.names.Load() != noNames {
+		s.pending[v.entry]++
+	}
+	if hasZip && !hadZip && !private {
+		v.entry.zips.Add(1)
+		s.publicZipBytes += man.Zip.Size
+	}
 	id := uint32(len(s.versions) - 1)
 	x.mu.Unlock()
 	if isNew && !man.Mod.IsZero() {
@@ -112,11 +123,32 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	}
 }
 
+// maxScanned is the number of versions of a module that are not in state.byName. That saves most of the map.
+const maxScanned = 64
+
+// find returns the version that was last added with this name, or nil.
+func (s *state) find(mv module.Version) *version {
+	e := s.byPath[mv.Path]
+	if v := s.byName[mv]; v != nil || e == nil {
+		return v
+	}
+
+	for _, v := range slices.Backward(e.versions[:min(len(e.versions), maxScanned)]) {
+		if v.name == mv.Version {
+			return v
+		}
+	}
+	return nil
+}
+
 func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 	e := s.byPath[mv.Path]
 	if e == nil {
 		path := strings.Clone(mv.Path)
-		e = &entry{id: len(s.entries), path: path, lower: fold(path), names: noNames}
+		unversioned, _, _ := module.SplitPathVersion(path)
+		e = &entry{id: len(s.entries), path: path, lower: fold(path), unversioned: int32(len(unversioned))}
+		e.names.Store(noNames)
+		e.requirers.Store(s.requirers[path])
 		s.byPath[path], s.entries = e, append(s.entries, e)
 	}
 	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
@@ -126,8 +158,12 @@ func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 		v.rank = 1
 	}
 	v.gone.Store(s.removed[mv])
-	old := s.byName[mv]
-	s.byName[v.module()], s.versions, e.versions = v, append(s.versions, v), append(e.versions, v)
+
+	old := s.find(mv)
+	if len(e.versions) >= maxScanned {
+		s.byName[v.module()] = v
+	}
+	s.versions, e.versions = append(s.versions, v), append(e.versions, v)
 	if old != nil {
 		old.gone.Store(true)
 	}
@@ -165,6 +201,8 @@ func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 		s.missing = append(s.missing, m)
 	case err == nil && !s.addEdges(m.id, v.entry.private.Load(), f): // no build can use a malformed file
 		s.skipped = append(s.skipped, v)
+	case err == nil:
+		s.countUses(v, f)
 	}
 }
 
@@ -173,6 +211,9 @@ func (x *Index) readGoMod(ctx context.Context, ref artifact.Ref) ([]byte, error)
 		return nil, gomod.ErrTooLarge
 	}
 	f, err := x.catalog.Open(ctx, ref)
+	if errors.Is(err, ErrInBucket) {
+		f, err = x.catalog.OpenInBucket(ctx, ref)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -1,8 +1,8 @@
 // Package index is a node's index for search and for dependents.
 //
 // It is in memory, and the catalog and the stored zips can always rebuild it. It has the path and the
-// requirements of each stored version. Of each private module, it also has the synopses and exported
-// names of the newest version that clients can download.
+// requirements of each stored version. Of each module, it has the packages and synopses of the newest
+// version that clients can download. Of a private module, it also has the exported names.
 //
 // The index works only after a query: it then reads the catalog's changes since the last one. So it
 // costs nothing at the start or on an idle node. While clients download, it mostly rests.
@@ -16,9 +16,9 @@
 //
 // # Memory
 //
-// 100,000 versions with 20 requirements each take 35 MB, or 52 MB if each is of another module. The
+// 100,000 versions of 10,000 modules, with 20 requirements and 15 packages each, take 44 MB. The
 // requirements of public modules, those of private modules, and the exported names each have a limit
-// of 64 MiB.
+// of 64 MiB. The text of public packages has a limit of 24 MiB.
 package index
 
 import (
@@ -54,8 +54,10 @@ type Catalog interface {
 	PrivateEpoch() uint64
 	// Served returns the manifest of a version. It is zero if the version is refused.
 	Served(ctx context.Context, mv module.Version) (artifact.Manifest, error)
-	// Open opens an artifact that this node or its bucket stores. It must not ask the upstream.
+	// Open opens an artifact on this node's disk. The error may be [ErrInBucket].
 	Open(ctx context.Context, ref artifact.Ref) (File, error)
+	// OpenInBucket downloads and verifies an artifact for which Open returns ErrInBucket.
+	OpenInBucket(ctx context.Context, ref artifact.Ref) (File, error)
 }
 
 // File is an open artifact.
@@ -77,6 +79,7 @@ type Reader interface {
 // Index is the index of one node. It is safe for concurrent use.
 type Index struct {
 	catalog Catalog
+	file    string
 	jobs    jobs
 
 	mu    sync.Mutex
@@ -95,26 +98,36 @@ type state struct {
 
 	byPath   map[string]*entry
 	entries  []*entry
-	sorted   int // number of entries when they were last sorted by path
-	byName   map[module.Version]*version
+	sorted   int                         // number of entries when they were last sorted by path
+	byName   map[module.Version]*version // see maxScanned
 	versions []*version
 
 	graph
-	namesRead time.Time // start of the last pass over the zips
-	nameBytes int
+	contents
+}
+
+// contents is the part of the state that is about zips.
+type contents struct {
+	privateNames, publicNames shelf
+
+	pending        map[*entry]int  // counts the events that may have made the names of a module obsolete
+	inBucket       map[*entry]bool // modules whose newest zip is not read; true: a query has named it
+	publicZipBytes int64
 }
 
 // entry is a module.
 type entry struct {
 	id          int // counts from 0
 	path, lower string
+	unversioned int32 // length of the path without its major version
 	private     atomic.Bool
 	newest      atomic.Pointer[version] // nil: all versions are removed
+	names       atomic.Pointer[names]
+	requirers   atomic.Pointer[requirers] // nil: there are none
+	zips        atomic.Int32              // counts the versions whose zip was stored
 
+	recheck  bool // time alone can make names obsolete
 	versions []*version
-	names    *names
-	changes  int // counts the events that may make names obsolete
-	checked  int // the value of changes for which names are right
 }
 
 // version is a stored version.
@@ -138,9 +151,9 @@ func newestFirst(a, b *version) int {
 }
 
 // New returns an empty index. The function downloads counts the module requests of the node. The
-// caller must call Close.
-func New(c Catalog, downloads func() uint64) *Index {
-	x := &Index{catalog: c, state: newState(c.PrivateEpoch())}
+// index keeps its work on public zips in file. The caller must call Close.
+func New(c Catalog, file string, downloads func() uint64) *Index {
+	x := &Index{catalog: c, file: file, state: newState(c.PrivateEpoch())}
 	x.jobs.open(downloads)
 	return x
 }
@@ -156,7 +169,10 @@ func (x *Index) stateLocked() *state {
 
 func newState(privateEpoch uint64) *state {
 	return &state{privateEpoch: privateEpoch, byPath: map[string]*entry{}, byName: map[module.Version]*version{},
-		graph: graph{requirers: map[string][]edge{}, wantedIDs: map[string]uint32{}}}
+		graph: graph{requirers: map[string]*requirers{}, wantedIDs: map[string]uint32{}, votes: map[*entry]vote{}},
+		contents: contents{pending: map[*entry]int{}, inBucket: map[*entry]bool{},
+			privateNames: shelf{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
+			publicNames:  shelf{maxBytes: 24 << 20, maxModuleBytes: 512 << 10}}}
 }
 
 // Close stops the work of the index, and waits for its end.

@@ -13,15 +13,15 @@ const (
 	maxRest    = 3 * time.Second
 )
 
-// jobs runs the work of an index. There are two jobs, so that new paths never wait for a large zip.
+// jobs runs the work of an index. There are several jobs, so that new paths never wait for a large zip.
 type jobs struct {
 	downloads func() uint64
 	ctx       context.Context
 	cancel    context.CancelFunc
 	running   sync.WaitGroup
 
-	mu               sync.Mutex
-	follower, reader *job // guarded by mu; nil: not running
+	mu                                    sync.Mutex
+	follower, privateReader, publicReader *job // guarded by mu; nil: not running
 }
 
 type job struct {

@@ -2,10 +2,11 @@ package index
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
-	"slices"
+	"path"
 	"strings"
-	"time"
+	"unicode"
 
 	"golang.org/x/mod/module"
 
@@ -13,155 +14,125 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-const (
-	maxNameBytes       = 64 << 20
-	maxModuleNameBytes = 4 << 20
-	maxRefused         = 20          // newest versions that are tried for one that is served
-	recheckAfter       = time.Minute // holds end, and advisories arrive, without a new epoch
-)
-
 // names are the packages of one zip. They do not change.
+//
+// A search scans the packages of all modules, so each module has one text with a line for each
+// package: "directory\tname\tsynopsis\n". The name is empty if it is the last element of the path.
 type names struct {
-	version  module.Version
-	zip      artifact.Digest
-	packages []pkg
-	bytes    int
-	cut      bool // a limit has left out some packages
+	version  *version
+	zip      uint64    // see shortDigest
+	lower    string    // the text in lower case
+	capitals string    // a bit for each byte of lower, set if the letter there is a capital
+	symbols  []symbols // for each line; nil in a public module
+	cut      bool      // a limit has left out some packages
 }
 
 var noNames = new(names)
 
-type pkg struct {
-	browse.Package
-	lowerPath, lowerSynopsis string
-	symbols, lowerSymbols    string // such as "\nClient\nClient.Do\n"; both have the same length
+func shortDigest(ref artifact.Ref) uint64 { return binary.BigEndian.Uint64(ref.Digest[:]) }
+
+func (n *names) setText(text string) {
+	n.lower = strings.Clone(fold(text))
+
+	capitals := make([]byte, (len(text)+7)/8)
+	for i, c := range text {
+		if unicode.IsUpper(c) {
+			capitals[i/8] |= 1 << (i % 8)
+		}
+	}
+	n.capitals = strings.TrimRight(string(capitals), "\x00")
 }
 
-// UpdateNames starts to read the zips of private modules that have changed. If the reader may see
-// one of them, it waits until they are read or ctx ends.
-func (x *Index) UpdateNames(ctx context.Context, r Reader) {
-	for range 2 { // a job that is already running may have started too early
-		x.mu.Lock()
-		due := time.Since(x.stateLocked().namesRead) > recheckAfter
-		x.mu.Unlock()
-		isAwaited := func(m privateModule) bool { return m.pending && x.isShown(r, m.entry) }
-		if !slices.ContainsFunc(x.privateModules(), isAwaited) {
-			if due {
-				ended, cancel := context.WithCancel(ctx)
-				cancel()
-				_, _ = x.jobs.run(ended, &x.jobs.reader, x.readZips) // the query does not wait
+// text returns a part of the text with its capitals.
+func (n *names) text(from, to int) string {
+	var b strings.Builder
+	for i, c := range n.lower[from:to] {
+		if at := from + i; at/8 < len(n.capitals) && n.capitals[at/8]&(1<<(at%8)) != 0 {
+			c = unicode.ToUpper(c)
+		}
+		b.WriteRune(c)
+	}
+	return b.String()
+}
+
+// size returns the bytes that count against the limits.
+func (n *names) size() int {
+	size := len(n.lower) + len(n.capitals)
+	for _, s := range n.symbols {
+		size += s.size()
+	}
+	return size
+}
+
+// line is a package in the text of its module.
+type line struct{ dir, name, synopsis string }
+
+// cutLine returns the first package of text, and the other lines.
+func cutLine(text string) (l line, rest string) {
+	field := func(end byte) string {
+		i := strings.IndexByte(text, end)
+		value := text[:i]
+		text = text[i+1:]
+		return value
+	}
+
+	l = line{field('\t'), field('\t'), field('\n')}
+	return l, text
+}
+
+func lineOf(p browse.Package) string {
+	if p.Name == path.Base(p.Path) || p.Name == "main" {
+		p.Name = ""
+	}
+
+	synopsis := strings.Join(strings.Fields(strings.ToValidUTF8(p.Synopsis, "")), " ")
+	return p.Dir + "\t" + p.Name + "\t" + synopsis + "\n"
+}
+
+// read fills n with at most limit bytes about the packages in a zip.
+func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip File, limit int) error {
+	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, zip, nil) // the pages keep their cache
+	var packages []browse.Package
+	if err == nil {
+		packages, err = m.Packages("")
+	}
+	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) { // another attempt would fail, too
+		n.cut = true
+		return nil
+	} else if err != nil {
+		return err
+	}
+
+	var text strings.Builder
+	private := n.version.entry.private.Load()
+	for _, found := range packages {
+		if module.CheckImportPath(found.Path) != nil { // it has no page
+			continue
+		}
+
+		var exported symbols
+		row := lineOf(found)
+		size := len(row) * 9 / 8
+		if private && size <= limit {
+			exported = symbolsOf(m, found)
+			size += exported.size()
+		}
+
+		if size > limit {
+			n.cut = true
+		} else {
+			limit -= size
+			text.WriteString(row)
+			if private {
+				n.symbols = append(n.symbols, exported)
 			}
-			return
 		}
-		if started, err := x.jobs.run(ctx, &x.jobs.reader, x.readZips); started || err != nil {
-			return
-		}
-	}
-}
 
-func (x *Index) isShown(r Reader, e *entry) bool {
-	return r.MayRead(e.path) && x.newestFor(r, e) != nil
-}
-
-// privateModule is a copy of the guarded fields of an entry.
-type privateModule struct {
-	entry   *entry
-	names   *names
-	changes int
-	pending bool // the names may be obsolete
-}
-
-// privateModules returns the private modules, sorted by path.
-func (x *Index) privateModules() (list []privateModule) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for _, e := range x.stateLocked().byPathLocked() {
-		if e.private.Load() {
-			list = append(list, privateModule{e, e.names, e.changes, e.checked != e.changes})
-		}
-	}
-	return list
-}
-
-// readZips brings the names of all private modules up to date. A module stays pending if its zip
-// has not arrived on this node.
-func (x *Index) readZips(ctx context.Context, p *pace) error {
-	x.mu.Lock()
-	s := x.stateLocked()
-	s.namesRead = time.Now()
-	x.mu.Unlock()
-	for _, m := range x.privateModules() {
-		limit := min(maxModuleNameBytes, maxNameBytes-s.nameBytes+m.names.bytes) // only this job writes nameBytes
-		fresh, err := x.namesOf(ctx, p, m, limit)
-		checked := m.changes
-		if err != nil {
-			fresh, checked = m.names, -1
-		}
-		x.mu.Lock()
-		s.nameBytes += fresh.bytes - m.names.bytes
-		m.entry.names, m.entry.checked = fresh, checked
-		x.mu.Unlock()
 		if err := p.rest(ctx); err != nil {
 			return err
 		}
 	}
+
+	n.setText(text.String())
 	return nil
-}
-
-// namesOf returns the names in the newest version whose zip clients can download.
-func (x *Index) namesOf(ctx context.Context, p *pace, m privateModule, limit int) (*names, error) {
-	all := slices.DeleteFunc(x.versionsOf(m.entry), func(v *version) bool { return v.gone.Load() || !v.hasZip.Load() })
-	for _, v := range all[:min(len(all), maxRefused)] {
-		switch man, err := x.catalog.Served(ctx, v.module()); {
-		case err != nil:
-			return nil, err
-		case man.Zip.IsZero(): // refused or dropped
-		case man.Zip.Digest == m.names.zip:
-			return m.names, nil
-		default:
-			return x.readZip(ctx, p, man, limit)
-		}
-	}
-	return noNames, nil
-}
-
-func (x *Index) readZip(ctx context.Context, p *pace, man artifact.Manifest, limit int) (*names, error) {
-	f, err := x.catalog.Open(ctx, man.Zip)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, f, nil) // the pages keep their cache
-	if errors.Is(err, browse.ErrDirectory) {                             // another attempt would fail, too
-		return &names{version: man.Module, zip: man.Zip.Digest, cut: true}, nil
-	} else if err != nil {
-		return nil, err
-	}
-	packages, err := m.Packages("")
-	if err != nil {
-		return nil, err
-	}
-	n := &names{version: man.Module, zip: man.Zip.Digest}
-	for _, found := range packages {
-		var symbols strings.Builder
-		if api, err := m.API(found.Dir); err == nil { // otherwise only its path and synopsis are found
-			for _, s := range api.Symbols {
-				symbols.WriteString("\n" + s.Name)
-			}
-		}
-		all := symbols.String() + "\n"
-		size := 160 + 3*len(found.Path) + 2*len(found.Synopsis) + 2*len(all)
-		if n.bytes+size > limit {
-			if n.cut = true; limit-n.bytes < 1<<10 {
-				break
-			}
-		} else {
-			n.bytes += size
-			n.packages = append(n.packages, pkg{found, fold(found.Path), fold(found.Synopsis), all, fold(all)})
-		}
-		if err := p.rest(ctx); err != nil {
-			return nil, err
-		}
-	}
-	return n, nil
 }

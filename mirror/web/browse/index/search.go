@@ -1,22 +1,14 @@
 package index
 
 import (
-	"path"
+	"maps"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf8"
-
-	"golang.org/x/mod/module"
-	"golang.org/x/mod/semver"
 )
 
-const (
-	maxWords   = 8
-	maxSymbols = 8 // of one hit
-)
+const maxSymbols = 8 // of one hit
 
-// Hit is a module, or a package of a private module.
+// Hit is a module or a package.
 type Hit struct {
 	Module   string   `json:"module"`
 	Private  bool     `json:"private"`
@@ -28,233 +20,219 @@ type Hit struct {
 
 // Results is a page of hits.
 type Results struct {
-	Hits    []Hit
-	Total   int // on all pages
-	Pending int // private modules whose newest zip is not read yet
-	Cut     int // private modules whose names exceed the limits
+	Hits     []Hit
+	Total    int // on all pages
+	Pending  int // modules whose newest zip is not read yet
+	InBucket int // modules whose newest zip is not read, because only the bucket has it
+	Cut      int // modules whose names exceed the limits
 }
-
-// How well a hit matches, from best to worst.
-const (
-	wholePath = iota
-	exactName // the last element of a path, or an exported name
-	pathStart // also the module of an import path
-	inPath
-	inSymbol
-	inSynopsis
-	noMatch
-)
 
 // match is a hit before it is known to be on the page.
 type match struct {
-	entry   *entry
-	names   *names // nil: only the module path matches
-	pkg     *pkg
-	quality int
+	entry      *entry
+	names      *names // nil: the hit has no package
+	line, at   int32  // number and offset of the package's line
+	rank       int32
+	pathAlone  bool // the module would match without its names
+	privateUse int32
+	publicUse  int32
+}
+
+func compareMatches(a, b match) int {
+	switch {
+	case a.rank != b.rank:
+		return int(a.rank - b.rank)
+	case a.privateUse != b.privateUse:
+		return int(b.privateUse - a.privateUse)
+	case a.publicUse != b.publicUse:
+		return int(b.publicUse - a.publicUse)
+	case a.entry != b.entry:
+		return strings.Compare(a.entry.path, b.entry.path)
+	}
+	return int(a.line - b.line)
+}
+
+// rankOf returns the place of a match in the results: exact names, other private matches, the rest.
+// The internal packages of public modules come last, because no reader can import them.
+func rankOf(quality int, private bool, dir string) int32 {
+	isInternal := strings.Contains(dir, "internal") && strings.Contains("/"+dir+"/", "/internal/")
+	switch {
+	case private:
+		return int32(2 * quality)
+	case isInternal && quality != wholePath:
+		return int32(3*noMatch + quality)
+	case quality <= exactName:
+		return int32(2*quality + 1)
+	}
+	return int32(2*noMatch + quality)
+}
+
+// best keeps the first matches of the results, because a short word matches most packages.
+type best struct {
+	size    int
+	matches []match
+	isFull  bool // the first size matches are sorted
+}
+
+func (b *best) add(m match) {
+	if b.isFull && compareMatches(m, b.matches[b.size-1]) > 0 {
+		return
+	}
+
+	b.matches = append(b.matches, m)
+	if len(b.matches) == 2*b.size {
+		b.matches, b.isFull = b.sorted(), true
+	}
+}
+
+func (b *best) sorted() []match {
+	slices.SortFunc(b.matches, compareMatches)
+	return b.matches[:min(len(b.matches), b.size)]
 }
 
 // Search returns at most limit hits for text, from offset on. All words of text must match, in
-// either case. Exact matches come first, then private modules. The text "" matches every module.
-func (x *Index) Search(r Reader, text string, offset, limit int) (res Results) {
-	words := wordsOf(text)
-	var ranks [2 * noMatch][]match
-	// The rights to private modules are checked before the text, so the time does not tell of a match.
-	for _, m := range x.privateModules() {
-		if !r.MayRead(m.entry.path) {
+// either case. Exact matches come first, then private modules. Among equal matches, the most used
+// come first. The text "" matches every module.
+func (x *Index) Search(r Reader, text string, offset, limit int) Results {
+	x.mu.Lock()
+	s := x.stateLocked()
+	entries, votes := s.entries, slices.Collect(maps.Values(s.votes))
+	pending, inBucket := slices.Collect(maps.Keys(s.pending)), slices.Collect(maps.Keys(s.inBucket))
+	x.mu.Unlock()
+
+	res := Results{Pending: x.countShown(r, pending), InBucket: x.countShown(r, inBucket)}
+	q, uses, first := parseQuery(text), privateUses(r, votes), best{size: offset + limit}
+	var found []match
+	for _, e := range entries {
+		// The right to a private module is checked before the text, so the time does not tell of a match.
+		private, n := e.private.Load(), e.names.Load()
+		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
 			continue
 		}
-		if m.pending && x.isShown(r, m.entry) {
-			res.Pending++
-		} else if m.names.cut && r.MayDownload(m.names.version) {
+		if n.cut && (!private || r.MayDownload(n.version.module())) {
 			res.Cut++
 		}
-		for _, found := range x.matchPrivate(r, m, words) {
-			rank := rankOf(found.quality, true)
-			ranks[rank] = append(ranks[rank], found)
-		}
-	}
-	x.mu.Lock()
-	entries := x.stateLocked().byPathLocked()
-	x.mu.Unlock()
-	for _, e := range entries {
-		if e.private.Load() || e.newest.Load() == nil {
+
+		found = x.shownOf(r, q.matches(found[:0], e, n))
+		if len(found) == 0 {
 			continue
 		}
-		if quality := matchModule(e.lower, words); quality != noMatch && r.MayRead(e.path) {
-			rank := rankOf(quality, false)
-			ranks[rank] = append(ranks[rank], match{entry: e})
+
+		privateUse, publicUse := int32(uses[e.requirers.Load()]), int32(e.publicUses())
+		for _, m := range found {
+			m.privateUse, m.publicUse = privateUse, publicUse
+			first.add(m)
 		}
+		res.Total += len(found)
 	}
-	for _, matches := range ranks {
-		from := min(max(offset-res.Total, 0), len(matches))
-		for _, m := range matches[from:min(from+limit-len(res.Hits), len(matches))] {
-			res.Hits = append(res.Hits, m.hit(words))
+
+	page := first.sorted()
+	for _, m := range page[min(offset, len(page)):] {
+		if x.confirm(r, s, &m) {
+			res.Hits = append(res.Hits, m.hit(q))
+		} else {
+			res.Total--
 		}
-		res.Total += len(matches)
 	}
 	return res
 }
 
-// rankOf returns the place of a match in the results: exact matches, other private ones, the rest.
-func rankOf(quality int, private bool) int {
-	switch {
-	case quality <= exactName && private:
-		return 2 * quality
-	case quality <= exactName:
-		return 2*quality + 1
-	case private:
-		return quality + pathStart
+func (x *Index) countShown(r Reader, entries []*entry) (count int) {
+	for _, e := range entries {
+		if x.isShown(r, e) {
+			count++
+		}
 	}
-	return quality + noMatch
+	return count
 }
 
-// matchPrivate returns the matches in a module to whose path the reader has the right.
-func (x *Index) matchPrivate(r Reader, m privateModule, words []string) []match {
-	matches := []match{{entry: m.entry, quality: matchModule(m.entry.lower, words)}}
-	byPath := matches[0]
-	for i := range m.names.packages {
-		p := &m.names.packages[i]
-		if p.Dir != "" && len(words) == 0 {
-			break
+// matches appends the matches in a module to the empty list found. The module and the package in
+// its top directory are one match, which comes last.
+func (q query) matches(found []match, e *entry, n *names) []match {
+	private, own := e.private.Load(), q.matchModule(e)
+	module := match{entry: e, line: -1, pathAlone: own != noMatch}
+
+	if q.mayMatch(n) {
+		for i, rest := int32(0), n.lower; rest != ""; i++ {
+			var l line
+			at := int32(len(n.lower) - len(rest))
+			l, rest = cutLine(rest)
+
+			var exported *symbols
+			if n.symbols != nil {
+				exported = &n.symbols[i]
+			}
+
+			if quality := q.matchPackage(&l, exported); l.dir == "" {
+				own = min(own, quality)
+			} else if quality != noMatch {
+				found = append(found, match{entry: e, names: n, line: i, at: at, rank: rankOf(quality, private, l.dir)})
+			}
 		}
-		found := match{m.entry, m.names, p, p.match(words)}
-		switch {
-		case found.quality == noMatch:
-		case p.Dir == "":
-			matches[0] = found
-		case found.quality <= exactName, matchPath(m.entry.lower, words) == noMatch,
-			matchPath(fold(p.Dir), words) != noMatch, len(p.find(words, 1)) > 0:
-			matches = append(matches, found) // it does not match just because its module does
-		}
 	}
-	if (len(matches) > 1 || matches[0].pkg != nil) && !r.MayDownload(m.names.version) {
-		matches = []match{byPath}
+
+	if own == noMatch && len(found) == 0 && len(q) == 1 && q[0].isWhole { // another version may have the package
+		own, module.pathAlone = inPath, true
 	}
-	if own := matches[0]; own.quality == noMatch || own.pkg == nil && x.newestFor(r, m.entry) == nil {
-		return matches[1:]
+	if own == noMatch {
+		return found
 	}
-	return matches
+
+	if strings.HasPrefix(n.lower, "\t") {
+		module.names, module.line = n, 0
+	}
+	module.rank = rankOf(own, private, "")
+	return append(found, module)
 }
 
-func (m match) hit(words []string) Hit {
-	h := Hit{Module: m.entry.path, Private: m.entry.private.Load()}
-	if p := m.pkg; p != nil {
-		h.Version, h.Synopsis, h.Symbols = m.names.version.Version, p.Synopsis, p.find(words, maxSymbols)
-		if p.Dir != "" {
-			h.Package = p.Path
-		}
+// shownOf returns those matches of one module that the reader may see.
+func (x *Index) shownOf(r Reader, found []match) []match {
+	if len(found) == 0 {
+		return found
+	}
+
+	e, n, module := found[0].entry, found[0].names, found[len(found)-1]
+	switch private := e.private.Load(); {
+	case !private && !r.MayRead(e.path):
+	case n != nil && (!private || r.MayDownload(n.version.module())):
+		return found
+	case module.pathAlone && x.newestFor(r, e) != nil:
+		module.names = nil
+		return append(found[:0], module)
+	}
+	return found[:0]
+}
+
+// confirm takes the names out of a public match whose version was refused after the job read it. It
+// reports whether a match is left. There are too many public matches to ask for each, so this is
+// only for those on the page.
+func (x *Index) confirm(r Reader, s *state, m *match) bool {
+	if m.names == nil || m.entry.private.Load() || r.MayDownload(m.names.version.module()) {
+		return true
+	}
+
+	x.mu.Lock()
+	s.pending[m.entry]++
+	x.mu.Unlock()
+
+	m.names = nil
+	return m.pathAlone
+}
+
+func (m match) hit(q query) Hit {
+	h, n := Hit{Module: m.entry.path, Private: m.entry.private.Load()}, m.names
+	if n == nil {
+		return h
+	}
+
+	_, rest := cutLine(n.lower[m.at:])
+	l, _ := cutLine(n.text(int(m.at), len(n.lower)-len(rest)))
+	h.Version, h.Synopsis = n.version.name, l.synopsis
+	if l.dir != "" {
+		h.Package = h.Module + "/" + l.dir
+	}
+	if n.symbols != nil {
+		h.Symbols = n.symbols[m.line].find(q, maxSymbols)
 	}
 	return h
-}
-
-// wordsOf returns the words of a query in lower case. It reduces a pasted URL, command, import or
-// line of a go.mod to its path.
-func wordsOf(text string) (words []string) {
-	text, _, _ = strings.Cut(fold(text), " //")
-	fields := strings.Fields(text)
-	for _, w := range fields {
-		w = strings.TrimPrefix(strings.TrimPrefix(strings.Trim(w, `"`), "https://"), "http://")
-		if before, _, _ := strings.Cut(w, "@"); before != "" {
-			w = before
-		}
-		isVersion := len(words) > 0 && semver.Canonical(w) != "" && strings.Count(w, ".") >= 2
-		if w = strings.TrimPrefix(w, "pkg.go.dev/"); w != "" && !isVersion && len(words) < maxWords {
-			words = append(words, w)
-		}
-	}
-	keywords := []string{"go", "require", "import"}
-	if n := len(words); n > 1 && strings.Contains(words[n-1], "/") && slices.Contains(keywords, words[0]) {
-		return words[n-1:]
-	}
-	return words
-}
-
-// fold returns s in lower case, with each letter at the same offset.
-func fold(s string) string {
-	return strings.Map(func(r rune) rune {
-		if lower := unicode.ToLower(r); utf8.RuneLen(lower) == utf8.RuneLen(r) {
-			return lower
-		}
-		return r
-	}, s)
-}
-
-func matchModule(lower string, words []string) int {
-	if len(words) == 1 && strings.HasPrefix(words[0], lower) && strings.HasPrefix(words[0][len(lower):], "/") {
-		return pathStart
-	}
-	return matchPath(lower, words)
-}
-
-func matchPath(lower string, words []string) int {
-	for _, w := range words {
-		if !strings.Contains(lower, w) {
-			return noMatch
-		}
-	}
-	if len(words) != 1 {
-		return inPath
-	}
-	switch unversioned, _, _ := module.SplitPathVersion(lower); {
-	case lower == words[0]:
-		return wholePath
-	case unversioned == words[0], path.Base(unversioned) == words[0]:
-		return exactName
-	case strings.HasPrefix(lower, words[0]):
-		return pathStart
-	}
-	return inPath
-}
-
-func (p *pkg) match(words []string) int {
-	quality := matchPath(p.lowerPath, words)
-	if quality <= exactName || len(words) == 0 {
-		return quality
-	}
-	worst := inSymbol
-	for _, w := range words {
-		name := p.unqualified(w)
-		if strings.Contains(p.lowerSymbols, name) {
-			follows := func(before string) bool { return strings.Contains(p.lowerSymbols, before+name+"\n") }
-			if len(words) == 1 && (follows("\n") || follows(".")) {
-				return exactName
-			}
-		} else if strings.Contains(p.lowerSynopsis, w) {
-			worst = inSynopsis
-		} else if !strings.Contains(p.lowerPath, w) {
-			return noMatch
-		}
-	}
-	return min(quality, worst)
-}
-
-// unqualified returns "client" for "auth.client" in package auth.
-func (p *pkg) unqualified(word string) string {
-	if qualifier, name, _ := strings.Cut(word, "."); name != "" && strings.EqualFold(qualifier, p.Name) {
-		if !strings.Contains(p.lowerSymbols, word) { // a type may be named like its package
-			return name
-		}
-	}
-	return word
-}
-
-// find returns at most limit symbols that contain one of the words. Exact matches come first.
-func (p *pkg) find(words []string, limit int) (found []string) {
-	for _, around := range [][2]string{{"\n", "\n"}, {".", "\n"}, {"\n", ""}, {"", ""}} {
-		for _, w := range words {
-			pattern := around[0] + p.unqualified(w) + around[1]
-			for at := 0; len(found) < limit; {
-				i := strings.Index(p.lowerSymbols[at:], pattern)
-				if i < 0 {
-					break
-				}
-				start := strings.LastIndexByte(p.lowerSymbols[:at+i+1], '\n') + 1
-				at = start + strings.IndexByte(p.lowerSymbols[start:], '\n')
-				if name := p.symbols[start:at]; !slices.Contains(found, name) {
-					found = append(found, name)
-				}
-			}
-		}
-	}
-	return found
 }

@@ -1,0 +1,93 @@
+package index
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"io"
+	"os"
+	"strings"
+
+	"modmirror/mirror/base/disk"
+)
+
+// The file keeps the names of public modules, so that a restart reads no zip again. It has lines of
+// JSON, compressed with gzip, whose checksum finds damage. It only saves work, so errors are ignored.
+const (
+	fileFormat = "modmirror search 1" // the comment in the header
+	saveAfter  = 100                  // zips that were read from the disk
+)
+
+// saved is a row of the file.
+type saved struct {
+	Zip  uint64 `json:"zip"`
+	Text string `json:"text"`
+}
+
+func (row saved) isValid() bool {
+	for l := range strings.Lines(row.Text) {
+		if strings.Count(l, "\t") != 2 || !strings.HasSuffix(l, "\n") {
+			return false
+		}
+	}
+	return true
+}
+
+// load reads the file before the first pass.
+func (x *Index) load(sh *shelf) {
+	if sh.isLoaded {
+		return
+	}
+	sh.isLoaded = true
+
+	f, err := os.Open(x.file)
+	if err != nil {
+		return
+	}
+	defer f.Close()
+
+	in, err := gzip.NewReader(f)
+	if err != nil || in.Comment != fileFormat {
+		return
+	}
+
+	rows, decoder := map[uint64]saved{}, json.NewDecoder(io.LimitReader(in, 4*int64(sh.maxBytes)))
+	for {
+		var row saved
+		err := decoder.Decode(&row)
+		if err == io.EOF {
+			sh.saved = rows
+		}
+		if err != nil || !row.isValid() {
+			return
+		}
+		rows[row.Zip] = row
+	}
+}
+
+// save writes the file after a complete pass, if that saves enough work.
+func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
+	sh.saved = nil
+	if sh.unsaved < saveAfter || ctx.Err() != nil {
+		return
+	}
+	sh.unsaved = 0
+
+	x.mu.Lock()
+	entries := s.entries
+	x.mu.Unlock()
+
+	var data bytes.Buffer
+	out, _ := gzip.NewWriterLevel(&data, gzip.BestSpeed) // the level is valid
+	out.Comment = fileFormat
+	encoder := json.NewEncoder(out)
+	for _, e := range entries {
+		if n := e.names.Load(); n != noNames && !n.cut && !e.private.Load() {
+			_ = encoder.Encode(saved{n.zip, n.text(0, len(n.lower))}) // to memory
+		}
+	}
+
+	_ = out.Close()
+	_ = disk.Replace(x.file, data.Bytes())
+}

@@ -1,0 +1,176 @@
+package index
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/mod/semver"
+)
+
+const maxWords = 8
+
+// How well a hit matches, from best to worst.
+const (
+	wholePath = iota
+	exactName // the name of a package, or the last elements of a path
+	exactSymbol
+	inPath
+	inSymbol
+	inSynopsis
+	noMatch
+)
+
+// query is the words of a search. All of them must match.
+type query []word
+
+type word struct {
+	text  string
+	slash int // offset of the last slash, or -1
+
+	// matchModule sets the other fields, for the packages of that module.
+	inModule bool   // the module path contains the word
+	dir      string // the rest of a word that starts with the end of the module path; "": it does not
+	isWhole  bool   // the word starts with the whole module path
+}
+
+func parseQuery(text string) (q query) {
+	for _, w := range wordsOf(text) {
+		q = append(q, word{text: w, slash: strings.LastIndexByte(w, '/')})
+	}
+	return q
+}
+
+// wordsOf returns the words of a query in lower case. It reduces a pasted URL, command, import or
+// line of a go.mod to its path.
+func wordsOf(text string) (words []string) {
+	text, _, _ = strings.Cut(fold(text), " //")
+	fields := strings.Fields(text)
+	for _, w := range fields {
+		w = strings.TrimPrefix(strings.TrimPrefix(strings.Trim(w, "\"'`#"), "https://"), "http://")
+		if before, _, _ := strings.Cut(w, "@"); before != "" {
+			w = before
+		}
+		isVersion := len(words) > 0 && semver.Canonical(w) != "" && strings.Count(w, ".") >= 2
+		if w = strings.TrimPrefix(w, "pkg.go.dev/"); w != "" && !isVersion && len(words) < maxWords {
+			words = append(words, w)
+		}
+	}
+	keywords := []string{"go", "require", "import"}
+	if n := len(words); n > 1 && strings.Contains(words[n-1], "/") && slices.Contains(keywords, words[0]) {
+		return words[n-1:]
+	}
+	return words
+}
+
+// fold returns s in lower case, with each letter at the same offset.
+func fold(s string) string {
+	return strings.Map(func(r rune) rune {
+		if lower := unicode.ToLower(r); utf8.RuneLen(lower) == utf8.RuneLen(r) {
+			return lower
+		}
+		return r
+	}, s)
+}
+
+// endsWith reports whether the last elements of path are end.
+func endsWith(path, end string) bool {
+	return strings.HasSuffix(path, end) && (len(path) == len(end) || path[len(path)-len(end)-1] == '/')
+}
+
+// matchModule returns how well the path of e matches, and prepares q for the packages of e.
+// People leave out a major version: "chi/middleware" is in the module chi/v5.
+func (q query) matchModule(e *entry) int {
+	unversioned, quality := e.lower[:e.unversioned], inPath
+	for i := range q {
+		w := &q[i]
+		w.inModule, w.dir, w.isWhole = strings.Contains(e.lower, w.text), "", false
+		if !w.inModule {
+			quality = noMatch
+		}
+
+		for at := w.slash; at > 0 && w.dir == ""; at = strings.LastIndexByte(w.text[:at], '/') {
+			if start := w.text[:at]; strings.HasSuffix(e.lower, start) || strings.HasSuffix(unversioned, start) {
+				w.dir, w.isWhole = w.text[at+1:], start == e.lower
+			}
+		}
+	}
+
+	switch {
+	case len(q) != 1 || quality == noMatch:
+	case e.lower == q[0].text:
+		return wholePath
+	case endsWith(unversioned, q[0].text), endsWith(e.lower, q[0].text):
+		return exactName
+	}
+	return quality
+}
+
+// names reports whether a word has the last element of the path of e.
+func (q query) names(e *entry) bool {
+	q.matchModule(e)
+	return slices.ContainsFunc(q, func(w word) bool {
+		return w.dir != "" || endsWith(e.lower, w.text) || endsWith(e.lower[:e.unversioned], w.text)
+	})
+}
+
+// mayMatch is a quick test that rules out the packages of most modules.
+func (q query) mayMatch(n *names) bool {
+	if n.symbols != nil {
+		return len(q) > 0
+	}
+
+	found := false
+	for i := range q {
+		if strings.Contains(n.lower, cmp.Or(q[i].dir, q[i].text)) {
+			found = true
+		} else if !q[i].inModule {
+			return false
+		}
+	}
+	return found
+}
+
+// matchPackage returns how well a package matches. It does not match just because its module does.
+func (q query) matchPackage(l *line, exported *symbols) int {
+	worst, matchesItself := wholePath, false
+	for i := range q {
+		w := &q[i]
+		quality := w.matchPackage(l)
+		if exported != nil {
+			quality = min(quality, exported.match(w.text))
+		}
+
+		switch {
+		case w.inModule && quality >= inSynopsis:
+			quality = inPath
+		case quality == noMatch:
+			return noMatch
+		default:
+			matchesItself = true
+		}
+		worst = max(worst, quality)
+	}
+
+	if !matchesItself {
+		return noMatch
+	}
+	return worst
+}
+
+func (w *word) matchPackage(l *line) int {
+	switch {
+	case w.isWhole && w.dir != "" && l.dir == w.dir:
+		return wholePath
+	case w.dir != "" && l.dir == w.dir, l.name == w.text, endsWith(l.dir, w.text):
+		return exactName
+	case w.dir != "" && strings.HasPrefix(l.dir, w.dir), strings.Contains(l.dir, w.text),
+		strings.Contains(l.name, w.text):
+		return inPath
+	case strings.Contains(l.synopsis, w.text):
+		return inSynopsis
+	}
+	return noMatch
+}

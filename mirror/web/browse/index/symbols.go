@@ -1,0 +1,71 @@
+package index
+
+import (
+	"slices"
+	"strings"
+
+	"modmirror/mirror/web/browse"
+)
+
+// symbols are the exported names of a package.
+type symbols struct {
+	pkg        string // the name of the package
+	all, lower string // such as "\nClient\nClient.Do\n"; both have the same length
+}
+
+func symbolsOf(m *browse.Module, p browse.Package) symbols {
+	var list strings.Builder
+	if api, err := m.API(p.Dir); err == nil { // otherwise only its path and synopsis are found
+		for _, s := range api.Symbols {
+			list.WriteString("\n" + s.Name)
+		}
+	}
+
+	all := list.String() + "\n"
+	return symbols{p.Name, all, fold(all)}
+}
+
+func (s symbols) size() int { return 64 + 2*len(s.all) }
+
+// match returns how well the best name matches a word.
+func (s symbols) match(word string) int {
+	name := s.unqualified(word)
+	switch {
+	case !strings.Contains(s.lower, name):
+		return noMatch
+	case strings.Contains(s.lower, "\n"+name+"\n"), strings.Contains(s.lower, "."+name+"\n"):
+		return exactSymbol
+	}
+	return inSymbol
+}
+
+// unqualified returns "client" for "auth.client" in package auth.
+func (s symbols) unqualified(word string) string {
+	if qualifier, name, _ := strings.Cut(word, "."); name != "" && strings.EqualFold(qualifier, s.pkg) {
+		if !strings.Contains(s.lower, word) { // a type may be named like its package
+			return name
+		}
+	}
+	return word
+}
+
+// find returns at most limit symbols that contain one of the words. Exact matches come first.
+func (s symbols) find(words query, limit int) (found []string) {
+	for _, around := range [][2]string{{"\n", "\n"}, {".", "\n"}, {"\n", ""}, {"", ""}} {
+		for _, w := range words {
+			pattern := around[0] + s.unqualified(w.text) + around[1]
+			for at := 0; len(found) < limit; {
+				i := strings.Index(s.lower[at:], pattern)
+				if i < 0 {
+					break
+				}
+				start := strings.LastIndexByte(s.lower[:at+i+1], '\n') + 1
+				at = start + strings.IndexByte(s.lower[start:], '\n')
+				if name := s.all[start:at]; !slices.Contains(found, name) {
+					found = append(found, name)
+				}
+			}
+		}
+	}
+	return found
+}
