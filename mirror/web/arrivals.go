@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
 	"golang.org/x/mod/module"
 
@@ -16,13 +15,12 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-const maxPublic = 100 // public modules that arrivals remembers
+const maxPublic = 250 // public modules that arrivals remembers
 
 // arrival is the highest stored version of a module.
 type arrival struct {
 	module.Version
 	position int64 // of its change in the catalog
-	at       time.Time
 }
 
 func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
@@ -93,7 +91,7 @@ func (a *arrivals) add(change artifact.Change) {
 	old, known := modules[man.Module.Path]
 	isRelease := !man.Zip.IsZero() && stored.Compare(man.Module.Version, old.Version.Version) > 0
 	if isRelease || !known && man.Record.IsOwn() { // a private module is listed even without a zip
-		modules[man.Module.Path] = arrival{man.Module, change.Seq, change.At}
+		modules[man.Module.Path] = arrival{man.Module, change.Seq}
 	}
 	if len(a.public) > 2*maxPublic {
 		for _, old := range sorted(a.public)[maxPublic:] {

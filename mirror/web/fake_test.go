@@ -92,7 +92,7 @@ func (f *fake) store(pathVersion string) *storedtest.Version {
 		c.Manifest.Record.Database = artifact.OwnLog
 	}
 	f.changes = append(f.changes, c)
-	return f.stored.Add(pathVersion, nil)
+	return f.stored.Add(pathVersion, map[string]string{"README.md": "# Title\n\nIt sends invoices. And more."})
 }
 
 var day = time.Date(2026, 11, 26, 12, 0, 0, 0, time.UTC)

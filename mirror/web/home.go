@@ -2,9 +2,7 @@ package web
 
 import (
 	"net/http"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -19,6 +17,8 @@ const (
 	releaseRows = 12
 )
 
+const recentFor = 30 * 24 * time.Hour // how long a release is recent
+
 // home is the data of the template "home".
 type home struct {
 	layout.Frame
@@ -26,18 +26,12 @@ type home struct {
 	Cluster Cluster
 	Login   bool // some modules need a login
 
-	HasOwn   bool              // the mirror serves private modules
-	OwnTotal int               // number of private modules that the reader may read
-	Own      []*stored.Version // latest versions of the most recently changed private modules
-	OwnPaths []string          // paths of all these modules, shown in place of Own
-	Releases []release
+	HasOwn   bool        // the mirror serves private modules
+	OwnTotal int         // number of private modules that the reader may read
+	Own      []ownModule // latest versions of the most recently changed private modules
+	OwnPaths []string    // paths of all these modules, shown in place of Own
+	Releases []*stored.Version
 	Problem  string // why the lists are incomplete
-}
-
-// release is a version with the time of its arrival.
-type release struct {
-	*stored.Version
-	At time.Time
 }
 
 func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
@@ -64,7 +58,11 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	if err != nil {
 		return err
 	}
-	hidden := func(a arrival) bool { return !p.config.Modules.Shows(r, a.Version) }
+
+	removed := p.config.Modules.Removed(r.Context())
+	hidden := func(a arrival) bool {
+		return !p.config.Modules.Shows(r, a.Version) || removed[a.Version] && !p.config.Modules.Has(r, a.Path)
+	}
 	own = slices.DeleteFunc(own, hidden)
 	h.OwnTotal = len(own)
 	for i, a := range own {
@@ -75,42 +73,42 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 			if err != nil {
 				return err
 			}
-			h.Own = append(h.Own, v)
+			h.Own = append(h.Own, ownModule{Version: v})
 		}
 	}
 	slices.Sort(h.OwnPaths)
-	recent := slices.Concat(own[:min(len(own), maxPublic)], slices.DeleteFunc(public, hidden))
-	slices.SortFunc(recent, newestFirst)
-	for _, a := range recent {
-		v, err := p.config.Modules.Find(r, a.Version)
-		if err != nil {
-			return err
-		}
-		if v.State() == stored.Verified {
-			h.Releases = append(h.Releases, release{v, a.at})
-		}
-		if len(h.Releases) == releaseRows {
-			break
-		}
-	}
-	return nil
+	p.addSynopses(r, h.Own)
+
+	h.Releases, err = p.recentReleases(r, slices.Concat(own[:min(len(own), maxPublic)], slices.DeleteFunc(public, hidden)))
+	return err
 }
 
-// LeadToDocs redirects a browser from /IMPORT/PATH to the documentation of that package. All other
-// requests go to next, so the answers of the GOPROXY protocol are unchanged. It does not read the
-// catalog, so it reveals nothing about the path.
-func LeadToDocs(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.Contains(r.URL.Path, "/@") || r.Method != http.MethodGet && r.Method != http.MethodHead ||
-			!layout.WantsHTML(r) || r.URL.Query().Has("go-get") {
-			next.ServeHTTP(w, r)
-			return
-		}
-		mv, dir, err := layout.ParseTarget(r, "/")
+// recentReleases returns the arrivals that their authors released last. An old version that a build
+// fetched today is no news.
+func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Version, error) {
+	var list []*stored.Version
+	for _, a := range arrived {
+		status, err := p.config.Modules.Status(r, a.Version)
 		if err != nil {
-			next.ServeHTTP(w, r)
-			return
+			return nil, err
 		}
-		layout.Redirect(w, r, layout.PackageURL(path.Join(mv.Path, dir), mv.Version))
+		list = append(list, &stored.Version{Status: status})
+	}
+	p.config.Modules.AddDates(r, list...)
+
+	list = slices.DeleteFunc(list, func(v *stored.Version) bool {
+		age := p.now().Sub(v.Released)
+		return v.State() != stored.Verified || age > recentFor || age < -time.Hour // authors choose the time
 	})
+	slices.SortStableFunc(list, func(a, b *stored.Version) int { return b.Released.Compare(a.Released) })
+	list = list[:min(len(list), releaseRows)]
+
+	for i, v := range list {
+		complete, err := p.config.Modules.Find(r, v.Module)
+		if err != nil {
+			return nil, err
+		}
+		list[i] = complete
+	}
+	return list, nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/stored/storedtest"
@@ -21,6 +22,9 @@ func TestFrontPage(t *testing.T) {
 	t.Parallel()
 	f := newFake()
 	p := newPage(t, f, func(c *Config) { c.Entries = entriesOf(t, storedtest.Private) })
+	p.now = func() time.Time { return day }
+	f.store("example.com/ancient@v1.0.0").Age = recentFor
+	f.store(storedtest.Private + "team/gone@v1.0.0").Refusal = &artifact.RemovedError{}
 	f.store("example.com/open@v1.0.0")
 	f.store("example.com/denied@v1.0.0").Refusal = &artifact.RefusedError{}
 	f.store("example.com/open@v0.1.0") // an old version is no release
@@ -40,6 +44,9 @@ func TestFrontPage(t *testing.T) {
 	if !strings.Contains(text, "of 21") || strings.Count(text, "team/m20 v1.2.3") != 2 || strings.Contains(text, "team/m0 ") {
 		t.Errorf("a reader sees %s", text)
 	}
+	if strings.Contains(before, "ancient") || strings.Count(text, "It sends invoices.") != ownRows {
+		t.Errorf("an old release is recent, or synopses are missing:\n%s\n%s", before, text)
+	}
 	if text := parsed(t, ask(p, "/?all=1", as("reader"))).text; !strings.Contains(text, "team/m0 ") {
 		t.Errorf("the list of all modules is %s", text)
 	}
@@ -53,6 +60,8 @@ func TestLeadToDocs(t *testing.T) {
 	for path, want := range map[string]string{
 		"/example.com/M/sub": "/pkg/example.com/M/sub", "/example.com/m@v1.0.0/sub": "/pkg/example.com/m/sub@v1.0.0",
 		"/example.com/m/@v/list": "", "/example.com/m/@latest": "", "/example.com/m?go-get=1": "", "/nothing": "",
+		"/example.com/m@main/sub/?tab=imports": "/pkg/example.com/m/sub@main?tab=imports", "/mod/example.com/m": "/pkg/example.com/m",
+		"/pkg.go.dev/net/http": "/pkg/net/http", "/about": "/manual/browse",
 	} {
 		if got := ask(h, path).Header().Get("Location"); got != want {
 			t.Errorf("%s leads to %q, want %q", path, got, want)

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
@@ -42,6 +44,7 @@ type Page struct {
 
 	clusterCache
 	arrivals arrivals
+	synopses *lru.Cache[artifact.Digest, string] // by zip
 }
 
 // New returns a Page. The caller must call Close, which stops the goroutine that streams start.
@@ -59,6 +62,7 @@ func New(c Config) (*Page, error) {
 		c.Streams = 64
 	}
 	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(chan struct{}, 1)}}
+	p.synopses = lru.New[artifact.Digest, string](1 << 20)
 	p.hub = newHub(p, c.Site.NewSlots(c.Streams, c.Streams/4, "open health pages"))
 	return p, nil
 }
@@ -187,6 +191,7 @@ func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
 		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), cacheTimeout)
 		defer cancel()
 		g.last, g.at = p.config.Source.Cluster(look), now
+		g.last.Versions = max(g.last.Versions-int64(len(p.config.Modules.Removed(look))), 0)
 	}
 	return g.last, nil
 }

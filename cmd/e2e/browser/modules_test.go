@@ -103,6 +103,11 @@ ATTACK <svg onload="window.ran=1"></svg><iframe src="OUT/b"></iframe><link rel="
 <video poster="OUT/e"></video><p style="background:url(OUT/f)" id="main">x</p></div></section></main>
 
 [a](javascript:window.ran=1) <a href=" JAVASCRIPT:window.ran=1">b</a> [c](data:text/html,x) ![d](OUT/g) ![e](a.svg) [f](a.html)
+[g](guide.md#"onload="window.ran=1)
+-- guide.md --
+# ATTACK &lt;img src=x onerror=window.ran=1&gt;
+
+ATTACK <p id="outline">x</p><span id='"onload="window.ran=1'></span></div></main> [a](javascript:window.ran=1)
 -- LICENSE --
 ATTACK
 -- a.svg --
@@ -118,6 +123,10 @@ VERSION
 //
 // [this]: javascript://x/%0Awindow.ran=1
 package evil
+
+type T struct {
+	F int // OUT/i"onload="window.ran=1 [T] javascript://x/y ATTACK
+}
 
 // Evil is VERSION ATTACK
 //
@@ -149,6 +158,7 @@ func TestBrowserHostileModule(t *testing.T) {
 		}
 		seen[page] = true
 		b.open(p.URL + page)
+		eval[bool](b, `(document.getElementById("jump-open")?.click(), true)`)
 		if found := eval[[]string](b, intrudersJS); len(found) > 0 {
 			t.Errorf("%s has %q", page, found)
 		}
@@ -159,7 +169,8 @@ func TestBrowserHostileModule(t *testing.T) {
 			}
 		}
 	}
-	for _, page := range []string{"/modules/" + at, "/pkg/" + at, "/src/" + at + "/a.go", "/diff/" + path + "?to=v1.0.0"} {
+	for _, page := range []string{"/modules/" + at, "/pkg/" + at, "/src/" + at + "/a.go",
+		"/src/" + at + "/guide.md?view=formatted", "/diff/" + path + "?to=v1.0.0"} {
 		if !seen[page] {
 			t.Errorf("no link leads to %s: %v", page, seen)
 		}

@@ -107,6 +107,33 @@ func (r *renderer) inline(texts []comment.Text) {
 	}
 }
 
+// commentLine writes a line of a comment in a declaration. It keeps the text as it is, and adds links.
+func (r *renderer) commentLine(line string) {
+	mayLink := strings.Contains(line, "://") || strings.Contains(line, "[")
+	if !mayLink || len(line) > maxWord || r.isFull() {
+		r.text(line)
+		return
+	}
+
+	// After a word, the line cannot be a heading, a list or code.
+	for _, t := range r.parser.Parse("x " + line).Content[0].(*comment.Paragraph).Text {
+		var start, label, end string
+		switch x := t.(type) {
+		case *comment.Link:
+			label = plainText(x.Text)
+		case *comment.DocLink:
+			start, label, end = "[", plainText(x.Text), "]"
+		}
+
+		if before, after, found := strings.Cut(line, start+label+end); found && label != "" {
+			r.text(before + start)
+			r.inline([]comment.Text{t})
+			line = end + after
+		}
+	}
+	r.text(line)
+}
+
 // plainText returns the text of a heading or of a link.
 func plainText(texts []comment.Text) (s string) {
 	for _, t := range texts {

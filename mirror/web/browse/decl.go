@@ -73,12 +73,12 @@ func (r *renderer) decl(decl ast.Decl) {
 	}
 	defer r.html("</pre>\n")
 	if isFunc && r.broken[r.fileName(f)] != nil {
-		r.code(r.signature(f), nil)
+		r.code(r.signature(f))
 		return
 	}
 	idents, uses := r.uses(decl)
 	anchors := anchorsOf(decl)
-	r.code(format(r.fset, decl), func(name string) {
+	r.linkedCode(format(r.fset, decl), func(name string) {
 		var id *ast.Ident
 		if len(idents) > 0 && idents[0].Name == name {
 			id, idents = idents[0], idents[1:]
@@ -96,7 +96,7 @@ func (r *renderer) decl(decl ast.Decl) {
 		default:
 			r.text(name)
 		}
-	})
+	}, r.commentLine)
 }
 
 // signature returns the declaration of a function. For a file with syntax errors that is its source,

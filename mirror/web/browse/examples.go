@@ -75,7 +75,7 @@ func (r *renderer) examples(name string, list []*doc.Example) {
 		r.html(`<details class="example"><summary>Example`, suffix, "</summary><div", r.id(anchor), ">")
 		r.comment(e.Doc)
 		r.html("<pre>")
-		r.code(r.exampleCode(e), nil)
+		r.code(r.exampleCode(e))
 		r.html("</pre>")
 		if e.Output != "" {
 			label := "Output:"

@@ -83,3 +83,9 @@ func recoverAs(err *error) {
 		*err = fmt.Errorf("%w: %v", ErrSyntax, p)
 	}
 }
+
+// Cached is the library's cache for a result of the caller. The result must depend only on the zip
+// and on key. compute also returns its size in bytes.
+func Cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {
+	return cached(m, "caller "+key, compute)
+}

@@ -103,9 +103,11 @@ func isInvisible(r rune) bool {
 		r == 0xfffe || r == 0xffff
 }
 
-// code writes Go source with colours. No element spans a line break. If ident is not nil, it writes
-// the identifiers.
-func (b *builder) code(src string, ident func(name string)) {
+// code writes Go source with colours. No element spans a line break.
+func (b *builder) code(src string) { b.linkedCode(src, nil, b.text) }
+
+// linkedCode is code with functions that write the identifiers, and each line of a comment.
+func (b *builder) linkedCode(src string, ident, comment func(string)) {
 	var s scanner.Scanner
 	file := token.NewFileSet().AddFile("", -1, len(src))
 	// The scanner drops carriage returns from its tokens, which would change their lengths.
@@ -135,7 +137,11 @@ func (b *builder) code(src string, ident func(name string)) {
 		for line := range strings.Lines(src[start:done]) {
 			text := strings.TrimSuffix(line, "\n")
 			b.html(`<span class="`, class, `">`)
-			b.text(text)
+			if tok == token.COMMENT {
+				comment(text)
+			} else {
+				b.text(text)
+			}
 			b.html("</span>", line[len(text):])
 		}
 	}

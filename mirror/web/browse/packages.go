@@ -13,6 +13,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"modmirror/mirror/artifact"
 )
@@ -120,6 +121,34 @@ func (m *Module) Packages(dir string) ([]Package, error) {
 		}
 		return list, size, nil
 	})
+}
+
+// Synopsis describes the module by the synopsis of its top package. Without one, it takes the first
+// sentence of the README, or else the synopsis of the first package that is not internal.
+func (m *Module) Synopsis() (string, error) {
+	packages, err := m.Packages("")
+	if err != nil {
+		return "", err
+	}
+
+	first := ""
+	for _, p := range packages {
+		if p.Dir == "" && p.Synopsis != "" {
+			return p.Synopsis, nil
+		}
+		if !strings.Contains(p.Path+"/", "/internal/") {
+			first = cmp.Or(first, p.Synopsis)
+		}
+	}
+
+	readme, _ := m.ReadFile("README.md", maxHead) // it is optional
+	for paragraph := range strings.SplitSeq(strings.ReplaceAll(string(readme), "\r", ""), "\n\n") {
+		sentence := synopsis(paragraph)
+		if strings.HasSuffix(sentence, ".") && utf8.ValidString(sentence) && !strings.ContainsAny(sentence, "#[<>*=|`\x00") {
+			return sentence, nil
+		}
+	}
+	return first, nil
 }
 
 func isSkipped(dir string) bool {

@@ -121,7 +121,7 @@ func (s *Source) render(text string, colour bool) {
 	}
 	var lines, b builder
 	if colour && len(text) <= 2*maxPage {
-		lines.code(text, nil)
+		lines.code(text)
 	} else {
 		lines.text(text)
 	}

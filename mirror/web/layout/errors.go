@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror"
 )
 
@@ -15,6 +17,11 @@ type Error struct {
 	Text   string
 	Link   string // a path of this site that helps, without Root; "": none
 	Label  string // of Link
+
+	// Further ways on, each of which may be empty.
+	Fetch   module.Version // a module or package that the page offers to fetch
+	Search  string         // a text to search for
+	Outside string         // a URL of pkg.go.dev
 }
 
 // Error returns e.Text.
@@ -56,11 +63,20 @@ func (s *Site) SendError(w http.ResponseWriter, r *http.Request, err error) {
 	case e.Status == http.StatusTooManyRequests, e.Status >= http.StatusServiceUnavailable:
 		w.Header().Set("Retry-After", "5")
 	}
+
+	if browser {
+		s.sendErrorPage(w, r, e)
+	} else {
+		SendText(w, r, e.Status, e.Text+"\n")
+	}
+}
+
+func (s *Site) sendErrorPage(w http.ResponseWriter, r *http.Request, e *Error) {
 	data := struct {
 		Frame
 		Problem *Error
 	}{s.Frame(r, http.StatusText(e.Status)), e}
-	if !browser || shared.Render(w, r, e.Status, "error", data) != nil {
+	if shared.Render(w, r, e.Status, "error", data) != nil {
 		SendText(w, r, e.Status, e.Text+"\n")
 	}
 }

@@ -53,7 +53,15 @@ const maxTarget = 4 << 10 // bytes
 // PATH and VERSION may have capitals, or the escapes of the GOPROXY protocol. The version "latest"
 // is returned as "".
 func ParseTarget(r *http.Request, prefix string) (m module.Version, rest string, err error) {
-	target := strings.TrimPrefix(r.URL.Path, prefix)
+	m, rest, err = SplitTarget(strings.TrimPrefix(r.URL.Path, prefix))
+	if err == nil && module.CanonicalVersion(m.Version) != m.Version {
+		return m, "", BadRequest("%q is not a version such as v1.2.3", artifact.Truncate(m.Version, 200))
+	}
+	return m, rest, err
+}
+
+// SplitTarget is [ParseTarget] for the part after the prefix. VERSION may be a query, such as a branch.
+func SplitTarget(target string) (m module.Version, rest string, err error) {
 	if len(target) > maxTarget {
 		return m, "", BadRequest("the path is too long")
 	}
@@ -66,7 +74,7 @@ func ParseTarget(r *http.Request, prefix string) (m module.Version, rest string,
 	if m.Version == "latest" {
 		m.Version = ""
 	}
-	if m.Version != "" && module.CanonicalVersion(m.Version) != m.Version {
+	if _, err := module.EscapeVersion(m.Version); err != nil && m.Version != "" {
 		return m, "", BadRequest("%q is not a version such as v1.2.3", artifact.Truncate(version, 200))
 	}
 	return m, rest, nil

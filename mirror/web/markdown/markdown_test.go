@@ -29,7 +29,7 @@ func TestRender(t *testing.T) {
 		"no scheme":        {"[a](//example.com/x)", `<p><a href="https://example.com/x"` + rel + `>a</a></p>`},
 		"badge":            {"[![CI](https://example.com/b.svg)](https://example.com)", `<p><a href="https://example.com"` + rel + `><span class="image">CI</span></a></p>`},
 		"image of the zip": {`<img src=logo.png width="80px" alt='a>b'>`, `<img loading="lazy" src="/img/logo.png" alt="a&gt;b" width="80"/>`},
-		"centred title":    {`<H1 ALIGN="center" class="bad" id="main">T<br>x</H1>`, `<h2 id="r-tx" class="align-center">T<br/>x</h2>`},
+		"centred title":    {`<H1 ALIGN="center" class="bad" id="main">T<br>x</H1>`, `<h2 id="r-tx" class="align-center"><span id="r-main"></span>T<br/>x</h2>`},
 		"details":          {"<details><summary>S</summary>\n\n*a*\n\n</details>", `<details><summary>S</summary><p><em>a</em></p></details>`},
 		"alert":            {"> [!NOTE]\n> a", `<blockquote><p><strong>NOTE</strong><br/>a</p></blockquote>`},
 		"tasks":            {"- [x] a\n- [ ] b", `<ul><li>☑ a</li><li>☐ b</li></ul>`},
@@ -78,7 +78,7 @@ func FuzzRender(f *testing.F) {
 			}
 			for _, a := range e.Attr {
 				safe := safeValues[a.Name.Local]
-				if safe == nil && !set("alt colspan loading open rel rowspan start width")[a.Name.Local] ||
+				if safe == nil && !set("alt colspan height loading open rel rowspan start width")[a.Name.Local] ||
 					safe != nil && !safe.MatchString(a.Value) {
 					t.Errorf("there is %s=%q in %s", a.Name.Local, a.Value, out)
 				}

@@ -43,7 +43,7 @@ var (
 	tagPattern   = regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
 	attrPattern  = regexp.MustCompile(`([^\s"'=/]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?`)
 	alertPattern = regexp.MustCompile(`^\[!(NOTE|TIP|IMPORTANT|WARNING|CAUTION)\]`)
-	numberOnly   = regexp.MustCompile(`^[0-9]{1,4}$`)
+	numberOnly   = regexp.MustCompile(`^[0-9]{1,4}%?$`)
 )
 
 // sanitizer writes the allowed parts of some HTML.
@@ -156,6 +156,7 @@ func (s *sanitizer) start(name string, attrs map[string]string) {
 		name, attrs["align"] = "div", "center"
 	}
 	if !kept[name] || len(s.open) >= maxDepth || !s.makeRoomFor(name) {
+		s.anchor(attrs["id"])
 		return
 	}
 	s.open = append(s.open, name)
@@ -174,6 +175,21 @@ func (s *sanitizer) start(name string, attrs map[string]string) {
 		s.link(attrs)
 	}
 	s.out = append(s.out, '>')
+	if name != "a" {
+		s.anchor(attrs["id"])
+	}
+}
+
+// anchor keeps the id that the author gave an element as a target for links.
+func (s *sanitizer) anchor(id string) {
+	if id != "" {
+		s.out = append(s.out, `<span id="`+escape(s.newID(slug(id)))+`"></span>`...)
+	}
+}
+
+// Anchor returns the end of a link to the heading that fragment names on a git host.
+func Anchor(idPrefix, fragment string) string {
+	return "#" + url.PathEscape(idPrefix+slug(strings.TrimPrefix(fragment, "user-content-")))
 }
 
 // makeRoomFor closes the elements that a start tag ends. It reports whether the tag may stand here.
@@ -279,7 +295,7 @@ func (s *sanitizer) link(attrs map[string]string) {
 		s.attribute("rel", "nofollow noreferrer")
 	case u.Scheme != "" || u.Host != "":
 	case u.Path == "":
-		s.attribute("href", "#"+url.PathEscape(s.IDPrefix+slug(u.Fragment)))
+		s.attribute("href", Anchor(s.IDPrefix, u.Fragment))
 	case s.Link != nil:
 		if to := s.Link(u); to != "" {
 			s.attribute("href", to)
@@ -307,7 +323,7 @@ func (s *sanitizer) image(attrs map[string]string) {
 			s.out = append(s.out, `<img loading="lazy"`...)
 			s.attribute("src", src)
 			s.attribute("alt", attrs["alt"])
-			s.numbers(attrs, "width")
+			s.numbers(attrs, "width", "height")
 			s.out = append(s.out, "/>"...)
 			return
 		}

@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-//go:embed assets/code.*
+//go:embed assets/code.* assets/facts.html
 var codeAssets embed.FS
 
 var codeTemplates = layout.NewTemplates(codeAssets, nil)
@@ -24,21 +24,21 @@ var codeTemplates = layout.NewTemplates(codeAssets, nil)
 const largeBody = 2 << 20 // bytes of an answer that needs a slot while it is sent
 
 type codeHandler struct {
-	site    *layout.Site
-	modules *stored.Modules
-	large   *layout.Slots // a slow client keeps its page in memory, also after the cache has dropped it
+	locator
+	large *layout.Slots // a slow client keeps its page in memory, also after the cache has dropped it
 }
 
 // NewCode returns the handler of the documentation and the source of stored modules:
 //
 //	/pkg/IMPORTPATH[@VERSION]   documentation; ?GOOS=windows chooses the platform
-//	/src/MODULE@VERSION/NAME    a directory or a file; ?page=2 continues a long one
+//	/src/MODULE@VERSION/NAME    a directory or a file; ?page=2 continues a long one,
+//	                            and ?view=formatted formats Markdown
 //	/raw/MODULE@VERSION/NAME    the bytes of a file, as plain text
 //
 // Every request opens the zip through the guard, also if its page is cached. The cache holds nothing
 // that depends on the reader: links to other modules are added for each request.
 func NewCode(site *layout.Site, modules *stored.Modules) http.Handler {
-	return &codeHandler{site, modules, site.NewSlots(8, 4, "large pages")}
+	return &codeHandler{locator{site, modules}, site.NewSlots(8, 4, "large pages")}
 }
 
 func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -49,6 +49,10 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		serve = p.serveRaw
 	}
 	p.site.Handler(func(w http.ResponseWriter, r *http.Request) error {
+		if isQuery, err := p.resolveQuery(w, r); isQuery {
+			return err
+		}
+
 		err := serve(w, r)
 		if errors.Is(err, browse.ErrSyntax) {
 			return layout.Errorf(http.StatusUnprocessableEntity, "this mirror cannot read the Go files of the package; see their source")
@@ -65,9 +69,10 @@ func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, err
 // codeView is the data that all pages of documentation and source have.
 type codeView struct {
 	layout.Frame
-	Header  layout.ModuleHeader
-	Refused bool   // so the reader is an admin
-	Crumbs  []link // from the module to the current file or directory
+	Header   layout.ModuleHeader
+	Refused  bool      // so the reader is an admin
+	Crumbs   []link    // from the module to the current file or directory
+	Document *textFile // a README, or the formatted file; nil: none
 }
 
 type link struct{ Name, URL string }
@@ -82,7 +87,7 @@ func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, na
 		}
 	}
 	crumbs[len(crumbs)-1].URL = ""
-	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs}
+	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs, nil}
 }
 
 // bodyMark is the place of the body in a template.
@@ -90,17 +95,19 @@ const bodyMark = "<template></template>"
 
 // render sends a page. It streams the body, which can have 30 MB, from the cache.
 func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any, body browse.Markup, links browse.Links) error {
-	if len(body) > largeBody {
+	var page bytes.Buffer
+	if err := codeTemplates.Execute(&page, name, data); err != nil {
+		return err
+	}
+
+	if page.Len()+len(body) > largeBody {
 		free, err := p.large.Take(r)
 		if err != nil {
 			return err
 		}
 		defer free()
 	}
-	var page bytes.Buffer
-	if err := codeTemplates.Execute(&page, name, data); err != nil {
-		return err
-	}
+
 	layout.SetPageHeaders(w)
 	if r.Method == http.MethodHead {
 		return nil

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,16 +34,10 @@ const (
 type contents struct {
 	GoMod        goMod
 	Readme       *textFile
+	Licence      string // the names of the licences
 	Licences     []textFile
 	Packages     []browse.Package
 	MorePackages int
-}
-
-// textFile is a rendered file of a zip.
-type textFile struct {
-	markdown.Document
-	Name      string
-	Truncated bool
 }
 
 type contentsKey struct {
@@ -111,8 +103,6 @@ func (c *contents) size() int64 {
 	return int64(n)
 }
 
-var licenceName = regexp.MustCompile(`(?i)^((mit|bsd|apache)[-_.])?(un)?(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
-
 func (c *contents) readZip(z *stored.Zip, root string) error {
 	packages, err := z.Packages("")
 	if err != nil {
@@ -121,46 +111,22 @@ func (c *contents) readZip(z *stored.Zip, root string) error {
 	size := func(p browse.Package) int { return 2*len(p.Path) + len(p.Synopsis) }
 	c.Packages = slices.Clone(layout.Fit(packages, size))
 	c.MorePackages = len(packages) - len(c.Packages)
-	for _, e := range z.List("") {
-		if !e.IsDir && licenceName.MatchString(e.Name) && path.Ext(e.Name) != ".go" && len(c.Licences) < maxLicences {
-			f, err := readText(z.Module, e.Name, maxLicence, markdown.Plain)
-			if err != nil {
-				return err
-			}
-			c.Licences = append(c.Licences, *f)
+
+	for _, file := range licenceFiles(z.Module) {
+		f, err := readText(z.Module, file.Name, maxLicence, markdown.Plain)
+		if err != nil {
+			return err
 		}
+		c.Licences = append(c.Licences, *f)
 	}
-	name := findReadme(z.Module)
-	if name == "" {
-		return nil
+	if c.Licence, err = licenceOf(z.Module); err != nil {
+		return err
 	}
-	render := markdown.Plain
-	if ext := strings.ToLower(path.Ext(name)); ext == ".md" || ext == ".markdown" {
-		render = func(text string) markdown.Document { return markdown.Render(text, readmeOptions(z.Module, name, root)) }
+
+	if name := findReadme(z.Module, ""); name != "" {
+		c.Readme, err = readDocument(z.Module, name, root)
 	}
-	c.Readme, err = readText(z.Module, name, maxReadme, render)
 	return err
-}
-
-func readText(m *browse.Module, name string, limit int64, render func(string) markdown.Document) (*textFile, error) {
-	f, _ := m.Stat(name) // the name is from a listing
-	data, err := m.Head(f, limit)
-	return &textFile{render(markdown.Decode(data)), name, f.Size > limit}, err
-}
-
-// findReadme returns the name of the README, or "". It looks where GitHub does, but at the top first.
-func findReadme(m *browse.Module) string {
-	for _, dir := range []string{"", ".github", "docs"} {
-		entries := m.List(dir)
-		for _, ext := range []string{".md", ".markdown", "", ".txt", ".rst", ".adoc", ".org"} {
-			for _, e := range entries {
-				if !e.IsDir && strings.EqualFold(e.Name, "readme"+ext) {
-					return path.Join(dir, e.Name)
-				}
-			}
-		}
-	}
-	return ""
 }
 
 // imageTypes are the images that a page may show. SVG is none, because it can contain scripts.
@@ -173,39 +139,6 @@ func findImage(m *browse.Module, name string) (f browse.File, contentType string
 	contentType = imageTypes[strings.ToLower(path.Ext(name))]
 	return f, contentType, ok && contentType != "" && f.Size <= maxImage
 }
-
-// readmeOptions leads the relative links of a README into the source of its module. A link that
-// leaves the module, as in a repository with several, has no target.
-func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
-	resolve := func(u *url.URL) (string, bool) {
-		name := path.Join(path.Dir(readme), u.Path)
-		if strings.HasPrefix(u.Path, "/") {
-			name = path.Clean("." + u.Path)
-		}
-		if name == "." {
-			return "", true
-		}
-		return name, name != ".." && !strings.HasPrefix(name, "../")
-	}
-	mv := m.Version
-	return markdown.Options{IDPrefix: "readme-", Demote: true,
-		Link: func(u *url.URL) string {
-			name, ok := resolve(u)
-			if _, isFile := m.Stat(name); !ok || !isFile && len(m.Files(name)) == 0 {
-				return ""
-			}
-			return root + layout.SourceURL(mv.Path, mv.Version, name) + lineAnchor.FindString("#"+u.Fragment)
-		},
-		Image: func(u *url.URL) string {
-			name, _ := resolve(u)
-			if _, _, ok := findImage(m, name); !ok {
-				return ""
-			}
-			return root + layout.ModuleURL(mv.Path, mv.Version+"/"+name)
-		}}
-}
-
-var lineAnchor = regexp.MustCompile(`^#L[0-9]+`)
 
 // serveImage sends an image of a zip. The type is fixed, so a browser runs nothing, whatever the
 // bytes are. Only the zip's directory needs a turn, because a README may have many images.

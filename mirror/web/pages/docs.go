@@ -23,7 +23,12 @@ type docsPage struct {
 	Files    []string // those of Docs that fit on the page
 	Below    []browse.Package
 	Unlisted int64 // further packages below
+	Facts    facts
+	Licence  string
 }
+
+// FoldsReadme reports whether the README would push the documentation far down.
+func (d docsPage) FoldsReadme() bool { return d.Body != "" && len(d.Document.HTML) > 3000 }
 
 // Relative returns the path of a package below the page's directory.
 func (d docsPage) Relative(p browse.Package) string { return strings.TrimPrefix(p.Path, d.Path+"/") }
@@ -40,6 +45,11 @@ func (d docsPage) FileURL(name string) string {
 }
 
 func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
+	if outside := layout.OutsideURL(strings.TrimPrefix(r.URL.Path, "/pkg/")); outside != "" {
+		return &layout.Error{Status: http.StatusNotFound, Outside: outside, Search: path.Base(r.URL.Path),
+			Text: "this mirror has pages only for modules, not for the standard library or for vulnerability reports"}
+	}
+
 	target, rest, err := layout.ParseTarget(r, "/pkg/")
 	if err != nil {
 		return err
@@ -49,11 +59,17 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 			return layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
 		}
 	}
+	if to := p.pageOfTab(r, target); to != "" {
+		layout.Redirect(w, r, to)
+		return nil
+	}
+
 	v, zip, err := p.findPackage(r, target)
 	if err != nil {
-		return err
+		return p.missing(w, r, target, err)
 	}
 	defer zip.Close()
+
 	dir := dirIn(v.Module.Path, target.Path)
 	page := docsPage{Docs: &browse.Docs{Package: browse.Package{Dir: dir, Path: target.Path}}}
 	if zip.HasPackage(dir) {
@@ -76,12 +92,35 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		return layout.PackageURL(zip.ImportPath(dir), v.Module.Version)
 	})
 	page.Header.LatestURL = layout.PackageURL(target.Path, v.Latest)
+	page.Facts = factsOf(r, p.modules, v, page.Root, target.Path)
+	if page.Licence, err = licenceOf(zip.Module); err != nil {
+		return err
+	}
+	if page.Document, err = cachedDocument(zip.Module, findReadme(zip.Module, dir), page.Root); err != nil {
+		return err
+	}
+
 	links := browse.Links{Source: strings.TrimSuffix(page.FileURL(""), "/") + "/", Packages: p.packageURLs(r, zip, page.Linked)}
 	for _, importPath := range page.Imports {
 		page.Imported = append(page.Imported, link{importPath, links.Packages[importPath]})
 	}
 	page.Outline = template.HTML(page.Docs.Outline)
 	return p.render(w, r, "docs", page, page.Body, links)
+}
+
+// pageOfTab returns the page for the parameter "tab", or "". It needs no zip, so a refused version has
+// its tabs too.
+func (p *codeHandler) pageOfTab(r *http.Request, target module.Version) string {
+	tab := r.URL.Query().Get("tab")
+	if tab == "" {
+		return ""
+	}
+
+	containing, err := p.modules.Containing(r, target.Path, target.Version)
+	if err != nil || len(containing) == 0 {
+		return ""
+	}
+	return tabURL(tab, target.Path, containing[0].Module)
 }
 
 // dirIn returns the directory of a package in its module.
@@ -122,12 +161,13 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		zip, err := p.open(r, withDir.Module)
 		return withDir, zip, err
 	}
-	missing := &layout.Error{Status: http.StatusNotFound, Text: "no stored module has the package " + target.String(),
-		Link: layout.ModuleURL(target.Path, target.Version), Label: "Look for a module with this path"}
+	missing := &layout.Error{Status: http.StatusNotFound, Text: "no stored module has the package " + target.String()}
 	if len(candidates) > 0 {
 		mv := candidates[0].Module
 		missing.Text = mv.String() + " has no package " + target.Path
 		missing.Link, missing.Label = layout.PackageURL(mv.Path, mv.Version), "See its packages"
+	} else if others, _ := p.modules.Containing(r, target.Path, ""); len(others) > 0 {
+		missing.Link, missing.Label = tabURL("versions", target.Path, others[0].Module), "See the stored versions"
 	}
 	return nil, nil, cmp.Or[error](firstErr, missing)
 }

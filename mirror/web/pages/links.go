@@ -3,7 +3,6 @@ package pages
 import (
 	"net/http"
 	"path"
-	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
@@ -21,7 +20,7 @@ func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths 
 		found: map[string]*module.Version{}}
 	for _, importPath := range importPaths {
 		isBelow := strings.HasPrefix(importPath+"/", l.from+"/")
-		if isStandard(importPath) {
+		if layout.IsStandard(importPath) {
 			urls[importPath] = "https://pkg.go.dev/" + importPath
 		} else if isBelow && zip.HasPackage(dirIn(l.from, importPath)) {
 			urls[importPath] = root + layout.PackageURL(importPath, zip.Version.Version)
@@ -88,14 +87,4 @@ func requirements(zip *stored.Zip) map[string]string {
 		}
 	}
 	return required
-}
-
-// standardLibrary has the top directories of the standard library.
-var standardLibrary = strings.Fields(`archive bufio builtin bytes cmp compress container context crypto database debug embed
-	encoding errors expvar flag fmt go hash html image index io iter log maps math mime net os path plugin reflect regexp
-	runtime slices sort strconv strings structs sync syscall testing text time unicode unique unsafe uuid weak`)
-
-func isStandard(importPath string) bool {
-	top, _, _ := strings.Cut(importPath, "/")
-	return slices.Contains(standardLibrary, top)
 }

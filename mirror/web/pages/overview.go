@@ -3,7 +3,6 @@ package pages
 import (
 	"context"
 	"embed"
-	"errors"
 	"html/template"
 	"net/http"
 	"strings"
@@ -17,7 +16,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-//go:embed assets/overview.* assets/status.html assets/versions.html
+//go:embed assets/overview.* assets/facts.html assets/status.html assets/versions.html
 var overviewAssets embed.FS
 
 var overviewTemplates = layout.NewTemplates(overviewAssets, template.FuncMap{
@@ -69,13 +68,19 @@ const overviewPrefix = "/modules/"
 //	GET  /modules/PATH[@VERSION]?tab=versions  all versions, newest first, with their proofs
 //	GET  /modules/PATH?format=json             the same list; with @VERSION, that version alone
 //	GET  /modules/PATH@VERSION/FILE            a raster image of the README
-//	POST /modules/PATH                         fetches the version in the field "version"
+//	POST /modules/PATH                         fetches the field "version"; PATH may be a package
 func NewOverview(c OverviewConfig) http.Handler {
 	s := &overviewHandler{c, lru.New[contentsKey, *contents](16 << 20)}
 	return c.Site.Handler(s.serve)
 }
 
 func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
+	if r.Method != http.MethodPost {
+		if isQuery, err := (locator{s.Site, s.Modules}).resolveQuery(w, r); isQuery {
+			return err
+		}
+	}
+
 	mv, file, err := layout.ParseTarget(r, overviewPrefix)
 	switch {
 	case err != nil:
@@ -92,6 +97,7 @@ func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	case err != nil:
 		return err
 	case layout.WantsJSON(r) && mv.Version != "":
+		s.Modules.AddDates(r, v)
 		return layout.SendJSON(w, r, statusOf(v))
 	case layout.WantsJSON(r), q.Get("tab") == "versions", q.Has("from"):
 		return s.serveVersions(w, r, v)
@@ -128,6 +134,8 @@ type overviewPage struct {
 	Contents *contents
 	Problem  string // why Contents lacks the zip's parts
 	Recent   versionList
+	Dates    map[string]dated // of Recent, by version
+	Facts    facts
 }
 
 func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, v *stored.Version) (err error) {
@@ -136,6 +144,13 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	if page.Recent, err = s.list(r, v, "", recentVersions, false); err != nil {
 		return err
 	}
+
+	s.Modules.AddDates(r, append([]*stored.Version{v}, page.Recent.Versions...)...)
+	page.Facts, page.Dates = factsOf(r, s.Modules, v, page.Root, v.Module.Path), map[string]dated{}
+	for _, other := range page.Recent.Versions {
+		page.Dates[other.Module.Version] = dateOf(r, s.Modules, other)
+	}
+
 	if page.Contents, err = s.contentsOf(r, v, page.Root); err != nil { // the status is still worth showing
 		page.Contents, page.Problem = new(contents), layout.ErrorOf(err).Text
 	}
@@ -155,40 +170,14 @@ func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, m
 	if module.CheckPath(mv.Path) != nil || mv.Version != "" {
 		return missing
 	}
+	if others := s.Modules.Spellings(r, mv.Path); len(others) > 0 && len(others[0]) == len(mv.Path) {
+		layout.Redirect(w, r, layout.ModuleURL(others[0], ""))
+		return nil
+	}
+
 	return overviewTemplates.Render(w, r, http.StatusNotFound, "missing", struct {
 		layout.Frame
 		Path       string
 		Containing []*stored.Version
 	}{s.Site.Frame(r, mv.Path), mv.Path, containing})
-}
-
-// fetch stores a version for the reader, and leads to its page.
-func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, mv module.Version) error {
-	form, err := layout.ReadForm(w, r, 1<<10)
-	if err != nil {
-		return err
-	}
-	if version := strings.TrimPrefix(strings.TrimSpace(form.Get("version")), "@"); version != "" && version != "latest" {
-		mv.Version = version
-	}
-	if _, err := module.EscapeVersion(mv.Version); err != nil && mv.Version != "" {
-		return layout.BadRequest("%q is not a version, a branch or a commit", mv.Version)
-	}
-	if err := s.Modules.MayRead(r, mv.Path); err != nil {
-		return err
-	}
-	if mv.Version, err = s.Modules.Fetch(r, mv); err != nil {
-		e := *layout.ErrorOf(err)
-		e.Link, e.Label = layout.ModuleURL(mv.Path, mv.Version), "Back to the module"
-		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
-			e.Link, e.Label = layout.RefusedURL(mv.Path, refused.Module.Version), "What you can do"
-		}
-		return &e
-	}
-	to := layout.ModuleURL(mv.Path, mv.Version)
-	if layout.WantsJSON(r) {
-		to += "?format=json"
-	}
-	layout.Redirect(w, r, to)
-	return nil
 }

@@ -87,7 +87,7 @@ func TestOverview(t *testing.T) {
 		s.wants(path, 200, `<h2 id="readme-title">`, `href="/go/src/`+at+`/sub/a.go#L2"`, `href="/go/src/`+at+`/sub"`, "<a>out</a>",
 			`src="/go/modules/`+at+`/logo.png"`, `<span class="image">vector`, `href="/go/modules/example.com/dep@v1.0.0"`,
 			"Permission &lt;is&gt; granted", "!>license.go<", `href="/go/pkg/example.com/M/sub@v1.2.0"`, "Package sub does things.",
-			`href="/go/search?q=example.com%2fM/"`, "2026-11-26", "Verified against", "h1:zipv1.2.0", `href="/go/prove/example.com/!m@v1.2.0"`, "go get "+at)
+			"2026-11-26", "Verified against", "h1:zipv1.2.0", `href="/go/prove/example.com/!m@v1.2.0"`, "go get "+at)
 	}
 	s.wants("example.com/M?tab=versions", 200, "1 version stored", "n1", "not yet", "Committed")
 	if h := s.ask("GET", at+"/logo.png", "").Header(); h.Get("Content-Type") != "image/png" || h.Get("X-Content-Type-Options") != "nosniff" {
@@ -98,7 +98,7 @@ func TestOverview(t *testing.T) {
 	}
 	s.wants("example.com/M/sub", 404, `href="/go/pkg/example.com/M/sub"`)
 	s.wants("example.com/M@v2.0.0", 404)
-	s.wants("example.com/M@master", 400)
+	s.wants("example.com/M@master", 404, `value="master"`)
 }
 
 // Page and JSON tell the truth about each version. Only a flawless one looks approved, and the

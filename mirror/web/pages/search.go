@@ -43,7 +43,7 @@ type searchHandler struct{ config SearchConfig }
 
 // NewSearch returns the handler of the pages that the node's index answers:
 //
-//	GET /search?q=TEXT         modules by path; private packages also by synopsis and exported name
+//	GET /search?q=TEXT         packages by name, path and synopsis; private ones also by exported name
 //	GET /dependents/MODULE     the stored modules that require a module, and the clients that fetched it
 //
 // Both take page=N, and format=json. No answer depends on a module that the reader may not download.
@@ -99,6 +99,9 @@ type searchResults struct {
 	Hits         []searchHit `json:"hits"`
 	paging
 	Incomplete []string `json:"incomplete,omitempty"` // why hits may be missing
+
+	Fetch   module.Version `json:"-"` // the path in the text, if it is not stored
+	Outside link           `json:"-"` // the package of the standard library in the text
 }
 
 type searchHit struct {
@@ -116,38 +119,66 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 	}
 	data := searchResults{Frame: p.config.Site.Frame(r, cmp.Or(text, "All modules")+": modmirror"), Hits: []searchHit{}}
 	data.Query = text
-	if err := p.search(r, &data); err != nil {
+	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
+	if isBrowser {
+		if to := p.pageOfPasted(r, &data); to != "" {
+			layout.Redirect(w, r, to)
+			return nil
+		}
+	}
+
+	if err := p.search(r, text, &data); err != nil {
 		return err
 	}
+
+	// The index has no exported names of public packages, so "cobra.Command" goes by its package.
+	if qualifier, anchor := cutName(text); data.Total == 0 && anchor != "" {
+		data.Incomplete = nil
+		if err := p.search(r, qualifier, &data); err != nil {
+			return err
+		}
+
+		if isBrowser && data.Outside.URL == "" {
+			if to := p.pageOfName(r, data.Hits, anchor); to != "" {
+				layout.Redirect(w, r, to)
+				return nil
+			}
+		}
+	}
+
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, data)
 	}
 	return searchTemplates.Render(w, r, http.StatusOK, "search", data)
 }
 
-func (p *searchHandler) search(r *http.Request, data *searchResults) error {
+func (p *searchHandler) search(r *http.Request, text string, data *searchResults) error {
 	asker := indexReader{p.config.Stored, r}
 	wait, cancel := context.WithTimeout(r.Context(), p.config.Wait)
 	defer cancel()
 	if !p.config.Index.Update(wait) {
 		data.Incomplete = append(data.Incomplete, notCaughtUp)
 	}
-	p.config.Index.UpdateNames(wait, asker)
+	p.config.Index.UpdateNames(wait, asker, text)
 	_, done, err := p.config.Site.Costly(r)
 	if err != nil {
 		return err
 	}
 	defer done()
 	page := pageOf(r)
-	found := p.config.Index.Search(asker, data.Query, (page-1)*pageHits, pageHits)
+	found := p.config.Index.Search(asker, text, (page-1)*pageHits, pageHits)
 	data.paging = newPaging(page, pageHits, found.Total)
 	if found.Pending > 0 {
-		data.Incomplete = append(data.Incomplete, "The synopses and names of "+
-			artifact.Count(found.Pending, "private module")+" are not indexed yet. Reload the page in a moment.")
+		data.Incomplete = append(data.Incomplete, "The packages of "+
+			artifact.Count(found.Pending, "module")+" are not indexed yet. Reload the page in a moment.")
+	}
+	if found.InBucket > 0 && text != "" {
+		data.Incomplete = append(data.Incomplete, "This node has not read "+artifact.Count(found.InBucket, "module")+
+			" from its bucket. To find a package there, add the name of its module, as in testify/assert.")
 	}
 	if found.Cut > 0 {
 		data.Incomplete = append(data.Incomplete, "Some packages of "+
-			artifact.Count(found.Cut, "private module")+" exceed the size limit of the index.")
+			artifact.Count(found.Cut, "module")+" exceed the size limit of the index.")
 	}
 	for _, h := range found.Hits {
 		row := searchHit{Hit: h}

@@ -29,6 +29,7 @@ type node struct {
 	t      *testing.T
 	pages  http.Handler
 	stored *storedtest.Fake
+	file   string // of the index
 
 	mu       sync.Mutex // guards the fields below
 	changes  []artifact.Change
@@ -38,14 +39,23 @@ type node struct {
 	epoch    uint64
 	clock    int64
 	reads    int // calls of Changes and Open
+
+	inBucket    map[artifact.Digest]bool // set before the first query
+	bucketReads int
 }
 
 func newNode(t *testing.T) *node {
 	n := &node{t: t, stored: storedtest.New(), blobs: map[artifact.Digest][]byte{}, refused: map[module.Version]bool{}}
-	x := index.New(n, func() uint64 { return 0 })
-	t.Cleanup(x.Close)
-	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x, Wait: time.Hour, Who: who})
+	n.file = t.TempDir() + "/search.gz"
+	n.start()
 	return n
+}
+
+// start gives the node a new index, as a restart does.
+func (n *node) start() {
+	x := index.New(n, n.file, func() uint64 { return 0 })
+	n.t.Cleanup(x.Close)
+	n.pages = NewSearch(SearchConfig{Site: layout.New(layout.Config{}), Stored: n.stored.Modules(), Index: x, Wait: time.Hour, Who: who})
 }
 
 func who(r *http.Request) (ledger.Answer, error) {
@@ -158,11 +168,23 @@ func (n *node) Served(_ context.Context, mv module.Version) (man artifact.Manife
 }
 
 func (n *node) Open(_ context.Context, ref artifact.Ref) (index.File, error) {
+	if n.inBucket[ref.Digest] {
+		return nil, index.ErrInBucket
+	}
+	return n.open(ref)
+}
+
+func (n *node) open(ref artifact.Ref) (index.File, error) {
 	var data []byte
 	if n.change(func() { data, n.reads = n.blobs[ref.Digest], n.reads+1 }); data == nil {
 		return nil, fs.ErrNotExist
 	}
 	return file{bytes.NewReader(data)}, nil
+}
+
+func (n *node) OpenInBucket(_ context.Context, ref artifact.Ref) (index.File, error) {
+	n.change(func() { n.bucketReads++ })
+	return n.open(ref)
 }
 
 type file struct{ *bytes.Reader }

@@ -27,9 +27,16 @@ type sourcePage struct {
 	RawURL string
 }
 
+// IsMarkdown reports whether the file has a formatted view.
+func (s sourcePage) IsMarkdown() bool { return isMarkdown(s.Name) }
+
 // EntryURL returns the link to an entry of the directory.
 func (s sourcePage) EntryURL(e browse.Entry) string {
-	return s.Root + layout.SourceURL(s.Header.Module.Path, s.Header.Module.Version, path.Join(s.Name, e.Name))
+	to := s.Root + layout.SourceURL(s.Header.Module.Path, s.Header.Module.Version, path.Join(s.Name, e.Name))
+	if !e.IsDir && isMarkdown(e.Name) {
+		to += formattedView
+	}
+	return to
 }
 
 // openTarget opens the zip that the URL names, and returns the name of the file or directory in it.
@@ -97,7 +104,17 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	page.codeView = p.newView(r, v, cmp.Or(name, "Source")+" - "+mv.String(), "Source", name, func(dir string) string {
 		return layout.SourceURL(mv.Path, mv.Version, dir)
 	})
-	return p.render(w, r, "source", page, body, browse.Links{})
+
+	view, document := "source", ""
+	if page.Source == nil {
+		document = findReadme(zip.Module, name)
+	} else if page.IsMarkdown() && r.URL.Query().Get("view") == "formatted" {
+		view, document, body = "formatted", name, ""
+	}
+	if page.Document, err = cachedDocument(zip.Module, document, page.Root); err != nil {
+		return err
+	}
+	return p.render(w, r, view, page, body, browse.Links{})
 }
 
 // serveRaw unpacks a file in parts, each in a turn of its own. So a slow client holds no turn.

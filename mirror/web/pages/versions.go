@@ -22,16 +22,22 @@ const (
 // versionList is a page of the versions of a module, newest first.
 type versionList struct {
 	Stored, Total int // versions on all pages; Total includes those that only the source lists
+	Removed       int // versions that Total includes, and Stored does not
 	From          int // position of the first version on this page, from 1
 	Versions      []*stored.Version
 	Next          string // first version of the next page; "": this is the last page
 }
 
+// Known returns the number of versions that are not removed.
+func (l versionList) Known() int { return l.Total - l.Removed }
+
 // list returns up to size versions of the module of v, starting at from. With listed, it includes
 // the versions that are not stored.
 func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int, listed bool) (l versionList, err error) {
 	all, err := s.Modules.Versions(r, v.Module.Path, false)
-	if l.Stored = len(all); err == nil && listed {
+	l.Stored = s.Modules.Count(r, v.Module.Path, all)
+	l.Removed = len(all) - l.Stored
+	if err == nil && listed {
 		var more []string
 		more, err = s.Modules.Listed(r, v.Module.Path)
 		all = append(all, more...)
@@ -105,6 +111,8 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	if done(); err != nil {
 		return err
 	}
+
+	s.Modules.AddDates(r, l.Versions...)
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, listOf(v, l))
 	}

@@ -1,6 +1,7 @@
 // Package stored is how pages ask the node about stored modules, for the reader of one request.
 //
-// Every answer has passed the guard. Only reviews fetch, and nothing enters the ledger. A reader
+// Every answer has passed the guard. Nothing enters the ledger. Only a review fetches code.
+// [Modules.AddDates] and [Modules.Resolve] ask a source too, but only about stored modules. A reader
 // without the right to a path gets the same error whether or not the module exists. The zip of a
 // refused version opens only for an admin, with a row in the audit. A removed zip never opens.
 //
@@ -46,6 +47,7 @@ type Viewer interface {
 // Config configures [Modules]. All fields are required.
 type Config struct {
 	Viewer     Viewer
+	Node       Node
 	Library    *browse.Library
 	Advisories func(module.Version) []Advisory
 
@@ -61,11 +63,13 @@ type Modules struct {
 	config  Config
 	audited *lru.Cache[string, bool]              // by admin and version
 	notices *lru.Cache[artifact.Digest, *Notices] // by go.mod
+	dated   *lru.Cache[module.Version, bool]      // versions whose info was asked for
 }
 
 // New returns the Modules of c.
 func New(c Config) *Modules {
-	return &Modules{c.Viewer, c, lru.New[string, bool](1 << 20), lru.New[artifact.Digest, *Notices](4 << 20)}
+	return &Modules{c.Viewer, c, lru.New[string, bool](1 << 20), lru.New[artifact.Digest, *Notices](4 << 20),
+		lru.New[module.Version, bool](1 << 20)}
 }
 
 // Sort sorts versions, newest first.
@@ -124,6 +128,11 @@ func (s *Modules) latest(r *http.Request, path string, all []string, notices *No
 	if len(held) == 0 {
 		held = slices.Clone(all)
 	}
+	return s.preferred(r, path, held, notices)
+}
+
+// preferred is latest among the versions in held, which it changes.
+func (s *Modules) preferred(r *http.Request, path string, held []string, notices *Notices) (string, error) {
 	if compatible := withGoMod(held); notices.hasGoMod && len(compatible) > 0 {
 		held = compatible
 	}
@@ -192,7 +201,7 @@ func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zi
 	}
 	if artifact.IsAbsent(err) {
 		err = &layout.Error{Status: http.StatusNotFound, Text: "the files of " + mv.String() + " are not stored",
-			Link: layout.ModuleURL(mv.Path, mv.Version), Label: "Fetch them from the module's page"}
+			Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the module's page", Fetch: mv}
 	}
 	if err != nil {
 		return nil, err

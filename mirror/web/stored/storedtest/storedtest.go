@@ -42,7 +42,9 @@ type Version struct {
 	Mod, Zip   []byte // a nil Zip is not stored
 	Refusal    error
 	Advisories []stored.Advisory
-	Upstream   bool // only the upstream has it, until it is fetched
+	Upstream   bool          // only the upstream has it, until it is fetched
+	Branch     string        // a query that resolves to it
+	Age        time.Duration // of its release, at the time Released
 }
 
 // New returns a Fake without modules.
@@ -50,7 +52,7 @@ func New() *Fake { return &Fake{versions: map[module.Version]*Version{}} }
 
 // Modules returns the fake as pages use it.
 func (f *Fake) Modules() *stored.Modules {
-	return stored.New(stored.Config{Viewer: f, Library: browse.NewLibrary(16 << 20),
+	return stored.New(stored.Config{Viewer: f, Node: f, Library: browse.NewLibrary(16 << 20),
 		Advisories: func(mv module.Version) []stored.Advisory { return f.at(mv).Advisories },
 		Admin: func(r *http.Request) string {
 			if r.Header.Get("Authorization") == "Bearer admin" {
@@ -152,7 +154,7 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 	v := f.at(mv)
 	s.Module, s.Refusal = mv, v.Refusal
 	if !v.Upstream {
-		s.Released, s.ModSum, s.ZipSum, s.Mod = Released, "h1:mod"+mv.Version, "h1:zip"+mv.Version, artifact.RefOf(v.Mod)
+		s.Released, s.ModSum, s.ZipSum, s.Mod = Released.Add(-v.Age), "h1:mod"+mv.Version, "h1:zip"+mv.Version, artifact.RefOf(v.Mod)
 		s.Record = artifact.Record{Database: "sum.example.com", ID: 44212345, Text: []byte("record")}
 		if v.Zip != nil {
 			s.Zip = artifact.RefOf(v.Zip)

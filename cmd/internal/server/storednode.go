@@ -1,0 +1,80 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// storedNode implements [stored.Node].
+type storedNode struct {
+	n       *Node
+	removed atomic.Pointer[removedVersions]
+}
+
+// removedVersions are the removed versions in one epoch of the rules.
+type removedVersions struct {
+	epoch uint64
+	set   map[module.Version]bool
+}
+
+func (s *storedNode) Paths(ctx context.Context, prefix string, limit int) ([]string, error) {
+	return s.n.replica.Catalog.Modules(ctx, prefix, "", limit)
+}
+
+func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
+	epoch := s.n.replica.Retention.Epoch()
+	if last := s.removed.Load(); last != nil && last.epoch == epoch {
+		return last.set
+	}
+
+	set := map[module.Version]bool{}
+	removals, err := s.n.replica.Retention.Removals(ctx)
+	for _, r := range removals {
+		if _, err := s.n.replica.Catalog.SeqOf(ctx, r.Module); !artifact.IsAbsent(err) {
+			set[r.Module] = true
+		}
+	}
+
+	if err == nil && ctx.Err() == nil { // otherwise a count is wrong once; the catalog reports its own damage
+		s.removed.Store(&removedVersions{epoch, set})
+	}
+	return set
+}
+
+func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time {
+	seq, err := s.n.replica.Catalog.SeqOf(ctx, mv)
+	if err != nil {
+		return time.Time{}
+	}
+
+	at, err := s.n.replica.Catalog.TimeAt(ctx, seq)
+	if err != nil || at.Before(firstCommitTime) {
+		return time.Time{}
+	}
+	return at
+}
+
+func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
+	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
+	return s.n.mirror.Fetcher().Ensure(ctx, req, "page")
+}
+
+func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
+	c, err := s.n.mirror.Get(r.Context(), r, artifact.Request{Op: artifact.OpQuery, Module: mv})
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+
+	body, err := io.ReadAll(c)
+	info, malformed := artifact.ParseInfo(body)
+	return info.Version, cmp.Or(err, malformed)
+}

@@ -1,0 +1,57 @@
+package browse
+
+import (
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/google/licensecheck"
+)
+
+// A scanner for all licences of the library takes seconds and 100 MB to build. So a small one for the
+// usual licences is built at its first use. A larger one is built for each module that needs it.
+const (
+	usualLicences = "Apache-2.0 BSD-2-Clause BSD-3-Clause ISC MIT"
+	rarerLicences = `0BSD AGPL-3.0 AGPL-3.0-only AGPL-3.0-or-later Anti996 Artistic-2.0 BlueOak-1.0.0 BSD-1-Clause
+		BSD-2-Clause-Patent BSD-2-Clause-Views BSD-3-Clause-Clear BSD-4-Clause BSL-1.0 CC-BY-3.0 CC-BY-4.0 CC-BY-NC-4.0
+		CC-BY-NC-SA-4.0 CC-BY-SA-4.0 CC0-1.0 CDDL-1.0 CommonsClause EPL-1.0 EPL-2.0 EUPL-1.2 GPL-2.0 GPL-2.0-only
+		GPL-2.0-or-later GPL-3.0 GPL-3.0-only GPL-3.0-or-later JSON LGPL-2.1 LGPL-2.1-or-later LGPL-3.0
+		LGPL-3.0-or-later MIT-0 MPL-1.1 MPL-2.0 NCSA OpenSSL OSL-3.0 PostgreSQL SSPL-1.0 Unlicense UPL-1.0 WTFPL Zlib`
+)
+
+// OtherTerms stands for a text that is not a known licence, or that adds much to one.
+const OtherTerms = "other terms"
+
+var usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
+
+func newScanner(list string) *licensecheck.Scanner {
+	ids := strings.Fields(list)
+	isLeftOut := func(l licensecheck.License) bool { return l.LRE == "" || !slices.Contains(ids, l.ID) }
+
+	s, err := licensecheck.NewScanner(slices.DeleteFunc(licensecheck.BuiltinLicenses(), isLeftOut))
+	if err != nil {
+		panic(err) // the patterns are built in, so this is a bug
+	}
+	return s
+}
+
+// LicenceNames returns the SPDX names of the licences in some texts, and perhaps [OtherTerms].
+func LicenceNames(texts []string) (names []string) {
+	larger := sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences + " " + rarerLicences) })
+	for _, text := range texts {
+		found := usualScanner().Scan([]byte(text))
+		if found.Percent < 95 {
+			found = larger().Scan([]byte(text))
+		}
+
+		for _, m := range found.Match {
+			names = append(names, m.ID)
+		}
+		if found.Percent < 75 {
+			names = append(names, OtherTerms)
+		}
+	}
+
+	slices.Sort(names)
+	return slices.Compact(names)
+}

@@ -1,0 +1,92 @@
+package pages
+
+import (
+	"net/http"
+	"path"
+	"regexp"
+	"strings"
+	"time"
+
+	"modmirror/mirror/web/browse"
+	"modmirror/mirror/web/markdown"
+	"modmirror/mirror/web/stored"
+)
+
+const maxNested = 50 // modules that a page lists
+
+// facts are what the overview and the documentation say about a module. See assets/facts.html.
+type facts struct {
+	Root, Path string // Path is that of the page
+	Date       dated
+	Repository link // the URL is complete, or empty
+	NewerMajor string
+	Nested     []string
+	MoreNested bool
+}
+
+// dated is the time of a release, or else the time at which the mirror stored the version.
+type dated struct {
+	Label string
+	Time  time.Time
+}
+
+func dateOf(r *http.Request, modules *stored.Modules, v *stored.Version) dated {
+	if v.Released.IsZero() {
+		return dated{"Stored", modules.StoredAt(r, v)}
+	}
+	return dated{"Released", v.Released}
+}
+
+func factsOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, importPath string) facts {
+	f := facts{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
+	f.NewerMajor = modules.NewerMajor(r, v.Module.Path)
+	f.Nested, f.MoreNested = modules.Nested(r, importPath, maxNested)
+
+	if u := modules.Repository(r, v); u != nil {
+		f.Repository.Name = u.Host + u.Path
+		if u.Scheme == "https" || u.Scheme == "http" {
+			f.Repository.URL = u.String()
+		}
+	}
+	return f
+}
+
+var (
+	licenceName = regexp.MustCompile(`(?i)^((mit|bsd|apache)[-_.])?(un)?(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
+	noticeName  = regexp.MustCompile(`(?i)notice|patents`)
+)
+
+// licenceFiles returns the licences and legal notices in the top directory.
+func licenceFiles(m *browse.Module) (files []browse.File) {
+	for _, f := range m.Files("") {
+		isText := !strings.Contains(f.Name, "/") && path.Ext(f.Name) != ".go"
+		if isText && len(files) < maxLicences && licenceName.MatchString(f.Name) {
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+// licenceOf returns the names of the licences of a module, or "" if it has no such file.
+func licenceOf(m *browse.Module) (string, error) {
+	files := licenceFiles(m)
+	if len(files) == 0 {
+		return "", nil
+	}
+
+	return browse.Cached(m, "licence", func() (string, int, error) {
+		var texts []string
+		for _, f := range files {
+			data, err := m.Head(f, maxLicence)
+			if err != nil {
+				return "", 0, err
+			}
+			if !noticeName.MatchString(f.Name) {
+				texts = append(texts, markdown.Decode(data))
+			}
+		}
+
+		names := strings.Join(browse.LicenceNames(texts), ", ")
+		return names, 256 + len(names), nil
+	})
+}

@@ -1,0 +1,93 @@
+package pages
+
+import (
+	"cmp"
+	"errors"
+	"net/http"
+	"path"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/web/layout"
+)
+
+const maxModuleDepth = 12 // elements of the longest prefix that a fetch tries
+
+// fetch stores a module, or the module of a package, for the reader. It leads to the page.
+func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target module.Version) error {
+	form, err := layout.ReadForm(w, r, 1<<10)
+	if err != nil {
+		return err
+	}
+	if version := strings.TrimPrefix(strings.TrimSpace(form.Get("version")), "@"); version != "" && version != "latest" {
+		target.Version = version
+	}
+	if _, err := module.EscapeVersion(target.Version); err != nil && target.Version != "" {
+		return layout.BadRequest("%q is not a version, a branch or a commit", target.Version)
+	}
+	if err := s.Modules.MayRead(r, target.Path); err != nil {
+		return err
+	}
+
+	mv, err := s.fetchContaining(r, target)
+	if err != nil {
+		e := *layout.ErrorOf(err)
+		e.Link, e.Label = layout.ModuleURL(mv.Path, mv.Version), "Back to the module"
+		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
+			e.Link, e.Label = layout.RefusedURL(mv.Path, refused.Module.Version), "What you can do"
+		} else if e.Status == http.StatusNotFound {
+			e.Link, e.Fetch, e.Search = "", target, path.Base(target.Path)
+		}
+		return &e
+	}
+
+	to := layout.ModuleURL(mv.Path, mv.Version)
+	if layout.WantsJSON(r) {
+		to += "?format=json"
+	} else if mv.Path != target.Path {
+		to = layout.PackageURL(target.Path, mv.Version)
+	}
+	layout.Redirect(w, r, to)
+	return nil
+}
+
+// fetchContaining tries each prefix of a path as a module, the longest first, until one has the
+// package. If none has it, the result is the longest module, whose page says so.
+func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version) (module.Version, error) {
+	var longest module.Version
+	var absent error
+	for p := target.Path; p != "."; p = path.Dir(p) {
+		mayBeModule := strings.Count(p, "/") < maxModuleDepth && module.CheckPath(p) == nil
+		if p != target.Path && (!mayBeModule || s.Modules.MayRead(r, p) != nil) {
+			continue
+		}
+
+		version, err := s.Modules.Fetch(r, module.Version{Path: p, Version: target.Version})
+		mv := module.Version{Path: p, Version: version}
+		switch {
+		case artifact.IsAbsent(err), errors.Is(err, artifact.ErrBadRequest):
+			absent = cmp.Or(absent, err)
+		case err != nil, p == target.Path, s.hasDirectory(r, mv, dirIn(p, target.Path)):
+			return mv, err
+		default:
+			longest = cmp.Or(longest, mv)
+		}
+	}
+
+	if longest.Path == "" {
+		return module.Version{Path: target.Path}, absent
+	}
+	return longest, nil
+}
+
+func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {
+	zip, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
+	if err != nil {
+		return true // the page of the package has the reason
+	}
+	defer zip.Close()
+
+	return len(zip.Files(dir)) > 0
+}

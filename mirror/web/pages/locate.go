@@ -1,0 +1,156 @@
+package pages
+
+import (
+	"net/http"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/web/layout"
+	"modmirror/mirror/web/stored"
+)
+
+// locator finds the page that a person means by an inexact path.
+type locator struct {
+	site    *layout.Site
+	modules *stored.Modules
+}
+
+// resolveQuery redirects from a URL with a query such as @main to the one with the version. It
+// reports whether the URL has a query.
+func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, error) {
+	route, target, _ := strings.Cut(r.URL.Path[1:], "/")
+	mv, rest, err := layout.SplitTarget(target)
+	if err != nil || module.CanonicalVersion(mv.Version) == mv.Version {
+		return false, nil
+	}
+
+	version, err := l.modules.Resolve(r, mv.Path, mv.Version)
+	if err != nil {
+		return true, l.missing(w, r, mv, err)
+	}
+
+	to := *r.URL
+	to.Path = strings.TrimSuffix("/"+route+"/"+mv.Path+"@"+version+"/"+rest, "/")
+	layout.Redirect(w, r, to.RequestURI())
+	return true, nil
+}
+
+// missing answers for a path that has no page. It leads a browser to another reading of the path if
+// that is stored, and otherwise offers to fetch it. It returns other errors unchanged.
+func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.Version, err error) error {
+	e := *layout.ErrorOf(err)
+	if e.Status != http.StatusNotFound || !layout.WantsHTML(r) {
+		return err
+	}
+
+	if found, anchor := l.locate(r, target); found != "" && found != target.Path {
+		to := layout.PackageURL(found, target.Version)
+		if query := r.URL.Query().Encode(); query != "" {
+			to += "?" + query
+		}
+		layout.Redirect(w, r, to+anchor)
+		return nil
+	}
+
+	target.Path, _ = cutName(target.Path)
+	e.Fetch, e.Search = target, path.Base(target.Path)
+	return &e
+}
+
+var (
+	qualifiedName = regexp.MustCompile(`^(.+?)\.(\p{Lu}[\pL\pN_]*(?:\.\p{Lu}[\pL\pN_]*)?)$`)
+	// repositoryPart matches what a git host adds to the path of a directory.
+	repositoryPart = regexp.MustCompile(`(/-)?/(tree|blob)/[^/]+|/[^/]+\.(go|md)$|\.git$`)
+)
+
+// cutName splits "net/http.Client.Do" into "net/http" and "#Client.Do".
+func cutName(text string) (importPath, anchor string) {
+	if m := qualifiedName.FindStringSubmatch(text); m != nil {
+		return m[1], "#" + m[2]
+	}
+	return text, ""
+}
+
+// locate returns the stored module or directory that target means, or "". The path may have wrong
+// capitals, end in an exported name, or be that of a git host's page.
+func (l locator) locate(r *http.Request, target module.Version) (importPath, anchor string) {
+	if found := l.spell(r, target.Path, target.Version); found != "" {
+		return found, ""
+	}
+
+	other, anchor := cutName(repositoryPart.ReplaceAllString(target.Path, ""))
+	if other == target.Path {
+		return "", ""
+	}
+	return l.spell(r, other, target.Version), anchor
+}
+
+// spell returns importPath with the capitals of the stored module or directory, or "".
+func (l locator) spell(r *http.Request, importPath, version string) string {
+	if l.modules.MayRead(r, importPath) != nil {
+		return ""
+	}
+
+	var found []string
+	for _, modulePath := range l.modules.Spellings(r, importPath) {
+		if dir, ok := l.spellDir(r, module.Version{Path: modulePath, Version: version}, dirIn(modulePath, importPath)); ok {
+			found = append(found, path.Join(modulePath, dir))
+		}
+	}
+
+	switch {
+	case len(found) == 0:
+		return ""
+	case slices.Contains(found, importPath):
+		return importPath
+	}
+	return found[0]
+}
+
+func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (string, bool) {
+	if dir == "" {
+		return "", true
+	}
+
+	v, err := l.modules.Find(r, mv)
+	if err != nil || !v.IsStored() {
+		v, err = l.modules.Find(r, module.Version{Path: mv.Path})
+	}
+	if err != nil || v.State() != stored.Verified { // do not open a refused zip, and audit it, on a guess
+		return "", false
+	}
+
+	zip, err := l.modules.Zip(r, v.Module, l.site.Turns(r))
+	if err != nil {
+		return "", false
+	}
+	defer zip.Close()
+
+	for _, f := range zip.Files("") {
+		if len(f.Name) > len(dir) && strings.EqualFold(f.Name[:len(dir)+1], dir+"/") {
+			return f.Name[:len(dir)], true
+		}
+	}
+	return "", false
+}
+
+// tabURL returns the page for a tab of pkg.go.dev, or "" if that is the documentation.
+func tabURL(tab, importPath string, mv module.Version) string {
+	switch tab {
+	case "versions":
+		return layout.ModuleURL(mv.Path, mv.Version) + "?tab=versions"
+	case "licenses":
+		return layout.ModuleURL(mv.Path, mv.Version) + "#licences"
+	case "importedby":
+		return layout.DependentsURL(mv.Path)
+	case "imports":
+		return layout.PackageURL(importPath, mv.Version) + "#section-imports"
+	case "subdirectories", "packages":
+		return layout.PackageURL(importPath, mv.Version) + "#section-directories"
+	}
+	return ""
+}

@@ -1,0 +1,109 @@
+package stored
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+)
+
+const (
+	maxPaths     = 1000 // that one question reads from the catalog
+	maxSpellings = 16   // of one prefix
+	maxSpelled   = 300  // bytes of a path
+)
+
+// Removed returns the stored versions that are removed, also those that a reader may not see.
+func (s *Modules) Removed(ctx context.Context) map[module.Version]bool {
+	return s.config.Node.Removed(ctx)
+}
+
+// Count returns how many of these stored versions of a module are not removed.
+func (s *Modules) Count(r *http.Request, path string, versions []string) (count int) {
+	removed := s.Removed(r.Context())
+	for _, version := range versions {
+		if !removed[module.Version{Path: path, Version: version}] {
+			count++
+		}
+	}
+	return count
+}
+
+// Has reports whether the reader may see a stored version of a module that is not removed.
+func (s *Modules) Has(r *http.Request, path string) bool {
+	versions, err := s.Versions(r, path, false)
+	return err == nil && s.Count(r, path, versions) > 0
+}
+
+// paths serves hints, which a page can do without. So an error gives no paths.
+func (s *Modules) paths(r *http.Request, prefix string, limit int) []string {
+	paths, _ := s.config.Node.Paths(r.Context(), prefix, limit)
+	return paths
+}
+
+// NewerMajor returns the path of the highest stored major version of a module, or "" if that is path.
+func (s *Modules) NewerMajor(r *http.Request, path string) (newest string) {
+	base, major, _ := module.SplitPathVersion(path)
+	prefix := base + "/v"
+	if strings.HasPrefix(major, ".") {
+		prefix = base + ".v"
+	}
+
+	for _, other := range s.paths(r, prefix, maxPaths) {
+		otherBase, otherMajor, _ := module.SplitPathVersion(other)
+		isHigher := semver.Compare(strings.TrimLeft(otherMajor, "/."), strings.TrimLeft(major, "/.")) > 0
+		if otherBase == base && isHigher && s.Has(r, other) {
+			newest, major = other, otherMajor
+		}
+	}
+	return newest
+}
+
+// Nested returns up to limit stored modules below a path, other than its major versions.
+func (s *Modules) Nested(r *http.Request, path string, limit int) (nested []string, more bool) {
+	base, _, _ := module.SplitPathVersion(path)
+	all := s.paths(r, base+"/", maxPaths)
+	slices.Sort(all)
+
+	for _, other := range all {
+		if otherBase, _, _ := module.SplitPathVersion(other); otherBase == base || !s.Has(r, other) {
+			continue
+		}
+		if len(nested) == limit {
+			return nested, true
+		}
+		nested = append(nested, other)
+	}
+	return nested, false
+}
+
+// Spellings returns the stored modules whose path is importPath or a prefix of it, if capitals make
+// no difference. The longest come first. It walks the sorted catalog, so it needs no index.
+func (s *Modules) Spellings(r *http.Request, importPath string) (found []string) {
+	prefixes := []string{""}
+	for i := range min(len(importPath), maxSpelled) {
+		letter := importPath[i : i+1]
+		var longer []string
+		for _, prefix := range prefixes {
+			for _, next := range slices.Compact([]string{strings.ToUpper(letter), strings.ToLower(letter)}) {
+				if len(longer) < maxSpellings && len(s.paths(r, prefix+next, 1)) > 0 {
+					longer = append(longer, prefix+next)
+				}
+			}
+		}
+		prefixes = longer
+
+		endsElement := i+1 == len(importPath) || importPath[i+1] == '/'
+		for _, prefix := range prefixes {
+			if endsElement && s.Has(r, prefix) {
+				found = append(found, prefix)
+			}
+		}
+	}
+
+	slices.Reverse(found)
+	return found
+}

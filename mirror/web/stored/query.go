@@ -1,0 +1,78 @@
+package stored
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+)
+
+const queryWait = 10 * time.Second
+
+// Resolve returns the version that a query such as "v1.8", "main" or a commit stands for, in the
+// stored module with the longest path that can have a package. It asks the source only if no stored
+// version fits. The version need not be stored.
+func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, error) {
+	if err := s.MayRead(r, importPath); err != nil {
+		return "", err
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), queryWait)
+	defer cancel()
+
+	for p := importPath; p != "."; p = path.Dir(p) {
+		if s.MayRead(r, p) != nil {
+			continue
+		}
+
+		version, err := s.resolveIn(r.WithContext(ctx), p, query)
+		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok && artifact.IsCanonical(refused.Module) {
+			return refused.Module.Version, nil // its page has the reason
+		}
+		if !artifact.IsAbsent(err) {
+			return version, err
+		}
+	}
+	return "", artifact.NotExist("no stored module has %s@%s", importPath, query)
+}
+
+func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, error) {
+	all, err := s.Versions(r, modulePath, false)
+	if err != nil {
+		return "", err
+	} else if len(all) == 0 {
+		return "", artifact.NotExist("no version of %s is stored", modulePath)
+	}
+
+	held, err := s.Versions(r, modulePath, true)
+	if err != nil {
+		return "", err
+	}
+
+	for _, versions := range [][]string{held, slices.Clone(all)} {
+		versions = slices.DeleteFunc(versions, func(version string) bool { return !fits(version, query) })
+		if len(versions) > 0 {
+			return s.preferred(r, modulePath, versions, s.noticesOf(r, modulePath, all))
+		}
+	}
+	return s.config.Node.Query(r, module.Version{Path: modulePath, Version: query})
+}
+
+// fits reports whether query is a prefix of version, or names its commit.
+func fits(version, query string) bool {
+	if semver.IsValid(query) {
+		return strings.HasPrefix(version, query+".")
+	}
+
+	commit, err := module.PseudoVersionRev(version)
+	isCommit := err == nil && len(query) >= 7 && (strings.HasPrefix(commit, query) || strings.HasPrefix(query, commit))
+	return isCommit || version == "v"+query
+}

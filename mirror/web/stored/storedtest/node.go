@@ -1,0 +1,53 @@
+package storedtest
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// Paths implements [stored.Node].
+func (f *Fake) Paths(_ context.Context, prefix string, limit int) (paths []string, _ error) {
+	for _, mv := range f.All() {
+		if strings.HasPrefix(mv.Path, prefix) && !f.at(mv).Upstream {
+			paths = append(paths, mv.Path)
+		}
+	}
+
+	paths = slices.Compact(paths)
+	return paths[:min(len(paths), limit)], nil
+}
+
+// Removed implements [stored.Node].
+func (f *Fake) Removed(context.Context) map[module.Version]bool {
+	removed := map[module.Version]bool{}
+	for _, mv := range f.All() {
+		if errors.As(f.at(mv).Refusal, new(*artifact.RemovedError)) {
+			removed[mv] = true
+		}
+	}
+	return removed
+}
+
+// StoredAt implements [stored.Node].
+func (f *Fake) StoredAt(context.Context, module.Version) time.Time { return Released }
+
+// FetchInfo implements [stored.Node].
+func (f *Fake) FetchInfo(context.Context, module.Version) error { return artifact.ErrOffline }
+
+// Query implements [stored.Node].
+func (f *Fake) Query(r *http.Request, query module.Version) (string, error) {
+	for _, mv := range f.All() {
+		if mv.Path == query.Path && f.at(mv).Branch == query.Version {
+			return mv.Version, f.MayRead(r, mv.Path)
+		}
+	}
+	return "", artifact.NotExist("%s: not found", query)
+}
