@@ -243,8 +243,8 @@ func guardRows() map[string][]guardRow {
 		"/robots.txt":  {{url: "/robots.txt", want: ok}},
 		"/manual":      {{url: "/manual", want: ok}},
 		"/manual/":     {{url: "/manual/access", want: ok}},
-		"/pkg/":        {{url: "/pkg/{path}@{version}", want: wantPackage}},
-		"/src/":        {{url: "/src/{path}@{version}/a.go", want: wantSource}},
+		"/pkg/":        guardPackageRows,
+		"/src/":        guardSourceRows,
 		"/raw/":        {{url: "/raw/{path}@{version}/a.go", want: wantSource}},
 		"/dependents/": {{url: "/dependents/{path}", want: wantPathRight}},
 		"/diff/": {
@@ -260,7 +260,7 @@ func guardRows() map[string][]guardRow {
 			}},
 			{url: "/index?private=1&parts=1", want: wantLogin("", http.StatusOK)},
 		},
-		"/search":  {{url: "/search?q=/q", want: ok, shows: showsStored}, {url: "/search", want: ok}},
+		"/search":  {{url: "/search?q=/q", want: ok, shows: showsStored}, {url: "/search", want: ok}, guardSynopsisRow},
 		"/":        {{url: "/", want: ok}, {url: "/?all=1", want: ok}},
 		"/events":  {{method: "HEAD", url: "/events", want: ok}}, // the stream has the same parts as /health
 		"/assets/": {{url: "/assets/none", want: wantAlways(http.StatusNotFound)}},
@@ -389,7 +389,7 @@ func newGuardSite(t *testing.T) *guardSite {
 	s.Becomes(s.p, blocked+".zip", http.StatusForbidden)
 	s.Await("complete index", func() bool { // the first search builds it, and waits only briefly
 		status, page := s.HTML(s.p, "/search")
-		return status == http.StatusOK && !strings.Contains(page, "still indexing")
+		return status == http.StatusOK && !strings.Contains(page, "Incomplete")
 	}, s.p.Output)
 	return s
 }
@@ -401,6 +401,7 @@ func (s *guardSite) publish(mv module.Version, private, moved bool) {
 		origin += `,"ReadAs":"` + harness.CompanyHost + `/hr/payroll"`
 	}
 	archive := fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n-- a.go --\npackage a\n-- .info --\n{\"Version\":%q,\"Origin\":{%s}}", mv, mv.Path, mv.Version, origin)
+	archive += guardDocuments
 	archive += "\n-- text --\n" + strings.Repeat("worth repacking\n", 50)
 	source := s.Upstream
 	if private {

@@ -56,7 +56,7 @@ func TestPageOfMirror(t *testing.T) {
 		t.Fatalf("the stream did not tell what came in: %v", err)
 	}
 	wants("/search?q=HELLO", 200, `href="/modules/example.com/hello"`)
-	wants("/", 200, `href="/modules/example.com/hello@v1.0.0"`)
+	wants("/", 200, "None has arrived lately") // the release is old
 	page := wants("/modules/example.com/hello?tab=versions", 200, "1 version", harness.DatabaseName, "Committed", "✓")
 	for _, m := range s.Upstream.Versions() {
 		if m.Path == "example.com/hello" && m.Version == "v1.0.0" {

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"iter"
 	"net/http"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -24,7 +25,7 @@ const indexWait = 2 * time.Second
 
 // openSearch opens the index, and returns the handler of /search and /dependents/.
 func (n *Node) openSearch() http.Handler {
-	x := index.New(indexCatalog{n.replica.Retention, n}, n.mirror.Answered)
+	x := index.New(indexCatalog{n.replica.Retention, n}, filepath.Join(n.config.DataDir, "search.gz"), n.mirror.Answered)
 	n.closers.add(x.Close)
 	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
 }
@@ -67,10 +68,14 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 		return inlineFile{bytes.NewReader(data)}, err
 	}
 	f, err := c.n.store.OpenContext(ctx, ref)
-	if errors.Is(err, fs.ErrNotExist) && c.n.cache != nil { // the index reads one zip of each private module
-		return c.n.mirror.OpenInBucket(ctx, ref)
+	if errors.Is(err, fs.ErrNotExist) && c.n.cache != nil {
+		return nil, index.ErrInBucket
 	}
 	return f, err
+}
+
+func (c indexCatalog) OpenInBucket(ctx context.Context, ref artifact.Ref) (index.File, error) {
+	return c.n.mirror.OpenInBucket(ctx, ref)
 }
 
 type inlineFile struct{ *bytes.Reader }

@@ -138,7 +138,7 @@ func (n *Node) openRoutes() (err error) {
 	if err != nil {
 		return err
 	}
-	n.port.Open(handler)
+	n.port.Open(n.site.ErrorsAsPages(handler, pages.withSession))
 	return nil
 }
 

@@ -17,6 +17,7 @@ const libraryBytes = 64 << 20 // of the cache for what pages compute from zips
 // storedModules returns the stored modules as the pages may see them.
 func (n *Node) storedModules() *stored.Modules {
 	return stored.New(stored.Config{Viewer: n.mirror.Viewer(), Library: browse.NewLibrary(libraryBytes),
+		Node:       &storedNode{n: n},
 		Advisories: n.advisoriesOf, Admin: n.adminName, Audit: n.auditView})
 }
 
