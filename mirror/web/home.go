@@ -79,7 +79,11 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	slices.Sort(h.OwnPaths)
 	p.addSynopses(r, h.Own)
 
-	h.Releases, err = p.recentReleases(r, slices.Concat(own[:min(len(own), maxPublic)], slices.DeleteFunc(public, hidden)))
+	arrived := slices.DeleteFunc(slices.Concat(own[:min(len(own), maxPublic)], public), func(a arrival) bool {
+		_, isOld := p.old.Get(a.Version)
+		return isOld || hidden(a)
+	})
+	h.Releases, err = p.recentReleases(r, arrived)
 	return err
 }
 
@@ -98,6 +102,9 @@ func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Ver
 
 	list = slices.DeleteFunc(list, func(v *stored.Version) bool {
 		age := p.now().Sub(v.Released)
+		if age > recentFor && !v.Released.IsZero() {
+			p.old.Put(v.Module, true, 256, 0)
+		}
 		return v.State() != stored.Verified || age > recentFor || age < -time.Hour // authors choose the time
 	})
 	slices.SortStableFunc(list, func(a, b *stored.Version) int { return b.Released.Compare(a.Released) })

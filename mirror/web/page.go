@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/lru"
@@ -45,6 +47,7 @@ type Page struct {
 	clusterCache
 	arrivals arrivals
 	synopses *lru.Cache[artifact.Digest, string] // by zip
+	old      *lru.Cache[module.Version, bool]    // arrivals that are known not to be recent
 }
 
 // New returns a Page. The caller must call Close, which stops the goroutine that streams start.
@@ -63,6 +66,7 @@ func New(c Config) (*Page, error) {
 	}
 	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(chan struct{}, 1)}}
 	p.synopses = lru.New[artifact.Digest, string](1 << 20)
+	p.old = lru.New[module.Version, bool](1 << 20)
 	p.hub = newHub(p, c.Site.NewSlots(c.Streams, c.Streams/4, "open health pages"))
 	return p, nil
 }

@@ -37,8 +37,8 @@ func TestBrowserLongPage(t *testing.T) {
 	s.Want(p, harness.ArtifactPath(mv, artifact.Zip), http.StatusOK)
 
 	b := newBrowser(t)
-	for width, scheme := range map[int64]string{1280: "light", 360: "dark"} {
-		b.screen(width, 800, scheme)
+	for i, scheme := range []string{"light", "dark"} {
+		b.screen([]int64{1280, 360}[i], 800, scheme)
 		b.open(p.URL + "/example.com/LONG@v1.8?tab=doc#readme-late")
 		b.isAt("readme-late")
 		b.fits(scheme)

@@ -29,6 +29,10 @@ func (s *storedNode) Paths(ctx context.Context, prefix string, limit int) ([]str
 	return s.n.replica.Catalog.Modules(ctx, prefix, "", limit)
 }
 
+func (s *storedNode) AllVersions(ctx context.Context, path string) ([]string, error) {
+	return s.n.replica.Catalog.Versions(ctx, path)
+}
+
 func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
 	epoch := s.n.replica.Retention.Epoch()
 	if last := s.removed.Load(); last != nil && last.epoch == epoch {

@@ -1,11 +1,14 @@
 package browse
 
 import (
+	"crypto/sha256"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/google/licensecheck"
+
+	"modmirror/mirror/base/lru"
 )
 
 // A scanner for all licences of the library takes seconds and 100 MB to build. So a small one for the
@@ -24,6 +27,11 @@ const OtherTerms = "other terms"
 
 var usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
 
+// scanned has the results by the hash of the text, which most versions of a module share.
+var scanned = sync.OnceValue(func() *lru.Cache[[32]byte, licensecheck.Coverage] {
+	return lru.New[[32]byte, licensecheck.Coverage](256 << 10)
+})
+
 func newScanner(list string) *licensecheck.Scanner {
 	ids := strings.Fields(list)
 	isLeftOut := func(l licensecheck.License) bool { return l.LRE == "" || !slices.Contains(ids, l.ID) }
@@ -39,9 +47,14 @@ func newScanner(list string) *licensecheck.Scanner {
 func LicenceNames(texts []string) (names []string) {
 	larger := sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences + " " + rarerLicences) })
 	for _, text := range texts {
-		found := usualScanner().Scan([]byte(text))
-		if found.Percent < 95 {
-			found = larger().Scan([]byte(text))
+		digest := sha256.Sum256([]byte(text))
+		found, known := scanned().Get(digest)
+		if !known {
+			found = usualScanner().Scan([]byte(text))
+			if found.Percent < 95 {
+				found = larger().Scan([]byte(text))
+			}
+			scanned().Put(digest, found, int64(128+64*len(found.Match)), 0)
 		}
 
 		for _, m := range found.Match {

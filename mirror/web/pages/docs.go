@@ -137,8 +137,9 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 	}
 	var withDir *stored.Version
 	var firstErr error
-	for _, v := range candidates {
-		if v.Refusal != nil && withDir != nil { // do not open it, and audit it, on a guess
+	for i, v := range candidates {
+		isGuess := withDir != nil || i > 0 && v.Zip.IsZero()
+		if v.Refusal != nil && isGuess { // do not open it, and audit it, on a guess
 			continue
 		}
 		zip, err := p.open(r, v.Module)

@@ -37,7 +37,7 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 		e.Link, e.Label = layout.ModuleURL(mv.Path, mv.Version), "Back to the module"
 		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
 			e.Link, e.Label = layout.RefusedURL(mv.Path, refused.Module.Version), "What you can do"
-		} else if e.Status == http.StatusNotFound {
+		} else if e.Status == http.StatusNotFound && mv.Version == "" {
 			e.Link, e.Fetch, e.Search = "", target, path.Base(target.Path)
 		}
 		return &e
@@ -54,7 +54,7 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 }
 
 // fetchContaining tries each prefix of a path as a module, the longest first, until one has the
-// package. If none has it, the result is the longest module, whose page says so.
+// package. If none has it, the error comes with the longest module.
 func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version) (module.Version, error) {
 	var longest module.Version
 	var absent error
@@ -79,7 +79,7 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 	if longest.Path == "" {
 		return module.Version{Path: target.Path}, absent
 	}
-	return longest, nil
+	return longest, layout.NotFound("%s has no package %s", longest, target.Path)
 }
 
 func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {

@@ -47,8 +47,14 @@ func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.V
 		return err
 	}
 
-	if found, anchor := l.locate(r, target); found != "" && found != target.Path {
-		to := layout.PackageURL(found, target.Version)
+	found, anchor := l.locate(r, target)
+	meant := module.Version{Path: found, Version: target.Version}
+	if others, _ := l.modules.Containing(r, target.Path, target.Version+"+incompatible"); len(others) > 0 {
+		meant = module.Version{Path: target.Path, Version: others[0].Module.Version}
+	}
+
+	if meant.Path != "" && meant != target {
+		to := layout.PackageURL(meant.Path, meant.Version)
 		if query := r.URL.Query().Encode(); query != "" {
 			to += "?" + query
 		}
@@ -97,6 +103,9 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 
 	var found []string
 	for _, modulePath := range l.modules.Spellings(r, importPath) {
+		if modulePath == importPath {
+			return importPath
+		}
 		if dir, ok := l.spellDir(r, module.Version{Path: modulePath, Version: version}, dirIn(modulePath, importPath)); ok {
 			found = append(found, path.Join(modulePath, dir))
 		}
@@ -112,16 +121,16 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 }
 
 func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (string, bool) {
-	if dir == "" {
-		return "", true
+	if module.CanonicalVersion(mv.Version) != mv.Version { // a query is resolved later
+		mv.Version = ""
 	}
 
 	v, err := l.modules.Find(r, mv)
-	if err != nil || !v.IsStored() {
-		v, err = l.modules.Find(r, module.Version{Path: mv.Path})
-	}
 	if err != nil || v.State() != stored.Verified { // do not open a refused zip, and audit it, on a guess
 		return "", false
+	}
+	if dir == "" {
+		return "", true
 	}
 
 	zip, err := l.modules.Zip(r, v.Module, l.site.Turns(r))

@@ -5,6 +5,7 @@ import (
 	"embed"
 	"html/template"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -170,14 +171,12 @@ func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, m
 	if module.CheckPath(mv.Path) != nil || mv.Version != "" {
 		return missing
 	}
-	if others := s.Modules.Spellings(r, mv.Path); len(others) > 0 && len(others[0]) == len(mv.Path) {
-		layout.Redirect(w, r, layout.ModuleURL(others[0], ""))
-		return nil
-	}
 
+	spellings := slices.DeleteFunc(s.Modules.Spellings(r, mv.Path), func(p string) bool { return len(p) != len(mv.Path) })
 	return overviewTemplates.Render(w, r, http.StatusNotFound, "missing", struct {
 		layout.Frame
 		Path       string
 		Containing []*stored.Version
-	}{s.Site.Frame(r, mv.Path), mv.Path, containing})
+		Spellings  []string
+	}{s.Site.Frame(r, mv.Path), mv.Path, containing, spellings})
 }

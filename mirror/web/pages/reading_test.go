@@ -16,9 +16,12 @@ func TestURLsOfPkgGoDev(t *testing.T) {
 	}
 	s.Add("a.org/M@v1.8.2", files).Refusal = &artifact.RefusedError{}
 	s.Add("a.org/M@"+pseudo, files).Branch = "main"
+	s.Add("a.org/old@v3.0.0+incompatible", files)
+	s.Add("a.org/Renamed@v1.0.0", nil).Zip = nil
 
 	for url, want := range map[string]string{
 		"/pkg/a.org/M/sub@v1.8?GOOS=js":     "/pkg/a.org/M/sub@v1.8.1?GOOS=js",
+		"/pkg/a.org/old/sub@v3.0.0":         "/pkg/a.org/old/sub@v3.0.0+incompatible",
 		"/pkg/a.org/M@v1/sub":               "/pkg/a.org/M@v1.80.0/sub",
 		"/pkg/a.org/M/sub@main":             "/pkg/a.org/M/sub@" + pseudo,
 		"/src/a.org/M@0123456/sub/a.go":     "/src/a.org/M@" + pseudo + "/sub/a.go",
@@ -37,6 +40,7 @@ func TestURLsOfPkgGoDev(t *testing.T) {
 	s.want("", "/pkg/a.org/M/sub?tab=doc&utm_source=godoc", 200)
 	s.want("", "/pkg/a.org/M/sub@v1.2.3", 404, `value="v1.2.3"`, "See the stored versions")
 	s.want("", "/pkg/b.org/new/sub@main", 404, `action="/modules/b.org/new/sub"`, `value="main"`)
+	s.want("", "/pkg/a.org/renamed", 404, `action="/modules/a.org/renamed"`)
 	s.want("", "/pkg/net/http@go1.22.0", 404, `href="https://pkg.go.dev/net/http@go1.22.0"`)
 	s.want("", "/pkg/go/corp.example.com/secret", 400, "!https://pkg.go.dev")
 }
@@ -46,11 +50,14 @@ func TestFetchFindsTheModuleOfAPackage(t *testing.T) {
 	s.Add("a.org/m@v1.0.0", map[string]string{"sub/outer/a.go": "package a"}).Upstream = true
 	s.Add("a.org/m/sub@v0.1.0", map[string]string{"inner/a.go": "package a"}).Upstream = true
 
-	for _, dir := range [][2]string{{"inner", "v0.1.0"}, {"outer", "v1.0.0"}, {"none", "v0.1.0"}} {
+	for _, dir := range [][2]string{{"inner", "v0.1.0"}, {"outer", "v1.0.0"}} {
 		path := "a.org/m/sub/" + dir[0]
 		if got := s.ask("POST", path, "").Header().Get("Location"); got != "/go/pkg/"+path+"@"+dir[1] {
 			t.Errorf("the fetch of %s leads to %q", path, got)
 		}
+	}
+	if w := s.ask("POST", "a.org/m/typo?format=json", ""); w.Code != 404 {
+		t.Errorf("the fetch of a package that no module has: %d", w.Code)
 	}
 }
 

@@ -113,6 +113,7 @@ func TestSearchSparesTheBucket(t *testing.T) {
 	}
 
 	n.wantHits("", "sub", "a.org/m20/sub a.org/m00/sub", true)
+	n.wantHits("", "3/sub", "", true)
 	n.wantHits("", "m13/sub", "a.org/m13/sub", true)
 	if n.bucketReads != 3 {
 		t.Errorf("the index has read %d zips from the bucket, want 3", n.bucketReads)
@@ -146,4 +147,15 @@ func TestRemovalAmongManyVersions(t *testing.T) {
 		n.remove(fmt.Sprintf("a.org/m@v1.%d.0", i))
 	}
 	n.wantHits("", "sub", "a.org/m/sub9", false)
+}
+
+func TestSearchReadsTheVersionOfThePages(t *testing.T) {
+	t.Parallel()
+	n := newNode(t)
+	n.add("a.org/m@v11.0.0+incompatible", "subancient/a.go", "package a")
+	n.wantHits("", "sub", "a.org/m/subancient", false)
+
+	n.add("a.org/m@v0.30.0", "subgood/a.go", "package a", "go.mod", "go 1.22")
+	n.add("a.org/m@v0.31.0", "subbad/a.go", "package a", "go.mod", "retract v0.31.0")
+	n.wantHits("", "sub", "a.org/m/subgood", false)
 }

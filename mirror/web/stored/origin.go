@@ -14,9 +14,10 @@ import (
 )
 
 const (
-	dateWait    = 500 * time.Millisecond
-	dateRetry   = 10 * time.Minute
-	dateFetches = 8 // at a time, for one page
+	dateWait      = 500 * time.Millisecond
+	dateRetry     = 10 * time.Minute // after the source has failed
+	dateRetrySoon = 5 * time.Second  // after the page has stopped waiting
+	dateFetches   = 8                // at a time, for one page
 )
 
 // AddDates fetches the release times that verified versions lack, and waits briefly for them. Many
@@ -38,8 +39,13 @@ func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 			if _, asked := s.dated.Get(v.Module); asked || ctx.Err() != nil {
 				return nil
 			}
-			s.dated.Put(v.Module, true, 256, dateRetry)
-			return s.config.Node.FetchInfo(ctx, v.Module)
+
+			s.dated.Put(v.Module, true, 256, dateRetrySoon)
+			err := s.config.Node.FetchInfo(ctx, v.Module)
+			if err != nil && ctx.Err() == nil {
+				s.dated.Put(v.Module, true, 256, dateRetry)
+			}
+			return err
 		})
 	}
 	_ = fetches.Wait() // the page then shows when the version was stored

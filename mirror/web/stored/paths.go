@@ -34,8 +34,16 @@ func (s *Modules) Count(r *http.Request, path string, versions []string) (count 
 
 // Has reports whether the reader may see a stored version of a module that is not removed.
 func (s *Modules) Has(r *http.Request, path string) bool {
-	versions, err := s.Versions(r, path, false)
-	return err == nil && s.Count(r, path, versions) > 0
+	if s.MayRead(r, path) != nil {
+		return false
+	}
+
+	removed := s.Removed(r.Context())
+	versions, err := s.config.Node.AllVersions(r.Context(), path)
+	return err == nil && slices.ContainsFunc(versions, func(version string) bool {
+		mv := module.Version{Path: path, Version: version}
+		return !removed[mv] && s.Shows(r, mv)
+	})
 }
 
 // paths serves hints, which a page can do without. So an error gives no paths.

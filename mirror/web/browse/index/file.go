@@ -15,7 +15,7 @@ import (
 // The file keeps the names of public modules, so that a restart reads no zip again. It has lines of
 // JSON, compressed with gzip, whose checksum finds damage. It only saves work, so errors are ignored.
 const (
-	fileFormat = "modmirror search 1" // the comment in the header
+	fileFormat = "modmirror-search-1" // the comment in the header
 	saveAfter  = 100                  // zips that were read from the disk
 )
 
@@ -66,10 +66,15 @@ func (x *Index) load(sh *shelf) {
 	}
 }
 
-// save writes the file after a complete pass, if that saves enough work.
+// save writes the file after a pass, if that saves enough work.
 func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
+	var unvisited map[uint64]saved
+	if ctx.Err() != nil { // the node stops
+		unvisited = sh.saved
+	}
+
 	sh.saved = nil
-	if sh.unsaved < saveAfter || ctx.Err() != nil {
+	if sh.unsaved < saveAfter {
 		return
 	}
 	sh.unsaved = 0
@@ -82,6 +87,9 @@ func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
 	out, _ := gzip.NewWriterLevel(&data, gzip.BestSpeed) // the level is valid
 	out.Comment = fileFormat
 	encoder := json.NewEncoder(out)
+	for _, row := range unvisited {
+		_ = encoder.Encode(row) // to memory
+	}
 	for _, e := range entries {
 		if n := e.names.Load(); n != noNames && !n.cut && !e.private.Load() {
 			_ = encoder.Encode(saved{n.zip, n.text(0, len(n.lower))}) // to memory

@@ -203,6 +203,7 @@ func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 		s.skipped = append(s.skipped, v)
 	case err == nil:
 		s.countUses(v, f)
+		s.noteGoMod(v, f)
 	}
 }
 

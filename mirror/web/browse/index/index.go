@@ -35,6 +35,7 @@ import (
 	"golang.org/x/mod/semver"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/gomod"
 )
 
 // Catalog is the part of the node's catalog that the index follows.
@@ -112,6 +113,7 @@ type contents struct {
 
 	pending        map[*entry]int  // counts the events that may have made the names of a module obsolete
 	inBucket       map[*entry]bool // modules whose newest zip is not read; true: a query has named it
+	retracted      map[*entry]gomod.Retractions
 	publicZipBytes int64
 }
 
@@ -126,8 +128,9 @@ type entry struct {
 	requirers   atomic.Pointer[requirers] // nil: there are none
 	zips        atomic.Int32              // counts the versions whose zip was stored
 
-	recheck  bool // time alone can make names obsolete
-	versions []*version
+	newestGoMod *version // see noteGoMod
+	recheck     bool     // time alone can make names obsolete
+	versions    []*version
 }
 
 // version is a stored version.
@@ -171,6 +174,7 @@ func newState(privateEpoch uint64) *state {
 	return &state{privateEpoch: privateEpoch, byPath: map[string]*entry{}, byName: map[module.Version]*version{},
 		graph: graph{requirers: map[string]*requirers{}, wantedIDs: map[string]uint32{}, votes: map[*entry]vote{}},
 		contents: contents{pending: map[*entry]int{}, inBucket: map[*entry]bool{},
+			retracted:    map[*entry]gomod.Retractions{},
 			privateNames: shelf{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
 			publicNames:  shelf{maxBytes: 24 << 20, maxModuleBytes: 512 << 10}}}
 }

@@ -25,8 +25,9 @@ type jobs struct {
 }
 
 type job struct {
-	done chan struct{}
-	err  error
+	done  chan struct{}
+	err   error
+	start time.Time
 }
 
 func (j *jobs) open(downloads func() uint64) {
@@ -50,7 +51,7 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 	}
 	current := *slot
 	if started = current == nil; started {
-		current = &job{done: make(chan struct{})}
+		current = &job{done: make(chan struct{}), start: time.Now()}
 		*slot = current
 		j.running.Go(func() {
 			current.err = work(j.ctx, &pace{j.downloads, j.downloads(), time.Now()})
@@ -67,6 +68,17 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 	case <-ctx.Done():
 		return started, ctx.Err()
 	}
+}
+
+// age returns how long the job in slot has run, or 0.
+func (j *jobs) age(slot **job) time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+
+	if *slot == nil {
+		return 0
+	}
+	return time.Since((*slot).start)
 }
 
 // pace makes a job give way to downloads.

@@ -110,9 +110,11 @@ func (q query) matchModule(e *entry) int {
 
 // names reports whether a word has the last element of the path of e.
 func (q query) names(e *entry) bool {
-	q.matchModule(e)
+	unversioned := e.lower[:e.unversioned]
+	name := unversioned[strings.LastIndexByte(unversioned, '/')+1:]
 	return slices.ContainsFunc(q, func(w word) bool {
-		return w.dir != "" || endsWith(e.lower, w.text) || endsWith(e.lower[:e.unversioned], w.text)
+		at := strings.Index(w.text+"/", name+"/")
+		return at >= 0 && endsWith(unversioned, w.text[:at+len(name)]) || strings.HasPrefix(w.text+"/", e.lower+"/")
 	})
 }
 

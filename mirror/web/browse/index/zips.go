@@ -1,6 +1,7 @@
 package index
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -51,6 +52,13 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 		return
 	}
 
+	// The first pass can take many minutes. Queries wait only during its beginning.
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-x.jobs.age(&x.jobs.publicReader)))
+		defer cancel()
+	}
+
 	x.updateShelf(ctx, r, s, &s.publicNames, &x.jobs.publicReader)
 	if x.markNamed(s, parseQuery(text)) {
 		x.updateShelf(ctx, r, s, &s.publicNames, &x.jobs.publicReader)
@@ -98,16 +106,30 @@ func (x *Index) markNamed(s *state, q query) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	count := 0
-	for e := range s.inBucket {
-		if count < maxNamed && q.names(e) {
-			s.inBucket[e] = true
-			s.pending[e]++
-			count++
+	if len(s.inBucket) == 0 {
+		return false
+	}
+
+	// Modules that are read count too, or each reload would read further ones.
+	var named []*entry
+	for _, e := range s.entries {
+		if e.zips.Load() > 0 && q.names(e) {
+			named = append(named, e)
 		}
 	}
-	return count > 0
+	slices.SortFunc(named, mostUsedFirst)
+
+	marked := false
+	for _, e := range named[:min(len(named), maxNamed)] {
+		if _, ok := s.inBucket[e]; ok {
+			s.inBucket[e], marked = true, true
+			s.pending[e]++
+		}
+	}
+	return marked
 }
+
+func mostUsedFirst(a, b *entry) int { return cmp.Or(b.publicUses()-a.publicUses(), a.id-b.id) }
 
 // toRead returns the modules for one pass, the most used first.
 func (x *Index) toRead(s *state, sh *shelf) []*entry {
@@ -123,12 +145,7 @@ func (x *Index) toRead(s *state, sh *shelf) []*entry {
 	}
 	x.mu.Unlock()
 
-	slices.SortFunc(list, func(a, b *entry) int {
-		if more := b.publicUses() - a.publicUses(); more != 0 {
-			return more
-		}
-		return a.id - b.id
-	})
+	slices.SortFunc(list, mostUsedFirst)
 	return list
 }
 
@@ -146,9 +163,10 @@ func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) erro
 		x.mu.Unlock()
 
 		fresh, isNewest, err := x.namesOf(ctx, p, s, sh, e)
-		if err == nil {
-			sh.bytes += fresh.size() - e.names.Swap(fresh).size()
+		if err != nil {
+			fresh = x.ifServed(ctx, e.names.Load())
 		}
+		sh.bytes += fresh.size() - e.names.Swap(fresh).size()
 
 		x.mu.Lock()
 		e.recheck = sh.private || !isNewest || err != nil
@@ -162,13 +180,24 @@ func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) erro
 	return nil
 }
 
+// ifServed returns n, or no names if their version is removed or refused.
+func (x *Index) ifServed(ctx context.Context, n *names) *names {
+	if n == noNames || n.version.gone.Load() {
+		return noNames
+	}
+	if man, err := x.catalog.Served(ctx, n.version.module()); err == nil && man.Zip.IsZero() {
+		return noNames
+	}
+	return n
+}
+
 // noteRead records the result of reading a module that had so many changes. The caller holds Index.mu.
 func (s *state) noteRead(e *entry, changes int, err error) {
 	switch {
 	case err == nil:
 		delete(s.inBucket, e)
 	case errors.Is(err, ErrInBucket):
-		s.inBucket[e] = false
+		s.inBucket[e] = s.inBucket[e] && s.pending[e] != changes // a query may have named it meanwhile
 	default:
 		s.pending[e]++
 	}
@@ -186,7 +215,7 @@ func (s *state) noteRead(e *entry, changes int, err error) {
 func (x *Index) namesOf(ctx context.Context, p *pace, s *state, sh *shelf, e *entry) (
 	_ *names, isNewest bool, _ error) {
 	old := e.names.Load()
-	all := slices.DeleteFunc(x.versionsOf(e), func(v *version) bool { return v.gone.Load() || !v.hasZip.Load() })
+	all := x.candidates(s, e)
 
 	for i, v := range all[:min(len(all), maxRefused)] {
 		switch man, err := x.catalog.Served(ctx, v.module()); {

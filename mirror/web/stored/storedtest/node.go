@@ -51,3 +51,13 @@ func (f *Fake) Query(r *http.Request, query module.Version) (string, error) {
 	}
 	return "", artifact.NotExist("%s: not found", query)
 }
+
+// AllVersions implements [stored.Node].
+func (f *Fake) AllVersions(_ context.Context, path string) (versions []string, _ error) {
+	for _, mv := range f.All() {
+		if mv.Path == path && !f.at(mv).Upstream {
+			versions = append(versions, mv.Version)
+		}
+	}
+	return versions, nil
+}

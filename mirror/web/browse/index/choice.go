@@ -1,0 +1,53 @@
+package index
+
+import (
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact/gomod"
+)
+
+const maxRetractionBytes = 16 << 10 // of one module; more are ignored
+
+func (v *version) isIncompatible() bool { return strings.HasSuffix(v.name, "+incompatible") }
+
+// noteGoMod keeps what the newest go.mod that an author wrote says about the other versions. The
+// caller holds Index.mu.
+func (s *state) noteGoMod(v *version, f *gomod.File) {
+	e := v.entry
+	isMadeUp := f.Go == "" && len(f.Require)+len(f.Retract) == 0
+	if isMadeUp || v.isIncompatible() || e.newestGoMod != nil && newestFirst(v, e.newestGoMod) > 0 {
+		return
+	}
+
+	e.newestGoMod = v
+	delete(s.retracted, e)
+	if len(f.Retract) > 0 && f.Retract.Size() <= maxRetractionBytes {
+		s.retracted[e] = f.Retract
+	}
+	if e.names.Load() != noNames || s.pending[e] > 0 {
+		s.pending[e]++
+	}
+}
+
+// candidates returns the versions of e that have a zip, in the order in which the pages prefer them:
+// retracted ones come late, and +incompatible ones last if the module has a go.mod.
+func (x *Index) candidates(s *state, e *entry) []*version {
+	x.mu.Lock()
+	retracted, hasGoMod := s.retracted[e], e.newestGoMod != nil
+	x.mu.Unlock()
+
+	flaw := func(v *version) int {
+		switch {
+		case hasGoMod && v.isIncompatible():
+			return 2
+		case retracted.Contains(v.name):
+			return 1
+		}
+		return 0
+	}
+
+	all := slices.DeleteFunc(x.versionsOf(e), func(v *version) bool { return v.gone.Load() || !v.hasZip.Load() })
+	slices.SortStableFunc(all, func(a, b *version) int { return flaw(a) - flaw(b) })
+	return all
+}
