@@ -27,6 +27,7 @@ type loginReport struct {
 	Checked  string         `json:"downloaded,omitempty"` // the module version downloaded as a test
 	Notes    []string       `json:"notes,omitempty"`
 	Problems []string       `json:"problems,omitempty"`
+	Refused  bool           `json:"refused,omitzero"` // the login would harm other modules, so nothing has changed
 }
 
 func loginCommand() *cobra.Command {
@@ -80,6 +81,9 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 		if err != nil {
 			return err
 		}
+		if report.Refused {
+			return report.finish(cmd, *asJSON, "The login to "+l.URL+" has changed nothing.")
+		}
 		return report.finish(cmd, *asJSON, "You are logged in to "+l.URL+".")
 	}
 	return cmd
@@ -87,15 +91,12 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 
 // logIn signs in and sets up the machine. Nothing changes before the mirror has given a token.
 func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport, error) {
-	goCommand, err := login.FindGo(ctx)
+	machine, err := login.FindMachine(ctx, !l.Netrc)
 	if err != nil {
 		return nil, err
 	}
-	l.Netrc = l.Netrc || !goCommand.HasGOAUTH()
-	helper, err := login.Helper()
-	if err != nil && !l.Netrc {
-		return nil, err
-	}
+	l.Netrc = l.Netrc || !machine.HasGOAUTH()
+
 	if err := l.SignIn(ctx, how); err != nil {
 		return nil, err
 	}
@@ -107,24 +108,22 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 	if err != nil {
 		return nil, err
 	}
-	report, old := &loginReport{URL: l.URL}, state.Remove(l.URL)
+
+	report, issued := &loginReport{URL: l.URL}, *l
 	var spare *login.Login
-	if old != nil {
+	if old := state.Find(l.URL); old != nil {
 		spare = report.renew(ctx, l, *old)
 	}
-	state.Logins = append(state.Logins, *l)
-	if err := report.apply(ctx, state, goCommand, helper); err != nil {
-		return nil, err
-	}
-	if l.Netrc {
-		err = l.SetNetrc()
-		report.Netrc, _ = login.NetrcFile()
-	} else if old != nil && old.Netrc {
-		err = old.UnsetNetrc()
+
+	report.Changes, err = machine.LogIn(ctx, state, l)
+	if errors.As(err, new(*login.ConflictError)) {
+		return abandon(ctx, issued, err), nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("change the netrc file: %w", err)
+		return nil, err
 	}
+	report.Netrc = l.NetrcFile
+
 	if spare != nil {
 		if err := spare.Revoke(ctx); err != nil {
 			report.Notes = append(report.Notes, fmt.Sprintf(staysValid, err))
@@ -138,8 +137,17 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 			check = ""
 		}
 	}
-	report.check(ctx, goCommand, check)
+	report.check(ctx, machine.Go, check)
 	return report, nil
+}
+
+// abandon revokes the token of a login that the machine cannot use, and reports why.
+func abandon(ctx context.Context, l login.Login, why error) *loginReport {
+	r := &loginReport{URL: l.URL, Changes: []login.Change{}, Problems: []string{login.Printable(why.Error())}, Refused: true}
+	if err := l.Revoke(ctx); err != nil {
+		r.Notes = []string{fmt.Sprintf(staysValid, err)}
+	}
+	return r
 }
 
 const staysValid = "A token that this machine no longer needs stays valid until it expires: %v"
@@ -175,19 +183,6 @@ func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored stri
 	default:
 		r.Problems = append(r.Problems, fmt.Sprintf("the download as a check failed: %v", err))
 	}
-}
-
-// apply changes the go command's settings for the logins of state, and saves it.
-func (r *loginReport) apply(ctx context.Context, state *login.State, goCommand login.Go, helper string) error {
-	have, err := goCommand.Settings()
-	if err != nil {
-		return err
-	}
-	r.Changes = append([]login.Change{}, state.Plan(have, helper)...)
-	if err := goCommand.Apply(ctx, r.Changes); err != nil {
-		return err
-	}
-	return state.Save()
 }
 
 // finish prints the report. Problems make the command fail.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,29 +50,26 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 		if err != nil {
 			return err
 		}
-		goCommand, err := login.FindGo(ctx)
+		l = new(*l) // the logout removes it from state
+		needsHelper := slices.ContainsFunc(state.Logins, func(o login.Login) bool { return o.URL != l.URL && !o.Netrc })
+		machine, err := login.FindMachine(ctx, needsHelper)
 		if err != nil {
 			return err
 		}
-		l = state.Remove(l.URL)
+
 		report := &loginReport{URL: l.URL}
 		if err := l.Revoke(ctx); err != nil && !*force {
 			return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
 		} else if err != nil {
 			report.Notes = append(report.Notes, fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", l.URL))
 		}
+
+		if report.Changes, err = machine.LogOut(ctx, state, l.URL); err != nil {
+			return err
+		}
 		if l.Netrc {
-			if err := l.UnsetNetrc(); err != nil {
-				return fmt.Errorf("change the netrc file: %w", err)
-			}
-			report.Netrc, _ = login.NetrcFile()
-		}
-		helper, err := login.Helper()
-		if next := state.Find(""); err != nil && next != nil && !next.Netrc {
-			return err
-		}
-		if err := report.apply(ctx, state, goCommand, helper); err != nil {
-			return err
+			usual, _ := login.NetrcFile()
+			report.Netrc = cmp.Or(l.NetrcFile, usual)
 		}
 		return report.finish(cmd, *asJSON, "You are logged out of "+l.URL+".")
 	}

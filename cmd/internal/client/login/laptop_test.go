@@ -26,7 +26,7 @@ type settings = map[string]string
 func plan(s *State, have settings) settings {
 	now := settings{}
 	maps.Copy(now, have)
-	for _, c := range s.Plan(have, helper) {
+	for _, c := range s.Plan(have, Machine{Helper: helper, Getenv: func(string) string { return "" }}) {
 		if now[c.Name] = c.To; c.To == "" {
 			delete(now, c.Name)
 		}
@@ -48,7 +48,7 @@ func TestLoginSettings(t *testing.T) {
 			settings{"GOAUTH": helper + ";git /src;netrc"}},
 		"GOAUTH was off":         {own, settings{"GOAUTH": "off"}, settings{"GOAUTH": helper}},
 		"netrc needs no GOAUTH":  {netrc, nil, settings{"GOAUTH": ""}},
-		"netrc is added":         {netrc, settings{"GOAUTH": "git /src"}, settings{"GOAUTH": "netrc;git /src"}},
+		"netrc stays unread":     {netrc, settings{"GOAUTH": "git /src"}, settings{"GOAUTH": helper + ";git /src"}},
 		"served patterns go":     {own, settings{"GOPRIVATE": "corp.example.com,corp.example.com/a/*"}, nil},
 		"other patterns stay":    {own, settings{"GOPRIVATE": "corp.example.com/a,b.test"}, settings{"GOPRIVATE": "b.test"}},
 		"GONOPROXY stays narrow": {own, settings{"GOPRIVATE": "b.test", "GONOPROXY": "corp.example.com"}, settings{"GOPRIVATE": "b.test", "GONOPROXY": "none"}},
@@ -120,21 +120,21 @@ func TestObstacles(t *testing.T) {
 func TestNetrcKeepsTheRest(t *testing.T) {
 	const ours, other = "machine goproxy.example.com login modmirror password new\n", "machine b.test login u password machine\n"
 	for name, tt := range map[string]struct{ before, rest string }{
-		"no file":              {"", ""},
-		"old tokens":           {"machine goproxy.example.com login a password 1\n" + other + "machine GOPROXY.example.com password 2 login a", other},
-		"an entry of 4 lines":  {"machine goproxy.example.com\n  login a # mine\n  password 1\n  account x\n" + other, other},
-		"another port":         {"machine goproxy.example.com:8443 login a password 1\n", "machine goproxy.example.com:8443 login a password 1\n"},
-		"comments":             {"# machine goproxy.example.com login a password 1\n", "# machine goproxy.example.com login a password 1\n"},
-		"a macro and default":  {"macdef m\nmachine goproxy.example.com\n\ndefault login a password b", "macdef m\nmachine goproxy.example.com\n\ndefault login a password b"},
-		"a byte order mark":    {"\ufeffmachine goproxy.example.com login a password 1\n" + other, other},
-		"UTF-16":               {"\xff\xfe#\x00\n\x00", "#\n"},
-		"Latin-1":              {"# \xe4\n", "# \xe4\n"},
-		"a foreign field":      {other + "machine goproxy.example.com\n login a\n region eu\n password 1\n", other},
-		"no last newline":      {"machine b.test login u password p", "machine b.test login u password p"},
-		"a hash in a password": {"machine goproxy.example.com login a password 1#2 " + other, other},
-		"a quoted password":    {"machine goproxy.example.com login a password \"1 #2\"\n" + other, other},
-		"long lines":           {strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9), strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9)},
-		"CRLF":                 {"machine goproxy.example.com\r\nlogin a\r\npassword 1\r\n# x\r\n", "# x\r\n"},
+		"no file":                       {"", ""},
+		"the user's entry for the host": {"machine goproxy.example.com login a password 1\n", "machine goproxy.example.com login a password 1\n"},
+		"an entry of 4 lines":           {"machine goproxy.example.com\n  login a # mine\n  password new\n  account x\n" + other, other},
+		"another port":                  {"machine goproxy.example.com:8443 login a password 1\n", "machine goproxy.example.com:8443 login a password 1\n"},
+		"comments":                      {"# machine goproxy.example.com login a password 1\n", "# machine goproxy.example.com login a password 1\n"},
+		"a macro and default":           {"macdef m\nmachine goproxy.example.com\n\ndefault login a password b", "macdef m\nmachine goproxy.example.com\n\ndefault login a password b"},
+		"a byte order mark":             {"\ufeffmachine goproxy.example.com login a password new\n" + other, other},
+		"UTF-16":                        {"\xff\xfe#\x00\n\x00", "#\n"},
+		"Latin-1":                       {"# \xe4\n", "# \xe4\n"},
+		"a foreign field":               {other + "machine goproxy.example.com\n login a\n region eu\n password new\n", other},
+		"no last newline":               {"machine b.test login u password p", "machine b.test login u password p"},
+		"a hash in a field":             {"machine goproxy.example.com login 1#2 password new " + other, other},
+		"a quoted field":                {"machine goproxy.example.com login \"1 #2\" password new\n" + other, other},
+		"long lines":                    {strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9), strings.Repeat("machine b.test login u password "+strings.Repeat("p", 1000)+"\n", 9)},
+		"CRLF":                          {"machine goproxy.example.com\r\nlogin a\r\npassword new\r\n# x\r\n", "# x\r\n"},
 	} {
 		dir := t.TempDir()
 		file, link := filepath.Join(dir, "dotfile"), filepath.Join(dir, "netrc")
@@ -145,12 +145,13 @@ func TestNetrcKeepsTheRest(t *testing.T) {
 				t.Fatal("cannot write the file")
 			}
 		}
-		l := Login{URL: mirrorURL + "/go", Token: "new"}
+		l := Login{URL: mirrorURL + "/go", Token: "new", Netrc: true}
+		set := func() error { return new(State).setNetrc(&l, false) }
 		first := ours
 		if name == "CRLF" {
 			first = strings.ReplaceAll(ours, "\n", "\r\n")
 		}
-		for i, step := range []func() error{l.SetNetrc, l.SetNetrc, l.UnsetNetrc} {
+		for i, step := range []func() error{set, set, func() error { return new(State).unsetNetrc(&l) }} {
 			err := step()
 			got, _ := os.ReadFile(file)
 			info, _ := os.Stat(file)
@@ -242,6 +243,57 @@ func TestLoadAfterAWindowsEditor(t *testing.T) {
 		}
 		if s, err := Load(); err != nil || s.Find("").Token != "secret" {
 			t.Errorf("Load of %q: %+v, %v", data, s, err)
+		}
+	}
+}
+
+func TestLogoutRestoresPatternsBesideNewOnes(t *testing.T) {
+	s := &State{Logins: []Login{{URL: mirrorURL, Private: []string{"corp.test"}, Served: []string{"corp.test"}}}}
+	have := plan(s, settings{"GOPRIVATE": "corp.test"})
+
+	have["GOPRIVATE"] = "later.test"
+	if have = plan(s, have); have["GONOSUMDB"] != "later.test,corp.test" {
+		t.Errorf("after a renewal: %v", have)
+	}
+
+	s.Remove(mirrorURL)
+	if have = plan(s, have); !maps.Equal(have, settings{"GOPRIVATE": "later.test,corp.test"}) {
+		t.Errorf("after the logout: %v", have)
+	}
+}
+
+func TestRenewalInAnotherShellKeepsGOPRIVATE(t *testing.T) {
+	s := &State{Logins: []Login{{URL: mirrorURL, Private: []string{"corp.test"}}}}
+	s.Plan(nil, Machine{Getenv: func(name string) string { return settings{"GOPRIVATE": "b.test"}[name] }})
+
+	if got := plan(s, s.Written)["GONOSUMDB"]; got != "b.test,corp.test" {
+		t.Errorf("GONOSUMDB=%s", got)
+	}
+}
+
+func TestEachRemedyEndsAConflict(t *testing.T) {
+	const vendor = "https://me:secret@vendor.test,direct"
+	for name, tt := range map[string]struct {
+		have    settings
+		private []string
+		want    string // GOPROXY; "": a conflict
+	}{
+		"no remedy":              {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, nil, ""},
+		"the mirror serves them": {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, []string{"b.test/*/*"}, mirrorURL},
+		"the pattern is removed": {settings{"GOPROXY": vendor}, nil, mirrorURL},
+		"the mirror is in front": {settings{"GOPROXY": mirrorURL + "," + vendor, "GONOSUMDB": "b.test"}, nil, mirrorURL + "," + vendor},
+	} {
+		s, l := new(State), Login{URL: mirrorURL, Private: tt.private}
+		if err := s.protectOthers(&l, tt.have, func(string) string { return "" }); err != nil {
+			if tt.want != "" || strings.Contains(err.Error(), "me:secret") {
+				t.Errorf("%s: %v", name, err)
+			}
+			continue
+		}
+
+		s.Logins = []Login{l}
+		if got := plan(s, tt.have); got["GOPROXY"] != tt.want || got["GONOPROXY"] != "" {
+			t.Errorf("%s: %v, want GOPROXY=%s", name, got, tt.want)
 		}
 	}
 }

@@ -6,6 +6,9 @@
 //	{"logins": [{"url": "https://goproxy.example.com", "token": "mmt_…", …}],
 //	 "original": {"GOPROXY": ""}, "written": {"GOPROXY": "https://goproxy.example.com"}}
 //
+// Modules that the mirror does not serve keep their source, their credential and their privacy. If
+// the settings of the go command cannot express that, [Machine.LogIn] changes nothing.
+//
 // The file is replaced by a rename, so parallel go commands never read half of it. The go command
 // gets the tokens from [WriteCredentials] (go help goauth), or from netrc.
 package login
@@ -36,6 +39,8 @@ type Login struct {
 	GOSUMDB string   `json:"gosumdb,omitempty"` // key of the mirror's own checksum database
 	Private []string `json:"private,omitempty"` // patterns of the private modules that it serves
 	Served  []string `json:"served,omitempty"`  // the parts of Private in which no module is refused
+
+	NetrcFile string `json:"netrcFile,omitempty"` // the file with the token; "": that of [NetrcFile]
 }
 
 // State is the content of the file.
@@ -43,6 +48,14 @@ type State struct {
 	Logins   []Login           `json:"logins"`   // the last one is current
 	Original map[string]string `json:"original"` // the go command's settings without any login
 	Written  map[string]string `json:"written"`  // its settings after the last login or logout
+
+	// Inherited has the patterns of the environment variable GOPRIVATE at all logins so far. A
+	// renewal may run in a shell that lacks the variable.
+	Inherited []string `json:"inherited,omitempty"`
+	// Direct has patterns of private modules that GOPROXY led to their repositories before the login.
+	Direct []string `json:"direct,omitempty"`
+	// Created has the netrc files that did not exist before a login.
+	Created []string `json:"created,omitempty"`
 }
 
 // File returns the name of the file with the state.

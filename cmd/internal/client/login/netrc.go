@@ -3,11 +3,11 @@ package login
 import (
 	"errors"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 
 	"modmirror/mirror/base/textfile"
@@ -31,32 +31,57 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// SetNetrc replaces the entries for the mirror's host with one for l, and keeps the rest of the file.
-// The entry comes first, because the go command stops reading at "default".
-func (l *Login) SetNetrc() error {
-	return l.editNetrc(func(text, host string) string {
+// setNetrc puts an entry for l at the top of the file, where it wins. Older entries of the host stay
+// for the time after the logout. With withPath, the entry of a mirror below a path prefix names that
+// path, which Go reads from 1.24 on. The host's other services then keep their credential.
+func (s *State) setNetrc(l *Login, withPath bool) (err error) {
+	if l.NetrcFile, err = NetrcFile(); err != nil {
+		return err
+	}
+	if l.NetrcFile, err = filepath.Abs(l.NetrcFile); err != nil {
+		return err
+	}
+	if !exists(l.NetrcFile) {
+		s.Created = union(s.Created, []string{l.NetrcFile})
+	}
+
+	_, machine, _ := strings.Cut(l.URL, "://")
+	if !withPath {
+		machine, _, _ = strings.Cut(machine, "/")
+	}
+
+	return editNetrc(l.NetrcFile, func(text string) string {
 		newline := "\n"
 		if strings.Contains(text, "\r\n") {
 			newline = "\r\n"
 		}
-		return "machine " + host + " login modmirror password " + l.Token + newline + withoutMachine(text, host, "")
+		return "machine " + machine + " login modmirror password " + l.Token + newline + withoutPassword(text, l.Token)
 	})
 }
 
-// UnsetNetrc removes the entry that SetNetrc wrote, unless the user has changed its password.
-func (l *Login) UnsetNetrc() error {
-	return l.editNetrc(func(text, host string) string { return withoutMachine(text, host, l.Token) })
+// unsetNetrc removes the entry that setNetrc wrote, unless the user has changed its password. l may be nil.
+func (s *State) unsetNetrc(l *Login) (err error) {
+	if l == nil || !l.Netrc {
+		return nil
+	}
+
+	file := l.NetrcFile
+	if file == "" {
+		if file, err = NetrcFile(); err != nil {
+			return err
+		}
+	}
+	if err := editNetrc(file, func(text string) string { return withoutPassword(text, l.Token) }); err != nil {
+		return err
+	}
+
+	if info, err := os.Lstat(file); err == nil && info.Size() == 0 && slices.Contains(s.Created, file) {
+		return os.Remove(file)
+	}
+	return nil
 }
 
-func (l *Login) editNetrc(edit func(text, host string) string) error {
-	u, err := url.Parse(l.URL)
-	if err != nil {
-		return err
-	}
-	file, err := NetrcFile()
-	if err != nil {
-		return err
-	}
+func editNetrc(file string, edit func(text string) string) error {
 	b, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -65,23 +90,23 @@ func (l *Login) editNetrc(edit func(text, host string) string) error {
 	if err != nil {
 		old = string(b) // in another encoding, such as Latin-1: its bytes stay
 	}
-	if text := edit(old, u.Host); text != old {
+	if text := edit(old); text != old {
 		return writePrivate(file, []byte(text))
 	}
 	return nil
 }
 
 // netrcElement matches a comment, a macro, an entry, or another word. An entry may span lines. Its
-// groups are the host and the fields. Some programs write fields that the format lacks, such as port.
+// group has the fields. Some programs write fields that the format lacks, such as port.
 var netrcElement = regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
-	`[ \t]*machine\s+(\S+)((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
+	`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
 	`(?:login|password|account)\s+\S+|\S+`)
 
-// withoutMachine returns text without the entries of a host that contain password.
-func withoutMachine(text, host, password string) string {
+// withoutPassword returns text without the entries that have a password.
+func withoutPassword(text, password string) string {
 	return netrcElement.ReplaceAllStringFunc(text, func(element string) string {
 		m := netrcElement.FindStringSubmatch(element)
-		if !strings.EqualFold(m[1], host) || !strings.Contains(m[2], password) {
+		if !slices.Contains(strings.Fields(m[1]), password) {
 			return element
 		}
 		return ""

@@ -2,12 +2,10 @@ package login
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
-
-	"golang.org/x/mod/module"
 )
 
 // variables are the settings of the go command that a login changes.
@@ -24,151 +22,135 @@ type Change struct {
 }
 
 // Plan returns the changes that make the go command use the current login. Without a login, they
-// restore the original settings. have is the go command's configuration file, and helper the
-// command line for GOAUTH. A setting that the user has changed since becomes its original value.
-func (s *State) Plan(have map[string]string, helper string) (changes []Change) {
+// restore the original settings. have is the go command's configuration file.
+func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 	original := map[string]string{}
 	for _, name := range variables {
-		original[name] = have[name]
-		if written, ok := s.Written[name]; ok && written == have[name] {
-			original[name] = s.Original[name]
-		}
+		original[name] = s.originalOf(name, have[name])
 	}
-	if auth := split(original["GOAUTH"], ";"); slices.ContainsFunc(auth, isHelper) {
-		original["GOAUTH"] = strings.Join(slices.DeleteFunc(auth, isHelper), ";")
-	}
-	want := original
+	s.Original, s.Written = original, maps.Clone(original)
+	s.Inherited = union(s.Inherited, patternsOf(m.Getenv("GOPRIVATE")))
+
 	if l := s.Find(""); l != nil {
-		want = l.settings(original, helper)
+		s.planSources(*l, m.Getenv)
+		s.planAuth(m.Helper)
 	}
-	s.Original, s.Written = original, want
+
 	for _, name := range variables {
-		if have[name] != want[name] {
-			changes = append(changes, Change{name, have[name], want[name]})
+		if have[name] != s.Written[name] {
+			changes = append(changes, Change{name, have[name], s.Written[name]})
 		}
 	}
 	return changes
 }
 
-// settings returns the user's settings, changed for l.
-func (l *Login) settings(original map[string]string, helper string) map[string]string {
-	want := maps.Clone(original)
-	want["GOPROXY"] = l.URL
-	want["GOSUMDB"] = cmp.Or(l.GOSUMDB, original["GOSUMDB"])
-
-	// GOAUTH replaces its default, netrc, so the other credentials must be named. The first entry wins.
-	auth := slices.DeleteFunc(split(cmp.Or(original["GOAUTH"], "netrc"), ";"), func(s string) bool { return s == "off" })
-	if !l.Netrc {
-		want["GOAUTH"] = strings.Join(append([]string{helper}, auth...), ";")
-	} else if !slices.Contains(auth, "netrc") {
-		want["GOAUTH"] = strings.Join(append([]string{"netrc"}, auth...), ";")
+// originalOf returns the value that a setting would have without any login. The user's later
+// changes stay.
+func (s *State) originalOf(name, have string) string {
+	written, ok := s.Written[name]
+	switch {
+	case !ok:
+		return have
+	case have == written:
+		return s.Original[name]
+	case name == "GOPROXY", name == "GOSUMDB":
+		return have
+	case name == "GOAUTH":
+		added := without(split(written, ";"), append(split(s.Original[name], ";"), "netrc"))
+		return strings.Join(without(split(have, ";"), added), ";")
 	}
 
-	// Patterns of modules that the mirror does not serve stay, or their names would leak.
-	others := func(name string) []string { return slices.DeleteFunc(split(original[name], ","), l.Serves) }
-	want["GOPRIVATE"] = strings.Join(others("GOPRIVATE"), ",")
-	for _, name := range []string{"GONOPROXY", "GONOSUMDB"} {
-		want[name] = strings.Join(others(name), ",")
-		if want[name] == "" && original[name] != "" && want["GOPRIVATE"] != "" {
-			want[name] = "none" // an empty value would stand for GOPRIVATE
-		}
+	// A pattern that a login has removed comes back, or its names would leak after the logout.
+	had := patternsOf(cmp.Or(s.Original[name], s.Original["GOPRIVATE"]))
+	removed := without(had, patternsOf(cmp.Or(written, s.Written["GOPRIVATE"])))
+	if len(removed) == 0 || name != "GOPRIVATE" && have == "" {
+		return have
 	}
-	if l.GOSUMDB == "" && len(l.Private) > 0 { // the public checksum database does not know them
-		unchecked := split(cmp.Or(want["GONOSUMDB"], want["GOPRIVATE"]), ",")
-		unchecked = slices.DeleteFunc(unchecked, func(p string) bool { return p == "none" })
-		want["GONOSUMDB"] = strings.Join(append(unchecked, l.Private...), ",")
-	}
-	return want
+	return strings.Join(union(patternsOf(have), removed), ",")
 }
 
-// Serves reports whether all modules of a GOPRIVATE pattern are private modules that the mirror serves.
-func (l *Login) Serves(pattern string) bool {
-	return module.MatchPrefixPatterns(strings.Join(l.Served, ","), strings.TrimSuffix(pattern, "/")+"/*")
+// planSources sets the proxy, the checksum database and the patterns in s.Written.
+func (s *State) planSources(l Login, getenv func(string) string) {
+	want := s.Written
+	if !l.leads(want["GOPROXY"]) {
+		want["GOPROXY"] = l.URL
+	}
+
+	// If the environment names other servers, these must not get the names of the mirror's modules.
+	proxies := cmp.Or(getenv("GOPROXY"), want["GOPROXY"])
+	if !l.leads(proxies) {
+		l.Served, l.GOSUMDB = nil, ""
+	}
+	if cmp.Or(getenv("GOSUMDB"), l.GOSUMDB) != l.GOSUMDB {
+		l.GOSUMDB = ""
+	}
+
+	// With GOSUMDB=off or another database, a private module may be in GONOPROXY alone.
+	var unchecked []string
+	if former := want["GOSUMDB"]; l.GOSUMDB != "" && former != "" && former != l.GOSUMDB {
+		unchecked = l.beyond(patternsOf(cmp.Or(getenv("GONOPROXY"), want["GONOPROXY"], getenv("GOPRIVATE"), want["GOPRIVATE"])))
+	}
+	if slices.ContainsFunc(unchecked, func(p string) bool { return excludes(getenv("GONOSUMDB"), p) }) {
+		l.GOSUMDB = ""
+	}
+	want["GOSUMDB"] = cmp.Or(l.GOSUMDB, want["GOSUMDB"])
+
+	direct := l.beyond(s.Direct)
+	for _, other := range s.Logins {
+		unchecked = union(unchecked, l.beyond(other.Private))
+		if !other.isIn(proxies) {
+			direct = union(direct, l.beyond(other.Private))
+		}
+	}
+
+	if l.GOSUMDB == "" { // the public checksum database does not know them
+		unchecked = union(unchecked, l.Private)
+	}
+
+	if private := patternsOf(want["GOPRIVATE"]); slices.ContainsFunc(private, l.Serves) {
+		want["GOPRIVATE"] = strings.Join(slices.DeleteFunc(private, l.Serves), ",")
+	}
+	s.planList(&l, "GONOPROXY", slices.DeleteFunc(direct, l.overlaps))
+	s.planList(&l, "GONOSUMDB", unchecked)
 }
 
-// bypasses returns the first pattern of a list that matches private modules of the mirror.
-func (l *Login) bypasses(list string) string {
-	for _, p := range split(list, ",") {
-		if l.Serves(p) || slices.ContainsFunc(l.Private, func(served string) bool { return module.MatchPrefixPatterns(p, served) }) {
-			return p
-		}
+// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and adds others. An empty list
+// stands for GOPRIVATE. A list in the file hides that, also if GOPRIVATE is in the environment.
+func (s *State) planList(l *Login, name string, add []string) {
+	private := union(patternsOf(s.Written["GOPRIVATE"]), s.Inherited)
+	list := patternsOf(s.Original[name])
+	if len(add) == 0 && !slices.ContainsFunc(list, l.Serves) {
+		return
 	}
-	return ""
+
+	if s.Original[name] == "" {
+		list = slices.Clone(private)
+	}
+
+	list = union(slices.DeleteFunc(list, l.Serves), add)
+	if len(list) == 0 && len(private) > 0 {
+		list = []string{"none"}
+	}
+	s.Written[name] = strings.Join(list, ",")
 }
 
-// Obstacles describes the settings that defeat the current login, and that Plan cannot change:
-// environment variables, and patterns that also match modules outside the mirror.
-func (s *State) Obstacles(getenv func(string) string) (problems []string) {
-	l := s.Find("")
-	const advice = "remove it from your shell profile and your editor's settings"
-	overrides := func(name string, harmful bool) {
-		if harmful && getenv(name) != "" {
-			problems = append(problems, fmt.Sprintf("the environment variable %s overrides the new setting: %s", name, advice))
-		}
-	}
-	first, _, _ := strings.Cut(strings.ReplaceAll(getenv("GOPROXY"), "|", ","), ",")
-	overrides("GOPROXY", strings.TrimSuffix(strings.TrimRight(first, "/"), "/uncompressed") != l.URL)
-	overrides("GOSUMDB", l.GOSUMDB != "" && getenv("GOSUMDB") != l.GOSUMDB)
-	overrides("GOAUTH", !slices.ContainsFunc(split(getenv("GOAUTH"), ";"), func(entry string) bool {
-		return isHelper(entry) || l.Netrc && entry == "netrc"
-	}))
+// planAuth sets GOAUTH in s.Written. It replaces its default, netrc, and its first entry wins.
+func (s *State) planAuth(helper string) {
+	entries := without(split(cmp.Or(s.Original["GOAUTH"], "netrc"), ";"), []string{"off"})
+	readsNetrc := slices.Contains(entries, "netrc")
+	allInNetrc := !slices.ContainsFunc(s.Logins, func(l Login) bool { return !l.Netrc })
 
-	// effective returns the list that the go command uses for name, and where it comes from.
-	effective := func(name string) (list, source, todo string) {
-		for _, name := range []string{name, "GOPRIVATE"} {
-			if getenv(name) != "" {
-				return getenv(name), "the environment variable " + name, advice
-			}
-			if s.Written[name] != "" {
-				return s.Written[name], name, "narrow it with go env -w, to the modules that the mirror does not serve"
-			}
-		}
-		return "", "", ""
+	switch {
+	case readsNetrc && (allInNetrc || helper == ""):
+	case helper == "":
+		s.Written["GOAUTH"] = strings.Join(append(entries, "netrc"), ";")
+	default: // also with --netrc, because the entry "netrc" would change the credentials of other hosts
+		s.Written["GOAUTH"] = strings.Join(union([]string{helper}, slices.DeleteFunc(entries, isHelper)), ";")
 	}
-	list, source, todo := effective("GONOPROXY")
-	if p := l.bypasses(list); p != "" {
-		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, todo))
-	}
-	list, source, todo = effective("GONOSUMDB")
-	if p := l.bypasses(list); p != "" && l.GOSUMDB != "" {
-		problems = append(problems, fmt.Sprintf("%s has %s, so these modules are not verified: %s", source, p, todo))
-	}
-	overrides("GONOSUMDB", l.GOSUMDB == "" && slices.ContainsFunc(l.Private, func(served string) bool {
-		return !module.MatchPrefixPatterns(list, served+"/*")
-	}))
-	return problems
-}
-
-// Leftovers returns the patterns that stay in force, because the mirror does not serve their modules.
-func (s *State) Leftovers(getenv func(string) string) (notes []string) {
-	l := s.Find("")
-	for _, name := range []string{"GOPRIVATE", "GONOPROXY", "GONOSUMDB"} {
-		where := name
-		if getenv(name) != "" {
-			where = "the environment variable " + name
-		}
-		patterns := split(cmp.Or(getenv(name), s.Written[name]), ",")
-		patterns = slices.DeleteFunc(patterns, func(p string) bool { return p == "none" || l.bypasses(p) != "" })
-		if len(patterns) > 0 {
-			notes = append(notes, fmt.Sprintf("%s still has %s. Keep that only for private modules that the mirror does not serve.",
-				where, strings.Join(patterns, ",")))
-		}
-	}
-	if cmp.Or(getenv("GOSUMDB"), s.Written["GOSUMDB"]) == "off" {
-		notes = append(notes, "GOSUMDB is off, so the go command verifies no new module. The mirror answers lookups: unset it.")
-	}
-	return notes
 }
 
 // isHelper reports whether an entry of GOAUTH runs modmirror, wherever that is installed.
-func isHelper(entry string) bool { return strings.HasSuffix(entry, " "+HelperCommand) }
-
-// split returns the trimmed, non-empty elements of a list.
-func split(list, separator string) (elements []string) {
-	for e := range strings.SplitSeq(list, separator) {
-		if e = strings.TrimSpace(e); e != "" {
-			elements = append(elements, e)
-		}
-	}
-	return elements
+func isHelper(entry string) bool {
+	program, ok := strings.CutSuffix(entry, " "+HelperCommand)
+	return ok && strings.Contains(filepath.Base(program), "modmirror")
 }

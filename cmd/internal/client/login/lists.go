@@ -1,0 +1,90 @@
+package login
+
+import (
+	"net/url"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// split returns the trimmed, non-empty elements of a list.
+func split(list, separator string) (elements []string) {
+	for e := range strings.SplitSeq(list, separator) {
+		if e = strings.TrimSpace(e); e != "" {
+			elements = append(elements, e)
+		}
+	}
+	return elements
+}
+
+// union returns a, followed by the elements that only b has.
+func union(a, b []string) []string { return slices.Concat(a, without(b, a)) }
+
+// without returns the elements of a that b lacks.
+func without(a, b []string) []string {
+	return slices.DeleteFunc(slices.Clone(a), func(e string) bool { return slices.Contains(b, e) })
+}
+
+// patternsOf returns the patterns in a value of GOPRIVATE, GONOPROXY or GONOSUMDB.
+func patternsOf(list string) []string { return without(split(list, ","), []string{"none"}) }
+
+// covers reports whether patterns match all modules below pattern.
+func covers(patterns []string, pattern string) bool {
+	return module.MatchPrefixPatterns(strings.Join(patterns, ","), strings.TrimSuffix(pattern, "/")+"/*")
+}
+
+// excludes reports whether the value of an environment variable keeps a pattern out of its list,
+// whatever the file says.
+func excludes(variable, pattern string) bool {
+	return variable != "" && !covers(patternsOf(variable), pattern)
+}
+
+// Serves reports whether all modules of a GOPRIVATE pattern are private modules that the mirror serves.
+func (l *Login) Serves(pattern string) bool { return covers(l.Served, pattern) }
+
+// beyond returns the patterns that match modules whose names the mirror would pass on. A mirror
+// with the entry host/*/* also keeps the shorter paths of that host to itself.
+func (l *Login) beyond(patterns []string) []string {
+	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
+		return covers(l.Private, strings.TrimSuffix(p, "/")+"/*/*/*")
+	})
+}
+
+// overlaps reports whether a pattern can match private modules of the mirror.
+func (l *Login) overlaps(pattern string) bool {
+	p, err := names.Compile(pattern)
+	return err == nil && slices.ContainsFunc(l.Private, func(private string) bool {
+		_, ok := p.Intersect(names.StoredPattern(private))
+		return ok
+	})
+}
+
+// proxiesOf returns the entries of a value of GOPROXY.
+func proxiesOf(list string) []string { return split(strings.ReplaceAll(list, "|", ","), ",") }
+
+// is reports whether an entry of GOPROXY is the mirror.
+func (l *Login) is(proxy string) bool {
+	address, err := ParseURL(proxy)
+	return err == nil && strings.TrimSuffix(address, "/uncompressed") == l.URL
+}
+
+// isIn reports whether a value of GOPROXY has the mirror.
+func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(list), l.is) }
+
+// leads reports whether a value of GOPROXY begins with the mirror. An entry with a password does not
+// count, because the go command would send that in place of the token.
+func (l *Login) leads(list string) bool { return slices.IndexFunc(proxiesOf(list), l.is) == 0 }
+
+// withoutUser returns an entry of GOPROXY without its credential.
+func withoutUser(proxy string) string {
+	u, err := url.Parse(proxy)
+	if err != nil || u.Host == "" {
+		return proxy[strings.LastIndexByte(proxy, '@')+1:]
+	}
+
+	u.User = nil
+	return u.String()
+}

@@ -1,0 +1,71 @@
+package login
+
+import (
+	"context"
+	"fmt"
+	"os"
+)
+
+// Machine is the user's go command and environment.
+type Machine struct {
+	Go
+	Helper string // the entry of GOAUTH that runs this program; "": the go command cannot run it
+	Getenv func(string) string
+}
+
+// FindMachine describes this machine. If needsHelper is set, a program that GOAUTH cannot name is an error.
+func FindMachine(ctx context.Context, needsHelper bool) (m Machine, err error) {
+	m.Getenv = os.Getenv
+	if m.Go, err = FindGo(ctx); err != nil || !m.HasGOAUTH() {
+		return m, err
+	}
+
+	if m.Helper, err = Helper(); err != nil && needsHelper {
+		return m, err
+	}
+	return m, nil
+}
+
+// LogIn makes l the current login, sets up the go command, and saves s. After a [ConflictError],
+// the machine is unchanged.
+func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error) {
+	have, err := m.Settings()
+	if err != nil {
+		return nil, err
+	}
+	if err := s.protectOthers(l, have, m.Getenv); err != nil {
+		return nil, err
+	}
+
+	err = s.unsetNetrc(s.Remove(l.URL))
+	if err == nil && l.Netrc {
+		err = s.setNetrc(l, m.HasGOAUTH())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("change the netrc file: %w", err)
+	}
+
+	s.Logins = append(s.Logins, *l)
+	return m.apply(ctx, s, have)
+}
+
+// LogOut undoes the login for a mirror, and saves s.
+func (m Machine) LogOut(ctx context.Context, s *State, url string) ([]Change, error) {
+	have, err := m.Settings()
+	if err != nil {
+		return nil, err
+	}
+
+	if err := s.unsetNetrc(s.Remove(url)); err != nil {
+		return nil, fmt.Errorf("change the netrc file: %w", err)
+	}
+	return m.apply(ctx, s, have)
+}
+
+func (m Machine) apply(ctx context.Context, s *State, have map[string]string) ([]Change, error) {
+	changes := append([]Change{}, s.Plan(have, m)...)
+	if err := m.Apply(ctx, changes); err != nil {
+		return nil, err
+	}
+	return changes, s.Save()
+}

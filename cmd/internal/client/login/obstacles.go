@@ -1,0 +1,122 @@
+package login
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+)
+
+// bypasses returns the first pattern of a list that matches private modules of the mirror.
+func (l *Login) bypasses(list string) string {
+	for _, p := range split(list, ",") {
+		if l.Serves(p) || slices.ContainsFunc(l.Private, func(served string) bool { return module.MatchPrefixPatterns(p, served) }) {
+			return p
+		}
+	}
+	return ""
+}
+
+// Obstacles describes the settings that defeat the current login, and that Plan cannot change:
+// environment variables, and patterns that also match modules outside the mirror.
+func (s *State) Obstacles(getenv func(string) string) (problems []string) {
+	l := s.Find("")
+	const where = "your shell profile and your editor's settings"
+	overrides := func(name string, harmful bool) {
+		if harmful && getenv(name) != "" {
+			problems = append(problems, fmt.Sprintf("the environment variable %s overrides the new setting: "+
+				"remove it from %s, and log in again", name, where))
+		}
+	}
+
+	overrides("GOPROXY", !l.leads(getenv("GOPROXY")))
+	overrides("GOSUMDB", l.GOSUMDB != "" && getenv("GOSUMDB") != l.GOSUMDB)
+	if len(problems) == 0 && l.GOSUMDB != "" && s.Written["GOSUMDB"] != l.GOSUMDB {
+		problems = append(problems, "the mirror's checksum database is not in use, because it would get other private names: "+
+			"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+where+", and log in again")
+	}
+	if len(problems) > 0 { // the patterns are not final yet
+		return problems
+	}
+
+	// The variable may have the credentials of other hosts, so it must not just go.
+	own, _, _ := strings.Cut(cmp.Or(s.Written["GOAUTH"], "netrc"), ";")
+	hasToken := func(entry string) bool {
+		return isHelper(entry) || l.Netrc && entry == "netrc" || !l.Netrc && entry == own
+	}
+	if auth := getenv("GOAUTH"); auth == "off" {
+		overrides("GOAUTH", true)
+	} else if auth != "" && !slices.ContainsFunc(split(auth, ";"), hasToken) {
+		if l.Netrc {
+			own = "netrc"
+		}
+		problems = append(problems, fmt.Sprintf("the environment variable GOAUTH overrides the new setting: "+
+			"put `%s;` in front of its value in %s", own, where))
+	}
+
+	// effective returns the list that the go command uses for name, and where it comes from.
+	effective := func(name string) (list, source, todo string) {
+		for _, name := range []string{name, "GOPRIVATE"} {
+			if getenv(name) != "" {
+				return getenv(name), "the environment variable " + name,
+					"narrow it to the modules that the mirror does not serve, in " + where
+			}
+			if s.Written[name] != "" {
+				return s.Written[name], name, "narrow it with go env -w, to the modules that the mirror does not serve"
+			}
+		}
+		return "", "", ""
+	}
+	list, source, todo := effective("GONOPROXY")
+	if p := l.bypasses(list); p != "" {
+		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, todo))
+	}
+	list, source, todo = effective("GONOSUMDB")
+	if p := l.bypasses(list); p != "" && l.GOSUMDB != "" {
+		problems = append(problems, fmt.Sprintf("%s has %s, so these modules are not verified: %s", source, p, todo))
+	}
+
+	lacking := slices.DeleteFunc(slices.Clone(l.Private), func(p string) bool { return covers(patternsOf(list), p) })
+	if l.GOSUMDB == "" && len(lacking) > 0 {
+		problems = append(problems, fmt.Sprintf("the environment variable GONOSUMDB overrides the new setting: "+
+			"add %s to it in %s", strings.Join(lacking, ","), where))
+	}
+	return problems
+}
+
+// Leftovers returns the patterns that stay in force, because the mirror does not serve their modules.
+func (s *State) Leftovers(getenv func(string) string) (notes []string) {
+	l := s.Find("")
+	for _, name := range []string{"GOPRIVATE", "GONOPROXY", "GONOSUMDB"} {
+		where := name
+		if getenv(name) != "" {
+			where = "the environment variable " + name
+		}
+		patterns := split(cmp.Or(getenv(name), s.Written[name]), ",")
+		patterns = slices.DeleteFunc(patterns, func(p string) bool { return p == "none" || l.bypasses(p) != "" })
+		if len(patterns) > 0 {
+			notes = append(notes, fmt.Sprintf("%s still has %s. Keep that only for private modules that the mirror does not serve.",
+				where, strings.Join(patterns, ",")))
+		}
+	}
+
+	for _, other := range s.Logins {
+		if beyond := l.beyond(other.Private); len(beyond) > 0 && !other.isIn(cmp.Or(getenv("GOPROXY"), s.Written["GOPROXY"])) {
+			notes = append(notes, fmt.Sprintf("The go command uses one mirror at a time, so %s now comes from its "+
+				"repositories. To switch back, run modmirror login %s.", strings.Join(beyond, ","), other.URL))
+		}
+	}
+
+	for _, name := range []string{"GONOPROXY", "GONOSUMDB"} {
+		if s.Original[name] == "" && s.Written[name] != "" {
+			notes = append(notes, name+" no longer follows GOPRIVATE. If you change GOPRIVATE, run modmirror login again.")
+		}
+	}
+
+	if cmp.Or(getenv("GOSUMDB"), s.Written["GOSUMDB"]) == "off" {
+		notes = append(notes, "GOSUMDB is off, so the go command verifies no new module. The mirror answers lookups: unset it.")
+	}
+	return notes
+}
