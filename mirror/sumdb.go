@@ -92,6 +92,11 @@ func (m *Mirror) checkPublicLookup(w *response, path string) error {
 			"if the operator confirms the key, run: go env -w GOSUMDB=%s: %w", mod, key, artifact.ErrPolicy)
 		return &guard.AccessError{Err: err}
 	}
+	if m.config.Private.IsServed(mod) {
+		err := fmt.Errorf("%s is private here and in no checksum database; "+
+			"run modmirror login, or add it to the client's GONOSUMDB: %w", mod, artifact.ErrPolicy)
+		return &guard.AccessError{Err: err}
+	}
 	return fmt.Errorf("%s is private here and in no checksum database: %w", mod, guard.ErrPrivate)
 }
 
