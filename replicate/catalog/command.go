@@ -65,8 +65,9 @@ const (
 	kindEdgeToken
 	kindSigningKey
 	kindAdoptRules
+	kindSignIn
 
-	newestKind = kindAdoptRules // the highest kind that ParseCommand knows
+	newestKind = kindSignIn // the highest kind that ParseCommand knows
 )
 
 // Command is one change of the catalog: one of the types below. Its encoding is canonical.
@@ -367,6 +368,8 @@ func ParseCommand(kind byte, body []byte) (c Command, err error) {
 		c = decodeOwnership(&d)
 	case kindIssue:
 		c = decodeIssue(&d)
+	case kindSignIn:
+		c = decodeSignIn(&d)
 	case kindRevokeOwned:
 		c = decodeRevokeOwned(&d)
 	case kindRotate:

@@ -45,6 +45,7 @@ func someCommands(tb testing.TB) []Command {
 		UsedCommand{Day: 20_000, IDs: []string{TokenID("ci")}},
 		IssueCommand{Token: Token{Kind: Personal, Hash: [32]byte{2}, Label: "laptop", Created: when, Expires: when.Add(time.Hour)},
 			From: TokenID("ci"), FromHash: [32]byte{1}, Began: when},
+		IssueCommand{Token: Token{Kind: Session, Hash: [32]byte{6}, Claims: `{"hd":"a"}`, Created: when}, Began: when},
 		RevokeOwnedCommand{Owner: "person a@example.com", At: when, By: "root@host1"},
 		RotateCommand{Token: Token{Name: "ci", Hash: [32]byte{3}, Created: when, By: "root@host1"}, Overlap: 60},
 		SweepCommand{At: when.Unix()},

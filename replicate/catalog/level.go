@@ -23,7 +23,8 @@ import (
 //	9  the kinds up to kindDecide. People have personal tokens and sessions (owned.go), and tokens can be rotated and swept.
 //	   People can ask for waivers (waivers.go), and a waiver of the policy can have the key except.
 //	10 the kinds up to kindOwnBucket. The catalog records which blobs are in a bucket, and the cluster's predecessors (bucket.go).
-//	11 all kinds. The cluster can have a signing key, tokens for edges, and the rules of another cluster (sites.go).
+//	11 the kinds up to kindAdoptRules. The cluster can have a signing key, tokens for edges, and the rules of another cluster (sites.go).
+//	12 all kinds. The tokens of a person have the claims of the last sign-in (claims.go).
 //
 // A node registers the level that it supports. The leader raises the level to the highest one that
 // all members and registered nodes support, reachable or not, and Apply checks that again. A node
@@ -41,7 +42,8 @@ const (
 	peopleLevel    = 9
 	bucketLevel    = 10
 	siteLevel      = 11
-	newestLevel    = siteLevel
+	claimsLevel    = 12
+	newestLevel    = claimsLevel
 )
 
 // NewestLevel is the highest feature level that this version supports.
@@ -87,8 +89,10 @@ func NeededLevel(c Command) int {
 		return peopleLevel
 	case kind <= kindOwnBucket:
 		return bucketLevel
+	case kind <= kindAdoptRules:
+		return siteLevel
 	}
-	return siteLevel
+	return claimsLevel
 }
 
 // LevelCommand raises the level of the cluster.

@@ -148,6 +148,8 @@ func (t Token) checkOwned() error {
 		fault = "a read pattern has a comma or a control character"
 	case len(t.Label) > maxLabel || !isPlain(t.Label) || len(t.Parent) > len(t.ID()) || !isPlain(t.Parent):
 		fault = "its label or parent is malformed"
+	case len(t.Claims) > MaxClaims:
+		fault = fmt.Sprintf("its claims have more than %d bytes", MaxClaims)
 	case t.Expires.Unix() <= 0:
 		fault = "it has no expiry"
 	default:
@@ -158,7 +160,8 @@ func (t Token) checkOwned() error {
 
 // Rows of bucket e:
 //
-//	<id>  a row as in bucket a, without name and creator; byte kind, strings owner, label and parent
+//	<id>  a row as in bucket a, without name and creator; byte kind, strings owner, label and parent,
+//	      and the string claims unless it is empty
 //
 // Rows of bucket g:
 //
@@ -184,10 +187,13 @@ func decodeOwned(d *Decoder) Token {
 func parseOwned(id, row []byte) (Token, error) {
 	d := Decoder{Rest: row}
 	t := decodeOwned(&d)
+	if len(d.Rest) > 0 {
+		t.Claims = d.Text()
+	}
 	if err := d.End(); err != nil {
 		return Token{}, err
 	}
-	if again, err := appendOwned(nil, t); err != nil || !bytes.Equal(again, row) || t.ID() != string(id) {
+	if again, err := appendOwned(nil, t); err != nil || !bytes.Equal(appendClaims(again, t), row) || t.ID() != string(id) {
 		return Token{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
 	return t, t.checkOwned()
@@ -246,7 +252,7 @@ func (s owned) put(t Token) error {
 		return err
 	}
 	return errors.Join(
-		s.tx.bucket(bucketOwned).Put([]byte(t.ID()), row),
+		s.tx.bucket(bucketOwned).Put([]byte(t.ID()), appendClaims(row, t)),
 		s.tx.bucket(bucketOwners).Put(ownerKey(t.Owner, t.ID()), []byte{byte(t.Kind)}))
 }
 

@@ -53,7 +53,6 @@ const (
 	rotated    = "token rotate"
 )
 
-func (IssueCommand) kind() byte       { return kindIssue }
 func (RevokeOwnedCommand) kind() byte { return kindRevokeOwned }
 func (RotateCommand) kind() byte      { return kindRotate }
 func (SweepCommand) kind() byte       { return kindSweep }
@@ -64,7 +63,8 @@ func (c IssueCommand) encode(b []byte) ([]byte, error) {
 	}
 	c.Token.Edge = false // this kind is older than that role
 	b, err := appendOwned(b, c.Token)
-	return appendInts(append(AppendString(b, c.From), c.FromHash[:]...), c.Began.UnixNano()), err
+	b = appendInts(append(AppendString(b, c.From), c.FromHash[:]...), c.Began.UnixNano())
+	return appendClaims(b, c.Token), err
 }
 
 func decodeIssue(d *Decoder) IssueCommand {
@@ -119,6 +119,10 @@ func denied(format string, args ...any) Result {
 }
 
 func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
+	if c.Token.Claims != "" && s.tx.Level() < claimsLevel {
+		return refused("the claims of a sign-in need feature level %d", claimsLevel), nil
+	}
+
 	t := c.Token
 	t.Used, t.Parent = time.Time{}, ""
 	if c.From != "" {
@@ -145,6 +149,9 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 		return res, err
 	}
 	if c.From == "" {
+		if err := s.renewClaims(t); err != nil {
+			return Result{}, err
+		}
 		if res, err = s.shrink(t); err != nil {
 			return res, err
 		}
@@ -163,6 +170,7 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 		return t, false, err
 	}
 	t.Owner, t.Read, t.Admin = from.Holder(), from.Read, t.Admin && from.Admin
+	t.Claims = from.Claims
 	parent := from
 	if from.Kind == Session && from.Parent != "" {
 		if parent, ok, err = tokens(s).anyToken(from.Parent); err != nil || !ok {

@@ -38,6 +38,7 @@ type Token struct {
 	Owner  string // "person alice@example.com", or "token ci" if it comes from that CI token
 	Label  string // the owner's note, such as the name of a laptop
 	Parent string // id of the token that made it; it ends with that one; "": a sign-in
+	Claims string // of the owner's last sign-in at the provider; "": unknown
 }
 
 // Bounds of a token.

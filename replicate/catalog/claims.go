@@ -1,0 +1,47 @@
+package catalog
+
+// MaxClaims bounds [Token.Claims], in bytes. The catalog does not interpret claims. Each node
+// applies its own sign-in rules to them, because the rules are in its configuration.
+const MaxClaims = 64 << 10
+
+func (c IssueCommand) kind() byte {
+	if c.Token.Claims != "" {
+		return kindSignIn
+	}
+	return kindIssue
+}
+
+// appendClaims ends a row or a command. Without claims, both have the form of peopleLevel.
+func appendClaims(b []byte, t Token) []byte {
+	if t.Claims == "" {
+		return b
+	}
+	return AppendString(b, t.Claims)
+}
+
+func decodeSignIn(d *Decoder) IssueCommand {
+	c := decodeIssue(d)
+	c.Token.Claims = d.Text()
+	return c
+}
+
+// renewClaims gives the claims of a sign-in to the owner's older tokens. A person who has moved to
+// another group then keeps a right when the rule of the former group is deleted.
+func (s owned) renewClaims(signIn Token) error {
+	all, err := s.of(signIn.Owner)
+	if err != nil || signIn.Claims == "" {
+		return err
+	}
+
+	for _, t := range all {
+		if t.Claims == signIn.Claims {
+			continue
+		}
+
+		t.Claims = signIn.Claims
+		if err := s.put(t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
