@@ -52,6 +52,10 @@ type Reader struct {
 	Token   string            // the id of the cluster's token; "" for other credentials
 	Hash    [sha256.Size]byte // of that token's secret
 
+	// Claims has the provider's statements about a person, as JSON. It is set only between a sign-in,
+	// the stored token and the sign-in rules.
+	Claims string `json:"-"`
+
 	read []names.Pattern // compiled from Read
 }
 

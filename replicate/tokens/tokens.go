@@ -17,6 +17,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"modmirror/mirror/artifact"
@@ -49,6 +50,10 @@ type Config struct {
 	Max     time.Duration               // the longest lifetime of a personal token; 0: DefaultMax
 	Session time.Duration               // the lifetime of a session; 0: DefaultSession
 	Log     *slog.Logger                // nil discards
+
+	// Limit returns the part of a person's rights that the sign-in rules still give, or an error if
+	// they no longer admit the person. If it is nil, all rights stay.
+	Limit func(auth.Reader) (auth.Reader, error)
 }
 
 // Tokens has the sessions and personal tokens of a cluster. An error of its methods matches
@@ -78,12 +83,26 @@ func ReaderOf(t catalog.Token) auth.Reader {
 		Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires, Used: t.Used, Token: t.ID(), Hash: t.Hash}
 }
 
+// Current returns t with the rights that it has under this node's sign-in rules. If these no longer
+// admit its owner, it returns t without rights, and an error. The stored rights do not change, so
+// the correction of a mistaken rule repairs all tokens.
+func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
+	if t.Person() == "" || s.config.Limit == nil {
+		return t, nil
+	}
+
+	r, err := s.config.Limit(auth.Reader{Person: t.Person(), Read: t.Read, Admin: t.Admin, Claims: t.Claims})
+	t.Read, t.Admin = r.Read, r.Admin
+	return t, err
+}
+
 // Identity is a person for whom the provider vouches.
 type Identity struct {
-	Name  string // the claim that identifies the person, not escaped
-	Read  []string
-	Admin bool
-	Began time.Time // when the sign-in began; zero: now
+	Name   string // the claim that identifies the person, not escaped
+	Read   []string
+	Admin  bool
+	Claims string    // see [auth.Reader]
+	Began  time.Time // when the sign-in began; zero: now
 }
 
 // SignIn returns a new session. The person's older tokens lose the rights that id lacks.
@@ -92,6 +111,14 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 	t = newToken(catalog.Session, hash, label, s.config.Session)
 	t.Owner, t.Admin = catalog.OwnerOf(catalog.PersonName(id.Name)), id.Admin
 	t.Read = slices.Compact(slices.Sorted(slices.Values(id.Read)))
+	t.Claims = id.Claims
+
+	if len(strings.Join(t.Read, ",")) > catalog.MaxOwnedRead || len(t.Claims) > catalog.MaxClaims {
+		s.config.Log.Warn("a person has too many groups to sign in", "owner", t.Owner, "rights", len(t.Read))
+		return "", catalog.Token{}, refuse("%s has too many groups: %d rights do not fit into a token; the operator "+
+			"can filter the groups at the provider, or add a rule that reads a common prefix", id.Name, len(t.Read))
+	}
+
 	t, err = s.commit(ctx, catalog.IssueCommand{Token: t, Began: cmp.Or(id.Began, t.Created)})
 	return secret, t, err
 }
@@ -157,6 +184,8 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	}
 	s.config.Log.Info("a token is issued", "kind", t.Kind.String(), "owner", t.Owner, "id", t.ID(), "admin", t.Admin,
 		"expires", t.Expires)
+
+	t, _ = s.Current(t) // if a rule has just changed, the first use of the token says so
 	return t, nil
 }
 

@@ -1,12 +1,15 @@
 package oidc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
+	"time"
 )
 
 // discovery is the discovery document of an issuer.
@@ -27,10 +30,43 @@ func (s *keySet) discover(ctx context.Context) (doc discovery, err error) {
 	if err := json.Unmarshal(b, &doc); err != nil {
 		return doc, fmt.Errorf("its discovery document: %w", err)
 	}
-	if doc.Issuer != s.issuer {
-		return doc, fmt.Errorf("its discovery document is that of %.200q: write the issuer in the same way", doc.Issuer)
+	if CanonicalIssuer(doc.Issuer) != s.issuer {
+		return doc, &WrongIssuerError{Named: doc.Issuer}
 	}
 	return doc, nil
+}
+
+// WrongIssuerError means that the discovery document names another issuer than the configuration.
+type WrongIssuerError struct{ Named string }
+
+func (e *WrongIssuerError) Error() string {
+	return fmt.Sprintf("its discovery document is that of %.200q: %s", e.Named, e.Advice())
+}
+
+// Advice says how to correct the configuration.
+func (e *WrongIssuerError) Advice() string {
+	if strings.Contains(strings.ToLower(e.Named), "{tenantid}") {
+		return tenantAdvice
+	}
+	return "write the issuer in the same way"
+}
+
+// Probe reads the discovery document and the keys of an issuer as a node does, and saves nothing.
+// transport may be nil.
+func Probe(ctx context.Context, i Issuer, transport http.RoundTripper) error {
+	keys := &keySet{issuer: i.URL, client: newClient(i.URL, transport)}
+	if _, _, err := keys.fetch(ctx, time.Now()); err != nil || i.Client.ID == "" {
+		return err
+	}
+
+	_, err := keys.discoverSignIn(ctx)
+	return err
+}
+
+// discoverSignIn is discover for an issuer that must be able to sign people in.
+func (s *keySet) discoverSignIn(ctx context.Context) (discovery, error) {
+	doc, err := s.discover(ctx)
+	return doc, cmp.Or(err, s.checkEndpoint("sign-in", doc.Authorization), s.checkEndpoint("tokens", doc.Token))
 }
 
 func (s *keySet) checkEndpoint(purpose, endpoint string) error {

@@ -57,13 +57,8 @@ type savedKeys struct {
 
 func newKeySet(issuer string, c Config) *keySet {
 	s := &keySet{issuer: issuer, log: c.Log, health: retry.NewHost(c.RetryFor, nil),
-		file: filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
-		client: &http.Client{Transport: c.Transport, Timeout: fetchTime, CheckRedirect: func(req *http.Request, via []*http.Request) error {
-			if !isSecure(req.URL, issuer) || len(via) > 5 {
-				return errors.New("want https, and at most 5 redirects")
-			}
-			return nil
-		}}}
+		file:   filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
+		client: newClient(issuer, c.Transport)}
 	b, err := os.ReadFile(s.file)
 	if err != nil {
 		return s // the first token triggers the fetch
@@ -77,6 +72,16 @@ func newKeySet(issuer string, c Config) *keySet {
 	return s
 }
 
+func newClient(issuer string, transport http.RoundTripper) *http.Client {
+	checkRedirect := func(req *http.Request, via []*http.Request) error {
+		if !isSecure(req.URL, issuer) || len(via) > 5 {
+			return errors.New("want https, and at most 5 redirects")
+		}
+		return nil
+	}
+	return &http.Client{Transport: transport, Timeout: fetchTime, CheckRedirect: checkRedirect}
+}
+
 // verify verifies token, and decodes its claims. It fetches the keys again if newer keys could
 // verify the token.
 func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time, into ...any) error {
@@ -85,13 +90,14 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	if age < stale {
 		err = claims(token, keys, into...)
 	}
-	if !errors.Is(err, errUnknownKey) {
+	if err == nil {
 		if age > fresh {
 			s.read(now, false) // in the background, for later tokens
 		}
-		return err
+		return nil
 	}
-	if reading := s.read(now, true); reading != nil {
+
+	if reading := s.read(now, errors.Is(err, errUnknownKey)); reading != nil {
 		select {
 		case <-reading:
 		case <-ctx.Done():

@@ -12,7 +12,8 @@
 //
 // Keys come from the issuer's discovery document (OpenID Connect Discovery 1.0, section 4). They
 // are saved in a file, and refreshed hourly. If the issuer is down, they stay valid for a week,
-// also across a restart. An unknown key triggers a refresh, at most every 30 seconds.
+// also across a restart. An unknown key or a wrong signature triggers a refresh, at most every 30
+// seconds.
 //
 // Package oidctest, below it, is a fake issuer for tests.
 package oidc
@@ -167,7 +168,7 @@ const (
 
 // Verify implements [auth.Verifier].
 func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
-	if len(credential) > maxClaims || strings.Count(credential, ".") != 2 {
+	if len(credential) > 2*maxClaims || strings.Count(credential, ".") != 2 {
 		return auth.Reader{}, fmt.Errorf("no JWT: %w", fs.ErrNotExist)
 	}
 	token, err := jwt.ParseSigned(credential, algorithms)
@@ -180,9 +181,12 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 	if err := token.UnsafeClaimsWithoutVerification(&from); err != nil {
 		return auth.Reader{}, fmt.Errorf("no JWT: %w", fs.ErrNotExist)
 	}
-	i := v.issuers[from.Issuer]
+	i := v.issuers[CanonicalIssuer(from.Issuer)]
 	if i == nil {
 		return auth.Reader{}, fmt.Errorf("the issuer %.100q is not configured here: %w", from.Issuer, fs.ErrNotExist)
+	}
+	if len(credential) > maxClaims {
+		return auth.Reader{}, fmt.Errorf("the JWT has more than %d KiB; let its issuer send fewer groups", maxClaims>>10)
 	}
 	return i.verify(ctx, token, time.Now())
 }
@@ -208,6 +212,9 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 		return r, err
 	}
 	r, matched := rightsOf(i.Rules, all)
+	if !matched && i.hasOverage(all) {
+		return r, errors.New(overageAdvice)
+	}
 	if !matched { // otherwise any token of the issuer would pass --require-login
 		return r, noRuleError(known.Subject)
 	}
@@ -223,6 +230,8 @@ func (i *issuer) validate(known jwt.Claims, audience string, now time.Time) erro
 	if known.Expiry == nil {
 		return errors.New("the JWT has no expiry")
 	}
+
+	known.Issuer = CanonicalIssuer(known.Issuer)
 	want := jwt.Expected{Issuer: i.URL, AnyAudience: jwt.Audience{audience}, Time: now}
 	if err := known.ValidateWithLeeway(want, leeway); err != nil {
 		return fmt.Errorf("the JWT is not valid: %s; want the audience %q and a time that is now",
@@ -234,6 +243,9 @@ func (i *issuer) validate(known jwt.Claims, audience string, now time.Time) erro
 // errUnknownKey means that the token's key is not among the cached keys of the issuer.
 var errUnknownKey = errors.New("it is signed with a key that the issuer does not publish")
 
+// errSignature means that the token is forged, or that the issuer has a new key under an old id.
+var errSignature = errors.New("its signature is wrong; if the issuer has just changed its key, try again in a minute")
+
 // claims verifies the signature of token with each candidate key, and decodes the claims.
 func claims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
 	err := errUnknownKey
@@ -244,7 +256,7 @@ func claims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error 
 		if errKey := token.Claims(k.Key, into...); errKey == nil {
 			return nil
 		}
-		err = errors.New("its signature is wrong")
+		err = errSignature
 	}
 	return err
 }

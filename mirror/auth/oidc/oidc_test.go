@@ -148,7 +148,8 @@ func TestVerify(t *testing.T) {
 		"algorithm none":                              {"eyJhbGciOiJub25lIn0." + strings.Split(valid, ".")[1] + ".", "no JWT", nil},
 		"a token of the cluster":                      {"modmirror_abc", "no JWT", nil},
 		"dots":                                        {"..", "no JWT", nil},
-		"too long":                                    {valid + strings.Repeat("A", maxClaims), "no JWT", nil},
+		"too long":                                    {valid + strings.Repeat("A", 2*maxClaims), "no JWT", nil},
+		"too many groups":                             {valid + strings.Repeat("A", maxClaims), "fewer groups", nil},
 	} {
 		got, err := v.Verify(t.Context(), c.token)
 		if c.read == nil && err == nil || c.read != nil && err != nil || err != nil && !strings.Contains(err.Error(), c.want) || !slices.Equal(got.Read, c.read) {

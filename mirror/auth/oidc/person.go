@@ -27,23 +27,21 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 		return auth.Reader{}, err
 	}
 	r, matched := rightsOf(i.Rules, claims)
-	// With more than 200 groups, Entra ID sends a reference in place of the claim.
-	overage := lookUp(claims, "_claim_names.groups") != nil && claims["groups"] == nil &&
-		slices.Contains(i.claimsInRules(), "groups")
-	const advice = "the provider left out the groups because there are too many; " +
-		"the operator can use app roles, or only the groups that are assigned to the application"
+	overage := i.hasOverage(claims)
 	switch {
 	case !matched && overage:
-		return r, fmt.Errorf("%s has no access to this mirror: %s", name, advice)
+		return r, fmt.Errorf("%s has no access to this mirror: %s", name, overageAdvice)
 	case !matched:
-		if i.Own || i.Client.PersonClaim == "" { // otherwise a stranger may have chosen the name
+		// Otherwise a stranger may have chosen the name.
+		if i.Own || i.Client.PersonClaim == "" && !i.isPrivateAccount(claims) {
 			r.Person = name
 		}
 		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s", name, i.missing(claims))
 	case overage:
-		i.log.Warn("a person lacks rights: "+advice, "issuer", i.URL, "person", name)
+		i.log.Warn("a person lacks rights: "+overageAdvice, "issuer", i.URL, "person", name)
 	}
-	r.Name, r.Person = name, name
+
+	r.Name, r.Person, r.Claims = name, name, i.claimsToKeep(claims, r.Read)
 	return r, nil
 }
 
@@ -111,9 +109,16 @@ func (i *issuer) lacksClaims(claims map[string]any) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return lookUp(claims, name) == nil })
 }
 
+// errNoUserInfo means that the userinfo endpoint works, but not for this client. That of AD FS
+// refuses the access tokens of a sign-in.
+var errNoUserInfo = errors.New("the provider's userinfo endpoint refuses the mirror")
+
 // addUserInfo adds the claims that only the userinfo endpoint has (OpenID Connect Core 1.0, 5.3).
 func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string, claims map[string]any) error {
 	info, err := p.userInfo(ctx, endpoint, accessToken)
+	if errors.Is(err, errNoUserInfo) {
+		return err
+	}
 	if err != nil {
 		return unreachable(fmt.Errorf("userinfo: %v", err))
 	}
@@ -149,9 +154,14 @@ func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answers with status %d", resp.StatusCode)
+
+	switch status := resp.StatusCode; {
+	case status >= http.StatusBadRequest && status <= http.StatusMethodNotAllowed:
+		return nil, fmt.Errorf("%w with status %d", errNoUserInfo, status)
+	case status != http.StatusOK:
+		return nil, fmt.Errorf("it answers with status %d", status)
 	}
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
 		return nil, err

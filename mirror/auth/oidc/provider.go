@@ -100,6 +100,9 @@ func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
 // person's name is trusted but no rule matches, it returns the error and a reader with Person set.
 func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (auth.Reader, error) {
 	claims, err := p.claims(ctx, a, query)
+	if errors.Is(err, errNoUserInfo) {
+		return p.personOfIDToken(claims, err)
+	}
 	if err != nil {
 		return auth.Reader{}, p.report(err)
 	}
@@ -107,6 +110,18 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 	if err != nil {
 		return r, p.report(err)
 	}
+	return r, nil
+}
+
+// personOfIDToken is the end of Finish after the userinfo endpoint has refused. The claims may be
+// incomplete, so a refusal does not name the person, who would lose all tokens.
+func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.Reader, error) {
+	r, err := p.issuer.person(claims)
+	if err != nil {
+		return auth.Reader{}, p.report(fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, refusal))
+	}
+
+	p.issuer.log.Info("a sign-in has only the claims of the ID token", "issuer", p.URL(), "person", r.Person, "err", refusal)
 	return r, nil
 }
 
@@ -137,10 +152,7 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 		if time.Since(asked) < discoveryAge {
 			return doc, err
 		}
-		keys := p.issuer.keys
-		if doc, err = keys.discover(context.WithoutCancel(ctx)); err == nil { // the client has a timeout
-			err = cmp.Or(keys.checkEndpoint("sign-in", doc.Authorization), keys.checkEndpoint("tokens", doc.Token))
-		}
+		doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx)) // the client has a timeout
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.doc, p.problem, p.asked = doc, err, time.Now()
@@ -164,9 +176,10 @@ func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
 	return c
 }
 
-// claims redeems the code in query, and returns the verified claims of the person.
+// claims redeems the code in query, and returns the verified claims of the person. With
+// errNoUserInfo, it returns those of the ID token.
 func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map[string]any, error) {
-	switch from := query.Get("iss"); {
+	switch from := CanonicalIssuer(query.Get("iss")); {
 	case a.State == "" || query.Get("state") != a.State:
 		return nil, errors.New("the answer belongs to another sign-in")
 	case from != "" && from != p.URL(): // RFC 9207
@@ -214,7 +227,12 @@ func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier 
 	case answer.ErrorCode == "" || answer.Response.StatusCode >= 500:
 		return nil, unreachable(fmt.Errorf("it answers a code with status %d", answer.Response.StatusCode))
 	}
-	return nil, refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))
+
+	err = refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))
+	if answer.ErrorCode == "invalid_grant" {
+		err = fmt.Errorf("%w; the code has expired, or a node that is now unreachable has used it, so sign in again", err)
+	}
+	return nil, err
 }
 
 func refusedBy(code, description string) error {

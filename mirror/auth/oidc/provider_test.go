@@ -62,6 +62,9 @@ func TestSignIn(t *testing.T) {
 		"the ID token wins":        {claims: groups, info: email + `,"groups":["admins"]`, want: dev},
 		"userinfo of another":      {claims: email, info: `"sub":"2",` + groups, want: "another account"},
 		"another address verified": {claims: `"email":"boss@example.com"`, info: usual, want: "not verified"},
+		"userinfo refuses":         {Behavior: oidctest.Behavior{UserInfoStatus: 401}, claims: groups + `,"email":"dev@example.com"`, personClaim: "email", want: dev},
+		"refused, and needed":      {Behavior: oidctest.Behavior{UserInfoStatus: 403}, claims: email, want: "into the ID token"},
+		"userinfo is busy":         {Behavior: oidctest.Behavior{UserInfoStatus: 429}, claims: email, want: "not available"},
 		"userinfo is down":         {claims: email, want: "not available"},
 
 		"no email_verified":    {claims: groups + `,"email":"dev@example.com"`, info: groups, want: "set person-claim"},
@@ -77,6 +80,7 @@ func TestSignIn(t *testing.T) {
 
 		"no rule":       {claims: email + `,"groups":["hr"]`, want: "dev@example.com has no access"},
 		"no groups":     {claims: email, info: email, want: "sent no claim groups"},
+		"overage flag":  {claims: email + `,"hasgroups":true`, info: email, want: "too many"},
 		"group overage": {claims: email + `,"_claim_names":{"groups":"src1"}`, info: email, want: "too many"},
 
 		"forged":           {Behavior: oidctest.Behavior{Forged: true}, claims: usual, want: "signature is wrong"},

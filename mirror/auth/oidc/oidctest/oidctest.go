@@ -3,6 +3,7 @@
 package oidctest
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
@@ -29,6 +30,9 @@ type Behavior struct {
 	Secret   string         // of the client; "": a public client
 	InForm   bool           // the secret must be in the form, and not in the header
 	Forged   bool           // the ID token is signed with another key
+
+	UserInfoStatus int  // if set, the userinfo endpoint answers with it
+	Once           bool // a code works once, as at a real provider
 }
 
 // Provider is a running provider on loopback.
@@ -61,6 +65,13 @@ func (p *Provider) Set(b Behavior) {
 	p.behavior = b
 }
 
+// ChangeKey replaces the signing key. Neither key has an id.
+func (p *Provider) ChangeKey() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.key = newKey()
+}
+
 // Authorize returns the URL to which the provider sends a browser that opens page.
 func (p *Provider) Authorize(page string) *url.URL {
 	u, _ := url.Parse(page)
@@ -74,6 +85,11 @@ func (p *Provider) Authorize(page string) *url.URL {
 }
 
 func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/authorize" {
+		http.Redirect(w, r, p.Authorize(r.URL.String()).String(), http.StatusFound)
+		return
+	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	status, answer := http.StatusOK, map[string]any{}
@@ -89,6 +105,7 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 		if answer = p.behavior.UserInfo; answer == nil || r.Header.Get("Authorization") != "Bearer access" {
 			status = http.StatusInternalServerError
 		}
+		status = cmp.Or(p.behavior.UserInfoStatus, status)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
@@ -102,6 +119,9 @@ func (p *Provider) token(r *http.Request) (int, map[string]any) {
 		id, secret = r.FormValue("client_id"), r.FormValue("client_secret")
 	}
 	q := p.requests[code]
+	if b.Once {
+		delete(p.requests, code)
+	}
 	if id != ClientID || secret != b.Secret || q.Get("redirect_uri") != r.FormValue("redirect_uri") ||
 		q.Get("code_challenge") != oauth2.S256ChallengeFromVerifier(r.FormValue("code_verifier")) {
 		return http.StatusBadRequest, map[string]any{"error": "invalid_grant", "error_description": "got " + code + " " + secret}

@@ -1,0 +1,73 @@
+package oidc
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+const google = "https://accounts.google.com"
+
+// CanonicalIssuer returns the URL of an issuer. Google also names itself without a scheme.
+func CanonicalIssuer(name string) string {
+	if "https://"+name == google {
+		return google
+	}
+	return name
+}
+
+const tenantAdvice = "write the ID of your tenant, as in https://login.microsoftonline.com/TENANT_ID/v2.0"
+
+// Doubts returns warnings about an entry that is valid, but does not do what it seems to.
+func (i *Issuer) Doubts() (doubts []string) {
+	if isAnyTenant(i.URL) {
+		doubts = append(doubts, fmt.Sprintf("no token has the issuer %s; %s", i.URL, tenantAdvice))
+	}
+
+	for n, rule := range i.Rules {
+		if i.URL != google || rule.Claims["hd"] != nil || rule.Claims["sub"] != nil {
+			continue
+		}
+
+		if at := slices.IndexFunc(rule.Claims["email"], isCompanyAddress); at >= 0 {
+			address := rule.Claims["email"][at]
+			_, domain, _ := strings.Cut(address, "@")
+			doubts = append(doubts, fmt.Sprintf("rule %d of %s also admits a private Google account with the address %s, "+
+				"even after its owner has left; add `hd: %s` to its claims", n+1, i.URL, address, domain))
+		}
+	}
+	return doubts
+}
+
+// isAnyTenant reports whether a URL is one of Entra's endpoints for many tenants.
+func isAnyTenant(issuer string) bool {
+	u, err := url.Parse(strings.ToLower(issuer))
+	if err != nil || !strings.HasPrefix(u.Host, "login.microsoftonline.") {
+		return false
+	}
+
+	tenant, _, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
+	return slices.Contains([]string{"common", "organizations", "consumers", "{tenantid}"}, tenant)
+}
+
+// isCompanyAddress reports whether an address is outside Google's own domains.
+func isCompanyAddress(address string) bool {
+	return !slices.ContainsFunc([]string{"@gmail.com", "@googlemail.com", ".gserviceaccount.com"}, func(end string) bool {
+		return strings.HasSuffix(strings.ToLower(address), end)
+	})
+}
+
+// isPrivateAccount reports whether a Google account has a company's address, but not its Workspace.
+func (i *issuer) isPrivateAccount(claims map[string]any) bool {
+	return i.URL == google && claims["hd"] == nil && isCompanyAddress(textOf(claims["email"]))
+}
+
+const overageAdvice = "the provider left out the groups because there are too many; " +
+	"the operator can use app roles, or only the groups that are assigned to the application"
+
+// hasOverage reports whether Entra has sent a reference or a flag in place of groups that a rule needs.
+func (i *issuer) hasOverage(claims map[string]any) bool {
+	replaced := lookUp(claims, "_claim_names.groups") != nil || textOf(claims["hasgroups"]) == "true"
+	return replaced && claims["groups"] == nil && slices.Contains(i.claimsInRules(), "groups")
+}
