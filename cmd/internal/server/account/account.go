@@ -22,6 +22,7 @@ import (
 
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/tokens"
 )
@@ -54,6 +55,7 @@ type Pages struct {
 	config    Config
 	logins    *deviceLogins
 	finished  finishedStates
+	failures  *lru.Cache[string, failure]
 	sealKey   []byte        // random for each boot
 	callbacks *layout.Slots // any client can make the node call the provider
 	routes    map[string]func(http.ResponseWriter, *http.Request) error
@@ -62,6 +64,7 @@ type Pages struct {
 // New returns Pages.
 func New(c Config) *Pages {
 	p := &Pages{config: c, sealKey: []byte(rand.Text()), callbacks: c.Site.NewSlots(128, 32, "sign-ins")}
+	p.failures = lru.New[string, failure](maxFailures)
 	p.logins = newDeviceLogins(loginsConfig{Issue: p.issueForDevice,
 		Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 			return c.Ask(ctx, PeerMessage{Device: &m})
@@ -105,14 +108,18 @@ func (p *Pages) serve(w http.ResponseWriter, r *http.Request) error {
 // PeerMessage is the body of POST /v1/signin on the internal port. One of its fields is set.
 type PeerMessage struct {
 	Device *deviceMessage `json:"device,omitempty"`
-	State  string         `json:"state,omitempty"` // asks whether the node has finished this sign-in
-	Seal   *Seal          `json:"seal,omitempty"`  // asks whether the node has made this seal
+	State  string         `json:"state,omitempty"`  // asks whether the node has finished this sign-in
+	Seal   *Seal          `json:"seal,omitempty"`   // asks whether the node has made this seal
+	Failed string         `json:"failed,omitempty"` // asks for the outage that a callback met at the node
 }
 
 // AnswerPeer answers another node. The answer is nil if this node knows nothing of the subject.
 func (p *Pages) AnswerPeer(ctx context.Context, m PeerMessage) any {
 	if m.Device != nil {
 		return p.logins.Answer(ctx, *m.Device)
+	}
+	if first, ok := p.failures.Get(m.Failed); ok {
+		return first
 	}
 	if m.Seal != nil && p.hasSealed(*m.Seal) || m.State != "" && p.finished.has(m.State) {
 		return true

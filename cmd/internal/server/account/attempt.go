@@ -114,8 +114,13 @@ func (p *Pages) isReplay(ctx context.Context, a attempt) bool {
 }
 
 func (p *Pages) peerConfirms(ctx context.Context, m PeerMessage) bool {
+	return p.askBriefly(ctx, m) != nil
+}
+
+// askBriefly returns the answer of another node, or nil. A person waits, so it gives up soon.
+func (p *Pages) askBriefly(ctx context.Context, m PeerMessage) json.RawMessage {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	answer, _ := p.config.Ask(ctx, m)
-	return answer != nil
+	return answer
 }

@@ -106,6 +106,9 @@ func (devicePage) Confirmation() string { return "I ran this command" }
 // showDevice asks for a code, or shows the login of a link. It takes no code from the URL: a code
 // needs no proof, so the person must type it.
 func (p *Pages) showDevice(w http.ResponseWriter, r *http.Request) error {
+	if answered, err := p.askProviderAgain(w, r); answered || err != nil {
+		return err
+	}
 	return p.serveDevice(w, r, deviceKey{Link: r.URL.Query().Get("link")}, "", "")
 }
 

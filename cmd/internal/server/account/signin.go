@@ -102,35 +102,47 @@ var errNoAttempt = layout.BadRequest("this sign-in has expired, was already used
 
 // finishSignIn handles the browser's return from the provider.
 func (p *Pages) finishSignIn(w http.ResponseWriter, r *http.Request) error {
-	ctx := r.Context()
 	a, ok := takeAttempt(w, r)
 	page, provider := signInPage{Next: nextOf(a.Next)}, p.provider(a.Issuer)
 	if !ok || provider == nil {
 		return p.sendSignIn(w, r, page, errNoAttempt)
 	}
+
 	free, err := p.callbacks.Take(r)
 	if err != nil {
 		return p.sendSignIn(w, r, page, err)
 	}
 	defer free()
+
+	secret, expires, err := p.redeem(r, provider, a)
+	if err != nil {
+		return p.sendSignIn(w, r, page, p.firstCause(r.Context(), a, err))
+	}
+
+	setCookie(w, r, sessionCookie, secret, time.Until(expires))
+	markFresh(w, r, page.Next)
+	layout.Redirect(w, r, page.Next)
+	return nil
+}
+
+// redeem turns the code of a callback into a session.
+func (p *Pages) redeem(r *http.Request, provider *oidc.Provider, a attempt) (secret string, expires time.Time, _ error) {
+	ctx := r.Context()
 	person, err := provider.Finish(ctx, a.Attempt, r.URL.Query())
 	if person.Person != "" && p.isReplay(ctx, a) {
-		return p.sendSignIn(w, r, page, errNoAttempt)
+		return "", expires, errNoAttempt
 	}
 	if err != nil {
 		if person.Person != "" { // the person has lost all rights
 			_ = p.config.People.Deny(ctx, person.Person) // without a quorum, the tokens last until they expire
 		}
-		return p.sendSignIn(w, r, page, err)
+		return "", expires, err
 	}
-	identity := tokens.Identity{Name: person.Person, Read: person.Read, Admin: person.Admin, Began: p.beginningOf(ctx, a)}
+
+	identity := tokens.Identity{Name: person.Person, Read: person.Read, Admin: person.Admin, Claims: person.Claims,
+		Began: p.beginningOf(ctx, a)}
 	secret, token, err := p.config.People.SignIn(ctx, identity, p.browserLabel(r))
-	if err != nil {
-		return p.sendSignIn(w, r, page, err)
-	}
-	setCookie(w, r, sessionCookie, secret, time.Until(token.Expires))
-	layout.Redirect(w, r, page.Next)
-	return nil
+	return secret, token.Expires, err
 }
 
 func (p *Pages) signInWithToken(w http.ResponseWriter, r *http.Request) error {

@@ -232,3 +232,21 @@ func TestHeldCodeEndsWithRevocation(t *testing.T) {
 		s.refuses(callback, http.StatusForbidden, "revoked during this sign-in")
 	}
 }
+
+func TestRepeatedCallbackKeepsItsCause(t *testing.T) {
+	t.Parallel()
+	for _, once := range []bool{true, false} {
+		s := newSite(t)
+		b := account("dev@example.com", "shop")
+		b.Once = once
+		s.provider.Set(b)
+		s.catalog.err = artifact.ErrNoQuorum
+
+		callback := s.begin("")
+		sent := maps.Clone(s.cookies)
+		for range 3 { // a node, the other one, and the first again
+			s.cookies = maps.Clone(sent)
+			s.refuses(callback, http.StatusServiceUnavailable, "existing ones keep working")
+		}
+	}
+}

@@ -1,0 +1,47 @@
+package account
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror/web/layout"
+	"modmirror/replicate/catalog"
+)
+
+// freshCookie says whether the browser comes straight from the provider. It grants nothing. It only
+// ends the detour of [Pages.askProviderAgain], without comparing the clocks of two nodes.
+const freshCookie = "modmirror-fresh"
+
+// markFresh lets the browser pass askProviderAgain once, if its next page approves a login.
+func markFresh(w http.ResponseWriter, r *http.Request, next string) {
+	if strings.HasPrefix(next, "/device") {
+		setCookie(w, r, freshCookie, "yes", time.Minute)
+	}
+}
+
+// askProviderAgain leads a browser with an older session through the provider and back, so that a
+// login gets the person's current rights. It reports whether it has answered r.
+func (p *Pages) askProviderAgain(w http.ResponseWriter, r *http.Request) (answered bool, _ error) {
+	if cookieValue(r, freshCookie) == "yes" {
+		setCookie(w, r, freshCookie, "no", time.Minute)
+		return false, nil
+	}
+
+	providers := p.config.Providers()
+	reader, err := p.config.Access.Reader(r)
+	if err != nil || !reader.Session || len(providers) == 0 {
+		return false, err
+	}
+
+	all, err := p.config.People.List(r.Context(), reader)
+	isPasted := slices.ContainsFunc(all, func(t catalog.Token) bool { return t.ID() == reader.Token && t.Parent != "" })
+	if err != nil || isPasted { // the holder of a token may have no account at the provider
+		return false, err
+	}
+
+	layout.Redirect(w, r, "/signin?"+url.Values{"with": {providers[0].URL()}, "next": {r.URL.RequestURI()}}.Encode())
+	return true, nil
+}
