@@ -80,8 +80,13 @@ func newCompany(t *testing.T) *company {
 // signIn signs in on the sign-in page that the browser shows.
 func (c *company) signIn(b *browser, email string, groups ...string) {
 	c.T.Helper()
-	c.provider.QueueUser(&mockoidc.MockUser{Subject: email, Email: email, EmailVerified: true, Groups: groups})
+	c.expect(email, groups...)
 	b.click("Sign in with")
+}
+
+// expect names the account of the provider's next sign-in.
+func (c *company) expect(email string, groups ...string) {
+	c.provider.QueueUser(&mockoidc.MockUser{Subject: email, Email: email, EmailVerified: true, Groups: groups})
 }
 
 // status returns the status of a node's answer to a request with a token.

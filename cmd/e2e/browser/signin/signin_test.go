@@ -52,6 +52,7 @@ func TestFromEmptyLaptopToBuild(t *testing.T) {
 	if status, body := c.post(c.Nodes[0], "/v1/device", `{"label":"<i>your-laptop"}`); json.Unmarshal([]byte(body), &started) != nil {
 		t.Fatal(status, body)
 	}
+	c.expect("dev@example.com", "shop") // each login asks the provider again
 	b.open(c.url + "/device")
 	b.look("device-code")
 	b.fill("code", started.UserCode)
