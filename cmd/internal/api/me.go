@@ -40,7 +40,7 @@ func (s Rules) Me(r Request) (any, error) {
 // OwnTokens lists the personal tokens and sessions of the caller.
 func (s Rules) OwnTokens(r Request) (any, error) {
 	all, err := s.People.List(r.Context(), r.Caller)
-	return r.tokensOf(all), err
+	return s.tokensOf(r, all), err
 }
 
 // RevokeOwn answers a [Revocation] of one of the caller's personal tokens or sessions, by its id.

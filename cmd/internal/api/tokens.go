@@ -96,9 +96,10 @@ func (r Request) tokenOf(t catalog.Token) *Token {
 	}
 }
 
-func (r Request) tokensOf(stored []catalog.Token) []*Token {
+func (s Rules) tokensOf(r Request, stored []catalog.Token) []*Token {
 	all := []*Token{}
 	for _, t := range stored {
+		t, _ = s.People.Current(t) // a token that no rule admits is listed without rights
 		all = append(all, r.tokenOf(t))
 	}
 	return all
@@ -129,7 +130,7 @@ func (s Rules) Tokens(r Request) (any, error) {
 	slices.SortStableFunc(found, func(a, b catalog.Token) int {
 		return cmp.Or(strings.Compare(a.Holder(), b.Holder()), cmp.Compare(a.Kind, b.Kind), a.Created.Compare(b.Created))
 	})
-	return r.tokensOf(found), err
+	return s.tokensOf(r, found), err
 }
 
 // personOf accepts the name of a person as lists show it, or as the provider writes it.
@@ -283,7 +284,7 @@ func (s Rules) revokePerson(r Request, person, by string) (any, error) {
 		return nil, artifact.BadRequest("choose one of %s", strings.Join(all, ", "))
 	}
 	revoked, err := s.People.RevokePerson(r.Context(), answer.Person, by)
-	answer.Revoked, answer.Made = r.tokensOf(revoked), madeBy(ci, catalog.OwnerOf(person))
+	answer.Revoked, answer.Made = s.tokensOf(r, revoked), madeBy(ci, catalog.OwnerOf(person))
 	return answer, err
 }
 

@@ -14,19 +14,19 @@ import (
 
 // openAccess opens the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
 func (n *Node) openAccess() error {
-	current := currentTokens{n.replica.Catalog, n.cluster.Freshness}
 	v, err := openIssuers(n, n.config.Access.OIDC)
 	if err != nil {
 		return err
 	}
 	n.issuers.use(v)
 	n.closers.add(func() { n.issuers.use(nil) })
-	verifiers := []auth.Verifier{current, &n.issuers}
-	changes := func() uint64 { return current.changes() + n.issuers.epoch.Load() }
 	n.people = tokens.New(tokens.Config{
-		Catalog: n.replica.Tokens, Sync: n.cluster.Raft.Sync, Log: n.log,
+		Catalog: n.replica.Tokens, Sync: n.cluster.Raft.Sync, Log: n.log, Limit: n.issuers.limit,
 		Max: time.Duration(n.config.Access.PersonalMax), Session: time.Duration(n.config.Access.Session),
 	})
+	current := currentTokens{n.replica.Catalog, n.cluster.Freshness, n.people}
+	verifiers := []auth.Verifier{current, &n.issuers}
+	changes := func() uint64 { return current.changes() + n.issuers.epoch.Load() }
 	c := auth.Config{Verifiers: verifiers, Changes: changes, CatchUp: n.people.CatchUp}
 	if n.edge != nil {
 		c = n.edge.accessConfig()

@@ -22,7 +22,7 @@ type edgeHost struct{ n *Node }
 func (h edgeHost) open() error {
 	n := h.n
 	n.edges = edges.New(edges.Config{Centre: n.centre, Mirror: n.mirror, Access: n.access, Catalog: n.replica.Catalog,
-		Cluster: n.replica.Cluster, Ledger: n.ledger.Own(), Log: n.log,
+		Cluster: n.replica.Cluster, Ledger: n.ledger.Own(), Log: n.log, Current: n.people.Current,
 		CatchUp: h.catchUp, Requested: n.requested, Peers: h.askPeers})
 	return n.metrics.Register(n.edges)
 }

@@ -32,6 +32,7 @@ func (r currentRemovals) Removals(ctx context.Context) ([]artifact.Removal, erro
 type currentTokens struct {
 	catalog   replicate.Reader
 	freshness *cluster.Freshness
+	people    *tokens.Tokens
 }
 
 func (t currentTokens) changes() uint64 { return t.catalog.TokenChanges() + t.freshness.Epoch() }
@@ -54,6 +55,9 @@ func (t currentTokens) Verify(ctx context.Context, credential string) (auth.Read
 
 func (t currentTokens) lookUp(ctx context.Context, credential string) (auth.Reader, error) {
 	tok, err := t.catalog.TokenOf(ctx, credential)
+	if err == nil {
+		tok, err = t.people.Current(tok)
+	}
 	if err != nil {
 		return auth.Reader{}, err
 	}

@@ -159,7 +159,7 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		}
 	}
 	if changed("oidc", !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC)) {
-		n.issuers.use(verifier)
+		replaceIssuers(n, verifier)
 	}
 	newKeys := changed("own-sumdb-key-file", !n.ownSumDB.HasKeys(keys.db.Keys))
 	newWitnesses := changed("own-sumdb-witness", !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses))

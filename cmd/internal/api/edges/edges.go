@@ -31,6 +31,7 @@ import (
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/sites"
 )
 
@@ -44,6 +45,8 @@ type Config struct {
 	Ledger  *ledger.Ledger // nil: switched off
 	Log     *slog.Logger
 
+	// Current returns a token with the rights that the sign-in rules still give it.
+	Current func(catalog.Token) (catalog.Token, error)
 	// CatchUp waits until this node has a token that another one may just have issued.
 	CatchUp func(ctx context.Context, prefix string) error
 	// Requested notes that a client has used a stored zip.

@@ -82,6 +82,14 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 	case t.Edge:
 		return edge.Reader{Invalid: "this token is for an edge, which needs the centre itself"}, nil
 	}
+
+	switch t, err = s.config.Current(t); {
+	case errors.Is(err, artifact.ErrUnavailable):
+		return edge.Reader{}, err
+	case err != nil:
+		return edge.Reader{Invalid: artifact.PublicText(err, 200)}, nil
+	}
+
 	reader := tokens.ReaderOf(t)
 	if c.Used {
 		s.config.Access.NoteUse(reader)
