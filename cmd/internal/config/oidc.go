@@ -58,6 +58,7 @@ func (o *Issuers) SetNode(list *yaml.Node) error {
 		if err := keys.read("oidc", n); err != nil {
 			return err
 		}
+		i.URL = oidc.CanonicalIssuer(i.URL)
 		*o = append(*o, i)
 		if err := oidc.Check(*o); err != nil {
 			return errorAt(n, "oidc: %v", err)

@@ -75,6 +75,7 @@ var regexClaim = regexp.MustCompile(`^\^|\$$|(^|[/:@])\.[*+]|\(.*\|.*\)`)
 // Warnings implements [warner].
 func (o *Issuers) Warnings() (remarks []string) {
 	for _, issuer := range *o {
+		remarks = append(remarks, issuer.Doubts()...)
 		for _, rule := range issuer.Rules {
 			for _, claim := range slices.Sorted(maps.Keys(rule.Claims)) {
 				if slices.ContainsFunc(rule.Claims[claim], regexClaim.MatchString) {
