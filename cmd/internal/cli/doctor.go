@@ -92,6 +92,7 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 	if r != nil && (dir != "" || !fs.Changed("listen") || listens(*r)) {
 		d.Running, d.DataDir = r, r.DataDir
 	}
+	d.Issuers = c.Access.OIDC
 	d.KeyFiles = c.OwnSumDB.KeyFiles
 	if d.Witnesses, err = witness.ParseSpecs(c.OwnSumDB.Witnesses); err != nil {
 		return err

@@ -45,6 +45,8 @@ type Config struct {
 	Bucket         func() (*s3.Store, error) // nil: the node has none
 	OwnSumDBBucket bool
 
+	Issuers config.Issuers
+
 	DataDir string
 	LowDisk config.Threshold
 
@@ -82,7 +84,7 @@ type Finding struct {
 }
 
 // checks are the values of Finding.Check, in the order of a report.
-var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "bucket", "disk", "clock", "node", "peers"}
+var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk", "clock", "node", "peers"}
 
 // Report is all results.
 type Report []Finding
@@ -132,7 +134,7 @@ func Run(ctx context.Context, c Config) Report {
 	c.Network.Git.Dir = dir
 	e := &exam{Config: c}
 	var wg sync.WaitGroup
-	for _, check := range []func(context.Context){e.sources, e.centre, e.ownSumDB, e.bucket, e.disk, e.node, e.peers} {
+	for _, check := range []func(context.Context){e.sources, e.centre, e.ownSumDB, e.issuers, e.bucket, e.disk, e.node, e.peers} {
 		wg.Go(func() { check(ctx) })
 	}
 	wg.Wait()
@@ -153,6 +155,7 @@ var notChecked = map[string]string{
 	"tls":       "no HTTPS connection was made, and no certificate is configured",
 	"private":   "this node fetches no private modules",
 	"own-sumdb": "this node has no signing key",
+	"oidc":      "no OIDC issuer is configured",
 	"bucket":    "this node has no bucket",
 	"clock":     "no upstream or peer reported its time",
 	"peers":     "no other node is known",
