@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,6 +30,7 @@ type Removal struct {
 	Time    time.Time `json:"time,omitzero"`  // set by the node
 	Undo    bool      `json:"undo,omitzero"`  // in a POST
 	Bytes   int64     `json:"bytes,omitzero"` // in the answer: the size of the stored zips
+	Again   bool      `json:"again,omitzero"` // in the answer: the version was removed before
 
 	Also    []string `json:"also,omitempty"`    // in the answer: other names of the same content
 	Warning string   `json:"warning,omitempty"` // in the answer: the request may have missed its target, or is incomplete
@@ -130,6 +132,7 @@ func (q *Removal) remove(ctx context.Context, retention replicate.Retention, r a
 		return fmt.Errorf("no such version is stored; write %s/%s@%s, or %s if the module has no go.mod: %w",
 			named.Path, semver.Major(named.Version), names.VersionKey(named.Version), named, artifact.ErrBadRequest)
 	}
+	q.Again = errors.Is(retention.CheckRemoved(ctx, named), artifact.ErrPolicy)
 	others := slices.DeleteFunc(slices.Clone(found.stored), func(mv module.Version) bool { return mv == named })
 	for _, r.Module = range append([]module.Version{named}, others...) {
 		zip, err := retention.Remove(ctx, r)

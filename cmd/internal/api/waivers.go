@@ -46,6 +46,7 @@ const (
 	WaiverDeclined  = "declined"
 	WaiverEnded     = "ended"
 	WaiverWithdrawn = "withdrawn" // a later policy lacks the waiver
+	WaiverOverruled = "overruled" // another rule, a malware block or a removal refuses the version
 )
 
 // Waiver is a request for a waiver, as commands show it.
@@ -89,7 +90,9 @@ func (s Waivers) List(r Request) (any, error) {
 	all := []*Waiver{}
 	for _, w := range stored {
 		if r.Caller.Admin || w.Owner == r.Caller.Name {
-			all = append(all, s.view(w, rules))
+			v := s.view(w, rules)
+			err = cmp.Or(err, s.checkInForce(r.Context(), v))
+			all = append(all, v)
 		}
 	}
 	return all, cmp.Or(err, unread)
@@ -109,6 +112,27 @@ func (s Waivers) view(w catalog.Waiver, rules *policy.Policy) *Waiver {
 		v.State = WaiverWithdrawn
 	}
 	return v
+}
+
+// checkInForce marks an approved waiver whose version is refused all the same. It asks no other host.
+func (s Waivers) checkInForce(ctx context.Context, v *Waiver) error {
+	if v.State != WaiverApproved {
+		return nil
+	}
+
+	refusals, err := s.Policies.Guard.Refusals(ctx, module.Version{Path: v.Module, Version: v.Version}, false)
+	certain := len(refusals)
+	if errors.Is(err, guard.ErrUndated) { // one of them is a hold that may have ended
+		certain, err = certain-1, nil
+	}
+
+	switch {
+	case certain > 0 || guard.IsRefusal(err):
+		v.State = WaiverOverruled
+	case err != nil && ctx.Err() == nil: // a missing feed must not hide the open requests
+		v.Warnings = append(v.Warnings, "other rules were not checked: "+artifact.PublicText(err, artifact.MaxReason))
+	}
+	return ctx.Err()
 }
 
 // Ask answers a [WaiverRequest]. If the caller has an open request for the version, it returns that.
@@ -261,6 +285,7 @@ func (s Waivers) Approve(r Request) (any, error) {
 	}
 	s.notify("waiver approved", w)
 	if left, _ := s.refusing(ctx, w.Module); len(left) > 0 { // an error only loses this hint; the approval stands
+		v.State = WaiverOverruled
 		v.Warnings = []string{fmt.Sprintf("%s is still refused by: %s; that needs a new request",
 			w.Module, strings.Join(left, ", "))}
 	}

@@ -64,6 +64,9 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), q.Unconfirmed)
+		if q.Again {
+			fmt.Fprintln(cmd.ErrOrStderr(), "the version was removed already; it now has your reason")
+		}
 		if err := printRemoval(cmd.OutOrStdout(), q, asJSON); err != nil || q.Warning == "" {
 			return err
 		}
