@@ -185,6 +185,10 @@ func TestFromRefusalToWaiver(t *testing.T) {
 		rules = strings.Replace(p.Text, "rules:\n", "rules:\n- {deny: "+ms[4].Path+", reason: malware}\n", 1)
 		boss.want(200, "POST /admin/policy/apply", "replaces=7|text="+rules, "refuses "+ms[4].String()+" again")
 		dev.want(403, zip(4), "", "malware")
+		if list := dev.want(200, "GET /v1/waivers", "", `"overruled"`); strings.Contains(list, `"approved"`) {
+			z.t.Errorf("a waiver that is not in force shows as approved: %s", list)
+		}
+		boss.want(200, "POST /admin/policy/apply", "replaces=8|text="+rules, "Nothing has changed")
 		boss.want(200, "POST /admin/policy/apply", "replaces=8|text=rules: []")
 		z.awaitAll()
 	})
@@ -229,6 +233,7 @@ func TestAdminPages(t *testing.T) {
 		boss.want(200, "POST /admin/removals/change", removal, "is removed", "Node "+cut.name, "does not have this change")
 		z.net.heal()
 		z.sleep(time.Minute)
+		boss.want(200, "POST /admin/removals/change", removal, "was removed already")
 		next.want(403, zip, "", "details: https://")
 		next.want(200, "GET /refused/"+m.String(), "", "<i>bad", "No waiver can open")
 		next.want(403, "POST /refused/"+m.String(), "reason=please", "no waiver can open")

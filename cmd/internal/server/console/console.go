@@ -174,8 +174,13 @@ func (v *visit) fail(err error) {
 
 // done reports a change with the nodes that lack it, and empties the form.
 func (v *visit) done(c api.Confirmation, format string, args ...any) {
+	v.report(layout.OK, c, format, args...)
+}
+
+// report is done for an act that may have changed nothing, or less than the visitor wanted.
+func (v *visit) report(s layout.State, c api.Confirmation, format string, args ...any) {
 	v.Form = nil
-	v.say(layout.OK, format, args...)
+	v.say(s, format, args...)
 	for _, n := range c.Unconfirmed {
 		why := "It does not answer. If it runs, it keeps its old rules until it reaches the cluster again."
 		if n.Answers {

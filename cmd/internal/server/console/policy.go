@@ -135,7 +135,12 @@ func applyPolicy(v *visit) error {
 	if err := v.call("POST /v1/policy", q, &p); err != nil {
 		return err
 	}
-	v.done(p.Confirmation, "Policy %d is in force.", p.Version)
+
+	if p.Unchanged {
+		v.report(layout.Note, p.Confirmation, "Nothing has changed: policy %d has this text already.", p.Version)
+	} else {
+		v.done(p.Confirmation, "Policy %d is in force.", p.Version)
+	}
 	v.warn(p.Warnings)
 	return nil
 }

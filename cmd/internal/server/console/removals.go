@@ -39,10 +39,15 @@ func changeRemoval(v *visit) error {
 	if err := v.call("POST /v1/removals", q, &q); err != nil {
 		return err
 	}
-	v.done(q.Confirmation, "%s is %s.",
-		strings.Join(append([]string{q.Module + "@" + q.Version}, q.Also...), ", also as "), result)
-	if q.Warning != "" {
-		v.say(layout.Warn, "%s", q.Warning)
+
+	all := strings.Join(append([]string{q.Module + "@" + q.Version}, q.Also...), ", also as ")
+	switch {
+	case q.Warning != "": // the command fails, too
+		v.report(layout.Bad, q.Confirmation, "%s is %s, but %s.", all, result, q.Warning)
+	case q.Again:
+		v.report(layout.Note, q.Confirmation, "%s was removed already. It now has your reason.", all)
+	default:
+		v.done(q.Confirmation, "%s is %s.", all, result)
 	}
 	return nil
 }

@@ -14,14 +14,35 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// tokensPage is the data of the template "tokens".
+type tokensPage struct {
+	Tokens []api.Token
+	People []string // all who have a token or a session, whatever the filter
+}
+
 func showTokens(v *visit) error {
 	var all []api.Token
-	if err := v.call("GET /v1/tokens?kind="+url.QueryEscape(cmp.Or(v.field("kind"), "all")), nil, &all); err != nil {
+	if err := v.call("GET /v1/tokens?kind=all", nil, &all); err != nil {
 		return err
+	}
+
+	var people []string
+	for _, t := range all { // sorted by owner
+		if t.Person != "" {
+			people = append(people, t.Person)
+		}
+	}
+
+	if kind := cmp.Or(v.field("kind"), "all"); kind != "all" {
+		all = nil
+		if err := v.call("GET /v1/tokens?kind="+url.QueryEscape(kind), nil, &all); err != nil {
+			return err
+		}
 	}
 	all = slices.DeleteFunc(all, func(t api.Token) bool { return !v.matches(append(t.Read, t.ID, t.Name, t.Label)...) })
 	slices.SortStableFunc(all, func(a, b api.Token) int { return strings.Compare(a.Kind, b.Kind) }) // ci first
-	v.Data = struct{ Tokens []api.Token }{firstRows(v, all, "token list")}
+
+	v.Data = tokensPage{Tokens: firstRows(v, all, "token list"), People: slices.Compact(people)}
 	return nil
 }
 
@@ -96,7 +117,17 @@ func revoke(v *visit) error {
 	if err := v.call("POST /v1/tokens/revoke", q, &answer); err != nil {
 		return err
 	}
-	v.done(answer.Confirmation, "You have revoked %s.", what)
+
+	switch {
+	case q.Person == "":
+		v.done(answer.Confirmation, "You have revoked %s.", what)
+	case len(answer.Revoked) == 0:
+		v.fail(layout.BadRequest("%s had no tokens or sessions; choose a name from the list", answer.Person))
+	default:
+		v.done(answer.Confirmation, "You have revoked all tokens and sessions of %s: %d in all.",
+			answer.Person, len(answer.Revoked))
+	}
+
 	if len(answer.Made) > 0 {
 		v.say(layout.Warn, "This person may have the secrets of these CI tokens, which stay valid. "+
 			"Rotate them with the overlap 0, or revoke them: %s",

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/api"
+	"modmirror/mirror/web/layout"
 )
 
 // waivers returns the visitor's view of the requests that match. After an error, there are none.
@@ -40,9 +41,15 @@ func decline(v *visit) error { return decide(v, "POST /v1/waivers/decline") }
 func decide(v *visit, route string) error {
 	var w api.Waiver
 	err := v.call(route, api.WaiverDecision{ID: v.field("id"), Until: v.field("until"), Reason: v.field("reason")}, &w)
-	if err == nil {
-		v.done(w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
-		v.warn(w.Warnings)
+	if err != nil {
+		return err
 	}
-	return err
+
+	verdict := layout.OK
+	if w.State == api.WaiverOverruled {
+		verdict = layout.Warn
+	}
+	v.report(verdict, w.Confirmation, "The request for %s@%s is %s.", w.Module, w.Version, w.State)
+	v.warn(w.Warnings)
+	return nil
 }
