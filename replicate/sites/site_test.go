@@ -282,7 +282,7 @@ func TestSiteServesTheVulnDBOfItsCentre(t *testing.T) {
 		edge.poll(centre)
 		for name, want := range map[string]int{"ID/GO-1.json": 200, "ID/CORP-1.json": 404} {
 			w := httptest.NewRecorder()
-			if edge.feeds.ServeVulnDB(w, httptest.NewRequest("GET", "/", nil), name); w.Code != want {
+			if edge.feeds.ServeVulnDB(w, httptest.NewRequest("GET", "/", nil), name, advisory.Rights{}); w.Code != want {
 				t.Errorf("%s: %d, want %d", name, w.Code, want)
 			}
 		}

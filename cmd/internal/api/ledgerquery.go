@@ -65,12 +65,6 @@ type Affected struct {
 
 var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
 
-// ServeVulnDB answers /vulndb on the client port.
-func (s *Ledger) ServeVulnDB(w http.ResponseWriter, r *http.Request) error {
-	s.Feeds.ServeVulnDB(w, r, strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/"))
-	return nil
-}
-
 // Serve is [Ledger.Query] for the client port. After an error, it has sent nothing.
 func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
 	reader, err := s.config.Reader(r)

@@ -54,8 +54,8 @@ func (n *Node) routes() []Route {
 		// Other routes for programs.
 		{"/index", ClientPort, anyClient, complete(m.Feed(feedCatalog{n.replica.Catalog, n}))},
 		{"/prove/", ClientPort, anyClient, complete(m.Proofs(n.prove))},
-		{"/vulndb", ClientPort, anyClient, get(mirror.Options{}, n.ledger.ServeVulnDB)},
-		{"/vulndb/", ClientPort, anyClient, get(mirror.Options{}, n.ledger.ServeVulnDB)},
+		{"/vulndb", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
+		{"/vulndb/", ClientPort, anyone, get(mirror.Options{}, n.serveVulnDB)},
 		{"/v1/who", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"/v1/affected", ClientPort, loggedIn, get(mirror.Options{}, n.ledger.Serve)},
 		{"POST /warm", ClientPort, loggedIn, complete(warmer)},

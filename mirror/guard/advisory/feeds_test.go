@@ -153,7 +153,7 @@ func TestVulnDB(t *testing.T) {
 		const modules = `[{"path":"example.com/m0","vulns":[{"id":"GO-2026-0","modified":"2026-01-01T00:00:00Z","fixed":"1.3.4"}]}]`
 		get := func(s *Feeds, name string, status int) io.Reader {
 			w := httptest.NewRecorder()
-			if s.ServeVulnDB(w, httptest.NewRequest("GET", "/", nil), name); w.Code != status {
+			if s.ServeVulnDB(w, httptest.NewRequest("GET", "/", nil), name, Rights{}); w.Code != status {
 				t.Fatalf("%s: %d, want %d", name, w.Code, status)
 			}
 			return w.Body

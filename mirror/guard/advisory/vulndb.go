@@ -6,12 +6,14 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 )
 
 // vulnDB is the zip of a Go vulnerability database, in memory.
 type vulnDB struct {
-	archive *bytes.Reader
-	files   map[string]member
+	archive  *bytes.Reader
+	files    map[string]member
+	contents func() (*contents, error) // read at the first request
 }
 
 // keepVulnDB copies a zip whose JSON files have been read without an error. The database is in
@@ -21,7 +23,8 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 	if _, err := r.ReadAt(b, 0); err != nil {
 		return err
 	}
-	x.vulndb = &vulnDB{bytes.NewReader(b), map[string]member{}}
+	x.vulndb = &vulnDB{archive: bytes.NewReader(b), files: map[string]member{}}
+	x.vulndb.contents = sync.OnceValues(x.vulndb.readContents)
 	return walkZip(r, func(name string, m member) error {
 		name, inside := strings.CutPrefix(cleanName(name), root+"/")
 		if !inside || !isJSON(name) {
@@ -33,8 +36,9 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 }
 
 // ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database (go.dev/security/vuln/database#api),
-// such as index/modules.json.gz or ID/GO-2026-0001.json.
-func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string) {
+// such as index/modules.json.gz or ID/GO-2026-0001.json. The client gets only the advisories
+// that its rights allow. The name vulndb.zip has all of these.
+func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string, rights Rights) {
 	db, _, pending := s.vulnDB()
 	w.Header().Set("Cache-Control", "private, no-cache")
 	switch {
@@ -46,25 +50,33 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string)
 		http.Error(w, "this mirror serves no vulnerability database; its operator can set --vulndb", http.StatusNotFound)
 		return
 	}
-	name, zipped := strings.CutSuffix(name, ".gz")
-	file, ok := db.files[name]
-	if !ok {
+
+	all, err := db.contents()
+	if err != nil { // its text may name a private advisory
+		http.Error(w, "the vulnerability database has a malformed or oversized index; its operator must replace the zip",
+			http.StatusBadGateway)
+		return
+	}
+	vulnView{db, all, rights}.serve(w, r, name)
+}
+
+func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {
+	file, zipped := strings.CutSuffix(name, ".gz")
+	contentType, write := "application/json", v.write
+	switch {
+	case name == "vulndb.zip":
+		contentType, write = "application/zip", func(w io.Writer, _ string) error { return v.writeZip(w) }
+	case !v.has(file):
 		http.Error(w, "no such file in the vulnerability database; see /vulndb/index/db.json", http.StatusNotFound)
 		return
+	case zipped:
+		contentType, write = "application/gzip", v.writeGzip
 	}
+
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	w.Header().Set("Content-Type", "application/json")
-	if zipped {
-		w.Header().Set("Content-Type", "application/gzip")
-	}
-	if r.Method == http.MethodHead {
-		return
-	}
-	// The file is in memory and was read once, so only the client can fail.
-	if u := new(unpacker); zipped {
-		_ = file.writeGzip(w, db.archive)
-	} else if u.open(db.archive, file) == nil {
-		_, _ = io.Copy(w, u)
+	w.Header().Set("Content-Type", contentType)
+	if r.Method != http.MethodHead {
+		_ = write(w, file) // the file is in memory and was read once, so only the client can fail
 	}
 }
 

@@ -1,0 +1,35 @@
+package server
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/advisory"
+)
+
+// serveVulnDB answers /vulndb. govulncheck and gopls can send a token only in the URL, which they
+// print. So the Go project's advisories about public modules need no login, also with
+// --require-login. An advisory about a private module always needs the right to that module.
+func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
+	guard := n.mirror.Guard()
+	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
+
+	// A client that sends a token must not take the public part for the whole.
+	noLogin := guard.LoggedIn(r, "")
+	sentBadToken := noLogin != nil && r.Header["Authorization"] != nil
+	if sentBadToken && (needsLogin || errors.Is(noLogin, artifact.ErrUnavailable)) {
+		return noLogin
+	}
+
+	hides := func(modulePath string) bool {
+		entry := n.modules.Of(modulePath)
+		isOpen := entry == nil || entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)
+		return !isOpen && (noLogin != nil || guard.LoggedIn(r, modulePath) != nil)
+	}
+
+	name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/")
+	n.ledger.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: needsLogin && noLogin != nil, Hides: hides})
+	return nil
+}

@@ -1,0 +1,189 @@
+package advisory
+
+import (
+	"archive/zip"
+	"cmp"
+	"compress/gzip"
+	"encoding/json"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+
+	"modmirror/mirror/base/textfile"
+)
+
+// Rights say which part of the vulnerability database a client may see. An operator can add the
+// company's advisories to it. The zero value allows all.
+type Rights struct {
+	OnlyGo bool                         // hides the advisories whose id is not one of the Go project
+	Hides  func(modulePath string) bool // hides the advisories about a module; may be nil
+}
+
+const (
+	dbIndex      = "index/db.json"
+	modulesIndex = "index/modules.json"
+	vulnsIndex   = "index/vulns.json"
+)
+
+var goAdvisory = regexp.MustCompile(`^ID/GO-\d{4}-\d+\.json$`)
+
+// contents has the indexes of a vulnerability database, and the modules that each advisory names.
+type contents struct {
+	modules []moduleRow
+	vulns   []vulnRow
+	about   map[string][]string // module paths, by file
+}
+
+type moduleRow struct {
+	Path  string    `json:"path"`
+	Vulns []vulnRow `json:"vulns"`
+}
+
+type vulnRow struct {
+	ID       string   `json:"id"`
+	Modified string   `json:"modified,omitempty"`
+	Fixed    string   `json:"fixed,omitempty"`
+	Aliases  []string `json:"aliases,omitempty"`
+}
+
+func (r vulnRow) file() string { return "ID/" + r.ID + ".json" }
+
+func (db *vulnDB) readContents() (*contents, error) {
+	c, u := &contents{about: map[string][]string{}}, new(unpacker)
+	if err := cmp.Or(db.decode(u, modulesIndex, &c.modules), db.decode(u, vulnsIndex, &c.vulns)); err != nil {
+		return nil, err
+	}
+
+	for _, m := range c.modules {
+		for _, row := range m.Vulns {
+			c.about[row.file()] = append(c.about[row.file()], pathOf(m.Path))
+		}
+	}
+
+	// The index may lack an advisory, or one of its modules.
+	for file := range db.files {
+		var e struct{ Affected []affected }
+		if db.decode(u, file, &e) != nil {
+			continue
+		}
+
+		for _, a := range e.Affected {
+			c.about[file] = append(c.about[file], pathOf(a.name()))
+		}
+		c.about[file] = slices.Compact(c.about[file])
+	}
+	return c, nil
+}
+
+// decode parses a file of the database. It ignores a missing one.
+func (db *vulnDB) decode(u *unpacker, file string, into any) error {
+	m, ok := db.files[file]
+	if !ok {
+		return nil
+	}
+	if err := u.open(db.archive, m); err != nil {
+		return err
+	}
+
+	data, err := io.ReadAll(io.LimitReader(u, maxEntry))
+	if err != nil || countValues(data) > 4*maxValues {
+		return cmp.Or(err, errTooLarge)
+	}
+
+	if text, err := textfile.Decode(data); err == nil {
+		data = []byte(text)
+	}
+	return json.Unmarshal(data, into)
+}
+
+// vulnView is a vulnerability database as one client sees it.
+type vulnView struct {
+	*vulnDB
+	all    *contents
+	rights Rights
+}
+
+// has reports whether the client gets a file. A file that is neither an index nor an advisory could
+// name any module, so no client gets it.
+func (v vulnView) has(file string) bool {
+	_, exists := v.files[file]
+	_, isAdvisory := v.all.about[file]
+	isIndex := file == dbIndex || file == modulesIndex || file == vulnsIndex
+	return exists && (isIndex || isAdvisory && !v.hides(file))
+}
+
+func (v vulnView) hides(file string) bool {
+	if v.rights.OnlyGo && !goAdvisory.MatchString(file) {
+		return true
+	}
+	return v.rights.Hides != nil && slices.ContainsFunc(v.all.about[file], v.rights.Hides)
+}
+
+func (v vulnView) visible(rows []vulnRow) []vulnRow {
+	return slices.DeleteFunc(slices.Clone(rows), func(r vulnRow) bool { return v.hides(r.file()) })
+}
+
+// shortened returns an index without the hidden advisories. ok is false if the stored file will do.
+func (v vulnView) shortened(file string) (index any, ok bool) {
+	switch file {
+	case vulnsIndex:
+		rows := v.visible(v.all.vulns)
+		return rows, len(rows) < len(v.all.vulns)
+
+	case modulesIndex:
+		modules := []moduleRow{}
+		for _, m := range v.all.modules {
+			rows := v.visible(m.Vulns)
+			ok = ok || len(rows) < len(m.Vulns) || len(rows) == 0
+			if len(rows) > 0 {
+				modules = append(modules, moduleRow{m.Path, rows})
+			}
+		}
+		return modules, ok
+	}
+	return nil, false
+}
+
+func (v vulnView) write(w io.Writer, file string) error { return v.unpack(w, new(unpacker), file) }
+
+func (v vulnView) unpack(w io.Writer, u *unpacker, file string) error {
+	if index, ok := v.shortened(file); ok {
+		return json.NewEncoder(w).Encode(index)
+	}
+
+	if err := u.open(v.archive, v.files[file]); err != nil {
+		return err
+	}
+	_, err := io.Copy(w, u)
+	return err
+}
+
+func (v vulnView) writeGzip(w io.Writer, file string) error {
+	index, ok := v.shortened(file)
+	if !ok {
+		return v.files[file].writeGzip(w, v.archive)
+	}
+
+	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // the level is valid
+	return cmp.Or(json.NewEncoder(z).Encode(index), z.Close())
+}
+
+// writeZip does not compress, because clients without a login can ask for it.
+func (v vulnView) writeZip(w io.Writer) error {
+	z, u := zip.NewWriter(w), new(unpacker)
+	for _, file := range slices.Sorted(maps.Keys(v.files)) {
+		if !v.has(file) {
+			continue
+		}
+
+		to, err := z.CreateHeader(&zip.FileHeader{Name: file})
+		if err != nil {
+			return err
+		}
+		if err := v.unpack(to, u, file); err != nil {
+			return err
+		}
+	}
+	return z.Close()
+}
