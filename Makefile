@@ -95,7 +95,7 @@ deep: ## all other tests that each commit must pass, and its share of release-ch
 RELEASE_CHECK = race sim differential wan fuzz mutants
 
 release-check: ## before a release: the tests that are too slow for each commit
-	+@$(call stages,$(RELEASE_CHECK))
+	+@$(call stages,$(RELEASE_CHECK) govulncheck)
 
 # Most stages compile the program in a way of their own, which takes a minute. So a commit gets a part of only one stage.
 share: SHARES = 12
@@ -123,7 +123,7 @@ format:
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,mutants,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,govulncheck,mutants,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
@@ -221,6 +221,10 @@ wan: ip ## nine nodes in three zones: zones are lost, cut off and badly connecte
 
 wan/%:
 	$(GO_TEST) -tags wan -timeout 20m $(call only,$*) ./cmd/e2e/wan
+
+govulncheck: ## the real govulncheck, against a mirror that requires a login
+	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
+	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
 
 FUZZTIME = 2s
 

@@ -54,6 +54,7 @@ func TestBench(t *testing.T) {
 	}{
 		{"small", b.small}, {"login", b.login}, {"ledger", b.ledgerCost}, {"zips", b.zips}, {"warm", b.warm}, {"cold", b.cold}, {"crowd", b.crowd}, {"start", b.start}, {"h1", b.h1}, {"attack", b.attack},
 		{"own", b.ownSumDB}, {"edge", b.edge}, {"uncompressed", b.uncompressed}, {"tls", b.overTLS}, {"three", b.coldCost},
+		{"distant", b.distant},
 	} {
 		t.Run(part.name, func(t *testing.T) {
 			if err := corpus(); err != nil {
