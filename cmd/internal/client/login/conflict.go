@@ -17,13 +17,18 @@ func conflict(format string, args ...any) error { return &ConflictError{fmt.Spri
 
 // protectOthers looks for private modules that come through GOPROXY, and that the mirror of l does
 // not serve. It notes in s.Direct those that can keep their source, or returns a [ConflictError].
-func (s *State) protectOthers(l *Login, have map[string]string, getenv func(string) string) error {
+func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error {
+	getenv := m.Getenv
 	s.Direct = slices.DeleteFunc(s.Direct, func(p string) bool { // the user has removed it
 		return slices.Contains(patternsOf(s.Written["GONOPROXY"]), p) && !slices.Contains(patternsOf(have["GONOPROXY"]), p)
 	})
 
-	value := func(name string) string { return cmp.Or(getenv(name), have[name]) }
-	inUse := l.leads(value("GOPROXY"))
+	proxies := cmp.Or(getenv("GOPROXY"), have["GOPROXY"], m.DefaultProxy)
+	if proxies == m.DefaultProxy { // the public proxy has no private modules
+		proxies = "direct"
+	}
+
+	inUse := l.leads(proxies)
 	if current := s.Find(""); inUse && current != nil && current.URL == l.URL { // a renewal moves no module
 		return nil
 	}
@@ -33,11 +38,7 @@ func (s *State) protectOthers(l *Login, have map[string]string, getenv func(stri
 		return !l.overlaps(pattern) && !excludes(getenv("GONOPROXY"), pattern) && !excludes(getenv("GONOSUMDB"), pattern)
 	}
 
-	// A module in GONOSUMDB is private, unless the pattern merely turns all verification off.
-	stranded := l.beyond(without(patternsOf(cmp.Or(value("GONOSUMDB"), value("GOPRIVATE"))), []string{"*"}))
-	bypassing := patternsOf(cmp.Or(value("GONOPROXY"), value("GOPRIVATE")))
-	stranded = slices.DeleteFunc(stranded, func(p string) bool { return covers(bypassing, p) })
-
+	stranded := l.stranded(have, getenv)
 	for _, other := range s.Logins {
 		if exposed := slices.DeleteFunc(l.beyond(other.Private), canStayAway); len(exposed) > 0 && other.URL != l.URL {
 			return conflict("%s would get the private names %s of your other mirror: run modmirror logout %s first",
@@ -46,7 +47,7 @@ func (s *State) protectOthers(l *Login, have map[string]string, getenv func(stri
 		stranded = other.beyond(stranded)
 	}
 
-	sources := s.otherSources(l, value("GOPROXY"))
+	sources := s.otherSources(l, proxies)
 	if inUse || len(stranded) == 0 || len(sources) == 0 {
 		return nil
 	}
@@ -57,14 +58,22 @@ func (s *State) protectOthers(l *Login, have map[string]string, getenv func(stri
 
 	return conflict("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
 		"and would ask its upstream for their names. Ask its operator to serve them, or remove patterns that you do not "+
-		"need. If the names are not secret, put `%s,` in front of GOPROXY. Then log in again",
+		"need. If each proxy may see the other's names, put `%s,` in front of GOPROXY. Then log in again",
 		strings.Join(stranded, ","), strings.Join(sources, " or "), l.URL)
 }
 
-// otherSources returns the entries of a value of GOPROXY that are no mirror with a login. With the
-// default value, private modules come from their repositories.
+// stranded returns the patterns of private modules that come through GOPROXY, and not from the mirror.
+// A module in GONOSUMDB is private, unless the pattern merely turns all verification off.
+func (l *Login) stranded(file map[string]string, getenv func(string) string) []string {
+	list := func(name string) []string {
+		return patternsOf(cmp.Or(getenv(name), file[name], getenv("GOPRIVATE"), file["GOPRIVATE"]))
+	}
+	return slices.DeleteFunc(l.beyond(list("GONOSUMDB")), func(p string) bool { return p == "*" || covers(list("GONOPROXY"), p) })
+}
+
+// otherSources returns the entries of a value of GOPROXY that are no mirror with a login.
 func (s *State) otherSources(l *Login, list string) (sources []string) {
-	for _, proxy := range proxiesOf(cmp.Or(list, "direct")) {
+	for _, proxy := range proxiesOf(list) {
 		proxy = withoutUser(proxy)
 		hasLogin := l.is(proxy) || slices.ContainsFunc(s.Logins, func(other Login) bool { return other.is(proxy) })
 		if proxy != "off" && !hasLogin {

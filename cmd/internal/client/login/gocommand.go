@@ -19,6 +19,8 @@ import (
 type Go struct {
 	Version string `json:"GOVERSION"`
 	File    string `json:"GOENV"` // the file of go env -w
+
+	DefaultProxy string // of a user without settings
 }
 
 // FindGo asks the go command in PATH about itself.
@@ -30,6 +32,10 @@ func FindGo(ctx context.Context) (Go, error) {
 	}
 	if err == nil {
 		err = json.Unmarshal(out, &g)
+	}
+	if err == nil {
+		out, err = runGo(ctx, []string{"GOENV=off"}, "env", "GOPROXY")
+		g.DefaultProxy = strings.TrimSpace(string(out))
 	}
 	if err == nil && (g.File == "" || g.File == "off") {
 		err = errors.New("the go command keeps no settings here: unset GOENV=off, and set HOME")

@@ -278,13 +278,14 @@ func TestEachRemedyEndsAConflict(t *testing.T) {
 		private []string
 		want    string // GOPROXY; "": a conflict
 	}{
-		"no remedy":              {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, nil, ""},
-		"the mirror serves them": {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, []string{"b.test/*/*"}, mirrorURL},
-		"the pattern is removed": {settings{"GOPROXY": vendor}, nil, mirrorURL},
-		"the mirror is in front": {settings{"GOPROXY": mirrorURL + "," + vendor, "GONOSUMDB": "b.test"}, nil, mirrorURL + "," + vendor},
+		"no remedy":                {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, nil, ""},
+		"the mirror serves them":   {settings{"GOPROXY": vendor, "GONOSUMDB": "b.test"}, []string{"b.test/*/*"}, mirrorURL},
+		"the pattern is removed":   {settings{"GOPROXY": vendor}, nil, mirrorURL},
+		"no module needs the rest": {settings{"GOPROXY": mirrorURL + "|" + vendor}, nil, mirrorURL},
+		"the mirror is in front":   {settings{"GOPROXY": mirrorURL + "," + vendor, "GONOSUMDB": "b.test"}, nil, mirrorURL + "," + vendor},
 	} {
 		s, l := new(State), Login{URL: mirrorURL, Private: tt.private}
-		if err := s.protectOthers(&l, tt.have, func(string) string { return "" }); err != nil {
+		if err := s.protectOthers(&l, tt.have, Machine{Getenv: func(string) string { return "" }}); err != nil {
 			if tt.want != "" || strings.Contains(err.Error(), "me:secret") {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -294,6 +295,28 @@ func TestEachRemedyEndsAConflict(t *testing.T) {
 		s.Logins = []Login{l}
 		if got := plan(s, tt.have); got["GOPROXY"] != tt.want || got["GONOPROXY"] != "" {
 			t.Errorf("%s: %v, want GOPROXY=%s", name, got, tt.want)
+		}
+	}
+}
+
+func TestNarrowedGOPRIVATEIsVerifiedAgain(t *testing.T) {
+	s := &State{Logins: []Login{{URL: mirrorURL, Private: []string{"corp.test"}}}}
+	for _, private := range []string{"*", "b.test", "b.test/team"} {
+		s.Plan(s.Written, Machine{Getenv: func(name string) string { return settings{"GOPRIVATE": private}[name] }})
+
+		if got := s.Written["GONOSUMDB"]; got != private+",corp.test" {
+			t.Errorf("GOPRIVATE=%s gives GONOSUMDB=%s", private, got)
+		}
+	}
+}
+
+func TestDefaultProxyIsNoConflict(t *testing.T) {
+	m := Machine{Go: Go{DefaultProxy: "https://public.test,direct"}, Getenv: func(string) string { return "" }}
+	for _, proxy := range []string{"", "direct", m.DefaultProxy} {
+		s := new(State)
+		err := s.protectOthers(&Login{URL: mirrorURL}, settings{"GOPROXY": proxy, "GONOSUMDB": "b.test"}, m)
+		if err != nil || len(s.Direct) != 1 {
+			t.Errorf("GOPROXY=%s: %v, direct: %q", proxy, err, s.Direct)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package login
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 )
@@ -33,20 +34,27 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 	if err != nil {
 		return nil, err
 	}
-	if err := s.protectOthers(l, have, m.Getenv); err != nil {
+	if err := s.protectOthers(l, have, m); err != nil {
 		return nil, err
 	}
 
-	err = s.unsetNetrc(s.Remove(l.URL))
-	if err == nil && l.Netrc {
-		err = s.setNetrc(l, m.HasGOAUTH())
-	}
-	if err != nil {
-		return nil, fmt.Errorf("change the netrc file: %w", err)
+	// The old entry goes last, so that a running build always finds a token.
+	old := s.Remove(l.URL)
+	if l.Netrc {
+		if err := s.setNetrc(l, m.HasGOAUTH()); err != nil {
+			return nil, fmt.Errorf("change the netrc file: %w", err)
+		}
 	}
 
 	s.Logins = append(s.Logins, *l)
-	return m.apply(ctx, s, have)
+	changes, err := m.apply(ctx, s, have)
+	switch {
+	case old != nil && old.Netrc && l.Netrc && old.Token == l.Token: // both are one entry
+		return changes, err
+	case err != nil:
+		return nil, errors.Join(err, s.unsetNetrc(l))
+	}
+	return changes, s.unsetNetrc(old)
 }
 
 // LogOut undoes the login for a mirror, and saves s.

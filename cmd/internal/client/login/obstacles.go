@@ -102,8 +102,14 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 		}
 	}
 
+	proxies := cmp.Or(getenv("GOPROXY"), s.Written["GOPROXY"])
+	if later := without(s.otherSources(l, proxies), []string{"direct"}); l.leads(proxies) && len(later) > 0 {
+		notes = append(notes, fmt.Sprintf("GOPROXY also has %s. That gets the private names that the mirror does not find, "+
+			"and after a | also those that it refuses. Remove it unless you trust it.", strings.Join(later, " and ")))
+	}
+
 	for _, other := range s.Logins {
-		if beyond := l.beyond(other.Private); len(beyond) > 0 && !other.isIn(cmp.Or(getenv("GOPROXY"), s.Written["GOPROXY"])) {
+		if beyond := l.beyond(other.Private); len(beyond) > 0 && !other.isIn(proxies) {
 			notes = append(notes, fmt.Sprintf("The go command uses one mirror at a time, so %s now comes from its "+
 				"repositories. To switch back, run modmirror login %s.", strings.Join(beyond, ","), other.URL))
 		}

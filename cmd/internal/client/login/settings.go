@@ -28,10 +28,17 @@ func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 	for _, name := range variables {
 		original[name] = s.originalOf(name, have[name])
 	}
+	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"] // perhaps for the patterns of another shell
 	s.Original, s.Written = original, maps.Clone(original)
-	s.Inherited = union(s.Inherited, patternsOf(m.Getenv("GOPRIVATE")))
 
 	if l := s.Find(""); l != nil {
+		// Later entries of GOPROXY get the names that the mirror lacks, so they stay only if they are needed.
+		isNeeded := keptProxies || len(l.stranded(original, m.Getenv)) > 0
+		if !l.leads(original["GOPROXY"]) || !isNeeded {
+			s.Written["GOPROXY"] = l.URL
+		}
+
+		s.inherit(l, patternsOf(m.Getenv("GOPRIVATE")))
 		s.planSources(*l, m.Getenv)
 		s.planAuth(m.Helper)
 	}
@@ -69,12 +76,18 @@ func (s *State) originalOf(name, have string) string {
 	return strings.Join(union(patternsOf(have), removed), ",")
 }
 
-// planSources sets the proxy, the checksum database and the patterns in s.Written.
+// inherit adds the patterns of the environment to s.Inherited. It forgets those that the user has
+// narrowed, or was told to narrow, because they would turn verification off.
+func (s *State) inherit(l *Login, patterns []string) {
+	s.Inherited = union(slices.DeleteFunc(s.Inherited, func(old string) bool {
+		isNarrowed := slices.ContainsFunc(patterns, func(p string) bool { return covers([]string{old}, p) })
+		return !slices.Contains(patterns, old) && (isNarrowed || old == "*" || l.overlaps(old))
+	}), patterns)
+}
+
+// planSources sets the checksum database and the patterns in s.Written.
 func (s *State) planSources(l Login, getenv func(string) string) {
 	want := s.Written
-	if !l.leads(want["GOPROXY"]) {
-		want["GOPROXY"] = l.URL
-	}
 
 	// If the environment names other servers, these must not get the names of the mirror's modules.
 	proxies := cmp.Or(getenv("GOPROXY"), want["GOPROXY"])
