@@ -91,6 +91,7 @@ func TestRightsFollowProviderAndRules(t *testing.T) {
 	t.Log("a second login has the new right")
 	o.Want(harness.CompanyLogin(o.centre, dev.logsIn()), pay, http.StatusForbidden)
 	dev.groups = []string{"shop", "hr"}
+	o.Has(dev.opens("/account", "", 200), "update your rights")
 	token := dev.logsIn()
 	laptop, atEdge := harness.CompanyLogin(o.centre, token), harness.CompanyLogin(edge, token)
 	o.Want(laptop, pay, http.StatusOK)

@@ -2,6 +2,7 @@ package oidc
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -63,6 +64,11 @@ func (i *issuer) decisiveValues(name string, values []any, rights string) []any 
 func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 	if r.Claims == "" && len(v.providers) == 0 {
 		return r, nil
+	}
+
+	if len(v.providers) == 0 {
+		return auth.Reader{}, errors.New("this node has no sign-in provider, so the tokens of people are not valid here; " +
+			"its operator can add the setting oidc")
 	}
 
 	for _, p := range v.providers {

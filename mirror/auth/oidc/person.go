@@ -116,7 +116,7 @@ var errNoUserInfo = errors.New("the provider's userinfo endpoint refuses the mir
 // addUserInfo adds the claims that only the userinfo endpoint has (OpenID Connect Core 1.0, 5.3).
 func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string, claims map[string]any) error {
 	info, err := p.userInfo(ctx, endpoint, accessToken)
-	if errors.Is(err, errNoUserInfo) {
+	if errors.Is(err, errNoUserInfo) && !p.needsUserInfo.Load() {
 		return err
 	}
 	if err != nil {
@@ -131,10 +131,16 @@ func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string
 	} else if !strings.EqualFold(textOf(info["email"]), textOf(claims["email"])) {
 		delete(info, "email_verified")
 	}
+
+	missing := p.issuer.missing(claims)
 	for name, value := range info {
 		if claims[name] == nil {
 			claims[name] = value
 		}
+	}
+
+	if p.issuer.missing(claims) != missing {
+		p.needsUserInfo.Store(true)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4/jwt"
@@ -55,6 +56,10 @@ type Provider struct {
 	issuer *issuer
 	secret *credential.File // nil: a public client
 	flight singleflight.Group
+
+	// needsUserInfo is set once the userinfo endpoint has sent a claim for a rule. Its refusal then
+	// counts as an outage, because a sign-in with fewer claims takes rights from older tokens.
+	needsUserInfo atomic.Bool
 
 	mu      sync.Mutex
 	doc     discovery // guarded by mu
@@ -121,7 +126,7 @@ func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.R
 		return auth.Reader{}, p.report(fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, refusal))
 	}
 
-	p.issuer.log.Info("a sign-in has only the claims of the ID token", "issuer", p.URL(), "person", r.Person, "err", refusal)
+	p.issuer.log.Warn("a sign-in has only the claims of the ID token", "issuer", p.URL(), "person", r.Person, "err", refusal)
 	return r, nil
 }
 

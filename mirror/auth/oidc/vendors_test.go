@@ -1,12 +1,14 @@
 package oidc
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-jose/go-jose/v4/jwt"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/oidc/oidctest"
 )
 
@@ -69,5 +71,23 @@ func TestNewKeyUnderOldID(t *testing.T) {
 		keys.mu.Lock()
 		keys.tried = keys.tried.Add(-pause)
 		keys.mu.Unlock()
+	}
+}
+
+func TestRefusalOfNeededUserInfoIsAnOutage(t *testing.T) {
+	t.Parallel()
+	b := oidctest.Behavior{Claims: claimsOf(t, `"email":"a@b.test","email_verified":true`), UserInfo: claimsOf(t, `"groups":"shop"`)}
+	fake := oidctest.New(t, b)
+	p, _ := newTestProvider(t, fake.URL, Client{ID: oidctest.ClientID})
+
+	for _, want := range []error{nil, artifact.ErrUnavailable} {
+		a := NewAttempt("https://mirror.example.com/signin/callback")
+		page, _ := p.Begin(t.Context(), a) // Finish fails without it
+		if _, err := p.Finish(t.Context(), a, fake.Authorize(page).Query()); !errors.Is(err, want) {
+			t.Fatalf("got %v, want %v", err, want)
+		}
+
+		b.UserInfoStatus = 403
+		fake.Set(b)
 	}
 }

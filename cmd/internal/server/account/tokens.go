@@ -19,6 +19,7 @@ type accountPage struct {
 	layout.Frame
 	Reader           *auth.Reader
 	URL              string // of the mirror
+	Issuer           string // of the provider; "": there is none
 	Tokens, Sessions []catalog.Token
 	Days, MaxDays    int // of a new token
 	Problem          string
@@ -50,6 +51,10 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 	standard, longest, _ := p.config.People.Lifetimes()
 	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader, URL: layout.AddressOf(r).String(),
 		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
+	if providers := p.config.Providers(); len(providers) > 0 {
+		page.Issuer = providers[0].URL()
+	}
+
 	for _, t := range slices.Backward(all) {
 		switch {
 		case t.Kind != catalog.Session:
