@@ -25,7 +25,10 @@ func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 
 	hides := func(modulePath string) bool {
 		entry := n.modules.Of(modulePath)
-		isOpen := entry == nil || entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)
+		isOpen := !n.isPrivate(modulePath) // also without an entry, a stored private module stays private
+		if entry != nil {
+			isOpen = entry.Public || entry.Anyone && (noLogin == nil || !needsLogin)
+		}
 		return !isOpen && (noLogin != nil || guard.LoggedIn(r, modulePath) != nil)
 	}
 

@@ -57,7 +57,7 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string,
 			http.StatusBadGateway)
 		return
 	}
-	vulnView{db, all, rights}.serve(w, r, name)
+	vulnView{db, all, rights, map[string]bool{}}.serve(w, r, name)
 }
 
 func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"modmirror/mirror/base/textfile"
 )
@@ -16,7 +17,7 @@ import (
 // Rights say which part of the vulnerability database a client may see. An operator can add the
 // company's advisories to it. The zero value allows all.
 type Rights struct {
-	OnlyGo bool                         // hides the advisories whose id is not one of the Go project
+	OnlyGo bool                         // hides the advisories whose id or page is not one of the Go project
 	Hides  func(modulePath string) bool // hides the advisories about a module; may be nil
 }
 
@@ -33,6 +34,7 @@ type contents struct {
 	modules []moduleRow
 	vulns   []vulnRow
 	about   map[string][]string // module paths, by file
+	foreign map[string]bool     // the files whose own page is not one of the Go project
 }
 
 type moduleRow struct {
@@ -50,24 +52,28 @@ type vulnRow struct {
 func (r vulnRow) file() string { return "ID/" + r.ID + ".json" }
 
 func (db *vulnDB) readContents() (*contents, error) {
-	c, u := &contents{about: map[string][]string{}}, new(unpacker)
+	c, u := &contents{about: map[string][]string{}, foreign: map[string]bool{}}, new(unpacker)
 	if err := cmp.Or(db.decode(u, modulesIndex, &c.modules), db.decode(u, vulnsIndex, &c.vulns)); err != nil {
 		return nil, err
 	}
 
 	for _, m := range c.modules {
 		for _, row := range m.Vulns {
-			c.about[row.file()] = append(c.about[row.file()], pathOf(m.Path))
+			c.about[row.file()] = append(c.about[row.file()], m.Path, pathOf(m.Path))
 		}
 	}
 
 	// The index may lack an advisory, or one of its modules.
 	for file := range db.files {
-		var e struct{ Affected []affected }
+		var e struct {
+			Affected []affected
+			Database struct{ URL string } `json:"database_specific"`
+		}
 		if db.decode(u, file, &e) != nil {
 			continue
 		}
 
+		c.foreign[file] = e.Database.URL != "" && !strings.HasPrefix(e.Database.URL, "https://pkg.go.dev/vuln/")
 		for _, a := range e.Affected {
 			c.about[file] = append(c.about[file], pathOf(a.name()))
 		}
@@ -102,6 +108,7 @@ type vulnView struct {
 	*vulnDB
 	all    *contents
 	rights Rights
+	hidden map[string]bool // the answers of rights.Hides, which may read the catalog
 }
 
 // has reports whether the client gets a file. A file that is neither an index nor an advisory could
@@ -114,10 +121,17 @@ func (v vulnView) has(file string) bool {
 }
 
 func (v vulnView) hides(file string) bool {
-	if v.rights.OnlyGo && !goAdvisory.MatchString(file) {
+	if v.rights.OnlyGo && (!goAdvisory.MatchString(file) || v.all.foreign[file]) {
 		return true
 	}
-	return v.rights.Hides != nil && slices.ContainsFunc(v.all.about[file], v.rights.Hides)
+	return v.rights.Hides != nil && slices.ContainsFunc(v.all.about[file], v.hidesModule)
+}
+
+func (v vulnView) hidesModule(path string) bool {
+	if _, asked := v.hidden[path]; !asked {
+		v.hidden[path] = v.rights.Hides(path)
+	}
+	return v.hidden[path]
 }
 
 func (v vulnView) visible(rows []vulnRow) []vulnRow {
