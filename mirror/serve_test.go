@@ -440,12 +440,12 @@ func TestTexts(t *testing.T) {
 		c.Private = private.Refused("corp.example")
 		c.SumDB = http.NotFoundHandler()
 	})
-	const private = " is private and not served here: put it in the client's GOPRIVATE\n"
+	const private = " is private and not served here: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n"
 	for path, want := range map[string]string{
 		helloPath + "nope.zip":                        "version \"nope\" is not canonical for example.com/hello: only its .info can be asked for\n",
 		"/a/../b":                                     "path \"/a/../b\" is not clean\n",
 		"/corp.example/x/@v/list":                     "corp.example/x" + private,
-		"/sumdb/s/lookup/corp.example/x@v1.0.0":       "corp.example/x is private here and in no checksum database: put it in the client's GOPRIVATE\n",
+		"/sumdb/s/lookup/corp.example/x@v1.0.0":       "corp.example/x is private here and in no checksum database: put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set\n",
 		"/cached-only/example.com/nope/@v/list":       "example.com/nope: no version list is stored here\n",
 		"/cached-only/example.com/nope/@latest":       "example.com/nope: no version is stored here\n",
 		"/cached-only/example.com/nope/@v/v1.0.0.mod": "example.com/nope@v1.0.0 mod: not stored\n",

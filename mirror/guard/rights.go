@@ -25,7 +25,7 @@ type Access interface {
 }
 
 // ErrPrivate is the error for a private module that clients should not request from this mirror.
-var ErrPrivate = fmt.Errorf("put it in the client's GOPRIVATE: %w", artifact.ErrPolicy)
+var ErrPrivate = fmt.Errorf("put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set: %w", artifact.ErrPolicy)
 
 // AccessError is a refusal whose text tells the client what to do.
 type AccessError struct{ Err error }

@@ -25,7 +25,8 @@ func (p *Page) setup(r *http.Request) setup {
 		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
 		s.Undo += " GOSUMDB"
 		s.Note = "Also remove old values of these variables from shell profiles and CI settings: " +
-			"there they override go env, and can silently bypass the mirror and its verification."
+			"there they override go env, and can silently bypass the mirror and its verification. " +
+			"Keep the patterns of private modules that this mirror does not serve, or their names leak."
 	} else if served := p.config.Entries.Served(); len(served) > 0 {
 		// no public checksum database knows private modules
 		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"

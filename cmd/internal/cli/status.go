@@ -135,6 +135,7 @@ func printOwnSumDB(st *own.Status, row func(name, format string, args ...any)) {
 	row("clients", "go env -w GOSUMDB=%s", runfile.Quote([]string{st.GOSUMDB}))
 	row("", "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
 	row("", "also remove old values of these from shell profiles and CI settings, which override go env")
+	row("", "keep the patterns of modules that this mirror does not serve; modmirror login does that")
 }
 
 func printStatus(w io.Writer, s api.Status) error {

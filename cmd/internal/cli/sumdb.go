@@ -130,6 +130,7 @@ The signing key is in %s. Keep it secret. Backups do not contain it.
 3. When modmirror status shows %s as active, run on each client:
      go env -w GOSUMDB=%s
      go env -u GOPRIVATE GONOPROXY GONOSUMDB
+   Keep the patterns of modules that this mirror does not serve. modmirror login does that.
 `, key.File, when, key.Name, key.Verifier)
 		return err
 	}
