@@ -212,7 +212,7 @@ groups:
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
           runbook_url: docs/cluster.md#a-node-that-is-refused
-      # Only for --tls-cert. Certificates derived from the cluster token are renewed automatically.
+      # Only for --peer-cert. Certificates derived from the cluster token are renewed automatically.
       - alert: ModmirrorCertificateExpires
         expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 7 * 86400
         labels: {severity: warning}

@@ -70,9 +70,9 @@ func (c *Cluster) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.PeerListen, "peer-listen", "", "`address` of the internal port (default "+alonePeerListen+", in a cluster "+ClusterPeerListen+")")
 	fs.StringVar(&c.Advertise, "advertise", "", "`address` at which other nodes reach the internal port (default: detected)")
 	fs.IntVar(&c.Voters, "voters", 3, "`1|3|5`: number of voters that the cluster grows to")
-	fs.StringVar(&c.TLS.CA, "tls-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token; for HTTPS see --listen-cert")
-	fs.StringVar(&c.TLS.Cert, "tls-cert", "", "PEM `file` with this node's certificate for the internal port; reloaded when it changes")
-	fs.StringVar(&c.TLS.Key, "tls-key", "", "PEM `file` with the private key for --tls-cert")
+	fs.StringVar(&c.TLS.CA, "peer-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token; for HTTPS see --listen-cert")
+	fs.StringVar(&c.TLS.Cert, "peer-cert", "", "PEM `file` with this node's certificate for the internal port; reloaded when it changes")
+	fs.StringVar(&c.TLS.Key, "peer-key", "", "PEM `file` with the private key for --peer-cert")
 	fs.StringVar(&c.OnLoss, "on-quorum-loss", LossPassThrough, "`passthrough|fail`: without a quorum, serve new versions verified but uncommitted, or return 503")
 	fs.Var(&c.PullLimit, "pull-limit", "`bytes` per second to copy from other nodes in the background, such as 20MB (default: no limit)")
 	Group(fs, "Zones", c.zoneFlags)
@@ -171,10 +171,10 @@ func (c *Cluster) validate() error {
 func (c *Cluster) validateTrust() error {
 	t := c.TLS
 	if !t.IsZero() && (t.CA == "" || t.Cert == "" || t.Key == "") {
-		return Errorf("--tls-ca, --tls-cert and --tls-key must be set together")
+		return Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s", NotForHTTPS)
 	}
 	if !t.IsZero() && c.TokenFile != "" {
-		return Errorf("--cluster-token-file and --tls-cert: set one or the other, not both")
+		return Errorf("--cluster-token-file and --peer-cert: set one or the other, not both; %s", NotForHTTPS)
 	}
 	if c.TokenFile != "" || !t.IsZero() {
 		return nil
@@ -183,7 +183,7 @@ func (c *Cluster) validateTrust() error {
 		return Errorf("--join needs the cluster token: set --cluster-token-file (`modmirror cluster token` prints the token on a running node)")
 	}
 	if !runfile.IsLoopback(c.PeerAddress()) {
-		return Errorf("--peer-listen %s is reachable from other machines and needs a cluster token: create one with `modmirror cluster token --new > cluster-token`, copy it to every node, and set --cluster-token-file (or --tls-ca, --tls-cert and --tls-key for certificates of your own)", c.PeerAddress())
+		return Errorf("--peer-listen %s is reachable from other machines and needs a cluster token: create one with `modmirror cluster token --new > cluster-token`, copy it to every node, and set --cluster-token-file (or --peer-ca, --peer-cert and --peer-key for certificates of your own)", c.PeerAddress())
 	}
 	return nil
 }

@@ -19,7 +19,13 @@ const (
 )
 
 // SystemUnit is the unit in deploy/systemd.
-var SystemUnit = Unit{Running: "/run/systemd/system", Config: "/etc/modmirror/modmirror.yaml", DataDir: runfile.SystemDataDir, TokenFile: "/etc/modmirror/cluster-token"}
+var SystemUnit = Unit{Running: "/run/systemd/system", Config: "/etc/modmirror/modmirror.yaml", DataDir: runfile.SystemDataDir, TokenFile: runfile.SystemTokenFile}
+
+// TimerJobs are the systemd services of modmirror init --backup: the backup and the drill.
+var TimerJobs = [2]string{"modmirror-backup", "modmirror-drill"}
+
+// TimerState has a file JOB.failed for each of [TimerJobs] whose last run has failed.
+const TimerState = "/var/lib/modmirror-timers"
 
 // Unit has the paths that a systemd unit passes to modmirror serve.
 type Unit struct {

@@ -110,7 +110,7 @@ func (c *Node) edgeConflicts() []conflict {
 		{cl.Expect > 0, "--bootstrap-expect", alone},
 		{len(cl.Join) > 0, "--join", alone},
 		{cl.TokenFile != "", "--cluster-token-file", alone + ", and must not have its token"},
-		{!cl.TLS.IsZero(), "--tls-cert", alone + " (for HTTPS, see --listen-cert)"},
+		{!cl.TLS.IsZero(), "--peer-cert", alone + " (for HTTPS, see --listen-cert)"},
 		{cl.Advertise != "", "--advertise", alone},
 		{cl.NoUpstream, "--no-upstream", alone},
 		{cl.Role != RoleVoter, "--role", alone},

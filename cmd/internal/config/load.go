@@ -13,6 +13,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -142,10 +143,11 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 	seen := make(map[string]int)
 	for i := 0; i < len(top.Content); i += 2 {
 		key, value := top.Content[i], top.Content[i+1]
-		if first, ok := seen[key.Value]; ok {
+		name := cmp.Or(newNames[key.Value], key.Value)
+		if first, ok := seen[name]; ok {
 			return Errorf("config file %s:%d: %q is already set in line %d", file, key.Line, key.Value, first)
 		}
-		seen[key.Value] = key.Line
+		seen[name] = key.Line
 		if scratch.Lookup(key.Value) != nil && fs.Lookup(key.Value) == nil {
 			continue
 		}

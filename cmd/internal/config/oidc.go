@@ -40,7 +40,7 @@ func (o *Issuers) SetNode(list *yaml.Node) error {
 		var i oidc.Issuer
 		keys := fields{
 			"issuer": textTo(&i.URL), "audience": textTo(&i.Audience), "own": boolTo(&i.Own),
-			"client-id": textTo(&i.Client.ID), "client-secret-file": textTo(&i.Client.SecretFile),
+			"client-id": textTo(&i.Client.ID), "client-secret-file": pathTo(&i.Client.SecretFile),
 			"person-claim": textTo(&i.Client.PersonClaim),
 			"scopes": func(scopes *yaml.Node) error {
 				texts, err := textsOf(scopes)

@@ -61,7 +61,8 @@ func SettingOf(f *pflag.Flag) runfile.Setting {
 func fingerprints(fs *pflag.FlagSet) map[string]string {
 	all := map[string]string{}
 	fs.VisitAll(func(f *pflag.Flag) {
-		if !slices.Contains(Reloadable, f.Name) {
+		// A running member has found its cluster, so a new --join can wait for the next start.
+		if !slices.Contains(Reloadable, f.Name) && f.Name != "join" && newNames[f.Name] == "" {
 			all[f.Name] = f.Value.String()
 		}
 	})
@@ -168,8 +169,9 @@ func (o *Origin) Started() *runfile.Started {
 	if o == nil {
 		return nil
 	}
-	s := &runfile.Started{}
-	s.Dir, _ = os.Getwd() // commands ignore an empty directory
+	s := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
+	s.User.Groups, _ = os.Getgroups() // Windows has none
+	s.Dir, _ = os.Getwd()             // commands ignore an empty directory
 	for _, setting := range o.fixed {
 		if setting.Name != "config" {
 			s.Settings = append(s.Settings, withoutCredentials(setting))

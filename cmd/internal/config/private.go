@@ -44,8 +44,8 @@ func (o *oldProxy) read(n *yaml.Node) error {
 		return textTo(&o.url)(n)
 	}
 	c := &o.credential
-	keys := fields{"url": textTo(&o.url), "token-file": textTo(&c.Token), "user": textTo(&c.User),
-		"password-file": textTo(&c.Password), "netrc-file": textTo(&c.Netrc)}
+	keys := fields{"url": textTo(&o.url), "token-file": pathTo(&c.Token), "user": textTo(&c.User),
+		"password-file": pathTo(&c.Password), "netrc-file": pathTo(&c.Netrc)}
 	switch err := keys.read("private: old-proxy", n); {
 	case err != nil:
 		return err
@@ -130,16 +130,16 @@ func (e *privateEntry) read(n *yaml.Node) error {
 		"old-proxy":     e.old.read,
 		"directory":     textTo(&e.directory),
 		"plain-http":    boolTo(&e.plainHTTP),
-		"token-file":    textTo(&e.credential.Token),
+		"token-file":    pathTo(&e.credential.Token),
 		"user":          textTo(&e.credential.User),
-		"password-file": textTo(&e.credential.Password),
-		"netrc-file":    textTo(&e.credential.Netrc),
+		"password-file": pathTo(&e.credential.Password),
+		"netrc-file":    pathTo(&e.credential.Netrc),
 
 		"github-app": func(n *yaml.Node) error {
-			return fields{"id": textTo(&e.app.ID), "key-file": textTo(&e.app.Key)}.read("private: github-app", n)
+			return fields{"id": textTo(&e.app.ID), "key-file": pathTo(&e.app.Key)}.read("private: github-app", n)
 		},
-		"ssh-key-file":     textTo(&e.ssh.Key),
-		"known-hosts-file": textTo(&e.ssh.KnownHosts),
+		"ssh-key-file":     pathTo(&e.ssh.Key),
+		"known-hosts-file": pathTo(&e.ssh.KnownHosts),
 	}
 	if err := keys.read("private", n); err != nil {
 		return err

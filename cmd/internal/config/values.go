@@ -11,15 +11,16 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// Typed makes the durations, numbers and lists of fs accept values as people write them, such as
-// 7d. It can be called again after more flags are declared.
+// Typed makes the durations, numbers, paths and lists of fs accept values as people write them,
+// such as 7d or ~/data. It adds the old names of renamed flags. It can be called again after more
+// flags are declared.
 func Typed(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch v := f.Value.(type) {
-		case duration, number, list, warner:
+		case duration, number, list, twin, warner:
 		case sliceValue:
 			if v.Type() == "stringSlice" {
-				f.Value = list{v}
+				f.Value = list{v, takesPath(f)}
 			}
 		default:
 			switch v.Type() {
@@ -27,9 +28,13 @@ func Typed(fs *pflag.FlagSet) {
 				f.Value = duration{v}
 			case "int", "int64":
 				f.Value = number{v}
+			case "string":
+				f.Value = &single{Value: v, flag: f}
 			}
 		}
 	})
+
+	addOldNames(fs)
 }
 
 type duration struct{ pflag.Value }
@@ -81,7 +86,19 @@ type sliceValue interface {
 }
 
 // list also accepts one item per line. Package pflag would drop all lines but the first.
-type list struct{ sliceValue }
+type list struct {
+	sliceValue
+	hasPaths bool
+}
+
+func (l list) Replace(items []string) error {
+	if l.hasPaths {
+		for i := range items {
+			items[i] = ReadPath(items[i])
+		}
+	}
+	return l.sliceValue.Replace(items)
+}
 
 func (l list) Set(text string) error {
 	if err := l.sliceValue.Set(joinLines(text)); err != nil {

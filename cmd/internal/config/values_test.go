@@ -64,9 +64,8 @@ func TestDoubtfulSettingsAreWarnings(t *testing.T) {
 		"upstream: http://a/x http://b":          "never asked",
 		"upstream: direct,http://b":              "never asked",
 		"oidc: [{issuer: 'https://i.example', audience: a, own: true, rules: [{claims: {sub: 'repo:a/.*'}, read: a.example}]}]": "regular expression",
-		"data-dir: ~/data":       "not expanded",
-		"data-dir: ${HOME}/data": "not expanded",
-		"data-dir: |\n  /data\n": "line break",
+		"data-dir: ${ROOT}/data":    "not expanded",
+		"upstream: |\n  http://a\n": "line break",
 	} {
 		c, fs, err := read(file)
 		if got := Warnings(fs); err != nil || len(got) != 1 || !strings.Contains(got[0], want) {

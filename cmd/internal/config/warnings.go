@@ -38,7 +38,7 @@ var traps = map[string]trap{
 // Warnings returns a warning for each valid setting that is probably a mistake.
 func Warnings(fs *pflag.FlagSet) (warnings []string) {
 	fs.VisitAll(func(f *pflag.Flag) {
-		if !f.Changed {
+		if !f.Changed || newNames[f.Name] != "" {
 			return
 		}
 		var remarks []string
@@ -69,7 +69,7 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 }
 
 var (
-	unexpanded = regexp.MustCompile(`^~/|\$\{\w+\}|\$\([A-Z_]+\)|(^|/)\$[A-Z_]+(/|$)`)
+	unexpanded = regexp.MustCompile(`^~[\w.-]*/|\$\{\w+\}|\$\([A-Z_]+\)|(^|/)\$[A-Z_]+(/|$)`)
 	quoted     = regexp.MustCompile(`^["'“‘].*["'”’]$`)
 	secondURL  = regexp.MustCompile(`://.*[, ][a-z+]+://`)
 )
@@ -78,7 +78,7 @@ var (
 func textWarnings(text string) []string {
 	switch {
 	case unexpanded.MatchString(text):
-		return []string{"~ and variables are not expanded; write the value in full"}
+		return []string{"~ and variables are not expanded here; write the value in full"}
 	case quoted.MatchString(text):
 		return []string{"the quotes are part of the value; remove them"}
 	case text != strings.TrimSpace(text):

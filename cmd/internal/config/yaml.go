@@ -82,6 +82,14 @@ func textTo(to *string) func(*yaml.Node) error {
 	}
 }
 
+func pathTo(to *string) func(*yaml.Node) error {
+	return func(n *yaml.Node) error {
+		err := textTo(to)(n)
+		*to = ReadPath(*to)
+		return err
+	}
+}
+
 func boolTo(to *bool) func(*yaml.Node) error {
 	return func(n *yaml.Node) (err error) {
 		if !isBool(n) {

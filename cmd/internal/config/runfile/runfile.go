@@ -197,6 +197,8 @@ func read(path string, trusted bool) (r Node, err error) {
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", path, err)
 	}
+
+	r.TokenFile = visibleToken(r.TokenFile)
 	return r, nil
 }
 

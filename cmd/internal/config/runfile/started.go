@@ -13,10 +13,18 @@ type Started struct {
 	Config    string    `json:"config,omitempty"` // absolute; "": there is no configuration file
 	Settings  []Setting `json:"settings"`         // from flags and MODMIRROR_ variables
 	Variables []Setting `json:"variables"`        // others that matter, such as HTTPS_PROXY
+	User      *User     `json:"user,omitempty"`   // nil: the node runs an older release
 
 	// OtherUser is set by [Node.ReadStarted] if the node runs as another user than this process,
 	// and not as root.
 	OtherUser bool `json:"-"`
+}
+
+// User has the ids with which a process opens files.
+type User struct {
+	UID    int   `json:"uid"`
+	GID    int   `json:"gid"`
+	Groups []int `json:"groups,omitempty"`
 }
 
 // Setting is the value of a flag or of an environment variable.

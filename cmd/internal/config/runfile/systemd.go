@@ -20,6 +20,22 @@ func NotifyStarted(status string) {
 	_ = notify("READY=1\nSTATUS="+strings.ReplaceAll(status, "\n", " "), nil)
 }
 
+// SystemTokenFile is the cluster token of the systemd unit. The node reads a copy that systemd makes.
+const SystemTokenFile = "/etc/modmirror/cluster-token"
+
+// visibleToken returns the original in place of systemd's copy of the cluster token, if that copy is
+// hidden from this process. systemd hides it from ExecReload, and from other units with a sandbox.
+func visibleToken(file string) string {
+	if file != "/run/credentials/modmirror.service/cluster-token" {
+		return file
+	}
+
+	if _, err := os.Stat(file); err != nil {
+		return SystemTokenFile
+	}
+	return file
+}
+
 // socketName is the name of the client port in the file descriptor store of systemd.
 const socketName = "client-port"
 

@@ -1,0 +1,136 @@
+package config
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// Service is the name of the systemd unit, and of its user.
+const Service = "modmirror"
+
+// Account is the user that a node runs as. Root can read every file, so a check that runs as root
+// asks the Account instead.
+type Account struct {
+	runfile.User
+	InUnit bool // the node runs in the sandbox of the systemd unit
+}
+
+// ServiceAccount returns the account of the systemd unit, or nil if its user does not exist.
+func ServiceAccount() *Account {
+	u, err := user.Lookup(Service)
+	if err != nil {
+		return nil
+	}
+
+	number := func(id string) int {
+		n, _ := strconv.Atoi(id) // ids are numbers wherever systemd runs
+		return n
+	}
+	a := &Account{User: runfile.User{UID: number(u.Uid), GID: number(u.Gid)}, InUnit: true}
+	groups, _ := u.GroupIds() // without them, the primary group still counts
+	for _, id := range groups {
+		a.Groups = append(a.Groups, number(id))
+	}
+	return a
+}
+
+// Unreadable describes a file that a node cannot read.
+type Unreadable struct{ Problem, Advice string }
+
+func (u Unreadable) Error() string { return u.Problem + "; " + u.Advice }
+
+// Unreadable returns those of the files that exist, and are closed to a. a may be nil.
+func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unreadable) {
+	for _, file := range files {
+		if a == nil || !isPresent(file) {
+			continue
+		}
+
+		group, quoted := a.groupName(), runfile.Quote([]string{file})
+		advice := fmt.Sprintf("copy it with install -m 640 -g %s %s /etc/modmirror/, and name the copy", group, quoted)
+		switch {
+		case a.InUnit && isHiddenByUnit(ctx, file):
+			all = append(all, Unreadable{"the service cannot read " + file + ", because systemd hides its directory", advice})
+			continue
+		case !isDenied(a.User, file, canRead):
+			continue
+		case !isDenied(a.User, file, canFind):
+			advice = fmt.Sprintf("run: chgrp %s %s && chmod g+r %[2]s", group, quoted)
+		case !a.InUnit:
+			advice = "move it to a directory that this user can enter"
+		}
+		all = append(all, Unreadable{fmt.Sprintf("the node's user %s cannot read %s", a.userName(), file), advice})
+	}
+	return all
+}
+
+// access is what a user wants to do with a file.
+type access int
+
+const (
+	canFind access = iota // pass all directories on its path
+	canRead
+)
+
+func (a *Account) userName() string {
+	if u, err := user.LookupId(strconv.Itoa(a.UID)); err == nil {
+		return u.Username
+	}
+	return strconv.Itoa(a.UID)
+}
+
+func (a *Account) groupName() string {
+	if g, err := user.LookupGroupId(strconv.Itoa(a.GID)); err == nil {
+		return g.Name
+	}
+	return strconv.Itoa(a.GID)
+}
+
+// hiddenBy maps directories to the setting of the unit that hides them.
+var hiddenBy = map[string]string{
+	"/home/": "ProtectHome", "/root/": "ProtectHome", "/run/user/": "ProtectHome",
+	"/tmp/": "PrivateTmp", "/var/tmp/": "PrivateTmp",
+}
+
+// isHiddenByUnit asks systemd, because the operator may have changed the unit.
+func isHiddenByUnit(ctx context.Context, file string) bool {
+	target, _ := filepath.EvalSymlinks(file) // a broken link is judged by its name
+	for dir, setting := range hiddenBy {
+		if strings.HasPrefix(file, dir) || strings.HasPrefix(target, dir) {
+			return ServiceProperty(ctx, setting) == "yes"
+		}
+	}
+	return false
+}
+
+// ServiceProperty returns a property of the systemd unit, or "" if systemd does not answer.
+func ServiceProperty(ctx context.Context, name string) string {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+
+	out, _ := exec.CommandContext(ctx, "systemctl", "show", "--value", "--property", name, Service).Output()
+	return strings.TrimSpace(string(out))
+}
+
+// Files returns the certificates, keys and credentials that the node reads. It leaves out the
+// cluster token, which systemd reads for the node.
+func (c *Node) Files() []string {
+	tls, s3 := c.Cluster.TLS, c.Bucket.S3
+	files := slices.Concat(c.Private.Files(), c.OwnSumDB.KeyFiles, []string{c.ListenCert, c.ListenKey,
+		tls.CA, tls.Cert, tls.Key, s3.AccessKeyFile, s3.SecretKeyFile, s3.CAFile, c.Access.WebhookSecret, c.Edge.TokenFile})
+	for _, issuer := range c.Access.OIDC {
+		files = append(files, issuer.Client.SecretFile)
+	}
+
+	slices.Sort(files)
+	return slices.DeleteFunc(slices.Compact(files), func(name string) bool { return name == "" })
+}

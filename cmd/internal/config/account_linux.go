@@ -1,0 +1,36 @@
+package config
+
+import (
+	"errors"
+	"runtime"
+
+	"golang.org/x/sys/unix"
+
+	"modmirror/cmd/internal/config/runfile"
+)
+
+// isDenied reports whether the kernel refuses u this access to a file, so ACLs and links count too.
+// Only root can ask that. For other users, the answer is false.
+func isDenied(u runfile.User, file string, want access) bool {
+	flags := unix.O_PATH
+	if want == canRead {
+		flags = unix.O_RDONLY | unix.O_NONBLOCK
+	}
+
+	denied := make(chan bool)
+	go func() {
+		// These calls change one thread only. It stays locked, so no other goroutine ever runs on it.
+		runtime.LockOSThread()
+		if errors.Join(unix.Setgroups(u.Groups), unix.Setfsgid(u.GID), unix.Setfsuid(u.UID)) != nil {
+			denied <- false
+			return
+		}
+
+		fd, err := unix.Open(file, flags|unix.O_CLOEXEC, 0)
+		if err == nil {
+			_ = unix.Close(fd)
+		}
+		denied <- errors.Is(err, unix.EACCES)
+	}()
+	return <-denied
+}

@@ -1,0 +1,40 @@
+package config
+
+import "github.com/spf13/pflag"
+
+// newNames maps the names that earlier releases gave to settings to today's names.
+var newNames = map[string]string{"tls-ca": "peer-ca", "tls-cert": "peer-cert", "tls-key": "peer-key"}
+
+// NotForHTTPS ends each error about --peer-ca, --peer-cert and --peer-key.
+const NotForHTTPS = "--peer-cert (or --tls-cert) is for the internal port between nodes; " +
+	"for HTTPS, set --listen-cert and --listen-key"
+
+// addOldNames declares a hidden flag for each old name of a flag in fs. Both flags share their
+// value and its source. So a flag overrides the environment and the file, whichever names they use.
+func addOldNames(fs *pflag.FlagSet) {
+	for oldName, name := range newNames {
+		f := fs.Lookup(name)
+		if f == nil || fs.Lookup(oldName) != nil {
+			continue
+		}
+
+		if f.Annotations == nil {
+			f.Annotations = map[string][]string{}
+		}
+		old := &pflag.Flag{Name: oldName, Usage: "same as --" + name, Hidden: true, Annotations: f.Annotations}
+		old.Value, f.Value = twin{f.Value, f}, twin{f.Value, old}
+		fs.AddFlag(old)
+	}
+}
+
+// twin is the value of a setting with two names.
+type twin struct {
+	pflag.Value
+	other *pflag.Flag
+}
+
+func (t twin) Set(text string) error {
+	err := t.Value.Set(text)
+	t.other.Changed = true
+	return err
+}

@@ -1,0 +1,104 @@
+package config
+
+import (
+	"os"
+	"os/user"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+// Unquote removes the space and one pair of quotes around a pasted value.
+func Unquote(s string) string {
+	s = strings.TrimSpace(s)
+	if m := inQuotes.FindStringSubmatch(s); m != nil {
+		return strings.TrimSpace(m[1])
+	}
+	return s
+}
+
+var inQuotes = regexp.MustCompile("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
+
+// MeansNo reports whether s is one of the words with which people decline something.
+func MeansNo(s string) bool {
+	words := []string{"no", "n", "none", "off", "false", "null", "nil", "disable", "disabled", "skip", "n/a"}
+	return slices.Contains(words, strings.ToLower(s))
+}
+
+var homePrefix = regexp.MustCompile(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
+
+// ReadPath returns the path that a person means, where no shell has read it: without quotes and
+// space around it, and with the home directory for ~, ~user and $HOME. If the path exists as it is
+// written, it stays, because a node of an earlier release may keep its data there.
+func ReadPath(written string) string {
+	path := Unquote(written)
+	if m := homePrefix.FindStringSubmatch(path); m != nil {
+		if home := homeOf(m[1]); home != "" {
+			path = home + m[2]
+		}
+	}
+
+	if path != written && isPresent(written) {
+		return written
+	}
+	return path
+}
+
+// homeOf returns the home directory of a user, or "". The name "" means the user of this process.
+func homeOf(name string) string {
+	if home, err := os.UserHomeDir(); err == nil && name == "" {
+		return home
+	}
+
+	u, err := user.Current()
+	if name != "" {
+		u, err = user.Lookup(name)
+	}
+	if err != nil {
+		return ""
+	}
+	return u.HomeDir
+}
+
+func isPresent(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// takesPath reports whether the help of f calls its value a file or a directory.
+func takesPath(f *pflag.Flag) bool {
+	name, _ := pflag.UnquoteUsage(f)
+	return name == "file" || name == "directory"
+}
+
+// single is a flag that takes one text.
+type single struct {
+	pflag.Value
+	flag     *pflag.Flag
+	repeated bool // a later value has replaced another one
+}
+
+func (s *single) Set(text string) error {
+	if takesPath(s.flag) {
+		text = ReadPath(text)
+	}
+	if s.flag.Name == "access-log" && MeansNo(text) { // the node would create a file of that name
+		text = ""
+	}
+
+	if s.flag.Changed && text != s.String() {
+		s.repeated = true
+	}
+	return s.Value.Set(text)
+}
+
+// Warnings implements [warner]. A repeated flag is no error, because scripts override flags so.
+func (s *single) Warnings() []string {
+	remarks := textWarnings(s.String())
+	if s.repeated {
+		remarks = append(remarks, "it is given several times, and only the last value counts")
+	}
+	return remarks
+}
