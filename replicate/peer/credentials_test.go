@@ -208,7 +208,7 @@ func TestExpiredFilesAreRefusedInWords(t *testing.T) {
 	for range 20 { // the alert races with the request
 		for _, dial := range []struct{ from, to *testNode }{{n2, n1}, {n1, n2}} {
 			_, err := dial.from.DialRaft(t.Context(), dial.to.Self().Node, dial.to.addr())
-			wantRefusal(t, err, ExpiredCertificate, "n2", "2029-12-31T08:00:00Z", "set the clocks", "--tls-cert")
+			wantRefusal(t, err, ExpiredCertificate, "n2", "2029-12-31T08:00:00Z", "set the clocks", "--peer-cert")
 			_, err = dial.from.Do(t.Context(), Request{Addr: dial.to.addr(), Path: "/v1/hello"})
 			wantRefusal(t, err, ExpiredCertificate, "n2", "2029-12-31T08:00:00Z", "set the clocks")
 			_, err = dial.from.Do(t.Context(), Request{Addr: dial.to.addr(), Path: "/v1/hello", Bulk: true})

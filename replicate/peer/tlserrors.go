@@ -37,7 +37,7 @@ func describeCredentials(name string) string {
 	if f, ok := strings.CutPrefix(name, tokenLabel); ok {
 		return "the cluster token " + f
 	}
-	return "certificates from files (--tls-ca, --tls-cert, --tls-key)"
+	return "certificates from files (--peer-ca, --peer-cert, --peer-key)"
 }
 
 const sameToken = "give all nodes the same token (--cluster-token-file), or certificates of the same CA"
@@ -60,7 +60,7 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 
 func refuseCertificate(err error, leaf *x509.Certificate, ours string, now time.Time) *Refusal {
 	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
-		return Refuse(ExpiredCertificate, "the certificate of %s is valid from %s to %s, but the verifying node's clock shows %s: set the clocks of both machines; if they are right, renew the file that --tls-cert names",
+		return Refuse(ExpiredCertificate, "the certificate of %s is valid from %s to %s, but the verifying node's clock shows %s: set the clocks of both machines; if they are right, renew the file that --peer-cert names",
 			// The time is cut to the minute, so that repeated refusals are logged once.
 			leaf.Subject.CommonName, leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
 			now.UTC().Format("2006-01-02T15:04Z"))

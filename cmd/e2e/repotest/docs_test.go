@@ -48,6 +48,9 @@ func TestConfigurePage(t *testing.T) {
 	cmd := &cobra.Command{Use: "serve"}
 	new(config.Node).Flags(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden { // the old name of a setting
+			return
+		}
 		def, ok := rows[f.Name]
 		delete(rows, f.Name)
 		if !ok {

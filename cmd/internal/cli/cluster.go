@@ -180,7 +180,7 @@ joining and administering the cluster. Give it to other nodes in a file with mod
 				return fmt.Errorf("%w; --new makes a token for a new cluster", err)
 			}
 			if !c.TLS.IsZero() {
-				return fmt.Errorf("the node in %s has no cluster token: it has certificates (--tls-cert)", c.DataDir)
+				return fmt.Errorf("the node in %s has no cluster token: it has certificates (--peer-cert)", c.DataDir)
 			}
 			var err error
 			if token, err = c.Token(); err != nil {

@@ -131,7 +131,8 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	}
 	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
-			_ = f.Value.Set(value) // the same file, by a name that works in the node's directory
+			f.Changed = false       // it is no repeated flag
+			_ = fs.Set(name, value) // the same file, by a name that works in the node's directory
 		}
 	}
 	if s.Config != "" {

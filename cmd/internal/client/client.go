@@ -60,9 +60,9 @@ func Flags(cmd *cobra.Command) *Client {
 func (c *Client) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Peer, "peer", "", "`address` of a node's internal port (default: the node on this machine)")
 	fs.StringVar(&c.TokenFile, "cluster-token-file", "", "`file` with the cluster token (default: that of the node on this machine)")
-	fs.StringVar(&c.TLS.CA, "tls-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token")
-	fs.StringVar(&c.TLS.Cert, "tls-cert", "", "PEM `file` with a certificate signed by --tls-ca")
-	fs.StringVar(&c.TLS.Key, "tls-key", "", "PEM `file` with the private key for --tls-cert")
+	fs.StringVar(&c.TLS.CA, "peer-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token")
+	fs.StringVar(&c.TLS.Cert, "peer-cert", "", "PEM `file` with a certificate signed by --peer-ca")
+	fs.StringVar(&c.TLS.Key, "peer-key", "", "PEM `file` with the private key for --peer-cert")
 	settingOfServe(fs, &c.peerListen, "peer-listen")
 }
 
@@ -153,7 +153,7 @@ func (c *Client) Locate() error {
 func (c *Client) Credentials(id string) (peer.Credentials, error) {
 	if !c.TLS.IsZero() {
 		if c.TLS.CA == "" || c.TLS.Cert == "" || c.TLS.Key == "" {
-			return nil, config.Errorf("--tls-ca, --tls-cert and --tls-key must be set together")
+			return nil, config.Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s", config.NotForHTTPS)
 		}
 		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, nil)
 		return cred, OrSudo(err)

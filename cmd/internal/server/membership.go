@@ -157,7 +157,7 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 	if !c.TLS.IsZero() {
 		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, m.log)
 		if err != nil {
-			return nil, fmt.Errorf("--tls-ca, --tls-cert, --tls-key: %w", err)
+			return nil, fmt.Errorf("--peer-ca, --peer-cert, --peer-key: %w; %s", err, config.NotForHTTPS)
 		}
 		return cred, nil
 	}

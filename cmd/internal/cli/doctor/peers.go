@@ -27,7 +27,7 @@ func (e *exam) peers(ctx context.Context) {
 		return
 	}
 	if _, err := c.Credentials("doctor"); err != nil {
-		e.add(Fail, "peers", "check --cluster-token-file, or --tls-ca, --tls-cert and --tls-key", "%v", err)
+		e.add(Fail, "peers", "check --cluster-token-file, or --peer-ca, --peer-cert and --peer-key", "%v", err)
 		return
 	}
 	views := e.visit(ctx, c, addrs)
