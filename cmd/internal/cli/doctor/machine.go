@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io/fs"
 	"net"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/client"
+	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
 )
 
@@ -86,7 +86,7 @@ func timeWrite(dir string) (time.Duration, error) {
 func (e *exam) node(ctx context.Context) {
 	e.readable()
 	e.certificate("--listen-cert", e.ListenCert, e.ListenKey)
-	e.certificate("--tls-cert", e.TLS.Cert, e.TLS.Key)
+	e.certificate("--peer-cert", e.TLS.Cert, e.TLS.Key)
 	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
 	defer cancel()
 	if e.Running != nil {
@@ -112,7 +112,7 @@ func (e *exam) certificate(flag, certFile, keyFile string) {
 	if certFile == "" {
 		return
 	}
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	pair, err := credential.LoadKeyPair(certFile, keyFile)
 	if err != nil {
 		e.add(Fail, "tls", "provide a PEM certificate and its key, readable for the node's user", "%s %s: %v", flag, certFile, err)
 		return

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/credential"
 )
 
 const reloadEvery = 10 * time.Second
@@ -128,7 +129,7 @@ func (p *Certificate) load() error {
 	if p.current.Load() != nil && bytes.Equal(cert, p.cert) && bytes.Equal(key, p.key) {
 		return nil
 	}
-	pair, err := tls.X509KeyPair(cert, key)
+	pair, err := credential.KeyPair(cert, key)
 	if err != nil {
 		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", p.config.Cert, p.config.Key, err)
 	}

@@ -1,0 +1,33 @@
+package credential
+
+import (
+	"cmp"
+	"crypto/tls"
+	"os"
+
+	"modmirror/mirror/base/textfile"
+)
+
+// KeyPair is [tls.X509KeyPair] that also reads PEM with a byte-order mark or in UTF-16, as programs
+// on Windows write it.
+func KeyPair(cert, key []byte) (tls.Certificate, error) {
+	return tls.X509KeyPair(asUTF8(cert), asUTF8(key))
+}
+
+// LoadKeyPair is [KeyPair] for two files.
+func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, errCert := os.ReadFile(certFile)
+	key, errKey := os.ReadFile(keyFile)
+	if err := cmp.Or(errCert, errKey); err != nil {
+		return tls.Certificate{}, err
+	}
+	return KeyPair(cert, key)
+}
+
+func asUTF8(pem []byte) []byte {
+	text, err := textfile.Decode(pem)
+	if err != nil { // the text between the blocks may have any encoding
+		return pem
+	}
+	return []byte(text)
+}
