@@ -45,6 +45,8 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 		if err := describeToDoctor(&d, c, cmd.Flags()); err != nil {
 			return err
 		}
+		files := append(c.Files(), valueIfSet(cmd.Flags(), "config"))
+		d.Unreadable = nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...)
 		fmt.Fprintln(cmd.ErrOrStderr())
 		report := doctor.Run(cmd.Context(), d)
 		if err := context.Cause(cmd.Context()); err != nil {
@@ -70,12 +72,8 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 	d.Listen, d.ListenCert, d.ListenKey = c.Listen, c.ListenCert, c.ListenKey
 	d.PeerListen, d.Join, d.TokenFile, d.TLS = c.Cluster.PeerListen, c.Cluster.Join, c.Cluster.TokenFile, c.Cluster.TLS
 	d.Network = upstream.Config{UserAgent: c.Build.UserAgent(), Git: config.Git("")}
-	if file := fs.Lookup("config").Value.String(); file == config.SystemUnit.Config {
-		d.User, d.Files = "modmirror", append([]string{file, c.Access.WebhookSecret}, c.OwnSumDB.KeyFiles...)
-		d.Files = append(d.Files, c.Bucket.S3.AccessKeyFile, c.Bucket.S3.SecretKeyFile, c.Bucket.S3.CAFile, c.Edge.TokenFile)
-		for _, issuer := range c.Access.OIDC {
-			d.Files = append(d.Files, issuer.Client.SecretFile)
-		}
+	if valueIfSet(fs, "config") == config.SystemUnit.Config {
+		d.User = config.Service
 	}
 	if b := c.Bucket; b.URL != "" {
 		d.Bucket, d.OwnSumDBBucket = func() (*s3.Store, error) { return b.S3.Client(c.Build, b.URL) }, b.OwnSumDB

@@ -45,8 +45,8 @@ machine, or with those of --config. It prints the entry, the credential, the
 repository or module proxy, and the versions.
 If a step fails, it says what to do.
 
-It stores nothing and needs no running mirror. Run it as the mirror's user, so
-that it reads the same credential files.
+It stores nothing and needs no running mirror. Run it as root or as the mirror's
+user. As root, it fails if the node's user cannot read a credential file.
 
   modmirror private check github.com/acme/app --config /etc/modmirror/modmirror.yaml`,
 		Args: cobra.ExactArgs(1),
@@ -75,7 +75,7 @@ that it reads the same credential files.
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Minute)
 		defer cancel()
 		steps := map[string]string{"module": args[0]}
-		err := checkPrivate(ctx, build, entries, args[0], func(name, format string, args ...any) {
+		err := checkPrivate(ctx, build, nodeAccount(cmd.Flags()), entries, args[0], func(name, format string, args ...any) {
 			steps[name] = artifact.PlainText(fmt.Sprintf(format, args...))
 			if !*asJSON {
 				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
@@ -94,7 +94,7 @@ that it reads the same credential files.
 }
 
 // checkPrivate calls row with each answer of a private module's source. Its errors include advice.
-func checkPrivate(ctx context.Context, build config.Build, entries config.Private, path string,
+func checkPrivate(ctx context.Context, build config.Build, account *config.Account, entries config.Private, path string,
 	row func(name, format string, args ...any)) error {
 	e := entries.Modules().Of(path)
 	switch {
@@ -112,6 +112,9 @@ func checkPrivate(ctx context.Context, build config.Build, entries config.Privat
 		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are", path, e.Match)
 	}
 	row("entry", "%s", e.Match)
+	if closed := account.Unreadable(ctx, entries.Only(e.Match).Files()...); len(closed) > 0 {
+		return closed[0]
+	}
 	dir, err := os.MkdirTemp("", "modmirror-check-")
 	if err == nil { // only git needs it; the container image has neither git nor a temp directory
 		defer os.RemoveAll(dir)

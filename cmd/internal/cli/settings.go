@@ -145,6 +145,11 @@ files that the settings name, run modmirror doctor.
 For private modules, it shows which entry overrides which, and warns of an entry without effect.`,
 		Example: "  modmirror config check --config modmirror.yaml --changed",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			files := append(c.Files(), valueIfSet(cmd.Flags(), "config"))
+			for _, closed := range nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", closed)
+			}
+
 			all := SettingList{}
 			var entries []privateEntry
 			for _, e := range c.Private.Modules().Review(artifact.IsPublicName) {

@@ -57,8 +57,8 @@ type Config struct {
 	TokenFile  string
 	TLS        runfile.TLSFiles
 
-	User  string   // the node runs as this user; "": unknown
-	Files []string // other files that the node must read
+	User       string              // the node runs as this user; "": unknown
+	Unreadable []config.Unreadable // the files that the node needs, and cannot read
 
 	Running *runfile.Node // nil: the node is stopped
 	Timeout time.Duration // for each request
