@@ -42,9 +42,9 @@ prefix must not be that of serve --bucket.
 All data is verified during the copy. Missing or damaged files are read from another node. If no
 node has a good copy, the backup fails.
 
-A backup contains no keys or passwords, and only the hashes of client tokens. These tokens are valid
-again after a restore. A backup does contain the source of private modules.
-Use --recipient to encrypt it with age.`,
+Keep a backup secret, or encrypt it with age: see --recipient. It has the source of private modules,
+and the key that signs for edges and bundles. It has the hashes of client tokens, which are valid
+again after a restore. It lacks the settings, and the keys and passwords that they name.`,
 		Example: `  modmirror backup /backups/modmirror --keep 14
   modmirror backup s3://acme-vault/modmirror --keep 14 --recipient keys.txt`,
 		Args: cobra.ExactArgs(1),

@@ -32,7 +32,7 @@ From the continuous backup of serve --bucket, restore takes the last moment, or 
 copies no zips: start the node with the same --bucket. Restore never writes to a bucket.
 
 Restore verifies the catalog, the hashes of every file, the signed tree heads and all proofs. The
-checksum databases of the backup must match --sumdb.
+checksum databases of the backup must match --sumdb, or else that of the node on this machine.
 
 With --replace, existing data moves into a subdirectory. Restore refuses if that data has a newer
 tree head than the backup. To override this, set --force-older-head and --reason.
@@ -83,6 +83,9 @@ checksum database can continue, and that the backup is that of the cluster on th
 			if err := client.AuditNow("restore", o.Reason).Check(); err != nil {
 				return config.Errorf("--reason: %v", err)
 			}
+		}
+		if err := loadNodeDatabases(cmd); err != nil {
+			return err
 		}
 		if o.Databases, err = config.ParseDatabases(sumdbs); err != nil {
 			return err

@@ -27,7 +27,11 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of a running mirror",
-		Args:  cobra.NoArgs,
+		Long: `Show the status of one running node, and the problems of its cluster.
+
+The exit code is 0 if the node answers, even if it reports problems. For a check in a script, use
+--ready, or modmirror cluster status, which exits with 1 if there is a problem.`,
+		Args: cobra.NoArgs,
 	}
 	target, asJSON := client.TargetFlags(cmd), jsonFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
