@@ -20,6 +20,7 @@ type discovery struct {
 	Token         string   `json:"token_endpoint"`
 	UserInfo      string   `json:"userinfo_endpoint"`
 	AuthMethods   []string `json:"token_endpoint_auth_methods_supported"`
+	Scopes        []string `json:"scopes_supported"`
 }
 
 func (s *keySet) discover(ctx context.Context) (doc discovery, err error) {

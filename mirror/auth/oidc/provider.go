@@ -171,7 +171,7 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 
 func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
 	client := p.issuer.Client
-	c := &oauth2.Config{ClientID: client.ID, RedirectURL: a.Callback, Scopes: client.scopes(),
+	c := &oauth2.Config{ClientID: client.ID, RedirectURL: a.Callback, Scopes: p.issuer.scopes(doc.Scopes),
 		Endpoint: oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token}}
 	// Otherwise oauth2 tries the header and then the form. A provider may offer both, and allow
 	// each client only one.
