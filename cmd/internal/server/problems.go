@@ -100,6 +100,7 @@ func (r *reporter) problems(ctx context.Context) problemList {
 		}
 	}
 	l.addDisk(r.n)
+	l.addTimers(r.n.config.DataDir)
 	r.n.logs.problems(&l)
 	for _, p := range r.delays.overdue() {
 		l.add(p.Kind, "%s", p.Text)
