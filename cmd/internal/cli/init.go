@@ -33,7 +33,7 @@ policy. The command checks the files, and prints the command for each machine.
 
 On a terminal, it asks questions, unless both --name and --nodes are set. It needs no privileges and
 no network, and overwrites nothing. You can edit the files before you run modmirror install.
-See docs/tutorial.md.`,
+A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		Example: `  modmirror init
   modmirror init --name goproxy.example.com --nodes a.example.com,b.example.com,c.example.com`,
 		Args:    cobra.MaximumNArgs(1),
@@ -44,12 +44,12 @@ See docs/tutorial.md.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir := defaultSetupDir
 		if len(args) > 0 {
-			dir = filepath.Clean(args[0])
+			dir = filepath.Clean(config.ReadPath(args[0]))
 		}
 		if err := setup.CheckNew(dir); err != nil {
 			return err
 		}
-		if (a.Name == "" || a.Nodes == "") && isTerminal(cmd.InOrStdin()) {
+		if (a.Name == "" || len(a.Nodes) == 0) && isTerminal(cmd.InOrStdin()) {
 			if err := a.Ask(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr()); err != nil {
 				return err
 			}
@@ -60,18 +60,30 @@ See docs/tutorial.md.`,
 		if err != nil {
 			return err
 		}
+		printSetupWarnings(cmd, setup.Warnings(dir))
+
 		var text strings.Builder
 		fmt.Fprintf(&text, "Wrote and checked %s: %s\n", dir, strings.Join(files, ", "))
 		fmt.Fprintf(&text, "Clients will use %s.\n", a.URL())
 		if a.SignIn.Issuer != "" {
 			fmt.Fprintf(&text, "Register the redirect URL %s/signin/callback at your provider.\n", a.URL())
 		}
+		if a.Backup != "" {
+			fmt.Fprintf(&text, "Each machine will back up to %s every night.\n", a.BackupDir())
+		}
+
 		hosts := a.Hosts()
 		fmt.Fprintf(&text, "\nOn %s, as root:\n  modmirror install %s\n", hosts[0], quotePath(dir))
 		printOtherMachines(&text, dir, hosts[1:])
 		return out.result(object{"directory": dir, "files": files, "url": a.URL(), "nodes": hosts}, "%s", &text)
 	}
 	return cmd
+}
+
+func printSetupWarnings(cmd *cobra.Command, warnings []string) {
+	for _, warning := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+	}
 }
 
 // quotePath returns path as one argument of a shell command, which is not taken for a flag.
@@ -94,7 +106,8 @@ func installCommand(build config.Build) *cobra.Command {
 		Use:   "install DIR",
 		Short: "Install the files from modmirror init on this machine, and start the node",
 		Long: `Copy the files in DIR to /etc/modmirror with the right owner and mode, and enable and start the
-systemd service. Run it as root on each machine, after you have installed the package.
+systemd service and the timers of the backup. Run it as root on each machine, after you have
+installed the package.
 
 Begin with the first machine of --nodes. There the command creates the cluster, and gives it the
 first policy. It adds the id of the cluster and the key of the own checksum database to DIR. Copy DIR
@@ -102,24 +115,30 @@ from there to the other machines. If the first machine has run alone before, it 
 its policy.
 
 The command replaces no file, except the unedited modmirror.yaml of the package. You can repeat it.
-The same DIR adds or replaces a machine later, and starts a restored one.`,
+The same DIR adds or replaces a machine later, and starts a restored one. Each run adds the cluster's
+machines to "join", in DIR and on this machine. It warns if the cluster has another policy than DIR.`,
 		Example: "  sudo modmirror install " + defaultSetupDir,
 		Args:    cobra.ExactArgs(1),
 		PreRunE: loadOwnSettings,
 	}
 	host := cmd.Flags().String("node", "",
 		"`host` name at which the other nodes reach this machine (default: found among the nodes of DIR)")
+	members := cmd.Flags().StringSlice("join", nil, "`hosts` of running nodes of the cluster, if DIR lists none")
 	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		m, err := setup.ThisMachine(dist.Settings(serveCommand(build).Flags()), client.AuditNow("", "").Actor)
 		if err != nil {
 			return err
 		}
-		done, err := m.Install(cmd.Context(), args[0], *host)
+
+		dir := config.ReadPath(args[0])
+		done, err := m.Install(cmd.Context(), dir, *host, *members...)
 		if err != nil {
 			return err
 		}
-		return out.result(done, "%s", describeInstall(args[0], done))
+
+		defer printSetupWarnings(cmd, append(config.Warnings(cmd.Flags()), done.Warnings...))
+		return out.result(done, "%s", describeInstall(dir, done))
 	}
 	return cmd
 }
@@ -127,9 +146,17 @@ The same DIR adds or replaces a machine later, and starts a restored one.`,
 func describeInstall(dir string, done *setup.Installed) string {
 	var text strings.Builder
 	if len(done.Files) > 0 {
-		fmt.Fprintf(&text, "Installed %d files in /etc/modmirror.\n", len(done.Files))
+		fmt.Fprintf(&text, "Installed %d files in /etc.\n", len(done.Files))
 	}
 	fmt.Fprintf(&text, "Node %s is running.\n", done.Node)
+	if len(done.Timers) > 0 {
+		fmt.Fprintf(&text, "Its timers are on: %s\n", strings.Join(done.Timers, ", "))
+	}
+	if len(done.Added) > 0 {
+		fmt.Fprintf(&text, "Added %s to join in %s. Keep this copy, and repeat modmirror install on the other machines.\n",
+			strings.Join(done.Added, ", "), dir)
+	}
+
 	if !done.First {
 		return text.String()
 	}
@@ -141,7 +168,7 @@ func describeInstall(dir string, done *setup.Installed) string {
 	for _, key := range done.GOSUMDB {
 		fmt.Fprintf(&text, "Clients set GOSUMDB=%s\n", key)
 	}
-	fmt.Fprintf(&text, "\n%s now belongs to this cluster. Keep a copy in a safe place: backups have no secrets.\n", dir)
+	fmt.Fprintf(&text, "\n%s now belongs to this cluster. Keep a copy in a safe place: backups lack its files.\n", dir)
 	if len(done.Others) > 0 {
 		fmt.Fprintf(&text, "Next, copy it to %s, and run this command there.\n", strings.Join(done.Others, ", "))
 	}

@@ -2,38 +2,44 @@ package setup
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/store/bucket/s3"
-	"modmirror/sumdb/own"
 )
 
-// Answers describes a new mirror. Each field is a flag of modmirror init, and "" means none.
+// Answers describes a new mirror. Each field is a flag of modmirror init, and empty means none.
 type Answers struct {
-	Name, Nodes               string
-	Cert, Key, TrustedProxies string
-	Private                   Private
-	SignIn                    SignIn
-	Bucket                    Bucket
-	OwnSumDB                  string
-	Advisories, Contact       string
+	Name, Listen        string
+	Nodes               []string
+	Cert, Key           string
+	TrustedProxies      []string
+	Upstream            []string
+	Private             Private
+	SignIn              SignIn
+	Bucket              Bucket
+	Backup              string
+	OwnSumDB            string
+	Advisories, Contact string
+
+	given map[string]bool // the flags that are set, also to none
 }
 
 // Private says where private modules come from.
-type Private struct{ GitHost, TokenFile, OldProxy, OldProxyTokenFile string }
+type Private struct {
+	GitHosts, TokenFiles        []string
+	OldProxy, OldProxyTokenFile string
+}
 
 // SignIn describes the OIDC provider for people.
-type SignIn struct{ Issuer, ClientID, SecretFile, Own, Readers, Admins string }
+type SignIn struct {
+	Issuer, ClientID, SecretFile, Own string
+	Readers, Admins                   []string
+}
 
 // Bucket describes the bucket for the continuous backup.
 type Bucket struct{ URL, Endpoint, Region, AccessKeyFile, SecretKeyFile string }
@@ -41,77 +47,76 @@ type Bucket struct{ URL, Endpoint, Region, AccessKeyFile, SecretKeyFile string }
 // DefaultAdvisories is OSV's feed for Go. It includes the OpenSSF's list of malicious packages.
 const DefaultAdvisories = "https://osv-vulnerabilities.storage.googleapis.com/Go/all.zip"
 
-// question is one flag, and the prompt that asks for it.
-type question struct {
-	flag     string
-	value    *string
-	text     string             // the flag's help and the prompt; `word` names the value
-	check    func(string) error // nil: only the complete settings are checked
-	after    string             // the question applies only if this flag has a value
-	required bool               // if it applies
-	fallback string             // the default
-}
-
 func (a *Answers) questions() []question {
 	p, s, b := &a.Private, &a.SignIn, &a.Bucket
 	return []question{
-		{flag: "name", value: &a.Name, required: true, check: checkHost,
+		{flag: "name", value: &a.Name, required: true, check: checkName,
 			text: "`host` name that clients will use, such as goproxy.example.com"},
-		{flag: "nodes", value: &a.Nodes, required: true, check: checkNodes,
+		{flag: "nodes", list: &a.Nodes, split: splitList, required: true, check: checkHost, checkAll: checkNodes,
 			text: "`hosts` that run the mirror, with commas: one, or at least three"},
-		{flag: "listen-cert", value: &a.Cert, check: checkFile,
+		{flag: "listen-cert", value: &a.Cert, isPath: true, check: checkFile,
 			text: "PEM `file` with the certificate chain for HTTPS"},
-		{flag: "listen-key", value: &a.Key, after: "listen-cert", required: true, check: checkFile,
+		{flag: "listen-key", value: &a.Key, after: "listen-cert", required: true, isPath: true, check: checkFile,
 			text: "PEM `file` with the private key of the certificate"},
-		{flag: "trusted-proxies", value: &a.TrustedProxies, check: checkProxies,
+		{flag: "listen", value: &a.Listen, fallback: "3000", no: "3000", check: a.checkListen,
+			text: "`port` on which the nodes serve clients, such as 443"},
+		{flag: "trusted-proxies", list: &a.TrustedProxies, split: splitList, check: checkProxy,
 			text: "`addresses` of load balancers in front of the nodes"},
+		{flag: "upstream", list: &a.Upstream, split: splitList, keepsNo: true, checkAll: checkUpstream,
+			text: "`URLs` of module proxies to fetch from, as in GOPROXY, in place of the public one"},
 
-		{flag: "git-host", value: &p.GitHost, check: checkGitHost,
-			text: "`prefix` of your private modules, such as git.example.com or github.com/acme"},
-		{flag: "git-token-file", value: &p.TokenFile, after: "git-host", check: checkFile,
-			text: "`file` with a token that can read their repositories"},
+		{flag: "git-host", list: &p.GitHosts, split: splitList, check: checkGitHost,
+			text: "`prefixes` of your private modules, with commas, such as git.example.com,github.com/acme"},
+		{flag: "git-token-file", list: &p.TokenFiles, split: splitFiles, after: "git-host", isPath: true,
+			keepsNo: true, checkAll: p.checkTokenFiles,
+			text: "`files` with tokens that can read their repositories: for each prefix a file, or none"},
 		{flag: "old-proxy", value: &p.OldProxy, after: "git-host", check: checkURL,
 			text: "`URL` of the proxy that serves them today; it is asked before git"},
-		{flag: "old-proxy-token-file", value: &p.OldProxyTokenFile, after: "old-proxy", check: checkFile,
-			text: "`file` with a token for that proxy"},
+		{flag: "old-proxy-token-file", value: &p.OldProxyTokenFile, after: "old-proxy", isPath: true,
+			check: checkSecret, text: "`file` with a token for that proxy"},
 
-		{flag: "signin-issuer", value: &s.Issuer, after: "git-host", check: checkURL,
+		{flag: "signin-issuer", value: &s.Issuer, after: "git-host", check: checkIssuer,
 			text: "`URL` of the OIDC provider with which developers sign in"},
 		{flag: "signin-client-id", value: &s.ClientID, after: "signin-issuer", required: true,
 			text: "client `id` of the mirror at the provider"},
-		{flag: "signin-secret-file", value: &s.SecretFile, after: "signin-issuer", check: checkFile,
+		{flag: "signin-secret-file", value: &s.SecretFile, after: "signin-issuer", isPath: true, check: checkSecret,
 			text: "`file` with the client secret"},
-		{flag: "signin-own", value: &s.Own, after: "signin-issuer", check: checkYesNo, fallback: "no",
+		{flag: "signin-own", value: &s.Own, after: "signin-issuer", check: checkYesNo, fallback: "no", no: "no", yes: "yes",
 			text: "`yes|no`: only people of your company have accounts at the provider"},
-		{flag: "signin-readers", value: &s.Readers, after: "signin-issuer", required: true, check: checkClaim,
-			text: "`claim=value` of the people who may read private modules, such as groups=developers"},
-		{flag: "signin-admins", value: &s.Admins, after: "signin-issuer", check: checkClaim,
-			text: "`claim=value` of the people who administer the mirror"},
+		{flag: "signin-readers", list: &s.Readers, split: splitClaims, after: "signin-issuer", required: true,
+			check: checkClaim,
+			text:  "`claim=value` of the people who may read private modules, such as groups=developers; repeatable"},
+		{flag: "signin-admins", list: &s.Admins, split: splitClaims, after: "signin-issuer", check: checkClaim,
+			text: "`claim=value` of the people who administer the mirror; repeatable"},
 
 		{flag: "bucket", value: &b.URL, check: checkBucket,
 			text: "`s3://NAME/PREFIX` for a continuous backup"},
 		{flag: "bucket-endpoint", value: &b.Endpoint, after: "bucket", check: checkURL,
 			text: "`URL` of the S3 server, unless it is Amazon's"},
 		{flag: "bucket-region", value: &b.Region, after: "bucket", text: "`region` of the bucket"},
-		{flag: "bucket-access-key-file", value: &b.AccessKeyFile, after: "bucket", check: checkFile,
+		{flag: "bucket-access-key-file", value: &b.AccessKeyFile, after: "bucket", isPath: true, check: checkSecret,
 			text: "`file` with the access key id, unless the machines have a role"},
 		{flag: "bucket-secret-key-file", value: &b.SecretKeyFile, after: "bucket-access-key-file", required: true,
-			check: checkFile, text: "`file` with the secret key"},
+			isPath: true, check: checkSecret, text: "`file` with the secret key"},
+		{flag: "backup", value: &a.Backup, check: checkBackup,
+			text: "`directory` on each machine for a nightly backup and a weekly drill, such as a disk at /backup"},
 
 		{flag: "own-sumdb", value: &a.OwnSumDB, check: checkDatabase,
 			text: "unused `name` for your own checksum database, such as sum.example.com; " +
 				"without a bucket, every client must change GOSUMDB after a restore"},
-		{flag: "advisories", value: &a.Advisories, fallback: DefaultAdvisories,
+		{flag: "advisories", value: &a.Advisories, fallback: DefaultAdvisories, yes: DefaultAdvisories, no: "off",
 			text: "`feed` of advisories whose malicious versions the first policy refuses, or off"},
 		{flag: "contact", value: &a.Contact, text: "`address` that developers see when the policy refuses a version"},
 	}
 }
 
-// Flags declares a flag for each answer.
+// Flags declares a flag for each answer, and sets the defaults.
 func (a *Answers) Flags(fs *pflag.FlagSet) {
+	a.given = map[string]bool{}
 	config.Group(fs, "Answers", func(fs *pflag.FlagSet) {
 		for _, q := range a.questions() {
-			fs.StringVar(q.value, q.flag, q.fallback, q.text)
+			q.reset()
+			fs.Var(&answerFlag{q, a.given}, q.flag, q.text)
 		}
 	})
 }
@@ -119,22 +124,8 @@ func (a *Answers) Flags(fs *pflag.FlagSet) {
 // applies reports whether the earlier answers leave room for q.
 func (a *Answers) applies(q question) bool {
 	return q.after == "" || slices.ContainsFunc(a.questions(), func(earlier question) bool {
-		return earlier.flag == q.after && *earlier.value != ""
+		return earlier.flag == q.after && earlier.isAnswered()
 	})
-}
-
-func (q question) isAnswered() bool { return *q.value != "" && *q.value != q.fallback }
-
-func (q question) validate() error {
-	switch value := *q.value; {
-	case value == "" && q.required:
-		return errors.New("a value is needed")
-	case strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return errors.New("the value has a line break or another invisible character")
-	case value == "" || q.check == nil:
-		return nil
-	}
-	return q.check(*q.value)
 }
 
 // validate names all wrong and missing answers at once, so that one more attempt is enough.
@@ -152,11 +143,16 @@ func (a *Answers) validate() error {
 	if len(wrong) > 0 {
 		return config.Errorf("%s; see modmirror init --help", strings.Join(wrong, "; "))
 	}
-	if sameServer(a.Private.OldProxy, a.URL()) {
-		return config.Errorf("--old-proxy is the address that clients will use for the mirror, which would then " +
-			"ask itself: give the old proxy's own host name or IP address")
+
+	sources := map[string][]string{"old-proxy": {a.Private.OldProxy}, "upstream": proxiesOf(a.Upstream)}
+	for flag, urls := range sources {
+		if slices.ContainsFunc(urls, func(u string) bool { return sameServer(u, a.URL()) }) {
+			return config.Errorf("--%s is the address that clients will use for the mirror, which would then "+
+				"ask itself: give the other proxy's own host name or IP address", flag)
+		}
 	}
-	if a.Private.GitHost != "" && a.Cert == "" && a.TrustedProxies == "" {
+
+	if len(a.Private.GitHosts) > 0 && a.Cert == "" && len(a.TrustedProxies) == 0 {
 		return config.Errorf("private modules need HTTPS, because the go command sends no token over HTTP: " +
 			"add --listen-cert and --listen-key, or --trusted-proxies if a load balancer has the certificate")
 	}
@@ -164,17 +160,23 @@ func (a *Answers) validate() error {
 }
 
 // Hosts returns the machines. The first one creates the cluster.
-func (a *Answers) Hosts() []string { return splitList(strings.ToLower(a.Nodes)) }
+func (a *Answers) Hosts() []string { return splitList(strings.ToLower(strings.Join(a.Nodes, ","))) }
+
+// Port returns the client port of the nodes.
+func (a *Answers) Port() string {
+	return strings.TrimPrefix(strings.TrimPrefix(cmp.Or(a.Listen, "3000"), "0.0.0.0"), ":")
+}
 
 // URL returns the address for clients.
 func (a *Answers) URL() string {
+	name := strings.ToLower(a.Name)
 	switch {
-	case a.TrustedProxies != "":
-		return "https://" + a.Name
+	case len(a.TrustedProxies) > 0:
+		return "https://" + name
 	case a.Cert != "":
-		return "https://" + a.Name + ":3000"
+		return strings.TrimSuffix("https://"+name+":"+a.Port(), ":443")
 	}
-	return "http://" + a.Name + ":3000"
+	return strings.TrimSuffix("http://"+name+":"+a.Port(), ":80")
 }
 
 // sameServer reports whether two URLs have the same host and port.
@@ -188,90 +190,4 @@ func sameServer(a, b string) bool {
 		return strings.ToLower(u.Hostname()) + ":" + port
 	}
 	return server(a) == server(b)
-}
-
-func splitList(s string) []string { return strings.Fields(strings.ReplaceAll(s, ",", " ")) }
-
-var hostName = regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$`)
-
-func checkHost(s string) error {
-	if len(s) > 253 || !hostName.MatchString(s) {
-		return fmt.Errorf("%.300q is no host name: write it without a scheme or a port, as in a.example.com", s)
-	}
-	return nil
-}
-
-func checkNodes(s string) error {
-	hosts := splitList(strings.ToLower(s))
-	for i, host := range hosts {
-		if err := checkHost(host); err != nil {
-			return err
-		}
-		if slices.Contains(hosts[:i], host) {
-			return fmt.Errorf("%s appears twice", host)
-		}
-	}
-	if len(hosts) == 0 || len(hosts) == 2 {
-		return errors.New("name one machine, or at least three: two stop storing new versions when either fails")
-	}
-	return nil
-}
-
-func checkFile(name string) error {
-	_, err := readText(name)
-	return err
-}
-
-func checkProxies(s string) error {
-	_, err := fairshare.ParseProxies(splitList(s))
-	return err
-}
-
-// sharedHosts have the public modules of many owners.
-var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeberg.org"}
-
-// checkGitHost takes one literal host, because the token goes to every host that matches.
-func checkGitHost(s string) error {
-	host, path, _ := strings.Cut(strings.ToLower(s), "/")
-	if checkHost(host) != nil || !strings.Contains(host, ".") || strings.ContainsAny(path, ", ") {
-		return fmt.Errorf("%.300q: want the start of one module path, such as git.example.com or github.com/acme", s)
-	}
-	if slices.Contains(sharedHosts, host) && strings.Trim(path, "/*.") == "" {
-		return fmt.Errorf("all public modules of %s would count as private: add your organisation, as in %[1]s/acme", host)
-	}
-	return nil
-}
-
-func checkURL(s string) error {
-	if u, err := url.Parse(s); err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return errors.New("want a URL that begins with https://")
-	}
-	return nil
-}
-
-func checkYesNo(s string) error {
-	if s != "yes" && s != "no" {
-		return errors.New("want yes or no")
-	}
-	return nil
-}
-
-func checkClaim(s string) error {
-	if name, value, _ := strings.Cut(s, "="); name == "" || value == "" {
-		return errors.New("want a claim and its value, such as groups=developers")
-	}
-	return nil
-}
-
-func checkBucket(s string) error {
-	_, err := s3.ParseAddress(s)
-	return err
-}
-
-// checkDatabase takes no name with a path, because the name is also that of the key file.
-func checkDatabase(s string) error {
-	if err := checkHost(s); err != nil {
-		return err
-	}
-	return own.CheckName(s)
 }

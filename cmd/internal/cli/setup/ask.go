@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 )
@@ -16,18 +14,25 @@ import (
 func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 	lines := bufio.NewScanner(in)
 	fmt.Fprintln(out, "Press Enter to take the answer in brackets.")
+
 	for _, q := range a.questions() {
-		for done := q.isAnswered() || !a.applies(q); !done; {
+		for done := a.given[q.flag] && q.validate() == nil || !a.applies(q); !done; {
 			fmt.Fprint(out, q.prompt())
 			line, err := readLine(ctx, lines)
 			if err != nil {
 				return fmt.Errorf("nothing is written: %w", err)
 			}
-			*q.value = q.read(line)
+
+			q.reset()
+			if line = strings.TrimSpace(line); line != "" && (line != "none" || q.fallback != "") {
+				q.take(line)
+			}
+
 			err = q.validate()
-			if done = err == nil; !done {
+			if err != nil {
 				fmt.Fprintf(out, "  %v\n", err)
 			}
+			done = err == nil
 		}
 	}
 	return nil
@@ -42,18 +47,6 @@ func (q question) prompt() string {
 		return text + " [" + q.fallback + "]: "
 	}
 	return text + " [none]: "
-}
-
-// read returns the value that a typed line means.
-func (q question) read(line string) string {
-	line = strings.TrimSpace(line)
-	if line == "" || line == "none" && q.fallback == "" {
-		return q.fallback
-	}
-	if home, err := os.UserHomeDir(); err == nil && strings.HasPrefix(line, "~/") { // no shell has expanded it
-		return filepath.Join(home, line[2:])
-	}
-	return line
 }
 
 // readLine returns early if ctx ends. A read from a terminal cannot be cancelled, so its goroutine
@@ -76,8 +69,16 @@ func readLine(ctx context.Context, lines *bufio.Scanner) (string, error) {
 func (a *Answers) Arguments() string {
 	var words []string
 	for _, q := range a.questions() {
-		if q.isAnswered() {
-			words = append(words, "--"+q.flag, Quote(*q.value))
+		if !q.isAnswered() {
+			continue
+		}
+
+		items := q.items()
+		if len(items) > 1 && len(q.split(q.String())) == len(items) {
+			items = []string{q.String()}
+		}
+		for _, item := range items {
+			words = append(words, "--"+q.flag, Quote(item))
 		}
 	}
 	return strings.Join(words, " ")

@@ -113,7 +113,8 @@ func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) 
 		return nil
 	}
 	return fmt.Errorf("no other node of the cluster answers, so nothing is changed. "+
-		"Check that one of %s runs, and that the firewall opens this port. If all nodes are lost, "+
+		"Check that one of %s runs, and that the firewall opens this port. "+
+		"If the cluster has other machines, name one with --join HOST. If all nodes are lost, "+
 		"restore a backup into %s first, or start again with modmirror init",
 		strings.Join(d.config.Cluster.Join, ", "), m.DataDir)
 }

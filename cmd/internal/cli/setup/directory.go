@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -33,11 +34,13 @@ const (
 // directory is a setup directory whose files are valid.
 type directory struct {
 	path    string
-	config  config.Node
+	config  settings
 	files   map[string]string // the files to install, by name; keys are absent until they exist
 	keys    []string          // names of the signing keys that the settings need
 	policy  *policy.Policy    // nil: the operator has deleted the file
 	cluster string            // "": the first machine is not installed yet
+	timers  []string          // names of the systemd timers among the files
+	added   []string          // hosts that this run has added to "join"
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -59,7 +62,7 @@ func readDirectory(dir string) (*directory, error) {
 		return nil, err
 	}
 	d.cluster = strings.TrimSpace(text)
-	return d, d.readFiles()
+	return d, cmp.Or(d.readFiles(), d.readTimers())
 }
 
 func (d *directory) file(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
@@ -85,18 +88,41 @@ func (d *directory) readSettings() error {
 		return config.Errorf("%s: remove bootstrap-expect, node-id and advertise: "+
 			"modmirror install creates the cluster and names each node", file)
 	}
+
+	if dir := d.config.DataDir; dir != config.DefaultDataDir && path.Clean(dir) != config.SystemUnit.DataDir {
+		return config.Errorf("%s: remove data-dir, which the service ignores: to use another disk, mount it at %s",
+			file, config.SystemUnit.DataDir)
+	}
+	for _, name := range d.config.Files() {
+		if !path.IsAbs(name) {
+			return config.Errorf("%s names %s, which the service would not find: write %s, and put the file into %s",
+				file, name, etc+path.Base(name), d.path)
+		}
+	}
 	return nil
 }
 
+// settings is a valid configuration file.
+type settings struct {
+	config.Node
+	warnings []string
+}
+
 // parseSettings checks a configuration file as the service does when it starts.
-func parseSettings(file, text string) (c config.Node, err error) {
+func parseSettings(file, text string) (c settings, err error) {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	c.Flags(flags)
 	if err := config.FromYAML(flags, new(config.Node).Flags, file, []byte(text)); err != nil {
 		return c, err
 	}
+
 	c.Cluster.TokenFile = config.SystemUnit.TokenFile
-	return c, config.Locate(flags, c.Validate())
+	if err := c.Validate(); err != nil {
+		return c, config.Locate(flags, err)
+	}
+
+	c.warnings = config.Warnings(flags)
+	return c, nil
 }
 
 // readFiles reads the cluster token, and each file in /etc/modmirror that the settings name.
@@ -144,7 +170,7 @@ func hostOf(address string) string {
 	return host
 }
 
-// readText reads a small text file that is not empty.
+// readText reads a small text file that is not empty. It returns UTF-8 with the line ends of Unix.
 func readText(file string) (string, error) {
 	if info, err := os.Stat(file); err != nil {
 		return "", err
@@ -162,5 +188,5 @@ func readText(file string) (string, error) {
 	if strings.TrimSpace(text) == "" {
 		return "", fmt.Errorf("%s is empty", file)
 	}
-	return text, nil
+	return strings.ReplaceAll(text, "\r\n", "\n"), nil
 }

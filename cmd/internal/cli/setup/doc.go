@@ -6,6 +6,7 @@
 //	modmirror.yaml             the settings of all nodes; "join" lists the machines
 //	policy.yaml                the first policy
 //	cluster-token, tls.key, …  the secrets that the settings name
+//	modmirror-backup.timer, …  the systemd units of the backup and the drill
 //	cluster-id                 added by the first machine
 //	sumdb/sum.example.com.key  added by the first machine
 //
@@ -24,6 +25,7 @@
 //
 // # Promises
 //
-// Neither step replaces a file, except the package's unedited modmirror.yaml. Write creates the whole
-// directory or nothing. Install checks everything first, and can be repeated after an interruption.
+// Neither step replaces a file, except the package's unedited modmirror.yaml. In the settings,
+// Install changes only "join". Write creates the whole directory or nothing. Install checks
+// everything first, and can be repeated after an interruption.
 package setup

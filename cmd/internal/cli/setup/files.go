@@ -22,11 +22,19 @@ func (d *directory) names() []string {
 	return append(names, settingsName)
 }
 
+// path returns the place of a file of the setup directory on the machine.
+func (m *Machine) path(name string) string {
+	if isUnit(name) {
+		return filepath.Join(m.Units, name)
+	}
+	return filepath.Join(m.Etc, name)
+}
+
 // missingFiles returns the files of d that the machine lacks. It fails if one of them would replace
 // a file of the operator.
 func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 	for _, name := range d.names() {
-		file := filepath.Join(m.Etc, name)
+		file := m.path(name)
 		info, err := os.Lstat(file)
 		if errors.Is(err, fs.ErrNotExist) {
 			missing = append(missing, name)
@@ -37,10 +45,12 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		have, err := readText(file)
 		switch isText := err == nil && info.Mode().IsRegular(); {
 		case isText && have == d.files[name]:
+		case isText && name == settingsName && withJoin(have, nil) == withJoin(d.files[name], nil): // see installJoin
 		case isText && have == m.Template && name == settingsName:
 			missing = append(missing, name)
 		default:
 			return nil, fmt.Errorf("%s exists and differs from %s, so nothing is changed. "+
+				"If the machine's file is right, make the same change in the directory. "+
 				"To replace it, move it away and run this command again", file, d.file(name))
 		}
 	}
@@ -57,7 +67,7 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 	defer os.RemoveAll(drafts)
 	draft := func(name string) string { return filepath.Join(drafts, fmt.Sprint(slices.Index(missing, name))) }
 	for _, name := range d.names() {
-		file := filepath.Join(m.Etc, name)
+		file := m.path(name)
 		if slices.Contains(missing, name) {
 			file = draft(name)
 			if err := errors.Join(os.WriteFile(file, []byte(d.files[name]), 0o600), disk.SyncFile(file)); err != nil {
@@ -75,9 +85,14 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 		}
 	}
 	for _, name := range missing {
-		file, place := filepath.Join(m.Etc, name), os.Link // a link replaces no file that has appeared meanwhile
-		if name == settingsName {
+		file, place := m.path(name), os.Link // a link replaces no file that has appeared meanwhile
+		switch {
+		case name == settingsName:
 			place = os.Rename
+		case isUnit(name): // its directory may be on another file system
+			place = func(_, file string) error {
+				return errors.Join(disk.Replace(file, []byte(d.files[name])), m.setOwner(file, name))
+			}
 		}
 		if err := errors.Join(place(draft(name), file), disk.SyncDir(filepath.Dir(file))); err != nil {
 			return err
@@ -92,6 +107,8 @@ func (m *Machine) setOwner(file, name string) error {
 	switch {
 	case name == config.TokenName: // systemd reads it, and passes it on
 		gid, mode = os.Getegid(), 0o600
+	case isUnit(name):
+		gid, mode = os.Getegid(), 0o644
 	case name == keyDir: // the service notes its last head there
 		uid, mode = m.UID, 0o700
 	case path.Dir(name) == keyDir:

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/config/runfile"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/sumdb/own"
@@ -25,15 +27,18 @@ type fakeMachine struct {
 	t       *testing.T
 	host    string
 	running bool
+	cluster Cluster // as its node reports it
 }
 
 // newMachine returns host.example.com, which reaches the running ones of peers.
 func newMachine(t *testing.T, host string, peers ...*fakeMachine) *fakeMachine {
 	m := &fakeMachine{t: t, host: host + ".example.com"}
-	m.Machine = Machine{Etc: t.TempDir(), DataDir: t.TempDir(), UID: os.Geteuid(), GID: os.Getegid(),
+	m.Machine = Machine{Etc: t.TempDir(), DataDir: t.TempDir(),
+		Account:  &config.Account{User: runfile.User{UID: os.Geteuid(), GID: os.Getegid()}},
 		Template: "listen: :3000\n", Actor: "operator",
 		IsRunning: func(context.Context) bool { return m.running },
 		Start:     func(context.Context) error { m.running = true; return nil },
+		Ask:       func(context.Context) (Cluster, error) { return m.cluster, nil },
 		Answers: func(_ context.Context, address string) (ok bool) {
 			for _, p := range peers {
 				ok = ok || p.running && address == p.host+":3001"
@@ -237,6 +242,9 @@ func TestInstallChecksEdits(t *testing.T) {
 		{settingsName, "bootstrap-expect: 3", "remove bootstrap-expect"},
 		{settingsName, "webhook-secret-file: /etc/modmirror/hook", "hook is missing"},
 		{settingsName, "webhook-secret-file: /etc/modmirror/../shadow", "move the file"},
+		{settingsName, "webhook-secret-file: hook", "write /etc/modmirror/hook"},
+		{settingsName, "webhook-secret-file: /missing/hook", "write /etc/modmirror/hook"},
+		{settingsName, "data-dir: /srv/mirror", "mount it at"},
 		{policyName, "  - denny: example.com/m", "policy.yaml"},
 		{"cluster-token", "x", "cluster-token"},
 		{clusterName, "ID", "sum.example.com.key is missing"},

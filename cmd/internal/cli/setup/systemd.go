@@ -6,20 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
+	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 )
 
 const (
-	service     = "modmirror" // the name of the unit and of its user
 	dialTimeout = 3 * time.Second
 	startWait   = 2 * time.Minute
 )
@@ -33,23 +33,23 @@ func ThisMachine(template, actor string) (*Machine, error) {
 	if os.Geteuid() != 0 {
 		return nil, errors.New("run this command as root (sudo): it writes to /etc/modmirror, and starts the service")
 	}
-	m := &Machine{Etc: filepath.Dir(unit.Config), DataDir: unit.DataDir, Template: template, Actor: actor,
-		IsRunning: isServiceRunning, Start: startService, Answers: isPortOpen}
-	u, err := user.Lookup(service)
+
+	m := &Machine{Etc: filepath.Dir(unit.Config), Units: "/etc/systemd/system", DataDir: unit.DataDir,
+		Account: config.ServiceAccount(), Template: template, Actor: actor,
+		IsRunning: isServiceRunning, Start: startService, StartTimers: startTimers, Answers: isPortOpen, Ask: askCluster}
+
 	_, noEtc := os.Stat(m.Etc)
 	_, noData := os.Stat(m.DataDir)
-	if err := errors.Join(err, noEtc, noData); err != nil {
-		return nil, fmt.Errorf("install the modmirror package first, which creates the user and the directories: %v", err)
+	if m.Account == nil || noEtc != nil || noData != nil {
+		return nil, fmt.Errorf("install the modmirror package first, which creates the user %s, %s and %s",
+			config.Service, m.Etc, m.DataDir)
 	}
-	if m.UID, err = strconv.Atoi(u.Uid); err == nil {
-		m.GID, err = strconv.Atoi(u.Gid)
-	}
-	return m, err
+	return m, nil
 }
 
 // isServiceRunning includes a node that is still looking for its cluster.
 func isServiceRunning(ctx context.Context) bool {
-	state := serviceProperty(ctx, "ActiveState")
+	state := config.ServiceProperty(ctx, "ActiveState")
 	return state != "inactive" && state != "failed"
 }
 
@@ -58,7 +58,7 @@ func isServiceRunning(ctx context.Context) bool {
 func startService(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", service).CombinedOutput()
+	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", config.Service).CombinedOutput()
 	if err != nil && ctx.Err() == nil {
 		reason, _, _ := strings.Cut(string(out), "\n")
 		return fmt.Errorf("the files are installed, but the node does not start; see journalctl -u modmirror: %s (%v)",
@@ -66,7 +66,7 @@ func startService(ctx context.Context) error {
 	}
 	state := "starting"
 	for ok := true; ok; ok = artifact.Sleep(ctx, 100*time.Millisecond) {
-		active, status := serviceProperty(ctx, "ActiveState"), serviceProperty(ctx, "StatusText")
+		active, status := config.ServiceProperty(ctx, "ActiveState"), config.ServiceProperty(ctx, "StatusText")
 		if active == "active" && status != "" && !strings.HasPrefix(status, "not ready") {
 			return nil
 		}
@@ -78,12 +78,32 @@ func startService(ctx context.Context) error {
 		"The other nodes must be able to reach its internal port", state)
 }
 
-// serviceProperty returns a property of the unit, or "" if systemd does not answer.
-func serviceProperty(ctx context.Context, name string) string {
+func startTimers(ctx context.Context, names []string) error {
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, "systemctl", "show", "--value", "--property", name, service).Output()
-	return strings.TrimSpace(string(out))
+
+	args := append([]string{"enable", "--quiet", "--now"}, names...)
+	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("the node runs, but its backup does not: %s (%v)", strings.TrimSpace(string(out)), err)
+	}
+	return nil
+}
+
+// askCluster asks the node of the service about its cluster.
+func askCluster(ctx context.Context) (c Cluster, err error) {
+	node := &client.Client{DataDir: config.SystemUnit.DataDir}
+	view, err := node.View(ctx)
+	if err != nil {
+		return c, err
+	}
+	for _, member := range view.Nodes {
+		c.Addresses = append(c.Addresses, member.Address)
+	}
+
+	var policy api.Policy
+	err = node.Ask(ctx, http.MethodGet, "/v1/policy", nil, &policy)
+	c.Policy = policy.Text
+	return c, err
 }
 
 func isPortOpen(ctx context.Context, address string) bool {

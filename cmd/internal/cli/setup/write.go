@@ -21,7 +21,7 @@ import (
 	"modmirror/replicate/peer"
 )
 
-//go:embed *.yaml.tmpl
+//go:embed *.tmpl
 var templateFiles embed.FS
 
 // CheckNew returns an error if dir exists.
@@ -73,7 +73,7 @@ func Write(dir string, a *Answers) (names []string, err error) {
 func (a *Answers) files() (map[string]string, error) {
 	files := map[string]string{config.TokenName: peer.NewToken().String() + "\n"}
 	templates, err := template.New("").Funcs(template.FuncMap{
-		"quote": strconv.Quote, "list": splitList, "claim": claimYAML, "contains": strings.Contains,
+		"quote": strconv.Quote, "list": listYAML, "join": strings.Join, "contains": strings.Contains,
 		// secret adds a copy of a file, and returns its path on the machines.
 		"secret": func(name, source string) (path string, err error) {
 			files[name], err = readText(source)
@@ -83,23 +83,43 @@ func (a *Answers) files() (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{settingsName, policyName} {
+
+	render := func(name, template string, data any) {
 		var text strings.Builder
-		if err := templates.ExecuteTemplate(&text, name+".tmpl", a); err != nil {
-			return nil, err
-		}
+		err = errors.Join(err, templates.ExecuteTemplate(&text, template+".tmpl", data))
 		files[name] = text.String()
 	}
+	render(settingsName, settingsName, a)
+	render(policyName, policyName, a)
+	for _, job := range a.jobs() {
+		render(job.Name+".service", "job.service", job)
+		render(job.Name+".timer", "job.timer", job)
+	}
+	if err != nil {
+		return nil, err
+	}
+
 	if a.Cert != "" {
 		return files, a.checkCertificate(files["tls.crt"], files["tls.key"])
 	}
 	return files, nil
 }
 
-// claimYAML turns groups=developers into {"groups": "developers"}.
-func claimYAML(s string) string {
-	name, value, _ := strings.Cut(s, "=")
-	return fmt.Sprintf("{%q: %q}", name, value)
+func listYAML(items []string) string {
+	var quoted []string
+	for _, item := range items {
+		quoted = append(quoted, strconv.Quote(item))
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// Warnings returns the likely mistakes in the settings of a setup directory.
+func Warnings(dir string) []string {
+	d, err := readDirectory(dir)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	return d.config.warnings
 }
 
 func (a *Answers) checkCertificate(cert, key string) error {
@@ -111,7 +131,7 @@ func (a *Answers) checkCertificate(cert, key string) error {
 		return config.Errorf("--listen-cert %s expired on %s: renew it", a.Cert, end.Format(time.DateOnly))
 	}
 	// Behind a load balancer, clients may see another certificate.
-	if err := pair.Leaf.VerifyHostname(a.Name); err != nil && a.TrustedProxies == "" {
+	if err := pair.Leaf.VerifyHostname(a.Name); err != nil && len(a.TrustedProxies) == 0 {
 		return config.Errorf("--listen-cert %s does not fit --name: %v", a.Cert, err)
 	}
 	return nil

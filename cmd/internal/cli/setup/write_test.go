@@ -21,7 +21,7 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-const threeNodes = "--name goproxy.example.com --nodes a.example.com,b.example.com,c.example.com "
+const threeNodes = "--name goproxy.example.com --nodes a.example.com,b.example.com,c.example.com THEN "
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -73,18 +73,30 @@ func inputs(t *testing.T) string {
 }
 
 const (
-	withTLS     = "--listen-cert IN/good.crt --listen-key IN/good.key "
-	withPrivate = withTLS + "--git-host git.example.com --git-token-file IN/secret "
+	withTLS     = "--listen-cert IN/good.crt --listen-key IN/good.key THEN "
+	withPrivate = withTLS + "--git-host git.example.com --git-token-file IN/secret THEN "
 	withSignIn  = withPrivate + "--signin-issuer https://sso.example.com --signin-client-id 007 "
 )
 
-// answers parses flags, in which IN stands for the directory of [inputs].
+// answers parses flags, in which IN stands for the directory of [inputs]. The flags after a THEN
+// replace those before it.
 func answers(t *testing.T, line string) *Answers {
 	t.Helper()
 	a, flags := new(Answers), pflag.NewFlagSet("", pflag.ContinueOnError)
 	a.Flags(flags)
-	if err := flags.Parse(strings.Fields(strings.ReplaceAll(line, "IN/", inputs(t)+"/"))); err != nil {
-		t.Fatal(err)
+
+	for part := range strings.SplitSeq(strings.ReplaceAll(line, "IN/", inputs(t)+"/"), "THEN") {
+		words := strings.Fields(part)
+		for _, q := range a.questions() {
+			if slices.Contains(words, "--"+q.flag) || slices.Contains(words, "--"+q.flag+"=") {
+				q.reset()
+				delete(a.given, q.flag)
+			}
+		}
+
+		if err := flags.Parse(words); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return a
 }
@@ -197,12 +209,12 @@ func TestQuestions(t *testing.T) {
 	t.Parallel()
 	a := answers(t, "--name goproxy.example.com")
 	// The questions about the key, the git token and the sign-in do not apply.
-	typed := "\na, b\n a, b, c \r\n" + "\n\n\n" + "none\nsum.example.com\n\nit's me\n"
+	typed := "\na, b\n a, b, c \r\n" + "\n\n\nnone\n\n" + "none\nNo\nsum.example.com\n\nit's me\n"
 	var out strings.Builder
 	if err := a.Ask(t.Context(), strings.NewReader(typed), &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
-	const want = `--name goproxy.example.com --nodes 'a, b, c' --own-sumdb sum.example.com --contact 'it'\''s me'`
+	const want = `--name goproxy.example.com --nodes a,b,c --own-sumdb sum.example.com --contact 'it'\''s me'`
 	if a.Arguments() != want || a.Advisories != DefaultAdvisories || strings.Count(out.String(), "\nnodes: ") != 3 {
 		t.Errorf("the answers are %s, want %s, after:\n%s", a.Arguments(), want, &out)
 	}

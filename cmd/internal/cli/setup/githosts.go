@@ -1,0 +1,76 @@
+package setup
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// sharedHosts have the public modules of many owners.
+var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeberg.org", "dev.azure.com", "git.sr.ht"}
+
+// webPage matches the addresses that a browser shows for an organisation. No module has such a path.
+var webPage = regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
+
+// checkGitHost takes one literal host, because the token goes to every host that matches.
+func checkGitHost(s string) error {
+	host, path, _ := strings.Cut(strings.ToLower(s), "/")
+	if checkHost(host) != nil || !strings.Contains(host, ".") || webPage.MatchString(host+"/"+path) {
+		return fmt.Errorf("%.300q: want the start of one module path, such as git.example.com or github.com/acme", s)
+	}
+
+	if slices.Contains(sharedHosts, host) && strings.Trim(path, "/*.") == "" {
+		return fmt.Errorf("all public modules of %s would count as private: add your organisation, as in %[1]s/acme", host)
+	}
+	return nil
+}
+
+// checkTokenFiles wants a file for each prefix. One is enough if all prefixes have the same host.
+func (p *Private) checkTokenFiles(files []string) error {
+	hosts := map[string]bool{}
+	for _, prefix := range p.GitHosts {
+		host, _, _ := strings.Cut(strings.ToLower(prefix), "/")
+		hosts[host] = true
+	}
+
+	isForAll := len(files) == 1 && (len(hosts) == 1 || meansNo(files[0]))
+	if len(files) != len(p.GitHosts) && !isForAll {
+		return fmt.Errorf("a token must go to its own host only: name a file, or none, for each of %s, in this order",
+			strings.Join(p.GitHosts, ", "))
+	}
+
+	for _, file := range files {
+		if meansNo(file) {
+			continue
+		}
+		if err := checkSecret(file); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Entry is one entry of the setting "private".
+type Entry struct {
+	Match     string
+	TokenFile string // the operator's file; "": none
+	TokenName string // the name of its copy
+}
+
+// Entries returns an entry for each prefix. The answers must be valid.
+func (p Private) Entries() (all []Entry) {
+	for i, prefix := range p.GitHosts {
+		e := Entry{Match: prefix, TokenName: "git-token"}
+		token := min(i, len(p.TokenFiles)-1)
+		if token >= 0 && !meansNo(p.TokenFiles[token]) {
+			e.TokenFile = p.TokenFiles[token]
+		}
+		if token > 0 {
+			e.TokenName += fmt.Sprint("-", token+1)
+		}
+
+		all = append(all, e)
+	}
+	return all
+}

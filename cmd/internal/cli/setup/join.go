@@ -1,0 +1,91 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"modmirror/mirror/base/disk"
+)
+
+// A node with an empty disk finds its cluster through "join". Install adds each machine that it
+// learns of, so that any of them can be replaced later, also the first.
+
+// withJoin returns the text of settings with another list of machines. The other settings keep
+// their lines and comments. A text without a line that begins with "join" stays as it is.
+func withJoin(text string, addresses []string) string {
+	var doc yaml.Node
+	if yaml.Unmarshal([]byte(text), &doc) != nil || len(doc.Content) == 0 {
+		return text
+	}
+
+	lines, top := slices.Collect(strings.Lines(text)), doc.Content[0].Content
+	at := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
+	if at < 0 || top[len(top)-1].Line > len(lines) { // YAML knows more kinds of line break
+		return text
+	}
+
+	// Comments before the next setting belong to that one.
+	end := len(lines)
+	if at+2 < len(top) {
+		end = top[at+2].Line - 1
+	}
+	for end > top[at].Line && isBlank(lines[end-1]) {
+		end--
+	}
+
+	list := "join:\n"
+	for _, address := range addresses {
+		list += "  - " + address + "\n"
+	}
+	return strings.Join(slices.Replace(lines, top[at].Line-1, end, list), "")
+}
+
+// isBlank reports whether a line of YAML has at most a comment.
+func isBlank(line string) bool {
+	line = strings.TrimSpace(line)
+	return line == "" || line[0] == '#'
+}
+
+// addMachines adds the new ones of these addresses to "join", in memory.
+func (d *directory) addMachines(addresses ...string) {
+	join := &d.config.Cluster.Join
+	for _, address := range addresses {
+		isListed := slices.ContainsFunc(*join, func(s string) bool { return strings.EqualFold(s, address) })
+		if isListed || checkHost(hostOf(address)) != nil {
+			continue
+		}
+
+		*join, d.added = append(*join, address), append(d.added, hostOf(address))
+		d.files[settingsName] = withJoin(d.files[settingsName], *join)
+	}
+}
+
+// installJoin updates the installed settings, which differ from those of d at most in "join".
+func (m *Machine) installJoin(d *directory) error {
+	have, err := readText(m.path(settingsName))
+	if err != nil || have == d.files[settingsName] {
+		return err
+	}
+	return m.writeFiles(d, []string{settingsName})
+}
+
+// saveJoin writes the added machines to the setup directory.
+func (d *directory) saveJoin() error {
+	if len(d.added) == 0 {
+		return nil
+	}
+
+	file := d.file(settingsName)
+	text, err := readText(file)
+	if err == nil {
+		err = errors.Join(disk.Replace(file, []byte(withJoin(text, d.config.Cluster.Join))), disk.GiveTree(d.path))
+	}
+	if err != nil {
+		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.added, ", "), settingsName, err)
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package setup
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestWithJoin(t *testing.T) {
+	t.Parallel()
+	const before, after = "zone: join\n# machines\n", "\n# five\nvoters: 5\n"
+	for _, join := range []string{"join: a:1\n", "join:\n- a:1\n# gone\n- c:1\n", "\"join\": [\n  a:1,\n]\n"} {
+		for _, rest := range []string{after, ""} {
+			want := before + "join:\n  - a:1\n  - b:1\n" + rest
+			if got := withJoin(before+join+rest, []string{"a:1", "b:1"}); got != want {
+				t.Errorf("%q becomes %q, want %q", join, got, want)
+			}
+		}
+	}
+}
+
+func joinIn(t *testing.T, dir string) []string {
+	return must(parseSettings(settingsName, tree(t, dir)[settingsName])).Cluster.Join
+}
+
+func TestReplaceTheFirstMachineAfterGrowing(t *testing.T) {
+	t.Parallel()
+	dir := newSetup(t, answers(t, "--name goproxy.example.com --nodes go.eu.example.com"))
+	first := newMachine(t, "go.eu")
+	name := first.install(dir).Node
+	stale, grown := copyOf(t, dir), copyOf(t, dir)
+	second := newMachine(t, "go.us", first)
+	second.install(grown)
+
+	both := []string{"go.eu.example.com:3001", "go.us.example.com:3001"}
+	first.cluster.Addresses = both
+	if done := first.install(dir); done.Node != name {
+		t.Errorf("the node %s is now called %s", name, done.Node)
+	}
+	for _, place := range []string{dir, grown, first.Etc, second.Etc} {
+		if got := joinIn(t, place); !slices.Equal(got, both) {
+			t.Errorf("%s has the machines %q", place, got)
+		}
+	}
+	newMachine(t, "go.eu", second).install(grown)
+
+	m := newMachine(t, "go.eu", second)
+	m.refuses(stale, "--join HOST")
+	if _, err := m.Install(t.Context(), stale, m.host, second.host); err != nil || !slices.Equal(joinIn(t, m.Etc), both) {
+		t.Errorf("with --join: %v", err)
+	}
+}
+
+func TestRerunNamesAnEditedPolicy(t *testing.T) {
+	t.Parallel()
+	dir, a := newSetup(t, answers(t, production)), newMachine(t, "a")
+	a.cluster.Policy = tree(t, dir)[policyName]
+	a.install(dir)
+
+	for name, text := range tree(t, dir) { // the directory has been on Windows
+		if name != keyName {
+			write(t, filepath.Join(dir, name), "\uFEFF"+strings.ReplaceAll(text, "\n", "\r\n"))
+		}
+	}
+	if done := a.install(dir); len(done.Warnings)+len(done.Files) > 0 {
+		t.Errorf("without an edit: %+v", done)
+	}
+
+	write(t, filepath.Join(dir, policyName), "rules: []\n")
+	if got := a.install(dir).Warnings; len(got) != 1 || !strings.Contains(got[0], "policy apply") {
+		t.Errorf("after an edit, the warnings are %q", got)
+	}
+}

@@ -1,0 +1,150 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"unicode"
+
+	"modmirror/cmd/internal/config"
+)
+
+// question is one flag, and the prompt that asks for it. Both read an answer in the same way.
+type question struct {
+	flag     string
+	text     string // the flag's help and the prompt; `word` names the value
+	after    string // the question applies only if this flag has a value
+	required bool   // if it applies
+
+	value    *string // nil: the answer is a list
+	fallback string  // the default of value
+	yes, no  string  // the values that the words for yes and no stand for
+
+	list    *[]string
+	split   func(string) []string // returns the items in one answer
+	keepsNo bool                  // a word for no is an item, which checkAll judges
+
+	isPath   bool                 // the answer names a file on this machine
+	check    func(string) error   // for the value, or for each item; may be nil
+	checkAll func([]string) error // for a list that is not empty; may be nil
+}
+
+func meansNo(s string) bool { return config.MeansNo(s) || s == "-" || s == "0" || s == "[none]" }
+
+func meansYes(s string) bool {
+	return slices.Contains([]string{"yes", "y", "true", "on", "enable", "enabled"}, strings.ToLower(s))
+}
+
+func (q question) reset() {
+	if q.value != nil {
+		*q.value = q.fallback
+	} else {
+		*q.list = nil
+	}
+}
+
+// take sets the value to the meaning of a typed text, or adds its items to the list.
+func (q question) take(text string) {
+	if q.value != nil {
+		*q.value = q.meaning(text)
+		return
+	}
+
+	for _, item := range q.split(config.Unquote(text)) {
+		if meant := q.meaning(item); meant != "" {
+			*q.list = append(*q.list, meant)
+		}
+	}
+}
+
+func (q question) meaning(text string) string {
+	word := config.Unquote(text)
+	switch {
+	case meansNo(word) && !q.keepsNo:
+		return q.no
+	case meansYes(word) && q.yes != "":
+		return q.yes
+	case q.isPath:
+		return config.ReadPath(text)
+	}
+	return word
+}
+
+// items returns the list, or the value unless it is empty.
+func (q question) items() []string {
+	switch {
+	case q.value == nil:
+		return *q.list
+	case *q.value == "":
+		return nil
+	}
+	return []string{*q.value}
+}
+
+func (q question) String() string { return strings.Join(q.items(), ",") }
+
+func (q question) isAnswered() bool { return q.String() != "" && q.String() != q.fallback }
+
+func (q question) validate() error {
+	items := q.items()
+	if len(items) == 0 && q.required {
+		return errors.New("a value is needed")
+	}
+
+	for _, item := range items {
+		if err := q.validateItem(item); err != nil {
+			return err
+		}
+	}
+
+	if len(items) == 0 || q.checkAll == nil {
+		return nil
+	}
+	return q.checkAll(items)
+}
+
+func (q question) validateItem(item string) error {
+	switch {
+	case strings.ContainsFunc(item, func(r rune) bool { return !unicode.IsPrint(r) }):
+		return errors.New("the value has a line break or another invisible character")
+	case strings.HasPrefix(item, "--"):
+		return fmt.Errorf("the value is missing before %.100s", item)
+	case meansYes(item) && q.yes == "" && len(q.items()) == 1:
+		return fmt.Errorf("%q is not enough: give the %s", item, strings.ReplaceAll(q.text, "`", ""))
+	case q.check == nil:
+		return nil
+	}
+	return q.check(item)
+}
+
+// answerFlag is a question as a flag. A repeated flag adds to a list, and never drops an answer.
+type answerFlag struct {
+	question
+	given map[string]bool
+}
+
+func (f *answerFlag) Type() string { return "answer" }
+
+func (f *answerFlag) Set(text string) error {
+	if f.value != nil && f.given[f.flag] && f.meaning(text) != *f.value {
+		return errors.New("the flag is given twice, and takes only one value")
+	}
+
+	f.given[f.flag] = true
+	f.take(text)
+	return nil
+}
+
+func splitList(s string) []string {
+	return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) })
+}
+
+// splitFiles splits at commas, unless s is the name of a file.
+func splitFiles(s string) []string {
+	if _, err := os.Stat(config.ReadPath(s)); err == nil {
+		return []string{s}
+	}
+	return strings.Split(s, ",")
+}

@@ -1,0 +1,68 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"modmirror/cmd/internal/config"
+)
+
+func checkIssuer(s string) error {
+	if issuer, _, found := strings.Cut(s, "/.well-known/"); found {
+		return fmt.Errorf("want the issuer itself: %.300s", issuer)
+	}
+	return checkURL(s)
+}
+
+// cutClaim returns the two parts of groups=developers.
+func cutClaim(s string) (name, value string) {
+	name, value, _ = strings.Cut(s, "=")
+	return config.Unquote(name), config.Unquote(value)
+}
+
+// splitClaims splits groups=a,groups=b. It leaves any other comma to [checkClaim].
+func splitClaims(s string) []string {
+	first, _ := cutClaim(s)
+	parts := strings.Split(s, ",")
+	for _, part := range parts {
+		if name, _ := cutClaim(part); name != first {
+			return []string{s}
+		}
+	}
+	return parts
+}
+
+// ldapName matches the name of a group in a directory, such as cn=dev,dc=example.
+var ldapName = regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
+
+func checkClaim(s string) error {
+	name, value := cutClaim(s)
+	switch {
+	case name == "" || value == "" || strings.ContainsAny(name, " !~,") || strings.ContainsAny(value[:1], "=["):
+		return errors.New("want a claim and its value, such as groups=developers")
+	case strings.ContainsAny(strings.TrimRight(value, "="), ",;=") && !ldapName.MatchString(value):
+		return fmt.Errorf("want one value; to let in either of two, write %.100s=ONE,%.100s=OTHER", name, name)
+	case name == "email" && strings.Index(value, "@") <= 0:
+		return errors.New("want a whole address, or a pattern such as email=*@example.com")
+	}
+	return nil
+}
+
+// Claims turns groups=developers into {"groups": "developers"}. If the readers are Google
+// Workspaces, each rule needs one of them, because a private account can have a company's address.
+func (s SignIn) Claims(answer string) string {
+	var workspaces []string
+	for _, reader := range s.Readers {
+		if name, value := cutClaim(reader); name == "hd" {
+			workspaces = append(workspaces, value)
+		}
+	}
+
+	name, value := cutClaim(answer)
+	if name == "hd" || len(workspaces) < len(s.Readers) {
+		return fmt.Sprintf("{%q: %q}", name, value)
+	}
+	return fmt.Sprintf(`{%q: %q, "hd": %s}`, name, value, listYAML(workspaces))
+}

@@ -1,0 +1,101 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"strings"
+
+	"modmirror/cmd/internal/config"
+)
+
+// Each machine runs the backup and the drill, so they go on whichever machine is lost or replaced.
+
+// job describes the two systemd units of the backup or the drill.
+type job struct{ Name, Description, Calendar, Needs, Place, Arguments string }
+
+const keptNights = 14
+
+func (a *Answers) jobs() []job {
+	if a.Backup == "" {
+		return nil
+	}
+
+	place, backup, drill := backupPlace(a.Backup), config.TimerJobs[0], config.TimerJobs[1]
+	keep := keptNights * max(3, len(a.Nodes)) // machines can share the disk, and one machine can grow to three
+	return []job{
+		{Name: backup, Description: "Nightly backup of modmirror", Calendar: "01:00", Place: place,
+			Arguments: fmt.Sprintf("backup ${PLACE}/modmirror --keep %d --limit 100MB", keep)},
+		{Name: drill, Description: "Weekly restore drill of modmirror", Calendar: "Sun 04:00", Place: place,
+			Arguments: "restore --check ${PLACE}/modmirror --temp-dir ${PLACE}", Needs: backup + ".service"},
+	}
+}
+
+// BackupDir returns the directory of the nightly backup, if a.Backup is set.
+func (a *Answers) BackupDir() string { return backupPlace(a.Backup) + "/modmirror" }
+
+// backupPlace returns the directory for the backup "modmirror", its lock and the drill's files.
+func backupPlace(answer string) string {
+	if place := path.Clean(answer); place != "/backup/modmirror" { // the manual's name for the backup itself
+		return place
+	}
+	return "/backup"
+}
+
+// plainPath matches an absolute path that means the same in every line of a unit.
+var plainPath = regexp.MustCompile(`^/[\pL\pN_./+-]+$`)
+
+func checkBackup(s string) error {
+	switch {
+	case config.IsBucket(s):
+		return errors.New("want a directory; --bucket sets up a continuous backup to a bucket")
+	case !plainPath.MatchString(s) || path.Clean(s) == "/" || path.Ext(s) == ".tar":
+		return errors.New("want the full path of a directory on the machines, without spaces, such as /backup")
+	}
+
+	for _, dir := range []string{"/tmp", "/var/tmp", "/run", "/dev", config.SystemUnit.DataDir} {
+		if strings.HasPrefix(path.Clean(s)+"/", dir+"/") {
+			return fmt.Errorf("a backup does not last in %s: name the place where another machine's disk is mounted", dir)
+		}
+	}
+	return nil
+}
+
+func isUnit(name string) bool { return path.Ext(name) == ".service" || path.Ext(name) == ".timer" }
+
+// readTimers reads the units of each job whose timer is in the directory.
+func (d *directory) readTimers() error {
+	for _, job := range config.TimerJobs {
+		if _, err := os.Lstat(d.file(job + ".timer")); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+
+		for _, name := range []string{job + ".timer", job + ".service"} {
+			text, err := readText(d.file(name))
+			if err != nil {
+				return config.Errorf("%v; a timer needs both of its files", err)
+			}
+			d.files[name] = text
+		}
+		d.timers = append(d.timers, job+".timer")
+	}
+	return nil
+}
+
+var placeInUnit = regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
+
+// backupWarnings says if this machine lacks the place for the backup.
+func (d *directory) backupWarnings() []string {
+	m := placeInUnit.FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
+	if m == nil {
+		return nil
+	}
+
+	if info, err := os.Stat(m[1]); err == nil && info.IsDir() {
+		return nil
+	}
+	return []string{"the nightly backup fails until " + m[1] + " exists: create it, on a disk of another machine"}
+}
