@@ -174,7 +174,7 @@ chart: build ## render the Helm chart, check it against the Kubernetes types, an
 alerts: promtool ## have Prometheus' promtool evaluate the alerts in their cases
 	PATH="$$PATH:$(CURDIR)/bin" $(GO_TEST) -tags alerts $(call only,$(call tests_in,$(call tagged,alerts,cmd/e2e/repotest))) ./cmd/e2e/repotest
 
-systemd: build ## the packages and the tutorial, in containers (as root; installs Docker and debootstrap)
+systemd: build prometheus ## the packages and the tutorial, in containers (as root; installs Docker and debootstrap)
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
 	image=$$(deploy/package/testimage.sh) && SYSTEMD_IMAGE=$$image $(GO_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
@@ -313,8 +313,11 @@ balancers:
 versitygw:
 	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw
 
-# promtool of Debian's package prometheus, of which nothing is installed: its server would start.
 promtool:
-	@command -v promtool >/dev/null || test -x bin/promtool || { mkdir -p bin && cd bin && \
+	@command -v promtool >/dev/null || $(MAKE) prometheus
+
+# The two programs of Debian's package prometheus, of which nothing is installed: its server would start.
+prometheus:
+	@test -x bin/prometheus || { mkdir -p bin && cd bin && \
 		{ apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } && \
-		dpkg --fsys-tarfile prometheus_*.deb | tar -xf - --strip-components 3 ./usr/bin/promtool && rm prometheus_*.deb; }
+		dpkg --fsys-tarfile prometheus_*.deb | tar -xf - --strip-components 3 ./usr/bin/promtool ./usr/bin/prometheus && rm prometheus_*.deb; }
