@@ -18,6 +18,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -30,38 +31,105 @@ const malwareReport = `{"id": "MAL-2026-1", "summary": "Steals credentials", "af
 	"package": {"ecosystem": "Go", "name": "example.net/colors"},
 	"ranges": [{"type": "SEMVER", "events": [{"introduced": "0"}]}]}]}`
 
-// newCompany returns the machines of the tutorial by their prompts, with what its first section
-// asks for. Their network has no route to the outside. Stand-ins on it answer for the upstream, the
-// git host and the advisory feed.
-func newCompany(t *testing.T) map[string]*machine {
+// company has the machines of the tutorial, with what its first section asks for. Their network has
+// no route to the outside. Stand-ins on it answer for the upstream, the git hosts and the advisory feed.
+type company struct {
+	*installSite
+	machines    map[string]*machine // by their prompts
+	nodeOptions []string            // of docker run
+}
+
+const trustGiven = "cat /given/*.crt >> /etc/ssl/certs/ca-certificates.crt"
+
+// newCompany boots the machines. options are for docker run of the nodes.
+func newCompany(t *testing.T, options ...string) *company {
 	s := newInstallSite(t)
 	if s.must("network", "inspect", "-f", "{{.Internal}}", s.network) != "true" {
 		t.Fatal("the network of the containers has a route to the outside")
 	}
+
 	files := t.TempDir()
 	selfSigned(t, files, "tls", "goproxy.example.com")
+	selfSigned(t, files, "renewed", "goproxy.example.com")
 	goroot, err := exec.CommandContext(t.Context(), "go", "env", "GOROOT").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := append(startStandIns(s, files), "-v", files+":/given:ro", "--network-alias", "goproxy.example.com")
-	all := map[string]*machine{
-		"ci": s.boot("ci.example.com", "-v", files+":/given:ro", "-v", strings.TrimSpace(string(goroot))+":/usr/local/go:ro"),
-	}
-	all["ci"].run("mkdir app; ln -s /usr/local/go/bin/go /usr/local/bin/")
-	for _, name := range []string{"a", "b", "c"} {
-		all[name] = s.boot(name+".example.com", node...)
-	}
-	for _, m := range all {
-		m.run("cat /given/*.crt >> /etc/ssl/certs/ca-certificates.crt")
-	}
-	key := all["a"].run("cp /given/tls.* .; echo " + gittest.Password + " > git-token\n" +
+
+	ci := s.boot("ci.example.com", "-v", files+":/given:ro", "-v", s.root+"/bin:/tools:ro",
+		"-v", strings.TrimSpace(string(goroot))+":/usr/local/go:ro")
+	ci.run("mkdir app; ln -s /usr/local/go/bin/go /usr/local/bin/; " + trustGiven)
+	c := &company{s, map[string]*machine{"ci": ci}, slices.Concat(options, startStandIns(s, files),
+		[]string{"-v", files + ":/given:ro", "-v", t.TempDir() + ":/backup", "--network-alias", "goproxy.example.com"})}
+
+	a := c.bootNode("a")
+	key := a.run("cp /given/tls.* .; echo " + gittest.Password + " > git-token\n" +
 		"ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/id_ed25519.pub")
 	for _, name := range []string{"b", "c"} {
-		all[name].run("rm modmirror*; mkdir -p .ssh; echo " + key + " > .ssh/authorized_keys; systemctl start ssh")
-		all["a"].run("ssh-keyscan -t ed25519 " + name + ".example.com >> .ssh/known_hosts")
+		c.bootNode(name).run("rm modmirror*; mkdir -p .ssh; echo " + key + " > .ssh/authorized_keys; systemctl start ssh")
+		a.run("ssh-keyscan -t ed25519 " + name + ".example.com >> .ssh/known_hosts")
 	}
-	return all
+	return c
+}
+
+// bootNode boots a machine for a node. Its timers wait for a later century, so that the test alone
+// starts their jobs, at any time of day.
+func (c *company) bootNode(name string) *machine {
+	m := c.boot(name+".example.com", c.nodeOptions...)
+	m.run(trustGiven + `; cd /etc/systemd/system; mkdir modmirror-.timer.d
+		printf '[Timer]\nOnCalendar=\nOnCalendar=2150-01-01' > modmirror-.timer.d/later.conf`)
+
+	c.machines[name] = m
+	return m
+}
+
+func (c *company) nodes() []*machine {
+	return []*machine{c.machines["a"], c.machines["b"], c.machines["c"]}
+}
+
+func (c *company) onNodes(script string) {
+	c.T.Helper()
+	for _, m := range c.nodes() {
+		m.run(script)
+	}
+}
+
+// awaitHealth waits until each node sees three voters and no problem.
+func (c *company) awaitHealth() {
+	c.T.Helper()
+	for _, m := range c.nodes() {
+		m.await("modmirror cluster status", "3 voters, 3 alive")
+	}
+}
+
+// replaceFirst cuts the power of the first machine, and removes its node. It returns a new machine
+// with the same name, the package, and the setup directory of a survivor.
+func (c *company) replaceFirst(survivor string) *machine {
+	c.must("kill", c.machines["a"].id)
+	c.must("wait", c.machines["a"].id)
+	a := c.bootNode("a")
+	a.install()
+
+	m := c.machines[survivor]
+	m.await("modmirror cluster remove a --yes || true; modmirror cluster status || true", "2 voters, 2 alive")
+	m.run("cp -r modmirror-setup /backup/")
+	a.run("mv /backup/modmirror-setup .")
+	return a
+}
+
+// logIn gives the client a token for both git hosts, at these addresses of the mirror.
+func (c *company) logIn(addresses ...string) {
+	token := c.machines["a"].run("modmirror token add all --read git.example.com,code.example.com 2>&1 | grep ^mmt_")
+	c.machines["ci"].run("printf 'machine %s login ci password " + token + "\\n' " + strings.Join(addresses, " ") + " > .netrc")
+}
+
+// useMirror sets up the client, and gets a private module.
+func (c *company) useMirror(address string) {
+	c.logIn(address)
+	c.machines["a"].await("modmirror status", "go env -w GOSUMDB")
+
+	settings := c.machines["a"].run("modmirror status | grep -o 'go env -w GOSUMDB.*'") + " GOPROXY=https://" + address
+	c.machines["ci"].run(settings + "; cd app; go mod init example.com/try; go get git.example.com/team/lib")
 }
 
 // startStandIns serves HTTPS on the network of s, and writes the certificate to dir. It returns the
@@ -75,6 +143,9 @@ func startStandIns(s *installSite, dir string) (options []string) {
 	git.Create("team/lib", gittest.Commit{Tags: []string{"v1.0.0"}, Files: map[string]string{
 		"go.mod": "module git.example.com/team/lib\n\ngo 1.21\n\nrequire example.net/greet v1.2.0\n",
 		"lib.go": "package lib\n\nimport _ \"example.net/greet\"\n",
+	}})
+	git.Create("team/tool", gittest.Commit{Tags: []string{"v1.0.0"}, Files: map[string]string{
+		"go.mod": "module code.example.com/team/tool\n\ngo 1.21\n", "tool.go": "package tool\n",
 	}})
 	feed, err := url.Parse(setup.DefaultAdvisories)
 	if err != nil {
@@ -93,7 +164,7 @@ func startStandIns(s *installSite, dir string) (options []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hosts := []string{"git.example.com", feed.Host}
+	hosts := []string{"git.example.com", "code.example.com", feed.Host}
 	server := &httptest.Server{Listener: ln, Config: &http.Server{Handler: git.Mux, ReadHeaderTimeout: time.Minute},
 		TLS: &tls.Config{Certificates: []tls.Certificate{selfSigned(t, dir, "stand-ins", hosts...)}}}
 	server.StartTLS()

@@ -120,7 +120,7 @@ func (s *installSite) boot(name string, options ...string) *machine {
 	m.id = out[strings.LastIndex(out, "\n")+1:] // after a warning about --dns
 	s.T.Cleanup(func() {
 		if s.T.Failed() {
-			out, _ := exec.Command("docker", "exec", m.id, "journalctl", "-u", "modmirror", "-n", "20", "-o", "cat", "--no-pager").CombinedOutput()
+			out, _ := exec.Command("docker", "exec", m.id, "journalctl", "-u", "modmirror*", "-u", "prometheus", "-n", "20", "-o", "cat", "--no-pager").CombinedOutput()
 			s.T.Logf("log of %s:\n%s", name, out)
 		}
 		s.clean("rm", "-f", "-v", m.id)

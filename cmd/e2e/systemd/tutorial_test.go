@@ -20,8 +20,7 @@ var (
 	prompt       = regexp.MustCompile(`^(\w+)[#$] (.*)`)
 )
 
-func readSteps(t *testing.T) (steps []step) {
-	page := harness.ReadDoc(t, "tutorial.md")
+func readSteps(t *testing.T, page string) (steps []step) {
 	blocks := consoleBlock.FindAllStringSubmatch(page, -1)
 	if all := len(harness.CodeFence.FindAllString(page, -1)); all != len(blocks) {
 		t.Fatalf("the page has %d blocks of code, and only %d are run", all, len(blocks))
@@ -112,14 +111,17 @@ func (r *reader) follow(s step) {
 // byHand matches a second command in a line, a restart, and ways to make a file.
 var byHand = regexp.MustCompile(`[;|&<>]|\$\(|\b(systemctl|kill|reboot|sed|tee|cp|vi|nano)\b`)
 
-// The tutorial leads from the package to production in at most 20 commands, without a restart.
+// The tutorial leads from the package to production in at most 20 commands, without a restart. Its
+// cluster then gets through the tasks of the last section.
 func TestSystemdTutorial(t *testing.T) {
 	t.Parallel()
-	steps := readSteps(t)
+	steps := readSteps(t, harness.ReadDoc(t, "tutorial.md"))
 	if len(steps) > 20 {
 		t.Errorf("the tutorial has %d commands, want at most 20", len(steps))
 	}
-	r := &reader{t, newCompany(t), map[string]string{}}
+
+	c := newCompany(t)
+	r := &reader{t, c.machines, map[string]string{}}
 	for _, s := range steps {
 		if byHand.MatchString(strings.TrimSuffix(s.command, ">> ~/.netrc")) { // that file is a credential
 			t.Errorf("%s is not one command, restarts a service, or makes a file by hand", s.command)
@@ -141,14 +143,5 @@ func TestSystemdTutorial(t *testing.T) {
 			"^cluster "+r.machines["a"].run("cat modmirror-setup/cluster-id")+"$", `^VERSION.*\n1 .*\z`)
 	}
 
-	// The last section of the page: a restored machine starts from the same directory. Without a
-	// bucket, the key must not sign for the new cluster.
-	a := r.machines["a"]
-	for _, name := range []string{"a", "b", "c"} {
-		r.machines[name].run("systemctl kill -s KILL modmirror; systemctl stop modmirror")
-	}
-	a.run("find /var/lib/modmirror/ /etc/modmirror/ -mindepth 1 -delete")
-	a.run("! modmirror install modmirror-setup 2>&1", "restore a backup")
-	a.run("modmirror restore /backup/modmirror --data-dir /var/lib/modmirror; modmirror install modmirror-setup")
-	a.await("modmirror status || true", "sum.example.com.*inherited")
+	c.dayTwo()
 }

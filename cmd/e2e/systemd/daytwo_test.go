@@ -1,0 +1,168 @@
+//go:build systemd
+
+package systemd
+
+import (
+	"regexp"
+	"strings"
+	"time"
+
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+// dayTwo does to the tutorial's cluster what the manual tells an operator to do later.
+func (c *company) dayTwo() {
+	alerts := startMonitor(c.machines["ci"])
+	for _, task := range []struct {
+		name string
+		do   func()
+	}{
+		{"a new certificate", c.renewCertificate},
+		{"a second git host", c.addGitHost},
+		{"an edited policy", c.editPolicy},
+		{"the timers", func() { c.runTimers(alerts) }},
+		{"the new certificate is in use", c.awaitCertificate},
+		{"no alert", alerts.isQuiet},
+		{"HAProxy", c.addBalancer},
+		{"a new first machine", func() { c.replaceFirst("b").run(install); c.awaitHealth() }},
+		{"a build", c.build},
+		{"no alert", alerts.isQuiet},
+		{"a restore", func() { alerts.run("systemctl stop prometheus"); c.restore(alerts.machine) }},
+	} {
+		began := time.Now()
+		task.do()
+		c.T.Logf("%s: %v", task.name, time.Since(began).Round(time.Second))
+	}
+}
+
+const (
+	install      = "modmirror install modmirror-setup"
+	bothSettings = " /etc/modmirror/modmirror.yaml modmirror-setup/modmirror.yaml"
+)
+
+// build downloads the client's modules into an empty cache, and verifies them.
+func (c *company) build() {
+	c.T.Helper()
+	c.machines["ci"].run("cd app; go clean -modcache; rm -rf go.sum; go mod download all")
+}
+
+// follow runs the command that an output advises, which is the first group of the pattern.
+func (m *machine) follow(script, advice string) {
+	m.s.T.Helper()
+	m.run(regexp.MustCompile(advice).FindStringSubmatch(m.run(script, advice))[1])
+}
+
+func (c *company) renewCertificate() {
+	c.onNodes(`for dir in /etc/modmirror modmirror-setup; do
+		iconv -t UTF-16 /given/renewed.crt > $dir/tls.crt; cp /given/renewed.key $dir/tls.key; done`)
+}
+
+func (c *company) awaitCertificate() {
+	for _, m := range c.nodes() {
+		m.await("curl -fsSv --connect-to ::localhost: https://goproxy.example.com:3000/readyz", "subject: CN ?= ?renewed")
+	}
+}
+
+func (c *company) addGitHost() {
+	const check = "modmirror private check code.example.com/team/tool"
+	c.onNodes("umask 077; echo " + gittest.Password + " | tee modmirror-setup/code-token > /etc/modmirror/code-token\n" +
+		`sed -i '/^private:/a\  - {match: code.example.com, token-file: /etc/modmirror/code-token}'` + bothSettings)
+
+	// Root can read the file, and the service cannot.
+	a := c.machines["a"]
+	a.run("! systemctl reload modmirror")
+	a.run("modmirror status", "PROBLEM .*reload failed") // its exit code is 0, as its help says
+	a.run("modmirror config check", "warning: .* cannot read /etc/modmirror/code-token")
+	a.run("! modmirror doctor", "(?i)^fail .* cannot read /etc/modmirror/code-token")
+	a.run(`cd /etc/modmirror; install -m 644 code-token /home/; mv code-token kept; ln -s /home/code-token .
+		`+check+" || mv kept code-token", "systemd hides")
+
+	for _, m := range c.nodes() {
+		m.follow("! "+check, "run: (chgrp .*)")
+		m.run(check+"; systemctl reload modmirror", "clients can get the module")
+	}
+	c.awaitHealth()
+
+	c.logIn("goproxy.example.com:3000", "goproxy.example.com")
+	c.machines["ci"].run("cd app; go get code.example.com/team/tool")
+}
+
+func (c *company) editPolicy() {
+	c.onNodes("echo '  - {deny: example.net/old, reason: unmaintained}' >> modmirror-setup/policy.yaml")
+	c.machines["b"].follow(install, "run: (modmirror policy apply .*)")
+
+	c.machines["c"].await("modmirror policy show", "unmaintained")
+	if out := c.machines["c"].run(install); strings.Contains(out, "warning") {
+		c.T.Errorf("the policy is applied, but install says:\n%s", out)
+	}
+}
+
+func (c *company) runTimers(alerts monitor) {
+	c.onNodes("for job in backup drill; do systemctl is-enabled modmirror-$job.timer; systemctl is-active modmirror-$job.timer; done")
+	a, b := c.machines["a"], c.machines["b"]
+	a.run("systemd-analyze verify --man=no /etc/systemd/system/modmirror-*", `\A\z`)
+
+	// The disk is not mounted.
+	a.run("echo 'vault:/ /backup nfs noauto' >> /etc/fstab; mount --bind /backup /mnt; umount /backup; ! systemctl start modmirror-backup")
+	a.run("ls -A /backup; sed -i /^vault/d /etc/fstab; mount --bind /mnt /backup", `\A\z`)
+	alerts.await(query(`ALERTS{alertname="ModmirrorProblem"}`), `"kind":"backup"`)
+	b.await("modmirror cluster status || true", "modmirror-backup has failed")
+
+	// Two machines share the disk. The units lack the node's --sumdb, which the drill needs.
+	b.run("systemctl start --no-block modmirror-drill")
+	a.follow("modmirror status", "repeat it with (systemctl start [a-z-]+)")
+	b.await("journalctl -u modmirror-drill", "the backup is good")
+	c.awaitHealth()
+}
+
+// addBalancer puts HAProxy on the client's machine, with the lines for TLS on both sides.
+func (c *company) addBalancer() {
+	ci := c.machines["ci"]
+	ci.run(`cd /etc/haproxy; cat /given/renewed.* > goproxy.example.com.pem; cp /given/renewed.crt ca.pem
+		sed -E '/^ *bind :80/d; s/#(bind :443|default-server ssl)/\1/' ~/deploy/balancer/haproxy.cfg > haproxy.cfg
+		systemctl restart haproxy; echo 127.0.0.1 goproxy.example.com >> /etc/hosts
+		go env -w GOPROXY=https://goproxy.example.com`)
+
+	for _, m := range c.nodes() {
+		m.run("sed -i '/^listen:/a trusted-proxies: ["+ci.address+"]'"+bothSettings+"; modmirror reload",
+			"restart the node to apply: trusted-proxies")
+		m.run("systemctl restart modmirror")
+		m.await("modmirror status", "^writes +ok")
+	}
+
+	c.awaitHealth()
+	c.awaitBalancer()
+	c.build()
+}
+
+func (c *company) awaitBalancer() {
+	c.machines["ci"].await("curl -fsS https://goproxy.example.com/readyz", "^ready")
+}
+
+// restore starts again after the loss of all machines, from the nightly backup and the setup directory.
+func (c *company) restore(ci *machine) {
+	a := c.machines["a"]
+	c.onNodes(`systemctl kill -s KILL modmirror; systemctl stop modmirror
+		find /var/lib/modmirror/ /etc/modmirror/ -mindepth 1 -delete`)
+	a.run("! "+install, "restore a backup")
+
+	a.run("modmirror restore /backup/modmirror --data-dir /var/lib/modmirror")
+	alerts := startMonitor(ci)
+	c.onNodes(install)
+	a.run("modmirror policy show", "unmaintained")
+
+	// Without a bucket, the key must not sign for the new cluster.
+	a.await("modmirror status", "sum.example.com.*inherited")
+	a.run(`modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $(modmirror status | awk '$1 == "cluster" {print $2}')`)
+	c.onNodes(`install -m 600 -o modmirror /backup/sum2.key /etc/modmirror/sumdb/
+		sed -i s/sum.example.com.key/sum2.key/ /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
+	a.await("modmirror status", "sum2.example.com: active")
+	a.run("modmirror sumdb retire sum.example.com")
+	ci.run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'"))
+
+	a.run("mv /backup/modmirror /backup/modmirror.old; systemctl start modmirror-drill")
+	c.awaitHealth()
+	c.awaitBalancer()
+	c.build()
+	alerts.isQuiet()
+}

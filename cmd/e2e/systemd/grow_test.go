@@ -1,0 +1,83 @@
+//go:build systemd
+
+package systemd
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// One node on port 443 grows to three, and then loses its first machine.
+func TestSystemdGrow(t *testing.T) {
+	t.Parallel()
+	c := newCompany(t, "--sysctl", "net.ipv4.ip_unprivileged_port_start=1024") // Docker's default is 0
+	c.onNodes("dpkg -i /dist/modmirror_*.deb")
+
+	a := c.machines["a"]
+	a.run(`modmirror init --name goproxy.example.com --nodes a.example.com --listen 443 \
+		--listen-cert tls.crt --listen-key tls.key --own-sumdb sum.example.com \
+		--git-host git.example.com --git-token-file git-token --git-host code.example.com --git-token-file git-token`,
+		`will use https://goproxy.example.com\.$`)
+	a.run(install + "; cp -r modmirror-setup /backup/first-day")
+
+	for _, name := range []string{"b", "c"} {
+		c.machines[name].run("cp -r /backup/first-day modmirror-setup; "+install+" --node "+name+".example.com", "to join")
+	}
+	a.run(install+"; modmirror reload", "Added .*b.example.com", "no setting has changed")
+	c.awaitHealth()
+
+	// The operator has only the copy of the first day.
+	a = c.replaceFirst("c")
+	a.run("rm -r modmirror-setup; cp -r /backup/first-day modmirror-setup; ! "+install, "--join HOST")
+	a.run(install+" --join b.example.com; cat /etc/modmirror/modmirror.yaml", "- b.example.com:3001", "- c.example.com:3001")
+	c.awaitHealth()
+
+	c.useMirror("goproxy.example.com")
+	c.machines["ci"].run("cd app; go get code.example.com/team/tool")
+}
+
+// lastPackage builds /backup/old.deb from the program, the unit and the scripts of a release in /old.
+const lastPackage = `mkdir -p /tmp/old/DEBIAN; cd /tmp/old
+	install -D /old/modmirror usr/bin/modmirror
+	/old/modmirror generate /old/modmirror usr/share
+	install -m 644 /old/deploy/package/environment usr/share/modmirror/
+	install -D -m 644 -t usr/lib/systemd/system /old/deploy/systemd/modmirror.service
+	sed -i /^Exec/s,/usr/local/,/usr/, usr/lib/systemd/system/modmirror.service
+	for s in postinstall:postinst preremove:prerm postremove:postrm; do
+		install /old/deploy/package/${s%:*}.sh DEBIAN/${s#*:}
+	done
+	dpkg-deb -f /dist/modmirror_*.deb | sed 's/^Version:.*/Version: 0.0.0/' > DEBIAN/control
+	dpkg-deb -Znone -b . /backup/old.deb`
+
+// The cluster of the last release's tutorial is upgraded one node at a time.
+func TestSystemdUpgradeCluster(t *testing.T) {
+	t.Parallel()
+	old := filepath.Dir(harness.Release(t, harness.ThirdRelease).Bin)
+	c := newCompany(t, "-v", old+":/old:ro")
+	a := c.machines["a"]
+	a.run(lastPackage)
+	c.onNodes("dpkg -i /backup/old.deb")
+
+	for _, s := range readSteps(t, harness.ReadFile(t, filepath.Join(old, "docs", "tutorial.md"))) {
+		if strings.Contains(s.command, "modmirror-setup") || strings.HasPrefix(s.command, "modmirror init") {
+			c.machines[s.machine].run(s.command)
+		}
+	}
+	alerts := startMonitor(c.machines["ci"])
+	c.awaitHealth()
+	c.useMirror("goproxy.example.com:3000")
+
+	for _, name := range []string{"c", "b", "a"} {
+		m := c.machines[name]
+		m.install("Restarting modmirror")
+		m.await("modmirror status", "^writes +ok")
+		c.build()
+	}
+
+	c.onNodes("systemctl reload modmirror; " + install)
+	c.awaitHealth()
+	alerts.isQuiet()
+}
