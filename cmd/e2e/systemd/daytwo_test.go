@@ -43,7 +43,7 @@ const (
 // build downloads the client's modules into an empty cache, and verifies them.
 func (c *company) build() {
 	c.T.Helper()
-	c.machines["ci"].run("cd app; go clean -modcache; rm -rf go.sum; go mod download all")
+	c.machines["ci"].run("cd app; go clean -modcache; rm go.sum; go mod download all")
 }
 
 // follow runs the command that an output advises, which is the first group of the pattern.
@@ -98,13 +98,15 @@ func (c *company) editPolicy() {
 }
 
 func (c *company) runTimers(alerts monitor) {
-	c.onNodes("for job in backup drill; do systemctl is-enabled modmirror-$job.timer; systemctl is-active modmirror-$job.timer; done")
+	c.onNodes(`for timer in modmirror-backup.timer modmirror-drill.timer; do
+		systemctl is-enabled $timer; systemctl is-active $timer; done`)
 	a, b := c.machines["a"], c.machines["b"]
-	a.run("systemd-analyze verify --man=no /etc/systemd/system/modmirror-*", `\A\z`)
+	a.run("systemd-analyze verify --man=no /etc/systemd/system/modmirror-[a-z]*", `\A\z`)
 
 	// The disk is not mounted.
-	a.run("echo 'vault:/ /backup nfs noauto' >> /etc/fstab; mount --bind /backup /mnt; umount /backup; ! systemctl start modmirror-backup")
-	a.run("ls -A /backup; sed -i /^vault/d /etc/fstab; mount --bind /mnt /backup", `\A\z`)
+	a.run(`echo '/vault /backup none bind,noauto' >> /etc/fstab; mount --bind /backup /mnt; umount /backup
+		! systemctl start modmirror-backup`)
+	a.run("ls -A /backup; sed -i /vault/d /etc/fstab; mount --bind /mnt /backup", `\A\z`)
 	alerts.await(query(`ALERTS{alertname="ModmirrorProblem"}`), `"kind":"backup"`)
 	b.await("modmirror cluster status || true", "modmirror-backup has failed")
 
@@ -153,11 +155,12 @@ func (c *company) restore(ci *machine) {
 
 	// Without a bucket, the key must not sign for the new cluster.
 	a.await("modmirror status", "sum.example.com.*inherited")
-	a.run(`modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $(modmirror status | awk '$1 == "cluster" {print $2}')`)
+	a.run(`ID=$(modmirror status | awk '$1 == "cluster" {print $2}')
+		modmirror sumdb key sum2.example.com /backup/sum2.key --cluster $ID`)
 	c.onNodes(`install -m 600 -o modmirror /backup/sum2.key /etc/modmirror/sumdb/
 		sed -i s/sum.example.com.key/sum2.key/ /etc/modmirror/modmirror.yaml; systemctl reload modmirror`)
 	a.await("modmirror status", "sum2.example.com: active")
-	a.run("modmirror sumdb retire sum.example.com")
+	a.run("echo retire | modmirror sumdb retire sum.example.com")
 	ci.run(a.run("modmirror status | grep -o 'go env -w GOSUMDB.*'"))
 
 	a.run("mv /backup/modmirror /backup/modmirror.old; systemctl start modmirror-drill")

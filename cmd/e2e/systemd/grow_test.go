@@ -3,6 +3,7 @@
 package systemd
 
 import (
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -42,7 +43,7 @@ func TestSystemdGrow(t *testing.T) {
 // lastPackage builds /backup/old.deb from the program, the unit and the scripts of a release in /old.
 const lastPackage = `mkdir -p /tmp/old/DEBIAN; cd /tmp/old
 	install -D /old/modmirror usr/bin/modmirror
-	/old/modmirror generate /old/modmirror usr/share
+	cp -r /old-share usr/share
 	install -m 644 /old/deploy/package/environment usr/share/modmirror/
 	install -D -m 644 -t usr/lib/systemd/system /old/deploy/systemd/modmirror.service
 	sed -i /^Exec/s,/usr/local/,/usr/, usr/lib/systemd/system/modmirror.service
@@ -56,7 +57,14 @@ const lastPackage = `mkdir -p /tmp/old/DEBIAN; cd /tmp/old
 func TestSystemdUpgradeCluster(t *testing.T) {
 	t.Parallel()
 	old := filepath.Dir(harness.Release(t, harness.ThirdRelease).Bin)
-	c := newCompany(t, "-v", old+":/old:ro")
+	share := t.TempDir()
+	generate := exec.CommandContext(t.Context(), old+"/modmirror", "generate", "modmirror", share)
+	generate.Dir = old
+	if out, err := generate.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", generate, err, out)
+	}
+
+	c := newCompany(t, "-v", old+":/old:ro", "-v", share+":/old-share:ro")
 	a := c.machines["a"]
 	a.run(lastPackage)
 	c.onNodes("dpkg -i /backup/old.deb")

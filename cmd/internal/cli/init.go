@@ -69,7 +69,7 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 			fmt.Fprintf(&text, "Register the redirect URL %s/signin/callback at your provider.\n", a.URL())
 		}
 		if a.Backup != "" {
-			fmt.Fprintf(&text, "Each machine will back up to %s every night.\n", a.BackupDir())
+			fmt.Fprintf(&text, "Every night, each machine will back up to %s.\n", a.BackupDir())
 		}
 
 		hosts := a.Hosts()
