@@ -9,15 +9,18 @@ import (
 func TestScopesFollowTheRules(t *testing.T) {
 	t.Parallel()
 	const offered = `{"scopes_supported": ["openid", "email", "groups", "roles"]}`
+	auto := []string{"auto"}
+
 	for name, tt := range map[string]struct {
 		path, doc string
 		scopes    []string
 		want      string
 	}{
-		"offered":           {"", offered, nil, "openid email profile groups"},
-		"not offered":       {"", `{"scopes_supported": ["openid"]}`, nil, "openid email profile"},
-		"no list":           {"", `{}`, nil, "openid email profile"},
-		"Keycloak":          {"/realms/acme", offered, nil, "openid email profile"},
+		"default":           {"", offered, nil, "openid email profile"},
+		"offered":           {"", offered, auto, "openid email profile groups"},
+		"not offered":       {"", `{"scopes_supported": ["openid"]}`, auto, "openid email profile"},
+		"no list":           {"", `{}`, auto, "openid email profile"},
+		"Keycloak":          {"/realms/acme", offered, auto, "openid email profile"},
 		"operator's choice": {"", offered, []string{"teams"}, "openid email teams"},
 	} {
 		var doc discovery
