@@ -11,6 +11,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/credential"
 )
 
 // fileCredentials come from the operator's files, which are read again at most once a second.
@@ -94,10 +96,10 @@ func (c *fileCredentials) load() error {
 		return nil
 	}
 	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(read[0]) {
+	if !roots.AppendCertsFromPEM(credential.DecodePEM(read[0])) {
 		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.ca)
 	}
-	leaf, err := tls.X509KeyPair(read[1], read[2])
+	leaf, err := credential.KeyPair(read[1], read[2])
 	if err != nil {
 		return fmt.Errorf("%s and %s do not make a certificate with its key: %w", c.cert, c.key, err)
 	}

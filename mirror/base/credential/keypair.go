@@ -11,7 +11,7 @@ import (
 // KeyPair is [tls.X509KeyPair] that also reads PEM with a byte-order mark or in UTF-16, as programs
 // on Windows write it.
 func KeyPair(cert, key []byte) (tls.Certificate, error) {
-	return tls.X509KeyPair(asUTF8(cert), asUTF8(key))
+	return tls.X509KeyPair(DecodePEM(cert), DecodePEM(key))
 }
 
 // LoadKeyPair is [KeyPair] for two files.
@@ -24,7 +24,8 @@ func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	return KeyPair(cert, key)
 }
 
-func asUTF8(pem []byte) []byte {
+// DecodePEM returns the text of a PEM file in UTF-8.
+func DecodePEM(pem []byte) []byte {
 	text, err := textfile.Decode(pem)
 	if err != nil { // the text between the blocks may have any encoding
 		return pem
