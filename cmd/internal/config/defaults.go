@@ -57,6 +57,9 @@ func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 		assume("config", u.Config)
 	}
 	if file, _ := filepath.Abs(flags.Lookup("config").Value.String()); file == u.Config {
+		if a := ServiceAccount(); a != nil {
+			defer UseHomeOf(a.UID)()
+		}
 		assume("data-dir", u.DataDir)
 		if exists(u.TokenFile) {
 			assume("cluster-token-file", u.TokenFile)

@@ -5,7 +5,9 @@ import (
 	"os/user"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/spf13/pflag"
 )
@@ -46,8 +48,22 @@ func ReadPath(written string) string {
 	return path
 }
 
+// otherHome is the meaning of ~ while a command reads the settings of another user's node.
+var otherHome atomic.Pointer[string]
+
+// UseHomeOf makes ~ the home directory of a node's user, until the caller calls done.
+func UseHomeOf(uid int) (done func()) {
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil && uid != os.Geteuid() {
+		otherHome.Store(&u.HomeDir)
+	}
+	return func() { otherHome.Store(nil) }
+}
+
 // homeOf returns the home directory of a user, or "". The name "" means the user of this process.
 func homeOf(name string) string {
+	if home := otherHome.Load(); home != nil && name == "" {
+		return *home
+	}
 	if home, err := os.UserHomeDir(); err == nil && name == "" {
 		return home
 	}
