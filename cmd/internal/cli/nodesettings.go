@@ -141,6 +141,9 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	if err := config.Apply(fs, settings, " of the node"); err != nil {
 		return err
 	}
+	if s.User != nil {
+		defer config.UseHomeOf(s.User.UID)()
+	}
 	return config.Load(fs, new(config.Node).Flags)
 }
 
