@@ -26,8 +26,8 @@ func (c *company) dayTwo() {
 		{"HAProxy", c.addBalancer},
 		{"a new first machine", func() { c.replaceFirst("b").run(install); c.awaitHealth() }},
 		{"a build", c.build},
-		{"no alert", alerts.isQuiet},
-		{"a restore", func() { alerts.run("systemctl stop prometheus"); c.restore(alerts.machine) }},
+		{"no alert after these faults", func() { startMonitor(alerts.machine).isQuiet() }},
+		{"a restore", c.restore},
 	} {
 		began := time.Now()
 		task.do()
@@ -76,6 +76,8 @@ func (c *company) addGitHost() {
 	a.run("! modmirror doctor", "(?i)^fail .* cannot read /etc/modmirror/code-token")
 	a.run(`cd /etc/modmirror; install -m 644 code-token /home/; mv code-token kept; ln -s /home/code-token .
 		`+check+" || mv kept code-token", "systemd hides")
+	a.run(`cd /etc/modmirror; echo 'access-log: ~/log' >> modmirror.yaml; modmirror config check; sed -i '$d' modmirror.yaml`,
+		"^access-log .* /var/lib/modmirror/log$")
 
 	for _, m := range c.nodes() {
 		m.follow("! "+check, "run: (chgrp .*)")
@@ -102,6 +104,10 @@ func (c *company) runTimers(alerts monitor) {
 		systemctl is-enabled $timer; systemctl is-active $timer; done`)
 	a, b := c.machines["a"], c.machines["b"]
 	a.run("systemd-analyze verify --man=no /etc/systemd/system/modmirror-[a-z]*", `\A\z`)
+
+	// The place is on the node's own disk.
+	c.machines["c"].run("mount --bind /backup /mnt; umount /backup; "+install+
+		"; systemctl start modmirror-backup; mount --bind /mnt /backup", "warning: /backup is on the disk of the node")
 
 	// The disk is not mounted.
 	a.run(`echo '/vault /backup none bind,noauto' >> /etc/fstab; mount --bind /backup /mnt; umount /backup
@@ -142,14 +148,13 @@ func (c *company) awaitBalancer() {
 }
 
 // restore starts again after the loss of all machines, from the nightly backup and the setup directory.
-func (c *company) restore(ci *machine) {
-	a := c.machines["a"]
+func (c *company) restore() {
+	a, ci := c.machines["a"], c.machines["ci"]
 	c.onNodes(`systemctl kill -s KILL modmirror; systemctl stop modmirror
 		find /var/lib/modmirror/ /etc/modmirror/ -mindepth 1 -delete`)
 	a.run("! "+install, "restore a backup")
 
 	a.run("modmirror restore /backup/modmirror --data-dir /var/lib/modmirror")
-	alerts := startMonitor(ci)
 	c.onNodes(install)
 	a.run("modmirror policy show", "unmaintained")
 
@@ -167,5 +172,5 @@ func (c *company) restore(ci *machine) {
 	c.awaitHealth()
 	c.awaitBalancer()
 	c.build()
-	alerts.isQuiet()
+	startMonitor(ci).isQuiet()
 }

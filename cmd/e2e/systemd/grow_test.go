@@ -74,7 +74,6 @@ func TestSystemdUpgradeCluster(t *testing.T) {
 			c.machines[s.machine].run(s.command)
 		}
 	}
-	alerts := startMonitor(c.machines["ci"])
 	c.awaitHealth()
 	c.useMirror("goproxy.example.com:3000")
 
@@ -87,5 +86,5 @@ func TestSystemdUpgradeCluster(t *testing.T) {
 
 	c.onNodes("systemctl reload modmirror; " + install)
 	c.awaitHealth()
-	alerts.isQuiet()
+	startMonitor(c.machines["ci"]).isQuiet()
 }

@@ -11,14 +11,16 @@ import (
 // monitor is a machine that runs Debian's Prometheus, with the manual's example and the shipped rules.
 type monitor struct{ *machine }
 
-// startMonitor starts Prometheus without any history.
+// startMonitor starts Prometheus without any history. After a deliberate fault, alerts are right, so
+// a test starts it again.
 func startMonitor(m *machine) monitor {
 	_, section, _ := strings.Cut(harness.ReadDoc(m.s.T, "monitoring.md"), "\n## Alerts\n")
 	example := harness.CodeFence.FindStringSubmatch(section)[1]
 
 	m.run("cat > prometheus.yml <<'END'\nglobal: {scrape_interval: 2s, evaluation_interval: 1s}\n" + example + "END")
 	m.run(`cp deploy/prometheus/modmirror.rules.yml .
-		systemd-run --unit prometheus /tools/prometheus --config.file /root/prometheus.yml \
+		if systemctl -q is-active prometheus; then systemctl stop prometheus; fi
+		systemd-run --collect --unit prometheus /tools/prometheus --config.file /root/prometheus.yml \
 			--storage.tsdb.path $(mktemp -d) --web.listen-address localhost:9090`)
 	return monitor{m}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -133,12 +134,12 @@ machines to "join", in DIR and on this machine. It warns if the cluster has anot
 
 		dir := config.ReadPath(args[0])
 		done, err := m.Install(cmd.Context(), dir, *host, *members...)
-		if err != nil {
+		if done == nil {
 			return err
 		}
 
 		defer printSetupWarnings(cmd, append(config.Warnings(cmd.Flags()), done.Warnings...))
-		return out.result(done, "%s", describeInstall(dir, done))
+		return errors.Join(err, out.result(done, "%s", describeInstall(dir, done)))
 	}
 	return cmd
 }

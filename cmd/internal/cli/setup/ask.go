@@ -24,7 +24,7 @@ func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 			}
 
 			q.reset()
-			if line = strings.TrimSpace(line); line != "" && (line != "none" || q.fallback != "") {
+			if strings.TrimSpace(line) != "" {
 				q.take(line)
 			}
 
@@ -43,6 +43,8 @@ func (q question) prompt() string {
 	switch {
 	case q.required:
 		return text + ": "
+	case q.flag == "upstream":
+		return text + " [the public proxy]: "
 	case q.fallback != "":
 		return text + " [" + q.fallback + "]: "
 	}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -40,7 +41,10 @@ type directory struct {
 	policy  *policy.Policy    // nil: the operator has deleted the file
 	cluster string            // "": the first machine is not installed yet
 	timers  []string          // names of the systemd timers among the files
-	added   []string          // hosts that this run has added to "join"
+
+	// "join" begins with the machines in the file. Those that this machine knows follow, and then
+	// those of --join. These are the ends of the first two parts.
+	listed, known int
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -62,8 +66,26 @@ func readDirectory(dir string) (*directory, error) {
 		return nil, err
 	}
 	d.cluster = strings.TrimSpace(text)
-	return d, cmp.Or(d.readFiles(), d.readTimers())
+	return d, cmp.Or(d.checkDataDir(), d.readFiles(), d.readTimers())
 }
+
+// checkDataDir refuses a data-dir only for a new cluster. A later installation may be urgent.
+func (d *directory) checkDataDir() error {
+	if dir := d.config.DataDir; dir == config.DefaultDataDir || path.Clean(dir) == config.SystemUnit.DataDir {
+		return nil
+	}
+
+	err := config.Errorf("%s: remove data-dir, which the service ignores: to use another disk, mount it at %s",
+		d.file(settingsName), config.SystemUnit.DataDir)
+	if d.cluster == "" {
+		return err
+	}
+	d.config.warnings = append(d.config.warnings, err.Error())
+	return nil
+}
+
+// inHome matches a setting whose file is below ~ or $HOME.
+var inHome = regexp.MustCompile(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
 
 func (d *directory) file(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
 
@@ -80,6 +102,7 @@ func (d *directory) readSettings() error {
 		return err
 	}
 	c := d.config.Cluster
+	d.listed = len(c.Join)
 	notPlain := func(entry string) bool { return checkHost(hostOf(entry)) != nil }
 	if len(c.Join) == 0 || slices.ContainsFunc(c.Join, notPlain) {
 		return config.Errorf("%s: join must list the machines as HOST:PORT", file)
@@ -89,9 +112,9 @@ func (d *directory) readSettings() error {
 			"modmirror install creates the cluster and names each node", file)
 	}
 
-	if dir := d.config.DataDir; dir != config.DefaultDataDir && path.Clean(dir) != config.SystemUnit.DataDir {
-		return config.Errorf("%s: remove data-dir, which the service ignores: to use another disk, mount it at %s",
-			file, config.SystemUnit.DataDir)
+	if m := inHome.FindStringSubmatch(text); m != nil {
+		return config.Errorf("%s: %s names a file in a home directory, which the service cannot read: "+
+			"write %sNAME, and put the file into %s", file, m[1], etc, d.path)
 	}
 	for _, name := range d.config.Files() {
 		if !path.IsAbs(name) {

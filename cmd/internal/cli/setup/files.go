@@ -45,7 +45,7 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		have, err := readText(file)
 		switch isText := err == nil && info.Mode().IsRegular(); {
 		case isText && have == d.files[name]:
-		case isText && name == settingsName && withJoin(have, nil) == withJoin(d.files[name], nil): // see installJoin
+		case isText && name == settingsName && d.onlyAddsMachines(have): // see installJoin
 		case isText && have == m.Template && name == settingsName:
 			missing = append(missing, name)
 		default:

@@ -54,13 +54,15 @@ type Installed struct {
 
 // Install installs the setup directory dir, and starts the node. host is the machine's name in
 // "join", or that of a further machine. If it is "", Install finds it by the machine's addresses.
-// members are further machines of the cluster, which "join" may lack.
+// members are further machines of the cluster, which "join" may lack. If the node runs and a later
+// step fails, Install returns both a result and an error.
 func (m *Machine) Install(ctx context.Context, dir, host string, members ...string) (*Installed, error) {
 	d, err := readDirectory(dir)
 	if err != nil {
 		return nil, err
 	}
-	done := &Installed{Files: []string{}, Timers: d.timers, Warnings: append(d.backupWarnings(), d.config.warnings...)}
+	done := &Installed{Files: []string{}, Timers: d.timers}
+	done.Warnings = append(d.backupWarnings(ctx, m.DataDir), d.config.warnings...)
 
 	self, others, err := m.identify(ctx, d, host, members, done)
 	if err != nil {
@@ -108,7 +110,7 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 		}
 	}
 	if err := m.start(ctx, d, done.First); err != nil {
-		return done, err
+		return nil, err
 	}
 	return done, m.compare(ctx, d, done)
 }
@@ -120,11 +122,16 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 	text, _ := readText(m.path(settingsName)) // missingFiles judges this file
 	installed, _ := parseSettings(settingsName, text)
 
-	self, err = d.findAddress(ctx, cmp.Or(host, hostOf(installed.Cluster.Advertise)))
+	self, err = d.findAddress(ctx, host)
 	if err != nil {
 		return "", nil, err
 	}
 	d.addMachines(self)
+	if installed.Cluster.Advertise == self { // the directory may be an old copy
+		d.addMachines(installed.Cluster.Join...)
+	}
+
+	d.known = len(d.config.Cluster.Join)
 	for _, member := range members {
 		address, err := d.addressOf(member)
 		if err != nil {
@@ -196,11 +203,12 @@ func (m *Machine) compare(ctx context.Context, d *directory, done *Installed) er
 			Quote(d.file(policyName))))
 	}
 
+	d.dropUnconfirmed()
 	d.addMachines(cluster.Addresses...)
 	if err := d.saveJoin(); err != nil { // the directory may be read-only
 		done.Warnings = append(done.Warnings, err.Error())
 	} else {
-		done.Added = d.added
+		done.Added = d.added()
 	}
 	return m.installJoin(d)
 }

@@ -244,6 +244,7 @@ func TestInstallChecksEdits(t *testing.T) {
 		{settingsName, "webhook-secret-file: /etc/modmirror/../shadow", "move the file"},
 		{settingsName, "webhook-secret-file: hook", "write /etc/modmirror/hook"},
 		{settingsName, "webhook-secret-file: /missing/hook", "write /etc/modmirror/hook"},
+		{settingsName, "webhook-secret-file: ~/hook", "home directory"},
 		{settingsName, "data-dir: /srv/mirror", "mount it at"},
 		{policyName, "  - denny: example.com/m", "policy.yaml"},
 		{"cluster-token", "x", "cluster-token"},

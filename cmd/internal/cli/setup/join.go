@@ -59,9 +59,34 @@ func (d *directory) addMachines(addresses ...string) {
 			continue
 		}
 
-		*join, d.added = append(*join, address), append(d.added, hostOf(address))
+		*join = append(*join, address)
 		d.files[settingsName] = withJoin(d.files[settingsName], *join)
 	}
+}
+
+// dropUnconfirmed removes the machines of --join again, which may be mistyped.
+func (d *directory) dropUnconfirmed() {
+	if join := &d.config.Cluster.Join; len(*join) > d.known {
+		*join = (*join)[:d.known]
+		d.files[settingsName] = withJoin(d.files[settingsName], *join)
+	}
+}
+
+// added returns the hosts that this run has added to "join".
+func (d *directory) added() (hosts []string) {
+	for _, address := range d.config.Cluster.Join[d.listed:] {
+		hosts = append(hosts, hostOf(address))
+	}
+	return hosts
+}
+
+// onlyAddsMachines reports whether the settings of d are the installed ones with more machines.
+func (d *directory) onlyAddsMachines(installed string) bool {
+	c, err := parseSettings(settingsName, installed)
+	isDropped := func(address string) bool { return !slices.Contains(d.config.Cluster.Join, address) }
+
+	return err == nil && !slices.ContainsFunc(c.Cluster.Join, isDropped) &&
+		withJoin(installed, nil) == withJoin(d.files[settingsName], nil)
 }
 
 // installJoin updates the installed settings, which differ from those of d at most in "join".
@@ -75,7 +100,7 @@ func (m *Machine) installJoin(d *directory) error {
 
 // saveJoin writes the added machines to the setup directory.
 func (d *directory) saveJoin() error {
-	if len(d.added) == 0 {
+	if len(d.added()) == 0 {
 		return nil
 	}
 
@@ -85,7 +110,7 @@ func (d *directory) saveJoin() error {
 		err = errors.Join(disk.Replace(file, []byte(withJoin(text, d.config.Cluster.Join))), disk.GiveTree(d.path))
 	}
 	if err != nil {
-		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.added, ", "), settingsName, err)
+		return fmt.Errorf("add %s to join in your copy of %s: %w", strings.Join(d.added(), ", "), settingsName, err)
 	}
 	return nil
 }

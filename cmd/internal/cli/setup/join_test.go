@@ -47,9 +47,18 @@ func TestReplaceTheFirstMachineAfterGrowing(t *testing.T) {
 
 	m := newMachine(t, "go.eu", second)
 	m.refuses(stale, "--join HOST")
-	if _, err := m.Install(t.Context(), stale, m.host, second.host); err != nil || !slices.Equal(joinIn(t, m.Etc), both) {
+	m.cluster.Addresses = both
+	_, err := m.Install(t.Context(), copyOf(t, stale), m.host, "mistyped", second.host)
+	if err != nil || !slices.Equal(joinIn(t, m.Etc), both) {
 		t.Errorf("with --join: %v", err)
 	}
+
+	// After the loss of its data disk, the machine still knows the others.
+	m.running = false
+	m.install(stale)
+
+	write(t, m.path(settingsName), withJoin(tree(t, m.Etc)[settingsName], append(both, "dns:all.example.com:3001")))
+	m.refuses(stale, "exists and differs")
 }
 
 func TestRerunNamesAnEditedPolicy(t *testing.T) {

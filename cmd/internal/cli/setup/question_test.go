@@ -51,6 +51,7 @@ func TestAnswersAsPeopleWriteThem(t *testing.T) {
 		"--advisories yes":                                          DefaultAdvisories,
 
 		withSignIn + "--signin-readers groups='dev' --signin-own Y":                        `{"groups": "dev"}`,
+		withSignIn + `--signin-readers groups="Sales,EMEA"`:                                `{"groups": "Sales,EMEA"}`,
 		withSignIn + "--signin-readers groups=cn=dev,dc=acme":                              `{"groups": "cn=dev,dc=acme"}`,
 		withSignIn + "--signin-readers hd=example.com --signin-admins email=a@example.com": `.com", "hd": ["example.com"]}`,
 	} {

@@ -39,11 +39,14 @@ var ldapName = regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
 
 func checkClaim(s string) error {
 	name, value := cutClaim(s)
+	isOneValue := ldapName.MatchString(value) || strings.HasSuffix(s, `"`+value+`"`)
+
 	switch {
 	case name == "" || value == "" || strings.ContainsAny(name, " !~,") || strings.ContainsAny(value[:1], "=["):
 		return errors.New("want a claim and its value, such as groups=developers")
-	case strings.ContainsAny(strings.TrimRight(value, "="), ",;=") && !ldapName.MatchString(value):
-		return fmt.Errorf("want one value; to let in either of two, write %.100s=ONE,%.100s=OTHER", name, name)
+	case strings.ContainsAny(strings.TrimRight(value, "="), ",;=") && !isOneValue:
+		return fmt.Errorf("want one value; to let in either of two, write %.100s=ONE,%.100s=OTHER; "+
+			"put double quotes around a value that has such a character", name, name)
 	case name == "email" && strings.Index(value, "@") <= 0:
 		return errors.New("want a whole address, or a pattern such as email=*@example.com")
 	}

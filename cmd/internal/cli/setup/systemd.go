@@ -89,8 +89,20 @@ func startTimers(ctx context.Context, names []string) error {
 	return nil
 }
 
-// askCluster asks the node of the service about its cluster.
-func askCluster(ctx context.Context) (c Cluster, err error) {
+// askCluster asks the node of the service about its cluster. It outlasts an election.
+func askCluster(ctx context.Context) (Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+
+	for {
+		c, err := askOnce(ctx)
+		if err == nil || !artifact.Sleep(ctx, 500*time.Millisecond) {
+			return c, err
+		}
+	}
+}
+
+func askOnce(ctx context.Context) (c Cluster, err error) {
 	node := &client.Client{DataDir: config.SystemUnit.DataDir}
 	view, err := node.View(ctx)
 	if err != nil {

@@ -1,10 +1,12 @@
 package setup
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"regexp"
 	"strings"
@@ -87,15 +89,21 @@ func (d *directory) readTimers() error {
 
 var placeInUnit = regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
 
-// backupWarnings says if this machine lacks the place for the backup.
-func (d *directory) backupWarnings() []string {
+// backupWarnings says if this machine lacks a safe place for the backup.
+func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string {
 	m := placeInUnit.FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
 	if m == nil {
 		return nil
 	}
 
-	if info, err := os.Stat(m[1]); err == nil && info.IsDir() {
-		return nil
+	place := m[1]
+	if info, err := os.Stat(place); err != nil || !info.IsDir() {
+		return []string{"the nightly backup fails until " + place + " exists: create it, on a disk of another machine"}
 	}
-	return []string{"the nightly backup fails until " + m[1] + " exists: create it, on a disk of another machine"}
+
+	out, _ := exec.CommandContext(ctx, "df", "--output=target", place, dataDir).Output() // the unit checks again
+	if rows := strings.Split(string(out), "\n"); len(rows) > 2 && rows[1] == rows[2] {
+		return []string{place + " is on the disk of the node's data, and would be lost with it: mount another disk there"}
+	}
+	return nil
 }

@@ -128,6 +128,7 @@ func TestEveryAnswerReachesTheSettings(t *testing.T) {
 		"git":      c.Private.String() == "git.example.com" && d.files["git-token"] == "s3cret\n",
 		"old":      slices.Contains(c.Private.Files(), etc+"old-proxy-token") && d.files["old-proxy-token"] == "tok",
 		"sign-in":  issuer.Client.ID == "007" && issuer.Own && issuer.Client.SecretFile == etc+"signin-secret",
+		"scopes":   slices.Equal(issuer.Client.Scopes, []string{"auto"}),
 		"readers":  issuer.Rules[0].Claims["roles"][0] == "dev" && issuer.Rules[0].Read[0] == "git.example.com",
 		"admins":   issuer.Rules[1].Claims["groups"][0] == "/ops" && issuer.Rules[1].Admin && !issuer.Rules[0].Admin,
 		"bucket":   c.Bucket.URL == "s3://acme/go" && c.Bucket.S3.Region == "eu" && c.Bucket.S3.SecretKeyFile != "",
@@ -209,7 +210,7 @@ func TestQuestions(t *testing.T) {
 	t.Parallel()
 	a := answers(t, "--name goproxy.example.com")
 	// The questions about the key, the git token and the sign-in do not apply.
-	typed := "\na, b\n a, b, c \r\n" + "\n\n\nnone\n\n" + "none\nNo\nsum.example.com\n\nit's me\n"
+	typed := "\na, b\n a, b, c \r\n" + "\n\nnone\n\n\n" + "none\nNo\nsum.example.com\n\nit's me\n"
 	var out strings.Builder
 	if err := a.Ask(t.Context(), strings.NewReader(typed), &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
