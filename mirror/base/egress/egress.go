@@ -1,0 +1,101 @@
+// Package egress is the way out through a company's HTTP proxy. It decides which proxy a URL takes,
+// for this program and for git, and tells the proxy's own answers from those of the host.
+//
+//	HTTPS_PROXY=http://user:password@proxy.example.com:3128    for https URLs
+//	HTTP_PROXY=http://proxy.example.com:3128                   for http URLs
+//	NO_PROXY=*.corp.example.com,git.example.com:443,10.0.0.0/8
+//
+// The variables mean what they mean to the go command, with two differences. A malformed proxy is an
+// error, and never a direct connection. Blanks and semicolons also separate the entries of NO_PROXY.
+//
+// A client of another host passes its transport through [Configure] and [Checked]. No error of this
+// package contains the proxy's password.
+package egress
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+	"unicode"
+
+	"golang.org/x/net/http/httpproxy"
+)
+
+// Rules say which proxy each URL takes.
+type Rules struct {
+	proxies map[string]string                // by the scheme of the URL
+	applies func(*url.URL) (*url.URL, error) // returns nil for loopback and the hosts of NO_PROXY
+}
+
+// NewRules reads the rules from an environment. A name in capitals wins over its lower-case form.
+func NewRules(getenv func(name string) string) Rules {
+	// The --env-file of Docker keeps quotes, and a Secret often ends with a line break.
+	isPadding := func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '\'' }
+	value := func(name string) string {
+		return strings.TrimFunc(cmp.Or(getenv(name), getenv(strings.ToLower(name))), isPadding)
+	}
+
+	direct := strings.FieldsFunc(value("NO_PROXY"), func(r rune) bool { return isPadding(r) || r == ';' })
+	matcher := httpproxy.Config{HTTPProxy: "any", HTTPSProxy: "any", NoProxy: strings.Join(direct, ",")}
+	return Rules{map[string]string{"http": value("HTTP_PROXY"), "https": value("HTTPS_PROXY")}, matcher.ProxyFunc()}
+}
+
+// ErrMalformed means that the variable for a URL names no proxy.
+var ErrMalformed = errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used: " +
+	"want the URL of a host and port, with special characters of a password encoded, such as %23 for #")
+
+var defaultPorts = map[string]string{"http": "80", "https": "443", "socks5": "1080", "socks5h": "1080"}
+
+// ProxyFor returns the proxy for u, or nil for a direct connection. The result has a scheme and a
+// port, because programs differ in their defaults.
+func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
+	setting := r.proxies[u.Scheme]
+	if setting == "" {
+		return nil, nil
+	}
+	if via, err := r.applies(u); via == nil {
+		return nil, err
+	}
+
+	if !strings.Contains(setting, "://") {
+		setting = "http://" + setting
+	}
+	via, err := url.Parse(setting)
+	if err != nil || defaultPorts[via.Scheme] == "" || via.Hostname() == "" {
+		return nil, ErrMalformed
+	}
+	if strings.Contains(via.Path+via.RawQuery+via.Fragment, "@") { // a character of the password has ended the host
+		return nil, ErrMalformed
+	}
+
+	port := cmp.Or(via.Port(), defaultPorts[via.Scheme])
+	return &url.URL{Scheme: via.Scheme, User: via.User, Host: net.JoinHostPort(via.Hostname(), port)}, nil
+}
+
+// processRules are read at the first request, because a command first takes over a node's variables.
+var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
+
+// Proxy returns the proxy for a request of this process, as [http.Transport.Proxy] does.
+func Proxy(req *http.Request) (*url.URL, error) { return processRules().ProxyFor(req.URL) }
+
+// IsProxied reports whether this process must not connect to the host of a URL itself.
+func IsProxied(rawURL string) bool {
+	u, err := url.Parse(rawURL)
+	if err != nil {
+		return false
+	}
+
+	via, err := processRules().ProxyFor(u)
+	return via != nil || err != nil
+}
+
+// Configure makes t use [Proxy], and return an [*Error] for a refused tunnel. It returns t.
+func Configure(t *http.Transport) *http.Transport {
+	t.Proxy, t.OnProxyConnectResponse = Proxy, CheckTunnel
+	return t
+}
