@@ -3,6 +3,7 @@
 //	disk        durable files, free space, and the health of a disk; disk/fault has the failpoints
 //	flight      one fetch for equal requests
 //	retry       outlasts the passing faults of other hosts
+//	egress      the way out through a company's HTTP proxy
 //	fairshare   limits for each client
 //	lru         a cache that is bounded in bytes
 //	credential  secrets for other hosts, from files and GitHub Apps

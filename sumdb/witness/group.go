@@ -39,6 +39,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // Config configures a [Group].
@@ -90,10 +91,10 @@ func New(cfg Config) *Group {
 	}
 	if cfg.Transport == nil {
 		// HTTP/1.1 closes the connection of a request that times out, so a dead connection is not used again.
-		own := &http.Transport{Proxy: http.ProxyFromEnvironment, Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
+		own := &http.Transport{Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
 			TLSHandshakeTimeout: timeout, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: maxAnswer}
 		own.Protocols.SetHTTP1(true)
-		g.client.Transport, g.closeIdle = own, own.CloseIdleConnections
+		g.client.Transport, g.closeIdle = egress.Checked(egress.Configure(own)), own.CloseIdleConnections
 	}
 	if cfg.Metrics != nil {
 		g.register(cfg.Metrics)

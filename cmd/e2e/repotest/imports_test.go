@@ -43,7 +43,7 @@ var layers = map[string]string{
 	"mirror/guard":        ". > policy shadow malware ledger > advisory",
 	"mirror/upstream":     ". > git",
 	"mirror/auth":         "oidc > . > private",
-	"mirror/base":         "flight credential outlast > retry > disk fairshare logqueue lru progress textfile units",
+	"mirror/base":         "flight credential outlast > retry > disk egress fairshare logqueue lru progress textfile units",
 	"mirror/base/disk":    ". > fault",
 	"mirror/artifact":     ". names gomod",
 }

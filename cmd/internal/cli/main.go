@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/cmd/internal/server"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/logqueue"
 	"modmirror/replicate/backup"
 )
@@ -28,6 +30,8 @@ import (
 // Main runs the command line of this process, and exits. Its arguments are the values set by the
 // linker.
 func Main(version, defaultUpstream string) {
+	egress.Configure(http.DefaultTransport.(*http.Transport))
+
 	build := config.Build{Version: version, DefaultUpstream: defaultUpstream, CloudMetadata: true, OwnsProcess: true}
 	os.Exit(Run(build, os.Args[1:], os.Stdout, os.Stderr))
 }

@@ -20,6 +20,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/upstream"
 )
 
@@ -116,7 +117,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		return closed[0]
 	}
 	dir, err := os.MkdirTemp("", "modmirror-check-")
-	if err == nil { // only git needs it; the container image has neither git nor a temp directory
+	if err == nil { // only git needs it; the minimal image has neither git nor a temp directory
 		defer os.RemoveAll(dir)
 	}
 	c := upstream.Config{UserAgent: build.UserAgent(), Git: config.Git(dir)}
@@ -170,6 +171,8 @@ func explainSource(path string, err error) error {
 	switch {
 	case artifact.IsAbsent(err):
 		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read", err, path)
+	case egress.Of(err) != nil, errors.Is(err, egress.ErrMalformed):
+		return err // the error has the remedy
 	case errors.Is(err, artifact.ErrPolicy):
 		return err // the error already names the file
 	}

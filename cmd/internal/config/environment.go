@@ -53,7 +53,7 @@ func (b Build) UserAgent() string { return "modmirror/" + b.Version }
 // gitVariables maps the environment variables that git inherits to the names that it reads.
 var gitVariables = map[string]string{
 	"PATH": "PATH", "HTTPS_PROXY": "HTTPS_PROXY", "https_proxy": "https_proxy", "http_proxy": "http_proxy", "NO_PROXY": "NO_PROXY", "no_proxy": "no_proxy",
-	"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
+	"HTTP_PROXY": "HTTP_PROXY", "SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
 }
 
 // Git returns the configuration for git repositories, whose clones are kept in dir.

@@ -20,6 +20,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -79,7 +80,7 @@ func newClient(issuer string, transport http.RoundTripper) *http.Client {
 		}
 		return nil
 	}
-	return &http.Client{Transport: transport, Timeout: fetchTime, CheckRedirect: checkRedirect}
+	return &http.Client{Transport: egress.Checked(transport), Timeout: fetchTime, CheckRedirect: checkRedirect}
 }
 
 // verify verifies token, and decodes its claims. It fetches the keys again if newer keys could

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -52,7 +53,7 @@ const maxAnswer = 1 << 20
 
 // OpenApp returns an App at the GitHub that has the repository at a URL. transport may be nil.
 func OpenApp(id, key string, repository *url.URL, owner string, transport http.RoundTripper) (*App, error) {
-	a := &App{ID: id, Key: key, Owner: owner, turn: make(chan bool, 1), api: apiOf(repository), client: &http.Client{Transport: transport, Timeout: answerTime,
+	a := &App{ID: id, Key: key, Owner: owner, turn: make(chan bool, 1), api: apiOf(repository), client: &http.Client{Transport: egress.Checked(transport), Timeout: answerTime,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
 	if _, err := a.key(); err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)

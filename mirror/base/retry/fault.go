@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // Fault marks an error as a fault of another host that may pass. It changes neither the text nor
@@ -88,10 +89,10 @@ func MarkSince(err error, since time.Time) error {
 	return &Fault{Err: err, Since: since, counted: true}
 }
 
-// MarkTransport marks the error of a request that got no complete answer. A canceled request and
-// an invalid certificate do not pass, and stay unmarked.
+// MarkTransport marks the error of a request that got no complete answer. A canceled request,
+// an invalid certificate and a refusal by the HTTP proxy do not pass, and stay unmarked.
 func MarkTransport(err error) error {
-	if errors.Is(err, context.Canceled) || errors.As(err, new(*tls.CertificateVerificationError)) {
+	if errors.Is(err, context.Canceled) || errors.As(err, new(*tls.CertificateVerificationError)) || egress.IsRefusal(err) {
 		return err
 	}
 	return Mark(err)

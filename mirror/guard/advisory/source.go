@@ -12,6 +12,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"modmirror/mirror/base/egress"
 )
 
 // CheckSource returns an error unless source is an http or https URL, an absolute path, a file URL,
@@ -77,7 +79,7 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	if known != "" {
 		req.Header.Set("If-None-Match", known)
 	}
-	resp, err := (&http.Client{Transport: c.Transport, CheckRedirect: checkRedirect}).Do(req)
+	resp, err := (&http.Client{Transport: egress.Checked(c.Transport), CheckRedirect: checkRedirect}).Do(req)
 	if err != nil {
 		return nil, "", errors.Unwrap(err) // the outer error quotes the query
 	}

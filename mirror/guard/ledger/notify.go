@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // Refusal is the JSON that a webhook or syslog server receives.
@@ -101,7 +102,7 @@ func (n *Notifier) Unsent() int64 { return n.unsent.Load() }
 
 // Run sends until ctx ends. A nil transport is the default one.
 func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *slog.Logger) {
-	client := &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := &http.Client{Transport: egress.Checked(transport), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	sent, failing := map[[5]string]time.Time{}, false
 	for ctx.Err() == nil {
 		r := n.next()

@@ -25,6 +25,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/ledger"
@@ -94,7 +95,8 @@ func New(c Config) (*Client, error) {
 }
 
 func newTransport() *http.Transport {
-	return &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8,
+	return &http.Transport{Proxy: egress.Proxy, OnProxyConnectResponse: egress.CheckTunnel,
+		ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 8,
 		IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
 }
 

@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
@@ -66,7 +67,7 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 	}
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = fetch.MaxImports
-	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"), client: &http.Client{Transport: transport, CheckRedirect: checkRedirect}}
+	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"), client: &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect}}
 	if c.Login.Name() != "" {
 		if p.login, err = credential.Open(c.Login, p.base, nil); err != nil {
 			return nil, err

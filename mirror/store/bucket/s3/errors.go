@@ -15,6 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -48,6 +49,8 @@ func (s *Store) fail(ctx context.Context, operation, name string, err error, cla
 		text, classes = ctx.Err().Error(), []error{ctx.Err(), artifact.ErrUnavailable}
 	case answer.StatusCode == http.StatusNotFound && answer.Code == minio.NoSuchKey && (operation == "get" || operation == "stat"):
 		text, classes = "no such object", []error{fs.ErrNotExist}
+	case egress.Of(err) != nil:
+		classes = append(classes, egress.Of(err), artifact.ErrUnavailable)
 	case isRefusal(answer):
 		classes = append(classes, fs.ErrPermission)
 		fallthrough
@@ -79,7 +82,8 @@ func isTemporary(err error) bool {
 	switch answer := answerOf(err); answer.StatusCode {
 	case 0:
 		network, ok := errors.AsType[net.Error](err)
-		return !(ok && network.Timeout()) && !errors.Is(err, errStalled) && !errors.Is(err, errNotS3) && !isUntrusted(err)
+		return !(ok && network.Timeout()) && !errors.Is(err, errStalled) && !errors.Is(err, errNotS3) && !isUntrusted(err) &&
+			!egress.IsRefusal(err)
 	case http.StatusConflict, // another conditional write of the name is under way
 		http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -93,7 +97,7 @@ func isTemporary(err error) bool {
 func markPassing(ctx context.Context, cause, failed error) error {
 	answer := answerOf(cause)
 	switch {
-	case ctx.Err() != nil || errors.Is(cause, errNotS3) || isUntrusted(cause):
+	case ctx.Err() != nil || errors.Is(cause, errNotS3) || isUntrusted(cause) || egress.IsRefusal(cause):
 		return failed
 	case answer.StatusCode == 0 || isTemporary(cause):
 		return retry.Mark(failed)

@@ -29,6 +29,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 )
@@ -59,7 +60,7 @@ func Open(address Address, c Config) (*Store, error) {
 	roots, errRoots := c.roots(profile)
 	lookup, errLookup := c.lookup()
 	encryption, errEncryption := c.encryption()
-	network := newHTTPTransport(roots)
+	network := egress.Checked(newHTTPTransport(roots))
 	source, errSource := c.source(profile, region, &http.Client{Transport: network, CheckRedirect: noRedirect})
 	if err := cmp.Or(errRoots, errLookup, errEncryption, errSource); err != nil {
 		return nil, fmt.Errorf("%v", err) // a missing file is not a missing object

@@ -9,10 +9,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/egress"
 )
 
 var (
@@ -27,7 +30,8 @@ const (
 
 func newHTTPTransport(roots *x509.CertPool) *http.Transport {
 	return &http.Transport{
-		Proxy:                  http.ProxyFromEnvironment,
+		Proxy:                  egress.Proxy,
+		OnProxyConnectResponse: egress.CheckTunnel,
 		DialContext:            (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
 		TLSClientConfig:        &tls.Config{RootCAs: roots},
 		TLSHandshakeTimeout:    10 * time.Second,
@@ -99,6 +103,11 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	resp.Body = &download{resp.Body, ctx, cancel, newWatchdog(t.stall, cancel)}
 	if req.Method != http.MethodGet || req.URL.RawQuery != "" || resp.StatusCode/100 != 2 {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
+	}
+	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // S3 refuses in XML
+	if resp.StatusCode == http.StatusForbidden && isPage && egress.IsProxied(req.URL.String()) {
+		resp.Body.Close()
+		return nil, &egress.Error{Host: req.URL.Host, Status: resp.StatusCode, Page: true}
 	}
 	if resp.StatusCode != http.StatusNotFound || req.Method == http.MethodHead {
 		return resp, nil
