@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
@@ -30,7 +31,7 @@ func (l *List) addDirect(c Config) error {
 	if err != nil {
 		return err
 	}
-	var network git.Network = &publicNetwork{l.network, proxy, net.DefaultResolver.LookupNetIP}
+	var network git.Network = &publicNetwork{l.network, egress.Proxy, net.DefaultResolver.LookupNetIP}
 	var hosts *checkedHosts
 	if len(l.entries) > 0 {
 		hosts = newCheckedHosts(network)
@@ -108,7 +109,7 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized: // GitHub's answer for a missing repository
 		return nil, absent(refused.Repository + " has no public repository")
 	case known: // the module exists, so a failure must not become a 404
-	case !d.alone && (errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress)):
+	case !d.alone && (errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress) || egress.IsRefusal(err)):
 		return nil, errSkipped
 	case q.notFoundBefore && q.kind != "mod" && q.kind != "zip" && git.Unlocated(err):
 		// go get asks for every prefix of a package path, and fails on a single 5xx. So return the

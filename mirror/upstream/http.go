@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -222,6 +223,9 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		if r := (*redirectError)(nil); errors.As(err, &r) {
 			return nil, &Error{Source: s.String(), URL: asked, Status: r.status, Err: r.err}
 		}
+		if s.isFiltered(err) {
+			return nil, &Error{Source: s.String(), URL: asked, Status: http.StatusForbidden, Err: err}
+		}
 		if err == io.EOF {
 			err = fmt.Errorf("closed the connection without an answer: %w", err)
 		}
@@ -252,9 +256,16 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 	return &response{url: asked, contentType: resp.Header.Get("Content-Type"), header: resp.Header, size: resp.ContentLength, body: b}, nil
 }
 
+// isFiltered reports whether an HTTP proxy has refused a public file. A company's filter refuses
+// single modules on purpose, which is no outage.
+func (s *httpSource) isFiltered(err error) bool {
+	answer := egress.Of(err)
+	return !s.private && answer != nil && answer.Page && answer.Status == http.StatusForbidden
+}
+
 // markTransport marks e as a passing fault, unless the mirror's own settings have caused it.
 func markTransport(e *Error) error {
-	if errors.Is(e, errPlainHTTP) || errors.Is(e, errBadProxy) || errors.As(e, new(proxyRefusal)) {
+	if errors.Is(e, errPlainHTTP) {
 		return e
 	}
 	return retry.MarkTransport(e)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/upstream/git"
 )
@@ -116,7 +117,7 @@ func newNetwork(c Config, control dialControl) *network {
 		n.open, n.custom = c.Transport, true
 		return n
 	}
-	n.open = newTransport(c, proxy, control)
+	n.open = newTransport(c, egress.Proxy, control)
 	for ceiling := public; ceiling < never; ceiling++ {
 		n.below[ceiling] = newTransport(c, nil, within(ceiling))
 	}
@@ -157,32 +158,6 @@ var errPlainHTTP = errors.New("http to a public address would send the names of 
 
 var errInnerAddress error = git.NoRoute("leads to an address of an inner network")
 
-var errBadProxy = errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used")
-
-// proxy is [http.ProxyFromEnvironment] with a fixed error text. The original could show a
-// password.
-func proxy(req *http.Request) (*url.URL, error) {
-	u, err := http.ProxyFromEnvironment(req)
-	if err != nil {
-		return nil, errBadProxy
-	}
-	return u, nil
-}
-
-// proxyRefusal is the status with which an HTTP proxy refuses a tunnel to an https upstream.
-type proxyRefusal int
-
-func (s proxyRefusal) Error() string {
-	return fmt.Sprintf("the HTTP proxy answers %d %s", int(s), http.StatusText(int(s)))
-}
-
-func checkTunnel(_ context.Context, _ *url.URL, _ *http.Request, resp *http.Response) error {
-	if resp.StatusCode == http.StatusForbidden || resp.StatusCode == http.StatusProxyAuthRequired {
-		return proxyRefusal(resp.StatusCode)
-	}
-	return nil
-}
-
 // dialControl is called with a socket before it is connected.
 type dialControl = func(ctx context.Context, network, address string, c syscall.RawConn) error
 
@@ -190,7 +165,7 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 	d := &net.Dialer{Timeout: 15 * time.Second, KeepAlive: 15 * time.Second, ControlContext: withUserTimeout(control)}
 	return &http.Transport{
 		Proxy:                  proxy,
-		OnProxyConnectResponse: checkTunnel,
+		OnProxyConnectResponse: egress.CheckTunnel,
 		DialContext:            d.DialContext,
 		ForceAttemptHTTP2:      true,
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
@@ -209,7 +184,7 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 	ceiling := min(hostReach(req.URL.Hostname()), loopback)
 	proxied := n.custom
 	if !proxied {
-		u, err := proxy(req)
+		u, err := egress.Proxy(req)
 		proxied = err != nil || u != nil
 	}
 	if !proxied {
@@ -221,7 +196,7 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 			}
 		}}))
 	}
-	resp, err := n.open.RoundTrip(req)
+	resp, err := egress.Checked(n.open).RoundTrip(req)
 	mu.Lock()
 	defer mu.Unlock()
 	return resp, ceiling, err
@@ -235,12 +210,12 @@ func (n *network) roundTripBelow(req *http.Request, ceiling reach) (*http.Respon
 		return nil, errInnerAddress
 	}
 	if n.custom {
-		return n.open.RoundTrip(req)
+		return egress.Checked(n.open).RoundTrip(req)
 	}
-	if u, err := proxy(req); err != nil || u != nil {
-		return n.open.RoundTrip(req)
+	if u, err := egress.Proxy(req); err != nil || u != nil {
+		return egress.Checked(n.open).RoundTrip(req)
 	}
-	return n.below[ceiling].RoundTrip(req)
+	return egress.Checked(n.below[ceiling]).RoundTrip(req)
 }
 
 // close closes the idle connections.

@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -154,6 +155,10 @@ func (p *Private) explainRefusal(err error) error {
 		return err
 	}
 	answer := fmt.Sprintf("%d %s", e.Status, http.StatusText(e.Status))
+	if e.Status == http.StatusForbidden && egress.IsProxied(p.String()) {
+		answer += ", unless that is a block page of the HTTP proxy"
+	}
+
 	if p.file == "" {
 		return fmt.Errorf("%s wants a credential (%s), and %s has none: add token-file, or user and password-file: %w", p.List, answer, p.entry, artifact.ErrPolicy)
 	}

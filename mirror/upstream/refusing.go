@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/egress"
 )
 
 // An upstream refuses single modules for legal reasons, and a company's filter refuses others. That
@@ -33,8 +35,8 @@ type refusals struct {
 
 // refusalStatus returns the status if err says that the source refuses this node, or else 0.
 func refusalStatus(err error) int {
-	if status, ok := errors.AsType[proxyRefusal](err); ok {
-		return int(status)
+	if answer := egress.Of(err); answer != nil && egress.IsRefusal(answer) {
+		return answer.Status
 	}
 
 	e, ok := errors.AsType[*Error](err)
@@ -150,6 +152,9 @@ func (l *List) Refusing() error {
 		name, remedy := "the upstream", "check the credentials in --upstream, and the rules of proxies and firewalls on the way"
 		if len(l.entries) > 1 {
 			name = fmt.Sprintf("entry %d of the upstream list", i+1)
+		}
+		if answer := e.src.blockage.last(); answer != nil {
+			return fmt.Errorf("%s is blocked: %w", name, withoutAddresses(answer))
 		}
 		if status == http.StatusProxyAuthRequired {
 			remedy = "check the credentials in HTTPS_PROXY or HTTP_PROXY"

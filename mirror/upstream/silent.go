@@ -35,6 +35,7 @@ type watched struct {
 	err        error      // of the last of them
 
 	refusals
+	blockage blockage
 }
 
 func (w *watched) open(ctx context.Context, q request) (*response, error) {
@@ -43,6 +44,7 @@ func (w *watched) open(ctx context.Context, q request) (*response, error) {
 	if !errors.As(err, new(sparedError)) {
 		w.record(begin, err)
 		w.noteRefusal(q, err)
+		w.blockage.note(q, err)
 	}
 	return a, err
 }
@@ -135,6 +137,7 @@ func (l *List) Watch(ctx context.Context) {
 		case <-tick.C:
 		}
 		l.checkRefusals(ctx)
+		l.checkBlock(ctx)
 
 		err := l.Silent()
 		switch {

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -66,6 +67,9 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 		return "", err
 	}
 	resp, login, err := r.source.login.probe(ctx, r.source.pages.client.Transport, at, login)
+	if answer := egress.Of(err); answer != nil {
+		failed = fmt.Errorf("%s: %w: %w", r.name, answer, artifact.ErrUnavailable)
+	}
 	if err != nil {
 		return "", r.source.markTransport(failed, err)
 	}

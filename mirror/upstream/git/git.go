@@ -19,6 +19,7 @@
 //   - git checks out no files and ignores submodules. Attributes act as in the go command's archives.
 //   - A credential goes only to the scheme, host and port of the repository's URL. It appears in no
 //     process list and no file of this package.
+//   - git takes the HTTP proxy that package egress chooses for the repository's URL, or none.
 //   - An error matches [fs.ErrNotExist] only if the repository could be read.
 //   - Within one [artifact.WithPin], the info, go.mod and zip of a version come from one commit.
 //   - A commit is served only while a branch or tag of the repository reaches it.

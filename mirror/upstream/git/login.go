@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/retry"
 )
 
@@ -126,6 +127,8 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	}
 	resp, _, err := a.probe(ctx, via, url, login)
 	switch {
+	case egress.Of(err) != nil:
+		return retry.MarkTransport(fmt.Errorf("%s: %w: %w", modulePath, egress.Of(err), artifact.ErrUnavailable))
 	case err != nil || isOutage(resp.StatusCode): // the cause could name another private repository
 		return retry.Mark(fmt.Errorf("the page of %s is 404, and the host does not answer whether the credential is valid: %w",
 			modulePath, artifact.ErrUnavailable))

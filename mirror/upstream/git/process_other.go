@@ -9,3 +9,6 @@ func endWithAll(*exec.Cmd) {}
 
 // limitMemory has no effect: only Linux can limit another process.
 func limitMemory(int, uint64) {}
+
+// reapOrphans does nothing here.
+func reapOrphans(int) {}

@@ -45,8 +45,7 @@ func (c *call) route(ctx context.Context, n Network) error {
 		return err
 	}
 	if proxy != nil {
-		c.env = []string{"NO_PROXY=", "no_proxy="}
-		c.config = map[string]string{"http.proxy": proxy.String()}
+		c.proxy = proxy
 		return nil
 	}
 	var list []string
@@ -57,7 +56,7 @@ func (c *call) route(ctx context.Context, n Network) error {
 			list = append(list, a.String())
 		}
 	}
-	c.config = map[string]string{"http.proxy": "", "http.curloptResolve": u.Hostname() + ":" + cmp.Or(u.Port(), "443") + ":" + strings.Join(list, ",")}
+	c.config = map[string]string{"http.curloptResolve": u.Hostname() + ":" + cmp.Or(u.Port(), "443") + ":" + strings.Join(list, ",")}
 	return nil
 }
 

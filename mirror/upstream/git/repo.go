@@ -310,10 +310,14 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 	if c.login, err = r.source.login.get(ctx); err != nil { // after the wait, in which a token could expire
 		return err
 	}
+
 	if public != nil {
-		if err := c.route(ctx, public); err != nil {
-			return r.source.markTransport(fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable), err)
-		}
+		err = c.route(ctx, public)
+	} else {
+		err = r.clones.chooseProxy(&c)
+	}
+	if err != nil {
+		return r.source.markTransport(fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable), err)
 	}
 	return f(c)
 }

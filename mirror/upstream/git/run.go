@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -52,6 +53,7 @@ type call struct {
 	stdin  string
 	input  io.Reader // an alternative to stdin
 	url    string    // of the repository
+	proxy  *url.URL  // for that URL; nil: none
 	login  credential.Login
 	config map[string]string // passed in the environment, which other users cannot read
 	env    []string
@@ -88,6 +90,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 			limitMemory(cmd.Process.Pid, c.memory)
 		}
 		err = cmd.Wait()
+		go reapOrphans(cmd.Process.Pid)
 	}
 	runtime.UnlockOSThread()
 	switch {
@@ -102,7 +105,12 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	if c.login.In(text) {
 		text = "" // the server has echoed the credential
 	}
-	return &runError{command: args[0], text: r.conceal(text), raw: text, err: err}
+
+	command := args[0]
+	if c.proxy != nil { // the words of git do not say who has answered
+		command += " through the HTTP proxy"
+	}
+	return &runError{command: command, text: r.conceal(text), raw: text, err: err}
 }
 
 // env returns the whole environment of a git process.
@@ -113,6 +121,7 @@ func (r *repo) env(c call) []string {
 		"GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0", "GIT_NO_REPLACE_OBJECTS=1", "GIT_LITERAL_PATHSPECS=1",
 		"GIT_ALLOW_PROTOCOL=" + r.scheme, "GIT_ALLOC_LIMIT=2g",
 	}, s.config.Env...)
+	env = append(env, "NO_PROXY=", "no_proxy=") // c.proxy is the decision
 	if ssh := r.source.ssh.command(); ssh != "" {
 		env = append(env, "GIT_SSH_COMMAND="+ssh, "GIT_SSH_VARIANT=ssh")
 	}
@@ -123,6 +132,9 @@ func (r *repo) env(c call) []string {
 	}
 	if header := c.login.ForGit(); header != "" {
 		set("http."+r.origin+"/.extraHeader", "Authorization: "+header)
+	}
+	for key, value := range s.proxySettings(c.proxy) {
+		set(key, value)
 	}
 	for key, value := range c.config {
 		set(key, value)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 )
 
 // Source serves the modules of one entry. Its errors match [fs.ErrNotExist], [artifact.ErrPolicy]
@@ -37,7 +38,7 @@ func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	defer s.mu.Unlock()
 	s.serial++
 	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
-	source.pages = source.newPages(s.config.Transport)
+	source.pages = source.newPages(egress.Checked(s.config.Transport))
 	s.sources = append(s.sources, source)
 	return source
 }

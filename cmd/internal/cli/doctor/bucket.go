@@ -28,6 +28,9 @@ func (e *exam) bucket(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, e.Timeout)
 	defer cancel()
 	credential, err := store.Credential(limited)
+	if e.blameProxy(Fail, "bucket", err) {
+		return
+	}
 	if err != nil {
 		e.add(Fail, "bucket", "see the sources of credentials in docs/bucket.md", "%v", err)
 		return
@@ -77,6 +80,7 @@ func (p *bucketProbe) try(ctx context.Context, bad Status, permission string, re
 	switch {
 	case err == nil:
 		p.ok("bucket", "%s works", permission)
+	case p.blameProxy(bad, "bucket", err):
 	case errors.Is(err, errors.ErrUnsupported):
 		p.add(Warn, "bucket", "if the bucket has versioning, add a lifecycle rule that expires old versions", "%v", err)
 	case errors.Is(err, fs.ErrPermission):
@@ -141,6 +145,7 @@ func (p *bucketProbe) conditional(ctx context.Context) {
 	switch err := p.store.Create(ctx, p.name, []byte(p.name)); {
 	case errors.Is(err, bucket.ErrExists):
 		p.ok("bucket", "the server honours conditional writes")
+	case p.blameProxy(Fail, "bucket", err):
 	case err != nil:
 		p.add(Fail, "bucket", policyAdvice, "conditional write: %v", err)
 	case p.OwnSumDBBucket:

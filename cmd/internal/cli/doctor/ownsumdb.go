@@ -17,6 +17,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness"
 )
@@ -90,7 +91,7 @@ func isBelow(dir, top string) bool {
 func (e *exam) witness(ctx context.Context, w witness.Spec) {
 	const advice = "check its URL in --own-sumdb-witness, and HTTPS_PROXY; new versions need most witnesses"
 	name, _, _ := strings.Cut(w.Key, "+")
-	client := http.Client{Transport: e.Network.Transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := http.Client{Transport: egress.Checked(e.Network.Transport), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	var resp *http.Response
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, w.URL+"/add-checkpoint", nil)
 	if err == nil {

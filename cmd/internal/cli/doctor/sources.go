@@ -21,6 +21,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
 	"modmirror/sumdb"
@@ -34,7 +35,7 @@ func (e *exam) sources(ctx context.Context) {
 	if e.Upstream == "" {
 		return
 	}
-	e.private()
+	e.private(ctx)
 	list, err := upstream.Parse(e.Upstream, e.Network)
 	if err != nil {
 		e.add(Fail, "upstream", "correct --upstream", "%v", err)
@@ -180,6 +181,10 @@ func (e *exam) get(ctx context.Context, site *upstream.Site, path string) ([]byt
 // failed records a failed request to a URL from flag. A DNS or TLS failure is recorded under that
 // check instead.
 func (e *exam) failed(check, flag string, err error) {
+	if e.blameProxy(Fail, check, err) {
+		return
+	}
+
 	const useProxy = "if this network needs a proxy, set HTTPS_PROXY"
 	var (
 		dns      *net.DNSError
@@ -205,15 +210,19 @@ func (e *exam) failed(check, flag string, err error) {
 	case answered:
 		advice = "the server has a problem; try again later, or contact its operator"
 	}
+	if response != nil && egress.IsProxied(response.URL) {
+		advice = strings.TrimSuffix(advice, "; "+useProxy) + "; the request went through the HTTP proxy, which may be the cause"
+	}
+
 	e.add(Fail, cause, advice, "%v", err)
 	if cause != check {
 		e.add(Skip, check, "", "a host of %s is unreachable; see %s", flag, cause)
 	}
 }
 
-// private opens the source of each private entry, as the node does at its start. It makes no
-// request, because an entry is only a pattern.
-func (e *exam) private() {
+// private opens the source of each private entry, as the node does at its start. It asks for no
+// module, because an entry is only a pattern.
+func (e *exam) private(ctx context.Context) {
 	clones, gitErr := git.Open(e.Network.Git)
 	if gitErr == nil {
 		clones.Close()
@@ -230,7 +239,10 @@ func (e *exam) private() {
 			e.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
 		}
 		for _, s := range sources {
-			e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE", entry.Match, cmp.Or(s.Credential(), "not set"))
+			if !e.isBlocked(ctx, s) {
+				e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE",
+					entry.Match, cmp.Or(s.Credential(), "not set"))
+			}
 			s.Close()
 		}
 	}

@@ -1,0 +1,118 @@
+package upstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"modmirror/mirror/base/egress"
+)
+
+// blockage tracks whether the last request of a source has ended at an HTTP proxy.
+type blockage struct {
+	mu     sync.Mutex    // guards the fields below
+	answer *egress.Error // nil: it has not
+	list   request       // for the versions of that request's module
+	at     time.Time
+}
+
+// note records the result of a request for a module.
+func (b *blockage) note(q request, err error) {
+	if q.module.Path == "" || errors.Is(err, context.Canceled) {
+		return
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	escaped, _, _ := strings.Cut(q.path, "/@")
+	b.answer, b.at = egress.Of(err), time.Now()
+	b.list = request{kind: "list", module: q.module, path: escaped + "/@v/list"}
+}
+
+func (b *blockage) last() *egress.Error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.answer
+}
+
+// nextCheck returns the request that shows whether a block is lifted, if one is due.
+func (b *blockage) nextCheck() (q request, due bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.list, b.answer != nil && egress.IsRefusal(b.answer) && time.Since(b.at) >= refusalCheckEvery
+}
+
+// checkBlock asks the source of a private entry again while the HTTP proxy refuses it, so that the
+// problem ends without a client's request.
+func (l *List) checkBlock(ctx context.Context) {
+	if l.explain == nil { // a public list has checkRefusals
+		return
+	}
+	source := l.entries[0].src
+	q, due := source.blockage.nextCheck()
+	if !due {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	if a, err := source.open(ctx, q); err == nil {
+		a.body.Close()
+	}
+}
+
+// Blocked returns an error if the HTTP proxy keeps this node from the source of a private entry. Its
+// text has the remedy, and names neither a module nor an address.
+func (r *Router) Blocked(match string) error {
+	for p := r.entry(match); p != nil; p = p.old {
+		source := p.entries[0].src
+		answer := source.blockage.last()
+		if answer != nil && (egress.IsRefusal(answer) || source.silent() != nil) {
+			return withoutAddresses(answer)
+		}
+	}
+	return nil
+}
+
+// withoutAddresses returns e for a text that all clients can read.
+func withoutAddresses(e *egress.Error) error {
+	if e.Status == 0 {
+		return fmt.Errorf("the HTTP proxy cannot be reached; %s", e.Remedy())
+	}
+	return &egress.Error{Host: "the host", Status: e.Status}
+}
+
+// Doubt is [egress.Doubt] for the source of a private entry.
+func (r *Router) Doubt(match string) string {
+	if p := r.entry(match); p != nil {
+		return egress.Doubt(p.String())
+	}
+	return ""
+}
+
+// CheckProxy returns an error if the HTTP proxy refuses the source. It sends no credential of the
+// source, and no request at all if the source takes no proxy or has a pattern for its host.
+func (p *Private) CheckProxy(ctx context.Context) error {
+	_, below, _ := strings.Cut(p.match+"/", "/")
+	u, err := url.Parse(strings.Replace(p.String(), "{path}", below+"*", 1))
+	if err != nil || !egress.IsProxied(p.String()) || strings.ContainsAny(u.Host, "*?[") {
+		return nil
+	}
+
+	fixed := &url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path[:strings.IndexAny(u.Path+"*", "*?[")]}
+	req := &http.Request{Method: http.MethodGet, URL: fixed, Header: http.Header{}}
+	resp, _, err := p.network.roundTrip(req.WithContext(ctx))
+	if err == nil {
+		resp.Body.Close()
+	}
+
+	if !egress.IsRefusal(err) {
+		return nil
+	}
+	return err
+}
