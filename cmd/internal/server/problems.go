@@ -76,12 +76,15 @@ func (r *reporter) problems(ctx context.Context) problemList {
 	}
 	silent := r.n.sources.Private()
 	for _, match := range slices.Sorted(maps.Keys(silent)) {
-		if silent[match] {
+		if err := r.n.sources.Blocked(match); err != nil {
+			l.add("private-source", "the source of the private modules %s is blocked: %v", match, err)
+		} else if silent[match] {
 			l.add("private-source", "the source of the private modules %s does not answer", match)
 		}
 	}
 	for _, match := range r.n.mirror.RefusingSources() {
-		l.add("private-source", "the source of the private modules %s refuses the mirror's credentials; renew them", match)
+		l.add("private-source", "the source of the private modules %s refuses the mirror's credentials; renew them%s",
+			match, r.n.sources.Doubt(match))
 	}
 	if r.n.unusedDatabases.Load() > 0 {
 		l.add("settings", "a checksum database of --sumdb is not in use yet; name it in --sumdb of every node, and restart them")
