@@ -1,0 +1,179 @@
+package account
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"modmirror/mirror"
+	"modmirror/mirror/artifact"
+)
+
+// Programs are the builds of modmirror that a node hands out. A laptop needs one before it has a
+// login, so any client gets them:
+//
+//	GET /v1/program/                          their names, one in a line
+//	GET /v1/program/modmirror_linux_amd64     by its name in a release
+//	GET /v1/program/modmirror_Linux_x86_64    the same, in the words of uname
+type Programs struct {
+	Dir string // has the builds for other systems than the node's own; "": there are none
+}
+
+const (
+	programPath = "/v1/program/"
+	programTime = 20 * time.Minute // for one download, which is enough at 40 kB/s
+)
+
+// platform is a GOOS and a GOARCH.
+type platform struct{ system, arch string }
+
+var (
+	ownPlatform = platform{runtime.GOOS, runtime.GOARCH}
+	systemNames = map[string]string{"linux": "Linux", "darwin": "macOS", "windows": "Windows"}
+	unameArchs  = strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64")
+)
+
+// platforms returns all that a client can ask for. No other file of the directory is ever opened.
+func platforms() []platform {
+	all := []platform{ownPlatform}
+	for _, system := range []string{"linux", "darwin", "windows"} {
+		for _, arch := range []string{"amd64", "arm64"} {
+			if other := (platform{system, arch}); other != ownPlatform {
+				all = append(all, other)
+			}
+		}
+	}
+	return all
+}
+
+func (p platform) fileName() string {
+	name := "modmirror_" + p.system + "_" + p.arch
+	if p.system == "windows" {
+		name += ".exe"
+	}
+	return name
+}
+
+// locate returns the file for a platform. If the operator offers none, the error is [fs.ErrNotExist].
+func (p Programs) locate(target platform) (string, error) {
+	switch {
+	case target == ownPlatform && target.system == "linux":
+		return "/proc/self/exe", nil // the running program, also after an upgrade has replaced its file
+	case target == ownPlatform:
+		return os.Executable()
+	case p.Dir == "":
+		return "", fs.ErrNotExist
+	}
+
+	if _, err := os.Stat(p.Dir); err != nil {
+		return "", errors.New("the directory is missing or closed to the mirror's user")
+	}
+
+	file := filepath.Join(p.Dir, target.fileName())
+	info, err := os.Stat(file)
+	if err == nil && (!info.Mode().IsRegular() || info.Size() == 0) {
+		return "", errors.New("it is empty, or not a file")
+	}
+	return file, err
+}
+
+// available returns the platforms for which there is a program.
+func (p Programs) available() []platform {
+	return slices.DeleteFunc(platforms(), func(target platform) bool {
+		_, err := p.locate(target)
+		return err != nil
+	})
+}
+
+// open returns the program of a name. Its errors are for clients.
+func (p Programs) open(name string) (*os.File, error) {
+	all := platforms()
+	i := slices.IndexFunc(all, func(target platform) bool { return target.fileName() == name })
+	if i < 0 {
+		return nil, fmt.Errorf("there is no such program; %s lists them: %w", programPath, fs.ErrNotExist)
+	}
+
+	var f *os.File
+	file, err := p.locate(all[i])
+	if err == nil {
+		f, err = os.Open(file)
+	}
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		err = e.Err
+	}
+
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("this mirror has no %s; its operator can put it into --program-dir: %w", name, fs.ErrNotExist)
+	case err != nil:
+		return nil, fmt.Errorf("read %s: %v; the operator must check --program-dir: %w", name, err, artifact.ErrUnavailable)
+	}
+	return f, nil
+}
+
+// ServeProgram answers GET /v1/program/ and the paths below. After an error, it has sent nothing.
+func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
+	name := unameArchs.Replace(strings.ToLower(strings.TrimPrefix(r.URL.Path, programPath)))
+	if name == "" {
+		var list strings.Builder
+		for _, target := range p.config.Programs.available() {
+			fmt.Fprintln(&list, target.fileName())
+		}
+		mirror.SendText(w, r, list.String())
+		return nil
+	}
+
+	f, err := p.config.Programs.open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Disposition", "attachment; filename="+name)
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(programTime)) // not every writer has deadlines
+	http.ServeContent(w, r, "", time.Time{}, f)
+	return nil
+}
+
+// Both lines replace the program only after a complete download, because the go command runs it for
+// each token. The address of a mirror needs no quoting. Windows has its directory in the PATH.
+const (
+	installSh = `(f="$HOME/.local/bin/modmirror"; curl -fsS --create-dirs -o "$f.new" ` +
+		`"%smodmirror_$(uname -s)_$(uname -m)" && chmod +x "$f.new" && mv "$f.new" "$f") && PATH="$HOME/.local/bin:$PATH"`
+
+	installPowerShell = `$f = "$env:LOCALAPPDATA\Microsoft\WindowsApps\modmirror.exe"; ` +
+		`curl.exe -fsS -o "$f.new" "%s"; if ($LASTEXITCODE -eq 0) { Move-Item -Force "$f.new" $f }`
+)
+
+// installation is the data of the template "install".
+type installation struct {
+	Systems        string // for which there is a program
+	Sh, PowerShell string // the lines that install it; "": there is no program for that shell
+}
+
+func (p Programs) installation(mirrorURL string) installation {
+	var in installation
+	var systems []string
+	for _, target := range p.available() {
+		systems = append(systems, systemNames[target.system]+" on "+target.arch)
+
+		if target.system != "windows" {
+			in.Sh = fmt.Sprintf(installSh, mirrorURL+programPath)
+		} else if in.PowerShell == "" { // amd64 comes first, and also runs on arm64
+			in.PowerShell = fmt.Sprintf(installPowerShell, mirrorURL+programPath+target.fileName())
+		}
+	}
+
+	in.Systems = strings.Join(systems, ", ")
+	return in
+}
