@@ -241,6 +241,7 @@ func guardRows() map[string][]guardRow {
 		},
 		"/health":      {{url: "/health", want: ok}},
 		"/robots.txt":  {{url: "/robots.txt", want: ok}},
+		"/v1/program/": {{url: "/v1/program/", want: ok}},
 		"/manual":      {{url: "/manual", want: ok}},
 		"/manual/":     {{url: "/manual/access", want: ok}},
 		"/pkg/":        guardPackageRows,

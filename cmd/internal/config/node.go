@@ -21,6 +21,7 @@ type Node struct {
 	ListenCert  string
 	ListenKey   string
 	PathPrefix  []string
+	ProgramDir  string
 	DataDir     string
 	Upstream    string
 	SumDB       []string
@@ -68,6 +69,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 		fs.StringVar(&c.ListenCert, "listen-cert", "", "serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
 		fs.StringVar(&c.ListenKey, "listen-key", "", "PEM `file` with the private key for --listen-cert")
 		fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil, "also serve below this URL `path`, such as /repository/go; repeatable")
+		fs.StringVar(&c.ProgramDir, "program-dir", "", "`directory` with modmirror for other systems, named as in a release; /account offers these programs")
 		c.Access.flags(fs)
 	})
 	Group(fs, "Caching", func(fs *pflag.FlagSet) {

@@ -30,7 +30,7 @@ func (n *Node) openAccounts() *accounts {
 	a, proxies := &accounts{n: n}, n.config.Access.Proxies()
 	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people, Providers: n.issuers.providers,
 		Confidential: (&api.ClientPort{Proxies: proxies}).IsConfidential, Address: proxies.Addr,
-		Setup: a.setup, Ask: a.askPeers})
+		Setup: a.setup, Ask: a.askPeers, Programs: account.Programs{Dir: n.config.ProgramDir}})
 	return a
 }
 

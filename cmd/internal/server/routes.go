@@ -106,6 +106,7 @@ func (n *Node) routes() []Route {
 		{"POST /v1/device", ClientPort, anyone, page(diagnosis, accounts)},
 		{"POST /v1/device/poll", ClientPort, anyone, page(diagnosis, accounts)},
 		{"/v1/setup", ClientPort, anyone, get(diagnosis, accounts.serveSetup)},
+		{"/v1/program/", ClientPort, anyone, get(diagnosis, accounts.ServeProgram)},
 		{"POST /v1/signin", InternalPort, clusterToken, operatorAPI(accounts.answerPeer)},
 
 		// Administration in the browser, refusals and waivers.

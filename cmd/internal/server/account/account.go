@@ -6,6 +6,7 @@
 //	/device, /v1/device…       the approval of a login; see logins.go
 //	/account                   rights, tokens and sessions
 //	/v1/setup                  the settings that the go command needs
+//	/v1/program/…              modmirror itself; see programs.go
 //
 // Each step may reach another node. The router turns the session cookie into the credential of a
 // request, and refuses forms of other sites. No GET changes a token or approves a login, except the
@@ -39,6 +40,7 @@ type Config struct {
 	Site      *layout.Site
 	Access    *auth.Access
 	People    *tokens.Tokens
+	Programs  Programs
 	Providers func() []*oidc.Provider // the current ones
 
 	Confidential func(*http.Request) bool       // whether the connection cannot be eavesdropped on

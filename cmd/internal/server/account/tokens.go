@@ -24,6 +24,7 @@ type accountPage struct {
 	Days, MaxDays    int // of a new token
 	Problem          string
 	Revoked          bool
+	Install          installation
 }
 
 // tokenPage is the data of the template "token".
@@ -51,6 +52,7 @@ func (p *Pages) sendAccount(w http.ResponseWriter, r *http.Request, problem erro
 	standard, longest, _ := p.config.People.Lifetimes()
 	page := accountPage{Frame: p.config.Site.Frame(r, "Your account"), Reader: reader, URL: layout.AddressOf(r).String(),
 		Days: days(standard), MaxDays: days(longest), Revoked: r.URL.Query().Has("revoked")}
+	page.Install = p.config.Programs.installation(page.URL)
 	if providers := p.config.Providers(); len(providers) > 0 {
 		page.Issuer = providers[0].URL()
 	}
