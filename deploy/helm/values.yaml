@@ -1,4 +1,5 @@
-# From "make image". In production, use the tag with the version, so that a rollback gets the earlier image.
+# From "make image" or a release; it has git and ssh.
+# In production, use the tag with the version, so that a rollback gets the earlier image.
 image: modmirror:latest
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -83,7 +84,7 @@ priorityClassName: ""
 podAnnotations: {}
 podSecurityContext:
   runAsNonRoot: true
-  runAsUser: 65532
+  runAsUser: 65532 # ssh needs a user that the image knows
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch

@@ -131,7 +131,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: secret
           secret:
             secretName: modmirror

@@ -11,7 +11,7 @@ trap 'rm -rf "$work"' EXIT
 
 # The number 1.2.0-rc1 gives 1.2.0~rc1, which comes before 1.2.0. With the time of the commit, dpkg and rpm sort builds of one number in order.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-VERSION=$(tr - '~' <cmd/modmirror/VERSION)+$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)
+VERSION=$(tr - '~' <cmd/modmirror/VERSION)+$(TZ=UTC git log -1 --abbrev=8 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)
 git diff --quiet HEAD || VERSION=$VERSION+dirty
 export SOURCE_DATE_EPOCH VERSION ARCH
 
@@ -20,8 +20,7 @@ source=$PWD
 mkdir "$work/out"
 for ARCH; do
 	name=modmirror_${VERSION}_linux_$ARCH
-	cp bin/modmirror "$work/modmirror" # for this machine's architecture, go finds it up to date and does not link again
-	CGO_ENABLED=0 GOOS=linux GOARCH=$ARCH go build -trimpath -ldflags "$LDFLAGS" -o "$work/modmirror" ./cmd/modmirror
+	deploy/package/program.sh linux "$ARCH" "$work/modmirror"
 	deploy/package/stage.sh "$work/modmirror" "$work/$name"
 	(
 		cd "$work/$name"

@@ -3,9 +3,10 @@
 # Run it in the root of the repository.
 set -eu
 doc=$1
-mkdir -p "$doc/deploy" "$doc/replicate"
+mkdir -p "$doc/deploy/package" "$doc/replicate"
 cp -R docs LICENSE "$doc/"
 cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/docker-compose.yml "$doc/deploy/"
+cp deploy/package/composefiles.sh "$doc/deploy/package/"
 
 # A package has no source code, so a link to it becomes plain text.
 for page in README.md replicate/FORMATS.md; do

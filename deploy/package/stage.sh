@@ -18,7 +18,10 @@ cp deploy/package/postinstall.sh deploy/package/preremove.sh deploy/package/post
 deploy/package/manual.sh "$doc"
 
 # The licences of the linked modules require their text to be distributed with the binary.
-modules=$(CGO_ENABLED=0 go list -deps -f '{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/modmirror)
+modules=$(for system in linux darwin windows; do
+	CGO_ENABLED=0 GOOS=$system go list -deps \
+		-f '{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}{{end}}' ./cmd/modmirror || exit 1
+done)
 cp LICENSE "$doc/copyright"
 printf '%s\n' "$modules" "Go $(go env GOROOT)" | LC_ALL=C sort -u | while read -r module source; do
 	printf '\n======== %s\n\n' "$module"

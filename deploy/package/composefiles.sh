@@ -1,0 +1,12 @@
+#!/bin/sh
+# Creates the cluster token and an empty settings file for deploy/docker-compose.yml, unless they exist.
+# The containers' user must read them, so the mode of deploy/secret protects them from other users.
+set -eu
+umask 022
+cd "$(dirname "$0")/.."
+mkdir -p secret/config
+chmod 700 secret
+
+test -s secret/cluster-token ||
+	docker run --rm --network none "modmirror:${TAG:-latest}" cluster token --new >secret/cluster-token
+test -e secret/config/modmirror.yaml || echo '# The settings of all three nodes.' >secret/config/modmirror.yaml
