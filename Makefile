@@ -15,7 +15,7 @@ MAKEFLAGS += --no-print-directory
 DEFAULT_UPSTREAM := $(shell env -u GOPROXY GOENV=off go env GOPROXY)
 # The version is the number of the release and the commit, such as 0.3.0+a5535b6e.
 NUMBER := $(shell cat cmd/modmirror/VERSION)
-VERSION := $(NUMBER)+$(shell git describe --always --dirty=.dirty --exclude '*' 2>/dev/null || echo unknown)
+VERSION := $(NUMBER)+$(shell git describe --always --abbrev=8 --dirty=.dirty --exclude '*' 2>/dev/null || echo unknown)
 LDFLAGS = -X main.defaultUpstream=$(DEFAULT_UPSTREAM) -X main.version=$(VERSION)
 
 
@@ -39,7 +39,9 @@ clean: ## delete bin and dist
 
 ##@ Install and package
 
-ARCHS = amd64 arm64
+ARCHS ?= amd64 arm64
+LAPTOPS = darwin windows
+DIST = dist
 NFPM = github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 PACKAGE = LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) deploy/package/build.sh
 
@@ -52,20 +54,16 @@ uninstall: stage ## remove them again
 stage: build
 	@rm -rf bin/stage && deploy/package/stage.sh bin/modmirror bin/stage
 
-package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS, and binaries for macOS and Windows
-	@$(PACKAGE) dist $(ARCHS)
-	@LDFLAGS='$(LDFLAGS)' deploy/package/laptops.sh dist
+package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS
+	@$(PACKAGE) $(DIST) $(ARCHS)
 
-image: BASE ?= scratch
-image: build ## build a container image, and a secret for deploy/docker-compose.yml
-	rm -rf bin/image && mkdir -p bin/image/data
-	cp bin/modmirror deploy/Dockerfile bin/image/
-	cp /etc/ssl/certs/ca-certificates.crt bin/image/
-	echo 'modmirror:x:65532:65532::/data:/sbin/nologin' > bin/image/passwd # ssh does not run for a user without a name
-	docker build -t modmirror -t modmirror:$(NUMBER) -t modmirror:$(subst +,_,$(VERSION)) \
-		--label org.opencontainers.image.version=$(VERSION) --build-arg BASE=$(BASE) bin/image
-	mkdir -p -m 700 deploy/secret
-	test -s deploy/secret/cluster-token || { ./bin/modmirror cluster token --new > deploy/secret/cluster-token && chmod 644 deploy/secret/cluster-token; }
+release: build mmdebstrap ## also the image, the chart, and the bare programs for Linux and LAPTOPS
+	@LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) LAPTOPS='$(LAPTOPS)' deploy/package/release.sh $(DIST) $(ARCHS)
+
+image: build ## build the image with git and ssh (BASE=scratch: without), and the files for deploy/docker-compose.yml
+	BASE='$(BASE)' deploy/package/image.sh -t modmirror -t modmirror:$(NUMBER) -t modmirror:$(subst +,_,$(VERSION)) \
+		--label org.opencontainers.image.version=$(VERSION)
+	deploy/package/composefiles.sh
 
 # Helm reads its version from Chart.yaml only, so that file has a copy.
 version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
@@ -89,13 +87,13 @@ test: format ## what a change must pass: gofmt, and go test ./...
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass, and its share of release-check
-	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
+	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' containers slow faults race-cluster)
 	@$(MAKE) share
 
 RELEASE_CHECK = race sim differential wan fuzz mutants
 
 release-check: ## before a release: the tests that are too slow for each commit
-	+@$(call stages,$(RELEASE_CHECK) govulncheck)
+	+@$(call stages,$(RELEASE_CHECK) govulncheck published)
 
 # Most stages compile the program in a way of their own, which takes a minute. So a commit gets a part of only one stage.
 share: SHARES = 12
@@ -123,7 +121,7 @@ format:
 
 # The build tags of tests. The tag faults is apart: it changes a package that nearly all others import, so all of them
 # would be analysed a second time. Its tests are named as files, which needs no tag.
-TAGS = alerts,bench,browser,govulncheck,mutants,real,s3,slow,soak,systemd,wan
+TAGS = alerts,bench,browser,containers,govulncheck,mutants,published,real,s3,slow,soak,systemd,wan
 FAULT_TESTS = $$(go list -tags faults -f '{{range .TestGoFiles}}cmd/e2e/faults/{{.}} {{end}}' ./cmd/e2e/faults)
 STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
@@ -136,10 +134,10 @@ check: ## go vet and staticcheck, with all build tags
 	$(STATICCHECK) $(FAULT_TESTS)
 
 # Tests of clusters mostly wait, so more of them run at a time than a small machine has processors.
-unit: ssh ## go test ./...
+unit: ssh curl ## go test ./...
 	$(IN_MEMORY) go test -vet=off -p 3 -parallel 4 -timeout 20m ./...
 
-slow: balancers ## upgrades from older commits, which it compiles; the limits of memory; HAProxy and nginx; the blob store on the real disk
+slow: balancers squid ## upgrades from older commits, which it compiles; the limits of memory; HAProxy, nginx and squid; the blob store on the real disk
 	$(GO_TEST) -tags slow -timeout 20m $(call only,$(call tests_in,$(call tagged,slow,cmd/e2e))) ./cmd/e2e
 	$(GO_TEST) ./mirror/store ./mirror/base/disk
 
@@ -178,6 +176,9 @@ systemd: build prometheus ## the packages and the tutorial, in containers (as ro
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
 	image=$$(deploy/package/testimage.sh) && SYSTEMD_IMAGE=$$image $(GO_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
+containers: build compose ssh ## the images and the compose file, with private modules (as root)
+	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release
+
 
 ##@ The parts of release-check
 
@@ -188,7 +189,7 @@ TURN = $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0)
 share = $(shell echo $(1) | awk -v n=$(SHARES) -v turn=$(TURN) '{ if (n > NF) n = NF; for (i = turn % n + 1; i <= NF; i += n) print $$i }')
 
 # The tests of the whole product take half of the time, so they are shared by name, and all others by package.
-race: ssh ## all tests without a build tag, with the race detector
+race: ssh curl ## all tests without a build tag, with the race detector
 	$(RACE) $(call only,$(call share,$(call tests_in,cmd/e2e/*_test.go))) ./cmd/e2e
 	$(RACE) $(call share,$(filter-out modmirror/cmd/e2e,$(shell go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...)))
 
@@ -225,6 +226,11 @@ wan/%:
 govulncheck: ## the real govulncheck, against a mirror that requires a login
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
 	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
+
+# It is in no share, because it compiles everything several times.
+published: ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
+	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
+	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags published -timeout 60m ./cmd/e2e/release
 
 FUZZTIME = 2s
 
@@ -299,6 +305,9 @@ chromium:
 ssh:
 	@command -v ssh >/dev/null || $(call apt,openssh-client)
 
+curl:
+	@command -v curl >/dev/null || $(call apt,curl)
+
 ip:
 	@command -v ip >/dev/null || $(call apt,iproute2)
 
@@ -309,6 +318,20 @@ install_server = command -v $(1) >/dev/null || test -x /usr/sbin/$(1) || \
 balancers:
 	@$(call install_server,haproxy,haproxy)
 	@$(call install_server,nginx,nginx-light)
+
+# Debian's plain squid cannot inspect TLS.
+squid:
+	@/usr/sbin/squid -v 2>/dev/null | grep -q with-openssl || \
+		{ $(call apt,squid-openssl); systemctl disable --quiet --now squid 2>/dev/null || true; }
+
+compose:
+	@docker compose version >/dev/null 2>&1 || command -v docker-compose >/dev/null || $(call apt,docker-compose)
+
+mmdebstrap:
+	@command -v mmdebstrap >/dev/null || $(call apt,mmdebstrap)
+
+skopeo:
+	@command -v skopeo >/dev/null || $(call apt,skopeo)
 
 versitygw:
 	cd cmd/e2e/s3/versitygw && go build -o $(CURDIR)/bin/versitygw github.com/versity/versitygw/cmd/versitygw

@@ -12,6 +12,7 @@
 //	browser  the pages in Chromium; browser/signin signs in with another project's OIDC provider
 //	s3       the bucket, with the S3 server that s3/versitygw pins
 //	systemd  the packages, in containers
+//	release  the images (make containers), and the files of a release (make published)
 //	chart    the Helm chart
 //	real     the public Go module proxy and sum.golang.org
 //	soak     mixed load for half an hour
