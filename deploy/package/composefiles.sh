@@ -1,5 +1,5 @@
 #!/bin/sh
-# Creates the cluster token and an empty settings file for deploy/docker-compose.yml, unless they exist.
+# Creates the cluster token and a settings file for deploy/docker-compose.yml, unless they exist.
 # The containers' user must read them, so the mode of deploy/secret protects them from other users.
 set -eu
 umask 022
@@ -9,4 +9,4 @@ chmod 700 secret
 
 test -s secret/cluster-token ||
 	docker run --rm --network none "modmirror:${TAG:-latest}" cluster token --new >secret/cluster-token
-test -e secret/config/modmirror.yaml || echo '# The settings of all three nodes.' >secret/config/modmirror.yaml
+test -e secret/config/modmirror.yaml || echo 'log-level: info' >secret/config/modmirror.yaml

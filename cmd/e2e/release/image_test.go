@@ -78,6 +78,7 @@ networks:
   default: {name: $ID, external: true}
 END`)
 	s.later(withCompose + "docker compose -f deploy/docker-compose.yml down -v -t 0")
+	t.Cleanup(func() { t.Log(s.sh(withCompose + "docker compose -f deploy/docker-compose.yml logs --tail 10")) })
 
 	var token string
 	steps := regexp.MustCompile(`(?m)^#\t(.*<<END(?s:.*?)END|.*)$`)
