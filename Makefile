@@ -87,13 +87,13 @@ test: format ## what a change must pass: gofmt, and go test ./...
 
 # systemd mostly waits, while chart mostly compiles.
 deep: ## all other tests that each commit must pass, and its share of release-check
-	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' containers slow faults race-cluster)
+	+@$(call stages,check alerts browser signin s3 '-j2 -O systemd chart' slow faults race-cluster)
 	@$(MAKE) share
 
 RELEASE_CHECK = race sim differential wan fuzz mutants
 
 release-check: ## before a release: the tests that are too slow for each commit
-	+@$(call stages,$(RELEASE_CHECK) govulncheck published)
+	+@$(call stages,$(RELEASE_CHECK) govulncheck containers published)
 
 # Most stages compile the program in a way of their own, which takes a minute. So a commit gets a part of only one stage.
 share: SHARES = 12
@@ -176,9 +176,6 @@ systemd: build prometheus ## the packages and the tutorial, in containers (as ro
 	@$(PACKAGE) bin/dist $$(go env GOARCH)
 	image=$$(deploy/package/testimage.sh) && SYSTEMD_IMAGE=$$image $(GO_TEST) -tags systemd -parallel 3 -timeout 30m ./cmd/e2e/systemd
 
-containers: build compose ssh ## the images and the compose file, with private modules (as root)
-	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release
-
 
 ##@ The parts of release-check
 
@@ -227,7 +224,10 @@ govulncheck: ## the real govulncheck, against a mirror that requires a login
 	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
 	GOVULNCHECK=$(CURDIR)/bin/govulncheck $(GO_TEST) -tags govulncheck -run '^TestGovulncheck$$' ./cmd/e2e
 
-# It is in no share, because it compiles everything several times.
+# These two are in no share: they build images, and published compiles everything several times.
+containers: build compose ssh ## the images and the compose file, with private modules (as root)
+	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags containers -timeout 15m ./cmd/e2e/release
+
 published: ssh skopeo ## install from make release, build it a second time, and run docker build on a clone (as root)
 	$(MAKE) release DIST=bin/release ARCHS=$$(go env GOARCH)
 	image=$$(deploy/package/testimage.sh) && BASE_IMAGE=$$image $(GO_TEST) -tags published -timeout 60m ./cmd/e2e/release
