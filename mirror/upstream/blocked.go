@@ -13,31 +13,48 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// blockage tracks whether the last request of a source has ended at an HTTP proxy.
+// blockage tracks whether the requests of a source end at an HTTP proxy. A block page may concern one
+// repository, so it counts for the whole source only if a module that was served gets it too.
 type blockage struct {
 	mu     sync.Mutex    // guards the fields below
-	answer *egress.Error // nil: it has not
-	list   request       // for the versions of that request's module
-	at     time.Time
+	answer *egress.Error // nil: the host has answered since
+	whole  bool          // answer concerns all modules
+	list   request       // for the versions of the last served module, or else of the last asked one
+	served bool          // a module has been served
+	at     time.Time     // of the last result for that module
 }
 
 // note records the result of a request for a module.
 func (b *blockage) note(q request, err error) {
-	if q.module.Path == "" || errors.Is(err, context.Canceled) {
+	if q.module.Path == "" {
 		return
 	}
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	escaped, _, _ := strings.Cut(q.path, "/@")
-	b.answer, b.at = egress.Of(err), time.Now()
-	b.list = request{kind: "list", module: q.module, path: escaped + "/@v/list"}
+	if err == nil || !b.served {
+		escaped, _, _ := strings.Cut(q.path, "/@")
+		b.list, b.served = request{kind: "list", module: q.module, path: escaped + "/@v/list"}, err == nil
+	}
+
+	decides := q.module.Path == b.list.module.Path
+	if decides {
+		b.at = time.Now()
+	}
+
+	failure, _ := errors.AsType[*Error](err)
+	switch answer := egress.Of(err); {
+	case answer != nil:
+		b.answer, b.whole = answer, b.whole || decides || !answer.Page
+	case err == nil, failure != nil && failure.Status != 0:
+		b.answer, b.whole = nil, false
+	}
 }
 
-func (b *blockage) last() *egress.Error {
+func (b *blockage) last() (answer *egress.Error, whole bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.answer
+	return b.answer, b.whole
 }
 
 // nextCheck returns the request that shows whether a block is lifted, if one is due.
@@ -71,8 +88,8 @@ func (l *List) checkBlock(ctx context.Context) {
 func (r *Router) Blocked(match string) error {
 	for p := r.entry(match); p != nil; p = p.old {
 		source := p.entries[0].src
-		answer := source.blockage.last()
-		if answer != nil && (egress.IsRefusal(answer) || source.silent() != nil) {
+		answer, whole := source.blockage.last()
+		if whole && (egress.IsRefusal(answer) || source.silent() != nil) {
 			return withoutAddresses(answer)
 		}
 	}

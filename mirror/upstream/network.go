@@ -215,7 +215,7 @@ func (n *network) roundTripBelow(req *http.Request, ceiling reach) (*http.Respon
 	if u, err := egress.Proxy(req); err != nil || u != nil {
 		return egress.Checked(n.open).RoundTrip(req)
 	}
-	return egress.Checked(n.below[ceiling]).RoundTrip(req)
+	return n.below[ceiling].RoundTrip(req)
 }
 
 // close closes the idle connections.

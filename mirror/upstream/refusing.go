@@ -153,7 +153,7 @@ func (l *List) Refusing() error {
 		if len(l.entries) > 1 {
 			name = fmt.Sprintf("entry %d of the upstream list", i+1)
 		}
-		if answer := e.src.blockage.last(); answer != nil {
+		if answer, _ := e.src.blockage.last(); answer != nil {
 			return fmt.Errorf("%s is blocked: %w", name, withoutAddresses(answer))
 		}
 		if status == http.StatusProxyAuthRequired {

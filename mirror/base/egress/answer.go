@@ -106,13 +106,11 @@ func (c checked) CloseIdleConnections() { (&http.Client{Transport: c.next}).Clos
 // isProxyPage reports whether a proxy has made the answer. A block page can have any status, also
 // 200 and 404. Via proves nothing, because a proxy adds it to the host's answers too.
 func isProxyPage(req *http.Request, resp *http.Response) bool {
-	switch resp.StatusCode {
-	case http.StatusProxyAuthRequired:
-		return IsProxied(req.URL.String())
-	case http.StatusUnauthorized: // a reverse proxy that checks the host's credential
+	if resp.StatusCode == http.StatusUnauthorized { // a reverse proxy checks the host's credential
 		return false
 	}
 
 	reasons := strings.Join(resp.Header.Values("Proxy-Status"), ",") // RFC 9209
-	return resp.Header.Get("X-Squid-Error") != "" || strings.Contains(reasons, "error=http_request_denied")
+	isMarked := resp.Header.Get("X-Squid-Error") != "" || strings.Contains(reasons, "error=http_request_denied")
+	return (isMarked || resp.StatusCode == http.StatusProxyAuthRequired) && IsProxied(req.URL.String())
 }

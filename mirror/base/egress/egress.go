@@ -5,8 +5,9 @@
 //	HTTP_PROXY=http://proxy.example.com:3128                   for http URLs
 //	NO_PROXY=*.corp.example.com,git.example.com:443,10.0.0.0/8
 //
-// The variables mean what they mean to the go command, with two differences. A malformed proxy is an
-// error, and never a direct connection. Blanks and semicolons also separate the entries of NO_PROXY.
+// The variables mean what they mean to the go command, but a malformed proxy is an error, and never a
+// direct connection. A host also bypasses the proxy if it would with curl: NO_PROXY and no_proxy both
+// count, blanks separate entries, and .example.com includes example.com.
 //
 // A client of another host passes its transport through [Configure] and [Checked]. No error of this
 // package contains the proxy's password.
@@ -32,7 +33,7 @@ type Rules struct {
 	applies func(*url.URL) (*url.URL, error) // returns nil for loopback and the hosts of NO_PROXY
 }
 
-// NewRules reads the rules from an environment. A name in capitals wins over its lower-case form.
+// NewRules reads the rules from an environment. For a proxy, the name in capitals wins.
 func NewRules(getenv func(name string) string) Rules {
 	// The --env-file of Docker keeps quotes, and a Secret often ends with a line break.
 	isPadding := func(r rune) bool { return unicode.IsSpace(r) || r == '"' || r == '\'' }
@@ -40,7 +41,12 @@ func NewRules(getenv func(name string) string) Rules {
 		return strings.TrimFunc(cmp.Or(getenv(name), getenv(strings.ToLower(name))), isPadding)
 	}
 
-	direct := strings.FieldsFunc(value("NO_PROXY"), func(r rune) bool { return isPadding(r) || r == ';' })
+	var direct []string
+	isSeparator := func(r rune) bool { return isPadding(r) || r == ',' || r == ';' }
+	for entry := range strings.FieldsFuncSeq(getenv("NO_PROXY")+","+getenv("no_proxy"), isSeparator) {
+		direct = append(direct, strings.TrimPrefix(entry, "."))
+	}
+
 	matcher := httpproxy.Config{HTTPProxy: "any", HTTPSProxy: "any", NoProxy: strings.Join(direct, ",")}
 	return Rules{map[string]string{"http": value("HTTP_PROXY"), "https": value("HTTPS_PROXY")}, matcher.ProxyFunc()}
 }
@@ -92,6 +98,13 @@ func IsProxied(rawURL string) bool {
 
 	via, err := processRules().ProxyFor(u)
 	return via != nil || err != nil
+}
+
+// CheckVariables returns [ErrMalformed] if a proxy of this process cannot be used.
+func CheckVariables() error {
+	_, secure := processRules().ProxyFor(&url.URL{Scheme: "https", Host: "any.invalid"})
+	_, plain := processRules().ProxyFor(&url.URL{Scheme: "http", Host: "any.invalid"})
+	return cmp.Or(secure, plain)
 }
 
 // Configure makes t use [Proxy], and return an [*Error] for a refused tunnel. It returns t.

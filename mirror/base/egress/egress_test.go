@@ -25,6 +25,7 @@ func TestProxyFor(t *testing.T) {
 		{"ftp://gate", "*", direct},
 		{gate, "*.example.test", direct},
 		{gate, ".example.test", direct},
+		{gate, ".git.example.test", direct},
 		{gate, "EXAMPLE.test", direct},
 		{gate, "git.example.test:443", direct},
 		{gate, "a.test git.example.test", direct},
@@ -43,6 +44,32 @@ func TestProxyFor(t *testing.T) {
 		if got != c.want {
 			t.Errorf("ProxyFor with %q = %s, %v; want %s", env, got, err, c.want)
 		}
+	}
+}
+
+func useProxy(t *testing.T, proxy string) {
+	before := processRules
+	t.Cleanup(func() { processRules = before })
+
+	env := map[string]string{"HTTP_PROXY": proxy, "HTTPS_PROXY": proxy}
+	processRules = func() Rules { return NewRules(func(name string) string { return env[name] }) }
+}
+
+func TestCheckVariables(t *testing.T) {
+	for proxy, want := range map[string]error{"": nil, "gate:3128": nil, "socks4://gate": ErrMalformed} {
+		useProxy(t, proxy)
+		if err := CheckVariables(); err != want {
+			t.Errorf("CheckVariables with %q = %v", proxy, err)
+		}
+	}
+}
+
+// Without a proxy of its own, the mirror takes a squid for a part of the host.
+func TestReverseProxy(t *testing.T) {
+	useProxy(t, "")
+	page := &http.Response{StatusCode: http.StatusNotFound, Header: http.Header{"X-Squid-Error": {"ERR_ACCESS_DENIED 0"}}}
+	if isProxyPage(httptest.NewRequest(http.MethodGet, "https://host.test/", nil), page) {
+		t.Error("the answer is blamed on the HTTP proxy")
 	}
 }
 
@@ -77,7 +104,7 @@ func TestWhoAnswers(t *testing.T) {
 				via.Host = "127.0.0.1:1"
 			}
 			transport := Configure(&http.Transport{})
-			transport.Proxy = http.ProxyURL(via)
+			useProxy(t, via.String())
 
 			resp, err := (&http.Client{Transport: Checked(transport)}).Get(c.scheme + "://host.test/")
 			if err == nil {

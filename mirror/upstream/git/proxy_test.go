@@ -27,7 +27,7 @@ func TestGitObeysProxyRules(t *testing.T) {
 		"http_proxy=PROXY NO_PROXY=*.example.test":                       byHost,
 		"http_proxy=PROXY NO_PROXY=" + host:                              byHost,
 		"http_proxy=PROXY NO_PROXY=example.test no_proxy=other.test":     byHost,
-		"http_proxy=PROXY NO_PROXY=other.test no_proxy=git.example.test": byProxy,
+		"http_proxy=PROXY NO_PROXY=other.test no_proxy=git.example.test": byHost,
 		"HTTP_PROXY=PROXY":             byProxy,
 		"HTTP_PROXY=http://user@PROXY": byProxy,
 		"HTTPS_PROXY=PROXY":            byHost,

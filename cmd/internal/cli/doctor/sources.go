@@ -243,6 +243,9 @@ func (e *exam) private(ctx context.Context) {
 				e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE",
 					entry.Match, cmp.Or(s.Credential(), "not set"))
 			}
+			if egress.IsProxied(s.String()) {
+				e.ok("private", "%s: requests go through the HTTP proxy, because NO_PROXY lacks the host", entry.Match)
+			}
 			s.Close()
 		}
 	}
