@@ -8,6 +8,9 @@ trap 'rm -rf "$context"' EXIT
 deploy/package/imagefiles.sh bin/modmirror "$context/out"
 sed '/ AS build$/,/^$/d; s/--from=build //' deploy/Dockerfile >"$context/Dockerfile"
 
+# The image trusts the root certificates of this machine, which may include a company's CA.
+echo 'COPY out/etc/ssl /etc/ssl' >>"$context/Dockerfile"
+
 case ${BASE:-} in
 "") ;;
 scratch) set -- --target minimal "$@" ;;

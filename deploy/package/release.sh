@@ -29,6 +29,7 @@ trap 'rm -rf "$work"' EXIT
 out=$work/out
 
 deploy/package/build.sh "$out" "$@" >/dev/null
+deploy/package/laptops.sh "$out" "$@" >/dev/null
 deploy/package/chart.sh "$out"
 
 for arch; do
@@ -38,15 +39,6 @@ for arch; do
 	cp "$work/$arch/share/doc/modmirror/copyright" "$out/LICENSES.txt"
 	deploy/package/ociarchive.sh "$arch" "$out/modmirror_linux_$arch" "$out/LICENSES.txt" \
 		"$out/modmirror_${number}_linux_$arch"
-
-	# Developers need these for modmirror login. The names have no version, so that --program-dir finds them.
-	for system in $LAPTOPS; do
-		is_known "$system/$arch" || continue
-		program=$out/modmirror_${system}_$arch$(GOOS=$system go env GOEXE)
-		deploy/package/program.sh "$system" "$arch" "$program"
-		bin/modmirror generate "$program" "$work/share"
-		mv "$work/share/doc/modmirror/sbom.cdx.json" "${program%.exe}.cdx.json"
-	done
 done
 (cd "$out" && sha256sum LICENSES.txt modmirror* >SHA256SUMS)
 

@@ -34,7 +34,8 @@ func TestDefaultImage(t *testing.T) {
 		_, _ = io.WriteString(w, `<meta name="go-import" content="git.example.com/team/lost git https://git.example.com/team/lost">`)
 	})
 
-	s.Want(node, "/git.example.com/team/lost/@v/list", http.StatusNotFound)
+	s.Get(node, "/git.example.com/team/lost/@v/list")
+	once.Do(func() { t.Fatal("git has not asked the host") })
 	s.check(<-killed)
 	s.await("docker exec $ID sh -c '! grep -s ^git /proc/*/comm'")
 }
@@ -65,6 +66,7 @@ func TestCompose(t *testing.T) {
 	s := newSite(t)
 	s.buildImage("$BASE_IMAGE")
 	s.sh(`mkdir deploy; cp -R "$REPO/deploy/docker-compose.yml" "$REPO/deploy/package" deploy/
+sed -i /ports:/d deploy/docker-compose.yml
 cat > site.yml <<END
 services:
   node1: &site

@@ -83,7 +83,7 @@ func TestSecondBuild(t *testing.T) {
 	s := newSite(t)
 	s.sh(`git -C "$REPO" diff --quiet HEAD || { echo 'commit your changes first'; exit 1; }
 umask 077; git clone -q "$REPO" clone; cd clone; git tag v0.99.0; git config core.abbrev 12
-TZ=Asia/Tokyo GOCACHE=$PWD/../cache make package ARCHS=$ARCH
+TZ=Asia/Tokyo GOCACHE=$PWD/../cache make package ARCHS=$ARCH LAPTOPS=
 sums=$PWD/dist/SHA256SUMS; cd "$REPO/bin/release"; sha256sum -c "$sums"`)
 }
 
