@@ -54,10 +54,11 @@ uninstall: stage ## remove them again
 stage: build
 	@rm -rf bin/stage && deploy/package/stage.sh bin/modmirror bin/stage
 
-package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS
+package: build ## write to dist/ a tar.gz, .deb, .rpm and SBOM for each of ARCHS, and the programs for LAPTOPS
 	@$(PACKAGE) $(DIST) $(ARCHS)
+	@LDFLAGS='$(LDFLAGS)' LAPTOPS='$(LAPTOPS)' deploy/package/laptops.sh $(DIST) $(ARCHS)
 
-release: build mmdebstrap ## also the image, the chart, and the bare programs for Linux and LAPTOPS
+release: build mmdebstrap ## also the image, the chart, and the bare program for Linux
 	@LDFLAGS='$(LDFLAGS)' NFPM=$(NFPM) LAPTOPS='$(LAPTOPS)' deploy/package/release.sh $(DIST) $(ARCHS)
 
 image: build ## build the image with git and ssh (BASE=scratch: without), and the files for deploy/docker-compose.yml

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/egress"
 	"modmirror/mirror/remote/feed"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
@@ -70,6 +71,9 @@ func (r *reporter) problems(ctx context.Context) problemList {
 	}
 	if r.n.follower != nil {
 		l.addFollower(r.n.follower.Status())
+	}
+	if err := egress.CheckVariables(); err != nil {
+		l.add("settings", "%v", err)
 	}
 	if err := r.n.upstream.Refusing(); err != nil {
 		l.add("upstream", "%v", err)

@@ -250,7 +250,7 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration, q
 		NonceHeader: {nonce}, "Idempotency-Key": nil} // the last lets net/http retry on a closed connection
 	silent := time.AfterFunc(timeout, cancel)
 	defer silent.Stop()
-	resp, err := c.config.Transport.RoundTrip(req)
+	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
 	if err != nil {
 		defer cancel()
 		if !silent.Stop() {

@@ -60,6 +60,7 @@ type Pages struct {
 	failures  *lru.Cache[string, failure]
 	sealKey   []byte        // random for each boot
 	callbacks *layout.Slots // any client can make the node call the provider
+	downloads *layout.Slots // of programs, which need no login
 	routes    map[string]func(http.ResponseWriter, *http.Request) error
 }
 
@@ -67,6 +68,7 @@ type Pages struct {
 func New(c Config) *Pages {
 	p := &Pages{config: c, sealKey: []byte(rand.Text()), callbacks: c.Site.NewSlots(128, 32, "sign-ins")}
 	p.failures = lru.New[string, failure](maxFailures)
+	p.downloads = c.Site.NewSlots(128, 32, "downloads of the program")
 	p.logins = newDeviceLogins(loginsConfig{Issue: p.issueForDevice,
 		Ask: func(ctx context.Context, m deviceMessage) (json.RawMessage, error) {
 			return c.Ask(ctx, PeerMessage{Device: &m})

@@ -130,6 +130,12 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 		return nil
 	}
 
+	free, err := p.downloads.Take(r)
+	if err != nil {
+		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
+	}
+	defer free()
+
 	f, err := p.config.Programs.open(name)
 	if err != nil {
 		return err
@@ -146,13 +152,14 @@ func (p *Pages) ServeProgram(w http.ResponseWriter, r *http.Request) error {
 }
 
 // Both lines replace the program only after a complete download, because the go command runs it for
-// each token. The address of a mirror needs no quoting. Windows has its directory in the PATH.
+// each token. A redirect, as to a gateway's login page, fails.
+// The address of a mirror needs no quoting. Windows has its directory in the PATH.
 const (
-	installSh = `(f="$HOME/.local/bin/modmirror"; curl -fsS --create-dirs -o "$f.new" ` +
+	installSh = `(f="$HOME/.local/bin/modmirror"; curl -fsSL --max-redirs 0 --create-dirs -o "$f.new" ` +
 		`"%smodmirror_$(uname -s)_$(uname -m)" && chmod +x "$f.new" && mv "$f.new" "$f") && PATH="$HOME/.local/bin:$PATH"`
 
 	installPowerShell = `$f = "$env:LOCALAPPDATA\Microsoft\WindowsApps\modmirror.exe"; ` +
-		`curl.exe -fsS -o "$f.new" "%s"; if ($LASTEXITCODE -eq 0) { Move-Item -Force "$f.new" $f }`
+		`curl.exe -fsSL --max-redirs 0 -o "$f.new" "%s"; if ($LASTEXITCODE -eq 0) { Move-Item -Force "$f.new" $f }`
 )
 
 // installation is the data of the template "install".
