@@ -132,8 +132,8 @@ func TestRedaction(t *testing.T) {
 		func() { home.Truncate(m, artifact.Zip, 3) },
 		func() { home.Redirect("/", "https://u:s3cret@127.0.0.1:1/x?sig=s3cret") },
 		func() { home.Redirect("/", "ftp://u:s3cret@127.0.0.1:1/x?sig=s3cret") },
-		func() { home.Redirect("/", "http://s3cret@169.254.169.254/s3cret") },
-		func() { home.Redirect("/", "https://s3cret@169.254.169.254/s3cret") },
+		func() { home.Redirect("/", "http://s3cret@[fe80::1]/s3cret") },
+		func() { home.Redirect("/", "https://s3cret@[fe80::1]/s3cret") },
 		func() { home.Close() },
 	}
 	for _, set := range faults {
@@ -155,7 +155,7 @@ func TestRedirects(t *testing.T) {
 	if b, err := fetch(t, l, m, artifact.Zip); err != nil || string(b) != string(other.Artifact(m, artifact.Zip)) {
 		t.Errorf("a redirect to another port: %v", err)
 	}
-	for name, base := range map[string]string{"a loop": home.URL(), "link-local": "https://169.254.169.254", "another scheme": "ftp://127.0.0.1", "unspecified": "https://0.0.0.0:1", "mapped": "https://[::ffff:169.254.169.254]"} {
+	for name, base := range map[string]string{"a loop": home.URL(), "link-local": "https://[fe80::1]", "another scheme": "ftp://127.0.0.1", "unspecified": "https://0.0.0.0:1", "mapped": "https://[::ffff:0.0.0.0]:1"} {
 		home.Redirect("/", base)
 		home.Reset()
 		_, err := fetch(t, l, m, artifact.Mod)

@@ -271,7 +271,7 @@ func TestNameThatChangesItsAddress(t *testing.T) {
 }
 
 // DNS rebinding from end to end: a local upstream redirects to a name that resolves first to
-// loopback, and then to a cloud's metadata address.
+// loopback, and then to an address that no redirect may reach.
 func TestRedirectToNameThatChangesItsAddress(t *testing.T) {
 	home, m := start(t)
 	secure := httptest.NewTLSServer(home)
@@ -285,7 +285,7 @@ func TestRedirectToNameThatChangesItsAddress(t *testing.T) {
 		if asked.Add(1) == 1 {
 			return [4]byte{127, 0, 0, 1}
 		}
-		return [4]byte{169, 254, 169, 254}
+		return [4]byte{224, 0, 0, 1}
 	})
 	home.Redirect(modPath, "https://example.com:"+port+"/moved") // the name that httptest has a certificate for
 	home.Mount("/moved"+modPath, text(home.Artifact(m, artifact.Mod)))
