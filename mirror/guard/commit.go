@@ -87,8 +87,13 @@ func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err 
 // mayInherit reports whether a version can inherit the refusal of a range or an advisory.
 func (m Module) mayInherit(version string) bool {
 	const shortest = len("v0.0.0-20060102150405-0") // so most tags need no parsing
-	return m.rules != nil && len(version) >= shortest && m.rules.Selective(m.name, *m.facts) &&
-		module.IsPseudoVersion(version)
+	return len(version) >= shortest && m.isSelective() && module.IsPseudoVersion(version)
+}
+
+// isSelective reports whether the policy can refuse some versions of the module and allow others.
+func (m Module) isSelective() bool {
+	selective := func(path string) bool { return m.rules.Selective(path, *m.facts) }
+	return m.rules != nil && (selective(m.name) || slices.ContainsFunc(m.twins, selective))
 }
 
 // search looks for a refused version that has the commit of the version in question.
@@ -165,7 +170,8 @@ func (s *search) run(ctx context.Context) error {
 
 // spellings returns the paths under which versions of the module are likely to be stored.
 func (s *search) spellings(first string) []string {
-	return slices.Compact([]string{first, s.path, names.Canonical(s.path)})
+	own := slices.Compact([]string{first, s.path, names.Canonical(s.path)})
+	return append(own, s.guard.config.Private.Twins(s.name)...)
 }
 
 // named returns the versions that a removal, block or rule names exactly, in their stored

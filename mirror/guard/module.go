@@ -18,8 +18,9 @@ import (
 type Module struct {
 	guard    *Guard
 	epoch    uint64
-	path     string // as the client spelled it
-	name     string // for the rules: path, or its alias
+	path     string   // as the client spelled it
+	name     string   // for the rules: path, or its alias
+	twins    []string // other paths of name, whose deny rules and advisories count too
 	removed  map[string]*artifact.RemovedError
 	blocked  map[string]*Block
 	shadowed map[string]*shadow.Error // by exact version
@@ -52,6 +53,11 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	}
 	if m.rules, err = g.config.Policy.Current(ctx); m.rules != nil {
 		m.facts, m.pinned = &g.config.Policy.Facts, m.rules.Pinned(m.name)
+		m.twins = g.config.Private.Twins(m.name)
+		for _, twin := range m.twins {
+			m.pinned = append(m.pinned, m.rules.Pinned(twin)...)
+		}
+
 		if m.rules.HasFixable() {
 			m.known = new(knownVersions)
 		}
@@ -111,6 +117,16 @@ func (m Module) rule(version, asked string) (r Ruling) {
 		d.Refusal.Module = m.At(asked)
 		return Ruling{Refusal: d.Refusal, Named: d.Named}
 	}
+
+	for _, twin := range m.twins {
+		other := m.rules.DecideAs(named, twin, asked, *m.facts)
+		if other.Refusal != nil && !other.Unlisted {
+			other.Refusal.Module = m.At(asked)
+			return Ruling{Refusal: other.Refusal, Named: other.Named}
+		}
+		d.Flaws, d.Waived = append(d.Flaws, other.Flaws...), d.Waived || other.Waived
+	}
+
 	return Ruling{hold: d.Hold, flaws: d.Flaws, waived: r.waived || d.Waived}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
 )
 
 // Removals is the part of the catalog that says which versions operators have removed.
@@ -81,6 +82,8 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 	epoch := list.Epoch() + g.config.Private.Epoch()
 	return g.removed.at(epoch, path, "removed", func(t *pathTable[*artifact.RemovedError]) error {
 		all, err := list.Removals(ctx)
+
+		var aliases []artifact.Removal
 		for _, r := range all {
 			if !g.config.Private.IsPrivate(r.Module.Path) {
 				continue
@@ -89,14 +92,26 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 			// read. An unreadable info must not stop all other modules.
 			if o, _ := g.originOf(ctx, r.Module); o.alias.Path != "" {
 				r.Module.Path = o.alias.Path
-				t.add(r.Module, &artifact.RemovedError{Removal: r})
+				aliases = append(aliases, r)
 			}
 		}
-		for _, r := range all {
+
+		for _, r := range WithTwins(g.config.Private, append(aliases, all...)) {
 			t.add(r.Module, &artifact.RemovedError{Removal: r})
 		}
 		return cmp.Or(err, context.Cause(ctx))
 	})
+}
+
+// WithTwins returns a copy of each removal for each twin of its module, followed by the removals.
+func WithTwins(entries *private.List, removals []artifact.Removal) (all []artifact.Removal) {
+	for _, r := range removals {
+		for _, twin := range entries.Twins(r.Module.Path) {
+			r.Module.Path = twin
+			all = append(all, r)
+		}
+	}
+	return append(all, removals...)
 }
 
 // blocksOf returns the blocked versions of a module. The key "" stands for all versions.

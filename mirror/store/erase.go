@@ -78,6 +78,9 @@ func (q *shelf) erase(digest string) error {
 	return nil
 }
 
+// VersionOf returns the version whose zip the blob d claims to be, or zero.
+func (s *Store) VersionOf(d artifact.Digest) module.Version { return s.versionAt(blobName(d), 0) }
+
 // versionAt returns the version of the zip that begins at offset in a file, or zero for other
 // bytes. It reads only the name of the first entry, so a truncated zip works too.
 func (s *Store) versionAt(file string, offset int64) module.Version {

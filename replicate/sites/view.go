@@ -125,8 +125,8 @@ func (v view) entriesOf(f facts) (all []private.Entry) {
 	return all
 }
 
-// removalsOf returns the removals for the reader. A removal also applies to the alias of a version.
-// A site may lack the info that names the alias, so it gets a second removal.
+// removalsOf returns the removals for the reader. A removal also applies to the alias and the twins
+// of a version. A site may not know these paths, so it gets a removal for each.
 func (v view) removalsOf(f facts) (all []rules.Refusal) {
 	listed := map[string]bool{}
 	add := func(path string, r artifact.Removal) {
@@ -139,8 +139,11 @@ func (v view) removalsOf(f facts) (all []rules.Refusal) {
 		add(r.Module.Path, r)
 	}
 	for _, r := range f.Removals {
-		if alias := f.aliases[r.Module]; v.list.IsServed(alias) {
-			add(alias, r)
+		alias := f.aliases[r.Module]
+		for _, path := range slices.Concat([]string{alias}, v.list.Twins(alias), v.list.Twins(r.Module.Path)) {
+			if v.list.IsServed(path) {
+				add(path, r)
+			}
 		}
 	}
 	return all

@@ -135,10 +135,22 @@ func (p *Policy) Decide(mv module.Version, facts Facts) Decision { return p.Deci
 
 // DecideFor is Decide for a client that asks for the commit of mv under another version. A waiver
 // or an allow rule that names exactly that other version counts, too.
-func (p *Policy) DecideFor(mv module.Version, asked string, facts Facts) (d Decision) {
+func (p *Policy) DecideFor(mv module.Version, asked string, facts Facts) Decision {
 	var room [8]entry
-	path := names.Fold(mv.Path)
-	matches := p.matches(room[:0], path, names.Release(mv), asked)
+	return p.decide(mv, p.matches(room[:0], names.Fold(mv.Path), names.Release(mv), asked), facts)
+}
+
+// DecideAs is DecideFor with the rules for another path of the module. The waivers for both paths
+// count.
+func (p *Policy) DecideAs(mv module.Version, path, asked string, facts Facts) Decision {
+	waivers := slices.DeleteFunc(p.matches(nil, names.Fold(mv.Path), mv.Version, asked),
+		func(e entry) bool { return e.kind != kindWaiver })
+
+	mv.Path = path
+	return p.decide(mv, append(p.matches(nil, names.Fold(path), mv.Version, asked), waivers...), facts)
+}
+
+func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Decision) {
 	waived := func(kind string, a *advisory.Advisory) bool {
 		ok := slices.ContainsFunc(matches, func(w entry) bool { return w.waives(kind, a) && facts.Now().Before(w.until) })
 		d.Waived = d.Waived || ok

@@ -68,6 +68,8 @@ type Collector struct {
 	metrics   garbageMetrics
 	pause     time.Duration // after each part of the work
 
+	removals func(context.Context) ([]artifact.Removal, error) // set by NewEraser; may be nil
+
 	pass sync.Mutex // held during a pass
 
 	mu     sync.Mutex // guards the fields below
@@ -283,6 +285,14 @@ func (p *pass) stillFree(ctx context.Context, d artifact.Digest) bool {
 // collect moves d to the trash if it has been a leftover for long enough.
 func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 	size := p.c.config.Store.BlobSize(d)
+	if !p.found.DryRun && p.isRemoved(ctx, d) {
+		gone, err := p.eraseRemoved(ctx, d)
+		if gone {
+			p.found.Removed.add(size)
+		}
+		return err
+	}
+
 	due := func() bool { age, _ := p.c.leftovers.age(d); return age >= Leftover }
 	if !due() {
 		p.found.Leftovers.add(size)

@@ -22,20 +22,22 @@ type Cache interface {
 	Erase(ctx context.Context, removed []artifact.Removal) (left int, err error)
 }
 
-// Copies deletes the unreferenced copies of removed versions: in caches, and in the trash, the
-// quarantine and unproven/ of the store. It reads all removals after each start, so a node that
+// Copies deletes the unreferenced copies of removed versions: in caches, and in every directory of
+// the store. It reads all removals after each start, so a node that
 // was down misses none. An [Eraser] runs it.
 type Copies struct {
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
 	Caches   []Cache
 
-	left atomic.Int64
+	collector *Collector // set by NewEraser; nil: blobs/ is not searched
+	left      atomic.Int64
 
 	// Owned by the goroutine of run:
 	epoch   uint64
 	removed []artifact.Removal
 	due     time.Time // the next search of the store; zero: at once
 	strays  int       // copies that the last search could not delete
+	swept   bool      // blobs/ had no copy after the last change of removed
 }
 
 // strayRetry is the wait after a search that left a copy.
@@ -65,12 +67,18 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 			return err
 		}
 		if !slices.Equal(removed, c.removed) { // an eviction raises the epoch too
-			c.due = time.Time{}
+			c.due, c.swept = time.Time{}, false
 		}
 		c.epoch, c.removed = epoch, removed
 	}
 	if !time.Now().Before(c.due) {
 		c.strays, err = c.eraseStrays(ctx, s, drops)
+		if !c.swept && len(c.removed) > 0 && c.collector != nil {
+			left, failed := c.collector.eraseUncommitted(ctx, drops)
+			c.swept = left == 0 && failed == nil
+			c.strays, err = c.strays+left, errors.Join(err, failed)
+		}
+
 		if c.due = time.Now().Add(eraseAll); c.strays > 0 || err != nil {
 			c.due = time.Now().Add(strayRetry)
 		}

@@ -50,6 +50,10 @@ func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
 	e := &Eraser{collector: c, drops: drops, copies: copies,
 		erased: prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_erased_bytes_total", Help: "Bytes of dropped and removed zips that this node has deleted."}),
 	}
+	if copies != nil {
+		c.removals, copies.collector = copies.Removals, c
+	}
+
 	left := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_room_unerased_zips",
 		Help: "Dropped and removed zips, and other copies of removed versions, that this node could not delete yet."},
 		func() float64 { return float64(e.Left()) })

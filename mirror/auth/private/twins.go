@@ -1,0 +1,115 @@
+package private
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact/names"
+)
+
+// Location says where the modules of an entry with `git:` are.
+type Location struct {
+	before, after string // the canonical host and path of the URL, around {path}
+	single        bool   // the URL has no {path}
+	dir           string
+}
+
+// NewLocation returns the Location of an entry with these values of `git:` and `directory:`.
+func NewLocation(template, dir string) Location {
+	if template == "" {
+		return Location{}
+	}
+
+	before, after, hasPath := strings.Cut(names.OfURL(template), "{path}")
+	if host, rest, _ := strings.Cut(before, "/"); host != "" { // Bitbucket has /scm in its https URLs only
+		before = host + "/" + strings.TrimPrefix(rest, "scm/")
+	}
+	return Location{before, after, !hasPath, names.Canonical(strings.Trim(dir, "/"))}
+}
+
+// Twins returns the other canonical paths under which the entries serve the files of a module. With
+// these entries, go.example.com/sdk/v2 and git.example.com/shop/sdk/v2 are twins:
+//
+//	{match: git.example.com/*/*, git: "https://git.example.com/{path}.git"}
+//	{match: go.example.com/sdk, git: "ssh://git@git.example.com/shop/sdk.git"}
+func (l *List) Twins(modulePath string) (twins []string) {
+	s := l.load()
+	if len(s.entries) < 2 {
+		return nil
+	}
+
+	own := s.of(modulePath)
+	if own == nil || !own.Git {
+		return nil
+	}
+	prefix, major := splitMajor(names.Canonical(modulePath))
+	place := own.placeOf(prefix)
+
+	for i := range s.entries {
+		e := &s.entries[i].Entry
+		if e == own || !e.Git {
+			continue
+		}
+
+		other := e.pathAt(place)
+		if other != "" && other != prefix && s.of(other+major) == e && e.placeOf(other) == place {
+			twins = append(twins, other+major)
+		}
+	}
+	return twins
+}
+
+func splitMajor(modulePath string) (prefix, major string) {
+	prefix, major, _ = module.SplitPathVersion(modulePath)
+	if !strings.HasPrefix(major, "/") {
+		return modulePath, ""
+	}
+	return prefix, major
+}
+
+// root returns the canonical pattern of e, without a major version.
+func (e *Entry) root() string {
+	root, _ := splitMajor(names.Canonical(strings.TrimSuffix(e.Match, "/")))
+	return root
+}
+
+// placeOf returns the repository and directory of a canonical path without its major version.
+func (e *Entry) placeOf(prefix string) string {
+	at := e.Location
+	switch {
+	case at == Location{}:
+		return prefix
+	case at.single:
+		return path.Join(at.before, strings.TrimPrefix(prefix, e.root()), at.dir)
+	}
+
+	elems := strings.Split(prefix, "/")
+	n := min(max(strings.Count(e.root(), "/")+1, 2), len(elems))
+	repository := at.before + strings.Join(elems[1:n], "/") + at.after
+	return path.Join(slices.Concat([]string{repository}, elems[n:], []string{at.dir})...)
+}
+
+// pathAt returns the only path that placeOf may turn into place, or "".
+func (e *Entry) pathAt(place string) string {
+	at := e.Location
+	if at == (Location{}) {
+		return place
+	}
+
+	rest, ok := strings.CutPrefix(strings.TrimSuffix(place, "/"+at.dir), at.before)
+	if !ok {
+		return ""
+	}
+	if at.single {
+		return e.root() + rest
+	}
+
+	host, _, _ := strings.Cut(e.root(), "/")
+	if strings.ContainsAny(host, "*?[") {
+		return ""
+	}
+	return path.Join(host, strings.Replace(rest+"/", at.after+"/", "/", 1))
+}

@@ -1,0 +1,41 @@
+package private
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTwins(t *testing.T) {
+	git := func(match, url, dir string) Entry {
+		return Entry{Match: match, Served: true, Git: true, Location: NewLocation(url, dir)}
+	}
+	l, err := New(
+		git("git.test/*/*", "https://git.test/scm/{path}.git", ""),
+		git("go.test/sdk", "ssh://git@git.test:7999/shop/SDK.git", ""),
+		git("go.test/api", "ssh://git@git.test/shop/mono.git", "lang/go"),
+		git("short.test/*", "https://github.com/acme/{path}-go", ""),
+		git("github.com/acme", "", ""),
+		Entry{Match: "github.com/acme/proxied-go", Served: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for a, b := range map[string]string{
+		"go.test/sdk":          "git.test/shop/sdk",
+		"go.test/sdk/tools/v2": "git.test/shop/sdk/tools/v2",
+		"go.test/api/v3":       "git.test/shop/mono/lang/go/v3",
+		"short.test/log/zap":   "github.com/acme/log-go/zap",
+		"git.test/shop/sdk2":   "",
+		"git.test/shop/mono":   "",
+		"github.com/acme/log":  "",
+		"short.test/proxied":   "",
+		"example.com/public":   "",
+	} {
+		if got := strings.Join(l.Twins(a), " "); got != b {
+			t.Errorf("Twins(%s) = %q, want %q", a, got, b)
+		}
+		if got := strings.Join(l.Twins(b), " "); b != "" && got != a {
+			t.Errorf("Twins(%s) = %q, want %q", b, got, a)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/store"
+)
+
+// A fetch without a quorum leaves a zip that no manifest names, so the removal of its version drops
+// nothing. The eraser looks for such zips after each removal and each start. The collector finds
+// those that arrive later.
+
+// eraseUncommitted deletes the unreferenced zips of removed versions, and returns how many remain.
+func (c *Collector) eraseUncommitted(ctx context.Context, drops Drops) (left int, err error) {
+	dropped := map[artifact.Digest]bool{} // the eraser deletes and counts these
+	for z, err := range drops.Dropped(ctx) {
+		if err != nil {
+			return 0, err
+		}
+		if z.Removed {
+			dropped[z.Ref.Digest] = true
+		}
+	}
+
+	p := &pass{c: c}
+	p.referenced, err = readRefFilter(ctx, c.config.Names, p.pause)
+	if err != nil {
+		return 0, err
+	}
+
+	for shard := 0; shard < store.Shards && ctx.Err() == nil; shard++ {
+		all, failed := c.config.Store.ShardDigests(byte(shard))
+		err = errors.Join(err, failed)
+
+		for _, d := range all {
+			if p.referenced.has(d) || dropped[d] || !p.isRemoved(ctx, d) {
+				continue
+			}
+			if failed := p.settle(ctx); failed != nil {
+				return left + 1, failed
+			}
+
+			gone, failed := p.eraseRemoved(ctx, d)
+			if !gone {
+				left, err = left+1, errors.Join(err, failed)
+			}
+		}
+	}
+	return left, errors.Join(err, ctx.Err())
+}
+
+// isRemoved reports whether the blob d is the zip of a removed version.
+func (p *pass) isRemoved(ctx context.Context, d artifact.Digest) bool {
+	if p.c.removals == nil {
+		return false
+	}
+
+	removed, _ := p.c.removals(ctx) // Copies reports an unreadable list
+	if len(removed) == 0 {
+		return false
+	}
+
+	key := names.Key(p.c.config.Store.VersionOf(d))
+	return slices.ContainsFunc(removed, func(r artifact.Removal) bool { return names.Key(r.Module) == key })
+}
+
+// eraseRemoved deletes d if it is still unreferenced and removed. No ack protects it, because the
+// catalog refuses the zip of a removed version. The caller has settled the catalog.
+func (p *pass) eraseRemoved(ctx context.Context, d artifact.Digest) (gone bool, err error) {
+	s := p.c.config.Store
+	err = s.Erase(d, func() bool { return p.stillFree(ctx, d) && p.isRemoved(ctx, d) })
+	return s.BlobSize(d) == 0, err
+}
