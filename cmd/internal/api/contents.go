@@ -18,6 +18,8 @@ type Catalog interface {
 	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
 	// ReadAs returns [Origin.ReadAs] of a stored info, as the guard reads it.
 	ReadAs(path string, info artifact.RevInfo) string
+	// Twins returns the other canonical paths under which the private entries serve a module.
+	Twins(path string) []string
 }
 
 // Origin identifies the content of a version. A field is "" if no stored info has it.
@@ -82,6 +84,12 @@ func contentOf(ctx context.Context, c Catalog, mv module.Version, aliases []modu
 	for other, o := range all {
 		if o.ReadAs != "" && (found.commits[o.Commit] || names.VersionKey(other.Version) == key.Version) {
 			found.paths[names.Canonical(o.ReadAs)] = true
+		}
+	}
+	for path := range found.paths {
+		for _, twin := range c.Twins(path) {
+			found.paths[twin] = true
+			found.keys[module.Version{Path: twin, Version: key.Version}] = true
 		}
 	}
 	for path := range found.paths {

@@ -54,6 +54,8 @@ func (c origins) Inline(_ context.Context, d artifact.Digest) ([]byte, error) {
 	return nil, fs.ErrNotExist
 }
 
+func (origins) Twins(string) []string { return nil }
+
 func (origins) ReadAs(_ string, info artifact.RevInfo) string { return info.ReadAs() }
 
 func TestContentUnderOtherNames(t *testing.T) {

@@ -300,6 +300,7 @@ func (p Private) Modules() *private.List {
 			seen[key] = true
 			if e.Served {
 				e.Source = fmt.Sprintf("%.6x", sha256.Sum256([]byte(e.rights()+e.directory)))
+				e.Location = private.NewLocation(e.git, e.directory)
 			}
 			entries = append(entries, e.Entry)
 		}

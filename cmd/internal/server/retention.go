@@ -50,6 +50,8 @@ func (s storedOrigins) ReadAs(path string, info artifact.RevInfo) string {
 	return cmp.Or(info.ReadAs(), guard.StoredAlias(s.entries, path, info).Path)
 }
 
+func (s storedOrigins) Twins(path string) []string { return s.entries.Twins(path) }
+
 // skipDropped keeps a follower with --max-size from fetching zips again that it has dropped.
 type skipDropped struct {
 	feed.Target

@@ -15,6 +15,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
 	"modmirror/mirror/upstream/git"
@@ -38,7 +39,8 @@ func (n *Node) gitConfig() git.Config {
 		return n.replica.Catalog.Versions(ctx, modulePath)
 	}
 	c.Removals = func(ctx context.Context) ([]artifact.Removal, error) {
-		return n.replica.Retention.Removals(ctx)
+		all, err := n.replica.Retention.Removals(ctx)
+		return guard.WithTwins(n.modules, all), err
 	}
 	c.Refuses = func(modulePath string) bool {
 		e := n.modules.Of(modulePath)

@@ -27,6 +27,8 @@ type Entry struct {
 	Git    bool   // they come from git repositories
 	Pages  bool   // the entry has no URL, so go-import pages locate the repositories
 	Source string // an opaque value that changes with the source, so that caches drop its answers
+
+	Location Location `json:"-"` // zero if the entry has no URL of repositories
 }
 
 // All is the pattern that matches every module.
