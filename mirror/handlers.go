@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/offer"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/feed"
 )
 
@@ -99,6 +101,13 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	}
 	ctx, cancel := w.untilStopped(r.Context())
 	defer cancel()
+	if q.Private {
+		ctx = offer.WithAliasRight(ctx, func(modulePath string, alias guard.Alias) bool {
+			_, err := m.guard.MayReadAs(r, modulePath, alias)
+			return err == nil
+		})
+	}
+
 	p, err := pages.Page(ctx, q, mayRead)
 	if err := w.watch.Check(); err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 var edgeFlags = map[string]bool{
 	"config": true, "listen": true, "data-dir": true, "sumdb": true, "cache-size": true, "offline-tokens": true,
 	"listen-cert": true, "listen-key": true, "path-prefix": true, "require-login": true, "trusted-proxies": true,
-	"log-format": true, "log-level": true,
+	"keep-all": true, "follow-limit": true, "log-format": true, "log-level": true,
 }
 
 func edgeCommand(build config.Build) *cobra.Command {
@@ -28,6 +28,9 @@ func edgeCommand(build config.Build) *cobra.Command {
 Clients change only GOPROXY. The edge verifies every file itself, obeys the centre's tokens, policy
 and removals, and serves its stored modules while the centre is down.
 
+With --cache-size, it keeps the zips that its clients have used recently. With --keep-all, it copies
+all modules of the centre ahead, and can be a cluster.
+
 Create its token at the centre with modmirror token add NAME --edge. Add --read for the private
 modules that the edge may hold.
 
@@ -39,7 +42,7 @@ caching, limits and shutdown. See docs/edge.md.`,
 			if len(args) > 0 {
 				c.Edge.URL = args[0]
 			}
-			if !c.IsEdge() {
+			if c.Edge.URL == "" {
 				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
 			}
 			// MODMIRROR_TOKEN_FILE may be meant for other commands, so it does not override a setting.
@@ -58,7 +61,7 @@ caching, limits and shutdown. See docs/edge.md.`,
 	return cmd
 }
 
-// printCentre prints the state of the link of an edge or an obeying follower.
+// printCentre prints the state of the link of an edge.
 func printCentre(st *edge.Status, row func(name, format string, args ...any)) {
 	if st == nil {
 		return

@@ -22,7 +22,8 @@ import (
 	"modmirror/sumdb/relay"
 )
 
-// obedience connects an edge, or a follower with --obey, to its centre. Other nodes have none.
+// obedience connects an edge to its centre. Other nodes have none. An edge with --keep-all has no
+// size limit, and also reads the feed of the centre (follow.go).
 //
 //	edge.go        the source and the link
 //	edgecache.go   the size limit
@@ -35,7 +36,7 @@ type obedience struct {
 	centre string // its URL, without a final slash
 	token  *credential.File
 	link   *edge.Client // set by openLink
-	room   *upkeep.Room // nil on a follower
+	room   *upkeep.Room // nil with --keep-all
 	sumDB  *relay.DB    // set by openSumDB
 	rights siteRights
 }
@@ -79,14 +80,15 @@ func checkKindOfDir(c config.Node) error {
 	switch marked := err == nil; {
 	case !marked && !errors.Is(err, fs.ErrNotExist):
 		return dataDirError(c.DataDir, err)
-	case marked == c.IsEdge():
+	case marked == c.IsCache():
 		return nil
 	case marked:
-		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge, or choose another directory", c.DataDir)
+		return config.Errorf("--data-dir %s belongs to an edge: start it with modmirror edge and --cache-size, or choose another directory", c.DataDir)
 	}
 	for _, name := range []string{"node.json", "blobs"} {
 		if _, err := os.Stat(filepath.Join(c.DataDir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return config.Errorf("--data-dir %s has the data of a mirror, whose zips an edge would delete: choose an empty directory", c.DataDir)
+			return config.Errorf("--data-dir %s has the data of a mirror, whose zips an edge would delete: choose an empty directory, "+
+				"or replace --cache-size by --keep-all", c.DataDir)
 		}
 	}
 	if err := disk.Replace(marker, []byte("This is the cache of a modmirror edge. While the edge is stopped, it can be deleted as a whole.\n")); err != nil {
@@ -143,7 +145,7 @@ func (o *obedience) configureMirror(c *mirror.Config) error {
 	c.OwnSumDB = o.sumDB
 	c.Sums, c.Access, c.CentreRequiresLogin = o.link.Sums, siteAccess{n.access, &o.rights}, o.rights.requireLogin
 	c.RefusalLink = o.refusalLink
-	if !n.config.IsEdge() {
+	if !n.config.IsCache() {
 		return nil
 	}
 	return o.openCache(c)

@@ -24,7 +24,7 @@ var edgeRoutes = []string{
 	"GET /v1/debug/{part}", "/v1/program/",
 }
 
-// centrePaths begin the paths that an obeying follower leaves to its centre: people, tokens,
+// centrePaths begin the paths that an edge with --keep-all leaves to its centre: people, tokens,
 // waivers and the ledger.
 var centrePaths = []string{
 	"/signin", "/signout", "/account", "/device", "/admin", "/refused/", "/who", "/webhook",
@@ -34,7 +34,7 @@ var centrePaths = []string{
 
 // isLocal reports whether this node answers a route itself.
 func (o *obedience) isLocal(route Route) bool {
-	if o.n.config.IsEdge() {
+	if o.n.config.IsCache() {
 		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||
 			slices.Contains(edgeRoutes, route.Pattern)
 	}

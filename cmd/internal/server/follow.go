@@ -17,20 +17,33 @@ import (
 	"modmirror/replicate/cluster"
 )
 
-func (n *Node) openFollower() error {
-	c := n.config.Follow
-	if c.URL == "" {
-		return nil
+// openFollowed returns the mirror whose modules this node copies ahead, or nil.
+func (n *Node) openFollowed() (*upstream.Site, error) {
+	switch {
+	case n.config.KeepsAll():
+		return n.edge.below(""), nil
+	case n.config.Follow.URL == "":
+		return nil, nil
 	}
-	site, err := upstream.NewSite(c.URL, n.upstreamConfig())
+
+	site, err := upstream.NewSite(n.config.Follow.URL, n.upstreamConfig())
 	if err != nil {
-		return config.Errorf("--follow: %v", err)
+		return nil, config.Errorf("--follow: %v", err)
 	}
 	n.closers.add(site.Close)
-	if n.edge != nil {
-		site = n.edge.below("")
+
+	n.log.Warn("this mirror does not obey the one that it follows, and keeps serving versions that are removed or " +
+		"denied there; to obey it, run modmirror edge with --keep-all")
+	return site, nil
+}
+
+func (n *Node) openFollower() error {
+	site, err := n.openFollowed()
+	if site == nil {
+		return err
 	}
-	owner := feedOwner{n.replica, &n.members}
+
+	c, owner := n.config.Follow, feedOwner{n.replica, &n.members}
 	n.follower, err = feed.New(feed.Config{
 		Source: site, Target: skipDropped{acquirer{n.mirror}, n}, Dir: n.config.DataDir, Cluster: n.replica.Cluster, Lead: owner.isSelf, Heard: owner.heardClaims,
 		Parallel: c.Parallel, Zips: n.mirror.Fetcher().AcquireZips(c.Parallel), Once: c.Once != nil, Policy: feedCatalog{n.replica.Catalog, n}.PolicyVersion,

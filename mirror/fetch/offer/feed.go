@@ -4,6 +4,8 @@ import (
 	"context"
 	"iter"
 
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
@@ -15,10 +17,20 @@ import (
 // Of a refused version it offers only the go.mod, which a follower's builds may need. It leaves
 // out:
 //   - versions without an artifact to offer, which a follower would take for complete ones,
-//   - private versions from another repository, because the feed checks only the module's own
-//     path,
+//   - private versions from another repository, unless the reader may read that too
+//     ([WithAliasRight]),
 //   - unlisted versions, and refused public versions under a private entry.
 func (f *Filter) Feed(c feed.Catalog) feed.Catalog { return filteredFeed{c, f} }
+
+// AliasRight reports whether the reader of a feed may read the repository that a module leads to.
+type AliasRight func(modulePath string, alias guard.Alias) bool
+
+type aliasRightKey struct{}
+
+// WithAliasRight returns a context for the feed of a reader with that right.
+func WithAliasRight(ctx context.Context, may AliasRight) context.Context {
+	return context.WithValue(ctx, aliasRightKey{}, may)
+}
 
 type filteredFeed struct {
 	feed.Catalog
@@ -42,21 +54,33 @@ func (x filteredFeed) Changes(ctx context.Context, from int64) iter.Seq2[artifac
 // filterChange removes the refused artifacts from c, and reports whether clients may see c.
 func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible bool, err error) {
 	man := &c.Manifest
+	var alias guard.Alias
 	if man.Record.IsOwn() {
-		if alias, err := f.config.Guard.AliasOf(ctx, man.Module); err != nil || alias.Path != "" {
+		alias, err = f.config.Guard.AliasOf(ctx, man.Module)
+		may, _ := ctx.Value(aliasRightKey{}).(AliasRight)
+		if err != nil || alias.Path != "" && (may == nil || !may(man.Module.Path, alias)) {
 			return false, err
 		}
 	}
 	if guard.IsRefusal(f.config.Guard.CheckShadowed(ctx, man.Module)) {
 		return false, nil
 	}
-	r, err := f.rulesOf(ctx, man.Module.Path, guard.Alias{})
-	if err == nil {
-		err = r.verdict(ctx, man.Module.Version, false)
+
+	err = f.storedVerdict(ctx, man.Module, guard.Alias{})
+	if err == nil && alias.Path != "" {
+		err = f.storedVerdict(ctx, man.Module, alias)
 	}
 	if err != nil && guard.IsRefusal(err) {
 		c.Refused, man.Info, man.Zip, err = true, artifact.Ref{}, artifact.Ref{}, nil
 	}
 	empty := man.Info.IsZero() && man.Mod.IsZero() && man.Zip.IsZero()
 	return !empty && !resolve.IsUnlisted(f.config.Private, *man), err
+}
+
+func (f *Filter) storedVerdict(ctx context.Context, mv module.Version, alias guard.Alias) error {
+	r, err := f.rulesOf(ctx, mv.Path, alias)
+	if err != nil {
+		return err
+	}
+	return r.verdict(ctx, mv.Version, false)
 }
