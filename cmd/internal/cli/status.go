@@ -181,6 +181,9 @@ func printStatus(w io.Writer, s api.Status) error {
 	row("garbage", "%s", garbageLine(s.Garbage))
 	printScrub(s.Scrub, row)
 	printFollow(s.Follow, row)
+	if s.Follow != nil && s.Centre == nil {
+		row("", "this mirror does not obey its policy, removals and tokens")
+	}
 	if b := s.Bucket; b != nil {
 		row("bucket", "%s, %s with unconfirmed blobs", b.Address, artifact.Count(b.Unconfirmed, "change"))
 		if !b.Current.IsZero() {

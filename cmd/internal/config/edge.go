@@ -8,10 +8,11 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// Edge has the settings of a node that obeys a centre: an edge, or a follower with --obey.
+// Edge has the settings of a node that obeys a centre.
 type Edge struct {
-	URL           string // of the centre; "": the node is no edge
-	Obey          bool   // the followed mirror is the centre
+	URL           string // of the centre
+	KeepAll       bool   // copy all modules ahead, and drop none
+	Obey          bool   // another spelling of KeepAll, with the URL in --follow
 	TokenFile     string
 	OfflineTokens Period
 }
@@ -23,15 +24,19 @@ const edgePeerListen = "localhost:0"
 const minEdgeCache = 1e6
 
 func (c *Edge) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.URL, "edge", "", "run as an edge of the mirror at this `URL`, with --cache-size; see modmirror edge")
-	fs.BoolVar(&c.Obey, "obey", false, "with --follow, obey that mirror's rules and tokens, and copy its private modules too")
+	fs.StringVar(&c.URL, "edge", "", "run as an edge of the mirror at this `URL`, with --cache-size or --keep-all; see modmirror edge")
+	fs.BoolVar(&c.KeepAll, "keep-all", false, "as an edge, copy all modules of the centre ahead, and keep them")
+	fs.BoolVar(&c.Obey, "obey", false, "with --follow URL, the same as --edge URL --keep-all")
 	fs.StringVar(&c.TokenFile, "edge-token-file", "", "`file` with the token from modmirror token add --edge; read again when it changes")
 	c.OfflineTokens = Period(24 * time.Hour)
-	fs.Var(&c.OfflineTokens, "offline-tokens", "how long the tokens that an edge has seen work without the centre; 0: not at all")
+	fs.Var(&c.OfflineTokens, "offline-tokens", "how long known tokens and new OIDC tokens work at an edge without the centre; 0: not at all")
 }
 
-// IsEdge reports whether the node is an edge.
-func (c *Node) IsEdge() bool { return c.Edge.URL != "" }
+// KeepsAll reports whether the node is an edge that copies all modules ahead.
+func (c *Node) KeepsAll() bool { return c.Edge.KeepAll || c.Edge.Obey }
+
+// IsCache reports whether the node is an edge that keeps only recently used zips.
+func (c *Node) IsCache() bool { return c.Edge.URL != "" && !c.KeepsAll() }
 
 // Centre returns the URL of the mirror that the node obeys, and the flag that names it. The URL is
 // "" if the node has its own rules.
@@ -44,7 +49,7 @@ func (c *Node) Centre() (url, flag string) {
 
 // PeerAddress returns where the internal port listens.
 func (c *Node) PeerAddress() string {
-	if c.IsEdge() && c.Cluster.PeerListen == "" {
+	if c.IsCache() && c.Cluster.PeerListen == "" {
 		return edgePeerListen
 	}
 	return c.Cluster.PeerAddress()
@@ -60,8 +65,12 @@ type conflict struct {
 func (c *Node) validateEdge() error {
 	centre, _ := c.Centre()
 	switch {
-	case c.Edge.Obey && c.IsEdge():
+	case c.Edge.Obey && c.Edge.URL != "":
 		return Errorf("--obey and --edge: an edge always obeys; remove --obey")
+	case c.Edge.URL != "" && c.Follow.URL != "":
+		return Errorf("--follow: an edge fetches from its centre only; to copy all its modules ahead, use --keep-all")
+	case c.Edge.KeepAll && centre == "":
+		return Errorf("--keep-all needs --edge, with the URL of the centre")
 	case c.Edge.Obey && centre == "":
 		return Errorf("--obey needs --follow, with the URL of the mirror to obey")
 	case centre == "" && c.Edge.TokenFile != "":
@@ -71,16 +80,16 @@ func (c *Node) validateEdge() error {
 	case c.Edge.TokenFile == "":
 		return Errorf("a token of the centre is needed: run modmirror token add NAME --edge there, " +
 			"and name its file with --edge-token-file")
-	case c.IsEdge() && c.Bucket.CacheSize < minEdgeCache:
-		return Errorf("--cache-size: an edge needs a limit for its zips, such as 20GB; for a full copy, see --follow with --obey")
+	case c.IsCache() && c.Bucket.CacheSize < minEdgeCache:
+		return Errorf("--cache-size: an edge needs a limit for its zips, such as 20GB; for a full copy, use --keep-all")
 	}
-	kind, conflicts := "a follower with --obey", c.centreConflicts()
-	if c.IsEdge() {
-		kind, conflicts = "an edge", append(conflicts, c.edgeConflicts()...)
+	conflicts := c.centreConflicts()
+	if c.IsCache() {
+		conflicts = append(conflicts, c.edgeConflicts()...)
 	}
 	for _, s := range conflicts {
 		if s.isSet {
-			return Errorf("%s: %s %s; remove this setting", s.flag, kind, s.why)
+			return Errorf("%s: an edge %s; remove this setting", s.flag, s.why)
 		}
 	}
 	return nil
@@ -92,6 +101,7 @@ func (c *Node) centreConflicts() []conflict {
 	return []conflict{
 		{c.Upstream != "", "--upstream", source},
 		{c.Offline, "--offline", source},
+		{c.Cluster.NoUpstream, "--no-upstream", source},
 		{len(c.Private) > 0, "--private", "gets the private entries from its centre"},
 		{len(c.Access.OIDC) > 0, "--oidc", "asks its centre about credentials"},
 		{c.Access.WebhookSecret != "", "--webhook-secret-file", "leaves webhooks to its centre"},
@@ -101,10 +111,9 @@ func (c *Node) centreConflicts() []conflict {
 }
 
 func (c *Node) edgeConflicts() []conflict {
-	const alone = "is no member of a cluster"
+	const alone = "without --keep-all is no member of a cluster"
 	cl := &c.Cluster
 	return []conflict{
-		{c.Follow.URL != "", "--follow", "fetches only the modules that its clients ask for"},
 		{c.Bucket.URL != "", "--bucket", "needs no backup"},
 		{c.Retention.MaxSize > 0, "--max-size", "has --cache-size instead"},
 		{cl.Expect > 0, "--bootstrap-expect", alone},
@@ -112,7 +121,6 @@ func (c *Node) edgeConflicts() []conflict {
 		{cl.TokenFile != "", "--cluster-token-file", alone + ", and must not have its token"},
 		{!cl.TLS.IsZero(), "--peer-cert", alone + " (for HTTPS, see --listen-cert)"},
 		{cl.Advertise != "", "--advertise", alone},
-		{cl.NoUpstream, "--no-upstream", alone},
 		{cl.Role != RoleVoter, "--role", alone},
 		{!runfile.IsLoopback(c.PeerAddress()), "--peer-listen", "opens only its client port to other machines"},
 	}

@@ -18,6 +18,9 @@ func TestSettingsOfAnEdge(t *testing.T) {
 		edge: "",
 		follower + "--join a:3001 --cluster-token-file cluster-token": "",
 
+		"--edge https://centre.example --edge-token-file token --keep-all --join a:3001 --cluster-token-file t": "",
+
+		"--keep-all": "needs --edge",
 		"--edge https://centre.example --cache-size 20GB":         "token add NAME --edge",
 		"--edge https://centre.example --edge-token-file token":   "needs a limit",
 		"--follow https://centre.example --edge-token-file token": "would not obey",
@@ -41,7 +44,7 @@ func TestSettingsOfAnEdge(t *testing.T) {
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)
 		}
-		if err == nil && c.IsEdge() && !runfile.IsLoopback(c.PeerAddress()) {
+		if err == nil && c.IsCache() && !runfile.IsLoopback(c.PeerAddress()) {
 			t.Errorf("%s: the internal port listens at %s", args, c.PeerAddress())
 		}
 	}

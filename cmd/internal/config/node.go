@@ -128,7 +128,7 @@ func (c *Node) Validate() error {
 		return Errorf("--list-ttl, --not-found-ttl and --drain-timeout must be positive, --drain-delay not negative")
 	}
 	if err := cmp.Or(c.Retention.validate(), c.Malware.validate(), c.Ledger.validate(), c.Garbage.validate(),
-		c.Access.validate(), c.Limits.validate(), c.Bucket.validate(c.IsEdge())); err != nil {
+		c.Access.validate(), c.Limits.validate(), c.Bucket.validate(c.IsCache())); err != nil {
 		return Errorf("%v", err)
 	}
 	if c.ScrubEvery < 0 {

@@ -68,7 +68,7 @@ func (a *agreement) set(c config.Node) {
 		"vulndb":              c.Ledger.VulnDB != "",
 		"webhook-secret-file": c.Access.WebhookSecret != "",
 	}
-	values["obey"] = c.Edge.Obey
+	values["obey"] = c.KeepsAll()
 	if len(c.OwnSumDB.KeyFiles) > 0 { // only signers use these
 		specs, _ := witness.ParseSpecs(c.OwnSumDB.Witnesses)
 		for _, spec := range specs {

@@ -66,7 +66,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	if c.ScrubEvery == 0 {
 		log.Warn("the background scrub is off (--scrub-every 0): damage is found only by a client's request or by modmirror scrub")
 	}
-	if !c.IsEdge() {
+	if !c.IsCache() {
 		log.Info("other nodes can join", "peers", n.membership.link.Self().Address)
 	}
 	log.Info("serving", "url", c.Scheme()+"://"+socket.Addr().String(), "data", c.DataDir, "offline", c.Offline, "version", c.Build.Version)
