@@ -108,6 +108,7 @@ type Config struct {
 	Blocks   guard.Blocks
 	Policy   *policy.Enforcer
 	Shadowed *shadow.Finder
+	Centre   guard.Centre
 
 	// Retry repeats the requests of clients. Its Limit is ClientWait.
 	Retry retry.Loop
@@ -261,6 +262,9 @@ func newGuard(c *Config, r *resolve.Resolver) *guard.Guard {
 	view := r.ForGuard(c.Checksums)
 	g := guard.Config{Private: c.Private, Access: c.Access, Removals: c.Removals, Blocks: c.Blocks, Policy: c.Policy,
 		Shadowed: c.Shadowed, Catalog: view, Wait: r.Settings().StaleWait}
+	if c.Policy != nil {
+		g.Centre = c.Centre
+	}
 	if c.Upstream != nil {
 		g.Source = view
 	}

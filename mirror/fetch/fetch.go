@@ -160,6 +160,7 @@ func (f *Fetcher) gateConfig() gate.Config {
 		Upstream:   c.gateUpstream(),
 		Checksums:  c.Checksums,
 		Sums:       c.Sums,
+		Replaces:   c.ForgetZip != nil,
 		Spreader:   c.Peers,
 		Prover:     c.Proofs,
 		Private:    c.Private.IsServed,

@@ -233,7 +233,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		return fetched{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
-	man, b, err := f.gate.Ingest(ctx, have, k, id, pace)
+	man, b, err := f.ingestOrReplace(ctx, have, k, id, pace)
 	if errors.Is(err, artifact.ErrConflict) && have.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
 		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
 	}

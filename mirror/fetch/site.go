@@ -2,6 +2,7 @@ package fetch
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"golang.org/x/mod/module"
@@ -16,6 +17,25 @@ import (
 type Site struct {
 	Sums gate.Sums    // of private versions
 	Room *upkeep.Room // nil: the node keeps all zips
+
+	// ForgetZip takes the zip out of a manifest. If it is nil, the bytes of a zip never change.
+	ForgetZip func(context.Context, module.Version) error
+}
+
+// ingestOrReplace is [gate.Gate.Ingest]. If the centre has other bytes for a zip that this edge has
+// dropped, as after a restore, the edge takes them. Their sum is the same.
+func (f *Fetcher) ingestOrReplace(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string,
+	pace gate.Pacer) (artifact.Manifest, []byte, error) {
+	man, b, err := f.gate.Ingest(ctx, have, k, id, pace)
+	if !errors.Is(err, gate.ErrOtherBytes) {
+		return man, b, err
+	}
+
+	if err := f.config.ForgetZip(ctx, have.Module); err != nil {
+		return have, nil, err
+	}
+	have.Zip = artifact.Ref{}
+	return f.gate.Ingest(ctx, have, k, id, pace)
 }
 
 // gateUpstream returns the upstream for the gate. On an edge, each zip takes its room first.

@@ -37,6 +37,7 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 { // the zip was stored, and evicted
 		return err
 	}
+	m.survey.noteHold(refusal)
 	return refusal
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -71,9 +72,11 @@ func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err 
 	cleared, key, ownName := m.guard.cleared, m.At(q.Version), m.name == m.path
 	if c, ok := cleared.Get(key); ok && ownName && c.epoch == m.epoch &&
 		(c.until.IsZero() || (c.zip || !q.Zip) && time.Now().Before(c.until)) {
+		m.survey.notePartial(!c.until.IsZero())
 		return c.until.IsZero(), nil
 	}
 	s, err := m.searchCommit(ctx, q)
+	m.survey.notePartial(s.partial && err == nil)
 	if err == nil && ownName && s.stored && !s.waived {
 		c := clearance{epoch: m.epoch, zip: q.Zip}
 		if s.partial {
@@ -102,6 +105,7 @@ type search struct {
 	Question
 	asking  context.Context // for requests to the source; the catalog is still read after it ends
 	lookups int
+	commit  string // of the version in question
 
 	stored  bool  // the artifact is stored, and so survives an outage; only with LookUp
 	partial bool  // the source was not asked about a commit, or did not answer
@@ -136,6 +140,7 @@ func (s *search) run(ctx context.Context) error {
 	if commit == "" {
 		return err
 	}
+	s.commit = commit
 	if err := s.compare(ctx, commit, s.named()); err != nil || !s.mayInherit(s.Version) {
 		return err
 	}
@@ -146,7 +151,7 @@ func (s *search) run(ctx context.Context) error {
 	}
 	// The source's answer for a commit has only the highest tag, and none that is retracted or
 	// deleted.
-	var others []string
+	others := slices.Collect(maps.Keys(s.findings().Commits))
 	for _, path := range s.spellings(s.path) {
 		stored, err := s.guard.config.Catalog.Versions(ctx, path)
 		if err != nil && !artifact.IsAbsent(err) {
@@ -220,6 +225,10 @@ func (s *search) compare(ctx context.Context, commit string, others []module.Ver
 // inherit returns the refusal of another version of the commit, if it has one.
 func (s *search) inherit(ctx context.Context, other string) error {
 	r := s.rule(other, s.Version)
+	if other != s.Version && (r.Refusal != nil || r.mayChange()) {
+		s.survey.noteCommit(s.commit, s.Version, other)
+	}
+
 	if s.waived = s.waived || r.mayChange(); r.Refusal == nil {
 		r.Refusal = s.checkFlaws(ctx, Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored}, r.flaws)
 	}
@@ -235,6 +244,10 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
 		return rev, nil
 	}
+	if commit := s.findings().Commits[mv.Version]; commit != "" {
+		return commit, nil
+	}
+
 	own := s.At(mv.Version) // the source is asked only about the path that the client has sent
 	for _, path := range s.spellings(mv.Path) {
 		o, err := s.guard.originOf(ctx, module.Version{Path: path, Version: mv.Version})

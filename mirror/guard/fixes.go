@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -48,7 +49,7 @@ func (m Module) versions(ctx context.Context) ([]string, error) {
 				k.err = err
 			}
 		}
-		k.versions = ascending(k.versions)
+		k.versions = ascending(slices.AppendSeq(k.versions, maps.Keys(m.findings().Fixes)))
 	})
 	return k.versions, k.err
 }
@@ -64,8 +65,8 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	if len(flaws) == 0 {
 		return nil
 	}
-	c, mv, ownName := &m.guard.config, m.At(q.Version), m.name == m.path
-	if last, ok := m.guard.unfixed.Get(mv); ok && ownName && last.epoch == m.epoch && (last.zip || !q.Zip) &&
+	c, mv, useMemo := &m.guard.config, m.At(q.Version), m.name == m.path && m.survey == nil
+	if last, ok := m.guard.unfixed.Get(mv); ok && useMemo && last.epoch == m.epoch && (last.zip || !q.Zip) &&
 		c.Policy.Now().Before(last.until) {
 		return nil
 	}
@@ -85,13 +86,15 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	if err := s.findRemotely(ctx, known, stored); err != nil {
 		return err
 	}
+	m.survey.notePartial(s.outage != nil)
+
 	wait := unfixedFor
 	if s.outage != nil {
 		if wait = retryAfter; !stored || ctx.Err() != nil {
 			return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, s.outage))
 		}
 	}
-	if ownName {
+	if useMemo {
 		until := c.Policy.Now().Add(wait)
 		m.guard.unfixed.put(mv, clearance{epoch: m.epoch, until: until, zip: q.Zip || s.outage == nil})
 	}
@@ -120,6 +123,10 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 		s.asking, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()
 	}
+	if s.guard.isEdge() {
+		return s.askCentre(stored)
+	}
+
 	tags, err := c.Source.Tags(s.asking, s.path)
 	if isOutage(err) {
 		s.outage = err
@@ -159,14 +166,24 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 // isAllowed reports whether clients can have a version, apart from its flaws.
 func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error) {
 	r, c := s.Rule(version), &s.guard.config
-	if r.Refusal != nil {
+	if r.Refusal != nil || s.checkVerdict(version) != nil {
 		return false, nil
 	}
-	if c.Source == nil {
+
+	if from, ok := s.findings().Fixes[version]; ok && !c.Policy.Now().Before(from) {
+		s.survey.noteFix(version, nil)
+		return true, nil
+	}
+	if c.Source == nil || s.guard.isEdge() { // these know no ages, and a stored zip has passed the holds
 		man, err := c.Catalog.Manifest(ctx, s.At(version))
+		if !man.Zip.IsZero() {
+			s.survey.noteFix(version, nil)
+		}
 		return !man.Zip.IsZero(), err
 	}
+
 	err := s.checkAge(ctx, Question{Version: version}, r.hold)
+	s.survey.noteFix(version, err)
 	if !errors.Is(err, ErrUndated) {
 		if IsRefusal(err) {
 			return false, nil
@@ -180,5 +197,6 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 	if err = s.checkAge(s.asking, Question{Version: version, LookUp: true}, r.hold); isOutage(err) {
 		s.outage = err
 	}
+	s.survey.noteFix(version, err)
 	return err == nil, nil
 }

@@ -18,6 +18,7 @@
 //     stored info or the source names that commit.
 //   - A source does not widen a right: a redirect or a go-import page adds a check.
 //   - Rules that cannot be read are an outage. They never allow a version.
+//   - A site decides with the facts that its centre has found (survey.go, findings.go).
 //
 // The go.mod and the checksums of a refused version stay available. The go command reads them for
 // versions that it does not build, so a refusal would break builds that use a newer version.
@@ -79,6 +80,7 @@ type Config struct {
 	Blocks   Blocks           // nil: no version is blocked
 	Policy   *policy.Enforcer // nil: there are no rules
 	Shadowed *shadow.Finder   // nil: no public version is stored under a private entry
+	Centre   Centre           // nil: the node takes no rules from another mirror; otherwise Policy is required
 	Catalog  Catalog
 	Source   Source        // nil: this node asks no other host
 	Wait     time.Duration // how long a client of a stored artifact waits for the Source
@@ -113,6 +115,14 @@ func New(c Config) *Guard {
 // of a waiver does not raise it. A cached answer is valid only in the epoch in which its check
 // began.
 func (g *Guard) Epoch() uint64 {
+	if g.config.Centre == nil {
+		return g.RulesEpoch()
+	}
+	return g.RulesEpoch() + g.config.Centre.Epoch()
+}
+
+// RulesEpoch is Epoch without the changes of a centre's findings.
+func (g *Guard) RulesEpoch() uint64 {
 	epoch := g.config.Policy.Epoch() + g.config.Private.Epoch()
 	if g.config.Removals != nil {
 		epoch += g.config.Removals.Epoch()

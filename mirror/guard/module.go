@@ -28,6 +28,8 @@ type Module struct {
 	facts    *policy.Facts            // for rules
 	pinned   []string                 // the versions that deny rules name exactly
 	known    *knownVersions           // nil unless the rules ask for fixes
+	told     *Findings                // of the centre; nil: none
+	survey   *Survey                  // gets the facts that checks find; nil for a client's request
 }
 
 // Module returns the removals, blocks and rules for a module path.
@@ -51,6 +53,11 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	if m.shadowed, err = g.config.Shadowed.Refused(ctx, path); err != nil {
 		return m, err
 	}
+	if g.config.Centre != nil {
+		if m.told, err = g.config.Centre.Findings(path); err != nil {
+			return m, err
+		}
+	}
 	if m.rules, err = g.config.Policy.Current(ctx); m.rules != nil {
 		m.facts, m.pinned = &g.config.Policy.Facts, m.rules.Pinned(m.name)
 		m.twins = g.config.Private.Twins(m.name)
@@ -67,7 +74,7 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 
 // AllowsAll reports whether all versions are allowed.
 func (m Module) AllowsAll() bool {
-	return m.rules == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
+	return m.rules == nil && m.told == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
 }
 
 // At returns a version of the module.
@@ -153,6 +160,9 @@ func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error)
 	if r.Refusal != nil {
 		return false, r.Refusal
 	}
+	if err := m.checkVerdict(q.Version); err != nil {
+		return false, err
+	}
 	if err := m.checkAge(ctx, q, r.hold); err != nil {
 		return false, err
 	}
@@ -165,6 +175,9 @@ func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error)
 
 // IsDenied reports whether a version is refused whatever its age. It asks no other host.
 func (m Module) IsDenied(ctx context.Context, version string) bool {
+	if m.checkVerdict(version) != nil {
+		return true
+	}
 	if r := m.Rule(version); r.Refusal != nil || len(r.flaws) > 0 &&
 		IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {
 		return true

@@ -2,6 +2,7 @@ package sites
 
 import (
 	"context"
+	"slices"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard"
@@ -32,6 +33,7 @@ func (r removals) Epoch() uint64 { return r.stored.Epoch() + r.site.changes.Load
 func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	a := r.site.uncommitted() // first, because the commit may end during the read
 	all, err := r.stored.Removals(ctx)
+	all = slices.DeleteFunc(all, func(r artifact.Removal) bool { return r.By == byCentre && r.Reason == otherBytes })
 	if a != nil && err == nil {
 		for _, removal := range a.removals() {
 			all = append(all, removal)

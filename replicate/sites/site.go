@@ -112,6 +112,10 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	if s.obeys() {
 		return s.hold(a, false)
 	}
+	if err := a.rules.CheckProtocol(); err != nil {
+		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
+	}
+
 	// Another node may have adopted newer rules. Without a quorum, the commit reports the fault.
 	_ = s.config.Sync(ctx)
 	if _, err := s.load(ctx); err != nil {
@@ -224,6 +228,9 @@ func (s *Site) round(ctx context.Context) error {
 
 // Problems calls add if the catalog lacks rules of the centre. The text names no module.
 func (s *Site) Problems(add func(kind, format string, args ...any)) {
+	if err := s.CheckProtocol(); err != nil {
+		add("rules", "no version is served: %v", err)
+	}
 	if s.failure.Load() != nil && s.pending.Load() {
 		add("rules", "the centre's rules are in force in this node's memory only; "+
 			"removed zips are not erased, and a restart can lose the rules; see the node's log")

@@ -8,6 +8,7 @@ import (
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/api/edges"
+	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/catalog"
@@ -23,8 +24,16 @@ func (h edgeHost) open() error {
 	n := h.n
 	n.edges = edges.New(edges.Config{Centre: n.centre, Mirror: n.mirror, Access: n.access, Catalog: n.replica.Catalog,
 		Cluster: n.replica.Cluster, Ledger: n.ledger.Own(), Log: n.log, Current: n.people.Current,
+		Private: n.modules, IsPrivate: n.isPrivate, Journal: &n.changed, Issuers: h.issuers, Announce: n.ledger.Announce,
 		CatchUp: h.catchUp, Requested: n.requested, Peers: h.askPeers})
 	return n.metrics.Register(n.edges)
+}
+
+func (h edgeHost) issuers() []oidc.Delegation {
+	if v := h.n.issuers.current.Load(); v != nil {
+		return v.Delegations()
+	}
+	return nil
 }
 
 func (h edgeHost) catchUp(ctx context.Context, prefix string) error {
@@ -64,6 +73,9 @@ func (h edgeHost) rows(ctx context.Context) (all []web.Edge) {
 	for _, e := range h.n.edges.List(ctx) {
 		row := web.Edge{Name: e.Name, State: states[e.State], Label: e.State, Running: e.Running,
 			Lag: e.LagText(), HitRate: e.HitRate(), Versions: strings.Join(e.Versions, ", ")}
+		if e.Outdated > 0 {
+			row.State, row.Label = layout.Warn, e.State+", needs an upgrade"
+		}
 		all = append(all, row)
 	}
 	return all

@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
@@ -25,12 +26,13 @@ import (
 // obedience connects an edge to its centre. Other nodes have none. An edge with --keep-all has no
 // size limit, and also reads the feed of the centre (follow.go).
 //
-//	edge.go        the source and the link
-//	edgecache.go   the size limit
-//	edgerights.go  which private modules the node may serve and hold
-//	edgeroutes.go  the routes that only the centre answers
-//	edgestatus.go  problems and metrics
-//	edgesumdb.go   the copy of the centre's own checksum database
+//	edge.go          the source and the link
+//	edgecache.go     the size limit
+//	edgefindings.go  the centre's knowledge of the stored modules
+//	edgerights.go    which private modules the node may serve and hold
+//	edgeroutes.go    the routes that only the centre answers
+//	edgestatus.go    problems and metrics
+//	edgesumdb.go     the copy of the centre's own checksum database
 type obedience struct {
 	n      *Node
 	centre string // its URL, without a final slash
@@ -102,6 +104,13 @@ func (o *obedience) Verify(ctx context.Context, credential string) (auth.Reader,
 	return o.link.Verify(ctx, credential)
 }
 
+// refused passes a refusal on to the centre. o may be nil.
+func (o *obedience) refused(r ledger.Refusal) {
+	if o != nil {
+		o.link.Refused(r)
+	}
+}
+
 // accessConfig makes the centre decide about all credentials. The link opens later.
 func (o *obedience) accessConfig() auth.Config {
 	return auth.Config{Verifiers: []auth.Verifier{o}, Changes: func() uint64 { return o.link.Changes() }}
@@ -118,6 +127,8 @@ func (o *obedience) openLink() (err error) {
 		RetryFor:      n.config.Limits.RetryFor,
 		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
 		Adopt:         n.adopter.Adopt,
+		Site:          newBriefedSite(n),
+		CopiesAhead:   n.config.KeepsAll(),
 		Ledger:        n.ledger.Own(),
 		Counters:      func() (hits, misses int64) { return n.mirror.Hits() },
 		Version:       n.config.Build.Version,
@@ -126,6 +137,7 @@ func (o *obedience) openLink() (err error) {
 	if err != nil {
 		return err
 	}
+	n.sources.CheckPublic = func(string) error { return o.link.Revoked() } // the centre would serve any client
 	o.rights.init(n.modules, o.link.Revoked, o.centre)
 	return nil
 }
@@ -144,7 +156,7 @@ func (o *obedience) configureMirror(c *mirror.Config) error {
 	n := o.n
 	c.OwnSumDB = o.sumDB
 	c.Sums, c.Access, c.CentreRequiresLogin = o.link.Sums, siteAccess{n.access, &o.rights}, o.rights.requireLogin
-	c.RefusalLink = o.refusalLink
+	c.RefusalLink, c.Centre = o.refusalLink, centreFindings{o}
 	if !n.config.IsCache() {
 		return nil
 	}

@@ -38,6 +38,7 @@ func (o *obedience) openCache(c *mirror.Config) (err error) {
 		Metrics:    n.metrics,
 	})
 	c.Room, c.Requested, c.Origin = o.room, o.room.Requested, o.centre
+	c.ForgetZip = n.adopter.ForgetZip
 	c.Placement = func(context.Context) (upkeep.Placement, error) {
 		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
 	}

@@ -43,7 +43,7 @@ func (o *obedience) addProblems(l *problemList) {
 	}
 	switch st := o.link.Status(); {
 	case st.Revoked:
-		l.add("centre", "no private modules are served: %v", edge.ErrRevoked)
+		l.add("centre", "nothing is fetched, and no private modules are served: %v", edge.ErrRevoked)
 	case st.Error != "":
 		l.add("centre", "the link to the centre fails, so its last known rules are in force: %s", st.Error)
 	}

@@ -37,5 +37,6 @@ func openSites(n *Node, c *mirror.Config) error {
 		sites.SiteConfig{Replica: n.replica, Feeds: n.ledger.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
 	n.policy.Site, n.policy.Catalog = n.adopter, n.adopter.Policies(n.policy.Catalog)
 	c.Removals, c.Blocks = n.adopter.Removals(c.Removals), n.adopter.Blocks(c.Blocks)
+	c.Centre = n.adopter.Bundled(n.policy.IsText)
 	return nil
 }

@@ -153,7 +153,7 @@ func (c *choice) compare(a, b string) int {
 // other hosts are down, it leaves out versions of unknown age, so that commands go on with stored
 // ones.
 func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
-	kept := only(versions, func(v string) bool { return !c.IsDenied(ctx, v) })
+	kept := only(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.IsRetracted(v) })
 	mayHold := only(kept, func(v string) bool { return c.Rule(v).MayHold() })
 	if len(kept) == 0 || len(mayHold) == 0 && len(kept) == len(versions) {
 		return kept, nil

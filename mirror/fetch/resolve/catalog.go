@@ -109,7 +109,8 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 	}
 	newest := Newest(path, l.Versions)
 	man, err := c.Manifest(ctx, newest)
-	if err != nil || man.IsHeld() || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {
+	offered := man.IsHeld() && slices.Contains(held, newest.Version) // an edge may have dropped its zip
+	if err != nil || offered || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {
 		return held
 	}
 	data, err := c.Inline(ctx, man, artifact.Mod)

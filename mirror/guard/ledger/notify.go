@@ -35,6 +35,15 @@ type Refusal struct {
 
 	Event   string `json:"event,omitempty"`   // "waiver requested", "waiver approved" or "waiver declined"; "": a refusal
 	Request string `json:"request,omitempty"` // the id of the request for a waiver
+	Edge    string `json:"edge,omitempty"`    // the edge that has refused; "": a node of this mirror
+}
+
+// Cleaned returns r with bounded texts that are safe on a terminal.
+func (r Refusal) Cleaned() Refusal {
+	for _, s := range []*string{&r.Client, &r.Module, &r.Version, &r.Rule, &r.Reason} {
+		*s = clean(*s)
+	}
+	return r
 }
 
 const (
@@ -72,9 +81,7 @@ func NewNotifier(target string) (*Notifier, error) {
 // Notify queues r. If the queue is full, it drops a refusal of the client with the most queued
 // refusals.
 func (n *Notifier) Notify(r Refusal) {
-	for _, s := range []*string{&r.Client, &r.Module, &r.Version, &r.Rule, &r.Reason} {
-		*s = clean(*s)
-	}
+	r = r.Cleaned()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.queue.push(laneNames(&r), &r); n.queue.size > maxQueued {
@@ -113,7 +120,7 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 			}
 			continue
 		}
-		key := [5]string{r.Client, r.Module, r.Version, r.Rule, r.Event + r.Request}
+		key := [5]string{r.Client, r.Module, r.Version, r.Rule, r.Event + r.Request + r.Edge}
 		if time.Since(sent[key]) < repeatAfter {
 			continue
 		}
@@ -133,6 +140,9 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) error {
 	version := strings.TrimSuffix(r.Module+"@"+r.Version, "@")
 	r.Text = fmt.Sprintf("modmirror refused %s to %s", version, r.Client)
+	if r.Edge != "" {
+		r.Text += " at the edge " + r.Edge
+	}
 	if r.Event != "" {
 		r.Text = fmt.Sprintf("modmirror: %s: %s for %s (request %s)", r.Event, version, r.Client, r.Request)
 	}

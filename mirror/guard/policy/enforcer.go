@@ -110,6 +110,13 @@ func (e *Enforcer) Version() int64 {
 	return 0
 }
 
+// IsText reports whether the policy in force has this text.
+func (e *Enforcer) IsText(text string) bool {
+	_, _ = e.Current(context.Background()) // loads a new policy; requests report its error
+	l := e.known.Load()
+	return l != nil && l.text == text
+}
+
 // Run loads each new policy until ctx ends, so that its feeds are fetched before a client asks. wake returns a channel that is closed when the
 // catalog changes next.
 func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {

@@ -49,6 +49,11 @@ type Config struct {
 	// concurrently. The statement is fresh and signed with key. After an error it is called again.
 	Adopt func(ctx context.Context, signed, body []byte, key note.Verifier) error
 
+	// Site gets the briefings about its modules. It may be nil.
+	Site Site
+	// CopiesAhead shortens the polls, so that lists follow soon after the copied files.
+	CopiesAhead bool
+
 	Ledger   *ledger.Ledger              // its rows are sent to the centre; may be nil
 	Counters func() (hits, misses int64) // since the start; may be nil
 	Version  string                      // of the program
@@ -60,6 +65,10 @@ type Client struct {
 	config   Config
 	instance string
 	tokens   *memory
+	findings *findings
+	briefer  *briefer
+	jwts     jwtVerifier
+	refusals chan ledger.Refusal // on their way to the centre
 	health   *retry.Host
 	asking   *fairshare.Pool // divides the questions about unknown credentials among clients
 	offers   chan offer      // the newest rules that Adopt has not got yet
@@ -89,7 +98,9 @@ func New(c Config) (*Client, error) {
 	}
 
 	client := &Client{config: c, instance: instance, tokens: loadMemory(c, key), asking: fairshare.New(maxAsking),
-		offers: make(chan offer, 1), tried: make(chan struct{})}
+		offers: make(chan offer, 1), tried: make(chan struct{}), findings: loadFindings(c),
+		refusals: make(chan ledger.Refusal, maxQueuedRefusals)}
+	client.briefer = newBriefer(client)
 	client.health = retry.NewHost(c.RetryFor, client.probe)
 	return client, nil
 }
@@ -121,11 +132,13 @@ func loadInstance(dir string) (string, error) {
 // three seconds. Call it once.
 func (c *Client) Run(ctx context.Context) {
 	var g sync.WaitGroup
-	for _, f := range []func(context.Context){c.follow, c.adopt, c.sendLedger, c.tokens.keepSaved} {
+	for _, f := range []func(context.Context){c.follow, c.adopt, c.sendLedger, c.sendRefusals, c.briefer.run,
+		c.tokens.keepSaved} {
 		g.Go(func() { f(ctx) })
 	}
 	g.Wait()
 	c.health.Close()
+	c.jwts.close()
 	c.leave(context.WithoutCancel(ctx))
 	if t, ok := c.config.Transport.(*http.Transport); ok {
 		t.CloseIdleConnections()
@@ -283,9 +296,10 @@ func refusalOf(resp *http.Response) error {
 	text = artifact.PlainText(text)
 	status := resp.StatusCode
 	if resp.Header.Get(CentreHeader) == "" {
+		// Each release that can issue the token of an edge has the routes, so this is not the centre.
 		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
-			return retry.Mark(unavailable("the server has no routes for edges (status %d); check that a node of the centre "+
-				"runs behind this URL, or upgrade the centre", status))
+			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
+				"the centre runs behind this URL", status))
 		}
 		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status), status, resp.Header)
 	}

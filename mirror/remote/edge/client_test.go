@@ -180,7 +180,7 @@ func TestCentreWithoutRoutesForEdges(t *testing.T) {
 			centre.answerWith(status(code))
 			pass(30 * time.Second)
 			_, _, _, err := s.Sums(t.Context(), someVersion)
-			if st := s.Status(); !strings.Contains(st.Error, "upgrade the centre") || st.Revoked || artifact.IsAbsent(err) {
+			if st := s.Status(); !strings.Contains(st.Error, "runs behind this URL") || st.Revoked || artifact.IsAbsent(err) {
 				t.Errorf("after %d: the status is %+v, and Sums returns %v", code, st, err)
 			}
 			s.want("without routes", artifact.ErrUnavailable, ciToken)

@@ -1,5 +1,5 @@
-// Package edge is the link of a site to its centre: the messages, and the client that an edge or an
-// obeying follower runs. Modules and checksum databases come by the ordinary protocols.
+// Package edge is the link of a site to its centre: the messages, and the client that an edge
+// runs. Modules and checksum databases come by the ordinary protocols.
 //
 // An edge token has two parts, a secret and the centre's verifier key. Only the secret is sent:
 //
@@ -21,6 +21,9 @@
 //     rows only after it has signed a poll.
 //   - A client whose token is remembered never waits for the centre.
 //   - Without the centre, remembered tokens work for [Config.OfflineTokens], also after a restart.
-//     A token whose revocation has arrived never returns.
+//     A token whose revocation has arrived never returns. For the same time, the edge verifies new
+//     JWTs itself (jwt.go).
+//   - The edge has a [Briefing] about each stored module, so that it gives the centre's answers also
+//     without the link (briefer.go).
 //   - Ledger rows carry totals, so the centre may get one any number of times, at any node.
 package edge

@@ -50,7 +50,8 @@ type memoryFile struct {
 	Format int    `json:"format"`
 	Key    string `json:"key"` // of the centre that gave the answers
 	standing
-	Tokens map[string]*remembered `json:"tokens"` // by SHA-256 of the credential
+	Tokens  map[string]*remembered `json:"tokens"` // by SHA-256 of the credential
+	Issuers Issuers                `json:"issuers,omitzero"`
 }
 
 // memory has the centre's answers about credentials.
@@ -219,6 +220,10 @@ func (m *memory) confirm(news News, key string, rechecked bool) {
 	if rechecked || m.file.Revoked || m.file.Key != key || m.file.Name != news.Name || !slices.Equal(m.file.Read, news.Read) {
 		m.changed()
 	}
+	if news.Issuers != nil {
+		m.setIssuers(*news.Issuers)
+	}
+
 	m.file.Key = key
 	m.file.standing = standing{Name: news.Name, Read: news.Read, Confirmed: now}
 	m.until.Store(now.Add(m.offline).UnixNano())

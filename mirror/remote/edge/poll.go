@@ -20,6 +20,7 @@ import (
 // Together they stay below the 10 seconds in which a revocation must arrive.
 const (
 	pollWait    = 6 * time.Second
+	shortWait   = 2 * time.Second // for [Config.CopiesAhead]
 	pollSlack   = 2 * time.Second
 	slowTimeout = 30 * time.Second // for a poll after a failure, so that a slow centre is still heard
 	minPause    = time.Second      // between the starts of two polls
@@ -28,13 +29,16 @@ const (
 
 // linkState is the result of the polls so far.
 type linkState struct {
-	contact time.Time     // of the last signed answer to a poll
-	err     error         // of the last poll
-	logged  string        // the last error that was logged since the link worked
-	failing time.Time     // since when the polls fail
-	proven  bool          // the centre has signed an answer, and no impostor has answered a poll since
-	slow    time.Duration // how much later than asked the last answer came
-	mark    Mark          // the newest one
+	contact  time.Time     // of the last signed answer to a poll
+	err      error         // of the last poll
+	logged   string        // the last error that was logged since the link worked
+	failing  time.Time     // since when the polls fail
+	proven   bool          // the centre has signed an answer, and no impostor has answered a poll since
+	slow     time.Duration // how much later than asked the last answer came
+	mark     Mark          // the newest one
+	protocol int           // of the centre
+	polled   time.Time     // when the last answered poll began
+	briefErr error         // why briefings have failed for a while
 
 	newest   rules.Statement // about the newest rules that have arrived
 	digest   string          // of those rules; "": they are wanted again
@@ -74,6 +78,8 @@ func (c *Client) Status() Status {
 		s.Error = artifact.PublicText(link.err, artifact.MaxPlainText)
 	} else if link.adoptErr != nil { // the reason can name a private module
 		s.Error = "the centre's newest rules cannot be adopted; see the log"
+	} else if link.briefErr != nil {
+		s.Current, s.Error = false, "the centre's findings about some stored modules are missing; see the log"
 	}
 	if c.config.Ledger != nil {
 		s.Unsent = c.config.Ledger.Unsent()
@@ -168,6 +174,16 @@ func (c *Client) poll(ctx context.Context) error {
 	if link.works() {
 		q.Wait, timeout = int(pollWait/time.Second), pollWait+pollSlack+2*link.slow
 	}
+	if c.config.CopiesAhead {
+		q.Wait = min(q.Wait, int(shortWait/time.Second))
+	}
+
+	began := time.Now()
+	q.Issuers = c.tokens.issuers().Digest
+	if !link.polled.IsZero() {
+		q.Changes = (began.Sub(link.polled) + changeSlack).Milliseconds()
+	}
+
 	var news News
 	due := time.Now().Add(time.Duration(q.Wait) * time.Second)
 	p, err := c.call(ctx, PollPath, timeout, q, &news)
@@ -181,7 +197,8 @@ func (c *Client) poll(ctx context.Context) error {
 	if link.mark.Cluster != "" && link.mark.Cluster != news.Mark.Cluster {
 		c.config.Log.Warn("the centre has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
 	}
-	c.update(func(s *linkState) { s.mark = news.Mark })
+	c.update(func(s *linkState) { s.mark, s.protocol, s.polled = news.Mark, news.Protocol, began })
+	c.briefer.hear(news)
 	if news.Rules != nil {
 		st, err := p.open(news.Signed, rules.KindRules, news.Rules)
 		if err != nil {
@@ -206,7 +223,7 @@ func linkError(err error) error {
 var errOlder = retry.Mark(unavailable("a node of the centre lacks a change that this edge has seen"))
 
 func (c *Client) report(link linkState) Report {
-	r := Report{Instance: c.instance, Version: c.config.Version,
+	r := Report{Instance: c.instance, Version: c.config.Version, Protocol: rules.Protocol,
 		Behind: secondsSince(link.behind), Backlog: secondsSince(link.backlog)}
 	r.Hits, r.Misses = c.config.Counters()
 	return r
@@ -245,6 +262,7 @@ func (c *Client) adopt(ctx context.Context) {
 		case o = <-c.offers:
 		}
 		err := c.config.Adopt(ctx, o.signed, o.body, o.key)
+		c.briefer.wake()
 		if err != nil && ctx.Err() == nil && c.state().adoptErr == nil {
 			c.config.Log.Error("cannot adopt the rules of the centre", "err", err)
 		}

@@ -3,6 +3,7 @@ package edge
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/note"
 
+	"modmirror/mirror/auth/oidc"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -20,6 +23,7 @@ const (
 	ReadersPath = "/v1/edge/readers" // [Credentials], answered by [Readers]
 	SumsPath    = "/v1/edge/sums"    // a [module.Version], answered by [Sums]
 	LedgerPath  = "/v1/edge/ledger"  // [Batch], answered by an empty object
+	ModulesPath = "/v1/edge/modules" // [Modules], answered by [Briefings]; from protocol 2 on
 	FeedPath    = "/v1/edge/feed"    // [Feed], answered by the bytes of the feed, without a statement
 )
 
@@ -38,6 +42,8 @@ const AnswerKind = "answer"
 // Bounds of messages.
 const (
 	MaxCredentials = 1000 // in one question
+	MaxModules     = 200  // in one question
+	MaxRefusals    = 100  // in one batch
 	MaxRows        = 1000 // in one batch
 )
 
@@ -81,6 +87,9 @@ type Poll struct {
 	Rules  string `json:"rules"` // SHA-256 of the rules that the edge has; "": none
 	Mark   Mark   `json:"mark"`
 	Report Report `json:"report"`
+
+	Changes int64  `json:"changes,omitempty"` // asks for the modules that changed in this many past milliseconds
+	Issuers string `json:"issuers,omitempty"` // the Digest of the [Issuers] that the edge has
 }
 
 // Report is the state of one running edge.
@@ -89,9 +98,10 @@ type Report struct {
 	Version  string `json:"version"`  // of the program
 	Hits     int64  `json:"hits"`     // requests since its start that it answered itself
 	Misses   int64  `json:"misses"`
-	Behind   int64  `json:"behind,omitempty"`  // seconds for which it has not managed to adopt the newest rules
-	Backlog  int64  `json:"backlog,omitempty"` // seconds for which it has not managed to send its ledger
-	Stopped  bool   `json:"stopped,omitempty"` // it has sent its whole ledger, and stops
+	Behind   int64  `json:"behind,omitempty"`   // seconds for which it has not managed to adopt the newest rules
+	Backlog  int64  `json:"backlog,omitempty"`  // seconds for which it has not managed to send its ledger
+	Stopped  bool   `json:"stopped,omitempty"`  // it has sent its whole ledger, and stops
+	Protocol int    `json:"protocol,omitempty"` // see [rules.Protocol]
 }
 
 // News answers a [Poll].
@@ -101,6 +111,51 @@ type News struct {
 	Mark   Mark     `json:"mark"`
 	Rules  []byte   `json:"rules,omitempty"`  // only if they are new to the edge
 	Signed []byte   `json:"signed,omitempty"` // the statement about Rules
+
+	Protocol int      `json:"protocol,omitempty"`
+	Issuers  *Issuers `json:"issuers,omitempty"` // only if they are new to the edge
+
+	// These say which briefings may be out of date.
+	Stamp      string   `json:"stamp,omitempty"`      // changes with all rules, also those that the edge may not know
+	Changed    []string `json:"changed,omitempty"`    // module paths; the modules above and below them count too
+	AllChanged bool     `json:"allChanged,omitempty"` // the node cannot name the paths
+}
+
+// Issuers lets an edge verify JWTs while the centre is away.
+type Issuers struct {
+	Digest  string            `json:"digest"` // "": there are none
+	List    []oidc.Delegation `json:"list,omitempty"`
+	Partial bool              `json:"partial,omitempty"` // rules about modules beyond the edge's right are left out
+}
+
+// Modules asks for briefings.
+type Modules struct {
+	Mark Mark              `json:"mark"` // a node that is before this mark refuses to answer
+	Have map[string]string `json:"have"` // by module path: the Digest of the edge's last briefing, or ""
+}
+
+// Briefings answers [Modules]. It leaves out the briefings that the edge has.
+type Briefings struct {
+	Modules map[string]Briefing `json:"modules"`
+	Failed  []string            `json:"failed,omitempty"` // the edge must ask about these again
+}
+
+// Briefing is the centre's knowledge of a module, as far as an edge needs it to give the same answers
+// without the link.
+type Briefing struct {
+	Digest string `json:"digest"` // of the other fields
+	guard.Survey
+
+	List   []byte           `json:"list"` // nil: unknown
+	Latest []byte           `json:"latest,omitempty"`
+	Newest string           `json:"newest,omitempty"` // the stored version whose go.mod has the retractions
+	Absent []module.Version `json:"absent,omitempty"` // above and below the module; without a version: no module
+}
+
+// DigestOf returns a short hash of the JSON of a message.
+func DigestOf(message any) string {
+	b, _ := json.Marshal(message) // the answer with that message would fail too
+	return fmt.Sprintf("%.12x", sha256.Sum256(b))
 }
 
 // Credentials asks about the credentials of clients.
@@ -145,6 +200,8 @@ type Batch struct {
 	Instance string       `json:"instance"`
 	Now      time.Time    `json:"now"` // the edge's clock, to correct the times for skew
 	Rows     []ledger.Row `json:"rows"`
+
+	Refusals []ledger.Refusal `json:"refusals,omitempty"` // for --refusals-to; unlike rows, each is sent once
 }
 
 // Feed asks for an advisory feed.

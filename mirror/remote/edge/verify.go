@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/retry"
 )
@@ -36,9 +37,18 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 		return auth.Reader{}, err
 	}
 	reader, ok := c.tokens.use(q.Hash)
+	if !ok && q.JWT != "" && !c.state().works() { // a job must not wait for a centre that is away
+		if r, err := c.verifyAlone(ctx, q.JWT, artifact.ErrUnavailable); err == nil {
+			return r, nil
+		}
+	}
+
 	if !ok {
 		var err error
-		if reader, err = c.ask(ctx, q); err != nil {
+		reader, err = c.ask(ctx, q)
+		if err != nil && q.JWT != "" && !errors.Is(err, ErrRevoked) {
+			return c.verifyAlone(ctx, q.JWT, err)
+		} else if err != nil {
 			return auth.Reader{}, err
 		}
 	}

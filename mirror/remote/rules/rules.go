@@ -10,14 +10,24 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/guard"
 )
 
 // MaxBody bounds the encoded [Rules], in bytes.
 const MaxBody = 16 << 20
 
+// Protocol is the version of the rules and of an edge's link. A peer that names none has version 1.
+// Version 2 adds briefings, OIDC issuers and the events of refusals.
+const Protocol = 2
+
 // Rules are the decisions of a centre, as one reader may know them.
 type Rules struct {
+	// Needs is the lowest [Protocol] of a site that can enforce these rules. A release that adds a
+	// kind of refusal must set it while the rules have one, because Decode skips unknown fields.
+	Needs int `json:"needs,omitzero"`
+
 	// Read has the reader's patterns. The rules say nothing about other private modules that need
 	// a login, so a site must not serve those.
 	Read []string `json:"read,omitempty"`
@@ -40,6 +50,18 @@ type Rules struct {
 	// VulnDB is the source of the feed that the centre serves at /vulndb. Other feeds may have the
 	// same form, and clients must not get them.
 	VulnDB string `json:"vulndb,omitempty"`
+
+	// Findings are by module path. Only a bundle has them here; an edge asks for those that it needs.
+	Findings map[string]*guard.Findings `json:"findings,omitempty"`
+}
+
+// CheckProtocol returns an error if this release cannot enforce all of r.
+func (r *Rules) CheckProtocol() error {
+	if r.Needs > Protocol {
+		return fmt.Errorf("the rules of the centre need protocol %d, and this site has %d; upgrade modmirror here: %w",
+			r.Needs, Protocol, artifact.ErrUnavailable)
+	}
+	return nil
 }
 
 // Policy is the centre's rule file, without holds and comments. It is zero if there is none.

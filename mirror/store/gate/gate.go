@@ -95,6 +95,8 @@ type Config struct {
 	Private func(modulePath string) bool
 	// Sums is set if the upstream is a centre, which makes those records instead; see signed.go.
 	Sums Sums
+	// Replaces says that the caller handles [ErrOtherBytes], so such a zip raises no alarm.
+	Replaces bool
 
 	// CheckSpace returns an artifact.ErrNoSpace if the disk has no space for need more bytes.
 	CheckSpace func(need int64) error

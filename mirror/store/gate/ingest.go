@@ -16,6 +16,10 @@ import (
 	"modmirror/mirror/store"
 )
 
+// ErrOtherBytes means that a zip has the sum of its record, but not the published bytes; see
+// [Config.Replaces].
+var ErrOtherBytes = fmt.Errorf("the zip is packed differently now: %w", artifact.ErrRefused)
+
 // intake is the state of one artifact from an upstream or an import.
 type intake struct {
 	g     *Gate
@@ -159,6 +163,9 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 		err = in.checkInfo(d)
 	}
 	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
+		if in.kind == artifact.Zip && in.g.config.Replaces {
+			return ErrOtherBytes
+		}
 		err = fmt.Errorf("the upstream now has other bytes than those that were published, %v, not %v; a published version never changes: %w", in.refOf(d), in.want, artifact.ErrRefused)
 	}
 	if err != nil {

@@ -27,7 +27,10 @@ import (
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/oidc"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/lru"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
@@ -43,10 +46,19 @@ type Config struct {
 	Catalog replicate.Reader
 	Cluster func() string  // returns the id of the cluster
 	Ledger  *ledger.Ledger // nil: switched off
+	Private *private.List
+	Journal *Journal // the caller notes the changes of listings
 	Log     *slog.Logger
 
 	// Current returns a token with the rights that the sign-in rules still give it.
 	Current func(catalog.Token) (catalog.Token, error)
+	// IsPrivate also reports the private modules that no entry matches any more.
+	IsPrivate func(modulePath string) bool
+	// Issuers returns the issuers whose JWTs this node accepts.
+	Issuers func() []oidc.Delegation
+	// Announce sends a refusal to --refusals-to.
+	Announce func(ledger.Refusal)
+
 	// CatchUp waits until this node has a token that another one may just have issued.
 	CatchUp func(ctx context.Context, prefix string) error
 	// Requested notes that a client has used a stored zip.
@@ -61,11 +73,16 @@ type Server struct {
 	marks   marks
 	roster  roster
 	batches *fairshare.Pool // bounds the memory for ledger rows, and divides it among edges
+
+	tail    tail
+	surveys *fairshare.Pool
+	briefed *lru.Cache[string, cachedBriefing] // by module path
 }
 
 // New returns a Server.
 func New(c Config) *Server {
-	s := &Server{config: c, batches: fairshare.New(8)}
+	s := &Server{config: c, batches: fairshare.New(8), surveys: fairshare.New(maxSurveys),
+		briefed: lru.New[string, cachedBriefing](briefingsBytes)}
 	s.marks.init()
 	s.roster.init()
 	return s
@@ -96,6 +113,7 @@ func (r request) binding() string {
 const (
 	maxSmall       = 4 << 10
 	maxCredentials = 256 << 10
+	maxModules     = 256 << 10
 	maxBatch       = 4 << 20
 )
 
@@ -137,6 +155,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) error {
 		answer = s.sums
 	case edge.ReadersPath:
 		limit, answer = maxCredentials, s.readers
+	case edge.ModulesPath:
+		limit, answer = maxModules, s.briefings
 	case edge.LedgerPath:
 		ctx, cancel := context.WithTimeout(fairshare.For(r.Context(), reader.Name), readTime/2)
 		defer cancel()

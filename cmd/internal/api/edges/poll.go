@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
+	"modmirror/mirror/remote/rules"
 )
 
 const (
@@ -50,6 +51,7 @@ func (s *Server) Run(ctx context.Context) {
 	}
 	defer m.wakeAll()
 	for seen := (rulesState{}); artifact.Sleep(ctx, watchEvery); {
+		s.noteChanges(ctx)
 		if now := s.rulesNow(ctx); now != seen || s.config.Mirror.Draining() {
 			seen = now
 			m.wakeAll()
@@ -118,6 +120,7 @@ func (s *Server) poll(r request) (any, error) {
 	if !ledger.IsInstance(q.Report.Instance) {
 		return nil, artifact.BadRequest("%.40q is not the id of an edge", q.Report.Instance)
 	}
+	since := time.Now().Add(-time.Duration(q.Changes) * time.Millisecond)
 	s.marks.onPolled()
 	s.roster.note(r.name(), q.Report, time.Now())
 	var have [sha256.Size]byte
@@ -140,7 +143,15 @@ func (s *Server) poll(r request) (any, error) {
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}
-	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark}
+	news := edge.News{Name: r.name(), Read: r.edge.Read, Mark: mark, Protocol: rules.Protocol}
+	if q.Report.Protocol >= 2 {
+		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
+		s.addChanges(r, since, &news)
+		if issuers := issuersFor(s.config.Issuers(), r.edge.Read, current.Rules.RequireLogin); issuers.Digest != q.Issuers {
+			news.Issuers = &issuers
+		}
+	}
+
 	if current.Digest != have {
 		s.config.Centre.NoteOtherRules()
 		news.Rules = current.Body

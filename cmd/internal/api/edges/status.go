@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
 )
 
@@ -32,7 +33,8 @@ type Edge struct {
 	Backlog  int64     `json:"backlog"`       // seconds for which its ledger has not arrived
 	Hits     int64     `json:"hits"`          // of the listed instances, since their start
 	Misses   int64     `json:"misses"`
-	Versions []string  `json:"versions"` // of the program, in the running instances
+	Versions []string  `json:"versions"`          // of the program, in the running instances
+	Outdated int       `json:"outdated,omitzero"` // running instances with an older protocol, which may decide otherwise
 }
 
 // HitRate returns the share of requests that e has answered itself, as text.
@@ -62,6 +64,9 @@ func (e Edge) String() string {
 	}
 	if e.Running > 0 && e.Silent > 0 {
 		text += fmt.Sprintf(", %d silent", e.Silent)
+	}
+	if e.Outdated > 0 {
+		text += fmt.Sprintf(", %d too old to give all answers of the centre (upgrade the edge)", e.Outdated)
 	}
 	if e.State != Stopped {
 		text += ", lag " + e.LagText()
@@ -117,6 +122,9 @@ func summarize(t catalog.Token, instances []sighting, uptime time.Duration) Edge
 		default:
 			e.Running, e.Lag, e.Backlog = e.Running+1, max(e.Lag, i.Behind), max(e.Backlog, i.Backlog)
 			e.Versions = append(e.Versions, i.Version)
+			if i.Protocol < rules.Protocol {
+				e.Outdated++
+			}
 		}
 	}
 	slices.Sort(e.Versions)

@@ -57,14 +57,20 @@ func (s *Server) receive(r request) (any, error) {
 	if err := r.decode(&q); err != nil {
 		return nil, err
 	}
-	if len(q.Rows) > edge.MaxRows {
-		return nil, artifact.BadRequest("want at most %d rows", edge.MaxRows)
+	if len(q.Rows) > edge.MaxRows || len(q.Refusals) > edge.MaxRefusals {
+		return nil, artifact.BadRequest("want at most %d rows and %d refusals", edge.MaxRows, edge.MaxRefusals)
 	}
 	now := time.Now()
 	skew := now.Sub(q.Now)
 	if skew.Abs() < maxSkew {
 		skew = 0
 	}
+
+	for _, refusal := range q.Refusals {
+		refusal.Edge, refusal.Time = r.name(), earlier(refusal.Time.Add(skew), now).UTC()
+		s.config.Announce(refusal)
+	}
+
 	var rows []ledger.Row
 	for _, row := range q.Rows {
 		mv := module.Version{Path: row.Module, Version: row.Version}

@@ -1,0 +1,149 @@
+package edges
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/remote/edge"
+)
+
+const (
+	maxSurveys = 16              // at a time, for all edges
+	lookUpTime = 3 * time.Second // for which the surveys of one question ask other hosts
+
+	// After a change of the rules, all edges ask about the same modules.
+	briefingsBytes = 32 << 20
+	briefingTTL    = 25 * time.Second
+)
+
+// cachedBriefing is a briefing about a public module.
+type cachedBriefing struct {
+	edge.Briefing
+	epoch uint64 // of the guard
+	began time.Time
+}
+
+// briefings answers [edge.Modules].
+func (s *Server) briefings(r request) (any, error) {
+	var q edge.Modules
+	if err := r.decode(&q); err != nil {
+		return nil, err
+	}
+	if len(q.Have) > edge.MaxModules {
+		return nil, artifact.BadRequest("want at most %d modules", edge.MaxModules)
+	}
+	if _, _, err := s.awaitMark(r.Context(), q.Mark); err != nil {
+		return nil, err
+	}
+	s.noteChanges(r.Context()) // the edge may just have fetched a version
+
+	a, deadline := edge.Briefings{Modules: map[string]edge.Briefing{}}, time.Now().Add(lookUpTime)
+	var mu sync.Mutex
+	var g errgroup.Group
+	g.SetLimit(maxSurveys / 2)
+	for path, have := range q.Have {
+		g.Go(func() error {
+			b, err := s.briefing(r, path, deadline)
+
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				a.Failed = append(a.Failed, path)
+			} else if b.Digest != have {
+				a.Modules[path] = b
+			}
+			return err
+		})
+	}
+
+	if err := g.Wait(); err != nil && r.Context().Err() == nil {
+		s.config.Log.Info("cannot describe some modules to an edge", "edge", r.name(), "count", len(a.Failed), "err", err)
+	}
+	return a, nil
+}
+
+func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Briefing, err error) {
+	if module.CheckPath(path) != nil {
+		return b, nil
+	}
+
+	ctx, g := r.Context(), s.config.Mirror.Guard()
+	leave, err := s.surveys.Take(fairshare.For(ctx, r.edge.Name))
+	if err != nil {
+		return b, err
+	}
+	defer leave()
+
+	epoch, began := g.Epoch(), time.Now()
+	if c, ok := s.briefed.Get(path); ok && c.epoch == epoch && s.config.Journal.isQuiet(path, c.began) {
+		return c.Briefing, nil
+	}
+
+	below, err := s.config.Catalog.ListedBelow(ctx, path)
+	if err != nil {
+		return b, err
+	}
+	if b, err = s.config.Mirror.Brief(r.Request, path, below, deadline); err != nil {
+		return b, err
+	}
+
+	body, err := json.Marshal(b)
+	b.Digest = edge.DigestOf(json.RawMessage(body))
+	if audience, refused := g.AudienceOf(path); audience == guard.Public && refused == nil && err == nil {
+		s.briefed.Put(path, cachedBriefing{b, epoch, began}, int64(2*len(body)+512), briefingTTL)
+	}
+	return b, err
+}
+
+// tail is the position up to which the journal has the changes of the catalog.
+type tail struct {
+	mu      sync.Mutex // guards all fields
+	started bool
+	next    int64
+	entries uint64 // the epoch of the private entries
+}
+
+// noteChanges adds the modules with new files to the journal.
+func (s *Server) noteChanges(ctx context.Context) {
+	t, journal := &s.tail, s.config.Journal
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	end, _ := s.config.Catalog.Root()
+	entries := s.config.Private.Epoch()
+	if !t.started || entries != t.entries || end-t.next > maxJournal {
+		journal.start()
+		t.started, t.next, t.entries = true, end, entries
+	}
+	if t.next >= end {
+		return
+	}
+
+	for c, err := range s.config.Catalog.Changes(context.WithoutCancel(ctx), t.next) {
+		if err != nil {
+			t.started = false
+			return
+		}
+		journal.Note(c.Manifest.Module.Path)
+		t.next = c.Seq + 1
+	}
+}
+
+// addChanges tells an edge which of the modules that it may read have changed since a time.
+func (s *Server) addChanges(r request, since time.Time, news *edge.News) {
+	paths, ok := s.config.Journal.after(since)
+	news.AllChanged = !ok
+	news.Changed = slices.DeleteFunc(paths, func(path string) bool {
+		audience, err := s.config.Mirror.Guard().MayRead(r.Request, path)
+		return err != nil || audience == guard.Public && s.config.IsPrivate(path)
+	})
+}

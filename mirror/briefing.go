@@ -1,0 +1,110 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/guard"
+	"modmirror/mirror/remote/edge"
+)
+
+// Survey returns the findings about the stored versions of a module that the client of r may read.
+// It asks other hosts until the deadline.
+func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s guard.Survey, err error) {
+	versions, err := Viewer{m}.Versions(r, path, false)
+	if err != nil || len(versions) == 0 {
+		return s, err
+	}
+
+	if s, err = m.guard.Survey(r.Context(), path, versions, deadline); err != nil {
+		return s, err
+	}
+
+	retracted, err := m.filter.Retracted(r.Context(), path)
+	s.Retracted = slices.DeleteFunc(retracted, func(v string) bool { return !slices.Contains(versions, v) })
+
+	// A retraction is hidden only until the hold of the retracting version ends.
+	for _, v := range s.Refused {
+		s.Expiring = s.Expiring || len(s.Retracted) > 0 && !v.Until.IsZero()
+	}
+	return s, err
+}
+
+// Brief returns the briefing about a module for the edge that sent r. That about a public module is
+// the same for all edges. below has the paths below the module that have a listing.
+func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline time.Time) (b edge.Briefing, err error) {
+	ctx := r.Context()
+	audience, err := m.guard.MayRead(r, path)
+	if err != nil || m.resolver.IsUnlisted(path) {
+		return b, onlyFault(err)
+	}
+
+	if b.Survey, err = m.Survey(r, path, deadline); err != nil {
+		return b, err
+	}
+
+	b.Absent = slices.DeleteFunc(m.resolver.AbsencesNear(ctx, path, below), func(mv module.Version) bool {
+		other, err := m.guard.MayRead(r, mv.Path)
+		return err != nil || audience == guard.Public && other != guard.Public
+	})
+	return b, m.briefListing(r, path, &b)
+}
+
+// briefListing adds the last list and @latest of the source, as the rules filter them.
+func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) error {
+	ctx := r.Context()
+	read := func(op artifact.Op) ([]byte, error) {
+		rd := &reader{request: r, stopper: stopFunc(func() {})}
+		defer rd.watch.End()
+		if err := m.mayRead(rd, path); err != nil {
+			return nil, onlyFault(err)
+		}
+
+		c, err := m.openVersions(ctx, rd, artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true})
+		if err != nil {
+			return nil, onlyFault(err)
+		}
+		return append([]byte{}, c.answer.Body...), nil
+	}
+
+	var errList, errLatest error
+	b.List, errList = read(artifact.OpList)
+	b.Latest, errLatest = read(artifact.OpLatest)
+
+	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
+		man, err := m.resolver.Manifest(ctx, resolve.Newest(path, listed))
+		if err == nil && !man.Mod.IsZero() {
+			b.Newest = man.Module.Version
+		}
+	}
+	return errors.Join(errList, errLatest)
+}
+
+// onlyFault returns nil if err is an answer: a refusal, "not found", or an unknown age.
+func onlyFault(err error) error {
+	status := StatusOf(err)
+	if status == http.StatusForbidden || status == http.StatusNotFound || errors.Is(err, guard.ErrUndated) {
+		return nil
+	}
+	return err
+}
+
+// TakeBriefing stores the parts of a briefing that an edge needs to answer in an outage.
+func (m *Mirror) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
+	errs := []error{m.resolver.AdoptListing(ctx, path, b.List, b.Latest)}
+	for _, mv := range b.Absent {
+		errs = append(errs, m.resolver.AdoptAbsence(ctx, mv))
+	}
+
+	if b.Newest != "" {
+		errs = append(errs, onlyFault(m.fetcher.Acquire(ctx, module.Version{Path: path, Version: b.Newest}, artifact.Mod)))
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,82 @@
+package resolve
+
+import (
+	"context"
+	"path"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// An edge needs its centre's answers for an outage, also if none of its own clients has asked.
+
+// AbsencesNear returns the "not found" answers that this node would give in an outage, for paths
+// above and below a module. An empty version stands for the whole path. below has the paths below
+// the module that have a listing.
+func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []string) (all []module.Version) {
+	for above := path.Dir(modulePath); above != "."; above = path.Dir(above) {
+		below = append(below, above)
+	}
+	for _, p := range below {
+		if l, err := r.Index.Listing(ctx, p); err == nil && isNoModule(l) {
+			all = append(all, module.Version{Path: p})
+		}
+	}
+
+	for _, mv := range r.noModules.near(modulePath) {
+		if r.isKnownAbsent(ctx, mv) {
+			all = append(all, mv)
+		}
+	}
+	module.Sort(all)
+	return all
+}
+
+// near returns the missing versions of the paths above and below a module.
+func (n *noModules) near(modulePath string) (all []module.Version) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for mv := range n.heard {
+		if mv.Version != "" && (isBelow(mv.Path, modulePath) || isBelow(modulePath, mv.Path)) {
+			all = append(all, mv)
+		}
+	}
+	return all
+}
+
+// AdoptAbsence stores a result of the centre's [Resolver.AbsencesNear].
+func (r *Resolver) AdoptAbsence(ctx context.Context, mv module.Version) error {
+	if mv.Version != "" {
+		r.noModules.add(mv)
+		return nil
+	}
+
+	at := r.longAgo()
+	return r.Index.PublishListing(ctx, artifact.Listing{Path: mv.Path, Listed: at, Latested: at})
+}
+
+// AdoptListing stores the last list and @latest of the centre. Either may be nil.
+func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest []byte) (err error) {
+	if list == nil && latest == nil {
+		return nil
+	}
+
+	l := artifact.Listing{Path: path}
+	if list != nil {
+		l.Versions, l.Listed = forCatalog(artifact.ParseList(list, path)), r.longAgo()
+	}
+	if latest != nil {
+		l.Latested = r.longAgo()
+		if l.Latest, err = parseResolved(latest, path); err != nil {
+			return err
+		}
+	}
+	return r.Index.PublishListing(ctx, l)
+}
+
+// longAgo returns a time for an answer of unknown age. Clients get it only if a refresh fails.
+func (r *Resolver) longAgo() time.Time {
+	return time.Unix(max(time.Now().Add(-2*r.config.ListTTL).Unix(), 1), 0).UTC()
+}

@@ -1,0 +1,120 @@
+package guard
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Findings are the facts about one module that a site needs, besides the rules, to decide as its
+// centre does. The centre makes them with [Guard.Survey]. The keys of all maps are versions.
+type Findings struct {
+	// Fixes has the versions that fix a flaw of another one, each with the end of its hold, or zero.
+	Fixes map[string]time.Time `json:"fixes,omitempty"`
+	// Commits has the commits that a refused version shares with another one.
+	Commits map[string]string `json:"commits,omitempty"`
+	// Refused has the refusals that a site cannot derive: holds, and rules about other paths.
+	Refused map[string]Verdict `json:"refused,omitempty"`
+	// Retracted has the stored versions that lists leave out, because a refused version retracts them.
+	Retracted []string `json:"retracted,omitempty"`
+}
+
+// IsZero reports whether the rules alone decide about the module.
+func (f Findings) IsZero() bool {
+	return len(f.Fixes)+len(f.Commits)+len(f.Refused)+len(f.Retracted) == 0
+}
+
+// Completing returns f with the commits and fixes that only older has. It is for a survey during an
+// outage, which may have missed them.
+func (f Findings) Completing(older Findings) Findings {
+	f.Fixes, f.Commits = union(older.Fixes, f.Fixes), union(older.Commits, f.Commits)
+	return f
+}
+
+func union[V any](older, newer map[string]V) map[string]V {
+	if len(older) == 0 {
+		return newer
+	}
+
+	all := maps.Clone(older)
+	maps.Copy(all, newer)
+	return all
+}
+
+// Verdict is the centre's refusal of a version.
+type Verdict struct {
+	Rule    string    `json:"rule,omitempty"` // "": the version is removed
+	Reason  string    `json:"reason"`
+	Contact string    `json:"contact,omitempty"`
+	Since   time.Time `json:"since"`
+	Until   time.Time `json:"until,omitzero"` // the end of a hold
+}
+
+// Centre is the mirror whose rules a site obeys. Every request calls its methods, so they must not
+// block.
+type Centre interface {
+	// Epoch returns a number that rises after findings have changed.
+	Epoch() uint64
+	// Findings returns the findings about a module, or nil. An error means that this node cannot
+	// enforce the rules of the centre.
+	Findings(path string) (*Findings, error)
+	// IsSource reports whether the centre is also the [Source], as on an edge.
+	IsSource() bool
+}
+
+func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
+
+// findings returns the centre's findings about the module. They are zero on other nodes.
+func (m Module) findings() Findings {
+	if m.told == nil {
+		return Findings{}
+	}
+	return *m.told
+}
+
+// IsRetracted reports whether the centre leaves an allowed version out of its list.
+func (m Module) IsRetracted(version string) bool {
+	return m.told != nil && slices.Contains(m.told.Retracted, version)
+}
+
+// checkVerdict returns the centre's refusal of a version, if it is still in force.
+func (m Module) checkVerdict(version string) error {
+	v, ok := m.findings().Refused[version]
+	switch enforcer := m.guard.config.Policy; {
+	case !ok || !v.Until.IsZero() && !enforcer.Now().Before(v.Until):
+		return nil
+	case v.Rule == "":
+		return &artifact.RemovedError{Removal: artifact.Removal{Module: m.At(version), Time: v.Since, Reason: v.Reason}}
+	default:
+		return &artifact.RefusedError{Module: m.At(version), Policy: enforcer.Version(), Rule: v.Rule, Reason: v.Reason,
+			Contact: v.Contact, Since: v.Since, Until: v.Until}
+	}
+}
+
+// askCentre is findRemotely on an edge. The centre looks for a new fix only when it gets a request
+// for the vulnerable version, and a hit at the edge would send none.
+func (s *fixSearch) askCentre(stored bool) error {
+	if !stored { // the fetch is such a request
+		return nil
+	}
+
+	_, err := s.guard.config.Source.Resolve(s.asking, s.At(s.version))
+	if errors.Is(err, artifact.ErrWithheld) {
+		return err
+	}
+	if isOutage(err) {
+		s.outage = err
+	}
+	return nil
+}
+
+// MayHaveFindings reports whether the survey of a module can find anything but holds.
+func (g *Guard) MayHaveFindings(ctx context.Context, path string) bool {
+	m, err := g.Module(ctx, path)
+	return err != nil || m.told != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||
+		g.config.Private.IsPrivate(path)
+}

@@ -1,0 +1,146 @@
+package guard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"modmirror/mirror/artifact"
+)
+
+// Survey has the findings about a module. The ordinary checks write them down as they run, so a
+// site cannot get other facts than those by which the centre decides.
+type Survey struct {
+	Findings
+	// Partial says that another host has not answered, so commits and fixes may be missing.
+	Partial bool `json:"partial,omitzero"`
+	// Expiring says that the findings may change with time alone, as at the end of a waiver.
+	Expiring bool `json:"expiring,omitzero"`
+}
+
+// Survey checks stored versions of a module. It asks other hosts until the deadline.
+func (g *Guard) Survey(ctx context.Context, path string, versions []string, deadline time.Time) (Survey, error) {
+	s := &Survey{}
+	m, err := g.Module(ctx, path)
+	if err != nil || m.AllowsAll() && !g.config.Private.IsPrivate(path) {
+		return *s, err
+	}
+
+	s.Fixes, s.Commits, s.Refused = map[string]time.Time{}, map[string]string{}, map[string]Verdict{}
+	m.survey = s
+	for _, version := range versions {
+		if err := m.surveyVersion(ctx, version, deadline); err != nil {
+			return *s, err
+		}
+	}
+	return *s, nil
+}
+
+func (m Module) surveyVersion(ctx context.Context, version string, deadline time.Time) error {
+	s, r := m.survey, m.Rule(version)
+	q := Question{Version: version, LookUp: !s.Partial && time.Now().Before(deadline)}
+	s.Expiring = s.Expiring || r.waived
+
+	if err := s.refuse(version, m.checkOtherPaths(ctx, q)); err != nil || r.Refusal != nil {
+		return err
+	}
+	if err := s.refuse(version, m.checkAge(ctx, Question{Version: version}, r.hold)); err != nil {
+		return err
+	}
+
+	err := m.checkFlaws(ctx, q, r.flaws)
+	s.notePartial(err == nil && len(r.flaws) > 0 && !q.LookUp)
+	if err == nil && r.waived { // the site may be cut off when the waiver ends
+		err = ignoreRefusal(m.checkFlaws(ctx, q, m.withoutWaivers().Rule(version).flaws))
+	}
+	if err == nil {
+		_, err = m.checkCommit(ctx, q)
+	}
+	return ignoreRefusal(err)
+}
+
+func ignoreRefusal(err error) error {
+	if IsRefusal(err) {
+		return nil
+	}
+	return err
+}
+
+func (m Module) withoutWaivers() Module {
+	m.facts = new(*m.facts)
+	m.facts.Now = func() time.Time { return time.Unix(1<<40, 0) }
+	return m
+}
+
+// checkOtherPaths returns the refusal of a private version that has a twin or an alias. A site may
+// have no right to learn the rules about those paths.
+func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
+	if !m.guard.config.Private.IsPrivate(m.path) {
+		return nil
+	}
+	if len(m.twins) > 0 {
+		if _, err := m.Check(ctx, q); err != nil {
+			return err
+		}
+	}
+
+	alias, err := m.guard.AliasOf(ctx, m.At(q.Version))
+	if err != nil || alias.Path == "" {
+		return err
+	}
+	other, err := m.guard.ModuleAs(ctx, m.path, alias)
+	if err != nil {
+		return err
+	}
+
+	other.survey = m.survey
+	m.survey.Expiring = m.survey.Expiring || other.Rule(q.Version).waived
+	_, err = other.Check(ctx, q)
+	return err
+}
+
+// refuse records err as the verdict on a version. It returns err if that is no refusal.
+func (s *Survey) refuse(version string, err error) error {
+	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
+		s.Refused[version] = Verdict{cmp.Or(e.Rule, "policy"), e.Reason, e.Contact, e.Since.UTC(), e.Until.UTC()}
+	}
+	if e, ok := errors.AsType[*artifact.RemovedError](err); ok {
+		s.Refused[version] = Verdict{Reason: e.Reason, Since: e.Time.UTC()}
+	}
+	return ignoreRefusal(err)
+}
+
+// The following methods do nothing if s is nil, as in the check of a client's request.
+
+// noteFix records a version that fixes a flaw. age is the result of its checkAge.
+func (s *Survey) noteFix(version string, age error) {
+	if s == nil {
+		return
+	}
+
+	if held, ok := errors.AsType[*artifact.RefusedError](age); ok && !held.Until.IsZero() {
+		s.Fixes[version] = held.Until.UTC()
+	} else if age == nil {
+		s.Fixes[version] = time.Time{}
+	}
+}
+
+func (s *Survey) noteCommit(commit, version, other string) {
+	if s != nil {
+		s.Commits[version], s.Commits[other] = commit, commit
+	}
+}
+
+func (s *Survey) notePartial(partial bool) {
+	if s != nil && partial {
+		s.Partial = true
+	}
+}
+
+// noteHold records a refusal by a hold. If its end is not known yet, it is with the next dated head.
+func (s *Survey) noteHold(e *artifact.RefusedError) {
+	if s != nil && e.Until.IsZero() {
+		s.Expiring = true
+	}
+}

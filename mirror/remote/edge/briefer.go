@@ -1,0 +1,299 @@
+package edge
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"path"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/artifact"
+)
+
+// Site is the mirror of an edge, as far as briefings concern it.
+type Site interface {
+	// Modules returns the stored module paths that begin with prefix.
+	Modules(ctx context.Context, prefix string) ([]string, error)
+	// Grown returns the modules that have gained a file since the last call.
+	Grown(ctx context.Context) ([]string, error)
+	// Rules returns a number that rises when the rules change, and the centre's number of its policy.
+	Rules() (epoch uint64, policy int64)
+	// MayHaveFindings reports whether more than holds can lead to findings about a module.
+	MayHaveFindings(ctx context.Context, path string) bool
+	// TakeBriefing stores a briefing, except for its findings.
+	TakeBriefing(ctx context.Context, path string, b Briefing) error
+}
+
+const (
+	briefEvery  = 250 * time.Millisecond // how often the briefer looks for work; that sends no request
+	briefAgain  = 30 * time.Second       // after a failed, partial or expiring briefing
+	briefAll    = 24 * time.Hour         // in case a node of the centre has not reported a change
+	changeSlack = 2 * time.Second        // by which the nodes of the centre may apply a change apart
+	maxTaking   = 16                     // briefings that are stored at a time
+	maxQuestion = 128 << 10              // bytes of the paths in one question
+)
+
+// briefer keeps a briefing for each stored module. It asks about a module when the edge gains a file
+// of it, when the centre reports a change, and when the rules change. So an idle edge asks nothing.
+type briefer struct {
+	c     *Client
+	woken chan struct{}
+
+	mu    sync.Mutex
+	heard heardChanges // guarded by mu
+
+	// Owned by the goroutine of run:
+	digests  map[string]string // of the last briefing, for each stored module
+	urgent   map[string]bool   // modules whose briefing has probably changed
+	routine  map[string]bool   // modules whose briefing may have changed
+	again    map[string]error  // modules to ask about at againAt, with the error of the last attempt
+	againAt  time.Time
+	allAt    time.Time // when to ask about all modules
+	reviewed rulesState
+}
+
+// heardChanges is the part of the polls that the briefer has not handled yet.
+type heardChanges struct {
+	paths map[string]bool
+	all   bool
+	stamp string
+}
+
+type rulesState struct {
+	epoch  uint64
+	policy int64
+	stamp  string
+}
+
+func newBriefer(c *Client) *briefer {
+	return &briefer{c: c, woken: make(chan struct{}, 1), heard: heardChanges{paths: map[string]bool{}},
+		digests: map[string]string{}, urgent: map[string]bool{}, routine: map[string]bool{}, again: map[string]error{}}
+}
+
+// hear notes the changes that the centre has reported.
+func (b *briefer) hear(news News) {
+	if b.c.config.Site == nil {
+		return
+	}
+	defer b.wake()
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.heard.all, b.heard.stamp = b.heard.all || news.AllChanged, news.Stamp
+	for _, p := range news.Changed {
+		b.heard.paths[p] = true
+	}
+}
+
+func (b *briefer) wake() {
+	select {
+	case b.woken <- struct{}{}:
+	default:
+	}
+}
+
+func (b *briefer) run(ctx context.Context) {
+	if b.c.config.Site == nil {
+		return
+	}
+
+	var failing time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.woken:
+		case <-time.After(briefEvery):
+		}
+		if link := b.c.state(); !link.works() || link.protocol < 2 {
+			continue
+		}
+
+		err := b.step(ctx)
+		if err != nil && !artifact.Sleep(ctx, minPause) {
+			return
+		}
+		failing = b.report(cmp.Or(err, cmp.Or(slices.Collect(maps.Values(b.again))...)), failing)
+	}
+}
+
+// report shows err in the status once a second attempt has failed too. It returns the new value of
+// since, the start of the failures.
+func (b *briefer) report(err error, since time.Time) time.Time {
+	switch {
+	case err == nil:
+		since = time.Time{}
+	case since.IsZero():
+		return time.Now()
+	case time.Since(since) < 2*briefAgain:
+		return since
+	case b.c.state().briefErr == nil:
+		b.c.config.Log.Warn("cannot get or store the findings of the centre", "err", err)
+	}
+
+	b.c.update(func(s *linkState) { s.briefErr = err })
+	return since
+}
+
+// step asks one question, if there is one.
+func (b *briefer) step(ctx context.Context) error {
+	if err := b.plan(ctx); err != nil {
+		b.allAt = time.Time{} // the changes that plan has taken are lost
+		return err
+	}
+
+	if have := b.next(); len(have) > 0 {
+		if err := b.ask(ctx, have); err != nil {
+			return err
+		}
+	}
+	if len(b.urgent) > 0 { // routine questions keep their pace, because all edges ask them at once
+		b.wake()
+	}
+	return b.c.findings.save()
+}
+
+// plan adds to the modules to ask about.
+func (b *briefer) plan(ctx context.Context) error {
+	b.mu.Lock()
+	heard := b.heard
+	b.heard.paths, b.heard.all = map[string]bool{}, false
+	b.mu.Unlock()
+
+	site, now := b.c.config.Site, time.Now()
+	grown, err := site.Grown(ctx)
+	if err != nil {
+		return err
+	}
+	b.add(b.urgent, grown...)
+
+	rules := rulesState{stamp: heard.stamp}
+	rules.epoch, rules.policy = site.Rules()
+	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy // a hold concerns any module
+	if all || rules != b.reviewed {
+		if err := b.review(ctx, all); err != nil {
+			return err
+		}
+		b.reviewed = rules
+	}
+
+	if now.After(b.againAt) {
+		b.add(b.routine, slices.Collect(maps.Keys(b.again))...)
+		b.againAt = now.Add(briefAgain)
+	}
+	return b.addRelatives(ctx, heard.paths)
+}
+
+// review adds the modules that the rules concern, or all.
+func (b *briefer) review(ctx context.Context, all bool) error {
+	stored, err := b.c.config.Site.Modules(ctx, "")
+	if err != nil {
+		return err
+	}
+
+	for _, p := range stored {
+		if b.c.config.Site.MayHaveFindings(ctx, p) {
+			b.add(b.urgent, p)
+		} else if all {
+			b.add(b.routine, p)
+		}
+	}
+	if all {
+		b.allAt = time.Now().Add(briefAll)
+	}
+	return nil
+}
+
+// addRelatives adds the stored modules at, above and below the changed paths.
+func (b *briefer) addRelatives(ctx context.Context, changed map[string]bool) error {
+	for p := range changed {
+		below, err := b.c.config.Site.Modules(ctx, p+"/")
+		if err != nil {
+			return err
+		}
+		b.add(b.routine, below...)
+
+		for ; len(p) > 1; p = path.Dir(p) {
+			if _, stored := b.digests[p]; stored {
+				b.urgent[p] = true
+			}
+		}
+	}
+	return nil
+}
+
+func (b *briefer) add(to map[string]bool, stored ...string) {
+	for _, p := range stored {
+		to[p] = true
+		if _, known := b.digests[p]; !known {
+			b.digests[p] = ""
+		}
+	}
+}
+
+// next returns the modules for the next question, with their digests.
+func (b *briefer) next() map[string]string {
+	have, size := map[string]string{}, 0
+	for _, due := range []map[string]bool{b.urgent, b.routine} {
+		for p := range due {
+			size += len(p)
+			if len(have) == MaxModules || size > maxQuestion {
+				return have
+			}
+			have[p] = b.digests[p]
+		}
+	}
+	return have
+}
+
+var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
+
+func (b *briefer) ask(ctx context.Context, have map[string]string) error {
+	var a Briefings
+	if _, err := b.c.call(ctx, ModulesPath, slowTimeout, Modules{b.c.state().mark, have}, &a); err != nil {
+		return linkError(err)
+	}
+
+	b.c.findings.adopt(a.Modules)
+	_ = b.c.findings.save() // before the slow part; step reports a failure
+
+	for p := range have {
+		delete(b.urgent, p)
+		delete(b.routine, p)
+		delete(b.again, p)
+	}
+	for _, p := range a.Failed {
+		b.again[p] = errNoBriefing
+	}
+	b.take(ctx, a.Modules)
+	return nil
+}
+
+func (b *briefer) take(ctx context.Context, briefings map[string]Briefing) {
+	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
+	defer cancel()
+
+	paths := slices.Collect(maps.Keys(briefings))
+	errs := make([]error, len(paths))
+	var g errgroup.Group
+	g.SetLimit(maxTaking)
+	for i, p := range paths {
+		g.Go(func() error {
+			errs[i] = b.c.config.Site.TakeBriefing(ctx, p, briefings[p])
+			return nil
+		})
+	}
+	_ = g.Wait() // errs has the errors
+
+	for i, p := range paths {
+		if got := briefings[p]; errs[i] != nil || got.Partial || got.Expiring {
+			b.digests[p], b.again[p] = "", errs[i]
+		} else {
+			b.digests[p] = got.Digest
+		}
+	}
+}

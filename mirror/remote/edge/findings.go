@@ -1,0 +1,100 @@
+package edge
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/guard"
+)
+
+const findingsFormat = 1
+
+// findingsFile is the file findings.json.
+type findingsFile struct {
+	Format  int                        `json:"format"`
+	Modules map[string]*guard.Findings `json:"modules"`
+}
+
+// findings has the centre's findings about the stored modules. Most modules have none. Only the
+// briefer changes them.
+type findings struct {
+	path    string
+	byPath  atomic.Pointer[map[string]*guard.Findings] // the map never changes
+	epoch   atomic.Uint64
+	unsaved bool
+}
+
+func loadFindings(c Config) *findings {
+	f := &findings{path: filepath.Join(c.Dir, "findings.json")}
+
+	var file findingsFile
+	b, err := os.ReadFile(f.path)
+	if err == nil {
+		err = json.Unmarshal(b, &file)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		c.Log.Warn("cannot read the findings of the centre; until it answers, only its rules decide", "err", err)
+	}
+	if err != nil || file.Format != findingsFormat || file.Modules == nil {
+		file.Modules = map[string]*guard.Findings{}
+	}
+
+	f.byPath.Store(&file.Modules)
+	return f
+}
+
+// Findings returns the centre's findings about a stored module, or nil. It does not block.
+func (c *Client) Findings(path string) *guard.Findings { return (*c.findings.byPath.Load())[path] }
+
+// FindingsEpoch returns a number that rises after findings have changed.
+func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
+
+// adopt puts the findings of briefings into force.
+func (f *findings) adopt(briefings map[string]Briefing) {
+	all, changed := *f.byPath.Load(), false
+	for path, b := range briefings {
+		var old guard.Findings
+		if all[path] != nil {
+			old = *all[path]
+		}
+
+		found := b.Findings
+		if b.Partial {
+			found = found.Completing(old)
+		}
+		if DigestOf(found) == DigestOf(old) {
+			continue
+		}
+
+		if !changed {
+			all, changed = maps.Clone(all), true
+		}
+		if found.IsZero() {
+			delete(all, path)
+		} else {
+			all[path] = &found
+		}
+	}
+
+	if changed {
+		f.byPath.Store(&all)
+		f.epoch.Add(1)
+		f.unsaved = true
+	}
+}
+
+func (f *findings) save() error {
+	if !f.unsaved {
+		return nil
+	}
+
+	err := disk.ReplaceJSON(f.path, findingsFile{findingsFormat, *f.byPath.Load()})
+	f.unsaved = err != nil
+	return err
+}

@@ -1,0 +1,38 @@
+package edge
+
+import (
+	"context"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard/ledger"
+)
+
+// maxQueuedRefusals bounds the refusals that wait for the centre. The ledger has all of them.
+const maxQueuedRefusals = 1000
+
+// Refused passes a refusal on to the centre, for its --refusals-to. It does not block.
+func (c *Client) Refused(r ledger.Refusal) {
+	select {
+	case c.refusals <- r.Cleaned():
+	default:
+	}
+}
+
+// sendRefusals sends the queued refusals until ctx ends.
+func (c *Client) sendRefusals(ctx context.Context) {
+	var next []ledger.Refusal
+	for artifact.Sleep(ctx, sendEvery) {
+		for len(c.refusals) > 0 && len(next) < MaxRefusals {
+			next = append(next, <-c.refusals)
+		}
+		if len(next) == 0 || !c.state().works() {
+			continue
+		}
+
+		batch := Batch{Instance: c.instance, Now: time.Now(), Refusals: next}
+		if _, err := c.call(ctx, LedgerPath, slowTimeout, batch, &struct{}{}); err == nil {
+			next = nil
+		}
+	}
+}
