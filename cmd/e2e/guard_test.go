@@ -278,7 +278,7 @@ func guardRows() map[string][]guardRow {
 		"/v1/tokens/rotate":    adminRows("/v1/tokens/rotate")[1:],
 
 		"/v1/edge/poll": forEdges("poll"), "/v1/edge/readers": forEdges("readers"), "/v1/edge/sums": forEdges("sums"),
-		"/v1/edge/feed": forEdges("feed"), "/v1/edge/ledger": forEdges("ledger"),
+		"/v1/edge/feed": forEdges("feed"), "/v1/edge/ledger": forEdges("ledger"), "/v1/edge/modules": forEdges("modules"),
 
 		"/signin":          {{url: "/signin", want: ok}, {method: "POST", url: "/signin", want: wantAlways(http.StatusBadRequest)}},
 		"/signin/callback": {{url: "/signin/callback?code=a&state=b", want: wantAlways(http.StatusBadRequest)}},

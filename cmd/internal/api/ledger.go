@@ -82,6 +82,8 @@ type LedgerConfig struct {
 
 	// EdgeWarnings returns why rows from edges may be missing. It may be nil.
 	EdgeWarnings func(context.Context) []string
+	// ToCentre gets each refusal. It must not block, and may be nil.
+	ToCentre func(ledger.Refusal)
 
 	// Shows asks the guard whether a reader with the right to a private path may see this version
 	// of it. If Shows is nil, the reader may.

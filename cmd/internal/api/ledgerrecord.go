@@ -57,19 +57,28 @@ func (s *Ledger) Refused(r *http.Request, err error, at time.Time) {
 		if s.ledger != nil {
 			s.ledger.Record(client, m, rule, at)
 		}
-		for _, n := range s.notifiers {
-			event := ledger.Refusal{Time: at.UTC(), Node: s.config.Node, Client: client, Module: "(private)"}
-			if !s.config.Private(m.Path) { // the rule and the reason may have the name, too
-				event.Module, event.Version, event.Rule, event.Reason = m.Path, m.Version, rule, reason
-			}
-			n.Notify(event)
-		}
+		s.Announce(ledger.Refusal{Time: at.UTC(), Client: client, Module: m.Path, Version: m.Version, Rule: rule, Reason: reason})
 	}
 	if client, ok := s.clients.known(r, at); ok {
 		record(client)
 		return
 	}
 	s.clients.afterCheck(r, record)
+}
+
+// Announce sends a refusal to --refusals-to, and on an edge also to the centre. It does not block.
+func (s *Ledger) Announce(r ledger.Refusal) {
+	if s.config.ToCentre != nil {
+		s.config.ToCentre(r)
+	}
+
+	for _, n := range s.notifiers {
+		event := ledger.Refusal{Time: r.Time, Node: s.config.Node, Edge: r.Edge, Client: r.Client, Module: "(private)"}
+		if !s.config.Private(r.Module) { // the rule and the reason may have the name, too
+			event.Module, event.Version, event.Rule, event.Reason = r.Module, r.Version, r.Rule, r.Reason
+		}
+		n.Notify(event)
+	}
 }
 
 // refusalOfCentre returns the version and the reason if this node is an edge, and has passed on a

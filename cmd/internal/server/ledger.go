@@ -49,6 +49,7 @@ func (n *Node) openLedger() (err error) {
 		Log:        n.log,
 
 		EdgeWarnings: func(ctx context.Context) []string { return n.edges.Warnings(ctx) }, // they open later
+		ToCentre:     n.edge.refused,
 	})
 	if err != nil {
 		return err

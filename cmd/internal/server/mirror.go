@@ -22,6 +22,7 @@ func (n *Node) relisted(path string) {
 	if m := n.membership.mirror.Load(); m != nil {
 		m.Relisted(path)
 	}
+	n.changed.Note(path)
 }
 
 func (n *Node) openMirror() error {

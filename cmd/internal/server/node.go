@@ -121,6 +121,8 @@ type Node struct {
 	ledger *api.Ledger
 	edges  *edges.Server
 
+	changed edges.Journal // the modules that edges must ask about again
+
 	port        listener.Port
 	certificate atomic.Pointer[listener.Certificate] // of the client port; nil: plain HTTP
 	activity    web.Activity                         // recent events and alarms, for the pages

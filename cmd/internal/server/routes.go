@@ -65,6 +65,7 @@ func (n *Node) routes() []Route {
 		{"POST /v1/edge/poll", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/readers", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/sums", ClientPort, loggedIn, complete(n.edges)},
+		{"POST /v1/edge/modules", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/feed", ClientPort, loggedIn, complete(n.edges)},
 		{"POST /v1/edge/ledger", ClientPort, loggedIn, complete(n.edges)},
 		{"GET /v1/edges", InternalPort, clusterToken, operatorAPI(edgeHost{n}.answerPeer)},
