@@ -50,6 +50,42 @@ func (im *Importer) ImportProven(ctx context.Context, o gate.Offer, prove func(c
 	})
 }
 
+// ImportGoMod imports the go.mod and the info of a private version, which may be refused or removed.
+// Its record gets the hash in o.ZipSum, so the zip can follow later.
+func (im *Importer) ImportGoMod(ctx context.Context, o gate.Offer) error {
+	c, mv := &im.f.config, o.Module
+	if o.Mod == nil || o.Zip != nil {
+		return artifact.BadRequest("want a go.mod, and no zip")
+	}
+
+	return im.inFlight(ctx, func(ctx context.Context) error {
+		if err := cmp.Or(im.checkName(mv), c.Store.Err(), c.CheckSpace(0)); err != nil {
+			return err
+		}
+		if !im.IsPrivate(mv.Path) {
+			return fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
+		}
+
+		man, err := artifact.NewManifest(mv, artifact.NewOwnRecord(mv, o.ZipSum, artifact.ModSum(o.Mod)))
+		if err != nil {
+			return err
+		}
+		have, err := im.f.catalog.Manifest(ctx, mv)
+		if err == nil && !have.Record.IsZero() {
+			man, err = have.Merge(man)
+		}
+		if err != nil {
+			return err
+		}
+
+		if err := im.f.gate.Import(ctx, man, o); err != nil {
+			return err
+		}
+		im.f.published(ctx, mv)
+		return nil
+	})
+}
+
 // checkAllowed returns an error if the rules refuse the zip of mv. A version of unknown age passes:
 // an offline mirror cannot fetch it when a hold ends, and the guard holds it once it is stored.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {

@@ -19,6 +19,7 @@ type Offer struct {
 	Info, Mod []byte
 	Zip       io.Reader
 	ZipSize   int64
+	ZipSum    string // the go.sum hash, only for a private version that comes without its zip
 }
 
 // body returns the file of kind k, or nil.

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 	"golang.org/x/sync/errgroup"
 
+	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
@@ -34,6 +36,7 @@ type want struct {
 	Zip    bool           `json:"zip,omitzero"`
 	Info   bool           `json:"info,omitzero"`  // otherwise only a stored info is sent
 	Fresh  bool           `json:"fresh,omitzero"` // a list comes from the upstream, if that answers
+	NoZip  bool           `json:"noZip,omitzero"` // a private version comes without its zip too
 }
 
 // answer describes the want with the same index. It has the small files, as far as the guard allows.
@@ -120,21 +123,55 @@ func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
 	}
 	if !a.Private {
 		a.Database, a.ID, a.Record = man.Record.Database, man.Record.ID, man.Record.Text
-		a.Mod = mod // builds need the go.mod of a refused version, too
 	}
+	a.Mod = mod // builds need the go.mod of a refused version, too
 	a.ModSum, a.ZipSum = man.ModSum, man.ZipSum
-	if w.Zip || a.Private { // the inner mirror makes the record of a private version from both files
-		zip, err := s.open(ctx, w.Module, artifact.Zip)
-		if err != nil {
-			return err
-		}
-		zip.Close()
-		a.Mod, a.Zip = mod, zip.Manifest.Zip
+
+	if w.Zip || a.Private && !w.NoZip {
+		a.Zip, err = s.zipOf(ctx, w.Module)
 	}
+	if a.Private && a.Zip.IsZero() {
+		if !w.Zip && !artifact.IsFailure(err) { // no build misses the zip
+			err = nil
+		}
+		return cmp.Or(s.describeGoMod(ctx, man, a), err)
+	}
+	if err != nil {
+		return err
+	}
+
 	if w.Info || !man.Info.IsZero() {
 		a.Info, err = s.readInfo(ctx, w.Module)
 	}
 	return err
+}
+
+func (s *Server) zipOf(ctx context.Context, mv module.Version) (artifact.Ref, error) {
+	zip, err := s.open(ctx, mv, artifact.Zip)
+	if err != nil {
+		return artifact.Ref{}, err
+	}
+	defer zip.Close()
+	return zip.Manifest.Zip, nil
+}
+
+// describeGoMod completes the answer for a private version without its zip. It adds the stored info
+// despite a refusal, because the info names the repository to which readers need the right.
+func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *answer) error {
+	info := artifact.RevInfo{Version: man.Module.Version}
+	if !man.Info.IsZero() {
+		stored, err := s.Catalog.Inline(ctx, man.Info.Digest)
+		if err == nil {
+			info, err = artifact.ParseInfo(stored)
+		}
+		if err != nil {
+			a.Mod = nil
+			return artifact.NotAbsent(err)
+		}
+	}
+
+	a.Info = bundle.InfoWithSum(info, man.ZipSum)
+	return nil
 }
 
 func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error) {

@@ -32,6 +32,10 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	}
 	// The inner mirror has its own entries and log, so their names need not leave.
 	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
+	if all.Rules.Findings, err = s.findings(r.Context()); err != nil {
+		return nil, err
+	}
+
 	if all.Body, err = all.Rules.Encode(); err != nil {
 		return nil, err
 	}

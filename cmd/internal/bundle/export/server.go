@@ -32,6 +32,8 @@ type Catalog interface {
 	SeqAt(ctx context.Context, t time.Time) (int64, error)
 	Clock(ctx context.Context) (time.Time, error)
 	Audits(ctx context.Context) ([]catalog.Audit, error)
+	Inline(ctx context.Context, d artifact.Digest) ([]byte, error)
+	AllModules(ctx context.Context, prefix string) ([]string, error)
 }
 
 // Server has the handlers of an export on the internal port. All fields are required.

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"net/http"
@@ -154,9 +155,9 @@ func (r *run) addLists(ctx context.Context) error {
 		}
 		files := r.spool.add(nil, bundle.Place{Role: bundle.List, Module: req.Module}, a.List)
 		r.lists[path] = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
-		if listed := artifact.ParseList(a.List, path); len(listed) > 0 && !a.Private {
+		if listed := artifact.ParseList(a.List, path); len(listed) > 0 {
 			if mv := resolve.Newest(path, listed); r.asked[mv].Module != mv {
-				newest = append(newest, request{want: want{Module: mv, Info: req.Fresh}})
+				newest = append(newest, request{want: want{Module: mv, Info: req.Fresh, NoZip: true}})
 			}
 		}
 		return r.spool.err
@@ -166,6 +167,9 @@ func (r *run) addLists(ctx context.Context) error {
 	}
 	return r.describe(ctx, newest, func(req request, a answer) error {
 		if a.Mod == nil { // no build needs it, so that is no problem
+			return nil
+		}
+		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) { // as little as possible leaves
 			return nil
 		}
 		return r.add(req.Module, a)

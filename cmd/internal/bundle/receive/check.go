@@ -1,6 +1,7 @@
 package receive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,8 @@ func (c *checker) record(context.Context, bundle.Part) error { return nil }
 func (c *checker) takeList(context.Context, listing) error   { return nil }
 
 func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string, error) {
-	if _, err := rules.Decode(offer.Body); err != nil {
+	all, err := rules.Decode(offer.Body)
+	if err := cmp.Or(err, all.CheckProtocol()); err != nil {
 		return "", err
 	}
 	for _, feed := range p.feeds {

@@ -38,6 +38,9 @@ func (s versions) version(mv module.Version) source.Version {
 	switch {
 	case v.Private && !s.signed:
 		v.Err = &importer.KindError{Kind: Unsigned, Reason: "it is private, so only the exporter's signature vouches for it"}
+	case v.Private && !v.Zip && s.hasInfo(mv):
+		info, err := s.bundle.ReadFile(artifactAt(mv, artifact.Info))
+		v.ZipSum, v.Err = bundle.SumIn(info), withKind(err)
 	case !v.Private && v.Zip && !s.bundle.Has(zip) && s.bundle.Has(artifactAt(mv, artifact.Mod)):
 		v.Zip = false // builds of other versions may need the go.mod
 		s.count(importer.Problem{Kind: importer.Incomplete, Module: mv.Path, Version: mv.Version, Reason: "its zip is not in the archive"})

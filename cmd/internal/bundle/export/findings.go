@@ -1,0 +1,57 @@
+package export
+
+import (
+	"context"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard"
+)
+
+const (
+	maxSurveys = 8
+	lookUpTime = time.Minute // for which the surveys of one export ask other hosts
+)
+
+// findings returns the findings about all stored modules, because the inner mirror may have any of
+// them from an earlier bundle.
+func (s *Server) findings(ctx context.Context) (map[string]*guard.Findings, error) {
+	paths, err := s.Catalog.AllModules(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+
+	all, deadline := map[string]*guard.Findings{}, time.Now().Add(lookUpTime)
+	var mu sync.Mutex
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(maxSurveys)
+	for _, path := range paths {
+		if _, refused := s.Mirror.Guard().AudienceOf(path); refused != nil {
+			continue
+		}
+
+		g.Go(func() error {
+			survey, err := s.Mirror.Survey(auth.OperatorRequest(ctx), path, deadline)
+			if found := withoutHolds(survey.Findings); !found.IsZero() {
+				mu.Lock()
+				defer mu.Unlock()
+				all[path] = &found
+			}
+			return err
+		})
+	}
+	return all, g.Wait()
+}
+
+// withoutHolds deletes the findings that change when a hold ends. The inner mirror could not fetch
+// the fix then, and a build that works today would stop.
+func withoutHolds(f guard.Findings) guard.Findings {
+	maps.DeleteFunc(f.Fixes, func(_ string, from time.Time) bool { return !from.IsZero() })
+	maps.DeleteFunc(f.Refused, func(_ string, v guard.Verdict) bool { return strings.HasPrefix(v.Rule, "hold ") })
+	return f
+}

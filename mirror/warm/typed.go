@@ -1,0 +1,85 @@
+package warm
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/warm/modlist"
+)
+
+// How many bytes of a zip and of a list are searched.
+const (
+	maxSearchedZip  = 32 << 20
+	maxSearchedList = 1 << 20
+)
+
+// resolveTyped resolves an argument as "go install" takes it: a module, or a package in one.
+func (r *run) resolveTyped(ctx context.Context, query module.Version) (module.Version, error) {
+	mv, err := r.resolveQuery(ctx, query)
+	absent := err
+	if err == nil && mv == query { // the source has not been asked yet
+		_, absent = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
+	}
+	if !isNotFound(absent) {
+		return mv, err
+	}
+
+	parent, failed := r.resolveRoot(ctx, module.Version{Path: query.Path + modlist.Package, Version: query.Version})
+	switch {
+	case isNotFound(failed):
+		return mv, err
+	case failed != nil || parent.Path == query.Path:
+		return parent, failed
+	}
+	return parent, r.checkPackage(ctx, parent, strings.TrimPrefix(query.Path, parent.Path+"/"))
+}
+
+// checkPackage returns an error if a version lacks a directory. Otherwise a mistyped module would
+// pass for a package of the one above it. A zip has the names of its files as plain text.
+func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) error {
+	r.largeMod.Lock()
+	defer r.largeMod.Unlock()
+
+	zip, err := r.Source.get(ctx, requestFor(mv, artifact.Zip), maxSearchedZip)
+	if err != nil || len(zip) == maxSearchedZip || bytes.Contains(zip, []byte(mv.String()+"/"+dir+"/")) {
+		return err
+	}
+	return &failure{http.StatusNotFound, fmt.Sprintf("404 Not Found: there is no such module, and %s has no directory %s", mv, dir)}
+}
+
+// resolveQuery is resolve, but finds "v1" and "v1.2" in the list if the source does not know them.
+func (r *run) resolveQuery(ctx context.Context, query module.Version) (module.Version, error) {
+	mv, err := r.resolve(ctx, query)
+	if !isNotFound(err) || !semver.IsValid(query.Version) || strings.Count(query.Version, ".") > 1 {
+		return mv, err
+	}
+
+	req := artifact.Request{Op: artifact.OpList, Module: module.Version{Path: query.Path}}
+	list, failed := r.Source.get(ctx, req, maxSearchedList)
+	if failed != nil {
+		return mv, failed
+	}
+
+	versions := slices.DeleteFunc(artifact.ParseList(list, query.Path), func(v string) bool {
+		return !strings.HasPrefix(v, query.Version+".")
+	})
+	if len(versions) == 0 {
+		return mv, err
+	}
+	return resolve.Newest(query.Path, versions), nil
+}
+
+func isNotFound(err error) bool {
+	f, ok := errors.AsType[*failure](err)
+	return ok && (f.status == http.StatusNotFound || f.status == http.StatusGone)
+}
