@@ -180,12 +180,13 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 func (r *run) addRoots(ctx context.Context) error {
 	var mu sync.Mutex
 	var roots []module.Version
+	isPackage := map[module.Version]bool{}
 	err := r.each(ctx, r.List.Roots, func(ctx context.Context, query module.Version, _ *item) error {
 		mv, err := r.resolveRoot(ctx, query)
 		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			roots = append(roots, mv)
+			roots, isPackage[query] = append(roots, mv), mv.Path != query.Path
 		}
 		return err
 	})
@@ -193,7 +194,7 @@ func (r *run) addRoots(ctx context.Context) error {
 		return err
 	}
 	for _, query := range r.List.Roots { // only a query that failed belongs in the report
-		if modlist.Check(query) != nil && r.item(query).failure == nil {
+		if isPackage[query] || modlist.Check(query) != nil && r.item(query).failure == nil {
 			delete(r.items, query)
 		}
 	}

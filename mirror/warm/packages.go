@@ -18,14 +18,14 @@ import (
 func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Version, error) {
 	prefix, isPackage := strings.CutSuffix(query.Path, modlist.Package)
 	if !isPackage {
-		return r.resolve(ctx, query)
+		return r.resolveTyped(ctx, query)
 	}
 	var absent error
 	for ; prefix != "."; prefix = path.Dir(prefix) {
 		if module.CheckPath(prefix) != nil { // such as gopkg.in/user
 			continue
 		}
-		mv, err := r.resolve(ctx, module.Version{Path: prefix, Version: query.Version})
+		mv, err := r.resolveQuery(ctx, module.Version{Path: prefix, Version: query.Version})
 		if err == nil {
 			_, err = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
 		}

@@ -39,8 +39,9 @@ func exportCommand() *cobra.Command {
 		Long: `Export writes a bundle: a tar with modules, their proofs and a signed list of contents. An offline
 mirror takes it with modmirror import.
 
-Name builds as for modmirror warm: go.sum files, checkouts, or lists of versions. The mirror fetches
-what it lacks, also toolchains. --since adds all versions that it has stored after an earlier export.
+Name builds as for modmirror warm: go.sum files, checkouts, lists of versions, or what you type
+after go install. The mirror fetches what it lacks, also toolchains.
+--since adds all versions that it has stored after an earlier export.
 Versions that the mirror refuses are left out, and private ones unless --with-private names them.
 
 The exit code is 1 if a version of a build is left out. The bundle then has the others.`,

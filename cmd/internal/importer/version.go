@@ -43,6 +43,8 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 	}
 	s, err := r.Target.State(ctx, v.Module)
 	switch {
+	case v.ZipSum != "" && (s.Private || IsRefused(err)): // a removed version keeps its go.mod
+		return r.importGoMod(ctx, v, s)
 	case err != nil:
 		return out, err
 	case s.Private:

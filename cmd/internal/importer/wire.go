@@ -71,6 +71,9 @@ func (s *Server) Import(r api.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if o.ZipSum != "" {
+		return []byte{}, s.mirror.ImportGoMod(r.Context(), o)
+	}
 	if lookup == nil {
 		return []byte{}, s.mirror.Import(r.Context(), o)
 	}
@@ -104,6 +107,7 @@ func moduleOf(r *http.Request) module.Version {
 // readOffer reads the body of r up to the zip.
 func readOffer(r *http.Request) (gate.Offer, error) {
 	o, q := gate.Offer{Module: moduleOf(r)}, r.URL.Query()
+	o.ZipSum = q.Get("zipsum")
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		if !q.Has(k.String()) {
 			continue
@@ -170,6 +174,9 @@ func (n Remote) ImportProven(ctx context.Context, o gate.Offer, database string,
 	if database != "" {
 		q.Set("database", database)
 		q.Set("record", strconv.Itoa(len(lookup)))
+	}
+	if o.ZipSum != "" {
+		q.Set("zipsum", o.ZipSum)
 	}
 	if o.Info != nil {
 		q.Set("info", strconv.Itoa(len(o.Info)))

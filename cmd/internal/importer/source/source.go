@@ -41,9 +41,10 @@ type Source interface {
 // Version is one module version of a Source.
 type Version struct {
 	Module   module.Version
-	Mod, Zip bool  // the source has this file, or may have it
-	Private  bool  // the source knows that the module is private
-	Err      error // this part is unreadable; Module.Path may then be a file name
+	Mod, Zip bool   // the source has this file, or may have it
+	Private  bool   // the source knows that the module is private
+	ZipSum   string // of a private version without its zip, if a signature vouches for it
+	Err      error  // this part is unreadable; Module.Path may then be a file name
 	Files
 }
 
