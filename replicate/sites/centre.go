@@ -1,7 +1,7 @@
 // Package sites carries the rules of one cluster to others. Every node has both ends:
 //
 //	Centre  signs with the cluster's key, and collects its rules as a reader may know them
-//	Site    adopts signed rules, as an edge, an obeying follower or the importer of a bundle
+//	Site    adopts signed rules, as an edge or the importer of a bundle
 //
 // Package rules has the signed form. This package moves no bytes between the two ends.
 //

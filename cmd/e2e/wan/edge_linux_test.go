@@ -23,6 +23,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth/oidc/oidctest"
 	"modmirror/mirror/mirrortest"
 	"modmirror/replicate/replicatetest/wannet"
 	"modmirror/sumdb/own"
@@ -34,7 +35,7 @@ const branch = "branch"
 var badLink = wannet.Policy{Delay: 40 * time.Millisecond, Jitter: 2 * time.Millisecond, Loss: 0.01, Rate: 50e6, Queue: 1 << 20}
 
 // An edge in a fourth site serves private modules and the company's GOSUMDB, obeys the centre's
-// policy, goes on without the centre, and reports its clients afterwards.
+// policy, goes on without the centre, also for new CI jobs, and reports its clients afterwards.
 func TestWANEdge(t *testing.T) {
 	s := newEdgeSite(t)
 	const size = 400 << 10
@@ -71,6 +72,11 @@ func TestWANEdge(t *testing.T) {
 		return len(files) == 4
 	})
 
+	harness.Soon(t, "the keys of the issuer at the edge", func() bool {
+		saved, _ := os.ReadFile(filepath.Join(s.edge.Dir, "edge", "tokens.json"))
+		return strings.Contains(string(saved), "jwks")
+	})
+
 	s.net.Both(branch, "z1", wannet.Policy{Block: true})
 	for i, when := range []string{"without the link", "after a restart without the link"} {
 		if i > 0 {
@@ -83,6 +89,11 @@ func TestWANEdge(t *testing.T) {
 		}
 		s.company.Has(l.GoSum(), s.company.Record(private), s.company.Record(unasked))
 		s.Says(ci, zipPath(denied), http.StatusForbidden, "a backdoor")
+
+		netrc := fmt.Sprintf("machine %s login job password %s\n", s.edge.Listen, s.issuer.JobToken(nil))
+		if err := s.project(private).Run("build -mod=mod ./...", "", "NETRC="+s.company.Write("job-netrc", netrc)); err != nil {
+			t.Fatalf("a CI job with a new OIDC token, %s: %v", when, err)
+		}
 	}
 
 	s.net.Both(branch, "z1", badLink)
@@ -115,6 +126,7 @@ func build(l *harness.CompanyLaptop) error {
 type edgeSite struct {
 	*wanSite
 	company *harness.Company
+	issuer  *oidctest.Provider // of CI jobs; the edge cannot reach it
 	edge    *harness.Node
 	client  *http.Client // in the edge's zone
 
@@ -137,18 +149,29 @@ func newEdgeSite(t *testing.T) *edgeSite {
 	t.Cleanup(s.company.Vault.Close)
 	vault := s.serveAt(s.hosts["upstream"], "81", s.company.Vault, nil)
 	config := fmt.Sprintf("private: [{match: %s, upstream: 'http://%s'}]\n", harness.CompanyHost, vault)
-	s.Source = append(s.Source, s.company.KeyFlag(), "--config", s.company.Write("centre.yaml", config))
-	s.begin()
 
 	balancer, edge := s.addHost("balancer", "z1"), s.addHost("edge", branch)
 	ca, roots := harness.NewAuthority(t, s.Dir), x509.NewCertPool()
 	roots.AddCert(ca.Cert)
-	ca.Issue("server", time.Now().Add(time.Hour), balancer.Addr().AsSlice(), edge.Addr().AsSlice())
+	ca.Issue("server", time.Now().Add(time.Hour), balancer.Addr().AsSlice(), edge.Addr().AsSlice(),
+		s.hosts["upstream"].Addr().AsSlice())
 	cert, certKey := filepath.Join(s.Dir, "server.pem"), filepath.Join(s.Dir, "server.key")
 	pair, err := tls.LoadX509KeyPair(cert, certKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
+	s.issuer = oidctest.New(t, oidctest.Behavior{})
+	s.issuer.URL = "https://" + s.serveAt(s.hosts["upstream"], "8443", s.issuer.Config.Handler,
+		&tls.Config{Certificates: []tls.Certificate{pair}})
+	config += fmt.Sprintf("oidc: [{issuer: '%s', audience: %s, own: true, rules: [{claims: {sub: job}, read: %s}]}]\n",
+		s.issuer.URL, oidctest.ClientID, harness.CompanyHost)
+
+	s.Source = append(s.Source, s.company.KeyFlag(), "--config", s.company.Write("centre.yaml", config))
+	for _, n := range s.Nodes {
+		n.Env = append(n.Env, noProxy, "SSL_CERT_FILE="+filepath.Join(s.Dir, "ca.pem"))
+	}
+	s.begin()
 	centre := s.serveAt(balancer, "443", s.roundRobin(balancer), &tls.Config{Certificates: []tls.Certificate{pair}})
 
 	token := s.company.Write("edge-token", s.atCentre("token", "add", "branch-edge", "--edge", "--read", harness.CompanyHost))

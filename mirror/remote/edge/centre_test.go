@@ -40,6 +40,10 @@ type fakeCentre struct {
 	mark     Mark
 	index    uint64
 	rules    string
+	issuers  Issuers
+	modules  map[string]Briefing
+	touched  []string          // for the next poll
+	asked    []string          // the modules of all questions
 	readers  map[string]Reader // by credential
 	rows     map[string]int64  // totals by client
 	bodies   []string          // of all requests
@@ -154,6 +158,7 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 		Poll
 		List []Credential
 		Rows []ledger.Row
+		Have map[string]string
 	}
 	_ = json.Unmarshal(bodyOf(r), &q)
 	c.mu.Lock()
@@ -183,7 +188,17 @@ func (c *fakeCentre) answer(r *http.Request) (*http.Response, error) {
 		if q.Rules != digestOf(c.rules) {
 			news.Rules, news.Signed = []byte(c.rules), sign(rules.KindRules, []byte(c.rules))
 		}
+		if q.Issuers != c.issuers.Digest {
+			news.Issuers = &c.issuers
+		}
+		news.Protocol, news.Changed, c.touched = rules.Protocol, c.touched, nil
 		answer = news
+	case ModulesPath:
+		a := Briefings{Modules: map[string]Briefing{}}
+		for path := range q.Have {
+			a.Modules[path], c.asked = c.modules[path], append(c.asked, path)
+		}
+		answer = a
 	case ReadersPath:
 		a := Readers{Mark: c.mark, List: make([]Reader, len(q.List))}
 		for i, asked := range q.List {

@@ -68,6 +68,14 @@ func (m *memory) issuers() Issuers {
 // setIssuers replaces the issuers, and ends the JWTs that the former ones have admitted. The caller
 // holds mu.
 func (m *memory) setIssuers(issuers Issuers) {
+	for _, old := range m.file.Issuers.List {
+		for i, d := range issuers.List {
+			if d.URL == old.URL && d.Keys == nil { // this node of the centre has not read them yet
+				issuers.List[i].Keys = old.Keys
+			}
+		}
+	}
+
 	m.file.Issuers = issuers
 	for hash, t := range m.file.Tokens {
 		if t.Prefix == "" {

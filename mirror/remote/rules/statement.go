@@ -1,6 +1,6 @@
 // Package rules has the signed form in which a centre tells other sites its rules.
 //
-// A centre is a cluster with a signing key. A site is an edge, an obeying follower, or a mirror
+// A centre is a cluster with a signing key. A site is an edge, or a mirror
 // that imports bundles. The centre signs a [Statement] about a body, as a note
 // (c2sp.org/signed-note):
 //

@@ -1,0 +1,49 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+// A bundle of a tool has the go.mod of a removed private version that its build reads, and that of a
+// private version with retractions.
+func TestBundleOfTool(t *testing.T) {
+	t.Parallel()
+	const lib, svc, tool = harness.CompanyHost + "/open/lib", harness.CompanyHost + "/open/svc", "example.com/tool"
+	g := newAirGap(t)
+	for i, retract := range []string{"", "", "retract v1.0.0\n"} {
+		g.Vault.Add(fmt.Sprintf("%s\n-- go.mod --\nmodule %s\n%s-- a.go --\npackage lib\n", tagOf(lib, i), lib, retract))
+	}
+	g.Vault.Add(fmt.Sprintf("%s@v1.0.0\n-- go.mod --\nmodule %[1]s\nrequire %s v1.0.0\n", svc, lib))
+	g.Add(fmt.Sprintf("%s@v1.0.0\n-- go.mod --\nmodule %[1]s\nrequire %s v1.0.0\nrequire %s v1.1.0\n"+
+		"-- cmd/gen/m.go --\npackage main\nimport _ %[3]q\nfunc main() {}\n", tool, svc, lib))
+
+	removed, outer := tagOf(lib, 0), g.Start(g.PrivateFlag())
+	g.Want(outer, zipAt(removed), http.StatusOK)
+	g.run(0, "remove", removed.String(), "--reason", "a secret", "--yes", "--data-dir", g.Data)
+
+	for _, query := range []string{"v1.0.0", "v1", "latest"} {
+		g.Has(g.export(0, query, tool+"/cmd/gen@"+query, "--with-private", "*", "--with-rules"), "versions: 5, of which 4 private and 2 without")
+	}
+	g.Has(g.export(1, "typo", tool+"/cmd/gem@v1.0.0"), "has no directory cmd/gem")
+
+	inner, importBundle := g.inner("inner", g.PrivateFlag())
+	g.run(0, "import", g.file("latest"), g.keyFlag(), "--dry-run", "--sumdb", g.DB.Key())
+	importBundle(0, g.file("latest"), g.keyFlag())
+	laptop := g.Laptop(inner.URL, nil, "GOSUMDB="+g.DB.Key(), "GONOSUMDB="+harness.CompanyHost)
+	if err := laptop.Run("install -n "+tool+"/cmd/gen@latest", ""); err != nil {
+		t.Error(err)
+	}
+	g.Want(inner, zipAt(removed), http.StatusForbidden)
+
+	g.run(0, "remove", removed.String(), "--reason", "a mistake", "--undo", "--data-dir", g.Data)
+	g.export(0, "undone", removed.String(), "--with-private", "*", "--with-rules")
+	importBundle(0, g.file("undone"), g.keyFlag())
+	g.Want(inner, zipAt(removed), http.StatusOK)
+	if list := g.Want(inner, "/"+lib+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
+		t.Errorf("the list inside is %q", list)
+	}
+}

@@ -1,0 +1,71 @@
+package e2e
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/artifact"
+)
+
+// Two entries lead to one repository. Rules and removals hold under both paths.
+func TestRulesReachSecondEntry(t *testing.T) {
+	t.Parallel()
+	o := &branchOffice{Company: harness.NewCompany(t, 0)}
+	p := harness.CompanyLogin(o.Start(o.PrivateFlag(twinEntries(o)...)), o.Reader("all", "*"))
+
+	for named, other := range map[string]string{vanityModule: hiddenTwin, hiddenTwin: vanityModule} {
+		zip := zipAt(tagOf(other, 0))
+		o.Want(p, zip, http.StatusOK)
+
+		deny := fmt.Sprintf("rules: [{deny: %s, versions: v1.0.0}]\n", named)
+		o.atCentre("policy", "apply", o.Write("policy.yaml", deny))
+		o.Says(p, zip, http.StatusForbidden, "deny")
+		if list := o.Want(p, "/"+other+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
+			t.Errorf("the list of %s is %q", other, list)
+		}
+
+		waiver := fmt.Sprintf("waivers: [{module: %s, versions: v1.0.0, owner: team, reason: urgent, until: %s}]",
+			other, time.Now().AddDate(0, 0, 7).Format(time.DateOnly))
+		o.atCentre("policy", "apply", o.Write("policy.yaml", deny+waiver))
+		o.Want(p, zip, http.StatusOK)
+		o.atCentre("policy", "apply", o.Write("policy.yaml", "rules: []"))
+
+		o.atCentre("remove", named+"@v1.0.0", "--reason", "a secret", "--yes")
+		o.Says(p, zip, http.StatusForbidden, "a secret")
+		harness.Soon(t, "the erasure of the zip", func() bool { return len(harness.StoredBlobs(t, o.Data)) == 0 })
+		o.atCentre("remove", named+"@v1.0.0", "--reason", "a mistake", "--undo")
+	}
+}
+
+// A fetch without a quorum leaves a zip without a manifest, before or after the removal.
+func TestRemovalErasesUncommittedZip(t *testing.T) {
+	t.Parallel()
+	o := &branchOffice{Company: harness.NewCompany(t, 0)}
+	o.dir = o.Data
+	o.Start(o.PrivateFlag())
+	secret, other := o.AddPrivate("secret"), o.AddPrivate("other")
+	leave := func(zip []byte) {
+		digest := artifact.RefOf(zip).Digest.String()
+		dir := filepath.Join(o.Data, "blobs", "sha256", digest[:2])
+		if err := cmp.Or(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, digest), zip, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	leave(o.Vault.Artifact(other, artifact.Zip))
+	leave(o.Vault.Artifact(secret, artifact.Zip))
+	o.atCentre("remove", secret.String(), "--reason", "a secret", "--yes")
+	harness.Soon(t, "the erasure of the zip", func() bool { return !o.stores(secret, o.Vault) })
+
+	leave(o.Vault.Artifact(secret, artifact.Zip))
+	o.atCentre("gc")
+	if o.stores(secret, o.Vault) || !o.stores(other, o.Vault) {
+		t.Errorf("after gc, the node has %q", harness.StoredBlobs(t, o.Data))
+	}
+}

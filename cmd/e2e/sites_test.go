@@ -1,0 +1,211 @@
+package e2e
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"modmirror/cmd/e2e/harness"
+)
+
+var (
+	sitesFirst = flag.Uint64("sites.first", 1, "the first seed of TestSitesAnswerAsCentre")
+	sitesSeeds = flag.Uint64("sites.seeds", 2, "the number of its seeds")
+)
+
+// An edge, an edge that keeps everything, and a mirror with bundles give the answers of their centre,
+// while random modules, rules, removals and readers change. docs/sites.md lists the intended
+// differences.
+func TestSitesAnswerAsCentre(t *testing.T) {
+	t.Parallel()
+	for i := range *sitesSeeds {
+		t.Run(fmt.Sprint("seed", *sitesFirst+i), func(t *testing.T) {
+			t.Parallel()
+			c := newComparison(t, *sitesFirst+i)
+			c.compareFetches()
+			c.compareBundle()
+
+			for range 3 {
+				c.change()
+				c.compareStored()
+				c.compareFetches()
+				c.compareBundle()
+			}
+
+			c.change()
+			c.compareStored()
+			c.compareCutOff()
+		})
+	}
+}
+
+// comparison is a centre with one site of each kind.
+type comparison struct {
+	*siteWorld
+	cache, full, inner *comparedSite
+	importBundle       func(code int, args ...string) string
+}
+
+type comparedSite struct {
+	*harness.Process
+	name   string
+	served map[string]bool // the files that it has sent to a client
+}
+
+func newComparison(t *testing.T, seed uint64) *comparison {
+	c := &comparison{siteWorld: newSiteWorld(newBranchOffice(t, siteRight), seed)}
+	c.cache = &comparedSite{c.startSite("cache", "--cache-size=1GB"), "the edge", map[string]bool{}}
+	c.full = &comparedSite{c.startSite("full", "--keep-all"), "the edge that keeps all", map[string]bool{}}
+
+	inner, importBundle := airGap{c.Company}.inner("inner", c.config)
+	token := strings.TrimSpace(c.Does("token", "add", "all", "--read", "*", "--data-dir", filepath.Join(c.Dir, "inner")))
+	c.inner = &comparedSite{harness.CompanyLogin(inner, token), "the offline mirror", nil}
+	c.importBundle = importBundle
+	return c
+}
+
+func (c *comparison) startSite(dir, kind string) *harness.Process {
+	c.dir = filepath.Join(c.Dir, dir)
+	return c.ready(c.launch("--edge", c.link.URL, kind, "--peer-listen", "127.0.0.1:0", "--list-ttl", "1ms",
+		"--not-found-ttl", "1ms", "--no-look-ahead"))
+}
+
+// reply is the answer to a request. The texts of errors may differ between sites.
+type reply struct {
+	status int
+	body   string
+}
+
+func (r reply) equals(o reply) bool {
+	return r.status == o.status && (r.status != http.StatusOK || r.body == o.body)
+}
+
+func (c *comparison) ask(p *harness.Process, token, path string) reply {
+	if token != "" {
+		p = harness.CompanyLogin(p, token)
+	}
+
+	status, body := c.Get(p, path)
+	if status == http.StatusTooManyRequests { // each node counts the requests with a revoked token itself
+		status = http.StatusUnauthorized
+	}
+	return reply{status, body}
+}
+
+// agree waits until a site's reply is that of the centre, or differs as intended.
+func (c *comparison) agree(s *comparedSite, path string, ask func() (centre, site reply, intended bool)) (site reply) {
+	c.T.Helper()
+	var centre reply
+	agrees := func() (intended bool) {
+		centre, site, intended = ask()
+		return intended || site.equals(centre)
+	}
+
+	if !harness.Poll(time.Minute, agrees) {
+		c.T.Fatalf("%s\nthe centre: %d %.400q\n%s: %d %.400q", path, centre.status, centre.body, s.name, site.status, site.body)
+	}
+	return site
+}
+
+// compareFetches sends random requests of random readers, so each site stores other files.
+func (c *comparison) compareFetches() {
+	for _, s := range []*comparedSite{c.cache, c.full} {
+		for _, path := range append(c.files(), c.searches()...) {
+			if c.rand.IntN(3) > 0 {
+				continue
+			}
+
+			token := oneOf(c.rand, c.readers[0], oneOf(c.rand, c.readers...))
+			got := c.agree(s, path, func() (centre, site reply, _ bool) {
+				return c.ask(c.centre, token, path), c.ask(s.Process, token, path), false
+			})
+			if got.status == http.StatusOK && !slices.Contains(c.searches(), path) {
+				s.served[path] = true
+			}
+		}
+	}
+}
+
+// compareStored compares the files that sites got under earlier rules. The sites must not ask the
+// centre for them.
+func (c *comparison) compareStored() {
+	for _, s := range []*comparedSite{c.cache, c.full} {
+		for _, path := range slices.Sorted(maps.Keys(s.served)) {
+			c.agree(s, path, func() (centre, site reply, _ bool) {
+				centre = c.ask(c.centre, c.readers[0], path)
+				if strings.Contains(centre.body, "was removed") {
+					delete(s.served, path) // it is erased, and missing after an undo
+				}
+				return centre, c.ask(s.Process, c.readers[0], "/cached-only"+path), false
+			})
+		}
+	}
+}
+
+// compareBundle carries all versions and rules over the air gap, and compares all files.
+func (c *comparison) compareBundle() {
+	gap, name := airGap{c.Company}, fmt.Sprint("bundle", c.changes)
+	gap.export(0, name, "--all", "--with-private", "*", "--with-rules", "--platform", "none")
+	c.importBundle(0, gap.file(name), gap.keyFlag())
+
+	for _, path := range c.files() {
+		c.agree(c.inner, path, func() (centre, site reply, intended bool) {
+			centre, site = c.ask(c.centre, c.readers[0], "/cached-only"+path), c.ask(c.inner.Process, "", path)
+			notExported := centre.status != http.StatusOK && site.status == http.StatusNotFound
+			isInfo := strings.HasSuffix(path, ".info") // it is made from the go.mod, and holds stay outside
+			return centre, site, notExported || centre.status == http.StatusNotFound ||
+				isInfo && strings.Contains(centre.body, "rule: hold")
+		})
+	}
+}
+
+// compareCutOff compares restarted edges without a link with a centre without its sources.
+func (c *comparison) compareCutOff() {
+	token := c.readers[0]
+	for _, path := range c.searches() {
+		c.ask(c.centre, token, path)
+	}
+
+	var copied []string
+	for _, path := range append(c.files(), c.searches()...) {
+		got := c.agree(c.full, path, func() (centre, site reply, intended bool) {
+			centre = c.ask(c.centre, token, "/cached-only"+path)
+			site = c.ask(c.full.Process, token, "/cached-only"+path)
+			return centre, site, centre.status != http.StatusOK && site.status != http.StatusOK || !c.isStored(path)
+		})
+		if got.status == http.StatusOK {
+			copied = append(copied, path)
+		}
+	}
+	c.compareStored()
+
+	c.cut()
+	c.Upstream.Down(true)
+	c.Vault.Down(true)
+	c.End(c.cache.Process)
+	c.End(c.full.Process)
+	c.cache.Process, c.full.Process = c.startSite("cache", "--cache-size=1GB"), c.startSite("full", "--keep-all")
+
+	for s, more := range map[*comparedSite][]string{c.cache: nil, c.full: copied} {
+		for _, path := range slices.AppendSeq(more, maps.Keys(s.served)) {
+			c.agree(s, path, func() (centre, site reply, _ bool) {
+				return c.ask(c.centre, token, path), c.ask(s.Process, token, path), false
+			})
+		}
+	}
+}
+
+// isStored reports whether the centre serves a stored file of the module of a request. Only then does
+// an edge copy anything of it.
+func (c *comparison) isStored(request string) bool {
+	prefix, _, _ := strings.Cut(request, "@")
+	return slices.ContainsFunc(c.files(), func(file string) bool {
+		return strings.HasPrefix(file, prefix) && c.ask(c.centre, c.readers[0], "/cached-only"+file).status == http.StatusOK
+	})
+}

@@ -1,0 +1,174 @@
+package e2e
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/mirror/upstream/git/gittest"
+)
+
+// The private modules of a siteWorld. Sites have no right to hiddenTwin, so they get no rule about it.
+const (
+	vanityModule = "go.example.test/sdk"
+	hiddenTwin   = "git.example.test/shop/sdk"
+	teamModule   = harness.CompanyHost + "/team/lib"
+	movedModule  = harness.CompanyHost + "/team/moved"
+	movedTo      = harness.CompanyHost + "/other/moved"
+	siteRight    = harness.CompanyHost + ",go.example.test"
+)
+
+// siteWorld makes random modules, rules, removals and readers at a centre.
+type siteWorld struct {
+	*branchOffice
+	rand   *rand.Rand
+	config string // the flag with the private entries
+
+	paths    []string
+	tags     map[string]int   // the number of tags, by path
+	versions []module.Version // tags and pseudo-versions
+	removed  []module.Version
+	readers  []string // tokens; the first one reads all, and stays valid
+	changes  int
+}
+
+func newSiteWorld(o *branchOffice, seed uint64) *siteWorld {
+	w := &siteWorld{branchOffice: o, rand: rand.New(rand.NewPCG(seed, 0)), tags: map[string]int{vanityModule: 2},
+		paths: []string{"example.com/a", "example.com/b", "example.com/c", "example.com/d", teamModule, movedModule}}
+	for _, path := range slices.Repeat(w.paths, 2) {
+		w.release(path)
+	}
+
+	w.config = o.PrivateFlag(twinEntries(o)...)
+	w.versions = append(w.versions, tagOf(vanityModule, 0), tagOf(vanityModule, 1))
+	o.End(o.centre)
+	o.centre = o.Start(w.config, "--list-ttl", "1ms", "--not-found-ttl", "1ms", "--no-look-ahead")
+	o.connect()
+
+	w.readers = []string{o.Reader("all", "*"), "", o.Reader("reader0", harness.CompanyHost+"/team")}
+	return w
+}
+
+// twinEntries creates a repository with two tags, and returns two entries that lead to it.
+func twinEntries(o *branchOffice) []string {
+	h := gittest.New(o.T)
+	h.Create("shop/sdk",
+		gittest.Commit{Files: map[string]string{"go.mod": "module " + vanityModule + "\n"}, Tags: []string{"v1.0.0"}},
+		gittest.Commit{Files: map[string]string{"a.go": "package sdk\n"}, Tags: []string{"v1.1.0"}})
+
+	return []string{fmt.Sprintf("{match: git.example.test/*/*, git: 'file://%s/{path}'}", h.Dir),
+		fmt.Sprintf("{match: %s, git: 'file://%s/shop/sdk'}", vanityModule, h.Dir)}
+}
+
+func tagOf(path string, n int) module.Version {
+	return module.Version{Path: path, Version: fmt.Sprintf("v1.%d.0", n)}
+}
+
+func oneOf[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
+
+// release adds the next tag of a module, and sometimes a pseudo-version of its commit.
+func (w *siteWorld) release(path string) {
+	n, commit := w.tags[path], fmt.Sprintf("%012x", w.rand.Uint64()>>16)
+	w.tags[path]++
+
+	mod, origin := "module "+path+"\n", fmt.Sprintf(`"Hash":%q`, commit+strings.Repeat("0", 28))
+	if n > 0 && w.rand.IntN(2) == 0 {
+		mod += "retract " + tagOf(path, n-1).Version + "\n"
+	}
+	if path == movedModule {
+		origin += fmt.Sprintf(`,"ReadAs":%q`, movedTo)
+	}
+
+	add := w.Add
+	if strings.HasPrefix(path, harness.CompanyHost) {
+		add = w.Vault.Add
+	}
+	names := []string{tagOf(path, n).Version, module.PseudoVersion("", "", time.Unix(1.7e9+int64(n), 0), commit)}
+	for _, v := range names[:1+w.rand.IntN(2)] {
+		const archive = "%s@%s\n-- go.mod --\n%s-- cmd/x.go --\npackage main\n-- .info --\n{\"Version\":%[2]q,\"Origin\":{%[4]s}}\n"
+		w.versions = append(w.versions, add(fmt.Sprintf(archive, path, v, mod, origin)))
+	}
+}
+
+// someTag returns an existing tag, under any path of its module.
+func (w *siteWorld) someTag() module.Version {
+	path := oneOf(w.rand, w.versions...).Path
+	tag := tagOf(path, w.rand.IntN(w.tags[path]))
+	if other := map[string]string{vanityModule: hiddenTwin, movedModule: movedTo}[path]; other != "" {
+		tag.Path = oneOf(w.rand, path, other, other)
+	}
+	return tag
+}
+
+// change releases versions, and changes the policy, the removals and the readers.
+func (w *siteWorld) change() {
+	w.changes++
+	for range 3 {
+		w.release(oneOf(w.rand, w.paths...))
+	}
+
+	policy := w.somePolicy()
+	w.T.Logf("change %d:\n%s", w.changes, policy)
+	w.atCentre("policy", "apply", w.Write("policy.yaml", policy))
+
+	if len(w.removed) > 0 && w.rand.IntN(2) == 0 {
+		w.T.Log(w.atCentre("remove", w.removed[0].String(), "--undo", "--reason", "a mistake"))
+		w.removed = nil // an undo also covers the other names of the content
+	} else {
+		w.removed = append(w.removed, w.someTag())
+		w.T.Log(w.atCentre("remove", w.removed[len(w.removed)-1].String(), "--reason", "a secret", "--yes"))
+	}
+
+	w.atCentre("token", "revoke", fmt.Sprint("reader", w.changes-1))
+	right := oneOf(w.rand, harness.CompanyHost, harness.CompanyHost+"/team", vanityModule)
+	w.readers = append(w.readers, w.Reader(fmt.Sprint("reader", w.changes), right))
+}
+
+func (w *siteWorld) somePolicy() string {
+	var advisories []string
+	for i, path := range w.paths {
+		if fix := tagOf(path, 1+w.rand.IntN(w.tags[path])); w.rand.IntN(2) == 0 { // the fix may not exist yet
+			advisories = append(advisories, advisoryFixedIn(i, fix))
+		}
+	}
+	feed := w.Write(fmt.Sprint("feed", w.changes), "["+strings.Join(append(advisories, advisoryFixedIn(9, tagOf("example.com/none", 1))), ",")+"]")
+
+	text := fmt.Sprintf("rules:\n- {advisories: %s, refuse: %s}\n", feed, oneOf(w.rand, "fixable", "fixable", "fixable", "all"))
+	text += oneOf(w.rand, "", "- {hold: '*', for: 7d}\n", "- {hold: '*', for: 7d}\n", "- {hold: '*', for: 7d, fixes: exempt}\n")
+	for range 3 {
+		tag := w.someTag()
+		text += fmt.Sprintf("- {deny: %s, versions: '%s%s'}\n", tag.Path, oneOf(w.rand, "", "", ">="), tag.Version)
+	}
+
+	tag, until := w.someTag(), time.Now().AddDate(0, 0, 7).Format(time.DateOnly)
+	return text + fmt.Sprintf("waivers:\n- {module: %s, versions: %s, owner: team, reason: urgent, until: %s}\n", tag.Path, tag.Version, until)
+}
+
+// advisoryFixedIn returns an OSV entry that affects the tags of a module before fix.
+func advisoryFixedIn(id int, fix module.Version) string {
+	return fmt.Sprintf(`{"id":"GO-2030-%04d","modified":"2024-01-01T00:00:00Z","affected":[{"package":{"name":%q,"ecosystem":"Go"},`+
+		`"ranges":[{"type":"SEMVER","events":[{"introduced":"1.0.0"},{"fixed":%q}]}]}]}`, id, fix.Path, fix.Version[1:])
+}
+
+// files returns the paths of all artifacts.
+func (w *siteWorld) files() (all []string) {
+	for _, m := range w.versions {
+		all = append(all, infoAt(m), modAt(m), zipAt(m))
+	}
+	return all
+}
+
+// searches returns the requests with which the go command finds a version and a package.
+func (w *siteWorld) searches() (all []string) {
+	for _, path := range w.paths {
+		all = append(all, "/"+path+"/@v/list", "/"+path+"/@latest", "/"+path+"/cmd/@v/list")
+	}
+	return all
+}
+
+func infoAt(m module.Version) string { return strings.TrimSuffix(modAt(m), "mod") + "info" }
