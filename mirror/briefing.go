@@ -27,14 +27,53 @@ func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s gua
 		return s, err
 	}
 
-	retracted, err := m.filter.Retracted(r.Context(), path)
-	s.Retracted = slices.DeleteFunc(retracted, func(v string) bool { return !slices.Contains(versions, v) })
+	s.Retracted, err = m.retracted(r, path)
 
 	// A retraction is hidden only until the hold of the retracting version ends.
 	for _, v := range s.Refused {
 		s.Expiring = s.Expiring || len(s.Retracted) > 0 && !v.Until.IsZero()
 	}
 	return s, err
+}
+
+// retracted returns the allowed versions with a zip that the list of a module leaves out. A site
+// would add them to its list, because it never sees the refused version that retracts them.
+func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
+	rules, err := m.guard.Module(r.Context(), path)
+	if err != nil || rules.AllowsAll() && !m.config.Private.IsPrivate(path) {
+		return nil, err
+	}
+
+	held, err := Viewer{m}.Versions(r, path, true)
+	if err != nil {
+		return nil, err
+	}
+	m.resolver.UpdateLists(r.Context(), path) // a version may have become held a moment ago
+	list, err := m.lastAnswer(r, artifact.OpList, path)
+	if list == nil {
+		return nil, err
+	}
+
+	listed := artifact.ParseList(list, path)
+	artifact.SortVersions(held)
+	return slices.DeleteFunc(held, func(v string) bool {
+		return module.IsPseudoVersion(v) || slices.Contains(listed, v) || rules.IsDenied(r.Context(), v)
+	}), nil
+}
+
+// lastAnswer returns the last list or @latest of the source as the client of r gets it, or nil.
+func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byte, error) {
+	rd := &reader{request: r, stopper: stopFunc(func() {})}
+	defer rd.watch.End()
+	if err := m.mayRead(rd, path); err != nil {
+		return nil, onlyFault(err)
+	}
+
+	c, err := m.openVersions(r.Context(), rd, artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true})
+	if err != nil {
+		return nil, onlyFault(err)
+	}
+	return append([]byte{}, c.answer.Body...), nil
 }
 
 // Brief returns the briefing about a module for the edge that sent r. That about a public module is
@@ -57,29 +96,14 @@ func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline ti
 	return b, m.briefListing(r, path, &b)
 }
 
-// briefListing adds the last list and @latest of the source, as the rules filter them.
+// briefListing adds the list, @latest, and the version with the retractions.
 func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) error {
-	ctx := r.Context()
-	read := func(op artifact.Op) ([]byte, error) {
-		rd := &reader{request: r, stopper: stopFunc(func() {})}
-		defer rd.watch.End()
-		if err := m.mayRead(rd, path); err != nil {
-			return nil, onlyFault(err)
-		}
-
-		c, err := m.openVersions(ctx, rd, artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true})
-		if err != nil {
-			return nil, onlyFault(err)
-		}
-		return append([]byte{}, c.answer.Body...), nil
-	}
-
 	var errList, errLatest error
-	b.List, errList = read(artifact.OpList)
-	b.Latest, errLatest = read(artifact.OpLatest)
+	b.List, errList = m.lastAnswer(r, artifact.OpList, path)
+	b.Latest, errLatest = m.lastAnswer(r, artifact.OpLatest, path)
 
 	if listed := artifact.ParseList(b.List, path); len(listed) > 0 {
-		man, err := m.resolver.Manifest(ctx, resolve.Newest(path, listed))
+		man, err := m.resolver.Manifest(r.Context(), resolve.Newest(path, listed))
 		if err == nil && !man.Mod.IsZero() {
 			b.Newest = man.Module.Version
 		}

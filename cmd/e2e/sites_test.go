@@ -150,6 +150,11 @@ func (c *comparison) compareStored() {
 
 // compareBundle carries all versions and rules over the air gap, and compares all files.
 func (c *comparison) compareBundle() {
+	exported := map[string]bool{} // the export itself fetches further versions
+	for _, path := range c.files() {
+		exported[path] = c.ask(c.centre, c.readers[0], "/cached-only"+path).status == http.StatusOK
+	}
+
 	gap, name := airGap{c.Company}, fmt.Sprint("bundle", c.changes)
 	gap.export(0, name, "--all", "--with-private", "*", "--with-rules", "--platform", "none")
 	c.importBundle(0, gap.file(name), gap.keyFlag())
@@ -157,7 +162,7 @@ func (c *comparison) compareBundle() {
 	for _, path := range c.files() {
 		c.agree(c.inner, path, func() (centre, site reply, intended bool) {
 			centre, site = c.ask(c.centre, c.readers[0], "/cached-only"+path), c.ask(c.inner.Process, "", path)
-			notExported := centre.status != http.StatusOK && site.status == http.StatusNotFound
+			notExported := (!exported[path] || centre.status != http.StatusOK) && site.status == http.StatusNotFound
 			isInfo := strings.HasSuffix(path, ".info") // it is made from the go.mod, and holds stay outside
 			return centre, site, notExported || centre.status == http.StatusNotFound ||
 				isInfo && strings.Contains(centre.body, "rule: hold")

@@ -66,7 +66,8 @@ type Centre interface {
 	IsSource() bool
 }
 
-func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
+// IsEdge reports whether this node fetches from a centre that has applied the rules already.
+func (g *Guard) IsEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
 
 // findings returns the centre's findings about the module. They are zero on other nodes.
 func (m Module) findings() Findings {

@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bytes"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -317,5 +318,36 @@ func TestRulesTooLargeToCommitAreInForce(t *testing.T) {
 		if edge.hasProblem() {
 			t.Error("the problem outlasts the large rules")
 		}
+	})
+}
+
+// A site must not skip a kind of refusal that it does not know.
+func TestRulesOfNewerProtocol(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		centre := newNode(t)
+		edge, inner := newEdge(centre), newNode(t)
+
+		var err error
+		m := centre.bundle()
+		m.Rules.Needs = rules.Protocol + 1
+		m.Body, err = m.Rules.Encode()
+		must(t, err)
+		m.Digest = sha256.Sum256(m.Body)
+		m.signed, err = centre.SignRules(t.Context(), m.Collected, rules.ForBundle)
+		must(t, err)
+
+		if err := inner.take(m); err == nil || inner.Current() != nil {
+			t.Errorf("the import of the rules returns %v", err)
+		}
+
+		must(t, edge.take(m))
+		problems := 0
+		edge.Problems(func(string, string, ...any) { problems++ })
+		if edge.CheckProtocol() == nil || problems != 1 {
+			t.Errorf("the edge has %d problems, and the error %v", problems, edge.CheckProtocol())
+		}
+
+		edge.poll(centre)
+		must(t, edge.CheckProtocol())
 	})
 }
