@@ -50,8 +50,8 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	}
 	m.resolver.UpdateLists(r.Context(), path) // a version may have become held a moment ago
 	list, err := m.lastAnswer(r, artifact.OpList, path)
-	if list == nil {
-		return nil, err
+	if err != nil {
+		return nil, onlyFault(err)
 	}
 
 	listed := artifact.ParseList(list, path)
@@ -61,17 +61,17 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	}), nil
 }
 
-// lastAnswer returns the last list or @latest of the source as the client of r gets it, or nil.
+// lastAnswer returns the last list or @latest of the source as the client of r gets it.
 func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byte, error) {
 	rd := &reader{request: r, stopper: stopFunc(func() {})}
 	defer rd.watch.End()
 	if err := m.mayRead(rd, path); err != nil {
-		return nil, onlyFault(err)
+		return nil, err
 	}
 
 	c, err := m.openVersions(r.Context(), rd, artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true})
 	if err != nil {
-		return nil, onlyFault(err)
+		return nil, err
 	}
 	return append([]byte{}, c.answer.Body...), nil
 }
@@ -108,7 +108,7 @@ func (m *Mirror) briefListing(r *http.Request, path string, b *edge.Briefing) er
 			b.Newest = man.Module.Version
 		}
 	}
-	return errors.Join(errList, errLatest)
+	return errors.Join(onlyFault(errList), onlyFault(b.Refuse(guard.Latest, errLatest)))
 }
 
 // onlyFault returns nil if err is an answer: a refusal, "not found", or an unknown age.

@@ -18,10 +18,14 @@ type Findings struct {
 	// Commits has the commits that a refused version shares with another one.
 	Commits map[string]string `json:"commits,omitempty"`
 	// Refused has the refusals that a site cannot derive: holds, and rules about other paths.
+	// It also has the key [Latest], if no version is left for @latest.
 	Refused map[string]Verdict `json:"refused,omitempty"`
 	// Retracted has the stored versions that lists leave out, because a refused version retracts them.
 	Retracted []string `json:"retracted,omitempty"`
 }
+
+// Latest is the key of the verdict on @latest.
+const Latest = "latest"
 
 // IsZero reports whether the rules alone decide about the module.
 func (f Findings) IsZero() bool {
@@ -81,6 +85,9 @@ func (m Module) findings() Findings {
 func (m Module) IsRetracted(version string) bool {
 	return m.told != nil && slices.Contains(m.told.Retracted, version)
 }
+
+// CheckLatest returns the centre's refusal of @latest. A site would fall back on an older answer.
+func (m Module) CheckLatest() error { return m.checkVerdict(Latest) }
 
 // checkVerdict returns the centre's refusal of a version, if it is still in force.
 func (m Module) checkVerdict(version string) error {

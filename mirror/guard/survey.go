@@ -27,7 +27,7 @@ func (g *Guard) Survey(ctx context.Context, path string, versions []string, dead
 		return *s, err
 	}
 
-	s.Fixes, s.Commits, s.Refused = map[string]time.Time{}, map[string]string{}, map[string]Verdict{}
+	s.Fixes, s.Commits = map[string]time.Time{}, map[string]string{}
 	m.survey = s
 	for _, version := range versions {
 		if err := m.surveyVersion(ctx, version, deadline); err != nil {
@@ -42,10 +42,10 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 	q := Question{Version: version, LookUp: !s.Partial && time.Now().Before(deadline)}
 	s.Expiring = s.Expiring || r.waived
 
-	if err := s.refuse(version, m.checkOtherPaths(ctx, q)); err != nil || r.Refusal != nil {
+	if err := s.Refuse(version, m.checkOtherPaths(ctx, q)); err != nil || r.Refusal != nil {
 		return err
 	}
-	if err := s.refuse(version, m.checkAge(ctx, Question{Version: version}, r.hold)); err != nil {
+	if err := s.Refuse(version, m.checkAge(ctx, Question{Version: version}, r.hold)); err != nil {
 		return err
 	}
 
@@ -100,8 +100,12 @@ func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	return err
 }
 
-// refuse records err as the verdict on a version. It returns err if that is no refusal.
-func (s *Survey) refuse(version string, err error) error {
+// Refuse records err as the verdict on a version. It returns err if that is no refusal.
+func (s *Survey) Refuse(version string, err error) error {
+	if s.Refused == nil && IsRefusal(err) {
+		s.Refused = map[string]Verdict{}
+	}
+
 	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
 		s.Refused[version] = Verdict{cmp.Or(e.Rule, "policy"), e.Reason, e.Contact, e.Since.UTC(), e.Until.UTC()}
 	}

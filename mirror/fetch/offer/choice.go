@@ -68,6 +68,10 @@ func (c *choice) latest(ctx context.Context, a *resolve.Answer) (*resolve.Answer
 	if err != nil {
 		return nil, err
 	}
+	if err := c.CheckLatest(); err != nil {
+		return nil, err
+	}
+
 	refusal := c.datedVerdict(ctx, info.Version)
 	if refusal == nil { // the info names the commit of a tag that is not stored
 		if _, refusal = c.Check(ctx, guard.Question{Version: info.Version, Info: info}); !guard.IsRefusal(refusal) {

@@ -107,6 +107,14 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	if held = c.Fetcher.Cached(ctx, path, held); err != nil || len(held) == 0 || len(offered) == 0 {
 		return nil, nil // the unreduced answer needs no catalog
 	}
+
+	if stale { // a refused zip helps no client, and other sites do not have it
+		offered, held = f.onlyAllowed(ctx, req, offered, held)
+	}
+	if len(held) == 0 || len(offered) == 0 {
+		return nil, nil
+	}
+
 	slices.Sort(held)
 	isHeld := func(v string) bool { _, ok := slices.BinarySearch(held, v); return ok }
 	isSigned := func(v string) bool { return c.OwnSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
@@ -127,6 +135,39 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	return offered, nil
 }
 
+// onlyAllowed returns the versions of a list and the held ones as the rules filter them. It asks no
+// other host. After an error it filters less, because [Filter.Allowed] has the last word.
+func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered, held []string) (_, _ []string) {
+	path, listed := req.Module.Path, offered
+	if req.Op == artifact.OpLatest {
+		list, _, err := f.config.Resolver.List(ctx, path, true)
+		if err != nil {
+			return offered, held
+		}
+		listed = versionsIn(artifact.OpList, list)
+	}
+
+	alias, _ := f.config.Guard.AliasOf(ctx, resolve.Newest(path, held))
+	for _, alias := range slices.Compact([]guard.Alias{{}, alias}) {
+		r, err := f.rulesOf(ctx, path, alias)
+		if err != nil || r.AllowsAll() {
+			continue
+		}
+
+		c := &choice{rules: r, cachedOnly: true, stored: held, asking: ctx}
+		retracted := c.hiddenRetractions(ctx, listed).Contains
+		allowed := func(v string) bool {
+			return !guard.IsRefusal(r.verdict(ctx, v, false)) && !retracted(v) && !r.IsRetracted(v)
+		}
+		listed, held = only(listed, allowed), only(held, allowed)
+	}
+
+	if req.Op == artifact.OpLatest {
+		return offered, held
+	}
+	return listed, held
+}
+
 // reduce returns a without the offered versions that the go command would prefer to a usable one.
 func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.Answer, offered,
 	usable []string) *resolve.Answer {
@@ -137,8 +178,8 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		}
 		return f.config.Resolver.InfoOf(ctx, resolve.Newest(path, usable))
 	}
-	if !slices.Contains(usable, resolve.Newest(path, offered).Version) { // the newest version's retractions must still apply
-		usable = f.config.Resolver.Unretracted(ctx, path, usable)
+	if newest := resolve.Newest(path, offered); !slices.Contains(usable, newest.Version) { // its retractions must still apply
+		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
 	// Newer usable versions can be refused or excluded, so the go command must reach the oldest
 	// one.
@@ -146,6 +187,9 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	kept := only(offered, func(v string) bool {
 		return resolve.CompareLatest(v, oldest) < 0 || slices.Contains(usable, v)
 	})
+	if len(kept) == len(offered) { // only the rules leave versions out, which is no outage
+		return a
+	}
 	return resolve.NewAnswer(artifact.FormatList(kept))
 }
 

@@ -107,7 +107,11 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 	if err != nil || len(l.Versions) == 0 || len(held) == 0 {
 		return held
 	}
-	newest := Newest(path, l.Versions)
+	return c.UnretractedBy(ctx, Newest(path, l.Versions), held)
+}
+
+// UnretractedBy is Unretracted for a list with this newest version.
+func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
 	man, err := c.Manifest(ctx, newest)
 	offered := man.IsHeld() && slices.Contains(held, newest.Version) // an edge may have dropped its zip
 	if err != nil || offered || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"modmirror/mirror/remote/edge"
+	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
 )
 
@@ -30,7 +31,7 @@ func TestStateOfAnEdge(t *testing.T) {
 			var r roster
 			r.init()
 			for i, p := range polls {
-				p.Instance = fmt.Sprint(i)
+				p.Instance, p.Protocol = fmt.Sprint(i), rules.Protocol
 				r.note("paris", p.Report, time.Now().Add(-p.ago))
 				r.note("paris", edge.Report{Instance: p.Instance}, time.Now().Add(-p.ago-time.Second)) // from another node
 			}
@@ -38,6 +39,9 @@ func TestStateOfAnEdge(t *testing.T) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		})
+	}
+	if e := summarize(catalog.Token{}, []sighting{{}}, time.Hour); e.Outdated != 1 {
+		t.Errorf("an edge that names no protocol: %+v", e)
 	}
 	if e := summarize(catalog.Token{Used: time.Now()}, nil, time.Hour); e.State != Silent || e.Lag != 3600 {
 		t.Errorf("an edge that has not polled since the start of this node: %+v", e)
