@@ -28,11 +28,6 @@ func (m *Mirror) Survey(r *http.Request, path string, deadline time.Time) (s gua
 	}
 
 	s.Retracted, err = m.retracted(r, path)
-
-	// A retraction is hidden only until the hold of the retracting version ends.
-	for _, v := range s.Refused {
-		s.Expiring = s.Expiring || len(s.Retracted) > 0 && !v.Until.IsZero()
-	}
 	return s, err
 }
 

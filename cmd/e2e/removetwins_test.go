@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,7 +26,9 @@ func TestRulesReachSecondEntry(t *testing.T) {
 
 		deny := fmt.Sprintf("rules: [{deny: %s, versions: v1.0.0}]\n", named)
 		o.atCentre("policy", "apply", o.Write("policy.yaml", deny))
-		o.Says(p, zip, http.StatusForbidden, "deny")
+		if body := o.Says(p, zip, http.StatusForbidden, "deny"); strings.Contains(body, named) {
+			t.Errorf("the refusal names the other path: %s", body)
+		}
 		if list := o.Want(p, "/"+other+"/@v/list", http.StatusOK); list != "v1.1.0\n" {
 			t.Errorf("the list of %s is %q", other, list)
 		}

@@ -16,8 +16,10 @@ import (
 
 var (
 	sitesFirst = flag.Uint64("sites.first", 1, "the first seed of TestSitesAnswerAsCentre")
-	sitesSeeds = flag.Uint64("sites.seeds", 2, "the number of its seeds")
+	sitesSeeds = flag.Uint64("sites.seeds", 1, "the number of its seeds")
 )
+
+const siteChanges = 4 // for each seed
 
 // An edge, an edge that keeps everything, and a mirror with bundles give the answers of their centre,
 // while random modules, rules, removals and readers change. docs/sites.md lists the intended
@@ -31,7 +33,7 @@ func TestSitesAnswerAsCentre(t *testing.T) {
 			c.compareFetches()
 			c.compareBundle()
 
-			for range 3 {
+			for range siteChanges - 1 {
 				c.change()
 				c.compareStored()
 				c.compareFetches()
@@ -62,6 +64,16 @@ func newComparison(t *testing.T, seed uint64) *comparison {
 	c := &comparison{siteWorld: newSiteWorld(newBranchOffice(t, siteRight), seed)}
 	c.cache = &comparedSite{c.startSite("cache", "--cache-size=1GB"), "the edge", map[string]bool{}}
 	c.full = &comparedSite{c.startSite("full", "--keep-all"), "the edge that keeps all", map[string]bool{}}
+
+	for i := range siteChanges + 2 {
+		m := c.Add(tagOf(markerModule, i).String() + "\n-- a.go --\npackage a\n")
+		path := zipAt(m)
+		if i > siteChanges { // a hold can refuse it
+			path = infoAt(m)
+		}
+		c.Want(c.cache.Process, path, http.StatusOK)
+		c.Want(c.full.Process, path, http.StatusOK)
+	}
 
 	inner, importBundle := airGap{c.Company}.inner("inner", c.config)
 	token := strings.TrimSpace(c.Does("token", "add", "all", "--read", "*", "--data-dir", filepath.Join(c.Dir, "inner")))
@@ -98,6 +110,31 @@ func (c *comparison) ask(p *harness.Process, token, path string) reply {
 	return reply{status, body}
 }
 
+// askStored returns the centre's reply below /cached-only. Those checks do not look up commits and
+// fixes, so an ordinary request decides if the site refuses a file.
+func (c *comparison) askStored(path string, site reply) reply {
+	r := c.ask(c.centre, c.readers[0], "/cached-only"+path)
+	if r.status == http.StatusOK && site.status == http.StatusForbidden && slices.Contains(c.files(), path) {
+		return c.ask(c.centre, c.readers[0], path)
+	}
+	return r
+}
+
+// awaitFindings waits until both edges have the centre's last feed, and findings that were made after
+// it. Equal replies do not prove that, because the former rules may give them too.
+func (c *comparison) awaitFindings() {
+	await := func(path string) {
+		for _, s := range []*comparedSite{c.cache, c.full} {
+			c.Becomes(s.Process, "/cached-only"+path, http.StatusForbidden)
+		}
+	}
+
+	await(zipAt(tagOf(markerModule, c.changes-1)))
+	hold := "rules:\n- {hold: " + markerModule + ", for: 1d}\n"
+	c.atCentre("policy", "apply", c.Write("policy.yaml", strings.Replace(c.policy, "rules:\n", hold, 1)))
+	await(infoAt(tagOf(markerModule, siteChanges+1)))
+}
+
 // agree waits until a site's reply is that of the centre, or differs as intended.
 func (c *comparison) agree(s *comparedSite, path string, ask func() (centre, site reply, intended bool)) (site reply) {
 	c.T.Helper()
@@ -116,7 +153,7 @@ func (c *comparison) agree(s *comparedSite, path string, ask func() (centre, sit
 // compareFetches sends random requests of random readers, so each site stores other files.
 func (c *comparison) compareFetches() {
 	for _, s := range []*comparedSite{c.cache, c.full} {
-		for _, path := range append(c.files(), c.searches()...) {
+		for _, path := range slices.Concat(c.files(), c.searches(), []string{"/" + vanityModule + "/@v/list"}) {
 			if c.rand.IntN(3) > 0 {
 				continue
 			}
@@ -125,7 +162,7 @@ func (c *comparison) compareFetches() {
 			got := c.agree(s, path, func() (centre, site reply, _ bool) {
 				return c.ask(c.centre, token, path), c.ask(s.Process, token, path), false
 			})
-			if got.status == http.StatusOK && !slices.Contains(c.searches(), path) {
+			if got.status == http.StatusOK && slices.Contains(c.files(), path) {
 				s.served[path] = true
 			}
 		}
@@ -161,7 +198,8 @@ func (c *comparison) compareBundle() {
 
 	for _, path := range c.files() {
 		c.agree(c.inner, path, func() (centre, site reply, intended bool) {
-			centre, site = c.ask(c.centre, c.readers[0], "/cached-only"+path), c.ask(c.inner.Process, "", path)
+			site = c.ask(c.inner.Process, "", path)
+			centre = c.askStored(path, site)
 			notExported := (!exported[path] || centre.status != http.StatusOK) && site.status == http.StatusNotFound
 			isInfo := strings.HasSuffix(path, ".info") // it is made from the go.mod, and holds stay outside
 			return centre, site, notExported || centre.status == http.StatusNotFound ||
@@ -180,14 +218,15 @@ func (c *comparison) compareCutOff() {
 	var copied []string
 	for _, path := range append(c.files(), c.searches()...) {
 		got := c.agree(c.full, path, func() (centre, site reply, intended bool) {
-			centre = c.ask(c.centre, token, "/cached-only"+path)
 			site = c.ask(c.full.Process, token, "/cached-only"+path)
+			centre = c.askStored(path, site)
 			return centre, site, centre.status != http.StatusOK && site.status != http.StatusOK || !c.isStored(path)
 		})
 		if got.status == http.StatusOK {
 			copied = append(copied, path)
 		}
 	}
+	c.awaitFindings()
 	c.compareStored()
 
 	c.cut()

@@ -23,6 +23,9 @@ const (
 	siteRight    = harness.CompanyHost + ",go.example.test"
 )
 
+// markerModule shows which rules a site has. Each change refuses one more of its versions.
+const markerModule = "example.com/marker"
+
 // siteWorld makes random modules, rules, removals and readers at a centre.
 type siteWorld struct {
 	*branchOffice
@@ -34,6 +37,7 @@ type siteWorld struct {
 	versions []module.Version // tags and pseudo-versions
 	removed  []module.Version
 	readers  []string // tokens; the first one reads all, and stays valid
+	policy   string
 	changes  int
 }
 
@@ -112,9 +116,9 @@ func (w *siteWorld) change() {
 		w.release(oneOf(w.rand, w.paths...))
 	}
 
-	policy := w.somePolicy()
-	w.T.Logf("change %d:\n%s", w.changes, policy)
-	w.atCentre("policy", "apply", w.Write("policy.yaml", policy))
+	w.policy = w.somePolicy()
+	w.T.Logf("change %d:\n%s", w.changes, w.policy)
+	w.atCentre("policy", "apply", w.Write("policy.yaml", w.policy))
 
 	if len(w.removed) > 0 && w.rand.IntN(2) == 0 {
 		w.T.Log(w.atCentre("remove", w.removed[0].String(), "--undo", "--reason", "a mistake"))
@@ -130,16 +134,17 @@ func (w *siteWorld) change() {
 }
 
 func (w *siteWorld) somePolicy() string {
-	var advisories []string
+	advisories := []string{advisoryFixedIn(9, tagOf(markerModule, w.changes))}
 	for i, path := range w.paths {
 		if fix := tagOf(path, 1+w.rand.IntN(w.tags[path])); w.rand.IntN(2) == 0 { // the fix may not exist yet
 			advisories = append(advisories, advisoryFixedIn(i, fix))
 		}
 	}
-	feed := w.Write(fmt.Sprint("feed", w.changes), "["+strings.Join(append(advisories, advisoryFixedIn(9, tagOf("example.com/none", 1))), ",")+"]")
+	feed := w.Write(fmt.Sprint("feed", w.changes), "["+strings.Join(advisories, ",")+"]")
 
 	text := fmt.Sprintf("rules:\n- {advisories: %s, refuse: %s}\n", feed, oneOf(w.rand, "fixable", "fixable", "fixable", "all"))
-	text += oneOf(w.rand, "", "- {hold: '*', for: 7d}\n", "- {hold: '*', for: 7d}\n", "- {hold: '*', for: 7d, fixes: exempt}\n")
+	const hold = "- {hold: '*', for: 7d, except: [" + markerModule + "]"
+	text += oneOf(w.rand, "", hold+"}\n", hold+"}\n", hold+", fixes: exempt}\n")
 	for range 3 {
 		tag := w.someTag()
 		text += fmt.Sprintf("- {deny: %s, versions: '%s%s'}\n", tag.Path, oneOf(w.rand, "", "", ">="), tag.Version)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/guard/policy"
 )
 
 // Findings are the facts about one module that a site needs, besides the rules, to decide as its
@@ -32,21 +34,15 @@ func (f Findings) IsZero() bool {
 	return len(f.Fixes)+len(f.Commits)+len(f.Refused)+len(f.Retracted) == 0
 }
 
-// Completing returns f with the commits and fixes that only older has. It is for a survey during an
-// outage, which may have missed them.
+// Completing returns f with the commits that only older has. It is for a survey during an outage,
+// which may have missed them. Older fixes do not count, because a new hold may refuse them.
 func (f Findings) Completing(older Findings) Findings {
-	f.Fixes, f.Commits = union(older.Fixes, f.Fixes), union(older.Commits, f.Commits)
-	return f
-}
-
-func union[V any](older, newer map[string]V) map[string]V {
-	if len(older) == 0 {
-		return newer
+	if len(older.Commits) > 0 {
+		all := maps.Clone(older.Commits)
+		maps.Copy(all, f.Commits)
+		f.Commits = all
 	}
-
-	all := maps.Clone(older)
-	maps.Copy(all, newer)
-	return all
+	return f
 }
 
 // Verdict is the centre's refusal of a version.
@@ -68,10 +64,15 @@ type Centre interface {
 	Findings(path string) (*Findings, error)
 	// IsSource reports whether the centre is also the [Source], as on an edge.
 	IsSource() bool
+	// Briefs reports whether the centre is the Source, and is new enough to send findings.
+	Briefs() bool
 }
 
-// IsEdge reports whether this node fetches from a centre that has applied the rules already.
-func (g *Guard) IsEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
+// ByCentre is the actor of the rules that a site has adopted.
+const ByCentre = "the centre"
+
+// isEdge reports whether this node fetches from a centre that has applied the rules already.
+func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
 
 // findings returns the centre's findings about the module. They are zero on other nodes.
 func (m Module) findings() Findings {
@@ -84,6 +85,13 @@ func (m Module) findings() Findings {
 // IsRetracted reports whether the centre leaves an allowed version out of its list.
 func (m Module) IsRetracted(version string) bool {
 	return m.told != nil && slices.Contains(m.told.Retracted, version)
+}
+
+// CentreRetracts reports whether IsRetracted replaces the retractions of the newest version here.
+// That version need not be the newest one at the centre.
+func (m Module) CentreRetracts(newest string) bool {
+	centre, removed := m.guard.config.Centre, m.removed[names.VersionKey(newest)]
+	return centre != nil && centre.Briefs() && (removed == nil || removed.By == ByCentre)
 }
 
 // CheckLatest returns the centre's refusal of @latest. A site would fall back on an older answer.
@@ -103,14 +111,19 @@ func (m Module) checkVerdict(version string) error {
 	}
 }
 
-// askCentre is findRemotely on an edge. The centre looks for a new fix only when it gets a request
-// for the vulnerable version, and a hit at the edge would send none.
-func (s *fixSearch) askCentre(stored bool) error {
-	if !stored { // the fetch is such a request
+// askCentre returns the centre's refusal of a stored version, if its list has a fix that the findings
+// do not have yet. Other requests need not wait for the centre.
+func (s *fixSearch) askCentre(listed []string) error {
+	mv := s.At(s.version)
+	isNewFix := func(v string) bool {
+		_, known := s.findings().Fixes[v]
+		return !known && slices.ContainsFunc(s.flaws, func(f policy.Flaw) bool { return f.IsFixedBy(mv, v, *s.facts) })
+	}
+	if !slices.ContainsFunc(listed, isNewFix) {
 		return nil
 	}
 
-	_, err := s.guard.config.Source.Resolve(s.asking, s.At(s.version))
+	_, err := s.guard.config.Source.Resolve(s.asking, mv)
 	if errors.Is(err, artifact.ErrWithheld) {
 		return err
 	}

@@ -123,13 +123,12 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 		s.asking, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()
 	}
-	if s.guard.IsEdge() {
-		return s.askCentre(stored)
-	}
-
 	tags, err := c.Source.Tags(s.asking, s.path)
 	if isOutage(err) {
 		s.outage = err
+	}
+	if stored && s.guard.isEdge() {
+		return s.askCentre(tags)
 	}
 	return s.find(ctx, ascending(slices.Concat(known, tags)))
 }
@@ -174,7 +173,7 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		s.survey.noteFix(version, nil)
 		return true, nil
 	}
-	if c.Source == nil || s.guard.IsEdge() { // these know no ages, and a stored zip has passed the holds
+	if c.Source == nil || s.guard.isEdge() { // these know no ages, and a stored zip has passed the holds
 		man, err := c.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {
 			s.survey.noteFix(version, nil)

@@ -15,8 +15,15 @@ type Survey struct {
 	Findings
 	// Partial says that another host has not answered, so commits and fixes may be missing.
 	Partial bool `json:"partial,omitzero"`
-	// Expiring says that the findings may change with time alone, as at the end of a waiver.
-	Expiring bool `json:"expiring,omitzero"`
+	// Expires is when the findings may change with time alone, as at the end of a waiver; zero: never.
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// ExpireBy lowers Expires to t, unless t is zero.
+func (s *Survey) ExpireBy(t time.Time) {
+	if !t.IsZero() && (s.Expires.IsZero() || t.Before(s.Expires)) {
+		s.Expires = t.UTC()
+	}
 }
 
 // Survey checks stored versions of a module. It asks other hosts until the deadline.
@@ -40,7 +47,7 @@ func (g *Guard) Survey(ctx context.Context, path string, versions []string, dead
 func (m Module) surveyVersion(ctx context.Context, version string, deadline time.Time) error {
 	s, r := m.survey, m.Rule(version)
 	q := Question{Version: version, LookUp: !s.Partial && time.Now().Before(deadline)}
-	s.Expiring = s.Expiring || r.waived
+	m.noteWaiver(r)
 
 	if err := s.Refuse(version, m.checkOtherPaths(ctx, q)); err != nil || r.Refusal != nil {
 		return err
@@ -58,6 +65,12 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 		_, err = m.checkCommit(ctx, q)
 	}
 	return ignoreRefusal(err)
+}
+
+func (m Module) noteWaiver(r Ruling) {
+	if r.waived {
+		m.survey.ExpireBy(m.rules.NextEnd(m.facts.Now()))
+	}
 }
 
 func ignoreRefusal(err error) error {
@@ -95,7 +108,7 @@ func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	}
 
 	other.survey = m.survey
-	m.survey.Expiring = m.survey.Expiring || other.Rule(q.Version).waived
+	other.noteWaiver(other.Rule(q.Version))
 	_, err = other.Check(ctx, q)
 	return err
 }
@@ -142,9 +155,10 @@ func (s *Survey) notePartial(partial bool) {
 	}
 }
 
-// noteHold records a refusal by a hold. If its end is not known yet, it is with the next dated head.
+// noteHold records a refusal by a hold. Its end also changes lists. If the end is not known yet,
+// it is with the next dated head.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
-	if s != nil && e.Until.IsZero() {
-		s.Expiring = true
+	if s != nil {
+		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))
 	}
 }

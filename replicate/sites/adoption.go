@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/guard/policy"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
@@ -20,7 +21,7 @@ import (
 
 // byCentre marks the policy, the removals and the blocks that a site has adopted. The site ends
 // only these when the centre does.
-const byCentre = "the centre"
+const byCentre = guard.ByCentre
 
 // adoption is a set of rules with its statement. It never changes.
 type adoption struct {

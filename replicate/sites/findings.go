@@ -22,6 +22,7 @@ type bundled struct {
 
 func (b bundled) Epoch() uint64  { return 0 } // the epoch of the policy rises with all new rules
 func (b bundled) IsSource() bool { return false }
+func (b bundled) Briefs() bool   { return false }
 
 func (b bundled) Findings(path string) (*guard.Findings, error) {
 	r := b.site.Current()

@@ -12,6 +12,7 @@ type centreFindings struct{ o *obedience }
 
 func (c centreFindings) Epoch() uint64  { return c.o.link.FindingsEpoch() }
 func (c centreFindings) IsSource() bool { return true }
+func (c centreFindings) Briefs() bool   { return c.o.link.IsBriefed() }
 
 func (c centreFindings) Findings(path string) (*guard.Findings, error) {
 	return c.o.link.Findings(path), c.o.n.adopter.CheckProtocol()

@@ -30,12 +30,12 @@ func (s *keySet) share(now time.Time) json.RawMessage {
 	if age > fresh {
 		s.read(now, false)
 	}
-	if age >= stale {
-		return nil
-	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if age >= stale && s.have.Keys != nil { // the site must give them up too
+		return json.RawMessage(`{"keys":[]}`)
+	}
 	return s.have.Keys
 }
 

@@ -24,10 +24,15 @@ func NewLocation(template, dir string) Location {
 	}
 
 	before, after, hasPath := strings.Cut(names.OfURL(template), "{path}")
-	if host, rest, _ := strings.Cut(before, "/"); host != "" { // Bitbucket has /scm in its https URLs only
-		before = host + "/" + strings.TrimPrefix(rest, "scm/")
+	return Location{withoutSCM(before), after, !hasPath, names.Canonical(strings.Trim(dir, "/"))}
+}
+
+// withoutSCM removes the element that Bitbucket has in its https URLs, and not in those for ssh.
+func withoutSCM(place string) string {
+	if host, rest, ok := strings.Cut(place, "/scm/"); ok && !strings.Contains(host, "/") {
+		return host + "/" + rest
 	}
-	return Location{before, after, !hasPath, names.Canonical(strings.Trim(dir, "/"))}
+	return place
 }
 
 // Twins returns the other canonical paths under which the entries serve the files of a module. With
@@ -54,9 +59,14 @@ func (l *List) Twins(modulePath string) (twins []string) {
 			continue
 		}
 
-		other := e.pathAt(place)
-		if other != "" && other != prefix && s.of(other+major) == e && e.placeOf(other) == place {
-			twins = append(twins, other+major)
+		candidates := []string{e.pathAt(place)}
+		if e.Location == (Location{}) {
+			candidates = append(candidates, strings.Replace(place, "/", "/scm/", 1))
+		}
+		for _, other := range candidates {
+			if other != "" && other != prefix && s.of(other+major) == e && e.placeOf(other) == place {
+				twins = append(twins, other+major)
+			}
 		}
 	}
 	return twins
@@ -81,7 +91,7 @@ func (e *Entry) placeOf(prefix string) string {
 	at := e.Location
 	switch {
 	case at == Location{}:
-		return prefix
+		return withoutSCM(prefix)
 	case at.single:
 		return path.Join(at.before, strings.TrimPrefix(prefix, e.root()), at.dir)
 	}
@@ -92,7 +102,7 @@ func (e *Entry) placeOf(prefix string) string {
 	return path.Join(slices.Concat([]string{repository}, elems[n:], []string{at.dir})...)
 }
 
-// pathAt returns the only path that placeOf may turn into place, or "".
+// pathAt returns a path that placeOf may turn into place, or "".
 func (e *Entry) pathAt(place string) string {
 	at := e.Location
 	if at == (Location{}) {

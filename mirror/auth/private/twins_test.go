@@ -14,6 +14,8 @@ func TestTwins(t *testing.T) {
 		git("go.test/sdk", "ssh://git@git.test:7999/shop/SDK.git", ""),
 		git("go.test/api", "ssh://git@git.test/shop/mono.git", "lang/go"),
 		git("short.test/*", "https://github.com/acme/{path}-go", ""),
+		git("bb.test/scm", "", ""),
+		git("go.test/bb", "https://bb.test/scm/shop/bb.git", ""),
 		git("github.com/acme", "", ""),
 		Entry{Match: "github.com/acme/proxied-go", Served: true})
 	if err != nil {
@@ -25,6 +27,7 @@ func TestTwins(t *testing.T) {
 		"go.test/sdk/tools/v2": "git.test/shop/sdk/tools/v2",
 		"go.test/api/v3":       "git.test/shop/mono/lang/go/v3",
 		"short.test/log/zap":   "github.com/acme/log-go/zap",
+		"go.test/bb":           "bb.test/scm/shop/bb",
 		"git.test/shop/sdk2":   "",
 		"git.test/shop/mono":   "",
 		"github.com/acme/log":  "",

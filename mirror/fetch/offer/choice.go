@@ -220,16 +220,12 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 // go command would miss them, because it reads only those of the newest listed version
 // (go.dev/ref/mod#go-mod-file-retract).
 func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod.Retractions {
-	if c.config.Guard.IsEdge() { // the newest version here need not be that of the centre; see IsRetracted
-		return nil
-	}
-
 	withGoMod := only(versions, func(v string) bool { return semver.Build(v) == "" && c.release(v) == v })
 	if len(withGoMod) == 0 {
 		return nil
 	}
 	newest := slices.MaxFunc(withGoMod, resolve.CompareLatest)
-	if c.datedVerdict(ctx, newest) == nil {
+	if c.CentreRetracts(newest) || c.datedVerdict(ctx, newest) == nil {
 		return nil
 	}
 	found, err := c.retractionsOf(ctx, c.At(newest), true)

@@ -32,6 +32,7 @@ type Flaw struct {
 	advisory.Fix
 	policy *Policy
 	rule   *rule
+	path   string // under which the advisory names the module
 }
 
 // IsFixedBy reports whether moving from mv to another version fixes the flaw.
@@ -44,7 +45,7 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 	if semver.Build(other) != "" && semver.Build(mv.Version) == "" && semver.Major(other) != semver.Major(f.From) {
 		return false
 	}
-	return !slices.ContainsFunc(facts.Match(f.rule.source, mv.Path, other), func(a *advisory.Advisory) bool {
+	return !slices.ContainsFunc(facts.Match(f.rule.source, f.path, other), func(a *advisory.Advisory) bool {
 		return a.ID == f.Advisory.ID
 	})
 }

@@ -111,6 +111,16 @@ func (p *Policy) Ended(now time.Time) (lines []int) {
 	return lines
 }
 
+// NextEnd returns when the next waiver ends, or zero.
+func (p *Policy) NextEnd(now time.Time) (next time.Time) {
+	for _, w := range p.waivers {
+		if now.Before(w.until) && (next.IsZero() || w.until.Before(next)) {
+			next = w.until
+		}
+	}
+	return next
+}
+
 // Facts are the inputs of a decision besides the rules.
 type Facts struct {
 	Now   func() time.Time
@@ -147,7 +157,11 @@ func (p *Policy) DecideAs(mv module.Version, path, asked string, facts Facts) De
 		func(e entry) bool { return e.kind != kindWaiver })
 
 	mv.Path = path
-	return p.decide(mv, append(p.matches(nil, names.Fold(path), mv.Version, asked), waivers...), facts)
+	d := p.decide(mv, append(p.matches(nil, names.Fold(path), mv.Version, asked), waivers...), facts)
+	if d.Refusal != nil && strings.HasPrefix(d.Refusal.Rule, kindDeny) { // the reader may have no right to that path
+		d.Refusal.Rule = "deny (another path of this repository)"
+	}
+	return d
 }
 
 func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Decision) {
@@ -180,7 +194,7 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 			if e.refuse == refuseFixable && len(found) > 0 {
 				for _, fix := range facts.Fixes(e.source, mv.Path, mv.Version) {
 					if !waived(kindAdvisories, fix.Advisory) {
-						d.Flaws = append(d.Flaws, Flaw{fix, p, e.rule})
+						d.Flaws = append(d.Flaws, Flaw{fix, p, e.rule, mv.Path})
 					}
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math/rand/v2"
 	"path"
 	"slices"
 	"sync"
@@ -30,7 +31,8 @@ type Site interface {
 
 const (
 	briefEvery  = 250 * time.Millisecond // how often the briefer looks for work; that sends no request
-	briefAgain  = 30 * time.Second       // after a failed, partial or expiring briefing
+	briefAgain  = 30 * time.Second       // after a failed or partial briefing
+	routinePace = time.Second            // the mean pause between routine questions, which all edges have at once
 	briefAll    = 24 * time.Hour         // in case a node of the centre has not reported a change
 	changeSlack = 2 * time.Second        // by which the nodes of the centre may apply a change apart
 	maxTaking   = 16                     // briefings that are stored at a time
@@ -47,13 +49,15 @@ type briefer struct {
 	heard heardChanges // guarded by mu
 
 	// Owned by the goroutine of run:
-	digests  map[string]string // of the last briefing, for each stored module
-	urgent   map[string]bool   // modules whose briefing has probably changed
-	routine  map[string]bool   // modules whose briefing may have changed
-	again    map[string]error  // modules to ask about at againAt, with the error of the last attempt
-	againAt  time.Time
-	allAt    time.Time // when to ask about all modules
-	reviewed rulesState
+	digests   map[string]string // of the last briefing, for each stored module
+	urgent    map[string]bool   // modules whose briefing has probably changed
+	routine   map[string]bool   // modules whose briefing may have changed
+	again     map[string]error  // modules to ask about at againAt, with the error of the last attempt
+	againAt   time.Time
+	expires   map[string]time.Time // of briefings
+	routineAt time.Time            // of the next routine question
+	allAt     time.Time            // when to ask about all modules
+	reviewed  rulesState
 }
 
 // heardChanges is the part of the polls that the briefer has not handled yet.
@@ -71,7 +75,8 @@ type rulesState struct {
 
 func newBriefer(c *Client) *briefer {
 	return &briefer{c: c, woken: make(chan struct{}, 1), heard: heardChanges{paths: map[string]bool{}},
-		digests: map[string]string{}, urgent: map[string]bool{}, routine: map[string]bool{}, again: map[string]error{}}
+		digests: map[string]string{}, urgent: map[string]bool{}, routine: map[string]bool{}, again: map[string]error{},
+		expires: map[string]time.Time{}}
 }
 
 // hear notes the changes that the centre has reported.
@@ -109,7 +114,13 @@ func (b *briefer) run(ctx context.Context) {
 		case <-b.woken:
 		case <-time.After(briefEvery):
 		}
-		if link := b.c.state(); !link.works() || link.protocol < 2 {
+
+		link := b.c.state()
+		if link.isOldCentre() && b.c.IsBriefed() {
+			b.c.findings.drop()
+			b.digests, b.allAt = map[string]string{}, time.Time{}
+		}
+		if !link.works() || link.polled.IsZero() || !link.oldSince.IsZero() {
 			continue
 		}
 
@@ -151,7 +162,7 @@ func (b *briefer) step(ctx context.Context) error {
 			return err
 		}
 	}
-	if len(b.urgent) > 0 { // routine questions keep their pace, because all edges ask them at once
+	if len(b.urgent) > 0 {
 		b.wake()
 	}
 	return b.c.findings.save()
@@ -183,6 +194,11 @@ func (b *briefer) plan(ctx context.Context) error {
 
 	if now.After(b.againAt) {
 		b.add(b.routine, slices.Collect(maps.Keys(b.again))...)
+		for p, at := range b.expires {
+			if now.After(at) {
+				b.digests[p], b.routine[p] = "", true
+			}
+		}
 		b.againAt = now.Add(briefAgain)
 	}
 	return b.addRelatives(ctx, heard.paths)
@@ -237,8 +253,13 @@ func (b *briefer) add(to map[string]bool, stored ...string) {
 
 // next returns the modules for the next question, with their digests.
 func (b *briefer) next() map[string]string {
+	queues := []map[string]bool{b.urgent}
+	if len(b.routine) > 0 && (len(b.urgent) > 0 || time.Now().After(b.routineAt)) {
+		queues, b.routineAt = append(queues, b.routine), time.Now().Add(routinePace/2+rand.N(routinePace))
+	}
+
 	have, size := map[string]string{}, 0
-	for _, due := range []map[string]bool{b.urgent, b.routine} {
+	for _, due := range queues {
 		for p := range due {
 			size += len(p)
 			if len(have) == MaxModules || size > maxQuestion {
@@ -290,7 +311,13 @@ func (b *briefer) take(ctx context.Context, briefings map[string]Briefing) {
 	_ = g.Wait() // errs has the errors
 
 	for i, p := range paths {
-		if got := briefings[p]; errs[i] != nil || got.Partial || got.Expiring {
+		got := briefings[p]
+		delete(b.expires, p)
+		if !got.Expires.IsZero() {
+			b.expires[p] = got.Expires
+		}
+
+		if errs[i] != nil || got.Partial {
 			b.digests[p], b.again[p] = "", errs[i]
 		} else {
 			b.digests[p] = got.Digest

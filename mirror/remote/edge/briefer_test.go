@@ -52,16 +52,17 @@ func TestBriefings(t *testing.T) {
 			})
 		}
 
+		found := guard.Findings{Fixes: map[string]time.Time{"v1.1.0": {}}, Commits: map[string]string{"v1.0.0": "0123456789ab"}}
 		wantAsked(10*time.Minute, "a.test/m", "b.test/m")
 		for _, path := range []string{"a.test", "a.test/m", "a.test/m/cmd"} {
-			touch(path, guard.Survey{Findings: guard.Findings{Fixes: map[string]time.Time{"v1.1.0": {}}}})
+			touch(path, guard.Survey{Findings: found})
 			wantAsked(10*time.Second, "a.test/m")
 		}
 
 		touch("a.test/m", guard.Survey{Partial: true})
 		pass(10 * time.Second)
-		if s.Findings("a.test/m") == nil {
-			t.Error("an outage at the centre has made the edge forget a fix")
+		if f := s.Findings("a.test/m"); f == nil || len(f.Fixes) > 0 {
+			t.Errorf("after a partial survey, the findings are %v; want only the commit", f)
 		}
 
 		stored.full.Store(true)
@@ -75,6 +76,18 @@ func TestBriefings(t *testing.T) {
 		pass(time.Minute)
 		if st := s.Status(); !st.Current {
 			t.Errorf("afterwards, the status is %+v", st)
+		}
+
+		centre.change(func() { centre.asked = nil })
+		touch("a.test/m", guard.Survey{Findings: found, Expires: time.Now().Add(5 * time.Minute)})
+		wantAsked(4*time.Minute, "a.test/m")
+		touch("c.test/m", guard.Survey{Findings: found})
+		wantAsked(4*time.Minute, "a.test/m")
+
+		centre.change(func() { centre.old = true })
+		pass(6 * time.Minute)
+		if s.Findings("a.test/m") != nil {
+			t.Error("the edge keeps findings that a downgraded centre cannot end")
 		}
 	})
 }

@@ -27,6 +27,7 @@ type findings struct {
 	path    string
 	byPath  atomic.Pointer[map[string]*guard.Findings] // the map never changes
 	epoch   atomic.Uint64
+	briefed atomic.Bool // the centre sends findings
 	unsaved bool
 }
 
@@ -41,7 +42,9 @@ func loadFindings(c Config) *findings {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.Log.Warn("cannot read the findings of the centre; until it answers, only its rules decide", "err", err)
 	}
-	if err != nil || file.Format != findingsFormat || file.Modules == nil {
+
+	f.briefed.Store(err == nil && file.Format == findingsFormat && file.Modules != nil)
+	if !f.briefed.Load() {
 		file.Modules = map[string]*guard.Findings{}
 	}
 
@@ -55,8 +58,23 @@ func (c *Client) Findings(path string) *guard.Findings { return (*c.findings.byP
 // FindingsEpoch returns a number that rises after findings have changed.
 func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 
+// IsBriefed reports whether the centre has sent briefings, also in an earlier run.
+func (c *Client) IsBriefed() bool { return c.findings.briefed.Load() }
+
+// drop forgets all findings, because the centre no longer keeps them current.
+func (f *findings) drop() {
+	f.briefed.Store(false)
+	f.byPath.Store(&map[string]*guard.Findings{})
+	f.epoch.Add(1)
+	_ = os.Remove(f.path) // the next run drops them again
+}
+
 // adopt puts the findings of briefings into force.
 func (f *findings) adopt(briefings map[string]Briefing) {
+	if !f.briefed.Swap(true) {
+		f.unsaved = true
+	}
+
 	all, changed := *f.byPath.Load(), false
 	for path, b := range briefings {
 		var old guard.Findings

@@ -36,8 +36,8 @@ type linkState struct {
 	proven   bool          // the centre has signed an answer, and no impostor has answered a poll since
 	slow     time.Duration // how much later than asked the last answer came
 	mark     Mark          // the newest one
-	protocol int           // of the centre
-	polled   time.Time     // when the last answered poll began
+	oldSince time.Time     // since when only nodes with protocol 1 answer; zero: the last one was newer
+	polled   time.Time     // when the last poll began that a node with briefings has answered
 	briefErr error         // why briefings have failed for a while
 
 	newest   rules.Statement // about the newest rules that have arrived
@@ -197,8 +197,8 @@ func (c *Client) poll(ctx context.Context) error {
 	if link.mark.Cluster != "" && link.mark.Cluster != news.Mark.Cluster {
 		c.config.Log.Warn("the centre has a new cluster id, so it was restored", "cluster", news.Mark.Cluster)
 	}
-	c.update(func(s *linkState) { s.mark, s.protocol, s.polled = news.Mark, news.Protocol, began })
-	c.briefer.hear(news)
+	c.update(func(s *linkState) { s.mark = news.Mark })
+	c.noteProtocol(&news, began)
 	if news.Rules != nil {
 		st, err := p.open(news.Signed, rules.KindRules, news.Rules)
 		if err != nil {
@@ -210,6 +210,25 @@ func (c *Client) poll(ctx context.Context) error {
 		c.offer(st, offer{news.Signed, news.Rules, p.key})
 	}
 	return c.confirmTokens(ctx, news, p.keyText)
+}
+
+// noteProtocol handles the parts of news that a node with protocol 1 does not send.
+func (c *Client) noteProtocol(news *News, began time.Time) {
+	if news.Protocol >= 2 {
+		c.update(func(s *linkState) { s.polled, s.oldSince = began, time.Time{} })
+		c.briefer.hear(*news)
+		return
+	}
+
+	c.update(func(s *linkState) { s.oldSince = cmp.Or(s.oldSince, began) })
+	if c.state().isOldCentre() && c.tokens.issuers().Digest != "" {
+		news.Issuers = &Issuers{}
+	}
+}
+
+// isOldCentre reports whether the centre has protocol 1 for longer than in a rolling upgrade.
+func (s linkState) isOldCentre() bool {
+	return !s.oldSince.IsZero() && s.contact.Sub(s.oldSince) > 5*time.Minute
 }
 
 // linkError makes sure that err says nothing about a client's credential or a module.

@@ -15,15 +15,15 @@ import (
 
 const (
 	maxSurveys = 8
-	lookUpTime = time.Minute // for which the surveys of one export ask other hosts
+	lookUpTime = 10 * time.Minute // for which the surveys of one export ask other hosts
 )
 
 // findings returns the findings about all stored modules, because the inner mirror may have any of
-// them from an earlier bundle.
-func (s *Server) findings(ctx context.Context) (map[string]*guard.Findings, error) {
+// them from an earlier bundle. It also counts the modules whose findings are incomplete.
+func (s *Server) findings(ctx context.Context) (_ map[string]*guard.Findings, partial int, _ error) {
 	paths, err := s.Catalog.AllModules(ctx, "")
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 
 	all, deadline := map[string]*guard.Findings{}, time.Now().Add(lookUpTime)
@@ -37,15 +37,21 @@ func (s *Server) findings(ctx context.Context) (map[string]*guard.Findings, erro
 
 		g.Go(func() error {
 			survey, err := s.Mirror.Survey(auth.OperatorRequest(ctx), path, deadline)
+
+			mu.Lock()
+			defer mu.Unlock()
+			if survey.Partial {
+				partial++
+			}
 			if found := withoutHolds(survey.Findings); !found.IsZero() {
-				mu.Lock()
-				defer mu.Unlock()
 				all[path] = &found
 			}
 			return err
 		})
 	}
-	return all, g.Wait()
+
+	err = g.Wait()
+	return all, partial, err
 }
 
 // withoutHolds deletes the findings that change when a hold ends. The inner mirror could not fetch

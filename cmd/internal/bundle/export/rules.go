@@ -19,8 +19,9 @@ import (
 )
 
 type signedRules struct {
-	Body   []byte `json:"body"`
-	Signed []byte `json:"signed"`
+	Body    []byte `json:"body"`
+	Signed  []byte `json:"signed"`
+	Partial int    `json:"partial,omitzero"` // modules with incomplete findings
 }
 
 // Rules returns all rules with their signature. Those about private modules are always included,
@@ -32,7 +33,8 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	}
 	// The inner mirror has its own entries and log, so their names need not leave.
 	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
-	if all.Rules.Findings, err = s.findings(r.Context()); err != nil {
+	var partial int
+	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {
 		return nil, err
 	}
 
@@ -41,7 +43,7 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	}
 	all.Digest = sha256.Sum256(all.Body)
 	signed, err := s.Centre.SignRules(r.Context(), all, rules.ForBundle)
-	return signedRules{all.Body, signed}, err
+	return signedRules{all.Body, signed, partial}, err
 }
 
 // Feed sends the advisory feed whose SHA-256 is in the parameter "digest".
@@ -68,6 +70,11 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	if s.Partial > 0 {
+		r.problem(module.Version{Path: "findings"}, "the sources of "+artifact.Count(s.Partial, "module")+" do not answer, "+
+			"so the inner mirror may serve versions that this one refuses; export the rules again later")
+	}
+
 	files = r.spool.add(files, bundle.Place{Role: bundle.Rules}, s.Body)
 	files = r.spool.add(files, bundle.Place{Role: bundle.RulesSignature}, s.Signed)
 	for _, source := range slices.Sorted(maps.Keys(all.Feeds)) {
