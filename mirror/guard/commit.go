@@ -145,6 +145,7 @@ func (s *search) run(ctx context.Context) error {
 		return err
 	}
 	if info, ok := s.resolve(commit); ok && s.outranks(info.Version) {
+		s.guard.tagged.put(s.At(info.Version), origin{commit: commit, entries: s.guard.config.Private.Epoch()})
 		if err := s.inherit(ctx, info.Version); err != nil {
 			return err
 		}
@@ -163,6 +164,8 @@ func (s *search) run(ctx context.Context) error {
 		tags, err := s.guard.config.Source.Tags(s.asking, s.path)
 		s.noteOutage(err)
 		others = slices.Concat(others, tags)
+	} else {
+		others = append(others, s.resolvedTags(ctx)...)
 	}
 	var better []module.Version
 	for _, v := range others {
@@ -171,6 +174,18 @@ func (s *search) run(ctx context.Context) error {
 		}
 	}
 	return s.compare(ctx, commit, better)
+}
+
+// resolvedTags returns the listed tags whose commits an earlier search has asked the source about.
+// Without them, @latest could offer a version whose zip is refused.
+func (s *search) resolvedTags(ctx context.Context) (tags []string) {
+	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path) // the search is partial anyway
+	for _, v := range listed {
+		if _, ok := s.guard.tagged.Get(s.At(v)); ok {
+			tags = append(tags, v)
+		}
+	}
+	return tags
 }
 
 // spellings returns the paths under which versions of the module are likely to be stored.
