@@ -257,7 +257,7 @@ func guardRows() map[string][]guardRow {
 		"/index": {
 			{url: "/index", want: ok, shows: func(st guardState, _ string) bool { return !st.private && st.refusal == "" }},
 			{url: "/index?private=1", want: wantLogin("", http.StatusOK), shows: func(st guardState, reader string) bool {
-				return isLoggedIn(reader) && showsAllowed(st, reader) && st.readers != "auditor"
+				return isLoggedIn(reader) && showsAllowed(st, reader)
 			}},
 			{url: "/index?private=1&parts=1", want: wantLogin("", http.StatusOK)},
 		},
