@@ -35,6 +35,7 @@ type choice struct {
 	stored     []string        // held versions that are allowed
 	asking     context.Context // for requests to other hosts; the catalog still answers after it ends
 	fault      error           // the first failure to get an age or retractions
+	own        *choice         // for an alias: the choice under the module's own path, which comes first
 }
 
 func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
@@ -157,6 +158,13 @@ func (c *choice) compare(a, b string) int {
 // other hosts are down, it leaves out versions of unknown age, so that commands go on with stored
 // ones.
 func (c *choice) choose(ctx context.Context, versions []string) ([]string, error) {
+	if c.own != nil {
+		var err error
+		if versions, err = c.own.choose(ctx, versions); err != nil {
+			return nil, err
+		}
+	}
+
 	kept := only(versions, func(v string) bool { return !c.IsDenied(ctx, v) && !c.IsRetracted(v) })
 	mayHold := only(kept, func(v string) bool { return c.Rule(v).MayHold() })
 	if len(kept) == 0 || len(mayHold) == 0 && len(kept) == len(versions) {
@@ -225,7 +233,10 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 		return nil
 	}
 	newest := slices.MaxFunc(withGoMod, resolve.CompareLatest)
-	if c.CentreRetracts(newest) || c.datedVerdict(ctx, newest) == nil {
+	if c.CentreRetracts(newest) {
+		return nil
+	}
+	if c.datedVerdict(ctx, newest) == nil {
 		return nil
 	}
 	found, err := c.retractionsOf(ctx, c.At(newest), true)

@@ -172,6 +172,14 @@ func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.
 		return nil, err
 	}
 	defer cancel()
+
+	if alias.Path != "" { // the replacement for a refused version must pass both
+		own := *c
+		if own.rules, err = f.rulesOf(ctx, req.Module.Path, guard.Alias{}); err != nil {
+			return nil, err
+		}
+		c.own = &own
+	}
 	return c.latest(ctx, a)
 }
 
