@@ -5,7 +5,7 @@
 // three requests to the internal port:
 //
 //	GET  /v1/import?module=M&version=V          which files are stored, as a [State]
-//	POST /v1/import/prepare?module=M&version=V  look up the record, so that no upload waits for it
+//	POST /v1/import/prepare?module=M&version=V  look up the record, so that no large upload waits
 //	POST /v1/import?module=M&version=V&info=50&mod=25&zip=9
 //	                                            the body has these files, with these sizes, in order
 //

@@ -65,13 +65,11 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 		if r.DryRun {
 			return outcome{imported: true, noZip: !v.Zip && !s.Zip}, nil
 		}
-		if err := r.Target.Prepare(ctx, v.Module); err != nil {
-			return outcome{}, err
-		}
-		if err := f.open(ctx, v); err != nil {
-			return outcome{}, err
-		}
+
 		defer f.close()
+		if err := r.openPublic(ctx, v, &f); err != nil {
+			return outcome{}, err
+		}
 	}
 	switch {
 	case f.Mod != nil || f.zip != nil:
@@ -80,6 +78,25 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 		return outcome{stored: true}, nil
 	}
 	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
+}
+
+// smallUpload is the most bytes that may wait in the connection while the node looks up a record.
+const smallUpload = 32 << 10
+
+// openPublic opens the files of v. It asks for the record before a download or a large upload,
+// which would be wasted on an unknown version.
+func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error {
+	if !v.IsInDir() {
+		if err := r.Target.Prepare(ctx, v.Module); err != nil {
+			return err
+		}
+		return f.open(ctx, v)
+	}
+
+	if err := f.open(ctx, v); err != nil || f.size() <= smallUpload {
+		return err
+	}
+	return r.Target.Prepare(ctx, v.Module)
 }
 
 // importPrivate reads even a stored version, because the mirror may have built other content from

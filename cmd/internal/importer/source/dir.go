@@ -184,6 +184,12 @@ func (d dirFiles) OpenZip(context.Context) (*Zip, error) {
 	return &Zip{File: f, Size: size}, nil
 }
 
+// IsInDir reports whether the files of v are in a directory, so that reading them needs no download.
+func (v Version) IsInDir() bool {
+	_, ok := v.Files.(dirFiles)
+	return ok
+}
+
 // openRegular opens a regular file. Opening a named pipe would block.
 func openRegular(name string) (*os.File, int64, error) {
 	fi, err := os.Stat(name)
