@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,7 @@ const (
 	bulkPulls = 2                // concurrent batches: one receives while the other waits for the disk
 	bulkBlobs = 256              // the most blobs in a batch
 	bulkBytes = 32 << 20         // a batch ends once it has this size
+	bulkAhead = 16 * bulkBlobs   // a batch is chosen among this many blobs
 	bulkTries = 2                // per blob, before it is pulled singly
 	bulkRetry = 10 * time.Second // the wait if no peer could be asked
 )
@@ -45,25 +47,27 @@ func (p *puller) startBulk(ctx context.Context) {
 
 // gather takes the next batch from the queue. It returns nil if too few blobs are due.
 func (p *puller) gather(now time.Time) (batch []*missing) {
-	var others []*missing
+	due, others := p.takeDue(now)
+	if len(due) > bulkBlobs {
+		sortByShard(due)
+	}
+
 	var size int64
-	for len(batch) < bulkBlobs && len(others) < bulkBlobs && (size < bulkBytes || len(batch) == 0) {
-		b := p.queue.take(now)
-		if b == nil {
-			break
-		}
-		if !b.mayComeInBulk() {
+	for _, b := range due {
+		if len(batch) == bulkBlobs || size >= bulkBytes {
 			others = append(others, b)
 			continue
 		}
 		batch = append(batch, b)
 		size += b.ref.Size
 	}
+
 	few := len(batch) < minBulk() && size < bulkBytes
 	if few {
 		others = append(others, batch...)
 		batch = nil
 	}
+
 	for _, b := range others {
 		p.queue.putBack(b)
 	}
@@ -71,6 +75,30 @@ func (p *puller) gather(now time.Time) (batch []*missing) {
 		b.bulk++
 	}
 	return batch
+}
+
+// takeDue takes the candidates for a batch from the queue, and the other blobs between them.
+func (p *puller) takeDue(now time.Time) (due, others []*missing) {
+	for len(due) < bulkAhead && len(others) < bulkBlobs {
+		switch b := p.queue.take(now); {
+		case b == nil:
+			return due, others
+		case b.mayComeInBulk():
+			due = append(due, b)
+		default:
+			others = append(others, b)
+		}
+	}
+	return due, others
+}
+
+// sortByShard groups blobs by their directory in the store, because a batch costs one fsync for
+// each directory. The first blob stays first, so that the watermark keeps moving.
+func sortByShard(blobs []*missing) {
+	first := blobs[0].ref.Digest[0]
+	slices.SortStableFunc(blobs, func(a, b *missing) int {
+		return cmp.Compare(a.ref.Digest[0]-first, b.ref.Digest[0]-first) // the bytes wrap around
+	})
 }
 
 // mayComeInBulk excludes repairs, and blobs whose single pull has failed.
