@@ -5,9 +5,11 @@ package e2e
 import (
 	"net/http"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"modmirror/cmd/e2e/harness"
+	"modmirror/replicate/catalog"
 )
 
 // newOfficeOf returns a branch office whose centre runs bin, and has an own checksum database. The
@@ -64,6 +66,9 @@ func TestEdgeDirectoryOfRelease(t *testing.T) {
 	o.Want(harness.CompanyLogin(edge, unsent), modAt(modules.private), http.StatusOK)
 	modules.refuse(o.Site)
 	o.Becomes(edge, zipAt(modules.removed), http.StatusForbidden)
+	o.Await("removal in the edge's catalog", func() bool { // that release loses rules that are only in memory when it stops
+		return strings.Contains(harness.ReadFile(t, filepath.Join(o.dir, catalog.Name)), "licence")
+	}, edge.Output)
 	o.cut()
 	o.Want(harness.CompanyLogin(edge, unsent), zipAt(modules.public), http.StatusOK)
 	o.End(edge)

@@ -188,10 +188,14 @@ const (
 	runStep = 200 * time.Millisecond
 	// retryAfter is the pause after a failed commit.
 	retryAfter = 2 * time.Second
+	// flushTime is how long a node that stops tries to commit pending rules.
+	flushTime = 2 * time.Second
 )
 
 // Run commits pending rules, and loads those that other nodes commit, until ctx ends.
 func (s *Site) Run(ctx context.Context) {
+	defer s.flush(ctx)
+
 	replica := s.config.Replica
 	var seen uint64 // the catalog's epoch at the last round, plus 1
 	for ctx.Err() == nil {
@@ -210,6 +214,19 @@ func (s *Site) Run(ctx context.Context) {
 		case <-s.wake:
 		case <-ctx.Done():
 		}
+	}
+}
+
+// flush commits pending rules after ctx has ended, because the centre may be away at the next start.
+func (s *Site) flush(ctx context.Context) {
+	if !s.pending.Load() {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
+	defer cancel()
+	if err := s.commit(ctx); err != nil {
+		s.config.Log.Warn("after its next start, this node may lack the newest rules until it gets them again", "err", err)
 	}
 }
 

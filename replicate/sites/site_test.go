@@ -351,3 +351,21 @@ func TestRulesOfNewerProtocol(t *testing.T) {
 		must(t, edge.CheckProtocol())
 	})
 }
+
+// Rules arrive during the pause after a commit, and the edge stops.
+func TestStopLosesNoRules(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		centre := strictCentre(t)
+		edge := newEdge(centre)
+		must(t, edge.take(centre.send("first", "*")))
+		pass(runStep / 4)
+
+		const late = "a.example/late@v1.0.0"
+		centre.remove(late)
+		must(t, edge.take(centre.send("second", "*")))
+		edge.refuses(true, late)
+		edge.stop()
+
+		openNode(t, edge.dir, &Link{}).refuses(true, late)
+	})
+}
