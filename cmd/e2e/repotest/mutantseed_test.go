@@ -93,24 +93,21 @@ func (m mutant) apply(root string) (map[string][]byte, error) {
 				return nil, err
 			}
 		}
-		at, n := wholeLines(string(src), e.old)
-		if n != 1 || e.old == e.new {
-			return nil, fmt.Errorf("%s has this text %d times, want once, and another in its place:\n%s", e.file, n, e.old)
+
+		found := wholeLines(e.old).FindAllIndex(src, -1)
+		if len(found) != 1 || e.old == e.new {
+			return nil, fmt.Errorf("%s has this text %d times, want once, and another in its place:\n%s", e.file, len(found), e.old)
 		}
-		out[e.file] = []byte(string(src[:at]) + e.new + string(src[at+len(e.old):]))
+		out[e.file] = slices.Concat(src[:found[0][0]], []byte(e.new), src[found[0][1]:])
 	}
 	return out, nil
 }
 
-// wholeLines returns how often text occurs in src as whole lines, and its last position. text ends
-// with a newline.
-func wholeLines(src, text string) (at, count int) {
-	for i := 0; i < len(src); i++ {
-		if (i == 0 || src[i-1] == '\n') && text != "" && strings.HasPrefix(src[i:], text) {
-			at, count = i, count+1
-		}
-	}
-	return at, count
+// wholeLines returns a pattern that matches text as whole lines. It ignores blank lines between
+// them, so that a mutant does not depend on a function's paragraphs.
+func wholeLines(text string) *regexp.Regexp {
+	lines := strings.FieldsFunc(regexp.QuoteMeta(text), func(r rune) bool { return r == '\n' })
+	return regexp.MustCompile(`(?m)^` + strings.Join(lines, `\n+`) + `\n`)
 }
 
 // loadMutants parses all archives in a directory.
