@@ -70,6 +70,9 @@ image: build ## build the image with git and ssh (BASE=scratch: without), and th
 version: ## copy the number in cmd/modmirror/VERSION into the Helm chart
 	sed -i 's/^version: .*/version: $(NUMBER)/; s/^appVersion: .*/appVersion: $(NUMBER)/' deploy/helm/Chart.yaml
 
+reference: ## generate docs/reference*.md from the code and cmd/e2e/repotest/testdata/reference
+	$(GO_TEST) -run '^TestReferenceIsCurrent$$' ./cmd/e2e/repotest -reference.write
+
 screenshots: chromium ## take the pictures in docs/images with Chromium
 	$(GO_TEST) -tags browser -run '^TestBrowserScreenshots$$' ./cmd/e2e/browser -screenshots
 

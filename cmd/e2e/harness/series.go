@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -23,14 +25,25 @@ type InProcess interface {
 	Close() error
 }
 
-// Series opens a node with every feature that adds metrics, and returns their labels by name.
+// Series returns the labels that Prometheus has for each metric of a node, by name.
 func Series(t *testing.T, open func(config.Node) (InProcess, error)) map[string][]string {
+	t.Helper()
+	have := map[string][]string{"up": nil, "ALERTS": {"alertstate"}} // Prometheus' own
+	for name, m := range MetricsOf(t, OpenWithAllMetrics(t, open)) {
+		have[name] = append(m.Labels, "job", "instance")
+	}
+	return have
+}
+
+// OpenWithAllMetrics opens a node with every feature that adds metrics, until the test ends.
+func OpenWithAllMetrics[N InProcess](t *testing.T, open func(config.Node) (N, error)) N {
 	t.Helper()
 	dir := t.TempDir()
 	key := filepath.Join(dir, "key")
 	if err := os.WriteFile(key, []byte("key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	var c config.Node
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	c.Flags(fs)
@@ -41,6 +54,7 @@ cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
 	if err := errors.Join(config.FromYAML(fs, new(config.Node).Flags, "settings", []byte(settings)), c.Validate()); err != nil {
 		t.Fatal(err)
 	}
+
 	n, err := open(c)
 	if err != nil {
 		t.Fatal(err)
@@ -50,6 +64,7 @@ cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
 			t.Error(err)
 		}
 	})
+
 	fairshare.NewConns(nil, 1, 1, n.Metrics())
 	NewAuthority(t, dir)
 	_, err = listener.OpenCertificate(listener.CertificateConfig{Cert: filepath.Join(dir, "ca.pem"), Key: filepath.Join(dir, "ca.key"),
@@ -57,29 +72,46 @@ cache-size: 1GB}`, filepath.Join(dir, "data"), "file://"+dir, key)
 	if err != nil {
 		t.Fatal(err)
 	}
-	have := map[string][]string{"up": nil, "ALERTS": {"alertstate"}} // Prometheus' own
+	return n
+}
+
+// Metric is what a node says about one of its metrics.
+type Metric struct {
+	Help   string
+	Labels []string
+}
+
+// MetricsOf returns the metrics of a node by name, also those that have no value yet.
+func MetricsOf(t *testing.T, n InProcess) map[string]Metric {
+	t.Helper()
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		n.Metrics().Describe(descs)
 		close(descs)
 	}()
+
+	all := map[string]Metric{}
 	for d := range descs {
 		m := descForm.FindStringSubmatch(d.String())
 		if m == nil {
 			t.Errorf("a metric of unknown form: %s", d)
 			continue
 		}
-		for _, l := range append(constForm.FindAllStringSubmatch(m[2], -1), labelForm.FindAllStringSubmatch(m[3], -1)...) {
-			have[m[1]] = append(have[m[1]], l[1])
+
+		help, _ := strconv.Unquote(m[2]) // descForm matches only a quoted string
+		metric := Metric{Help: help}
+		for _, l := range append(constForm.FindAllStringSubmatch(m[3], -1), labelForm.FindAllStringSubmatch(m[4], -1)...) {
+			metric.Labels = append(metric.Labels, l[1])
 		}
-		have[m[1]] = append(have[m[1]], "job", "instance")
+		slices.Sort(metric.Labels)
+		all[m[1]] = metric
 	}
-	return have
+	return all
 }
 
 // These expressions parse Desc.String, because a Desc exports no fields.
 var (
-	descForm  = regexp.MustCompile(`fqName: "(\w+)", .*constLabels: \{(.*?)\}, variableLabels: \{(.*?)\}`)
+	descForm  = regexp.MustCompile(`fqName: "(\w+)", help: ("(?:[^"\\]|\\.)*"), .*constLabels: \{(.*?)\}, variableLabels: \{(.*?)\}`)
 	constForm = regexp.MustCompile(`(\w+)="`)
 	labelForm = regexp.MustCompile(`(\w+)`)
 )

@@ -151,30 +151,6 @@ func TestMetricsInDocs(t *testing.T) {
 	}
 }
 
-// The table in monitoring.md has all metrics, and no others.
-func TestMetricsTable(t *testing.T) {
-	have := seriesOf(t)
-	code := regexp.MustCompile("`(\\w+)[^`]*`")
-	for line := range strings.Lines(harness.ReadDeploy(t, "../docs/monitoring.md")) {
-		if !strings.HasPrefix(line, "| `modmirror_") {
-			continue
-		}
-		cells := strings.Split(line, "|")
-		for _, suffix := range code.FindAllStringSubmatch(cells[3], -1) {
-			name := strings.Trim(cells[1], " `") + suffix[1]
-			if have[name] == nil {
-				t.Errorf("docs/monitoring.md: %s does not exist, or is listed twice", name)
-			}
-			delete(have, name)
-		}
-	}
-	for name := range have {
-		if strings.HasPrefix(name, "modmirror_") {
-			t.Errorf("add %s to the table in docs/monitoring.md", name)
-		}
-	}
-}
-
 var metricName = regexp.MustCompile(`\bmodmirror_[a-z_]*[a-z]\b`)
 
 // Tokens of PromQL, as far as it is used here: strings, durations and numbers, names, operators.

@@ -8,11 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-
 	"modmirror/cmd/e2e/harness"
-	"modmirror/cmd/internal/config"
 )
 
 // Each message that the manual quotes exists in the source. Dots in a quote stand for any text.
@@ -34,49 +30,6 @@ func TestQuotedMessages(t *testing.T) {
 	if quoted < 20 {
 		t.Errorf("only %d messages are quoted", quoted)
 	}
-}
-
-// The page about settings has a row for each flag of serve, with its default, and for nothing else.
-func TestConfigurePage(t *testing.T) {
-	rows := map[string]string{} // default values by flag
-	for _, m := range settingRow.FindAllStringSubmatch(harness.ReadDoc(t, "configure.md"), -1) {
-		if _, twice := rows[m[1]]; twice {
-			t.Errorf("--%s has two rows", m[1])
-		}
-		rows[m[1]] = m[2]
-	}
-	cmd := &cobra.Command{Use: "serve"}
-	new(config.Node).Flags(cmd.Flags())
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if f.Hidden { // the old name of a setting
-			return
-		}
-		def, ok := rows[f.Name]
-		delete(rows, f.Name)
-		if !ok {
-			t.Errorf("docs/configure.md has no row for --%s; it is: | `--%[1]s` | `%s` | what it means |", f.Name, f.DefValue)
-			return
-		}
-		if !saysDefault(def, f) {
-			t.Errorf("--%s: the page says that its default is %q, and it is %q", f.Name, def, f.DefValue)
-		}
-	})
-	for name := range rows {
-		t.Errorf("docs/configure.md has a row for --%s, which is no flag of serve", name)
-	}
-}
-
-var settingRow = regexp.MustCompile("(?m)^\\| `--([a-z-]+)` \\| (.*?) ?\\| .* \\|$")
-
-// saysDefault reports whether a table cell states the default of f. A flag without a default may
-// have an explanation instead.
-func saysDefault(text string, f *pflag.Flag) bool {
-	if f.DefValue == "" || f.DefValue == "[]" {
-		return !strings.HasPrefix(text, "`") || strings.Contains(f.Usage, "(default "+strings.Trim(strings.Split(text, ",")[0], "`"))
-	}
-	same := pflag.NewFlagSet("", pflag.ContinueOnError)
-	new(config.Node).Flags(same)
-	return same.Set(f.Name, strings.Trim(text, "`")) == nil && same.Lookup(f.Name).Value.String() == f.DefValue
 }
 
 // pagesIn returns the Markdown files in directories of the repository.

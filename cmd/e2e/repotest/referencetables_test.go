@@ -1,0 +1,252 @@
+package repotest
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"modmirror/cmd/e2e/harness"
+	"modmirror/cmd/internal/cli/help"
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server"
+)
+
+// commandTables returns a table for each group of commands.
+func commandTables(root *cobra.Command) (tables string) {
+	root.InitDefaultCompletionCmd()
+	for _, group := range help.Groups(root) {
+		tables += "\n### " + group.Title + "\n\n" + tableHead("Command", "Purpose", "Flags")
+		for _, cmd := range group.Commands {
+			tables += commandRows(cmd)
+		}
+	}
+	return tables
+}
+
+// sharedFlags are those that the page explains once for all commands.
+var sharedFlags = []string{"config", "json", "server", "peer", "peer-ca", "peer-cert", "peer-key"}
+
+// commandRows returns the rows of cmd and of the commands below it.
+func commandRows(cmd *cobra.Command) (rows string) {
+	if !cmd.HasSubCommands() || cmd.Runnable() && cmd.HasAvailableFlags() {
+		usage := cmd.Parent().CommandPath() + " " + strings.Replace(cmd.Use, " [flags]", "", 1)
+		rows = tableRow("`"+usage+"`", sentence(cmd.Short), ownFlags(cmd))
+	}
+
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			rows += commandRows(sub)
+		}
+	}
+	return rows
+}
+
+// ownFlags lists the flags of cmd that no other section of the page has.
+func ownFlags(cmd *cobra.Command) string {
+	settings := nodeFlags()
+	hasSettings := cmd.Flag("max-fetches") != nil
+	shared := sharedFlags
+	if cmd.Flag("server") != nil || cmd.Flag("peer") != nil {
+		shared = append([]string{"data-dir", "token-file", "cluster-token-file"}, shared...)
+	}
+
+	var items []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		isSetting := hasSettings && settings.Lookup(f.Name) != nil
+		if !f.Hidden && !isSetting && !slices.Contains(shared, f.Name) && !strings.HasPrefix(f.Name, "bucket-") {
+			items = append(items, "`--"+f.Name+"`")
+		}
+	})
+
+	if hasSettings {
+		items = append(items, "the [settings](#settings)")
+	} else if cmd.Flag("bucket-endpoint") != nil {
+		items = append(items, "those for a [bucket](#bucket)")
+	}
+	return strings.Join(items, ", ")
+}
+
+// nodeFlags returns the settings of a node. They have no default upstream: the linker sets that.
+func nodeFlags() *pflag.FlagSet {
+	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	new(config.Node).Flags(fs)
+	return fs
+}
+
+// defaultInWords matches the end of a help text that describes the default.
+var defaultInWords = regexp.MustCompile(` \(default:? (.*)\)$`)
+
+// settingTables returns a table for each group of settings.
+func settingTables(t *testing.T, notes referenceNotes) (tables string) {
+	fs := nodeFlags()
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(notes.Settings)), maps.Keys(notes.Defaults)) {
+		if f := fs.Lookup(name); f == nil || f.Hidden {
+			t.Errorf("%s/notes.yaml: there is no setting %s", referenceDir, name)
+		}
+	}
+
+	for _, section := range config.Sections(fs) {
+		title := section.Title
+		if title == "Limits" { // the page has a chapter of that name
+			title = "Adjustable limits"
+		}
+
+		tables += "\n### " + title + "\n\n" + tableHead("Setting", "Default", "Meaning")
+		for _, f := range section.Flags {
+			value, text := help.Describe(f)
+			def := notes.Defaults[f.Name]
+			if m := defaultInWords.FindStringSubmatch(text); m != nil {
+				text, def = strings.TrimSuffix(text, m[0]), cmp.Or(def, codeWord.ReplaceAllString(m[1], "`$0`"))
+			} else if help.Default(f) != "" {
+				def = "`" + help.Default(f) + "`"
+			}
+
+			text = sentence(text)
+			if strings.Contains(value, "|") {
+				text = "One of " + codeList(strings.Split(value, "|")) + ". " + text
+			}
+			tables += tableRow("`--"+f.Name+"`", def, text+" "+notes.Settings[f.Name])
+		}
+	}
+	return tables
+}
+
+// routeCells returns the function that begins a row about some routes of the client port: their
+// patterns, and the credential that they need.
+func routeCells(t *testing.T, node *server.Node, source *source) func(...string) string {
+	words := map[int64]string{
+		source.value("server.anyone"):     "nothing",
+		source.value("server.anyClient"):  "read access",
+		source.value("server.loggedIn"):   "a token",
+		source.value("server.adminToken"): "an admin token",
+	}
+	needs := map[string]string{}
+	for _, route := range node.Routes() {
+		if route.Ports&server.ClientPort != 0 {
+			needs[route.Pattern] = words[reflect.ValueOf(route).FieldByName("right").Int()] // it is not exported
+		}
+	}
+
+	routes := newChecklist(t, "route", needs)
+	return func(patterns ...string) string {
+		need := needs[patterns[0]]
+		var shown []string
+		for _, pattern := range patterns {
+			if routes.take(pattern) != need || need == "" {
+				t.Errorf("the routes %q need different or unknown rights", patterns)
+			}
+			if pattern != "/" && strings.HasSuffix(pattern, "/") {
+				pattern += "…"
+			}
+			shown = append(shown, strings.Replace(strings.TrimPrefix(pattern, "GET "), "MODULE", "/MODULE", 1))
+		}
+		return codeList(shown) + " | " + need
+	}
+}
+
+// metricTable returns the function that lists the metrics with some prefixes after "modmirror_".
+// It leaves out those of earlier tables.
+func metricTable(t *testing.T, node *server.Node, notes referenceNotes) func(...string) string {
+	const ours = "modmirror_"
+	all := harness.MetricsOf(t, node)
+	maps.DeleteFunc(all, func(name string, _ harness.Metric) bool { return !strings.HasPrefix(name, ours) })
+	for _, name := range slices.AppendSeq(slices.Concat(notes.Zero, notes.Histograms), maps.Keys(notes.Metrics)) {
+		if _, ok := all[name]; !ok {
+			t.Errorf("%s/notes.yaml: there is no metric %s", referenceDir, name)
+		}
+	}
+
+	metrics := newChecklist(t, "metric", all)
+	return func(prefixes ...string) string {
+		table := tableHead("Metric", "Meaning")
+		for _, prefix := range prefixes {
+			names := slices.Sorted(maps.Keys(metrics.left))
+			names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, ours+prefix) })
+			if len(names) == 0 {
+				t.Errorf("%s: no further metric begins with %s", referenceDir, ours+prefix)
+			}
+			for _, name := range names {
+				table += metricRow(name, metrics.take(name), notes)
+			}
+		}
+		return table
+	}
+}
+
+func metricRow(name string, m harness.Metric, notes referenceNotes) string {
+	meaning := strings.TrimSpace(sentence(m.Help) + " " + notes.Metrics[name])
+	if slices.Contains(notes.Histograms, name) {
+		meaning += " A histogram."
+	}
+	if len(m.Labels) > 0 {
+		meaning += " Labels: " + codeList(m.Labels) + "."
+	}
+	if slices.Contains(notes.Zero, name) {
+		meaning += " **Should be 0.**"
+	}
+	return tableRow("`"+name+"`", meaning)
+}
+
+// alertVariable matches the label or the value that Prometheus puts into a summary.
+var alertVariable = regexp.MustCompile(`\{\{ \$(?:labels\.)?(\w+)[^}]*\}\}`)
+
+// alertTables returns a table for each severity. A row has the alert's summary and its comment.
+func alertTables(t *testing.T) string {
+	var file struct{ Groups []struct{ Rules []yaml.Node } }
+	if err := yaml.Unmarshal([]byte(harness.ReadDeploy(t, "prometheus/modmirror.rules.yml")), &file); err != nil {
+		t.Fatal(err)
+	}
+
+	rows := map[string]string{}
+	for _, group := range file.Groups {
+		for _, node := range group.Rules {
+			var rule struct {
+				Alert, For          string
+				Labels, Annotations map[string]string
+			}
+			if err := node.Decode(&rule); err != nil {
+				t.Fatal(err)
+			}
+
+			link := "[" + rule.Alert + "](" + strings.TrimPrefix(rule.Annotations["runbook_url"], "docs/") + ")"
+			summary := alertVariable.ReplaceAllString(rule.Annotations["summary"], "*$1*")
+			comment := strings.NewReplacer("# ", "", "\n", " ").Replace(node.HeadComment)
+			rows[rule.Labels["severity"]] += tableRow(link, rule.For, sentence(summary)+" "+sentence(comment))
+		}
+	}
+
+	head := tableHead("Alert", "After", "Meaning")
+	return "\n### Critical alerts\n\n" + head + rows["critical"] + "\n### Warnings\n\n" + head + rows["warning"]
+}
+
+// problemCell returns the function that begins the row about a kind of problem.
+func problemCell(t *testing.T, node *server.Node, source *source) func(string) string {
+	all := source.problemKinds()
+
+	// The kind "outdated" exists only in the metric.
+	families, err := node.Metrics().Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, family := range families {
+		if family.GetName() == "modmirror_problems" {
+			for _, series := range family.Metric {
+				all[series.Label[0].GetValue()] = true
+			}
+		}
+	}
+
+	kinds := newChecklist(t, "kind of problem", all)
+	return func(kind string) string {
+		kinds.take(kind)
+		return "`" + kind + "`"
+	}
+}

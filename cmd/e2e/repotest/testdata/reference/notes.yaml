@@ -1,0 +1,140 @@
+# Facts for the reference that the help texts of flags and metrics leave out, in Markdown.
+# A name that the program lacks fails the test. After an edit, run: make reference
+
+# The defaults of settings whose flag has no default value.
+defaults:
+  cluster-token-file: created in the data directory
+  bucket-endpoint: Amazon S3
+  bucket-region: "`us-east-1`"
+
+# Sentences after the help text of a setting.
+settings:
+  listen: It also serves health checks and metrics.
+  data-dir: Only one process at a time can use it.
+  upstream: >-
+    After `,` the next entry is asked on a 404 or 410, and after `|` on any error. `file:///dir` and `off` work,
+    and `direct` [fetches from git](private-reference.md#public-modules-from-git). A URL may have a password.
+  sumdb: The node reaches them through the upstream if it offers that, else directly. There is no `off`.
+  private: Their names never go to the upstream. They get 403, unless their entry [names a source](private.md).
+  listen-cert: It also turns on HTTP/2.
+  path-prefix: Its first element must have no dot, and must not be one of the mirror's own [routes](#routes).
+  program-dir: See [the program for developers](install-reference.md#the-program-for-developers).
+  require-login: See [access](access.md).
+  personal-token-max: It applies to new [tokens](access-reference.md#personal-tokens-and-sessions).
+  webhook-secret-file: See [the webhook](move.md#webhook-for-tags).
+  oidc: See [OIDC](access.md#oidc).
+  trusted-proxies: See [load balancers](access-reference.md#behind-a-balancer).
+  not-found-ttl: The time is [shorter for git](private-reference.md#after-a-push).
+  no-look-ahead: This *look-ahead* can predict `.info` and zip files only if all requests of a client reach the same node.
+  bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
+  join: "`dns:` uses all addresses of the name. The node tries until one answers."
+  cluster-token-file: Create it with `modmirror cluster token --new`, and give it the mode 0600.
+  peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
+  advertise: Set it with NAT, containers or several networks.
+  peer-ca: Also called `--tls-ca`.
+  peer-cert: It must allow both server and client use. Also called `--tls-cert`.
+  peer-key: Also called `--tls-key`.
+  pull-limit: "`0` means no limit."
+  zone: Voters are spread over the [zones](datacenters.md), and a node prefers to copy from its own zone.
+  raft-profile: See [Raft timing](cluster-reference.md#raft-timing).
+  wan-limit: >-
+    At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
+    rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
+    They always get a tenth of the limit, here 2 MB/s.
+  wan-schedule: Times without a zone are local. The windows must not overlap.
+  follow: See [followers](follow.md).
+  follow-limit: At least `64KiB`, or `0` for no limit. Requests of clients are not slowed.
+  edge: See [edges](edge.md).
+  edge-token-file: "`modmirror edge` calls it `--token-file`."
+  low-disk: A percentage also applies to free inodes.
+  exit-on-disk-fault: A leader first transfers the leadership.
+  scrub-every: See [the scrub](disk.md#scrub).
+  scrub-limit: "`modmirror status` warns if it is too low."
+  trash-keep: It also applies to removed zips in the trash of a bucket.
+  max-size: See [the size limit](room.md#limit-the-size).
+  uncompressed-size: See [faster downloads](clients.md#faster-downloads).
+  bucket: >-
+    See [buckets](bucket.md). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
+  bucket-read-only: See [which cluster writes to a bucket](bucket.md#who-writes-to-a-prefix).
+  bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the profile.
+  bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
+  bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
+  bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."
+  bucket-access-key-file: See [credentials](bucket.md#credentials-and-permissions).
+  own-sumdb-key-file: It turns on [the database](own-sumdb.md). The node reads the file at its start and at a reload.
+  own-sumdb-witness: Commas also separate [witnesses](own-sumdb-reference.md#witnesses). The URL may have a password.
+  ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
+  ledger-size: 64 MB hold about a million rows.
+  no-malware-blocks: Set it on all nodes or on none. See [malware](malware.md).
+  malware-recheck: The node asks whether the upstream has blocked the version.
+  drain-delay: Behind a load balancer, set `10s`.
+  drain-timeout: A supervisor should wait for both times plus 5 s before it kills the node.
+  log-level: "`info` has failed requests. `debug` has all requests, and the names of private modules."
+  access-log: See [the access log](monitoring.md#access-log).
+  max-connections: The longest idle one is closed first. The node uses at most 3/4 of `ulimit -n`.
+  max-connections-per-client: >-
+    With IPv6, a /64 counts as one address. Behind a load balancer, set `--trusted-proxies`, or raise this to the value
+    of `--max-connections`.
+  max-waiting: That answer has `Retry-After`. Requests for the same file count once.
+  max-per-upstream: At most half of them are for zips.
+  cache-memory: >-
+    It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
+  retry-for: See [what a client sees](clients.md#what-a-client-sees).
+  fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
+  lookup-timeout: It includes the proof of the record.
+
+# Sentences after the help text of a metric.
+metrics:
+  modmirror_problems: See [the kinds](#problems).
+  modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
+  modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` are faults."
+  modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` are faults.
+  modmirror_upstream_requests_total: A request that is [held back](clients.md#what-a-client-sees) counts as `unavailable`.
+  modmirror_upstream_silent: The node then tries the upstream every 5 s.
+  modmirror_private_upstream_silent: The node then tries that upstream every 5 s.
+  modmirror_own_sumdb_witness_requests_total: >-
+    `cosigned` and `stale` are normal. `ahead`, `refused`, `invalid` and `unavailable` are faults.
+  modmirror_feed_through_timestamp_seconds: It shows a lag only while `modmirror_feed_behind` is above 0.
+
+histograms:
+  - modmirror_mirror_ingest_seconds
+  - modmirror_mirror_request_seconds
+  - modmirror_replicate_entry_bytes
+  - modmirror_replicate_entry_commands
+  - modmirror_sumdb_source_seconds
+  - modmirror_upstream_seconds
+
+# The metrics that are 0 on a healthy node.
+zero:
+  - modmirror_access_log_dropped_total
+  - modmirror_advisory_failing_feeds
+  - modmirror_cluster_bad_answers_total
+  - modmirror_cluster_roots_differ
+  - modmirror_disk_full
+  - modmirror_disk_low
+  - modmirror_feed_refused
+  - modmirror_ledger_dropped_total
+  - modmirror_ledger_failing
+  - modmirror_ledger_unsent_total
+  - modmirror_log_dropped_total
+  - modmirror_malware_new_blocks
+  - modmirror_mirror_bad_blobs_total
+  - modmirror_mirror_scrub_late
+  - modmirror_mirror_scrub_stuck
+  - modmirror_mirror_unhealed_blobs
+  - modmirror_mirror_verification_failures_total
+  - modmirror_own_sumdb_signer_failing
+  - modmirror_own_sumdb_stalled
+  - modmirror_problems
+  - modmirror_replicate_conflicts
+  - modmirror_replicate_damaged
+  - modmirror_replicate_disk_full
+  - modmirror_replicate_diverged
+  - modmirror_replicate_fault
+  - modmirror_replicate_frozen_databases
+  - modmirror_replicate_refused
+  - modmirror_sumdb_bad_peer_tiles_total
+  - modmirror_sumdb_bad_records_total
+  - modmirror_sumdb_bad_tiles_total
+  - modmirror_sumdb_damaged_tiles_total
+  - modmirror_sumdb_forks_total
