@@ -81,9 +81,9 @@ func zipFileOf(s *harness.Cluster, n *harness.Node, m module.Version) string {
 // back to three nodes on the old disks.
 func TestRecoverByTheRunbook(t *testing.T) {
 	t.Parallel()
-	steps := runbook(t, "recover.md")
+	steps := runbook(t, "backup-and-recovery.md")
 	if len(steps) != 5 {
-		t.Fatalf("docs/recover.md has %d blocks of commands", len(steps))
+		t.Fatalf("docs/backup-and-recovery.md has %d blocks of commands", len(steps))
 	}
 	s := harness.NewCluster(t, 3)
 	s.Load()

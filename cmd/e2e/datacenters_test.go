@@ -22,9 +22,9 @@ import (
 // for good and is removed. One of its disks becomes a new node, which pulls no blob.
 func TestZoneIsLostByTheRunbook(t *testing.T) {
 	t.Parallel()
-	steps := runbook(t, "datacenters-reference.md")
+	steps := runbook(t, "cluster.md")
 	if len(steps) != 4 {
-		t.Fatalf("docs/datacenters-reference.md has %d blocks of commands", len(steps))
+		t.Fatalf("docs/cluster.md has %d blocks of commands", len(steps))
 	}
 	promote, demote, remove, reset := steps[0], steps[1], steps[2], steps[3]
 	s := harness.NewCluster(t, 3)

@@ -454,7 +454,7 @@ func TestClusterFollows(t *testing.T) {
 	t.Logf("%s looks at %d entries again, of %d", next.Name, st.Entries-before[next.Name], len(want))
 }
 
-// The test runs the runbook of docs/follow.md for an isolated network. An import host makes a
+// A follower with --once can supply an isolated network. An import host makes a
 // copy, which is carried inside. A mirror is created from it, and follows later copies.
 func TestImportIntoAnAirGap(t *testing.T) {
 	t.Parallel()

@@ -36,7 +36,7 @@ func TestMovePages(t *testing.T) {
 			uncached := releaseMoved(s, movePrivate+"/new@v1.0.0")
 			s.Write(s.Dir+"/src/app/go.sum", goSumOf(s, public, private))
 			s.Write(s.Dir+"/src/app/go.mod", strings.ReplaceAll(fmt.Sprintf("module app\ngo 1.21\nrequire (\n%s\n%s\n%s\n)\n", public, private, uncached), "@", " "))
-			_, page, _ := strings.Cut(harness.ReadDoc(t, "move-recipes.md"), "\n## "+product+"\n")
+			_, page, _ := strings.Cut(harness.ReadDoc(t, "migrate.md"), "\n## "+product+"\n")
 			page = regexp.MustCompile(`http://10\.\S+`).ReplaceAllString(page, s.Old.URL())
 			page = regexp.MustCompile(`/var/lib/\S+`).ReplaceAllString(page, s.Store)
 			// Git has none of the versions, so they can only come from the old proxy.
@@ -67,7 +67,7 @@ func TestMoveBeginsWithInit(t *testing.T) {
 	s := newMoveSite(t)
 	s.Write(s.Dir+"/git-token", "secret\n")
 	harness.NewAuthority(t, s.Dir).Issue("tls", time.Now().Add(time.Hour))
-	command := harness.CodeFence.FindStringSubmatch(harness.ReadDoc(t, "move.md"))[1]
+	command := harness.CodeFence.FindStringSubmatch(harness.ReadDoc(t, "migrate.md"))[1]
 	command = strings.NewReplacer("tls.crt", "tls.pem", "goproxy.example.com", "localhost").Replace(command)
 	s.Prints(s.Program("sh", "-ec", command+"cat modmirror-setup/modmirror.yaml"), 0,
 		"Clients will use https://localhost:3000.", "token-file: /etc/modmirror/git-token", "    old-proxy:\n")

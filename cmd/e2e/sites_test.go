@@ -22,7 +22,7 @@ var (
 const siteChanges = 4 // for each seed
 
 // An edge, an edge that keeps everything, and a mirror with bundles give the answers of their centre,
-// while random modules, rules, removals and readers change. docs/sites.md lists the intended
+// while random modules, rules, removals and readers change. docs/remote-sites.md lists the intended
 // differences.
 func TestSitesAnswerAsCentre(t *testing.T) {
 	t.Parallel()

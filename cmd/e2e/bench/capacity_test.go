@@ -25,7 +25,7 @@ const (
 	usualMod  = 1000 + 10*32
 )
 
-// capacity measures the figures of docs/capacity.md: disk use of the catalog and the log, start
+// capacity measures the figures of docs/performance.md: disk use of the catalog and the log, start
 // time and memory, by number of versions. Each version has an info and a go.mod, published
 // together. Every third version gets a zip later, as with real clients.
 func (b *bench) capacity(t *testing.T) {

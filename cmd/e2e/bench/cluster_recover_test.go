@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// clusterRecover times the steps of docs/recover.md, without the operator's own delays. It starts
+// clusterRecover times the steps of docs/backup-and-recovery.md, without the operator's own delays. It starts
 // at the loss of two of three nodes, and ends when the recovered survivor has committed a new
 // version.
 func (b *bench) clusterRecover(t *testing.T) {

@@ -266,7 +266,7 @@ func (c *chaos) client(r *rand.Rand, front string) {
 		only = c.Nodes[r.IntN(len(c.Nodes))]
 		times, gone = c.downSince(only)
 		proxy = "http://" + only.Listen
-	case 1: // all of them, without lookups: see docs/clients.md
+	case 1: // all of them, without lookups: see docs/clients-and-balancers.md
 		var urls []string
 		for _, i := range r.Perm(len(c.Nodes)) {
 			urls = append(urls, "http://"+c.Nodes[i].Listen)

@@ -205,8 +205,8 @@ func TestDeployBalancers(t *testing.T) {
 var (
 	flagName        = regexp.MustCompile(`(?:^|[^-\w])--([a-z][a-z-]*[a-z])`)
 	commandLine     = regexp.MustCompile("modmirror ([^`|;&)\"\n]*)")
-	otherTool       = regexp.MustCompile(`(?m)^(?:go|docker|docker-compose|kubectl|journalctl|systemctl|RUN) (.*[/(](modmirror .*))?.*$`) // also captures a modmirror command in the line
-	otherToolInLine = regexp.MustCompile("(?:\\| |`)(?:kubectl|useradd|install\\.sh) [^`\n]*")
+	otherTool       = regexp.MustCompile(`(?m)^(?:go|docker|docker-compose|kubectl|journalctl|systemctl|certbot|cat|RUN) (.*[/(](modmirror .*))?.*$`) // also captures a modmirror command in the line
+	otherToolInLine = regexp.MustCompile("(?:\\| |`)(?:kubectl|systemctl|useradd|install\\.sh) [^`\n]*")
 	placeholder     = regexp.MustCompile(`^[a-z]+$`)
 )
 
@@ -275,7 +275,7 @@ func TestUnknownFlags(t *testing.T) {
 // Every flag that deploy and the pages for operators name exists.
 func TestFlagsInDeployAndDocs(t *testing.T) {
 	var files []string
-	for _, page := range []string{"cluster", "install", "configure", "clients", "troubleshooting", "trust"} {
+	for _, page := range []string{"cluster", "install", "clients-and-balancers", "troubleshooting", "security"} {
 		files = append(files, filepath.Join("../../../docs", page+".md"))
 	}
 	err := filepath.WalkDir(harness.DeployDir, func(path string, d fs.DirEntry, err error) error {

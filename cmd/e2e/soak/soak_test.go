@@ -58,7 +58,7 @@ func TestSoak(t *testing.T) {
 	if now.besides > first.besides+8 {
 		t.Errorf("%.0f MB are in use besides the caches, %.0f after a tenth of the time", now.besides, first.besides)
 	}
-	const caches = soakMemory*2.5 + 10 + 17 // as docs/configure.md says; there are few tiles
+	const caches = soakMemory*2.5 + 10 + 17 // as docs/reference.md says; there are few tiles
 	if now.caches > caches {
 		t.Errorf("the caches take %.0f MB, more than %v", now.caches, caches)
 	}

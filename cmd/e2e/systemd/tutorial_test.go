@@ -112,7 +112,7 @@ func (r *reader) follow(s step) {
 var byHand = regexp.MustCompile(`[;|&<>]|\$\(|\b(systemctl|kill|reboot|sed|tee|cp|vi|nano)\b`)
 
 // The tutorial leads from the package to production in at most 20 commands, without a restart. Its
-// cluster then gets through the tasks of the last section.
+// cluster then gets through the later tasks of an operator.
 func TestSystemdTutorial(t *testing.T) {
 	t.Parallel()
 	steps := readSteps(t, harness.ReadDoc(t, "tutorial.md"))

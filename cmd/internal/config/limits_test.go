@@ -14,7 +14,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// The size of the list caches is as docs/configure.md says, for every --cache-memory.
+// The size of the list caches is as docs/reference.md says, for every --cache-memory.
 func TestListMemory(t *testing.T) {
 	for mib, want := range map[int]int64{1: 512 << 10, 8: 4 << 20, 64: 32 << 20, 1000: 32 << 20} {
 		l := Limits{CacheMiB: mib}
