@@ -20,7 +20,7 @@ import (
 
 func backupCommand(build config.Build) *cobra.Command {
 	var o backup.Options
-	var asJSON, allowStale bool
+	var allowStale bool
 	var limit config.Rate
 	var conn config.S3
 	var recipients []string
@@ -55,7 +55,7 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 	cmd.Flags().BoolVar(&allowStale, "allow-stale", false, "back up this node even if it may lack committed changes")
 	cmd.Flags().Var(&limit, "limit", "`bytes` per second to copy, such as 20MB (default: no limit)")
 	cmd.Flags().StringSliceVar(&recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	out := outputFlag(cmd)
 	conn.Flags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Keep < 0 {
@@ -76,11 +76,10 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		if err != nil {
 			return err
 		}
-		out := cmd.OutOrStdout()
-		if o.To == "-" { // stdout carries the backup
-			out = cmd.ErrOrStderr()
+		if o.To == "-" { // standard output has the backup, so the report goes to standard error
+			cmd.SetOut(cmd.ErrOrStderr())
 		}
-		return printReport(out, asJSON, rep)
+		return out.report(rep)
 	}
 	return cmd
 }

@@ -17,7 +17,6 @@ import (
 
 func blocksCommand() *cobra.Command {
 	var q api.BlocksRequest
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "blocks",
 		Short: "List the versions that the upstream has blocked as malware",
@@ -37,7 +36,7 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 	a := adminFlags(cmd)
 	cmd.Flags().StringVar(&q.Recheck, "recheck", "", "first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, "first block the suspects of this node")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Confirm && q.Recheck != "" {
 			return config.Errorf("--recheck and --confirm: set only one")
@@ -51,7 +50,7 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 		if err != nil {
 			return err
 		}
-		err = printResult(cmd.OutOrStdout(), asJSON, report, printBlocks)
+		err = printResult(out, report, printBlocks)
 		return errors.Join(err, incomplete(report.Warnings))
 	}
 	return cmd

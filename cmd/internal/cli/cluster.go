@@ -50,18 +50,14 @@ func clusterStatusCommand() *cobra.Command {
 there is a problem, such as an unreachable member.`,
 		Args: cobra.NoArgs,
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
 		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), v)
-		} else {
-			err = ClusterView{View: v}.Print(cmd.OutOrStdout())
-		}
+		err = printResult(out, v, func(w io.Writer, v cluster.View) error { return ClusterView{v}.Print(w) })
 		if err == nil && len(v.Problems) > 0 {
 			return fmt.Errorf("the cluster has %s", artifact.Count(len(v.Problems), "problem"))
 		}
@@ -72,17 +68,14 @@ there is a problem, such as an unreachable member.`,
 
 func clusterMembersCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "members", Short: "List the members with their ids and addresses", Args: cobra.NoArgs}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
 		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), v.Nodes)
-		}
-		return ClusterView{View: v}.PrintMembers(cmd.OutOrStdout())
+		return printResult(out, v.Nodes, printMembers)
 	}
 	return cmd
 }
@@ -200,13 +193,13 @@ func clusterAuditCommand() *cobra.Command {
 Every node keeps the last 1000 entries. To read a stopped node, set --data-dir.`,
 		Args: cobra.NoArgs,
 	}
-	target, asJSON := client.TargetFlags(cmd), jsonFlag(cmd)
+	target, out := client.TargetFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all, err := readAudits(cmd, target)
 		if err != nil {
 			return err
 		}
-		return printResult(cmd.OutOrStdout(), *asJSON, all, printAudits)
+		return printResult(out, all, printAudits)
 	}
 	return cmd
 }

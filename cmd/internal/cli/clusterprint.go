@@ -36,10 +36,10 @@ func (v ClusterView) Print(w io.Writer) error {
 	return v.printNodes(w)
 }
 
-func (v ClusterView) PrintMembers(w io.Writer) error {
+func printMembers(w io.Writer, members []cluster.MemberView) error {
 	tw := newTable(w)
 	fmt.Fprintln(tw, "NAME\tID\tROLE\tZONE\tADDRESS")
-	for _, m := range v.Nodes {
+	for _, m := range members {
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", m.Name, m.ID, m.Suffrage(), cmp.Or(m.Zone, "-"), m.Address)
 	}
 	return tw.Flush()

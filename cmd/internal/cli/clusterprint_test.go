@@ -88,7 +88,7 @@ z2    b     voter        b:1      0        10   0              2026-07-01T01:59:
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	out.Reset()
-	if err := (ClusterView{View: v}).PrintMembers(&out); err != nil || !strings.Contains(out.String(), "b     B   voter        z2    b:1\n") {
+	if err := printMembers(&out, v.Nodes); err != nil || !strings.Contains(out.String(), "b     B   voter        z2    b:1\n") {
 		t.Errorf("members: %v\n%s", err, out.String())
 	}
 }

@@ -38,10 +38,10 @@ command names it, writes the others, and exits with 1.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir := "modmirror-debug-" + time.Now().UTC().Format("20060102T150405Z")
 		file := append(args, dir+".tar.gz")[0]
-		switch asJSON, _ := cmd.Flags().GetBool("json"); {
+		switch {
 		case *seconds < 0 || *seconds > debug.MaxSeconds:
 			return config.Errorf("--seconds: want 0 to %d", debug.MaxSeconds)
-		case file == "-" && asJSON:
+		case file == "-" && out.asJSON:
 			return config.Errorf("--json and the archive cannot share standard output; name a file")
 		}
 		conn, err := client.Dial(cmd.Context())

@@ -34,7 +34,7 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 	c := inspect(cmd, build)
 	cmd.Flags().StringVar(&d.Module, "module", "golang.org/x/mod", "`path` of the public module that upstreams are asked for")
 	cmd.Flags().DurationVar(&d.Timeout, "timeout", 10*time.Second, "timeout for each request")
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if err := module.CheckPath(d.Module); err != nil {
 			return config.Errorf("--module: %v", err)
@@ -52,7 +52,7 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 		if err := context.Cause(cmd.Context()); err != nil {
 			return err
 		}
-		if err := printReport(cmd.OutOrStdout(), *asJSON, report); err != nil || report.Count(doctor.Fail) == 0 {
+		if err := out.report(report); err != nil || report.Count(doctor.Fail) == 0 {
 			return err
 		}
 		return client.ErrReported

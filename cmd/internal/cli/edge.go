@@ -62,7 +62,7 @@ caching, limits and shutdown. See docs/edge.md.`,
 }
 
 // printCentre prints the state of the link of an edge.
-func printCentre(st *edge.Status, row func(name, format string, args ...any)) {
+func printCentre(st *edge.Status, row rowFunc) {
 	if st == nil {
 		return
 	}

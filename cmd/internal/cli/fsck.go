@@ -13,7 +13,7 @@ import (
 
 func fsckCommand() *cobra.Command {
 	var dataDir string
-	var asJSON bool
+	var out *output
 	cmd := &cobra.Command{
 		Use:   "fsck",
 		Short: "Verify the data of a stopped mirror",
@@ -35,7 +35,7 @@ For a running node, use modmirror scrub.`,
 			if err != nil {
 				return client.OrSudo(err)
 			}
-			if err := printReport(cmd.OutOrStdout(), asJSON, rep); err != nil {
+			if err := out.report(rep); err != nil {
 				return err
 			}
 			if len(rep.Problems) > 0 {
@@ -45,7 +45,7 @@ For a running node, use modmirror scrub.`,
 		},
 	}
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data `directory` of the stopped node (default "+config.DefaultDataDir+")")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	out = outputFlag(cmd)
 	return cmd
 }
 

@@ -72,7 +72,7 @@ The node refuses if it cannot reach a leader or if its catalog is damaged.`,
 	}
 	c := client.TargetFlags(cmd)
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the garbage and change nothing")
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), gcWait)
 		defer cancel()
@@ -80,7 +80,7 @@ The node refuses if it cannot reach a leader or if its catalog is damaged.`,
 		if err := c.Ask(ctx, http.MethodPost, "/v1/gc", q, &g); err != nil {
 			return err
 		}
-		return printResult(cmd.OutOrStdout(), *asJSON, g, printGarbage)
+		return printResult(out, g, printGarbage)
 	}
 	return cmd
 }

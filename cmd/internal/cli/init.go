@@ -61,7 +61,7 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		if err != nil {
 			return err
 		}
-		printSetupWarnings(cmd, setup.Warnings(dir))
+		printWarnings(cmd, setup.Warnings(dir))
 
 		var text strings.Builder
 		fmt.Fprintf(&text, "Wrote and checked %s: %s\n", dir, strings.Join(files, ", "))
@@ -79,12 +79,6 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		return out.result(object{"directory": dir, "files": files, "url": a.URL(), "nodes": hosts}, "%s", &text)
 	}
 	return cmd
-}
-
-func printSetupWarnings(cmd *cobra.Command, warnings []string) {
-	for _, warning := range warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
-	}
 }
 
 // quotePath returns path as one argument of a shell command, which is not taken for a flag.
@@ -138,7 +132,7 @@ machines to "join", in DIR and on this machine. It warns if the cluster has anot
 			return err
 		}
 
-		defer printSetupWarnings(cmd, append(config.Warnings(cmd.Flags()), done.Warnings...))
+		defer printWarnings(cmd, append(config.Warnings(cmd.Flags()), done.Warnings...))
 		return errors.Join(err, out.result(done, "%s", describeInstall(dir, done)))
 	}
 	return cmd

@@ -46,7 +46,7 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 	asAdmin := cmd.Flags().Bool("admin", false, "ask for your admin role, for commands such as policy apply; also at each renewal")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
 	expires := cmd.Flags().String("expires", "", "`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		state, err := login.Load()
 		if err != nil {
@@ -82,9 +82,9 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 			return err
 		}
 		if report.Refused {
-			return report.finish(cmd, *asJSON, "The login to "+l.URL+" has changed nothing.")
+			return report.finish(out, "The login to "+l.URL+" has changed nothing.")
 		}
-		return report.finish(cmd, *asJSON, "You are logged in to "+l.URL+".")
+		return report.finish(out, "You are logged in to "+l.URL+".")
 	}
 	return cmd
 }
@@ -186,12 +186,10 @@ func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored stri
 }
 
 // finish prints the report. Problems make the command fail.
-func (r *loginReport) finish(cmd *cobra.Command, asJSON bool, headline string) (err error) {
-	if asJSON {
-		err = printJSON(cmd.OutOrStdout(), r)
-	} else {
-		r.print(cmd.OutOrStdout(), headline)
-	}
+func (r *loginReport) finish(out *output, headline string) error {
+	var text strings.Builder
+	r.print(&text, headline)
+	err := out.result(r, "%s", &text)
 	if err == nil && len(r.Problems) > 0 {
 		return client.ErrReported
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -40,12 +41,12 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 		Args:    cobra.MaximumNArgs(1),
 	}
 	force := cmd.Flags().Bool("force", false, "forget the token even if it cannot be revoked")
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		state, l, err := storedLogin(args)
 		if errors.Is(err, errNoLogin) {
-			return (&loginReport{Changes: []login.Change{}}).finish(cmd, *asJSON, "You are not logged in.")
+			return (&loginReport{Changes: []login.Change{}}).finish(out, "You are not logged in.")
 		}
 		if err != nil {
 			return err
@@ -71,7 +72,7 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 			usual, _ := login.NetrcFile()
 			report.Netrc = cmp.Or(l.NetrcFile, usual)
 		}
-		return report.finish(cmd, *asJSON, "You are logged out of "+l.URL+".")
+		return report.finish(out, "You are logged out of "+l.URL+".")
 	}
 	return cmd
 }
@@ -83,32 +84,38 @@ func whoamiCommand() *cobra.Command {
 		Example: "  modmirror whoami",
 		Args:    cobra.MaximumNArgs(1),
 	}
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		_, l, err := storedLogin(args)
 		if err != nil {
 			return err
 		}
-		me := struct {
-			URL string `json:"url"`
-			api.Me
-		}{URL: l.URL}
+		me := whoamiReport{URL: l.URL}
 		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
 			return err
 		}
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), me)
-		}
-		reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
-		t := newTable(cmd.OutOrStdout())
-		fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", l.URL, login.Printable(cmp.Or(me.Person, me.Name)), login.Printable(reads))
-		if me.Admin {
-			fmt.Fprintln(t, "role\tadmin")
-		}
-		fmt.Fprintf(t, "expires\t%s; modmirror login renews the token\n", me.Expires.Local().Format(time.DateTime+" MST"))
-		return t.Flush()
+		return out.report(me)
 	}
 	return cmd
+}
+
+// whoamiReport is the result of modmirror whoami.
+type whoamiReport struct {
+	URL string `json:"url"`
+	api.Me
+}
+
+func (me whoamiReport) Print(w io.Writer) error {
+	name := cmp.Or(me.Person, me.Name)
+	reads := cmp.Or(strings.Join(me.Read, ", "), "public modules only")
+
+	t := newTable(w)
+	fmt.Fprintf(t, "mirror\t%s\nname\t%s\nreads\t%s\n", me.URL, login.Printable(name), login.Printable(reads))
+	if me.Admin {
+		fmt.Fprintln(t, "role\tadmin")
+	}
+	fmt.Fprintf(t, "expires\t%s; modmirror login renews the token\n", me.Expires.Local().Format(time.DateTime+" MST"))
+	return t.Flush()
 }
 
 // goauthCommand is the helper that login enters in GOAUTH. The go command runs it before its first

@@ -48,7 +48,7 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 		Example: `  modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	skip := cmd.Flags().Bool("skip-feed-check", false, "apply even if the node cannot read a new advisory feed now")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var v api.Policy
@@ -57,16 +57,14 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), v.Unconfirmed)
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), v)
+		if !out.asJSON {
+			printNodeWarnings(cmd, v.Warnings)
 		}
-		printPolicyWarnings(cmd, v.Warnings)
 		result := "is in force"
 		if v.Unchanged {
 			result = "is unchanged"
 		}
-		_, err := fmt.Fprintf(cmd.OutOrStdout(), "policy %d %s\n", v.Version, result)
-		return err
+		return out.result(v, "policy %d %s\n", v.Version, result)
 	}
 	return cmd
 }
@@ -80,7 +78,7 @@ version, its author and the state of its feeds go to standard error.`,
 		Example: `  modmirror policy show 3 | modmirror policy apply -`,
 		Args:    cobra.MaximumNArgs(1),
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := "/v1/policy"
 		if len(args) > 0 {
@@ -93,25 +91,30 @@ version, its author and the state of its feeds go to standard error.`,
 		if err := a.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
 			return err
 		}
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), v)
-		}
-		about := fmt.Sprintf("policy %d, applied %s by %s", v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
-		if v.Version == 0 {
-			about, v.Text = "no policy was applied", "rules: []\n"
-		}
-		fmt.Fprintln(cmd.ErrOrStderr(), about)
-		for _, f := range v.Feeds {
-			fmt.Fprintf(cmd.ErrOrStderr(), "feed %s: %d advisories\n", artifact.PlainText(f.Source), f.Advisories)
-			if f.Error != "" {
-				v.Warnings = append(v.Warnings, f.Source+": "+f.Error)
-			}
-		}
-		printPolicyWarnings(cmd, v.Warnings)
-		_, err := io.WriteString(cmd.OutOrStdout(), v.Text)
-		return err
+		return printResult(out, v, func(w io.Writer, v api.Policy) error { return printPolicy(cmd, w, v) })
 	}
 	return cmd
+}
+
+// printPolicy writes the text of a policy to w, and the facts about it to standard error.
+func printPolicy(cmd *cobra.Command, w io.Writer, v api.Policy) error {
+	about := fmt.Sprintf("policy %d, applied %s by %s", v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
+	if v.Version == 0 {
+		about = "no policy was applied"
+		v.Text = "rules: []\n"
+	}
+	fmt.Fprintln(cmd.ErrOrStderr(), about)
+
+	for _, f := range v.Feeds {
+		fmt.Fprintf(cmd.ErrOrStderr(), "feed %s: %d advisories\n", artifact.PlainText(f.Source), f.Advisories)
+		if f.Error != "" {
+			v.Warnings = append(v.Warnings, f.Source+": "+f.Error)
+		}
+	}
+	printNodeWarnings(cmd, v.Warnings)
+
+	_, err := io.WriteString(w, v.Text)
+	return err
 }
 
 func policyHistoryCommand() *cobra.Command {
@@ -122,13 +125,13 @@ func policyHistoryCommand() *cobra.Command {
 		Example: `  modmirror policy history`,
 		Args:    cobra.NoArgs,
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := []api.Policy{}
 		if err := a.ask(cmd, http.MethodGet, "/v1/policy/history", nil, &all); err != nil {
 			return err
 		}
-		return printResult(cmd.OutOrStdout(), *asJSON, all, printPolicyHistory)
+		return printResult(out, all, printPolicyHistory)
 	}
 	return cmd
 }
@@ -156,18 +159,18 @@ Warnings name the stored modules that would have no version left.`,
 		Example: `  modmirror policy test policy.yaml && modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var r api.PolicyReport
 		err := sendPolicy(cmd, a, args[0], api.PolicyRequest{Test: true}, &r)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
-			err = printJSON(cmd.OutOrStdout(), r)
-		} else {
-			err = printPolicyReport(cmd, r)
+		if !out.asJSON {
+			printNodeWarnings(cmd, r.Warnings)
+			printNodeWarnings(cmd, r.Notes)
 		}
+		err = printResult(out, r, printPolicyReport)
 		switch {
 		case err != nil:
 		case len(r.Refused) > 0:
@@ -180,10 +183,8 @@ Warnings name the stored modules that would have no version left.`,
 	return cmd
 }
 
-func printPolicyReport(cmd *cobra.Command, r api.PolicyReport) error {
-	printPolicyWarnings(cmd, r.Warnings)
-	printPolicyWarnings(cmd, r.Notes)
-	w := newTable(cmd.OutOrStdout())
+func printPolicyReport(out io.Writer, r api.PolicyReport) error {
+	w := newTable(out)
 	if len(r.Refused) == 0 {
 		fmt.Fprintln(w, "the policy would refuse no recorded download of the last 30 days")
 	} else {
@@ -194,12 +195,6 @@ func printPolicyReport(cmd *cobra.Command, r api.PolicyReport) error {
 			row.Count, artifact.PlainText(row.Refused))
 	}
 	return w.Flush()
-}
-
-func printPolicyWarnings(cmd *cobra.Command, warnings []string) {
-	for _, text := range warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(text))
-	}
 }
 
 // sendPolicy sends q with the text of a rule file. It reports mistakes in the file without a node.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -35,31 +36,54 @@ func isTerminal(in io.Reader) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// output is the writer for a command that prints plans, questions or progress before its result.
-// With --json, that text goes to standard error, so that standard output has only the result.
+// output prints the result of a command: as JSON with --json, and otherwise as text for people.
+//
+// It is also the writer for plans, questions and progress. With --json, that text goes to standard
+// error, so that standard output has only the result.
 type output struct {
 	cmd    *cobra.Command
-	asJSON *bool
+	asJSON bool
 }
 
-// outputFlag declares --json.
-func outputFlag(cmd *cobra.Command) output { return output{cmd, jsonFlag(cmd)} }
+// outputFlag declares --json, and returns the output that the flag controls.
+func outputFlag(cmd *cobra.Command) *output {
+	o := &output{cmd: cmd}
+	cmd.Flags().BoolVar(&o.asJSON, "json", false, "print JSON")
+	return o
+}
 
 // Write writes text for people.
-func (o output) Write(p []byte) (int, error) {
-	if *o.asJSON {
+func (o *output) Write(p []byte) (int, error) {
+	if o.asJSON {
 		return o.cmd.ErrOrStderr().Write(p)
 	}
 	return o.cmd.OutOrStdout().Write(p)
 }
 
-// result prints v with --json, and the text otherwise.
-func (o output) result(v any, format string, args ...any) error {
-	if *o.asJSON {
+// printResult prints v as JSON, or calls text to print it for people.
+func printResult[T any](o *output, v T, text func(io.Writer, T) error) error {
+	if o.asJSON {
 		return printJSON(o.cmd.OutOrStdout(), v)
 	}
-	_, err := fmt.Fprintf(o, format, args...)
-	return err
+
+	w := bufio.NewWriter(o.cmd.OutOrStdout()) // a table writes each cell separately
+	return cmp.Or(text(w, v), w.Flush())
+}
+
+// result is [printResult] with a formatted text.
+func (o *output) result(v any, format string, args ...any) error {
+	return printResult(o, v, func(w io.Writer, _ any) error {
+		_, err := fmt.Fprintf(w, format, args...)
+		return err
+	})
+}
+
+// printer is a result that can write itself as text.
+type printer interface{ Print(io.Writer) error }
+
+// report is [printResult] for a result that can write itself.
+func (o *output) report(r printer) error {
+	return printResult(o, r, func(w io.Writer, r printer) error { return r.Print(w) })
 }
 
 // object is a small JSON result.
@@ -90,14 +114,21 @@ func printUnconfirmed(w io.Writer, nodes []cluster.Unconfirmed) {
 	}
 }
 
-// printResult prints v as JSON, or calls text to print it for people.
-func printResult[T any](w io.Writer, asJSON bool, v T, text func(io.Writer, T) error) error {
-	if asJSON {
-		return printJSON(w, v)
+// printWarnings writes each warning to standard error.
+func printWarnings(cmd *cobra.Command, warnings []string) {
+	for _, text := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", text)
 	}
-	return text(w, v)
 }
 
-func jsonFlag(cmd *cobra.Command) *bool { return cmd.Flags().Bool("json", false, "print JSON") }
+// printNodeWarnings is [printWarnings] for texts from a node, which must not control the terminal.
+func printNodeWarnings(cmd *cobra.Command, warnings []string) {
+	for _, text := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(text))
+	}
+}
+
+// rowFunc prints one row of a list of named values. An empty name continues the row above.
+type rowFunc func(name, format string, args ...any)
 
 func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) }

@@ -52,7 +52,7 @@ user. As root, it fails if the node's user cannot read a credential file.
   modmirror private check github.com/acme/app --config /etc/modmirror/modmirror.yaml`,
 		Args: cobra.ExactArgs(1),
 	}
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	client.DataDirFlag(cmd.Flags(), new(string))
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		whose, err := loadNodeSettings(cmd, build)
@@ -63,7 +63,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 			return config.Errorf("the settings of the node are unknown; name its file with --config")
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
-		printSettingWarnings(cmd)
+		printWarnings(cmd, config.Warnings(cmd.Flags()))
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -78,17 +78,17 @@ user. As root, it fails if the node's user cannot read a credential file.
 		steps := map[string]string{"module": args[0]}
 		err := checkPrivate(ctx, build, nodeAccount(cmd.Flags()), entries, args[0], func(name, format string, args ...any) {
 			steps[name] = artifact.PlainText(fmt.Sprintf(format, args...))
-			if !*asJSON {
+			if !out.asJSON {
 				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
 			}
 		})
-		if !*asJSON {
+		if !out.asJSON {
 			return err
 		}
 		if err != nil {
 			steps["error"] = config.HideCredentials(err.Error())
 		}
-		return errors.Join(err, printJSON(cmd.OutOrStdout(), steps))
+		return errors.Join(err, out.result(steps, ""))
 	}
 	cmd.Flags().Var(&entries, "private", "the `patterns` of private modules, in place of the entries of the configuration file")
 	return cmd
@@ -96,7 +96,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 
 // checkPrivate calls row with each answer of a private module's source. Its errors include advice.
 func checkPrivate(ctx context.Context, build config.Build, account *config.Account, entries config.Private, path string,
-	row func(name, format string, args ...any)) error {
+	row rowFunc) error {
 	e := entries.Modules().Of(path)
 	switch {
 	case entries.Modules().IsAbove(path):
@@ -216,7 +216,7 @@ record. modmirror who lists the clients that fetched them.` + selecting,
 // shadowedCommand makes cmd send a decision. With Undecided, cmd lists the versions.
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
 	a := adminFlags(cmd)
-	asJSON := cmd.Flags().Bool("json", false, "print the result as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		method, question := http.MethodGet, any(nil)
 		if decision != artifact.Undecided {
@@ -231,19 +231,20 @@ func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Com
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
-		if *asJSON {
-			return errors.Join(printJSON(cmd.OutOrStdout(), report), incomplete(report.Warnings))
-		}
-		w := newTable(cmd.OutOrStdout())
-		if len(report.Versions) == 0 {
-			fmt.Fprintln(w, "no public version is stored under a private entry of this node")
-		} else {
-			fmt.Fprintln(w, "VERSION\tDECISION")
-		}
-		for _, v := range report.Versions {
-			fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
-		}
-		return errors.Join(w.Flush(), incomplete(report.Warnings))
+		return errors.Join(printResult(out, report, printShadowed), incomplete(report.Warnings))
 	}
 	return cmd
+}
+
+func printShadowed(out io.Writer, report api.ShadowedReport) error {
+	w := newTable(out)
+	if len(report.Versions) == 0 {
+		fmt.Fprintln(w, "no public version is stored under a private entry of this node")
+	} else {
+		fmt.Fprintln(w, "VERSION\tDECISION")
+	}
+	for _, v := range report.Versions {
+		fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
+	}
+	return w.Flush()
 }

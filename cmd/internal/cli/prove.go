@@ -18,7 +18,6 @@ import (
 
 func proveCommand() *cobra.Command {
 	var databases []string
-	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "prove MODULE@VERSION",
 		Short: "Verify a stored version against the checksum database",
@@ -38,7 +37,7 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 	target := client.TargetFlags(cmd)
 	cmd.Flag("data-dir").Usage = "data `directory` of a running or stopped node on this machine"
 	cmd.Flags().StringSliceVar(&databases, "sumdb", []string{"sum.golang.org"}, "trusted checksum `databases`: NAME or NAME+HASH+KEY")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print the evidence as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		pinned := config.Source(cmd.Flag("sumdb")) == config.FromFlag
 		m, err := parseModuleVersion(args[0])
@@ -68,7 +67,7 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 		if err != nil {
 			return fmt.Errorf("NOT PROVEN: %w", err)
 		}
-		return printReport(cmd.OutOrStdout(), asJSON, verdict)
+		return out.report(verdict)
 	}
 	return cmd
 }

@@ -68,7 +68,7 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 	return cmd
 }
 
-func (r recovery) run(ctx context.Context, in io.Reader, out output) error {
+func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 	if !r.show && strings.TrimSpace(r.reason) == "" {
 		return config.Errorf("--reason is needed for the audit log; to inspect the node without changes, use --show")
 	}
@@ -87,7 +87,7 @@ func (r recovery) run(ctx context.Context, in io.Reader, out output) error {
 	if err != nil {
 		return err
 	}
-	if r.show && *out.asJSON {
+	if r.show && out.asJSON {
 		return out.result(rem, "")
 	}
 	if err := rem.print(out); err != nil || r.show {
@@ -100,7 +100,7 @@ func (r recovery) run(ctx context.Context, in io.Reader, out output) error {
 	return r.recover(ctx, v, rem, in, out)
 }
 
-func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem survivorReport, in io.Reader, out output) error {
+func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem survivorReport, in io.Reader, out *output) error {
 	others := rem.Others()
 	if len(others) > 0 && rem.Node.ID != "" {
 		rem.printPlan(out)

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/signal"
@@ -32,7 +33,7 @@ and the exit code is 2. In a cluster, reload each node.`,
 		Example: "  sudo modmirror reload",
 		Args:    cobra.NoArgs,
 	}
-	c, asJSON := client.Flags(cmd), jsonFlag(cmd)
+	c, out := client.Flags(cmd), outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var r api.Reloaded
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/node/reload", nil, &r); err != nil {
@@ -41,17 +42,15 @@ and the exit code is 2. In a cluster, reload each node.`,
 		if r.Error != "" {
 			return config.Errorf("%s\nthe node keeps its settings", r.Error)
 		}
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), r)
+		if !out.asJSON {
+			defer printWarnings(cmd, r.Warnings)
 		}
-		printReloaded(cmd, r)
-		return nil
+		return printResult(out, r, printReloaded)
 	}
 	return cmd
 }
 
-func printReloaded(cmd *cobra.Command, r api.Reloaded) {
-	out := cmd.OutOrStdout()
+func printReloaded(out io.Writer, r api.Reloaded) error {
 	if len(r.Changed) > 0 {
 		fmt.Fprintf(out, "applied: %s\n", strings.Join(r.Changed, ", "))
 	}
@@ -61,9 +60,7 @@ func printReloaded(cmd *cobra.Command, r api.Reloaded) {
 	if len(r.Changed)+len(r.Restart) == 0 {
 		fmt.Fprintln(out, "no setting has changed")
 	}
-	for _, warning := range r.Warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
-	}
+	return nil
 }
 
 // hangups returns a channel with an element for each SIGHUP that asks for a reload. If the signal

@@ -20,7 +20,7 @@ import (
 
 func removeCommand() *cobra.Command {
 	var q api.Removal
-	var list, yes, asJSON bool
+	var list, yes bool
 	cmd := &cobra.Command{
 		Use:   "remove MODULE@VERSION",
 		Short: "Delete a version on all nodes and refuse it from now on",
@@ -44,13 +44,13 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "allow a removed version again")
 	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if list == (len(args) == 1) || list && q.Undo {
 			return config.Errorf("want either MODULE@VERSION with --reason, or --list")
 		}
 		if list {
-			return listRemovals(cmd, a, asJSON)
+			return listRemovals(cmd, a, out)
 		}
 		if err := completeRemoval(&q, args[0]); err != nil {
 			return err
@@ -67,7 +67,7 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 		if q.Again {
 			fmt.Fprintln(cmd.ErrOrStderr(), "the version was removed already; it now has your reason")
 		}
-		if err := printRemoval(cmd.OutOrStdout(), q, asJSON); err != nil || q.Warning == "" {
+		if err := printResult(out, q, printRemoval); err != nil || q.Warning == "" {
 			return err
 		}
 		return errors.New(artifact.PlainText(q.Warning))
@@ -94,10 +94,7 @@ func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error 
 	return confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "remove")
 }
 
-func printRemoval(w io.Writer, q api.Removal, asJSON bool) error {
-	if asJSON {
-		return printJSON(w, q)
-	}
+func printRemoval(w io.Writer, q api.Removal) error {
 	result := "is removed; its zip was not stored, and will not be fetched"
 	if q.Undo {
 		result = "is allowed again; the next request fetches its zip"
@@ -158,19 +155,20 @@ func completeRemoval(q *api.Removal, arg string) error {
 	return nil
 }
 
-func listRemovals(cmd *cobra.Command, a *operatorClient, asJSON bool) error {
+func listRemovals(cmd *cobra.Command, a *operatorClient, out *output) error {
 	var all []api.Removal
 	if err := a.ask(cmd, http.MethodGet, "/v1/removals", nil, &all); err != nil {
 		return err
 	}
-	if asJSON {
-		return printJSON(cmd.OutOrStdout(), all)
-	}
+	return printResult(out, all, printRemovals)
+}
+
+func printRemovals(out io.Writer, all []api.Removal) error {
 	if len(all) == 0 {
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), "no version is removed")
+		_, err := fmt.Fprintln(out, "no version is removed")
 		return err
 	}
-	w := newTable(cmd.OutOrStdout())
+	w := newTable(out)
 	fmt.Fprintln(w, "VERSION\tREMOVED\tBY\tREASON")
 	for _, r := range all {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", artifact.PlainText(r.Module+"@"+r.Version), r.Time.Format(time.RFC3339), artifact.PlainText(r.By), artifact.PlainText(r.Reason))

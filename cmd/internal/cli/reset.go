@@ -57,7 +57,7 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 	return cmd
 }
 
-func (r reset) run(in io.Reader, out output) error {
+func (r reset) run(in io.Reader, out *output) error {
 	if !r.keepBlobs {
 		return config.Errorf("--keep-blobs is needed; to keep nothing, move the data directory away instead")
 	}

@@ -17,7 +17,7 @@ import (
 
 func restoreCommand(build config.Build) *cobra.Command {
 	o := backup.RestoreOptions{Audit: func(action, reason string) catalog.Audit { return client.AuditNow(action, artifact.PlainText(reason)) }}
-	var check, list, force, asJSON bool
+	var check, list, force bool
 	var sumdbs, identities []string
 	var temp, at string
 	var conn config.S3
@@ -57,7 +57,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 	fs.StringVar(&o.Reason, "reason", "", "`text` for the audit log; required with --force-older-head")
 	fs.BoolVar(&check, "check", false, "test the backup in a temporary directory")
 	fs.StringVar(&temp, "temp-dir", "", "parent `directory` for the temporary files of --check")
-	fs.BoolVar(&asJSON, "json", false, "print JSON")
+	out := outputFlag(cmd)
 	conn.Flags(fs)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag // --check ignores a data-dir from the environment or the file
@@ -100,7 +100,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 			if err != nil {
 				return err
 			}
-			return printReport(cmd.OutOrStdout(), asJSON, rep)
+			return out.report(rep)
 		}
 		if check {
 			start := func(ctx context.Context, dir string) (string, func() error, error) {
@@ -112,13 +112,13 @@ checksum database can continue, and that the backup is that of the cluster on th
 			if err != nil {
 				return err
 			}
-			return printReport(cmd.OutOrStdout(), asJSON, rep)
+			return out.report(rep)
 		}
 		rep, err := backup.Restore(cmd.Context(), o)
 		if err != nil {
 			return err
 		}
-		return printReport(cmd.OutOrStdout(), asJSON, rep)
+		return out.report(rep)
 	}
 	return cmd
 }

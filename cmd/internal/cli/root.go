@@ -13,7 +13,6 @@
 package cli
 
 import (
-	"fmt"
 	"runtime"
 	"strings"
 
@@ -87,16 +86,10 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 				err = loadBucketSettings(cmd, build, args)
 			}
 			if err == nil && cmd.Flag("log-format") == nil { // a node logs the warnings instead
-				printSettingWarnings(cmd)
+				printWarnings(cmd, config.Warnings(cmd.Flags()))
 			}
 			return err
 		}
-	}
-}
-
-func printSettingWarnings(cmd *cobra.Command) {
-	for _, doubt := range config.Warnings(cmd.Flags()) {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", doubt)
 	}
 }
 

@@ -61,7 +61,7 @@ URL of one node, not that of a load balancer.`,
 		if report.Bucket, err = watchBucketScrub(cmd.Context(), c, cmd.ErrOrStderr()); err != nil {
 			return err
 		}
-		err = printResult(cmd.OutOrStdout(), *out.asJSON, report, printScrubReport)
+		err = printResult(out, report, printScrubReport)
 		if b := report.Bucket; err == nil && (st.Health.Unhealed > 0 || b != nil && (!b.Complete || b.Unrepaired > 0)) {
 			return client.ErrReported
 		}
@@ -153,7 +153,7 @@ func printScrubbed(w io.Writer, st upkeep.ScrubReport) error {
 	return err
 }
 
-func printScrub(st upkeep.ScrubReport, row func(name, format string, args ...any)) {
+func printScrub(st upkeep.ScrubReport, row rowFunc) {
 	switch {
 	case !st.Asked.IsZero():
 		row("scrub", "on request since %s: %s", st.Asked.Local().Format(time.DateTime), scrubLine(st))
@@ -175,7 +175,7 @@ func printScrub(st upkeep.ScrubReport, row func(name, format string, args ...any
 }
 
 // printUnhealed lists the damaged blobs that are not repaired yet.
-func printUnhealed(h upkeep.Health, row func(name, format string, args ...any)) {
+func printUnhealed(h upkeep.Health, row rowFunc) {
 	for _, u := range h.List {
 		what := u.Digest
 		if u.Module != "" {

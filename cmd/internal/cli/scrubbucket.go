@@ -65,7 +65,7 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 }
 
 // printBucketScrub prints a row if this node has scrubbed the bucket, or knows when the leader did.
-func printBucketScrub(st *tend.Status, row func(name, format string, args ...any)) {
+func printBucketScrub(st *tend.Status, row rowFunc) {
 	switch {
 	case st == nil:
 	case st.Asked || !st.Complete && st.Listed > 0:

@@ -85,7 +85,7 @@ func inspect(cmd *cobra.Command, build config.Build) *config.Node {
 		if err := c.Check(); err != nil {
 			return config.Locate(cmd.Flags(), err)
 		}
-		printSettingWarnings(cmd)
+		printWarnings(cmd, config.Warnings(cmd.Flags()))
 		c.Cluster.PeerListen = c.PeerAddress()
 		return resolveUpstream(cmd.Context(), c, cmd.Flag("upstream"))
 	}
@@ -133,7 +133,8 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 }
 
 func configCommand(build config.Build) *cobra.Command {
-	var changed, asJSON bool
+	var changed bool
+	var out *output
 	var c *config.Node
 	check := &cobra.Command{
 		Use:   "check",
@@ -169,12 +170,12 @@ For private modules, it shows which entry overrides which, and warns of an entry
 					}
 				}
 			}
-			return printReport(cmd.OutOrStdout(), asJSON, all)
+			return out.report(all)
 		},
 	}
 	c = inspect(check, build)
 	check.Flags().BoolVar(&changed, "changed", false, "print only the settings that are set explicitly")
-	check.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	out = outputFlag(check)
 	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
 	cmd.AddCommand(check)
 	return cmd

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 
 	"github.com/spf13/cobra"
@@ -14,7 +13,7 @@ import (
 
 func signingKeyCommand() *cobra.Command {
 	var q api.SigningKeyRequest
-	var yes, asJSON bool
+	var yes bool
 	cmd := &cobra.Command{
 		Use:   "signing-key",
 		Short: "Print or replace the key with which this mirror signs for edges and bundles",
@@ -31,7 +30,7 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 	a := adminFlags(cmd)
 	cmd.Flags().BoolVar(&q.Replace, "replace", false, "make a new key, and stop signing with the old one")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Replace && !yes && isTerminal(cmd.InOrStdin()) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "Every edge will need a new token, and every importer of bundles the new key.")
@@ -45,10 +44,7 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), answer.Unconfirmed)
-		return printResult(cmd.OutOrStdout(), asJSON, answer, func(w io.Writer, answer api.SigningKey) error {
-			_, err := fmt.Fprintln(w, artifact.PlainText(answer.Key))
-			return err
-		})
+		return out.result(answer, "%s\n", artifact.PlainText(answer.Key))
 	}
 	return cmd
 }

@@ -33,7 +33,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 --ready, or modmirror cluster status, which exits with 1 if there is a problem.`,
 		Args: cobra.NoArgs,
 	}
-	target, asJSON := client.TargetFlags(cmd), jsonFlag(cmd)
+	target, out := client.TargetFlags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		peer, others, err := target.Locate()
@@ -41,7 +41,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 			return err
 		}
 		if ready && !peer {
-			if _, err := target.Get(cmd.Context(), "/readyz"); err != nil || !*asJSON {
+			if _, err := target.Get(cmd.Context(), "/readyz"); err != nil || !out.asJSON {
 				return err
 			}
 		}
@@ -56,10 +56,10 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		if err := json.Unmarshal(data, &s); err != nil {
 			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 		}
-		if *asJSON { // includes fields that only a newer node knows
+		if out.asJSON { // includes fields that only a newer node knows
 			_, err = cmd.OutOrStdout().Write(data)
 		} else if !ready {
-			err = printStatus(cmd.OutOrStdout(), s)
+			err = printResult(out, s, printStatus)
 		}
 		if err == nil && ready && s.Ready != "ok" {
 			return fmt.Errorf("the mirror is not ready: %s", artifact.PlainText(s.Ready))
@@ -88,7 +88,7 @@ func printMissing(st feed.Status, line func(format string, args ...any)) {
 	}
 }
 
-func printFollow(st *feed.Status, row func(name, format string, args ...any)) {
+func printFollow(st *feed.Status, row rowFunc) {
 	if st == nil {
 		return
 	}
@@ -111,7 +111,7 @@ func printFollow(st *feed.Status, row func(name, format string, args ...any)) {
 	printMissing(*st, func(format string, args ...any) { row("", format, args...) })
 }
 
-func printOwnSumDB(st *own.Status, row func(name, format string, args ...any)) {
+func printOwnSumDB(st *own.Status, row rowFunc) {
 	if st == nil {
 		return
 	}
@@ -210,7 +210,7 @@ func printStatus(w io.Writer, s api.Status) error {
 }
 
 // printProgress prints how complete this node and each zone are. A single node has no such rows.
-func printProgress(s api.Status, row func(name, format string, args ...any)) {
+func printProgress(s api.Status, row rowFunc) {
 	if s.Member == nil || len(s.Zones) == 1 && s.Zones[0].Nodes == 1 {
 		return
 	}
@@ -221,7 +221,7 @@ func printProgress(s api.Status, row func(name, format string, args ...any)) {
 	}
 }
 
-func printDisk(d disk.SpaceStatus, row func(name, format string, args ...any)) {
+func printDisk(d disk.SpaceStatus, row rowFunc) {
 	text := fmt.Sprintf("%s, %s of %s free", d.Directory, disk.Size(int64(d.Free)), disk.Size(int64(d.Total)))
 	if d.Files > 0 {
 		text += fmt.Sprintf(", %d of %d files", d.FreeFiles, d.Files)
@@ -232,7 +232,7 @@ func printDisk(d disk.SpaceStatus, row func(name, format string, args ...any)) {
 	row("disk", "%s", text)
 }
 
-func printDatabase(db api.Database, row func(name, format string, args ...any)) {
+func printDatabase(db api.Database, row rowFunc) {
 	state := fmt.Sprintf("tree of %d records", db.Size)
 	if len(db.Anchors) > 0 {
 		state += fmt.Sprintf(", anchors %v", db.Anchors)

@@ -60,7 +60,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 	cmd.Flags().BoolVar(&q.Admin, "admin", false,
 		"allow administration: all tokens, the policy, removals and the whole ledger")
 	cmd.Flags().BoolVar(&q.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
-	asJSON := jsonFlag(cmd)
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		t := catalog.Token{Name: args[0]}
 		secret := t.NewSecret()
@@ -85,7 +85,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 			err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", api.Revocation{Token: q.Name, By: q.By}, &made)
 			return errors.Join(errors.New("this mirror is too old for edges; upgrade all its nodes first"), err)
 		}
-		return printSecret(cmd, *asJSON, made, secret)
+		return printSecret(cmd, out, made, secret)
 	}
 	return cmd
 }
@@ -96,18 +96,16 @@ type newToken struct {
 	Secret string `json:"secret"`
 }
 
-func printSecret(cmd *cobra.Command, asJSON bool, t api.Token, secret string) error {
+func printSecret(cmd *cobra.Command, out *output, t api.Token, secret string) error {
 	printUnconfirmed(cmd.ErrOrStderr(), t.Unconfirmed)
-	for _, warning := range t.Warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", artifact.PlainText(warning))
+	printNodeWarnings(cmd, t.Warnings)
+	if !out.asJSON {
+		rights := catalog.Token{Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires}.Rights()
+		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) %s. It is shown only once:\n", t.Name, t.ID, rights)
 	}
-	if secret = t.WithKey(secret); asJSON {
-		return printJSON(cmd.OutOrStdout(), newToken{t, secret})
-	}
-	rights := catalog.Token{Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires}.Rights()
-	fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) %s. It is shown only once:\n", t.Name, t.ID, rights)
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), secret)
-	return err
+
+	secret = t.WithKey(secret)
+	return out.result(newToken{t, secret}, "%s\n", secret)
 }
 
 func tokenRotateCommand() *cobra.Command {
@@ -119,7 +117,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		Example: `  T=$(modmirror token rotate ci --overlap 24h)`,
 		Args:    cobra.ExactArgs(1),
 	}
-	a, asJSON, overlap := adminFlags(cmd), jsonFlag(cmd), config.Period(24*time.Hour)
+	a, out, overlap := adminFlags(cmd), outputFlag(cmd), config.Period(24*time.Hour)
 	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
 	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the former secret)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -141,7 +139,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		if q.Overlap > 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "the former secret works for at most %s more\n", &overlap)
 		}
-		return printSecret(cmd, *asJSON, made, secret)
+		return printSecret(cmd, out, made, secret)
 	}
 	return cmd
 }
@@ -156,7 +154,7 @@ tokens and sessions.`,
   modmirror token list --person dev@example.com`,
 		Args: cobra.NoArgs,
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	kind := cmd.Flags().String("kind", "",
 		"`kind` of tokens: ci, personal, session or all (default ci, or all with --person)")
 	person := cmd.Flags().String("person", "", "list the tokens and sessions of the person with this `name`")
@@ -181,10 +179,10 @@ tokens and sessions.`,
 		if err != nil {
 			return err
 		}
-		if !own && !*asJSON && *kind == "" && *person == "" {
+		if !own && !out.asJSON && *kind == "" && *person == "" {
 			defer fmt.Fprintln(cmd.ErrOrStderr(), "for the tokens of people, add --person NAME or --kind personal")
 		}
-		return printResult(cmd.OutOrStdout(), *asJSON, all, printTokens)
+		return printResult(out, all, printTokens)
 	}
 	return cmd
 }
@@ -209,7 +207,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
   modmirror token revoke --person dev@example.com`,
 		Args: cobra.MaximumNArgs(1),
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	person := cmd.Flags().String("person", "", "revoke all tokens and sessions of the person with this `name`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q := api.Revocation{Token: strings.Join(args, ""), Person: *person,
@@ -218,7 +216,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 			return config.Errorf("give either the name or id of a token, or --person")
 		}
 		if q.Person != "" {
-			return revokePerson(cmd, a, q, *asJSON)
+			return revokePerson(cmd, a, q, out)
 		}
 		var gone api.Token
 		err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone)
@@ -231,24 +229,19 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) is revoked\n",
 			artifact.PlainText(gone.Name), artifact.PlainText(gone.ID))
 		printUnconfirmed(cmd.ErrOrStderr(), gone.Unconfirmed)
-		if *asJSON {
-			return printJSON(cmd.OutOrStdout(), gone)
-		}
-		return nil
+		return out.result(gone, "")
 	}
 	return cmd
 }
 
 // revokePerson fails if the person had no tokens, because the name may be mistyped.
-func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, asJSON bool) error {
+func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *output) error {
 	var gone api.PersonRevoked
 	if err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone); err != nil {
 		return err
 	}
-	if asJSON {
-		if err := printJSON(cmd.OutOrStdout(), gone); err != nil {
-			return err
-		}
+	if err := out.result(gone, ""); err != nil {
+		return err
 	}
 	w, name := cmd.ErrOrStderr(), artifact.PlainText(gone.Person)
 	printUnconfirmed(w, gone.Unconfirmed)

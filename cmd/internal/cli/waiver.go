@@ -94,19 +94,17 @@ func waiverActor() string { return client.AuditNow("waiver", "").Actor }
 // waiverSender adds the common flags to cmd. The returned function posts a body, and prints the
 // waiver request from the answer.
 func waiverSender(cmd *cobra.Command, path string) func(body any) error {
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	return func(body any) error {
 		var w api.Waiver
 		if err := a.ask(cmd, http.MethodPost, path, body, &w); err != nil {
 			return err
 		}
 		printUnconfirmed(cmd.ErrOrStderr(), w.Unconfirmed)
-		printPolicyWarnings(cmd, w.Warnings)
-		return printResult(cmd.OutOrStdout(), *asJSON, w, func(out io.Writer, w api.Waiver) error {
-			_, err := fmt.Fprintln(out, artifact.PlainText(fmt.Sprintf("request %s for %s@%s (%s) is %s",
-				w.ID, w.Module, w.Version, strings.Join(w.Rules, ", "), waiverState(w))))
-			return err
-		})
+		printNodeWarnings(cmd, w.Warnings)
+		text := fmt.Sprintf("request %s for %s@%s (%s) is %s",
+			w.ID, w.Module, w.Version, strings.Join(w.Rules, ", "), waiverState(w))
+		return out.result(w, "%s\n", artifact.PlainText(text))
 	}
 }
 
@@ -123,7 +121,7 @@ func waiverListCommand() *cobra.Command {
 		Short: "List your requests; admins see all",
 		Args:  cobra.NoArgs,
 	}
-	a, asJSON := adminFlags(cmd), jsonFlag(cmd)
+	a, out := adminFlags(cmd), outputFlag(cmd)
 	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := []api.Waiver{}
@@ -131,7 +129,7 @@ func waiverListCommand() *cobra.Command {
 			return err
 		}
 		all = slices.DeleteFunc(all, func(w api.Waiver) bool { return *open && w.State != api.WaiverOpen })
-		return printResult(cmd.OutOrStdout(), *asJSON, all, printWaivers)
+		return printResult(out, all, printWaivers)
 	}
 	return cmd
 }

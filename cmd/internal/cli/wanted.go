@@ -38,13 +38,13 @@ If the list may be incomplete, such as when a node is down, wanted says why and 
 	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
 	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
 	cmd.Flags().Var(&q.since, "since", "only requests in this period, such as 7d or 12h")
-	cmd.Flags().BoolVar(&q.json, "json", false, "print the result as JSON")
+	q.out = outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var a ledger.Answer
 		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
 			return err
 		}
-		err := printResult(cmd.OutOrStdout(), q.json, wantedReport{wantsOf(a.Rows), a.Warnings}, printWanted)
+		err := printResult(q.out, wantedReport{wantsOf(a.Rows), a.Warnings}, printWanted)
 		return errors.Join(err, incomplete(a.Warnings))
 	}
 	return cmd

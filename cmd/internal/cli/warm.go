@@ -37,7 +37,7 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 	fs := cmd.Flags()
 	platforms := fs.StringSlice("platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "fetch toolchains for these `platforms`, or none")
 	jobs := fs.Int("jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
-	asJSON := fs.Bool("json", false, "print the report as JSON")
+	out := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		bar := progress.New(cmd.ErrOrStderr())
 		c := warm.Config{Jobs: *jobs, Progress: bar.Versions}
@@ -67,7 +67,7 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 		if err != nil {
 			return err
 		}
-		if err := printReport(cmd.OutOrStdout(), *asJSON, report); err != nil || len(report.Problems)+len(skipped) == 0 {
+		if err := out.report(report); err != nil || len(report.Problems)+len(skipped) == 0 {
 			return err
 		}
 		return client.ErrReported

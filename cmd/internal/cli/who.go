@@ -100,24 +100,25 @@ with 1.`,
 
 // ledgerQuery has the flags that who and affected share.
 type ledgerQuery struct {
-	cmd       *cobra.Command
-	admin     *operatorClient
-	client    string
-	since     config.Period
-	json, csv bool
+	cmd    *cobra.Command
+	admin  *operatorClient
+	client string
+	since  config.Period
+	csv    bool
+	out    *output
 }
 
 func ledgerFlags(cmd *cobra.Command) *ledgerQuery {
 	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
 	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
 	cmd.Flags().Var(&q.since, "since", "only rows with a request in this period, such as 30d or 12h")
-	cmd.Flags().BoolVar(&q.json, "json", false, "print the result as JSON")
+	q.out = outputFlag(cmd)
 	cmd.Flags().BoolVar(&q.csv, "csv", false, "print the result as CSV")
 	return q
 }
 
 func (q *ledgerQuery) send(args []string, path string, params url.Values, answer any) error {
-	if q.json && q.csv {
+	if q.out.asJSON && q.csv {
 		return config.Errorf("--json and --csv: set only one")
 	}
 	match := matchOf(args)
@@ -154,42 +155,57 @@ func cellsOf(r ledger.Row) []string {
 }
 
 // print writes the answer in the chosen format, and returns its warnings as an error.
-func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) (err error) {
-	last := len(table[0]) - 1 // the column of the edge is left out if it is empty
-	if !slices.ContainsFunc(table[1:], func(row []string) bool { return row[last] != "" }) {
-		for i := range table {
-			table[i] = table[i][:last]
-		}
+func (q *ledgerQuery) print(answer any, table [][]string, empty string, warnings []string) error {
+	table = withoutEmptyEdges(table)
+	if q.admin.Server.URL != "" {
+		empty += ", among the modules that the token may read"
 	}
-	switch out := q.cmd.OutOrStdout(); {
-	case q.json:
-		err = printJSON(out, answer)
-	case q.csv:
-		err = writeCSV(out, table)
-	case len(table) == 1 && len(warnings) > 0: // "no rows" would mislead; the error follows
-	case len(table) == 1 && q.admin.Server.URL != "":
-		_, err = fmt.Fprintln(out, empty+", among the modules that the token may read")
-	case len(table) == 1:
-		_, err = fmt.Fprintln(out, empty)
-	default:
-		w := newTable(out)
-		fmt.Fprintln(w, strings.ToUpper(strings.Join(table[0], "\t")))
-		for _, row := range table[1:] {
-			for i, cell := range row {
-				row[i] = cmp.Or(artifact.PlainText(cell), "-")
-			}
-			fmt.Fprintln(w, strings.Join(row, "\t"))
+
+	err := printResult(q.out, answer, func(w io.Writer, _ any) error {
+		switch {
+		case q.csv:
+			return writeCSV(w, table)
+		case len(table) > 1:
+			return writeTable(w, table)
+		case len(warnings) > 0: // "no rows" would mislead; the error follows
+			return nil
 		}
-		err = w.Flush()
-	}
+		_, err := fmt.Fprintln(w, empty)
+		return err
+	})
 	if err != nil || len(warnings) == 0 {
 		return err
 	}
+
 	text := "the answer may be incomplete:"
 	for _, w := range warnings {
 		text += "\n  " + artifact.PlainText(w)
 	}
 	return errors.New(text)
+}
+
+// withoutEmptyEdges removes the last column, which names the edge, if it is empty in all rows.
+func withoutEmptyEdges(table [][]string) [][]string {
+	last := len(table[0]) - 1
+	if !slices.ContainsFunc(table[1:], func(row []string) bool { return row[last] != "" }) {
+		for i := range table {
+			table[i] = table[i][:last]
+		}
+	}
+	return table
+}
+
+// writeTable writes aligned columns. The first row has their titles.
+func writeTable(out io.Writer, table [][]string) error {
+	w := newTable(out)
+	fmt.Fprintln(w, strings.ToUpper(strings.Join(table[0], "\t")))
+	for _, row := range table[1:] {
+		for i, cell := range row {
+			row[i] = cmp.Or(artifact.PlainText(cell), "-")
+		}
+		fmt.Fprintln(w, strings.Join(row, "\t"))
+	}
+	return w.Flush()
 }
 
 // writeCSV puts an apostrophe before each cell that a spreadsheet would run as a formula.
