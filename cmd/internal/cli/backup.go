@@ -49,6 +49,7 @@ again after a restore. It lacks the settings, and the keys and passwords that th
   modmirror backup s3://acme-vault/modmirror --keep 14 --recipient keys.txt`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	c := client.Flags(cmd)
 	cmd.Flags().IntVar(&o.Keep, "keep", 0, "`number` of generations to keep in a directory or bucket (default: all)")
 	cmd.Flags().BoolVar(&o.Verify, "verify", false, "also verify the files of earlier backups, and replace damaged ones")
@@ -57,10 +58,12 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 	cmd.Flags().StringSliceVar(&recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
 	out := outputFlag(cmd)
 	conn.Flags(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		if o.Keep < 0 {
 			return config.Errorf("--keep %d: want the number of generations to keep", o.Keep)
 		}
+
 		if len(recipients) > 0 {
 			if o.Recipients, err = backup.ParseRecipients(recipients); err != nil {
 				return err
@@ -69,6 +72,7 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		if o.Bucket, err = openBackupBucket(build, &conn, args[0], cmd.ErrOrStderr()); err != nil {
 			return err
 		}
+
 		setPrivateUmask()
 		o.To, o.Out, o.Log = args[0], cmd.OutOrStdout(), cmd.ErrOrStderr()
 		o.Limit, o.Version = int64(limit), cmd.Root().Version
@@ -76,6 +80,7 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 		if err != nil {
 			return err
 		}
+
 		if o.To == "-" { // standard output has the backup, so the report goes to standard error
 			cmd.SetOut(cmd.ErrOrStderr())
 		}
@@ -122,6 +127,7 @@ func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale 
 	if err != nil {
 		return rep, err
 	}
+
 	var from *backup.Source
 	if cat != nil {
 		defer cat.Close() // read only
@@ -132,6 +138,7 @@ func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale 
 			return rep, err
 		}
 		defer k.Close()
+
 		dir := ""
 		if here {
 			dir = c.DataDir
@@ -141,6 +148,7 @@ func backUp(ctx context.Context, c *client.Client, o backup.Options, allowStale 
 	if err != nil {
 		return rep, err
 	}
+
 	rep, err = backup.Make(ctx, from, o)
 	return rep, errors.Join(err, from.Close())
 }

@@ -31,6 +31,7 @@ func stoppedSource(ctx context.Context, dir string, cat *replicate.Catalog, allo
 	if err != nil {
 		return nil, err
 	}
+
 	stale := ""
 	if others {
 		stale = "the node in " + dir + " is stopped, and the other voters of its cluster may have committed more"
@@ -38,6 +39,7 @@ func stoppedSource(ctx context.Context, dir string, cat *replicate.Catalog, allo
 			return nil, staleError(stale, "back up a running node")
 		}
 	}
+
 	from, err := backup.FromStopped(ctx, dir, cat)
 	if err == nil {
 		from.Stale = stale
@@ -70,6 +72,7 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 			return nil, staleError(reason.Error()+", and no other node can", "restore the quorum (see modmirror cluster status)")
 		}
 	}
+
 	nodes := []backup.Node{source}
 	if source != dialed { // a current node has a more recent view of the cluster
 		if view, err = source.view(ctx); err != nil {
@@ -79,6 +82,7 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 	for _, n := range source.others(view, true) {
 		nodes = append(nodes, n)
 	}
+
 	from, err := backup.FromRunning(source.member.ID, nodes, dir)
 	switch {
 	case err != nil || reason == nil:
@@ -123,6 +127,7 @@ func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourc
 func anyCurrent(ctx context.Context, nodes []sourceNode) (n sourceNode, found bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	answers := make(chan *sourceNode)
 	for _, n := range nodes {
 		go func() {
@@ -133,6 +138,7 @@ func anyCurrent(ctx context.Context, nodes []sourceNode) (n sourceNode, found bo
 			}
 		}()
 	}
+
 	for range nodes {
 		if current := <-answers; current != nil && !found {
 			n, found = *current, true
@@ -159,6 +165,7 @@ func (n sourceNode) call(ctx context.Context, method, path string, _ []byte) ([]
 	if err != nil {
 		return nil, err
 	}
+
 	b, _, err := cluster.ReadAnswer(resp)
 	if resp.StatusCode == http.StatusNotFound {
 		return nil, errNoRoute
@@ -186,6 +193,7 @@ func (n sourceNode) others(v cluster.View, aliveOnly bool) (all []sourceNode) {
 func (n sourceNode) confirm(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
+
 	_, err := n.call(ctx, http.MethodGet, "/v1/current", nil)
 	if errors.Is(err, errNoRoute) { // a node of an older release can confirm only if it leads
 		_, err = n.call(ctx, http.MethodGet, "/v1/settled", nil)

@@ -33,14 +33,17 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
   modmirror blocks --confirm`,
 		Args: cobra.NoArgs,
 	}
+
 	a := adminFlags(cmd)
 	cmd.Flags().StringVar(&q.Recheck, "recheck", "", "first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, "first block the suspects of this node")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Confirm && q.Recheck != "" {
 			return config.Errorf("--recheck and --confirm: set only one")
 		}
+
 		method, question := http.MethodGet, any(nil)
 		if q != (api.BlocksRequest{}) {
 			method, question = http.MethodPost, q
@@ -50,6 +53,7 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 		if err != nil {
 			return err
 		}
+
 		err = printResult(out, report, printBlocks)
 		return errors.Join(err, incomplete(report.Warnings))
 	}
@@ -61,11 +65,13 @@ func printBlocks(out io.Writer, report api.BlocksReport) error {
 	if report.Checked > 0 {
 		fmt.Fprintf(w, "versions rechecked: %d\n", report.Checked)
 	}
+
 	if len(report.Blocks) == 0 {
 		fmt.Fprintln(w, "no version is blocked")
 	} else {
 		fmt.Fprintln(w, "VERSION\tSTATE\tSINCE\tSTORED\tREASON")
 	}
+
 	for _, b := range report.Blocks {
 		stored := "no"
 		if b.Stored {

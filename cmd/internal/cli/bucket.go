@@ -25,6 +25,7 @@ func bucketCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(takeOverCommand())
 	return cmd
 }
@@ -44,8 +45,10 @@ still bring them back.`,
 		Example: `  modmirror bucket take-over`,
 		Args:    cobra.NoArgs,
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), takeOverWait)
 		defer cancel()
@@ -123,8 +126,10 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 		Example: `  modmirror sumdb unbind`,
 		Args:    cobra.NoArgs,
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var names []api.Unbound
 		q := api.UnbindRequest{By: client.AuditNow("", "").Actor, DryRun: true}

@@ -27,6 +27,7 @@ node.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(clusterAuditCommand(), clusterLocalCommand())
 	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(), clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
 		clusterChangeCommand("promote", "Make a member a voter",
@@ -50,13 +51,16 @@ func clusterStatusCommand() *cobra.Command {
 there is a problem, such as an unreachable member.`,
 		Args: cobra.NoArgs,
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
 		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
 		if err != nil {
 			return err
 		}
+
 		err = printResult(out, v, func(w io.Writer, v cluster.View) error { return ClusterView{v}.Print(w) })
 		if err == nil && len(v.Problems) > 0 {
 			return fmt.Errorf("the cluster has %s", artifact.Count(len(v.Problems), "problem"))
@@ -69,6 +73,7 @@ there is a problem, such as an unreachable member.`,
 func clusterMembersCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "members", Short: "List the members with their ids and addresses", Args: cobra.NoArgs}
 	a, out := adminFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var v cluster.View
 		err := a.ask(cmd, http.MethodGet, "/v1/cluster", nil, &v)
@@ -89,20 +94,24 @@ The command shows the effect on the quorum and asks for confirmation. NODE is a 
 first four or more characters of an id.`, Args: cobra.ExactArgs(1)}
 	c, out := client.Flags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		v, err := c.View(cmd.Context())
 		if err != nil {
 			return err
 		}
+
 		m, err := client.FindMember(v, args[0])
 		if err != nil {
 			return err
 		}
+
 		ch := changeOf(v, verb, m)
 		ch.print(out)
 		if err := ch.refusal(); err != nil {
 			return err
 		}
+
 		if !yes {
 			if err := confirm(cmd.InOrStdin(), out, verb); err != nil {
 				return err
@@ -125,12 +134,15 @@ func clusterTransferCommand() *cobra.Command {
 next 30 minutes, --leader-priority does not move the leadership.`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		v, err := c.View(cmd.Context())
 		if err != nil {
 			return err
 		}
+
 		id := ""
 		if len(args) == 1 {
 			m, err := client.FindMember(v, args[0])
@@ -162,10 +174,12 @@ joining and administering the cluster. Give it to other nodes in a file with mod
 		Example: `  (umask 077; modmirror cluster token --new > cluster-token)`,
 		Args:    cobra.NoArgs,
 	}
+
 	out := outputFlag(cmd)
 	cmd.Flags().BoolVar(&fresh, "new", false, "create a token for a new cluster")
 	client.DataDirFlag(cmd.Flags(), &c.DataDir)
 	cmd.Flags().StringVar(&c.TokenFile, "cluster-token-file", "", "check and print the token in this `file`")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		token := peer.NewToken()
 		if !fresh {
@@ -193,7 +207,9 @@ func clusterAuditCommand() *cobra.Command {
 Every node keeps the last 1000 entries. To read a stopped node, set --data-dir.`,
 		Args: cobra.NoArgs,
 	}
+
 	target, out := client.TargetFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all, err := readAudits(cmd, target)
 		if err != nil {
@@ -208,10 +224,12 @@ Every node keeps the last 1000 entries. To read a stopped node, set --data-dir.`
 func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit, err error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), client.Timeout)
 	defer cancel()
+
 	remote, err := target.UsesServer()
 	if err != nil {
 		return nil, err
 	}
+
 	if !remote {
 		cat, _, err := target.Node.Stopped()
 		if err != nil {
@@ -223,6 +241,7 @@ func readAudits(cmd *cobra.Command, target *client.Target) (all []catalog.Audit,
 			return append([]catalog.Audit{}, all...), err
 		}
 	}
+
 	err = target.Ask(ctx, http.MethodGet, "/v1/audit", nil, &all)
 	return all, err
 }
@@ -232,6 +251,7 @@ func printAudits(w io.Writer, all []catalog.Audit) error {
 		_, err := fmt.Fprintln(w, "the audit log is empty")
 		return err
 	}
+
 	for _, a := range all {
 		if _, err := fmt.Fprintf(w, "%d  %s  %s  %s: %s\n", a.Number, a.Time.UTC().Format(time.RFC3339), artifact.PlainText(a.Actor), artifact.PlainText(a.Action), artifact.PlainText(a.Reason)); err != nil {
 			return err

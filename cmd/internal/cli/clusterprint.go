@@ -26,12 +26,14 @@ func (v ClusterView) Print(w io.Writer) error {
 	if l := v.Level; len(l.Waits) > 0 {
 		fmt.Fprintf(w, "feature level %d; %d waits for: %s\n", l.Now, l.Newest, strings.Join(l.Waits, ", "))
 	}
+
 	for _, p := range v.Problems {
 		if p == q { // printed above
 			continue
 		}
 		fmt.Fprintf(w, "! %s\n", p)
 	}
+
 	v.printZones(w)
 	return v.printNodes(w)
 }
@@ -136,6 +138,7 @@ func (ClusterView) Missing(m cluster.MemberView) string {
 	if m.Seen.IsZero() {
 		return unknown
 	}
+
 	out := fmt.Sprint(m.Missing)
 	if m.Missing > 0 && m.MissingBytes != nil {
 		out += ", " + disk.Size(*m.MissingBytes)

@@ -32,9 +32,11 @@ command names it, writes the others, and exits with 1.`,
   modmirror debug --peer b.example.com --cluster-token-file cluster-token --seconds 30 b.tar.gz`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	client := client.Flags(cmd)
 	seconds := cmd.Flags().Int("seconds", 10, "`number` of seconds to profile the processor and locks; 0: leave these out")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir := "modmirror-debug-" + time.Now().UTC().Format("20060102T150405Z")
 		file := append(args, dir+".tar.gz")[0]
@@ -44,15 +46,18 @@ command names it, writes the others, and exits with 1.`,
 		case file == "-" && out.asJSON:
 			return config.Errorf("--json and the archive cannot share standard output; name a file")
 		}
+
 		conn, err := client.Dial(cmd.Context())
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
+
 		a, err := writeDebug(cmd, conn, *seconds, file, dir)
 		if err != nil {
 			return err
 		}
+
 		if file != "-" {
 			result := object{"file": file, "parts": a.Parts, "failed": a.Failed}
 			err = out.result(result, "wrote %s with %s\n", file, artifact.Count(len(a.Parts), "part"))
@@ -80,12 +85,14 @@ func writeDebug(cmd *cobra.Command, conn *client.Conn, seconds int, file, dir st
 		}()
 		w = f
 	}
+
 	if seconds > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "profiling the node at %s for %ds\n", conn.Node.Address, seconds)
 	}
 	a = debug.Collect(cmd.Context(), seconds, func(ctx context.Context, path string) ([]byte, error) {
 		return conn.Call(ctx, http.MethodGet, path, nil)
 	})
+
 	for _, part := range slices.Sorted(maps.Keys(a.Failed)) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing: %s\n", part, a.Failed[part])
 	}

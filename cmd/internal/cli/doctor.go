@@ -35,6 +35,7 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 	cmd.Flags().StringVar(&d.Module, "module", "golang.org/x/mod", "`path` of the public module that upstreams are asked for")
 	cmd.Flags().DurationVar(&d.Timeout, "timeout", 10*time.Second, "timeout for each request")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if err := module.CheckPath(d.Module); err != nil {
 			return config.Errorf("--module: %v", err)
@@ -42,16 +43,19 @@ Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROX
 		if d.Timeout <= 0 {
 			return config.Errorf("--timeout: want a positive duration such as 10s")
 		}
+
 		if err := describeToDoctor(&d, c, cmd.Flags()); err != nil {
 			return err
 		}
 		files := append(c.Files(), valueIfSet(cmd.Flags(), "config"))
 		d.Unreadable = nodeAccount(cmd.Flags()).Unreadable(cmd.Context(), files...)
+
 		fmt.Fprintln(cmd.ErrOrStderr())
 		report := doctor.Run(cmd.Context(), d)
 		if err := context.Cause(cmd.Context()); err != nil {
 			return err
 		}
+
 		if err := out.report(report); err != nil || report.Count(doctor.Fail) == 0 {
 			return err
 		}
@@ -72,12 +76,14 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 	d.Listen, d.ListenCert, d.ListenKey = c.Listen, c.ListenCert, c.ListenKey
 	d.PeerListen, d.Join, d.TokenFile, d.TLS = c.Cluster.PeerListen, c.Cluster.Join, c.Cluster.TokenFile, c.Cluster.TLS
 	d.Network = upstream.Config{UserAgent: c.Build.UserAgent(), Git: config.Git("")}
+
 	if valueIfSet(fs, "config") == config.SystemUnit.Config {
 		d.User = config.Service
 	}
 	if b := c.Bucket; b.URL != "" {
 		d.Bucket, d.OwnSumDBBucket = func() (*s3.Store, error) { return b.S3.Client(c.Build, b.URL) }, b.OwnSumDB
 	}
+
 	dir := ""
 	if fs.Changed("data-dir") {
 		dir = c.DataDir
@@ -90,6 +96,7 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 	if r != nil && (dir != "" || !fs.Changed("listen") || listens(*r)) {
 		d.Running, d.DataDir = r, r.DataDir
 	}
+
 	d.Issuers = c.Access.OIDC
 	d.KeyFiles = c.OwnSumDB.KeyFiles
 	if d.Witnesses, err = witness.ParseSpecs(c.OwnSumDB.Witnesses); err != nil {

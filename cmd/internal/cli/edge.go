@@ -45,6 +45,7 @@ caching, limits and shutdown. See docs/edge.md.`,
 			if c.Edge.URL == "" {
 				return config.Errorf("name the centre, as in: modmirror edge https://goproxy.example.com")
 			}
+
 			// MODMIRROR_TOKEN_FILE may be meant for other commands, so it does not override a setting.
 			if c.Edge.TokenFile == "" || config.Source(cmd.Flag("token-file")) == config.FromFlag {
 				c.Edge.TokenFile = tokenFile
@@ -52,6 +53,7 @@ caching, limits and shutdown. See docs/edge.md.`,
 			if c.Edge.TokenFile == "" {
 				return config.Errorf("--token-file is needed: run modmirror token add NAME --edge at the centre, and save its token")
 			}
+
 			return runServe(cmd.Context(), cmd, &c)
 		},
 	}
@@ -66,6 +68,7 @@ func printCentre(st *edge.Status, row rowFunc) {
 	if st == nil {
 		return
 	}
+
 	state, contact := "its rules are in force", "never answered"
 	switch {
 	case st.Revoked:
@@ -76,6 +79,7 @@ func printCentre(st *edge.Status, row rowFunc) {
 	if !st.Contact.IsZero() {
 		contact = "answered " + time.Since(st.Contact).Round(time.Second).String() + " ago"
 	}
+
 	row("centre", "%s: %s; %s", artifact.PlainText(st.Centre), state, contact)
 	if st.Name != "" {
 		row("", "as %s, with %s to send", artifact.PlainText(st.Name), artifact.Count(st.Unsent, "ledger row"))

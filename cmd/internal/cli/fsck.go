@@ -28,6 +28,7 @@ For a running node, use modmirror scrub.`,
 			if err != nil {
 				return err
 			}
+
 			rep, err := backup.Fsck(cmd.Context(), dir, cmd.ErrOrStderr())
 			if errors.Is(err, replicate.ErrLocked) {
 				return client.RunningError(dir, useScrub)
@@ -35,6 +36,7 @@ For a running node, use modmirror scrub.`,
 			if err != nil {
 				return client.OrSudo(err)
 			}
+
 			if err := out.report(rep); err != nil {
 				return err
 			}

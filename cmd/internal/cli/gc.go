@@ -25,6 +25,7 @@ func garbageLine(s api.Garbage) string {
 	} else {
 		parts = append(parts, fmt.Sprintf("%s left over, %s in the trash, as of %s", amount(s.Leftovers), amount(s.Trash), s.Time.Format(time.RFC3339)))
 	}
+
 	if s.Restored > 0 {
 		parts = append(parts, fmt.Sprintf("%s restored from the trash", artifact.Count(s.Restored, "blob")))
 	}
@@ -70,12 +71,15 @@ moves to the trash. It is restored if a version refers to it again. It is delete
 The node refuses if it cannot reach a leader or if its catalog is damaged.`,
 		Args: cobra.NoArgs,
 	}
+
 	c := client.TargetFlags(cmd)
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the garbage and change nothing")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), gcWait)
 		defer cancel()
+
 		var g upkeep.Garbage
 		if err := c.Ask(ctx, http.MethodPost, "/v1/gc", q, &g); err != nil {
 			return err

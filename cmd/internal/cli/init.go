@@ -40,8 +40,10 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		Args:    cobra.MaximumNArgs(1),
 		PreRunE: loadOwnSettings,
 	}
+
 	a.Flags(cmd.Flags())
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir := defaultSetupDir
 		if len(args) > 0 {
@@ -50,6 +52,7 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 		if err := setup.CheckNew(dir); err != nil {
 			return err
 		}
+
 		if (a.Name == "" || len(a.Nodes) == 0) && isTerminal(cmd.InOrStdin()) {
 			if err := a.Ask(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr()); err != nil {
 				return err
@@ -57,6 +60,7 @@ A flag that takes several values can be repeated. See docs/tutorial.md.`,
 			fmt.Fprintf(cmd.ErrOrStderr(), "\nThe same without questions:\n  modmirror init %s %s\n\n",
 				quotePath(dir), config.HideCredentials(a.Arguments()))
 		}
+
 		files, err := setup.Write(dir, &a)
 		if err != nil {
 			return err
@@ -116,10 +120,12 @@ machines to "join", in DIR and on this machine. It warns if the cluster has anot
 		Args:    cobra.ExactArgs(1),
 		PreRunE: loadOwnSettings,
 	}
+
 	host := cmd.Flags().String("node", "",
 		"`host` name at which the other nodes reach this machine (default: found among the nodes of DIR)")
 	members := cmd.Flags().StringSlice("join", nil, "`hosts` of running nodes of the cluster, if DIR lists none")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		m, err := setup.ThisMachine(dist.Settings(serveCommand(build).Flags()), client.AuditNow("", "").Actor)
 		if err != nil {

@@ -69,10 +69,12 @@ func (l *localCluster) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	stop := stopSignals(ctx)
 	defer stop.release()
 	running, cancel := context.WithCancelCause(stop.soon)
 	defer cancel(nil)
+
 	var up atomic.Bool
 	var wg sync.WaitGroup
 	pids := make([]int, l.Nodes)
@@ -90,12 +92,14 @@ func (l *localCluster) Run(ctx context.Context) error {
 			}
 		})
 	}
+
 	all := make(chan struct{})
 	go func() { wg.Wait(); close(all) }()
 	if l.ready(running, all) {
 		up.Store(true)
 		l.printUsage(pids)
 	}
+
 	select {
 	case <-running.Done():
 		l.out.print("\nstopping the nodes; press Ctrl-C again to end them at once\n")
@@ -138,6 +142,7 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 func (l *localCluster) ready(ctx context.Context, ended <-chan struct{}) bool {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
+
 	for i := range l.Nodes {
 		for !isReady(ctx, l.url(i)) {
 			select {
@@ -160,6 +165,7 @@ func (l *localCluster) printUsage(pids []int) {
 		urls = append(urls, l.url(i))
 		fmt.Fprintf(&b, "  %s  %s  process %d\n", l.name(i), urls[i], pid)
 	}
+
 	fmt.Fprintf(&b, "Clients:\n  export GOPROXY='%s'\n", strings.Join(urls, "|"))
 	if l.GOSUMDB != "" { // "none" overrides go env -w without changing it permanently
 		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
@@ -185,6 +191,7 @@ func stopSignals(ctx context.Context) stopping {
 	ask, hup := make(chan os.Signal, 2), make(chan os.Signal, 1)
 	signal.Notify(ask, syscall.SIGINT, syscall.SIGTERM)
 	signal.Notify(hup, syscall.SIGHUP, syscall.SIGPIPE)
+
 	go func() {
 		for n := 0; ; {
 			select {
@@ -205,10 +212,12 @@ func stopSignals(ctx context.Context) stopping {
 func isReady(ctx context.Context, url string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/readyz", nil)
 	if err != nil {
 		return false
 	}
+
 	resp, err := runfile.Client.Do(req)
 	if err != nil {
 		return false
@@ -272,14 +281,17 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			if file := cmd.Flag("config").Value.String(); file != "" { // the file may have settings for the nodes
 				args = append([]string{"--config", file}, args...)
 			}
+
 			if err := os.MkdirAll(l.Dir, 0o750); err != nil {
 				return fmt.Errorf("--dir: %w", err)
 			}
+
 			c := settingsOfNodes(args)
 			l.Token, l.Args, l.Out, l.TLS = filepath.Join(l.Dir, config.TokenName), args, cmd.OutOrStdout(), c.ListenCert != ""
 			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 { // the nodes report a wrong file
 				l.GOSUMDB = keys[len(keys)-1].Verifier
 			}
+
 			if err := config.EnsureToken(l.Token); err != nil {
 				return err
 			}

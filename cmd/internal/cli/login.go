@@ -47,11 +47,13 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
 	expires := cmd.Flags().String("expires", "", "`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		state, err := login.Load()
 		if err != nil {
 			return err
 		}
+
 		var l login.Login
 		if len(args) > 0 {
 			l.URL, err = login.ParseURL(args[0])
@@ -63,11 +65,13 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 		if err != nil {
 			return config.Errorf("%v", err)
 		}
+
 		l.Netrc, l.Admin = *netrc, *asAdmin
 		if old := state.Find(l.URL); old != nil {
 			l.Netrc = l.Netrc || old.Netrc && !cmd.Flags().Changed("netrc")
 			l.Admin = l.Admin || old.Admin && !cmd.Flags().Changed("admin")
 		}
+
 		how := login.SignIn{Out: cmd.ErrOrStderr()}
 		if !*noBrowser {
 			how.Browser = login.Browser()
@@ -77,6 +81,7 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 				return config.Errorf("--expires %q: want a minute or more, such as 12h or 7d", *expires)
 			}
 		}
+
 		report, err := logIn(cmd.Context(), &l, how)
 		if err != nil {
 			return err
@@ -129,6 +134,7 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 			report.Notes = append(report.Notes, fmt.Sprintf(staysValid, err))
 		}
 	}
+
 	report.Problems = state.Obstacles(os.Getenv)
 	report.Notes = append(report.Notes, state.Leftovers(os.Getenv)...)
 	if strings.HasPrefix(l.URL, "http://") {
@@ -175,6 +181,7 @@ const anyPublicModule = "golang.org/x/sync@v0.1.0"
 func (r *loginReport) check(ctx context.Context, goCommand login.Go, stored string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	switch err := goCommand.Download(ctx, cmp.Or(stored, anyPublicModule)); {
 	case err == nil:
 		r.Checked = cmp.Or(stored, anyPublicModule)
@@ -206,12 +213,14 @@ func (r *loginReport) print(w io.Writer, headline string) {
 			fmt.Fprintf(w, "  set %s=%s (was %s)\n", c.Name, to, cmp.Or(from, "unset"))
 		}
 	}
+
 	if r.Netrc != "" {
 		fmt.Fprintln(w, "  changed", r.Netrc)
 	}
 	if r.Checked != "" {
 		fmt.Fprintf(w, "The go command has downloaded %s as a check.\n", login.Printable(r.Checked))
 	}
+
 	for _, note := range r.Notes {
 		fmt.Fprintln(w, note)
 	}

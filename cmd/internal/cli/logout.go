@@ -21,6 +21,7 @@ func storedLogin(args []string) (*login.State, *login.Login, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	address := strings.Join(args, "")
 	l := state.Find(address)
 	if l == nil {
@@ -40,8 +41,10 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 		Example: "  modmirror logout",
 		Args:    cobra.MaximumNArgs(1),
 	}
+
 	force := cmd.Flags().Bool("force", false, "forget the token even if it cannot be revoked")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ctx := cmd.Context()
 		state, l, err := storedLogin(args)
@@ -51,6 +54,7 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 		if err != nil {
 			return err
 		}
+
 		l = new(*l) // the logout removes it from state
 		needsHelper := slices.ContainsFunc(state.Logins, func(o login.Login) bool { return o.URL != l.URL && !o.Netrc })
 		machine, err := login.FindMachine(ctx, needsHelper)
@@ -84,12 +88,15 @@ func whoamiCommand() *cobra.Command {
 		Example: "  modmirror whoami",
 		Args:    cobra.MaximumNArgs(1),
 	}
+
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		_, l, err := storedLogin(args)
 		if err != nil {
 			return err
 		}
+
 		me := whoamiReport{URL: l.URL}
 		if err := l.Ask(cmd.Context(), "/v1/me", nil, &me.Me); err != nil {
 			return err

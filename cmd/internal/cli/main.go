@@ -41,10 +41,12 @@ func Main(version, defaultUpstream string) {
 func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signalContext()
 	defer stop()
+
 	root := Root(build)
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+
 	err := help.Execute(ctx, root)
 	if err == nil {
 		return 0
@@ -81,6 +83,7 @@ func namesMissingFile(cmd *cobra.Command, err error) bool {
 	if !ok || !errors.Is(missing, fs.ErrNotExist) || cmd.Name() == "serve" || cmd.Name() == "follow" {
 		return false
 	}
+
 	names := slices.Clone(cmd.Flags().Args())
 	cmd.Flags().Visit(func(f *pflag.Flag) { names = append(names, strings.Split(help.Value(f), ",")...) })
 	return slices.ContainsFunc(names, func(name string) bool { return filepath.Clean(name) == filepath.Clean(missing.Path) })
@@ -92,6 +95,7 @@ func signalContext() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	ch := make(chan os.Signal, 1)
 	signal.Notify(ch, syscall.SIGINT, syscall.SIGTERM)
+
 	go func() {
 		select {
 		case s := <-ch:
@@ -101,5 +105,6 @@ func signalContext() (context.Context, context.CancelFunc) {
 			signal.Stop(ch)
 		}
 	}()
+
 	return ctx, func() { cancel(nil) }
 }

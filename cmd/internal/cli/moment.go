@@ -28,13 +28,16 @@ func readMoment(text string, now time.Time) (time.Time, bool) {
 			return now.Add(-d), true
 		}
 	}
+
 	text = strings.ToUpper(text)
 	if rest, ok := strings.CutSuffix(text, "UTC"); ok {
 		text, now = strings.TrimSpace(rest), now.UTC()
 	}
+
 	if t, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
 		return t, true
 	}
+
 	for _, date := range []string{"2006-01-02T", "2006-01-02 ", ""} {
 		for _, clock := range []string{"15:04:05", "15:04"} {
 			for _, zone := range []string{"", "Z07:00", " Z07:00", "Z0700", " Z0700"} {
@@ -56,6 +59,7 @@ func lastClockTime(t time.Time, hasZone bool, now time.Time) time.Time {
 	if _, offset := t.Zone(); hasZone {
 		now = now.In(time.FixedZone("", offset))
 	}
+
 	t = time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), now.Location())
 	if t.After(now) {
 		return t.AddDate(0, 0, -1)

@@ -33,6 +33,7 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 	if err := config.SetFromEnv(fs); err != nil {
 		return "", err
 	}
+
 	if n := findLocalNode(fs, warnings); n != nil {
 		if err := n.load(fs, warnings); err != nil {
 			return "", err
@@ -40,9 +41,11 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 		n.takeEnvironment(build, warnings)
 		return n.String(), nil
 	}
+
 	if err := config.SystemUnit.Load(fs, new(config.Node).Flags); err != nil {
 		return "", err
 	}
+
 	switch f := fs.Lookup("config"); {
 	case f.Value.String() == "":
 		return defaultSettings, nil
@@ -65,6 +68,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 		started, _ := r.ReadStarted() // the caller reports the error of the node that is found
 		return started != nil && sameFile(started.Config, file)
 	}
+
 	r, err := runfile.Find(dir, config.DefaultDataDir, isMeant)
 	switch {
 	case err != nil && file+listen == "":
@@ -73,6 +77,7 @@ func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	case r == nil, file != "" && !isMeant(*r), dir == "" && listen != "" && !listens(*r):
 		return nil
 	}
+
 	started, err := r.ReadStarted()
 	if started == nil {
 		why := "it runs an older release"
@@ -117,6 +122,7 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 		return config.Errorf("the node at %s has the configuration file %q, which another user can change; "+
 			"run this command as that user, or name the file with --config", n.Server, s.Config)
 	}
+
 	var settings []runfile.Setting
 	for _, setting := range s.Settings {
 		switch f := fs.Lookup(setting.Name); {
@@ -129,18 +135,21 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 		}
 		settings = append(settings, setting)
 	}
+
 	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
 			f.Changed = false       // it is no repeated flag
 			_ = fs.Set(name, value) // the same file, by a name that works in the node's directory
 		}
 	}
+
 	if s.Config != "" {
 		settings = append(settings, runfile.Setting{Name: "config", Values: []string{s.Config}, Source: config.FromFlag})
 	}
 	if err := config.Apply(fs, settings, " of the node"); err != nil {
 		return err
 	}
+
 	if s.User != nil {
 		defer config.UseHomeOf(s.User.UID)()
 	}
@@ -188,10 +197,12 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file") {
 		return nil
 	}
+
 	bucketOf := func(address string) string {
 		name, _, _ := strings.Cut(strings.TrimPrefix(address, "s3://"), "/")
 		return name
 	}
+
 	for _, r := range runfile.All() {
 		var c config.Node
 		all := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -201,6 +212,7 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		if started == nil || n.load(all, io.Discard) != nil || bucketOf(c.Bucket.URL) != bucketOf(args[0]) {
 			continue
 		}
+
 		var settings []runfile.Setting
 		all.VisitAll(func(f *pflag.Flag) {
 			if !f.Changed || !strings.HasPrefix(f.Name, "bucket-") && f.Name != "sumdb" {
@@ -212,6 +224,7 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 			}
 			settings = append(settings, s)
 		})
+
 		fmt.Fprintf(cmd.ErrOrStderr(), "settings for the bucket: %s\n", n)
 		if build.OwnsProcess {
 			n.takeVariables(cmd.ErrOrStderr())

@@ -35,6 +35,7 @@ These commands need the admin role or the cluster token.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(policyApplyCommand(), policyShowCommand(), policyHistoryCommand(), policyTestCommand())
 	return cmd
 }
@@ -48,8 +49,10 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 		Example: `  modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
 	skip := cmd.Flags().Bool("skip-feed-check", false, "apply even if the node cannot read a new advisory feed now")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var v api.Policy
 		q := api.PolicyRequest{By: client.AuditNow("policy apply", "").Actor, SkipFeedCheck: *skip}
@@ -60,6 +63,7 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 		if !out.asJSON {
 			printNodeWarnings(cmd, v.Warnings)
 		}
+
 		result := "is in force"
 		if v.Unchanged {
 			result = "is unchanged"
@@ -78,7 +82,9 @@ version, its author and the state of its feeds go to standard error.`,
 		Example: `  modmirror policy show 3 | modmirror policy apply -`,
 		Args:    cobra.MaximumNArgs(1),
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := "/v1/policy"
 		if len(args) > 0 {
@@ -87,6 +93,7 @@ version, its author and the state of its feeds go to standard error.`,
 			}
 			path += "?version=" + args[0]
 		}
+
 		var v api.Policy
 		if err := a.ask(cmd, http.MethodGet, path, nil, &v); err != nil {
 			return err
@@ -125,7 +132,9 @@ func policyHistoryCommand() *cobra.Command {
 		Example: `  modmirror policy history`,
 		Args:    cobra.NoArgs,
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := []api.Policy{}
 		if err := a.ask(cmd, http.MethodGet, "/v1/policy/history", nil, &all); err != nil {
@@ -141,6 +150,7 @@ func printPolicyHistory(w io.Writer, all []api.Policy) error {
 		_, err := fmt.Fprintln(w, "no policy was applied")
 		return err
 	}
+
 	t := newTable(w)
 	fmt.Fprintln(t, "VERSION\tAPPLIED\tBY")
 	for _, p := range all {
@@ -159,13 +169,16 @@ Warnings name the stored modules that would have no version left.`,
 		Example: `  modmirror policy test policy.yaml && modmirror policy apply policy.yaml`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var r api.PolicyReport
 		err := sendPolicy(cmd, a, args[0], api.PolicyRequest{Test: true}, &r)
 		if err != nil {
 			return err
 		}
+
 		if !out.asJSON {
 			printNodeWarnings(cmd, r.Warnings)
 			printNodeWarnings(cmd, r.Notes)
@@ -190,6 +203,7 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 	} else {
 		fmt.Fprintln(w, "CLIENT\tVERSION\tLAST\tCOUNT\tRULE")
 	}
+
 	for _, row := range r.Refused {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", artifact.PlainText(row.Client), artifact.PlainText(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
 			row.Count, artifact.PlainText(row.Refused))
@@ -208,10 +222,12 @@ func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.Policy
 		defer f.Close()
 		in, name = f, file
 	}
+
 	data, err := io.ReadAll(io.LimitReader(in, artifact.MaxPolicyText+1))
 	if err != nil {
 		return config.Errorf("%v", err)
 	}
+
 	rules, err := policy.Parse(data)
 	if err != nil {
 		return config.Errorf("%s: %v", name, err)
@@ -219,6 +235,7 @@ func sendPolicy(cmd *cobra.Command, a *operatorClient, file string, q api.Policy
 	for _, doubt := range rules.Doubts {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s: %s\n", name, doubt)
 	}
+
 	q.Text = rules.Text
 	return a.ask(cmd, http.MethodPost, "/v1/policy", q, answer)
 }

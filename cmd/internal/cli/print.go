@@ -25,6 +25,7 @@ func confirm(in io.Reader, out io.Writer, verb string) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+
 	if strings.TrimSpace(line) != verb {
 		return errors.New("nothing is changed")
 	}

@@ -31,6 +31,7 @@ func privateCommand(build config.Build) *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(privateCheckCommand(build))
 	cmd.AddCommand(shadowedCommands()...)
 	return cmd
@@ -52,8 +53,10 @@ user. As root, it fails if the node's user cannot read a credential file.
   modmirror private check github.com/acme/app --config /etc/modmirror/modmirror.yaml`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	out := outputFlag(cmd)
 	client.DataDirFlag(cmd.Flags(), new(string))
+
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		whose, err := loadNodeSettings(cmd, build)
 		if err != nil {
@@ -62,10 +65,12 @@ user. As root, it fails if the node's user cannot read a credential file.
 		if whose == defaultSettings && len(entries) == 0 && len(runfile.All()) > 0 { // every module would look public
 			return config.Errorf("the settings of the node are unknown; name its file with --config")
 		}
+
 		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
 		printWarnings(cmd, config.Warnings(cmd.Flags()))
 		return nil
 	}
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := entries.Validate(); err != nil {
 			return err
@@ -73,6 +78,7 @@ user. As root, it fails if the node's user cannot read a credential file.
 		if err := module.CheckPath(args[0]); err != nil {
 			return config.Errorf("%v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Minute)
 		defer cancel()
 		steps := map[string]string{"module": args[0]}
@@ -112,10 +118,12 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		row("entry", "%s: the module is refused", e.Match)
 		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are", path, e.Match)
 	}
+
 	row("entry", "%s", e.Match)
 	if closed := account.Unreadable(ctx, entries.Only(e.Match).Files()...); len(closed) > 0 {
 		return closed[0]
 	}
+
 	dir, err := os.MkdirTemp("", "modmirror-check-")
 	if err == nil { // only git needs it; the minimal image has neither git nor a temp directory
 		defer os.RemoveAll(dir)
@@ -127,21 +135,25 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	}
 	source := sources[0]
 	defer source.Close()
+
 	row("credential", "%s", cmp.Or(source.Credential(), "none"))
 	if old := source.OldProxy(); old != "" {
 		row("old-proxy", "%s, which is asked first", old)
 	}
+
 	place, err := source.Place(ctx, path)
 	if err != nil {
 		return explainSource(path, err)
 	}
 	row("source", "%s", place)
+
 	list, err := source.Versions(ctx, path)
 	if err != nil {
 		return explainSource(path, err)
 	}
 	versions := strings.Fields(string(list))
 	row("versions", "%d with a tag", len(versions))
+
 	b, err := source.Latest(ctx, path)
 	if artifact.IsAbsent(err) && len(versions) > 0 { // a directory as a proxy has no @latest
 		row("result", "clients can get the module")
@@ -150,6 +162,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	if err != nil {
 		return explainSource(path, err)
 	}
+
 	latest, err := artifact.ParseInfo(b)
 	if err != nil {
 		return err
@@ -162,6 +175,7 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	if err != nil {
 		return explainSource(path, err)
 	}
+
 	row("result", "clients can get the module")
 	return nil
 }
@@ -217,6 +231,7 @@ record. modmirror who lists the clients that fetched them.` + selecting,
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
 	a := adminFlags(cmd)
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		method, question := http.MethodGet, any(nil)
 		if decision != artifact.Undecided {
@@ -226,6 +241,7 @@ func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Com
 			by := client.AuditNow(cmd.Name(), "").Actor
 			method, question = http.MethodPost, api.Decision{Match: args[0], Ownership: decision.String(), By: by}
 		}
+
 		var report api.ShadowedReport
 		if err := a.ask(cmd, method, "/v1/shadowed", question, &report); err != nil {
 			return err
@@ -243,6 +259,7 @@ func printShadowed(out io.Writer, report api.ShadowedReport) error {
 	} else {
 		fmt.Fprintln(w, "VERSION\tDECISION")
 	}
+
 	for _, v := range report.Versions {
 		fmt.Fprintf(w, "%s\t%s\n", artifact.PlainText(v.Module+"@"+v.Version), artifact.PlainText(v.Ownership))
 	}

@@ -34,10 +34,12 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
   modmirror prove git.example.com/lib@v1.2.0 --sumdb "$(go env GOSUMDB)"`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	target := client.TargetFlags(cmd)
 	cmd.Flag("data-dir").Usage = "data `directory` of a running or stopped node on this machine"
 	cmd.Flags().StringSliceVar(&databases, "sumdb", []string{"sum.golang.org"}, "trusted checksum `databases`: NAME or NAME+HASH+KEY")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		pinned := config.Source(cmd.Flag("sumdb")) == config.FromFlag
 		m, err := parseModuleVersion(args[0])
@@ -48,6 +50,7 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 		if err != nil {
 			return err
 		}
+
 		var p sumdb.Proof
 		dir := target.Server.DataDir
 		typed := config.Source(cmd.Flag("data-dir")) == config.FromFlag
@@ -63,6 +66,7 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 		if err != nil {
 			return err
 		}
+
 		verdict, err := p.Verify(m, keys, pinned)
 		if err != nil {
 			return fmt.Errorf("NOT PROVEN: %w", err)
@@ -88,6 +92,7 @@ func pinnedKeys(databases []string) ([]note.Verifier, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var keys []note.Verifier
 	for _, spec := range specs {
 		key, err := note.NewVerifier(spec.Key)
@@ -108,6 +113,7 @@ func proofFromNode(ctx context.Context, target *client.Target, m module.Version)
 	if err != nil {
 		return sumdb.Proof{}, err
 	}
+
 	data, err := target.Get(ctx, "/prove/"+path+"@"+v)
 	if err != nil {
 		return sumdb.Proof{}, err

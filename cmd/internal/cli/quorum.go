@@ -62,6 +62,7 @@ func (c memberChange) print(w io.Writer) {
 	fmt.Fprintf(w, "%s %s (%s, %s)\n", c.verb, c.member.Name, c.member.Suffrage(), c.member.Address)
 	fmt.Fprintf(w, "  now    %s\n", c.before)
 	fmt.Fprintf(w, "  after  %s\n", c.after)
+
 	if c.after.Voters%2 == 0 && c.after.Voters > 0 {
 		fmt.Fprintf(w, "  note   an even number of voters survives no more failures than one fewer: %d or %d are better\n", c.after.Voters-1, c.after.Voters+1)
 	}

@@ -51,6 +51,7 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
   modmirror cluster recover --reason "zones eu1 and eu2 are lost"`,
 		Args: cobra.NoArgs,
 	}
+
 	fs := cmd.Flags()
 	fs.StringVar(&r.dir, "data-dir", "", "data `directory` of the stopped node (default "+config.DefaultDataDir+")")
 	fs.StringVar(&r.reason, "reason", "", "`text` for the audit log; required")
@@ -58,6 +59,7 @@ The command shows its plan and asks for confirmation. If it is interrupted, run 
 	out := outputFlag(cmd)
 	fs.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
 	fs.BoolVar(&r.force, "force", false, "continue even if another service answers at the address of a lost member")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var err error
 		if r.dir, err = client.StoppedDir(r.dir, stopFirst); err != nil {
@@ -75,6 +77,7 @@ func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 	if err := backup.HasCatalog(r.dir); err != nil {
 		return err
 	}
+
 	v, err := replicate.OpenSurvivor(r.dir)
 	if errors.Is(err, replicate.ErrLocked) {
 		return client.RunningError(r.dir, stopFirst)
@@ -83,6 +86,7 @@ func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 		return err
 	}
 	defer v.Close()
+
 	rem, err := inspectSurvivor(ctx, r.dir, v)
 	if err != nil {
 		return err
@@ -93,6 +97,7 @@ func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 	if err := rem.print(out); err != nil || r.show {
 		return err
 	}
+
 	if len(rem.Others()) == 0 && !rem.Recovered.IsZero() {
 		return out.result(object{"cluster": rem.Cluster, "survivor": rem},
 			"nothing is left to do: it was recovered on %s, as cluster %s\n", rem.Recovered.Format(time.RFC3339), rem.Cluster)
@@ -113,6 +118,7 @@ func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem surviv
 			}
 		}
 	}
+
 	now, err := v.Recover(client.AuditNow("recover", r.reason))
 	if err != nil {
 		return err
@@ -156,11 +162,13 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	if rem.Bucket, err = v.BucketAddress(ctx); err != nil {
 		return rem, err
 	}
+
 	store, err := store.OpenReadOnly(dir)
 	if err != nil {
 		return rem, err
 	}
 	defer store.Close()
+
 	unproven, err := store.Unproven() // the next start moves them into the store
 	if err != nil {
 		return rem, err
@@ -171,10 +179,12 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 			waits[ref] = true
 		}
 	}
+
 	placed, err := backup.PlacedIn(ctx, v.Reader, store)
 	if err != nil {
 		return rem, err
 	}
+
 	rem.Missing = []missingBlob{}
 	seen := map[artifact.Digest]bool{}
 	err = v.All(ctx, func(m artifact.Manifest) error {
@@ -209,6 +219,7 @@ func (r survivorReport) print(w io.Writer) error {
 		fmt.Fprintf(w, "  behind it   %s with %s: they may be uncommitted; recovery keeps them\n",
 			artifact.Count(n, "entry"), artifact.Count(len(r.Tail), "publication"))
 	}
+
 	fmt.Fprintf(w, "  blobs       %d of %d are here\n", r.Blobs-len(r.Missing)-r.InBucket, r.Blobs)
 	if r.InBucket > 0 {
 		fmt.Fprintf(w, "    in the bucket only: %s; keep --bucket\n", artifact.Count(r.InBucket, "zip"))
@@ -220,6 +231,7 @@ func (r survivorReport) print(w io.Writer) error {
 		}
 		fmt.Fprintf(w, "    missing: %s@%s %s, %s\n", b.Module, b.Version, b.Kind, disk.Size(b.Size))
 	}
+
 	fmt.Fprintln(w, "  members")
 	var err error
 	for _, p := range r.Members {
@@ -233,6 +245,7 @@ func describeMember(p catalog.Peer, self string) string {
 	if p.ID == "" {
 		return "a node that is not a member"
 	}
+
 	what := "nonvoter"
 	if p.Voter {
 		what = "voter"
@@ -248,11 +261,13 @@ func (r survivorReport) printPlan(w io.Writer) {
 	for _, p := range r.Others() {
 		names = append(names, cluster.NameOf(p))
 	}
+
 	fmt.Fprintf(w, `recover
   now    this node keeps its data and becomes the only voter of a new cluster
   gone   %s: never start them with their old data again: they would form a second cluster
   lost   committed changes that this node never received
 `, strings.Join(names, ", "))
+
 	for _, n := range r.OwnSumDB {
 		if n.Bucket != "" {
 			fmt.Fprintf(w, "  keeps  the own checksum database %s, if this node starts with its key and --bucket %s\n", n.Name, n.Bucket)
@@ -260,6 +275,7 @@ func (r survivorReport) printPlan(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n", n.Name)
 	}
+
 	backup.PrintLiveBucket(w, r.Bucket)
 	if voters := r.voters(); voters < 3 {
 		fmt.Fprintf(w, "  note   there are only %d voters: without the other one, a survivor cannot know what was committed\n", voters)
@@ -279,6 +295,7 @@ func (r survivorReport) voters() (n int) {
 func listeningNodes(ctx context.Context, nodes []catalog.Peer) (there []string) {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
+
 	var mu sync.Mutex // guards the result
 	var wg sync.WaitGroup
 	for _, p := range nodes {
@@ -289,11 +306,13 @@ func listeningNodes(ctx context.Context, nodes []catalog.Peer) (there []string) 
 				return
 			}
 			_ = conn.Close()
+
 			mu.Lock()
 			defer mu.Unlock()
 			there = append(there, cluster.NameOf(p)+" at "+p.Address)
 		})
 	}
+
 	wg.Wait()
 	return there
 }

@@ -33,7 +33,9 @@ and the exit code is 2. In a cluster, reload each node.`,
 		Example: "  sudo modmirror reload",
 		Args:    cobra.NoArgs,
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var r api.Reloaded
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/node/reload", nil, &r); err != nil {
@@ -42,6 +44,7 @@ and the exit code is 2. In a cluster, reload each node.`,
 		if r.Error != "" {
 			return config.Errorf("%s\nthe node keeps its settings", r.Error)
 		}
+
 		if !out.asJSON {
 			defer printWarnings(cmd, r.Warnings)
 		}
@@ -71,6 +74,7 @@ func hangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, s
 	ctx, cancel := context.WithCancelCause(ctx)
 	signals, asked := make(chan os.Signal, 1), make(chan struct{}, 1)
 	signal.Notify(signals, syscall.SIGHUP)
+
 	go func() {
 		for {
 			select {
@@ -82,6 +86,7 @@ func hangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, s
 				cancel(server.SignalError{Signal: syscall.SIGHUP})
 				return
 			}
+
 			select {
 			case asked <- struct{}{}:
 			default: // a reload is already waiting

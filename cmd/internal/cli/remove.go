@@ -39,12 +39,14 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
   modmirror remove example.com/m@v1.2.3 --undo --reason "false alarm"`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	a := adminFlags(cmd)
 	cmd.Flags().StringVar(&q.Reason, "reason", "", "the `text` for clients and the audit: one line, at most 300 bytes")
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "allow a removed version again")
 	cmd.Flags().BoolVar(&list, "list", false, "list the removed versions")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if list == (len(args) == 1) || list && q.Undo {
 			return config.Errorf("want either MODULE@VERSION with --reason, or --list")
@@ -52,6 +54,7 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 		if list {
 			return listRemovals(cmd, a, out)
 		}
+
 		if err := completeRemoval(&q, args[0]); err != nil {
 			return err
 		}
@@ -60,10 +63,12 @@ After --undo, the next request fetches the zip again. Both acts are in modmirror
 				return err
 			}
 		}
+
 		if err := a.ask(cmd, http.MethodPost, "/v1/removals", q, &q); err != nil {
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), q.Unconfirmed)
+
 		if q.Again {
 			fmt.Fprintln(cmd.ErrOrStderr(), "the version was removed already; it now has your reason")
 		}
@@ -85,6 +90,7 @@ func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error 
 	if err != nil {
 		return err
 	}
+
 	at := a.Node.Peer
 	if remote {
 		at = config.HideCredentials(a.Server.URL)
@@ -103,12 +109,14 @@ func printRemoval(w io.Writer, q api.Removal) error {
 	} else if q.Bucket != nil { // an earlier removal or drop has deleted the zip
 		result = "is removed; its zip is no longer stored, and will not be fetched"
 	}
+
 	for _, other := range q.Also {
 		result += "\nso is " + artifact.PlainText(other) + ", which has the same content"
 	}
 	if q.Bucket != nil && q.Bucket.Erased {
 		result += "\n" + describeErasure(q.Bucket)
 	}
+
 	_, err := fmt.Fprintf(w, "%s@%s %s\n", q.Module, q.Version, result)
 	return err
 }
@@ -120,6 +128,7 @@ func describeErasure(e *tend.Erasure) string {
 		s = fmt.Sprintf("the zip is erased in %s; its trash keeps a copy until %s (--trash-keep): %s",
 			at, e.Until.Format(time.RFC3339), artifact.PlainText(strings.Join(e.Trash, ", ")))
 	}
+
 	if e.Unknown {
 		s += fmt.Sprintf("\nthis server's object versions cannot be counted; if the bucket has versioning, delete the old versions of %s, "+
 			"and of its copy in trash/", artifact.PlainText(strings.Join(e.Objects, ", ")))
@@ -138,6 +147,7 @@ func completeRemoval(q *api.Removal, arg string) error {
 	if q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@"); !ok {
 		return config.Errorf("%q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", arg)
 	}
+
 	// An older node needs the exact form. Only a node can tell whether +incompatible is meant.
 	if mv, err := names.ParseVersion(arg); err == nil {
 		if !strings.Contains(q.Version, "+") {
@@ -168,6 +178,7 @@ func printRemovals(out io.Writer, all []api.Removal) error {
 		_, err := fmt.Fprintln(out, "no version is removed")
 		return err
 	}
+
 	w := newTable(out)
 	fmt.Fprintln(w, "VERSION\tREMOVED\tBY\tREASON")
 	for _, r := range all {

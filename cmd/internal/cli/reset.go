@@ -41,12 +41,14 @@ on one of them.
 The command shows its plan and asks for confirmation. If it is interrupted, run it again.`,
 		Args: cobra.NoArgs,
 	}
+
 	fs := cmd.Flags()
 	fs.StringVar(&r.dir, "data-dir", "", "data `directory` of the stopped node (default "+config.DefaultDataDir+")")
 	fs.BoolVar(&r.keepBlobs, "keep-blobs", false, "keep blobs and tiles; required")
 	fs.BoolVar(&r.yes, "yes", false, "do not ask for confirmation")
 	fs.BoolVar(&r.force, "force", false, "continue even if this node is the only member; the mirror loses its catalog")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var err error
 		if r.dir, err = client.StoppedDir(r.dir, stopFirst); err != nil {
@@ -64,6 +66,7 @@ func (r reset) run(in io.Reader, out *output) error {
 	if _, err := os.Stat(r.dir); err != nil {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
+
 	name := "OLD"
 	if id, err := replicate.Identify(r.dir); err == nil {
 		name = cluster.ShortID(id.Node)
@@ -79,6 +82,7 @@ func (r reset) run(in io.Reader, out *output) error {
 			return err
 		}
 	}
+
 	cursors, err := tileCursors(r.dir)
 	if err != nil {
 		return err
@@ -92,6 +96,7 @@ func (r reset) run(in io.Reader, out *output) error {
 	case err != nil:
 		return fmt.Errorf("--data-dir %s: %w", r.dir, err)
 	}
+
 	return out.result(object{"dataDir": r.dir, "movedTo": aside, "oldNode": name}, `done: the old node is in %s
 next, in this order:
   on another node: modmirror cluster remove %s    (or the name that it had with --node-id)
@@ -108,6 +113,7 @@ func blobsIn(dir string) (string, error) {
 		return "", err
 	}
 	defer s.Close()
+
 	count, bytes := 0, int64(0)
 	for ref, err := range s.All() {
 		if err == nil { // fsck reports stray files

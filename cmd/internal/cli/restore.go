@@ -45,6 +45,7 @@ checksum database can continue, and that the backup is that of the cluster on th
   modmirror restore s3://acme-modmirror/prod --at '2h ago' --data-dir /var/lib/modmirror`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	fs := cmd.Flags()
 	fs.StringVar(&o.Dir, "data-dir", config.DefaultDataDir, "restore into this `directory`, which must be empty or absent")
 	fs.StringVar(&o.Generation, "generation", "", "`name` of the generation in a backup directory (default: the newest)")
@@ -59,6 +60,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 	fs.StringVar(&temp, "temp-dir", "", "parent `directory` for the temporary files of --check")
 	out := outputFlag(cmd)
 	conn.Flags(fs)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag // --check ignores a data-dir from the environment or the file
 		switch {
@@ -71,6 +73,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 		case list && (check || o.Replace || force || fs.Changed("at") || o.Generation != ""):
 			return config.Errorf("--list restores nothing: leave --check, --replace, --at and --generation out")
 		}
+
 		if fs.Changed("at") {
 			if o.At, err = parseMoment(at, time.Now()); err != nil {
 				return err
@@ -84,6 +87,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 				return config.Errorf("--reason: %v", err)
 			}
 		}
+
 		if err := loadNodeDatabases(cmd); err != nil {
 			return err
 		}
@@ -93,6 +97,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 		if o.Identities, err = backup.ParseIdentities(identities); err != nil {
 			return err
 		}
+
 		setPrivateUmask()
 		o.From, o.In, o.Log = args[0], cmd.InOrStdin(), cmd.ErrOrStderr()
 		if list {
@@ -102,6 +107,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 			}
 			return out.report(rep)
 		}
+
 		if check {
 			start := func(ctx context.Context, dir string) (string, func() error, error) {
 				return server.StartOffline(ctx, build, dir, sumdbs)
@@ -114,6 +120,7 @@ checksum database can continue, and that the backup is that of the cluster on th
 			}
 			return out.report(rep)
 		}
+
 		rep, err := backup.Restore(cmd.Context(), o)
 		if err != nil {
 			return err

@@ -46,6 +46,7 @@ Exit codes:
   GOPROXY=http://localhost:3000 go mod download`,
 		Version: build.Version,
 	}
+
 	group := func(title string, commands ...*cobra.Command) {
 		root.AddGroup(&cobra.Group{ID: title, Title: title})
 		for _, c := range commands {
@@ -64,6 +65,7 @@ Exit codes:
 	group("Stored data", importCommand(build), exportCommand(), backupCommand(build), restoreCommand(build), bucketCommand(),
 		scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
 	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
+
 	for _, c := range root.Commands() {
 		addConfigFlag(c, build)
 	}
@@ -75,10 +77,12 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 	for _, sub := range c.Commands() {
 		addConfigFlag(sub, build)
 	}
+
 	if !c.HasSubCommands() && c.Flags().Lookup("config") == nil {
 		config.FileFlag(c.Flags())
 	}
 	config.Typed(c.Flags())
+
 	if c.PreRunE == nil && c.Name() != "version" { // version works with a broken file, too
 		c.PreRunE = func(cmd *cobra.Command, args []string) error {
 			err := loadSettings(cmd)
@@ -96,6 +100,7 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs}
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		v := object{"version": cmd.Root().Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}
 		return out.result(v, "modmirror %s %s %s/%s\n", v["version"], v["go"], v["os"], v["arch"])
@@ -115,6 +120,7 @@ func UnknownVariables(root *cobra.Command, environ []string) (names []string) {
 			c.Flags().VisitAll(func(f *pflag.Flag) { known[config.Variable(f.Name)] = true })
 		}
 	}
+
 	for _, v := range environ {
 		name, _, _ := strings.Cut(v, "=")
 		if strings.HasPrefix(name, config.Variable("")) && !known[name] {

@@ -37,10 +37,12 @@ or with --stop to end it. Each node scrubs its own disk: choose one with --peer,
 URL of one node, not that of a load balancer.`,
 		Args: cobra.NoArgs,
 	}
+
 	c := client.TargetFlags(cmd)
 	cmd.Flags().Var(&limit, "limit", "`bytes` per second to read, such as 200MB (default: no limit)")
 	cmd.Flags().BoolVar(&stop, "stop", false, "stop a scrub that this command started")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var started api.ScrubStarted
 		err := c.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", api.ScrubRequest{Speed: int64(limit), Stop: stop}, &started)
@@ -53,6 +55,7 @@ URL of one node, not that of a load balancer.`,
 		if stop {
 			return out.result(object{"stopped": true}, "ended; the background scrub verifies the rest\n")
 		}
+
 		st, err := watchScrub(cmd.Context(), c, cmd.ErrOrStderr(), started.Asked)
 		if err != nil {
 			return err
@@ -61,6 +64,7 @@ URL of one node, not that of a load balancer.`,
 		if report.Bucket, err = watchBucketScrub(cmd.Context(), c, cmd.ErrOrStderr()); err != nil {
 			return err
 		}
+
 		err = printResult(out, report, printScrubReport)
 		if b := report.Bucket; err == nil && (st.Health.Unhealed > 0 || b != nil && (!b.Complete || b.Unrepaired > 0)) {
 			return client.ErrReported
@@ -104,6 +108,7 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 		case !st.Asked.Equal(asked):
 			return st, errors.New("another command ended the scrub; the background scrub verifies the rest")
 		}
+
 		if err == nil {
 			seen = time.Now()
 		}
@@ -115,6 +120,7 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 				fmt.Fprintln(w, scrubLine(st))
 			}
 		}
+
 		if !artifact.Sleep(ctx, scrubPoll) {
 			return st, errors.New("the scrub continues on the node: run the command again to watch it, or with --stop to end it")
 		}
@@ -129,6 +135,7 @@ func scrubLine(st upkeep.ScrubReport) string {
 	if !st.ETA.IsZero() {
 		s += ", done at " + st.ETA.Local().Format(time.DateTime)
 	}
+
 	if h := st.Health; h.Bad > 0 || h.Unhealed > 0 {
 		s += fmt.Sprintf("; %d damaged, %d repaired, %d not repaired", h.Bad, h.Healed, h.Unhealed)
 	}
@@ -162,12 +169,14 @@ func printScrub(st upkeep.ScrubReport, row rowFunc) {
 	default:
 		row("scrub", "every %s: %s", strings.Replace(st.Every.String(), "h0m0s", "h", 1), scrubLine(st))
 	}
+
 	switch {
 	case !st.Oldest.IsZero():
 		row("", "everything was read since %s", st.Oldest.Local().Format(time.DateTime))
 	case st.Every > 0 || !st.Asked.IsZero():
 		row("", "the first round is not done yet")
 	}
+
 	if st.Late {
 		row("", "TOO SLOW: the scrub will not finish within %s; raise --scrub-limit, or run modmirror scrub", st.Every)
 	}

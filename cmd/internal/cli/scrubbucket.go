@@ -27,6 +27,7 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 		if err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &report); err != nil || report.Bucket == nil {
 			return nil, err
 		}
+
 		st := report.Bucket
 		if st.Asked || st.Unrepaired != last.Unrepaired {
 			changed, last = time.Now(), *st
@@ -53,6 +54,7 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 	if err := printScrubbed(w, r.ScrubReport); err != nil || r.Bucket == nil {
 		return err
 	}
+
 	line := bucketScrubLine(r.Bucket)
 	if !r.Bucket.Complete {
 		line += "\nthe scrub of the bucket is INCOMPLETE: " + artifact.PlainText(cmp.Or(r.Bucket.Error, "the node has restarted")) +

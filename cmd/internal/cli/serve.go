@@ -42,6 +42,7 @@ missing. See docs/follow.md, and modmirror export for air-gapped sites.`,
 			return runServe(cmd.Context(), cmd, &c)
 		},
 	}
+
 	c.Flags(cmd.Flags())
 	_ = cmd.Flags().MarkHidden("follow") // the argument sets it
 	cmd.Flags().BoolVar(&once, "once", false, "exit when all modules are copied")
@@ -52,6 +53,7 @@ missing. See docs/follow.md, and modmirror export for air-gapped sites.`,
 func followOnce(cmd *cobra.Command, c *config.Node) error {
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
+
 	var mu sync.Mutex
 	var last feed.Status
 	var failed error
@@ -62,9 +64,11 @@ func followOnce(cmd *cobra.Command, c *config.Node) error {
 		last, failed, ended = st, err, true
 		cancel()
 	}
+
 	if err := runServe(ctx, cmd, c); err != nil {
 		return err
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	if !ended || cmd.Context().Err() != nil {
@@ -90,6 +94,7 @@ A second signal ends the process at once. SIGHUP reads the settings again; see m
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runServe(cmd.Context(), cmd, &c) },
 	}
+
 	c.Flags(cmd.Flags())
 	return cmd
 }
@@ -99,9 +104,11 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	c.Origin = config.NewOrigin(cmd.Flags())
 	ctx, reloads, stop := hangups(ctx)
 	defer stop()
+
 	if err := c.Check(); err != nil {
 		return config.Locate(cmd.Flags(), err)
 	}
+
 	level, _ := config.ParseLevel(c.LogLevel) // Check has parsed it
 	c.Origin.Level.Set(level)
 	c.Origin.Signals = reloads
@@ -120,5 +127,6 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	for _, doubt := range config.Warnings(cmd.Flags()) {
 		log.Warn("a setting may not do what it is meant to", "err", doubt)
 	}
+
 	return server.Serve(ctx, *c, log)
 }

@@ -48,6 +48,7 @@ func (all SettingList) Print(w io.Writer) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", s.Name, s.Source, cmp.Or(s.Value, "-"))
 	}
+
 	for _, s := range all {
 		if len(s.Entries) > 0 {
 			fmt.Fprintln(t, "\nPRIVATE ENTRY\tMODULES\tOVERRIDES")
@@ -56,6 +57,7 @@ func (all SettingList) Print(w io.Writer) error {
 			fmt.Fprintf(t, "%s\t%s\t%s\n", e.Match, e.Effect, cmp.Or(strings.Join(e.Overrides, ", "), "-"))
 		}
 	}
+
 	fmt.Fprintln(t, "\nthe settings are valid")
 	return t.Flush()
 }
@@ -73,19 +75,23 @@ func inspect(cmd *cobra.Command, build config.Build) *config.Node {
 	c.Flags(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "config" && f.Name != "data-dir" })
 	cmd.Long += inspectHelp
+
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		whose, err := loadNodeSettings(cmd, build)
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(cmd.ErrOrStderr(), "settings: %s\n", whose)
 		for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is not a setting and has no effect\n", name)
 		}
+
 		if err := c.Check(); err != nil {
 			return config.Locate(cmd.Flags(), err)
 		}
 		printWarnings(cmd, config.Warnings(cmd.Flags()))
+
 		c.Cluster.PeerListen = c.PeerAddress()
 		return resolveUpstream(cmd.Context(), c, cmd.Flag("upstream"))
 	}
@@ -97,6 +103,7 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 	if c.Offline || c.Cluster.NoUpstream {
 		return nil
 	}
+
 	network := upstream.Config{Self: []string{c.Listen}}
 	if centre, flag := c.Centre(); centre != "" {
 		list, _, err := upstream.OpenCentre(centre, nil, nil, network)
@@ -106,6 +113,7 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 		list.Close()
 		return nil
 	}
+
 	value, source, err := c.Build.Upstream(ctx, cmp.Or(c.Upstream, c.Follow.URL))
 	if err != nil {
 		return err
@@ -118,12 +126,14 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 		site.Close()
 		source = "--follow"
 	}
+
 	if c.Upstream == "" {
 		c.Upstream = value
 		config.SetSource(f, source)
 	} else {
 		value, _ = config.CutDirect(value)
 	}
+
 	list, err := upstream.Parse(value, network)
 	if err != nil {
 		return config.Errorf("upstream (from %s): %v", config.Source(f), err)
@@ -159,6 +169,7 @@ For private modules, it shows which entry overrides which, and warns of an entry
 					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n", e.Match, e.Warning)
 				}
 			}
+
 			for _, section := range config.Sections(serveCommand(build).Flags()) {
 				for _, f := range section.Flags {
 					f = cmd.Flag(f.Name)
@@ -176,6 +187,7 @@ For private modules, it shows which entry overrides which, and warns of an entry
 	c = inspect(check, build)
 	check.Flags().BoolVar(&changed, "changed", false, "print only the settings that are set explicitly")
 	out = outputFlag(check)
+
 	cmd := &cobra.Command{Use: "config", Short: "Check the settings"}
 	cmd.AddCommand(check)
 	return cmd

@@ -59,7 +59,9 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 		Example: "  modmirror cluster shrink modmirror 3 --yes",
 		Args:    cobra.ExactArgs(2),
 	}
+
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		replicas, err := strconv.Atoi(args[1])
 		if err != nil || replicas < 1 {
@@ -68,6 +70,7 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 		if !yes {
 			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm", args[0], replicas)
 		}
+
 		if err := c.shrink(cmd.Context(), statefulSet{args[0], replicas}, out); err != nil {
 			return err
 		}
@@ -81,12 +84,14 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, shrinkTimeout)
 	defer cancel()
+
 	last := ""
 	for {
 		done, err := c.step(ctx, t, out)
 		if done || isFinal(err) {
 			return err
 		}
+
 		if err != nil && err.Error() != last {
 			last = err.Error()
 			fmt.Fprintln(out, "retrying:", last)
@@ -111,6 +116,7 @@ func (c *shrinker) step(ctx context.Context, t statefulSet, out io.Writer) (done
 	if err != nil {
 		return false, err
 	}
+
 	verb, m, err := t.next(v)
 	if err != nil {
 		return false, err
@@ -118,9 +124,11 @@ func (c *shrinker) step(ctx context.Context, t statefulSet, out io.Writer) (done
 	if verb == "" {
 		return true, nil
 	}
+
 	if err := c.change(ctx, verb, m.ID); err != nil {
 		return false, err
 	}
+
 	if verb == "remove" {
 		c.removed = append(c.removed, m.Name)
 	}
@@ -169,6 +177,7 @@ func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, er
 	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.Leader }):
 		return "transfer", stay[voter], nil
 	}
+
 	// Remove live voters last: the quorum may depend on them, and a nonvoter would be promoted in
 	// their place.
 	first := slices.IndexFunc(leave, func(m cluster.MemberView) bool { return !m.Alive || !m.Voter })

@@ -27,10 +27,12 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
   modmirror signing-key --replace`,
 		Args: cobra.NoArgs,
 	}
+
 	a := adminFlags(cmd)
 	cmd.Flags().BoolVar(&q.Replace, "replace", false, "make a new key, and stop signing with the old one")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Replace && !yes && isTerminal(cmd.InOrStdin()) {
 			fmt.Fprintln(cmd.ErrOrStderr(), "Every edge will need a new token, and every importer of bundles the new key.")

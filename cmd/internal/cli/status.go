@@ -33,6 +33,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 --ready, or modmirror cluster status, which exits with 1 if there is a problem.`,
 		Args: cobra.NoArgs,
 	}
+
 	target, out := client.TargetFlags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -40,11 +41,13 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		if err != nil {
 			return err
 		}
+
 		if ready && !peer {
 			if _, err := target.Get(cmd.Context(), "/readyz"); err != nil || !out.asJSON {
 				return err
 			}
 		}
+
 		if others != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "this is the mirror at %s; %s\n", target.Server.URL, others)
 		}
@@ -56,6 +59,7 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 		if err := json.Unmarshal(data, &s); err != nil {
 			return fmt.Errorf("%s/status: %w", cmp.Or(target.Server.URL, target.Node.Peer), err)
 		}
+
 		if out.asJSON { // includes fields that only a newer node knows
 			_, err = cmd.OutOrStdout().Write(data)
 		} else if !ready {
@@ -102,6 +106,7 @@ func printFollow(st *feed.Status, row rowFunc) {
 		text += fmt.Sprintf(", read %s ago", time.Since(st.LastRead).Round(time.Second))
 	}
 	row("follows", "%s", text)
+
 	if st.Error != "" {
 		row("", "%s", artifact.PlainText(st.Error))
 	}
@@ -129,6 +134,7 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 			row("", "witness %s", w)
 		}
 	}
+
 	if st.GOSUMDB == "" {
 		row("clients", "no name is active; until one is, they need the default GOSUMDB for new versions")
 		return
@@ -145,12 +151,14 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 func printStatus(w io.Writer, s api.Status) error {
 	tw := newTable(w)
 	row := func(name, format string, args ...any) { fmt.Fprintf(tw, name+"\t"+format+"\n", args...) }
+
 	row("modmirror", "%s, up %s", s.Version, time.Since(s.Started).Round(time.Second))
 	row("ready", "%s", s.Ready)
 	row("writes", "%s", s.Writes)
 	for _, p := range s.Problems {
 		row("PROBLEM", "%s", p)
 	}
+
 	switch {
 	case s.Offline:
 		row("upstream", "none: offline")
@@ -163,6 +171,7 @@ func printStatus(w io.Writer, s api.Status) error {
 		row("", "private %s: %s", match, map[bool]string{false: "ok", true: "its upstream does not answer"}[s.Private[match]])
 	}
 	printCentre(s.Centre, row)
+
 	row("node", "%s, %s, term %d, applied %d", s.Node.ID, s.Node.Role, s.Node.Term, s.Node.Applied)
 	row("cluster", "%s", cmp.Or(s.Node.Cluster, unknown))
 	row("leader", "%s", cmp.Or(s.Node.Leader, "none: nothing new can be committed"))
@@ -178,12 +187,15 @@ func printStatus(w io.Writer, s api.Status) error {
 		}
 		row("cache", "%s", text)
 	}
+
 	row("garbage", "%s", garbageLine(s.Garbage))
 	printScrub(s.Scrub, row)
+
 	printFollow(s.Follow, row)
 	if s.Follow != nil && s.Centre == nil {
 		row("", "this mirror does not obey its policy, removals and tokens")
 	}
+
 	if b := s.Bucket; b != nil {
 		row("bucket", "%s, %s with unconfirmed blobs", b.Address, artifact.Count(b.Unconfirmed, "change"))
 		if !b.Current.IsZero() {
@@ -191,10 +203,12 @@ func printStatus(w io.Writer, s api.Status) error {
 		}
 	}
 	printBucketScrub(s.BucketScrub, row)
+
 	printProgress(s, row)
 	for _, e := range s.Edges {
 		row("edge", "%s: %s", artifact.PlainText(e.Name), artifact.PlainText(e.String()))
 	}
+
 	for _, db := range s.Databases {
 		printDatabase(db, row)
 	}
@@ -241,12 +255,14 @@ func printDatabase(db api.Database, row rowFunc) {
 		state = "FORKED at a " + state + ": new versions are refused; see modmirror sumdb ack-fork --help"
 	}
 	row(db.Name, "%s", state)
+
 	for line := range strings.Lines(db.Fork) {
 		row("", "%s", strings.TrimRight(line, "\n"))
 	}
 	for _, file := range db.Evidence {
 		row("", "evidence of a fork: %s", file)
 	}
+
 	for _, src := range db.Sources {
 		use := "not used"
 		if src.Usable {

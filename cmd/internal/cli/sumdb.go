@@ -24,6 +24,7 @@ func sumDBCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(sumDBKeyCommand(), retireCommand(), unbindCommand(), ackForkCommand())
 	return cmd
 }
@@ -46,12 +47,15 @@ catalog.`,
 		Example: `  modmirror sumdb ack-fork sum.golang.org`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		cat, _, err := c.Stopped()
 		if err != nil {
 			return err
 		}
+
 		var evidence []byte
 		if cat == nil {
 			err = c.Ask(cmd.Context(), http.MethodPost, "/v1/ack-fork", api.AckForkRequest{Database: args[0]}, &evidence)
@@ -61,6 +65,7 @@ catalog.`,
 		if err != nil {
 			return err
 		}
+
 		return out.result(object{"database": args[0], "evidence": string(evidence)},
 			"%s\nacknowledged: the mirror continues with its committed history; remove any source that still shows the other one\n", evidence)
 	}
@@ -97,6 +102,7 @@ within a day, and its nodes must be able to write FILE.`,
   modmirror serve --own-sumdb-key-file sumdb.key`,
 		Args: cobra.ExactArgs(2),
 	}
+
 	out := outputFlag(cmd)
 	cmd.Flags().StringVar(&cluster, "cluster", "", "`id` of the cluster, from modmirror status; needed if nodes cannot write FILE")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -106,6 +112,7 @@ within a day, and its nodes must be able to write FILE.`,
 		if cmd.Flags().Changed("cluster") && cluster == "" {
 			return config.Errorf("--cluster is empty: copy the id from modmirror status")
 		}
+
 		key, err := own.CreateKey(args[0], args[1], cluster)
 		switch {
 		case errors.Is(err, fs.ErrExist):
@@ -115,10 +122,12 @@ within a day, and its nodes must be able to write FILE.`,
 		case err != nil:
 			return config.Errorf("%v", err)
 		}
+
 		made := object{"name": key.Name, "file": key.File, "gosumdb": key.Verifier}
 		if err := out.result(made, "%s\n", key.Verifier); err != nil {
 			return err
 		}
+
 		when := ""
 		if cluster == "" {
 			when = " within a day"
@@ -151,19 +160,23 @@ the lookups of each name. Then run this command on any one running node.`,
 		Example: `  modmirror sumdb retire sum.example.com`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	c, out := client.Flags(cmd), outputFlag(cmd)
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&q.Force, "force", false, "also retire the only active name")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q.Name, q.By, q.DryRun = args[0], client.AuditNow("", "").Actor, true
 		var plan api.Retirement
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, &plan); err != nil {
 			return err
 		}
+
 		done := object{"name": q.Name, "records": plan.Name.Signed, "next": plan.Next}
 		if plan.Name.State == own.Retired {
 			return out.result(done, "%s is retired already\n", q.Name)
 		}
+
 		fmt.Fprintf(out, "%s ends permanently at %s. This node has answered %s for it since its start.\n",
 			q.Name, artifact.Count(plan.Name.Signed, "record"), artifact.Count(plan.Name.Lookups, "lookup"))
 		if plan.Next != "" {
@@ -176,6 +189,7 @@ the lookups of each name. Then run this command on any one running node.`,
 				return err
 			}
 		}
+
 		q.DryRun = false
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, nil); err != nil {
 			return err

@@ -35,6 +35,7 @@ A person without the admin role can list and revoke their own tokens.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(tokenAddCommand(), tokenListCommand(), tokenRotateCommand(), tokenRevokeCommand())
 	return cmd
 }
@@ -54,6 +55,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
   modmirror token add paris --edge --read github.com/acme > paris.token`,
 		Args: cobra.ExactArgs(1),
 	}
+
 	a := adminFlags(cmd)
 	cmd.Flags().StringSliceVar(&q.Read, "read", nil, "allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
 	cmd.Flags().StringVar(&expires, "expires", "90d", "`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
@@ -61,10 +63,12 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		"allow administration: all tokens, the policy, removals and the whole ledger")
 	cmd.Flags().BoolVar(&q.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		t := catalog.Token{Name: args[0]}
 		secret := t.NewSecret()
 		q.Name, q.Hash = t.Name, hex.EncodeToString(t.Hash[:])
+
 		var err error
 		if q.Lifetime, err = parseLifetime(expires, time.Now()); err != nil {
 			return config.Errorf("--expires %q: %v", expires, err)
@@ -77,6 +81,7 @@ this mirror. They serve public modules, and the private ones of --read.`,
 			return config.Errorf("%s", artifact.PublicText(err, 400))
 		}
 		q.Read = t.Read
+
 		var made api.Token
 		if err := a.ask(cmd, http.MethodPost, "/v1/tokens", q, &made); err != nil {
 			return err
@@ -120,6 +125,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 	a, out, overlap := adminFlags(cmd), outputFlag(cmd), config.Period(24*time.Hour)
 	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
 	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the former secret)")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		t := catalog.Token{Name: args[0]}
 		secret := t.NewSecret()
@@ -132,10 +138,12 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 			}
 			q.Lifetime = &lifetime
 		}
+
 		var made api.Token
 		if err := a.ask(cmd, http.MethodPost, "/v1/tokens/rotate", q, &made); err != nil {
 			return err
 		}
+
 		if q.Overlap > 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "the former secret works for at most %s more\n", &overlap)
 		}
@@ -154,19 +162,23 @@ tokens and sessions.`,
   modmirror token list --person dev@example.com`,
 		Args: cobra.NoArgs,
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
 	kind := cmd.Flags().String("kind", "",
 		"`kind` of tokens: ci, personal, session or all (default ci, or all with --person)")
 	person := cmd.Flags().String("person", "", "list the tokens and sessions of the person with this `name`")
 	expiring := cmd.Flags().Bool("expiring", false, "list only tokens that are in use and expire within 7 days")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !slices.Contains([]string{"", "ci", "personal", "session", "all"}, *kind) {
 			return config.Errorf("--kind %q: want ci, personal, session or all", *kind)
 		}
+
 		query := url.Values{"kind": {*kind}, "person": {*person}}
 		if *expiring {
 			query.Set("expiring", "1")
 		}
+
 		all := []api.Token{}
 		err := a.ask(cmd, http.MethodGet, "/v1/tokens?"+query.Encode(), nil, &all)
 		own := err != nil && *person == "" && !*expiring && isPersonWithoutRole(cmd, a)
@@ -207,8 +219,10 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
   modmirror token revoke --person dev@example.com`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
 	person := cmd.Flags().String("person", "", "revoke all tokens and sessions of the person with this `name`")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q := api.Revocation{Token: strings.Join(args, ""), Person: *person,
 			By: client.AuditNow("token revoke", "").Actor}
@@ -218,6 +232,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		if q.Person != "" {
 			return revokePerson(cmd, a, q, out)
 		}
+
 		var gone api.Token
 		err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone)
 		if err != nil && isPersonWithoutRole(cmd, a) {
@@ -226,6 +241,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(cmd.ErrOrStderr(), "token %s (%s) is revoked\n",
 			artifact.PlainText(gone.Name), artifact.PlainText(gone.ID))
 		printUnconfirmed(cmd.ErrOrStderr(), gone.Unconfirmed)
@@ -243,6 +259,7 @@ func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *
 	if err := out.result(gone, ""); err != nil {
 		return err
 	}
+
 	w, name := cmd.ErrOrStderr(), artifact.PlainText(gone.Person)
 	printUnconfirmed(w, gone.Unconfirmed)
 	if len(gone.Made) > 0 {
@@ -252,6 +269,7 @@ func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *
 		fmt.Fprintf(w, "  modmirror token rotate %[1]s --overlap 0   # or: modmirror token revoke %[1]s\n",
 			artifact.PlainText(token))
 	}
+
 	if len(gone.Revoked) == 0 {
 		return fmt.Errorf("%s had no tokens or sessions; check the name with modmirror token list --kind all", name)
 	}
@@ -264,10 +282,12 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 	if s == "never" {
 		return 0, nil
 	}
+
 	d, err := units.ParseDuration(s)
 	if date, derr := time.ParseInLocation(time.DateOnly, s, time.Local); derr == nil {
 		d, err = date.AddDate(0, 0, 1).Sub(now), nil // to the end of that day
 	}
+
 	switch {
 	case err != nil:
 		return 0, fmt.Errorf("%w; a date such as 2030-12-31 and never are valid, too", err)
@@ -287,6 +307,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 		_, err := fmt.Fprintln(w, "there are no tokens to list; modmirror token add makes one")
 		return err
 	}
+
 	t := newTable(w)
 	fmt.Fprintln(t, "NAME\tREADS\tEXPIRES\tLAST USED\tMADE BY\tID\tKIND")
 	date := func(at time.Time, none string) string {
@@ -295,6 +316,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 		}
 		return at.UTC().Format(time.DateOnly)
 	}
+
 	for _, v := range all {
 		reads, kind := v.Read, cmp.Or(v.Kind, "ci")
 		if v.Owner != "" {
@@ -307,6 +329,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 		if v.Edge {
 			reads = append(slices.Clip(reads), "(edge)")
 		}
+
 		expires := date(v.Expires, "never")
 		if v.Expired {
 			expires += " (expired)"
@@ -317,6 +340,7 @@ func printTokens(w io.Writer, all []api.Token) error {
 		if v.Current {
 			kind += " (in use)"
 		}
+
 		cells := []string{v.Name, cmp.Or(strings.Join(reads, ","), "-"), expires, date(v.Used, "-"), v.By, v.ID, kind}
 		for i, cell := range cells {
 			cells[i] = artifact.PlainText(cell)

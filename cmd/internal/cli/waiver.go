@@ -26,6 +26,7 @@ approves or declines the request. An approval adds the waiver to the policy.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
+
 	cmd.AddCommand(waiverRequestCommand(), waiverListCommand(), waiverApproveCommand(), waiverDeclineCommand())
 	return cmd
 }
@@ -37,8 +38,10 @@ func waiverRequestCommand() *cobra.Command {
 		Example: `  modmirror waiver request example.com/m@v1.2.0 --reason "fixes our outage"`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	send := waiverSender(cmd, "/v1/waivers")
 	reason := cmd.Flags().String("reason", "", "`text` that tells the admins why you need this version; required")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		mv, err := names.ParseVersion(args[0])
 		if err != nil {
@@ -59,9 +62,11 @@ func waiverApproveCommand() *cobra.Command {
 		Example: `  modmirror waiver approve 3fa85f64 --until 14d`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	send := waiverSender(cmd, "/v1/waivers/approve")
 	until := cmd.Flags().String("until", "", "last `date` of the waiver in UTC, or a duration such as 14d; required")
 	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if _, err := api.ParseWaiverEnd(*until, time.Now()); err != nil {
 			return config.Errorf("--until: %v", err)
@@ -78,8 +83,10 @@ func waiverDeclineCommand() *cobra.Command {
 		Example: `  modmirror waiver decline 3fa85f64 --reason "use v1.2.1"`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	send := waiverSender(cmd, "/v1/waivers/decline")
 	reason := cmd.Flags().String("reason", "", "`text` for the requester and the audit; required")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.TrimSpace(*reason) == "" {
 			return config.Errorf("set --reason")
@@ -100,6 +107,7 @@ func waiverSender(cmd *cobra.Command, path string) func(body any) error {
 		if err := a.ask(cmd, http.MethodPost, path, body, &w); err != nil {
 			return err
 		}
+
 		printUnconfirmed(cmd.ErrOrStderr(), w.Unconfirmed)
 		printNodeWarnings(cmd, w.Warnings)
 		text := fmt.Sprintf("request %s for %s@%s (%s) is %s",
@@ -121,8 +129,10 @@ func waiverListCommand() *cobra.Command {
 		Short: "List your requests; admins see all",
 		Args:  cobra.NoArgs,
 	}
+
 	a, out := adminFlags(cmd), outputFlag(cmd)
 	open := cmd.Flags().Bool("open", false, "list only the requests that wait for a decision")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		all := []api.Waiver{}
 		if err := a.ask(cmd, http.MethodGet, "/v1/waivers", nil, &all); err != nil {

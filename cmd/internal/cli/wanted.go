@@ -35,10 +35,12 @@ If the list may be incomplete, such as when a node is down, wanted says why and 
   modmirror wanted --client ci --since 7d`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	q := &ledgerQuery{cmd: cmd, admin: adminFlags(cmd)}
 	cmd.Flags().StringVar(&q.client, "client", "", "only the client with this token `name` or address")
 	cmd.Flags().Var(&q.since, "since", "only requests in this period, such as 7d or 12h")
 	q.out = outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var a ledger.Answer
 		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
@@ -93,6 +95,7 @@ func wantsOf(rows []ledger.Row) []want {
 		if len(strings.Fields(m.String())) > 1 || new(modlist.List).Parse("", []byte(line)) != nil {
 			continue
 		}
+
 		w := byLine[line]
 		if w.Line = line; r.Last.After(w.Last) {
 			w.Last = r.Last
@@ -112,6 +115,7 @@ func printWanted(out io.Writer, report wantedReport) error {
 		_, err := fmt.Fprintln(out, "# the mirror lacks nothing that its clients asked for")
 		return err
 	}
+
 	w := newTable(out)
 	for _, want := range report.Wanted {
 		by := want.Clients[0]

@@ -33,11 +33,13 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
   go list -m all | modmirror warm --server https://goproxy.example.com --token-file ci.token`,
 		Args: cobra.ArbitraryArgs,
 	}
+
 	server := client.ServerFlags(cmd)
 	fs := cmd.Flags()
 	platforms := fs.StringSlice("platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "fetch toolchains for these `platforms`, or none")
 	jobs := fs.Int("jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
 	out := outputFlag(cmd)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		bar := progress.New(cmd.ErrOrStderr())
 		c := warm.Config{Jobs: *jobs, Progress: bar.Versions}
@@ -47,6 +49,7 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 		if c.Platforms, err = warm.ParsePlatforms(*platforms); err != nil {
 			return config.Errorf("--platform: %v", err)
 		}
+
 		var skipped []error
 		if c.List, skipped, err = loadBuilds(cmd, args); err != nil {
 			return err
@@ -67,6 +70,7 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 		if err != nil {
 			return err
 		}
+
 		if err := out.report(report); err != nil || len(report.Problems)+len(skipped) == 0 {
 			return err
 		}
@@ -87,6 +91,7 @@ func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
 		}
 		return resp.Body.Close()
 	}
+
 	return warm.Remote{Send: send, Host: waitWith(bar).Host("the mirror at "+server.URL, probe)}
 }
 
@@ -100,6 +105,7 @@ func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []e
 		}
 		args = []string{"-"}
 	}
+
 	l = &modlist.List{Skip: func(err error) { skipped = append(skipped, err) }}
 	for _, arg := range args {
 		_, err := os.Stat(arg)
@@ -112,6 +118,7 @@ func loadBuilds(cmd *cobra.Command, args []string) (l *modlist.List, skipped []e
 			return nil, nil, config.Errorf("%v", err)
 		}
 	}
+
 	switch {
 	case len(l.Versions)+len(l.Mains)+len(l.Roots)+len(l.Toolchains) > 0:
 		return l, skipped, nil

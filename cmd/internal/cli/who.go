@@ -37,17 +37,21 @@ If the answer may be incomplete, such as when a node is down, who says why and e
   modmirror who --refused`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	q := ledgerFlags(cmd)
 	refused := cmd.Flags().Bool("refused", false, "list refusals only")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		params := url.Values{}
 		if *refused {
 			params.Set("kind", string(ledger.Refused))
 		}
+
 		var a ledger.Answer
 		if err := q.send(args, api.WhoPath, params, &a); err != nil {
 			return err
 		}
+
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "refused", "edge"}}
 		for _, r := range a.Rows {
 			table = append(table, append(cellsOf(r), r.Refused, r.Edge))
@@ -72,8 +76,10 @@ with 1.`,
   modmirror affected golang.org/x/net --since 30d --csv`,
 		Args: cobra.MaximumNArgs(1),
 	}
+
 	q := ledgerFlags(cmd)
 	only := cmd.Flags().Bool("malicious", false, "list malicious versions only")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var a api.Affected
 		if err := q.send(args, api.AffectedPath, url.Values{"malicious": {strconv.FormatBool(*only)}}, &a); err != nil {
@@ -82,6 +88,7 @@ with 1.`,
 		if ledger.IsAdvisoryID(matchOf(args)) && a.Selected == "" {
 			return errors.New("the node runs an older release, which cannot select an advisory; ask for its module")
 		}
+
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
 		var vulnerable [][]string
 		for _, r := range a.Rows {
@@ -121,6 +128,7 @@ func (q *ledgerQuery) send(args []string, path string, params url.Values, answer
 	if q.out.asJSON && q.csv {
 		return config.Errorf("--json and --csv: set only one")
 	}
+
 	match := matchOf(args)
 	if path != api.AffectedPath || !ledger.IsAdvisoryID(match) {
 		selector, err := ledger.Query{Match: match}.Selector()
@@ -129,10 +137,12 @@ func (q *ledgerQuery) send(args []string, path string, params url.Values, answer
 		}
 		match = plainForm(selector)
 	}
+
 	client, err := ledger.ParseClient(q.client)
 	if err != nil {
 		return config.Errorf("--client: %v", err)
 	}
+
 	params.Set("q", match)
 	params.Set("client", client)
 	params.Set("since", q.since.String())

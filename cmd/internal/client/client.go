@@ -92,6 +92,7 @@ func (c *Client) noMirror(dir string) error {
 	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" { // ignore the error: only the advice needs the login
 		advice = whyClusterToken
 	}
+
 	err := fmt.Errorf("%w %s, and there is no cluster token in %s; %s%s",
 		ErrNoMirror, where, dir, advice, runfile.OfOtherUsers())
 	if _, statErr := os.Stat(dir); isTyped(c.cmd, "data-dir") && errors.Is(statErr, fs.ErrNotExist) {
@@ -117,6 +118,7 @@ func (c *Client) Locate() error {
 	if err := c.checkPort(); err != nil {
 		return err
 	}
+
 	if _, _, err := net.SplitHostPort(c.Peer); c.Peer != "" && err != nil {
 		c.Peer = net.JoinHostPort(strings.Trim(c.Peer, "[]"), peer.DefaultPort)
 	}
@@ -124,6 +126,7 @@ func (c *Client) Locate() error {
 	if c.Peer != "" && trusted {
 		return nil
 	}
+
 	usual := cmp.Or(c.Peer, runfile.FromHere(c.peerListen))
 	if trusted {
 		usual = cmp.Or(usual, config.DefaultPeer)
@@ -158,6 +161,7 @@ func (c *Client) Credentials(id string) (peer.Credentials, error) {
 		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, nil)
 		return cred, OrSudo(err)
 	}
+
 	token, err := c.Token()
 	if err != nil {
 		return nil, err
@@ -205,15 +209,18 @@ func Ask(ctx context.Context, call CallFunc, method, path string, request, respo
 		ctx, cancel = context.WithTimeout(ctx, Timeout)
 		defer cancel()
 	}
+
 	var body []byte
 	if request != nil {
 		if body, err = json.Marshal(request); err != nil {
 			return err
 		}
 	}
+
 	if body, err = call(ctx, method, path, body); err != nil || response == nil {
 		return err
 	}
+
 	if raw, ok := response.(*[]byte); ok {
 		*raw = body
 	} else if err := json.Unmarshal(body, response); err != nil {
@@ -239,6 +246,7 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	if err := c.Locate(); err != nil {
 		return nil, err
 	}
+
 	id := peer.CommandPrefix + rand.Text()
 	cred, err := c.Credentials(id)
 	if err != nil {
@@ -253,11 +261,13 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	self := func() peer.Hello {
 		return peer.Hello{Cluster: cluster.Load().(string), Node: id, Boot: id, Name: "command", Version: version}
 	}
+
 	// A link always listens, but no node learns this port.
 	link, err := peer.Listen(peer.Config{Listen: "localhost:0", Credentials: cred, Self: self})
 	if err != nil {
 		return nil, err
 	}
+
 	probing, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	node, err := link.Probe(probing, c.Peer)
@@ -269,6 +279,7 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 		link.Close()
 		return nil, fmt.Errorf("%w at %s (is `modmirror serve` running there? see --peer): %w", ErrNoNode, c.Peer, err)
 	}
+
 	cluster.Store(node.Cluster)
 	m := node.Member()
 	m.Address = c.Peer

@@ -36,6 +36,7 @@ func FindMember(v cluster.View, who string) (cluster.MemberView, error) {
 			found = append(found, m)
 		}
 	}
+
 	switch len(found) {
 	case 1:
 		return found[0], nil

@@ -76,10 +76,12 @@ func (s *Server) Locate() (others string, err error) {
 	if s.located = true; s.URL != "" {
 		return "", nil
 	}
+
 	// A directory from the environment or a file may be relative to the mirror's working directory.
 	if _, err := os.Stat(s.DataDir); isTyped(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
 		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses", s.DataDir)
 	}
+
 	scheme := "http"
 	if s.listenCert != "" {
 		scheme = "https"
@@ -90,6 +92,7 @@ func (s *Server) Locate() (others string, err error) {
 	if err != nil {
 		return "", config.Errorf("%v", err)
 	}
+
 	if r == nil {
 		if s.DataDir == "" && s.listen == "" {
 			if s.URL, err = loginURL(); s.URL != "" || err != nil {
@@ -111,10 +114,12 @@ func (s *Server) Locate() (others string, err error) {
 func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	body, err := s.Send(ctx, http.MethodGet, path, nil)
 	if !errors.Is(err, errLogin) || !s.here || s.TokenFile != "" {
 		return body, err
 	}
+
 	// This grants no extra rights: the holder of the cluster token could create any login.
 	node := Client{Peer: s.node.Peer, DataDir: s.node.DataDir, TokenFile: s.node.TokenFile, TLS: s.node.TLS}
 	if _, err := node.Credentials("command"); err != nil {
@@ -135,11 +140,13 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	if s.here {
 		client = *runfile.Client
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, strings.TrimSuffix(server, "/")+path, bytes.NewReader(question))
 	if err != nil {
 		return nil, config.Errorf("--server: %v", err)
 	}
 	maps.Copy(req.Header, header)
+
 	token, err := s.token(req.URL)
 	if err != nil {
 		return nil, err
@@ -148,6 +155,7 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 		req.Header.Set("Authorization", "Bearer "+token)
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
+
 	resp, err := client.Do(req)
 	if untrusted := new(tls.CertificateVerificationError); errors.As(err, &untrusted) {
 		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate", server, untrusted.Err)
@@ -166,10 +174,12 @@ func (s *Server) Send(ctx context.Context, method, path string, question []byte)
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 64<<20))
 	if err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", s.URL, err)
 	}
+
 	reason := bytes.TrimSpace(body[:min(len(body), 600)])
 	switch resp.StatusCode {
 	case http.StatusOK:
@@ -211,13 +221,16 @@ func (s *Server) token(u *url.URL) (string, error) {
 		l, err := loginFor(s.base())
 		return l.Token, err
 	}
+
 	if u.Scheme != "https" && !runfile.IsLoopback(net.JoinHostPort(u.Hostname(), "0")) {
 		return "", config.Errorf("--server %s: tokens are sent over https:// only", u.Redacted())
 	}
+
 	b, err := os.ReadFile(s.TokenFile)
 	if err != nil {
 		return "", config.Errorf("--token-file: %v", err)
 	}
+
 	token := strings.TrimSpace(string(b))
 	if token == "" || strings.ContainsAny(token, " \t\r\n") {
 		return "", config.Errorf("--token-file %s: want one token and nothing else", s.TokenFile)

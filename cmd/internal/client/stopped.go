@@ -24,6 +24,7 @@ func (c *Client) Stopped() (cat *replicate.Catalog, here bool, err error) {
 	if c.DataDir == "" && (cat != nil || locked) {
 		c.DataDir = dir
 	}
+
 	switch {
 	case c.Peer != "" && cat != nil:
 		return nil, false, cat.Close()

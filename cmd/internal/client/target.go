@@ -45,6 +45,7 @@ func (t *Target) UsesServer() (bool, error) {
 	case n.DataDir != "" || n.peerListen != "" || s.listen != "" || n.TokenFile != "" || !n.TLS.IsZero():
 		return false, nil
 	}
+
 	r, err := runfile.Find("", config.DefaultDataDir, func(runfile.Node) bool { return true })
 	if r != nil || err != nil { // on error, several nodes run, and Node.Locate lists them
 		return false, nil

@@ -43,6 +43,7 @@ func (c *Bucket) validate(isEdge bool) error {
 	case c.Keep < 0:
 		return Errorf("--bucket-keep must not be negative")
 	}
+
 	if _, err := s3.ParseAddress(c.URL); err != nil {
 		return Errorf("--bucket: %v", err)
 	}
@@ -93,6 +94,7 @@ func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 	if err != nil {
 		return nil, Errorf("address of the bucket: %v", err)
 	}
+
 	env := map[string]string{}
 	for _, v := range os.Environ() {
 		if name, value, _ := strings.Cut(v, "="); strings.HasPrefix(name, "AWS_") {
@@ -100,6 +102,7 @@ func (c *S3) Client(build Build, address string) (*s3.Store, error) {
 		}
 	}
 	home, _ := os.UserHomeDir() // a service may have none
+
 	store, err := s3.Open(parsed, s3.Config{
 		Endpoint: c.Endpoint, Region: c.Region, CAFile: c.CAFile, Addressing: c.Addressing,
 		Encryption: c.Encryption, KMSKey: c.KMSKey, AccessKeyFile: c.AccessKeyFile, SecretKeyFile: c.SecretKeyFile,

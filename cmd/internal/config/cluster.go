@@ -99,6 +99,7 @@ func (c *Cluster) IgnoreEmptyToken() error {
 	if b, err := os.ReadFile(c.TokenFile); err != nil || len(bytes.TrimSpace(b)) > 0 {
 		return nil // the node reports an unreadable file when it needs the token
 	}
+
 	alone := *c
 	alone.TokenFile = ""
 	if alone.Clustered() && c.TLS.IsZero() {
@@ -127,6 +128,7 @@ func (c *Cluster) validate() error {
 			return Errorf("%s %q: want at most 63 letters, digits, dots, dashes and underscores", flag, name)
 		}
 	}
+
 	switch {
 	case c.Expect != 0 && c.Expect != 1 && c.Expect != 3 && c.Expect != 5:
 		return Errorf("--bootstrap-expect %d: want 1, 3 or 5: an even number survives no more failures than one fewer", c.Expect)
@@ -147,6 +149,7 @@ func (c *Cluster) validate() error {
 	case c.OnLoss != LossPassThrough && c.OnLoss != LossFail:
 		return Errorf("--on-quorum-loss %q: want %s or %s", c.OnLoss, LossPassThrough, LossFail)
 	}
+
 	if _, err := peer.ParseSeeds(c.Join); err != nil {
 		return Errorf("%v", err)
 	}
@@ -155,6 +158,7 @@ func (c *Cluster) validate() error {
 	} else if _, err := net.LookupPort("tcp", port); err != nil {
 		return Errorf("--peer-listen %s: %q is not a port", c.PeerAddress(), port)
 	}
+
 	if err := c.validateTrust(); err != nil {
 		return err
 	}
@@ -176,6 +180,7 @@ func (c *Cluster) validateTrust() error {
 	if !t.IsZero() && c.TokenFile != "" {
 		return Errorf("--cluster-token-file and --peer-cert: set one or the other, not both; %s", NotForHTTPS)
 	}
+
 	if c.TokenFile != "" || !t.IsZero() {
 		return nil
 	}

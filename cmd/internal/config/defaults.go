@@ -41,6 +41,7 @@ func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(flags); err != nil {
 		return err
 	}
+
 	exists := func(file string) bool {
 		_, err := os.Stat(file)
 		return !errors.Is(err, fs.ErrNotExist)
@@ -50,9 +51,11 @@ func (u Unit) Load(flags *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 			SetSource(f, FromUnit)
 		}
 	}
+
 	if !exists(u.Running) {
 		return Load(flags, all)
 	}
+
 	if exists(u.Config) {
 		assume("config", u.Config)
 	}

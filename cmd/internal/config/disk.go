@@ -100,6 +100,7 @@ func (t *Threshold) Set(s string) error {
 		*t = Threshold{percent: p}
 		return nil
 	}
+
 	b, err := units.ParseSize(s)
 	if err != nil {
 		return fmt.Errorf("%w, or a part of the disk such as 5%%", err)

@@ -83,6 +83,7 @@ func (c *Node) validateEdge() error {
 	case c.IsCache() && c.Bucket.CacheSize < minEdgeCache:
 		return Errorf("--cache-size: an edge needs a limit for its zips, such as 20GB; for a full copy, use --keep-all")
 	}
+
 	conflicts := c.centreConflicts()
 	if c.IsCache() {
 		conflicts = append(conflicts, c.edgeConflicts()...)

@@ -23,6 +23,7 @@ func (b Build) Upstream(ctx context.Context, setting string) (list, saidBy strin
 	if v := os.Getenv("GOPROXY"); v != "" {
 		return v, "$GOPROXY", nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "go", "env", "GOPROXY").Output(); err == nil {

@@ -13,6 +13,7 @@ func Group(fs *pflag.FlagSet, title string, declare func(*pflag.FlagSet)) {
 	added := pflag.NewFlagSet("", pflag.ContinueOnError)
 	added.SortFlags = false
 	declare(added)
+
 	added.VisitAll(func(f *pflag.Flag) {
 		if f.Annotations[groupKey] == nil {
 			_ = added.SetAnnotation(f.Name, groupKey, []string{title}) // it fails for an unknown flag only
@@ -32,10 +33,12 @@ func Sections(fs *pflag.FlagSet) []Section {
 	all := []Section{{Title: "Flags"}}
 	defer func(sorted bool) { fs.SortFlags = sorted }(fs.SortFlags)
 	fs.SortFlags = false
+
 	fs.VisitAll(func(f *pflag.Flag) {
 		if f.Hidden || f.Name == "help" {
 			return
 		}
+
 		i := 0
 		if title := f.Annotations[groupKey]; title != nil {
 			if i = slices.IndexFunc(all, func(s Section) bool { return s.Title == title[0] }); i < 0 {
@@ -44,5 +47,6 @@ func Sections(fs *pflag.FlagSet) []Section {
 		}
 		all[i].Flags = append(all[i].Flags, f)
 	})
+
 	return slices.DeleteFunc(all, func(s Section) bool { return len(s.Flags) == 0 })
 }

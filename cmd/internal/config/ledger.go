@@ -34,6 +34,7 @@ func (s *Ledger) validate() error {
 	if s.Keep > 0 && (s.Size < 1e6 || s.Size > 16e9) {
 		return errors.New("--ledger-size must be between 1MB and 16GB")
 	}
+
 	for _, target := range s.RefusalsTo {
 		if _, err := ledger.NewNotifier(target); err != nil {
 			return fmt.Errorf("--refusals-to: %w", err)

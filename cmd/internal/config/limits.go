@@ -31,6 +31,7 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 	fs.IntVar(&l.Fetches, "max-fetches", 64, "maximum `number` of concurrent fetches, counted separately for zips and other files")
 	fs.IntVar(&l.Waiting, "max-waiting", 1024, "maximum `number` of running and queued fetches; further requests get 503")
 	fs.IntVar(&l.PerHost, "max-per-upstream", 64, "maximum `number` of concurrent requests to one upstream host")
+
 	l.CacheMiB = 64
 	fs.Var((*MiB)(&l.CacheMiB), "cache-memory", "memory cache for .info files, go.mod files and small zips, in `MiB` or with a unit")
 	fs.DurationVar(&l.RetryFor, "retry-for", retry.DefaultWindow, "how long a client waits while the mirror repeats a request that another host fails; 0: not at all")
@@ -58,6 +59,7 @@ func (l *Limits) validate() error {
 			return Errorf("--%s: want a number from 1 to %d", name, 1<<20)
 		}
 	}
+
 	for name, d := range map[string]time.Duration{
 		"client-wait": l.ClientWait, "fetch-timeout": l.Fetch, "zip-timeout": l.Zip, "lookup-timeout": l.Lookup,
 	} {

@@ -49,10 +49,12 @@ func Load(fs *pflag.FlagSet, all func(*pflag.FlagSet)) error {
 	if err := SetFromEnv(fs); err != nil {
 		return err
 	}
+
 	f := fs.Lookup("config")
 	if f == nil || f.Value.String() == "" {
 		return nil
 	}
+
 	data, err := os.ReadFile(f.Value.String())
 	if errors.Is(err, os.ErrPermission) {
 		return Errorf("config file: %v; run this command as root (sudo), or let this user read the file", err)
@@ -105,6 +107,7 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 		if !ok || v == "" || f.Changed || f.Name == "help" {
 			return
 		}
+
 		if err := fs.Set(f.Name, v); err != nil {
 			errs = append(errs, Errorf("%s=%q: %v", Variable(f.Name), v, ValueError(f, err)))
 		}
@@ -137,9 +140,11 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 	if top.Kind != yaml.MappingNode {
 		return Errorf("config file %s:%d: expected settings as `name: value`", file, top.Line)
 	}
+
 	scratch := pflag.NewFlagSet("", pflag.ContinueOnError)
 	all(scratch)
 	Typed(scratch)
+
 	seen := make(map[string]int)
 	for i := 0; i < len(top.Content); i += 2 {
 		key, value := top.Content[i], top.Content[i+1]
@@ -148,16 +153,19 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 			return Errorf("config file %s:%d: %q is already set in line %d", file, key.Line, key.Value, first)
 		}
 		seen[name] = key.Line
+
 		if scratch.Lookup(key.Value) != nil && fs.Lookup(key.Value) == nil {
 			continue
 		}
 		if err := checkPlain(value); err != nil {
 			return fileError(file, key, err)
 		}
+
 		// Check the value on scratch flags, so that a mistake is reported even if it is overridden.
 		if err := setFromNode(scratch, key.Value, value); err != nil {
 			return fileError(file, key, err)
 		}
+
 		source := fmt.Sprintf("%s:%d", file, key.Line)
 		if f := fs.Lookup(key.Value); f.Changed {
 			if hasMappings(value) && Source(f) != source { // overriding the mappings would make their modules public
@@ -166,6 +174,7 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 			}
 			continue
 		}
+
 		if err := setFromNode(fs, key.Value, value); err != nil {
 			return fileError(file, key, err)
 		}
@@ -189,10 +198,12 @@ func setFromNode(fs *pflag.FlagSet, name string, value *yaml.Node) error {
 	if f == nil {
 		return fmt.Errorf("unknown setting %q%s", name, Suggest(name, Names(fs, "")))
 	}
+
 	if v, ok := f.Value.(nodeValue); ok && (value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode) {
 		f.Changed = true
 		return v.SetNode(value)
 	}
+
 	var text string
 	switch list, isList := f.Value.(pflag.SliceValue); {
 	case value.Kind == yaml.ScalarNode:
@@ -212,12 +223,14 @@ func setFromNode(fs *pflag.FlagSet, name string, value *yaml.Node) error {
 	default:
 		return fmt.Errorf("%s: expected a plain value, not a list or `key: value`", name)
 	}
+
 	if value.Tag == nullTag {
 		return fmt.Errorf("%s: there is no value; leave the setting out for its default", name)
 	}
 	if f.Value.Type() == "bool" && !isBool(value) {
 		return fmt.Errorf("%s: %q: want true or false", name, text)
 	}
+
 	if err := fs.Set(name, text); err != nil {
 		return fmt.Errorf("%s: %q: %v", name, text, ValueError(f, err))
 	}

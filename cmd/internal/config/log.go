@@ -80,6 +80,7 @@ func Redact(name, value string) string {
 	if !strings.Contains(value, "://") && name != "upstream" && name != "follow" && name != "sumdb" { // these need no scheme
 		return value
 	}
+
 	parts := strings.Split(value, "://")
 	for i, part := range parts {
 		if at := strings.LastIndex(part, "@"); at >= 0 {

@@ -65,6 +65,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 		fs.Var(&c.Private, "private", "refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
 		fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
 	})
+
 	Group(fs, "Clients", func(fs *pflag.FlagSet) {
 		fs.StringVar(&c.ListenCert, "listen-cert", "", "serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
 		fs.StringVar(&c.ListenKey, "listen-key", "", "PEM `file` with the private key for --listen-cert")
@@ -72,14 +73,17 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 		fs.StringVar(&c.ProgramDir, "program-dir", "", "`directory` with modmirror for other systems, named as in a release; /account offers these programs")
 		c.Access.flags(fs)
 	})
+
 	Group(fs, "Caching", func(fs *pflag.FlagSet) {
 		fs.DurationVar(&c.ListTTL, "list-ttl", time.Minute, "how long version lists and @latest are cached")
 		fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second, "how long a 404 of the upstream is cached, at most 1m")
 		fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false, "do not prefetch the files that a client will probably request next")
 	})
+
 	Group(fs, "Cluster", c.Cluster.flags)
 	Group(fs, "Following another mirror", c.Follow.flags)
 	Group(fs, "Obeying a centre", c.Edge.flags)
+
 	Group(fs, "Disk", func(fs *pflag.FlagSet) {
 		c.LowDisk = DefaultThreshold
 		fs.Var(&c.LowDisk, "low-disk", "warn if free space is below this `size`, such as 5% or 20GB; 0: only when the disk is full")
@@ -92,10 +96,12 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 		c.UncompressedSize = 10e9
 		fs.Var(&c.UncompressedSize, "uncompressed-size", "disk space for the repacked zips of /uncompressed; 0: send the original zips there")
 	})
+
 	Group(fs, "Bucket", c.Bucket.flags)
 	Group(fs, "Own checksum database", c.OwnSumDB.flags)
 	Group(fs, "Ledger and advisories", c.Ledger.flags)
 	Group(fs, "Malware", c.Malware.flags)
+
 	Group(fs, "Shutdown and logging", func(fs *pflag.FlagSet) {
 		fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second, "after SIGTERM, how long /readyz returns 503 before the port closes")
 		fs.DurationVar(&c.DrainTime, "drain-timeout", 30*time.Second, "after --drain-delay, how long running requests may take to finish")
@@ -103,6 +109,7 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 		fs.StringVar(&c.LogLevel, "log-level", "info", "`debug|info|warn|error`: lowest level that is logged")
 		c.AccessLog.flags(fs)
 	})
+
 	Group(fs, "Limits", c.Limits.flags)
 	Typed(fs)
 }
@@ -112,6 +119,7 @@ func (c *Node) Validate() error {
 	if err := cmp.Or(c.OwnSumDB.validate(), c.validateEdge()); err != nil {
 		return err
 	}
+
 	if c.Listen == "" {
 		return Errorf("--listen: want an address such as localhost:3000")
 	}
@@ -121,6 +129,7 @@ func (c *Node) Validate() error {
 	if _, err := ParsePrefixes(c.PathPrefix); err != nil {
 		return Errorf("--path-prefix: %v", err)
 	}
+
 	if c.DataDir == "" {
 		return Errorf("--data-dir: a directory is needed")
 	}
@@ -138,6 +147,7 @@ func (c *Node) Validate() error {
 	if c.Follow.Once != nil && (c.Cluster.Expect > 1 || len(c.Cluster.Join) > 0) { // only one node follows, so the others would never exit
 		return Errorf("--once is for a mirror of one node: remove it in a cluster, and watch the progress with modmirror status")
 	}
+
 	if err := c.Cluster.validate(); err != nil {
 		return err
 	}
@@ -147,12 +157,14 @@ func (c *Node) Validate() error {
 	if err := c.Follow.validate(c.Offline, c.Cluster.NoUpstream); err != nil {
 		return err
 	}
+
 	if c.NotFoundTTL > time.Minute {
 		return Errorf("--not-found-ttl: at most one minute")
 	}
 	if err := c.Private.Validate(); err != nil {
 		return err
 	}
+
 	if _, port, err := net.SplitHostPort(c.Listen); err != nil {
 		return Errorf("--listen: %v; want host:port", err)
 	} else if _, err := net.LookupPort("tcp", port); err != nil {
@@ -203,6 +215,7 @@ func (c *Access) validate() error {
 			return Errorf("--%s %s: want 1m to 10 years, because people's tokens always expire", f.name, &f.value)
 		}
 	}
+
 	if _, err := fairshare.ParseProxies(c.Trusted); err != nil {
 		return Errorf("--trusted-proxies: %v", err)
 	}

@@ -58,6 +58,7 @@ func (o *Issuers) SetNode(list *yaml.Node) error {
 		if err := keys.read("oidc", n); err != nil {
 			return err
 		}
+
 		i.URL = oidc.CanonicalIssuer(i.URL)
 		*o = append(*o, i)
 		if err := oidc.Check(*o); err != nil {
@@ -95,6 +96,7 @@ func readRight(text string) (string, error) {
 		restore = append(restore, word, claim)
 		return word
 	})
+
 	pattern, _, err := readPattern(plain, true)
 	withClaims := strings.NewReplacer(restore...).Replace
 	if err != nil {
@@ -108,6 +110,7 @@ func readClaims(claims *yaml.Node, prefix string, into map[string][]string) (err
 	if claims.Kind != yaml.MappingNode {
 		return errors.New("expected `claim: pattern`")
 	}
+
 	for i := 0; i < len(claims.Content) && err == nil; i += 2 {
 		key, value := claims.Content[i], claims.Content[i+1]
 		name := prefix + key.Value
@@ -141,6 +144,7 @@ func textsOf(n *yaml.Node) (texts []string, err error) {
 	if n.Kind != yaml.SequenceNode {
 		n = &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{n}}
 	}
+
 	for _, e := range n.Content {
 		var text string
 		if err := textTo(&text)(e); err != nil {

@@ -66,6 +66,7 @@ func fingerprints(fs *pflag.FlagSet) map[string]string {
 			all[f.Name] = f.Value.String()
 		}
 	})
+
 	for _, name := range readAtStart {
 		if info, err := os.Stat(all[name]); err == nil && info.Mode().IsRegular() { // a pipe can be read only once
 			data, _ := os.ReadFile(all[name]) // the node reports an unreadable file when it starts
@@ -83,6 +84,7 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 		if f == nil || f.Changed {
 			continue
 		}
+
 		var err error
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			err = list.Replace(slices.Clone(s.Values))
@@ -92,6 +94,7 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 		if err != nil {
 			return Errorf("--%s (%s): %v", s.Name, s.Source+note, err)
 		}
+
 		f.Changed = true
 		if source := s.Source + note; source != FromFlag {
 			SetSource(f, source)
@@ -116,6 +119,7 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 	if err := Apply(fs, o.fixed, ""); err != nil {
 		return nil, err
 	}
+
 	file := fs.Lookup("config").Value.String()
 	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() { // reading a pipe could block
 		return nil, Errorf("config file %s: only a regular file can be read again; restart the node", file)
@@ -169,9 +173,11 @@ func (o *Origin) Started() *runfile.Started {
 	if o == nil {
 		return nil
 	}
+
 	s := &runfile.Started{User: &runfile.User{UID: os.Geteuid(), GID: os.Getegid()}}
 	s.User.Groups, _ = os.Getgroups() // Windows has none
 	s.Dir, _ = os.Getwd()             // commands ignore an empty directory
+
 	for _, setting := range o.fixed {
 		if setting.Name != "config" {
 			s.Settings = append(s.Settings, withoutCredentials(setting))
@@ -179,6 +185,7 @@ func (o *Origin) Started() *runfile.Started {
 			s.Config, _ = filepath.Abs(file)
 		}
 	}
+
 	for _, name := range slices.Concat(networkVariables, secretVariables) {
 		switch value := os.Getenv(name); {
 		case value == "":

@@ -34,6 +34,7 @@ func readPattern(text string, opens bool) (pattern string, repaired bool, err er
 	default:
 		text = p.String()
 	}
+
 	if host, _, _ := strings.Cut(text, "/"); !strings.Contains(host, "[") {
 		text = strings.ToLower(host) + text[len(host):]
 	}

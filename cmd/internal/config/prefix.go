@@ -42,6 +42,7 @@ func ParsePrefixes(paths []string) (Prefixes, error) {
 		}
 		list = append(list, p)
 	}
+
 	slices.SortFunc(list, func(a, b string) int { return len(b) - len(a) })
 	return list, nil
 }

@@ -43,6 +43,7 @@ func (o *oldProxy) read(n *yaml.Node) error {
 	if n.Kind == yaml.ScalarNode {
 		return textTo(&o.url)(n)
 	}
+
 	c := &o.credential
 	keys := fields{"url": textTo(&o.url), "token-file": pathTo(&c.Token), "user": textTo(&c.User),
 		"password-file": pathTo(&c.Password), "netrc-file": pathTo(&c.Netrc)}
@@ -101,6 +102,7 @@ func (p *Private) SetNode(list *yaml.Node) error {
 	if list.Kind != yaml.SequenceNode {
 		return errorAt(list, "private: expected a list: begin each entry with a dash, such as `- match: git.example.com`")
 	}
+
 	*p = nil
 	for _, n := range list.Content {
 		switch {
@@ -144,11 +146,13 @@ func (e *privateEntry) read(n *yaml.Node) error {
 	if err := keys.read("private", n); err != nil {
 		return err
 	}
+
 	reader = strings.ToLower(reader)
 	e.Served, e.Anyone = !e.Public, reader == "anyone"
 	e.Git = e.Served && e.upstream == ""
 	e.Pages = e.Git && e.git == ""
 	_ = e.readMatch() // Validate reports the error
+
 	if reason := e.mistake(reader); reason != "" {
 		return errorAt(n, "private: %s: %s", cmp.Or(e.Match, "an entry"), reason)
 	}
@@ -190,6 +194,7 @@ func (e *privateEntry) mistake(reader string) string {
 	case e.upstream != "":
 		return ""
 	}
+
 	rule, err := git.ParseRule(strings.TrimSuffix(e.Match, "/"), e.git)
 	if err == nil {
 		_, err = rule.In(e.directory)
@@ -240,6 +245,7 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 	if e.upstream != "" {
 		return upstream.OpenPrivate(e.Match, e.upstream, e.credential, c)
 	}
+
 	shared, err := clones()
 	if err != nil {
 		return nil, err
@@ -249,6 +255,7 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 	if err != nil || e.old.url == "" {
 		return s, err
 	}
+
 	if err := s.AddOldProxy(e.old.url, e.old.credential, c); err != nil {
 		s.Discard()
 		return nil, err
@@ -265,6 +272,7 @@ func (p Private) Validate() error {
 		if err := e.readMatch(); err != nil {
 			return Errorf("--private: pattern %v%s", err, e.lineNote())
 		}
+
 		key := strings.ToLower(e.Match)
 		if other, twice := first[key]; twice && (e.line > 0 || other.line > 0) {
 			return Errorf("--private: the pattern %q appears twice%s%s: leave one out", e.Match, other.lineNote(), e.lineNote())
@@ -274,6 +282,7 @@ func (p Private) Validate() error {
 			served += len(e.Match)
 		}
 	}
+
 	if served > maxServed {
 		return Errorf("--private: the patterns of the entries with a source have %d bytes, more than %d: name fewer, shorter ones", served, maxServed)
 	}
@@ -305,6 +314,7 @@ func (p Private) Modules() *private.List {
 			entries = append(entries, e.Entry)
 		}
 	}
+
 	l, err := private.New(entries...)
 	if err != nil {
 		panic(err) // Validate is stricter

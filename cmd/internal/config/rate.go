@@ -87,6 +87,7 @@ func (s *Schedule) Set(text string) error {
 	var next Schedule
 	next.text = text
 	taken := map[string]*[minutesADay]bool{}
+
 	for entry := range strings.SplitSeq(text, ",") {
 		if entry = strings.TrimSpace(entry); entry == "" && text == "" {
 			continue
@@ -106,6 +107,7 @@ func (s *Schedule) Set(text string) error {
 		}
 		next.windows = append(next.windows, w)
 	}
+
 	*s = next
 	return nil
 }
@@ -121,6 +123,7 @@ func parseWindow(s string) (w window, err error) {
 	if !ok {
 		return w, fmt.Errorf("want a window and its limit, such as 22:00-06:00=unlimited or 12:00-13:00=50mbit")
 	}
+
 	when, place, hasPlace := strings.Cut(strings.TrimSpace(when), "@")
 	w.location = time.Local
 	if hasPlace {
@@ -128,6 +131,7 @@ func parseWindow(s string) (w window, err error) {
 			return w, fmt.Errorf("%q is not a time zone such as UTC or Europe/Berlin: %v", place, err)
 		}
 	}
+
 	from, to, ok := strings.Cut(when, "-")
 	if !ok {
 		return w, fmt.Errorf("%q: want two times, such as 22:00-06:00", when)

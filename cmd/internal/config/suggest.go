@@ -43,6 +43,7 @@ func Suggest(word string, names []string) string {
 			best, least = name, d
 		}
 	}
+
 	if best == "" {
 		return ""
 	}
@@ -55,6 +56,7 @@ func distance(a, b string) int {
 	for j := range row {
 		row[j] = j
 	}
+
 	for i := range len(a) {
 		diagonal := row[0]
 		row[0]++

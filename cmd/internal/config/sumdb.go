@@ -18,6 +18,7 @@ func ParseDatabases(list []string) ([]sumdb.Spec, error) {
 		if err != nil {
 			return nil, Errorf("--sumdb: %v", err)
 		}
+
 		if names[spec.Name] {
 			return nil, Errorf("--sumdb: %s is named twice", spec.Name)
 		}
@@ -59,6 +60,7 @@ func (c *OwnSumDB) Read(databases []string) (db own.Config, witnesses []witness.
 	if witnesses, err = witness.ParseSpecs(c.Witnesses); err != nil {
 		return db, nil, Errorf("--own-sumdb-witness: %v", err)
 	}
+
 	specs, err := ParseDatabases(databases)
 	for _, spec := range specs {
 		db.Public = append(db.Public, spec.Name)

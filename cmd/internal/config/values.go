@@ -67,6 +67,7 @@ func (m *MiB) Set(text string) error {
 		*m = MiB(n)
 		return nil
 	}
+
 	n, err := units.ParseSize(text)
 	if err == nil {
 		*m = MiB(min((n+1<<20-1)>>20, math.MaxInt32))
@@ -104,6 +105,7 @@ func (l list) Set(text string) error {
 	if err := l.sliceValue.Set(joinLines(text)); err != nil {
 		return err
 	}
+
 	items := l.GetSlice()
 	for i := range items {
 		items[i] = strings.TrimSpace(items[i])
@@ -116,6 +118,7 @@ func joinLines(text string) string {
 	if !strings.Contains(text, "\n") {
 		return text
 	}
+
 	var items []string
 	for line := range strings.Lines(text) {
 		if line = strings.TrimSuffix(strings.TrimSpace(line), ","); line != "" && line[0] != '#' {

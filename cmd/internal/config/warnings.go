@@ -41,6 +41,7 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 		if !f.Changed || newNames[f.Name] != "" {
 			return
 		}
+
 		var remarks []string
 		switch v := f.Value.(type) {
 		case warner:
@@ -55,12 +56,14 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 		default:
 			remarks = textWarnings(v.String())
 		}
+
 		if doubt := traps[f.Name]; doubt.form != nil && doubt.form.MatchString(f.Value.String()) {
 			remarks = append(remarks, doubt.remark)
 		}
 		if other := fs.Lookup(needs[f.Name]); other != nil && other.Value.String() == other.DefValue && f.Value.String() != f.DefValue {
 			remarks = append(remarks, "it has no effect without --"+other.Name)
 		}
+
 		for _, remark := range remarks {
 			warnings = append(warnings, fmt.Sprintf("--%s%s: %s", f.Name, sourceNote(f), remark))
 		}

@@ -48,6 +48,7 @@ func (f fields) read(what string, n *yaml.Node) error {
 	if n.Kind != yaml.MappingNode {
 		return errorAt(n, "%s: expected `key: value`", what)
 	}
+
 	seen := map[string]int{}
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
@@ -55,6 +56,7 @@ func (f fields) read(what string, n *yaml.Node) error {
 		if !ok || key.Kind != yaml.ScalarNode {
 			return errorAt(key, "%s: unknown key %q; the keys are %s", what, key.Value, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
 		}
+
 		if first, ok := seen[key.Value]; ok {
 			return errorAt(key, "%s: %q is already set in line %d", what, key.Value, first)
 		}
@@ -62,6 +64,7 @@ func (f fields) read(what string, n *yaml.Node) error {
 		if value.Kind != yaml.ScalarNode && value.Kind != yaml.MappingNode && value.Kind != yaml.SequenceNode || value.Tag == nullTag {
 			return errorAt(key, "%s: %s has no value; write one, or leave the key out", what, key.Value)
 		}
+
 		if err := set(value); err != nil {
 			if at := (*lineError)(nil); errors.As(err, &at) {
 				return err
@@ -113,6 +116,7 @@ func checkPlain(n *yaml.Node) error {
 	case n.Kind == yaml.ScalarNode && n.Value == "" && !strings.HasPrefix(n.Tag, "!!"):
 		return errorAt(n, "YAML reads a value that begins with ! as a tag; to exempt modules from a private entry, write `public: true`")
 	}
+
 	for _, child := range n.Content {
 		if err := checkPlain(child); err != nil {
 			return err

@@ -40,12 +40,14 @@ func generate(root *cobra.Command, binary, dir string) error {
 	if err != nil {
 		return fmt.Errorf("read the build information of %s: %w", binary, err)
 	}
+
 	var bash, zsh, fish, bom bytes.Buffer
 	err = errors.Join(root.GenBashCompletionV2(&bash, true), root.GenZshCompletion(&zsh), root.GenFishCompletion(&fish, true),
 		writeSBOM(&bom, root.Version, code, info))
 	if err != nil {
 		return err
 	}
+
 	files := map[string]string{
 		"bash-completion/completions/modmirror":    bash.String(),
 		"zsh/site-functions/_modmirror":            zsh.String(),
@@ -56,6 +58,7 @@ func generate(root *cobra.Command, binary, dir string) error {
 	for _, cmd := range commands(root) {
 		files["man/man1/"+pageName(cmd)+".1"] = manPage(cmd)
 	}
+
 	for name, text := range files {
 		path := filepath.Join(dir, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -20,12 +20,14 @@ func manPage(cmd *cobra.Command) string {
 	var p page
 	fmt.Fprintf(&p, ".TH %s 1 \"\" \"modmirror %s\"\n.nh\n.ad l\n", strings.ToUpper(pageName(cmd)), escape(cmd.Root().Version))
 	fmt.Fprintf(&p, ".SH NAME\n%s \\- %s\n", pageName(cmd), escape(cmd.Short))
+
 	usage := cmd.UseLine()
 	if cmd.HasSubCommands() {
 		usage = cmd.CommandPath() + " COMMAND [flags]"
 	}
 	p.section("SYNOPSIS", usage)
 	p.section("DESCRIPTION", cmp.Or(cmd.Long, cmd.Short+"."))
+
 	if cmd.HasSubCommands() {
 		p.section("COMMANDS", "")
 		for _, g := range help.Groups(cmd) {
@@ -39,14 +41,17 @@ func manPage(cmd *cobra.Command) string {
 			}
 		}
 	}
+
 	p.options(config.Sections(cmd.Flags()))
 	if cmd.Example != "" {
 		p.section("EXAMPLES", cmd.Example)
 	}
+
 	if cmd.HasParent() {
 		p.section("SEE ALSO", pageName(cmd.Parent())+"(1)")
 		return p.String()
 	}
+
 	p.section("FILES", "")
 	p.item("/etc/modmirror/modmirror.yaml", "", "Settings of the systemd service")
 	p.item("/etc/modmirror/environment", "", "Its environment variables, such as HTTPS_PROXY")
@@ -82,6 +87,7 @@ func (p *page) options(sections []config.Section) {
 	if len(sections) > 0 {
 		p.section("OPTIONS", "")
 	}
+
 	for _, s := range sections {
 		if len(sections) > 1 {
 			fmt.Fprintf(p, ".SS %s\n", escape(s.Title))
@@ -109,6 +115,7 @@ func escape(text string) string {
 	if strings.HasPrefix(text, ".") {
 		b.WriteString(`\&`)
 	}
+
 	for _, r := range text {
 		switch {
 		case glyphs[r] != "":

@@ -49,6 +49,7 @@ func readBuildInfo(binary string) (*debug.BuildInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	info := new(debug.BuildInfo)
 	return info, json.Unmarshal(out, info)
 }
@@ -62,6 +63,7 @@ func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo
 			app.Properties = append(app.Properties, property{"modmirror:" + s.Key, s.Value})
 		}
 	}
+
 	libraries := []component{newComponent("library", "stdlib", strings.TrimPrefix(info.GoVersion, "go"))}
 	refs := []string{libraries[0].Ref}
 	for _, m := range info.Deps {
@@ -70,6 +72,7 @@ func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo
 		c.Properties = []property{{"modmirror:go.sum", m.Sum}} // an h1 sum is not the hash of a file
 		libraries, refs = append(libraries, c), append(refs, c.Ref)
 	}
+
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
 	return enc.Encode(map[string]any{

@@ -44,10 +44,12 @@ func Settings(serve *pflag.FlagSet) string {
 			if f.Name == "config" {
 				continue
 			}
+
 			value, text := help.Describe(f)
 			if strings.Contains(value, "|") {
 				text = value + ": " + text
 			}
+
 			own := forService[f.Name]
 			b.WriteString(title + "\n" + comment(text) + comment(own.note))
 			title = ""
@@ -71,6 +73,7 @@ func yamlDefault(f *pflag.Flag) string {
 	if _, entries := f.Value.(interface{ SetNode(*yaml.Node) error }); entries {
 		return "[]"
 	}
+
 	if plainScalar.MatchString(value) {
 		return value
 	}
@@ -86,6 +89,7 @@ func comment(text string) string {
 		}
 		line += " " + word
 	}
+
 	if line == "" {
 		return ""
 	}

@@ -53,15 +53,18 @@ func (p *bucketProbe) run(ctx context.Context) {
 	if err := p.try(ctx, Fail, "s3:ListBucket", p.list); err != nil && !errors.Is(err, fs.ErrPermission) {
 		return // the other requests would fail alike
 	}
+
 	if p.try(ctx, Fail, "s3:PutObject", p.put) != nil {
 		_ = p.try(ctx, Fail, "s3:GetObject", p.gone)
 		return
 	}
+
 	_ = p.try(ctx, Fail, "s3:GetObject", p.get)
 	p.conditional(ctx)
 	if p.try(ctx, Fail, "s3:DeleteObject", p.delete) != nil {
 		return
 	}
+
 	var kept int
 	_ = p.try(ctx, Warn, "s3:ListBucketVersions", func(ctx context.Context) (err error) {
 		kept, err = p.store.Versions(ctx, p.name)
@@ -76,6 +79,7 @@ func (p *bucketProbe) run(ctx context.Context) {
 func (p *bucketProbe) try(ctx context.Context, bad Status, permission string, request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
+
 	err := request(ctx)
 	switch {
 	case err == nil:
@@ -108,10 +112,12 @@ func (p *bucketProbe) get(ctx context.Context) error {
 		return err
 	}
 	defer body.Close()
+
 	data, err := io.ReadAll(io.LimitReader(body, 1<<10))
 	if err == nil && string(data) != p.name {
 		return errors.New("the server returns other bytes than it got")
 	}
+
 	// If s3:ListBucket is limited to a prefix, all other requests work, and only this one is refused.
 	if _, errAbsent := p.store.Stat(ctx, p.name+"-absent"); !errors.Is(errAbsent, fs.ErrNotExist) {
 		return cmp.Or(err, errAbsent)
@@ -142,6 +148,7 @@ func (p *bucketProbe) delete(ctx context.Context) error {
 func (p *bucketProbe) conditional(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
+
 	switch err := p.store.Create(ctx, p.name, []byte(p.name)); {
 	case errors.Is(err, bucket.ErrExists):
 		p.ok("bucket", "the server honours conditional writes")

@@ -15,6 +15,7 @@ func (e *exam) centre(ctx context.Context) {
 	if e.Centre == "" {
 		return
 	}
+
 	const newToken = "run modmirror token add NAME --edge at the centre, and write its output into the token file"
 	var secret string
 	file, err := credential.Open(credential.Files{Token: e.CentreTokenFile}, "", nil)
@@ -31,6 +32,7 @@ func (e *exam) centre(ctx context.Context) {
 		return
 	}
 	defer list.Close()
+
 	source := list.Entries()[0]
 	if _, err := e.get(ctx, source.Below(""), "/healthz"); err != nil {
 		e.failed("upstream", "--edge or --follow", err)

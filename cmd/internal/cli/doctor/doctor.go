@@ -138,6 +138,7 @@ func Run(ctx context.Context, c Config) Report {
 		wg.Go(func() { check(ctx) })
 	}
 	wg.Wait()
+
 	for _, check := range checks {
 		if !slices.ContainsFunc(e.report, func(f Finding) bool { return f.Check == check }) {
 			e.add(Skip, check, "", "%s", cmp.Or(notChecked[check], "the node has no upstream access"))

@@ -24,6 +24,7 @@ func (e *exam) disk(ctx context.Context) {
 		defer close(done)
 		probe.dataDir()
 	}()
+
 	select {
 	case <-done:
 		e.merge(&probe)
@@ -40,6 +41,7 @@ func (e *exam) dataDir() {
 		}
 		dir, absent = filepath.Dir(dir), " (not created yet)"
 	}
+
 	const makeRoom = "enlarge the disk or free space; see docs/disk.md"
 	switch took, err := timeWrite(dir); {
 	case disk.IsFull(err):
@@ -53,9 +55,11 @@ func (e *exam) dataDir() {
 	default:
 		e.ok("disk", "%s%s is writable, fsync took %v", e.DataDir, absent, took)
 	}
+
 	if name := unfitFileSystem(dir); name != "" {
 		e.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", e.DataDir, name)
 	}
+
 	room, known := disk.ReadUsage(dir)
 	switch minBytes, minFiles := e.LowDisk.Of(room); {
 	case !known:
@@ -75,6 +79,7 @@ func timeWrite(dir string) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	start := time.Now()
 	_, err = f.Write(make([]byte, 4096))
 	err = errors.Join(err, f.Sync())
@@ -112,11 +117,13 @@ func (e *exam) certificate(flag, certFile, keyFile string) {
 	if certFile == "" {
 		return
 	}
+
 	pair, err := credential.LoadKeyPair(certFile, keyFile)
 	if err != nil {
 		e.add(Fail, "tls", "provide a PEM certificate and its key, readable for the node's user", "%s %s: %v", flag, certFile, err)
 		return
 	}
+
 	const renew = "renew the certificate; the node reloads it automatically"
 	from, until := pair.Leaf.NotBefore, pair.Leaf.NotAfter
 	switch left := time.Until(until); {

@@ -52,13 +52,16 @@ func (e *exam) signingKey(key *own.Key) {
 			e.add(Fail, "own-sumdb", "remove it from --sumdb", "%s is also listed as a public database", key.Name)
 		}
 	}
+
 	if info, err := os.Stat(key.File); err == nil && info.Mode()&0o006 != 0 && runtime.GOOS != "windows" {
 		e.add(Warn, "own-sumdb", "set its mode to 600", "%s is open to all users", key.File)
 	}
+
 	dir := filepath.Dir(key.File)
 	if key.Cluster == "" && !e.mayWrite(key.File) {
 		e.add(Warn, "own-sumdb", `if the key is unused, add the line "cluster ID" with the id from modmirror status`, "%s names no cluster, and the node cannot write it", key.File)
 	}
+
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/own-sumdb.md"
 	switch {
 	case len(e.Witnesses) > 0, e.OwnSumDBBucket: // these detect a rollback too
@@ -105,6 +108,7 @@ func (e *exam) witness(ctx context.Context, w witness.Spec) {
 		return
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode >= 500 || resp.StatusCode/100 == 3 {
 		e.add(Warn, "own-sumdb", advice, "witness %s answers with status %d", name, resp.StatusCode)
 		return
@@ -121,6 +125,7 @@ func (e *exam) ownNames(ctx context.Context) {
 	if err != nil || json.Unmarshal(data, &st) != nil || st.OwnSumDB == nil {
 		return
 	}
+
 	for _, n := range st.OwnSumDB.Names {
 		if problems := n.Warnings(); len(problems) > 0 {
 			e.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problems[0])

@@ -43,6 +43,7 @@ func (e *exam) peers(ctx context.Context) {
 	if len(views) == 0 {
 		return
 	}
+
 	first := views[0]
 	for _, v := range views {
 		if v.Cluster != first.Cluster {
@@ -81,10 +82,12 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 	if _, own, _ := net.SplitHostPort(listen); port != own {
 		return false
 	}
+
 	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host) // the later dial reports a DNS failure
 	if bound, err := net.ResolveTCPAddr("tcp", listen); err == nil && bound.IP != nil && !bound.IP.IsUnspecified() {
 		return slices.ContainsFunc(ips, bound.IP.Equal)
 	}
+
 	interfaces, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(ips, net.IP.IsLoopback) || slices.ContainsFunc(interfaces, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
@@ -96,6 +99,7 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 func (e *exam) visit(ctx context.Context, c client.Client, addrs []string) []cluster.View {
 	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
 	defer cancel()
+
 	views := make([]cluster.View, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {

@@ -42,6 +42,7 @@ func (e *exam) sources(ctx context.Context) {
 		return
 	}
 	defer list.Close()
+
 	var wg sync.WaitGroup
 	if len(list.Entries()) == 0 {
 		e.add(Skip, "upstream", "", "--upstream names no module proxy")
@@ -65,6 +66,7 @@ func (e *exam) proxy(ctx context.Context, site *upstream.Site) {
 		e.add(Warn, "upstream", "name a public module with --module", "%s was not asked: %s is not a public module", site, e.Module)
 		return
 	}
+
 	path := "/" + escaped + "/@v/list"
 	body, err := e.get(ctx, site, path)
 	versions := strings.Fields(string(body))
@@ -85,6 +87,7 @@ func (e *exam) proxy(ctx context.Context, site *upstream.Site) {
 func (e *exam) date(ctx context.Context, site *upstream.Site, path string) {
 	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
 	defer cancel()
+
 	asked := time.Now()
 	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
@@ -134,6 +137,7 @@ func (e *exam) head(ctx context.Context, site *upstream.Site, spec sumdb.Spec) b
 		e.failed("sumdb", "--sumdb", err)
 		return false
 	}
+
 	tree, err := verifyHead(signed, spec.Key)
 	if err != nil {
 		e.add(Fail, "sumdb", "check the key in --sumdb; if it is correct, do not trust this source", "invalid tree head from %s: %v", site, err)
@@ -238,6 +242,7 @@ func (e *exam) private(ctx context.Context) {
 		case err != nil:
 			e.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
 		}
+
 		for _, s := range sources {
 			if !e.isBlocked(ctx, s) {
 				e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE",
@@ -249,6 +254,7 @@ func (e *exam) private(ctx context.Context) {
 			s.Close()
 		}
 	}
+
 	switch {
 	case !needsGit:
 		e.add(Skip, "git", "", "no source uses git")

@@ -23,9 +23,11 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 		}
 	})
 	root.SetFlagErrorFunc(flagError)
+
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	checkArgs(root)
+
 	if err := root.ExecuteContext(ctx); err != nil {
 		return err
 	}
@@ -37,11 +39,13 @@ func checkArgs(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		checkArgs(sub)
 	}
+
 	c.InitDefaultHelpFlag() // otherwise cobra reads "serve" in "--help serve" as the flag's value
 	check := c.Args
 	if check == nil {
 		check = cobra.NoArgs
 	}
+
 	c.Args = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case cmd.Name() == "help":
@@ -50,10 +54,12 @@ func checkArgs(c *cobra.Command) {
 		case cmd.HasSubCommands():
 			return unknownCommand(cmd, args)
 		}
+
 		err := check(cmd, args)
 		if err == nil {
 			return nil
 		}
+
 		reason := err.Error()
 		if len(args) == 0 {
 			reason = "missing argument"
@@ -72,6 +78,7 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	if !cmd.HasSubCommands() || len(args) == 0 {
 		return nil
 	}
+
 	var names []string
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
@@ -85,6 +92,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	if err := unknownCommand(cmd, cmd.Flags().Args()); err != nil {
 		return err
 	}
+
 	reason := err.Error()
 	if e, ok := errors.AsType[*pflag.NotExistError](err); ok {
 		name := cmp.Or(e.GetSpecifiedShortnames(), e.GetSpecifiedName()) // Go users write -listen

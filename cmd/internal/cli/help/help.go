@@ -62,6 +62,7 @@ func Groups(cmd *cobra.Command) (all []Group) {
 	if len(cmd.Groups()) > 0 {
 		rest.Title = "Other commands"
 	}
+
 	for _, g := range append(slices.Clip(cmd.Groups()), rest) {
 		commands := slices.DeleteFunc(slices.Clone(cmd.Commands()), func(sub *cobra.Command) bool {
 			return sub.GroupID != g.ID || !sub.IsAvailableCommand()
@@ -82,6 +83,7 @@ func Text(cmd *cobra.Command) string {
 	} else {
 		fmt.Fprintf(&b, "  %s\n", cmd.UseLine())
 	}
+
 	for _, g := range Groups(cmd) {
 		fmt.Fprintf(&b, "\n%s:\n", g.Title)
 		for _, sub := range g.Commands {
@@ -91,6 +93,7 @@ func Text(cmd *cobra.Command) string {
 	if cmd.Example != "" {
 		fmt.Fprintf(&b, "\nExamples:\n%s\n", cmd.Example)
 	}
+
 	for _, s := range config.Sections(cmd.Flags()) {
 		fmt.Fprintf(&b, "\n%s:\n", s.Title)
 		for _, f := range s.Flags {
@@ -99,6 +102,7 @@ func Text(cmd *cobra.Command) string {
 			if d := Default(f); !slices.Contains([]string{"", "0", "0s", "false"}, d) {
 				words = append(words, "(default "+d+")")
 			}
+
 			name := strings.TrimSpace("--" + f.Name + " " + value)
 			if f.Shorthand != "" {
 				name = "-" + f.Shorthand + ", " + name
@@ -106,6 +110,7 @@ func Text(cmd *cobra.Command) string {
 			row(&b, name, textColumn, words)
 		}
 	}
+
 	if cmd.HasSubCommands() {
 		fmt.Fprintf(&b, "\nRun \"%s COMMAND --help\" for the help of a command.\n", cmd.CommandPath())
 	}

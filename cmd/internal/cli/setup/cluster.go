@@ -25,10 +25,12 @@ func (m *Machine) found(ctx context.Context, d *directory, others []string) (pol
 			"To join its cluster, use the copy of the directory that has the file %s. For a new cluster, stop that node",
 			d.path, others[i], clusterName)
 	}
+
 	id, policy, err := m.openCluster(ctx, d)
 	if err := errors.Join(err, disk.GiveTree(m.DataDir)); err != nil {
 		return false, fmt.Errorf("create the cluster in %s: %w", m.DataDir, err)
 	}
+
 	// The id comes last, so that a directory with an id has all its keys.
 	if err = d.createKeys(id); err == nil {
 		err = disk.Replace(d.file(clusterName), []byte(id+"\n"))
@@ -36,6 +38,7 @@ func (m *Machine) found(ctx context.Context, d *directory, others []string) (pol
 	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil { // the operator may have used sudo
 		return false, fmt.Errorf("add the cluster to %s: %w", d.path, err)
 	}
+
 	d.cluster = id
 	return policy, nil
 }
@@ -45,18 +48,22 @@ func (m *Machine) found(ctx context.Context, d *directory, others []string) (pol
 func (m *Machine) openCluster(ctx context.Context, d *directory) (id string, policy bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	n, err := replicate.Open(ctx, replicate.Config{Dir: m.DataDir})
 	if err != nil {
 		return "", false, err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
+
 	if len(n.Table.Members()) != 1 || n.Cluster() == "" {
 		return "", false, errors.New("it belongs to a cluster with other nodes, and modmirror init is for a new mirror")
 	}
+
 	current, err := n.Policies.Policy(ctx, 0)
 	if err != nil || current.Version > 0 || d.policy == nil {
 		return n.Cluster(), false, err
 	}
+
 	first := catalog.PolicyCommand{Version: 1, By: m.Actor, Text: d.policy.Text, Keys: d.policy.Keys()}
 	return n.Cluster(), true, n.Policies.Apply(ctx, first)
 }
@@ -74,6 +81,7 @@ func (d *directory) createKeys(cluster string) error {
 		if err != nil {
 			return err
 		}
+
 		if key.Cluster != cluster {
 			return fmt.Errorf("%s was not made for this cluster: choose an unused name in own-sumdb-key-file", key.File)
 		}
@@ -112,6 +120,7 @@ func (m *Machine) checkJoin(ctx context.Context, d *directory, others []string) 
 	case slices.ContainsFunc(others, func(address string) bool { return m.Answers(ctx, address) }):
 		return nil
 	}
+
 	return fmt.Errorf("no other node of the cluster answers, so nothing is changed. "+
 		"Check that one of %s runs, and that the firewall opens this port. "+
 		"If the cluster has other machines, name one with --join HOST. If all nodes are lost, "+
@@ -128,6 +137,7 @@ func (m *Machine) storedCluster(ctx context.Context, ancestor string) (id string
 	} else if err != nil {
 		return "", false, err
 	}
+
 	st, statusErr := stored.Status(ctx)
 	isHeir, err = stored.Succeeds(ctx, ancestor)
 	return st.Cluster, isHeir, errors.Join(statusErr, err, stored.Close())

@@ -55,6 +55,7 @@ func readDirectory(dir string) (*directory, error) {
 	if _, err := peer.ReadToken(d.file(config.TokenName)); err != nil {
 		return nil, config.Errorf("%v", err)
 	}
+
 	text, err := readText(d.file(policyName))
 	if err == nil {
 		d.policy, err = policy.Parse([]byte(text))
@@ -62,10 +63,12 @@ func readDirectory(dir string) (*directory, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, config.Errorf("%s: %v", d.file(policyName), err)
 	}
+
 	if text, err = readText(d.file(clusterName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	d.cluster = strings.TrimSpace(text)
+
 	return d, cmp.Or(d.checkDataDir(), d.readFiles(), d.readTimers())
 }
 
@@ -97,10 +100,12 @@ func (d *directory) readSettings() error {
 	} else if err != nil {
 		return err
 	}
+
 	d.files[settingsName] = text
 	if d.config, err = parseSettings(file, text); err != nil {
 		return err
 	}
+
 	c := d.config.Cluster
 	d.listed = len(c.Join)
 	notPlain := func(entry string) bool { return checkHost(hostOf(entry)) != nil }
@@ -154,6 +159,7 @@ func (d *directory) readFiles() error {
 	if err := yaml.Unmarshal([]byte(d.files[settingsName]), &doc); err != nil {
 		return err
 	}
+
 	for _, name := range append(namedFiles(&doc), config.TokenName) {
 		isKey := slices.Contains(d.config.OwnSumDB.KeyFiles, etc+name)
 		want := "."
@@ -163,6 +169,7 @@ func (d *directory) readFiles() error {
 		if !fs.ValidPath(name) || path.Dir(name) != want {
 			return config.Errorf("%s names %s: move the file to %s", d.file(settingsName), etc+name, path.Join(etc, want))
 		}
+
 		text, err := readText(d.file(name))
 		switch {
 		case err == nil:
@@ -200,6 +207,7 @@ func readText(file string) (string, error) {
 	} else if !info.Mode().IsRegular() || info.Size() > maxFile {
 		return "", fmt.Errorf("%s is not a regular file of at most 1 MiB", file)
 	}
+
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return "", err
@@ -208,6 +216,7 @@ func readText(file string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s:%w", file, err)
 	}
+
 	if strings.TrimSpace(text) == "" {
 		return "", fmt.Errorf("%s is empty", file)
 	}

@@ -42,6 +42,7 @@ func (m *Machine) missingFiles(d *directory) (missing []string, err error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		have, err := readText(file)
 		switch isText := err == nil && info.Mode().IsRegular(); {
 		case isText && have == d.files[name]:
@@ -65,6 +66,7 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 		return err
 	}
 	defer os.RemoveAll(drafts)
+
 	draft := func(name string) string { return filepath.Join(drafts, fmt.Sprint(slices.Index(missing, name))) }
 	for _, name := range d.names() {
 		file := m.path(name)
@@ -78,12 +80,14 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 			return err
 		}
 	}
+
 	if len(d.keys) > 0 {
 		dir := filepath.Join(m.Etc, keyDir)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), m.setOwner(dir, keyDir)); err != nil {
 			return err
 		}
 	}
+
 	for _, name := range missing {
 		file, place := m.path(name), os.Link // a link replaces no file that has appeared meanwhile
 		switch {

@@ -58,12 +58,14 @@ func isServiceRunning(ctx context.Context) bool {
 func startService(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
+
 	out, err := exec.CommandContext(ctx, "systemctl", "enable", "--quiet", "--now", config.Service).CombinedOutput()
 	if err != nil && ctx.Err() == nil {
 		reason, _, _ := strings.Cut(string(out), "\n")
 		return fmt.Errorf("the files are installed, but the node does not start; see journalctl -u modmirror: %s (%v)",
 			reason, err)
 	}
+
 	state := "starting"
 	for ok := true; ok; ok = artifact.Sleep(ctx, 100*time.Millisecond) {
 		active, status := config.ServiceProperty(ctx, "ActiveState"), config.ServiceProperty(ctx, "StatusText")
@@ -74,6 +76,7 @@ func startService(ctx context.Context) error {
 			break
 		}
 	}
+
 	return fmt.Errorf("the files are installed, but the node does not serve yet (%s); see journalctl -u modmirror. "+
 		"The other nodes must be able to reach its internal port", state)
 }

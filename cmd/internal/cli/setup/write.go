@@ -43,6 +43,7 @@ func Write(dir string, a *Answers) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	draft, err := os.MkdirTemp(filepath.Dir(dir), ".modmirror-init-")
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, config.Errorf("the directory %s does not exist", filepath.Dir(dir))
@@ -50,16 +51,19 @@ func Write(dir string, a *Answers) (names []string, err error) {
 		return nil, err
 	}
 	defer os.RemoveAll(draft)
+
 	for name, text := range files {
 		file := filepath.Join(draft, name)
 		if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), disk.SyncFile(file)); err != nil {
 			return nil, err
 		}
 	}
+
 	if _, err := readDirectory(draft); err != nil {
 		reason := strings.ReplaceAll(err.Error(), draft+string(filepath.Separator), "")
 		return nil, config.Errorf("nothing is written, because the answers give invalid settings: %s", reason)
 	}
+
 	if err := disk.SyncDir(draft); err != nil {
 		return nil, err
 	}
@@ -127,6 +131,7 @@ func (a *Answers) checkCertificate(cert, key string) error {
 	if err != nil {
 		return config.Errorf("--listen-cert %s and --listen-key %s are no pair of PEM files: %v", a.Cert, a.Key, err)
 	}
+
 	if end := pair.Leaf.NotAfter; time.Now().After(end) {
 		return config.Errorf("--listen-cert %s expired on %s: renew it", a.Cert, end.Format(time.DateOnly))
 	}

@@ -51,6 +51,7 @@ func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
@@ -58,6 +59,7 @@ func runGo(ctx context.Context, env []string, args ...string) ([]byte, error) {
 		return slices.Contains(variables, strings.ToUpper(name))
 	})
 	cmd.Env = slices.Concat(cmd.Env, env, []string{"GOTOOLCHAIN=local", "GOWORK=off", "GO111MODULE=on"})
+
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -79,6 +81,7 @@ func (g Go) Settings() (map[string]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	have := map[string]string{}
 	for line := range strings.Lines(string(b)) {
 		if name, value, ok := strings.Cut(strings.TrimRight(line, "\r\n"), "="); ok {
@@ -98,6 +101,7 @@ func (g Go) Apply(ctx context.Context, changes []Change) error {
 			set = append(set, c.Name+"="+c.To)
 		}
 	}
+
 	for _, args := range [][]string{set, unset} {
 		if len(args) > 2 {
 			if _, err := runGo(ctx, nil, args...); err != nil {
@@ -115,6 +119,7 @@ func (g Go) Download(ctx context.Context, moduleVersion string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	env := []string{"GOPATH=" + dir, "GOMODCACHE=" + filepath.Join(dir, "mod"), "GOFLAGS=-modcacherw"}
 	_, err = runGo(ctx, env, "mod", "download", "--", moduleVersion)
 	return err
@@ -126,6 +131,7 @@ func Helper() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	// Package managers keep a link in PATH, and change its target with each upgrade.
 	if link, err := exec.LookPath("modmirror"); err == nil && filepath.IsAbs(link) {
 		a, _ := os.Stat(link)
@@ -134,6 +140,7 @@ func Helper() (string, error) {
 			self = link
 		}
 	}
+
 	switch {
 	case strings.ContainsAny(self, ";\"\n"):
 		return "", fmt.Errorf("GOAUTH cannot name %q: move the program, or use --netrc", self)

@@ -71,6 +71,7 @@ func Load() (*State, error) {
 	if err != nil {
 		return s, nil
 	}
+
 	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // sudo -u keeps another user's HOME
 		return s, nil
@@ -94,6 +95,7 @@ func (s *State) Save() error {
 	if len(s.Logins) == 0 {
 		return os.RemoveAll(file)
 	}
+
 	b, err := json.MarshalIndent(s, "", "  ")
 	if err != nil {
 		return err
@@ -109,11 +111,13 @@ func writePrivate(file string, data []byte) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(file), ".modmirror-")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	_, err = f.Write(data)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
@@ -148,11 +152,13 @@ func ParseURL(address string) (string, error) {
 	if address = strings.TrimSpace(address); !strings.Contains(address, "://") {
 		address = "https://" + address
 	}
+
 	u, err := url.Parse(address)
 	if err != nil || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" ||
 		strings.ContainsAny(address, ",| ") {
 		return "", errors.New("want the address of one mirror, such as https://goproxy.example.com")
 	}
+
 	u.Host = strings.ToLower(u.Host)
 	switch {
 	case u.Scheme == "https":

@@ -46,6 +46,7 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 		method = http.MethodPost
 		body, _ = json.Marshal(request) // the requests are plain structs
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, l.URL+path, bytes.NewReader(body))
 	if err != nil {
 		return err
@@ -54,6 +55,7 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 	if l.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+l.Token)
 	}
+
 	resp, err := client.Do(req)
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE", l.URL, e.Err)
@@ -62,9 +64,11 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 		return fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
 	}
 	defer resp.Body.Close()
+
 	if body, err = io.ReadAll(io.LimitReader(resp.Body, 1<<20)); err != nil {
 		return fmt.Errorf("read the answer of %s: %w", l.URL, err)
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		reason := string(body[:min(len(body), 500)])
 		if to := resp.Header.Get("Location"); to != "" {
@@ -72,6 +76,7 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 		}
 		return &StatusError{l.URL, resp.StatusCode, Printable(reason)}
 	}
+
 	if err := json.Unmarshal(body, response); err != nil {
 		return fmt.Errorf("%s%s is not the answer of a mirror: %w", l.URL, path, err)
 	}
@@ -103,17 +108,20 @@ func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 	} else if err != nil {
 		return false, err
 	}
+
 	var all []struct {
 		ID, Parent string
 		Current    bool
 	}
 	err := next.Ask(ctx, "/v1/me/tokens", nil, &all)
+
 	parents, id := map[string]string{}, ""
 	for _, t := range all {
 		if parents[t.ID] = t.Parent; t.Current {
 			id = t.ID
 		}
 	}
+
 	for range all {
 		if id = parents[id]; id == me.ID {
 			return true, nil

@@ -18,6 +18,7 @@ func NetrcFile() (string, error) {
 	if file := os.Getenv("NETRC"); file != "" {
 		return file, nil
 	}
+
 	home, err := os.UserHomeDir()
 	dotted, legacy := filepath.Join(home, ".netrc"), filepath.Join(home, "_netrc")
 	if runtime.GOOS == "windows" && (exists(legacy) || !exists(dotted)) {
@@ -86,10 +87,12 @@ func editNetrc(file string, edit func(text string) string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	old, err := textfile.Decode(b)
 	if err != nil {
 		old = string(b) // in another encoding, such as Latin-1: its bytes stay
 	}
+
 	if text := edit(old); text != old {
 		return writePrivate(file, []byte(text))
 	}

@@ -69,6 +69,7 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 		}
 		return "", "", ""
 	}
+
 	list, source, todo := effective("GONOPROXY")
 	if p := l.bypasses(list); p != "" {
 		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, todo))

@@ -31,6 +31,7 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 	host, _ := os.Hostname()
 	start := map[string]any{"label": cmp.Or(host, "laptop"), "lifetime": int64(o.Lifetime / time.Second),
 		"admin": l.Admin}
+
 	proofs := make(chan string, 4)
 	if o.Browser != nil {
 		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil { // the code works without it
@@ -38,6 +39,7 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 			start["port"] = ln.Addr().(*net.TCPAddr).Port
 		}
 	}
+
 	var started struct {
 		DeviceCode, UserCode, URL, URLComplete string
 		Interval, ExpiresIn                    int
@@ -49,6 +51,7 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 	if err != nil {
 		return err
 	}
+
 	link := started.URLComplete
 	if (strings.HasPrefix(link, "https://") || strings.HasPrefix(link, "http://")) && o.Browser != nil && o.Browser(link) == nil {
 		fmt.Fprint(o.Out, "Confirm the login in your browser. If none opens, go to")
@@ -74,6 +77,7 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration, p
 		case request["proof"] = <-proofs:
 		case <-time.After(interval):
 		}
+
 		var polled struct {
 			State, Token string
 			Admin        bool
@@ -113,6 +117,7 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 			http.NotFound(w, r)
 			return
 		}
+
 		const text = "modmirror login has your answer. Close this tab, and go back to the terminal.\n"
 		w.Header().Set("Content-Length", fmt.Sprint(len(text)))
 		fmt.Fprint(w, text)
@@ -122,6 +127,7 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 		default:
 		}
 	})
+
 	go server.Serve(ln)
 	return func() { _ = server.Close() }
 }
@@ -147,6 +153,7 @@ func Browser() func(url string) error {
 	if len(command) == 0 {
 		return nil
 	}
+
 	return func(url string) error {
 		cmd := exec.Command(command[0], append(command[1:], url)...)
 		if err := cmd.Start(); err != nil {

@@ -131,6 +131,7 @@ func (a *lockedFiles) writeShared(n Node, id string) error {
 		if info, err := os.Lstat(p.Dir); err != nil || !info.IsDir() || !IsOwn(info) {
 			continue
 		}
+
 		for _, path := range files(p.Dir) {
 			if _, err := read(path, p.Trusted); errors.Is(err, errNotRunning) {
 				_ = os.Remove(path) // left by a crash; harmless if it stays
@@ -146,16 +147,19 @@ func (a *lockedFiles) write(n Node, path string) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), FileName+".tmp-") // after a crash, the next start removes it
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	_, err = f.Write(append(b, '\n'))
 	// Every user may read it: modmirror status needs no secret.
 	if err := errors.Join(err, f.Chmod(0o644), lockFile(f), os.Rename(f.Name(), path)); err != nil {
 		return errors.Join(err, f.Close())
 	}
+
 	a.files = append(a.files, lockedFile{f, path})
 	return nil
 }
@@ -177,6 +181,7 @@ func read(path string, trusted bool) (r Node, err error) {
 		return r, err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return r, err
@@ -187,6 +192,7 @@ func read(path string, trusted bool) (r Node, err error) {
 	if !isLocked(f) {
 		return r, fmt.Errorf("%s: %w", path, errNotRunning)
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, 4<<20))
 	if err == nil {
 		err = json.Unmarshal(b, &r)
@@ -213,6 +219,7 @@ func All() (all []Node) {
 			}
 		}
 	}
+
 	slices.SortFunc(all, func(a, b Node) int { return strings.Compare(a.DataDir, b.DataDir) })
 	return all
 }
@@ -224,6 +231,7 @@ func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 	if r, err := read(filepath.Join(cmp.Or(dir, usualDir), FileName), dir != ""); err == nil {
 		return &r, nil
 	}
+
 	var some []Node
 	all := All()
 	for _, r := range all {
@@ -234,6 +242,7 @@ func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 			some = append(some, r)
 		}
 	}
+
 	switch {
 	case dir != "" || len(all) == 0:
 		return nil, nil
@@ -251,6 +260,7 @@ func ErrStopped(dir string, at func(Node) bool) error {
 	if dir == "" {
 		return nil
 	}
+
 	all := All()
 	if i := slices.IndexFunc(all, at); i >= 0 {
 		return fmt.Errorf("no mirror runs on %s; the one at %s keeps its data in %s", dir, all[i].Server, all[i].DataDir)
@@ -274,6 +284,7 @@ func OfOtherUsers() string {
 	if os.Geteuid() != 0 {
 		return ""
 	}
+
 	var b strings.Builder
 	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), "modmirror-*")) // it fails for a malformed pattern only
 	for _, dir := range dirs {
@@ -287,6 +298,7 @@ func OfOtherUsers() string {
 			}
 		}
 	}
+
 	if b.Len() == 0 {
 		return ""
 	}

@@ -45,6 +45,7 @@ func (n Node) ReadStarted() (*Started, error) {
 	if r.Server != n.Server {
 		return nil, fmt.Errorf("%s is of another node", path)
 	}
+
 	r.Started.OtherUser = !IsTrusted(path)
 	return r.Started, nil
 }
