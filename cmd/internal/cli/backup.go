@@ -52,10 +52,12 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 
 	c := client.Flags(cmd)
 	cmd.Flags().IntVar(&o.Keep, "keep", 0, "`number` of generations to keep in a directory or bucket (default: all)")
-	cmd.Flags().BoolVar(&o.Verify, "verify", false, "also verify the files of earlier backups, and replace damaged ones")
+	cmd.Flags().BoolVar(&o.Verify, "verify", false,
+		"also verify the files of earlier backups, and replace damaged ones")
 	cmd.Flags().BoolVar(&allowStale, "allow-stale", false, "back up this node even if it may lack committed changes")
 	cmd.Flags().Var(&limit, "limit", "`bytes` per second to copy, such as 20MB (default: no limit)")
-	cmd.Flags().StringSliceVar(&recipients, "recipient", nil, "encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
+	cmd.Flags().StringSliceVar(&recipients, "recipient", nil,
+		"encrypt for this age or SSH public `key`, or for the keys in a file; repeatable")
 	out := outputFlag(cmd)
 	conn.Flags(cmd.Flags())
 
@@ -93,7 +95,7 @@ again after a restore. It lacks the settings, and the keys and passwords that th
 // for a path.
 func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Writer) (bucket.Store, error) {
 	if config.IsBucket(arg) {
-		return openPatientBucket(build, conn, arg, log)
+		return openBucketWithRetries(build, conn, arg, log)
 	}
 	if scheme, _, ok := strings.Cut(arg, "://"); ok && !strings.ContainsAny(scheme, `/\`) {
 		return nil, config.Errorf("%s:// is not supported: name a directory, a .tar file, or s3://NAME/PREFIX "+
@@ -102,11 +104,12 @@ func openBackupBucket(build config.Build, conn *config.S3, arg string, log io.Wr
 	return nil, nil
 }
 
-// waitLineEvery is the least time between two lines about a bucket that fails.
+// waitLineEvery is the minimum time between two messages about a failing bucket.
 const waitLineEvery = 10 * time.Second
 
-// openPatientBucket opens a bucket for a long command, which outlasts passing faults and says so.
-func openPatientBucket(build config.Build, conn *config.S3, address string, log io.Writer) (bucket.Store, error) {
+// openBucketWithRetries opens a bucket for a long command. It retries after temporary faults, and
+// reports the wait to log.
+func openBucketWithRetries(build config.Build, conn *config.S3, address string, log io.Writer) (bucket.Store, error) {
 	client, err := conn.Client(build, address)
 	if err != nil {
 		return nil, err
@@ -116,9 +119,10 @@ func openPatientBucket(build config.Build, conn *config.S3, address string, log 
 	}
 
 	lines := rate.Sometimes{Interval: waitLineEvery}
-	return bucket.Patient{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, Waits: func(err error, _ int) {
+	reportWait := func(err error, _ int) {
 		lines.Do(func() { fmt.Fprintf(log, "waiting for the bucket, for up to %v: %v\n", retry.DefaultWindow, err) })
-	}}}, nil
+	}
+	return bucket.Patient{Store: client, Loop: retry.Loop{Window: retry.DefaultWindow, Waits: reportWait}}, nil
 }
 
 // backUp backs up a stopped node, or the cluster of a running one.

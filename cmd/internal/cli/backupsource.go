@@ -22,7 +22,7 @@ import (
 // one would bring back revoked tokens and removed versions, so it needs --allow-stale.
 
 const (
-	confirmTimeout = 5 * time.Second // for one node to confirm that it is current
+	confirmTimeout = 5 * time.Second // how long one node may take to confirm that it is current
 	confirmPause   = 500 * time.Millisecond
 )
 
@@ -60,7 +60,9 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 	if err != nil {
 		return nil, err
 	}
-	source, reason := dialed, error(nil)
+
+	source := dialed
+	var reason error // why the dialed node is not current
 	switch {
 	case isOnlyVoter(view, k.Node.ID):
 		// A sole voter applies each change before its ack, so it is always current.
@@ -68,8 +70,10 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 		reason = dialed.confirm(ctx)
 	default:
 		var found bool
-		if source, found, reason = findCurrent(ctx, dialed, view); !found {
-			return nil, staleError(reason.Error()+", and no other node can", "restore the quorum (see modmirror cluster status)")
+		source, found, reason = findCurrent(ctx, dialed, view)
+		if !found {
+			return nil, staleError(reason.Error()+", and no other node can",
+				"restore the quorum (see modmirror cluster status)")
 		}
 	}
 
@@ -95,7 +99,9 @@ func runningSource(ctx context.Context, k *client.Conn, dir string, allowStale b
 }
 
 func isOnlyVoter(v cluster.View, id string) bool {
-	return v.Quorum().Voters == 1 && slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool { return m.Voter && m.ID == id })
+	return v.Quorum().Voters == 1 && slices.ContainsFunc(v.Nodes, func(m cluster.MemberView) bool {
+		return m.Voter && m.ID == id
+	})
 }
 
 // electionTime returns how long a backup waits for the cluster to elect a leader.
@@ -110,11 +116,15 @@ func electionTime(v cluster.View) time.Duration {
 // is not current.
 func findCurrent(ctx context.Context, first sourceNode, v cluster.View) (n sourceNode, found bool, reason error) {
 	others := first.others(v, false)
-	for end := time.Now().Add(electionTime(v)); ; {
+	end := time.Now().Add(electionTime(v))
+
+	for {
 		if reason = first.confirm(ctx); reason == nil {
 			return first, true, nil
 		}
-		if n, found = anyCurrent(ctx, others); found || time.Now().After(end) {
+
+		n, found = anyCurrent(ctx, others)
+		if found || time.Now().After(end) {
 			return n, found, reason
 		}
 		if !artifact.Sleep(ctx, confirmPause) {
@@ -156,7 +166,7 @@ type sourceNode struct {
 
 func (n sourceNode) String() string { return "node " + n.member.Name + " at " + n.member.Address }
 
-// errNoRoute is the answer of a node from a release without the route.
+// errNoRoute means that the node runs an older release, which lacks the requested route.
 var errNoRoute = errors.New("its release lacks the route")
 
 // call is a [client.CallFunc] for requests without a body.

@@ -35,7 +35,8 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 	}
 
 	a := adminFlags(cmd)
-	cmd.Flags().StringVar(&q.Recheck, "recheck", "", "first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
+	cmd.Flags().StringVar(&q.Recheck, "recheck", "",
+		"first ask the upstream about the stored versions of this `module`, or about MODULE@VERSION")
 	cmd.Flags().BoolVar(&q.Confirm, "confirm", false, "first block the suspects of this node")
 	out := outputFlag(cmd)
 
@@ -55,7 +56,7 @@ waiver with "rule: upstream-block" to the policy. modmirror affected lists the c
 		}
 
 		err = printResult(out, report, printBlocks)
-		return errors.Join(err, incomplete(report.Warnings))
+		return errors.Join(err, incompleteError(report.Warnings))
 	}
 	return cmd
 }
@@ -83,8 +84,8 @@ func printBlocks(out io.Writer, report api.BlocksReport) error {
 	return w.Flush()
 }
 
-// incomplete returns an error if a node has warned that its list may be incomplete.
-func incomplete(warnings []string) error {
+// incompleteError returns an error if a node has warned that its list may be incomplete.
+func incompleteError(warnings []string) error {
 	if len(warnings) == 0 {
 		return nil
 	}

@@ -54,7 +54,7 @@ still bring them back.`,
 		defer cancel()
 
 		var done api.TakeOver
-		q := api.TakeOverRequest{By: client.AuditNow("", "").Actor, DryRun: !yes}
+		q := api.TakeOverRequest{By: client.Actor(), DryRun: !yes}
 		if err := c.Ask(ctx, http.MethodPost, "/v1/take-over", q, &done); err != nil {
 			return err
 		}
@@ -67,7 +67,9 @@ still bring them back.`,
 			if err := confirm(cmd.InOrStdin(), out, "take-over"); err != nil {
 				return err
 			}
-			q.DryRun, done = false, api.TakeOver{}
+
+			q.DryRun = false
+			done = api.TakeOver{}
 			if err := c.Ask(ctx, http.MethodPost, "/v1/take-over", q, &done); err != nil {
 				return err
 			}
@@ -83,7 +85,8 @@ func printDifference(w io.Writer, d continuous.Difference) {
 		return
 	}
 
-	fmt.Fprintf(w, "%s has the backup of cluster %s, as of %s\n", d.Bucket, artifact.PlainText(d.Owner), d.Moment.Format(time.RFC3339))
+	fmt.Fprintf(w, "%s has the backup of cluster %s, as of %s\n",
+		d.Bucket, artifact.PlainText(d.Owner), d.Moment.Format(time.RFC3339))
 	lines := 0
 	undone := func(what string, all ...string) {
 		for _, one := range all {
@@ -105,8 +108,9 @@ func printDifference(w io.Writer, d continuous.Difference) {
 
 	switch {
 	case d.Forked:
-		fmt.Fprintln(w, "! the own checksum database has signed other records there, so every client must change GOSUMDB; "+
-			"a restore from the bucket avoids that")
+		fmt.Fprintln(w,
+			"! the own checksum database has signed other records there, so every client must change GOSUMDB; "+
+				"a restore from the bucket avoids that")
 	case lines == 0:
 		fmt.Fprintln(w, "this cluster has all its versions, tokens, removals and its policy")
 	}
@@ -132,7 +136,7 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var names []api.Unbound
-		q := api.UnbindRequest{By: client.AuditNow("", "").Actor, DryRun: true}
+		q := api.UnbindRequest{By: client.Actor(), DryRun: true}
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/unbind", q, &names); err != nil {
 			return err
 		}
@@ -144,7 +148,8 @@ recovered copy of this cluster runs or has run. Then run the command on any one 
 			fmt.Fprintf(out, "%s stops relying on its records in %s. If another cluster has signed under this name, its clients get a security error.\n",
 				n.Name, n.Bucket)
 			if n.Inherited {
-				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or by its witnesses\n", n.Name)
+				fmt.Fprintf(out, "! %s is from before a restore: it continues only if --bucket has its newer records, or by its witnesses\n",
+					n.Name)
 			}
 		}
 		if !yes {

@@ -29,7 +29,8 @@ node.`,
 	}
 
 	cmd.AddCommand(clusterAuditCommand(), clusterLocalCommand())
-	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(), clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
+	cmd.AddCommand(clusterStatusCommand(), clusterMembersCommand(), clusterTokenCommand(),
+		clusterTransferCommand(), clusterShrinkCommand(), clusterResetCommand(), clusterRecoverCommand(),
 		clusterChangeCommand("promote", "Make a member a voter",
 			`Make a member a voter. It must have all committed data. The leader promotes members automatically
 until there are --voters of them. Use this command to choose a member or to exceed that number.`),
@@ -117,7 +118,9 @@ first four or more characters of an id.`, Args: cobra.ExactArgs(1)}
 				return err
 			}
 		}
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", api.MemberChange{Verb: verb, ID: m.ID}, nil); err != nil {
+
+		q := api.MemberChange{Verb: verb, ID: m.ID}
+		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", q, nil); err != nil {
 			return err
 		}
 		done := object{"change": verb, "id": m.ID, "name": m.Name, "voters": ch.after.Voters, "alive": ch.after.Alive}
@@ -154,7 +157,9 @@ next 30 minutes, --leader-priority does not move the leadership.`,
 			}
 			id = m.ID
 		}
-		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", api.MemberChange{Verb: "transfer", ID: id}, nil); err != nil {
+
+		q := api.MemberChange{Verb: "transfer", ID: id}
+		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/members", q, nil); err != nil {
 			return err
 		}
 		return out.result(object{"change": "transfer", "id": id}, "done: the leadership is transferred\n")
@@ -253,7 +258,8 @@ func printAudits(w io.Writer, all []catalog.Audit) error {
 	}
 
 	for _, a := range all {
-		if _, err := fmt.Fprintf(w, "%d  %s  %s  %s: %s\n", a.Number, a.Time.UTC().Format(time.RFC3339), artifact.PlainText(a.Actor), artifact.PlainText(a.Action), artifact.PlainText(a.Reason)); err != nil {
+		if _, err := fmt.Fprintf(w, "%d  %s  %s  %s: %s\n", a.Number, a.Time.UTC().Format(time.RFC3339),
+			artifact.PlainText(a.Actor), artifact.PlainText(a.Action), artifact.PlainText(a.Reason)); err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,8 @@ func printMembers(w io.Writer, members []cluster.MemberView) error {
 // printZones writes each zone's state and incoming traffic, and the blobs with too few copies.
 func (v ClusterView) printZones(w io.Writer) {
 	for _, z := range v.Zones {
-		line := fmt.Sprintf("zone %s: %s, %d alive, %s", cmp.Or(z.Zone, unknown), artifact.Count(z.Nodes, "node"), z.Alive, artifact.Count(z.Voters, "voter"))
+		line := fmt.Sprintf("zone %s: %s, %d alive, %s",
+			cmp.Or(z.Zone, unknown), artifact.Count(z.Nodes, "node"), z.Alive, artifact.Count(z.Voters, "voter"))
 		if z.Leads {
 			line += ", leads"
 		}
@@ -60,24 +61,30 @@ func (v ClusterView) printZones(w io.Writer) {
 		}
 		fmt.Fprintf(w, "%s; lacks %s\n", line, z.Lacks)
 		for _, t := range z.WAN {
-			fmt.Fprintf(w, "  from zone %s: %s of blobs, %s of control, %s of raft\n", cmp.Or(t.From, unknown), disk.Size(t.Blobs), disk.Size(t.Control), disk.Size(t.Raft))
+			fmt.Fprintf(w, "  from zone %s: %s of blobs, %s of control, %s of raft\n",
+				cmp.Or(t.From, unknown), disk.Size(t.Blobs), disk.Size(t.Control), disk.Size(t.Raft))
 		}
 	}
-	if u := v.UnderReplicated; u != nil && u.Members.Most == nil || u != nil && *u.Members.Most > 0 {
+
+	u := v.UnderReplicated
+	if u != nil && (u.Members.Most == nil || *u.Members.Most > 0) {
 		fmt.Fprintf(w, "not on every node: %s; not in every zone: %s\n", u.Members, u.Zones)
 	}
 }
 
 func (v ClusterView) printNodes(w io.Writer) error {
 	tw := newTable(w)
-	fmt.Fprintln(tw, "ZONE\tNAME\tROLE\tADDRESS\tAPPLIED\tLAG\tMISSING\tCOMPLETE\tROOTS\tFREE\tSCRUBBED\tTREE\tVERSION\tSTATE")
+	fmt.Fprintln(tw,
+		"ZONE\tNAME\tROLE\tADDRESS\tAPPLIED\tLAG\tMISSING\tCOMPLETE\tROOTS\tFREE\tSCRUBBED\tTREE\tVERSION\tSTATE")
 	for _, m := range v.Nodes {
 		free := unknown
 		if m.Total > 0 || m.Free > 0 {
 			free = disk.Size(int64(m.Free))
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(m.Zone, unknown), m.Name, m.Suffrage(), m.Address, v.applied(m), v.Lag(m),
-			v.Missing(m), v.through(m.Complete), cmp.Or(m.Roots, unknown), free, v.age(m.Scrubbed), v.trees(m), cmp.Or(m.Version, unknown), v.state(m))
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
+			cmp.Or(m.Zone, unknown), m.Name, m.Suffrage(), m.Address, v.applied(m), v.Lag(m),
+			v.Missing(m), v.through(m.Complete), cmp.Or(m.Roots, unknown), free,
+			v.age(m.Scrubbed), v.trees(m), cmp.Or(m.Version, unknown), v.state(m))
 	}
 	return tw.Flush()
 }

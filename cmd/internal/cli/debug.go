@@ -34,12 +34,17 @@ command names it, writes the others, and exits with 1.`,
 	}
 
 	client := client.Flags(cmd)
-	seconds := cmd.Flags().Int("seconds", 10, "`number` of seconds to profile the processor and locks; 0: leave these out")
+	seconds := cmd.Flags().Int("seconds", 10,
+		"`number` of seconds to profile the processor and locks; 0: leave these out")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir := "modmirror-debug-" + time.Now().UTC().Format("20060102T150405Z")
-		file := append(args, dir+".tar.gz")[0]
+		file := dir + ".tar.gz"
+		if len(args) > 0 {
+			file = args[0]
+		}
+
 		switch {
 		case *seconds < 0 || *seconds > debug.MaxSeconds:
 			return config.Errorf("--seconds: want 0 to %d", debug.MaxSeconds)

@@ -31,8 +31,10 @@ The exit code is 1 if a check fails. Warnings do not affect it.
 Run it as root or as the node's user. If the node is stopped, set its HTTPS_PROXY and SSL_CERT_FILE.`,
 		Example: "  sudo modmirror doctor",
 	}
-	c := inspect(cmd, build)
-	cmd.Flags().StringVar(&d.Module, "module", "golang.org/x/mod", "`path` of the public module that upstreams are asked for")
+
+	c := addNodeFlags(cmd, build)
+	cmd.Flags().StringVar(&d.Module, "module", "golang.org/x/mod",
+		"`path` of the public module that upstreams are asked for")
 	cmd.Flags().DurationVar(&d.Timeout, "timeout", 10*time.Second, "timeout for each request")
 	out := outputFlag(cmd)
 
@@ -70,18 +72,23 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 		d.Upstream, d.Direct = config.CutDirect(c.Upstream)
 		d.Direct = d.Direct && fs.Changed("upstream") // a node ignores "direct" in a default
 	}
-	d.Follow, d.Private, d.DataDir, d.LowDisk = c.Follow.URL, c.Private, c.DataDir, c.LowDisk
+	d.Follow = c.Follow.URL
+	d.Private = c.Private
 	d.Centre, _ = c.Centre()
 	d.CentreTokenFile = c.Edge.TokenFile
+
+	d.DataDir, d.LowDisk = c.DataDir, c.LowDisk
 	d.Listen, d.ListenCert, d.ListenKey = c.Listen, c.ListenCert, c.ListenKey
-	d.PeerListen, d.Join, d.TokenFile, d.TLS = c.Cluster.PeerListen, c.Cluster.Join, c.Cluster.TokenFile, c.Cluster.TLS
+	d.PeerListen, d.Join = c.Cluster.PeerListen, c.Cluster.Join
+	d.TokenFile, d.TLS = c.Cluster.TokenFile, c.Cluster.TLS
 	d.Network = upstream.Config{UserAgent: c.Build.UserAgent(), Git: config.Git("")}
 
 	if valueIfSet(fs, "config") == config.SystemUnit.Config {
 		d.User = config.Service
 	}
 	if b := c.Bucket; b.URL != "" {
-		d.Bucket, d.OwnSumDBBucket = func() (*s3.Store, error) { return b.S3.Client(c.Build, b.URL) }, b.OwnSumDB
+		d.Bucket = func() (*s3.Store, error) { return b.S3.Client(c.Build, b.URL) }
+		d.OwnSumDBBucket = b.OwnSumDB
 	}
 
 	dir := ""
@@ -93,7 +100,8 @@ func describeToDoctor(d *doctor.Config, c *config.Node, fs *pflag.FlagSet) (err 
 	if err != nil {
 		return config.Errorf("%v", err)
 	}
-	if r != nil && (dir != "" || !fs.Changed("listen") || listens(*r)) {
+	acceptsAnyPort := dir != "" || !fs.Changed("listen")
+	if r != nil && (acceptsAnyPort || listens(*r)) {
 		d.Running, d.DataDir = r, r.DataDir
 	}
 

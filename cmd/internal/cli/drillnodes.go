@@ -12,9 +12,9 @@ import (
 	"modmirror/replicate/backup"
 )
 
-// runningClusters describes the clusters of the nodes on this machine, for a drill. It leaves out
-// the nodes that this user cannot ask. The drill says if none is left. dir is the data directory of the
-// settings: a node in a container announces itself only there.
+// runningClusters describes the clusters of the nodes on this machine, for a restore drill. It
+// skips the nodes that this user cannot ask, and the drill says if none is left. It also looks
+// in the data directory dir, because a node in a container has its run file only there.
 func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
@@ -34,7 +34,8 @@ func runningClusters(ctx context.Context, dir string) (all []backup.Running) {
 			continue
 		}
 
-		if running.Cluster = status.Node.Cluster; status.Bucket != nil {
+		running.Cluster = status.Node.Cluster
+		if status.Bucket != nil {
 			running.Bucket = status.Bucket.Address
 		}
 		for _, m := range view.Nodes {

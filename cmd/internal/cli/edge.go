@@ -57,13 +57,15 @@ caching, limits and shutdown. See docs/edge.md.`,
 			return runServe(cmd.Context(), cmd, &c)
 		},
 	}
-	cmd.Flags().StringVar(&tokenFile, "token-file", "", "`file` with the token from modmirror token add --edge; read again when it changes")
+
+	cmd.Flags().StringVar(&tokenFile, "token-file", "",
+		"`file` with the token from modmirror token add --edge; read again when it changes")
 	c.Flags(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = !edgeFlags[f.Name] && f.Name != "token-file" })
 	return cmd
 }
 
-// printCentre prints the state of the link of an edge.
+// printCentre prints the state of an edge's connection to its centre.
 func printCentre(st *edge.Status, row rowFunc) {
 	if st == nil {
 		return

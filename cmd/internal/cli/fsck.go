@@ -46,7 +46,9 @@ For a running node, use modmirror scrub.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data `directory` of the stopped node (default "+config.DefaultDataDir+")")
+
+	cmd.Flags().StringVar(&dataDir, "data-dir", "",
+		"data `directory` of the stopped node (default "+config.DefaultDataDir+")")
 	out = outputFlag(cmd)
 	return cmd
 }

@@ -23,7 +23,8 @@ func garbageLine(s api.Garbage) string {
 	if s.Time.IsZero() {
 		parts = append(parts, "not checked yet")
 	} else {
-		parts = append(parts, fmt.Sprintf("%s left over, %s in the trash, as of %s", amount(s.Leftovers), amount(s.Trash), s.Time.Format(time.RFC3339)))
+		parts = append(parts, fmt.Sprintf("%s left over, %s in the trash, as of %s",
+			formatAmount(s.Leftovers), formatAmount(s.Trash), s.Time.Format(time.RFC3339)))
 	}
 
 	if s.Restored > 0 {
@@ -35,7 +36,7 @@ func garbageLine(s api.Garbage) string {
 	return strings.Join(parts, "; ")
 }
 
-func amount(a upkeep.Amount) string {
+func formatAmount(a upkeep.Amount) string {
 	return fmt.Sprintf("%s (%s)", artifact.Count(a.Blobs, "blob"), disk.Size(a.Bytes))
 }
 
@@ -48,9 +49,13 @@ func printGarbage(w io.Writer, g upkeep.Garbage) error {
 	if g.Early {
 		early = ", some early because the disk is low"
 	}
-	_, err := fmt.Fprintf(w, "looked at:          %s\nleft over, kept:    %s, the oldest for %s\n%-20s%s\n%-20s%s%s\nin the trash:       %s\n",
-		artifact.Count(g.Blobs, "blob"), amount(g.Leftovers), time.Duration(g.Oldest)*time.Second,
-		did+"collected:", amount(g.Collected), did+"removed:", amount(g.Removed), early, amount(g.Trash))
+
+	fmt.Fprintf(w, "looked at:          %s\n", artifact.Count(g.Blobs, "blob"))
+	fmt.Fprintf(w, "left over, kept:    %s, the oldest for %s\n",
+		formatAmount(g.Leftovers), time.Duration(g.Oldest)*time.Second)
+	fmt.Fprintf(w, "%-20s%s\n", did+"collected:", formatAmount(g.Collected))
+	fmt.Fprintf(w, "%-20s%s%s\n", did+"removed:", formatAmount(g.Removed), early)
+	_, err := fmt.Fprintf(w, "in the trash:       %s\n", formatAmount(g.Trash))
 	return err
 }
 

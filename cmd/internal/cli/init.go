@@ -18,7 +18,7 @@ import (
 const defaultSetupDir = "modmirror-setup"
 
 // loadOwnSettings reads the environment and --config, but never the settings of a node on this
-// machine. They describe another mirror.
+// machine, because that node belongs to another mirror.
 func loadOwnSettings(cmd *cobra.Command, _ []string) error {
 	return config.Load(cmd.Flags(), new(config.Node).Flags)
 }
@@ -127,7 +127,7 @@ machines to "join", in DIR and on this machine. It warns if the cluster has anot
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		m, err := setup.ThisMachine(dist.Settings(serveCommand(build).Flags()), client.AuditNow("", "").Actor)
+		m, err := setup.ThisMachine(dist.Settings(serveCommand(build).Flags()), client.Actor())
 		if err != nil {
 			return err
 		}
@@ -154,7 +154,8 @@ func describeInstall(dir string, done *setup.Installed) string {
 		fmt.Fprintf(&text, "Its timers are on: %s\n", strings.Join(done.Timers, ", "))
 	}
 	if len(done.Added) > 0 {
-		fmt.Fprintf(&text, "Added %s to join in %s. Keep this copy, and repeat modmirror install on the other machines.\n",
+		fmt.Fprintf(&text,
+			"Added %s to join in %s. Keep this copy, and repeat modmirror install on the other machines.\n",
 			strings.Join(done.Added, ", "), dir)
 	}
 

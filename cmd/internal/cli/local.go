@@ -25,8 +25,9 @@ import (
 	"modmirror/sumdb/own"
 )
 
+// localCluster runs a trial cluster on this machine, with one child process for each node.
 type localCluster struct {
-	Dir   string // for the data of the nodes
+	Dir   string // parent of the nodes' data directories
 	Token string // existing file with the cluster token
 	Nodes int
 	Port  int       // client port of the first node; internal ports are 100 higher
@@ -34,7 +35,7 @@ type localCluster struct {
 	TLS   bool      // the client ports use HTTPS
 	Out   io.Writer // gets the output of the nodes
 
-	GOSUMDB string // of the own checksum database; "": there is none
+	GOSUMDB string // key of the own checksum database; "": there is none
 
 	out *lineWriter
 }
@@ -55,9 +56,18 @@ func (l *localCluster) serveArgs(i int) []string {
 	for j := range l.Nodes {
 		peers = append(peers, l.peer(j))
 	}
-	return append([]string{"serve", "--node-id", l.name(i), "--data-dir", filepath.Join(l.Dir, l.name(i)), "--listen", l.clientAddr(i),
-		"--peer-listen", l.peer(i), "--bootstrap-expect", fmt.Sprint(l.Nodes), "--join", strings.Join(peers, ","),
-		"--cluster-token-file", l.Token}, l.Args...)
+
+	args := []string{
+		"serve",
+		"--node-id", l.name(i),
+		"--data-dir", filepath.Join(l.Dir, l.name(i)),
+		"--listen", l.clientAddr(i),
+		"--peer-listen", l.peer(i),
+		"--bootstrap-expect", fmt.Sprint(l.Nodes),
+		"--join", strings.Join(peers, ","),
+		"--cluster-token-file", l.Token,
+	}
+	return append(args, l.Args...)
 }
 
 // Run starts the nodes and waits until all have exited. An interrupt or the end of ctx stops them.
@@ -72,14 +82,14 @@ func (l *localCluster) Run(ctx context.Context) error {
 
 	stop := stopSignals(ctx)
 	defer stop.release()
-	running, cancel := context.WithCancelCause(stop.soon)
+	running, cancel := context.WithCancelCause(stop.orderly)
 	defer cancel(nil)
 
 	var up atomic.Bool
 	var wg sync.WaitGroup
 	pids := make([]int, l.Nodes)
 	for i := range l.Nodes {
-		cmd := l.command(running, stop.now, self, i)
+		cmd := l.command(running, stop.immediate, self, i)
 		if err := cmd.Start(); err != nil {
 			cancel(fmt.Errorf("start %s: %w", l.name(i), err))
 			break
@@ -95,7 +105,7 @@ func (l *localCluster) Run(ctx context.Context) error {
 
 	all := make(chan struct{})
 	go func() { wg.Wait(); close(all) }()
-	if l.ready(running, all) {
+	if l.waitReady(running, all) {
 		up.Store(true)
 		l.printUsage(pids)
 	}
@@ -106,22 +116,24 @@ func (l *localCluster) Run(ctx context.Context) error {
 	case <-all:
 	}
 	<-all
-	if stop.soon.Err() != nil { // stopped on request, so exit codes do not matter
+
+	if stop.orderly.Err() != nil { // stopped on request, so exit codes do not matter
 		return nil
 	}
 	return cmp.Or(context.Cause(running), errors.New("all nodes have ended"))
 }
 
 // command returns the process of a node. The process gets SIGTERM when ctx ends, and SIGKILL when
-// the context named now ends.
-func (l *localCluster) command(ctx, now context.Context, self string, i int) *exec.Cmd {
+// kill ends.
+func (l *localCluster) command(ctx, kill context.Context, self string, i int) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, self, l.serveArgs(i)...)
 	cmd.Cancel = func() error {
-		context.AfterFunc(now, func() { _ = cmd.Process.Kill() }) // the process may have exited
+		context.AfterFunc(kill, func() { _ = cmd.Process.Kill() }) // the process may have exited
 		return cmd.Process.Signal(syscall.SIGTERM)
 	}
-	cmd.WaitDelay = 2 * time.Minute // more than any sensible --drain-timeout for a trial
-	cmd.SysProcAttr = ownGroup()    // otherwise the node would get Ctrl-C twice
+	cmd.WaitDelay = 2 * time.Minute     // more than any sensible --drain-timeout for a trial
+	cmd.SysProcAttr = ownProcessGroup() // otherwise the node would get Ctrl-C twice
+
 	w := &prefixWriter{lines: l.out, prefix: l.name(i) + " | "}
 	cmd.Stdout, cmd.Stderr = w, w
 	return cmd
@@ -134,12 +146,14 @@ func (l *localCluster) wait(ctx context.Context, cmd *exec.Cmd, i int) error {
 	if ctx.Err() != nil {
 		return nil
 	}
-	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s %s\n", l.name(i), cmd.ProcessState, os.Args[0], runfile.Quote(cmd.Args[1:])))
+
+	l.out.print(fmt.Sprintf("\n%s has ended: %v. To start it again:\n  %s %s\n",
+		l.name(i), cmd.ProcessState, os.Args[0], runfile.Quote(cmd.Args[1:])))
 	return fmt.Errorf("%s has ended, see above: %w", l.name(i), cmp.Or(err, errors.New("unexpected exit")))
 }
 
-// ready waits until all nodes are ready. It reports false if they exit or ctx ends first.
-func (l *localCluster) ready(ctx context.Context, ended <-chan struct{}) bool {
+// waitReady waits until all nodes are ready. It reports false if they exit or ctx ends first.
+func (l *localCluster) waitReady(ctx context.Context, ended <-chan struct{}) bool {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 
@@ -170,43 +184,55 @@ func (l *localCluster) printUsage(pids []int) {
 	if l.GOSUMDB != "" { // "none" overrides go env -w without changing it permanently
 		fmt.Fprintf(&b, "  export GOSUMDB=%s GONOPROXY=none GONOSUMDB=none\n", runfile.Quote([]string{l.GOSUMDB}))
 	}
-	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n", os.Args[0], l.peer(0), l.Token)
+
+	fmt.Fprintf(&b, "Show its status:\n  %s cluster status --peer %s --cluster-token-file %s\n",
+		os.Args[0], l.peer(0), l.Token)
 	fmt.Fprintf(&b, "Kill a node, and see that the others keep serving:\n  kill -9 %d\n", pids[0])
 	fmt.Fprintf(&b, "An interrupt (Ctrl-C) stops all; their data stays in %s.\n", l.Dir)
 	l.out.print(b.String())
 }
 
-// stopping has a context for an orderly stop, and one for an immediate stop.
-type stopping struct {
-	soon, now context.Context
-	release   func()
+// stopContexts has a context for an orderly stop, and one for an immediate stop.
+type stopContexts struct {
+	orderly, immediate context.Context
+	release            func()
 }
 
 // stopSignals returns the contexts that stop the nodes. The orderly stop begins when ctx ends, the
 // terminal closes, or the output pipe breaks, so that no node is left running. A second SIGINT or
 // SIGTERM triggers the immediate stop.
-func stopSignals(ctx context.Context) stopping {
-	soon, cancelSoon := context.WithCancel(ctx)
-	now, cancelNow := context.WithCancel(context.WithoutCancel(ctx))
-	ask, hup := make(chan os.Signal, 2), make(chan os.Signal, 1)
-	signal.Notify(ask, syscall.SIGINT, syscall.SIGTERM)
+func stopSignals(ctx context.Context) stopContexts {
+	orderly, cancelOrderly := context.WithCancel(ctx)
+	immediate, cancelImmediate := context.WithCancel(context.WithoutCancel(ctx))
+
+	interrupts, hup := make(chan os.Signal, 2), make(chan os.Signal, 1)
+	signal.Notify(interrupts, syscall.SIGINT, syscall.SIGTERM)
 	signal.Notify(hup, syscall.SIGHUP, syscall.SIGPIPE)
 
 	go func() {
-		for n := 0; ; {
+		count := 0
+		for {
 			select {
-			case <-now.Done():
+			case <-immediate.Done():
 				return
 			case <-hup:
-			case <-ask:
-				if n++; n > 1 {
-					cancelNow()
+			case <-interrupts:
+				count++
+				if count > 1 {
+					cancelImmediate()
 				}
 			}
-			cancelSoon()
+			cancelOrderly()
 		}
 	}()
-	return stopping{soon, now, func() { signal.Stop(ask); signal.Stop(hup); cancelSoon(); cancelNow() }}
+
+	release := func() {
+		signal.Stop(interrupts)
+		signal.Stop(hup)
+		cancelOrderly()
+		cancelImmediate()
+	}
+	return stopContexts{orderly, immediate, release}
 }
 
 func isReady(ctx context.Context, url string) bool {
@@ -226,7 +252,7 @@ func isReady(ctx context.Context, url string) bool {
 	return resp.StatusCode == http.StatusOK
 }
 
-// lineWriter keeps the lines of several goroutines apart.
+// lineWriter lets several goroutines write whole lines without mixing them.
 type lineWriter struct {
 	mu sync.Mutex
 	w  io.Writer // guarded by mu
@@ -287,7 +313,10 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			}
 
 			c := settingsOfNodes(args)
-			l.Token, l.Args, l.Out, l.TLS = filepath.Join(l.Dir, config.TokenName), args, cmd.OutOrStdout(), c.ListenCert != ""
+			l.Token = filepath.Join(l.Dir, config.TokenName)
+			l.Args = args
+			l.Out = cmd.OutOrStdout()
+			l.TLS = c.ListenCert != ""
 			if keys, _ := own.ReadKeys(c.OwnSumDB.KeyFiles); len(keys) > 0 { // the nodes report a wrong file
 				l.GOSUMDB = keys[len(keys)-1].Verifier
 			}
@@ -298,9 +327,12 @@ to see that the others keep serving. Ctrl-C stops all nodes. The next run uses t
 			return l.Run(cmd.Context())
 		},
 	}
-	cmd.Flags().StringVar(&l.Dir, "dir", "./modmirror-cluster", "`directory` for the data of the nodes and the cluster token")
+
+	cmd.Flags().StringVar(&l.Dir, "dir", "./modmirror-cluster",
+		"`directory` for the data of the nodes and the cluster token")
 	cmd.Flags().IntVar(&l.Nodes, "nodes", 3, "`1|3|5`: number of nodes")
-	cmd.Flags().IntVar(&l.Port, "port", 3101, "client `port` of the first node; the next nodes count up, and internal ports are 100 higher")
+	cmd.Flags().IntVar(&l.Port, "port", 3101,
+		"client `port` of the first node; the next nodes count up, and internal ports are 100 higher")
 	return cmd
 }
 

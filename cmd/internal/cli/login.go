@@ -42,10 +42,14 @@ and downloads a module as a check. Without a URL, it renews the last login.`,
 		Example: "  modmirror login https://goproxy.example.com",
 		Args:    cobra.MaximumNArgs(1),
 	}
-	netrc := cmd.Flags().Bool("netrc", false, "keep the token in netrc instead of setting GOAUTH; the default before Go 1.24")
-	asAdmin := cmd.Flags().Bool("admin", false, "ask for your admin role, for commands such as policy apply; also at each renewal")
+
+	netrc := cmd.Flags().Bool("netrc", false,
+		"keep the token in netrc instead of setting GOAUTH; the default before Go 1.24")
+	asAdmin := cmd.Flags().Bool("admin", false,
+		"ask for your admin role, for commands such as policy apply; also at each renewal")
 	noBrowser := cmd.Flags().Bool("no-browser", false, "print a URL and a code, and open no browser")
-	expires := cmd.Flags().String("expires", "", "`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
+	expires := cmd.Flags().String("expires", "",
+		"`lifetime` of the token, such as 7d (default: 30d, or the mirror's maximum)")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -114,8 +118,9 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 		return nil, err
 	}
 
-	report, issued := &loginReport{URL: l.URL}, *l
-	var spare *login.Login
+	report := &loginReport{URL: l.URL}
+	issued := *l           // a copy, because renew may give l its old token back
+	var spare *login.Login // the token that is no longer needed
 	if old := state.Find(l.URL); old != nil {
 		spare = report.renew(ctx, l, *old)
 	}
@@ -138,7 +143,8 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 	report.Problems = state.Obstacles(os.Getenv)
 	report.Notes = append(report.Notes, state.Leftovers(os.Getenv)...)
 	if strings.HasPrefix(l.URL, "http://") {
-		report.Notes = append(report.Notes, "The go command sends no token over plain http, so it gets only public modules.")
+		report.Notes = append(report.Notes,
+			"The go command sends no token over plain http, so it gets only public modules.")
 		if path, _, _ := strings.Cut(check, "@"); module.MatchPrefixPatterns(strings.Join(l.Private, ","), path) {
 			check = ""
 		}
@@ -149,7 +155,8 @@ func logIn(ctx context.Context, l *login.Login, how login.SignIn) (*loginReport,
 
 // abandon revokes the token of a login that the machine cannot use, and reports why.
 func abandon(ctx context.Context, l login.Login, why error) *loginReport {
-	r := &loginReport{URL: l.URL, Changes: []login.Change{}, Problems: []string{login.Printable(why.Error())}, Refused: true}
+	r := &loginReport{URL: l.URL, Changes: []login.Change{}, Problems: []string{login.Printable(why.Error())},
+		Refused: true}
 	if err := l.Revoke(ctx); err != nil {
 		r.Notes = []string{fmt.Sprintf(staysValid, err)}
 	}
@@ -158,8 +165,9 @@ func abandon(ctx context.Context, l login.Login, why error) *loginReport {
 
 const staysValid = "A token that this machine no longer needs stays valid until it expires: %v"
 
-// renew returns the token to revoke after l has replaced old, or nil. A token ends with the token
-// that made it. So if the user pasted the old token to approve the new one, l keeps the old token.
+// renew returns the token to revoke after l has replaced old, or nil. Revoking a token also revokes
+// the tokens that were made with it. So if the user has approved the new token with the old one, l
+// keeps the old token.
 func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login) (spare *login.Login) {
 	made, err := old.HasMade(ctx, l)
 	if err != nil {
@@ -168,8 +176,9 @@ func (r *loginReport) renew(ctx context.Context, l *login.Login, old login.Login
 	}
 	if made {
 		l.Token, old.Token = old.Token, l.Token
-		r.Notes = append(r.Notes, "Your token is not renewed: the browser signed in with it, and a token cannot prolong itself. "+
-			"Sign out there, sign in with your provider or another token, and run modmirror login again.")
+		r.Notes = append(r.Notes,
+			"Your token is not renewed: the browser signed in with it, and a token cannot prolong itself. "+
+				"Sign out there, sign in with your provider or another token, and run modmirror login again.")
 	}
 	return &old
 }

@@ -63,10 +63,12 @@ A setting that you have changed since stays. If the mirror is unavailable, nothi
 		}
 
 		report := &loginReport{URL: l.URL}
-		if err := l.Revoke(ctx); err != nil && !*force {
-			return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
-		} else if err != nil {
-			report.Notes = append(report.Notes, fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", l.URL))
+		if err := l.Revoke(ctx); err != nil {
+			if !*force {
+				return fmt.Errorf("the token is not revoked: %w; try again later, or use --force", err)
+			}
+			report.Notes = append(report.Notes,
+				fmt.Sprintf("The token stays valid until it expires. Revoke it at %s/account.", l.URL))
 		}
 
 		if report.Changes, err = machine.LogOut(ctx, state, l.URL); err != nil {

@@ -56,7 +56,7 @@ func Run(build config.Build, args []string, stdout, stderr io.Writer) int {
 	if runsNode(cmd) {
 		runfile.RemoveSocket() // clients must not wait for a node that may fail again and again
 
-		queue := logqueue.New(stderr, nil) // a log that hangs must not keep the process from ending
+		queue := logqueue.New(stderr, nil) // the process must exit even if standard error blocks
 		defer queue.Close()
 		stderr = queue
 	}
@@ -80,13 +80,18 @@ func runsNode(cmd *cobra.Command) bool {
 // certificate or disk appears.
 func namesMissingFile(cmd *cobra.Command, err error) bool {
 	missing, ok := errors.AsType[*fs.PathError](err)
-	if !ok || !errors.Is(missing, fs.ErrNotExist) || cmd.Name() == "serve" || cmd.Name() == "follow" {
+	if !ok || !errors.Is(missing, fs.ErrNotExist) {
+		return false
+	}
+	if cmd.Name() == "serve" || cmd.Name() == "follow" {
 		return false
 	}
 
 	names := slices.Clone(cmd.Flags().Args())
 	cmd.Flags().Visit(func(f *pflag.Flag) { names = append(names, strings.Split(help.Value(f), ",")...) })
-	return slices.ContainsFunc(names, func(name string) bool { return filepath.Clean(name) == filepath.Clean(missing.Path) })
+	return slices.ContainsFunc(names, func(name string) bool {
+		return filepath.Clean(name) == filepath.Clean(missing.Path)
+	})
 }
 
 // signalContext returns a context that the first SIGINT or SIGTERM cancels. After that, signals

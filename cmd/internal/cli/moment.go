@@ -31,7 +31,8 @@ func readMoment(text string, now time.Time) (time.Time, bool) {
 
 	text = strings.ToUpper(text)
 	if rest, ok := strings.CutSuffix(text, "UTC"); ok {
-		text, now = strings.TrimSpace(rest), now.UTC()
+		text = strings.TrimSpace(rest)
+		now = now.UTC()
 	}
 
 	if t, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
@@ -56,7 +57,8 @@ func readMoment(text string, now time.Time) (time.Time, bool) {
 
 // lastClockTime returns the last time up to now at which a clock showed the time of day of t.
 func lastClockTime(t time.Time, hasZone bool, now time.Time) time.Time {
-	if _, offset := t.Zone(); hasZone {
+	if hasZone {
+		_, offset := t.Zone()
 		now = now.In(time.FixedZone("", offset))
 	}
 

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/base/logqueue"
 )
 
-// openNodeLog returns the log of a node, which no reader of out can stop. The caller must close
-// c.Origin.Log.
+// openNodeLog returns the logger of a node. It writes to out through a queue, so a slow reader of
+// the log cannot block the node. The caller must close c.Origin.Log.
 func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	newLogger := func(w io.Writer) *slog.Logger {
 		logger, _ := config.LoggerAt(w, c.LogFormat, &c.Origin.Level) // Check has tried the format
@@ -22,13 +22,16 @@ func openNodeLog(out io.Writer, c *config.Node) *slog.Logger {
 	}
 	c.Origin.Log = logqueue.New(out, func(dropped int) []byte {
 		var line bytes.Buffer
-		newLogger(&line).Error("the log lacks lines here, because its reader or its disk did not take them", "lines", dropped)
+		newLogger(&line).Error("the log lacks lines here, because its reader or its disk did not take them",
+			"lines", dropped)
 		return line.Bytes()
 	})
 
 	if c.Build.OwnsProcess {
 		log.SetOutput(c.Origin.Log) // net/http writes to it
-		// Otherwise the end of the reader ends the node. git would inherit an ignored signal.
+
+		// Catch SIGPIPE, which would end the node when the reader of the log exits. signal.Ignore
+		// is no option, because git would inherit it.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	}
 	return newLogger(c.Origin.Log)

@@ -56,8 +56,8 @@ func loadNodeSettings(cmd *cobra.Command, build config.Build) (whose string, err
 	}
 }
 
-// findLocalNode returns the running node that the flags in fs mean, or nil. A configuration file or
-// a --listen of another node means none.
+// findLocalNode returns the running node that the flags in fs select. It returns nil if --config or
+// --listen fits no running node.
 func findLocalNode(fs *pflag.FlagSet, warnings io.Writer) *localNode {
 	file, dir, listen := valueIfSet(fs, "config"), valueIfSet(fs, "data-dir"), valueIfSet(fs, "listen")
 	listens := func(r runfile.Node) bool { return runfile.SamePort(r.Server, runfile.FromHere(listen)) }
@@ -112,13 +112,14 @@ func (n *localNode) String() string {
 	return fmt.Sprintf("those of the node at %s, from %s", n.Server, from)
 }
 
-// load sets the flags of fs that are not set yet as the node has them.
+// load copies the node's settings into the flags of fs that are not set yet.
 //
-// Root must not send the content of a file to a host because a less trusted user says so. So it
-// takes names of credential files from another user's node only if root has vouched for them.
+// Another user's node could name any file as a credential, and so make root send that file to a
+// host. For such a node, load accepts only files in places that root controls.
 func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 	s := n.started
-	if s.OtherUser && !fs.Changed("config") && s.Config != "" && s.Config != config.SystemUnit.Config && !runfile.IsTrusted(s.Config) {
+	usesNodeFile := !fs.Changed("config") && s.Config != "" && s.Config != config.SystemUnit.Config
+	if s.OtherUser && usesNodeFile && !runfile.IsTrusted(s.Config) {
 		return config.Errorf("the node at %s has the configuration file %q, which another user can change; "+
 			"run this command as that user, or name the file with --config", n.Server, s.Config)
 	}
@@ -128,8 +129,10 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 		switch f := fs.Lookup(setting.Name); {
 		case f == nil || f.Changed:
 			continue
-		case s.OtherUser && setting.Name == "bucket-access-key-file" && !isBeside(setting.Values, config.SystemUnit.Config):
-			return config.Errorf("the node at %s runs as another user; run this command as that user, or set --%s", n.Server, f.Name)
+		case s.OtherUser && setting.Name == "bucket-access-key-file" &&
+			!isBeside(setting.Values, config.SystemUnit.Config):
+			return config.Errorf("the node at %s runs as another user; run this command as that user, or set --%s",
+				n.Server, f.Name)
 		case setting.Hidden:
 			warnHidden(warnings, config.Variable(setting.Name))
 		}
@@ -138,13 +141,14 @@ func (n *localNode) load(fs *pflag.FlagSet, warnings io.Writer) error {
 
 	for name, value := range map[string]string{"config": s.Config, "data-dir": n.DataDir} {
 		if f := fs.Lookup(name); f != nil && f.Changed && value != "" {
-			f.Changed = false       // it is no repeated flag
+			f.Changed = false       // avoids the warning about a repeated flag
 			_ = fs.Set(name, value) // the same file, by a name that works in the node's directory
 		}
 	}
 
 	if s.Config != "" {
-		settings = append(settings, runfile.Setting{Name: "config", Values: []string{s.Config}, Source: config.FromFlag})
+		settings = append(settings,
+			runfile.Setting{Name: "config", Values: []string{s.Config}, Source: config.FromFlag})
 	}
 	if err := config.Apply(fs, settings, " of the node"); err != nil {
 		return err
@@ -186,15 +190,18 @@ func (n *localNode) takeVariables(warnings io.Writer) {
 }
 
 func warnHidden(w io.Writer, variable string) {
-	fmt.Fprintf(w, "warning: the node does not pass on the credential in %s; if a request fails, set that variable\n", variable)
+	fmt.Fprintf(w, "warning: the node does not pass on the credential in %s; if a request fails, set that variable\n",
+		variable)
 }
 
-// loadBucketSettings gives a command that names the bucket of the node on this machine the node's
-// way to that bucket. It does nothing if the command has a configuration file or an endpoint.
+// loadBucketSettings copies the bucket settings of a node on this machine, if the command's
+// argument names that node's bucket. It does nothing if the command has its own configuration file,
+// endpoint or key.
 func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) error {
 	fs := cmd.Flags()
-	if len(args) == 0 || !strings.HasPrefix(args[0], "s3://") || fs.Lookup("bucket-endpoint") == nil ||
-		fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file") {
+	namesBucket := len(args) > 0 && config.IsBucket(args[0]) && fs.Lookup("bucket-endpoint") != nil
+	hasOwnSettings := fs.Changed("config") || fs.Changed("bucket-endpoint") || fs.Changed("bucket-access-key-file")
+	if !namesBucket || hasOwnSettings {
 		return nil
 	}
 
@@ -232,4 +239,49 @@ func loadBucketSettings(cmd *cobra.Command, build config.Build, args []string) e
 		return config.Apply(fs, settings, "")
 	}
 	return nil
+}
+
+// nodeAccount returns the account of the node whose settings [loadNodeSettings] has put into fs. It
+// returns nil if that is unknown.
+func nodeAccount(fs *pflag.FlagSet) *config.Account {
+	inUnit := sameFile(valueIfSet(fs, "config"), config.SystemUnit.Config)
+	if n := findLocalNode(fs, io.Discard); n != nil && n.started.User != nil {
+		return &config.Account{User: *n.started.User, InUnit: inUnit}
+	}
+
+	if inUnit {
+		return config.ServiceAccount()
+	}
+	return nil
+}
+
+// loadNodeDatabases gives restore the --sumdb of the node on this machine, unless the command has
+// its own. It asks the running node, or else reads the settings of the systemd unit.
+func loadNodeDatabases(cmd *cobra.Command) error {
+	fs := cmd.Flags()
+	if fs.Changed("sumdb") {
+		return nil
+	}
+
+	all := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(config.Node).Flags(all)
+
+	var err error
+	if n := findLocalNode(fs, io.Discard); n != nil {
+		err = n.load(all, io.Discard)
+	} else if !fs.Changed("config") {
+		err = config.SystemUnit.Load(all, new(config.Node).Flags)
+	}
+	if err != nil { // broken settings must not prevent a restore
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --sumdb has its default, because that of the node is unknown: %v\n",
+			err)
+		return nil
+	}
+	if !all.Changed("sumdb") {
+		return nil
+	}
+
+	databases := config.SettingOf(all.Lookup("sumdb"))
+	fmt.Fprintf(cmd.ErrOrStderr(), "--sumdb is that of the node on this machine (%s)\n", databases.Source)
+	return config.Apply(fs, []runfile.Setting{databases}, "")
 }

@@ -55,7 +55,7 @@ mistake changes nothing. To end all rules, apply a file that says "rules: []".`,
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var v api.Policy
-		q := api.PolicyRequest{By: client.AuditNow("policy apply", "").Actor, SkipFeedCheck: *skip}
+		q := api.PolicyRequest{By: client.Actor(), SkipFeedCheck: *skip}
 		if err := sendPolicy(cmd, a, args[0], q, &v); err != nil {
 			return err
 		}
@@ -89,7 +89,8 @@ version, its author and the state of its feeds go to standard error.`,
 		path := "/v1/policy"
 		if len(args) > 0 {
 			if _, err := strconv.ParseUint(args[0], 10, 63); err != nil {
-				return config.Errorf("%q is not the number of a version; to check a file, use modmirror policy test", args[0])
+				return config.Errorf("%q is not the number of a version; to check a file, use modmirror policy test",
+					args[0])
 			}
 			path += "?version=" + args[0]
 		}
@@ -105,7 +106,8 @@ version, its author and the state of its feeds go to standard error.`,
 
 // printPolicy writes the text of a policy to w, and the facts about it to standard error.
 func printPolicy(cmd *cobra.Command, w io.Writer, v api.Policy) error {
-	about := fmt.Sprintf("policy %d, applied %s by %s", v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
+	about := fmt.Sprintf("policy %d, applied %s by %s",
+		v.Version, v.Time.Format(time.RFC3339), artifact.PlainText(v.By))
 	if v.Version == 0 {
 		about = "no policy was applied"
 		v.Text = "rules: []\n"
@@ -205,7 +207,8 @@ func printPolicyReport(out io.Writer, r api.PolicyReport) error {
 	}
 
 	for _, row := range r.Refused {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", artifact.PlainText(row.Client), artifact.PlainText(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\n", artifact.PlainText(row.Client),
+			artifact.PlainText(row.Module+"@"+row.Version), row.Last.UTC().Format(time.RFC3339),
 			row.Count, artifact.PlainText(row.Refused))
 	}
 	return w.Flush()

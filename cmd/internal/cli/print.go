@@ -14,7 +14,11 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/retry"
 	"modmirror/replicate/cluster"
 )
 
@@ -133,3 +137,9 @@ func printNodeWarnings(cmd *cobra.Command, warnings []string) {
 type rowFunc func(name, format string, args ...any)
 
 func newTable(w io.Writer) *tabwriter.Writer { return tabwriter.NewWriter(w, 0, 0, 2, ' ', 0) }
+
+// waitWith returns the retry settings of a long command. Messages about waits appear above bar.
+func waitWith(bar *progress.Bar) outlast.Config {
+	say := func(line string) { bar.Println(config.HideCredentials(line)) }
+	return outlast.Config{Window: retry.DefaultWindow, Say: say}
+}

@@ -82,12 +82,14 @@ user. As root, it fails if the node's user cannot read a credential file.
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Minute)
 		defer cancel()
 		steps := map[string]string{"module": args[0]}
-		err := checkPrivate(ctx, build, nodeAccount(cmd.Flags()), entries, args[0], func(name, format string, args ...any) {
+		row := func(name, format string, args ...any) {
 			steps[name] = artifact.PlainText(fmt.Sprintf(format, args...))
 			if !out.asJSON {
 				fmt.Fprintf(cmd.OutOrStdout(), "%-12s%s\n", name, steps[name])
 			}
-		})
+		}
+		err := checkPrivate(ctx, build, nodeAccount(cmd.Flags()), entries, args[0], row)
+
 		if !out.asJSON {
 			return err
 		}
@@ -96,7 +98,8 @@ user. As root, it fails if the node's user cannot read a credential file.
 		}
 		return errors.Join(err, out.result(steps, ""))
 	}
-	cmd.Flags().Var(&entries, "private", "the `patterns` of private modules, in place of the entries of the configuration file")
+	cmd.Flags().Var(&entries, "private",
+		"the `patterns` of private modules, in place of the entries of the configuration file")
 	return cmd
 }
 
@@ -107,7 +110,8 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 	switch {
 	case entries.Modules().IsAbove(path):
 		row("entry", "none: the path is above a private entry")
-		return fmt.Errorf("clients get 404 for %s, and no source is asked: name a module below it, or add an entry that matches it", path)
+		return fmt.Errorf("clients get 404 for %s, and no source is asked: name a module below it, or add an entry that matches it",
+			path)
 	case e == nil:
 		row("entry", "none: the module is public, and comes from --upstream")
 		return nil
@@ -116,7 +120,8 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		return nil
 	case !e.Served:
 		row("entry", "%s: the module is refused", e.Match)
-		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are", path, e.Match)
+		return fmt.Errorf("no client gets %s: in the configuration file, write `match: %s` and where its modules are",
+			path, e.Match)
 	}
 
 	row("entry", "%s", e.Match)
@@ -168,10 +173,12 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 		return err
 	}
 	row("latest", "%s of %s", latest.Version, latest.Time.Format(time.DateOnly))
-	err = source.Fetch(ctx, module.Version{Path: path, Version: latest.Version}, artifact.Mod, func(body io.Reader, _ int64, _ string) error {
-		_, err := io.Copy(io.Discard, body)
-		return err
-	})
+
+	err = source.Fetch(ctx, module.Version{Path: path, Version: latest.Version}, artifact.Mod,
+		func(body io.Reader, _ int64, _ string) error {
+			_, err := io.Copy(io.Discard, body)
+			return err
+		})
 	if err != nil {
 		return explainSource(path, err)
 	}
@@ -184,13 +191,15 @@ func checkPrivate(ctx context.Context, build config.Build, account *config.Accou
 func explainSource(path string, err error) error {
 	switch {
 	case artifact.IsAbsent(err):
-		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read", err, path)
+		return fmt.Errorf("%w\nThere is no module %s for this credential. Compare the path with the go.mod file. Hosts give the same answer for a repository that the credential cannot read",
+			err, path)
 	case egress.Of(err) != nil, errors.Is(err, egress.ErrMalformed):
 		return err // the error has the remedy
 	case errors.Is(err, artifact.ErrPolicy):
 		return err // the error already names the file
 	}
-	return fmt.Errorf("%w\nCheck that this user can reach the source from this machine. For ssh, check ssh-key-file and known-hosts-file; for a private CA, set SSL_CERT_FILE", err)
+	return fmt.Errorf("%w\nCheck that this user can reach the source from this machine. For ssh, check ssh-key-file and known-hosts-file; for a private CA, set SSL_CERT_FILE",
+		err)
 }
 
 func shadowedCommands() []*cobra.Command {
@@ -227,7 +236,7 @@ record. modmirror who lists the clients that fetched them.` + selecting,
 	}
 }
 
-// shadowedCommand makes cmd send a decision. With Undecided, cmd lists the versions.
+// shadowedCommand makes cmd send a decision. For [artifact.Undecided], cmd only lists the versions.
 func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Command {
 	a := adminFlags(cmd)
 	out := outputFlag(cmd)
@@ -238,7 +247,7 @@ func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Com
 			if _, err := names.ParseSelector(args[0]); err != nil {
 				return config.Errorf("%v", err)
 			}
-			by := client.AuditNow(cmd.Name(), "").Actor
+			by := client.Actor()
 			method, question = http.MethodPost, api.Decision{Match: args[0], Ownership: decision.String(), By: by}
 		}
 
@@ -247,7 +256,7 @@ func shadowedCommand(decision artifact.Ownership, cmd *cobra.Command) *cobra.Com
 			return err
 		}
 		defer printUnconfirmed(cmd.ErrOrStderr(), report.Unconfirmed)
-		return errors.Join(printResult(out, report, printShadowed), incomplete(report.Warnings))
+		return errors.Join(printResult(out, report, printShadowed), incompleteError(report.Warnings))
 	}
 	return cmd
 }

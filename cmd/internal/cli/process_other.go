@@ -4,8 +4,8 @@ package cli
 
 import "syscall"
 
-// ownGroup has no effect on this system.
-func ownGroup() *syscall.SysProcAttr { return nil }
+// ownProcessGroup has no effect on this system.
+func ownProcessGroup() *syscall.SysProcAttr { return nil }
 
 // setPrivateUmask has no effect on this system.
 func setPrivateUmask() {}

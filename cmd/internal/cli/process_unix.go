@@ -4,8 +4,9 @@ package cli
 
 import "syscall"
 
-// ownGroup starts a child in its own process group, so that the terminal's signals miss it.
-func ownGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+// ownProcessGroup starts a child in its own process group, so that it gets no signals from the
+// terminal.
+func ownProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
 // setPrivateUmask makes new files readable only by their owner.
 func setPrivateUmask() { syscall.Umask(0o077) }

@@ -37,7 +37,8 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 
 	target := client.TargetFlags(cmd)
 	cmd.Flag("data-dir").Usage = "data `directory` of a running or stopped node on this machine"
-	cmd.Flags().StringSliceVar(&databases, "sumdb", []string{"sum.golang.org"}, "trusted checksum `databases`: NAME or NAME+HASH+KEY")
+	cmd.Flags().StringSliceVar(&databases, "sumdb", []string{"sum.golang.org"},
+		"trusted checksum `databases`: NAME or NAME+HASH+KEY")
 	out := outputFlag(cmd)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -59,7 +60,8 @@ If --sumdb is on the command line, the command fails unless one of its keys vouc
 			p, err = proofFromDir(cmd.Context(), dir, m)
 		}
 		if !local || errors.Is(err, replicate.ErrLocked) { // locked: the mirror is running
-			if _, _, err = target.Locate(); err == nil {
+			_, _, err = target.Locate()
+			if err == nil {
 				p, err = proofFromNode(cmd.Context(), target, m)
 			}
 		}

@@ -19,17 +19,15 @@ type memberChange struct {
 func changeOf(v cluster.View, verb string, m cluster.MemberView) memberChange {
 	c := memberChange{verb: verb, member: m, before: v.Quorum()}
 	c.after = c.before
-	lose := func() {
+
+	switch verb {
+	case "remove", "demote":
 		if m.Voter {
 			c.after.Voters--
 			if m.Alive {
 				c.after.Alive--
 			}
 		}
-	}
-	switch verb {
-	case "remove", "demote":
-		lose()
 	case "promote":
 		if !m.Voter {
 			c.after.Voters++
@@ -53,7 +51,8 @@ func (c memberChange) refusal() error {
 	case c.before.Spare() < 0:
 		return fmt.Errorf("there is no quorum (%s): nothing can be changed until enough voters are back", c.before)
 	case c.after.Spare() < 0:
-		return fmt.Errorf("cannot %s %s, it would leave no quorum: only %d of %d voters would be alive; start the others first", c.verb, c.member.Name, c.after.Alive, c.after.Voters)
+		return fmt.Errorf("cannot %s %s, it would leave no quorum: only %d of %d voters would be alive; start the others first",
+			c.verb, c.member.Name, c.after.Alive, c.after.Voters)
 	}
 	return nil
 }
@@ -64,9 +63,11 @@ func (c memberChange) print(w io.Writer) {
 	fmt.Fprintf(w, "  after  %s\n", c.after)
 
 	if c.after.Voters%2 == 0 && c.after.Voters > 0 {
-		fmt.Fprintf(w, "  note   an even number of voters survives no more failures than one fewer: %d or %d are better\n", c.after.Voters-1, c.after.Voters+1)
+		fmt.Fprintf(w, "  note   an even number of voters survives no more failures than one fewer: %d or %d are better\n",
+			c.after.Voters-1, c.after.Voters+1)
 	}
 	if c.verb == "remove" && c.member.Alive {
-		fmt.Fprintf(w, "  note   %s is running: it will leave the cluster, and can rejoin only after modmirror cluster reset --keep-blobs\n", c.member.Name)
+		fmt.Fprintf(w, "  note   %s is running: it will leave the cluster, and can rejoin only after modmirror cluster reset --keep-blobs\n",
+			c.member.Name)
 	}
 }

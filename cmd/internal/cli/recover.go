@@ -24,6 +24,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
+// recovery has the flags of modmirror cluster recover.
 type recovery struct {
 	dir    string
 	reason string
@@ -105,12 +106,14 @@ func (r recovery) run(ctx context.Context, in io.Reader, out *output) error {
 	return r.recover(ctx, v, rem, in, out)
 }
 
-func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem survivorReport, in io.Reader, out *output) error {
+func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem survivorReport,
+	in io.Reader, out *output) error {
 	others := rem.Others()
 	if len(others) > 0 && rem.Node.ID != "" {
 		rem.printPlan(out)
 		if there := listeningNodes(ctx, others); len(there) > 0 && !r.force {
-			return fmt.Errorf("cannot recover: %s still answers. If it is alive, restore the quorum instead, or stop it. If another service uses that address, add --force", strings.Join(there, ", "))
+			return fmt.Errorf("cannot recover: %s still answers. If it is alive, restore the quorum instead, or stop it. If another service uses that address, add --force",
+				strings.Join(there, ", "))
 		}
 		if !r.yes {
 			if err := confirm(in, out, "recover"); err != nil {
@@ -123,10 +126,13 @@ func (r recovery) recover(ctx context.Context, v *replicate.Survivor, rem surviv
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "done: cluster %s continues as cluster %s, and %s is its only voter; start it with its usual settings\n", rem.Cluster, now, cluster.NameOf(rem.Node))
+
+	fmt.Fprintf(out, "done: cluster %s continues as cluster %s, and %s is its only voter; start it with its usual settings\n",
+		rem.Cluster, now, cluster.NameOf(rem.Node))
 	rem.OwnSumDB.Print(out)
 	if len(rem.Missing) > 0 {
-		fmt.Fprintf(out, "missing here, see above: %s; after its start, the node fetches them from the upstream and verifies them\n", artifact.Count(len(rem.Missing), "published blob"))
+		fmt.Fprintf(out, "missing here, see above: %s; after its start, the node fetches them from the upstream and verifies them\n",
+			artifact.Count(len(rem.Missing), "published blob"))
 	}
 	return out.result(object{"cluster": now, "survivor": rem}, "")
 }
@@ -137,7 +143,7 @@ type survivorReport struct {
 	Blobs   int           `json:"blobs"`   // published blobs
 	Missing []missingBlob `json:"missing"` // published, but not stored here
 
-	InBucket int `json:"inBucket,omitempty"` // zips that a node with --cache-size has left to its bucket
+	InBucket int `json:"inBucket,omitempty"` // zips that are only in the bucket, because of --cache-size
 
 	OwnSumDB backup.Inherited `json:"ownSumDB,omitempty"`
 	Bucket   string           `json:"bucket,omitempty"` // address of the cluster's continuous backup
@@ -173,10 +179,10 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	if err != nil {
 		return rem, err
 	}
-	waits := map[artifact.Ref]bool{}
+	pending := map[artifact.Ref]bool{}
 	for _, f := range unproven {
 		for ref := range f.Blobs {
-			waits[ref] = true
+			pending[ref] = true
 		}
 	}
 
@@ -195,11 +201,12 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 			}
 			seen[ref.Digest] = true
 			switch {
-			case store.Has(ref) || waits[ref]:
+			case store.Has(ref) || pending[ref]:
 			case placed.MayLack(ctx, m, k):
 				rem.InBucket++
 			default:
-				rem.Missing = append(rem.Missing, missingBlob{m.Module.Path, m.Module.Version, k.String(), ref.Digest.String(), ref.Size})
+				rem.Missing = append(rem.Missing,
+					missingBlob{m.Module.Path, m.Module.Version, k.String(), ref.Digest.String(), ref.Size})
 			}
 		}
 		return nil
@@ -208,13 +215,15 @@ func inspectSurvivor(ctx context.Context, dir string, v *replicate.Survivor) (re
 	return rem, err
 }
 
-const maxNamed = 20
+// maxListedBlobs is the number of missing blobs that the text of the report lists.
+const maxListedBlobs = 20
 
 func (r survivorReport) print(w io.Writer) error {
 	fmt.Fprintf(w, "%s\n", describeMember(r.Node, r.Node.ID))
 	fmt.Fprintf(w, "  cluster     %s\n", r.Cluster)
 	fmt.Fprintf(w, "  last entry  term %d, index %d\n", r.Term, r.Index)
-	fmt.Fprintf(w, "  catalog     up to index %d, with %s, root %v\n", r.Applied, artifact.Count(r.Seq, "change"), r.Root)
+	fmt.Fprintf(w, "  catalog     up to index %d, with %s, root %v\n",
+		r.Applied, artifact.Count(r.Seq, "change"), r.Root)
 	if n := r.Index - r.Applied; n > 0 {
 		fmt.Fprintf(w, "  behind it   %s with %s: they may be uncommitted; recovery keeps them\n",
 			artifact.Count(n, "entry"), artifact.Count(len(r.Tail), "publication"))
@@ -225,7 +234,7 @@ func (r survivorReport) print(w io.Writer) error {
 		fmt.Fprintf(w, "    in the bucket only: %s; keep --bucket\n", artifact.Count(r.InBucket, "zip"))
 	}
 	for i, b := range r.Missing {
-		if i == maxNamed {
+		if i == maxListedBlobs {
 			fmt.Fprintf(w, "    and %d more: --show --json names them all\n", len(r.Missing)-i)
 			break
 		}
@@ -253,7 +262,8 @@ func describeMember(p catalog.Peer, self string) string {
 	if p.ID == self {
 		what += ", this node"
 	}
-	return fmt.Sprintf("%s (%s), %s, %s", cluster.NameOf(p), cluster.ShortID(p.ID), cmp.Or(p.Address, "no address"), what)
+	return fmt.Sprintf("%s (%s), %s, %s",
+		cluster.NameOf(p), cluster.ShortID(p.ID), cmp.Or(p.Address, "no address"), what)
 }
 
 func (r survivorReport) printPlan(w io.Writer) {
@@ -270,15 +280,18 @@ func (r survivorReport) printPlan(w io.Writer) {
 
 	for _, n := range r.OwnSumDB {
 		if n.Bucket != "" {
-			fmt.Fprintf(w, "  keeps  the own checksum database %s, if this node starts with its key and --bucket %s\n", n.Name, n.Bucket)
+			fmt.Fprintf(w, "  keeps  the own checksum database %s, if this node starts with its key and --bucket %s\n",
+				n.Name, n.Bucket)
 			continue
 		}
-		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n", n.Name)
+		fmt.Fprintf(w, "  ends   the own checksum database %s, unless witnesses confirm its last head: every client then needs a new GOSUMDB\n",
+			n.Name)
 	}
 
 	backup.PrintLiveBucket(w, r.Bucket)
 	if voters := r.voters(); voters < 3 {
-		fmt.Fprintf(w, "  note   there are only %d voters: without the other one, a survivor cannot know what was committed\n", voters)
+		fmt.Fprintf(w, "  note   there are only %d voters: without the other one, a survivor cannot know what was committed\n",
+			voters)
 	}
 }
 

@@ -66,13 +66,14 @@ func printReloaded(out io.Writer, r api.Reloaded) error {
 	return nil
 }
 
-// hangups returns a channel with an element for each SIGHUP that asks for a reload. If the signal
+// watchHangups returns a channel with an element for each SIGHUP that asks for a reload. If the signal
 // comes because the node's terminal has closed, the returned context ends instead, unless the node
 // runs under nohup. The caller calls stop.
-func hangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, stop func()) {
+func watchHangups(ctx context.Context) (_ context.Context, reloads <-chan struct{}, stop func()) {
 	endsWithTerminal := !signal.Ignored(syscall.SIGHUP) && hasTerminal()
 	ctx, cancel := context.WithCancelCause(ctx)
-	signals, asked := make(chan os.Signal, 1), make(chan struct{}, 1)
+	signals := make(chan os.Signal, 1)
+	asked := make(chan struct{}, 1)
 	signal.Notify(signals, syscall.SIGHUP)
 
 	go func() {

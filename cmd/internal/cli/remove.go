@@ -95,7 +95,8 @@ func confirmRemoval(cmd *cobra.Command, a *operatorClient, q api.Removal) error 
 	if remote {
 		at = config.HideCredentials(a.Server.URL)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "This deletes the zip of %s@%s on all nodes of the mirror at %s, even the last copy.\n",
+	fmt.Fprintf(cmd.ErrOrStderr(),
+		"This deletes the zip of %s@%s on all nodes of the mirror at %s, even the last copy.\n",
 		q.Module, q.Version, at)
 	return confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "remove")
 }
@@ -144,7 +145,8 @@ func describeErasure(e *tend.Erasure) string {
 // URLs and the module cache.
 func completeRemoval(q *api.Removal, arg string) error {
 	var ok bool
-	if q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@"); !ok {
+	q.Module, q.Version, ok = strings.Cut(strings.TrimSpace(arg), "@")
+	if !ok {
 		return config.Errorf("%q has no version: want MODULE@VERSION, such as example.com/m@v1.2.3", arg)
 	}
 
@@ -155,10 +157,13 @@ func completeRemoval(q *api.Removal, arg string) error {
 		}
 		q.Module, q.Version = mv.Path, mv.Version
 	}
-	if q.Reason = strings.TrimSpace(q.Reason); q.Reason == "" {
+
+	q.Reason = strings.TrimSpace(q.Reason)
+	if q.Reason == "" {
 		return config.Errorf("--reason is required: the audit keeps it")
 	}
-	q.By = client.AuditNow("remove", "").Actor
+
+	q.By = client.Actor()
 	if err := q.Check(); err != nil {
 		return config.Errorf("%s", strings.TrimSuffix(err.Error(), ": "+artifact.ErrPolicy.Error()))
 	}
@@ -182,7 +187,8 @@ func printRemovals(out io.Writer, all []api.Removal) error {
 	w := newTable(out)
 	fmt.Fprintln(w, "VERSION\tREMOVED\tBY\tREASON")
 	for _, r := range all {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", artifact.PlainText(r.Module+"@"+r.Version), r.Time.Format(time.RFC3339), artifact.PlainText(r.By), artifact.PlainText(r.Reason))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", artifact.PlainText(r.Module+"@"+r.Version),
+			r.Time.Format(time.RFC3339), artifact.PlainText(r.By), artifact.PlainText(r.Reason))
 	}
 	return w.Flush()
 }

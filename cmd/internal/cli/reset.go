@@ -19,6 +19,7 @@ import (
 	"modmirror/replicate/cluster"
 )
 
+// reset has the flags of modmirror cluster reset.
 type reset struct {
 	dir       string
 	keepBlobs bool
@@ -75,7 +76,9 @@ func (r reset) run(in io.Reader, out *output) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s becomes the directory of a new node. Kept: %s, and the tiles. Moved aside: node.json, raft, catalog.db.\n", r.dir, kept)
+
+	fmt.Fprintf(out, "%s becomes the directory of a new node. Kept: %s, and the tiles. Moved aside: node.json, raft, catalog.db.\n",
+		r.dir, kept)
 	fmt.Fprintln(out, "The cluster must have other members that store all committed data.")
 	if !r.yes {
 		if err := confirm(in, out, "reset"); err != nil {

@@ -16,7 +16,9 @@ import (
 )
 
 func restoreCommand(build config.Build) *cobra.Command {
-	o := backup.RestoreOptions{Audit: func(action, reason string) catalog.Audit { return client.AuditNow(action, artifact.PlainText(reason)) }}
+	o := backup.RestoreOptions{Audit: func(action, reason string) catalog.Audit {
+		return client.AuditNow(action, artifact.PlainText(reason))
+	}}
 	var check, list, force bool
 	var sumdbs, identities []string
 	var temp, at string
@@ -47,11 +49,14 @@ checksum database can continue, and that the backup is that of the cluster on th
 	}
 
 	fs := cmd.Flags()
-	fs.StringVar(&o.Dir, "data-dir", config.DefaultDataDir, "restore into this `directory`, which must be empty or absent")
-	fs.StringVar(&o.Generation, "generation", "", "`name` of the generation in a backup directory (default: the newest)")
+	fs.StringVar(&o.Dir, "data-dir", config.DefaultDataDir,
+		"restore into this `directory`, which must be empty or absent")
+	fs.StringVar(&o.Generation, "generation", "",
+		"`name` of the generation in a backup directory (default: the newest)")
 	fs.StringVar(&at, "at", "", "`time` to restore from a continuous backup, such as '2026-03-01 14:30 UTC' or '2h ago' (default: the last moment)")
 	fs.BoolVar(&list, "list", false, "only list the generations, or the time that a continuous backup covers")
-	fs.StringSliceVar(&sumdbs, "sumdb", []string{"sum.golang.org"}, "trusted checksum `databases`, as for modmirror serve")
+	fs.StringSliceVar(&sumdbs, "sumdb", []string{"sum.golang.org"},
+		"trusted checksum `databases`, as for modmirror serve")
 	fs.StringSliceVar(&identities, "identity", nil, "decrypt with the age or SSH private key in this `file`")
 	fs.BoolVar(&o.Replace, "replace", false, "move existing data in --data-dir aside")
 	fs.BoolVar(&force, "force-older-head", false, "restore even if the replaced data has a newer tree head")
@@ -62,15 +67,18 @@ checksum database can continue, and that the backup is that of the cluster on th
 	conn.Flags(fs)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag // --check ignores a data-dir from the environment or the file
+		// --check ignores a data-dir from the environment or the file.
+		dirTyped := config.Source(fs.Lookup("data-dir")) == config.FromFlag
+		replacesData := o.Replace || force
+		choosesState := fs.Changed("at") || o.Generation != ""
 		switch {
 		case force != (o.Reason != ""):
 			return config.Errorf("--force-older-head and --reason must be set together")
-		case check && (dirTyped || o.Replace || force):
+		case check && (dirTyped || replacesData):
 			return config.Errorf("--check restores into a temporary directory, which is removed: leave --data-dir, --replace and --force-older-head out")
 		case fs.Changed("temp-dir") && !check:
 			return config.Errorf("--temp-dir is for --check")
-		case list && (check || o.Replace || force || fs.Changed("at") || o.Generation != ""):
+		case list && (check || replacesData || choosesState):
 			return config.Errorf("--list restores nothing: leave --check, --replace, --at and --generation out")
 		}
 
@@ -113,7 +121,9 @@ checksum database can continue, and that the backup is that of the cluster on th
 				return server.StartOffline(ctx, build, dir, sumdbs)
 			}
 			o.Running = func(ctx context.Context) []backup.Running { return runningClusters(ctx, o.Dir) }
-			o.OpenBucket = func(address string) (bucket.Store, error) { return openPatientBucket(build, &conn, address, o.Log) }
+			o.OpenBucket = func(address string) (bucket.Store, error) {
+				return openBucketWithRetries(build, &conn, address, o.Log)
+			}
 			rep, err := backup.Drill(cmd.Context(), o, temp, start)
 			if err != nil {
 				return err

@@ -1,8 +1,8 @@
 // Package cli has the commands of modmirror, and their output.
 //
-// serve, edge and follow run a node; see package server. The other commands reach a running node through
-// package client, or work on the data directory of a stopped one. The root command fills the flags
-// from the environment and the configuration file before RunE is called.
+// serve, edge and follow run a node; see package server. The other commands reach a running node
+// through package client, or work on the data directory of a stopped one. The root command fills
+// the flags from the environment and the configuration file before RunE is called.
 //
 // The packages below it:
 //
@@ -23,6 +23,7 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
+// Root returns the command modmirror with all its subcommands.
 func Root(build config.Build) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "modmirror",
@@ -62,8 +63,8 @@ Exit codes:
 	group("Running a mirror", serveCommand(build), edgeCommand(build), followCommand(build),
 		reloadCommand(), configCommand(build), doctorCommand(build),
 		debugCommand(), clusterCommand(), sumDBCommand())
-	group("Stored data", importCommand(build), exportCommand(), backupCommand(build), restoreCommand(build), bucketCommand(),
-		scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
+	group("Stored data", importCommand(build), exportCommand(), backupCommand(build),
+		restoreCommand(build), bucketCommand(), scrubCommand(), gcCommand(), fsckCommand(), wantedCommand())
 	root.AddCommand(goauthCommand(), versionCommand(), dist.Command())
 
 	for _, c := range root.Commands() {

@@ -45,7 +45,8 @@ URL of one node, not that of a load balancer.`,
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		var started api.ScrubStarted
-		err := c.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", api.ScrubRequest{Speed: int64(limit), Stop: stop}, &started)
+		q := api.ScrubRequest{Speed: int64(limit), Stop: stop}
+		err := c.Ask(cmd.Context(), http.MethodPost, "/v1/scrub", q, &started)
 		if errors.Is(err, client.ErrNoNode) {
 			return fmt.Errorf("%w; to verify a stopped mirror, run modmirror fsck", err)
 		}
@@ -66,7 +67,9 @@ URL of one node, not that of a load balancer.`,
 		}
 
 		err = printResult(out, report, printScrubReport)
-		if b := report.Bucket; err == nil && (st.Health.Unhealed > 0 || b != nil && (!b.Complete || b.Unrepaired > 0)) {
+		b := report.Bucket
+		bucketFailed := b != nil && (!b.Complete || b.Unrepaired > 0)
+		if err == nil && (st.Health.Unhealed > 0 || bucketFailed) {
 			return client.ErrReported
 		}
 		return err
@@ -76,21 +79,23 @@ URL of one node, not that of a load balancer.`,
 
 const (
 	scrubPoll        = time.Second
-	scrubPrintEvery  = 10 * time.Second // between two lines
-	scrubRestartWait = 5 * time.Minute  // for a node that does not answer
-	scrubRepairWait  = 5 * time.Minute  // for the last repairs
+	scrubPrintEvery  = 10 * time.Second // time between two lines of progress
+	scrubRestartWait = 5 * time.Minute  // how long to wait for a node that does not answer
+	scrubRepairWait  = 5 * time.Minute  // how long to wait for the last repairs
 )
 
 // watchScrub prints the progress of a scrub until it has ended and the node has tried every repair.
 // A scrub survives a restart of the node.
 func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.Time) (upkeep.ScrubReport, error) {
-	seen, told, ended := time.Now(), time.Time{}, time.Time{}
+	lastAnswer := time.Now()
+	var lastLine, ended time.Time
+
 	for {
 		var st upkeep.ScrubReport
 		err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &st)
 		switch {
 		case ctx.Err() != nil:
-		case err != nil && time.Since(seen) > scrubRestartWait:
+		case err != nil && time.Since(lastAnswer) > scrubRestartWait:
 			return st, fmt.Errorf("the scrub continues when the node is back: %w", err)
 		case err != nil:
 		case st.Done.Equal(asked):
@@ -101,7 +106,8 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 				return st, nil
 			}
 		case st.Asked.Equal(asked) && st.Part == "" && st.Broken != "":
-			return st, fmt.Errorf("a part of the data cannot be checked yet, and the node will retry; the rest is verified: %s", st.Broken)
+			return st, fmt.Errorf("a part of the data cannot be checked yet, and the node will retry; the rest is verified: %s",
+				st.Broken)
 		case !st.Asked.Equal(asked) && c.Server.URL != "":
 			return st, errors.New("another command ended the scrub, or a load balancer chose another node; " +
 				"give --server the URL of one node")
@@ -110,10 +116,10 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 		}
 
 		if err == nil {
-			seen = time.Now()
+			lastAnswer = time.Now()
 		}
-		if time.Since(told) >= scrubPrintEvery && ctx.Err() == nil {
-			told = time.Now()
+		if time.Since(lastLine) >= scrubPrintEvery && ctx.Err() == nil {
+			lastLine = time.Now()
 			if err != nil {
 				fmt.Fprintf(w, "the node does not answer now: %v\n", err)
 			} else {
@@ -128,7 +134,8 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 }
 
 func scrubLine(st upkeep.ScrubReport) string {
-	s := fmt.Sprintf("%d of %d blobs, %s of %s read", st.Blobs-st.Left, st.Blobs, disk.Size(st.Bytes-st.LeftFor), disk.Size(st.Bytes))
+	s := fmt.Sprintf("%d of %d blobs, %s of %s read",
+		st.Blobs-st.Left, st.Blobs, disk.Size(st.Bytes-st.LeftFor), disk.Size(st.Bytes))
 	if st.Speed > 0 {
 		s += fmt.Sprintf(", %s/s", disk.Size(st.Speed))
 	}
@@ -155,8 +162,10 @@ func printScrubbed(w io.Writer, st upkeep.ScrubReport) error {
 			_, err = fmt.Fprintf(w, format+"\n", args...)
 		}
 	}
-	say("%s, %s read; %s damaged in this scrub, %d not repaired", artifact.Count(st.Blobs, "blob"), disk.Size(st.Bytes), artifact.Count(st.Found, "blob"), st.Health.Unhealed)
-	printUnhealed(st.Health, func(_, format string, args ...any) { say(format, args...) })
+
+	say("%s, %s read; %s damaged in this scrub, %d not repaired",
+		artifact.Count(st.Blobs, "blob"), disk.Size(st.Bytes), artifact.Count(st.Found, "blob"), st.Health.Unhealed)
+	printUnrepaired(st.Health, func(_, format string, args ...any) { say(format, args...) })
 	return err
 }
 
@@ -180,17 +189,18 @@ func printScrub(st upkeep.ScrubReport, row rowFunc) {
 	if st.Late {
 		row("", "TOO SLOW: the scrub will not finish within %s; raise --scrub-limit, or run modmirror scrub", st.Every)
 	}
-	printUnhealed(st.Health, row)
+	printUnrepaired(st.Health, row)
 }
 
-// printUnhealed lists the damaged blobs that are not repaired yet.
-func printUnhealed(h upkeep.Health, row rowFunc) {
+// printUnrepaired lists the damaged blobs that are not repaired yet.
+func printUnrepaired(h upkeep.Health, row rowFunc) {
 	for _, u := range h.List {
 		what := u.Digest
 		if u.Module != "" {
 			what = fmt.Sprintf("%s@%s %s (sha256:%s)", u.Module, u.Version, u.Kind, u.Digest)
 		}
-		row("", "NOT REPAIRED: %s: %s, found %s, tried %s: %s", what, u.Damage, u.Found.Local().Format(time.DateTime), artifact.Count(u.Tries, "time"), u.Error)
+		row("", "NOT REPAIRED: %s: %s, found %s, tried %s: %s",
+			what, u.Damage, u.Found.Local().Format(time.DateTime), artifact.Count(u.Tries, "time"), u.Error)
 	}
 	if more := h.Unhealed - len(h.List); more > 0 {
 		row("", "and %d more", more)

@@ -22,7 +22,9 @@ const bucketRepairWait = time.Minute
 // ended or stalled. The result is nil if the node has no bucket.
 func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend.Status, error) {
 	var last tend.Status
-	for changed, told := time.Now(), time.Now(); ; {
+	lastChange, lastLine := time.Now(), time.Now()
+
+	for {
 		var report api.ScrubReport
 		if err := c.Ask(ctx, http.MethodGet, "/v1/scrub", nil, &report); err != nil || report.Bucket == nil {
 			return nil, err
@@ -30,13 +32,16 @@ func watchBucketScrub(ctx context.Context, c *client.Target, w io.Writer) (*tend
 
 		st := report.Bucket
 		if st.Asked || st.Unrepaired != last.Unrepaired {
-			changed, last = time.Now(), *st
+			last = *st
+			lastChange = time.Now()
 		}
-		if !st.Asked && (!st.Complete || st.Unrepaired == 0 || time.Since(changed) > bucketRepairWait) {
+		awaitsRepairs := st.Complete && st.Unrepaired != 0 && time.Since(lastChange) <= bucketRepairWait
+		if !st.Asked && !awaitsRepairs {
 			return st, nil
 		}
-		if time.Since(told) >= scrubPrintEvery {
-			told = time.Now()
+
+		if time.Since(lastLine) >= scrubPrintEvery {
+			lastLine = time.Now()
 			fmt.Fprintln(w, "bucket:", bucketScrubLine(st))
 		}
 		if !artifact.Sleep(ctx, scrubPoll) {
@@ -57,8 +62,8 @@ func printScrubReport(w io.Writer, r api.ScrubReport) error {
 
 	line := bucketScrubLine(r.Bucket)
 	if !r.Bucket.Complete {
-		line += "\nthe scrub of the bucket is INCOMPLETE: " + artifact.PlainText(cmp.Or(r.Bucket.Error, "the node has restarted")) +
-			"; run the command again"
+		reason := artifact.PlainText(cmp.Or(r.Bucket.Error, "the node has restarted"))
+		line += "\nthe scrub of the bucket is INCOMPLETE: " + reason + "; run the command again"
 	} else if r.Bucket.Unrepaired > 0 {
 		line += "\nthe leader keeps trying to upload them; see modmirror cluster status"
 	}

@@ -102,7 +102,7 @@ A second signal ends the process at once. SIGHUP reads the settings again; see m
 // runServe validates c, which the flags of cmd have filled, and runs a node with it.
 func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	c.Origin = config.NewOrigin(cmd.Flags())
-	ctx, reloads, stop := hangups(ctx)
+	ctx, reloads, stop := watchHangups(ctx)
 	defer stop()
 
 	if err := c.Check(); err != nil {
@@ -116,7 +116,8 @@ func runServe(ctx context.Context, cmd *cobra.Command, c *config.Node) error {
 	defer c.Origin.Log.Close()
 
 	if fault.Enabled {
-		log.Warn("this build is for tests: a file can tell it to die, to hang and to fail", "file", os.Getenv("MODMIRROR_FAULTS"))
+		log.Warn("this build is for tests: a file can tell it to die, to hang and to fail",
+			"file", os.Getenv("MODMIRROR_FAULTS"))
 	}
 	for _, name := range UnknownVariables(cmd.Root(), os.Environ()) {
 		if fault.Enabled && strings.HasPrefix(name, "MODMIRROR_FAULTS") {

@@ -24,7 +24,7 @@ type setting struct {
 	Value  string `json:"value"`
 	Source string `json:"source"`
 
-	Entries []privateEntry `json:"entries,omitempty"` // of the setting "private"
+	Entries []privateEntry `json:"entries,omitempty"` // only the setting "private" has entries
 }
 
 // privateEntry says how an entry of the setting "private" relates to the others.
@@ -68,9 +68,9 @@ The command takes the flags, variables and file of modmirror serve. By default, 
 node that runs on this machine. If none runs and the machine has systemd, it uses
 /etc/modmirror/modmirror.yaml, with the data directory and cluster token of the unit.`
 
-// inspect adds the flags of serve to cmd. When cmd runs, the returned configuration holds their
+// addNodeFlags adds the flags of serve to cmd. When cmd runs, the returned configuration holds their
 // validated values.
-func inspect(cmd *cobra.Command, build config.Build) *config.Node {
+func addNodeFlags(cmd *cobra.Command, build config.Build) *config.Node {
 	c := &config.Node{Build: build}
 	c.Flags(cmd.Flags())
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != "config" && f.Name != "data-dir" })
@@ -166,7 +166,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 			for _, e := range c.Private.Modules().Review(artifact.IsPublicName) {
 				entries = append(entries, privateEntry(e))
 				if e.Warning != "" {
-					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n", e.Match, e.Warning)
+					fmt.Fprintf(cmd.ErrOrStderr(), "warning: the private entry %s has no effect: %s\n",
+						e.Match, e.Warning)
 				}
 			}
 
@@ -174,7 +175,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 				for _, f := range section.Flags {
 					f = cmd.Flag(f.Name)
 					if f.Changed || !changed {
-						all = append(all, setting{Name: f.Name, Value: config.Redact(f.Name, help.Value(f)), Source: config.Source(f)})
+						value := config.Redact(f.Name, help.Value(f))
+						all = append(all, setting{Name: f.Name, Value: value, Source: config.Source(f)})
 						if f.Name == "private" {
 							all[len(all)-1].Entries = entries
 						}
@@ -184,7 +186,8 @@ For private modules, it shows which entry overrides which, and warns of an entry
 			return out.report(all)
 		},
 	}
-	c = inspect(check, build)
+
+	c = addNodeFlags(check, build)
 	check.Flags().BoolVar(&changed, "changed", false, "print only the settings that are set explicitly")
 	out = outputFlag(check)
 

@@ -31,7 +31,7 @@ type shrinker struct {
 	view   func(context.Context) (cluster.View, error)
 	change func(ctx context.Context, verb, id string) error // verb is "transfer" or "remove"
 
-	removed []string // names, for the result
+	removed []string // names of the members that this run has removed
 }
 
 // shrinkTimeout covers elections, and a NetworkPolicy that admits a new pod late. It is below
@@ -68,7 +68,8 @@ that stays. It transfers the leadership if necessary, retries for 3 minutes, and
 			return config.Errorf("replicas %q: want the number of pods that stay, at least 1", args[1])
 		}
 		if !yes {
-			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm", args[0], replicas)
+			return config.Errorf("this permanently removes the members %s-%d and higher; add --yes to confirm",
+				args[0], replicas)
 		}
 
 		if err := c.shrink(cmd.Context(), statefulSet{args[0], replicas}, out); err != nil {
@@ -96,8 +97,11 @@ func (c *shrinker) shrink(ctx context.Context, t statefulSet, out io.Writer) err
 			last = err.Error()
 			fmt.Fprintln(out, "retrying:", last)
 		}
-		if !artifact.Sleep(ctx, time.Second) { // also after a change, which the queried node may not have applied yet
-			return fmt.Errorf("not finished, so do not scale down yet; check modmirror cluster status: %w", errors.Join(err, ctx.Err()))
+
+		// Also wait after a change, because the queried node may not have applied it yet.
+		if !artifact.Sleep(ctx, time.Second) {
+			return fmt.Errorf("not finished, so do not scale down yet; check modmirror cluster status: %w",
+				errors.Join(err, ctx.Err()))
 		}
 	}
 }
@@ -165,7 +169,8 @@ func (t statefulSet) next(v cluster.View) (verb string, m cluster.MemberView, er
 	case len(stay)+len(leave) == 0:
 		return "", m, finalError{fmt.Errorf("no member is named %s-N; see modmirror cluster members", t.name)}
 	case slices.ContainsFunc(leave, func(m cluster.MemberView) bool { return m.ID == v.From }):
-		return "", m, finalError{fmt.Errorf("%s would remove itself; run the command on %s-0", v.NameOf(v.From), t.name)}
+		return "", m, finalError{fmt.Errorf("%s would remove itself; run the command on %s-0",
+			v.NameOf(v.From), t.name)}
 	case v.Leader == "": // the list of members may be outdated
 		return "", m, errors.New("the cluster has no leader")
 	case len(leave) == 0:

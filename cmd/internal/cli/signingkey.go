@@ -35,12 +35,14 @@ a new token from modmirror token rotate. Mirrors that import bundles need the ne
 
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.Replace && !yes && isTerminal(cmd.InOrStdin()) {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Every edge will need a new token, and every importer of bundles the new key.")
+			fmt.Fprintln(cmd.ErrOrStderr(),
+				"Every edge will need a new token, and every importer of bundles the new key.")
 			if err := confirm(cmd.InOrStdin(), cmd.ErrOrStderr(), "replace"); err != nil {
 				return err
 			}
 		}
-		q.By = client.AuditNow("signing-key", "").Actor
+
+		q.By = client.Actor()
 		var answer api.SigningKey
 		if err := a.ask(cmd, http.MethodPost, api.SigningKeyPath, q, &answer); err != nil {
 			return err

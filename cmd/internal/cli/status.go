@@ -35,7 +35,9 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 	}
 
 	target, out := client.TargetFlags(cmd), outputFlag(cmd)
-	cmd.Flags().BoolVar(&ready, "ready", false, "for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
+	cmd.Flags().BoolVar(&ready, "ready", false,
+		"for health checks: exit with 0 only if the mirror is ready, and print nothing without --json")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		peer, others, err := target.Locate()
 		if err != nil {
@@ -74,7 +76,8 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 }
 
 func printFollowed(w io.Writer, st feed.Status) {
-	fmt.Fprintf(w, "followed %s: complete through %s; %d entries, %d of them excluded; %d versions refused, %d unavailable\n",
+	fmt.Fprintf(w,
+		"followed %s: complete through %s; %d entries, %d of them excluded; %d versions refused, %d unavailable\n",
 		st.Source, feed.FormatSet(st.Through), st.Entries, st.Skipped, st.Refused, st.Failed)
 	printMissing(st, func(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) })
 }
@@ -85,7 +88,8 @@ func printMissing(st feed.Status, line func(format string, args ...any)) {
 		if o.Refused {
 			what = "REFUSED"
 		}
-		line("%s@%s: %s, %d tries: %s", artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
+		line("%s@%s: %s, %d tries: %s",
+			artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
 	}
 	if more := st.Refused + st.Failed - len(st.Owed); more > 0 {
 		line("and %d more, see feed.json in the data directory", more)
@@ -96,9 +100,12 @@ func printFollow(st *feed.Status, row rowFunc) {
 	if st == nil {
 		return
 	}
-	text := fmt.Sprintf("%s: %s, complete through %s", artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.FormatSet(st.Through))
+
+	text := fmt.Sprintf("%s: %s, complete through %s",
+		artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.FormatSet(st.Through))
 	if st.Rechecking {
-		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules", artifact.PlainText(st.Source), artifact.PlainText(st.State))
+		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules",
+			artifact.PlainText(st.Source), artifact.PlainText(st.State))
 	} else if st.Behind >= 0 {
 		text += fmt.Sprintf(", %s behind", artifact.Count(st.Behind, "change"))
 	}
@@ -126,7 +133,8 @@ func printOwnSumDB(st *own.Status, row rowFunc) {
 			key = "the key"
 		}
 		signed := fmt.Sprintf("%d of %s signed", n.Signed, artifact.Count(st.Records, "record"))
-		row("own sumdb", "%s: %s, %s; this node has %s, and got %s", n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
+		row("own sumdb", "%s: %s, %s; this node has %s, and got %s",
+			n.Name, n.State, signed, key, artifact.Count(n.Lookups, "lookup"))
 		if n.InBucket {
 			row("", "its records go to the bucket before they are signed")
 		}
@@ -168,14 +176,20 @@ func printStatus(w io.Writer, s api.Status) error {
 		row("upstream", "%s", strings.Join(s.Upstream, ", "))
 	}
 	for _, match := range slices.Sorted(maps.Keys(s.Private)) {
-		row("", "private %s: %s", match, map[bool]string{false: "ok", true: "its upstream does not answer"}[s.Private[match]])
+		state := "ok"
+		if s.Private[match] {
+			state = "its upstream does not answer"
+		}
+		row("", "private %s: %s", match, state)
 	}
 	printCentre(s.Centre, row)
 
 	row("node", "%s, %s, term %d, applied %d", s.Node.ID, s.Node.Role, s.Node.Term, s.Node.Applied)
 	row("cluster", "%s", cmp.Or(s.Node.Cluster, unknown))
 	row("leader", "%s", cmp.Or(s.Node.Leader, "none: nothing new can be committed"))
-	row("catalog", "%d module versions, root %d:%s, %d conflicts, %s + log %s", s.Node.Manifests, s.Node.Seq, s.Node.Root, s.Node.Conflicts, disk.Size(s.Node.CatalogBytes), disk.Size(s.Node.LogBytes))
+	row("catalog", "%d module versions, root %d:%s, %d conflicts, %s + log %s", s.Node.Manifests,
+		s.Node.Seq, s.Node.Root, s.Node.Conflicts, disk.Size(s.Node.CatalogBytes), disk.Size(s.Node.LogBytes))
+
 	printDisk(s.Disk, row)
 	if c := s.Cache; c != nil {
 		text := fmt.Sprintf("%s in %s, limit %s", disk.Size(c.Bytes), artifact.Count(c.Zips, "zip"), disk.Size(c.Limit))
@@ -229,7 +243,8 @@ func printProgress(s api.Status, row rowFunc) {
 		return
 	}
 	v := ClusterView{View: cluster.View{At: s.Member.Seen}}
-	row("complete", "%s; %s changes behind, %s blobs missing", v.Until(s.Member.Complete), v.Lag(*s.Member), v.Missing(*s.Member))
+	row("complete", "%s; %s changes behind, %s blobs missing",
+		v.Until(s.Member.Complete), v.Lag(*s.Member), v.Missing(*s.Member))
 	for _, z := range s.Zones {
 		row("", "zone %s: %s", cmp.Or(z.Zone, unknown), v.Until(z.Complete))
 	}

@@ -58,8 +58,12 @@ catalog.`,
 
 		var evidence []byte
 		if cat == nil {
-			err = c.Ask(cmd.Context(), http.MethodPost, "/v1/ack-fork", api.AckForkRequest{Database: args[0]}, &evidence)
-		} else if err = cat.Close(); err == nil {
+			q := api.AckForkRequest{Database: args[0]}
+			err = c.Ask(cmd.Context(), http.MethodPost, "/v1/ack-fork", q, &evidence)
+		} else {
+			if err := cat.Close(); err != nil {
+				return err
+			}
 			evidence, err = ackForkIn(cmd.Context(), c.DataDir, args[0])
 		}
 		if err != nil {
@@ -104,7 +108,9 @@ within a day, and its nodes must be able to write FILE.`,
 	}
 
 	out := outputFlag(cmd)
-	cmd.Flags().StringVar(&cluster, "cluster", "", "`id` of the cluster, from modmirror status; needed if nodes cannot write FILE")
+	cmd.Flags().StringVar(&cluster, "cluster", "",
+		"`id` of the cluster, from modmirror status; needed if nodes cannot write FILE")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if args[1] == "" || args[1] == "-" {
 			return config.Errorf("FILE must name a file: the signing key is never printed")
@@ -166,7 +172,9 @@ the lookups of each name. Then run this command on any one running node.`,
 	cmd.Flags().BoolVar(&q.Force, "force", false, "also retire the only active name")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		q.Name, q.By, q.DryRun = args[0], client.AuditNow("", "").Actor, true
+		q.Name = args[0]
+		q.By = client.Actor()
+		q.DryRun = true
 		var plan api.Retirement
 		if err := c.Ask(cmd.Context(), http.MethodPost, "/v1/retire", q, &plan); err != nil {
 			return err

@@ -57,8 +57,10 @@ this mirror. They serve public modules, and the private ones of --read.`,
 	}
 
 	a := adminFlags(cmd)
-	cmd.Flags().StringSliceVar(&q.Read, "read", nil, "allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
-	cmd.Flags().StringVar(&expires, "expires", "90d", "`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
+	cmd.Flags().StringSliceVar(&q.Read, "read", nil,
+		"allow reading private modules that match these `patterns`, as in GOPRIVATE; * matches all")
+	cmd.Flags().StringVar(&expires, "expires", "90d",
+		"`lifetime` such as 12h or 90d, a date such as 2030-12-31, or never")
 	cmd.Flags().BoolVar(&q.Admin, "admin", false,
 		"allow administration: all tokens, the policy, removals and the whole ledger")
 	cmd.Flags().BoolVar(&q.Edge, "edge", false, "make the token for an edge, or a follower that obeys")
@@ -76,7 +78,8 @@ this mirror. They serve public modules, and the private ones of --read.`,
 		if len(q.Read) == 0 && !q.Admin && !q.Edge {
 			return config.Errorf("set --read or --admin, for example --read github.com/acme")
 		}
-		q.By = client.AuditNow("token add", "").Actor
+
+		q.By = client.Actor()
 		if t, err = q.Token(time.Now()); err != nil {
 			return config.Errorf("%s", artifact.PublicText(err, 400))
 		}
@@ -122,7 +125,9 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		Example: `  T=$(modmirror token rotate ci --overlap 24h)`,
 		Args:    cobra.ExactArgs(1),
 	}
-	a, out, overlap := adminFlags(cmd), outputFlag(cmd), config.Period(24*time.Hour)
+
+	a, out := adminFlags(cmd), outputFlag(cmd)
+	overlap := config.Period(24 * time.Hour)
 	cmd.Flags().Var(&overlap, "overlap", "time for which the former secret stays valid")
 	expires := cmd.Flags().String("expires", "", "`lifetime` as for token add (default: that of the former secret)")
 
@@ -130,7 +135,7 @@ works until the overlap ends, or until it expires. If it has leaked, set --overl
 		t := catalog.Token{Name: args[0]}
 		secret := t.NewSecret()
 		q := api.Rotation{Name: t.Name, Hash: hex.EncodeToString(t.Hash[:]),
-			Overlap: int64(time.Duration(overlap) / time.Second), By: client.AuditNow("token rotate", "").Actor}
+			Overlap: int64(time.Duration(overlap) / time.Second), By: client.Actor()}
 		if *expires != "" {
 			lifetime, err := parseLifetime(*expires, time.Now())
 			if err != nil {
@@ -191,7 +196,9 @@ tokens and sessions.`,
 		if err != nil {
 			return err
 		}
-		if !own && !out.asJSON && *kind == "" && *person == "" {
+
+		listsOnlyCI := !own && *kind == "" && *person == ""
+		if listsOnlyCI && !out.asJSON {
 			defer fmt.Fprintln(cmd.ErrOrStderr(), "for the tokens of people, add --person NAME or --kind personal")
 		}
 		return printResult(out, all, printTokens)
@@ -225,7 +232,7 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		q := api.Revocation{Token: strings.Join(args, ""), Person: *person,
-			By: client.AuditNow("token revoke", "").Actor}
+			By: client.Actor()}
 		if (q.Token == "") == (q.Person == "") {
 			return config.Errorf("give either the name or id of a token, or --person")
 		}
@@ -250,7 +257,8 @@ It lists the CI tokens that the person has made or rotated. They stay valid, bec
 	return cmd
 }
 
-// revokePerson fails if the person had no tokens, because the name may be mistyped.
+// revokePerson revokes all tokens of a person. It fails if there are none, because the name may be
+// mistyped.
 func revokePerson(cmd *cobra.Command, a *operatorClient, q api.Revocation, out *output) error {
 	var gone api.PersonRevoked
 	if err := a.ask(cmd, http.MethodPost, "/v1/tokens/revoke", q, &gone); err != nil {
@@ -299,7 +307,7 @@ func parseLifetime(s string, now time.Time) (int64, error) {
 	return int64(d / time.Second), nil
 }
 
-// maxListedReads bounds the patterns in a row of the list, in bytes. The JSON has all.
+// maxListedReads limits the patterns in a row of the table, in bytes. The JSON output has no limit.
 const maxListedReads = 60
 
 func printTokens(w io.Writer, all []api.Token) error {
@@ -354,7 +362,8 @@ func printTokens(w io.Writer, all []api.Token) error {
 func shortened(patterns []string) []string {
 	size := 0
 	for i, p := range patterns {
-		if size += len(p) + 1; i > 0 && size > maxListedReads {
+		size += len(p) + 1
+		if i > 0 && size > maxListedReads {
 			return append(patterns[:i:i], fmt.Sprintf("(%d more)", len(patterns)-i))
 		}
 	}

@@ -50,7 +50,7 @@ func waiverRequestCommand() *cobra.Command {
 		if strings.TrimSpace(*reason) == "" {
 			return config.Errorf("set --reason")
 		}
-		return send(api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: *reason, By: waiverActor()})
+		return send(api.WaiverRequest{Module: mv.Path, Version: mv.Version, Reason: *reason, By: client.Actor()})
 	}
 	return cmd
 }
@@ -71,7 +71,7 @@ func waiverApproveCommand() *cobra.Command {
 		if _, err := api.ParseWaiverEnd(*until, time.Now()); err != nil {
 			return config.Errorf("--until: %v", err)
 		}
-		return send(api.WaiverDecision{ID: args[0], Until: *until, Reason: *reason, By: waiverActor()})
+		return send(api.WaiverDecision{ID: args[0], Until: *until, Reason: *reason, By: client.Actor()})
 	}
 	return cmd
 }
@@ -91,12 +91,10 @@ func waiverDeclineCommand() *cobra.Command {
 		if strings.TrimSpace(*reason) == "" {
 			return config.Errorf("set --reason")
 		}
-		return send(api.WaiverDecision{ID: args[0], Reason: *reason, By: waiverActor()})
+		return send(api.WaiverDecision{ID: args[0], Reason: *reason, By: client.Actor()})
 	}
 	return cmd
 }
-
-func waiverActor() string { return client.AuditNow("waiver", "").Actor }
 
 // waiverSender adds the common flags to cmd. The returned function posts a body, and prints the
 // waiver request from the answer.
@@ -148,8 +146,8 @@ func printWaivers(out io.Writer, all []api.Waiver) error {
 	table := newTable(out)
 	fmt.Fprintln(table, "ID\tSTATE\tVERSION\tRULES\tOWNER\tREASON\tANSWER")
 	for _, w := range all {
-		cells := []string{w.ID, waiverState(w), w.Module + "@" + w.Version, strings.Join(w.Rules, ","), w.Owner, w.Reason,
-			strings.TrimSuffix(w.By+": "+w.Answer, ": ")}
+		cells := []string{w.ID, waiverState(w), w.Module + "@" + w.Version, strings.Join(w.Rules, ","),
+			w.Owner, w.Reason, strings.TrimSuffix(w.By+": "+w.Answer, ": ")}
 		for i := range cells {
 			cells[i] = artifact.PlainText(cells[i])
 		}

@@ -46,27 +46,27 @@ If the list may be incomplete, such as when a node is down, wanted says why and 
 		if err := q.send(args, api.WhoPath, url.Values{"kind": {string(ledger.Wanted)}}, &a); err != nil {
 			return err
 		}
-		err := printResult(q.out, wantedReport{wantsOf(a.Rows), a.Warnings}, printWanted)
-		return errors.Join(err, incomplete(a.Warnings))
+		err := printResult(q.out, wantedReport{wantedLines(a.Rows), a.Warnings}, printWanted)
+		return errors.Join(err, incompleteError(a.Warnings))
 	}
 	return cmd
 }
 
 type wantedReport struct {
-	Wanted   []want   `json:"wanted"`
-	Warnings []string `json:"warnings,omitempty"`
+	Wanted   []wantedLine `json:"wanted"`
+	Warnings []string     `json:"warnings,omitempty"`
 }
 
-// want is one line of the list.
-type want struct {
-	Line    string    `json:"line"` // as package modlist reads it
+// wantedLine is one line of the list.
+type wantedLine struct {
+	Line    string    `json:"line"` // the module and version, in the syntax of package modlist
 	Last    time.Time `json:"last"`
 	Clients []string  `json:"clients"`
 }
 
-// wantsOf turns rows into lines. The go command asks about every prefix of a package path, so a
-// search gets a line only for its longest path.
-func wantsOf(rows []ledger.Row) []want {
+// wantedLines turns ledger rows into the lines of the list. To find the package a.com/b/c, the go
+// command also asks for the modules a.com/b and a.com. Only the longest of these paths gets a line.
+func wantedLines(rows []ledger.Row) []wantedLine {
 	isModule, isPrefix := map[module.Version]bool{}, map[module.Version]bool{}
 	for _, r := range rows {
 		if mirror.Need(r.Refused) != mirror.NeedAnswer {
@@ -78,7 +78,8 @@ func wantsOf(rows []ledger.Row) []want {
 			isPrefix[module.Version{Path: p, Version: r.Version}] = true
 		}
 	}
-	byLine := map[string]want{}
+
+	byLine := map[string]wantedLine{}
 	for _, r := range rows {
 		m := module.Version{Path: r.Module, Version: r.Version}
 		line := m.String()
@@ -91,13 +92,16 @@ func wantsOf(rows []ledger.Row) []want {
 		default:
 			line = m.Path + modlist.Package + "@" + m.Version
 		}
-		// One line that a client has made up must not spoil the file. The ledger cuts long names.
+
+		// Skip an invalid line, which would make the whole file unusable. A client can request any
+		// name, and the ledger truncates long ones.
 		if len(strings.Fields(m.String())) > 1 || new(modlist.List).Parse("", []byte(line)) != nil {
 			continue
 		}
 
 		w := byLine[line]
-		if w.Line = line; r.Last.After(w.Last) {
+		w.Line = line
+		if r.Last.After(w.Last) {
 			w.Last = r.Last
 		}
 		if !slices.Contains(w.Clients, r.Client) {
@@ -105,8 +109,9 @@ func wantsOf(rows []ledger.Row) []want {
 		}
 		byLine[line] = w
 	}
-	all := slices.AppendSeq([]want{}, maps.Values(byLine))
-	slices.SortFunc(all, func(a, b want) int { return cmp.Compare(a.Line, b.Line) })
+
+	all := slices.AppendSeq([]wantedLine{}, maps.Values(byLine))
+	slices.SortFunc(all, func(a, b wantedLine) int { return cmp.Compare(a.Line, b.Line) })
 	return all
 }
 
@@ -122,7 +127,8 @@ func printWanted(out io.Writer, report wantedReport) error {
 		if more := len(want.Clients) - 1; more > 0 {
 			by += fmt.Sprintf(" and %d more", more)
 		}
-		fmt.Fprintf(w, "%s\t# %s, %s\n", artifact.PlainText(want.Line), want.Last.Format(time.DateOnly), artifact.PlainText(by))
+		fmt.Fprintf(w, "%s\t# %s, %s\n",
+			artifact.PlainText(want.Line), want.Last.Format(time.DateOnly), artifact.PlainText(by))
 	}
 	return w.Flush()
 }

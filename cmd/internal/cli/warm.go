@@ -36,7 +36,8 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 
 	server := client.ServerFlags(cmd)
 	fs := cmd.Flags()
-	platforms := fs.StringSlice("platform", []string{runtime.GOOS + "/" + runtime.GOARCH}, "fetch toolchains for these `platforms`, or none")
+	platforms := fs.StringSlice("platform", []string{runtime.GOOS + "/" + runtime.GOARCH},
+		"fetch toolchains for these `platforms`, or none")
 	jobs := fs.Int("jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
 	out := outputFlag(cmd)
 
@@ -79,7 +80,8 @@ is not stored, a hash differs, or a file was skipped because it cannot be read.`
 	return cmd
 }
 
-// warmSource returns a located mirror as the source of a run. The caller closes its Host.
+// warmSource returns the mirror as a source for [warm.Run]. The caller must call server.Locate
+// first, and close the Host of the result.
 func warmSource(server *client.Server, bar *progress.Bar) warm.Remote {
 	send := func(ctx context.Context, path string, h http.Header) (*http.Response, error) {
 		return server.Do(ctx, http.MethodGet, path, h, nil)

@@ -92,20 +92,22 @@ with 1.`,
 		table := [][]string{{"module", "version", "client", "first", "last", "count", "kind", "advisories", "edge"}}
 		var vulnerable [][]string
 		for _, r := range a.Rows {
-			ids, kind, to := a.Versions[r.Module+"@"+r.Version], "vulnerable", &vulnerable
-			for _, id := range ids {
-				if adv := a.Advisories[id]; adv != nil && adv.Malicious {
-					kind, to = "malicious", &table
-				}
+			ids := a.Versions[r.Module+"@"+r.Version]
+			isMalicious := slices.ContainsFunc(ids, func(id string) bool {
+				return a.Advisories[id] != nil && a.Advisories[id].Malicious
+			})
+			if isMalicious {
+				table = append(table, append(cellsOf(r), "malicious", strings.Join(ids, " "), r.Edge))
+			} else {
+				vulnerable = append(vulnerable, append(cellsOf(r), "vulnerable", strings.Join(ids, " "), r.Edge))
 			}
-			*to = append(*to, append(cellsOf(r), kind, strings.Join(ids, " "), r.Edge))
 		}
 		return q.print(a, append(table, vulnerable...), "no row of the ledger matches an advisory", a.Warnings)
 	}
 	return cmd
 }
 
-// ledgerQuery has the flags that who and affected share.
+// ledgerQuery has the flags that the commands who, affected and wanted share.
 type ledgerQuery struct {
 	cmd    *cobra.Command
 	admin  *operatorClient
@@ -161,7 +163,8 @@ func plainForm(s names.Selector) string {
 }
 
 func cellsOf(r ledger.Row) []string {
-	return []string{r.Module, r.Version, r.Client, r.First.Format(time.RFC3339), r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
+	return []string{r.Module, r.Version, r.Client, r.First.Format(time.RFC3339),
+		r.Last.Format(time.RFC3339), strconv.FormatInt(r.Count, 10)}
 }
 
 // print writes the answer in the chosen format, and returns its warnings as an error.

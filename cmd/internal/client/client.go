@@ -46,10 +46,12 @@ type Client struct {
 // they configure. Other commands use [TargetFlags].
 func Flags(cmd *cobra.Command) *Client {
 	c := &Client{cmd: cmd}
-	config.Group(cmd.Flags(), choosing, func(fs *pflag.FlagSet) {
+	config.Group(cmd.Flags(), targetGroup, func(fs *pflag.FlagSet) {
 		DataDirFlag(fs, &c.DataDir)
 		c.flags(fs)
-		for _, name := range []string{"server", "token-file"} { // declared so that checkPort can explain why they are refused
+
+		// These flags exist only so that checkPort can explain why they are refused.
+		for _, name := range []string{"server", "token-file"} {
 			fs.String(name, "", "not for this command")
 			fs.Lookup(name).Hidden = true
 		}
@@ -59,7 +61,8 @@ func Flags(cmd *cobra.Command) *Client {
 
 func (c *Client) flags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Peer, "peer", "", "`address` of a node's internal port (default: the node on this machine)")
-	fs.StringVar(&c.TokenFile, "cluster-token-file", "", "`file` with the cluster token (default: that of the node on this machine)")
+	fs.StringVar(&c.TokenFile, "cluster-token-file", "",
+		"`file` with the cluster token (default: that of the node on this machine)")
 	fs.StringVar(&c.TLS.CA, "peer-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token")
 	fs.StringVar(&c.TLS.Cert, "peer-cert", "", "PEM `file` with a certificate signed by --peer-ca")
 	fs.StringVar(&c.TLS.Key, "peer-key", "", "PEM `file` with the private key for --peer-cert")
@@ -72,7 +75,7 @@ const whyClusterToken = "this command can damage or copy the cluster, so a login
 // checkPort refuses the flags of the client port for a command that cannot use it.
 func (c *Client) checkPort() error {
 	for _, name := range []string{"server", "token-file"} {
-		if !c.eitherPort && isTyped(c.cmd, name) {
+		if !c.eitherPort && isOnCommandLine(c.cmd, name) {
 			return config.Errorf("--%s: %s", name, whyClusterToken)
 		}
 	}
@@ -89,13 +92,13 @@ func (c *Client) noMirror(dir string) error {
 		where = "has its data in " + c.DataDir
 	} else if c.eitherPort && c.Peer == "" {
 		advice += "; for a mirror elsewhere, run modmirror login URL"
-	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" { // ignore the error: only the advice needs the login
+	} else if login, _ := loginURL(); login != "" && c.cmd != nil && c.Peer == "" { // only the advice needs the login
 		advice = whyClusterToken
 	}
 
 	err := fmt.Errorf("%w %s, and there is no cluster token in %s; %s%s",
 		ErrNoMirror, where, dir, advice, runfile.OfOtherUsers())
-	if _, statErr := os.Stat(dir); isTyped(c.cmd, "data-dir") && errors.Is(statErr, fs.ErrNotExist) {
+	if _, statErr := os.Stat(dir); isOnCommandLine(c.cmd, "data-dir") && errors.Is(statErr, fs.ErrNotExist) {
 		return config.Errorf("%v", err)
 	}
 	return err
@@ -103,7 +106,8 @@ func (c *Client) noMirror(dir string) error {
 
 // DataDirFlag declares the flag that chooses a node on this machine.
 func DataDirFlag(fs *pflag.FlagSet, dir *string) {
-	fs.StringVar(dir, "data-dir", "", "data `directory` of a node on this machine (default: "+config.DefaultDataDir+", else the running node)")
+	fs.StringVar(dir, "data-dir", "",
+		"data `directory` of a node on this machine (default: "+config.DefaultDataDir+", else the running node)")
 }
 
 // settingOfServe declares a hidden flag, so that a command reads this setting of serve from the
@@ -122,31 +126,38 @@ func (c *Client) Locate() error {
 	if _, _, err := net.SplitHostPort(c.Peer); c.Peer != "" && err != nil {
 		c.Peer = net.JoinHostPort(strings.Trim(c.Peer, "[]"), peer.DefaultPort)
 	}
-	trusted := c.TokenFile != "" || !c.TLS.IsZero()
-	if c.Peer != "" && trusted {
+	hasCredentials := c.TokenFile != "" || !c.TLS.IsZero()
+	if c.Peer != "" && hasCredentials {
 		return nil
 	}
 
 	usual := cmp.Or(c.Peer, runfile.FromHere(c.peerListen))
-	if trusted {
+	if hasCredentials {
 		usual = cmp.Or(usual, config.DefaultPeer)
 	}
-	r, err := runfile.Find(c.DataDir, config.DefaultDataDir, func(r runfile.Node) bool { return runfile.SamePort(r.Peer, usual) })
+	isUsual := func(r runfile.Node) bool { return runfile.SamePort(r.Peer, usual) }
+	r, err := runfile.Find(c.DataDir, config.DefaultDataDir, isUsual)
 	if err != nil {
 		return config.Errorf("%v", err)
 	}
+
+	// Without a run file, assume the defaults of a node.
 	if r == nil {
-		r = &runfile.Node{DataDir: dirAtRest(c.DataDir), Peer: cmp.Or(runfile.FromHere(c.peerListen), config.DefaultPeer)}
-		if err := runfile.ErrStopped(c.DataDir, func(other runfile.Node) bool { return c.Peer == "" && runfile.SamePort(other.Peer, r.Peer) }); err != nil {
+		r = &runfile.Node{DataDir: stoppedDataDir(c.DataDir),
+			Peer: cmp.Or(runfile.FromHere(c.peerListen), config.DefaultPeer)}
+		hasSamePort := func(other runfile.Node) bool { return c.Peer == "" && runfile.SamePort(other.Peer, r.Peer) }
+		if err := runfile.CheckAddressFree(c.DataDir, hasSamePort); err != nil {
 			return err
 		}
 		r.TokenFile = filepath.Join(r.DataDir, config.TokenName)
-		if _, err := os.Stat(r.TokenFile); errors.Is(err, fs.ErrNotExist) && !trusted {
+		if _, err := os.Stat(r.TokenFile); errors.Is(err, fs.ErrNotExist) && !hasCredentials {
 			return c.noMirror(r.DataDir)
 		}
 	}
-	c.Peer, c.DataDir = cmp.Or(c.Peer, r.Peer), cmp.Or(c.DataDir, r.DataDir)
-	if !trusted {
+
+	c.Peer = cmp.Or(c.Peer, r.Peer)
+	c.DataDir = cmp.Or(c.DataDir, r.DataDir)
+	if !hasCredentials {
 		c.TokenFile, c.TLS = r.TokenFile, r.TLS
 	}
 	return nil
@@ -156,7 +167,8 @@ func (c *Client) Locate() error {
 func (c *Client) Credentials(id string) (peer.Credentials, error) {
 	if !c.TLS.IsZero() {
 		if c.TLS.CA == "" || c.TLS.Cert == "" || c.TLS.Key == "" {
-			return nil, config.Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s", config.NotForHTTPS)
+			return nil, config.Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s",
+				config.NotForHTTPS)
 		}
 		cred, err := peer.FromFiles(c.TLS.CA, c.TLS.Cert, c.TLS.Key, nil)
 		return cred, OrSudo(err)
@@ -252,7 +264,8 @@ func (c *Client) Dial(ctx context.Context) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	var cluster atomic.Value // string; known after the first answer
+
+	var cluster atomic.Value // the cluster's id as a string; empty until the node has answered
 	cluster.Store("")
 	version := ""
 	if c.cmd != nil {

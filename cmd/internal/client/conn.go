@@ -21,19 +21,19 @@ type Conn struct {
 	Host *outlast.Host // repeats the requests of a long command to Node; nil: none
 }
 
-// DialForLong is Dial for a command that outlasts a restart of the node, or an election.
+// DialForLong is Dial for a long command, which must survive a restart of the node or an election.
 func (c *Client) DialForLong(ctx context.Context, wait outlast.Config) (*Conn, error) {
 	k, err := c.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	k.Host = wait.Host("the mirror at "+k.Node.Address, nil) // the link notices a silent node
+	k.Host = wait.Host("the mirror at "+k.Node.Address, nil) // no probe: the link detects a node that hangs
 	k.Host.Reached()
 	return k, nil
 }
 
-// Send sends q to the node that was dialed, once. An error that may pass is a [retry.Fault].
+// Send sends q to the node that was dialed, without retries. A temporary error is a [retry.Fault].
 func (k *Conn) Send(ctx context.Context, q peer.Request) (*http.Response, error) {
 	q.Node, q.Addr = k.Node.ID, k.Node.Address
 	resp, err := k.Do(ctx, q)
@@ -45,24 +45,26 @@ func (k *Conn) Send(ctx context.Context, q peer.Request) (*http.Response, error)
 
 // Call sends one request to the node that was dialed.
 func (k *Conn) Call(ctx context.Context, method, path string, body []byte) ([]byte, error) {
-	resp, err := k.Send(ctx, peer.Request{Method: method, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
+	resp, err := k.Send(ctx,
+		peer.Request{Method: method, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
 	if err != nil {
 		return nil, fmt.Errorf("the node at %s: %w", k.Node.Address, err)
 	}
 	return ReadAnswer(resp)
 }
 
-// ReadAnswer reads and closes the answer of a node. An error that may pass is a [retry.Fault].
+// ReadAnswer reads and closes the answer of a node. A temporary error is a [retry.Fault].
 func ReadAnswer(resp *http.Response) ([]byte, error) {
 	b, answered, err := cluster.ReadAnswer(resp)
 	switch {
 	case err == nil:
 		return b, nil
-	case !answered && resp.StatusCode == http.StatusOK: // it broke off
+	case !answered && resp.StatusCode == http.StatusOK: // the body is incomplete
 		return nil, retry.Mark(err)
 	case !answered:
 		return nil, outlast.MarkStatus(err, resp.StatusCode, resp.Header)
-	case IsTemporary(err) && !errors.Is(err, artifact.ErrNoSpace): // the internal port has one status for all classes
+	case IsTemporary(err) && !errors.Is(err, artifact.ErrNoSpace):
+		// The internal port uses one HTTP status for all errors, so the class of the error decides.
 		return nil, outlast.MarkStatus(err, http.StatusServiceUnavailable, resp.Header)
 	}
 	return nil, err

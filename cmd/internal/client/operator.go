@@ -15,6 +15,11 @@ import (
 
 // AuditNow returns an audit entry with the current time, and this process's user as the actor.
 func AuditNow(action, reason string) catalog.Audit {
+	return catalog.Audit{Time: time.Now(), Actor: Actor(), Action: action, Reason: reason}
+}
+
+// Actor returns the user of this process for the audit log, as user@host.
+func Actor() string {
 	name := "uid " + strconv.Itoa(os.Getuid())
 	if u, err := user.Current(); err == nil {
 		name = u.Username
@@ -22,7 +27,7 @@ func AuditNow(action, reason string) catalog.Audit {
 	if host, err := os.Hostname(); err == nil {
 		name += "@" + host
 	}
-	return catalog.Audit{Time: time.Now(), Actor: artifact.PlainText(name), Action: action, Reason: reason}
+	return artifact.PlainText(name)
 }
 
 // FindMember returns the member with this name, id, or unique id prefix of at least 4 characters.
@@ -43,5 +48,6 @@ func FindMember(v cluster.View, who string) (cluster.MemberView, error) {
 	case 0:
 		return cluster.MemberView{}, fmt.Errorf("no member is called %q; see modmirror cluster members", who)
 	}
-	return cluster.MemberView{}, fmt.Errorf("%q is the beginning of %d ids; see modmirror cluster members", who, len(found))
+	return cluster.MemberView{}, fmt.Errorf("%q is the beginning of %d ids; see modmirror cluster members",
+		who, len(found))
 }

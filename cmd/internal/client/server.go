@@ -33,8 +33,8 @@ type Server struct {
 	listenCert string // the --listen-cert of serve
 	DataDir    string
 	located    bool           // Locate has run
-	here       bool           // the mirror was found on this machine
-	node       runfile.Node   // set if here is true
+	isLocal    bool           // the mirror was found on this machine
+	node       runfile.Node   // the run file of that mirror, if it is on this machine
 	cmd        *cobra.Command // nil unless flags configure the client
 
 	TokenFile string // "": the token of modmirror login, if there is one for URL
@@ -44,9 +44,11 @@ type Server struct {
 // that they configure. Other commands use [TargetFlags].
 func ServerFlags(cmd *cobra.Command) *Server {
 	s := &Server{cmd: cmd}
-	config.Group(cmd.Flags(), choosing, func(fs *pflag.FlagSet) {
-		fs.StringVar(&s.URL, "server", "", "`URL` of the mirror (default: the node on this machine, else that of modmirror login)")
-		fs.StringVar(&s.TokenFile, "token-file", "", "`file` with a token for --server (default: that of modmirror login)")
+	config.Group(cmd.Flags(), targetGroup, func(fs *pflag.FlagSet) {
+		fs.StringVar(&s.URL, "server", "",
+			"`URL` of the mirror (default: the node on this machine, else that of modmirror login)")
+		fs.StringVar(&s.TokenFile, "token-file", "",
+			"`file` with a token for --server (default: that of modmirror login)")
 		DataDirFlag(fs, &s.DataDir)
 		settingOfServe(fs, &s.listen, "listen")
 		settingOfServe(fs, &s.listenCert, "listen-cert")
@@ -56,30 +58,36 @@ func ServerFlags(cmd *cobra.Command) *Server {
 
 // preferCommandLine ignores MODMIRROR_SERVER and its token if the command line names a node.
 func (s *Server) preferCommandLine() {
-	named := isTyped(s.cmd, "peer") || isTyped(s.cmd, "data-dir") || isTyped(s.cmd, "cluster-token-file")
-	if !named || s.located || s.URL == "" || isTyped(s.cmd, "server") {
+	named := isOnCommandLine(s.cmd, "peer") || isOnCommandLine(s.cmd, "data-dir") ||
+		isOnCommandLine(s.cmd, "cluster-token-file")
+	urlFromSettings := !s.located && s.URL != "" && !isOnCommandLine(s.cmd, "server")
+	if !named || !urlFromSettings {
 		return
 	}
-	if s.URL = ""; !isTyped(s.cmd, "token-file") {
+
+	s.URL = ""
+	if !isOnCommandLine(s.cmd, "token-file") {
 		s.TokenFile = ""
 	}
 }
 
 // ServerOf returns a Server for a node on this machine.
-func ServerOf(n runfile.Node) *Server { return &Server{URL: n.Server, here: true, node: n} }
+func ServerOf(n runfile.Node) *Server { return &Server{URL: n.Server, isLocal: true, node: n} }
 
 // Locate finds the mirror on this machine, unless URL is set. If several run, it prefers the one
 // at the default address, and returns a text that lists them all. If none runs, it takes the mirror
 // of modmirror login.
 func (s *Server) Locate() (others string, err error) {
 	s.preferCommandLine()
-	if s.located = true; s.URL != "" {
+	s.located = true
+	if s.URL != "" {
 		return "", nil
 	}
 
 	// A directory from the environment or a file may be relative to the mirror's working directory.
-	if _, err := os.Stat(s.DataDir); isTyped(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
-		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses", s.DataDir)
+	if _, err := os.Stat(s.DataDir); isOnCommandLine(s.cmd, "data-dir") && s.DataDir != "" && os.IsNotExist(err) {
+		return "", config.Errorf("--data-dir %s does not exist: name the directory that modmirror serve uses",
+			s.DataDir)
 	}
 
 	scheme := "http"
@@ -95,14 +103,18 @@ func (s *Server) Locate() (others string, err error) {
 
 	if r == nil {
 		if s.DataDir == "" && s.listen == "" {
-			if s.URL, err = loginURL(); s.URL != "" || err != nil {
+			s.URL, err = loginURL()
+			if s.URL != "" || err != nil {
 				return "", err
 			}
 		}
 		s.URL = usual
-		return "", runfile.ErrStopped(s.DataDir, here)
+		return "", runfile.CheckAddressFree(s.DataDir, here)
 	}
-	s.URL, s.here, s.node = r.Server, true, *r
+
+	s.URL = r.Server
+	s.isLocal = true
+	s.node = *r
 	if all := runfile.All(); s.DataDir == "" && len(all) > 1 {
 		others = runfile.Several(all)
 	}
@@ -116,7 +128,7 @@ func (s *Server) Get(ctx context.Context, path string) ([]byte, error) {
 	defer cancel()
 
 	body, err := s.Send(ctx, http.MethodGet, path, nil)
-	if !errors.Is(err, errLogin) || !s.here || s.TokenFile != "" {
+	if !errors.Is(err, errLogin) || !s.isLocal || s.TokenFile != "" {
 		return body, err
 	}
 
@@ -135,9 +147,11 @@ const whichToken = "this command sends the token of modmirror login or --token-f
 var errLogin = errors.New("401 Unauthorized")
 
 // Do sends a request, with a token if there is one. The caller checks the status and closes the body.
-func (s *Server) Do(ctx context.Context, method, path string, header http.Header, question []byte) (*http.Response, error) {
-	server, client := s.base(), *http.DefaultClient
-	if s.here {
+func (s *Server) Do(ctx context.Context, method, path string, header http.Header,
+	question []byte) (*http.Response, error) {
+	server := s.base()
+	client := *http.DefaultClient
+	if s.isLocal {
 		client = *runfile.Client
 	}
 
@@ -157,8 +171,9 @@ func (s *Server) Do(ctx context.Context, method, path string, header http.Header
 	}
 
 	resp, err := client.Do(req)
-	if untrusted := new(tls.CertificateVerificationError); errors.As(err, &untrusted) {
-		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate", server, untrusted.Err)
+	if untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return nil, fmt.Errorf("the certificate of %s is not trusted here: %w; set SSL_CERT_FILE to the file with its CA certificate",
+			server, untrusted.Err)
 	}
 	if err != nil {
 		return nil, retry.MarkTransport(fmt.Errorf("no mirror answers at %s (is `modmirror serve` running there? see --server): %w%s",
@@ -210,7 +225,7 @@ func (s *Server) base() string {
 	if strings.Contains(s.URL, "://") {
 		return s.URL
 	}
-	l, _ := loginFor(s.URL) // the method token reports the error
+	l, _ := loginFor(s.URL) // s.token reports the error
 	return cmp.Or(l.URL, "http://"+s.URL)
 }
 

@@ -13,12 +13,13 @@ import (
 )
 
 // Stopped opens the catalog of the chosen node if the node is stopped. If the node runs, cat is
-// nil, and the result here reports whether this process can read its data directory.
-func (c *Client) Stopped() (cat *replicate.Catalog, here bool, err error) {
+// nil, and isLocal reports whether this process can read its data directory.
+func (c *Client) Stopped() (cat *replicate.Catalog, isLocal bool, err error) {
 	if err := c.checkPort(); err != nil {
 		return nil, false, err
 	}
-	dir := dirAtRest(c.DataDir)
+
+	dir := stoppedDataDir(c.DataDir)
 	cat, err = OpenCatalog(dir)
 	locked := errors.Is(err, replicate.ErrLocked)
 	if c.DataDir == "" && (cat != nil || locked) {
@@ -44,13 +45,16 @@ func (c *Client) Stopped() (cat *replicate.Catalog, here bool, err error) {
 	return cat, false, err
 }
 
-// dirAtRest returns the data directory of the chosen stopped mirror: dir, else ./modmirror-data.
+// stoppedDataDir returns the data directory of the chosen stopped mirror: dir, else ./modmirror-data.
 // If that has no catalog and no mirror runs here, it prefers the directory of the systemd unit.
-func dirAtRest(dir string) string {
+func stoppedDataDir(dir string) string {
 	if dir != "" {
 		return dir
 	}
-	if err := backup.HasCatalog(runfile.SystemDataDir); (err == nil || errors.Is(err, fs.ErrPermission)) && backup.HasCatalog(config.DefaultDataDir) != nil && len(runfile.All()) == 0 {
+
+	err := backup.HasCatalog(runfile.SystemDataDir)
+	unitHasData := err == nil || errors.Is(err, fs.ErrPermission)
+	if unitHasData && backup.HasCatalog(config.DefaultDataDir) != nil && len(runfile.All()) == 0 {
 		return runfile.SystemDataDir
 	}
 	return config.DefaultDataDir
@@ -59,7 +63,7 @@ func dirAtRest(dir string) string {
 // StoppedDir returns the data directory for a command that needs a stopped mirror. If it finds
 // only a running mirror, it returns a [RunningError].
 func StoppedDir(dir, advice string) (string, error) {
-	rest := dirAtRest(dir)
+	rest := stoppedDataDir(dir)
 	if _, err := os.Stat(rest); dir == "" && errors.Is(err, fs.ErrNotExist) {
 		if all := runfile.All(); len(all) > 0 {
 			return "", RunningError(all[0].DataDir, advice)

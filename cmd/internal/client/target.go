@@ -22,7 +22,7 @@ type Target struct {
 // TargetFlags declares the flags that choose a mirror, and returns the target that they configure.
 func TargetFlags(cmd *cobra.Command) *Target {
 	t := &Target{Node: &Client{cmd: cmd, eitherPort: true}, Server: ServerFlags(cmd)}
-	config.Group(cmd.Flags(), choosing, t.Node.flags)
+	config.Group(cmd.Flags(), targetGroup, t.Node.flags)
 	return t
 }
 
@@ -42,7 +42,9 @@ func (t *Target) UsesServer() (bool, error) {
 	case s.URL != "" || s.TokenFile != "":
 		_, err := s.Locate()
 		return true, err
-	case n.DataDir != "" || n.peerListen != "" || s.listen != "" || n.TokenFile != "" || !n.TLS.IsZero():
+	case n.DataDir != "" || n.peerListen != "" || s.listen != "": // the settings name a node on this machine
+		return false, nil
+	case n.TokenFile != "" || !n.TLS.IsZero(): // the credentials are for the internal port
 		return false, nil
 	}
 
@@ -91,10 +93,10 @@ func (t *Target) Get(ctx context.Context, path string) (body []byte, err error) 
 	return t.Server.Get(ctx, path)
 }
 
-// choosing is the title of the flags that choose a mirror.
-const choosing = "Choosing the mirror"
+// targetGroup is the title of the flags that choose a mirror.
+const targetGroup = "Choosing the mirror"
 
-// isTyped reports whether the command line has set a flag. cmd may be nil.
-func isTyped(cmd *cobra.Command, name string) bool {
+// isOnCommandLine reports whether the command line has set a flag. cmd may be nil.
+func isOnCommandLine(cmd *cobra.Command, name string) bool {
 	return cmd != nil && cmd.Flag(name) != nil && config.Source(cmd.Flag(name)) == config.FromFlag
 }

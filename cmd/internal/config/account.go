@@ -48,7 +48,7 @@ type Unreadable struct{ Problem, Advice string }
 
 func (u Unreadable) Error() string { return u.Problem + "; " + u.Advice }
 
-// Unreadable returns those of the files that exist, and are closed to a. a may be nil.
+// Unreadable returns the files that exist, but that the account cannot read. The account may be nil.
 func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unreadable) {
 	for _, file := range files {
 		if a == nil || !isPresent(file) {
@@ -59,7 +59,8 @@ func (a *Account) Unreadable(ctx context.Context, files ...string) (all []Unread
 		advice := fmt.Sprintf("copy it with install -m 640 -g %s %s /etc/modmirror/, and name the copy", group, quoted)
 		switch {
 		case a.InUnit && isHiddenByUnit(ctx, file):
-			all = append(all, Unreadable{"the service cannot read " + file + ", because systemd hides its directory", advice})
+			all = append(all,
+				Unreadable{"the service cannot read " + file + ", because systemd hides its directory", advice})
 			continue
 		case !isDenied(a.User, file, canRead):
 			continue
@@ -103,7 +104,7 @@ var hiddenBy = map[string]string{
 
 // isHiddenByUnit asks systemd, because the operator may have changed the unit.
 func isHiddenByUnit(ctx context.Context, file string) bool {
-	target, _ := filepath.EvalSymlinks(file) // a broken link is judged by its name
+	target, _ := filepath.EvalSymlinks(file) // for a broken link, only its own path counts
 	for dir, setting := range hiddenBy {
 		if strings.HasPrefix(file, dir) || strings.HasPrefix(target, dir) {
 			return ServiceProperty(ctx, setting) == "yes"

@@ -9,8 +9,8 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 )
 
-// isDenied reports whether the kernel refuses u this access to a file, so ACLs and links count too.
-// Only root can ask that. For other users, the answer is false.
+// isDenied reports whether u lacks this access to a file. It asks the kernel, so ACLs and links
+// count too. Unless this process runs as root, the result is always false.
 func isDenied(u runfile.User, file string, want access) bool {
 	flags := unix.O_PATH
 	if want == canRead {

@@ -4,5 +4,5 @@ package config
 
 import "modmirror/cmd/internal/config/runfile"
 
-// isDenied cannot ask for another user on this system.
+// isDenied always reports false, because this system cannot test the access of another user.
 func isDenied(runfile.User, string, access) bool { return false }

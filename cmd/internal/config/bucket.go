@@ -22,11 +22,15 @@ type Bucket struct {
 }
 
 func (c *Bucket) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.URL, "bucket", "", "back up continuously to this `s3://NAME/PREFIX`, and fetch missing zips from it")
+	fs.StringVar(&c.URL, "bucket", "",
+		"back up continuously to this `s3://NAME/PREFIX`, and fetch missing zips from it")
 	fs.DurationVar(&c.Keep, "bucket-keep", 7*24*time.Hour, "how far back a restore from the bucket can go")
-	fs.Var(&c.CacheSize, "cache-size", "with --bucket or on an edge, keep only this much of the zips on this node, such as 50GB; 0: all")
-	fs.BoolVar(&c.OwnSumDB, "own-sumdb-bucket", false, "serve a head of the own checksum database only after its records are in the bucket")
-	fs.BoolVar(&c.ReadOnly, "bucket-read-only", false, "for a trial: read zips from the bucket, write no backup, and sign nothing")
+	fs.Var(&c.CacheSize, "cache-size",
+		"with --bucket or on an edge, keep only this much of the zips on this node, such as 50GB; 0: all")
+	fs.BoolVar(&c.OwnSumDB, "own-sumdb-bucket", false,
+		"serve a head of the own checksum database only after its records are in the bucket")
+	fs.BoolVar(&c.ReadOnly, "bucket-read-only", false,
+		"for a trial: read zips from the bucket, write no backup, and sign nothing")
 	c.S3.Flags(fs)
 }
 
@@ -68,13 +72,20 @@ type S3 struct {
 // Flags declares c's settings on fs.
 func (c *S3) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Bucket", func(fs *pflag.FlagSet) {
-		fs.StringVar(&c.Endpoint, "bucket-endpoint", "", "`URL` of the S3 server (default: $AWS_ENDPOINT_URL, else Amazon S3)")
-		fs.StringVar(&c.Region, "bucket-region", "", "`region` of the bucket (default: $AWS_REGION, else that of the profile, else us-east-1)")
-		fs.StringVar(&c.CAFile, "bucket-ca-file", "", "also trust the CAs in this PEM `file` for the S3 server (default: $AWS_CA_BUNDLE)")
-		fs.StringVar(&c.Addressing, "bucket-addressing", "auto", "`auto|path|host`: where a request has the name of the bucket")
-		fs.StringVar(&c.AccessKeyFile, "bucket-access-key-file", "", "`file` with the access key id; read again when it changes (default: the AWS_ variables, profile or role)")
-		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "", "`file` with the secret key for --bucket-access-key-file")
-		fs.StringVar(&c.Encryption, "bucket-encryption", "", "`sse-s3|sse-kms`: ask the server to encrypt new objects (default: as the bucket says)")
+		fs.StringVar(&c.Endpoint, "bucket-endpoint", "",
+			"`URL` of the S3 server (default: $AWS_ENDPOINT_URL, else Amazon S3)")
+		fs.StringVar(&c.Region, "bucket-region", "",
+			"`region` of the bucket (default: $AWS_REGION, else that of the profile, else us-east-1)")
+		fs.StringVar(&c.CAFile, "bucket-ca-file", "",
+			"also trust the CAs in this PEM `file` for the S3 server (default: $AWS_CA_BUNDLE)")
+		fs.StringVar(&c.Addressing, "bucket-addressing", "auto",
+			"`auto|path|host`: where a request has the name of the bucket")
+		fs.StringVar(&c.AccessKeyFile, "bucket-access-key-file", "",
+			"`file` with the access key id; read again when it changes (default: the AWS_ variables, profile or role)")
+		fs.StringVar(&c.SecretKeyFile, "bucket-secret-key-file", "",
+			"`file` with the secret key for --bucket-access-key-file")
+		fs.StringVar(&c.Encryption, "bucket-encryption", "",
+			"`sse-s3|sse-kms`: ask the server to encrypt new objects (default: as the bucket says)")
 		fs.StringVar(&c.KMSKey, "bucket-kms-key", "", "`id` or ARN of the key for --bucket-encryption sse-kms")
 	})
 }

@@ -34,7 +34,7 @@ var raftProfiles = []string{replicate.ProfileAuto, replicate.ProfileLAN, replica
 
 // Cluster has the cluster settings. All nodes of a zone can use the same ones, for every start.
 type Cluster struct {
-	Expect     int      // 0 without Join: found a cluster of one
+	Expect     int      // nodes that create the cluster; 0 without Join: this node alone
 	Join       []string // host:port, dns:host:port, srv:name
 	TokenFile  string
 	NodeName   string // "": a prefix of the node's id
@@ -63,34 +63,52 @@ const (
 )
 
 func (c *Cluster) flags(fs *pflag.FlagSet) {
-	fs.IntVar(&c.Expect, "bootstrap-expect", 0, "`1|3|5`: create a cluster when this many new nodes have found each other; ignored by a node that has a cluster")
+	fs.IntVar(&c.Expect, "bootstrap-expect", 0,
+		"`1|3|5`: create a cluster when this many new nodes have found each other; ignored by a node that has a cluster")
 	fs.StringSliceVar(&c.Join, "join", nil, "`addresses` of other nodes: HOST:PORT, dns:NAME:PORT or srv:NAME")
-	fs.StringVar(&c.TokenFile, "cluster-token-file", "", "`file` with the cluster token that all nodes share; see modmirror cluster token")
+	fs.StringVar(&c.TokenFile, "cluster-token-file", "",
+		"`file` with the cluster token that all nodes share; see modmirror cluster token")
+
 	fs.StringVar(&c.NodeName, "node-id", "", "`name` of this node (default: the start of its random id)")
-	fs.StringVar(&c.PeerListen, "peer-listen", "", "`address` of the internal port (default "+alonePeerListen+", in a cluster "+ClusterPeerListen+")")
-	fs.StringVar(&c.Advertise, "advertise", "", "`address` at which other nodes reach the internal port (default: detected)")
+	fs.StringVar(&c.PeerListen, "peer-listen", "",
+		"`address` of the internal port (default "+alonePeerListen+", in a cluster "+ClusterPeerListen+")")
+	fs.StringVar(&c.Advertise, "advertise", "",
+		"`address` at which other nodes reach the internal port (default: detected)")
 	fs.IntVar(&c.Voters, "voters", 3, "`1|3|5`: number of voters that the cluster grows to")
-	fs.StringVar(&c.TLS.CA, "peer-ca", "", "PEM `file` with the CA of the internal port, in place of a cluster token; for HTTPS see --listen-cert")
-	fs.StringVar(&c.TLS.Cert, "peer-cert", "", "PEM `file` with this node's certificate for the internal port; reloaded when it changes")
+
+	fs.StringVar(&c.TLS.CA, "peer-ca", "",
+		"PEM `file` with the CA of the internal port, in place of a cluster token; for HTTPS see --listen-cert")
+	fs.StringVar(&c.TLS.Cert, "peer-cert", "",
+		"PEM `file` with this node's certificate for the internal port; reloaded when it changes")
 	fs.StringVar(&c.TLS.Key, "peer-key", "", "PEM `file` with the private key for --peer-cert")
-	fs.StringVar(&c.OnLoss, "on-quorum-loss", LossPassThrough, "`passthrough|fail`: without a quorum, serve new versions verified but uncommitted, or return 503")
-	fs.Var(&c.PullLimit, "pull-limit", "`bytes` per second to copy from other nodes in the background, such as 20MB (default: no limit)")
+
+	fs.StringVar(&c.OnLoss, "on-quorum-loss", LossPassThrough,
+		"`passthrough|fail`: without a quorum, serve new versions verified but uncommitted, or return 503")
+	fs.Var(&c.PullLimit, "pull-limit",
+		"`bytes` per second to copy from other nodes in the background, such as 20MB (default: no limit)")
 	Group(fs, "Zones", c.zoneFlags)
 }
 
 func (c *Cluster) zoneFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Zone, "zone", "", "`name` of this node's datacenter or failure zone")
 	fs.StringVar(&c.Role, "role", RoleVoter, "`voter|replica`: a replica stores and serves everything, but never votes")
-	fs.IntVar(&c.Priority, "leader-priority", 0, "prefer the voter with the highest `number` as leader, -1000 to 1000 (default 0)")
-	fs.StringVar(&c.Profile, "raft-profile", replicate.ProfileAuto, "`auto|lan|wan`: Raft timeouts; auto chooses by the round-trip time between voters")
+	fs.IntVar(&c.Priority, "leader-priority", 0,
+		"prefer the voter with the highest `number` as leader, -1000 to 1000 (default 0)")
+	fs.StringVar(&c.Profile, "raft-profile", replicate.ProfileAuto,
+		"`auto|lan|wan`: Raft timeouts; auto chooses by the round-trip time between voters")
 	fs.BoolVar(&c.NoUpstream, "no-upstream", false, "this node has no upstream access; other nodes fetch for it")
-	fs.Var(&c.WANLimit, "wan-limit", "`bandwidth` for background copies from other zones, such as 20MB or 200mbit per second (default: no limit)")
-	fs.Var(&c.WANSchedule, "wan-schedule", "daily `windows` that override --wan-limit, such as 22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit")
+	fs.Var(&c.WANLimit, "wan-limit",
+		"`bandwidth` for background copies from other zones, such as 20MB or 200mbit per second (default: no limit)")
+	fs.Var(&c.WANSchedule, "wan-schedule",
+		"daily `windows` that override --wan-limit, such as 22:00-06:00=unlimited,12:00-13:00@Europe/Berlin=50mbit")
 }
 
 // Clustered reports whether any setting refers to other nodes.
 func (c *Cluster) Clustered() bool {
-	return c.Expect > 0 || len(c.Join) > 0 || c.TokenFile != "" || !c.TLS.IsZero() || c.PeerListen != "" || c.Advertise != ""
+	hasPeers := c.Expect > 0 || len(c.Join) > 0
+	hasCredentials := c.TokenFile != "" || !c.TLS.IsZero()
+	hasAddress := c.PeerListen != "" || c.Advertise != ""
+	return hasPeers || hasCredentials || hasAddress
 }
 
 // IgnoreEmptyToken drops an empty --cluster-token-file if the node runs alone or has certificates.
@@ -103,7 +121,8 @@ func (c *Cluster) IgnoreEmptyToken() error {
 	alone := *c
 	alone.TokenFile = ""
 	if alone.Clustered() && c.TLS.IsZero() {
-		return Errorf("--cluster-token-file %s: the file is empty, but a cluster needs a token; copy it from another node, or create one with `modmirror cluster token --new` (systemd: save it as %s)", c.TokenFile, SystemUnit.TokenFile)
+		return Errorf("--cluster-token-file %s: the file is empty, but a cluster needs a token; copy it from another node, or create one with `modmirror cluster token --new` (systemd: save it as %s)",
+			c.TokenFile, SystemUnit.TokenFile)
 	}
 	*c = alone
 	return nil
@@ -130,8 +149,9 @@ func (c *Cluster) validate() error {
 	}
 
 	switch {
-	case c.Expect != 0 && c.Expect != 1 && c.Expect != 3 && c.Expect != 5:
-		return Errorf("--bootstrap-expect %d: want 1, 3 or 5: an even number survives no more failures than one fewer", c.Expect)
+	case !slices.Contains([]int{0, 1, 3, 5}, c.Expect):
+		return Errorf("--bootstrap-expect %d: want 1, 3 or 5: an even number survives no more failures than one fewer",
+			c.Expect)
 	case c.Expect > 1 && len(c.Join) == 0:
 		return Errorf("--bootstrap-expect %d: set --join to the addresses of the other nodes", c.Expect)
 	case c.Voters != 1 && c.Voters != 3 && c.Voters != 5:
@@ -174,7 +194,8 @@ func (c *Cluster) validate() error {
 // validateTrust requires credentials as soon as other machines can reach the internal port.
 func (c *Cluster) validateTrust() error {
 	t := c.TLS
-	if !t.IsZero() && (t.CA == "" || t.Cert == "" || t.Key == "") {
+	isComplete := t.CA != "" && t.Cert != "" && t.Key != ""
+	if !t.IsZero() && !isComplete {
 		return Errorf("--peer-ca, --peer-cert and --peer-key must be set together; %s", NotForHTTPS)
 	}
 	if !t.IsZero() && c.TokenFile != "" {
@@ -188,7 +209,8 @@ func (c *Cluster) validateTrust() error {
 		return Errorf("--join needs the cluster token: set --cluster-token-file (`modmirror cluster token` prints the token on a running node)")
 	}
 	if !runfile.IsLoopback(c.PeerAddress()) {
-		return Errorf("--peer-listen %s is reachable from other machines and needs a cluster token: create one with `modmirror cluster token --new > cluster-token`, copy it to every node, and set --cluster-token-file (or --peer-ca, --peer-cert and --peer-key for certificates of your own)", c.PeerAddress())
+		return Errorf("--peer-listen %s is reachable from other machines and needs a cluster token: create one with `modmirror cluster token --new > cluster-token`, copy it to every node, and set --cluster-token-file (or --peer-ca, --peer-cert and --peer-key for certificates of your own)",
+			c.PeerAddress())
 	}
 	return nil
 }

@@ -19,7 +19,12 @@ const (
 )
 
 // SystemUnit is the unit in deploy/systemd.
-var SystemUnit = Unit{Running: "/run/systemd/system", Config: "/etc/modmirror/modmirror.yaml", DataDir: runfile.SystemDataDir, TokenFile: runfile.SystemTokenFile}
+var SystemUnit = Unit{
+	Running:   "/run/systemd/system",
+	Config:    "/etc/modmirror/modmirror.yaml",
+	DataDir:   runfile.SystemDataDir,
+	TokenFile: runfile.SystemTokenFile,
+}
 
 // TimerJobs are the systemd services of modmirror init --backup: the backup and the drill.
 var TimerJobs = [2]string{"modmirror-backup", "modmirror-drill"}
@@ -29,7 +34,9 @@ const TimerState = "/var/lib/modmirror-timers"
 
 // Unit has the paths that a systemd unit passes to modmirror serve.
 type Unit struct {
-	Running string // exists under systemd; a container may have Config but use other flags
+	// Running is a path that exists only under systemd. A container may have the file Config, but
+	// start the node with other flags.
+	Running string
 
 	Config, DataDir, TokenFile string
 }

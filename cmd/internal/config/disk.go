@@ -21,8 +21,10 @@ type Garbage struct {
 }
 
 func (c *Garbage) flags(fs *pflag.FlagSet) {
-	fs.DurationVar(&c.Every, "gc-every", 6*time.Hour, "how often unreferenced blobs are collected; 0: only on modmirror gc")
-	fs.DurationVar(&c.TrashKeep, "trash-keep", 7*24*time.Hour, "how long collected blobs stay in the trash, unless the disk is low")
+	fs.DurationVar(&c.Every, "gc-every", 6*time.Hour,
+		"how often unreferenced blobs are collected; 0: only on modmirror gc")
+	fs.DurationVar(&c.TrashKeep, "trash-keep", 7*24*time.Hour,
+		"how long collected blobs stay in the trash, unless the disk is low")
 }
 
 func (c *Garbage) validate() error {
@@ -43,7 +45,8 @@ type Retention struct {
 
 func (c *Retention) flags(fs *pflag.FlagSet) {
 	fs.Var(&c.MaxSize, "max-size", "limit for all zips, such as 500GB: drop the least recently requested; 0: none")
-	fs.DurationVar(&c.KeepRecent, "keep-recent", time.Hour, "with --max-size, keep a zip for at least this time after a request")
+	fs.DurationVar(&c.KeepRecent, "keep-recent", time.Hour,
+		"with --max-size, keep a zip for at least this time after a request")
 }
 
 func (c *Retention) validate() error {
@@ -123,7 +126,8 @@ func (t *Threshold) String() string {
 // Warnings implements [warner].
 func (t *Threshold) Warnings() []string {
 	if t.bytes > 0 && t.bytes < 1e6 {
-		return []string{fmt.Sprintf("this is %d bytes, so the disk is full before it is low; write %[1]dMB, %[1]dGB or a percentage", t.bytes)}
+		return []string{fmt.Sprintf("this is %d bytes, so the disk is full before it is low; write %[1]dMB, %[1]dGB or a percentage",
+			t.bytes)}
 	}
 	return nil
 }

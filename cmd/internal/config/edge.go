@@ -10,7 +10,7 @@ import (
 
 // Edge has the settings of a node that obeys a centre.
 type Edge struct {
-	URL           string // of the centre
+	URL           string // address of the centre
 	KeepAll       bool   // copy all modules ahead, and drop none
 	Obey          bool   // another spelling of KeepAll, with the URL in --follow
 	TokenFile     string
@@ -20,16 +20,20 @@ type Edge struct {
 // edgePeerListen is the internal port of an edge. Only commands on its machine use it.
 const edgePeerListen = "localhost:0"
 
-// minEdgeCache catches a wrong unit. Most module graphs have a larger zip.
+// minEdgeCache is the smallest --cache-size of an edge. A smaller value probably has the wrong
+// unit, because most builds need a zip above this size.
 const minEdgeCache = 1e6
 
 func (c *Edge) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.URL, "edge", "", "run as an edge of the mirror at this `URL`, with --cache-size or --keep-all; see modmirror edge")
+	fs.StringVar(&c.URL, "edge", "",
+		"run as an edge of the mirror at this `URL`, with --cache-size or --keep-all; see modmirror edge")
 	fs.BoolVar(&c.KeepAll, "keep-all", false, "as an edge, copy all modules of the centre ahead, and keep them")
 	fs.BoolVar(&c.Obey, "obey", false, "with --follow URL, the same as --edge URL --keep-all")
-	fs.StringVar(&c.TokenFile, "edge-token-file", "", "`file` with the token from modmirror token add --edge; read again when it changes")
+	fs.StringVar(&c.TokenFile, "edge-token-file", "",
+		"`file` with the token from modmirror token add --edge; read again when it changes")
 	c.OfflineTokens = Period(24 * time.Hour)
-	fs.Var(&c.OfflineTokens, "offline-tokens", "how long known tokens and new OIDC tokens work at an edge without the centre; 0: not at all")
+	fs.Var(&c.OfflineTokens, "offline-tokens",
+		"how long known tokens and new OIDC tokens work at an edge without the centre; 0: not at all")
 }
 
 // KeepsAll reports whether the node is an edge that copies all modules ahead.
@@ -86,7 +90,7 @@ func (c *Node) validateEdge() error {
 
 	conflicts := c.centreConflicts()
 	if c.IsCache() {
-		conflicts = append(conflicts, c.edgeConflicts()...)
+		conflicts = append(conflicts, c.cacheConflicts()...)
 	}
 	for _, s := range conflicts {
 		if s.isSet {
@@ -96,7 +100,7 @@ func (c *Node) validateEdge() error {
 	return nil
 }
 
-// centreConflicts returns the settings that are the business of the centre.
+// centreConflicts returns the settings that an edge must leave to its centre.
 func (c *Node) centreConflicts() []conflict {
 	const source = "fetches from its centre only"
 	return []conflict{
@@ -106,12 +110,13 @@ func (c *Node) centreConflicts() []conflict {
 		{len(c.Private) > 0, "--private", "gets the private entries from its centre"},
 		{len(c.Access.OIDC) > 0, "--oidc", "asks its centre about credentials"},
 		{c.Access.WebhookSecret != "", "--webhook-secret-file", "leaves webhooks to its centre"},
-		{len(c.OwnSumDB.KeyFiles) > 0, "--own-sumdb-key-file", "serves the checksum database of its centre, without a key"},
+		{len(c.OwnSumDB.KeyFiles) > 0, "--own-sumdb-key-file",
+			"serves the checksum database of its centre, without a key"},
 		{c.Malware.Off, "--no-malware-blocks", "obeys the blocks of its centre"},
 	}
 }
 
-func (c *Node) edgeConflicts() []conflict {
+func (c *Node) cacheConflicts() []conflict {
 	const alone = "without --keep-all is no member of a cluster"
 	cl := &c.Cluster
 	return []conflict{

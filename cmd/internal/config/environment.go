@@ -13,7 +13,7 @@ import (
 
 // Upstream returns the GOPROXY list to fetch from, and its source. It takes the first of: setting,
 // the linked default, $GOPROXY, and go env. The code itself names no proxy.
-func (b Build) Upstream(ctx context.Context, setting string) (list, saidBy string, err error) {
+func (b Build) Upstream(ctx context.Context, setting string) (list, source string, err error) {
 	if setting != "" {
 		return setting, "--upstream", nil
 	}
@@ -53,8 +53,11 @@ func (b Build) UserAgent() string { return "modmirror/" + b.Version }
 
 // gitVariables maps the environment variables that git inherits to the names that it reads.
 var gitVariables = map[string]string{
-	"PATH": "PATH", "HTTPS_PROXY": "HTTPS_PROXY", "https_proxy": "https_proxy", "http_proxy": "http_proxy", "NO_PROXY": "NO_PROXY", "no_proxy": "no_proxy",
-	"HTTP_PROXY": "HTTP_PROXY", "SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
+	"PATH":        "PATH",
+	"HTTPS_PROXY": "HTTPS_PROXY", "https_proxy": "https_proxy",
+	"HTTP_PROXY": "HTTP_PROXY", "http_proxy": "http_proxy",
+	"NO_PROXY": "NO_PROXY", "no_proxy": "no_proxy",
+	"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH",
 }
 
 // Git returns the configuration for git repositories, whose clones are kept in dir.

@@ -19,9 +19,11 @@ type Follow struct {
 const maxFollowParallel = 256
 
 func (c *Follow) flags(fs *pflag.FlagSet) {
-	fs.StringVar(&c.URL, "follow", "", "copy all modules of the mirror at this `URL`, continuously; also the default of --upstream")
+	fs.StringVar(&c.URL, "follow", "",
+		"copy all modules of the mirror at this `URL`, continuously; also the default of --upstream")
 	fs.IntVar(&c.Parallel, "follow-parallel", 16, "`number` of versions to copy at a time, 1 to 256")
-	fs.Var(&c.Limit, "follow-limit", "`bytes` per second to copy from the followed mirror, such as 5MB (default: no limit)")
+	fs.Var(&c.Limit, "follow-limit",
+		"`bytes` per second to copy from the followed mirror, such as 5MB (default: no limit)")
 }
 
 func (c *Follow) validate(offline, noUpstream bool) error {

@@ -41,8 +41,10 @@ func Sections(fs *pflag.FlagSet) []Section {
 
 		i := 0
 		if title := f.Annotations[groupKey]; title != nil {
-			if i = slices.IndexFunc(all, func(s Section) bool { return s.Title == title[0] }); i < 0 {
-				i, all = len(all), append(all, Section{Title: title[0]})
+			i = slices.IndexFunc(all, func(s Section) bool { return s.Title == title[0] })
+			if i < 0 {
+				i = len(all)
+				all = append(all, Section{Title: title[0]})
 			}
 		}
 		all[i].Flags = append(all[i].Flags, f)

@@ -24,10 +24,13 @@ type Ledger struct {
 
 func (s *Ledger) flags(fs *pflag.FlagSet) {
 	s.Keep, s.Size = Period(ledger.DefaultKeep), ledger.DefaultSize
-	fs.Var(&keepFlag{Period: &s.Keep}, "ledger-keep", "how long to remember which client fetched which version; 0: record nothing")
+	fs.Var(&keepFlag{Period: &s.Keep}, "ledger-keep",
+		"how long to remember which client fetched which version; 0: record nothing")
 	fs.Var(&s.Size, "ledger-size", "memory for the ledger; when it is full, old rows are dropped")
-	fs.StringSliceVar(&s.RefusalsTo, "refusals-to", nil, "send refusals to these `URLs`: https://, syslog://, syslog+tcp:// or syslog+tls://")
-	fs.StringVar(&s.VulnDB, "vulndb", "", "`URL` or file of the Go vulnerability database as a zip, to serve at /vulndb")
+	fs.StringSliceVar(&s.RefusalsTo, "refusals-to", nil,
+		"send refusals to these `URLs`: https://, syslog://, syslog+tcp:// or syslog+tls://")
+	fs.StringVar(&s.VulnDB, "vulndb", "",
+		"`URL` or file of the Go vulnerability database as a zip, to serve at /vulndb")
 }
 
 func (s *Ledger) validate() error {
@@ -78,7 +81,9 @@ var months = regexp.MustCompile(`^([1-9]|[1-3][0-9]) *[mM]$`)
 
 // Set reads 6M as months, because a ledger of six minutes is useless.
 func (k *keepFlag) Set(text string) error {
-	text, k.warnings = strings.TrimSpace(text), nil
+	text = strings.TrimSpace(text)
+	k.warnings = nil
+
 	switch m := months.FindStringSubmatch(text); {
 	case m != nil && strings.HasSuffix(text, "M"):
 		k.warnings = []string{fmt.Sprintf("%s is read as months; write %smo, or %[2]sm for minutes", text, m[1])}

@@ -11,31 +11,39 @@ import (
 // Limits bound the resources that clients and upstreams can use. docs/configure.md lists them,
 // along with the fixed limits.
 type Limits struct {
-	Connections int // of clients
+	Connections int // client connections in total
 	PerClient   int // client connections from one address
 	Fetches     int // concurrent fetches; zips and other files each have this limit
 	Waiting     int // running and queued fetches
 	PerHost     int // requests to one upstream host at a time
 	CacheMiB    int // infos, go.mods and small zips in memory
 
-	RetryFor   time.Duration // how long a passing fault of another host is repeated
-	ClientWait time.Duration // for a fetch
-	Fetch      time.Duration // for anything but a zip
-	Zip        time.Duration
-	Lookup     time.Duration // of a record
+	RetryFor   time.Duration // how long a request is retried while another host fails
+	ClientWait time.Duration // how long a client waits for a fetch
+	Fetch      time.Duration // timeout for fetching anything but a zip
+	Zip        time.Duration // timeout for fetching a zip
+	Lookup     time.Duration // timeout for a lookup in a checksum database
 }
 
 func (l *Limits) flags(fs *pflag.FlagSet) {
-	fs.IntVar(&l.Connections, "max-connections", 4096, "maximum `number` of client connections; idle ones are closed to make room")
-	fs.IntVar(&l.PerClient, "max-connections-per-client", 1024, "maximum `number` of connections from one client address")
-	fs.IntVar(&l.Fetches, "max-fetches", 64, "maximum `number` of concurrent fetches, counted separately for zips and other files")
-	fs.IntVar(&l.Waiting, "max-waiting", 1024, "maximum `number` of running and queued fetches; further requests get 503")
+	fs.IntVar(&l.Connections, "max-connections", 4096,
+		"maximum `number` of client connections; idle ones are closed to make room")
+	fs.IntVar(&l.PerClient, "max-connections-per-client", 1024,
+		"maximum `number` of connections from one client address")
+	fs.IntVar(&l.Fetches, "max-fetches", 64,
+		"maximum `number` of concurrent fetches, counted separately for zips and other files")
+	fs.IntVar(&l.Waiting, "max-waiting", 1024,
+		"maximum `number` of running and queued fetches; further requests get 503")
 	fs.IntVar(&l.PerHost, "max-per-upstream", 64, "maximum `number` of concurrent requests to one upstream host")
 
 	l.CacheMiB = 64
-	fs.Var((*MiB)(&l.CacheMiB), "cache-memory", "memory cache for .info files, go.mod files and small zips, in `MiB` or with a unit")
-	fs.DurationVar(&l.RetryFor, "retry-for", retry.DefaultWindow, "how long a client waits while the mirror repeats a request that another host fails; 0: not at all")
-	fs.DurationVar(&l.ClientWait, "client-wait", 5*time.Minute, "how long a client waits for a fetch before it gets 504; the fetch continues")
+	fs.Var((*MiB)(&l.CacheMiB), "cache-memory",
+		"memory cache for .info files, go.mod files and small zips, in `MiB` or with a unit")
+
+	fs.DurationVar(&l.RetryFor, "retry-for", retry.DefaultWindow,
+		"how long a client waits while the mirror repeats a request that another host fails; 0: not at all")
+	fs.DurationVar(&l.ClientWait, "client-wait", 5*time.Minute,
+		"how long a client waits for a fetch before it gets 504; the fetch continues")
 	fs.DurationVar(&l.Fetch, "fetch-timeout", 150*time.Second, "timeout for fetching and verifying any file but a zip")
 	fs.DurationVar(&l.Zip, "zip-timeout", 10*time.Minute, "timeout for fetching and verifying a zip")
 	fs.DurationVar(&l.Lookup, "lookup-timeout", 2*time.Minute, "timeout for a lookup in the checksum database")
@@ -45,6 +53,7 @@ func (l *Limits) flags(fs *pflag.FlagSet) {
 // one address, so the operator raises the limit per address to the total limit.
 func (l *Limits) PerAddress() bool { return l.PerClient < l.Connections }
 
+// HotBytes returns the size of the memory cache for artifacts.
 func (l *Limits) HotBytes() int64 { return int64(l.CacheMiB) << 20 }
 
 // ListBytes returns the size of each of the caches for lists, @latest and queries.
@@ -52,8 +61,8 @@ func (l *Limits) ListBytes() int64 { return min(l.HotBytes()/2, 32<<20) }
 
 func (l *Limits) validate() error {
 	for name, n := range map[string]int{
-		"max-connections": l.Connections, "max-connections-per-client": l.PerClient, "max-fetches": l.Fetches, "max-waiting": l.Waiting,
-		"max-per-upstream": l.PerHost, "cache-memory": l.CacheMiB,
+		"max-connections": l.Connections, "max-connections-per-client": l.PerClient, "max-fetches": l.Fetches,
+		"max-waiting": l.Waiting, "max-per-upstream": l.PerHost, "cache-memory": l.CacheMiB,
 	} {
 		if n <= 0 || n > 1<<20 {
 			return Errorf("--%s: want a number from 1 to %d", name, 1<<20)

@@ -31,12 +31,12 @@ import (
 var ErrUsage = errors.New("see modmirror --help")
 
 // Errorf returns an error that matches [ErrUsage], without adding that error's text.
-func Errorf(format string, args ...any) error { return usage{fmt.Sprintf(format, args...)} }
+func Errorf(format string, args ...any) error { return usageError{fmt.Sprintf(format, args...)} }
 
-type usage struct{ text string }
+type usageError struct{ text string }
 
-func (u usage) Error() string        { return u.text }
-func (u usage) Is(target error) bool { return target == ErrUsage }
+func (u usageError) Error() string        { return u.text }
+func (u usageError) Is(target error) bool { return target == ErrUsage }
 
 // FileFlag declares the flag that names the configuration file.
 func FileFlag(fs *pflag.FlagSet) {
@@ -103,8 +103,8 @@ func SetSource(f *pflag.Flag, source string) {
 func SetFromEnv(fs *pflag.FlagSet) error {
 	var errs []error
 	fs.VisitAll(func(f *pflag.Flag) {
-		v, ok := os.LookupEnv(Variable(f.Name))
-		if !ok || v == "" || f.Changed || f.Name == "help" {
+		v := os.Getenv(Variable(f.Name))
+		if v == "" || f.Changed || f.Name == "help" {
 			return
 		}
 
@@ -120,25 +120,9 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 // that fs lacks are for other commands. A value is a scalar, a list for a repeatable flag, or the
 // structure that a [nodeValue] reads.
 func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []byte) error {
-	text, err := textfile.Decode(data)
+	top, err := parseFile(file, data)
 	if err != nil {
-		return Errorf("config file %s:%v", file, err)
-	}
-	var doc yaml.Node
-	dec := yaml.NewDecoder(strings.NewReader(text))
-	if err := dec.Decode(&doc); errors.Is(err, io.EOF) || err == nil && doc.Content[0].ShortTag() == nullTag {
-		// The file is probably truncated or unfinished. With the defaults, private module names
-		// would reach the upstream.
-		return Errorf("config file %s: there are no settings in it; add settings, or write {} to use the defaults", file)
-	} else if err != nil {
-		return Errorf("config file %s: %s", file, textfile.ExplainYAML(err, text))
-	}
-	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return Errorf("config file %s: more than one document; remove the --- between the settings", file)
-	}
-	top := doc.Content[0]
-	if top.Kind != yaml.MappingNode {
-		return Errorf("config file %s:%d: expected settings as `name: value`", file, top.Line)
+		return err
 	}
 
 	scratch := pflag.NewFlagSet("", pflag.ContinueOnError)
@@ -169,8 +153,9 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 		source := fmt.Sprintf("%s:%d", file, key.Line)
 		if f := fs.Lookup(key.Value); f.Changed {
 			if hasMappings(value) && Source(f) != source { // overriding the mappings would make their modules public
-				return fileError(file, key, fmt.Errorf("%s: --%[1]s or %s is set, and would replace all these entries; write its patterns into this list, and unset it",
-					key.Value, Variable(key.Value)))
+				return fileError(file, key,
+					fmt.Errorf("%s: --%[1]s or %s is set, and would replace all these entries; write its patterns into this list, and unset it",
+						key.Value, Variable(key.Value)))
 			}
 			continue
 		}
@@ -183,9 +168,40 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 	return nil
 }
 
+// parseFile returns the mapping of settings in a configuration file.
+func parseFile(file string, data []byte) (*yaml.Node, error) {
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return nil, Errorf("config file %s:%v", file, err)
+	}
+
+	var doc yaml.Node
+	dec := yaml.NewDecoder(strings.NewReader(text))
+	switch err := dec.Decode(&doc); {
+	case errors.Is(err, io.EOF), err == nil && doc.Content[0].ShortTag() == nullTag:
+		// The file is probably truncated or unfinished. With the defaults, private module names
+		// would reach the upstream.
+		return nil, Errorf("config file %s: there are no settings in it; add settings, or write {} to use the defaults",
+			file)
+	case err != nil:
+		return nil, Errorf("config file %s: %s", file, textfile.ExplainYAML(err, text))
+	}
+	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return nil, Errorf("config file %s: more than one document; remove the --- between the settings", file)
+	}
+
+	top := doc.Content[0]
+	if top.Kind != yaml.MappingNode {
+		return nil, Errorf("config file %s:%d: expected settings as `name: value`", file, top.Line)
+	}
+	return top, nil
+}
+
 // hasMappings reports whether value is a list with entries that only the file can express.
 func hasMappings(value *yaml.Node) bool {
-	return value.Kind == yaml.SequenceNode && slices.ContainsFunc(value.Content, func(n *yaml.Node) bool { return n.Kind == yaml.MappingNode })
+	return value.Kind == yaml.SequenceNode && slices.ContainsFunc(value.Content, func(n *yaml.Node) bool {
+		return n.Kind == yaml.MappingNode
+	})
 }
 
 const nullTag = "!!null"

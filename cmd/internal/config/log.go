@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/spf13/pflag"
 )
 
 // NewLogger returns a logger for --log-format and --log-level. It hides credentials in URLs.
@@ -25,7 +27,8 @@ func ParseLevel(text string) (level slog.Level, err error) {
 	return level, nil
 }
 
-// LoggerAt is NewLogger with a level that can change.
+// LoggerAt returns a logger for --log-format, with a level that can change. It hides credentials in
+// URLs.
 func LoggerAt(w io.Writer, format string, level slog.Leveler) (*slog.Logger, error) {
 	opts := &slog.HandlerOptions{Level: level, ReplaceAttr: redactAttr}
 	switch format {
@@ -77,7 +80,8 @@ var urlPath = regexp.MustCompile(`/[^,\]]+`)
 // Redact hides users, passwords and queries of the URLs in a setting. It does not parse them,
 // because a password may be badly escaped. Settings have no other secrets, only names of files.
 func Redact(name, value string) string {
-	if !strings.Contains(value, "://") && name != "upstream" && name != "follow" && name != "sumdb" { // these need no scheme
+	schemeIsOptional := name == "upstream" || name == "follow" || name == "sumdb"
+	if !strings.Contains(value, "://") && !schemeIsOptional {
 		return value
 	}
 
@@ -92,4 +96,15 @@ func Redact(name, value string) string {
 		parts[i] = urlQuery.ReplaceAllString(part, "?***")
 	}
 	return strings.Join(parts, "://")
+}
+
+// AccessLog has the settings of the access log.
+type AccessLog struct {
+	File    string // "": off
+	Private bool
+}
+
+func (c *AccessLog) flags(fs *pflag.FlagSet) {
+	fs.StringVar(&c.File, "access-log", "", "append a line of JSON for each request to this `file`; -: standard output")
+	fs.BoolVar(&c.Private, "access-log-private", false, "name private modules in the access log")
 }

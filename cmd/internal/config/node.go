@@ -58,26 +58,35 @@ type Node struct {
 func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Common", func(fs *pflag.FlagSet) {
 		FileFlag(fs)
-		fs.StringVar(&c.Listen, "listen", "localhost:3000", "`address` of the client port; :3000 listens on all interfaces")
+		fs.StringVar(&c.Listen, "listen", "localhost:3000",
+			"`address` of the client port; :3000 listens on all interfaces")
 		fs.StringVar(&c.DataDir, "data-dir", DefaultDataDir, "`directory` for all data of this node, on a local disk")
-		fs.StringVar(&c.Upstream, "upstream", "", "`list` of module proxies to fetch from, as in GOPROXY (default: that of the Go toolchain)")
-		fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"}, "checksum `databases` to verify with, as in GOSUMDB; asked in order")
-		fs.Var(&c.Private, "private", "refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
+		fs.StringVar(&c.Upstream, "upstream", "",
+			"`list` of module proxies to fetch from, as in GOPROXY (default: that of the Go toolchain)")
+		fs.StringSliceVar(&c.SumDB, "sumdb", []string{"sum.golang.org"},
+			"checksum `databases` to verify with, as in GOSUMDB; asked in order")
+		fs.Var(&c.Private, "private",
+			"refuse modules that match these `patterns`, as in GOPRIVATE; to serve private modules, use the configuration file")
 		fs.BoolVar(&c.Offline, "offline", false, "serve stored modules only; contact no upstream or checksum database")
 	})
 
 	Group(fs, "Clients", func(fs *pflag.FlagSet) {
-		fs.StringVar(&c.ListenCert, "listen-cert", "", "serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
+		fs.StringVar(&c.ListenCert, "listen-cert", "",
+			"serve HTTPS with the certificate chain in this PEM `file`; reloaded when it changes")
 		fs.StringVar(&c.ListenKey, "listen-key", "", "PEM `file` with the private key for --listen-cert")
-		fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil, "also serve below this URL `path`, such as /repository/go; repeatable")
-		fs.StringVar(&c.ProgramDir, "program-dir", "", "`directory` with modmirror for other systems, named as in a release; /account offers these programs")
+		fs.StringSliceVar(&c.PathPrefix, "path-prefix", nil,
+			"also serve below this URL `path`, such as /repository/go; repeatable")
+		fs.StringVar(&c.ProgramDir, "program-dir", "",
+			"`directory` with modmirror for other systems, named as in a release; /account offers these programs")
 		c.Access.flags(fs)
 	})
 
 	Group(fs, "Caching", func(fs *pflag.FlagSet) {
 		fs.DurationVar(&c.ListTTL, "list-ttl", time.Minute, "how long version lists and @latest are cached")
-		fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second, "how long a 404 of the upstream is cached, at most 1m")
-		fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false, "do not prefetch the files that a client will probably request next")
+		fs.DurationVar(&c.NotFoundTTL, "not-found-ttl", 30*time.Second,
+			"how long a 404 of the upstream is cached, at most 1m")
+		fs.BoolVar(&c.NoLookAhead, "no-look-ahead", false,
+			"do not prefetch the files that a client will probably request next")
 	})
 
 	Group(fs, "Cluster", c.Cluster.flags)
@@ -86,15 +95,19 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 
 	Group(fs, "Disk", func(fs *pflag.FlagSet) {
 		c.LowDisk = DefaultThreshold
-		fs.Var(&c.LowDisk, "low-disk", "warn if free space is below this `size`, such as 5% or 20GB; 0: only when the disk is full")
-		fs.BoolVar(&c.ExitOnFault, "exit-on-disk-fault", false, "exit with 1 if the disk fails, instead of serving stored modules read-only")
-		fs.DurationVar(&c.ScrubEvery, "scrub-every", 720*time.Hour, "verify and repair all stored data once in this period; 0: only on modmirror scrub")
+		fs.Var(&c.LowDisk, "low-disk",
+			"warn if free space is below this `size`, such as 5% or 20GB; 0: only when the disk is full")
+		fs.BoolVar(&c.ExitOnFault, "exit-on-disk-fault", false,
+			"exit with 1 if the disk fails, instead of serving stored modules read-only")
+		fs.DurationVar(&c.ScrubEvery, "scrub-every", 720*time.Hour,
+			"verify and repair all stored data once in this period; 0: only on modmirror scrub")
 		c.ScrubLimit = defaultScrubLimit
 		fs.Var(&c.ScrubLimit, "scrub-limit", "`bytes` per second that the background scrub may read; 0: no limit")
 		c.Garbage.flags(fs)
 		c.Retention.flags(fs)
 		c.UncompressedSize = 10e9
-		fs.Var(&c.UncompressedSize, "uncompressed-size", "disk space for the repacked zips of /uncompressed; 0: send the original zips there")
+		fs.Var(&c.UncompressedSize, "uncompressed-size",
+			"disk space for the repacked zips of /uncompressed; 0: send the original zips there")
 	})
 
 	Group(fs, "Bucket", c.Bucket.flags)
@@ -103,8 +116,10 @@ func (c *Node) Flags(fs *pflag.FlagSet) {
 	Group(fs, "Malware", c.Malware.flags)
 
 	Group(fs, "Shutdown and logging", func(fs *pflag.FlagSet) {
-		fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second, "after SIGTERM, how long /readyz returns 503 before the port closes")
-		fs.DurationVar(&c.DrainTime, "drain-timeout", 30*time.Second, "after --drain-delay, how long running requests may take to finish")
+		fs.DurationVar(&c.DrainDelay, "drain-delay", time.Second,
+			"after SIGTERM, how long /readyz returns 503 before the port closes")
+		fs.DurationVar(&c.DrainTime, "drain-timeout", 30*time.Second,
+			"after --drain-delay, how long running requests may take to finish")
 		fs.StringVar(&c.LogFormat, "log-format", "text", "`text|json`: format of the log")
 		fs.StringVar(&c.LogLevel, "log-level", "info", "`debug|info|warn|error`: lowest level that is logged")
 		c.AccessLog.flags(fs)
@@ -133,7 +148,8 @@ func (c *Node) Validate() error {
 	if c.DataDir == "" {
 		return Errorf("--data-dir: a directory is needed")
 	}
-	if c.ListTTL <= 0 || c.NotFoundTTL <= 0 || c.DrainDelay < 0 || c.DrainTime <= 0 {
+	arePositive := c.ListTTL > 0 && c.NotFoundTTL > 0 && c.DrainTime > 0
+	if !arePositive || c.DrainDelay < 0 {
 		return Errorf("--list-ttl, --not-found-ttl and --drain-timeout must be positive, --drain-delay not negative")
 	}
 	if err := cmp.Or(c.Retention.validate(), c.Malware.validate(), c.Ledger.validate(), c.Garbage.validate(),
@@ -144,7 +160,8 @@ func (c *Node) Validate() error {
 		return Errorf("--scrub-every must not be negative")
 	}
 
-	if c.Follow.Once != nil && (c.Cluster.Expect > 1 || len(c.Cluster.Join) > 0) { // only one node follows, so the others would never exit
+	// Only one node of a cluster follows, so the others would never exit.
+	if c.Follow.Once != nil && (c.Cluster.Expect > 1 || len(c.Cluster.Join) > 0) {
 		return Errorf("--once is for a mirror of one node: remove it in a cluster, and watch the progress with modmirror status")
 	}
 
@@ -197,13 +214,17 @@ type Access struct {
 }
 
 func (c *Access) flags(fs *pflag.FlagSet) {
-	fs.BoolVar(&c.RequireLogin, "require-login", false, "require a token for public modules and the pages, too; /healthz, /readyz and /metrics stay open")
+	fs.BoolVar(&c.RequireLogin, "require-login", false,
+		"require a token for public modules and the pages, too; /healthz, /readyz and /metrics stay open")
 	c.PersonalMax, c.Session = Period(tokens.DefaultMax), Period(tokens.DefaultSession)
 	fs.Var(&c.PersonalMax, "personal-token-max", "longest lifetime of a personal token")
 	fs.Var(&c.Session, "session-lifetime", "time after which a browser must sign in again")
-	fs.StringVar(&c.WebhookSecret, "webhook-secret-file", "", "`file` with the secret of webhooks that announce new tags of private modules")
-	fs.Var(&c.OIDC, "oidc", "OIDC `issuers` with which people sign in, or whose JWTs are tokens; configuration file only")
-	fs.StringSliceVar(&c.Trusted, "trusted-proxies", nil, "`addresses` or networks of load balancers whose X-Forwarded-For is trusted; they must not include clients")
+	fs.StringVar(&c.WebhookSecret, "webhook-secret-file", "",
+		"`file` with the secret of webhooks that announce new tags of private modules")
+	fs.Var(&c.OIDC, "oidc",
+		"OIDC `issuers` with which people sign in, or whose JWTs are tokens; configuration file only")
+	fs.StringSliceVar(&c.Trusted, "trusted-proxies", nil,
+		"`addresses` or networks of load balancers whose X-Forwarded-For is trusted; they must not include clients")
 }
 
 func (c *Access) validate() error {

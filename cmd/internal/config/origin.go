@@ -25,12 +25,12 @@ var readAtStart = []string{"cluster-token-file", "bucket-ca-file"}
 
 // Origin is where the settings of a running node came from, so that the node can read them again.
 type Origin struct {
-	Level   slog.LevelVar   // of the node's log
-	Log     *logqueue.Queue // in front of standard error; may be nil
+	Level   slog.LevelVar   // level of the node's log
+	Log     *logqueue.Queue // queue for the lines to standard error; may be nil
 	Signals <-chan struct{} // has an element after a SIGHUP; may be nil
 
 	fixed   []runfile.Setting // flags and variables, which do not change while a process runs
-	started map[string]string // see fingerprints
+	started map[string]string // the result of [fingerprints] at the node's start
 }
 
 // NewOrigin returns the origin of the flags of serve in fs, after [Load] has set them.
@@ -57,7 +57,8 @@ func SettingOf(f *pflag.Flag) runfile.Setting {
 	return s
 }
 
-// fingerprints returns a text for each setting that changes if the setting needs a restart.
+// fingerprints returns a text for each setting that a reload cannot apply. If the text changes, the
+// node needs a restart.
 func fingerprints(fs *pflag.FlagSet) map[string]string {
 	all := map[string]string{}
 	fs.VisitAll(func(f *pflag.Flag) {
@@ -106,7 +107,7 @@ func Apply(fs *pflag.FlagSet, settings []runfile.Setting, note string) error {
 // Reread is the result of reading the settings of a running node again.
 type Reread struct {
 	Node    Node       // the running settings, with the new values of [Reloadable]
-	Level   slog.Level // of Node.LogLevel
+	Level   slog.Level // Node.LogLevel, parsed
 	Restart []string   // the other settings that differ from those at the start, sorted
 
 	flags *pflag.FlagSet
@@ -114,7 +115,8 @@ type Reread struct {
 
 // Read reads the configuration file again. It fails if the node could not start with it.
 func (o *Origin) Read(running Node) (*Reread, error) {
-	c, fs := Node{Build: running.Build}, pflag.NewFlagSet("", pflag.ContinueOnError)
+	c := Node{Build: running.Build}
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	c.Flags(fs)
 	if err := Apply(fs, o.fixed, ""); err != nil {
 		return nil, err
@@ -127,7 +129,9 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 	if err := Load(fs, new(Node).Flags); err != nil {
 		return nil, err
 	}
-	r, now := &Reread{Node: running, flags: fs}, fingerprints(fs)
+
+	r := &Reread{Node: running, flags: fs}
+	now := fingerprints(fs)
 	for _, name := range slices.Sorted(maps.Keys(now)) {
 		if now[name] != o.started[name] {
 			r.Restart = append(r.Restart, name)
@@ -136,7 +140,11 @@ func (o *Origin) Read(running Node) (*Reread, error) {
 	if err := c.Check(); err != nil {
 		return nil, r.Locate(err)
 	}
-	r.Node.Private, r.Node.Access.OIDC, r.Node.OwnSumDB, r.Node.LogLevel = c.Private, c.Access.OIDC, c.OwnSumDB, c.LogLevel
+
+	r.Node.Private = c.Private
+	r.Node.Access.OIDC = c.Access.OIDC
+	r.Node.OwnSumDB = c.OwnSumDB
+	r.Node.LogLevel = c.LogLevel
 	r.Level, _ = ParseLevel(c.LogLevel) // Check has parsed it
 	return r, r.Locate(r.Node.Validate())
 }
@@ -168,7 +176,7 @@ var (
 // IsNetworkVariable reports whether a command may take an environment variable from a node.
 func IsNetworkVariable(name string) bool { return slices.Contains(networkVariables, name) }
 
-// Started returns the origin for a run file. It returns nil if o is nil.
+// Started describes how the node was started, for its run file. It returns nil if o is nil.
 func (o *Origin) Started() *runfile.Started {
 	if o == nil {
 		return nil

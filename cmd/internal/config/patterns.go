@@ -15,18 +15,20 @@ import (
 // wasAccepted matches the faulty patterns that earlier releases accepted: globs, but not URLs.
 var wasAccepted = regexp.MustCompile(`^[^@:]*[*+\\][^@]*$`)
 
-// readPattern returns a configured pattern in the form that nodes match with. opens says that the
-// pattern grants access.
+// readPattern returns a configured pattern in the form that nodes match with.
 //
 // A pattern that can match is not changed, so a configuration keeps its meaning. Earlier releases
 // also accepted regular expressions such as team/.*, which match nothing. If such a pattern
 // protects modules, it gets its obvious meaning, and repaired is true. It is an error if it grants
 // access or would make every module private, because an upgrade must do neither.
-func readPattern(text string, opens bool) (pattern string, repaired bool, err error) {
+func readPattern(text string, grantsAccess bool) (pattern string, repaired bool, err error) {
 	text = strings.TrimSuffix(strings.TrimSpace(text), "/")
 	p, err := names.ParsePattern(text)
-	switch meant := names.Meant(text); {
-	case err != nil && !opens && meant != "" && meant != private.All && wasAccepted.MatchString(text):
+	meant := names.Meant(text)
+	mayRepair := !grantsAccess && meant != "" && meant != private.All
+
+	switch {
+	case err != nil && mayRepair && wasAccepted.MatchString(text):
 		text, repaired = meant, true
 	case names.CanMatch(text):
 	case err != nil:
@@ -60,7 +62,7 @@ func (e *privateEntry) readMatch() error {
 	return err
 }
 
-// Warnings implements [warner]. The entries are valid.
+// Warnings implements [warner]. The entries must be valid.
 func (p *Private) Warnings() (remarks []string) {
 	for _, e := range *p {
 		if e.typed != "" {
@@ -80,7 +82,8 @@ func (o *Issuers) Warnings() (remarks []string) {
 		for _, rule := range issuer.Rules {
 			for _, claim := range slices.Sorted(maps.Keys(rule.Claims)) {
 				if slices.ContainsFunc(rule.Claims[claim], regexClaim.MatchString) {
-					remarks = append(remarks, "the claim "+claim+" has a regular expression; write a glob, such as repo:acme/*")
+					remarks = append(remarks,
+						"the claim "+claim+" has a regular expression; write a glob, such as repo:acme/*")
 				}
 			}
 			for _, pattern := range rule.Read {

@@ -34,11 +34,14 @@ func ParsePrefixes(paths []string) (Prefixes, error) {
 		case p == "/": // always served
 			continue
 		case !plainPath.MatchString(p):
-			return nil, fmt.Errorf("%q is not a path of letters, digits and -._~; give the part of the URL after the host, such as /repository/go", given)
+			return nil, fmt.Errorf("%q is not a path of letters, digits and -._~; give the part of the URL after the host, such as /repository/go",
+				given)
 		case strings.Contains(first, "."):
-			return nil, fmt.Errorf("%q would hide the modules of %s; give the part of the URL after the host, or remove this prefix in a reverse proxy", given, first)
+			return nil, fmt.Errorf("%q would hide the modules of %s; give the part of the URL after the host, or remove this prefix in a reverse proxy",
+				given, first)
 		case slices.Contains(endpoints, first):
-			return nil, fmt.Errorf("%q would hide the endpoint /%s; remove this prefix in a reverse proxy", given, first)
+			return nil, fmt.Errorf("%q would hide the endpoint /%s; remove this prefix in a reverse proxy",
+				given, first)
 		}
 		list = append(list, p)
 	}

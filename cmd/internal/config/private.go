@@ -18,6 +18,7 @@ import (
 	"modmirror/mirror/upstream/git"
 )
 
+// privateEntry is one entry of the setting "private": a pattern, its source and its credential.
 type privateEntry struct {
 	private.Entry
 	upstream   string // URL of a module proxy; "": there is none
@@ -26,9 +27,9 @@ type privateEntry struct {
 	plainHTTP  bool
 	credential credential.Files
 	ssh        git.SSH
-	app        struct{ ID, Key string } // of GitHub
+	app        struct{ ID, Key string } // a GitHub App
 	old        oldProxy
-	line       int    // in the configuration file; 0: a plain pattern
+	line       int    // line in the configuration file; 0: the entry is a plain pattern
 	typed      string // the original pattern, if [readPattern] has repaired it
 }
 
@@ -77,7 +78,8 @@ func plainEntries(patterns ...string) (p Private) {
 
 // Set adds patterns that are separated by commas.
 func (p *Private) Set(s string) error {
-	if s = joinLines(s); s == "" {
+	s = joinLines(s)
+	if s == "" {
 		return nil
 	}
 	patterns, err := csv.NewReader(strings.NewReader(s)).Read()
@@ -100,7 +102,8 @@ func (p *Private) String() string {
 // SetNode implements [nodeValue].
 func (p *Private) SetNode(list *yaml.Node) error {
 	if list.Kind != yaml.SequenceNode {
-		return errorAt(list, "private: expected a list: begin each entry with a dash, such as `- match: git.example.com`")
+		return errorAt(list,
+			"private: expected a list: begin each entry with a dash, such as `- match: git.example.com`")
 	}
 
 	*p = nil
@@ -148,7 +151,8 @@ func (e *privateEntry) read(n *yaml.Node) error {
 	}
 
 	reader = strings.ToLower(reader)
-	e.Served, e.Anyone = !e.Public, reader == "anyone"
+	e.Served = !e.Public
+	e.Anyone = reader == "anyone"
 	e.Git = e.Served && e.upstream == ""
 	e.Pages = e.Git && e.git == ""
 	_ = e.readMatch() // Validate reports the error
@@ -162,6 +166,9 @@ func (e *privateEntry) read(n *yaml.Node) error {
 // mistake describes an error in the keys of an entry and how to correct it, or returns "".
 func (e *privateEntry) mistake(reader string) string {
 	files := countSet(e.credential.Token, e.credential.Password, e.credential.Netrc, e.ssh.Key, e.app.Key)
+	hasSource := e.upstream != "" || e.git != ""
+	hasCredential := files > 0 || e.credential.User != ""
+
 	switch {
 	case e.Match == "":
 		return "add the pattern of its modules, such as `match: git.example.com`"
@@ -169,7 +176,7 @@ func (e *privateEntry) mistake(reader string) string {
 		return "directory needs the URL of the repository: add git"
 	case e.plainHTTP && !strings.HasPrefix(e.git, "http://"):
 		return "plain-http needs `git:` with an http:// URL: add that, or leave plain-http out"
-	case e.Public && (e.upstream != "" || e.git != "" || files > 0 || e.credential.User != ""):
+	case e.Public && (hasSource || hasCredential):
 		return "public modules come from --upstream: leave out upstream, git and the credential, or `public: true`"
 	case e.old.url != "" && (e.Public || e.upstream != ""):
 		return "old-proxy is asked before git, so it needs an entry with git repositories: leave out upstream and public"
@@ -224,7 +231,8 @@ func (p Private) Open(c upstream.Config) (sources []*upstream.Private, err error
 }
 
 // OpenWith is Open with the clones that the entries share. It calls clones only if they need git.
-func (p Private) OpenWith(c upstream.Config, clones func() (*git.Clones, error)) (sources []*upstream.Private, err error) {
+func (p Private) OpenWith(c upstream.Config,
+	clones func() (*git.Clones, error)) (sources []*upstream.Private, err error) {
 	for _, e := range p {
 		if !e.Served || e.Public {
 			continue
@@ -250,8 +258,8 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 	if err != nil {
 		return nil, err
 	}
-	s, err := upstream.OpenGit(upstream.Repositories{Match: e.Match, URL: e.git, Login: e.credential, App: e.app, SSH: e.ssh,
-		Dir: e.directory, PlainHTTP: e.plainHTTP}, shared, c)
+	s, err := upstream.OpenGit(upstream.Repositories{Match: e.Match, URL: e.git,
+		Login: e.credential, App: e.app, SSH: e.ssh, Dir: e.directory, PlainHTTP: e.plainHTTP}, shared, c)
 	if err != nil || e.old.url == "" {
 		return s, err
 	}
@@ -266,7 +274,8 @@ func (e privateEntry) open(c upstream.Config, clones func() (*git.Clones, error)
 // Validate normalizes the patterns. A pattern that can never match is an error, because the module
 // names that it should protect would reach the upstream. Only plain patterns may be repeated.
 func (p Private) Validate() error {
-	first, served := map[string]privateEntry{}, 0
+	first := map[string]privateEntry{}
+	served := 0 // bytes in the patterns of entries with a source
 	for i := range p {
 		e := &p[i]
 		if err := e.readMatch(); err != nil {
@@ -275,7 +284,8 @@ func (p Private) Validate() error {
 
 		key := strings.ToLower(e.Match)
 		if other, twice := first[key]; twice && (e.line > 0 || other.line > 0) {
-			return Errorf("--private: the pattern %q appears twice%s%s: leave one out", e.Match, other.lineNote(), e.lineNote())
+			return Errorf("--private: the pattern %q appears twice%s%s: leave one out",
+				e.Match, other.lineNote(), e.lineNote())
 		}
 		first[key] = *e
 		if e.Served {
@@ -284,7 +294,8 @@ func (p Private) Validate() error {
 	}
 
 	if served > maxServed {
-		return Errorf("--private: the patterns of the entries with a source have %d bytes, more than %d: name fewer, shorter ones", served, maxServed)
+		return Errorf("--private: the patterns of the entries with a source have %d bytes, more than %d: name fewer, shorter ones",
+			served, maxServed)
 	}
 	return nil
 }
@@ -360,7 +371,8 @@ func (p Private) Rights() (all []string) {
 
 // rights returns the line of e in Rights. Nodes of earlier releases compare it, too.
 func (e privateEntry) rights() string {
-	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone, Redact("", e.upstream), Redact("", e.git))
+	line := fmt.Sprintln(strings.ToLower(e.Match), e.Public, e.Served, e.Anyone,
+		Redact("", e.upstream), Redact("", e.git))
 	return line + Redact("", e.old.url)
 }
 
@@ -370,7 +382,8 @@ func (e privateEntry) UsesGit() bool { return e.Served && e.upstream == "" }
 // Files returns the names of the credential files of all entries. Unused ones are "".
 func (p Private) Files() (names []string) {
 	for _, e := range p {
-		names = append(names, e.credential.Token, e.credential.Password, e.credential.Netrc, e.app.Key, e.ssh.Key, e.ssh.KnownHosts,
+		names = append(names, e.credential.Token, e.credential.Password, e.credential.Netrc,
+			e.app.Key, e.ssh.Key, e.ssh.KnownHosts,
 			e.old.credential.Token, e.old.credential.Password, e.old.credential.Netrc)
 	}
 	return names

@@ -59,7 +59,8 @@ func (b *Bandwidth) String() string { return units.FormatSize(int64(*b)) }
 func parseBandwidth(s string) (int64, error) {
 	n, err := units.ParseRate(s)
 	if n != 0 && n < MinBandwidth {
-		return 0, fmt.Errorf("%d bytes per second is too slow; want at least %d (64KiB), or 0 for no limit", n, MinBandwidth)
+		return 0, fmt.Errorf("%d bytes per second is too slow; want at least %d (64KiB), or 0 for no limit",
+			n, MinBandwidth)
 	}
 	return n, err
 }
@@ -89,21 +90,24 @@ func (s *Schedule) Set(text string) error {
 	taken := map[string]*[minutesADay]bool{}
 
 	for entry := range strings.SplitSeq(text, ",") {
-		if entry = strings.TrimSpace(entry); entry == "" && text == "" {
+		entry = strings.TrimSpace(entry)
+		if text == "" {
 			continue
 		}
 		w, err := parseWindow(entry)
 		if err != nil {
 			return fmt.Errorf("%q: %w", entry, err)
 		}
-		if taken[w.location.String()] == nil {
-			taken[w.location.String()] = new([minutesADay]bool)
+
+		zone := w.location.String()
+		if taken[zone] == nil {
+			taken[zone] = new([minutesADay]bool)
 		}
 		for m := w.from; m != w.to; m = (m + 1) % minutesADay {
-			if taken[w.location.String()][m] {
+			if taken[zone][m] {
 				return fmt.Errorf("%q: at %02d:%02d it overlaps another window", entry, m/60, m%60)
 			}
-			taken[w.location.String()][m] = true
+			taken[zone][m] = true
 		}
 		next.windows = append(next.windows, w)
 	}
@@ -145,7 +149,9 @@ func parseWindow(s string) (w window, err error) {
 	if w.from == w.to {
 		return w, fmt.Errorf("its start and end are equal; for the whole day, use --wan-limit")
 	}
-	if rate = strings.TrimSpace(rate); rate != "unlimited" {
+
+	rate = strings.TrimSpace(rate)
+	if rate != "unlimited" {
 		if w.rate, err = parseBandwidth(rate); err != nil {
 			return w, err
 		}
@@ -166,14 +172,21 @@ func parseMinute(s string) (int, error) {
 	return t.Hour()*60 + t.Minute(), nil
 }
 
-// At returns the limit at the given time. Outside all windows, it returns the argument otherwise.
-func (s *Schedule) At(now time.Time, otherwise int64) int64 {
+// At returns the limit at the given time, or fallback if that time is in no window.
+func (s *Schedule) At(now time.Time, fallback int64) int64 {
 	for _, w := range s.windows {
-		t := now.In(w.location)
-		m := t.Hour()*60 + t.Minute()
-		if w.from < w.to && m >= w.from && m < w.to || w.from > w.to && (m >= w.from || m < w.to) {
+		if w.contains(now) {
 			return w.rate
 		}
 	}
-	return otherwise
+	return fallback
+}
+
+func (w window) contains(t time.Time) bool {
+	t = t.In(w.location)
+	minute := t.Hour()*60 + t.Minute()
+	if w.from > w.to { // the window spans midnight
+		return minute >= w.from || minute < w.to
+	}
+	return minute >= w.from && minute < w.to
 }

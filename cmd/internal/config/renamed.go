@@ -22,18 +22,18 @@ func addOldNames(fs *pflag.FlagSet) {
 			f.Annotations = map[string][]string{}
 		}
 		old := &pflag.Flag{Name: oldName, Usage: "same as --" + name, Hidden: true, Annotations: f.Annotations}
-		old.Value, f.Value = twin{f.Value, f}, twin{f.Value, old}
+		old.Value, f.Value = aliasValue{f.Value, f}, aliasValue{f.Value, old}
 		fs.AddFlag(old)
 	}
 }
 
-// twin is the value of a setting with two names.
-type twin struct {
+// aliasValue is the value of a setting with two names.
+type aliasValue struct {
 	pflag.Value
 	other *pflag.Flag
 }
 
-func (t twin) Set(text string) error {
+func (t aliasValue) Set(text string) error {
 	err := t.Value.Set(text)
 	t.other.Changed = true
 	return err

@@ -10,6 +10,7 @@ import (
 	"modmirror/sumdb/witness"
 )
 
+// ParseDatabases parses the value of --sumdb.
 func ParseDatabases(list []string) ([]sumdb.Spec, error) {
 	var specs []sumdb.Spec
 	names := make(map[string]bool)
@@ -35,8 +36,10 @@ type OwnSumDB struct {
 }
 
 func (c *OwnSumDB) flags(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&c.KeyFiles, "own-sumdb-key-file", nil, "sign the own checksum database with the key in this `file`, from modmirror sumdb key; repeatable")
-	fs.StringSliceVar(&c.Witnesses, "own-sumdb-witness", nil, "`\"KEY URL\"` of a witness; most witnesses must cosign each head; repeatable")
+	fs.StringSliceVar(&c.KeyFiles, "own-sumdb-key-file", nil,
+		"sign the own checksum database with the key in this `file`, from modmirror sumdb key; repeatable")
+	fs.StringSliceVar(&c.Witnesses, "own-sumdb-witness", nil,
+		"`\"KEY URL\"` of a witness; most witnesses must cosign each head; repeatable")
 }
 
 // validate checks the values, without reading a file.
@@ -66,7 +69,8 @@ func (c *OwnSumDB) Read(databases []string) (db own.Config, witnesses []witness.
 		db.Public = append(db.Public, spec.Name)
 		for _, key := range db.Keys {
 			if key.Name == spec.Name {
-				return db, nil, Errorf("--sumdb: remove %s, which is the own checksum database of %s", key.Name, key.File)
+				return db, nil, Errorf("--sumdb: remove %s, which is the own checksum database of %s",
+					key.Name, key.File)
 			}
 		}
 	}

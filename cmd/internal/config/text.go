@@ -23,7 +23,7 @@ func Unquote(s string) string {
 
 var inQuotes = regexp.MustCompile("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
 
-// MeansNo reports whether s is one of the words with which people decline something.
+// MeansNo reports whether s is a word such as "no", "none" or "off".
 func MeansNo(s string) bool {
 	words := []string{"no", "n", "none", "off", "false", "null", "nil", "disable", "disabled", "skip", "n/a"}
 	return slices.Contains(words, strings.ToLower(s))
@@ -31,9 +31,9 @@ func MeansNo(s string) bool {
 
 var homePrefix = regexp.MustCompile(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
 
-// ReadPath returns the path that a person means, where no shell has read it: without quotes and
-// space around it, and with the home directory for ~, ~user and $HOME. If the path exists as it is
-// written, it stays, because a node of an earlier release may keep its data there.
+// ReadPath reads a path as a shell would. It removes quotes and space around it, and expands ~,
+// ~user and $HOME. If the path exists as it is written, ReadPath returns it unchanged, because a
+// node of an earlier release may keep its data there.
 func ReadPath(written string) string {
 	path := Unquote(written)
 	if m := homePrefix.FindStringSubmatch(path); m != nil {
@@ -89,14 +89,14 @@ func takesPath(f *pflag.Flag) bool {
 	return name == "file" || name == "directory"
 }
 
-// single is a flag that takes one text.
-type single struct {
+// stringValue is a flag that takes one text.
+type stringValue struct {
 	pflag.Value
 	flag     *pflag.Flag
 	repeated bool // a later value has replaced another one
 }
 
-func (s *single) Set(text string) error {
+func (s *stringValue) Set(text string) error {
 	if takesPath(s.flag) {
 		text = ReadPath(text)
 	}
@@ -110,8 +110,9 @@ func (s *single) Set(text string) error {
 	return s.Value.Set(text)
 }
 
-// Warnings implements [warner]. A repeated flag is no error, because scripts override flags so.
-func (s *single) Warnings() []string {
+// Warnings implements [warner]. A repeated flag is no error, because scripts repeat a flag to
+// override it.
+func (s *stringValue) Warnings() []string {
 	remarks := textWarnings(s.String())
 	if s.repeated {
 		remarks = append(remarks, "it is given several times, and only the last value counts")

@@ -17,19 +17,19 @@ import (
 func Typed(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch v := f.Value.(type) {
-		case duration, number, list, twin, warner:
+		case durationValue, numberValue, listValue, aliasValue, warner: // already wrapped, or has its own parser
 		case sliceValue:
 			if v.Type() == "stringSlice" {
-				f.Value = list{v, takesPath(f)}
+				f.Value = listValue{v, takesPath(f)}
 			}
 		default:
 			switch v.Type() {
 			case "duration":
-				f.Value = duration{v}
+				f.Value = durationValue{v}
 			case "int", "int64":
-				f.Value = number{v}
+				f.Value = numberValue{v}
 			case "string":
-				f.Value = &single{Value: v, flag: f}
+				f.Value = &stringValue{Value: v, flag: f}
 			}
 		}
 	})
@@ -37,9 +37,9 @@ func Typed(fs *pflag.FlagSet) {
 	addOldNames(fs)
 }
 
-type duration struct{ pflag.Value }
+type durationValue struct{ pflag.Value }
 
-func (d duration) Set(text string) error {
+func (d durationValue) Set(text string) error {
 	length, err := units.ParseDuration(text)
 	if err != nil {
 		return err
@@ -47,9 +47,9 @@ func (d duration) Set(text string) error {
 	return d.Value.Set(length.String())
 }
 
-type number struct{ pflag.Value }
+type numberValue struct{ pflag.Value }
 
-func (n number) Set(text string) error { return n.Value.Set(decimal(text)) }
+func (n numberValue) Set(text string) error { return n.Value.Set(decimal(text)) }
 
 var leadingZeros = regexp.MustCompile(`^([-+]?)0+(\d)`)
 
@@ -86,13 +86,13 @@ type sliceValue interface {
 	pflag.SliceValue
 }
 
-// list also accepts one item per line. Package pflag would drop all lines but the first.
-type list struct {
+// listValue also accepts one item per line. Package pflag would drop all lines but the first.
+type listValue struct {
 	sliceValue
 	hasPaths bool
 }
 
-func (l list) Replace(items []string) error {
+func (l listValue) Replace(items []string) error {
 	if l.hasPaths {
 		for i := range items {
 			items[i] = ReadPath(items[i])
@@ -101,7 +101,7 @@ func (l list) Replace(items []string) error {
 	return l.sliceValue.Replace(items)
 }
 
-func (l list) Set(text string) error {
+func (l listValue) Set(text string) error {
 	if err := l.sliceValue.Set(joinLines(text)); err != nil {
 		return err
 	}
@@ -121,7 +121,8 @@ func joinLines(text string) string {
 
 	var items []string
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSuffix(strings.TrimSpace(line), ","); line != "" && line[0] != '#' {
+		line = strings.TrimSuffix(strings.TrimSpace(line), ",")
+		if line != "" && line[0] != '#' {
 			items = append(items, line)
 		}
 	}

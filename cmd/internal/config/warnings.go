@@ -19,9 +19,9 @@ type warner interface {
 // needs maps a setting to another one, without which it has no effect.
 var needs = map[string]string{"keep-recent": "max-size", "follow-limit": "follow"}
 
-// trap is a form of a value that is valid, but rarely meant.
+// trap describes values of a setting that are valid, but usually a mistake.
 type trap struct {
-	form   *regexp.Regexp // of the value as the flag prints it
+	form   *regexp.Regexp // matches the value as the flag prints it
 	remark string
 }
 
@@ -60,7 +60,8 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 		if doubt := traps[f.Name]; doubt.form != nil && doubt.form.MatchString(f.Value.String()) {
 			remarks = append(remarks, doubt.remark)
 		}
-		if other := fs.Lookup(needs[f.Name]); other != nil && other.Value.String() == other.DefValue && f.Value.String() != f.DefValue {
+		other := fs.Lookup(needs[f.Name])
+		if other != nil && other.Value.String() == other.DefValue && f.Value.String() != f.DefValue {
 			remarks = append(remarks, "it has no effect without --"+other.Name)
 		}
 
@@ -77,7 +78,8 @@ var (
 	secondURL  = regexp.MustCompile(`://.*[, ][a-z+]+://`)
 )
 
-// textWarnings does not repeat the text, which can be a URL with a password.
+// textWarnings returns remarks about likely mistakes in a text. They do not quote the text, which
+// can be a URL with a password.
 func textWarnings(text string) []string {
 	switch {
 	case unexpanded.MatchString(text):

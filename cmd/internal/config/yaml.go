@@ -34,7 +34,7 @@ func errorAt(n *yaml.Node, format string, args ...any) error {
 // fileError adds the file and the line to an error about a setting.
 func fileError(file string, key *yaml.Node, err error) error {
 	line := key.Line
-	if at := (*lineError)(nil); errors.As(err, &at) {
+	if at, ok := errors.AsType[*lineError](err); ok {
 		line = at.line
 	}
 	return Errorf("config file %s:%d: %v", file, line, err)
@@ -54,19 +54,22 @@ func (f fields) read(what string, n *yaml.Node) error {
 		key, value := n.Content[i], n.Content[i+1]
 		set, ok := f[key.Value]
 		if !ok || key.Kind != yaml.ScalarNode {
-			return errorAt(key, "%s: unknown key %q; the keys are %s", what, key.Value, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
+			return errorAt(key, "%s: unknown key %q; the keys are %s",
+				what, key.Value, strings.Join(slices.Sorted(maps.Keys(f)), ", "))
 		}
 
 		if first, ok := seen[key.Value]; ok {
 			return errorAt(key, "%s: %q is already set in line %d", what, key.Value, first)
 		}
 		seen[key.Value] = key.Line
-		if value.Kind != yaml.ScalarNode && value.Kind != yaml.MappingNode && value.Kind != yaml.SequenceNode || value.Tag == nullTag {
+
+		isValue := value.Kind == yaml.ScalarNode || value.Kind == yaml.MappingNode || value.Kind == yaml.SequenceNode
+		if !isValue || value.Tag == nullTag {
 			return errorAt(key, "%s: %s has no value; write one, or leave the key out", what, key.Value)
 		}
 
 		if err := set(value); err != nil {
-			if at := (*lineError)(nil); errors.As(err, &at) {
+			if _, hasLine := errors.AsType[*lineError](err); hasLine {
 				return err
 			}
 			return errorAt(value, "%s: %s: %v", what, key.Value, err)
@@ -112,7 +115,8 @@ func isBool(n *yaml.Node) bool {
 func checkPlain(n *yaml.Node) error {
 	switch {
 	case n.Kind == yaml.AliasNode:
-		return errorAt(n, "*%s is an alias of YAML, which this file cannot have; repeat the value, or quote it", n.Value)
+		return errorAt(n, "*%s is an alias of YAML, which this file cannot have; repeat the value, or quote it",
+			n.Value)
 	case n.Kind == yaml.ScalarNode && n.Value == "" && !strings.HasPrefix(n.Tag, "!!"):
 		return errorAt(n, "YAML reads a value that begins with ! as a tag; to exempt modules from a private entry, write `public: true`")
 	}

@@ -42,8 +42,8 @@ func generate(root *cobra.Command, binary, dir string) error {
 	}
 
 	var bash, zsh, fish, bom bytes.Buffer
-	err = errors.Join(root.GenBashCompletionV2(&bash, true), root.GenZshCompletion(&zsh), root.GenFishCompletion(&fish, true),
-		writeSBOM(&bom, root.Version, code, info))
+	err = errors.Join(root.GenBashCompletionV2(&bash, true), root.GenZshCompletion(&zsh),
+		root.GenFishCompletion(&fish, true), writeSBOM(&bom, root.Version, code, info))
 	if err != nil {
 		return err
 	}

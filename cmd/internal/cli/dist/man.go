@@ -15,10 +15,12 @@ import (
 
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// manPage returns the help of cmd in the format of man(7).
+// manPage returns the help of cmd in the format of man(7). Package cobra/doc would lose the groups
+// of flags, and link a second Markdown parser into every node.
 func manPage(cmd *cobra.Command) string {
 	var p page
-	fmt.Fprintf(&p, ".TH %s 1 \"\" \"modmirror %s\"\n.nh\n.ad l\n", strings.ToUpper(pageName(cmd)), escape(cmd.Root().Version))
+	fmt.Fprintf(&p,
+		".TH %s 1 \"\" \"modmirror %s\"\n.nh\n.ad l\n", strings.ToUpper(pageName(cmd)), escape(cmd.Root().Version))
 	fmt.Fprintf(&p, ".SH NAME\n%s \\- %s\n", pageName(cmd), escape(cmd.Short))
 
 	usage := cmd.UseLine()
@@ -68,7 +70,8 @@ type page struct{ strings.Builder }
 func (p *page) section(title, text string) {
 	fmt.Fprintf(p, ".SH %s\n", title)
 	for line := range strings.Lines(text) {
-		switch line = strings.TrimRight(line, " \n"); {
+		line = strings.TrimRight(line, " \n")
+		switch {
 		case line == "":
 			p.WriteString(".PP\n")
 		case line[0] == ' ' || line[0] == '\t':
@@ -106,8 +109,10 @@ func (p *page) options(sections []config.Section) {
 	}
 }
 
-// glyphs are the characters that roff interprets, or replaces with typographic ones that a shell does not accept.
-var glyphs = map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`, '~': `\(ti`, '^': `\(ha`, '\n': " "}
+// glyphs are the characters that roff interprets, or replaces with typographic ones that a shell
+// does not accept.
+var glyphs = map[rune]string{'\\': `\e`, '-': `\-`, '\'': `\(aq`, '"': `\(dq`, '`': `\(ga`,
+	'~': `\(ti`, '^': `\(ha`, '\n': " "}
 
 // escape returns one line of roff that prints text literally.
 func escape(text string) string {

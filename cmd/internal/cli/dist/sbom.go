@@ -70,7 +70,8 @@ func writeSBOM(w io.Writer, version string, binary []byte, info *debug.BuildInfo
 		m = cmp.Or(m.Replace, m)
 		c := newComponent("library", m.Path, m.Version)
 		c.Properties = []property{{"modmirror:go.sum", m.Sum}} // an h1 sum is not the hash of a file
-		libraries, refs = append(libraries, c), append(refs, c.Ref)
+		libraries = append(libraries, c)
+		refs = append(refs, c.Ref)
 	}
 
 	enc := json.NewEncoder(w)

@@ -26,8 +26,9 @@ const settingsHead = `# Settings of the modmirror service. Each key is a flag of
 
 // forService has the settings where the service differs from the defaults, and extra notes.
 var forService = map[string]struct{ value, note string }{
-	"listen":             {value: `":3000"`},
-	"data-dir":           {"/var/lib/modmirror", "The systemd unit always uses this directory. To use another disk, mount it here."},
+	"listen": {value: `":3000"`},
+	"data-dir": {"/var/lib/modmirror",
+		"The systemd unit always uses this directory. To use another disk, mount it here."},
 	"drain-timeout":      {"5m", "For more than 5m, also raise TimeoutStopSec with: systemctl edit modmirror"},
 	"cluster-token-file": {note: "The systemd unit always uses /etc/modmirror/cluster-token."},
 	"join":               {note: "Example: [a.example.com:3001, b.example.com:3001, c.example.com:3001]"},
@@ -85,7 +86,8 @@ func comment(text string) string {
 	var lines, line string
 	for word := range strings.FieldsSeq(text) {
 		if line != "" && len(line)+len(word)+2 > help.Width {
-			lines, line = lines+"#"+line+"\n", ""
+			lines += "#" + line + "\n"
+			line = ""
 		}
 		line += " " + word
 	}

@@ -15,43 +15,49 @@ import (
 
 const policyAdvice = "compare the keys' rights with the policy in docs/bucket.md"
 
-// bucket names the credential, and tries each permission on an object of its own.
-func (e *exam) bucket(ctx context.Context) {
-	if e.Bucket == nil {
+// bucket reports which credential is used, and tests each permission on a temporary object.
+func (c *checker) bucket(ctx context.Context) {
+	if c.Bucket == nil {
 		return
 	}
-	store, err := e.Bucket()
+
+	store, err := c.Bucket()
 	if err != nil {
-		e.add(Fail, "bucket", "give doctor the AWS_ variables of the node, and check the --bucket-* settings", "%v", err)
+		c.add(Fail, "bucket", "give doctor the AWS_ variables of the node, and check the --bucket-* settings",
+			"%v", err)
 		return
 	}
-	limited, cancel := context.WithTimeout(ctx, e.Timeout)
+
+	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	credential, err := store.Credential(limited)
-	if e.blameProxy(Fail, "bucket", err) {
+	if c.blameProxy(Fail, "bucket", err) {
 		return
 	}
 	if err != nil {
-		e.add(Fail, "bucket", "see the sources of credentials in docs/bucket.md", "%v", err)
+		c.add(Fail, "bucket", "see the sources of credentials in docs/bucket.md", "%v", err)
 		return
 	}
-	e.ok("bucket", "%s is at %s; the credential is %s", store, store.Server(), credential)
+
+	c.ok("bucket", "%s is at %s; the credential is %s", store, store.Server(), credential)
 	if warning := store.Warning(); warning != "" {
-		e.add(Warn, "bucket", "set an https --bucket-endpoint, and --bucket-ca-file for a private CA", "%s", warning)
+		c.add(Warn, "bucket", "set an https --bucket-endpoint, and --bucket-ca-file for a private CA", "%s", warning)
 	}
-	(&bucketProbe{e, store, "doctor/" + rand.Text()}).run(ctx)
+
+	probe := bucketProbe{checker: c, store: store, name: "doctor/" + rand.Text()}
+	probe.run(ctx)
 }
 
 // bucketProbe makes the requests of a node with one temporary object. Its content is its name.
 type bucketProbe struct {
-	*exam
+	*checker
 	store *s3.Store
 	name  string
 }
 
 func (p *bucketProbe) run(ctx context.Context) {
 	if err := p.try(ctx, Fail, "s3:ListBucket", p.list); err != nil && !errors.Is(err, fs.ErrPermission) {
-		return // the other requests would fail alike
+		return // the other requests would fail in the same way
 	}
 
 	if p.try(ctx, Fail, "s3:PutObject", p.put) != nil {
@@ -71,12 +77,15 @@ func (p *bucketProbe) run(ctx context.Context) {
 		return err
 	})
 	if kept > 0 {
-		p.add(Warn, "bucket", "add a lifecycle rule that expires old versions", "the bucket keeps versions of deleted objects, also of removed zips")
+		p.add(Warn, "bucket", "add a lifecycle rule that expires old versions",
+			"the bucket keeps versions of deleted objects, also of removed zips")
 	}
 }
 
-// try reports the result of one permission. A failure has the status bad.
-func (p *bucketProbe) try(ctx context.Context, bad Status, permission string, request func(context.Context) error) error {
+// try makes a request that needs one permission, and records the result. The argument bad is the
+// status to record for a failure.
+func (p *bucketProbe) try(ctx context.Context, bad Status, permission string,
+	request func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
 
@@ -138,13 +147,13 @@ func (p *bucketProbe) delete(ctx context.Context) error {
 	if err := p.store.Delete(ctx, p.name); err != nil {
 		return err
 	}
-	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) { // that is the fault of another permission
+	if err := p.gone(ctx); !errors.Is(err, fs.ErrPermission) { // a refusal here is about s3:GetObject
 		return err
 	}
 	return nil
 }
 
-// conditional writes the object, which exists, once more.
+// conditional checks that the server refuses to create the object a second time.
 func (p *bucketProbe) conditional(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
 	defer cancel()
@@ -158,6 +167,7 @@ func (p *bucketProbe) conditional(ctx context.Context) {
 	case p.OwnSumDBBucket:
 		p.add(Fail, "bucket", "use another server, or remove --own-sumdb-bucket", "%v", bucket.ErrUnconditional)
 	default:
-		p.add(Warn, "bucket", "never give two clusters this prefix, and do not set --own-sumdb-bucket", "%v", bucket.ErrUnconditional)
+		p.add(Warn, "bucket", "never give two clusters this prefix, and do not set --own-sumdb-bucket",
+			"%v", bucket.ErrUnconditional)
 	}
 }

@@ -11,52 +11,55 @@ import (
 )
 
 // centre checks the only source of an edge or an obeying follower, and the token for it.
-func (e *exam) centre(ctx context.Context) {
-	if e.Centre == "" {
+func (c *checker) centre(ctx context.Context) {
+	if c.Centre == "" {
 		return
 	}
 
 	const newToken = "run modmirror token add NAME --edge at the centre, and write its output into the token file"
 	var secret string
-	file, err := credential.Open(credential.Files{Token: e.CentreTokenFile}, "", nil)
+	file, err := credential.Open(credential.Files{Token: c.CentreTokenFile}, "", nil)
 	if err == nil {
 		secret, _, err = edge.ParseToken(file.Login().Secret())
 	}
 	if err != nil {
-		e.add(Fail, "upstream", newToken, "the token for the centre: %v", err)
+		c.add(Fail, "upstream", newToken, "the token for the centre: %v", err)
 		return
 	}
-	list, _, err := upstream.OpenCentre(e.Centre, func() string { return secret }, nil, e.Network)
+
+	list, _, err := upstream.OpenCentre(c.Centre, func() string { return secret }, nil, c.Network)
 	if err != nil {
-		e.add(Fail, "upstream", "correct the URL of the centre", "%v", err)
+		c.add(Fail, "upstream", "correct the URL of the centre", "%v", err)
 		return
 	}
 	defer list.Close()
 
 	source := list.Entries()[0]
-	if _, err := e.get(ctx, source.Below(""), "/healthz"); err != nil {
-		e.failed("upstream", "--edge or --follow", err)
+	if _, err := c.get(ctx, source.Below(""), "/healthz"); err != nil {
+		c.addFailedRequest("upstream", "--edge or --follow", err)
 		return
 	}
-	e.date(ctx, source.Below(""), "/healthz")
+	c.checkDateHeader(ctx, source.Below(""), "/healthz")
 
-	asking, cancel := context.WithTimeout(ctx, e.Timeout)
+	asking, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	_, _, err = source.Below("").Ask(asking, "/index", "private=1&limit=1", maxResponse) // it needs a valid token
 	switch answer, answered := errors.AsType[*upstream.Error](err); {
 	case err == nil:
-		e.ok("upstream", "the centre %s accepts the token", list)
+		c.ok("upstream", "the centre %s accepts the token", list)
 	case answered && answer.Status == http.StatusUnauthorized:
-		e.add(Fail, "upstream", newToken, "the centre %s refuses the token", list)
+		c.add(Fail, "upstream", newToken, "the centre %s refuses the token", list)
 		return
 	default:
-		e.failed("upstream", "--edge or --follow", err)
+		c.addFailedRequest("upstream", "--edge or --follow", err)
 	}
-	for _, spec := range e.Databases {
-		if _, err := e.get(ctx, source.Below("/sumdb/"+spec.Name), "/supported"); err != nil {
-			e.add(Fail, "sumdb", "give this node the --sumdb of its centre", "the centre does not serve %s: %v", spec.Name, err)
+
+	for _, spec := range c.Databases {
+		if _, err := c.get(ctx, source.Below("/sumdb/"+spec.Name), "/supported"); err != nil {
+			c.add(Fail, "sumdb", "give this node the --sumdb of its centre",
+				"the centre does not serve %s: %v", spec.Name, err)
 		} else {
-			e.ok("sumdb", "the centre serves %s", spec.Name)
+			c.ok("sumdb", "the centre serves %s", spec.Name)
 		}
 	}
 }

@@ -39,10 +39,10 @@ type Config struct {
 	Centre          string // URL of the mirror that the node obeys; "": none
 	CentreTokenFile string
 
-	KeyFiles  []string // of the own checksum database
+	KeyFiles  []string // signing keys of the own checksum database
 	Witnesses []witness.Spec
 
-	Bucket         func() (*s3.Store, error) // nil: the node has none
+	Bucket         func() (*s3.Store, error) // opens the bucket; nil: the node has none
 	OwnSumDBBucket bool
 
 	Issuers config.Issuers
@@ -61,7 +61,7 @@ type Config struct {
 	Unreadable []config.Unreadable // the files that the node needs, and cannot read
 
 	Running *runfile.Node // nil: the node is stopped
-	Timeout time.Duration // for each request
+	Timeout time.Duration // limit for each request
 }
 
 // Status is the outcome of a check.
@@ -80,13 +80,14 @@ type Finding struct {
 	Check  string `json:"check"`
 	Status Status `json:"status"`
 	Detail string `json:"detail"`
-	Advice string `json:"advice,omitempty"` // for Warn and Fail
+	Advice string `json:"advice,omitempty"` // the remedy, if the status is Warn or Fail
 }
 
 // checks are the values of Finding.Check, in the order of a report.
-var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk", "clock", "node", "peers"}
+var checks = []string{"dns", "tls", "upstream", "sumdb", "own-sumdb", "git", "private", "oidc", "bucket", "disk",
+	"clock", "node", "peers"}
 
-// Report is all results.
+// Report has the findings of all checks.
 type Report []Finding
 
 // Count returns the number of findings with a status.
@@ -111,12 +112,14 @@ func (r Report) Print(w io.Writer) error {
 			fmt.Fprintf(w, "%15s -> %s\n", "", f.Advice)
 		}
 	}
-	_, err := fmt.Fprintf(w, "\n%s, %s\n", artifact.Count(r.Count(Fail), "failure"), artifact.Count(r.Count(Warn), "warning"))
+
+	_, err := fmt.Fprintf(w, "\n%s, %s\n",
+		artifact.Count(r.Count(Fail), "failure"), artifact.Count(r.Count(Warn), "warning"))
 	return err
 }
 
-// exam is one run of all checks.
-type exam struct {
+// checker runs the checks, and collects their findings.
+type checker struct {
 	Config
 
 	mu     sync.Mutex
@@ -124,30 +127,33 @@ type exam struct {
 }
 
 // Run runs all checks. The report has at least one finding for each.
-func Run(ctx context.Context, c Config) Report {
+func Run(ctx context.Context, settings Config) Report {
 	// Opening the node's own git directory would remove the temporary files of running fetches. If
 	// MkdirTemp fails, the git check reports it.
 	dir, err := os.MkdirTemp("", "modmirror-doctor-")
 	if err == nil {
 		defer os.RemoveAll(dir)
 	}
-	c.Network.Git.Dir = dir
-	e := &exam{Config: c}
+	settings.Network.Git.Dir = dir
+
+	c := &checker{Config: settings}
 	var wg sync.WaitGroup
-	for _, check := range []func(context.Context){e.sources, e.centre, e.ownSumDB, e.issuers, e.bucket, e.disk, e.node, e.peers} {
+	all := []func(context.Context){c.sources, c.centre, c.ownSumDB, c.issuers, c.bucket, c.disk, c.node, c.peers}
+	for _, check := range all {
 		wg.Go(func() { check(ctx) })
 	}
 	wg.Wait()
 
 	for _, check := range checks {
-		if !slices.ContainsFunc(e.report, func(f Finding) bool { return f.Check == check }) {
-			e.add(Skip, check, "", "%s", cmp.Or(notChecked[check], "the node has no upstream access"))
+		if !slices.ContainsFunc(c.report, func(f Finding) bool { return f.Check == check }) {
+			c.add(Skip, check, "", "%s", cmp.Or(notChecked[check], "the node has no upstream access"))
 		}
 	}
-	slices.SortFunc(e.report, func(a, b Finding) int {
+
+	slices.SortFunc(c.report, func(a, b Finding) int {
 		return cmp.Or(slices.Index(checks, a.Check)-slices.Index(checks, b.Check), strings.Compare(a.Detail, b.Detail))
 	})
-	return slices.Compact(e.report)
+	return slices.Compact(c.report)
 }
 
 // notChecked says why a check has no finding.
@@ -163,36 +169,36 @@ var notChecked = map[string]string{
 }
 
 // add records a finding. Its detail may quote a remote host, so it is made safe for a terminal.
-func (e *exam) add(s Status, check, advice, format string, args ...any) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.report = append(e.report, Finding{check, s, artifact.PlainText(fmt.Sprintf(format, args...)), advice})
+func (c *checker) add(s Status, check, advice, format string, args ...any) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.report = append(c.report, Finding{check, s, artifact.PlainText(fmt.Sprintf(format, args...)), advice})
 }
 
-func (e *exam) ok(check, format string, args ...any) { e.add(OK, check, "", format, args...) }
+func (c *checker) ok(check, format string, args ...any) { c.add(OK, check, "", format, args...) }
 
 // merge copies the findings that part has so far.
-func (e *exam) merge(part *exam) {
+func (c *checker) merge(part *checker) {
 	part.mu.Lock()
 	defer part.mu.Unlock()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.report = append(e.report, part.report...)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.report = append(c.report, part.report...)
 }
 
 // clockSlack is the tolerated difference between clocks, as in modmirror cluster status.
 const clockSlack = time.Minute
 
-// clock compares the local clock with a host's. At some moment after asked, the host's clock
-// showed a time between earliest and latest.
-func (e *exam) clock(host string, asked, earliest, latest time.Time) {
+// clock compares the local clock with that of a host. asked is the local time of the request. When
+// the host answered, its clock showed a time between earliest and latest.
+func (c *checker) clock(host string, asked, earliest, latest time.Time) {
 	const advice = "synchronize the clocks with NTP (timedatectl set-ntp true); tokens and certificates depend on them"
 	switch ahead, behind := asked.Sub(latest), time.Until(earliest); {
 	case ahead > clockSlack:
-		e.add(Warn, "clock", advice, "%v ahead of %s", ahead.Round(time.Second), host)
+		c.add(Warn, "clock", advice, "%v ahead of %s", ahead.Round(time.Second), host)
 	case behind > clockSlack:
-		e.add(Warn, "clock", advice, "%v behind %s", behind.Round(time.Second), host)
+		c.add(Warn, "clock", advice, "%v behind %s", behind.Round(time.Second), host)
 	default:
-		e.ok("clock", "agrees with %s", host)
+		c.ok("clock", "agrees with %s", host)
 	}
 }

@@ -16,10 +16,12 @@ import (
 
 // disk checks the data directory. A call to a hung file system cannot be canceled, so its
 // goroutine is abandoned after the timeout.
-func (e *exam) disk(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) disk(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	probe, done := exam{Config: e.Config}, make(chan struct{})
+
+	probe := checker{Config: c.Config}
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		probe.dataDir()
@@ -27,48 +29,52 @@ func (e *exam) disk(ctx context.Context) {
 
 	select {
 	case <-done:
-		e.merge(&probe)
+		c.merge(&probe)
 	case <-ctx.Done():
-		e.add(Fail, "disk", "check the disk and the kernel log (dmesg)", "%s did not respond within %v", e.DataDir, e.Timeout)
+		c.add(Fail, "disk", "check the disk and the kernel log (dmesg)",
+			"%s did not respond within %v", c.DataDir, c.Timeout)
 	}
 }
 
-func (e *exam) dataDir() {
-	dir, absent := e.DataDir, ""
+func (c *checker) dataDir() {
+	dir, absent := c.DataDir, ""
 	for {
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
 			break
 		}
-		dir, absent = filepath.Dir(dir), " (not created yet)"
+		dir = filepath.Dir(dir)
+		absent = " (not created yet)"
 	}
 
 	const makeRoom = "enlarge the disk or free space; see docs/disk.md"
 	switch took, err := timeWrite(dir); {
 	case disk.IsFull(err):
-		e.add(Fail, "disk", makeRoom, "%s is full", e.DataDir)
+		c.add(Fail, "disk", makeRoom, "%s is full", c.DataDir)
 		return
 	case err != nil:
-		e.add(Fail, "disk", "run doctor as root or as the node's user; check --data-dir, its owner and its mount", "cannot write to %s: %v", e.DataDir, err)
+		c.add(Fail, "disk", "run doctor as root or as the node's user; check --data-dir, its owner and its mount",
+			"cannot write to %s: %v", c.DataDir, err)
 		return
 	case took > disk.SlowWrite:
-		e.add(Warn, "disk", "use a faster disk; every new version waits for fsync", "%s: fsync took %v", e.DataDir, took)
+		c.add(Warn, "disk", "use a faster disk; every new version waits for fsync",
+			"%s: fsync took %v", c.DataDir, took)
 	default:
-		e.ok("disk", "%s%s is writable, fsync took %v", e.DataDir, absent, took)
+		c.ok("disk", "%s%s is writable, fsync took %v", c.DataDir, absent, took)
 	}
 
 	if name := unfitFileSystem(dir); name != "" {
-		e.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", e.DataDir, name)
+		c.add(Warn, "disk", "put --data-dir on a persistent local disk (ext4, xfs)", "%s is on %s", c.DataDir, name)
 	}
 
 	room, known := disk.ReadUsage(dir)
-	switch minBytes, minFiles := e.LowDisk.Of(room); {
+	switch minBytes, minFiles := c.LowDisk.Of(room); {
 	case !known:
 	case room.Free < minBytes:
-		e.add(Warn, "disk", makeRoom, "only %s free, less than --low-disk %s", disk.Size(int64(room.Free)), &e.LowDisk)
+		c.add(Warn, "disk", makeRoom, "only %s free, less than --low-disk %s", disk.Size(int64(room.Free)), &c.LowDisk)
 	case room.FreeFiles < minFiles:
-		e.add(Warn, "disk", makeRoom, "only %d of %d inodes free", room.FreeFiles, room.Files)
+		c.add(Warn, "disk", makeRoom, "only %d of %d inodes free", room.FreeFiles, room.Files)
 	default:
-		e.ok("disk", "%s of %s free", disk.Size(int64(room.Free)), disk.Size(int64(room.Total)))
+		c.ok("disk", "%s of %s free", disk.Size(int64(room.Free)), disk.Size(int64(room.Total)))
 	}
 }
 
@@ -88,39 +94,43 @@ func timeWrite(dir string) (time.Duration, error) {
 }
 
 // node checks the certificates, and that the node is ready or could open its ports.
-func (e *exam) node(ctx context.Context) {
-	e.readable()
-	e.certificate("--listen-cert", e.ListenCert, e.ListenKey)
-	e.certificate("--peer-cert", e.TLS.Cert, e.TLS.Key)
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) node(ctx context.Context) {
+	c.readable()
+	c.certificate("--listen-cert", c.ListenCert, c.ListenKey)
+	c.certificate("--peer-cert", c.TLS.Cert, c.TLS.Key)
+
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	if e.Running != nil {
-		if _, err := client.ServerOf(*e.Running).Get(ctx, "/readyz"); err != nil {
-			e.add(Fail, "node", "see modmirror status and the node's log", "running, but not ready: %v", err)
+	if c.Running != nil {
+		if _, err := client.ServerOf(*c.Running).Get(ctx, "/readyz"); err != nil {
+			c.add(Fail, "node", "see modmirror status and the node's log", "running, but not ready: %v", err)
 		} else {
-			e.ok("node", "ready at %s", e.Running.Server)
+			c.ok("node", "ready at %s", c.Running.Server)
 		}
 		return
 	}
-	for flag, addr := range map[string]string{"--listen": e.Listen, "--peer-listen": e.PeerListen} {
+
+	for flag, addr := range map[string]string{"--listen": c.Listen, "--peer-listen": c.PeerListen} {
 		ln, err := new(net.ListenConfig).Listen(ctx, "tcp", addr)
 		if err != nil {
-			e.add(Fail, "node", "free the address or change "+flag+"; if a mirror uses it, give doctor that mirror's settings", "%v", err)
+			c.add(Fail, "node", "free the address or change "+flag+"; if a mirror uses it, give doctor that mirror's settings",
+				"%v", err)
 			continue
 		}
 		defer ln.Close()
-		e.ok("node", "not running; %s %s is free", flag, addr)
+		c.ok("node", "not running; %s %s is free", flag, addr)
 	}
 }
 
-func (e *exam) certificate(flag, certFile, keyFile string) {
+func (c *checker) certificate(flag, certFile, keyFile string) {
 	if certFile == "" {
 		return
 	}
 
 	pair, err := credential.LoadKeyPair(certFile, keyFile)
 	if err != nil {
-		e.add(Fail, "tls", "provide a PEM certificate and its key, readable for the node's user", "%s %s: %v", flag, certFile, err)
+		c.add(Fail, "tls", "provide a PEM certificate and its key, readable for the node's user",
+			"%s %s: %v", flag, certFile, err)
 		return
 	}
 
@@ -128,12 +138,13 @@ func (e *exam) certificate(flag, certFile, keyFile string) {
 	from, until := pair.Leaf.NotBefore, pair.Leaf.NotAfter
 	switch left := time.Until(until); {
 	case time.Now().Before(from):
-		e.add(Fail, "tls", "check this machine's clock", "%s is not valid before %s", certFile, from.Format(time.RFC3339))
+		c.add(Fail, "tls", "check this machine's clock",
+			"%s is not valid before %s", certFile, from.Format(time.RFC3339))
 	case left < 0:
-		e.add(Fail, "tls", renew, "%s expired at %s", certFile, until.Format(time.RFC3339))
+		c.add(Fail, "tls", renew, "%s expired at %s", certFile, until.Format(time.RFC3339))
 	case left < min(14*24*time.Hour, until.Sub(from)/4): // a short-lived certificate is always close to expiry
-		e.add(Warn, "tls", renew, "%s expires at %s", certFile, until.Format(time.RFC3339))
+		c.add(Warn, "tls", renew, "%s expires at %s", certFile, until.Format(time.RFC3339))
 	default:
-		e.ok("tls", "%s is valid until %s", certFile, until.Format(time.DateOnly))
+		c.ok("tls", "%s is valid until %s", certFile, until.Format(time.DateOnly))
 	}
 }

@@ -23,55 +23,62 @@ import (
 )
 
 // ownSumDB checks the keys, witnesses and names of the own checksum database.
-func (e *exam) ownSumDB(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) ownSumDB(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	keys, err := own.ReadKeys(e.KeyFiles)
+
+	keys, err := own.ReadKeys(c.KeyFiles)
 	if err != nil {
-		e.add(Fail, "own-sumdb", "correct --own-sumdb-key-file; run doctor as root or as the node's user", "%v", err)
+		c.add(Fail, "own-sumdb", "correct --own-sumdb-key-file; run doctor as root or as the node's user", "%v", err)
 	}
 	for _, key := range keys {
-		e.signingKey(key)
+		c.signingKey(key)
 	}
-	if len(e.KeyFiles) > 0 { // only a signing node contacts witnesses
-		for _, w := range e.Witnesses {
-			wg.Go(func() { e.witness(ctx, w) })
+
+	if len(c.KeyFiles) > 0 { // only a signing node contacts witnesses
+		for _, w := range c.Witnesses {
+			wg.Go(func() { c.witness(ctx, w) })
 		}
 	}
-	if e.Running != nil {
-		e.ownNames(ctx)
+	if c.Running != nil {
+		c.ownNames(ctx)
 	}
 }
 
-func (e *exam) signingKey(key *own.Key) {
-	e.ok("own-sumdb", "%s has the key for GOSUMDB=%s", key.File, key.Verifier)
-	for _, public := range e.Databases {
+func (c *checker) signingKey(key *own.Key) {
+	c.ok("own-sumdb", "%s has the key for GOSUMDB=%s", key.File, key.Verifier)
+	for _, public := range c.Databases {
 		if public.Name == key.Name {
-			e.add(Fail, "own-sumdb", "remove it from --sumdb", "%s is also listed as a public database", key.Name)
+			c.add(Fail, "own-sumdb", "remove it from --sumdb", "%s is also listed as a public database", key.Name)
 		}
 	}
 
 	if info, err := os.Stat(key.File); err == nil && info.Mode()&0o006 != 0 && runtime.GOOS != "windows" {
-		e.add(Warn, "own-sumdb", "set its mode to 600", "%s is open to all users", key.File)
+		c.add(Warn, "own-sumdb", "set its mode to 600", "%s is open to all users", key.File)
 	}
 
 	dir := filepath.Dir(key.File)
-	if key.Cluster == "" && !e.mayWrite(key.File) {
-		e.add(Warn, "own-sumdb", `if the key is unused, add the line "cluster ID" with the id from modmirror status`, "%s names no cluster, and the node cannot write it", key.File)
+	if key.Cluster == "" && !c.mayWrite(key.File) {
+		c.add(Warn, "own-sumdb", `if the key is unused, add the line "cluster ID" with the id from modmirror status`,
+			"%s names no cluster, and the node cannot write it", key.File)
 	}
 
 	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/own-sumdb.md"
 	switch {
-	case len(e.Witnesses) > 0, e.OwnSumDBBucket: // these detect a rollback too
-	case isBelow(dir, e.DataDir):
-		e.add(Warn, "own-sumdb", advice, "%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
-	case !e.mayWrite(dir):
-		e.add(Warn, "own-sumdb", advice, "the node cannot note its last head in %s, so a rollback of the data directory could fork the database", dir)
-	case e.User != "" && !isBelow(dir, unitKeyDir):
+	case len(c.Witnesses) > 0, c.OwnSumDBBucket: // these detect a rollback too
+	case isBelow(dir, c.DataDir):
+		c.add(Warn, "own-sumdb", advice,
+			"%s is in the data directory, so a copy or rollback of that could fork the database", key.File)
+	case !c.mayWrite(dir):
+		c.add(Warn, "own-sumdb", advice,
+			"the node cannot note its last head in %s, so a rollback of the data directory could fork the database",
+			dir)
+	case c.User != "" && !isBelow(dir, unitKeyDir):
 		if heads, _ := fs.Glob(os.DirFS(dir), "*.head"); len(heads) == 0 {
-			e.add(Warn, "own-sumdb", "move the key to "+unitKeyDir+", or add its directory to ReadWritePaths of the unit", "the service has noted no head in %s, which systemd may make read-only for it", dir)
+			c.add(Warn, "own-sumdb", "move the key to "+unitKeyDir+", or add its directory to ReadWritePaths of the unit",
+				"the service has noted no head in %s, which systemd may make read-only for it", dir)
 		}
 	}
 }
@@ -91,10 +98,14 @@ func isBelow(dir, top string) bool {
 }
 
 // witness checks only that a witness answers. Submitting a checkpoint would change its state.
-func (e *exam) witness(ctx context.Context, w witness.Spec) {
+func (c *checker) witness(ctx context.Context, w witness.Spec) {
 	const advice = "check its URL in --own-sumdb-witness, and HTTPS_PROXY; new versions need most witnesses"
 	name, _, _ := strings.Cut(w.Key, "+")
-	client := http.Client{Transport: egress.Checked(e.Network.Transport), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	client := http.Client{
+		Transport:     egress.Checked(c.Network.Transport),
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+
 	var resp *http.Response
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, w.URL+"/add-checkpoint", nil)
 	if err == nil {
@@ -104,23 +115,24 @@ func (e *exam) witness(ctx context.Context, w witness.Spec) {
 		err = withURL.Err
 	}
 	if err != nil {
-		e.add(Warn, "own-sumdb", advice, "witness %s: %v", name, err)
+		c.add(Warn, "own-sumdb", advice, "witness %s: %v", name, err)
 		return
 	}
 	defer resp.Body.Close()
 
 	if resp.StatusCode >= 500 || resp.StatusCode/100 == 3 {
-		e.add(Warn, "own-sumdb", advice, "witness %s answers with status %d", name, resp.StatusCode)
+		c.add(Warn, "own-sumdb", advice, "witness %s answers with status %d", name, resp.StatusCode)
 		return
 	}
-	e.ok("own-sumdb", "witness %s is reachable", name)
+	c.ok("own-sumdb", "witness %s is reachable", name)
 }
 
-func (e *exam) ownNames(ctx context.Context) {
+func (c *checker) ownNames(ctx context.Context) {
 	var st api.Status
-	data, err := client.ServerOf(*e.Running).Get(ctx, "/status")
-	if err != nil && len(e.KeyFiles) > 0 {
-		e.add(Warn, "own-sumdb", "run modmirror status, with a token if the node needs a login", "cannot check whether the names are active and signed: %v", err)
+	data, err := client.ServerOf(*c.Running).Get(ctx, "/status")
+	if err != nil && len(c.KeyFiles) > 0 {
+		c.add(Warn, "own-sumdb", "run modmirror status, with a token if the node needs a login",
+			"cannot check whether the names are active and signed: %v", err)
 	}
 	if err != nil || json.Unmarshal(data, &st) != nil || st.OwnSumDB == nil {
 		return
@@ -128,9 +140,9 @@ func (e *exam) ownNames(ctx context.Context) {
 
 	for _, n := range st.OwnSumDB.Names {
 		if problems := n.Warnings(); len(problems) > 0 {
-			e.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problems[0])
+			c.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problems[0])
 		} else {
-			e.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, artifact.Count(int(n.Signed), "signed record"))
+			c.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, artifact.Count(int(n.Signed), "signed record"))
 		}
 	}
 }

@@ -38,7 +38,7 @@ func TestOwnSumDB(t *testing.T) {
 		{witnessAt(serve(t, answer(503, ""))), "status 503", "0 failures, 1 warning"},
 		{witnessAt(strings.Replace(serve(t, answer(405, "")), "http", "https", 1)), "witness w: ", "0 failures, 1 warning"},
 	} {
-		e := &exam{Config: tt.config}
+		e := &checker{Config: tt.config}
 		e.Timeout = time.Minute
 		e.ownSumDB(t.Context())
 		var b strings.Builder

@@ -14,32 +14,35 @@ import (
 )
 
 // peers connects to the local node, the addresses of --join, and the members that they report.
-func (e *exam) peers(ctx context.Context) {
-	c := client.Client{TokenFile: e.TokenFile, TLS: e.TLS}
-	addrs := e.seeds(ctx)
-	if r := e.Running; r != nil {
+func (c *checker) peers(ctx context.Context) {
+	node := client.Client{TokenFile: c.TokenFile, TLS: c.TLS}
+	addrs := c.seeds(ctx)
+	if r := c.Running; r != nil {
 		addrs = slices.Insert(addrs, 0, r.Peer) // first, because other nodes learn of its problems later
-		if c.TokenFile == "" && c.TLS.IsZero() {
-			c.TokenFile, c.TLS = r.TokenFile, r.TLS
+		if node.TokenFile == "" && node.TLS.IsZero() {
+			node.TokenFile, node.TLS = r.TokenFile, r.TLS
 		}
 	}
-	if c.TokenFile == "" && c.TLS.IsZero() {
+
+	if node.TokenFile == "" && node.TLS.IsZero() {
 		return
 	}
-	if _, err := c.Credentials("doctor"); err != nil {
-		e.add(Fail, "peers", "check --cluster-token-file, or --peer-ca, --peer-cert and --peer-key", "%v", err)
+	if _, err := node.Credentials("doctor"); err != nil {
+		c.add(Fail, "peers", "check --cluster-token-file, or --peer-ca, --peer-cert and --peer-key", "%v", err)
 		return
 	}
-	views := e.visit(ctx, c, addrs)
+
+	views := c.views(ctx, node, addrs)
 	var more []string
 	for _, v := range views {
 		for _, m := range v.Nodes {
-			if m.Address != "" && !slices.Contains(addrs, m.Address) && !e.isStoppedSelf(ctx, m.Address) {
-				addrs, more = append(addrs, m.Address), append(more, m.Address)
+			if m.Address != "" && !slices.Contains(addrs, m.Address) && !c.isStoppedSelf(ctx, m.Address) {
+				addrs = append(addrs, m.Address)
+				more = append(more, m.Address)
 			}
 		}
 	}
-	views = append(views, e.visit(ctx, c, more)...)
+	views = append(views, c.views(ctx, node, more)...)
 	if len(views) == 0 {
 		return
 	}
@@ -47,33 +50,39 @@ func (e *exam) peers(ctx context.Context) {
 	first := views[0]
 	for _, v := range views {
 		if v.Cluster != first.Cluster {
-			e.add(Fail, "peers", "correct --join, or stop the node that is in the wrong cluster and run modmirror cluster reset --keep-blobs there", "%s and %s belong to different clusters", first.NameOf(first.From), v.NameOf(v.From))
+			c.add(Fail, "peers", "correct --join, or stop the node that is in the wrong cluster and run modmirror cluster reset --keep-blobs there",
+				"%s and %s belong to different clusters", first.NameOf(first.From), v.NameOf(v.From))
 		}
 	}
 	for _, problem := range first.Problems {
-		e.add(Warn, "peers", "see modmirror cluster status", "%s reports: %s", first.NameOf(first.From), problem)
+		c.add(Warn, "peers", "see modmirror cluster status", "%s reports: %s", first.NameOf(first.From), problem)
 	}
 }
 
 // seeds resolves --join. All nodes share that list, so seeds omits this node if the node is
 // stopped.
-func (e *exam) seeds(ctx context.Context) (addrs []string) {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) seeds(ctx context.Context) (addrs []string) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	seeds, err := peer.ParseSeeds(e.Join)
+
+	seeds, err := peer.ParseSeeds(c.Join)
 	if err == nil {
 		addrs, err = seeds.Resolve(ctx, net.DefaultResolver)
 	}
 	if err != nil {
-		e.add(Fail, "dns", "check the names in --join and /etc/resolv.conf", "%v", err)
+		c.add(Fail, "dns", "check the names in --join and /etc/resolv.conf", "%v", err)
 	}
-	return slices.DeleteFunc(addrs, func(addr string) bool { return e.isStoppedSelf(ctx, addr) })
+	return slices.DeleteFunc(addrs, func(addr string) bool { return c.isStoppedSelf(ctx, addr) })
 }
 
-func (e *exam) isStoppedSelf(ctx context.Context, addr string) bool {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) isStoppedSelf(ctx context.Context, addr string) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return e.Running == nil && isOwn(ctx, addr, e.PeerListen)
+	return c.Running == nil && isOwn(ctx, addr, c.PeerListen)
+}
+
+func (c *checker) isRunningSelf(ctx context.Context, addr string) bool {
+	return c.Running != nil && (addr == c.Running.Peer || isOwn(ctx, addr, c.PeerListen))
 }
 
 // isOwn reports whether addr leads to the listen address on this machine.
@@ -95,24 +104,25 @@ func isOwn(ctx context.Context, addr, listen string) bool {
 	})
 }
 
-// visit returns the views of the nodes at addrs that answer.
-func (e *exam) visit(ctx context.Context, c client.Client, addrs []string) []cluster.View {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+// views returns the views of the nodes at addrs that answer.
+func (c *checker) views(ctx context.Context, node client.Client, addrs []string) []cluster.View {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
 	views := make([]cluster.View, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { views[i] = e.view(ctx, c, addr) })
+		wg.Go(func() { views[i] = c.view(ctx, node, addr) })
 	}
 	wg.Wait()
 	return slices.DeleteFunc(views, func(v cluster.View) bool { return v.Cluster == "" })
 }
 
-func (e *exam) view(ctx context.Context, c client.Client, addr string) cluster.View {
-	c.Peer = addr
+func (c *checker) view(ctx context.Context, node client.Client, addr string) cluster.View {
+	node.Peer = addr
 	asked := time.Now()
-	v, err := c.View(ctx)
+	v, err := node.View(ctx)
+
 	var (
 		refusal *peer.Refusal
 		dns     *net.DNSError
@@ -120,21 +130,23 @@ func (e *exam) view(ctx context.Context, c client.Client, addr string) cluster.V
 	)
 	switch {
 	case err == nil:
-		e.ok("peers", "%s answers at %s", v.NameOf(v.From), addr)
-		if !v.At.IsZero() && (e.Running == nil || addr != e.Running.Peer && !isOwn(ctx, addr, e.PeerListen)) {
-			e.clock(v.NameOf(v.From), asked, v.At, v.At)
+		c.ok("peers", "%s answers at %s", v.NameOf(v.From), addr)
+		if !v.At.IsZero() && !c.isRunningSelf(ctx, addr) {
+			c.clock(v.NameOf(v.From), asked, v.At, v.At)
 		}
 	case errors.Is(err, client.ErrNoCluster):
-		e.add(Warn, "peers", "start all nodes that --bootstrap-expect counts", "%v", err)
+		c.add(Warn, "peers", "start all nodes that --bootstrap-expect counts", "%v", err)
 	case errors.As(err, &refusal):
-		e.add(Fail, "peers", "check that this is an internal port, and that all nodes have the same cluster token or CA", "%s: %s", addr, refusal.Text)
+		c.add(Fail, "peers", "check that this is an internal port, and that all nodes have the same cluster token or CA",
+			"%s: %s", addr, refusal.Text)
 	case errors.As(err, &dns):
-		e.add(Fail, "peers", "check the name in --join or --advertise, and /etc/resolv.conf", "%s: %v", addr, dns)
+		c.add(Fail, "peers", "check the name in --join or --advertise, and /etc/resolv.conf", "%s: %v", addr, dns)
 	default:
 		if errors.As(err, &network) {
 			err = network.Err
 		}
-		e.add(Fail, "peers", "start that node, and open its internal port in the firewall", "%s is unreachable: %v", addr, err)
+		c.add(Fail, "peers", "start that node, and open its internal port in the firewall",
+			"%s is unreachable: %v", addr, err)
 	}
 	return v
 }

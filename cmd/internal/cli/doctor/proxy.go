@@ -9,23 +9,23 @@ import (
 	"modmirror/mirror/upstream"
 )
 
-// blameProxy reports whether a request has ended at the HTTP proxy, and then records that. Advice
-// about the host or its credential would mislead.
-func (e *exam) blameProxy(s Status, check string, err error) bool {
+// blameProxy reports whether the HTTP proxy has caused err. If so, it records a finding about the
+// proxy, because advice about the host or its credential would mislead.
+func (c *checker) blameProxy(s Status, check string, err error) bool {
 	switch answer := egress.Of(err); {
 	case answer != nil:
-		e.add(s, check, answer.Remedy(), "%s", strings.Replace(err.Error(), "; "+answer.Remedy(), "", 1))
+		c.add(s, check, answer.Remedy(), "%s", strings.Replace(err.Error(), "; "+answer.Remedy(), "", 1))
 	case errors.Is(err, egress.ErrMalformed):
-		e.add(s, check, "correct the variable, and restart the node", "%v", err)
+		c.add(s, check, "correct the variable, and restart the node", "%v", err)
 	default:
 		return false
 	}
 	return true
 }
 
-// isBlocked reports whether the HTTP proxy refuses a private source, and then records that.
-func (e *exam) isBlocked(ctx context.Context, source *upstream.Private) bool {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+// isBlocked reports whether the HTTP proxy refuses a private source. If so, it records a finding.
+func (c *checker) isBlocked(ctx context.Context, source *upstream.Private) bool {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	return e.blameProxy(Fail, "private", source.CheckProxy(ctx))
+	return c.blameProxy(Fail, "private", source.CheckProxy(ctx))
 }

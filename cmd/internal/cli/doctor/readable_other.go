@@ -2,6 +2,6 @@
 
 package doctor
 
-func (e *exam) readable() {}
+func (c *checker) readable() {}
 
-func (e *exam) mayWrite(string) bool { return true }
+func (c *checker) mayWrite(string) bool { return true }

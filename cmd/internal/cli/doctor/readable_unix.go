@@ -12,13 +12,14 @@ import (
 
 // readable reports the files that the node's user cannot read. The other checks miss them if doctor
 // runs as root.
-func (e *exam) readable() {
-	for _, file := range e.Unreadable {
-		e.add(Fail, "node", file.Advice, "%s", file.Problem)
+func (c *checker) readable() {
+	for _, file := range c.Unreadable {
+		c.add(Fail, "node", file.Advice, "%s", file.Problem)
 	}
 }
 
-// allows reports whether a file's mode gives a user the permission need: 4, 2 or 1.
+// allows reports whether a file's mode gives a user a permission. need is 4 (read), 2 (write) or 1
+// (execute).
 func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) bool {
 	switch st := info.Sys().(*syscall.Stat_t); {
 	case uid == strconv.Itoa(int(st.Uid)):
@@ -30,14 +31,15 @@ func allows(info os.FileInfo, uid string, groups []string, need os.FileMode) boo
 }
 
 // mayWrite reports whether both this process and the service's user, if known, may write path.
-func (e *exam) mayWrite(path string) bool {
+func (c *checker) mayWrite(path string) bool {
 	const write = 0o2
 	info, err := os.Stat(path)
 	if err != nil || syscall.Access(path, write) != nil {
 		return false
 	}
-	u, err := user.Lookup(e.User)
-	if e.User == "" || err != nil {
+
+	u, err := user.Lookup(c.User)
+	if c.User == "" || err != nil {
 		return true
 	}
 	groups, _ := u.GroupIds() // without them, the primary group still counts

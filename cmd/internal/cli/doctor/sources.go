@@ -31,119 +31,126 @@ import (
 const maxResponse = 8 << 20
 
 // sources checks all upstreams, checksum databases and private sources of the node.
-func (e *exam) sources(ctx context.Context) {
-	if e.Upstream == "" {
+func (c *checker) sources(ctx context.Context) {
+	if c.Upstream == "" {
 		return
 	}
-	e.private(ctx)
-	list, err := upstream.Parse(e.Upstream, e.Network)
+	c.private(ctx)
+
+	list, err := upstream.Parse(c.Upstream, c.Network)
 	if err != nil {
-		e.add(Fail, "upstream", "correct --upstream", "%v", err)
+		c.add(Fail, "upstream", "correct --upstream", "%v", err)
 		return
 	}
 	defer list.Close()
 
 	var wg sync.WaitGroup
 	if len(list.Entries()) == 0 {
-		e.add(Skip, "upstream", "", "--upstream names no module proxy")
+		c.add(Skip, "upstream", "", "--upstream names no module proxy")
 	}
 	for _, entry := range list.Entries() {
-		wg.Go(func() { e.proxy(ctx, entry.Below("")) })
+		wg.Go(func() { c.proxy(ctx, entry.Below("")) })
 	}
-	for _, spec := range e.Databases {
-		wg.Go(func() { e.database(ctx, list, spec) })
+	for _, spec := range c.Databases {
+		wg.Go(func() { c.database(ctx, list, spec) })
 	}
-	if e.Follow != "" {
-		e.followed(ctx)
+	if c.Follow != "" {
+		c.followed(ctx)
 	}
 	wg.Wait()
 }
 
 // proxy asks a module proxy for a version list.
-func (e *exam) proxy(ctx context.Context, site *upstream.Site) {
-	escaped, err := module.EscapePath(e.Module)
-	if err != nil || e.Private.Modules().IsHidden(e.Module) {
-		e.add(Warn, "upstream", "name a public module with --module", "%s was not asked: %s is not a public module", site, e.Module)
+func (c *checker) proxy(ctx context.Context, site *upstream.Site) {
+	escaped, err := module.EscapePath(c.Module)
+	if err != nil || c.Private.Modules().IsHidden(c.Module) {
+		c.add(Warn, "upstream", "name a public module with --module",
+			"%s was not asked: %s is not a public module", site, c.Module)
 		return
 	}
 
 	path := "/" + escaped + "/@v/list"
-	body, err := e.get(ctx, site, path)
+	body, err := c.get(ctx, site, path)
 	versions := strings.Fields(string(body))
 	switch {
 	case artifact.IsAbsent(err):
-		e.add(Warn, "upstream", "check the path of the URL, or name a module that this upstream has with --module", "%s answers, but does not have %s", site, e.Module)
+		c.add(Warn, "upstream", "check the path of the URL, or name a module that this upstream has with --module",
+			"%s answers, but does not have %s", site, c.Module)
 	case err != nil:
-		e.failed("upstream", "--upstream", err)
+		c.addFailedRequest("upstream", "--upstream", err)
 	case len(versions) > 0 && module.CanonicalVersion(versions[0]) == "":
-		e.failed("upstream", "--upstream", fmt.Errorf("%s returned no version list: %w", site, artifact.ErrMalformed))
+		c.addFailedRequest("upstream", "--upstream",
+			fmt.Errorf("%s returned no version list: %w", site, artifact.ErrMalformed))
 	default:
-		e.ok("upstream", "%s lists the versions of %s", site, e.Module)
-		e.date(ctx, site, path)
+		c.ok("upstream", "%s lists the versions of %s", site, c.Module)
+		c.checkDateHeader(ctx, site, path)
 	}
 }
 
-// date compares the clock with the Date header of a site, if it sends one.
-func (e *exam) date(ctx context.Context, site *upstream.Site, path string) {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+// checkDateHeader compares the clock with the Date header of a site, if it sends one.
+func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Site, path string) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
 	asked := time.Now()
 	_, header, _ := site.Ask(ctx, path, "", maxResponse) // the caller has reported whether the site works
 	if date, err := http.ParseTime(header.Get("Date")); err == nil {
-		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31) // some caches keep the Date of the origin, others renew it
-		e.clock(site.String(), asked, date, date.Add(time.Duration(age)*time.Second))
+		// Some caches keep the Date of the origin, and others renew it.
+		age, _ := strconv.ParseUint(header.Get("Age"), 10, 31)
+		c.clock(site.String(), asked, date, date.Add(time.Duration(age)*time.Second))
 	}
 }
 
 // followed asks the followed mirror for the start of its feed.
-func (e *exam) followed(ctx context.Context) {
-	site, err := upstream.NewSite(e.Follow, e.Network)
+func (c *checker) followed(ctx context.Context) {
+	site, err := upstream.NewSite(c.Follow, c.Network)
 	if err == nil {
 		defer site.Close()
-		_, err = e.get(ctx, site, "/index")
+		_, err = c.get(ctx, site, "/index")
 	}
 	if err != nil {
-		e.failed("upstream", "--follow", err)
+		c.addFailedRequest("upstream", "--follow", err)
 		return
 	}
-	e.ok("upstream", "%s serves its feed", site)
+	c.ok("upstream", "%s serves its feed", site)
 }
 
 // database looks for a signed tree head as the node does. It uses the URL of spec if there is one.
 // Otherwise it tries the proxies, and then the database itself.
-func (e *exam) database(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
+func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.Spec) {
 	if spec.URL == "" {
 		for _, entry := range list.Entries() {
 			site := entry.Below("/sumdb/" + spec.Name)
-			if _, err := e.get(ctx, site, "/supported"); err == nil && e.head(ctx, site, spec) {
+			if _, err := c.get(ctx, site, "/supported"); err == nil && c.checkTreeHead(ctx, site, spec) {
 				return
 			}
 		}
 	}
-	site, err := upstream.NewSite(cmp.Or(spec.URL, spec.Direct()), e.Network)
+
+	site, err := upstream.NewSite(cmp.Or(spec.URL, spec.Direct()), c.Network)
 	if err != nil {
-		e.add(Fail, "sumdb", "correct --sumdb", "%s: %v", spec.Name, err)
+		c.add(Fail, "sumdb", "correct --sumdb", "%s: %v", spec.Name, err)
 		return
 	}
 	defer site.Close()
-	e.head(ctx, site, spec)
+	c.checkTreeHead(ctx, site, spec)
 }
 
-// head reports whether site has a tree head that is signed with the key of spec.
-func (e *exam) head(ctx context.Context, site *upstream.Site, spec sumdb.Spec) bool {
-	signed, err := e.get(ctx, site, "/latest")
+// checkTreeHead reports whether site has a tree head that is signed with the key of spec.
+func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Site, spec sumdb.Spec) bool {
+	signed, err := c.get(ctx, site, "/latest")
 	if err != nil {
-		e.failed("sumdb", "--sumdb", err)
+		c.addFailedRequest("sumdb", "--sumdb", err)
 		return false
 	}
 
 	tree, err := verifyHead(signed, spec.Key)
 	if err != nil {
-		e.add(Fail, "sumdb", "check the key in --sumdb; if it is correct, do not trust this source", "invalid tree head from %s: %v", site, err)
+		c.add(Fail, "sumdb", "check the key in --sumdb; if it is correct, do not trust this source",
+			"invalid tree head from %s: %v", site, err)
 		return false
 	}
-	e.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, site)
+	c.ok("sumdb", "%s: valid tree head with %d records from %s", spec.Name, tree.N, site)
 	return true
 }
 
@@ -160,10 +167,11 @@ func verifyHead(signed []byte, key string) (tlog.Tree, error) {
 }
 
 // get fetches a path, and records the DNS lookups and TLS handshakes that succeed on the way.
-func (e *exam) get(ctx context.Context, site *upstream.Site, path string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, e.Timeout)
+func (c *checker) get(ctx context.Context, site *upstream.Site, path string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	var steps exam // not e: a dial may finish after the report is returned
+
+	var steps checker // separate from c, because a dial may finish after the report is returned
 	var host atomic.Value
 	body, err := site.Get(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		DNSStart: func(i httptrace.DNSStartInfo) { host.Store(i.Host) },
@@ -174,18 +182,20 @@ func (e *exam) get(ctx context.Context, site *upstream.Site, path string) ([]byt
 		},
 		TLSHandshakeDone: func(s tls.ConnectionState, err error) {
 			if err == nil && len(s.PeerCertificates) > 0 {
-				steps.ok("tls", "%s has a trusted certificate, issued by %s", cmp.Or(s.ServerName, site.String()), s.PeerCertificates[0].Issuer)
+				steps.ok("tls", "%s has a trusted certificate, issued by %s",
+					cmp.Or(s.ServerName, site.String()), s.PeerCertificates[0].Issuer)
 			}
 		},
 	}), path, maxResponse)
-	e.merge(&steps)
+
+	c.merge(&steps)
 	return body, err
 }
 
-// failed records a failed request to a URL from flag. A DNS or TLS failure is recorded under that
-// check instead.
-func (e *exam) failed(check, flag string, err error) {
-	if e.blameProxy(Fail, check, err) {
+// addFailedRequest records a failed request to a URL from flag. A DNS or TLS failure is recorded
+// under that check instead.
+func (c *checker) addFailedRequest(check, flag string, err error) {
+	if c.blameProxy(Fail, check, err) {
 		return
 	}
 
@@ -215,41 +225,43 @@ func (e *exam) failed(check, flag string, err error) {
 		advice = "the server has a problem; try again later, or contact its operator"
 	}
 	if response != nil && egress.IsProxied(response.URL) {
-		advice = strings.TrimSuffix(advice, "; "+useProxy) + "; the request went through the HTTP proxy, which may be the cause"
+		advice = strings.TrimSuffix(advice, "; "+useProxy)
+		advice += "; the request went through the HTTP proxy, which may be the cause"
 	}
 
-	e.add(Fail, cause, advice, "%v", err)
+	c.add(Fail, cause, advice, "%v", err)
 	if cause != check {
-		e.add(Skip, check, "", "a host of %s is unreachable; see %s", flag, cause)
+		c.add(Skip, check, "", "a host of %s is unreachable; see %s", flag, cause)
 	}
 }
 
 // private opens the source of each private entry, as the node does at its start. It asks for no
 // module, because an entry is only a pattern.
-func (e *exam) private(ctx context.Context) {
-	clones, gitErr := git.Open(e.Network.Git)
+func (c *checker) private(ctx context.Context) {
+	clones, gitErr := git.Open(c.Network.Git)
 	if gitErr == nil {
 		clones.Close()
 	}
-	needsGit := e.Direct
-	for _, entry := range e.Private {
-		sources, err := e.Private.Only(entry.Match).Open(e.Network)
+
+	needsGit := c.Direct
+	for _, entry := range c.Private {
+		sources, err := c.Private.Only(entry.Match).Open(c.Network)
 		usesGit := entry.UsesGit()
 		needsGit = needsGit || usesGit
 		switch {
 		case usesGit && gitErr != nil:
-			e.add(Skip, "private", "", "%s needs git", entry.Match)
+			c.add(Skip, "private", "", "%s needs git", entry.Match)
 		case err != nil:
-			e.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
+			c.add(Fail, "private", "correct the entry, and make its files readable for the node's user", "%v", err)
 		}
 
 		for _, s := range sources {
-			if !e.isBlocked(ctx, s) {
-				e.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE",
+			if !c.isBlocked(ctx, s) {
+				c.ok("private", "%s: credential %s; to test a fetch, run modmirror private check MODULE",
 					entry.Match, cmp.Or(s.Credential(), "not set"))
 			}
 			if egress.IsProxied(s.String()) {
-				e.ok("private", "%s: requests go through the HTTP proxy, because NO_PROXY lacks the host", entry.Match)
+				c.ok("private", "%s: requests go through the HTTP proxy, because NO_PROXY lacks the host", entry.Match)
 			}
 			s.Close()
 		}
@@ -257,10 +269,10 @@ func (e *exam) private(ctx context.Context) {
 
 	switch {
 	case !needsGit:
-		e.add(Skip, "git", "", "no source uses git")
+		c.add(Skip, "git", "", "no source uses git")
 	case gitErr != nil:
-		e.add(Fail, "git", "make git available in the node's PATH", "%v", gitErr)
+		c.add(Fail, "git", "make git available in the node's PATH", "%v", gitErr)
 	default:
-		e.ok("git", "a supported version is installed")
+		c.ok("git", "a supported version is installed")
 	}
 }

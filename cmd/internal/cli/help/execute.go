@@ -18,7 +18,8 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	var unknown error // cobra's help function cannot return an error
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
-		if unknown = unknownCommand(cmd, cmd.Flags().Args()); unknown == nil {
+		unknown = unknownCommand(cmd, cmd.Flags().Args())
+		if unknown == nil {
 			fmt.Fprint(cmd.OutOrStdout(), Text(cmd))
 		}
 	})
@@ -85,7 +86,8 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 			names = append(names, sub.Name())
 		}
 	}
-	return config.Errorf("unknown command %q%s; see %s --help", args[0], config.Suggest(args[0], names), cmd.CommandPath())
+	return config.Errorf("unknown command %q%s; see %s --help",
+		args[0], config.Suggest(args[0], names), cmd.CommandPath())
 }
 
 func flagError(cmd *cobra.Command, err error) error {

@@ -121,7 +121,9 @@ func Text(cmd *cobra.Command) string {
 func row(b *strings.Builder, name string, column int, words []string) {
 	line := "  " + name
 	for i, word := range words {
-		if i == 0 && len(line)+2 > column || i > 0 && len(line)+1+len(word) > Width {
+		nameIsTooLong := i == 0 && len(line)+2 > column
+		lineIsFull := i > 0 && len(line)+1+len(word) > Width
+		if nameIsTooLong || lineIsFull {
 			b.WriteString(line + "\n")
 			line = ""
 		}

@@ -26,7 +26,7 @@ type Answers struct {
 	OwnSumDB            string
 	Advisories, Contact string
 
-	given map[string]bool // the flags that are set, also to none
+	given map[string]bool // the flags that the operator has set, even if to "none"
 }
 
 // Private says where private modules come from.
@@ -56,7 +56,7 @@ func (a *Answers) questions() []question {
 			text: "`hosts` that run the mirror, with commas: one, or at least three"},
 		{flag: "listen-cert", value: &a.Cert, isPath: true, check: checkFile,
 			text: "PEM `file` with the certificate chain for HTTPS"},
-		{flag: "listen-key", value: &a.Key, after: "listen-cert", required: true, isPath: true, check: checkFile,
+		{flag: "listen-key", value: &a.Key, dependsOn: "listen-cert", required: true, isPath: true, check: checkFile,
 			text: "PEM `file` with the private key of the certificate"},
 		{flag: "listen", value: &a.Listen, fallback: "3000", no: "3000", check: a.checkListen,
 			text: "`port` on which the nodes serve clients, such as 443"},
@@ -67,36 +67,37 @@ func (a *Answers) questions() []question {
 
 		{flag: "git-host", list: &p.GitHosts, split: splitList, check: checkGitHost,
 			text: "`prefixes` of your private modules, with commas, such as git.example.com,github.com/acme"},
-		{flag: "git-token-file", list: &p.TokenFiles, split: splitFiles, after: "git-host", isPath: true,
+		{flag: "git-token-file", list: &p.TokenFiles, split: splitFiles, dependsOn: "git-host", isPath: true,
 			keepsNo: true, checkAll: p.checkTokenFiles,
 			text: "`files` with tokens that can read their repositories: for each prefix a file, or none"},
-		{flag: "old-proxy", value: &p.OldProxy, after: "git-host", check: checkURL,
+		{flag: "old-proxy", value: &p.OldProxy, dependsOn: "git-host", check: checkURL,
 			text: "`URL` of the proxy that serves them today; it is asked before git"},
-		{flag: "old-proxy-token-file", value: &p.OldProxyTokenFile, after: "old-proxy", isPath: true,
+		{flag: "old-proxy-token-file", value: &p.OldProxyTokenFile, dependsOn: "old-proxy", isPath: true,
 			check: checkSecret, text: "`file` with a token for that proxy"},
 
-		{flag: "signin-issuer", value: &s.Issuer, after: "git-host", check: checkIssuer,
+		{flag: "signin-issuer", value: &s.Issuer, dependsOn: "git-host", check: checkIssuer,
 			text: "`URL` of the OIDC provider with which developers sign in"},
-		{flag: "signin-client-id", value: &s.ClientID, after: "signin-issuer", required: true,
+		{flag: "signin-client-id", value: &s.ClientID, dependsOn: "signin-issuer", required: true,
 			text: "client `id` of the mirror at the provider"},
-		{flag: "signin-secret-file", value: &s.SecretFile, after: "signin-issuer", isPath: true, check: checkSecret,
+		{flag: "signin-secret-file", value: &s.SecretFile, dependsOn: "signin-issuer", isPath: true, check: checkSecret,
 			text: "`file` with the client secret"},
-		{flag: "signin-own", value: &s.Own, after: "signin-issuer", check: checkYesNo, fallback: "no", no: "no", yes: "yes",
+		{flag: "signin-own", value: &s.Own, dependsOn: "signin-issuer", check: checkYesNo,
+			fallback: "no", no: "no", yes: "yes",
 			text: "`yes|no`: only people of your company have accounts at the provider"},
-		{flag: "signin-readers", list: &s.Readers, split: splitClaims, after: "signin-issuer", required: true,
+		{flag: "signin-readers", list: &s.Readers, split: splitClaims, dependsOn: "signin-issuer", required: true,
 			check: checkClaim,
 			text:  "`claim=value` of the people who may read private modules, such as groups=developers; repeatable"},
-		{flag: "signin-admins", list: &s.Admins, split: splitClaims, after: "signin-issuer", check: checkClaim,
+		{flag: "signin-admins", list: &s.Admins, split: splitClaims, dependsOn: "signin-issuer", check: checkClaim,
 			text: "`claim=value` of the people who administer the mirror; repeatable"},
 
 		{flag: "bucket", value: &b.URL, check: checkBucket,
 			text: "`s3://NAME/PREFIX` for a continuous backup"},
-		{flag: "bucket-endpoint", value: &b.Endpoint, after: "bucket", check: checkURL,
+		{flag: "bucket-endpoint", value: &b.Endpoint, dependsOn: "bucket", check: checkURL,
 			text: "`URL` of the S3 server, unless it is Amazon's"},
-		{flag: "bucket-region", value: &b.Region, after: "bucket", text: "`region` of the bucket"},
-		{flag: "bucket-access-key-file", value: &b.AccessKeyFile, after: "bucket", isPath: true, check: checkSecret,
+		{flag: "bucket-region", value: &b.Region, dependsOn: "bucket", text: "`region` of the bucket"},
+		{flag: "bucket-access-key-file", value: &b.AccessKeyFile, dependsOn: "bucket", isPath: true, check: checkSecret,
 			text: "`file` with the access key id, unless the machines have a role"},
-		{flag: "bucket-secret-key-file", value: &b.SecretKeyFile, after: "bucket-access-key-file", required: true,
+		{flag: "bucket-secret-key-file", value: &b.SecretKeyFile, dependsOn: "bucket-access-key-file", required: true,
 			isPath: true, check: checkSecret, text: "`file` with the secret key"},
 		{flag: "backup", value: &a.Backup, check: checkBackup,
 			text: "`directory` on each machine for a nightly backup and a weekly drill, such as a disk at /backup"},
@@ -121,10 +122,10 @@ func (a *Answers) Flags(fs *pflag.FlagSet) {
 	})
 }
 
-// applies reports whether the earlier answers leave room for q.
+// applies reports whether q must be asked, given the earlier answers.
 func (a *Answers) applies(q question) bool {
-	return q.after == "" || slices.ContainsFunc(a.questions(), func(earlier question) bool {
-		return earlier.flag == q.after && earlier.isAnswered()
+	return q.dependsOn == "" || slices.ContainsFunc(a.questions(), func(earlier question) bool {
+		return earlier.flag == q.dependsOn && earlier.isAnswered()
 	})
 }
 
@@ -134,7 +135,7 @@ func (a *Answers) validate() error {
 	for _, q := range a.questions() {
 		if !a.applies(q) {
 			if q.isAnswered() {
-				wrong = append(wrong, fmt.Sprintf("--%s needs --%s", q.flag, q.after))
+				wrong = append(wrong, fmt.Sprintf("--%s needs --%s", q.flag, q.dependsOn))
 			}
 		} else if err := q.validate(); err != nil {
 			wrong = append(wrong, fmt.Sprintf("--%s: %v", q.flag, err))

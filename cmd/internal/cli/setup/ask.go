@@ -16,7 +16,9 @@ func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 	fmt.Fprintln(out, "Press Enter to take the answer in brackets.")
 
 	for _, q := range a.questions() {
-		for done := a.given[q.flag] && q.validate() == nil || !a.applies(q); !done; {
+		isGiven := a.given[q.flag] && q.validate() == nil
+		done := isGiven || !a.applies(q)
+		for !done {
 			fmt.Fprint(out, q.prompt())
 			line, err := readLine(ctx, lines)
 			if err != nil {
@@ -25,7 +27,7 @@ func (a *Answers) Ask(ctx context.Context, in io.Reader, out io.Writer) error {
 
 			q.reset()
 			if strings.TrimSpace(line) != "" {
-				q.take(line)
+				q.setAnswer(line)
 			}
 
 			err = q.validate()

@@ -88,7 +88,8 @@ func checkSecret(name string) error {
 		return err
 	}
 
-	switch text = strings.TrimSpace(text); {
+	text = strings.TrimSpace(text)
+	switch {
 	case strings.Contains(text, "PRIVATE KEY"):
 		return fmt.Errorf("%s has a private key, not a token; for ssh or a GitHub App, see docs/private.md", name)
 	case strings.Contains(text, "\n"):
@@ -110,7 +111,8 @@ func checkProxy(s string) error {
 
 func checkURL(s string) error {
 	u, err := url.Parse(s)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Host == "" {
 		return errors.New("want a URL that begins with https://")
 	}
 
@@ -158,7 +160,7 @@ func checkBucket(s string) error {
 	return err
 }
 
-// checkDatabase takes no name with a path, because the name is also that of the key file.
+// checkDatabase refuses a name with a path, because the key file is named after the database.
 func checkDatabase(s string) error {
 	if err := checkHost(s); err != nil {
 		return err

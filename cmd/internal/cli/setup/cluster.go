@@ -17,9 +17,9 @@ import (
 	"modmirror/sumdb/own"
 )
 
-// found makes the cluster of the data directory that of d. If the data directory is empty, it
-// creates the cluster. It reports whether it has committed the first policy.
-func (m *Machine) found(ctx context.Context, d *directory, others []string) (policy bool, err error) {
+// createCluster creates the cluster in the data directory, unless that has one already. It adds the
+// cluster's id and signing keys to d. It reports whether it has committed the first policy.
+func (m *Machine) createCluster(ctx context.Context, d *directory, others []string) (policy bool, err error) {
 	if i := slices.IndexFunc(others, func(address string) bool { return m.Answers(ctx, address) }); i >= 0 {
 		return false, fmt.Errorf("%s has no cluster yet, but a node runs at %s, and nothing is changed. "+
 			"To join its cluster, use the copy of the directory that has the file %s. For a new cluster, stop that node",
@@ -32,7 +32,8 @@ func (m *Machine) found(ctx context.Context, d *directory, others []string) (pol
 	}
 
 	// The id comes last, so that a directory with an id has all its keys.
-	if err = d.createKeys(id); err == nil {
+	err = d.createKeys(id)
+	if err == nil {
 		err = disk.Replace(d.file(clusterName), []byte(id+"\n"))
 	}
 	if err := errors.Join(err, disk.GiveTree(d.path)); err != nil { // the operator may have used sudo

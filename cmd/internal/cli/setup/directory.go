@@ -42,9 +42,10 @@ type directory struct {
 	cluster string            // "": the first machine is not installed yet
 	timers  []string          // names of the systemd timers among the files
 
-	// "join" begins with the machines in the file. Those that this machine knows follow, and then
-	// those of --join. These are the ends of the first two parts.
-	listed, known int
+	// config.Cluster.Join has three parts: the machines in the settings file, those that this machine
+	// knows, and those of --join.
+	listed int // index at which the second part begins
+	known  int // index at which the third part begins
 }
 
 func readDirectory(dir string) (*directory, error) {
@@ -72,7 +73,8 @@ func readDirectory(dir string) (*directory, error) {
 	return d, cmp.Or(d.checkDataDir(), d.readFiles(), d.readTimers())
 }
 
-// checkDataDir refuses a data-dir only for a new cluster. A later installation may be urgent.
+// checkDataDir refuses the setting data-dir, which the service ignores. For an existing cluster it
+// only warns, because replacing a machine may be urgent.
 func (d *directory) checkDataDir() error {
 	if dir := d.config.DataDir; dir == config.DefaultDataDir || path.Clean(dir) == config.SystemUnit.DataDir {
 		return nil
@@ -164,10 +166,12 @@ func (d *directory) readFiles() error {
 		isKey := slices.Contains(d.config.OwnSumDB.KeyFiles, etc+name)
 		want := "."
 		if isKey {
-			want, d.keys = keyDir, append(d.keys, name)
+			want = keyDir
+			d.keys = append(d.keys, name)
 		}
 		if !fs.ValidPath(name) || path.Dir(name) != want {
-			return config.Errorf("%s names %s: move the file to %s", d.file(settingsName), etc+name, path.Join(etc, want))
+			return config.Errorf("%s names %s: move the file to %s",
+				d.file(settingsName), etc+name, path.Join(etc, want))
 		}
 
 		text, err := readText(d.file(name))

@@ -19,9 +19,10 @@
 //   - No request is ever answered without the policy.
 //   - No key file ever lacks its cluster, so every copy of it signs for that cluster only. A node
 //     need not write to it, and it does not expire.
-//   - The id is random and is born in one data directory. No file can give it to a second cluster,
-//     which would sign a second history with the key.
-//   - The settings have no bootstrap-expect. A node with an empty disk joins, and never founds.
+//   - The id is random, and is created in one data directory. No file can give it to a second
+//     cluster, which would sign a second history with the key.
+//   - The settings have no bootstrap-expect. A node with an empty disk joins the cluster, and never
+//     creates a new one.
 //
 // # Promises
 //

@@ -89,7 +89,8 @@ func (m *Machine) writeFiles(d *directory, missing []string) error {
 	}
 
 	for _, name := range missing {
-		file, place := m.path(name), os.Link // a link replaces no file that has appeared meanwhile
+		file := m.path(name)
+		place := os.Link // unlike a rename, a link fails if the file has appeared meanwhile
 		switch {
 		case name == settingsName:
 			place = os.Rename
@@ -113,7 +114,7 @@ func (m *Machine) setOwner(file, name string) error {
 		gid, mode = os.Getegid(), 0o600
 	case isUnit(name):
 		gid, mode = os.Getegid(), 0o644
-	case name == keyDir: // the service notes its last head there
+	case name == keyDir: // the service writes its last signed tree head there
 		uid, mode = m.UID, 0o700
 	case path.Dir(name) == keyDir:
 		uid, mode = m.UID, 0o600

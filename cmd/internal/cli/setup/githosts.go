@@ -13,7 +13,7 @@ var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeber
 // webPage matches the addresses that a browser shows for an organisation. No module has such a path.
 var webPage = regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
 
-// checkGitHost takes one literal host, because the token goes to every host that matches.
+// checkGitHost refuses a wildcard in the host, because the token would go to every host that matches.
 func checkGitHost(s string) error {
 	host, path, _ := strings.Cut(strings.ToLower(s), "/")
 	if checkHost(host) != nil || !strings.Contains(host, ".") || webPage.MatchString(host+"/"+path) {
@@ -21,12 +21,13 @@ func checkGitHost(s string) error {
 	}
 
 	if slices.Contains(sharedHosts, host) && strings.Trim(path, "/*.") == "" {
-		return fmt.Errorf("all public modules of %s would count as private: add your organisation, as in %[1]s/acme", host)
+		return fmt.Errorf("all public modules of %s would count as private: add your organisation, as in %[1]s/acme",
+			host)
 	}
 	return nil
 }
 
-// checkTokenFiles wants a file for each prefix. One is enough if all prefixes have the same host.
+// checkTokenFiles requires a file for each prefix. One is enough if all prefixes have the same host.
 func (p *Private) checkTokenFiles(files []string) error {
 	hosts := map[string]bool{}
 	for _, prefix := range p.GitHosts {
@@ -58,7 +59,8 @@ type Entry struct {
 	TokenName string // the name of its copy
 }
 
-// Entries returns an entry for each prefix. The answers must be valid.
+// Entries returns an entry for each prefix, for the template of the settings. The answers must be
+// valid.
 func (p Private) Entries() (all []Entry) {
 	for i, prefix := range p.GitHosts {
 		e := Entry{Match: prefix, TokenName: "git-token"}

@@ -17,7 +17,7 @@ import (
 
 // Machine is the machine on which a node is installed. [ThisMachine] returns the real one.
 type Machine struct {
-	*config.Account // of the service
+	*config.Account // the user of the service
 
 	Etc, Units, DataDir string
 	Template            string // the package's modmirror.yaml, which Install may replace
@@ -33,8 +33,8 @@ type Machine struct {
 
 // Cluster describes a running cluster.
 type Cluster struct {
-	Addresses []string // of the members
-	Policy    string   // the text in force
+	Addresses []string // internal addresses of the members
+	Policy    string   // text of the current policy
 }
 
 // Installed is the result of [Machine.Install].
@@ -87,7 +87,7 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 			"and copy the directory from there", d.path, hostOf(d.config.Cluster.Join[0]))
 	default:
 		done.First = true
-		done.Policy, err = m.found(ctx, d, others)
+		done.Policy, err = m.createCluster(ctx, d, others)
 	}
 	if err != nil {
 		return nil, err
@@ -112,14 +112,14 @@ func (m *Machine) Install(ctx context.Context, dir, host string, members ...stri
 	if err := m.start(ctx, d, done.First); err != nil {
 		return nil, err
 	}
-	return done, m.compare(ctx, d, done)
+	return done, m.compareWithCluster(ctx, d, done)
 }
 
 // identify returns the addresses of this machine and of the others. It adds them to the settings of
 // d, with the name of this node.
 func (m *Machine) identify(ctx context.Context, d *directory, host string, members []string,
 	done *Installed) (self string, others []string, err error) {
-	text, _ := readText(m.path(settingsName)) // missingFiles judges this file
+	text, _ := readText(m.path(settingsName)) // missingFiles reports a problem with this file
 	installed, _ := parseSettings(settingsName, text)
 
 	self, err = d.findAddress(ctx, host)
@@ -158,7 +158,8 @@ func (m *Machine) identify(ctx context.Context, d *directory, host string, membe
 // checkOtherFiles checks the files that the settings name outside /etc/modmirror.
 func (m *Machine) checkOtherFiles(ctx context.Context, d *directory) error {
 	for _, file := range d.config.Files() {
-		if strings.HasPrefix(file, etc) || strings.HasPrefix(file, "/run/credentials/") { // they exist at the start
+		// Install or systemd creates these files before the node starts.
+		if strings.HasPrefix(file, etc) || strings.HasPrefix(file, "/run/credentials/") {
 			continue
 		}
 
@@ -188,9 +189,9 @@ func (m *Machine) start(ctx context.Context, d *directory, isFirst bool) error {
 	return err
 }
 
-// compare adds the members of the running cluster to "join", and warns if its policy is not that of
-// d. It applies no policy, because an old copy of the directory would undo later rules.
-func (m *Machine) compare(ctx context.Context, d *directory, done *Installed) error {
+// compareWithCluster adds the members of the running cluster to "join", and warns if its policy is
+// not that of d. It applies no policy, because an old copy of the directory would undo later rules.
+func (m *Machine) compareWithCluster(ctx context.Context, d *directory, done *Installed) error {
 	cluster, err := m.Ask(ctx)
 	if err != nil {
 		return fmt.Errorf("the node runs, but its members and policy are not compared with %s; "+

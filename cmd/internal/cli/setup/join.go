@@ -22,13 +22,14 @@ func withJoin(text string, addresses []string) string {
 		return text
 	}
 
-	lines, top := slices.Collect(strings.Lines(text)), doc.Content[0].Content
+	lines := slices.Collect(strings.Lines(text))
+	top := doc.Content[0].Content // keys and values, alternating
 	at := slices.IndexFunc(top, func(n *yaml.Node) bool { return n.Value == "join" && n.Column == 1 })
-	if at < 0 || top[len(top)-1].Line > len(lines) { // YAML knows more kinds of line break
+	if at < 0 || top[len(top)-1].Line > len(lines) { // YAML also counts other line breaks than \n
 		return text
 	}
 
-	// Comments before the next setting belong to that one.
+	// Keep the comments above the next setting.
 	end := len(lines)
 	if at+2 < len(top) {
 		end = top[at+2].Line - 1
@@ -50,7 +51,7 @@ func isBlank(line string) bool {
 	return line == "" || line[0] == '#'
 }
 
-// addMachines adds the new ones of these addresses to "join", in memory.
+// addMachines adds the addresses that "join" lacks. It writes no file.
 func (d *directory) addMachines(addresses ...string) {
 	join := &d.config.Cluster.Join
 	for _, address := range addresses {
@@ -64,7 +65,7 @@ func (d *directory) addMachines(addresses ...string) {
 	}
 }
 
-// dropUnconfirmed removes the machines of --join again, which may be mistyped.
+// dropUnconfirmed removes the machines that only --join has named, because they may be mistyped.
 func (d *directory) dropUnconfirmed() {
 	if join := &d.config.Cluster.Join; len(*join) > d.known {
 		*join = (*join)[:d.known]

@@ -13,22 +13,22 @@ import (
 
 // question is one flag, and the prompt that asks for it. Both read an answer in the same way.
 type question struct {
-	flag     string
-	text     string // the flag's help and the prompt; `word` names the value
-	after    string // the question applies only if this flag has a value
-	required bool   // if it applies
+	flag      string
+	text      string // the flag's help and the prompt; `word` names the value
+	dependsOn string // the question applies only if this flag has a value
+	required  bool   // an answer is needed, if the question applies
 
 	value    *string // nil: the answer is a list
 	fallback string  // the default of value
-	yes, no  string  // the values that the words for yes and no stand for
+	yes, no  string  // the values to store if the operator answers "yes" or "no"
 
 	list    *[]string
 	split   func(string) []string // returns the items in one answer
-	keepsNo bool                  // a word for no is an item, which checkAll judges
+	keepsNo bool                  // an answer such as "none" stays in the list, and checkAll decides on it
 
 	isPath   bool                 // the answer names a file on this machine
-	check    func(string) error   // for the value, or for each item; may be nil
-	checkAll func([]string) error // for a list that is not empty; may be nil
+	check    func(string) error   // validates the value, or each item; may be nil
+	checkAll func([]string) error // validates a list that is not empty; may be nil
 }
 
 func meansNo(s string) bool { return config.MeansNo(s) || s == "-" || s == "0" || s == "[none]" }
@@ -45,8 +45,8 @@ func (q question) reset() {
 	}
 }
 
-// take sets the value to the meaning of a typed text, or adds its items to the list.
-func (q question) take(text string) {
+// setAnswer stores an answer of the operator. It sets the value, or adds items to the list.
+func (q question) setAnswer(text string) {
 	if q.value != nil {
 		*q.value = q.meaning(text)
 		return
@@ -133,7 +133,7 @@ func (f *answerFlag) Set(text string) error {
 	}
 
 	f.given[f.flag] = true
-	f.take(text)
+	f.setAnswer(text)
 	return nil
 }
 

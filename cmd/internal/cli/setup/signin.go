@@ -39,10 +39,12 @@ var ldapName = regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
 
 func checkClaim(s string) error {
 	name, value := cutClaim(s)
+	hasName := name != "" && !strings.ContainsAny(name, " !~,")
+	hasValue := value != "" && !strings.ContainsAny(value[:1], "=[")
 	isOneValue := ldapName.MatchString(value) || strings.HasSuffix(s, `"`+value+`"`)
 
 	switch {
-	case name == "" || value == "" || strings.ContainsAny(name, " !~,") || strings.ContainsAny(value[:1], "=["):
+	case !hasName || !hasValue:
 		return errors.New("want a claim and its value, such as groups=developers")
 	case strings.ContainsAny(strings.TrimRight(value, "="), ",;=") && !isOneValue:
 		return fmt.Errorf("want one value; to let in either of two, write %.100s=ONE,%.100s=OTHER; "+
@@ -53,8 +55,9 @@ func checkClaim(s string) error {
 	return nil
 }
 
-// Claims turns groups=developers into {"groups": "developers"}. If the readers are Google
-// Workspaces, each rule needs one of them, because a private account can have a company's address.
+// Claims turns groups=developers into {"groups": "developers"}. If all readers are chosen by their
+// Google Workspace (the claim hd), it adds that claim too. A private Google account can have a
+// company's email address.
 func (s SignIn) Claims(answer string) string {
 	var workspaces []string
 	for _, reader := range s.Readers {

@@ -47,14 +47,14 @@ func ThisMachine(template, actor string) (*Machine, error) {
 	return m, nil
 }
 
-// isServiceRunning includes a node that is still looking for its cluster.
+// isServiceRunning reports whether the node runs, even if it is still looking for its cluster.
 func isServiceRunning(ctx context.Context) bool {
 	state := config.ServiceProperty(ctx, "ActiveState")
 	return state != "inactive" && state != "failed"
 }
 
-// startService waits until the node serves. systemd alone does not: a node counts as started while
-// it still looks for its cluster.
+// startService starts the service, and waits until the node serves. systemctl returns earlier,
+// while the node may still be looking for its cluster.
 func startService(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
@@ -67,12 +67,14 @@ func startService(ctx context.Context) error {
 	}
 
 	state := "starting"
-	for ok := true; ok; ok = artifact.Sleep(ctx, 100*time.Millisecond) {
+	for {
 		active, status := config.ServiceProperty(ctx, "ActiveState"), config.ServiceProperty(ctx, "StatusText")
 		if active == "active" && status != "" && !strings.HasPrefix(status, "not ready") {
 			return nil
 		}
-		if state = cmp.Or(status, active, state); active == "failed" {
+
+		state = cmp.Or(status, active, state)
+		if active == "failed" || !artifact.Sleep(ctx, 100*time.Millisecond) {
 			break
 		}
 	}
@@ -92,7 +94,7 @@ func startTimers(ctx context.Context, names []string) error {
 	return nil
 }
 
-// askCluster asks the node of the service about its cluster. It outlasts an election.
+// askCluster asks the node of the service about its cluster. It retries long enough for an election.
 func askCluster(ctx context.Context) (Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

@@ -14,7 +14,7 @@ import (
 	"modmirror/cmd/internal/config"
 )
 
-// Each machine runs the backup and the drill, so they go on whichever machine is lost or replaced.
+// Every machine runs the backup and the drill, so both continue if a machine is lost or replaced.
 
 // job describes the two systemd units of the backup or the drill.
 type job struct{ Name, Description, Calendar, Needs, Place, Arguments string }
@@ -26,7 +26,8 @@ func (a *Answers) jobs() []job {
 		return nil
 	}
 
-	place, backup, drill := backupPlace(a.Backup), config.TimerJobs[0], config.TimerJobs[1]
+	place := backupPlace(a.Backup)
+	backup, drill := config.TimerJobs[0], config.TimerJobs[1]
 	keep := keptNights * max(3, len(a.Nodes)) // machines can share the disk, and one machine can grow to three
 	return []job{
 		{Name: backup, Description: "Nightly backup of modmirror", Calendar: "01:00", Place: place,
@@ -47,7 +48,7 @@ func backupPlace(answer string) string {
 	return "/backup"
 }
 
-// plainPath matches an absolute path that means the same in every line of a unit.
+// plainPath matches an absolute path that needs no quoting in a systemd unit.
 var plainPath = regexp.MustCompile(`^/[\pL\pN_./+-]+$`)
 
 func checkBackup(s string) error {
@@ -60,7 +61,8 @@ func checkBackup(s string) error {
 
 	for _, dir := range []string{"/tmp", "/var/tmp", "/run", "/dev", config.SystemUnit.DataDir} {
 		if strings.HasPrefix(path.Clean(s)+"/", dir+"/") {
-			return fmt.Errorf("a backup does not last in %s: name the place where another machine's disk is mounted", dir)
+			return fmt.Errorf("a backup does not last in %s: name the place where another machine's disk is mounted",
+				dir)
 		}
 	}
 	return nil
@@ -89,7 +91,7 @@ func (d *directory) readTimers() error {
 
 var placeInUnit = regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
 
-// backupWarnings says if this machine lacks a safe place for the backup.
+// backupWarnings returns a warning if this machine lacks a safe place for the backup.
 func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string {
 	m := placeInUnit.FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
 	if m == nil {

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// ConflictError means that a login would take other private modules from their source, or reveal
-// their names. The go command cannot choose a proxy by the path of a module.
+// ConflictError means that a login would harm private modules that the mirror does not serve. The
+// go command cannot choose a proxy by module path. It would no longer reach their source, or would
+// reveal their names.
 type ConflictError struct{ text string }
 
 func (e *ConflictError) Error() string { return e.text }
@@ -20,7 +21,8 @@ func conflict(format string, args ...any) error { return &ConflictError{fmt.Spri
 func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error {
 	getenv := m.Getenv
 	s.Direct = slices.DeleteFunc(s.Direct, func(p string) bool { // the user has removed it
-		return slices.Contains(patternsOf(s.Written["GONOPROXY"]), p) && !slices.Contains(patternsOf(have["GONOPROXY"]), p)
+		return slices.Contains(patternsOf(s.Written["GONOPROXY"]), p) &&
+			!slices.Contains(patternsOf(have["GONOPROXY"]), p)
 	})
 
 	proxies := cmp.Or(getenv("GOPROXY"), have["GOPROXY"], m.DefaultProxy)
@@ -28,54 +30,61 @@ func (s *State) protectOthers(l *Login, have map[string]string, m Machine) error
 		proxies = "direct"
 	}
 
-	inUse := l.leads(proxies)
-	if current := s.Find(""); inUse && current != nil && current.URL == l.URL { // a renewal moves no module
+	inUse := l.isFirstIn(proxies)
+	if current := s.Find(""); inUse && current != nil && current.URL == l.URL { // a renewal changes no source
 		return nil
 	}
 
-	// canStayAway reports whether the file can keep the modules of a pattern from the mirror.
-	canStayAway := func(pattern string) bool {
-		return !l.overlaps(pattern) && !excludes(getenv("GONOPROXY"), pattern) && !excludes(getenv("GONOSUMDB"), pattern)
+	// canBypass reports whether go env -w can make the modules of a pattern bypass the mirror.
+	canBypass := func(pattern string) bool {
+		return !l.overlaps(pattern) && !excludes(getenv("GONOPROXY"), pattern) &&
+			!excludes(getenv("GONOSUMDB"), pattern)
 	}
 
-	stranded := l.stranded(have, getenv)
+	elsewhere := l.privateElsewhere(have, getenv)
 	for _, other := range s.Logins {
-		if exposed := slices.DeleteFunc(l.beyond(other.Private), canStayAway); len(exposed) > 0 && other.URL != l.URL {
+		exposed := slices.DeleteFunc(l.notPrivate(other.Private), canBypass)
+		if len(exposed) > 0 && other.URL != l.URL {
 			return conflict("%s would get the private names %s of your other mirror: run modmirror logout %s first",
 				l.URL, strings.Join(exposed, ","), other.URL)
 		}
-		stranded = other.beyond(stranded)
+		elsewhere = other.notPrivate(elsewhere)
 	}
 
 	sources := s.otherSources(l, proxies)
-	if inUse || len(stranded) == 0 || len(sources) == 0 {
+	if inUse || len(elsewhere) == 0 || len(sources) == 0 {
 		return nil
 	}
-	if sources[0] == "direct" && len(slices.DeleteFunc(slices.Clone(stranded), canStayAway)) == 0 {
-		s.Direct = union(s.Direct, stranded)
+	if sources[0] == "direct" && len(slices.DeleteFunc(slices.Clone(elsewhere), canBypass)) == 0 {
+		s.Direct = union(s.Direct, elsewhere)
 		return nil
 	}
 
 	return conflict("GONOSUMDB or GOPRIVATE has %s, whose modules come from %s. The mirror does not serve all of them, "+
 		"and would ask its upstream for their names. Ask its operator to serve them, or remove patterns that you do not "+
 		"need. If each proxy may see the other's names, put `%s,` in front of GOPROXY. Then log in again",
-		strings.Join(stranded, ","), strings.Join(sources, " or "), l.URL)
+		strings.Join(elsewhere, ","), strings.Join(sources, " or "), l.URL)
 }
 
-// stranded returns the patterns of private modules that come through GOPROXY, and not from the mirror.
-// A module in GONOSUMDB is private, unless the pattern merely turns all verification off.
-func (l *Login) stranded(file map[string]string, getenv func(string) string) []string {
+// privateElsewhere returns the patterns of private modules that come through GOPROXY, and not from
+// the mirror. A module in GONOSUMDB is private, unless the pattern merely turns all verification
+// off.
+func (l *Login) privateElsewhere(file map[string]string, getenv func(string) string) []string {
 	list := func(name string) []string {
 		return patternsOf(cmp.Or(getenv(name), file[name], getenv("GOPRIVATE"), file["GOPRIVATE"]))
 	}
-	return slices.DeleteFunc(l.beyond(list("GONOSUMDB")), func(p string) bool { return p == "*" || covers(list("GONOPROXY"), p) })
+	return slices.DeleteFunc(l.notPrivate(list("GONOSUMDB")), func(p string) bool {
+		return p == "*" || covers(list("GONOPROXY"), p)
+	})
 }
 
-// otherSources returns the entries of a value of GOPROXY that are no mirror with a login.
+// otherSources returns the entries of a GOPROXY list, except "off" and the mirrors with a login.
 func (s *State) otherSources(l *Login, list string) (sources []string) {
 	for _, proxy := range proxiesOf(list) {
 		proxy = withoutUser(proxy)
-		hasLogin := l.is(proxy) || slices.ContainsFunc(s.Logins, func(other Login) bool { return other.is(proxy) })
+		hasLogin := l.isEntry(proxy) || slices.ContainsFunc(s.Logins, func(other Login) bool {
+			return other.isEntry(proxy)
+		})
 		if proxy != "off" && !hasLogin {
 			sources = append(sources, proxy)
 		}

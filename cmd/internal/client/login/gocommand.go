@@ -20,7 +20,7 @@ type Go struct {
 	Version string `json:"GOVERSION"`
 	File    string `json:"GOENV"` // the file of go env -w
 
-	DefaultProxy string // of a user without settings
+	DefaultProxy string // the GOPROXY of a user without settings
 }
 
 // FindGo asks the go command in PATH about itself.
@@ -30,17 +30,23 @@ func FindGo(ctx context.Context) (Go, error) {
 	if errors.Is(err, exec.ErrNotFound) {
 		return g, errors.New("there is no go command in PATH: install Go first")
 	}
-	if err == nil {
-		err = json.Unmarshal(out, &g)
+	if err != nil {
+		return g, err
 	}
-	if err == nil {
-		out, err = runGo(ctx, []string{"GOENV=off"}, "env", "GOPROXY")
-		g.DefaultProxy = strings.TrimSpace(string(out))
+	if err := json.Unmarshal(out, &g); err != nil {
+		return g, err
 	}
-	if err == nil && (g.File == "" || g.File == "off") {
-		err = errors.New("the go command keeps no settings here: unset GOENV=off, and set HOME")
+
+	out, err = runGo(ctx, []string{"GOENV=off"}, "env", "GOPROXY")
+	if err != nil {
+		return g, err
 	}
-	return g, err
+	g.DefaultProxy = strings.TrimSpace(string(out))
+
+	if g.File == "" || g.File == "off" {
+		return g, errors.New("the go command keeps no settings here: unset GOENV=off, and set HOME")
+	}
+	return g, nil
 }
 
 // runGo runs the go command outside any module, and without the environment variables that would

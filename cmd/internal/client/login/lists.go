@@ -13,7 +13,8 @@ import (
 // split returns the trimmed, non-empty elements of a list.
 func split(list, separator string) (elements []string) {
 	for e := range strings.SplitSeq(list, separator) {
-		if e = strings.TrimSpace(e); e != "" {
+		e = strings.TrimSpace(e)
+		if e != "" {
 			elements = append(elements, e)
 		}
 	}
@@ -36,8 +37,8 @@ func covers(patterns []string, pattern string) bool {
 	return module.MatchPrefixPatterns(strings.Join(patterns, ","), strings.TrimSuffix(pattern, "/")+"/*")
 }
 
-// excludes reports whether the value of an environment variable keeps a pattern out of its list,
-// whatever the file says.
+// excludes reports whether an environment variable such as GONOPROXY is set, and does not cover
+// pattern. The variable overrides go env -w, so a login cannot add the pattern.
 func excludes(variable, pattern string) bool {
 	return variable != "" && !covers(patternsOf(variable), pattern)
 }
@@ -45,9 +46,9 @@ func excludes(variable, pattern string) bool {
 // Serves reports whether all modules of a GOPRIVATE pattern are private modules that the mirror serves.
 func (l *Login) Serves(pattern string) bool { return covers(l.Served, pattern) }
 
-// beyond returns the patterns that match modules whose names the mirror would pass on. A mirror
-// with the entry host/*/* also keeps the shorter paths of that host to itself.
-func (l *Login) beyond(patterns []string) []string {
+// notPrivate returns the patterns with modules that are not private at the mirror. The mirror would
+// send their names to its upstream. An entry host/*/* also hides the shorter paths of that host.
+func (l *Login) notPrivate(patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), func(p string) bool {
 		return covers(l.Private, strings.TrimSuffix(p, "/")+"/*/*/*")
 	})
@@ -65,18 +66,18 @@ func (l *Login) overlaps(pattern string) bool {
 // proxiesOf returns the entries of a value of GOPROXY.
 func proxiesOf(list string) []string { return split(strings.ReplaceAll(list, "|", ","), ",") }
 
-// is reports whether an entry of GOPROXY is the mirror.
-func (l *Login) is(proxy string) bool {
+// isEntry reports whether an entry of GOPROXY is the mirror.
+func (l *Login) isEntry(proxy string) bool {
 	address, err := ParseURL(proxy)
 	return err == nil && strings.TrimSuffix(address, "/uncompressed") == l.URL
 }
 
 // isIn reports whether a value of GOPROXY has the mirror.
-func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(list), l.is) }
+func (l *Login) isIn(list string) bool { return slices.ContainsFunc(proxiesOf(list), l.isEntry) }
 
-// leads reports whether a value of GOPROXY begins with the mirror. An entry with a password does not
-// count, because the go command would send that in place of the token.
-func (l *Login) leads(list string) bool { return slices.IndexFunc(proxiesOf(list), l.is) == 0 }
+// isFirstIn reports whether a value of GOPROXY begins with the mirror. An entry with a password
+// does not count, because the go command would send that in place of the token.
+func (l *Login) isFirstIn(list string) bool { return slices.IndexFunc(proxiesOf(list), l.isEntry) == 0 }
 
 // withoutUser returns an entry of GOPROXY without its credential.
 func withoutUser(proxy string) string {

@@ -40,10 +40,10 @@ type Login struct {
 	Private []string `json:"private,omitempty"` // patterns of the private modules that it serves
 	Served  []string `json:"served,omitempty"`  // the parts of Private in which no module is refused
 
-	NetrcFile string `json:"netrcFile,omitempty"` // the file with the token; "": that of [NetrcFile]
+	NetrcFile string `json:"netrcFile,omitempty"` // the file with the token; "": the result of [NetrcFile]
 }
 
-// State is the content of the file.
+// State is the content of logins.json.
 type State struct {
 	Logins   []Login           `json:"logins"`   // the last one is current
 	Original map[string]string `json:"original"` // the go command's settings without any login
@@ -52,7 +52,8 @@ type State struct {
 	// Inherited has the patterns of the environment variable GOPRIVATE at all logins so far. A
 	// renewal may run in a shell that lacks the variable.
 	Inherited []string `json:"inherited,omitempty"`
-	// Direct has patterns of private modules that GOPROXY led to their repositories before the login.
+	// Direct has the patterns of private modules that came from their repositories before the
+	// login, through the entry "direct" of GOPROXY.
 	Direct []string `json:"direct,omitempty"`
 	// Created has the netrc files that did not exist before a login.
 	Created []string `json:"created,omitempty"`
@@ -103,7 +104,8 @@ func (s *State) Save() error {
 	return writePrivate(file, append(b, '\n'))
 }
 
-// writePrivate replaces a file with one that only the user can read. A symbolic link stays.
+// writePrivate replaces a file with one that only the user can read. If the file is a symbolic
+// link, it replaces the target.
 func writePrivate(file string, data []byte) error {
 	if target, err := filepath.EvalSymlinks(file); err == nil {
 		file = target
@@ -149,13 +151,14 @@ func (s *State) Remove(url string) *Login {
 
 // ParseURL returns the canonical form of a mirror's address. The default scheme is https.
 func ParseURL(address string) (string, error) {
-	if address = strings.TrimSpace(address); !strings.Contains(address, "://") {
+	address = strings.TrimSpace(address)
+	if !strings.Contains(address, "://") {
 		address = "https://" + address
 	}
 
 	u, err := url.Parse(address)
-	if err != nil || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "" ||
-		strings.ContainsAny(address, ",| ") {
+	isPlain := err == nil && u.User == nil && u.RawQuery == "" && u.Fragment == ""
+	if !isPlain || u.Hostname() == "" || strings.ContainsAny(address, ",| ") {
 		return "", errors.New("want the address of one mirror, such as https://goproxy.example.com")
 	}
 

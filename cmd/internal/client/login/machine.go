@@ -14,14 +14,17 @@ type Machine struct {
 	Getenv func(string) string
 }
 
-// FindMachine describes this machine. If needsHelper is set, a program that GOAUTH cannot name is an error.
+// FindMachine describes this machine. With needsHelper, it fails if GOAUTH cannot express the path
+// of this program.
 func FindMachine(ctx context.Context, needsHelper bool) (m Machine, err error) {
 	m.Getenv = os.Getenv
-	if m.Go, err = FindGo(ctx); err != nil || !m.HasGOAUTH() {
+	m.Go, err = FindGo(ctx)
+	if err != nil || !m.HasGOAUTH() {
 		return m, err
 	}
 
-	if m.Helper, err = Helper(); err != nil && needsHelper {
+	m.Helper, err = Helper()
+	if err != nil && needsHelper {
 		return m, err
 	}
 	return m, nil
@@ -38,7 +41,7 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 		return nil, err
 	}
 
-	// The old entry goes last, so that a running build always finds a token.
+	// The old netrc entry is removed last, so that a running build always finds a token.
 	old := s.Remove(l.URL)
 	if l.Netrc {
 		if err := s.setNetrc(l, m.HasGOAUTH()); err != nil {
@@ -48,8 +51,9 @@ func (m Machine) LogIn(ctx context.Context, s *State, l *Login) ([]Change, error
 
 	s.Logins = append(s.Logins, *l)
 	changes, err := m.apply(ctx, s, have)
+	isSameEntry := old != nil && old.Netrc && l.Netrc && old.Token == l.Token
 	switch {
-	case old != nil && old.Netrc && l.Netrc && old.Token == l.Token: // both are one entry
+	case isSameEntry:
 		return changes, err
 	case err != nil:
 		return nil, errors.Join(err, s.unsetNetrc(l))

@@ -58,7 +58,8 @@ func (l *Login) Ask(ctx context.Context, path string, request, response any) err
 
 	resp, err := client.Do(req)
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE", l.URL, e.Err)
+		return fmt.Errorf("the certificate of %s is not trusted: %w; install your company's CA certificate, or set SSL_CERT_FILE",
+			l.URL, e.Err)
 	}
 	if err != nil {
 		return fmt.Errorf("no mirror answers at %s: %w", l.URL, err)
@@ -100,7 +101,8 @@ func (l *Login) Configure(ctx context.Context) (check string, err error) {
 	return setup.Check, err
 }
 
-// HasMade reports whether the token of next was made with that of l, and so ends with it.
+// HasMade reports whether the token of next was made with the token of l, directly or through other
+// tokens. Revoking l then revokes next too.
 func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 	var me struct{ ID string }
 	if err := l.Ask(ctx, "/v1/me", nil, &me); Status(err) == http.StatusUnauthorized {
@@ -117,13 +119,15 @@ func (l *Login) HasMade(ctx context.Context, next *Login) (bool, error) {
 
 	parents, id := map[string]string{}, ""
 	for _, t := range all {
-		if parents[t.ID] = t.Parent; t.Current {
+		parents[t.ID] = t.Parent
+		if t.Current {
 			id = t.ID
 		}
 	}
 
 	for range all {
-		if id = parents[id]; id == me.ID {
+		id = parents[id]
+		if id == me.ID {
 			return true, nil
 		}
 	}

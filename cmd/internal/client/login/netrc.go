@@ -32,9 +32,11 @@ func exists(file string) bool {
 	return err == nil
 }
 
-// setNetrc puts an entry for l at the top of the file, where it wins. Older entries of the host stay
-// for the time after the logout. With withPath, the entry of a mirror below a path prefix names that
-// path, which Go reads from 1.24 on. The host's other services then keep their credential.
+// setNetrc puts an entry for l at the top of the netrc file, because the first match counts. Older
+// entries of the host stay, and apply again after the logout.
+//
+// If withPath is set, the entry includes the mirror's path prefix, which Go reads from 1.24 on. The
+// host's other services then keep their credential.
 func (s *State) setNetrc(l *Login, withPath bool) (err error) {
 	if l.NetrcFile, err = NetrcFile(); err != nil {
 		return err
@@ -60,7 +62,8 @@ func (s *State) setNetrc(l *Login, withPath bool) (err error) {
 	})
 }
 
-// unsetNetrc removes the entry that setNetrc wrote, unless the user has changed its password. l may be nil.
+// unsetNetrc removes the entry that setNetrc wrote, unless the user has changed its password. l may
+// be nil.
 func (s *State) unsetNetrc(l *Login) (err error) {
 	if l == nil || !l.Netrc {
 		return nil
@@ -90,7 +93,7 @@ func editNetrc(file string, edit func(text string) string) error {
 
 	old, err := textfile.Decode(b)
 	if err != nil {
-		old = string(b) // in another encoding, such as Latin-1: its bytes stay
+		old = string(b) // another encoding, such as Latin-1: keep the bytes as they are
 	}
 
 	if text := edit(old); text != old {
@@ -105,7 +108,7 @@ var netrcElement = regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
 	`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
 	`(?:login|password|account)\s+\S+|\S+`)
 
-// withoutPassword returns text without the entries that have a password.
+// withoutPassword returns text without the entries that have this password.
 func withoutPassword(text, password string) string {
 	return netrcElement.ReplaceAllStringFunc(text, func(element string) string {
 		m := netrcElement.FindStringSubmatch(element)

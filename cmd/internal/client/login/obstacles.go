@@ -9,10 +9,11 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// bypasses returns the first pattern of a list that matches private modules of the mirror.
-func (l *Login) bypasses(list string) string {
+// bypassingPattern returns the first pattern of a list that matches private modules of the mirror.
+func (l *Login) bypassingPattern(list string) string {
 	for _, p := range split(list, ",") {
-		if l.Serves(p) || slices.ContainsFunc(l.Private, func(served string) bool { return module.MatchPrefixPatterns(p, served) }) {
+		if l.Serves(p) ||
+			slices.ContainsFunc(l.Private, func(served string) bool { return module.MatchPrefixPatterns(p, served) }) {
 			return p
 		}
 	}
@@ -31,17 +32,18 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 		}
 	}
 
-	overrides("GOPROXY", !l.leads(getenv("GOPROXY")))
+	overrides("GOPROXY", !l.isFirstIn(getenv("GOPROXY")))
 	overrides("GOSUMDB", l.GOSUMDB != "" && getenv("GOSUMDB") != l.GOSUMDB)
 	if len(problems) == 0 && l.GOSUMDB != "" && s.Written["GOSUMDB"] != l.GOSUMDB {
-		problems = append(problems, "the mirror's checksum database is not in use, because it would get other private names: "+
-			"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+where+", and log in again")
+		problems = append(problems,
+			"the mirror's checksum database is not in use, because it would get other private names: "+
+				"add the patterns of `go env GONOPROXY` to GONOSUMDB in "+where+", and log in again")
 	}
 	if len(problems) > 0 { // the patterns are not final yet
 		return problems
 	}
 
-	// The variable may have the credentials of other hosts, so it must not just go.
+	// GOAUTH may provide the credentials of other hosts, so advise to extend it, not to remove it.
 	own, _, _ := strings.Cut(cmp.Or(s.Written["GOAUTH"], "netrc"), ";")
 	hasToken := func(entry string) bool {
 		return isHelper(entry) || l.Netrc && entry == "netrc" || !l.Netrc && entry == own
@@ -71,11 +73,11 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 	}
 
 	list, source, todo := effective("GONOPROXY")
-	if p := l.bypasses(list); p != "" {
+	if p := l.bypassingPattern(list); p != "" {
 		problems = append(problems, fmt.Sprintf("%s has %s, so these modules bypass the mirror: %s", source, p, todo))
 	}
 	list, source, todo = effective("GONOSUMDB")
-	if p := l.bypasses(list); p != "" && l.GOSUMDB != "" {
+	if p := l.bypassingPattern(list); p != "" && l.GOSUMDB != "" {
 		problems = append(problems, fmt.Sprintf("%s has %s, so these modules are not verified: %s", source, p, todo))
 	}
 
@@ -87,7 +89,8 @@ func (s *State) Obstacles(getenv func(string) string) (problems []string) {
 	return problems
 }
 
-// Leftovers returns the patterns that stay in force, because the mirror does not serve their modules.
+// Leftovers returns notes about the settings that remain after a login, such as the patterns of
+// modules that the mirror does not serve.
 func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 	l := s.Find("")
 	for _, name := range []string{"GOPRIVATE", "GONOPROXY", "GONOSUMDB"} {
@@ -96,34 +99,40 @@ func (s *State) Leftovers(getenv func(string) string) (notes []string) {
 			where = "the environment variable " + name
 		}
 		patterns := split(cmp.Or(getenv(name), s.Written[name]), ",")
-		patterns = slices.DeleteFunc(patterns, func(p string) bool { return p == "none" || l.bypasses(p) != "" })
+		patterns = slices.DeleteFunc(patterns, func(p string) bool {
+			return p == "none" || l.bypassingPattern(p) != ""
+		})
 		if len(patterns) > 0 {
-			notes = append(notes, fmt.Sprintf("%s still has %s. Keep that only for private modules that the mirror does not serve.",
-				where, strings.Join(patterns, ",")))
+			notes = append(notes,
+				fmt.Sprintf("%s still has %s. Keep that only for private modules that the mirror does not serve.",
+					where, strings.Join(patterns, ",")))
 		}
 	}
 
 	proxies := cmp.Or(getenv("GOPROXY"), s.Written["GOPROXY"])
-	if later := without(s.otherSources(l, proxies), []string{"direct"}); l.leads(proxies) && len(later) > 0 {
-		notes = append(notes, fmt.Sprintf("GOPROXY also has %s. That gets the private names that the mirror does not find, "+
-			"and after a | also those that it refuses. Remove it unless you trust it.", strings.Join(later, " and ")))
+	if later := without(s.otherSources(l, proxies), []string{"direct"}); l.isFirstIn(proxies) && len(later) > 0 {
+		notes = append(notes,
+			fmt.Sprintf("GOPROXY also has %s. That gets the private names that the mirror does not find, "+
+				"and after a | also those that it refuses. Remove it unless you trust it.", strings.Join(later, " and ")))
 	}
 
 	for _, other := range s.Logins {
-		if beyond := l.beyond(other.Private); len(beyond) > 0 && !other.isIn(proxies) {
+		if patterns := l.notPrivate(other.Private); len(patterns) > 0 && !other.isIn(proxies) {
 			notes = append(notes, fmt.Sprintf("The go command uses one mirror at a time, so %s now comes from its "+
-				"repositories. To switch back, run modmirror login %s.", strings.Join(beyond, ","), other.URL))
+				"repositories. To switch back, run modmirror login %s.", strings.Join(patterns, ","), other.URL))
 		}
 	}
 
 	for _, name := range []string{"GONOPROXY", "GONOSUMDB"} {
 		if s.Original[name] == "" && s.Written[name] != "" {
-			notes = append(notes, name+" no longer follows GOPRIVATE. If you change GOPRIVATE, run modmirror login again.")
+			notes = append(notes,
+				name+" no longer follows GOPRIVATE. If you change GOPRIVATE, run modmirror login again.")
 		}
 	}
 
 	if cmp.Or(getenv("GOSUMDB"), s.Written["GOSUMDB"]) == "off" {
-		notes = append(notes, "GOSUMDB is off, so the go command verifies no new module. The mirror answers lookups: unset it.")
+		notes = append(notes,
+			"GOSUMDB is off, so the go command verifies no new module. The mirror answers lookups: unset it.")
 	}
 	return notes
 }

@@ -8,6 +8,15 @@ import (
 	"strings"
 )
 
+// This file computes the settings of the go command. Each login and logout starts again from the
+// user's own settings (State.Original), and derives the new ones (State.Written). For a mirror that
+// serves git.example.com and has no own checksum database:
+//
+//	Original  GOPRIVATE=git.example.com,other.example
+//	Written   GOPRIVATE=other.example
+//	          GONOSUMDB=other.example,git.example.com
+//	          GOPROXY=https://goproxy.example.com
+
 // variables are the settings of the go command that a login changes.
 var variables = []string{"GOPROXY", "GOSUMDB", "GOAUTH", "GOPRIVATE", "GONOPROXY", "GONOSUMDB"}
 
@@ -28,13 +37,16 @@ func (s *State) Plan(have map[string]string, m Machine) (changes []Change) {
 	for _, name := range variables {
 		original[name] = s.originalOf(name, have[name])
 	}
-	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"] // perhaps for the patterns of another shell
+
+	// An earlier login may have kept GOPROXY because of variables that this shell lacks.
+	keptProxies := s.Written["GOPROXY"] == original["GOPROXY"]
 	s.Original, s.Written = original, maps.Clone(original)
 
 	if l := s.Find(""); l != nil {
-		// Later entries of GOPROXY get the names that the mirror lacks, so they stay only if they are needed.
-		isNeeded := keptProxies || len(l.stranded(original, m.Getenv)) > 0
-		if !l.leads(original["GOPROXY"]) || !isNeeded {
+		// Later entries of GOPROXY get the names that the mirror lacks, so they stay only if they
+		// are needed.
+		isNeeded := keptProxies || len(l.privateElsewhere(original, m.Getenv)) > 0
+		if !l.isFirstIn(original["GOPROXY"]) || !isNeeded {
 			s.Written["GOPROXY"] = l.URL
 		}
 
@@ -76,8 +88,9 @@ func (s *State) originalOf(name, have string) string {
 	return strings.Join(union(patternsOf(have), removed), ",")
 }
 
-// inherit adds the patterns of the environment to s.Inherited. It forgets those that the user has
-// narrowed, or was told to narrow, because they would turn verification off.
+// inherit adds the patterns of the environment variable GOPRIVATE to s.Inherited. It drops old
+// patterns that the user has narrowed, or was told to narrow, because they would turn verification
+// off.
 func (s *State) inherit(l *Login, patterns []string) {
 	s.Inherited = union(slices.DeleteFunc(s.Inherited, func(old string) bool {
 		isNarrowed := slices.ContainsFunc(patterns, func(p string) bool { return covers([]string{old}, p) })
@@ -91,7 +104,7 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 
 	// If the environment names other servers, these must not get the names of the mirror's modules.
 	proxies := cmp.Or(getenv("GOPROXY"), want["GOPROXY"])
-	if !l.leads(proxies) {
+	if !l.isFirstIn(proxies) {
 		l.Served, l.GOSUMDB = nil, ""
 	}
 	if cmp.Or(getenv("GOSUMDB"), l.GOSUMDB) != l.GOSUMDB {
@@ -101,22 +114,23 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 	// With GOSUMDB=off or another database, a private module may be in GONOPROXY alone.
 	var unchecked []string
 	if former := want["GOSUMDB"]; l.GOSUMDB != "" && former != "" && former != l.GOSUMDB {
-		unchecked = l.beyond(patternsOf(cmp.Or(getenv("GONOPROXY"), want["GONOPROXY"], getenv("GOPRIVATE"), want["GOPRIVATE"])))
+		unchecked = l.notPrivate(patternsOf(cmp.Or(getenv("GONOPROXY"), want["GONOPROXY"],
+			getenv("GOPRIVATE"), want["GOPRIVATE"])))
 	}
 	if slices.ContainsFunc(unchecked, func(p string) bool { return excludes(getenv("GONOSUMDB"), p) }) {
 		l.GOSUMDB = ""
 	}
 	want["GOSUMDB"] = cmp.Or(l.GOSUMDB, want["GOSUMDB"])
 
-	direct := l.beyond(s.Direct)
+	direct := l.notPrivate(s.Direct)
 	for _, other := range s.Logins {
-		unchecked = union(unchecked, l.beyond(other.Private))
+		unchecked = union(unchecked, l.notPrivate(other.Private))
 		if !other.isIn(proxies) {
-			direct = union(direct, l.beyond(other.Private))
+			direct = union(direct, l.notPrivate(other.Private))
 		}
 	}
 
-	if l.GOSUMDB == "" { // the public checksum database does not know them
+	if l.GOSUMDB == "" { // the public checksum database does not know the mirror's private modules
 		unchecked = union(unchecked, l.Private)
 	}
 
@@ -127,8 +141,9 @@ func (s *State) planSources(l Login, getenv func(string) string) {
 	s.planList(&l, "GONOSUMDB", unchecked)
 }
 
-// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and adds others. An empty list
-// stands for GOPRIVATE. A list in the file hides that, also if GOPRIVATE is in the environment.
+// planList removes the mirror's patterns from GONOPROXY or GONOSUMDB, and adds the patterns in add.
+// While such a setting is empty, the go command uses GOPRIVATE instead. A new list must therefore
+// repeat the patterns of GOPRIVATE, also those from the environment.
 func (s *State) planList(l *Login, name string, add []string) {
 	private := union(patternsOf(s.Written["GOPRIVATE"]), s.Inherited)
 	list := patternsOf(s.Original[name])
@@ -147,7 +162,8 @@ func (s *State) planList(l *Login, name string, add []string) {
 	s.Written[name] = strings.Join(list, ",")
 }
 
-// planAuth sets GOAUTH in s.Written. It replaces its default, netrc, and its first entry wins.
+// planAuth sets GOAUTH in s.Written. A value replaces the default, netrc, so it must repeat that
+// entry. The helper comes first, because the first entry takes precedence.
 func (s *State) planAuth(helper string) {
 	entries := without(split(cmp.Or(s.Original["GOAUTH"], "netrc"), ";"), []string{"off"})
 	readsNetrc := slices.Contains(entries, "netrc")

@@ -17,16 +17,16 @@ import (
 
 // SignIn describes how [Login.SignIn] asks the user.
 type SignIn struct {
-	Lifetime time.Duration          // of the token; 0: the mirror's default
+	Lifetime time.Duration          // lifetime of the token; 0: the mirror's default
 	Browser  func(url string) error // opens a page on this machine; nil: the user types a code
-	Out      io.Writer              // for instructions
+	Out      io.Writer              // gets the instructions for the user
 }
 
 // SignIn gets a new personal token for l by the mirror's device flow. It blocks until the user has
 // decided in a browser, or the code has expired.
 //
-// A browser on this machine comes back to a loopback port with a proof, without which the mirror
-// gives no token. So a stranger gains nothing by sending such a link to a victim.
+// If SignIn opens a browser, the mirror redirects it to a loopback port with a proof. The mirror
+// gives no token without that proof, so an attacker gains nothing by sending the link to a victim.
 func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 	host, _ := os.Hostname()
 	start := map[string]any{"label": cmp.Or(host, "laptop"), "lifetime": int64(o.Lifetime / time.Second),
@@ -34,8 +34,9 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 
 	proofs := make(chan string, 4)
 	if o.Browser != nil {
-		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil { // the code works without it
-			defer receiveProofs(ln, proofs)()
+		if ln, err := net.Listen("tcp", "127.0.0.1:0"); err == nil { // without a port, the user types the code
+			stop := receiveProofs(ln, proofs)
+			defer stop()
 			start["port"] = ln.Addr().(*net.TCPAddr).Port
 		}
 	}
@@ -53,7 +54,8 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 	}
 
 	link := started.URLComplete
-	if (strings.HasPrefix(link, "https://") || strings.HasPrefix(link, "http://")) && o.Browser != nil && o.Browser(link) == nil {
+	isWebLink := strings.HasPrefix(link, "https://") || strings.HasPrefix(link, "http://")
+	if isWebLink && o.Browser != nil && o.Browser(link) == nil {
 		fmt.Fprint(o.Out, "Confirm the login in your browser. If none opens, go to")
 	} else {
 		fmt.Fprint(o.Out, "In a browser on any machine, go to")
@@ -68,13 +70,17 @@ func (l *Login) SignIn(ctx context.Context, o SignIn) error {
 var errExpired = errors.New("the code has expired: run modmirror login again")
 
 // poll asks the mirror for the decision. It goes on while the mirror is unavailable.
-func (l *Login) poll(ctx context.Context, code string, interval time.Duration, proofs <-chan string, out io.Writer) error {
-	request, reported := map[string]string{"deviceCode": code}, ""
+func (l *Login) poll(ctx context.Context, code string, interval time.Duration,
+	proofs <-chan string, out io.Writer) error {
+	request := map[string]string{"deviceCode": code}
+	reported := "" // the last error that the user has seen
+
 	for {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case request["proof"] = <-proofs:
+		case proof := <-proofs:
+			request["proof"] = proof
 		case <-time.After(interval):
 		}
 
@@ -96,7 +102,8 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration, p
 				return fmt.Errorf("%s sent a malformed token", l.URL)
 			}
 			if l.Admin && !polled.Admin {
-				fmt.Fprintln(out, "The token has no admin role. Only an admin can give it, in a browser at this machine's address.")
+				fmt.Fprintln(out,
+					"The token has no admin role. Only an admin can give it, in a browser at this machine's address.")
 			}
 			l.Token = polled.Token
 			return nil
@@ -108,7 +115,8 @@ func (l *Login) poll(ctx context.Context, code string, interval time.Duration, p
 	}
 }
 
-// receiveProofs answers the browser that the mirror sends back, until stop is called.
+// receiveProofs serves the loopback page to which the mirror redirects the browser, until the
+// caller calls stop.
 func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 	server := &http.Server{ReadHeaderTimeout: 10 * time.Second}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -121,7 +129,8 @@ func receiveProofs(ln net.Listener, proofs chan<- string) (stop func()) {
 		const text = "modmirror login has your answer. Close this tab, and go back to the terminal.\n"
 		w.Header().Set("Content-Length", fmt.Sprint(len(text)))
 		fmt.Fprint(w, text)
-		_ = http.NewResponseController(w).Flush() // before the proof ends the login, and this server
+		_ = http.NewResponseController(w).Flush() // the proof ends the login, which closes this server
+
 		select {
 		case proofs <- proof:
 		default:

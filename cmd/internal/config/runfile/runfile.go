@@ -57,9 +57,9 @@ type Place struct {
 var Places = func() []Place {
 	own := fmt.Sprintf("modmirror-%d", os.Geteuid())
 	return []Place{
-		{"/run/modmirror", true}, // of the systemd unit
+		{"/run/modmirror", true}, // the directory of the systemd unit
 		{filepath.Join(os.TempDir(), own), false},
-		{filepath.Join(os.TempDir(), "modmirror-0"), false}, // of root
+		{filepath.Join(os.TempDir(), "modmirror-0"), false}, // root's directory
 		{SystemDataDir, true},                               // for a systemd unit without a directory in /run
 	}
 }
@@ -82,9 +82,16 @@ func FromHere(addr string) string {
 // SamePort reports whether two addresses, or URLs, are the same port of this machine.
 func SamePort(a, b string) bool {
 	a, b = withoutScheme(a), withoutScheme(b)
+	if a == b && a != "" {
+		return true
+	}
+
 	_, portA, errA := net.SplitHostPort(a)
 	_, portB, errB := net.SplitHostPort(b)
-	return a == b && a != "" || errA == nil && errB == nil && portA == portB && IsLoopback(a) && IsLoopback(b)
+	if errA != nil || errB != nil {
+		return false
+	}
+	return portA == portB && IsLoopback(a) && IsLoopback(b)
 }
 
 func withoutScheme(url string) string {
@@ -111,7 +118,8 @@ type lockedFile struct {
 func (a *lockedFiles) remove() {
 	for _, f := range a.files {
 		here, err := os.Lstat(f.path)
-		if mine, statErr := f.Stat(); err == nil && statErr == nil && os.SameFile(here, mine) { // a newer process may have replaced it
+		mine, statErr := f.Stat()
+		if err == nil && statErr == nil && os.SameFile(here, mine) { // a newer process may have replaced the file
 			_ = os.Remove(f.path)
 		}
 		_ = f.Close()
@@ -171,6 +179,7 @@ func files(dir string) []string {
 
 var errNotRunning = errors.New("its node is not running")
 
+// read reads the run file of a running node. For trusted, see [Place].
 func read(path string, trusted bool) (r Node, err error) {
 	dir, err := os.Stat(filepath.Dir(path))
 	if err != nil {
@@ -186,7 +195,9 @@ func read(path string, trusted bool) (r Node, err error) {
 	if err != nil {
 		return r, err
 	}
-	if !info.Mode().IsRegular() || !isTrustedFile(info) && !(trusted && sameOwner(info, dir)) || !trusted && !isTrustedFile(dir) {
+	trustsFile := isTrustedFile(info) || trusted && sameOwner(info, dir)
+	trustsDir := trusted || isTrustedFile(dir)
+	if !info.Mode().IsRegular() || !trustsFile || !trustsDir {
 		return r, fmt.Errorf("%s belongs to another user", path)
 	}
 	if !isLocked(f) {
@@ -254,16 +265,18 @@ func Find(dir, usualDir string, usual func(Node) bool) (*Node, error) {
 	return nil, errors.New(Several(all))
 }
 
-// ErrStopped keeps a command for the stopped node in dir from reaching another node. It returns an
-// error if at is true for a running node.
-func ErrStopped(dir string, at func(Node) bool) error {
+// CheckAddressFree keeps a command for the stopped node in dir from reaching another node. It
+// returns an error if a running node has the address that the command would use, as reported by
+// hasAddress.
+func CheckAddressFree(dir string, hasAddress func(Node) bool) error {
 	if dir == "" {
 		return nil
 	}
 
 	all := All()
-	if i := slices.IndexFunc(all, at); i >= 0 {
-		return fmt.Errorf("no mirror runs on %s; the one at %s keeps its data in %s", dir, all[i].Server, all[i].DataDir)
+	if i := slices.IndexFunc(all, hasAddress); i >= 0 {
+		return fmt.Errorf("no mirror runs on %s; the one at %s keeps its data in %s",
+			dir, all[i].Server, all[i].DataDir)
 	}
 	return nil
 }
@@ -327,7 +340,10 @@ func IsLoopback(addr string) bool {
 // Client is for mirrors on this machine only. It skips the certificate check, because certificates
 // are for the names that remote clients use. The mirror's own process or run file names the port,
 // so no other program listens there.
-var Client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}}
+var Client = &http.Client{Transport: &http.Transport{
+	TLSClientConfig:   &tls.Config{InsecureSkipVerify: true},
+	ForceAttemptHTTP2: true,
+}}
 
 // Quote returns a command line that can be pasted into a shell.
 func Quote(args []string) string {

@@ -11,8 +11,8 @@ import (
 type Started struct {
 	Dir       string    `json:"dir"`              // the working directory
 	Config    string    `json:"config,omitempty"` // absolute; "": there is no configuration file
-	Settings  []Setting `json:"settings"`         // from flags and MODMIRROR_ variables
-	Variables []Setting `json:"variables"`        // others that matter, such as HTTPS_PROXY
+	Settings  []Setting `json:"settings"`         // the flags and MODMIRROR_ variables
+	Variables []Setting `json:"variables"`        // other relevant variables, such as HTTPS_PROXY
 	User      *User     `json:"user,omitempty"`   // nil: the node runs an older release
 
 	// OtherUser is set by [Node.ReadStarted] if the node runs as another user than this process,
