@@ -84,14 +84,14 @@ func problems(v View) (out []string) {
 	}
 	out = append(out, zoneRisks(v)...)
 	for _, m := range v.Nodes {
-		switch {
-		case !m.Alive:
+		switch health := m.Health(); {
+		case health == Unreachable:
 			out = append(out, fmt.Sprintf("%s does not answer: %s", m.Name, m.Error))
 		case m.Roots == RootsDiffer:
 			out = append(out, fmt.Sprintf("%s has a different catalog than %s: their roots differ at the same change", m.Name, v.NameOf(v.From)))
-		case m.Ready != "ok":
+		case health == NotReady:
 			out = append(out, fmt.Sprintf("%s: %s", m.Name, m.Ready))
-		case m.Writes != "ok":
+		case health == ReadOnly:
 			out = append(out, fmt.Sprintf("%s takes no new artifacts: %s", m.Name, m.Writes))
 		}
 		if m.Alive && m.Silent != "" {

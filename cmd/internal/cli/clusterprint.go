@@ -157,14 +157,14 @@ func (ClusterView) Missing(m cluster.MemberView) string {
 }
 
 func (ClusterView) state(m cluster.MemberView) string {
-	switch {
-	case !m.Alive && m.Seen.IsZero():
+	switch health := m.Health(); {
+	case health == cluster.Unreachable && m.Seen.IsZero():
 		return "does not answer"
-	case !m.Alive:
+	case health == cluster.Unreachable:
 		return "does not answer since " + m.Seen.UTC().Format(time.RFC3339)
-	case m.Ready != "ok" && m.Ready != "":
+	case health == cluster.NotReady:
 		return m.Ready
-	case m.Writes != "ok" && m.Writes != "":
+	case health == cluster.ReadOnly:
 		return "serves; no new artifacts: " + m.Writes
 	case m.Silent != "":
 		return "serves; does not fetch, its upstream is silent"

@@ -131,14 +131,14 @@ const maxBlobWait = 15 * time.Minute
 
 // healthOf returns the state of a member, a short label, and the reason.
 func healthOf(m cluster.MemberView) (layout.State, string, string) {
-	switch {
-	case !m.Alive:
+	switch health := m.Health(); {
+	case health == cluster.Unreachable:
 		return layout.Bad, "does not answer", listener.PublicText(lastCause(m.Error))
-	case m.Ready != "ok" && m.Ready != "":
+	case health == cluster.NotReady:
 		return layout.Bad, "not ready", listener.PublicText(m.Ready)
-	case m.Roots == "no":
+	case m.Roots == cluster.RootsDiffer:
 		return layout.Bad, "differs", "its catalog differs from that of this node"
-	case m.Writes != "ok" && m.Writes != "":
+	case health == cluster.ReadOnly:
 		return layout.Warn, "read-only", listener.PublicText(m.Writes)
 	case m.Disk == "low":
 		return layout.Warn, "disk low", ""
