@@ -12,29 +12,16 @@ import (
 )
 
 // Decode returns the text of a file in UTF-8, or in UTF-16 as some Windows editors and shells write
-// it. UTF-16 is recognized by a byte-order mark, or by the zero byte of the first character (YAML
-// 1.2, section 5.2). An error begins with the line number, and quotes at most one character of the
-// text.
+// it. An error begins with the line number, and quotes at most one character of the text.
 func Decode(data []byte) (string, error) {
-	var order binary.ByteOrder
-	switch {
-	case len(data) >= 2 && (data[0] == 0xff && data[1] == 0xfe || data[0] != 0 && data[1] == 0):
-		order = binary.LittleEndian
-	case len(data) >= 2 && (data[0] == 0xfe && data[1] == 0xff || data[0] == 0 && data[1] != 0):
-		order = binary.BigEndian
-	}
-	text := string(data)
-	if order != nil {
-		if len(data)%2 != 0 {
-			return "", errors.New(" it is UTF-16, and its last character is cut off")
-		}
-		units := make([]uint16, len(data)/2)
-		for i := range units {
-			units[i] = order.Uint16(data[2*i:])
-		}
-		text = string(utf16.Decode(units))
+	text, isUTF16 := DecodeUTF16(data)
+	if !isUTF16 {
+		text = string(data)
+	} else if len(data)%2 != 0 {
+		return "", errors.New(" it is UTF-16, and its last character is cut off")
 	}
 	text = strings.TrimPrefix(text, "\ufeff")
+
 	for i, line := 0, 1; i < len(text); {
 		r, n := utf8.DecodeRuneInString(text[i:])
 		if r == utf8.RuneError && n == 1 {
@@ -49,4 +36,27 @@ func Decode(data []byte) (string, error) {
 		i += n
 	}
 	return text, nil
+}
+
+// DecodeUTF16 returns the text of data, or false if data is not in UTF-16. It recognizes UTF-16 by a
+// byte-order mark, or by the zero byte of the first character (YAML 1.2, section 5.2). It keeps the
+// mark, and ignores an odd byte at the end.
+func DecodeUTF16(data []byte) (text string, ok bool) {
+	var order binary.ByteOrder
+	switch {
+	case len(data) < 2:
+		return "", false
+	case data[0] == 0xff && data[1] == 0xfe, data[0] != 0 && data[1] == 0:
+		order = binary.LittleEndian
+	case data[0] == 0xfe && data[1] == 0xff, data[0] == 0 && data[1] != 0:
+		order = binary.BigEndian
+	default:
+		return "", false
+	}
+
+	units := make([]uint16, len(data)/2)
+	for i := range units {
+		units[i] = order.Uint16(data[2*i:])
+	}
+	return string(utf16.Decode(units)), true
 }
