@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -139,11 +138,11 @@ func (c *Cluster) PeerAddress() string {
 	return alonePeerListen
 }
 
-var validName = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+var validName = lazyRegexp(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 
 func (c *Cluster) validate() error {
 	for flag, name := range map[string]string{"--node-id": c.NodeName, "--zone": c.Zone} {
-		if name != "" && (len(name) > 63 || !validName.MatchString(name)) {
+		if name != "" && (len(name) > 63 || !validName().MatchString(name)) {
 			return Errorf("%s %q: want at most 63 letters, digits, dots, dashes and underscores", flag, name)
 		}
 	}

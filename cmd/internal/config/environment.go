@@ -4,7 +4,6 @@ import (
 	"context"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"time"
 
@@ -72,10 +71,10 @@ func Git(dir string) git.Config {
 	return c
 }
 
-var directEntry = regexp.MustCompile(`(^|[,|])\s*direct\s*($|[,|].*)`)
+var directEntry = lazyRegexp(`(^|[,|])\s*direct\s*($|[,|].*)`)
 
 // CutDirect replaces "direct" in a GOPROXY list by "off", so that parsing needs no git.
 func CutDirect(list string) (proxies string, found bool) {
-	proxies = directEntry.ReplaceAllString(list, "${1}off")
+	proxies = directEntry().ReplaceAllString(list, "${1}off")
 	return proxies, proxies != list
 }

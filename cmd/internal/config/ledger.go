@@ -3,7 +3,6 @@ package config
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -77,14 +76,14 @@ type keepFlag struct {
 	warnings []string
 }
 
-var months = regexp.MustCompile(`^([1-9]|[1-3][0-9]) *[mM]$`)
+var months = lazyRegexp(`^([1-9]|[1-3][0-9]) *[mM]$`)
 
 // Set reads 6M as months, because a ledger of six minutes is useless.
 func (k *keepFlag) Set(text string) error {
 	text = strings.TrimSpace(text)
 	k.warnings = nil
 
-	switch m := months.FindStringSubmatch(text); {
+	switch m := months().FindStringSubmatch(text); {
 	case m != nil && strings.HasSuffix(text, "M"):
 		k.warnings = []string{fmt.Sprintf("%s is read as months; write %smo, or %[2]sm for minutes", text, m[1])}
 		text = m[1] + "mo"

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -57,7 +56,7 @@ func redactAttr(_ []string, a slog.Attr) slog.Attr {
 
 // credentials matches the user and password of a URL, with or without its scheme. It does not match
 // an @ after a slash, as in https://proxy.example.com/m/@v/list.
-var credentials = regexp.MustCompile(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
+var credentials = lazyRegexp(`//[^\s/"'@]+@|//[^\s/"'@:]+:[^/"'@]+@|[^\s/"'@:]+:[^\s/"'@]+@`)
 
 // HideCredentials hides the credentials of all URLs in a text. Error messages repeat a URL that is
 // mistyped, or given to the wrong setting.
@@ -65,7 +64,7 @@ func HideCredentials(s string) string {
 	if !strings.Contains(s, "@") {
 		return s
 	}
-	return credentials.ReplaceAllStringFunc(s, func(found string) string {
+	return credentials().ReplaceAllStringFunc(s, func(found string) string {
 		if strings.HasPrefix(found, "//") {
 			return "//***@"
 		}
@@ -73,9 +72,9 @@ func HideCredentials(s string) string {
 	})
 }
 
-var urlQuery = regexp.MustCompile(`\?[^,|]*`)
+var urlQuery = lazyRegexp(`\?[^,|]*`)
 
-var urlPath = regexp.MustCompile(`/[^,\]]+`)
+var urlPath = lazyRegexp(`/[^,\]]+`)
 
 // Redact hides users, passwords and queries of the URLs in a setting. It does not parse them,
 // because a password may be badly escaped. Settings have no other secrets, only names of files.
@@ -91,9 +90,9 @@ func Redact(name, value string) string {
 			part = "***" + part[at:]
 		}
 		if name == "refusals-to" { // the path of a webhook is often its secret
-			part = urlPath.ReplaceAllString(part, "/***")
+			part = urlPath().ReplaceAllString(part, "/***")
 		}
-		parts[i] = urlQuery.ReplaceAllString(part, "?***")
+		parts[i] = urlQuery().ReplaceAllString(part, "?***")
 	}
 	return strings.Join(parts, "://")
 }

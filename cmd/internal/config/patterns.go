@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -13,7 +12,7 @@ import (
 )
 
 // wasAccepted matches the faulty patterns that earlier releases accepted: globs, but not URLs.
-var wasAccepted = regexp.MustCompile(`^[^@:]*[*+\\][^@]*$`)
+var wasAccepted = lazyRegexp(`^[^@:]*[*+\\][^@]*$`)
 
 // readPattern returns a configured pattern in the form that nodes match with.
 //
@@ -28,7 +27,7 @@ func readPattern(text string, grantsAccess bool) (pattern string, repaired bool,
 	mayRepair := !grantsAccess && meant != "" && meant != private.All
 
 	switch {
-	case err != nil && mayRepair && wasAccepted.MatchString(text):
+	case err != nil && mayRepair && wasAccepted().MatchString(text):
 		text, repaired = meant, true
 	case names.CanMatch(text):
 	case err != nil:
@@ -73,7 +72,7 @@ func (p *Private) Warnings() (remarks []string) {
 	return remarks
 }
 
-var regexClaim = regexp.MustCompile(`^\^|\$$|(^|[/:@])\.[*+]|\(.*\|.*\)`)
+var regexClaim = lazyRegexp(`^\^|\$$|(^|[/:@])\.[*+]|\(.*\|.*\)`)
 
 // Warnings implements [warner].
 func (o *Issuers) Warnings() (remarks []string) {
@@ -81,7 +80,7 @@ func (o *Issuers) Warnings() (remarks []string) {
 		remarks = append(remarks, issuer.Doubts()...)
 		for _, rule := range issuer.Rules {
 			for _, claim := range slices.Sorted(maps.Keys(rule.Claims)) {
-				if slices.ContainsFunc(rule.Claims[claim], regexClaim.MatchString) {
+				if slices.ContainsFunc(rule.Claims[claim], regexClaim().MatchString) {
 					remarks = append(remarks,
 						"the claim "+claim+" has a regular expression; write a glob, such as repo:acme/*")
 				}

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -21,7 +20,7 @@ var endpoints = strings.Fields(`account admin assets cached-only dependents devi
 	vulndb warm webhook who`)
 
 // plainPath matches a path that needs no escapes, and has no element "." or "..".
-var plainPath = regexp.MustCompile(`^(/[\w~-][\w.~-]*)+$`)
+var plainPath = lazyRegexp(`^(/[\w~-][\w.~-]*)+$`)
 
 // ParsePrefixes parses paths such as /repository/go. Slashes at both ends are optional. It refuses
 // a prefix that could hide a module or a route.
@@ -33,7 +32,7 @@ func ParsePrefixes(paths []string) (Prefixes, error) {
 		switch {
 		case p == "/": // always served
 			continue
-		case !plainPath.MatchString(p):
+		case !plainPath().MatchString(p):
 			return nil, fmt.Errorf("%q is not a path of letters, digits and -._~; give the part of the URL after the host, such as /repository/go",
 				given)
 		case strings.Contains(first, "."):

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/spf13/pflag"
@@ -15,13 +16,13 @@ import (
 // Unquote removes the space and one pair of quotes around a pasted value.
 func Unquote(s string) string {
 	s = strings.TrimSpace(s)
-	if m := inQuotes.FindStringSubmatch(s); m != nil {
+	if m := inQuotes().FindStringSubmatch(s); m != nil {
 		return strings.TrimSpace(m[1])
 	}
 	return s
 }
 
-var inQuotes = regexp.MustCompile("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
+var inQuotes = lazyRegexp("^[\"'`“‘„«]([^\"'`“”‘’«»]*)[\"'`”’“»]$")
 
 // MeansNo reports whether s is a word such as "no", "none" or "off".
 func MeansNo(s string) bool {
@@ -29,14 +30,14 @@ func MeansNo(s string) bool {
 	return slices.Contains(words, strings.ToLower(s))
 }
 
-var homePrefix = regexp.MustCompile(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
+var homePrefix = lazyRegexp(`^(?:~([\w.-]*)|\$HOME|\$\{HOME\})(/.*|)$`)
 
 // ReadPath reads a path as a shell would. It removes quotes and space around it, and expands ~,
 // ~user and $HOME. If the path exists as it is written, ReadPath returns it unchanged, because a
 // node of an earlier release may keep its data there.
 func ReadPath(written string) string {
 	path := Unquote(written)
-	if m := homePrefix.FindStringSubmatch(path); m != nil {
+	if m := homePrefix().FindStringSubmatch(path); m != nil {
 		if home := homeOf(m[1]); home != "" {
 			path = home + m[2]
 		}
@@ -118,4 +119,9 @@ func (s *stringValue) Warnings() []string {
 		remarks = append(remarks, "it is given several times, and only the last value counts")
 	}
 	return remarks
+}
+
+// lazyRegexp compiles a pattern at its first use, so that it does not slow the start of each command.
+func lazyRegexp(pattern string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(pattern) })
 }

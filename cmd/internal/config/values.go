@@ -2,7 +2,6 @@ package config
 
 import (
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -51,11 +50,11 @@ type numberValue struct{ pflag.Value }
 
 func (n numberValue) Set(text string) error { return n.Value.Set(decimal(text)) }
 
-var leadingZeros = regexp.MustCompile(`^([-+]?)0+(\d)`)
+var leadingZeros = lazyRegexp(`^([-+]?)0+(\d)`)
 
 // decimal turns 010 into 10. Go would take it for an octal number.
 func decimal(text string) string {
-	return leadingZeros.ReplaceAllString(strings.TrimSpace(text), "$1$2")
+	return leadingZeros().ReplaceAllString(strings.TrimSpace(text), "$1$2")
 }
 
 // MiB is a size in whole mebibytes, as a flag: 64, or with a unit, 1GB.

@@ -21,17 +21,17 @@ var needs = map[string]string{"keep-recent": "max-size", "follow-limit": "follow
 
 // trap describes values of a setting that are valid, but usually a mistake.
 type trap struct {
-	form   *regexp.Regexp // matches the value as the flag prints it
+	form   func() *regexp.Regexp // matches the value as the flag prints it
 	remark string
 }
 
-var minutesForMonths = trap{regexp.MustCompile(`^([1-9]|1[0-2])m0s$`), "the unit m means minutes; for months, write mo"}
+var minutesForMonths = trap{lazyRegexp(`^([1-9]|1[0-2])m0s$`), "the unit m means minutes; for months, write mo"}
 
 var traps = map[string]trap{
 	"scrub-every": minutesForMonths,
 	"trash-keep":  minutesForMonths,
-	"low-disk":    {regexp.MustCompile(`^[6-9]\d(\.\d+)?%$`), "this is the free part of the disk, not the used one"},
-	"upstream": {regexp.MustCompile(`[^,|\s][\s;]+\w+://|(^|[,|])\s*(off|direct)\s*[,|].*://`),
+	"low-disk":    {lazyRegexp(`^[6-9]\d(\.\d+)?%$`), "this is the free part of the disk, not the used one"},
+	"upstream": {lazyRegexp(`[^,|\s][\s;]+\w+://|(^|[,|])\s*(off|direct)\s*[,|].*://`),
 		"a URL in the list is never asked; separate URLs with commas, and put direct or off last"},
 }
 
@@ -49,7 +49,7 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 		case pflag.SliceValue:
 			for _, item := range v.GetSlice() {
 				remarks = append(remarks, textWarnings(item)...)
-				if secondURL.MatchString(item) {
+				if secondURL().MatchString(item) {
 					remarks = append(remarks, "an item has several URLs; write one in each item of the list")
 				}
 			}
@@ -57,7 +57,7 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 			remarks = textWarnings(v.String())
 		}
 
-		if doubt := traps[f.Name]; doubt.form != nil && doubt.form.MatchString(f.Value.String()) {
+		if doubt := traps[f.Name]; doubt.form != nil && doubt.form().MatchString(f.Value.String()) {
 			remarks = append(remarks, doubt.remark)
 		}
 		other := fs.Lookup(needs[f.Name])
@@ -73,18 +73,18 @@ func Warnings(fs *pflag.FlagSet) (warnings []string) {
 }
 
 var (
-	unexpanded = regexp.MustCompile(`^~[\w.-]*/|\$\{\w+\}|\$\([A-Z_]+\)|(^|/)\$[A-Z_]+(/|$)`)
-	quoted     = regexp.MustCompile(`^["'“‘].*["'”’]$`)
-	secondURL  = regexp.MustCompile(`://.*[, ][a-z+]+://`)
+	unexpanded = lazyRegexp(`^~[\w.-]*/|\$\{\w+\}|\$\([A-Z_]+\)|(^|/)\$[A-Z_]+(/|$)`)
+	quoted     = lazyRegexp(`^["'“‘].*["'”’]$`)
+	secondURL  = lazyRegexp(`://.*[, ][a-z+]+://`)
 )
 
 // textWarnings returns remarks about likely mistakes in a text. They do not quote the text, which
 // can be a URL with a password.
 func textWarnings(text string) []string {
 	switch {
-	case unexpanded.MatchString(text):
+	case unexpanded().MatchString(text):
 		return []string{"~ and variables are not expanded here; write the value in full"}
-	case quoted.MatchString(text):
+	case quoted().MatchString(text):
 		return []string{"the quotes are part of the value; remove them"}
 	case text != strings.TrimSpace(text):
 		return []string{"the value begins or ends with a space or a line break; remove it"}
@@ -99,14 +99,14 @@ func sourceNote(f *pflag.Flag) string {
 	return ""
 }
 
-var flagName = regexp.MustCompile(`--[a-z][a-z-]*`)
+var flagName = lazyRegexp(`--[a-z][a-z-]*`)
 
 // Locate adds to a usage error the variable or the line of the file that has set its flag.
 func Locate(fs *pflag.FlagSet, err error) error {
 	if !errors.Is(err, ErrUsage) {
 		return err
 	}
-	for _, name := range flagName.FindAllString(err.Error(), -1) {
+	for _, name := range flagName().FindAllString(err.Error(), -1) {
 		if f := fs.Lookup(name[2:]); f != nil && sourceNote(f) != "" {
 			return Errorf("%v (%s is set by %s)", err, name, Source(f))
 		}

@@ -5,44 +5,53 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 )
 
-var yamlLine = regexp.MustCompile(`^line (\d+): `)
+var yamlLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^line (\d+): `) })
 
-// yamlCauses are the usual causes of a syntax error, each with the form of the line that has it.
-var yamlCauses = []struct {
-	line *regexp.Regexp
+// yamlCause is a usual cause of a syntax error.
+type yamlCause struct {
+	line *regexp.Regexp // matches a line with the mistake
 	hint string
-}{
-	{regexp.MustCompile(`^[ -]*\t`), "indent with spaces, not with tabs"},
-	{regexp.MustCompile(`^ *\x{a0}|[:-]\x{a0}`), "replace the no-break spaces with spaces"},
-	{regexp.MustCompile("^```"), "remove the ``` of Markdown"},
-	{regexp.MustCompile(`"[^"]*\\[^"]*"`), "a backslash in double quotes begins an escape; use single quotes"},
-	{regexp.MustCompile(`\{\{`), "fill in the {{ template }}, or quote the value"},
-	{regexp.MustCompile("(^ *- +|: +|[\\[{,] *)([*@`%&!]|[>|] *[=v\\d])"), "quote a value that begins with * > | ! & % or @"},
-	{regexp.MustCompile(`: +\[[^\]]*\][^\s,}]`), "quote a value that begins with ["},
-	{regexp.MustCompile(`^[ -]*[\w-]+(:[^\s/]| *=)`), `write "key: value", with a colon and a space`},
-	{regexp.MustCompile(`^[ -]*[\w-]+: +[^\s"'{\[#][^#]*:( |$)`), "quote a value that has a colon before a space or at its end"},
-	{regexp.MustCompile(`^[^"'#]*("[^"]*|'[^']*)$`), "close the quote"},
 }
+
+var yamlCauses = sync.OnceValue(func() []yamlCause {
+	return []yamlCause{
+		{regexp.MustCompile(`^[ -]*\t`), "indent with spaces, not with tabs"},
+		{regexp.MustCompile(`^ *\x{a0}|[:-]\x{a0}`), "replace the no-break spaces with spaces"},
+		{regexp.MustCompile("^```"), "remove the ``` of Markdown"},
+		{regexp.MustCompile(`"[^"]*\\[^"]*"`), "a backslash in double quotes begins an escape; use single quotes"},
+		{regexp.MustCompile(`\{\{`), "fill in the {{ template }}, or quote the value"},
+		{regexp.MustCompile("(^ *- +|: +|[\\[{,] *)([*@`%&!]|[>|] *[=v\\d])"), "quote a value that begins with * > | ! & % or @"},
+		{regexp.MustCompile(`: +\[[^\]]*\][^\s,}]`), "quote a value that begins with ["},
+		{regexp.MustCompile(`^[ -]*[\w-]+(:[^\s/]| *=)`), `write "key: value", with a colon and a space`},
+		{regexp.MustCompile(`^[ -]*[\w-]+: +[^\s"'{\[#][^#]*:( |$)`), "quote a value that has a colon before a space or at its end"},
+		{regexp.MustCompile(`^[^"'#]*("[^"]*|'[^']*)$`), "close the quote"},
+	}
+})
 
 // ExplainYAML returns the message of a syntax error in a YAML text, with its line and its likely
 // cause. The message quotes nothing from the text except the name of an unknown alias.
 func ExplainYAML(err error, text string) string {
 	message, line := strings.TrimPrefix(err.Error(), "yaml: "), 1
 	// Package yaml gives no line number for an error in the first line, or for an unknown alias.
-	if m := yamlLine.FindStringSubmatch(message); m != nil {
+	if m := yamlLine().FindStringSubmatch(message); m != nil {
 		message = message[len(m[0]):]
 		line, _ = strconv.Atoi(m[1])
 	} else if parts := strings.Split(message, "'"); parts[0] == "unknown anchor " {
 		before, _, _ := strings.Cut(text, "*"+parts[1])
 		line += strings.Count(before, "\n")
 	}
+
 	// The parser may name the line before the mistake, or notice it one line later.
 	lines := strings.Split(strings.ReplaceAll(text, "\r\n", "\n"), "\n")
 	for _, at := range []int{line, line + 1, line - 1} {
-		for _, cause := range yamlCauses {
-			if at >= 1 && at <= len(lines) && !strings.HasPrefix(strings.TrimSpace(lines[at-1]), "#") && cause.line.MatchString(lines[at-1]) {
+		if at < 1 || at > len(lines) || strings.HasPrefix(strings.TrimSpace(lines[at-1]), "#") {
+			continue
+		}
+		for _, cause := range yamlCauses() {
+			if cause.line.MatchString(lines[at-1]) {
 				return fmt.Sprintf("line %d: %s; %s", at, message, cause.hint)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"html/template"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/yuin/goldmark"
@@ -51,10 +52,12 @@ const (
 	maxTime     = 2 * time.Second
 )
 
-var converter = goldmark.New(
-	goldmark.WithExtensions(extension.Linkify, extension.Strikethrough, extension.TaskList,
-		extension.NewTable(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))),
-	goldmark.WithRendererOptions(html.WithUnsafe()))
+var converter = sync.OnceValue(func() goldmark.Markdown {
+	return goldmark.New(
+		goldmark.WithExtensions(extension.Linkify, extension.Strikethrough, extension.TaskList,
+			extension.NewTable(extension.WithTableCellAlignMethod(extension.TableCellAlignAttribute))),
+		goldmark.WithRendererOptions(html.WithUnsafe()))
+})
 
 // Render renders a text of at most some hundred kilobytes.
 func Render(text string, o Options) Document {
@@ -100,7 +103,7 @@ func convert(text string) (raw string, ok bool) {
 	defer func() { ok = recover() == nil && ok }() // a limit, or a bug of the parser
 	var out limitedBuffer
 	ctx := limitedContext{parser.NewContext(), time.Now().Add(maxTime)}
-	err := converter.Convert([]byte(text), &out, parser.WithContext(ctx))
+	err := converter().Convert([]byte(text), &out, parser.WithContext(ctx))
 	return out.buffer.String(), err == nil
 }
 

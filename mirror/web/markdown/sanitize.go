@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -39,11 +40,20 @@ var parents = map[string]map[string]bool{
 const maxDepth = 100 // of elements
 
 // These patterns need not agree with a browser, because no part of their input is copied unescaped.
+// A tokenizer that does, such as x/net/html, would read all tags after a stray "<title>" as text.
 var (
-	tagPattern   = regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
-	attrPattern  = regexp.MustCompile(`([^\s"'=/]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?`)
-	alertPattern = regexp.MustCompile(`^\[!(NOTE|TIP|IMPORTANT|WARNING|CAUTION)\]`)
-	numberOnly   = regexp.MustCompile(`^[0-9]{1,4}%?$`)
+	tagPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
+	})
+	attrPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`([^\s"'=/]+)(?:\s*=\s*(?:"([^"]*)"|'([^']*)'|(\S+)))?`)
+	})
+	alertPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\[!(NOTE|TIP|IMPORTANT|WARNING|CAUTION)\]`)
+	})
+	numberOnly = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[0-9]{1,4}%?$`)
+	})
 )
 
 // sanitizer writes the allowed parts of some HTML.
@@ -79,7 +89,7 @@ func (s *sanitizer) next(raw string) string {
 	if i := strings.IndexByte(raw[1:], '<'); i >= 0 {
 		end = i + 1
 	}
-	m := tagPattern.FindStringSubmatch(raw[:end])
+	m := tagPattern().FindStringSubmatch(raw[:end])
 	if m == nil {
 		s.text(html.UnescapeString(raw[:end]))
 		return raw[end:]
@@ -111,7 +121,7 @@ func (s *sanitizer) isClosed(name, rest string) bool {
 
 func attributes(text string) map[string]string {
 	attrs := map[string]string{}
-	for _, m := range attrPattern.FindAllStringSubmatch(text, 20) {
+	for _, m := range attrPattern().FindAllStringSubmatch(text, 20) {
 		attrs[strings.ToLower(m[1])] = html.UnescapeString(m[2] + m[3] + m[4])
 	}
 	return attrs
@@ -131,7 +141,7 @@ func (s *sanitizer) text(text string) {
 	if s.skipping != "" {
 		return
 	}
-	if m := alertPattern.FindStringSubmatch(text); m != nil && slices.Contains(s.open, "blockquote") {
+	if m := alertPattern().FindStringSubmatch(text); m != nil && slices.Contains(s.open, "blockquote") {
 		s.out, text = append(s.out, "<strong>"+m[1]+"</strong><br/>"...), text[len(m[0]):]
 	}
 	s.out = append(s.out, escape(text)...)
@@ -215,7 +225,7 @@ func (s *sanitizer) attribute(name, value string) {
 
 func (s *sanitizer) numbers(attrs map[string]string, names ...string) {
 	for _, name := range names {
-		if value := strings.TrimSuffix(attrs[name], "px"); numberOnly.MatchString(value) {
+		if value := strings.TrimSuffix(attrs[name], "px"); numberOnly().MatchString(value) {
 			s.attribute(name, value)
 		}
 	}

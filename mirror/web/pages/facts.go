@@ -5,6 +5,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"modmirror/mirror/web/browse"
@@ -52,15 +53,19 @@ func factsOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, 
 }
 
 var (
-	licenceName = regexp.MustCompile(`(?i)^((mit|bsd|apache)[-_.])?(un)?(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
-	noticeName  = regexp.MustCompile(`(?i)notice|patents`)
+	licenceName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)^((mit|bsd|apache)[-_.])?(un)?(licen[cs]e|copying|notice|patents)([-_.].*)?$`)
+	})
+	noticeName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)notice|patents`)
+	})
 )
 
 // licenceFiles returns the licences and legal notices in the top directory.
 func licenceFiles(m *browse.Module) (files []browse.File) {
 	for _, f := range m.Files("") {
 		isText := !strings.Contains(f.Name, "/") && path.Ext(f.Name) != ".go"
-		if isText && len(files) < maxLicences && licenceName.MatchString(f.Name) {
+		if isText && len(files) < maxLicences && licenceName().MatchString(f.Name) {
 			files = append(files, f)
 		}
 	}
@@ -81,7 +86,7 @@ func licenceOf(m *browse.Module) (string, error) {
 			if err != nil {
 				return "", 0, err
 			}
-			if !noticeName.MatchString(f.Name) {
+			if !noticeName().MatchString(f.Name) {
 				texts = append(texts, markdown.Decode(data))
 			}
 		}

@@ -3,6 +3,7 @@ package pages
 import (
 	"regexp"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/module"
 
@@ -29,7 +30,9 @@ type goMod struct {
 type span struct{ Text, URL string }
 
 // versionedPath matches a path and a version, as in a require, exclude or replace directive.
-var versionedPath = regexp.MustCompile(`"?([A-Za-z0-9][\w.~/-]*)"?[ \t]+"?(v[0-9][\w.+-]*)"?`)
+var versionedPath = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`"?([A-Za-z0-9][\w.~/-]*)"?[ \t]+"?(v[0-9][\w.+-]*)"?`)
+})
 
 func parseGoMod(data []byte, tooLarge bool) goMod {
 	g := goMod{Stored: true, TooLarge: tooLarge || len(data) > maxGoModShown}
@@ -40,7 +43,7 @@ func parseGoMod(data []byte, tooLarge bool) goMod {
 		return g
 	}
 	text, shown := markdown.Decode(data), 0
-	for _, at := range versionedPath.FindAllStringSubmatchIndex(text, -1) {
+	for _, at := range versionedPath().FindAllStringSubmatchIndex(text, -1) {
 		path, version := text[at[2]:at[3]], text[at[4]:at[5]]
 		if module.Check(path, version) == nil {
 			link := span{text[at[0]:at[1]], layout.ModuleURL(path, module.CanonicalVersion(version))}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/module"
 
@@ -68,14 +69,18 @@ func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.V
 }
 
 var (
-	qualifiedName = regexp.MustCompile(`^(.+?)\.(\p{Lu}[\pL\pN_]*(?:\.\p{Lu}[\pL\pN_]*)?)$`)
+	qualifiedName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(.+?)\.(\p{Lu}[\pL\pN_]*(?:\.\p{Lu}[\pL\pN_]*)?)$`)
+	})
 	// repositoryPart matches what a git host adds to the path of a directory.
-	repositoryPart = regexp.MustCompile(`(/-)?/(tree|blob)/[^/]+|/[^/]+\.(go|md)$|\.git$`)
+	repositoryPart = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(/-)?/(tree|blob)/[^/]+|/[^/]+\.(go|md)$|\.git$`)
+	})
 )
 
 // cutName splits "net/http.Client.Do" into "net/http" and "#Client.Do".
 func cutName(text string) (importPath, anchor string) {
-	if m := qualifiedName.FindStringSubmatch(text); m != nil {
+	if m := qualifiedName().FindStringSubmatch(text); m != nil {
 		return m[1], "#" + m[2]
 	}
 	return text, ""
@@ -88,7 +93,7 @@ func (l locator) locate(r *http.Request, target module.Version) (importPath, anc
 		return found, ""
 	}
 
-	other, anchor := cutName(repositoryPart.ReplaceAllString(target.Path, ""))
+	other, anchor := cutName(repositoryPart().ReplaceAllString(target.Path, ""))
 	if other == target.Path {
 		return "", ""
 	}

@@ -5,6 +5,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/layout"
@@ -110,7 +111,7 @@ func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
 			}
 
 			to := root + layout.SourceURL(mv.Path, mv.Version, name)
-			if line := lineAnchor.FindString("#" + u.Fragment); line != "" || isFile && !isMarkdown(name) {
+			if line := lineAnchor().FindString("#" + u.Fragment); line != "" || isFile && !isMarkdown(name) {
 				return to + line
 			}
 			if isFile {
@@ -130,4 +131,6 @@ func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
 		}}
 }
 
-var lineAnchor = regexp.MustCompile(`^#L[0-9]+`)
+var lineAnchor = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^#L[0-9]+`)
+})

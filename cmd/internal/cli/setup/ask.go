@@ -8,6 +8,7 @@ import (
 	"io"
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // Ask prompts for each answer that a lacks, and repeats a question after a wrong answer.
@@ -88,11 +89,13 @@ func (a *Answers) Arguments() string {
 	return strings.Join(words, " ")
 }
 
-var shellWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+var shellWord = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+})
 
 // Quote returns s as one word of a shell command.
 func Quote(s string) string {
-	if shellWord.MatchString(s) {
+	if shellWord().MatchString(s) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/fairshare"
@@ -17,11 +18,13 @@ import (
 	"modmirror/sumdb/own"
 )
 
-var hostName = regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$`)
+var hostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i)[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$`)
+})
 
 func checkHost(s string) error {
 	isNumber := strings.Trim(s, "0123456789.-") == "" && net.ParseIP(s) == nil // a count, or a range of addresses
-	if len(s) > 253 || !hostName.MatchString(s) || isNumber {
+	if len(s) > 253 || !hostName().MatchString(s) || isNumber {
 		return fmt.Errorf("%.300q is no host name: write it without a scheme or a port, as in a.example.com", s)
 	}
 	return nil
@@ -79,7 +82,9 @@ func checkFile(name string) error {
 }
 
 // labelled matches a secret that was pasted with the name of its variable or header.
-var labelled = regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
+var labelled = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(export )?[A-Z_]*(TOKEN|SECRET|KEY|PASSWORD)[A-Z_]*=[^=]|^(?i:bearer|[\w-]+:) `)
+})
 
 // checkSecret checks a file with one token or password. Its errors do not quote the file.
 func checkSecret(name string) error {
@@ -94,7 +99,7 @@ func checkSecret(name string) error {
 		return fmt.Errorf("%s has a private key, not a token; for ssh or a GitHub App, see docs/private.md", name)
 	case strings.Contains(text, "\n"):
 		return fmt.Errorf("%s has several lines: write nothing but the secret into it", name)
-	case config.Unquote(text) != text || labelled.MatchString(text):
+	case config.Unquote(text) != text || labelled().MatchString(text):
 		return fmt.Errorf("%s has quotes or a label: write nothing but the secret into it", name)
 	}
 	return nil

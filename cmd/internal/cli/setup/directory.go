@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -90,7 +91,9 @@ func (d *directory) checkDataDir() error {
 }
 
 // inHome matches a setting whose file is below ~ or $HOME.
-var inHome = regexp.MustCompile(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
+var inHome = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[^#\n]*?([a-z-]+-(?:file|cert|key|ca)): *["'\[]*(?:~|\$\{?HOME)`)
+})
 
 func (d *directory) file(name string) string { return filepath.Join(d.path, filepath.FromSlash(name)) }
 
@@ -119,7 +122,7 @@ func (d *directory) readSettings() error {
 			"modmirror install creates the cluster and names each node", file)
 	}
 
-	if m := inHome.FindStringSubmatch(text); m != nil {
+	if m := inHome().FindStringSubmatch(text); m != nil {
 		return config.Errorf("%s: %s names a file in a home directory, which the service cannot read: "+
 			"write %sNAME, and put the file into %s", file, m[1], etc, d.path)
 	}

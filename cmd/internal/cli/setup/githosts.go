@@ -5,18 +5,21 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // sharedHosts have the public modules of many owners.
 var sharedHosts = []string{"github.com", "gitlab.com", "bitbucket.org", "codeberg.org", "dev.azure.com", "git.sr.ht"}
 
 // webPage matches the addresses that a browser shows for an organisation. No module has such a path.
-var webPage = regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
+var webPage = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^www\.(github|gitlab|bitbucket)\.|^github\.com/orgs/|^gitlab\.com/groups/|/-/`)
+})
 
 // checkGitHost refuses a wildcard in the host, because the token would go to every host that matches.
 func checkGitHost(s string) error {
 	host, path, _ := strings.Cut(strings.ToLower(s), "/")
-	if checkHost(host) != nil || !strings.Contains(host, ".") || webPage.MatchString(host+"/"+path) {
+	if checkHost(host) != nil || !strings.Contains(host, ".") || webPage().MatchString(host+"/"+path) {
 		return fmt.Errorf("%.300q: want the start of one module path, such as git.example.com or github.com/acme", s)
 	}
 

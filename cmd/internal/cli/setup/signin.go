@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"modmirror/cmd/internal/config"
 )
@@ -35,13 +36,15 @@ func splitClaims(s string) []string {
 }
 
 // ldapName matches the name of a group in a directory, such as cn=dev,dc=example.
-var ldapName = regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
+var ldapName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i)(cn|ou|uid)=`)
+})
 
 func checkClaim(s string) error {
 	name, value := cutClaim(s)
 	hasName := name != "" && !strings.ContainsAny(name, " !~,")
 	hasValue := value != "" && !strings.ContainsAny(value[:1], "=[")
-	isOneValue := ldapName.MatchString(value) || strings.HasSuffix(s, `"`+value+`"`)
+	isOneValue := ldapName().MatchString(value) || strings.HasSuffix(s, `"`+value+`"`)
 
 	switch {
 	case !hasName || !hasValue:

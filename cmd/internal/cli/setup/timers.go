@@ -10,6 +10,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 
 	"modmirror/cmd/internal/config"
 )
@@ -49,13 +50,15 @@ func backupPlace(answer string) string {
 }
 
 // plainPath matches an absolute path that needs no quoting in a systemd unit.
-var plainPath = regexp.MustCompile(`^/[\pL\pN_./+-]+$`)
+var plainPath = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^/[\pL\pN_./+-]+$`)
+})
 
 func checkBackup(s string) error {
 	switch {
 	case config.IsBucket(s):
 		return errors.New("want a directory; --bucket sets up a continuous backup to a bucket")
-	case !plainPath.MatchString(s) || path.Clean(s) == "/" || path.Ext(s) == ".tar":
+	case !plainPath().MatchString(s) || path.Clean(s) == "/" || path.Ext(s) == ".tar":
 		return errors.New("want the full path of a directory on the machines, without spaces, such as /backup")
 	}
 
@@ -89,11 +92,13 @@ func (d *directory) readTimers() error {
 	return nil
 }
 
-var placeInUnit = regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
+var placeInUnit = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^Environment=PLACE=(\S+)$`)
+})
 
 // backupWarnings returns a warning if this machine lacks a safe place for the backup.
 func (d *directory) backupWarnings(ctx context.Context, dataDir string) []string {
-	m := placeInUnit.FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
+	m := placeInUnit().FindStringSubmatch(d.files[config.TimerJobs[0]+".service"])
 	if m == nil {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"modmirror/mirror/base/textfile"
 )
@@ -104,14 +105,16 @@ func editNetrc(file string, edit func(text string) string) error {
 
 // netrcElement matches a comment, a macro, an entry, or another word. An entry may span lines. Its
 // group has the fields. Some programs write fields that the format lacks, such as port.
-var netrcElement = regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
-	`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
-	`(?:login|password|account)\s+\S+|\S+`)
+var netrcElement = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`#.*|macdef\s(?s:.*?)(?:\n\r?\n|\z)|` +
+		`[ \t]*machine\s+\S+((?:(?:\s|#.*\n)+(?:login|password|account|user|port|protocol|region)\s+(?:"[^"\n]*"|\S+))*)[ \t]*\r?\n?|` +
+		`(?:login|password|account)\s+\S+|\S+`)
+})
 
 // withoutPassword returns text without the entries that have this password.
 func withoutPassword(text, password string) string {
-	return netrcElement.ReplaceAllStringFunc(text, func(element string) string {
-		m := netrcElement.FindStringSubmatch(element)
+	return netrcElement().ReplaceAllStringFunc(text, func(element string) string {
+		m := netrcElement().FindStringSubmatch(element)
 		if !slices.Contains(strings.Fields(m[1]), password) {
 			return element
 		}
