@@ -120,7 +120,25 @@ func SetFromEnv(fs *pflag.FlagSet) error {
 // that fs lacks are for other commands. A value is a scalar, a list for a repeatable flag, or the
 // structure that a [nodeValue] reads.
 func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []byte) error {
-	top, err := parseFile(file, data)
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return Errorf("config file %s:%v", file, err)
+	}
+
+	err = setFromText(fs, all, file, text)
+	if err == nil {
+		return nil
+	}
+
+	// A no-break space causes errors about other things, such as a second document.
+	if cause := textfile.CheckKeySpaces(text); cause != nil {
+		return Errorf("config file %s:%v", file, cause)
+	}
+	return err
+}
+
+func setFromText(fs *pflag.FlagSet, all func(*pflag.FlagSet), file, text string) error {
+	top, err := parseFile(file, text)
 	if err != nil {
 		return err
 	}
@@ -169,12 +187,7 @@ func FromYAML(fs *pflag.FlagSet, all func(*pflag.FlagSet), file string, data []b
 }
 
 // parseFile returns the mapping of settings in a configuration file.
-func parseFile(file string, data []byte) (*yaml.Node, error) {
-	text, err := textfile.Decode(data)
-	if err != nil {
-		return nil, Errorf("config file %s:%v", file, err)
-	}
-
+func parseFile(file, text string) (*yaml.Node, error) {
 	var doc yaml.Node
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	switch err := dec.Decode(&doc); {

@@ -108,8 +108,9 @@ func (p *Private) SetNode(list *yaml.Node) error {
 
 	*p = nil
 	for _, n := range list.Content {
+		isBrokenEntry := strings.HasPrefix(n.Value, "match:\u00a0") // YAML needs a plain space there
 		switch {
-		case n.Kind == yaml.ScalarNode && n.Tag != nullTag:
+		case n.Kind == yaml.ScalarNode && n.Tag != nullTag && !isBrokenEntry:
 			*p = append(*p, plainEntries(strings.Split(joinLines(n.Value), ",")...)...)
 		case n.Kind == yaml.MappingNode:
 			e := privateEntry{line: n.Line}

@@ -85,3 +85,20 @@ func TestOldNames(t *testing.T) {
 		t.Errorf("Validate = %v, want advice for HTTPS", err)
 	}
 }
+
+func TestNoBreakSpaceAfterKey(t *testing.T) {
+	for _, tt := range []struct{ file, want string }{ // _ stands for the no-break space
+		{"zone:_a", "f:1: a no-break space"},
+		{"zone_: a", "f:1: a no-break space"},
+		{"zone:_a\n# a comment\noffline: true", "f:1: a no-break space"},
+		{"offline: true\r\nzone:_a", "f:2: a no-break space"},
+		{"private:\n  - match:_a.example", "f:2: a no-break space"},
+		{"oidc:\n  - issuer:_https://a.example", "f:2: a no-break space"},
+		{"# note:_a\nzome: a", "f:2: unknown setting"},
+	} {
+		_, _, err := loadNode(t, "", strings.ReplaceAll(tt.file, "_", "\u00a0"))
+		if err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%q: error = %v, want %q", tt.file, err, tt.want)
+		}
+	}
+}

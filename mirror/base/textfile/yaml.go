@@ -58,3 +58,20 @@ func ExplainYAML(err error, text string) string {
 	}
 	return fmt.Sprintf("line %d: %s; from this line on, check the indentation (spaces only), quotes and brackets", line, message)
 }
+
+// CheckKeySpaces returns an error if a key in a YAML text has a no-break space beside its colon, as
+// text from a web page often does. YAML reads that character as a letter, so the text may parse,
+// but with another structure. The error begins with the line number.
+func CheckKeySpaces(text string) error {
+	at := keyWithNoBreakSpace().FindStringIndex(text)
+	if at == nil {
+		return nil
+	}
+
+	line := 1 + strings.Count(text[:at[0]], "\n")
+	return fmt.Errorf("%d: a no-break space (U+00A0) follows the key; replace the no-break spaces with spaces", line)
+}
+
+var keyWithNoBreakSpace = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[ -]*[\w-]+(:\x{a0}|\x{a0}+:)`)
+})
