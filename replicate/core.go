@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // raftCore is the raft instance with the state that all parts of a node need to use it safely.
@@ -34,7 +35,7 @@ type raftCore struct {
 	inOffice atomic.Bool               // this node leads, and has applied all earlier terms
 	lastAway atomic.Pointer[time.Time] // when another node may last have taken over unnoticed; a Time keeps the monotonic clock
 
-	transferBlocked chan struct{} // signaled when raft refuses a write because of a leadership transfer
+	transferBlocked task.Signal   // signaled when raft refuses a write because of a leadership transfer
 	ended           chan struct{} // closed when raft was told to shut down
 	closing         chan struct{} // closed by Node.Close
 }
@@ -42,7 +43,7 @@ type raftCore struct {
 func newRaftCore(c *Config, id string, guard *diskGuard, refusal *refusal) *raftCore {
 	core := &raftCore{
 		id: id, guard: guard, refusal: refusal, timing: newTiming(c),
-		transferBlocked: make(chan struct{}, 1), ended: make(chan struct{}), closing: make(chan struct{}),
+		transferBlocked: task.NewSignal(), ended: make(chan struct{}), closing: make(chan struct{}),
 	}
 	core.addresses.raft = &core.started
 	core.transport = newTransport(c.Network, id, c.Self.Address, &core.addresses, &core.conns, c.Log)
@@ -168,7 +169,7 @@ func (c *raftCore) barrier(ctx context.Context) error {
 // noteBlocked wakes [Handover.watch] if err is raft's refusal of a write during a transfer.
 func (c *raftCore) noteBlocked(err error) {
 	if errors.Is(err, raft.ErrLeadershipTransferInProgress) {
-		signal(c.transferBlocked)
+		c.transferBlocked.Notify()
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Handover moves the leadership to another voter.
@@ -28,7 +29,7 @@ import (
 type Handover struct {
 	core *raftCore
 	log  *slog.Logger
-	lock chan struct{} // held during a handover
+	lock task.Semaphore // held during a handover
 
 	triedTerm, triedIndex uint64 // guarded by lock; the term and the end of the log after the last transfer
 
@@ -58,12 +59,11 @@ func (h *Handover) Transfer(ctx context.Context, id string) error {
 
 func (h *Handover) transfer(ctx context.Context, id raft.ServerID) error {
 	c := h.core
-	select {
-	case h.lock <- struct{}{}:
-		defer func() { <-h.lock }()
-	case <-ctx.Done():
+	if !h.lock.Acquire(ctx) {
 		return ctx.Err()
 	}
+	defer h.lock.Release()
+
 	term := c.raft.CurrentTerm()
 	if term == h.triedTerm {
 		if err := h.appendAfter(ctx, h.triedIndex); err != nil {
@@ -294,12 +294,11 @@ func (h *Handover) endHang() {
 func (h *Handover) stepDown() {
 	ctx, cancel := context.WithTimeout(context.Background(), h.core.timing.heartbeat())
 	defer cancel()
-	select {
-	case h.lock <- struct{}{}: // two candidates would split the vote
-		defer func() { <-h.lock }()
-	case <-ctx.Done():
+	if !h.lock.Acquire(ctx) { // two candidates would split the vote
 		return
 	}
+	defer h.lock.Release()
+
 	if _, won := h.term(); !won || h.core.onlyVoter() {
 		return
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -21,8 +22,8 @@ type Membership struct {
 	catalog  *catalog.DB
 	table    *NodeTable
 	proposer *Proposer
-	interval time.Duration // between two checks of the members
-	changing chan struct{} // lock; each change must be judged by the result of the previous one
+	interval time.Duration  // between two checks of the members
+	changing task.Semaphore // lock; each change must be judged by the result of the previous one
 	monitor  Monitor
 	complete func(id string) (seq int64, ok bool) // may be nil
 }
@@ -125,24 +126,15 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 }
 
 func (m *Membership) lock(ctx context.Context) error {
-	select {
-	case m.changing <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+	if !m.changing.Acquire(ctx) {
 		return fmt.Errorf("another change is under way: %w: %w", ctx.Err(), artifact.ErrUnavailable)
 	}
+	return nil
 }
 
-func (m *Membership) tryLock() bool {
-	select {
-	case m.changing <- struct{}{}:
-		return true
-	default:
-		return false
-	}
-}
+func (m *Membership) tryLock() bool { return m.changing.TryAcquire() }
 
-func (m *Membership) unlock() { <-m.changing }
+func (m *Membership) unlock() { m.changing.Release() }
 
 // flushLog returns when all earlier entries are applied. It proposes a command without effect,
 // because raft's barrier never reaches the catalog: a caller that waits for that index would wait

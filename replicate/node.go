@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -108,7 +109,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 	n.Levels = &Levels{catalog: db, log: log, self: id, supported: c.level}
 	n.Table = &NodeTable{catalog: db, core: core}
 	n.Roots = &Roots{catalog: db, core: core, log: log, reports: map[string][]report{}}
-	n.Handover = &Handover{core: core, log: log, lock: make(chan struct{}, 1)}
+	n.Handover = &Handover{core: core, log: log, lock: make(task.Semaphore, 1)}
 	guard.OnHang(n.Handover.beginHang, n.Handover.endHang)
 	n.Proposer = &Proposer{
 		core: core, catalog: db, progress: n.Progress, levels: n.Levels, name: boot.self.Name,
@@ -123,7 +124,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 	}
 	n.Membership = &Membership{
 		core: core, catalog: db, table: n.Table, proposer: n.Proposer, interval: c.reconcile,
-		changing: make(chan struct{}, 1), complete: c.Complete, monitor: c.Monitor,
+		changing: make(task.Semaphore, 1), complete: c.Complete, monitor: c.Monitor,
 	}
 	n.preference = &preference{
 		members: n.Membership, handover: n.Handover, timing: core.timing, log: log,
@@ -175,8 +176,8 @@ func (n *Node) openFiles() error {
 
 // start starts raft, and then the goroutines of the node.
 func (n *Node) start() error {
-	leading, forked := make(chan bool, 16), make(chan struct{}, 1)
-	if err := n.startRaft(leading, func() { signal(forked) }); err != nil {
+	leading, forked := make(chan bool, 16), task.NewSignal()
+	if err := n.startRaft(leading, forked.Notify); err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())

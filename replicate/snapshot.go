@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/replicate/catalog"
 )
 
@@ -24,7 +25,7 @@ import (
 type snapshots struct {
 	catalog *catalog.DB
 	guard   *diskGuard
-	sends   chan struct{} // holds one token per snapshot that is being sent
+	sends   task.Semaphore // holds one token per snapshot that is being sent
 
 	fsync func(*os.File) error // set by tests
 
@@ -42,7 +43,7 @@ const (
 )
 
 func newSnapshots(c *catalog.DB, l *diskGuard) *snapshots {
-	return &snapshots{catalog: c, guard: l, sends: make(chan struct{}, maxSends), fsync: (*os.File).Sync}
+	return &snapshots{catalog: c, guard: l, sends: make(task.Semaphore, maxSends), fsync: (*os.File).Sync}
 }
 
 // List returns the catalog's snapshot, or none before the first entry is applied.
@@ -69,14 +70,12 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		}
 		return &s.pending.meta, s.pending, nil
 	}
-	select {
-	case s.sends <- struct{}{}:
-	default:
+	if !s.sends.TryAcquire() {
 		return nil, nil, fmt.Errorf("%d snapshots are being sent already", maxSends)
 	}
-	meta, r, err := s.catalog.Stream(func() { <-s.sends })
+	meta, r, err := s.catalog.Stream(s.sends.Release)
 	if err != nil {
-		<-s.sends
+		s.sends.Release()
 		return nil, nil, err
 	}
 	meta.ID = liveID

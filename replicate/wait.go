@@ -120,14 +120,6 @@ func (b *broadcast) wake() {
 	}
 }
 
-// signal sends on a channel of capacity one, unless a signal is already pending.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
 func isClosed(ch <-chan struct{}) bool {
 	select {
 	case <-ch:

@@ -113,12 +113,10 @@ func (recs *records) beginLookup(m module.Version) (end func(), path string, err
 	if err != nil {
 		return nil, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
-	select {
-	case recs.lookups <- struct{}{}:
-		return func() { <-recs.lookups }, "/lookup/" + esc, nil
-	default:
+	if !recs.lookups.TryAcquire() {
 		return nil, "", fmt.Errorf("too many lookups at once: %w", artifact.ErrUnavailable)
 	}
+	return recs.lookups.Release, "/lookup/" + esc, nil
 }
 
 // noteLookup caches or logs a source's answer for m.

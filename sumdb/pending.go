@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 const maxPending = 64
@@ -22,7 +23,7 @@ const maxPending = 64
 type pendingHeads struct {
 	mu    sync.Mutex
 	heads []pendingHead // guarded by mu; by size
-	wake  chan struct{} // wakes runPending
+	wake  task.Signal   // wakes runPending
 }
 
 type pendingHead struct {
@@ -30,7 +31,7 @@ type pendingHead struct {
 	used bool // a record has a proof against it, so it must be committed even after newer heads
 }
 
-func newPendingHeads() pendingHeads { return pendingHeads{wake: make(chan struct{}, 1)} }
+func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()} }
 
 // above returns the newest head if it has more than n records. If use is set, it marks the head as
 // used.
@@ -46,7 +47,7 @@ func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 	}
 	if use {
 		last.used = true
-		a.notify()
+		a.wake.Notify()
 	}
 	return last.head, true
 }
@@ -67,14 +68,7 @@ func (a *pendingHeads) add(h head) {
 		a.heads = slices.Delete(a.heads, 0, 1)
 	}
 	a.heads = append(a.heads, pendingHead{head: h})
-	a.notify()
-}
-
-func (a *pendingHeads) notify() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	a.wake.Notify()
 }
 
 func (a *pendingHeads) all() []pendingHead {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 )
 
@@ -22,7 +23,7 @@ type records struct {
 	forkWatch *forkWatch
 	advancer  *advancer
 
-	lookups  chan struct{}                               // semaphore of maxLookups
+	lookups  task.Semaphore                              // has maxLookups slots
 	verified *lru.Cache[module.Version, artifact.Record] // verified, perhaps never committed
 	absent   *lru.Cache[module.Version, time.Time]       // when a source said 404
 	owners   ownerSet                                    // state of the owners that were asked
@@ -36,7 +37,7 @@ func newRecords(adv *advancer) *records {
 		history:   adv.history,
 		forkWatch: adv.forkWatch,
 		advancer:  adv,
-		lookups:   make(chan struct{}, maxLookups),
+		lookups:   make(task.Semaphore, maxLookups),
 		verified:  lru.New[module.Version, artifact.Record](verifiedBytes),
 		absent:    lru.New[module.Version, time.Time](absentBytes),
 	}

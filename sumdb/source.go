@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
 )
 
@@ -41,10 +42,10 @@ const (
 // source is a Source with its health. A demoted source is asked after the others.
 type source struct {
 	Source
-	id      int           // distinguishes sources of the same name
-	proxy   bool          // asked for /supported before anything else
-	peer    bool          // another node
-	fetches chan struct{} // semaphore per source, so that a hanging one does not block the others
+	id      int            // distinguishes sources of the same name
+	proxy   bool           // asked for /supported before anything else
+	peer    bool           // another node
+	fetches task.Semaphore // per source, so that a hanging one does not block the others
 
 	mu        sync.Mutex
 	usable    bool                // guarded by mu; the answer to /supported
@@ -58,7 +59,7 @@ type source struct {
 
 func newSource(id int, src Source, proxy bool) *source {
 	return &source{Source: src, id: id, proxy: proxy,
-		fetches: make(chan struct{}, maxFetches), demoted: make(map[class]time.Time)}
+		fetches: make(task.Semaphore, maxFetches), demoted: make(map[class]time.Time)}
 }
 
 // isDemoted reports whether s recently failed to answer a request of class c. When the demotion

@@ -145,12 +145,11 @@ func (from *sources) fetch(ctx context.Context, s *source, path string, limit in
 
 // get sends one request to s. An error names s and has a class (see classified), or is ctx's.
 func (from *sources) get(ctx context.Context, s *source, path string, limit int64) ([]byte, error) {
-	select {
-	case s.fetches <- struct{}{}:
-		defer func() { <-s.fetches }()
-	case <-ctx.Done():
+	if !s.fetches.Acquire(ctx) {
 		return nil, ctx.Err()
 	}
+	defer s.fetches.Release()
+
 	start := time.Now()
 	b, err := s.Get(ctx, path, limit)
 	if err == nil && int64(len(b)) > limit {

@@ -16,6 +16,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -163,8 +165,8 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 	seen := map[string]formState{}
 	alias := map[string]int{}
 	var mu sync.Mutex // guards seen and alias
-	slots := make(chan struct{}, 16)
-	var wg sync.WaitGroup
+	var g errgroup.Group
+	g.SetLimit(16)
 	for _, addr := range addrs {
 		if addr == self.Address {
 			mu.Lock()
@@ -172,13 +174,11 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 			mu.Unlock()
 			continue
 		}
-		slots <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-slots }()
+		g.Go(func() error {
 			st, err := n.askOne(ctx, addr)
 			if err != nil {
 				n.refusedBy(addr, err)
-				return
+				return nil
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -186,9 +186,10 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 			if st.Hello.Node != self.Node {
 				seen[st.Hello.Node] = st
 			}
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = g.Wait() // no call returns an error
 	n.mu.Lock()
 	n.sees = slices.Sorted(maps.Keys(seen))
 	n.mu.Unlock()

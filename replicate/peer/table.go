@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // TableConfig configures a Table.
@@ -52,8 +54,8 @@ type Seen struct {
 // with [ErrUnreachable]. So no client waits for a timeout that this node can foresee.
 type Table struct {
 	config TableConfig
-	slots  chan struct{}
-	kick   chan struct{} // makes Run compute the next round again
+	slots  task.Semaphore
+	kick   task.Signal // makes Run compute the next round again
 
 	mu    sync.Mutex
 	rows  map[string]*row // guarded by mu
@@ -92,7 +94,7 @@ func NewTable(c TableConfig) *Table {
 	if c.Interval == 0 {
 		c.Interval = tableEvery
 	}
-	t := &Table{config: c, slots: make(chan struct{}, tableAtOnce), kick: make(chan struct{}, 1), rows: map[string]*row{}}
+	t := &Table{config: c, slots: make(task.Semaphore, tableAtOnce), kick: task.NewSignal(), rows: map[string]*row{}}
 	c.Link.table.Store(t)
 	return t
 }
@@ -140,14 +142,12 @@ func (t *Table) Run(ctx context.Context) error {
 		case <-timer.C:
 		}
 		for _, m := range t.due(time.Now()) {
-			select {
-			case t.slots <- struct{}{}:
-			default:
+			if !t.slots.TryAcquire() {
 				t.postpone(m) // all slots are taken by polls of members that hang
 				continue
 			}
 			wg.Go(func() {
-				defer func() { <-t.slots }()
+				defer t.slots.Release()
 				t.poll(ctx, m)
 			})
 		}
@@ -169,14 +169,6 @@ func (t *Table) untilNext(now time.Time) time.Duration {
 		}
 	}
 	return max(rest, 0)
-}
-
-// wake makes Run compute the next round again. The caller holds mu.
-func (t *Table) wake() {
-	select {
-	case t.kick <- struct{}{}:
-	default:
-	}
 }
 
 // due reloads the members and returns those to poll now.
@@ -263,7 +255,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		if r.Healthy {
 			r.due = begin.Add(t.config.Interval / 2) // to find out soon whether it is down
 		}
-		t.wake()
+		t.kick.Notify()
 		if r.misses++; r.misses >= maxMisses || !r.Healthy || ClassOf(err) != "" {
 			r.setHealth(err, now)
 		}
@@ -324,12 +316,12 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	r := t.rows[id]
 	if r == nil {
 		t.stale = true
-		t.wake()
+		t.kick.Notify()
 		return
 	}
 	if !r.Healthy && r.heard.IsZero() {
 		r.due = now
-		t.wake()
+		t.kick.Notify()
 	}
 	r.heard = now
 	if !r.Healthy {
@@ -397,6 +389,6 @@ func (t *Table) Missed(id string, err error) {
 	if r := t.rows[id]; r != nil {
 		r.setHealth(err, time.Now())
 		r.misses, r.due = maxMisses, time.Time{}
-		t.wake()
+		t.kick.Notify()
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/sumdb"
 )
 
@@ -52,8 +53,8 @@ type Config struct {
 // DB is the centre's checksum database on one node. It checks no reading rights.
 type DB struct {
 	config   Config
-	requests chan struct{} // semaphore of maxRequests
-	behind   chan struct{} // has an element after a client has shown a newer head
+	requests task.Semaphore // has maxRequests slots
+	behind   task.Signal    // notified after a client has shown a newer head
 
 	mu     sync.Mutex
 	copies map[string]*logCopy // guarded by mu; by key; nil after Close
@@ -71,7 +72,7 @@ func New(c Config) *DB {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	return &DB{config: c, requests: make(chan struct{}, maxRequests), behind: make(chan struct{}, 1),
+	return &DB{config: c, requests: make(task.Semaphore, maxRequests), behind: task.NewSignal(),
 		copies: map[string]*logCopy{}}
 }
 
@@ -221,10 +222,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 		return data, err == nil, err
 	default: // the client has a head from the centre or from another edge
 		if data, err = c.getTile(ctx, t); err == nil {
-			select {
-			case db.behind <- struct{}{}:
-			default:
-			}
+			db.behind.Notify()
 		}
 	}
 	return data, false, err

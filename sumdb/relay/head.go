@@ -17,6 +17,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 	"modmirror/sumdb"
 )
@@ -27,13 +28,13 @@ type logCopy struct {
 	verifier  note.Verifier
 	dir       string
 	centre    sumdb.Source
-	requests  chan struct{} // see [DB]
+	requests  task.Semaphore // see [DB]
 	log       *slog.Logger
 
 	tiles   *sumdb.TileStore
 	answers *lru.Cache[module.Version, answer] // checked
 
-	lock    chan struct{}        // held while the head is changed or saved
+	lock    task.Semaphore       // held while the head is changed or saved
 	head    atomic.Pointer[head] // nil before the first
 	saved   *head                // guarded by lock; the head on disk
 	offered atomic.Pointer[head] // the newest head of the callers that wait for lock
@@ -55,14 +56,14 @@ type head struct {
 // answerBytes limits the answers in memory, for each name.
 const answerBytes = 8 << 20
 
-func openCopy(config *Config, requests chan struct{}, key string) (*logCopy, error) {
+func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, error) {
 	v, err := note.NewVerifier(key)
 	if err != nil {
 		return nil, err
 	}
 	c := &logCopy{key: key, name: v.Name(), verifier: v, dir: filepath.Join(config.Dir, fmt.Sprintf("%08x", v.KeyHash())),
 		centre: config.Centre, requests: requests, log: config.Log.With("database", v.Name()),
-		answers: lru.New[module.Version, answer](answerBytes), lock: make(chan struct{}, 1)}
+		answers: lru.New[module.Version, answer](answerBytes), lock: make(task.Semaphore, 1)}
 	if c.tiles, err = sumdb.OpenTiles(c.dir); err != nil {
 		return nil, err
 	}
@@ -98,24 +99,21 @@ func (c *logCopy) openHead(msg []byte) (*head, error) {
 
 // get asks the centre for a path below the name.
 func (c *logCopy) get(ctx context.Context, path string, limit int64) ([]byte, error) {
-	select {
-	case c.requests <- struct{}{}:
-		defer func() { <-c.requests }()
-	case <-ctx.Done():
+	if !c.requests.Acquire(ctx) {
 		return nil, fmt.Errorf("too many requests wait for the centre: %w", ctx.Err())
 	}
+	defer c.requests.Release()
+
 	return c.centre.Get(ctx, "/sumdb/"+c.name+"/"+path, limit)
 }
 
 // locked calls f with the lock.
 func (c *logCopy) locked(ctx context.Context, f func() error) error {
-	select {
-	case c.lock <- struct{}{}:
-		defer func() { <-c.lock }()
-		return f()
-	case <-ctx.Done():
+	if !c.lock.Acquire(ctx) {
 		return fmt.Errorf("wait for a newer head of %s: %w", c.name, ctx.Err())
 	}
+	defer c.lock.Release()
+	return f()
 }
 
 // refresh fetches the centre's newest head.

@@ -1,6 +1,10 @@
 package fairshare
 
-import "context"
+import (
+	"context"
+
+	"modmirror/mirror/base/fairshare/task"
+)
 
 // Taker hands out a limited number of slots. [Pool] and [Semaphore] implement it.
 type Taker interface {
@@ -8,18 +12,8 @@ type Taker interface {
 	Take(ctx context.Context) (leave func(), err error)
 }
 
-// Semaphore has one slot per unit of the channel's capacity. It does not tell clients apart.
-type Semaphore chan struct{}
-
-// Take implements [Taker].
-func (s Semaphore) Take(ctx context.Context) (leave func(), err error) {
-	select {
-	case s <- struct{}{}:
-		return func() { <-s }, nil
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-}
+// Semaphore is the [Taker] that does not tell clients apart.
+type Semaphore = task.Semaphore
 
 // Slot is the slot of a running task. Before a long wait, the task can leave it, and retake it
 // later.

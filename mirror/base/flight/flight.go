@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"runtime/debug"
 	"strconv"
 	"sync"
 	"time"
@@ -21,6 +20,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Limits bound the flights of a Group. A zero field means its default.
@@ -179,11 +179,8 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 		return err
 	}
 	defer leave()
-	defer func() {
-		if p := recover(); p != nil { // a bug must not end the other requests
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
+	defer task.Recover(&err)
+
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	defer cancel()
 	ctx, slot, err := fairshare.Hold(ctx, slots)

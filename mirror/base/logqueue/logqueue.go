@@ -14,6 +14,8 @@ import (
 	"io"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 const (
@@ -30,7 +32,7 @@ type Queue struct {
 
 	out     io.Writer
 	notice  func(dropped int) []byte
-	added   chan struct{} // has an element after a line was added
+	added   task.Signal // notified after a line was added
 	closing chan struct{}
 	closed  chan struct{}
 
@@ -51,7 +53,7 @@ type line struct {
 // be nil. The caller must call Close.
 func New(out io.Writer, notice func(dropped int) []byte) *Queue {
 	q := &Queue{out: out, notice: notice,
-		added: make(chan struct{}, 1), closing: make(chan struct{}), closed: make(chan struct{})}
+		added: task.NewSignal(), closing: make(chan struct{}), closed: make(chan struct{})}
 	go q.run()
 	return q
 }
@@ -60,10 +62,7 @@ func New(out io.Writer, notice func(dropped int) []byte) *Queue {
 func (q *Queue) Write(p []byte) (int, error) {
 	began := time.Now()
 	written, patience := q.add(p, began)
-	select {
-	case q.added <- struct{}{}:
-	default:
-	}
+	q.added.Notify()
 	if written == nil {
 		return len(p), nil
 	}

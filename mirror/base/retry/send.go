@@ -2,9 +2,9 @@ package retry
 
 import (
 	"context"
-	"fmt"
-	"runtime/debug"
 	"time"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 const (
@@ -98,12 +98,9 @@ func (c *copies[T]) start(ctx context.Context) {
 	c.cancels = append(c.cancels, cancel)
 
 	go func() {
-		defer func() {
-			if p := recover(); p != nil { // a bug must not end the other requests
-				r.err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-			}
-			c.results <- r
-		}()
+		defer func() { c.results <- r }()
+		defer task.Recover(&r.err)
+
 		r.value, r.err = c.send(ctx)
 	}()
 }

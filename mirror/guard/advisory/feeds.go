@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Config configures Feeds. Only Dir is required.
@@ -42,8 +43,8 @@ type Feeds struct {
 	wanted  atomic.Pointer[map[string]*feed] // by source; replaced under mu
 	pins    atomic.Pointer[Pins]             // replaced under mu
 	changes atomic.Uint64
-	wake    chan struct{}
-	parsing chan struct{} // lock; held while a feed is parsed, which takes the most memory
+	wake    task.Signal
+	parsing task.Semaphore // lock; held while a feed is parsed, which takes the most memory
 
 	mu       sync.Mutex
 	known    map[string]*feed // guarded by mu; by key, including feeds that are no longer wanted
@@ -59,11 +60,11 @@ type feed struct {
 
 	dropped time.Time // guarded by Feeds.mu; when it was last wanted
 
-	due        chan struct{} // ends the pause before the next refresh
-	installing sync.Mutex    // held while a signed copy is put in force
+	due        task.Signal // ends the pause before the next refresh
+	installing sync.Mutex  // held while a signed copy is put in force
 }
 
-func newFeed(key string) *feed { return &feed{key: key, due: make(chan struct{}, 1)} }
+func newFeed(key string) *feed { return &feed{key: key, due: task.NewSignal()} }
 
 // Status is the state of one feed on this node.
 type Status struct {
@@ -76,7 +77,7 @@ type Status struct {
 // Open loads the saved copies, so that they are in force as soon as Set names their sources. A damaged copy is logged and fetched again.
 func Open(c Config) *Feeds {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	s := &Feeds{config: c, known: map[string]*feed{}, wake: make(chan struct{}, 1), parsing: make(chan struct{}, 1)}
+	s := &Feeds{config: c, known: map[string]*feed{}, wake: task.NewSignal(), parsing: make(task.Semaphore, 1)}
 	s.wanted.Store(&map[string]*feed{})
 	s.pins.Store(&Pins{})
 	_ = disk.Sweep(c.Dir) // leftovers only take space
@@ -129,14 +130,7 @@ func (s *Feeds) update() {
 	}
 	s.wanted.Store(&wanted)
 	s.changes.Add(1)
-	s.signal()
-}
-
-func (s *Feeds) signal() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.wake.Notify()
 }
 
 // Changes returns a number that rises after the results of Match have changed.

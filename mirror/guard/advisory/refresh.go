@@ -65,15 +65,8 @@ func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
 func (s *Feeds) RefreshEarly() {
 	for _, f := range *s.wanted.Load() {
 		if st := f.status.Load(); st != nil && st.Error == "" && time.Since(st.Checked) >= earlyAfter {
-			f.endPause()
+			f.due.Notify()
 		}
-	}
-}
-
-func (f *feed) endPause() {
-	select {
-	case f.due <- struct{}{}:
-	default:
 	}
 }
 
@@ -193,13 +186,11 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	if size > maxFeed {
 		return fmt.Errorf("the feed is larger than %d MiB", maxFeed>>20)
 	}
-	select {
-	case s.parsing <- struct{}{}:
-	case <-ctx.Done():
+	if !s.parsing.Acquire(ctx) {
 		return fmt.Errorf("wait until another feed is parsed: %w", ctx.Err())
 	}
 	x, err := readFile(ctx, tmp.Name())
-	<-s.parsing
+	s.parsing.Release()
 	if err != nil {
 		return err
 	}

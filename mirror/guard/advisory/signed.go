@@ -52,7 +52,7 @@ func (s *Feeds) Pin(p Pins) {
 func (s *Feeds) refreshSigned() {
 	for source, f := range *s.wanted.Load() {
 		if isSigned(source) {
-			f.endPause()
+			f.due.Notify()
 		}
 	}
 }

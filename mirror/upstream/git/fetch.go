@@ -252,14 +252,12 @@ func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Contex
 	late := func() error {
 		return answeredError{fmt.Errorf("%s: its repository is still being fetched: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)}
 	}
-	select {
-	case r.changing <- true:
-	case <-ctx.Done():
+	if !r.changing.Acquire(ctx) {
 		return late()
 	}
 	done := make(chan error, 1)
 	err := r.clones.start(func(ctx context.Context) {
-		defer func() { <-r.changing }()
+		defer r.changing.Release()
 		ctx, cancel := context.WithTimeoutCause(ctx, maxFetch, fmt.Errorf("it was not fetched within %v", maxFetch))
 		defer cancel()
 		err := r.changeNow(ctx, refs, f)
@@ -269,7 +267,7 @@ func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Contex
 		}
 	})
 	if err != nil {
-		<-r.changing
+		r.changing.Release()
 		return err
 	}
 	select {

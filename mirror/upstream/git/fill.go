@@ -46,22 +46,19 @@ func (r *repo) planFill(refs *refs) {
 		if !artifact.Sleep(ctx, s.config.FillAfter) {
 			return
 		}
-		select {
-		case s.filling <- true:
+		if s.filling.Acquire(ctx) {
 			r.fill(ctx, refs)
-			<-s.filling
-		case <-ctx.Done():
+			s.filling.Release()
 		}
 	})
 }
 
 func (r *repo) fill(ctx context.Context, refs *refs) {
-	select {
-	case r.changing <- true:
-		defer func() { <-r.changing }()
-	case <-ctx.Done():
+	if !r.changing.Acquire(ctx) {
 		return
 	}
+	defer r.changing.Release()
+
 	if r.fills >= maxFills || !r.isShallow() {
 		return
 	}

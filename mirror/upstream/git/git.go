@@ -49,6 +49,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Config configures the clones. Dir is required.
@@ -110,18 +111,18 @@ type Clones struct {
 	running context.Context // ends with Close
 	end     context.CancelFunc
 	fetches sync.WaitGroup // added to with mu held, and only before running ends
-	filling chan bool      // semaphore; one fill runs at a time
+	filling task.Semaphore // one fill runs at a time
 
 	inputs inputs
 	grown  atomic.Int64 // bytes added to the caches of refs and commits since the last trim
 
 	mu      sync.Mutex
-	repos   map[string]*repo     // guarded by mu; by source, URL and root
-	dirs    map[string]*cloneDir // guarded by mu; those of repos, by name
-	found   map[string]int64     // guarded by mu; sizes of the clones that have no repo
-	hosts   map[string]chan bool // guarded by mu; semaphores for processes, by host and lane
-	sources []*Source            // guarded by mu; of all entries
-	serial  int                  // guarded by mu; counts the sources that were made
+	repos   map[string]*repo          // guarded by mu; by source, URL and root
+	dirs    map[string]*cloneDir      // guarded by mu; those of repos, by name
+	found   map[string]int64          // guarded by mu; sizes of the clones that have no repo
+	hosts   map[string]task.Semaphore // guarded by mu; semaphores for processes, by host and lane
+	sources []*Source                 // guarded by mu; of all entries
+	serial  int                       // guarded by mu; counts the sources that were made
 }
 
 // ErrNoGit means that the program git is not installed.
@@ -204,8 +205,8 @@ func Open(c Config) (*Clones, error) {
 	}
 	c.Dir = dir
 	running, end := context.WithCancel(context.Background())
-	s := &Clones{config: c, program: program, running: running, end: end, filling: make(chan bool, 1), inputs: newInputs(),
-		repos: map[string]*repo{}, dirs: map[string]*cloneDir{}, found: map[string]int64{}, hosts: map[string]chan bool{}}
+	s := &Clones{config: c, program: program, running: running, end: end, filling: make(task.Semaphore, 1), inputs: newInputs(),
+		repos: map[string]*repo{}, dirs: map[string]*cloneDir{}, found: map[string]int64{}, hosts: map[string]task.Semaphore{}}
 	// A restart needs no free space: a node with a full disk must still serve its stored modules.
 	left, _ := os.ReadDir(s.tmp())
 	for _, f := range left {
@@ -274,14 +275,12 @@ func (s *Clones) enter(ctx context.Context, host string, l lane) (leave func(), 
 	s.mu.Lock()
 	places := s.hosts[key]
 	if places == nil {
-		places = make(chan bool, s.config.PerHost)
+		places = make(task.Semaphore, s.config.PerHost)
 		s.hosts[key] = places
 	}
 	s.mu.Unlock()
-	select {
-	case places <- true:
-		return func() { <-places }, nil
-	case <-ctx.Done():
+	if !places.Acquire(ctx) {
 		return nil, fmt.Errorf("wait for one of %d git processes that %s of %s: %w: %w", cap(places), l, host, context.Cause(ctx), artifact.ErrUnavailable)
 	}
+	return places.Release, nil
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Limits of the input that the host or the author of a repository supplies, in bytes.
@@ -26,16 +28,16 @@ type inputs struct {
 func newInputs() inputs {
 	return inputs{
 		tree:     maxTree,
-		pages:    input{small: 64 << 10, most: maxPage, large: make(chan bool, 2)},
-		refs:     input{small: 1 << 20, most: maxRefsBytes, large: make(chan bool, 1)},
-		archives: input{small: 1 << 20, most: maxDirectory, large: make(chan bool, 1)},
+		pages:    input{small: 64 << 10, most: maxPage, large: make(task.Semaphore, 2)},
+		refs:     input{small: 1 << 20, most: maxRefsBytes, large: make(task.Semaphore, 1)},
+		archives: input{small: 1 << 20, most: maxDirectory, large: make(task.Semaphore, 1)},
 	}
 }
 
 // input bounds the memory for one kind of input. Small inputs never wait, and large ones queue.
 type input struct {
-	small, most int       // bytes
-	large       chan bool // semaphore for inputs of more than small bytes
+	small, most int            // bytes
+	large       task.Semaphore // for inputs of more than small bytes
 }
 
 // meter returns a meter for one input. The caller calls done when the input has left the memory.
@@ -57,18 +59,16 @@ func (m *meter) add(n int) error {
 	if m.n <= m.small || m.held {
 		return nil
 	}
-	select {
-	case m.large <- true:
-		m.held = true
-		return nil
-	case <-m.ctx.Done():
+	if !m.large.Acquire(m.ctx) {
 		return fmt.Errorf("wait for other large inputs to leave the memory: %w", context.Cause(m.ctx))
 	}
+	m.held = true
+	return nil
 }
 
 func (m *meter) done() {
 	if m.held {
-		<-m.large
+		m.large.Release()
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
 )
 
@@ -42,7 +43,7 @@ type repo struct {
 	source *Source
 	users  int // running requests; guarded by clones.mu
 
-	listing chan bool // lock; held while the refs are listed
+	listing task.Semaphore // lock; held while the refs are listed
 
 	// Guarded by mu:
 	at       string    // the URL in use: url, or the target of its redirect
@@ -69,10 +70,10 @@ type cloneDir struct {
 	// the weight exclusive.
 	clone *semaphore.Weighted
 
-	changing chan bool    // lock; held during a fetch, which does not block readers
-	changes  atomic.Int64 // fetches that have ended
-	fills    int          // attempts so far; guarded by changing
-	stalls   int          // long fetches that have failed since the last quick one; guarded by changing
+	changing task.Semaphore // lock; held during a fetch, which does not block readers
+	changes  atomic.Int64   // fetches that have ended
+	fills    int            // attempts so far; guarded by changing
+	stalls   int            // long fetches that have failed since the last quick one; guarded by changing
 
 	mu         sync.Mutex // guards what follows
 	newest     *refs      // the latest refs of any of its repos
@@ -105,7 +106,7 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 	if r == nil {
 		s.forgetOldest()
 		r = &repo{cloneDir: s.dirOf(from, p.URL), clones: s, name: p.Root, subdir: p.Dir, url: p.URL, at: p.URL,
-			source: from, listing: make(chan bool, 1), used: time.Now()}
+			source: from, listing: make(task.Semaphore, 1), used: time.Now()}
 		if u, err := url.Parse(p.URL); err == nil {
 			r.scheme, r.origin = u.Scheme, originOf(u)
 		}
@@ -123,7 +124,7 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 		return d
 	}
 	d := &cloneDir{dir: filepath.Join(s.config.Dir, name), size: s.found[name],
-		clone: semaphore.NewWeighted(exclusive), changing: make(chan bool, 1)}
+		clone: semaphore.NewWeighted(exclusive), changing: make(task.Semaphore, 1)}
 	delete(s.found, name)
 	exact := from.fileName(url) // as older releases name a clone
 	if size, ok := s.found[exact]; ok && os.Rename(filepath.Join(s.config.Dir, exact), d.dir) == nil {
@@ -202,12 +203,11 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	if refs, at, err := remembered(); !at.IsZero() {
 		return refs, at, err
 	}
-	select { // concurrent callers share one listing
-	case r.listing <- true:
-		defer func() { <-r.listing }()
-	case <-ctx.Done():
+	if !r.listing.Acquire(ctx) { // concurrent callers share one listing
 		return nil, time.Time{}, fmt.Errorf("%s: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
 	}
+	defer r.listing.Release()
+
 	if refs, at, err := remembered(); !at.IsZero() {
 		return refs, at, err
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 type keys = credentials.Value
@@ -26,7 +28,7 @@ type keyring struct {
 	source  source
 	current atomic.Pointer[keys] // nil: none yet
 
-	turn    chan struct{} // lock; guards the fields below, and is held while the source is asked
+	turn    task.Semaphore // lock; guards the fields below, and is held while the source is asked
 	renewAt time.Time
 	refused time.Time // when a refusal last caused a renewal
 	err     error     // of the last fetch
@@ -46,12 +48,11 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	if k, ok := r.valid(); ok && !afterRefusal && len(r.turn) > 0 {
 		return k, nil // a slow renewal delays only one request
 	}
-	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
-	case <-ctx.Done():
+	if !r.turn.Acquire(ctx) {
 		return keys{}, ctx.Err()
 	}
+	defer r.turn.Release()
+
 	if afterRefusal && time.Since(r.refused) >= fetchPause {
 		r.refused, r.renewAt = time.Now(), time.Time{}
 	}

@@ -30,6 +30,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 )
@@ -68,7 +69,7 @@ func Open(address Address, c Config) (*Store, error) {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "modmirror_bucket_requests_total",
 		Help: "Requests to the bucket, with repeated ones."}, []string{"operation", "result"})
 	s := &Store{Collector: requests, address: address, region: region, encryption: encryption,
-		keys: &keyring{source: source, turn: make(chan struct{}, 1)}}
+		keys: &keyring{source: source, turn: make(task.Semaphore, 1)}}
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.New(signer{s.keys}), Secure: endpoint.Scheme == "https", Region: region, BucketLookup: lookup,
 		Transport:  &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},

@@ -1,0 +1,70 @@
+// Package task coordinates goroutines: it limits them, wakes them, and contains their panics.
+package task
+
+import (
+	"context"
+	"fmt"
+	"runtime/debug"
+)
+
+// Semaphore has one slot per unit of the channel's capacity. Its length is the slots in use.
+//
+// With one slot it is a lock. Unlike a wait for a [sync.Mutex], a wait for it ends with a context,
+// and does not stop the clock of testing/synctest.
+type Semaphore chan struct{}
+
+// Acquire waits for a slot. It returns false if ctx ends first.
+func (s Semaphore) Acquire(ctx context.Context) bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// TryAcquire takes a slot without waiting. It returns false if none is free.
+func (s Semaphore) TryAcquire() bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+// Release frees a slot. Any goroutine may call it.
+func (s Semaphore) Release() { <-s }
+
+// Take is Acquire in the form of a fairshare.Taker. Its error is the cause of ctx.
+func (s Semaphore) Take(ctx context.Context) (leave func(), err error) {
+	if !s.Acquire(ctx) {
+		return nil, context.Cause(ctx)
+	}
+	return s.Release, nil
+}
+
+// Signal wakes the one goroutine that receives from it. Notifications that arrive while the
+// goroutine is busy wake it once.
+type Signal chan struct{}
+
+// NewSignal returns a Signal with no pending notification.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Notify wakes the receiver, now or at its next receive. It never blocks.
+func (s Signal) Notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Recover turns a panic into an error with the stack, so that a bug in one task does not end the
+// process. It works only if it is deferred directly:
+//
+//	defer task.Recover(&err)
+func Recover(err *error) {
+	if p := recover(); p != nil {
+		*err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+	}
+}
