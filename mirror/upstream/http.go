@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 
@@ -231,11 +232,13 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		}
 		return nil, markTransport(transportError(ctx, s.String(), asked, err))
 	}
-	b := &idleBody{ReadCloser: resp.Body, d: s.idleTimeout(q), ctx: reqCtx, done: func() { cancel(nil) }}
-	b.timer = time.AfterFunc(b.d, func() {
-		cancel(fmt.Errorf("no byte for %v: %w", b.d.Round(time.Millisecond), context.DeadlineExceeded))
+
+	idle := s.idleTimeout(q)
+	watch := bounded.NewWatchdog(idle, 1, func() {
+		cancel(fmt.Errorf("no byte for %v: %w", idle.Round(time.Millisecond), context.DeadlineExceeded))
 	})
-	b.timer.Stop() // until the first Read
+	b := &idleBody{ReadCloser: resp.Body, watch: watch, ctx: reqCtx, done: func() { cancel(nil) }}
+
 	if resp.StatusCode != http.StatusOK {
 		defer b.Close()
 		read := statusError

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 
@@ -246,12 +247,11 @@ func isEmpty(root *os.Root) bool {
 	return err == io.EOF
 }
 
-// idleBody fails if a read gets no byte for d, or if the rate falls below minRate. The time
+// idleBody fails if a read stalls, or if the rate falls below minRate. The time
 // between reads does not count.
 type idleBody struct {
 	io.ReadCloser
-	d     time.Duration
-	timer *time.Timer // cancels ctx
+	watch *bounded.Watchdog // cancels ctx
 	ctx   context.Context
 	done  func()
 
@@ -261,9 +261,7 @@ type idleBody struct {
 
 func (b *idleBody) Read(p []byte) (int, error) {
 	begin := time.Now()
-	b.timer.Reset(b.d)
-	n, err := b.ReadCloser.Read(p)
-	b.timer.Stop()
+	n, err := b.watch.Read(b.ReadCloser, p)
 	if err != nil && err != io.EOF && b.ctx.Err() != nil {
 		err = context.Cause(b.ctx)
 	}
@@ -288,7 +286,7 @@ func (b *idleBody) checkRate(n int, took time.Duration) error {
 }
 
 func (b *idleBody) Close() error {
-	b.timer.Stop()
+	b.watch.Stop()
 	err := b.ReadCloser.Close()
 	b.done()
 	return err

@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/peer"
 )
@@ -69,8 +70,8 @@ func SendError(w http.ResponseWriter, err error) {
 // is false if the response is incomplete, or is neither a 200 nor an error with a class.
 func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	defer resp.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
-	if err != nil || len(body) > maxAnswer {
+	body, err = bounded.ReadAll(resp.Body, maxAnswer)
+	if err != nil {
 		return nil, false, fmt.Errorf("%w: the response is truncated or too long: %v", artifact.ErrUnavailable, err)
 	}
 	if class := resp.Header.Get(classHeader); class != "" {
@@ -115,12 +116,12 @@ func Download(ctx context.Context, l *peer.Link, m peer.Member, path string) (io
 
 // ReadBody returns the body of a request. If it is longer than limit, the error matches [artifact.ErrMalformed].
 func ReadBody(r *http.Request, limit int64) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
+	b, err := bounded.ReadAll(r.Body, limit)
+	if bounded.IsTooLarge(err) {
+		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read the request: %w: %w", err, artifact.ErrUnavailable)
-	}
-	if int64(len(b)) > limit {
-		return nil, fmt.Errorf("more than %d bytes: %w", limit, artifact.ErrMalformed)
 	}
 	return b, nil
 }

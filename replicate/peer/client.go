@@ -12,6 +12,8 @@ import (
 	"net/http/httptrace"
 	"strings"
 	"time"
+
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // Request is an HTTP request to another node.
@@ -214,8 +216,8 @@ func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([
 		return nil, err
 	}
 	defer resp.Body.Close()
-	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
-	if err == nil && int64(len(b)) > limit {
+	b, err := bounded.ReadAll(resp.Body, limit)
+	if bounded.IsTooLarge(err) {
 		err = fmt.Errorf("the answer has more than %d bytes", limit)
 	}
 	if err == nil && resp.StatusCode/100 != 2 {

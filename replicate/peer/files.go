@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/credential"
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // fileCredentials come from the operator's files, which are read again at most once a second.
@@ -145,8 +145,8 @@ func readCredential(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxCredential+1))
-	if len(b) > maxCredential {
+	b, err := bounded.ReadAll(f, maxCredential)
+	if bounded.IsTooLarge(err) {
 		return nil, fmt.Errorf("%s is too large for a credential: check its name", name)
 	}
 	return b, err

@@ -4,9 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"sync"
+
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // forming is a node's state in the founding of a cluster.
@@ -219,12 +220,9 @@ func (f *forming) current() *record {
 }
 
 func readJSON(r *http.Request, v any) error {
-	b, err := io.ReadAll(io.LimitReader(r.Body, maxForm+1))
+	b, err := bounded.ReadAll(r.Body, maxForm)
 	if err != nil {
 		return err
-	}
-	if len(b) > maxForm {
-		return fmt.Errorf("more than %d bytes", maxForm)
 	}
 	return json.Unmarshal(b, v)
 }

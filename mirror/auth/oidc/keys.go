@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
 	"os"
@@ -21,6 +20,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 
@@ -218,8 +218,9 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 	if resp.StatusCode != http.StatusOK {
 		return nil, retry.MarkStatus(fmt.Errorf("%s answers %s", from, resp.Status), resp.StatusCode, resp.Header)
 	}
-	b, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
-	if err == nil && len(b) > maxAnswer {
+
+	b, err := bounded.ReadAll(resp.Body, maxAnswer)
+	if bounded.IsTooLarge(err) {
 		return nil, fmt.Errorf("%s has more than %d bytes", from, maxAnswer)
 	}
 	return b, retry.MarkTransport(err)

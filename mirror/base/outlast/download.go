@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 
@@ -46,23 +47,21 @@ func (h *Host) Download(ctx context.Context, key string, open func(context.Conte
 		defer release()
 		defer body.Close()
 
-		return use(&watchedBody{ctx, cancel, body, health})
+		watch := bounded.NewWatchdog(stallTime, 1, func() { cancel(errStalled) })
+		return use(&watchedBody{ctx, watch, body, health})
 	})
 }
 
 // watchedBody ends a body that stalls, and marks its errors. Those of the caller's disk stay unmarked.
 type watchedBody struct {
 	ctx    context.Context
-	cancel context.CancelCauseFunc
+	watch  *bounded.Watchdog // cancels ctx
 	body   io.Reader
 	health *retry.Host
 }
 
 func (b *watchedBody) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(stallTime, func() { b.cancel(errStalled) })
-	n, err := b.body.Read(p)
-	timer.Stop()
-
+	n, err := b.watch.Read(b.body, p)
 	if n > 0 {
 		b.health.Alive()
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -104,6 +105,8 @@ func isJSON(name string) bool {
 	return strings.EqualFold(path.Ext(name), ".json") && !strings.HasPrefix(path.Base(name), ".") // macOS adds ._NAME
 }
 
+var errPartialUTF16 = errors.New("cannot read all of this UTF-16 file; save it as UTF-8")
+
 // readJSON reads entries and arrays of entries, with one entry in memory at a time. An entry without an id gets name:
 // the OpenSSF publishes new reports of malicious packages as MAL-0000-*.json, and numbers them later.
 func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) error {
@@ -112,9 +115,12 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 	case string(mark) == "\xef\xbb\xbf":
 		_, _ = r.Discard(3)
 	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
-		b, err := io.ReadAll(io.LimitReader(r, maxUTF16+1))
-		if err != nil || len(b) > maxUTF16 {
-			return errors.Join(err, errors.New("cannot read all of this UTF-16 file; save it as UTF-8"))
+		b, err := bounded.ReadAll(r, maxUTF16)
+		if bounded.IsTooLarge(err) {
+			return errPartialUTF16
+		}
+		if err != nil {
+			return errors.Join(err, errPartialUTF16)
 		}
 		text, err := textfile.Decode(b)
 		if err != nil {

@@ -10,12 +10,12 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 var (
@@ -89,18 +89,21 @@ func resultOf(resp *http.Response) string {
 func (t *transport) send(req *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	req = req.WithContext(ctx)
-	sending := newWatchdog(t.stall, cancel)
+	onStall := func() { cancel(errStalled) }
+
+	sending := bounded.NewWatchdog(t.stall, minProgress, onStall)
 	if req.Body != nil {
 		req.Body = &upload{req.Body, sending}
 	}
-	sending.resume()
+	sending.Resume()
 	resp, err := t.next.RoundTrip(req)
-	sending.end()
+	sending.Stop() // a server can answer while the request is still being sent
 	if err != nil {
 		defer cancel(nil)
 		return nil, causeOf(ctx, err)
 	}
-	resp.Body = &download{resp.Body, ctx, cancel, newWatchdog(t.stall, cancel)}
+
+	resp.Body = &download{resp.Body, ctx, cancel, bounded.NewWatchdog(t.stall, minProgress, onStall)}
 	if req.Method != http.MethodGet || req.URL.RawQuery != "" || resp.StatusCode/100 != 2 {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
 	}
@@ -132,62 +135,15 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// A watchdog cancels a request that has waited for the server for a period, and has not moved
-// minProgress bytes in it. Time that the caller takes does not count.
-type watchdog struct {
-	period time.Duration
-	timer  *time.Timer
-
-	mu     sync.Mutex
-	since  time.Time     // guarded by mu
-	waited time.Duration // guarded by mu
-	moved  int           // guarded by mu
-	ended  bool          // guarded by mu
-}
-
-func newWatchdog(period time.Duration, cancel context.CancelCauseFunc) *watchdog {
-	w := &watchdog{period: period, timer: time.AfterFunc(time.Hour, func() { cancel(errStalled) })}
-	w.timer.Stop()
-	return w
-}
-
-func (w *watchdog) resume() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.ended {
-		w.since = time.Now()
-		w.timer.Reset(w.period - w.waited)
-	}
-}
-
-// pause stops the clock, and notes the bytes that have moved since resume.
-func (w *watchdog) pause(moved int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.timer.Stop()
-	w.waited += time.Since(w.since)
-	if w.moved += moved; w.moved >= minProgress {
-		w.waited, w.moved = 0, 0
-	}
-}
-
-// end stops the clock for good. A server can answer while the request is still being sent.
-func (w *watchdog) end() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.ended = true
-	w.timer.Stop()
-}
-
 // upload is the body of a request. The server has the turn between two reads.
 type upload struct {
 	io.ReadCloser
-	watch *watchdog
+	watch *bounded.Watchdog
 }
 
 func (u *upload) Read(p []byte) (int, error) {
-	u.watch.pause(len(p))
-	defer u.watch.resume()
+	u.watch.Pause(len(p))
+	defer u.watch.Resume()
 	return u.ReadCloser.Read(p)
 }
 
@@ -196,13 +152,11 @@ type download struct {
 	body   io.ReadCloser
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	watch  *watchdog
+	watch  *bounded.Watchdog
 }
 
 func (d *download) Read(p []byte) (int, error) {
-	d.watch.resume()
-	n, err := d.body.Read(p)
-	d.watch.pause(n)
+	n, err := d.watch.Read(d.body, p)
 	return n, causeOf(d.ctx, err)
 }
 

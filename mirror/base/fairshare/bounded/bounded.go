@@ -1,0 +1,32 @@
+// Package bounded limits what a stream can cost: [ReadAll] limits the memory, and a [Watchdog]
+// limits the wait for another host.
+package bounded
+
+import (
+	"errors"
+	"fmt"
+	"io"
+)
+
+// ReadAll reads r to its end. If r has more than limit bytes, ReadAll stops after one extra byte,
+// and returns the error "more than <limit> bytes". It returns no data with an error.
+func ReadAll(r io.Reader, limit int64) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(data)) > limit {
+		return nil, tooLargeError{limit}
+	}
+	return data, nil
+}
+
+// IsTooLarge reports whether err says that the input of [ReadAll] exceeds its limit.
+func IsTooLarge(err error) bool {
+	_, ok := errors.AsType[tooLargeError](err)
+	return ok
+}
+
+type tooLargeError struct{ limit int64 }
+
+func (e tooLargeError) Error() string { return fmt.Sprintf("more than %d bytes", e.limit) }
