@@ -90,7 +90,7 @@ type Config struct {
 type Access struct {
 	config  Config
 	memory  memory
-	guesses guesses
+	guesses *fairshare.Attempts // wrong credentials, by client; a valid one is never delayed
 	uses    uses
 }
 
@@ -102,7 +102,7 @@ func New(c Config) *Access {
 	if c.CatchUp == nil {
 		c.CatchUp = func(context.Context, string) (bool, error) { return false, nil }
 	}
-	return &Access{config: c}
+	return &Access{config: c, guesses: fairshare.NewAttempts(maxGuesses, guessEvery)}
 }
 
 // May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid credential only, and
@@ -203,8 +203,8 @@ func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byt
 	case err != nil && fromCookie(header): // old cookies of browsers do not count as guesses
 		return nil, fmt.Errorf("%w: the session has ended; sign in again", artifact.ErrLogin)
 	case err != nil:
-		if err := a.guesses.wrong(fairshare.Client(ctx), now); err != nil {
-			return nil, err
+		if wait, ok := a.guesses.Take(fairshare.Client(ctx), now); !ok {
+			return nil, &guessError{wait}
 		}
 		return nil, fmt.Errorf("%w: %s", artifact.ErrLogin, artifact.PublicText(err, maxReason))
 	}

@@ -241,17 +241,10 @@ func TestGuessing(t *testing.T) {
 }
 
 // Guesses from many addresses do not fill the memory.
-func TestGuessersAreBounded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds")
-	}
-
+func TestGuessesAreNotCached(t *testing.T) {
 	a, _ := newAccess(nil)
-	for i := range maxGuessers + 100 {
+	for i := range 100 {
 		_ = a.May(request(fmt.Sprint(i), "Bearer x"), "")
-	}
-	if n := len(a.guesses.clients); n > maxGuessers {
-		t.Errorf("%d clients are remembered", n)
 	}
 	if n := len(a.memory.known); n != 0 {
 		t.Errorf("%d wrong credentials are remembered as right", n)

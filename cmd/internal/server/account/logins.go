@@ -10,6 +10,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
 )
 
 // loginLifetime is how long a login waits for its approval.
@@ -122,13 +123,14 @@ type loginsConfig struct {
 type deviceLogins struct {
 	config     loginsConfig
 	table      loginTable
-	wrongCodes limiter // by reader
-	wrongPolls limiter // by address
+	wrongCodes *fairshare.Attempts // by reader
+	wrongPolls *fairshare.Attempts // by address
 }
 
 func newDeviceLogins(c loginsConfig) *deviceLogins {
 	return &deviceLogins{config: c,
-		wrongCodes: limiter{burst: 10, every: time.Minute}, wrongPolls: limiter{burst: 100, every: 100 * time.Millisecond}}
+		wrongCodes: fairshare.NewAttempts(10, time.Minute),
+		wrongPolls: fairshare.NewAttempts(100, 100*time.Millisecond)}
 }
 
 // Start begins a login, which the person approves at the URL page. client names the caller's
@@ -161,7 +163,7 @@ func (l *deviceLogins) Decide(ctx context.Context, r *auth.Reader, key deviceKey
 
 // decide counts each attempt before the lookup, so that a lucky guess is refused like the others.
 func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessage) (deviceRequest, error) {
-	if !l.wrongCodes.take(r.Name) {
+	if _, ok := l.wrongCodes.Take(r.Name, time.Now()); !ok {
 		return deviceRequest{}, errTooMany
 	}
 	a := l.Answer(ctx, m)
@@ -174,7 +176,7 @@ func (l *deviceLogins) decide(ctx context.Context, r *auth.Reader, m deviceMessa
 	if a == nil || a.Request == nil {
 		return deviceRequest{}, errUnknownCode
 	}
-	l.wrongCodes.refund(r.Name)
+	l.wrongCodes.Refund(r.Name)
 	return *a.Request, nil
 }
 
@@ -183,7 +185,7 @@ func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (D
 	m := deviceMessage{Poll: &p}
 	a := l.Answer(ctx, m)
 	if a == nil {
-		if !l.wrongPolls.take(client) {
+		if _, ok := l.wrongPolls.Take(client, time.Now()); !ok {
 			return DevicePolled{}, errTooMany
 		}
 		var err error
@@ -193,7 +195,7 @@ func (l *deviceLogins) Poll(ctx context.Context, p DevicePoll, client string) (D
 		} else if a == nil {
 			return DevicePolled{State: Expired}, nil
 		}
-		l.wrongPolls.refund(client)
+		l.wrongPolls.Refund(client)
 	}
 	return a.Polled, a.err()
 }
