@@ -25,7 +25,7 @@ func AnchorBounds(n int64) [2]int64 {
 // incomplete edge is never used.
 func CheckEdge(store *TileStore, a, now tlog.Tree) error {
 	h := &heldTiles{store: store}
-	root, err := tlog.TreeHash(a.N, tlog.TileHashReader(now, h))
+	root, err := tlog.TreeHash(a.N, tlog.TileHashReader(now, tileFunc(h.tile)))
 	switch {
 	case errors.Is(h.err, errNotHeld):
 		return nil
@@ -90,7 +90,7 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	}
 
 	v := &heldTiles{store: store}
-	read := func(indexes []int64) ([]tlog.Hash, error) { return store.hasher.read(head, v, indexes) }
+	read := func(indexes []int64) ([]tlog.Hash, error) { return store.hasher.read(head, tileFunc(v.tile), indexes) }
 	proof, err := proveRecord(head, r, tlog.HashReaderFunc(read))
 	switch {
 	case v.err != nil:
@@ -106,27 +106,20 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	return r.Check(head.Hash)
 }
 
-// heldTiles is a tlog.TileReader that reads only from a store.
+// heldTiles reads tiles only from a store.
 type heldTiles struct {
 	store *TileStore
-	err   error
+	err   error // of the last read; it tells an unreadable tile from a wrong one
 }
 
-func (h *heldTiles) Height() int { return tileHeight }
-
-func (h *heldTiles) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
-	data := make([][]byte, len(tiles))
-	for i, t := range tiles {
-		if data[i], h.err = h.store.Tile(t); h.err != nil {
-			if errors.Is(h.err, fs.ErrNotExist) {
-				h.err = fmt.Errorf("%s %w", t.Path(), errNotHeld)
-			} else {
-				h.err = fmt.Errorf("%s: %w", t.Path(), h.err)
-			}
-			return nil, h.err
-		}
+func (h *heldTiles) tile(t tlog.Tile) ([]byte, error) {
+	data, err := h.store.Tile(t)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%s %w", t.Path(), errNotHeld)
+	} else if err != nil {
+		err = fmt.Errorf("%s: %w", t.Path(), err)
 	}
-	return data, nil
-}
 
-func (h *heldTiles) SaveTiles([]tlog.Tile, [][]byte) {}
+	h.err = err
+	return data, err
+}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"golang.org/x/mod/sumdb/tlog"
-	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 )
@@ -92,18 +91,13 @@ func (r *collectReader) Height() int { return tileHeight }
 
 func (r *collectReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
-	g, ctx := errgroup.WithContext(r.ctx)
-	g.SetLimit(tileWrites)
-	for i, t := range tiles {
-		if !r.skipStore {
-			if b, err := r.c.Store.Tile(t); err == nil {
-				data[i] = b
-				continue
-			}
+	if !r.skipStore {
+		for i, t := range tiles {
+			data[i], _ = r.c.Store.Tile(t) // a damaged tile is fetched like a missing one
 		}
-		g.Go(func() (err error) { data[i], err = r.fetch(ctx, t); return err })
 	}
-	err := g.Wait()
+
+	err := FetchMissing(r.ctx, tiles, data, tileWrites, r.fetch)
 	r.complete = err == nil
 	return data, err
 }

@@ -239,19 +239,3 @@ func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, erro
 	}
 	return r, err
 }
-
-// tileFunc is a tlog.TileReader that saves nothing.
-type tileFunc func(tlog.Tile) ([]byte, error)
-
-func (tileFunc) Height() int                     { return tileHeight }
-func (tileFunc) SaveTiles([]tlog.Tile, [][]byte) {}
-
-func (f tileFunc) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
-	data = make([][]byte, len(tiles))
-	for i, t := range tiles {
-		if data[i], err = f(t); err != nil {
-			return nil, err
-		}
-	}
-	return data, nil
-}

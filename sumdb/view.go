@@ -7,7 +7,6 @@ import (
 	"io/fs"
 
 	"golang.org/x/mod/sumdb/tlog"
-	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
 )
@@ -180,17 +179,14 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 		}
 		return nil, why
 	}
-	g, ctx := errgroup.WithContext(r.ctx)
-	g.SetLimit(8)
-	for _, i := range missing {
-		g.Go(func() (err error) {
-			data[i], err = r.trees.sources.fetchTile(ctx, tiles[i], r.attempt)
-			return err
-		})
-	}
-	if err := g.Wait(); err != nil {
+
+	err := FetchMissing(r.ctx, tiles, data, 8, func(ctx context.Context, t tlog.Tile) ([]byte, error) {
+		return r.trees.sources.fetchTile(ctx, t, r.attempt)
+	})
+	if err != nil {
 		return nil, err
 	}
+
 	r.complete, r.fetched = true, len(missing) > 0
 	return data, nil
 }

@@ -7,9 +7,9 @@ import (
 	"io/fs"
 
 	"golang.org/x/mod/sumdb/tlog"
-	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/sumdb"
 )
 
 const (
@@ -99,24 +99,24 @@ func (r *reader) Height() int { return tileHeight }
 // ReadTiles implements [tlog.TileReader].
 func (r *reader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	data := make([][]byte, len(tiles))
-	g, ctx := errgroup.WithContext(r.ctx)
 	for i, t := range tiles {
-		if data[i] = r.staged[t]; data[i] == nil && !r.skipStore {
+		data[i] = r.staged[t]
+		if data[i] == nil && !r.skipStore {
 			data[i], _ = r.of.tiles.Tile(t) // a damaged tile is fetched like a missing one
 		}
-		if data[i] != nil {
-			continue
-		}
-		g.Go(func() (err error) {
-			if r.from == fromDisk {
-				return errNotStored
-			}
-			data[i], err = r.of.getTile(ctx, t)
-			return artifact.NotAbsent(err)
-		})
 	}
-	r.err = g.Wait()
+
+	r.err = sumdb.FetchMissing(r.ctx, tiles, data, -1, r.fetch) // logCopy.get limits the requests
 	return data, r.err
+}
+
+func (r *reader) fetch(ctx context.Context, t tlog.Tile) ([]byte, error) {
+	if r.from == fromDisk {
+		return nil, errNotStored
+	}
+
+	data, err := r.of.getTile(ctx, t)
+	return data, artifact.NotAbsent(err)
 }
 
 // SaveTiles implements [tlog.TileReader].

@@ -1,0 +1,43 @@
+package sumdb
+
+import (
+	"context"
+
+	"golang.org/x/mod/sumdb/tlog"
+	"golang.org/x/sync/errgroup"
+)
+
+// FetchMissing completes the result of a [tlog.TileReader]: it fetches tiles[i] wherever data[i] is
+// nil. At most limit fetches run at a time; -1 means no limit. The first error cancels the others.
+// The fetched tiles are not authenticated yet.
+func FetchMissing(ctx context.Context, tiles []tlog.Tile, data [][]byte, limit int,
+	fetch func(context.Context, tlog.Tile) ([]byte, error)) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(limit)
+
+	for i, t := range tiles {
+		if data[i] == nil {
+			g.Go(func() (err error) {
+				data[i], err = fetch(ctx, t)
+				return err
+			})
+		}
+	}
+	return g.Wait()
+}
+
+// tileFunc is a tlog.TileReader that saves nothing.
+type tileFunc func(tlog.Tile) ([]byte, error)
+
+func (tileFunc) Height() int                     { return tileHeight }
+func (tileFunc) SaveTiles([]tlog.Tile, [][]byte) {}
+
+func (f tileFunc) ReadTiles(tiles []tlog.Tile) (data [][]byte, err error) {
+	data = make([][]byte, len(tiles))
+	for i, t := range tiles {
+		if data[i], err = f(t); err != nil {
+			return nil, err
+		}
+	}
+	return data, nil
+}
