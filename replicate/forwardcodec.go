@@ -37,7 +37,7 @@ func appendRequest(b []byte, r request) []byte {
 	b = append(b, forwardFormat)
 	b = binary.AppendUvarint(b, uint64(len(r.acks)))
 	for _, a := range r.acks {
-		b = catalog.AppendString(b, a.Node)
+		b = artifact.AppendString(b, a.Node)
 		b = binary.AppendUvarint(b, a.Starts)
 		b = append(b, a.Ref.Digest[:]...)
 		b = binary.AppendUvarint(b, uint64(max(a.Ref.Size, 0)))
@@ -47,7 +47,7 @@ func appendRequest(b []byte, r request) []byte {
 }
 
 func parseRequest(data []byte) (r request, c catalog.Command, err error) {
-	d := catalog.Decoder{Rest: data}
+	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return r, nil, catalog.UnknownFormat("a forwarded proposal", f, forwardFormat)
 	}
@@ -108,7 +108,7 @@ func (e *remoteError) Unwrap() []error { return e.is }
 
 func appendOutcome(b []byte, err error) []byte {
 	if err == nil {
-		return catalog.AppendString(append(b, 0), "")
+		return artifact.AppendString(append(b, 0), "")
 	}
 	classes := uint64(1) << len(sentinels)
 	for i, s := range sentinels {
@@ -116,10 +116,10 @@ func appendOutcome(b []byte, err error) []byte {
 			classes |= 1 << i
 		}
 	}
-	return catalog.AppendString(binary.AppendUvarint(b, classes), err.Error())
+	return artifact.AppendString(binary.AppendUvarint(b, classes), err.Error())
 }
 
-func decodeOutcome(d *catalog.Decoder) error {
+func decodeOutcome(d *artifact.Decoder) error {
 	classes, text := uint64(d.Int()), d.Text()
 	if classes == 0 && text == "" {
 		return nil
@@ -140,23 +140,23 @@ func decodeOutcome(d *catalog.Decoder) error {
 func appendAnswer(b []byte, a answer) ([]byte, error) {
 	b = append(b, forwardFormat)
 	if a.moved {
-		return catalog.AppendString(catalog.AppendString(append(b, 1), a.leader.ID), a.leader.Address), nil
+		return artifact.AppendString(artifact.AppendString(append(b, 1), a.leader.ID), a.leader.Address), nil
 	}
 	b = append(b, 0, byte(toInt(a.Forked)))
 	b = binary.AppendUvarint(b, a.Index)
 	b = appendOutcome(b, a.Err)
 	if a.Manifest.Module.Path == "" {
-		return catalog.AppendOptional(b, nil), nil
+		return artifact.AppendOptional(b, nil), nil
 	}
 	m, err := a.Manifest.AppendBinary(nil)
 	if err != nil {
 		return nil, err
 	}
-	return catalog.AppendOptional(b, m), nil
+	return artifact.AppendOptional(b, m), nil
 }
 
 func parseAnswer(data []byte) (a answer, err error) {
-	d := catalog.Decoder{Rest: data}
+	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != forwardFormat {
 		return a, catalog.UnknownFormat("an answer", f, forwardFormat)
 	}

@@ -79,7 +79,7 @@ func TestForwardedErrors(t *testing.T) {
 	t.Parallel()
 	for i, s := range sentinels {
 		want := fmt.Errorf("what it is: %w", s)
-		d := catalog.Decoder{Rest: appendOutcome(nil, want)}
+		d := artifact.Decoder{Rest: appendOutcome(nil, want)}
 		got := decodeOutcome(&d)
 		if err := d.End(); err != nil || got == nil || got.Error() != want.Error() {
 			t.Fatalf("%v becomes %v (%v)", want, got, err)
@@ -90,7 +90,7 @@ func TestForwardedErrors(t *testing.T) {
 			}
 		}
 	}
-	d := catalog.Decoder{Rest: appendOutcome(nil, errors.New("plain"))}
+	d := artifact.Decoder{Rest: appendOutcome(nil, errors.New("plain"))}
 	if got := decodeOutcome(&d); got == nil || got.Error() != "plain" || errors.Is(got, artifact.ErrUnavailable) || errors.Is(got, fs.ErrNotExist) {
 		t.Errorf("a plain error becomes %v", got)
 	}

@@ -1,0 +1,111 @@
+package artifact
+
+import (
+	"encoding/binary"
+	"fmt"
+)
+
+// AppendString appends a string or bytes, after their length as a uvarint.
+func AppendString[T string | []byte](b []byte, s T) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s)))
+	return append(b, s...)
+}
+
+// AppendOptional appends bytes that may be absent: nil is the byte 0, anything else the byte 1 and a string.
+func AppendOptional(b, s []byte) []byte {
+	if s == nil {
+		return append(b, 0)
+	}
+	return AppendString(append(b, 1), s)
+}
+
+// Decoder takes fields off the front of Rest. After the first error it returns zeros.
+type Decoder struct {
+	Rest []byte // the bytes that are not decoded yet
+	Err  error  // the first error
+}
+
+// Fail sets the error, unless one is set already.
+func (d *Decoder) Fail(format string, args ...any) {
+	if d.Err == nil {
+		d.Err = fmt.Errorf(format, args...)
+	}
+}
+
+// Take returns the next n bytes. The result aliases the decoder's input.
+func (d *Decoder) Take(n int) []byte {
+	if d.Err != nil || n < 0 || n > len(d.Rest) {
+		d.Fail("cut short")
+		return nil
+	}
+	out := d.Rest[:n:n]
+	d.Rest = d.Rest[n:]
+	return out
+}
+
+// Byte returns the next byte.
+func (d *Decoder) Byte() byte {
+	if b := d.Take(1); b != nil {
+		return b[0]
+	}
+	return 0
+}
+
+// Flag returns the next byte, which is 1 for true and 0 for false.
+func (d *Decoder) Flag() bool {
+	b := d.Byte()
+	if b > 1 {
+		d.Fail("malformed flag")
+	}
+	return b == 1
+}
+
+// Int returns a uvarint field.
+func (d *Decoder) Int() int64 {
+	if d.Err != nil {
+		return 0
+	}
+	v, n := binary.Uvarint(d.Rest)
+	if n <= 0 || int64(v) < 0 || n > 1 && d.Rest[n-1] == 0 { // also rejects a padded encoding
+		d.Fail("malformed number")
+		return 0
+	}
+	d.Rest = d.Rest[n:]
+	return int64(v)
+}
+
+// Bytes returns a string field. The result aliases the decoder's input.
+func (d *Decoder) Bytes() []byte {
+	n := d.Int()
+	if n > int64(len(d.Rest)) {
+		d.Fail("cut short")
+		return nil
+	}
+	return d.Take(int(n))
+}
+
+// Text returns a string field.
+func (d *Decoder) Text() string { return string(d.Bytes()) }
+
+// Optional returns a field that AppendOptional made; nil if it is absent.
+func (d *Decoder) Optional() []byte {
+	switch d.Byte() {
+	case 0:
+		return nil
+	case 1:
+		if b := d.Bytes(); b != nil {
+			return b
+		}
+		return []byte{}
+	}
+	d.Fail("malformed flag")
+	return nil
+}
+
+// End returns the first error. Unread bytes are an error too.
+func (d *Decoder) End() error {
+	if d.Err == nil && len(d.Rest) > 0 {
+		d.Fail("%d bytes too many", len(d.Rest))
+	}
+	return d.Err
+}
