@@ -48,7 +48,7 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	}
 	path := filepath.Join(dir, databasesName)
 	var file databasesFile
-	found, err := readJSON(path, &file)
+	found, err := disk.ReadJSON(path, &file)
 	if !found {
 		err = f.catalog.View(func(s catalog.Tx) error { file.Keys = s.Trusted(); return nil })
 	} else if err == nil && file.Format > 1 {

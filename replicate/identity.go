@@ -150,15 +150,3 @@ func makeDir(dir string) error {
 var syncDir = disk.SyncDir
 
 func identityPath(dir string) string { return filepath.Join(dir, "node.json") }
-
-// readJSON decodes the file at path into v. A missing file is no error.
-func readJSON(path string, v any) (found bool, err error) {
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return true, err
-	}
-	return true, json.Unmarshal(b, v)
-}

@@ -85,7 +85,7 @@ type profileRecord struct {
 // readProfile returns the saved choice, or "" if there is none.
 func readProfile(dir string) (string, error) {
 	var r profileRecord
-	found, err := readJSON(filepath.Join(dir, profileFile), &r)
+	found, err := disk.ReadJSON(filepath.Join(dir, profileFile), &r)
 	if found && err == nil && (r.Format != 1 || r.Profile != ProfileLAN && r.Profile != ProfileWAN) {
 		err = fmt.Errorf("format %d, profile %.20q", r.Format, r.Profile)
 	}

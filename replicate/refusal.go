@@ -85,7 +85,7 @@ func (r *refusal) save(reason error) {
 func (r *refusal) load() (refused bool, err error) {
 	path := filepath.Join(r.dir.path, refusedName)
 	var note refusedNote
-	found, err := readJSON(path, &note)
+	found, err := disk.ReadJSON(path, &note)
 	if err != nil {
 		return false, fmt.Errorf("%s: %w; the file marks this directory as a refused copy: make it a new node with modmirror cluster reset --keep-blobs", path, err)
 	}

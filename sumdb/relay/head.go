@@ -2,12 +2,9 @@ package relay
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync/atomic"
 
@@ -70,22 +67,21 @@ func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, er
 	if config.Health != nil {
 		c.tiles.Share(config.Health)
 	}
-	if c.saved, err = c.readHead(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if c.saved, err = c.readHead(); err != nil {
 		c.log.Warn("the stored head is not readable, and is fetched again", "err", err)
 	}
 	c.head.Store(c.saved)
 	return c, nil
 }
 
+// readHead returns the stored head, or nil if there is none.
 func (c *logCopy) readHead() (*head, error) {
-	data, err := os.ReadFile(filepath.Join(c.dir, "head"))
-	if err != nil {
-		return nil, err
-	}
 	h := new(head)
-	if err := json.Unmarshal(data, h); err != nil {
+	found, err := disk.ReadJSON(filepath.Join(c.dir, "head"), h)
+	if !found || err != nil {
 		return nil, err
 	}
+
 	if h.tree, err = artifact.OpenTreeHead(c.verifier, h.Note); err != nil {
 		return nil, err
 	}

@@ -60,15 +60,14 @@ func newKeySet(issuer string, c Config) *keySet {
 	s := &keySet{issuer: issuer, log: c.Log, health: retry.NewHost(c.RetryFor, nil),
 		file:   filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
 		client: newClient(issuer, c.Transport)}
-	b, err := os.ReadFile(s.file)
-	if err != nil {
+
+	var have savedKeys
+	if found, err := disk.ReadJSON(s.file, &have); !found || err != nil || have.Issuer != issuer {
 		return s // the first token triggers the fetch
 	}
-	var have savedKeys
-	if err := json.Unmarshal(b, &have); err == nil && have.Issuer == issuer {
-		if keys, err := parseKeys(have.Keys); err == nil {
-			s.have, s.keys = have, keys
-		}
+
+	if keys, err := parseKeys(have.Keys); err == nil {
+		s.have, s.keys = have, keys
 	}
 	return s
 }

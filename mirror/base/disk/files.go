@@ -37,6 +37,19 @@ func ReplaceJSON(path string, v any) error {
 	return Replace(path, append(b, '\n'))
 }
 
+// ReadJSON decodes a file of [ReplaceJSON] into v. A missing file is no error, and is the only case
+// in which found is false. If the file cannot be read, the error is an [*fs.PathError].
+func ReadJSON(path string, v any) (found bool, err error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return true, err
+	}
+	return true, json.Unmarshal(data, v)
+}
+
 // ReplaceIn is [Replace] for a file below root. It overwrites a temporary file left by a crash.
 func ReplaceIn(root *os.Root, name string, data []byte) error {
 	tmp := name + TempMark + "new"

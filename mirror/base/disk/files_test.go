@@ -2,6 +2,7 @@ package disk
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -112,5 +113,26 @@ func TestReplaceFails(t *testing.T) {
 	}
 	if entries, err := os.ReadDir(filepath.Dir(path)); err != nil || len(entries) != 1 {
 		t.Errorf("the directory holds %v, %v", entries, err)
+	}
+}
+
+func TestReadJSON(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "state.json")
+	var n int
+	if found, err := ReadJSON(path, &n); found || err != nil {
+		t.Errorf("a missing file: %v, %v", found, err)
+	}
+
+	if err := ReplaceJSON(path, 7); err != nil {
+		t.Fatal(err)
+	}
+	if found, err := ReadJSON(path, &n); !found || err != nil || n != 7 {
+		t.Errorf("a good file: %v, %v, value %d", found, err, n)
+	}
+	if found, err := ReadJSON(path, new(string)); !found || err == nil {
+		t.Errorf("other contents: %v, %v", found, err)
+	}
+	if found, err := ReadJSON(filepath.Dir(path), &n); !found || !errors.As(err, new(*fs.PathError)) {
+		t.Errorf("an unreadable file: %v, %v", found, err)
 	}
 }
