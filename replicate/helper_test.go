@@ -63,7 +63,7 @@ func (m *machine) open(path string) {
 	l := newDiskGuard("", time.Minute)
 	m.store = newSnapshots(c, l)
 	m.fsm = &fsm{catalog: c, stable: raft.NewInmemStore(), guard: l, log: slog.New(slog.DiscardHandler),
-		metrics: newMetrics(nil), changed: func(bool) {}, forked: func() {}, listed: func(string) {}}
+		metrics: newMetrics(), changed: func(bool) {}, forked: func() {}, listed: func(string) {}}
 }
 
 // apply makes one entry of the commands and applies it.

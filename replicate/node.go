@@ -103,7 +103,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 	core := newRaftCore(c, id, guard, refusal)
 	n := &Node{
 		Catalog: Reader{&db.Reader, db, &broadcast{}}, config: c, log: log, dir: dir, core: core,
-		tuner: &tuner{core: core, config: c}, metrics: newMetrics(c.Metrics), ready: make(chan struct{}),
+		tuner: &tuner{core: core, config: c}, metrics: newMetrics(), ready: make(chan struct{}),
 	}
 	n.Progress = &Progress{catalog: n.Catalog, core: core}
 	n.Levels = &Levels{catalog: db, log: log, self: id, supported: c.level}
@@ -196,7 +196,9 @@ func (n *Node) start() error {
 		n.background.Go(func() { notifyForks(ctx, n.dir.catalog, forked, n.config) })
 	}
 	go n.Proposer.queue.run()
-	if err := n.metrics.register(n.Status); err != nil {
+
+	n.metrics.declareStatus(n.Status)
+	if err := n.metrics.Register(n.config.Metrics); err != nil {
 		return err
 	}
 	if n.core.onlyVoter() && n.core.refusal.err() == nil {
@@ -338,7 +340,7 @@ func (n *Node) Close() error {
 		go func() { done <- n.awaitAndClose() }()
 		select {
 		case n.closeErr = <-done:
-			n.metrics.close()
+			n.metrics.Unregister()
 		case <-time.After(closeWait):
 			n.closeErr = errors.New("close node: the disk hangs")
 		}

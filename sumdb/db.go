@@ -170,7 +170,8 @@ func Open(c Config) (*DB, error) {
 	if len(db.sources.list) == 0 {
 		checked = nil
 	}
-	if all.metrics, err = newMetrics(c.Metrics, db.name, db.cached, checked); err != nil {
+	all.metrics = newMetrics(db.name, db.cached, checked)
+	if err := all.metrics.Register(c.Metrics); err != nil {
 		all.cancel()
 		return nil, fmt.Errorf("checksum database %s: %w", db.name, err)
 	}
@@ -204,7 +205,7 @@ func (db *DB) Close() error {
 	db.mu.Unlock()
 	db.cancel()
 	db.wg.Wait()
-	db.metrics.unregister()
+	db.metrics.Unregister()
 	return nil
 }
 

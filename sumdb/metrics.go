@@ -11,12 +11,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // metrics of one database. Label values come from fixed sets, except for the database's name.
 type metrics struct {
-	reg prometheus.Registerer
-	all []prometheus.Collector
+	metric.Set
 
 	requests     *prometheus.CounterVec   // to sources, by class and outcome
 	seconds      *prometheus.HistogramVec // of requests to sources, by class
@@ -38,77 +38,54 @@ type metrics struct {
 	good map[string]prometheus.Counter // served with status 200, by class; resolved once, never changed
 }
 
-// newMetrics registers the metrics of a database. checked is nil if no source is ever asked.
-func newMetrics(reg prometheus.Registerer, database string, cached func() int64, checked func() time.Time) (*metrics, error) {
-	m := &metrics{reg: reg}
-	opts := func(name, help string) prometheus.Opts {
-		labels := prometheus.Labels{"database": database}
-		return prometheus.Opts{Namespace: "modmirror", Subsystem: "sumdb", Name: name, Help: help, ConstLabels: labels}
-	}
-	counter := func(name, help string) prometheus.Counter {
-		return collect(m, prometheus.NewCounter(prometheus.CounterOpts(opts(name, help))))
-	}
-	vec := func(name, help string, labels ...string) *prometheus.CounterVec {
-		return collect(m, prometheus.NewCounterVec(prometheus.CounterOpts(opts(name, help)), labels))
-	}
-	gauge := func(name, help string) prometheus.GaugeOpts { return prometheus.GaugeOpts(opts(name, help)) }
+// newMetrics declares the metrics of a database. checked is nil if no source is ever asked.
+func newMetrics(database string, cached func() int64, checked func() time.Time) *metrics {
+	m := new(metrics)
+	m.Labels = prometheus.Labels{"database": database}
 
-	m.requests = vec("source_requests_total", "Requests to sources of the checksum database.", "class", "outcome")
-	m.seconds = collect(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Namespace: "modmirror", Subsystem: "sumdb", Name: "source_seconds", Help: "Time that requests to sources took.",
-		ConstLabels: prometheus.Labels{"database": database}, Buckets: prometheus.ExponentialBuckets(0.002, 3, 10),
-	}, []string{"class"}))
-	m.records = vec("records_total", "Record lookups, by source or kind of failure.", "outcome")
-	m.served = vec("answers_total", "Answers to clients.", "class", "status")
-	m.checkedHeads = vec("heads_checked_total",
+	m.requests = m.CounterVec("modmirror_sumdb_source_requests_total",
+		"Requests to sources of the checksum database.", "class", "outcome")
+	m.records = m.CounterVec("modmirror_sumdb_records_total", "Record lookups, by source or kind of failure.",
+		"outcome")
+	m.served = m.CounterVec("modmirror_sumdb_answers_total", "Answers to clients.", "class", "status")
+	m.checkedHeads = m.CounterVec("modmirror_sumdb_heads_checked_total",
 		"Signed tree heads checked for consistency in the background.", "outcome")
-	m.badTiles = counter("bad_tiles_total", "Reads of tiles that did not lead to the signed root.")
-	m.badPeers = counter("bad_peer_tiles_total",
+	m.seconds = m.HistogramVec("modmirror_sumdb_source_seconds", "Time that requests to sources took.",
+		prometheus.ExponentialBuckets(0.002, 3, 10), "class")
+
+	m.badTiles = m.Counter("modmirror_sumdb_bad_tiles_total",
+		"Reads of tiles that did not lead to the signed root.")
+	m.badPeers = m.Counter("modmirror_sumdb_bad_peer_tiles_total",
 		"Reads of tiles from other nodes that did not lead to the signed root.")
-	m.damaged = counter("damaged_tiles_total", "Stored tiles that the scrub found damaged. Check the disk.")
-	m.repaired = counter("healed_tiles_total", "Damaged tiles that were repaired.")
-	m.badRecords = counter("bad_records_total", "Lookup answers that were malformed or did not verify.")
-	m.extraLines = counter("unknown_head_lines_total", "Signed tree heads with lines that this version does not know.")
-	m.forks = counter("forks_total", "Pairs of signed tree heads that contradict each other.")
-	m.advances = counter("head_advances_total", "Times that the committed tree head moved.")
-	m.rollbacks = counter("head_older_total", "Times that all sources had an older tree head than the committed one.")
-	m.behind = collect(m, prometheus.NewGauge(gauge("tiles_behind",
-		"Committed changes whose tiles this node does not hold yet, as far as it knows.")))
-	m.size = collect(m, prometheus.NewGauge(gauge("head_records",
-		"Records in the newest tree head that this node saw committed.")))
-	collect(m, prometheus.NewGaugeFunc(gauge("cache_bytes", "Bytes of memory that records, heads and tiles take."),
-		func() float64 { return float64(cached()) }))
+	m.damaged = m.Counter("modmirror_sumdb_damaged_tiles_total",
+		"Stored tiles that the scrub found damaged. Check the disk.")
+	m.repaired = m.Counter("modmirror_sumdb_healed_tiles_total", "Damaged tiles that were repaired.")
+	m.badRecords = m.Counter("modmirror_sumdb_bad_records_total",
+		"Lookup answers that were malformed or did not verify.")
+	m.extraLines = m.Counter("modmirror_sumdb_unknown_head_lines_total",
+		"Signed tree heads with lines that this version does not know.")
+	m.forks = m.Counter("modmirror_sumdb_forks_total", "Pairs of signed tree heads that contradict each other.")
+	m.advances = m.Counter("modmirror_sumdb_head_advances_total", "Times that the committed tree head moved.")
+	m.rollbacks = m.Counter("modmirror_sumdb_head_older_total",
+		"Times that all sources had an older tree head than the committed one.")
+
+	m.behind = m.Gauge("modmirror_sumdb_tiles_behind",
+		"Committed changes whose tiles this node does not hold yet, as far as it knows.")
+	m.size = m.Gauge("modmirror_sumdb_head_records",
+		"Records in the newest tree head that this node saw committed.")
+	m.GaugeFunc("modmirror_sumdb_cache_bytes", "Bytes of memory that records, heads and tiles take.",
+		func() float64 { return float64(cached()) })
 	if checked != nil {
-		collect(m, prometheus.NewGaugeFunc(gauge("head_checked_timestamp_seconds",
-			"Time at which a source last confirmed the committed tree head, or else the start of this node."),
-			func() float64 { return float64(checked().UnixMilli()) / 1000 }))
+		m.GaugeFunc("modmirror_sumdb_head_checked_timestamp_seconds",
+			"Time at which a source last confirmed the committed tree head, or else the start of this node.",
+			func() float64 { return metric.Timestamp(checked()) })
 	}
+
 	m.good = make(map[string]prometheus.Counter)
 	for _, class := range []string{"supported", "latest", "lookup", "tile"} {
 		m.good[class] = m.served.WithLabelValues(class, "200")
 	}
-	if reg == nil {
-		m.all = nil
-	}
-	for i, c := range m.all {
-		if err := reg.Register(c); err != nil {
-			m.all = m.all[:i]
-			m.unregister()
-			return nil, err
-		}
-	}
-	return m, nil
-}
-
-func collect[C prometheus.Collector](m *metrics, c C) C {
-	m.all = append(m.all, c)
-	return c
-}
-
-func (m *metrics) unregister() {
-	for _, c := range m.all {
-		m.reg.Unregister(c)
-	}
+	return m
 }
 
 func (m *metrics) countRequest(s *source, path string, err error, d time.Duration) {

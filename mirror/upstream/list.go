@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/upstream/git"
 )
@@ -90,12 +90,12 @@ func Parse(goproxy string, c Config) (*List, error) {
 	case alone && !l.off:
 		return nil, errors.New("the upstream list is empty: name a module proxy as in GOPROXY, such as https://proxy.example.com, or run offline")
 	}
-	if c.Metrics != nil {
-		register(c.Metrics, l.silentMetric(prometheus.GaugeOpts{
-			Name: "modmirror_upstream_silent",
-			Help: "1 while this node gets no answer from its upstream, so that other nodes fetch in its place if they can.",
-		}))
-	}
+
+	var set metric.Set
+	set.GaugeFunc("modmirror_upstream_silent",
+		"1 while this node gets no answer from its upstream, so that other nodes fetch in its place if they can.",
+		func() float64 { return metric.Bool(l.Silent() != nil) })
+	metric.Share(c.Metrics, &set)
 	return l, nil
 }
 

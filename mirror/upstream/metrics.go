@@ -9,10 +9,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // metrics counts requests. A nil *metrics counts nothing.
 type metrics struct {
+	metric.Set
+
 	requests *prometheus.CounterVec   // kind, outcome
 	seconds  *prometheus.HistogramVec // kind
 	bytes    *prometheus.CounterVec   // kind
@@ -24,29 +27,17 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	if r == nil {
 		return nil
 	}
-	return &metrics{
-		requests: register(r, prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "modmirror_upstream_requests_total", Help: "Requests to upstreams, by kind and outcome."}, []string{"kind", "outcome"})),
-		seconds: register(r, prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "modmirror_upstream_seconds", Help: "Duration of upstream requests, until the response is processed.",
-			Buckets: []float64{.01, .03, .1, .3, 1, 3, 10, 30, 120}}, []string{"kind"})),
-		bytes: register(r, prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "modmirror_upstream_received_bytes_total", Help: "Bytes of response bodies received from upstreams."}, []string{"kind"})),
-		inFlight: register(r, prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "modmirror_upstream_in_flight", Help: "Running and queued upstream requests."})),
-	}
-}
 
-// register registers c, or returns the equal collector that is registered already.
-func register[C prometheus.Collector](r prometheus.Registerer, c C) C {
-	err := r.Register(c)
-	if are := (prometheus.AlreadyRegisteredError{}); errors.As(err, &are) {
-		return are.ExistingCollector.(C)
-	}
-	if err != nil {
-		panic(err) // two parts use one name: a programmer's mistake
-	}
-	return c
+	m := new(metrics)
+	m.requests = m.CounterVec("modmirror_upstream_requests_total", "Requests to upstreams, by kind and outcome.",
+		"kind", "outcome")
+	m.seconds = m.HistogramVec("modmirror_upstream_seconds",
+		"Duration of upstream requests, until the response is processed.",
+		[]float64{.01, .03, .1, .3, 1, 3, 10, 30, 120}, "kind")
+	m.bytes = m.CounterVec("modmirror_upstream_received_bytes_total",
+		"Bytes of response bodies received from upstreams.", "kind")
+	m.inFlight = m.Gauge("modmirror_upstream_in_flight", "Running and queued upstream requests.")
+	return metric.Share(r, m)
 }
 
 // start counts the start of a request. The caller calls done at its end.

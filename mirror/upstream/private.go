@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/upstream/git"
 )
 
@@ -30,7 +31,7 @@ type Private struct {
 	old    *Private    // nil: there is no old proxy
 
 	registry prometheus.Registerer // nil: none
-	gauge    prometheus.Collector  // registered while a Router uses the source
+	gauge    *metric.Set           // registered while a Router uses the source
 }
 
 // Credential returns the name of the file with the credential, or "".
@@ -123,23 +124,14 @@ func (p *Private) open(src source, c Config, n *network) {
 	entry := &Entry{src: &watched{source: src}, metrics: m}
 	p.List = &List{entries: []*Entry{entry}, log: c.Log, metrics: m, network: n, explain: p.explainRefusal}
 	p.entry, p.registry = "the entry "+p.match, c.Metrics
-	p.gauge = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name:        "modmirror_private_upstream_silent",
-		Help:        "1 while this node gets no answer from the upstream of a private entry, by its pattern.",
-		ConstLabels: prometheus.Labels{"match": p.match},
-	}, func() float64 {
-		if p.Silent() != nil {
-			return 1
-		}
-		return 0
-	})
+
+	p.gauge = &metric.Set{Labels: prometheus.Labels{"match": p.match}}
+	p.gauge.GaugeFunc("modmirror_private_upstream_silent",
+		"1 while this node gets no answer from the upstream of a private entry, by its pattern.",
+		func() float64 { return metric.Bool(p.Silent() != nil) })
 }
 
-func (p *Private) register() {
-	if p.registry != nil {
-		register(p.registry, p.gauge)
-	}
-}
+func (p *Private) register() { metric.Share(p.registry, p.gauge) }
 
 func (p *Private) unregister() {
 	if p.registry != nil {

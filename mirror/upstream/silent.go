@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
 )
 
@@ -152,14 +150,4 @@ func (l *List) Watch(ctx context.Context) {
 		}
 		was = err
 	}
-}
-
-// silentMetric returns a gauge that is 1 while the list is silent.
-func (l *List) silentMetric(opts prometheus.GaugeOpts) prometheus.Collector {
-	return prometheus.NewGaugeFunc(opts, func() float64 {
-		if l.Silent() != nil {
-			return 1
-		}
-		return 0
-	})
 }

@@ -154,8 +154,9 @@ func (l *Link) start() error {
 	if err := l.Self().check(); err != nil {
 		return fmt.Errorf("this node's identity is invalid: %w", err)
 	}
-	var err error
-	if l.metrics, err = newMetrics(l); err != nil {
+
+	l.metrics = newMetrics(l)
+	if err := l.metrics.Register(l.config.Metrics); err != nil {
 		return err
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -224,7 +225,7 @@ func (l *Link) Close() error {
 	l.control.CloseIdleConnections()
 	l.bulk.CloseIdleConnections()
 	l.wg.Wait()
-	l.metrics.close()
+	l.metrics.Unregister()
 	return nil
 }
 

@@ -8,72 +8,59 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/progress/metric"
 )
 
-// metrics of a link. Its methods also work on nil.
+// metrics are those of a link.
 type metrics struct {
-	registry prometheus.Registerer
+	metric.Set
 	refusals *prometheus.CounterVec
-	conns    prometheus.GaugeFunc
-	expires  prometheus.GaugeFunc
-	wan      wanMetrics
 }
 
-const metricPrefix = "modmirror_peer_"
+func newMetrics(l *Link) *metrics {
+	m := new(metrics)
+	m.refusals = m.CounterVec("modmirror_peer_refusals_total",
+		"Refused connections and requests between nodes, by direction and class.", "dialed", "class")
+	m.GaugeFunc("modmirror_peer_connections", "Open connections to other nodes.",
+		func() float64 { return float64(l.conns.len()) })
 
-func newMetrics(l *Link) (*metrics, error) {
-	if l.config.Metrics == nil {
-		return nil, nil
-	}
-	m := &metrics{registry: l.config.Metrics, wan: wanMetrics{l}}
-	m.refusals = prometheus.NewCounterVec(prometheus.CounterOpts{Name: metricPrefix + "refusals_total", Help: "Refused connections and requests between nodes, by direction and class."}, []string{"dialed", "class"})
-	m.conns = prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: metricPrefix + "connections", Help: "Open connections to other nodes."}, func() float64 {
-		return float64(l.conns.len())
-	})
-	kind := map[bool]string{true: filesLabel, false: "token"}[l.config.Credentials.Name() == filesLabel]
-	m.expires = prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name:        metricPrefix + "certificate_expires_timestamp_seconds",
-		Help:        "Expiry time of the internal port's certificate; 0 if there is none. Only certificates from the cluster token renew themselves.",
-		ConstLabels: prometheus.Labels{"credentials": kind},
-	}, func() float64 {
-		leaf, err := l.config.Credentials.Certificate()
-		if err != nil {
-			return 0
-		}
-		return float64(leaf.Leaf.NotAfter.Unix())
-	})
-	for i, c := range m.all() {
-		if err := m.registry.Register(c); err != nil {
-			for _, c := range m.all()[:i] {
-				m.registry.Unregister(c)
-			}
-			return nil, err
+	link := metric.OnScrape(&m.Set, func() (*Link, bool) { return l, true })
+	link.Counters("modmirror_peer_wan_bytes_total",
+		"Bytes received from other zones, with TLS overhead, by zones and kind. The sum over all nodes counts each byte once.",
+		[]string{"from", "to", "kind"}, emitWANBytes)
+	link.Gauges("modmirror_peer_certificate_expires_timestamp_seconds",
+		"Expiry time of the internal port's certificate; 0 if there is none. Only certificates from the cluster token renew themselves.",
+		[]string{"credentials"}, emitCertificateExpiry)
+	return m
+}
+
+func emitWANBytes(l *Link, emit metric.Emit) {
+	zone := l.Self().Zone
+	for _, t := range l.WAN() {
+		for kind, n := range [numKinds]int64{t.Raft, t.Control, t.Blobs} {
+			emit(float64(n), t.From, zone, kindNames[kind])
 		}
 	}
-	return m, nil
 }
 
-func (m *metrics) all() []prometheus.Collector {
-	return []prometheus.Collector{m.refusals, m.conns, m.expires, m.wan}
+func emitCertificateExpiry(l *Link, emit metric.Emit) {
+	kind := "token"
+	if l.config.Credentials.Name() == filesLabel {
+		kind = filesLabel
+	}
+
+	var expires int64
+	if cert, err := l.config.Credentials.Certificate(); err == nil {
+		expires = cert.Leaf.NotAfter.Unix()
+	}
+	emit(float64(expires), kind)
 }
 
-func (m *metrics) close() {
-	if m == nil {
-		return
-	}
-	for _, c := range m.all() {
-		m.registry.Unregister(c)
-	}
-}
-
-func (m *metrics) acceptRefused(c Class) {
-	if m != nil {
-		m.refusals.WithLabelValues("there", string(c)).Inc()
-	}
-}
+func (m *metrics) acceptRefused(c Class) { m.refusals.WithLabelValues("there", string(c)).Inc() }
 
 func (m *metrics) dialRefused(c Class) {
-	if m != nil && c != "" {
+	if c != "" {
 		m.refusals.WithLabelValues("here", string(c)).Inc()
 	}
 }

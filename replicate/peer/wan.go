@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Only the receiver counts traffic between zones, so the sum over all nodes has each byte once.
@@ -118,22 +116,4 @@ func connOf(tc any) (*conn, kind) {
 		}
 	}
 	return nil, 0
-}
-
-// wanMetrics exports Link.WAN.
-type wanMetrics struct{ l *Link }
-
-var descWAN = prometheus.NewDesc(metricPrefix+"wan_bytes_total",
-	"Bytes received from other zones, with TLS overhead, by zones and kind. The sum over all nodes counts each byte once.",
-	[]string{"from", "to", "kind"}, nil)
-
-func (m wanMetrics) Describe(to chan<- *prometheus.Desc) { to <- descWAN }
-
-func (m wanMetrics) Collect(to chan<- prometheus.Metric) {
-	zone := m.l.Self().Zone
-	for _, t := range m.l.WAN() {
-		for k, n := range [numKinds]int64{t.Raft, t.Control, t.Blobs} {
-			to <- prometheus.MustNewConstMetric(descWAN, prometheus.CounterValue, float64(n), t.From, zone, kindNames[k])
-		}
-	}
 }

@@ -25,7 +25,6 @@ package witness
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -40,6 +39,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // Config configures a [Group].
@@ -58,7 +58,7 @@ type Group struct {
 	closeIdle func()
 	userAgent string
 	log       *slog.Logger
-	requests  *prometheus.CounterVec
+	metrics   *metrics
 
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -84,10 +84,8 @@ func New(cfg Config) *Group {
 		closeIdle: func() {},
 		userAgent: cfg.UserAgent,
 		log:       cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)),
-		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "modmirror_own_sumdb_witness_requests_total", Help: "Requests for a cosignature, by witness and outcome.",
-		}, []string{"witness", "outcome"}),
-		queues: map[queueID]*queue{},
+		metrics:   newMetrics(cfg.Metrics),
+		queues:    map[queueID]*queue{},
 	}
 	if cfg.Transport == nil {
 		// HTTP/1.1 closes the connection of a request that times out, so a dead connection is not used again.
@@ -96,9 +94,6 @@ func New(cfg Config) *Group {
 		own.Protocols.SetHTTP1(true)
 		g.client.Transport, g.closeIdle = egress.Checked(egress.Configure(own)), own.CloseIdleConnections
 	}
-	if cfg.Metrics != nil {
-		g.register(cfg.Metrics)
-	}
 	for i, spec := range cfg.Witnesses {
 		v, err := artifact.NewWitnessVerifier(spec.Key)
 		if err != nil {
@@ -106,7 +101,7 @@ func New(cfg Config) *Group {
 		}
 		g.members = append(g.members, member{spec, v})
 		for _, o := range []outcome{signed, stale, ahead, refused, invalid, unavailable} {
-			g.requests.WithLabelValues(v.Name(), string(o))
+			g.metrics.requests.WithLabelValues(v.Name(), string(o))
 		}
 	}
 	slices.SortFunc(g.members, func(a, b member) int { return strings.Compare(a.Key, b.Key) })
@@ -114,14 +109,17 @@ func New(cfg Config) *Group {
 	return g
 }
 
-// register registers the counters of g, or continues those of an earlier group.
-func (g *Group) register(r prometheus.Registerer) {
-	err := r.Register(g.requests)
-	if earlier, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
-		g.requests = earlier.ExistingCollector.(*prometheus.CounterVec)
-	} else if err != nil {
-		panic(err) // two parts use one name: a programmer's mistake
-	}
+type metrics struct {
+	metric.Set
+	requests *prometheus.CounterVec
+}
+
+// newMetrics registers the counters of a group, or continues those of an earlier group.
+func newMetrics(r prometheus.Registerer) *metrics {
+	m := new(metrics)
+	m.requests = m.CounterVec("modmirror_own_sumdb_witness_requests_total",
+		"Requests for a cosignature, by witness and outcome.", "witness", "outcome")
+	return metric.Share(r, m)
 }
 
 // Close cancels all requests and waits for them. Afterwards the group calls no Prove function.

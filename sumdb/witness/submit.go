@@ -58,7 +58,7 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 	}
 	for range maxAttempts {
 		a = g.attempt(m, req, q.size)
-		g.requests.WithLabelValues(m.Name(), string(a.outcome)).Inc()
+		g.metrics.requests.WithLabelValues(m.Name(), string(a.outcome)).Inc()
 		if a.outcome == signed || a.outcome == stale {
 			q.size = a.size
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // Disk space that is reserved for the Raft log and the catalog. With less free space a node is
@@ -195,37 +196,39 @@ func (s *Space) Err(need int64) error {
 	return nil
 }
 
-var (
-	descDiskFree  = prometheus.NewDesc("modmirror_disk_free_bytes", "Bytes free for this process on the disk of the data directory.", nil, nil)
-	descDiskTotal = prometheus.NewDesc("modmirror_disk_total_bytes", "Size of the disk of the data directory.", nil, nil)
-	descDiskFiles = prometheus.NewDesc("modmirror_disk_free_files", "Free inodes on the disk of the data directory; absent if they are unlimited.", nil, nil)
-	descDiskLow   = prometheus.NewDesc("modmirror_disk_low", "1 if free space is below --low-disk.", nil, nil)
-	descDiskFull  = prometheus.NewDesc("modmirror_disk_full", "1 while this node stores no new artifacts because its disk is full.", nil, nil)
-)
-
-// Describe implements prometheus.Collector.
-func (s *Space) Describe(to chan<- *prometheus.Desc) {
-	for _, desc := range []*prometheus.Desc{descDiskFree, descDiskTotal, descDiskFiles, descDiskLow, descDiskFull} {
-		to <- desc
+// Metrics returns the gauges of the disk. They are absent while its usage is unknown.
+func (s *Space) Metrics() *metric.Set {
+	type reading struct {
+		Usage
+		state string
 	}
+	set := new(metric.Set)
+	space := metric.OnScrape(set, func() (reading, bool) {
+		usage, known := s.measure()
+		return reading{usage, s.State()}, known
+	})
+
+	space.Gauge("modmirror_disk_free_bytes", "Bytes free for this process on the disk of the data directory.",
+		func(r reading) float64 { return float64(r.Free) })
+	space.Gauge("modmirror_disk_total_bytes", "Size of the disk of the data directory.",
+		func(r reading) float64 { return float64(r.Total) })
+	space.Gauges("modmirror_disk_free_files",
+		"Free inodes on the disk of the data directory; absent if they are unlimited.", nil,
+		func(r reading, emit metric.Emit) {
+			if r.Files > 0 {
+				emit(float64(r.FreeFiles))
+			}
+		})
+
+	space.Flag("modmirror_disk_low", "1 if free space is below --low-disk.",
+		func(r reading) bool { return r.state != "" })
+	space.Flag("modmirror_disk_full", "1 while this node stores no new artifacts because its disk is full.",
+		func(r reading) bool { return r.state == "full" })
+	return set
 }
 
-// Collect implements prometheus.Collector.
-func (s *Space) Collect(to chan<- prometheus.Metric) {
-	r, known := s.measure()
-	state := s.State()
-	if !known {
-		return
-	}
-	gauge := func(desc *prometheus.Desc, v float64) {
-		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, v)
-	}
-	is := map[bool]float64{true: 1}
-	gauge(descDiskFree, float64(r.Free))
-	gauge(descDiskTotal, float64(r.Total))
-	if r.Files > 0 {
-		gauge(descDiskFiles, float64(r.FreeFiles))
-	}
-	gauge(descDiskLow, is[state != ""])
-	gauge(descDiskFull, is[state == "full"])
-}
+// Describe implements [prometheus.Collector].
+func (s *Space) Describe(to chan<- *prometheus.Desc) { s.Metrics().Describe(to) }
+
+// Collect implements [prometheus.Collector].
+func (s *Space) Collect(to chan<- prometheus.Metric) { s.Metrics().Collect(to) }

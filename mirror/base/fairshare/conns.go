@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/progress/metric"
 )
 
 // Conns limits the connections of the client port, in total and per address. At a limit, it evicts
@@ -52,15 +54,15 @@ func NewConns(ln net.Listener, max, perClient int, reg prometheus.Registerer) *C
 	c := &Conns{
 		Listener: ln, max: max, perClient: perClient,
 		all: make(map[net.Conn]*connection), clients: make(map[netip.Addr]*client), headers: make(map[*connection]int64),
-		open: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "modmirror_connections_open", Help: "Connections of clients.",
-		}),
 	}
-	closed := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "modmirror_connections_closed_total", Help: "Connections closed because there were too many: idle ones, to make room (evicted), or new ones (refused).",
-	}, []string{"reason"})
+
+	var set metric.Set
+	c.open = set.Gauge("modmirror_connections_open", "Connections of clients.")
+	closed := set.CounterVec("modmirror_connections_closed_total",
+		"Connections closed because there were too many: idle ones, to make room (evicted), or new ones (refused).",
+		"reason")
 	c.evicted, c.refused = closed.WithLabelValues("evicted"), closed.WithLabelValues("refused")
-	reg.MustRegister(c.open, closed)
+	set.MustRegister(reg)
 	return c
 }
 

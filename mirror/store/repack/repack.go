@@ -32,13 +32,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/progress/metric"
 )
 
 const (
@@ -96,16 +96,18 @@ func New(c Config) *Cache {
 	if err := cache.files.unread; err != nil {
 		c.Log.Warn("/uncompressed sends the original zips, because its cache cannot be read", "err", err)
 	}
-	auto := promauto.With(c.Metrics)
-	cache.results = auto.NewCounterVec(prometheus.CounterOpts{Name: "modmirror_uncompressed_zips_total",
-		Help: "Zips below /uncompressed: cached, repacked, unchanged because that is better, " +
-			"fallback to the original after a fault, or damaged in the cache."}, []string{"result"})
+
+	var set metric.Set
+	cache.results = set.CounterVec("modmirror_uncompressed_zips_total",
+		"Zips below /uncompressed: cached, repacked, unchanged because that is better, "+
+			"fallback to the original after a fault, or damaged in the cache.", "result")
 	for _, result := range []string{"cached", "repacked", "unchanged", "fallback", "damaged"} {
 		cache.results.WithLabelValues(result)
 	}
-	auto.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_uncompressed_bytes",
-		Help: "Bytes of repacked zips on disk, at most --uncompressed-size."},
+	set.GaugeFunc("modmirror_uncompressed_bytes",
+		"Bytes of repacked zips on disk, at most --uncompressed-size.",
 		func() float64 { return float64(cache.Bytes()) })
+	set.MustRegister(c.Metrics)
 	return cache
 }
 

@@ -31,6 +31,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
 	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 )
@@ -66,9 +67,12 @@ func Open(address Address, c Config) (*Store, error) {
 	if err := cmp.Or(errRoots, errLookup, errEncryption, errSource); err != nil {
 		return nil, fmt.Errorf("%v", err) // a missing file is not a missing object
 	}
-	requests := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "modmirror_bucket_requests_total",
-		Help: "Requests to the bucket, with repeated ones."}, []string{"operation", "result"})
-	s := &Store{Collector: requests, address: address, region: region, encryption: encryption,
+
+	metrics := new(metric.Set)
+	requests := metrics.CounterVec("modmirror_bucket_requests_total",
+		"Requests to the bucket, with repeated ones.", "operation", "result")
+
+	s := &Store{Collector: metrics, address: address, region: region, encryption: encryption,
 		keys: &keyring{source: source, turn: make(task.Semaphore, 1)}}
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
 		Creds: credentials.New(signer{s.keys}), Secure: endpoint.Scheme == "https", Region: region, BucketLookup: lookup,

@@ -17,7 +17,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"modmirror/mirror/artifact"
@@ -218,11 +217,17 @@ func TestPutIsRepeatedAndCounted(t *testing.T) {
 	if err := store.Put(t.Context(), "a", r, 4); err != nil || string(s.Memory.Bytes("p/a")) != "data" {
 		t.Errorf("Put: %v, stored %q", err, s.Memory.Bytes("p/a"))
 	}
-	for _, result := range []string{"ok", "throttled"} {
-		if n := testutil.ToFloat64(store.Collector.(*prometheus.CounterVec).WithLabelValues("put", result)); n != 1 {
-			t.Errorf("%v puts are counted as %s, want 1", n, result)
-		}
+
+	const want = `
+# HELP modmirror_bucket_requests_total Requests to the bucket, with repeated ones.
+# TYPE modmirror_bucket_requests_total counter
+modmirror_bucket_requests_total{operation="put",result="ok"} 1
+modmirror_bucket_requests_total{operation="put",result="throttled"} 1
+`
+	if err := testutil.CollectAndCompare(store, strings.NewReader(want)); err != nil {
+		t.Error(err)
 	}
+
 	s.next(answer(503, "SlowDown"))
 	if err := store.Put(t.Context(), "b", bytes.NewBufferString("stream"), 6); err != nil || string(s.Memory.Bytes("p/b")) != "stream" {
 		t.Errorf("Put of a stream: %v, stored %q", err, s.Memory.Bytes("p/b"))
