@@ -4,11 +4,12 @@
 //	flight      one fetch for equal requests
 //	retry       outlasts the passing faults of other hosts
 //	egress      the way out through a company's HTTP proxy
-//	fairshare   limits for each client
+//	fairshare   limits for each client; fairshare/task has semaphores and signals, and
+//	            fairshare/bounded has limits for streams
 //	lru         a cache that is bounded in bytes
 //	credential  secrets for other hosts, from files and GitHub Apps
 //	textfile    text files in the encodings that editors write
 //	units       sizes and durations as people write them
 //	logqueue    a log whose reader cannot stop the program
-//	progress    the progress bar of long commands
+//	progress    the progress bar of long commands; progress/metric declares metrics
 package base
