@@ -36,21 +36,25 @@ import (
 
 // CentreConfig configures a [Centre]. All fields are required.
 type CentreConfig struct {
+	Host         Host
 	Replica      *replicate.Node
 	Feeds        *advisory.Feeds
 	Private      *private.List
 	RequireLogin bool
 	Databases    []string // verifier keys of the public checksum databases
 	NoBlocks     bool     // this node ignores malware blocks
+}
 
+// Host is the node on which a [Centre] runs.
+type Host interface {
 	// Sync waits until this node has applied all that is committed.
-	Sync func(context.Context) error
+	Sync(context.Context) error
 	// CheckCurrent returns an error if this node knows that it lacks a change of the rules.
-	CheckCurrent func(context.Context) error
+	CheckCurrent(context.Context) error
 	// IsPrivate also reports the private modules that no entry matches any more.
-	IsPrivate func(modulePath string) bool
+	IsPrivate(modulePath string) bool
 	// AliasOf returns the path of the repository that a stored private version was read from, or "".
-	AliasOf func(context.Context, module.Version) string
+	AliasOf(context.Context, module.Version) string
 }
 
 // Centre signs for a cluster. Its methods can be called concurrently.
@@ -67,7 +71,7 @@ func NewCentre(c CentreConfig) *Centre { return &Centre{config: c} }
 // Key returns the verifier key of the cluster, and makes a key if there is none. It needs a quorum,
 // so that it never returns a key that is replaced.
 func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
-	if err := c.config.Sync(ctx); err != nil {
+	if err := c.config.Host.Sync(ctx); err != nil {
 		return "", err
 	}
 	key, _, err := c.key(ctx)
@@ -76,7 +80,7 @@ func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
 
 // ReplaceKey makes a new signing key, and returns its verifier key.
 func (c *Centre) ReplaceKey(ctx context.Context, by string) (verifier string, err error) {
-	if err := c.config.Sync(ctx); err != nil {
+	if err := c.config.Host.Sync(ctx); err != nil {
 		return "", err
 	}
 	old, _, err := c.config.Replica.Sites.SigningKey(ctx)
@@ -92,7 +96,7 @@ func (c *Centre) key(ctx context.Context) (catalog.SigningKey, catalog.Position,
 		return key, at, err
 	}
 	if _, err := c.makeKey(ctx, "", "modmirror"); errors.Is(err, artifact.ErrStale) { // another request was first
-		if err := c.config.Sync(ctx); err != nil {
+		if err := c.config.Host.Sync(ctx); err != nil {
 			return key, at, err
 		}
 	} else if err != nil {
@@ -126,7 +130,7 @@ func (c *Centre) SignRules(ctx context.Context, r Collected, forWhom string) ([]
 
 // sign completes st and signs it. Without an index, it gets the current one.
 func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
-	if err := c.config.CheckCurrent(ctx); err != nil {
+	if err := c.config.Host.CheckCurrent(ctx); err != nil {
 		return nil, err
 	}
 	key, at, err := c.key(ctx)

@@ -105,7 +105,7 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	}
 	for _, r := range f.Removals {
 		if c.config.Private.IsPrivate(r.Module.Path) {
-			f.aliases[r.Module] = c.config.AliasOf(ctx, r.Module)
+			f.aliases[r.Module] = c.config.Host.AliasOf(ctx, r.Module)
 		}
 	}
 	ownNames, err := c.config.Replica.Own.Names(ctx)

@@ -95,17 +95,8 @@ func openNode(t *testing.T, dir string, link *Link, entries ...private.Entry) *n
 		feeds.VulnDB = filepath.Join(dir, vulnDBFile)
 	}
 	n.feeds = advisory.Open(feeds)
-	inSync := func(context.Context) error { return nil }
-	n.Centre = NewCentre(CentreConfig{Replica: n.replica, Feeds: n.feeds, Private: n.entries, Sync: inSync,
-		IsPrivate: func(path string) bool { return n.entries.IsHidden(path) || path == "unlisted.example/m" },
-		AliasOf:   func(_ context.Context, m module.Version) string { return n.aliases[m] },
-		CheckCurrent: func(context.Context) error {
-			if n.stale.Load() {
-				return artifact.ErrUnavailable
-			}
-			return nil
-		}})
-	n.Site = OpenSite(t.Context(), SiteConfig{Replica: n.replica, Feeds: n.feeds, Sync: inSync, Log: slog.New(slog.DiscardHandler)})
+	n.Centre = NewCentre(CentreConfig{Host: n, Replica: n.replica, Feeds: n.feeds, Private: n.entries})
+	n.Site = OpenSite(t.Context(), SiteConfig{Replica: n.replica, Feeds: n.feeds, Sync: n.Sync, Log: slog.New(slog.DiscardHandler)})
 	if link != nil {
 		n.Obey(*link)
 	}
@@ -230,3 +221,18 @@ func (n *node) hasProblem() (has bool) {
 	n.Problems(func(string, string, ...any) { has = true })
 	return has
 }
+
+func (n *node) Sync(context.Context) error { return nil }
+
+func (n *node) CheckCurrent(context.Context) error {
+	if n.stale.Load() {
+		return artifact.ErrUnavailable
+	}
+	return nil
+}
+
+func (n *node) IsPrivate(path string) bool {
+	return n.entries.IsHidden(path) || path == "unlisted.example/m"
+}
+
+func (n *node) AliasOf(_ context.Context, m module.Version) string { return n.aliases[m] }

@@ -14,7 +14,7 @@ import (
 
 // rulesFor returns the rules for a reader with these patterns.
 func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
-	v, err := newView(read, f.entries, c.config.IsPrivate)
+	v, err := newView(read, f.entries, c.config.Host.IsPrivate)
 	if err != nil {
 		return rules.Rules{}, err
 	}

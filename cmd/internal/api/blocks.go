@@ -202,7 +202,7 @@ type BlocksConfig struct {
 	Owners   *cluster.Owners
 	Upstream *upstream.List // nil: this node has no upstream access
 	Private  *private.List
-	Who      func(ctx context.Context, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error)
+	Recorder *Recorder
 	Logger   *slog.Logger
 	Metrics  prometheus.Registerer
 }
@@ -260,7 +260,7 @@ func (s *Blocks) Run(ctx context.Context) {
 
 // requests returns the last request of each version from the ledgers of all nodes that answer.
 func (s *Blocks) requests(ctx context.Context, since time.Time) (map[module.Version]time.Time, error) {
-	a, err := s.config.Who(ctx, ledger.Query{Since: since}, nil)
+	a, err := s.config.Recorder.who(ctx, ledger.Query{Since: since}, nil, nil)
 	last := map[module.Version]time.Time{}
 	for _, r := range a.Rows {
 		if m := (module.Version{Path: r.Module, Version: r.Version}); r.Last.After(last[m]) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/config/runfile"
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/fairshare"
@@ -18,9 +19,9 @@ import (
 // ClientPort serves operator routes on the client port. It requires a connection that cannot be
 // eavesdropped on, and an admin token unless the route is about the caller.
 type ClientPort struct {
-	Access    *auth.Access
-	Proxies   fairshare.Proxies // trusted load balancers
-	SendError func(w http.ResponseWriter, r *http.Request, err error)
+	Access  *auth.Access
+	Proxies fairshare.Proxies // trusted load balancers
+	Mirror  *mirror.Mirror    // sends the errors
 
 	handlers map[string]map[string]Handler // by path and method
 	own      map[string]bool               // the paths for any valid token
@@ -50,7 +51,7 @@ func (p *ClientPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(10 * time.Second)) // not every writer has deadlines
 	answer, err := p.answer(r)
 	if err != nil {
-		p.SendError(w, r, err)
+		p.Mirror.SendError(w, r, err)
 		return
 	}
 	w.Header().Set("Cache-Control", "no-store")
@@ -64,7 +65,7 @@ func (p *ClientPort) answer(r *http.Request) (any, error) {
 	if err := crossOrigin.Check(r); err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
-	if !p.IsConfidential(r) {
+	if !IsConfidential(r, p.Proxies) {
 		return nil, fmt.Errorf("this route works over https only: %w", artifact.ErrPolicy)
 	}
 	reader, err := p.Access.Reader(r)
@@ -92,8 +93,8 @@ var crossOrigin = http.NewCrossOriginProtection()
 
 // IsConfidential reports whether the client uses TLS, to this node or a trusted proxy, or is on
 // this machine. A TCP load balancer adds no header, so this node's own TLS counts.
-func (p *ClientPort) IsConfidential(r *http.Request) bool {
-	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && p.Proxies.TrustsConn(r) {
+func IsConfidential(r *http.Request, proxies fairshare.Proxies) bool {
+	if proto := r.Header.Get("X-Forwarded-Proto"); proto != "" && proxies.TrustsConn(r) {
 		return proto == "https"
 	}
 	return r.TLS != nil || runfile.IsLoopback(r.RemoteAddr)

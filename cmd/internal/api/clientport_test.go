@@ -12,7 +12,7 @@ import (
 // Admin requests need a confidential connection. A load balancer reports its client's protocol,
 // unless it passes TLS through.
 func TestConfidential(t *testing.T) {
-	p := ClientPort{Proxies: fairshare.Proxies{netip.MustParsePrefix("10.0.0.2/32")}}
+	proxies := fairshare.Proxies{netip.MustParsePrefix("10.0.0.2/32")}
 	for _, tt := range []struct {
 		from, proto string
 		tls, want   bool
@@ -36,7 +36,7 @@ func TestConfidential(t *testing.T) {
 		if tt.proto != "" {
 			r.Header.Set("X-Forwarded-Proto", tt.proto)
 		}
-		if got := p.IsConfidential(r); got != tt.want {
+		if got := IsConfidential(r, proxies); got != tt.want {
 			t.Errorf("%+v: %v", tt, got)
 		}
 	}

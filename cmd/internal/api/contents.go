@@ -28,8 +28,8 @@ type Origin struct {
 	ReadAs string // the module's path in the repository that it was really read from
 }
 
-// Origins returns the origin of each stored version of a path.
-func Origins(ctx context.Context, c Catalog, path string) (map[string]Origin, error) {
+// originsOf returns the origin of each stored version of a path.
+func originsOf(ctx context.Context, c Catalog, path string) (map[string]Origin, error) {
 	versions, err := c.Versions(ctx, path)
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func addSpellings(ctx context.Context, c Catalog, canonical string, all map[modu
 		return nil, err
 	}
 	for _, path := range spellings {
-		origins, err := Origins(ctx, c, path)
+		origins, err := originsOf(ctx, c, path)
 		if err != nil {
 			return nil, err
 		}

@@ -1,157 +1,311 @@
 package api
 
 import (
+	"cmp"
 	"context"
-	"log/slog"
+	"encoding/json"
+	"fmt"
 	"net/http"
-	"path/filepath"
-	"sync"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api/edges"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/ledger"
-	"modmirror/replicate/peer"
+	"modmirror/mirror/guard/policy"
+	"modmirror/replicate/catalog"
 )
 
-// Failing reports whether the ledger file cannot be read or written.
-func (s *Ledger) Failing() bool { return s.ledger != nil && s.ledger.Stats().Failing }
-
-// Own returns the ledger of this node, or nil if it is switched off.
-func (s *Ledger) Own() *ledger.Ledger { return s.ledger }
-
-// Describe implements [prometheus.Collector].
-func (s *Ledger) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(s, to) }
-
-// Collect implements [prometheus.Collector]. /metrics is public, so no label names a feed.
-func (s *Ledger) Collect(to chan<- prometheus.Metric) {
-	var st ledger.Stats
-	var unsaved, unsent, advisories, failing int64
-	if s.ledger != nil {
-		st = s.ledger.Stats()
-	}
-	if st.Failing {
-		unsaved = 1
-	}
-	for _, n := range s.notifiers {
-		unsent += n.Unsent()
-	}
-	for _, f := range s.Feeds.Status() {
-		advisories += int64(f.Advisories)
-		if f.Error != "" {
-			failing++
-		}
-	}
-	send := func(kind prometheus.ValueType, name, help string, value int64) {
-		to <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), kind, float64(value))
-	}
-	send(prometheus.GaugeValue, "modmirror_ledger_rows", "Rows in the ledger of this node.", st.Rows)
-	send(prometheus.GaugeValue, "modmirror_ledger_bytes", "Estimated memory of the ledger, at most --ledger-size.", st.Bytes)
-	send(prometheus.GaugeValue, "modmirror_ledger_failing", "1 while the ledger file cannot be read or written.", unsaved)
-	send(prometheus.CounterValue, "modmirror_ledger_dropped_total", "Rows dropped because the ledger was full.", st.Dropped)
-	send(prometheus.CounterValue, "modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.", unsent)
-	send(prometheus.GaugeValue, "modmirror_advisory_entries", "Advisories in the feeds that are in force.", advisories)
-	send(prometheus.GaugeValue, "modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.", failing)
-}
-
-// LedgerConfig configures a [Ledger].
+// LedgerConfig configures a [Ledger]. Only Recorder is required.
 type LedgerConfig struct {
-	config.Ledger
-	DataDir    string
-	Node       string // name of this node
-	NoUpstream bool
-	Transport  http.RoundTripper // for feeds and webhooks; nil: the default
-	Link       Link
-	Others     func() []peer.Member
-	Reader     func(*http.Request) (*auth.Reader, error)
-	Proxies    fairshare.Proxies
-	Private    func(modulePath string) bool
-	Listed     func(modulePath string) bool                                            // matches a private entry; may be nil
-	Origins    func(ctx context.Context, modulePath string) (map[string]Origin, error) // by stored version; may be nil
-	Blocks     func(ctx context.Context) ([]artifact.Block, error)                     // malware blocks; nil: switched off
-	CheckSpace func(need int64) error                                                  // an error forbids writing to the disk
-	Alarm      func(format string, args ...any)
-	Log        *slog.Logger
-
-	// EdgeWarnings returns why rows from edges may be missing. It may be nil.
-	EdgeWarnings func(context.Context) []string
-	// ToCentre gets each refusal. It must not block, and may be nil.
-	ToCentre func(ledger.Refusal)
-
-	// Shows asks the guard whether a reader with the right to a private path may see this version
-	// of it. If Shows is nil, the reader may.
-	Shows func(ctx context.Context, m module.Version, hasRight func(modulePath string) bool) bool
-
-	// Lacks is [mirror.Mirror.Lacks]. It is nil unless the node is offline.
-	Lacks func(ctx context.Context, m module.Version, need mirror.Need) (bool, error)
+	Recorder *Recorder
+	Mirror   *mirror.Mirror // nil: the right to a private path shows all its versions; required offline
+	Catalog  Catalog        // nil: a version has no other names
+	Private  *private.List
+	Blocks   *Blocks
+	Edges    *edges.Server
 }
 
-// Link is the internal port.
-type Link interface {
-	Do(context.Context, peer.Request) (*http.Response, error)
-}
-
-// Ledger records which client got which version, and answers queries about that and advisories.
+// Ledger answers which client got which version, and which advisories are about these versions.
 //
-// Each node has its own ledger, outside the Raft log. A query asks all nodes, and its answer names
-// those that did not respond. On the client port, a query needs a token. It sees the public
-// modules, and the private ones that the token may read.
+// A query asks all nodes, and its answer names those that did not respond. On the client port, a
+// query needs a token. It sees the public modules, and the private ones that the token may read.
 type Ledger struct {
-	Feeds *advisory.Feeds
+	*Recorder
 
-	config    LedgerConfig
-	ledger    *ledger.Ledger // nil: switched off
-	wanted    *ledger.Ledger // nil: switched off, or not offline
-	notifiers []*ledger.Notifier
-	clients   *clientNames
-	queries   chan struct{}       // semaphore for running queries
-	answers   fairshare.Semaphore // for non-admins; held until the answer is sent
-	stop      context.CancelFunc
-	workers   sync.WaitGroup
+	mirror  *mirror.Mirror
+	catalog Catalog
+	entries *private.List
+	blocks  *Blocks
+	edges   *edges.Server
+	answers fairshare.Semaphore // for non-admins; held until the answer is sent
 }
 
-// OpenLedger opens the ledger and the advisory feeds, and starts their background work.
-func OpenLedger(c LedgerConfig) (*Ledger, error) {
-	s := &Ledger{config: c, clients: newClients(c.Reader, c.Proxies), queries: make(chan struct{}, 2), answers: make(fairshare.Semaphore, 2)}
-	for _, target := range c.RefusalsTo {
-		n, err := ledger.NewNotifier(target)
+// NewLedger returns a Ledger.
+func NewLedger(c LedgerConfig) *Ledger {
+	return &Ledger{Recorder: c.Recorder, mirror: c.Mirror, catalog: c.Catalog, entries: c.Private,
+		blocks: c.Blocks, edges: c.Edges, answers: make(fairshare.Semaphore, 2)}
+}
+
+// hasBlocks reports whether malware blocks are switched on.
+func (s *Ledger) hasBlocks() bool { return s.blocks != nil && !s.blocks.config.Off }
+
+// blockAdvisory stands for the upstream's malware blocks in the answers of affected.
+var blockAdvisory = &advisory.Advisory{ID: policy.BlockRule, Summary: "the upstream has blocked this version as malware", Malicious: true}
+
+// blockedVersions returns the blocked versions, as [names.Key] spells them.
+func (s *Ledger) blockedVersions(ctx context.Context) (map[module.Version]bool, error) {
+	if !s.hasBlocks() {
+		return nil, nil
+	}
+	all, err := s.blocks.All(ctx)
+	blocked := map[module.Version]bool{}
+	for _, b := range all {
+		blocked[names.Key(b.Module)] = true
+	}
+	return blocked, err
+}
+
+// advisoriesOf returns the advisories about a version, including blockAdvisory if it is blocked.
+func (s *Ledger) advisoriesOf(m module.Version, blocked map[module.Version]bool) []*advisory.Advisory {
+	all := s.Feeds.MatchAll(m.Path, m.Version)
+	if blocked[names.Key(m)] {
+		return append([]*advisory.Advisory{blockAdvisory}, all...)
+	}
+	return all
+}
+
+// The paths of queries, on both ports.
+const (
+	WhoPath      = "/v1/who"
+	AffectedPath = "/v1/affected"
+)
+
+// Affected is the answer at AffectedPath.
+type Affected struct {
+	ledger.Answer
+	Versions   map[string][]string           `json:"versions"`           // ids of advisories, by module@version
+	Advisories map[string]*advisory.Advisory `json:"advisories"`         // by id
+	Selected   string                        `json:"selected,omitempty"` // the id that the query named; older releases leave it out
+}
+
+var errBusy = fmt.Errorf("too many queries of the ledger are running; try again: %w", artifact.ErrUnavailable)
+
+// Serve is [Ledger.Query] for the client port. After an error, it has sent nothing.
+func (s *Ledger) Serve(w http.ResponseWriter, r *http.Request) error {
+	reader, err := s.config.Access.Reader(r)
+	if err != nil {
+		return err
+	}
+	if !reader.Admin { // a client that does not read its answer keeps up to 30 MB in memory
+		waiting, cancel := context.WithTimeout(r.Context(), 2*nodeTimeout)
+		defer cancel()
+		leave, err := s.answers.Take(waiting)
 		if err != nil {
-			return nil, err
+			return errBusy
 		}
-		s.notifiers = append(s.notifiers, n)
+		defer leave()
 	}
-	if c.Keep > 0 {
-		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"), Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
+	a, err := s.Query(Request{r, reader})
+	if err != nil {
+		return err
 	}
-	s.wanted = openWanted(c)
-	s.Feeds = advisory.Open(advisory.Config{Dir: filepath.Join(c.DataDir, "advisories"), VulnDB: c.VulnDB, NoUpstream: c.NoUpstream,
-		Transport: c.Transport, CheckSpace: c.CheckSpace, Alarm: c.Alarm, Log: c.Log, Peers: s.feedCopies})
-
-	ctx, stop := context.WithCancel(context.Background())
-	s.stop = stop
-	s.workers.Go(func() { s.Feeds.Run(ctx) })
-	s.workers.Go(func() { s.clients.run(ctx) })
-	for _, n := range s.notifiers {
-		s.workers.Go(func() { n.Run(ctx, c.Transport, c.Log) })
-	}
-	return s, nil
+	w.Header().Set("Cache-Control", "no-store")
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(a) // the client notices truncated JSON
+	return nil
 }
 
-// Close stops the background work and saves the ledger.
-func (s *Ledger) Close() {
-	s.stop()
-	s.workers.Wait()
-	if s.ledger != nil {
-		s.ledger.Close()
+// Page answers the query of the page /who. Without a pattern it only checks the token.
+func (s *Ledger) Page(r *http.Request) (ledger.Answer, error) {
+	reader, err := s.config.Access.Reader(r)
+	if err != nil {
+		return ledger.Answer{}, err
 	}
-	if s.wanted != nil {
-		s.wanted.Close()
+	q, err := queryOf(r)
+	if err != nil || q.Match == "" {
+		return ledger.Answer{}, err
 	}
+	return s.whoFor(r.Context(), reader, q, nil)
+}
+
+func queryOf(r *http.Request) (ledger.Query, error) {
+	client, err := ledger.ParseClient(r.FormValue("client"))
+	q := ledger.Query{Match: strings.TrimSpace(r.FormValue("q")), Client: client, Kind: ledger.Kind(r.FormValue("kind"))}
+	if err != nil {
+		return q, badRequest(err)
+	}
+	var since config.Period
+	if err := since.Set(cmp.Or(r.FormValue("since"), "0")); err != nil {
+		return q, fmt.Errorf("since: %v: %w", err, artifact.ErrBadRequest)
+	}
+	if since > 0 {
+		q.Since = time.Now().Add(-time.Duration(since))
+	}
+	return q, nil
+}
+
+// Query answers WhoPath and AffectedPath, within the rights of the caller.
+func (s *Ledger) Query(r Request) (any, error) {
+	q, err := queryOf(r.Request)
+	if err != nil {
+		return nil, err
+	}
+	if r.URL.Path == WhoPath && q.Kind == ledger.Wanted {
+		return s.stillWanted(r.Context(), r.Caller, q)
+	}
+	if r.URL.Path == WhoPath {
+		return s.whoFor(r.Context(), r.Caller, q, nil)
+	}
+	malicious, err := strconv.ParseBool(cmp.Or(r.FormValue("malicious"), "0"))
+	if err != nil {
+		return nil, fmt.Errorf("malicious: want 1 or 0: %w", artifact.ErrBadRequest)
+	}
+	return s.affected(r.Context(), r.Caller, q, malicious)
+}
+
+func (s *Ledger) shows(ctx context.Context, reader *auth.Reader, m module.Version) bool {
+	if reader.Admin || slices.Contains(reader.Read, "*") || !s.config.Private(m.Path) {
+		return true
+	}
+	return reader.MayRead(m.Path) && (s.mirror == nil || s.mirror.Guard().Shows(ctx, m, reader.MayRead))
+}
+
+// whoFor is who within the rights of a reader. An admin sees everything, because it could grant
+// itself any right. keep gets a version and all its names, and may be nil.
+func (s *Ledger) whoFor(ctx context.Context, reader *auth.Reader, q ledger.Query, keep func(module.Version, []module.Version) bool) (ledger.Answer, error) {
+	selector, err := q.Selector()
+	if err != nil {
+		return ledger.Answer{}, badRequest(err)
+	}
+	found := search{ledger: s, selector: selector, reader: reader,
+		paths: map[string]bool{}, origins: map[string]map[string]Origin{}}
+	q.Match = ""
+	a, err := s.who(ctx, q, func(m module.Version) bool {
+		return s.shows(ctx, reader, m) && found.selects(ctx, m) && (keep == nil || keep(m, found.namesOf(ctx, m)))
+	}, s.edges)
+	a.Warnings = append(a.Warnings, found.warnings()...)
+	if kept := time.Duration(s.config.Keep); kept > 0 && !q.Since.IsZero() && time.Since(q.Since) > kept+time.Minute {
+		a.Warnings = append(a.Warnings, fmt.Sprintf("rows older than %s are gone (--ledger-keep)", s.config.Keep.String()))
+	}
+	if reader.Admin {
+		return a, err
+	}
+	rows := a.Rows[:0]
+	for _, r := range a.Rows {
+		// The subject of a JWT often has the name of a private repository.
+		if _, err := netip.ParseAddr(r.Client); err != nil && r.Client != reader.Name && !catalog.IsHolder(r.Client) {
+			if r.Client = "(OIDC)"; q.Client != "" {
+				continue
+			}
+		}
+		rows = append(rows, r)
+	}
+	return ledger.Merge(ledger.Answer{Rows: rows, Warnings: a.Warnings}), err
+}
+
+func (s *Ledger) affected(ctx context.Context, reader *auth.Reader, q ledger.Query, malicious bool) (a Affected, err error) {
+	feeds := s.Feeds.Status()
+	blocked, err := s.blockedVersions(ctx)
+	if err != nil {
+		return a, err
+	}
+	if ledger.IsAdvisoryID(q.Match) {
+		a.Selected, q.Match = q.Match, ""
+	}
+	if blockAdvisory.Has(a.Selected) {
+		feeds = nil // errors of the feeds do not matter to this query
+	}
+	found := map[module.Version][]*advisory.Advisory{}
+	used := map[string][]string{} // to find versions that the advisory may miss
+	q.Kind = ledger.Fetched
+	a.Answer, err = s.whoFor(ctx, reader, q, func(m module.Version, spellings []module.Version) bool {
+		if a.Selected != "" && reader.Admin { // admins only, because a warning names the module
+			path := names.Canonical(m.Path)
+			used[path] = append(used[path], m.Version)
+		}
+		for _, name := range spellings {
+			for _, adv := range s.advisoriesOf(name, blocked) {
+				isNew := !slices.ContainsFunc(found[m], func(other *advisory.Advisory) bool { return other.ID == adv.ID })
+				if isNew && (adv.Malicious || !malicious) && (a.Selected == "" || adv.Has(a.Selected)) {
+					found[m] = append(found[m], adv)
+				}
+			}
+		}
+		return len(found[m]) > 0
+	})
+	if err == nil {
+		err = s.checkFeedsCover(&a, feeds, malicious)
+	}
+	if len(used) > 0 {
+		for _, d := range s.Feeds.Doubts(used) {
+			if d.Advisory.Has(a.Selected) {
+				a.Warnings = append(a.Warnings, d.Text+"; ask for it with modmirror who")
+			}
+		}
+	}
+	a.Versions, a.Advisories = map[string][]string{}, map[string]*advisory.Advisory{}
+	for _, r := range a.Rows {
+		m := module.Version{Path: r.Module, Version: r.Version}
+		for _, adv := range found[m] {
+			a.Versions[m.String()], a.Advisories[adv.ID] = append(a.Versions[m.String()], adv.ID), adv
+		}
+		delete(found, m)
+	}
+	for _, f := range feeds {
+		if f.Advisories > 0 && f.Error == "" {
+			continue
+		}
+		warning := "an advisory feed is missing or out of date"
+		if reader.Admin {
+			warning += ": " + f.Source + ": " + cmp.Or(f.Error, "not fetched yet")
+		}
+		a.Warnings = append(a.Warnings, warning)
+	}
+	return a, err
+}
+
+// checkFeedsCover returns an error, or adds a warning, if the feeds cannot answer the query.
+func (s *Ledger) checkFeedsCover(a *Affected, feeds []advisory.Status, malicious bool) error {
+	switch onlyBlocks := blockAdvisory.Has(a.Selected); {
+	case onlyBlocks && !s.hasBlocks():
+		return errBlocksOff
+	case onlyBlocks:
+		return nil
+	case len(feeds) == 0 && len(a.Rows) == 0: // without feeds, "no rows" would mislead
+		return fmt.Errorf("no advisory feed is configured; add an advisories rule to the policy, or set --vulndb: %w", artifact.ErrPolicy)
+	}
+	if a.Selected == "" {
+		if malicious && len(a.Rows) == 0 && len(feeds) > 0 && !s.Feeds.MarksMalware() {
+			a.Warnings = append(a.Warnings, "no advisory feed marks any module as malicious; add a feed that does to the policy")
+		}
+		return nil
+	}
+	known, partial := s.Feeds.Lookup(a.Selected)
+	if partial {
+		a.Warnings = append(a.Warnings, a.Selected+" has versions that cannot be compared; ask for its module with modmirror who")
+	}
+	switch {
+	case len(a.Rows) > 0:
+	case len(known) == 0 && slices.ContainsFunc(feeds, func(f advisory.Status) bool { return f.Advisories == 0 }):
+		return fmt.Errorf("an advisory feed is not loaded, and no other has %.80s; see modmirror policy show: %w", a.Selected, artifact.ErrUnavailable)
+	case len(known) == 0:
+		return fmt.Errorf("no feed of this mirror has the advisory %.80s, or it is withdrawn; ask for its module with modmirror who: %w",
+			a.Selected, artifact.ErrBadRequest)
+	case malicious && !slices.ContainsFunc(known, func(adv *advisory.Advisory) bool { return adv.Malicious }):
+		return fmt.Errorf("%s is not about malware; ask without --malicious: %w", a.Selected, artifact.ErrBadRequest)
+	}
+	return nil
 }

@@ -26,7 +26,12 @@ import (
 var public, secret = module.Version{Path: "example.com/m", Version: "v1.0.0"}, module.Version{Path: "corp.example/secret", Version: "v1.0.0"}
 
 // world is everything around a node: tokens, a webhook, and other nodes that never respond.
-type world struct{ posts chan string }
+type world struct {
+	posts  chan string
+	others []peer.Member
+}
+
+func (w world) Others() []peer.Member { return w.others }
 
 func (world) Do(ctx context.Context, _ peer.Request) (*http.Response, error) {
 	<-ctx.Done()
@@ -53,15 +58,15 @@ func (world) Verify(ctx context.Context, credential string) (auth.Reader, error)
 }
 
 func open(t testing.TB, others ...peer.Member) (*Ledger, world) {
-	w := world{make(chan string, 10)}
-	s, err := OpenLedger(LedgerConfig{Ledger: config.Ledger{Keep: config.Period(24 * time.Hour), RefusalsTo: []string{"https://hooks.example"}}, DataDir: t.TempDir(), Link: w, Transport: w,
-		Others: func() []peer.Member { return others }, Reader: auth.New(auth.Config{Verifiers: []auth.Verifier{w}}).Reader,
+	w := world{make(chan string, 10), others}
+	s, err := OpenRecorder(RecorderConfig{Ledger: config.Ledger{Keep: config.Period(24 * time.Hour), RefusalsTo: []string{"https://hooks.example"}}, DataDir: t.TempDir(), Link: w, Transport: w,
+		Members: w, Access: auth.New(auth.Config{Verifiers: []auth.Verifier{w}}),
 		Proxies: fairshare.Proxies{netip.MustParsePrefix("192.0.2.1/32")}, Private: func(path string) bool { return path == secret.Path }, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	return s, w
+	return NewLedger(LedgerConfig{Recorder: s}), w
 }
 
 func request(token, query string) *http.Request {
@@ -119,8 +124,8 @@ func TestSilentNodeAndWrongClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t, peer.Member{ID: "2", Name: "b"})
 		s.Fetched(request("", ""), public, time.Now())
-		if a, err := s.Who(t.Context(), ledger.Query{}, nil); len(a.Rows) != 1 || len(a.Warnings) != 1 || !strings.HasPrefix(a.Warnings[0], "node b: no answer") {
-			t.Errorf("Who = %+v, %v", a, err)
+		if a, err := s.who(t.Context(), ledger.Query{}, nil, nil); len(a.Rows) != 1 || len(a.Warnings) != 1 || !strings.HasPrefix(a.Warnings[0], "node b: no answer") {
+			t.Errorf("who = %+v, %v", a, err)
 		}
 		ahead := time.Now().Add(30 * 24 * time.Hour)
 		if a, err := s.local(t.Context(), nodeQuery{Query: ledger.Query{Since: ahead.Add(-time.Hour)}, Now: ahead}); len(a.Rows) != 1 || len(a.Warnings) != 1 {

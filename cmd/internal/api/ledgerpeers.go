@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api/edges"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/replicate/cluster"
@@ -44,9 +45,12 @@ type nodeAnswer struct {
 	Versions []module.Version `json:"versions,omitempty"`
 }
 
-// Who returns the rows of all nodes that match q and keep. keep may be nil. It is called once for
-// each version, and never concurrently. A node that does not respond causes a warning.
-func (s *Ledger) Who(ctx context.Context, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+// who returns the rows of all nodes that match q and keep. keep may be nil. It is called once for
+// each version, and never concurrently. A node that does not respond causes a warning. Unless
+// sites is nil, the answer also says why rows from edges may be missing.
+func (s *Recorder) who(
+	ctx context.Context, q ledger.Query, keep func(module.Version) bool, sites *edges.Server,
+) (ledger.Answer, error) {
 	if err := q.Check(); err != nil {
 		return ledger.Answer{}, badRequest(err)
 	}
@@ -61,7 +65,7 @@ func (s *Ledger) Who(ctx context.Context, q ledger.Query, keep func(module.Versi
 	if keep != nil {
 		keep = memoize(keep)
 	}
-	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Others()...)
+	nodes := append([]peer.Member{{Name: s.config.Node}}, s.config.Members.Others()...)
 	answers := make([]ledger.Answer, len(nodes))
 	var g sync.WaitGroup
 	for i, m := range nodes {
@@ -76,12 +80,13 @@ func (s *Ledger) Who(ctx context.Context, q ledger.Query, keep func(module.Versi
 			answers[i] = a
 		})
 	}
-	var edges ledger.Answer
-	if s.config.EdgeWarnings != nil {
-		edges.Warnings = s.config.EdgeWarnings(ctx)
+
+	var ofEdges ledger.Answer
+	if sites != nil {
+		ofEdges.Warnings = sites.Warnings(ctx)
 	}
 	g.Wait()
-	return ledger.Merge(append(answers, edges)...), ctx.Err()
+	return ledger.Merge(append(answers, ofEdges)...), ctx.Err()
 }
 
 func memoize(keep func(module.Version) bool) func(module.Version) bool {
@@ -99,7 +104,7 @@ func memoize(keep func(module.Version) bool) func(module.Version) bool {
 
 // rowsOf returns one node's rows. If keep is set, it first asks for the versions, which are far
 // fewer than the rows.
-func (s *Ledger) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
+func (s *Recorder) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, keep func(module.Version) bool) (ledger.Answer, error) {
 	a, err := s.ask(ctx, m, nodeQuery{Query: q, Versions: keep != nil})
 	if err == nil && keep != nil {
 		only := slices.DeleteFunc(a.Versions, func(v module.Version) bool { return ctx.Err() != nil || !keep(v) })
@@ -109,7 +114,7 @@ func (s *Ledger) rowsOf(ctx context.Context, m peer.Member, q ledger.Query, keep
 }
 
 // ask sends q to a node. A member without an id is this node.
-func (s *Ledger) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
+func (s *Recorder) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	if q.Now = time.Now(); m.ID == "" {
@@ -128,7 +133,7 @@ func (s *Ledger) ask(ctx context.Context, m peer.Member, q nodeQuery) (a nodeAns
 	return a, err
 }
 
-func (s *Ledger) send(ctx context.Context, m peer.Member, req peer.Request) (io.ReadCloser, error) {
+func (s *Recorder) send(ctx context.Context, m peer.Member, req peer.Request) (io.ReadCloser, error) {
 	req.Node, req.Addr, req.Bulk = m.ID, m.Address, true
 	resp, err := s.config.Link.Do(ctx, req)
 	if err != nil {
@@ -144,7 +149,7 @@ func (s *Ledger) send(ctx context.Context, m peer.Member, req peer.Request) (io.
 }
 
 // AnswerPeer answers another node's query about the ledger of this node.
-func (s *Ledger) AnswerPeer(r Request) (any, error) {
+func (s *Recorder) AnswerPeer(r Request) (any, error) {
 	var q nodeQuery
 	if err := cluster.ReadJSON(r.Request, maxMessage, &q); err != nil {
 		return nil, err
@@ -152,7 +157,7 @@ func (s *Ledger) AnswerPeer(r Request) (any, error) {
 	return s.local(r.Context(), q)
 }
 
-func (s *Ledger) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err error) {
+func (s *Recorder) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err error) {
 	rows, query, why := s.ledgerFor(q.Query)
 	if q.Query = query; rows == nil {
 		a.Warnings = []string{why}
@@ -178,9 +183,9 @@ func (s *Ledger) local(ctx context.Context, q nodeQuery) (a nodeAnswer, err erro
 }
 
 // feedCopies implements [advisory.Config.Peers].
-func (s *Ledger) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
+func (s *Recorder) feedCopies(ctx context.Context, key, have string) iter.Seq[io.ReadCloser] {
 	return func(yield func(io.ReadCloser) bool) {
-		for _, m := range s.config.Others() {
+		for _, m := range s.config.Members.Others() {
 			ctx, cancel := context.WithCancel(ctx)
 			silent := time.AfterFunc(nodeTimeout, cancel)
 			body, err := s.send(ctx, m, peer.Request{Path: feedPath + "?key=" + key + "&have=" + have})
@@ -195,7 +200,7 @@ func (s *Ledger) feedCopies(ctx context.Context, key, have string) iter.Seq[io.R
 }
 
 // SendFeed sends this node's copy of an advisory feed to another node.
-func (s *Ledger) SendFeed(w http.ResponseWriter, r *http.Request) {
+func (s *Recorder) SendFeed(w http.ResponseWriter, r *http.Request) {
 	body, err := s.Feeds.Copy(r.FormValue("key"), r.FormValue("have"))
 	if err != nil {
 		cluster.SendError(w, err)

@@ -20,7 +20,7 @@ import (
 )
 
 // Fetched records that the client of r got a zip. It does not block.
-func (s *Ledger) Fetched(r *http.Request, m module.Version, at time.Time) {
+func (s *Recorder) Fetched(r *http.Request, m module.Version, at time.Time) {
 	if s.ledger == nil {
 		return
 	}
@@ -38,7 +38,7 @@ func (s *Ledger) Fetched(r *http.Request, m module.Version, at time.Time) {
 }
 
 // Refused records and reports a refusal by the policy or a removal. It does not block.
-func (s *Ledger) Refused(r *http.Request, err error, at time.Time) {
+func (s *Recorder) Refused(r *http.Request, err error, at time.Time) {
 	var m module.Version
 	var rule, reason string
 	if e, ok := errors.AsType[*artifact.RefusedError](err); ok {
@@ -66,8 +66,18 @@ func (s *Ledger) Refused(r *http.Request, err error, at time.Time) {
 	s.clients.afterCheck(r, record)
 }
 
+// Identify calls done with the name that the ledger has for the client of r. It does not block: if
+// the credential must be checked first, done is called later.
+func (s *Recorder) Identify(r *http.Request, at time.Time, done func(client string)) {
+	if client, ok := s.clients.known(r, at); ok {
+		done(strings.TrimPrefix(client, edgeMark))
+		return
+	}
+	s.clients.afterCheck(r, func(client string) { done(strings.TrimPrefix(client, edgeMark)) })
+}
+
 // Announce sends a refusal to --refusals-to, and on an edge also to the centre. It does not block.
-func (s *Ledger) Announce(r ledger.Refusal) {
+func (s *Recorder) Announce(r ledger.Refusal) {
 	if s.config.ToCentre != nil {
 		s.config.ToCentre(r)
 	}
@@ -104,7 +114,7 @@ func isEdge(client string) bool { return strings.HasPrefix(client, edgeMark) }
 // credential may need the disk or an OIDC issuer, and a request for a public module must not wait
 // for that. So a goroutine checks new credentials and caches the results.
 type clientNames struct {
-	reader  func(*http.Request) (*auth.Reader, error)
+	access  *auth.Access
 	proxies fairshare.Proxies
 	seed    maphash.Seed
 	cache   [4096]atomic.Pointer[identity]
@@ -128,8 +138,8 @@ const (
 	checkTimeout = 2 * time.Second
 )
 
-func newClients(reader func(*http.Request) (*auth.Reader, error), proxies fairshare.Proxies) *clientNames {
-	return &clientNames{reader: reader, proxies: proxies, seed: maphash.MakeSeed(), queue: make(chan pendingRecord, 1024)}
+func newClients(access *auth.Access, proxies fairshare.Proxies) *clientNames {
+	return &clientNames{access: access, proxies: proxies, seed: maphash.MakeSeed(), queue: make(chan pendingRecord, 1024)}
 }
 
 // known returns the client of r. ok is false if its credential must be checked first.
@@ -187,7 +197,7 @@ func (c *clientNames) check(ctx context.Context, header string) string {
 	}
 	ctx, cancel := context.WithTimeout(fairshare.For(ctx, "ledger"), checkTimeout)
 	defer cancel()
-	reader, err := c.reader((&http.Request{Header: http.Header{"Authorization": {header}}}).WithContext(ctx))
+	reader, err := c.access.Reader((&http.Request{Header: http.Header{"Authorization": {header}}}).WithContext(ctx))
 	id := &identity{hash: maphash.String(c.seed, header), until: time.Now().Add(time.Second)}
 	if err == nil {
 		id.name, id.until = reader.Name, time.Now().Add(time.Minute)

@@ -17,7 +17,7 @@ import (
 // search matches the versions of all ledgers against the patterns of one query. It runs on the node
 // that was asked, because a node of an older release reads patterns differently.
 type search struct {
-	config   *LedgerConfig
+	ledger   *Ledger
 	selector names.Selector
 	paths    map[string]bool // canonical; of the versions that the reader may see
 	reader   *auth.Reader
@@ -31,7 +31,8 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 		return true
 	}
 	anyVersion := names.Selector{Patterns: s.selector.Patterns}
-	return (anyVersion.Contains(m) || s.config.Private(m.Path)) && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
+	mayMatch := anyVersion.Contains(m) || s.ledger.config.Private(m.Path)
+	return mayMatch && slices.ContainsFunc(s.namesOf(ctx, m), s.selector.Contains)
 }
 
 // namesOf returns all names under which the policy judges m. For a pseudo-version, these include
@@ -39,13 +40,13 @@ func (s *search) selects(ctx context.Context, m module.Version) bool {
 // path of the repository that it was read from.
 func (s *search) namesOf(ctx context.Context, m module.Version) []module.Version {
 	all, pseudo := []module.Version{m}, module.IsPseudoVersion(m.Version)
-	if s.config.Origins == nil || !pseudo && !s.config.Private(m.Path) {
+	if s.ledger.catalog == nil || !pseudo && !s.ledger.config.Private(m.Path) {
 		return all
 	}
 	origins, ok := s.origins[m.Path]
 	if !ok {
 		var err error
-		origins, err = s.config.Origins(ctx, m.Path)
+		origins, err = originsOf(ctx, s.ledger.catalog, m.Path)
 		s.origins[m.Path], s.failed = origins, s.failed || err != nil
 	}
 	if pseudo {
@@ -72,7 +73,8 @@ func (s *search) warnings() (all []string) {
 	}
 	paths := slices.Sorted(maps.Keys(s.paths))
 	for _, p := range s.selector.Patterns {
-		if prefix := p.Prefix(); !s.reader.Admin && s.config.Listed != nil && s.config.Listed(prefix) && !s.reader.MayRead(prefix) {
+		prefix := p.Prefix()
+		if !s.reader.Admin && s.ledger.entries.IsPrivate(prefix) && !s.reader.MayRead(prefix) {
 			all = append(all, fmt.Sprintf("%s is private, and this token may not read all of it; use an admin token", p))
 		} else if meant := suggestModule(p, paths); meant != "" {
 			all = append(all, fmt.Sprintf("%s matches no module in the ledger; try %s", p, meant))

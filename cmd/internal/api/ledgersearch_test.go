@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"net/http/httptest"
 	"os"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/auth"
+	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard/ledger"
 )
 
@@ -43,10 +43,15 @@ func TestNoFalseAllClear(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := open(t)
-		s.config.Listed = s.config.Private
-		s.config.Origins = func(context.Context, string) (map[string]Origin, error) {
-			return map[string]Origin{"v3.0.0": {Commit: "abcdefabcdef"}, secret.Version: {ReadAs: "corp.example/moved"}}, nil
+		var err error
+		if s.entries, err = private.New(private.Entry{Match: secret.Path}); err != nil {
+			t.Fatal(err)
 		}
+		s.catalog = origins{
+			{Path: "example.com/tagged", Version: "v3.0.0"}: `"Hash":"abcdefabcdef"`,
+			secret: `"ReadAs":"corp.example/moved"`,
+		}
+
 		for _, name := range []string{"example.com/Owner/lib@v1.0.0", "example.com/Owner/lib@v2.0.0+incompatible", "example.com/tagged@" + pseudo,
 			"golang.org/toolchain@v0.0.1-go1.26.3.linux-amd64", "gopkg.in/yaml.v3@v3.0.1", secret.String()} {
 			path, version, _ := strings.Cut(name, "@")

@@ -55,12 +55,32 @@ type PolicyReport struct {
 
 const testPeriod = 30 * 24 * time.Hour
 
-// Policies enforces the cluster's policy on one node, and has the handlers that change it.
-type Policies struct {
-	policy.Enforcer
-	Guard *guard.Guard // for dry runs; set before the first request
-	Site  *sites.Site  // may forbid changes; set before the first request
+// NewEnforcer returns the part that enforces the policy of the cluster, or of its centre, on this
+// node. The caller runs it.
+func NewEnforcer(
+	log *cluster.RaftLog, feeds *advisory.Feeds, site *sites.Site, metrics prometheus.Registerer,
+) *policy.Enforcer {
+	e := &policy.Enforcer{
+		Facts: policy.Facts{Now: log.Members.Now, Match: feeds.Match, Names: feeds.Names,
+			Fixes: feeds.Fixes, IsFix: feeds.IsFix},
+		Catalog:     site.Policies(log.Replica.Policies),
+		SetFeeds:    feeds.Set,
+		FeedChanges: feeds.Changes,
+	}
 
+	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "modmirror_policy_version",
+		Help: "Version of the policy in force on this node; 0: none.",
+	}, func() float64 { return float64(e.Version()) }))
+	return e
+}
+
+// Policies has the handlers that show, test and change the cluster's policy.
+type Policies struct {
+	*policy.Enforcer
+
+	guard     *guard.Guard // for dry runs
+	site      *sites.Site  // may forbid changes
 	log       *cluster.RaftLog
 	retention replicate.Retention
 	feeds     *advisory.Feeds
@@ -69,14 +89,10 @@ type Policies struct {
 	parsing sync.Mutex // held while the YAML of a request is parsed, which can take many times its size
 }
 
-// NewPolicies returns the Policies of a node. The caller runs [policy.Enforcer.Run].
-func NewPolicies(log *cluster.RaftLog, feeds *advisory.Feeds, ledger *Ledger, metrics prometheus.Registerer) *Policies {
-	s := &Policies{log: log, retention: log.Replica.Retention, feeds: feeds, ledger: ledger}
-	facts := policy.Facts{Now: log.Members.Now, Match: feeds.Match, Names: feeds.Names, Fixes: feeds.Fixes, IsFix: feeds.IsFix}
-	s.Enforcer = policy.Enforcer{Facts: facts, Catalog: log.Replica.Policies, SetFeeds: feeds.Set, FeedChanges: feeds.Changes}
-	metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_policy_version", Help: "Version of the policy in force on this node; 0: none."},
-		func() float64 { return float64(s.Version()) }))
-	return s
+// NewPolicies returns the Policies of a node.
+func NewPolicies(log *cluster.RaftLog, e *policy.Enforcer, g *guard.Guard, site *sites.Site, l *Ledger) *Policies {
+	return &Policies{Enforcer: e, guard: g, site: site, log: log, retention: log.Replica.Retention,
+		feeds: l.Feeds, ledger: l}
 }
 
 // Apply answers a [PolicyRequest].
@@ -93,7 +109,7 @@ func (s *Policies) Apply(r Request) (any, error) {
 	if q.Test {
 		return s.test(ctx, rules)
 	}
-	if err := s.Site.CheckOwnPolicy(); err != nil {
+	if err := s.site.CheckOwnPolicy(); err != nil {
 		return nil, err
 	}
 	feeds, err := s.feedsOf(ctx, rules, q.SkipFeedCheck)
@@ -240,13 +256,14 @@ func (s *Policies) test(ctx context.Context, rules *policy.Policy) (PolicyReport
 	review := s.newReview(rules, feeds)
 	var unread error
 	refusedBy := map[module.Version]string{}
-	answer, err := s.ledger.Who(ctx, ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}, func(mv module.Version) bool {
+	recent := ledger.Query{Since: s.Now().Add(-testPeriod), Kind: ledger.Fetched}
+	answer, err := s.ledger.who(ctx, recent, func(mv module.Version) bool {
 		rule, err := review.trial.Rule(ctx, mv, review.mayAsk())
 		if unread = cmp.Or(unread, err); rule != "" {
 			refusedBy[mv] = rule
 		}
 		return rule != ""
-	})
+	}, s.ledger.edges)
 	report := PolicyReport{Refused: []ledger.Row{}, Warnings: answer.Warnings}
 	if rules.HasFixable() && !review.mayAsk() {
 		report.Warnings = append(report.Warnings, "the search for fixes took too long; repeat the command")

@@ -36,7 +36,7 @@ type review struct {
 
 func (s *Policies) newReview(rules *policy.Policy, feeds map[string]*advisory.Index) *review {
 	facts := policy.FactsOf(feeds, s.Now)
-	return &review{rules: rules, feeds: feeds, facts: facts, trial: s.Guard.Trial(rules, facts), retention: s.retention,
+	return &review{rules: rules, feeds: feeds, facts: facts, trial: s.guard.Trial(rules, facts), retention: s.retention,
 		askUntil: time.Now().Add(askFor)}
 }
 

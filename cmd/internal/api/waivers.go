@@ -7,13 +7,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/units"
@@ -78,7 +78,7 @@ const (
 // Waivers has the handlers for requests for waivers.
 type Waivers struct {
 	Policies *Policies
-	MayRead  func(r *http.Request, mv module.Version) error // the right to the path and its repository
+	Mirror   *mirror.Mirror // checks the right to a path and its repository
 }
 
 // List returns the requests, newest first. Only admins see those of other owners.
@@ -120,7 +120,7 @@ func (s Waivers) checkInForce(ctx context.Context, v *Waiver) error {
 		return nil
 	}
 
-	refusals, err := s.Policies.Guard.Refusals(ctx, module.Version{Path: v.Module, Version: v.Version}, false)
+	refusals, err := s.Policies.guard.Refusals(ctx, module.Version{Path: v.Module, Version: v.Version}, false)
 	certain := len(refusals)
 	if errors.Is(err, guard.ErrUndated) { // one of them is a hold that may have ended
 		certain, err = certain-1, nil
@@ -147,11 +147,11 @@ func (s Waivers) Ask(r Request) (any, error) {
 		return nil, badRequest(err)
 	}
 	if !r.Caller.Admin {
-		if err := s.MayRead(r.Request, mv); err != nil {
+		if _, err := s.Mirror.Viewer().Status(r.Request, mv); err != nil {
 			return nil, err
 		}
 	}
-	if err := s.Policies.Site.CheckOwnPolicy(); err != nil {
+	if err := s.Policies.site.CheckOwnPolicy(); err != nil {
 		return nil, err
 	}
 	var id [4]byte
@@ -188,7 +188,7 @@ func (s Waivers) now() time.Time { return s.Policies.Now().UTC().Truncate(time.S
 
 // refusing returns the rules that refuse a version, as waivers name them.
 func (s Waivers) refusing(ctx context.Context, mv module.Version) (keys []string, err error) {
-	refusals, err := s.Policies.Guard.Refusals(ctx, mv, true)
+	refusals, err := s.Policies.guard.Refusals(ctx, mv, true)
 	if guard.IsRefusal(err) {
 		return nil, fmt.Errorf("no waiver can open this version: %v: %w", err, artifact.ErrPolicy)
 	}
@@ -266,10 +266,10 @@ func (s Waivers) Approve(r Request) (any, error) {
 	ctx := r.Context()
 	w, err := s.decision(r, true)
 	if err == nil {
-		err = s.Policies.Site.CheckOwnPolicy()
+		err = s.Policies.site.CheckOwnPolicy()
 	}
 	if err == nil {
-		err = s.Policies.Guard.CheckRemoved(ctx, w.Module, false)
+		err = s.Policies.guard.CheckRemoved(ctx, w.Module, false)
 	}
 	if err != nil {
 		return nil, err
@@ -313,7 +313,7 @@ func (s Waivers) approve(ctx context.Context, w catalog.Waiver) (*Waiver, error)
 }
 
 func (s *Policies) approvalOf(ctx context.Context, w catalog.Waiver) (policy.Approval, error) {
-	alias, err := s.Guard.AliasOf(ctx, w.Module)
+	alias, err := s.guard.AliasOf(ctx, w.Module)
 	return policy.Approval{ID: w.ID, Module: w.Module, Alias: alias.Path, Rules: w.Rules, Owner: w.Owner,
 		Reason: w.Reason, Until: w.Until}, err
 }

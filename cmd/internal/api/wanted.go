@@ -21,8 +21,8 @@ const (
 )
 
 // openWanted returns the ledger of unanswered requests, or nil if this node keeps none.
-func openWanted(c LedgerConfig) *ledger.Ledger {
-	if c.Lacks == nil || c.Keep == 0 {
+func openWanted(c RecorderConfig) *ledger.Ledger {
+	if !c.Offline || c.Keep == 0 {
 		return nil
 	}
 	return ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "wanted"), Keep: min(wantedKeep, time.Duration(c.Keep)),
@@ -30,14 +30,14 @@ func openWanted(c LedgerConfig) *ledger.Ledger {
 }
 
 // Missed records a request that an offline mirror could not answer. It does not block.
-func (s *Ledger) Missed(r *http.Request, m module.Version, need mirror.Need, at time.Time) {
+func (s *Recorder) Missed(r *http.Request, m module.Version, need mirror.Need, at time.Time) {
 	if s.wanted != nil {
 		s.Identify(r, at, func(client string) { s.wanted.Record(client, m, string(need), at) })
 	}
 }
 
 // ledgerFor returns the ledger that answers q, and the query for it. If there is none, it says why.
-func (s *Ledger) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
+func (s *Recorder) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, why string) {
 	switch {
 	case s.ledger == nil:
 		return nil, q, "records nothing, because --ledger-keep is 0"
@@ -51,7 +51,7 @@ func (s *Ledger) ledgerFor(q ledger.Query) (_ *ledger.Ledger, _ ledger.Query, wh
 // stillWanted returns the unanswered requests of all nodes, without those that are stored by now.
 func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.Query) (ledger.Answer, error) {
 	a, err := s.whoFor(ctx, reader, q, nil)
-	if err != nil || s.config.Lacks == nil {
+	if err != nil || !s.config.Offline {
 		return a, err
 	}
 	type want struct {
@@ -62,7 +62,7 @@ func (s *Ledger) stillWanted(ctx context.Context, reader *auth.Reader, q ledger.
 	for _, r := range a.Rows {
 		w := want{module.Version{Path: r.Module, Version: r.Version}, mirror.Need(r.Refused)}
 		if _, known := lacks[w]; !known {
-			if lacks[w], err = s.config.Lacks(ctx, w.Version, w.need); err != nil {
+			if lacks[w], err = s.mirror.Lacks(ctx, w.Version, w.need); err != nil {
 				return ledger.Answer{}, err
 			}
 		}

@@ -3,39 +3,69 @@ package server
 import (
 	"context"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/tokens"
 )
 
-// openAccess opens the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
-func (n *Node) openAccess() error {
-	v, err := openIssuers(n, n.config.Access.OIDC)
+// credentials has the verifiers of client credentials: the cluster's tokens and the OIDC issuers.
+type credentials struct {
+	access  *auth.Access // checks a credential of either kind
+	people  *tokens.Tokens
+	expiry  *tokens.Expiry
+	issuers issuers
+}
+
+func openCredentials(n *clusterLayer) (*credentials, error) {
+	v, err := openIssuers(n.baseLayer, n.config.Access.OIDC)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n.issuers.use(v)
-	n.closers.add(func() { n.issuers.use(nil) })
-	n.people = tokens.New(tokens.Config{
-		Catalog: n.replica.Tokens, Sync: n.cluster.Raft.Sync, Log: n.log, Limit: n.issuers.limit,
+	c := new(credentials)
+	c.issuers.use(v)
+	n.parts.onClose(func() { c.issuers.use(nil) })
+
+	c.people = tokens.New(tokens.Config{
+		Catalog: n.replica.Tokens, Sync: n.cluster.Raft.Sync, Log: n.log, Limit: c.issuers.limit,
 		Max: time.Duration(n.config.Access.PersonalMax), Session: time.Duration(n.config.Access.Session),
 	})
-	current := currentTokens{n.replica.Catalog, n.cluster.Freshness, n.people}
-	verifiers := []auth.Verifier{current, &n.issuers}
-	changes := func() uint64 { return current.changes() + n.issuers.epoch.Load() }
-	c := auth.Config{Verifiers: verifiers, Changes: changes, CatchUp: n.people.CatchUp}
-	if n.edge != nil {
-		c = n.edge.accessConfig()
-	}
-	n.access = auth.New(c)
-	n.expiry = tokens.NewExpiry(n.replica.Tokens, n.access.HasUnrecordedUse, n.log)
-	n.metrics.MustRegister(n.expiry)
-	return nil
+	c.access = newAccess(n, c.people, &c.issuers)
+	c.expiry = tokens.NewExpiry(n.replica.Tokens, c.access.HasUnrecordedUse, n.log)
+
+	n.metrics.MustRegister(c.expiry)
+	n.parts.onRun(c.expiry.Run, func(ctx context.Context) { recordTokenUses(ctx, c.access, n.replica.Tokens, n.log) })
+	return c, nil
 }
+
+func newAccess(n *clusterLayer, people *tokens.Tokens, issuers *issuers) *auth.Access {
+	if n.obeyed != nil {
+		centre := centreVerifier{&n.later.centreLink}
+		return auth.New(auth.Config{Verifiers: []auth.Verifier{centre}, Changes: centre.changes})
+	}
+
+	current := currentTokens{n.replica.Catalog, n.cluster.Freshness, people}
+	return auth.New(auth.Config{
+		Verifiers: []auth.Verifier{current, issuers},
+		Changes:   func() uint64 { return current.changes() + issuers.epoch.Load() },
+		CatchUp:   people.CatchUp,
+	})
+}
+
+// centreVerifier makes the centre decide about all credentials. The link opens later, because it
+// sends the ledger, which names clients by their credentials.
+type centreVerifier struct{ link *atomic.Pointer[edge.Client] }
+
+func (v centreVerifier) Verify(ctx context.Context, credential string) (auth.Reader, error) {
+	return v.link.Load().Verify(ctx, credential)
+}
+
+func (v centreVerifier) changes() uint64 { return v.link.Load().Changes() }
 
 // usesEvery is how often new uses of tokens are committed. Each token counts once a day.
 const usesEvery = 5 * time.Minute

@@ -26,7 +26,7 @@ func withAccessLog(n *Node) (http.Handler, error) {
 	if err != nil {
 		return nil, config.Errorf("--access-log: %v; name a file that the mirror may write, or - for standard output", err)
 	}
-	n.closers.add(log.Close)
+	n.parts.onClose(log.Close)
 	return log.Handler(n.router), nil
 }
 

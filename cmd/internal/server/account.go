@@ -29,7 +29,7 @@ type accounts struct {
 func (n *Node) openAccounts() *accounts {
 	a, proxies := &accounts{n: n}, n.config.Access.Proxies()
 	a.Pages = account.New(account.Config{Site: n.site, Access: n.access, People: n.people, Providers: n.issuers.providers,
-		Confidential: (&api.ClientPort{Proxies: proxies}).IsConfidential, Address: proxies.Addr,
+		Confidential: func(r *http.Request) bool { return api.IsConfidential(r, proxies) }, Address: proxies.Addr,
 		Setup: a.setup, Ask: a.askPeers, Programs: account.Programs{Dir: n.config.ProgramDir}})
 	return a
 }
@@ -77,7 +77,7 @@ func (a *accounts) answerPeer(r api.Request) (any, error) {
 
 // setup returns the settings for the sender of r, without the module for the download check.
 func (a *accounts) setup(r *http.Request) account.Setup {
-	return account.Setup{GOSUMDB: gosumdb(r.Context(), a.n), Private: append([]string{}, a.n.modules.Served()...),
+	return account.Setup{GOSUMDB: a.n.gosumdb(r.Context()), Private: append([]string{}, a.n.modules.Served()...),
 		SignIn: len(a.n.issuers.providers()) > 0}
 }
 

@@ -49,14 +49,10 @@ func (a *agreement) own() (digests map[string]string, entries []string) {
 // set makes a valid configuration that of this node. Settings that name files, or that may differ
 // between zones, are left out.
 func (a *agreement) set(c config.Node) {
-	var databases, witnesses []string
 	specs, _ := config.ParseDatabases(c.SumDB)
-	for _, spec := range specs {
-		databases = append(databases, spec.Key)
-	}
 	values := map[string]any{
 		"private":             c.Private.Rights(),
-		"sumdb":               databases,
+		"sumdb":               keysOf(specs),
 		"require-login":       c.Access.RequireLogin,
 		"oidc":                slices.SortedFunc(slices.Values(c.Access.OIDC), config.CompareIssuers),
 		"voters":              c.Cluster.Voters,
@@ -70,6 +66,7 @@ func (a *agreement) set(c config.Node) {
 	}
 	values["obey"] = c.KeepsAll()
 	if len(c.OwnSumDB.KeyFiles) > 0 { // only signers use these
+		var witnesses []string
 		specs, _ := witness.ParseSpecs(c.OwnSumDB.Witnesses)
 		for _, spec := range specs {
 			witnesses = append(witnesses, spec.Key)

@@ -3,122 +3,81 @@ package server
 import (
 	"context"
 	"path/filepath"
+	"sync"
 
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/store/bucket"
-	"modmirror/mirror/store/bucket/s3"
+	"modmirror/mirror/fetch/transfer"
+	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate/backup/continuous"
 	"modmirror/replicate/backup/tend"
 )
 
-// bucketAddress returns --bucket in the form in which nodes compare it.
-func bucketAddress(url string) string {
-	if address, err := s3.ParseAddress(url); err == nil {
-		return address.String()
-	}
-	return url
+// bucketFeature keeps a continuous backup in the bucket, and reads blobs from there. A trial
+// (--bucket-read-only) only reads.
+type bucketFeature struct {
+	n      *storeLayer
+	writer *continuous.Writer // nil in a trial
+	tender *tend.Tender       // scrubs and erases; nil in a trial
+	source *transfer.Bucket   // reads published blobs
+	cache  *upkeep.ZipCache   // nil: no --cache-size
 }
 
-// openBucketStore sets n.bucket if the node has a bucket. It makes no request, so that a node
-// starts while the bucket is down.
-func (n *Node) openBucketStore() (err error) {
-	c := &n.config.Bucket
-	if c.URL == "" {
-		return nil
+// openBucketFeature returns nil if the node has no bucket.
+func openBucketFeature(n *storeLayer) (_ *bucketFeature, err error) {
+	if n.bucket == nil {
+		return nil, nil
 	}
-	if n.bucket, err = n.openBucketAt(c.URL); err != nil {
-		return err
-	}
+	b := &bucketFeature{n: n}
 
-	if client, ok := n.bucket.(*s3.Store); ok {
-		n.metrics.MustRegister(client)
-		if warning := client.Warning(); warning != "" {
-			n.log.Warn(warning)
+	faulty := func(module.Version) {}
+	if !n.config.Bucket.ReadOnly {
+		b.writer, b.tender = newBackupWriter(n), newTender(n)
+		if err := n.metrics.Register(b.writer); err != nil {
+			return nil, err
 		}
+		faulty = b.tender.Report
 	}
-	if c.ReadOnly {
-		n.bucket = bucket.ReadOnly{Store: n.bucket}
+
+	b.source = transfer.NewBucket(transfer.BucketConfig{
+		Store:     n.bucket,
+		Moving:    continuous.Moving{Store: n.bucket, Cluster: n.continuous(), Open: n.buckets.openOther},
+		Confirmed: b.isConfirmed,
+		Faulty:    faulty,
+		RetryFor:  n.config.Limits.RetryFor,
+		Log:       n.log,
+		Metrics:   n.metrics,
+	})
+
+	if size := n.config.Bucket.CacheSize; size != 0 {
+		b.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{Store: n.store, Limit: int64(size),
+			Origin: bucketOrigin{b}, Log: n.log, Metrics: n.metrics})
 	}
-	return nil
+	return b, err
 }
 
-func (n *Node) openBucketAt(address string) (bucket.Store, error) {
-	if n.env.bucket != nil {
-		return n.env.bucket(address), nil
-	}
-	return n.config.Bucket.S3.Open(n.config.Build, address)
-}
-
-// openOtherBucket returns the objects below an address that the cluster used before.
-func (n *Node) openOtherBucket(address string) (bucket.Store, error) {
-	if store, ok := n.otherBuckets.Load(address); ok {
-		return store.(bucket.Store), nil
-	}
-
-	store, err := n.openBucketAt(address)
-	if err == nil {
-		n.otherBuckets.Store(address, store)
-	}
-	return store, err
-}
-
-func (n *Node) continuous() continuous.Cluster {
-	return continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync}
-}
-
-// openBackup opens the writer of the continuous backup, if the node writes to a bucket.
-func (n *Node) openBackup() error {
-	if n.bucket == nil || n.config.Bucket.ReadOnly {
-		return nil
-	}
-	n.backup = n.newBackupWriter()
-	return n.metrics.Register(n.backup)
-}
-
-// catchUpWithBucket takes the revocations and other restrictions that the bucket has and this node
-// lacks. A trial needs them too, and its writer is used for nothing else.
-func (n *Node) catchUpWithBucket(ctx context.Context) {
-	switch {
-	case n.backup != nil:
-		n.backup.CatchUp(ctx)
-	case n.bucket != nil:
-		n.newBackupWriter().CatchUp(ctx)
-	}
-}
-
-func (n *Node) newBackupWriter() *continuous.Writer {
+func newBackupWriter(n *storeLayer) *continuous.Writer {
 	return continuous.NewWriter(continuous.Config{
 		Cluster:    n.continuous(),
-		Open:       n.openOtherBucket,
+		Open:       n.buckets.openOther,
 		Bucket:     n.bucket,
 		Keep:       n.config.Bucket.Keep,
 		Blobs:      n.store,
 		CheckSpace: n.disk.Err,
 		Damaged: func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error) {
-			_ = n.mirror.Keeper().Unreadable(ctx, m, k, why) // the next attempt to upload reports it again
+			_ = n.later.mirror.Load().Keeper().Unreadable(ctx, m, k, why) // the next upload reports it again
 		},
 		Log: n.log,
 	})
 }
 
-// flushBackup writes the last changes to the bucket, while the node still leads.
-func (n *Node) flushBackup(ctx context.Context) {
-	if n.backup == nil {
-		return
-	}
-	if err := n.backup.Flush(ctx); err != nil {
-		n.log.Warn("the bucket may lack the last changes until a leader writes them", "err", err)
-	}
-}
-
-// openTender opens the scrub and the erasure of the bucket, if the node writes to one.
-func (n *Node) openTender() error {
-	if n.backup == nil {
-		return nil
-	}
-	n.tender = tend.New(tend.Config{
+func newTender(n *storeLayer) *tend.Tender {
+	return tend.New(tend.Config{
 		Cluster:    n.continuous(),
-		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
+		Settle:     garbageCatalog{n.replica.Catalog, n.clusterLayer}.Settle,
 		Bucket:     n.bucket,
 		TempDir:    filepath.Join(n.store.Dir(), "tmp"),
 		ScrubEvery: n.config.ScrubEvery,
@@ -126,19 +85,93 @@ func (n *Node) openTender() error {
 		Log:        n.log,
 		Metrics:    n.metrics,
 	})
+}
+
+func (n *clusterLayer) continuous() continuous.Cluster {
+	return continuous.Cluster{Replica: n.replica, Sync: n.cluster.Raft.Sync}
+}
+
+// writes reports whether the node writes to a bucket. b may be nil.
+func (b *bucketFeature) writes() bool { return b != nil && b.writer != nil }
+
+// hasCache reports whether the node keeps only some zips, and leaves the others to the bucket. b may
+// be nil.
+func (b *bucketFeature) hasCache() bool { return b != nil && b.cache != nil }
+
+// configureMirror makes the bucket a source of published blobs. With --cache-size, it also tells the
+// keeper which zips it may skip.
+func (b *bucketFeature) configureMirror(c *mirror.Config) {
+	c.Bucket = b.source
+	if b.hasCache() {
+		c.Placement, c.Origin = bucketOrigin{b}.placement, b.n.bucket.String()
+	}
+}
+
+// catchUp takes the revocations and other restrictions that the bucket has and this node lacks. A
+// trial needs them too, and its writer is used for nothing else.
+func (b *bucketFeature) catchUp(ctx context.Context) {
+	if b.writes() {
+		b.writer.CatchUp(ctx)
+	} else {
+		newBackupWriter(b.n).CatchUp(ctx)
+	}
+}
+
+func (b *bucketFeature) run(ctx context.Context) error {
+	var g sync.WaitGroup
+	if b.writes() {
+		g.Go(func() { b.writer.Run(ctx) })
+		g.Go(func() { b.tender.Run(ctx) })
+	} else {
+		g.Go(func() { newBackupWriter(b.n).RunReadOnly(ctx) })
+	}
+	if b.hasCache() {
+		g.Go(func() { b.cache.Run(ctx) })
+	}
+
+	g.Wait()
 	return nil
 }
 
-// addBucket adds the faults of the backup, and those of this node's reads.
-func (l *problemList) addBucket(ctx context.Context, n *Node) {
-	if n.backup != nil {
-		n.backup.Problems(ctx, l.add)
-		n.tender.Problems(l.add)
+// flush writes the last changes to the bucket, while the node still leads.
+func (b *bucketFeature) flush(ctx context.Context) {
+	if err := b.writer.Flush(ctx); err != nil {
+		b.n.log.Warn("the bucket may lack the last changes until a leader writes them", "err", err)
 	}
-	if n.config.Bucket.ReadOnly {
+}
+
+func (b *bucketFeature) describe(ctx context.Context, s *api.Status) {
+	s.Cache = b.cache.Status()
+	if b.writes() {
+		s.Bucket, s.BucketScrub = new(b.writer.Status(ctx)), b.tender.Status(ctx)
+	}
+}
+
+// problems adds the faults of the backup, and those of this node's reads.
+func (b *bucketFeature) problems(ctx context.Context, l *problemList) {
+	if b.writes() {
+		b.writer.Problems(ctx, l.add)
+		b.tender.Problems(l.add)
+	} else {
 		l.add("settings", "this node is a trial: with --bucket-read-only, it writes no backup and signs nothing")
 	}
-	if n.inBucket != nil && n.inBucket.IsFailing() {
+
+	if b.source.IsFailing() {
 		l.add("bucket", "this node cannot read the bucket, so it may answer 503 for zips that it lacks; run modmirror doctor on it")
 	}
+}
+
+// isConfirmed reports whether the catalog says that the bucket has the blobs of a version.
+func (b *bucketFeature) isConfirmed(ctx context.Context, mv module.Version) bool {
+	_, confirmed := b.confirmedAt(ctx, mv)
+	return confirmed
+}
+
+// confirmedAt is isConfirmed, and also returns the seq of the version's last change.
+func (b *bucketFeature) confirmedAt(ctx context.Context, mv module.Version) (seq int64, confirmed bool) {
+	p, err := b.n.replica.Bucket.Progress(ctx, b.n.bucket.String())
+	if err == nil {
+		seq, err = b.n.replica.Catalog.SeqOf(ctx, mv)
+	}
+	return seq, err == nil && p.Confirmed(seq)
 }

@@ -21,14 +21,14 @@ const placeFile = "running.txt"
 
 // refuseCopy returns an error if this directory was copied from a single node that still writes to
 // the same bucket. It asks the bucket only if the last node in it ran elsewhere, and did not stop.
-func (n *Node) refuseCopy(ctx context.Context) error {
+func refuseCopy(ctx context.Context, n *clusterLayer) error {
 	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return nil
 	}
 
 	file, here := filepath.Join(n.config.DataDir, placeFile), placeOf(n.config.DataDir)
 	before, err := os.ReadFile(file)
-	if err == nil && string(before) != here && len(n.members.Others()) == 0 && n.originalRuns(ctx) {
+	if err == nil && string(before) != here && len(n.members.Others()) == 0 && originalRuns(ctx, n) {
 		return config.Errorf("%s is a copy of the data directory of a node that still runs and writes to %s; "+
 			"for a trial, set --bucket-read-only; to replace that node, stop it first", n.config.DataDir, n.bucket)
 	}
@@ -36,13 +36,13 @@ func (n *Node) refuseCopy(ctx context.Context) error {
 	if err := disk.Replace(file, []byte(here)); err != nil { // a full disk must not prevent the start
 		n.log.Warn("a copy of this data directory would not be recognized", "err", err)
 	}
-	n.closers.add(func() { _ = os.Remove(file) }) // a file that stays costs the next start some seconds at most
+	n.parts.onClose(func() { _ = os.Remove(file) }) // a file that stays costs the next start some seconds at most
 	return nil
 }
 
 // originalRuns reports whether another process writes this cluster's backup. If the bucket fails,
 // it reports false, because a node must start without it.
-func (n *Node) originalRuns(ctx context.Context) bool {
+func originalRuns(ctx context.Context, n *clusterLayer) bool {
 	looking, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	if !continuous.WrittenBy(looking, n.bucket, n.continuous()) { // the writer will not write either

@@ -12,8 +12,9 @@ import (
 // lostAfter is how long all nodes may lack blobs before these count as lost.
 const lostAfter = 20 * time.Second
 
-// addLostBlobs explains why a node gets no vote, if it waits for blobs that the voters lack too.
-func (l *problemList) addLostBlobs(ctx context.Context, n *Node, others []cluster.Status) {
+// checkLostBlobs explains why a node gets no vote, if it waits for blobs that the voters lack too.
+func (r *reporter) checkLostBlobs(ctx context.Context, l *problemList) {
+	n, others := r.n, r.n.members.Reachable()
 	p := n.mirror.Keeper().Progress()
 	if !p.Failing || time.Since(p.Since) < lostAfter || len(others)+1 < len(n.replica.Table.Members()) ||
 		slices.ContainsFunc(others, func(s cluster.Status) bool { return s.Missing == 0 }) {
@@ -28,10 +29,10 @@ func (l *problemList) addLostBlobs(ctx context.Context, n *Node, others []cluste
 		"the node's log names the versions: run modmirror import with a backup that has them, or else modmirror remove")
 }
 
-// addForgottenBucket explains the missing zips of a node without --bucket whose data comes from a
+// checkForgottenBucket explains the missing zips of a node without --bucket whose data comes from a
 // cluster with one. A node with peers gets time to copy the zips from them.
-func (l *problemList) addForgottenBucket(ctx context.Context, r *reporter, alone bool) {
-	n := r.n
+func (r *reporter) checkForgottenBucket(ctx context.Context, l *problemList) {
+	n, alone := r.n, len(r.n.members.Reachable()) == 0
 	p := n.mirror.Keeper().Progress()
 	if n.bucket != nil || p.Missing == 0 || !alone && time.Since(p.Since) < 10*time.Minute {
 		return

@@ -19,11 +19,11 @@ func (o operator) takeOver(r api.Request) (any, error) {
 	if err := cluster.ReadJSON(r.Request, 4<<10, &q); err != nil {
 		return nil, err
 	}
-	if o.n.backup == nil {
+	if !o.n.backup.writes() {
 		return nil, errors.New("this node writes no backup: start it with --bucket, and without --bucket-read-only")
 	}
 
-	left, err := o.n.backup.TakeOver(r.Context(), q.By, q.DryRun)
+	left, err := o.n.backup.writer.TakeOver(r.Context(), q.By, q.DryRun)
 	if errors.Is(err, continuous.ErrOwned) {
 		return api.TakeOver{Owned: true, Difference: continuous.Difference{Bucket: o.n.bucket.String()}}, nil
 	}
@@ -65,7 +65,7 @@ func (o operator) unbind(r api.Request) (any, error) {
 		if err := n.replica.Proposer.Audit(ctx, row); err != nil {
 			return nil, err
 		}
-		if err := n.ownSumDB.Unbind(ctx, u.Name); err != nil {
+		if err := n.own.db.Unbind(ctx, u.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -83,7 +83,7 @@ func (o operator) checkUnbind(r api.Request, name artifact.OwnName) error {
 			"see modmirror status", name.Name, name.Bucket)
 	}
 
-	store, err := n.openOtherBucket(name.Bucket)
+	store, err := n.buckets.openOther(name.Bucket)
 	if err == nil && errors.Is(continuous.Owner(r.Context(), store, n.continuous()), continuous.ErrForeign) {
 		return fmt.Errorf("%s has commits of another cluster or history, which may have signed as %s; see modmirror status",
 			name.Bucket, name.Name)

@@ -6,36 +6,12 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/fetch"
-	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate/backup/continuous"
 )
 
-// openCache opens the cache of --cache-size, and tells the keeper which zips it may skip. c must
-// have the bucket.
-func (n *Node) openCache(c *fetch.Upkeep) (err error) {
-	if n.config.Bucket.CacheSize == 0 {
-		return nil
-	}
-	origin := bucketOrigin{n, c.Bucket}
-	c.Placement, c.Origin = origin.placement, n.bucket.String()
-	n.cache, err = upkeep.NewZipCache(upkeep.ZipCacheConfig{Store: n.store, Limit: int64(n.config.Bucket.CacheSize),
-		Origin: origin, Log: n.log, Metrics: n.metrics})
-	return err
-}
-
-// requested is called for each zip that a client gets.
-func (n *Node) requested(mv module.Version) {
-	n.evictor.Requested(mv)
-	n.cache.Requested(mv)
-}
-
-// bucketOrigin is the bucket as an [upkeep.Origin].
-type bucketOrigin struct {
-	n      *Node
-	source *transfer.Bucket
-}
+// bucketOrigin is the bucket as the [upkeep.Origin] of --cache-size.
+type bucketOrigin struct{ *bucketFeature }
 
 // placement fails until the node has caught up. Otherwise a new node would pull each zip that it
 // reads about before it reads the confirmation.
@@ -49,8 +25,8 @@ func (o bucketOrigin) placement(ctx context.Context) (upkeep.Placement, error) {
 
 // Has also asks the keeper, which pulls a zip again only if it has seen the zip's confirmation.
 func (o bucketOrigin) Has(ctx context.Context, mv module.Version, ref artifact.Ref) bool {
-	seq, confirmed := o.n.confirmedAt(ctx, mv)
-	if !confirmed || o.n.mirror.Keeper().Placement().Wants(seq, artifact.Zip) {
+	seq, confirmed := o.confirmedAt(ctx, mv)
+	if !confirmed || o.n.later.mirror.Load().Keeper().Placement().Wants(seq, artifact.Zip) {
 		return false
 	}
 	man, err := o.n.replica.Catalog.Manifest(ctx, mv)

@@ -45,7 +45,8 @@ func withCachesIn(t *testing.T, eachZone int, test func(t *testing.T, c caches))
 // mayDrop reports whether a node has a cache, and the bucket has the right bytes of a blob.
 func (n *simNode) mayDrop(d artifact.Digest) bool {
 	l := n.life.Load()
-	return l != nil && l.n.cache != nil && artifact.RefOf(n.sim.bucket.Bytes(bucket.BlobName(d))).Digest == d
+	hasCache := l != nil && l.n.later.mirror.Load() != nil && l.n.config.Bucket.CacheSize > 0
+	return hasCache && artifact.RefOf(n.sim.bucket.Bytes(bucket.BlobName(d))).Digest == d
 }
 
 // fill publishes zips through the first node.
@@ -141,7 +142,7 @@ func TestCachesServeFromTheBucket(t *testing.T) {
 		if err != nil || artifact.RefOf(sent) != refs[0] || c.stored(c.nodes[1], refs[:1]) > 0 {
 			t.Errorf("a backup got %d bytes: %v", len(sent), err)
 		}
-		if f, err := (indexCatalog{n: first}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
+		if f, err := (indexCatalog{n: first.mirrorLayer}).OpenInBucket(t.Context(), refs[0]); err != nil || f.Close() != nil {
 			t.Errorf("the index cannot open a dropped zip: %v", err)
 		}
 

@@ -2,67 +2,56 @@ package server
 
 import (
 	"context"
-	"net/http"
 	"strings"
-	"sync"
+
+	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/api/edges"
-	"modmirror/mirror/auth/oidc"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
-	"modmirror/replicate/peer"
+	"modmirror/replicate/sites"
 )
 
-// edgeHost connects package edges to a node.
+// newCentre returns the part that signs the rules of this cluster for other sites.
+func newCentre(n *mirrorLayer) *sites.Centre {
+	return sites.NewCentre(sites.CentreConfig{
+		Host: centreHost{n}, Replica: n.replica, Feeds: n.recorder.Feeds, Private: n.modules,
+		Databases: keysOf(n.specs), RequireLogin: n.config.Access.RequireLogin, NoBlocks: n.config.Malware.Off,
+	})
+}
+
+// centreHost implements [sites.Host].
+type centreHost struct{ n *mirrorLayer }
+
+func (h centreHost) Sync(ctx context.Context) error   { return h.n.cluster.Raft.Sync(ctx) }
+func (h centreHost) IsPrivate(modulePath string) bool { return h.n.isPrivate(modulePath) }
+
+func (h centreHost) CheckCurrent(ctx context.Context) error {
+	return h.n.cluster.Freshness.Check(ctx, cluster.VersionRules)
+}
+
+func (h centreHost) AliasOf(ctx context.Context, m module.Version) string {
+	alias, _ := h.n.mirror.Guard().AliasOf(ctx, m) // an unreadable info must not stop all other rules
+	return alias.Path
+}
+
+// openEdges opens the centre's end of the link to edges.
+func openEdges(n *mirrorLayer, centre *sites.Centre) (*edges.Server, error) {
+	s := edges.New(edges.Config{
+		Centre: centre, Mirror: n.mirror, Private: n.modules, Journal: &n.changed, Recorder: n.recorder,
+		Access: n.access, People: n.people, Issuers: &n.issuers,
+		Replica: n.replica, Freshness: n.cluster.Freshness, Members: &n.members, Link: n.membership.link,
+		Requested: n.requested, Log: n.log,
+	})
+
+	n.parts.onRun(s.Run)
+	return s, n.metrics.Register(s)
+}
+
+// edgeHost shows the edges of a node to other nodes and to the pages.
 type edgeHost struct{ n *Node }
-
-// open opens the centre's end of the link to edges. The mirror must be open.
-func (h edgeHost) open() error {
-	n := h.n
-	n.edges = edges.New(edges.Config{Centre: n.centre, Mirror: n.mirror, Access: n.access, Catalog: n.replica.Catalog,
-		Cluster: n.replica.Cluster, Ledger: n.ledger.Own(), Log: n.log, Current: n.people.Current,
-		Private: n.modules, IsPrivate: n.isPrivate, Journal: &n.changed, Issuers: h.issuers, Announce: n.ledger.Announce,
-		CatchUp: h.catchUp, Requested: n.requested, Peers: h.askPeers})
-	return n.metrics.Register(n.edges)
-}
-
-func (h edgeHost) issuers() []oidc.Delegation {
-	if v := h.n.issuers.current.Load(); v != nil {
-		return v.Delegations()
-	}
-	return nil
-}
-
-func (h edgeHost) catchUp(ctx context.Context, prefix string) error {
-	if !catalog.IsOwnedSecret(prefix) {
-		return h.n.cluster.Freshness.Check(ctx, cluster.NewTokens)
-	}
-	_, err := h.n.people.CatchUp(ctx, prefix)
-	return err
-}
-
-const maxSightings = 16 << 20 // bytes
-
-// askPeers implements [edges.Config.Peers]. It skips the nodes that are known to be down.
-func (h edgeHost) askPeers(ctx context.Context) [][]byte {
-	others := h.n.members.Others()
-	answers := make([][]byte, len(others))
-	var g sync.WaitGroup
-	for i, other := range others {
-		if _, seen, ok := h.n.members.LastStatus(other.ID); ok && !seen.Healthy {
-			continue
-		}
-		g.Go(func() {
-			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodGet, Path: "/v1/edges"}
-			answers[i], _ = h.n.membership.link.Call(ctx, q, nil, maxSightings) // its edges move to other nodes
-		})
-	}
-	g.Wait()
-	return answers
-}
 
 func (h edgeHost) answerPeer(r api.Request) (any, error) { return h.n.edges.Sightings(r.Context()) }
 

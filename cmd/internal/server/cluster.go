@@ -1,29 +1,68 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"time"
 
+	"modmirror/cmd/internal/api/edges"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/web"
+	"modmirror/mirror/web/layout"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
-	"modmirror/sumdb"
 )
 
-// joinCluster opens the internal port and the catalog, and waits until this node is a member.
-func (n *Node) joinCluster(ctx context.Context, specs []sumdb.Spec) error {
-	founding, err := n.membership.open(ctx, n.env.network, n.metrics)
+// clusterLayer has the catalog, and this node's part in its cluster.
+type clusterLayer struct {
+	*sourceLayer
+
+	membership *membership
+	replica    *replicate.Node
+	cluster    *cluster.Cluster
+	evidence   *forkEvidence
+	changed    edges.Journal // the modules that edges must ask about again
+}
+
+// openClusterLayer opens the internal port and the catalog, and waits until this node is a member.
+func openClusterLayer(ctx context.Context, sources *sourceLayer) (_ *clusterLayer, err error) {
+	n := &clusterLayer{sourceLayer: sources}
+	n.evidence = &forkEvidence{dataDir: n.config.DataDir, log: n.log, activity: &n.activity,
+		files: map[string][]string{}}
+
+	if err := makeDataDir(n.config.DataDir); err != nil {
+		return nil, err
+	}
+	if err := checkKindOfDir(n.config); err != nil {
+		return nil, err
+	}
+
+	if n.membership, err = openMembership(ctx, n.baseLayer); err != nil {
+		return nil, err
+	}
+	founding, err := n.membership.formCluster(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	offerDebugEarly(n)
-	for _, spec := range specs {
-		founding.Databases = append(founding.Databases, spec.Key)
+	offerDebugEarly(n.baseLayer, n.membership.link)
+
+	if n.replica, err = openCatalog(ctx, n, founding); err != nil {
+		return nil, err
 	}
-	if err := n.openCatalog(ctx, founding); err != nil {
-		return err
+	n.cluster = newCluster(n)
+	n.parts.add(part{run: n.cluster.Run}, part{run: n.watchLeader})
+
+	if err := n.membership.enter(ctx, n.cluster); err != nil {
+		return nil, err
 	}
-	n.cluster = cluster.New(cluster.Config{
+	return n, refuseCopy(ctx, n)
+}
+
+func newCluster(n *clusterLayer) *cluster.Cluster {
+	writable := func() error { return n.later.store.Load().checkWritable() }
+
+	return cluster.New(cluster.Config{
 		Members:      &n.members,
 		Link:         n.membership.link,
 		Replica:      n.replica,
@@ -31,41 +70,69 @@ func (n *Node) joinCluster(ctx context.Context, specs []sumdb.Spec) error {
 		Voters:       n.config.Cluster.Voters,
 		NoUpstream:   n.config.Cluster.NoUpstream,
 		WANLimit:     n.config.Cluster.WANLimitAt,
-		Status:       n.reporter.selfStatus,
+		Status:       func(ctx context.Context) cluster.Status { return n.later.reporter.Load().selfStatus(ctx) },
 		OnStatus:     n.agreement.record,
-		Draining:     func() bool { return n.mirror.Draining() }, // the mirror opens later
-		Writable:     n.checkWritable,
-		SlowestWrite: n.slowestWrite,
-		Fetches:      n.fetches,
+		Draining:     func() bool { return n.later.mirror.Load().Draining() },
+		Writable:     writable,
+		SlowestWrite: func() time.Duration { return n.later.store.Load().slowestWrite() },
+		Fetches:      func() bool { return n.upstream != nil && writable() == nil }, // even if it is down
 		Silent:       n.sources.Silent,
 		IsPrivate:    n.modules.IsPrivate,
 		Entry:        n.entryOf,
-		Repository:   n.reloader.repository,
+		Repository:   n.repository,
 		Client:       fairshare.Client,
 		WithClient:   fairshare.For,
 	})
-	return n.membership.enter(ctx, n.cluster.Raft)
 }
 
-func (n *Node) openCatalog(ctx context.Context, c replicate.Config) error {
+func openCatalog(ctx context.Context, n *clusterLayer, c replicate.Config) (*replicate.Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
+	c.Databases = keysOf(n.specs)
 	c.Dir, c.Log, c.Metrics, c.Health = n.config.DataDir, n.log, n.metrics, n.health
 	c.OnFork, c.OnListing = n.evidence.keep, n.relisted
 	c.OnForeignDatabase = func(name, key string) {
 		n.activity.Alarm("another node had the cluster accept the checksum database %s (%s), with which this node was never started: its records are refused here. Name it in --sumdb of every node, or of none", name, key)
 	}
 	n.membership.configureCatalog(&c)
-	c.Complete, c.Priority = n.completeSeq, n.priority
 	if n.env.catalog != nil {
 		n.env.catalog(&c)
 	}
+
 	replica, err := replicate.Open(ctx, c)
 	if err != nil {
-		return dataDirError(n.config.DataDir, err)
+		return nil, dataDirError(n.config.DataDir, err)
 	}
-	n.replica = replica
-	n.membership.replica.Store(replica)
-	n.closers = append(n.closers, replica.Close)
-	return nil
+	n.later.replica.Store(replica)
+	n.parts.add(part{close: replica.Close})
+	return replica, nil
+}
+
+// relisted is called when the catalog's listing of a path has changed.
+func (n *clusterLayer) relisted(path string) {
+	if m := n.later.mirror.Load(); m != nil {
+		m.Relisted(path)
+	}
+	n.changed.Note(path)
+}
+
+// watchLeader adds each change of the leader to the activity, until ctx ends.
+func (n *clusterLayer) watchLeader(ctx context.Context) error {
+	for last := ""; ; {
+		id, _, moved := n.replica.Leader()
+		if id != last {
+			text := "no leader is known: nothing new can be committed"
+			if id != "" {
+				text = cmp.Or(n.members.Find(func(p catalog.Peer) bool { return p.ID == id }).Name, cluster.ShortID(id)) + " leads"
+			}
+			n.activity.Add(web.Event{Label: "leader", State: layout.Note, Reason: text})
+		}
+		last = id
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-moved:
+		}
+	}
 }

@@ -2,47 +2,28 @@ package server
 
 import (
 	"bytes"
-	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/server/console"
-	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/layout"
 )
 
 // console returns the pages for admins, and the page about a refused version.
 func (n *Node) console() *console.Console {
 	return console.New(console.Config{Site: n.site, Stored: n.stored, Call: n.callAPI,
-		Refusals: func(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
-			ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-			defer cancel()
-			return n.mirror.Guard().Refusals(ctx, mv, lookUp)
-		},
-		Name: func(r *http.Request) string {
-			if reader, err := n.access.Reader(r); err == nil {
-				return reader.Name
-			}
-			return ""
-		},
-		Trouble: func() error { return cmp.Or(n.cluster.Freshness.Err(), n.replica.Leaderless()) },
-	})
+		Guard: n.mirror.Guard(), Access: n.access, Replica: n.replica, Freshness: n.cluster.Freshness})
 }
 
 // waivers returns the handlers for requests for waivers.
 func (n *Node) waivers() api.Waivers {
-	return api.Waivers{Policies: n.policy, MayRead: func(r *http.Request, mv module.Version) error {
-		_, err := n.mirror.Viewer().Status(r, mv)
-		return err
-	}}
+	return api.Waivers{Policies: n.policy, Mirror: n.mirror}
 }
 
 // callAPI implements [console.Config.Call] with the handlers of the route table.
@@ -55,8 +36,7 @@ func (n *Node) callAPI(r *http.Request, target string, body, answer any) error {
 	if i < 0 || method != http.MethodGet && r.Method != http.MethodPost {
 		return fmt.Errorf("a page calls %s in answer to %s", pattern, r.Method)
 	}
-	port := api.ClientPort{Proxies: n.config.Access.Proxies()}
-	if method != http.MethodGet && !port.IsConfidential(r) {
+	if method != http.MethodGet && !api.IsConfidential(r, n.config.Access.Proxies()) {
 		return errPlainHTTP
 	}
 	route := n.router.table[i]

@@ -1,19 +1,20 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/store"
 	"modmirror/mirror/web"
 	"modmirror/replicate"
+	"modmirror/replicate/catalog"
 )
 
 // Extra time that an exiting process waits for parts that hang in a disk call.
@@ -25,6 +26,7 @@ const (
 
 // diskWatch reports a disk that fails or hangs, and lets the process exit in spite of it.
 type diskWatch struct {
+	dataDir  string
 	health   *disk.Health
 	log      *slog.Logger
 	activity *web.Activity
@@ -49,6 +51,29 @@ func (d diskWatch) watchHangs(ctx context.Context) {
 			d.log.Info("the disk responds, and new artifacts are stored again")
 		}
 		hung = err != nil
+	}
+}
+
+const dataFilesEvery = 2 * time.Second
+
+// watchDataFiles stops the node's writes when one of its databases is deleted. Writes to an open file
+// would still succeed, and vanish with the process.
+func (d diskWatch) watchDataFiles(ctx context.Context) {
+	names := []string{catalog.Name, "raft/raft.db", "node.json"}
+	for missed := ""; artifact.Sleep(ctx, dataFilesEvery); {
+		missing := ""
+		for _, name := range names {
+			if _, err := os.Stat(filepath.Join(d.dataDir, name)); errors.Is(err, fs.ErrNotExist) {
+				missing = name
+			}
+		}
+
+		if missing != "" && missing == missed { // not a file that is being replaced
+			_ = d.health.Fail(fmt.Errorf("%s was deleted from the data directory; if this is the only node, keep it running, "+
+				"run modmirror backup DIRECTORY, and restore that; otherwise replace the node: %w", missing, artifact.ErrUnavailable))
+			return
+		}
+		missed = missing
 	}
 }
 
@@ -101,10 +126,6 @@ func (d diskWatch) close(closeParts func() error) error {
 	return d.unlessHung(now, closeWait, "a part of this mirror", closeParts)
 }
 
-func (n *Node) checkWritable() error {
-	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
-}
-
 // makeDataDir creates dir and checks that it is writable, so that the operator gets one clear
 // error. A full disk is no error, because stored modules can still be served.
 func makeDataDir(dir string) error {
@@ -119,36 +140,6 @@ func makeDataDir(dir string) error {
 		return fmt.Errorf("--data-dir %s cannot be written: %w", dir, err)
 	}
 	return errors.Join(f.Close(), os.Remove(f.Name()))
-}
-
-// slowestWrite returns the longest recent write of a blob or tile, or 0 if none was slow.
-func (n *Node) slowestWrite() time.Duration {
-	took := n.store.Slow()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, tiles := range n.tiles {
-		took = max(took, tiles.Slow())
-	}
-	return took
-}
-
-func (n *Node) openStore() error {
-	d := n.env.disk
-	if d == nil {
-		d = disk.New
-	}
-	store, err := store.OpenOn(n.config.DataDir, d)
-	if err != nil {
-		return dataDirError(n.config.DataDir, err)
-	}
-	n.mu.Lock()
-	n.store = store
-	n.mu.Unlock()
-	n.closers = append(n.closers, n.store.Close)
-	n.disk.Refused = n.store.Full
-	n.metrics.MustRegister(n.disk)
-	n.store.Share(n.health)
-	return nil
 }
 
 func dataDirError(dir string, err error) error {

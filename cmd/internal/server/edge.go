@@ -12,10 +12,8 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/auth"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/mirror/upstream"
@@ -23,7 +21,7 @@ import (
 	"modmirror/sumdb/relay"
 )
 
-// obedience connects an edge to its centre. Other nodes have none. An edge with --keep-all has no
+// edgeFeature connects an edge to its centre. Other nodes have none. An edge with --keep-all has no
 // size limit, and also reads the feed of the centre (follow.go).
 //
 //	edge.go          the source and the link
@@ -33,43 +31,132 @@ import (
 //	edgeroutes.go    the routes that only the centre answers
 //	edgestatus.go    problems and metrics
 //	edgesumdb.go     the copy of the centre's own checksum database
-type obedience struct {
-	n      *Node
+type edgeFeature struct {
+	n      *ruleLayer
 	centre string // its URL, without a final slash
-	token  *credential.File
-	link   *edge.Client // set by openLink
+	link   *edge.Client
+	rights *siteRights
+	sumDB  *relay.DB
 	room   *upkeep.Room // nil with --keep-all
-	sumDB  *relay.DB    // set by openSumDB
-	rights siteRights
 }
 
+// obeyedCentre is the centre as a source of its edge.
+type obeyedCentre struct {
+	upstream *upstream.List // has one entry
+	token    *credential.File
+}
+
+// below returns a path of the centre as a source whose requests carry the token.
+func (c *obeyedCentre) below(path string) *upstream.Site { return c.upstream.Entries()[0].Below(path) }
+
 // openCentre makes the centre the only upstream of n.
-func openCentre(n *Node) (err error) {
-	url, flag := n.config.Centre()
-	o := &obedience{n: n}
-	if o.token, err = credential.Open(credential.Files{Token: n.config.Edge.TokenFile}, "", n.log); err != nil {
+func (n *sourceLayer) openCentre() error {
+	token, err := credential.Open(credential.Files{Token: n.config.Edge.TokenFile}, "", n.log)
+	if err != nil {
 		return config.Errorf("the token file %v", err)
 	}
-	if _, _, err := edge.ParseToken(o.wholeToken()); err != nil {
-		return config.Errorf("the token file %s: %v", o.token.Name(), err)
+	if _, _, err := edge.ParseToken(token.Login().Secret()); err != nil {
+		return config.Errorf("the token file %s: %v", token.Name(), err)
 	}
+
+	url, flag := n.config.Centre()
 	bearer := func() string {
-		secret, _, _ := edge.ParseToken(o.wholeToken()) // the link reports a malformed token
+		secret, _, _ := edge.ParseToken(token.Login().Secret()) // the link reports a malformed token
 		return secret
 	}
 	if n.upstream, n.sources, err = upstream.OpenCentre(url, bearer, n.modules, n.upstreamConfig()); err != nil {
 		return config.Errorf("%s: %v", flag, err)
 	}
-	n.closers.add(n.sources.Close)
-	o.centre = strings.TrimRight(n.upstream.String(), "/")
-	n.edge = o
+	n.parts.onClose(n.sources.Close)
+
+	// The centre would serve public modules to any client, also to a revoked edge.
+	n.sources.CheckPublic = func(string) error { return n.later.centreLink.Load().Revoked() }
+	n.obeyed = &obeyedCentre{n.upstream, token}
 	return nil
 }
 
-func (o *obedience) wholeToken() string { return o.token.Login().Secret() }
+// openEdgeFeature returns nil if the node obeys no centre.
+func openEdgeFeature(n *ruleLayer) (_ *edgeFeature, err error) {
+	if n.obeyed == nil {
+		return nil, nil
+	}
+	o := &edgeFeature{n: n, centre: strings.TrimRight(n.upstream.String(), "/")}
 
-// below returns a path of the centre as a source whose requests carry the token.
-func (o *obedience) below(path string) *upstream.Site { return o.n.upstream.Entries()[0].Below(path) }
+	if o.link, err = openCentreLink(n, o.centre); err != nil {
+		return nil, err
+	}
+	n.later.centreLink.Store(o.link)
+
+	o.rights = &siteRights{modules: n.modules, link: o.link, centre: o.centre}
+	o.sumDB = o.openSumDB()
+	if n.config.IsCache() {
+		o.room, err = o.openCache()
+	}
+	return o, err
+}
+
+func openCentreLink(n *ruleLayer, url string) (*edge.Client, error) {
+	return edge.New(edge.Config{
+		URL:           url,
+		Token:         func() string { return n.obeyed.token.Login().Secret() },
+		Dir:           filepath.Join(n.config.DataDir, "edge"),
+		Transport:     n.env.upstream,
+		RetryFor:      n.config.Limits.RetryFor,
+		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
+		Adopt:         n.adopter.Adopt,
+		Site:          newBriefedSite(n),
+		CopiesAhead:   n.config.KeepsAll(),
+		Ledger:        n.recorder.Own(),
+		Counters:      func() (hits, misses int64) { return n.later.mirror.Load().Hits() },
+		Version:       n.config.Build.Version,
+		Log:           n.log,
+	})
+}
+
+// configureMirror connects the link and the cache to the mirror.
+func (o *edgeFeature) configureMirror(c *mirror.Config) {
+	c.OwnSumDB, c.Sums = o.sumDB, o.link.Sums
+	c.Access, c.CentreRequiresLogin = siteAccess{o.n.access, o.rights}, o.rights.requireLogin
+	c.RefusalLink, c.Centre = o.refusalLink, centreFindings{o.link, o.n.adopter}
+
+	if o.room != nil {
+		o.configureCache(c)
+	}
+}
+
+// run has nothing left to do: the work of an edge begins in start, before the node serves.
+func (o *edgeFeature) run(context.Context) error { return nil }
+
+// firstAnswerWait is how long a node with stored rules waits for newer ones before it serves.
+const firstAnswerWait = 700 * time.Millisecond
+
+// start starts the link and the cache, and blocks until the node has rules. Both run until the node
+// is closed, so that the ledger rows of the last requests are sent.
+func (o *edgeFeature) start(ctx context.Context) error {
+	n := o.n
+	n.adopter.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
+	n.parts.start(ctx, o.link.Run)
+	n.parts.start(ctx, o.rights.watchRevocation)
+
+	said := ""
+	for began := time.Now(); ; {
+		st := o.link.Status()
+		if o.rights.known() && (st.Current || st.Error != "" || time.Since(began) > firstAnswerWait) {
+			break
+		}
+		if !o.rights.known() && st.Error != said {
+			said = st.Error
+			n.port.Waiting("it serves nothing before it has the rules of its centre: %s", said)
+		}
+		if !artifact.Sleep(ctx, 10*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+
+	n.parts.start(ctx, o.sumDB.Run)
+	o.runCache(ctx)
+	return nil
+}
 
 // edgeMarker is the file that marks the data directory of an edge.
 const edgeMarker = "edge.txt"
@@ -96,101 +183,5 @@ func checkKindOfDir(c config.Node) error {
 	if err := disk.Replace(marker, []byte("This is the cache of a modmirror edge. While the edge is stopped, it can be deleted as a whole.\n")); err != nil {
 		return dataDirError(c.DataDir, err)
 	}
-	return nil
-}
-
-// Verify implements [auth.Verifier].
-func (o *obedience) Verify(ctx context.Context, credential string) (auth.Reader, error) {
-	return o.link.Verify(ctx, credential)
-}
-
-// refused passes a refusal on to the centre. o may be nil.
-func (o *obedience) refused(r ledger.Refusal) {
-	if o != nil {
-		o.link.Refused(r)
-	}
-}
-
-// accessConfig makes the centre decide about all credentials. The link opens later.
-func (o *obedience) accessConfig() auth.Config {
-	return auth.Config{Verifiers: []auth.Verifier{o}, Changes: func() uint64 { return o.link.Changes() }}
-}
-
-// openLink opens the link. The ledger must be open.
-func (o *obedience) openLink() (err error) {
-	n := o.n
-	o.link, err = edge.New(edge.Config{
-		URL:           o.centre,
-		Token:         o.wholeToken,
-		Dir:           filepath.Join(n.config.DataDir, "edge"),
-		Transport:     n.env.upstream,
-		RetryFor:      n.config.Limits.RetryFor,
-		OfflineTokens: time.Duration(n.config.Edge.OfflineTokens),
-		Adopt:         n.adopter.Adopt,
-		Site:          newBriefedSite(n),
-		CopiesAhead:   n.config.KeepsAll(),
-		Ledger:        n.ledger.Own(),
-		Counters:      func() (hits, misses int64) { return n.mirror.Hits() },
-		Version:       n.config.Build.Version,
-		Log:           n.log,
-	})
-	if err != nil {
-		return err
-	}
-	n.sources.CheckPublic = func(string) error { return o.link.Revoked() } // the centre would serve any client
-	o.rights.init(n.modules, o.link.Revoked, o.centre)
-	return nil
-}
-
-// configureMirror opens the link and the cache, and connects them to the mirror.
-func (o *obedience) configureMirror(c *mirror.Config) error {
-	if o == nil {
-		return nil
-	}
-	if err := o.openLink(); err != nil {
-		return err
-	}
-	if err := o.openSumDB(); err != nil {
-		return err
-	}
-	n := o.n
-	c.OwnSumDB = o.sumDB
-	c.Sums, c.Access, c.CentreRequiresLogin = o.link.Sums, siteAccess{n.access, &o.rights}, o.rights.requireLogin
-	c.RefusalLink, c.Centre = o.refusalLink, centreFindings{o}
-	if !n.config.IsCache() {
-		return nil
-	}
-	return o.openCache(c)
-}
-
-// firstAnswerWait is how long a node with stored rules waits for newer ones before it serves.
-const firstAnswerWait = 700 * time.Millisecond
-
-// start starts the link and the cache, and blocks until the node has rules. Both run until the node
-// is closed, so that the ledger rows of the last requests are sent.
-func (o *obedience) start(ctx context.Context) error {
-	if o == nil {
-		return nil
-	}
-	n := o.n
-	n.adopter.Obey(sites.Link{OpenFeed: o.link.OpenFeed, Changed: o.rights.adopt})
-	n.closers.background(ctx, o.link.Run)
-	n.closers.background(ctx, o.rights.watchRevocation)
-	said := ""
-	for began := time.Now(); ; {
-		st := o.link.Status()
-		if o.rights.known() && (st.Current || st.Error != "" || time.Since(began) > firstAnswerWait) {
-			break
-		}
-		if !o.rights.known() && st.Error != said {
-			said = st.Error
-			n.port.Waiting("it serves nothing before it has the rules of its centre: %s", said)
-		}
-		if !artifact.Sleep(ctx, 10*time.Millisecond) {
-			return ctx.Err()
-		}
-	}
-	n.closers.background(ctx, o.sumDB.Run)
-	o.runCache(ctx)
 	return nil
 }

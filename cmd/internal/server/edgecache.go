@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -21,54 +20,64 @@ const (
 	edgeRepackedPart    = 4    // repacked zips get this fraction of --cache-size
 )
 
-// openCache limits the zips of an edge to --cache-size. The centre has them all, so the keeper pulls
-// none, and a dropped zip keeps its manifest.
-func (o *obedience) openCache(c *mirror.Config) (err error) {
+// openCache limits the zips of an edge to --cache-size.
+func (o *edgeFeature) openCache() (*upkeep.Room, error) {
 	n := o.n
 	n.store.LimitQuarantine(edgeQuarantineBytes)
-	o.room, err = upkeep.NewRoom(upkeep.RoomConfig{
+
+	return upkeep.NewRoom(upkeep.RoomConfig{
 		Store:      n.store,
 		Limit:      int64(n.config.Bucket.CacheSize),
 		Other:      edgeOtherBytes,
-		Apart:      filepath.Base(c.Uncompressed.Dir),
+		Apart:      repackedDir,
 		CheckSpace: n.disk.Err,
 		MayHold:    o.mayHold,
 		Epoch:      o.rights.epoch.Load,
 		Log:        n.log,
 		Metrics:    n.metrics,
 	})
+}
+
+// configureCache connects the cache to the mirror. The centre has all zips, so the keeper pulls none,
+// and a dropped zip keeps its manifest.
+func (o *edgeFeature) configureCache(c *mirror.Config) {
+	n := o.n
 	c.Room, c.Requested, c.Origin = o.room, o.room.Requested, o.centre
 	c.ForgetZip = n.adopter.ForgetZip
 	c.Placement = func(context.Context) (upkeep.Placement, error) {
 		return upkeep.Placement{Elsewhere: math.MaxInt64}, nil
 	}
+
 	c.CheckSpace = func(need int64) error { return cmp.Or(o.room.Err(), n.disk.Err(need)) }
 	c.Garbage.TrashKeep = 0
 	c.Uncompressed.Limit = o.repackedLimit()
 	c.Uncompressed.Writable = func() error { return cmp.Or(n.checkWritable(), o.room.SetAside(o.repackedLimit())) }
-	return err
 }
 
-func (o *obedience) repackedLimit() int64 {
+func (o *edgeFeature) repackedLimit() int64 {
 	return int64(min(o.n.config.UncompressedSize, o.n.config.Bucket.CacheSize/edgeRepackedPart))
 }
 
 // mayHold reports whether the edge's token may read a stored version, and its real repository.
-func (o *obedience) mayHold(mv module.Version) bool {
-	return !o.n.isPrivate(mv.Path) ||
-		o.rights.mayHold(mv.Path) && o.n.mirror.Guard().Shows(context.Background(), mv, o.rights.current.Load().mayRead)
+func (o *edgeFeature) mayHold(mv module.Version) bool {
+	if !o.n.isPrivate(mv.Path) {
+		return true
+	}
+
+	guard := o.n.later.mirror.Load().Guard()
+	return o.rights.mayHold(mv.Path) && guard.Shows(context.Background(), mv, o.rights.current.Load().mayRead)
 }
 
 // runCache runs the cache until the node is closed. The node must have rules.
-func (o *obedience) runCache(ctx context.Context) {
+func (o *edgeFeature) runCache(ctx context.Context) {
 	if o.room == nil {
 		return
 	}
-	if o.n.mirror.Repacked().Bytes() > 0 {
+	if o.n.later.mirror.Load().Repacked().Bytes() > 0 {
 		_ = o.room.SetAside(o.repackedLimit()) // it cannot fail before the first download
 	}
-	o.n.closers.background(ctx, o.room.Run)
-	o.n.closers.background(ctx, func(ctx context.Context) {
+	o.n.parts.start(ctx, o.room.Run)
+	o.n.parts.start(ctx, func(ctx context.Context) {
 		for done := uint64(0); artifact.Sleep(ctx, 2*time.Second); {
 			if epoch := o.rights.epoch.Load(); epoch != done && o.eraseRepacked(ctx) {
 				done = epoch
@@ -78,8 +87,8 @@ func (o *obedience) runCache(ctx context.Context) {
 }
 
 // eraseRepacked deletes the repacked zips that the edge may not hold, and reports whether all are gone.
-func (o *obedience) eraseRepacked(ctx context.Context) bool {
-	repacked := o.n.mirror.Repacked()
+func (o *edgeFeature) eraseRepacked(ctx context.Context) bool {
+	repacked := o.n.later.mirror.Load().Repacked()
 	idle := repacked.IsIdle() // a running repacking may add its file after this pass
 	if repacked.Bytes() == 0 {
 		return idle

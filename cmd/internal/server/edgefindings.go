@@ -5,26 +5,30 @@ import (
 
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/sites"
 )
 
 // centreFindings implements [guard.Centre] for an edge.
-type centreFindings struct{ o *obedience }
+type centreFindings struct {
+	link    *edge.Client
+	adopter *sites.Site
+}
 
-func (c centreFindings) Epoch() uint64  { return c.o.link.FindingsEpoch() }
+func (c centreFindings) Epoch() uint64  { return c.link.FindingsEpoch() }
 func (c centreFindings) IsSource() bool { return true }
-func (c centreFindings) Briefs() bool   { return c.o.link.IsBriefed() }
+func (c centreFindings) Briefs() bool   { return c.link.IsBriefed() }
 
 func (c centreFindings) Findings(path string) (*guard.Findings, error) {
-	return c.o.link.Findings(path), c.o.n.adopter.CheckProtocol()
+	return c.link.Findings(path), c.adopter.CheckProtocol()
 }
 
 // briefedSite implements [edge.Site]. The mirror opens after it is made, and before it is used.
 type briefedSite struct {
-	n    *Node
+	n    *ruleLayer
 	next int64 // the seq of the first change that Grown has not returned
 }
 
-func newBriefedSite(n *Node) *briefedSite {
+func newBriefedSite(n *ruleLayer) *briefedSite {
 	next, _ := n.replica.Catalog.Root()
 	return &briefedSite{n, next}
 }
@@ -48,13 +52,13 @@ func (s *briefedSite) Rules() (epoch uint64, policy int64) {
 	if r := s.n.adopter.Current(); r != nil {
 		policy = r.Policy.Version
 	}
-	return s.n.mirror.Guard().RulesEpoch(), policy
+	return s.n.later.mirror.Load().Guard().RulesEpoch(), policy
 }
 
 func (s *briefedSite) MayHaveFindings(ctx context.Context, path string) bool {
-	return s.n.mirror.Guard().MayHaveFindings(ctx, path)
+	return s.n.later.mirror.Load().Guard().MayHaveFindings(ctx, path)
 }
 
 func (s *briefedSite) TakeBriefing(ctx context.Context, path string, b edge.Briefing) error {
-	return s.n.mirror.TakeBriefing(ctx, path, b)
+	return s.n.later.mirror.Load().TakeBriefing(ctx, path, b)
 }

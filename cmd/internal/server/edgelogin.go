@@ -24,7 +24,7 @@ const (
 )
 
 // forwardLogin passes a request on with the client's own credential, never with that of this node.
-func (o *obedience) forwardLogin(w http.ResponseWriter, r *http.Request) {
+func (o *edgeFeature) forwardLogin(w http.ResponseWriter, r *http.Request) {
 	deadline, conn := time.Now().Add(loginTimeout), http.NewResponseController(w)
 	_, _ = conn.SetReadDeadline(deadline), conn.SetWriteDeadline(deadline.Add(time.Second)) // not every writer has deadlines
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLoginBody))

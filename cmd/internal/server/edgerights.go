@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/remote/edge"
 	"modmirror/mirror/remote/rules"
 )
 
@@ -21,7 +22,7 @@ import (
 // gets a private module only if its token and the node's both may read it.
 type siteRights struct {
 	modules *private.List // the node's entries, which follow the rules
-	revoked func() error  // why the centre refuses the node's token, or nil
+	link    *edge.Client  // knows whether the centre refuses the node's token
 	centre  string
 
 	current atomic.Pointer[grant] // nil: the node has no rules yet
@@ -35,10 +36,6 @@ type grant struct {
 	read         []names.Pattern
 	readsAll     bool
 	requireLogin bool
-}
-
-func (s *siteRights) init(modules *private.List, revoked func() error, centre string) {
-	s.modules, s.revoked, s.centre = modules, revoked, centre
 }
 
 func (s *siteRights) known() bool { return s.current.Load() != nil }
@@ -71,7 +68,7 @@ func (s *siteRights) adopt(r *rules.Rules) {
 // open to anyone, so that siteAccess can refuse all private modules. The caller holds mu.
 func (s *siteRights) replaceEntries(g *grant) {
 	entries := g.entries.Entries()
-	if s.revoked() != nil {
+	if s.link.Revoked() != nil {
 		for i := range entries {
 			entries[i].Anyone = false
 		}
@@ -116,7 +113,7 @@ func (a siteAccess) May(r *http.Request, modulePath string) error {
 	if modulePath == "" {
 		return a.clients.May(r, "")
 	}
-	if err := a.rights.revoked(); err != nil {
+	if err := a.rights.link.Revoked(); err != nil {
 		return err
 	}
 	if err := a.clients.May(r, modulePath); err != nil {

@@ -33,7 +33,7 @@ var centrePaths = []string{
 }
 
 // isLocal reports whether this node answers a route itself.
-func (o *obedience) isLocal(route Route) bool {
+func (o *edgeFeature) isLocal(route Route) bool {
 	if o.n.config.IsCache() {
 		return strings.Contains(route.Pattern, "MODULE") || strings.HasPrefix(route.Pattern, "/uncompressed") ||
 			slices.Contains(edgeRoutes, route.Pattern)
@@ -43,10 +43,7 @@ func (o *obedience) isLocal(route Route) bool {
 }
 
 // narrow makes the routes that only the centre can answer point to it.
-func (o *obedience) narrow(table []Route) []Route {
-	if o == nil {
-		return table
-	}
+func (o *edgeFeature) narrow(table []Route) []Route {
 	var narrowed []Route
 	for _, route := range table {
 		switch {
@@ -71,13 +68,13 @@ func (o *obedience) narrow(table []Route) []Route {
 	return narrowed
 }
 
-func (o *obedience) askCentre() string {
+func (o *edgeFeature) askCentre() string {
 	return "this node obeys the mirror at " + o.centre + ", and leaves this to it; run the command there, or with --server " + o.centre
 }
 
 // pointToCentre redirects a browser. A program gets a refusal, because it would drop its token at a
 // redirect, and report a failed login.
-func (o *obedience) pointToCentre(w http.ResponseWriter, r *http.Request) {
+func (o *edgeFeature) pointToCentre(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
 	if isRead && r.Header.Get("Authorization") == "" && !strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/index" {
@@ -89,7 +86,7 @@ func (o *obedience) pointToCentre(w http.ResponseWriter, r *http.Request) {
 
 // serveHome answers "/" on an edge. It works without the centre, and tells GOAUTH whether a token is
 // valid.
-func (o *obedience) serveHome(w http.ResponseWriter, r *http.Request) error {
+func (o *edgeFeature) serveHome(w http.ResponseWriter, r *http.Request) error {
 	link := "The link to it works."
 	if !o.link.Status().Current {
 		link = "The link to it is down, so this edge serves only the modules that it has."
@@ -101,6 +98,6 @@ func (o *obedience) serveHome(w http.ResponseWriter, r *http.Request) error {
 	return nil
 }
 
-func (o *obedience) refusalLink(_ *http.Request, mv module.Version) string {
+func (o *edgeFeature) refusalLink(_ *http.Request, mv module.Version) string {
 	return o.centre + layout.RefusedURL(mv.Path, mv.Version)
 }

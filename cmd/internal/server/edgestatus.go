@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,37 +11,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/config"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/remote/edge"
 	"modmirror/sumdb"
 )
 
 // describe adds the link and the cache to the status of the node.
-func (o *obedience) describe(s *api.Status) {
-	if o == nil {
-		return
-	}
+func (o *edgeFeature) describe(_ context.Context, s *api.Status) {
 	s.Centre = new(o.link.Status())
 	s.Cache = cmp.Or(o.room.Status(), s.Cache)
 }
 
 // writable returns why the node cannot get new artifacts now.
-func (o *obedience) writable() error {
-	if o == nil {
-		return nil
-	}
+func (o *edgeFeature) writable() error {
 	if st := o.link.Status(); st.Error != "" {
 		return fmt.Errorf("the link to the centre fails; stored modules are served: %s", st.Error)
 	}
 	return o.room.Err()
 }
 
-// addProblems adds the problems of the link and of the cache.
-func (o *obedience) addProblems(l *problemList) {
-	if o == nil {
-		return
-	}
+// problems adds the problems of the link and of the cache.
+func (o *edgeFeature) problems(_ context.Context, l *problemList) {
 	switch st := o.link.Status(); {
 	case st.Revoked:
 		l.add("centre", "nothing is fetched, and no private modules are served: %v", edge.ErrRevoked)
@@ -61,10 +52,9 @@ func (o *obedience) addProblems(l *problemList) {
 // missingDatabases returns the names of the centre's public checksum databases that this node lacks.
 // The node does not take their keys from the rules, so that it need not trust the centre about
 // public modules.
-func (o *obedience) missingDatabases() (missing []string) {
-	specs, _ := config.ParseDatabases(o.n.config.SumDB) // open has checked them
+func (o *edgeFeature) missingDatabases() (missing []string) {
 	for _, key := range o.n.adopter.Current().Databases {
-		if !slices.ContainsFunc(specs, func(s sumdb.Spec) bool { return s.Key == key }) {
+		if !slices.ContainsFunc(o.n.specs, func(s sumdb.Spec) bool { return s.Key == key }) {
 			name, _, _ := strings.Cut(key, "+")
 			missing = append(missing, name)
 		}
@@ -73,7 +63,7 @@ func (o *obedience) missingDatabases() (missing []string) {
 }
 
 // linkMetrics reports the state of the link to the centre. Other nodes have no such series.
-type linkMetrics struct{ o *obedience }
+type linkMetrics struct{ o *edgeFeature }
 
 var (
 	descLinkCurrent = prometheus.NewDesc("modmirror_centre_current", "1 while the link to the centre works and its newest rules are in force.", nil, nil)

@@ -8,20 +8,52 @@ import (
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/upstream"
 	"modmirror/replicate"
-	"modmirror/replicate/cluster"
 )
 
+// followFeature copies the modules of another mirror before clients ask for them.
+type followFeature struct {
+	*feed.Follower
+	settings config.Follow
+}
+
+// openFollower returns nil if the node follows no other mirror.
+func openFollower(n *mirrorLayer) (*followFeature, error) {
+	site, err := openFollowed(n.sourceLayer)
+	if site == nil {
+		return nil, err
+	}
+
+	c := n.config.Follow
+	follower, err := feed.New(feed.Config{
+		Source:   site,
+		Target:   acquirer{n},
+		Cluster:  feedCluster{n.ruleLayer},
+		Dir:      n.config.DataDir,
+		Parallel: c.Parallel,
+		Zips:     n.mirror.Fetcher().AcquireZips(c.Parallel),
+		Once:     c.Once != nil,
+		Private:  n.edge != nil,
+		RetryFor: n.config.Limits.RetryFor,
+		Log:      n.log,
+		Metrics:  n.metrics,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &followFeature{follower, c}, nil
+}
+
 // openFollowed returns the mirror whose modules this node copies ahead, or nil.
-func (n *Node) openFollowed() (*upstream.Site, error) {
+func openFollowed(n *sourceLayer) (*upstream.Site, error) {
 	switch {
 	case n.config.KeepsAll():
-		return n.edge.below(""), nil
+		return n.obeyed.below(""), nil
 	case n.config.Follow.URL == "":
 		return nil, nil
 	}
@@ -30,26 +62,33 @@ func (n *Node) openFollowed() (*upstream.Site, error) {
 	if err != nil {
 		return nil, config.Errorf("--follow: %v", err)
 	}
-	n.closers.add(site.Close)
+	n.parts.onClose(site.Close)
 
 	n.log.Warn("this mirror does not obey the one that it follows, and keeps serving versions that are removed or " +
 		"denied there; to obey it, run modmirror edge with --keep-all")
 	return site, nil
 }
 
-func (n *Node) openFollower() error {
-	site, err := n.openFollowed()
-	if site == nil {
-		return err
+// run follows until ctx ends or, with --once, until all modules are copied.
+func (f *followFeature) run(ctx context.Context) error {
+	err := f.Run(ctx)
+	if f.settings.Once != nil && ctx.Err() == nil {
+		f.settings.Once(f.Status(), err)
+		return nil
 	}
-
-	c, owner := n.config.Follow, feedOwner{n.replica, &n.members}
-	n.follower, err = feed.New(feed.Config{
-		Source: site, Target: skipDropped{acquirer{n.mirror}, n}, Dir: n.config.DataDir, Cluster: n.replica.Cluster, Lead: owner.isSelf, Heard: owner.heardClaims,
-		Parallel: c.Parallel, Zips: n.mirror.Fetcher().AcquireZips(c.Parallel), Once: c.Once != nil, Policy: feedCatalog{n.replica.Catalog, n}.PolicyVersion,
-		Private: n.edge != nil, RetryFor: n.config.Limits.RetryFor, Log: n.log, Metrics: n.metrics,
-	})
 	return err
+}
+
+func (f *followFeature) describe(_ context.Context, s *api.Status) { s.Follow = new(f.Status()) }
+
+func (f *followFeature) problems(_ context.Context, l *problemList) {
+	st := f.Status()
+	if st.State == feed.StateFailing { // the reason can name a private module
+		l.add("follow", "the feed of --follow cannot be followed; modmirror status on this node has the reason")
+	}
+	if st.Refused+st.Failed > 0 {
+		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them", artifact.Count(st.Refused+st.Failed, "version"))
+	}
 }
 
 // feedCatalog is the catalog behind /index.
@@ -60,21 +99,19 @@ type feedCatalog struct {
 
 func (c feedCatalog) Cluster() string { return c.n.replica.Cluster() }
 
-func (c feedCatalog) PolicyVersion(ctx context.Context) int64 {
-	_, _ = c.n.policy.Current(ctx) // loads a new policy; requests report its error
-	return c.n.policy.Version()
-}
+func (c feedCatalog) PolicyVersion(ctx context.Context) int64 { return c.n.policyVersion(ctx) }
 
-// feedOwner decides which node of a cluster follows the other mirror.
-type feedOwner struct {
-	replica *replicate.Node
-	members *cluster.Members
-}
+// feedCluster implements [feed.Cluster].
+type feedCluster struct{ *ruleLayer }
 
-// isSelf reports whether this node should follow the other mirror. The leader follows if it has
+func (o feedCluster) ID() string { return o.replica.Cluster() }
+
+func (o feedCluster) PolicyVersion(ctx context.Context) int64 { return o.policyVersion(ctx) }
+
+// ShouldFollow reports whether this node should follow the other mirror. The leader follows if it has
 // --follow. Otherwise, the reachable node with --follow and the lowest id follows. If two nodes
 // follow for a while, they only duplicate work.
-func (o feedOwner) isSelf() bool {
+func (o feedCluster) ShouldFollow() bool {
 	st, err := o.replica.Status(context.Background())
 	if err != nil || st.Leader == "" || st.Leader == st.ID {
 		return err == nil && st.Leader != ""
@@ -87,8 +124,8 @@ func (o feedOwner) isSelf() bool {
 	return true
 }
 
-// heardClaims returns the last progress that each other node has reported, even if it is down now.
-func (o feedOwner) heardClaims() (all []feed.Claim) {
+// Claims returns the last progress that each other node has reported, even if it is down now.
+func (o feedCluster) Claims() (all []feed.Claim) {
 	for _, m := range o.members.Others() {
 		if s, _, ok := o.members.LastStatus(m.ID); ok {
 			if c := parseClaim(s.Feed); c != nil {
@@ -118,24 +155,21 @@ func parseClaim(b json.RawMessage) (c *feed.Claim) {
 	return c
 }
 
-// follow runs the follower until ctx ends or, with --once, until all modules are copied.
-func (n *Node) follow(ctx context.Context) error {
-	err := n.follower.Run(ctx)
-	if once := n.config.Follow.Once; once != nil && ctx.Err() == nil {
-		once(n.follower.Status(), err)
-		return nil
-	}
-	return err
-}
-
 // acquirer is the mirror as the follower's target.
-type acquirer struct{ *mirror.Mirror }
+type acquirer struct{ n *mirrorLayer }
 
 // Acquire adjusts the error for the follower, which skips a version after ErrPolicy. A version that
 // no client could request is skipped. If the source or the checksum database refuses this mirror,
 // the version is still wanted, so it counts as unavailable.
 func (a acquirer) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
-	err := a.Fetcher().Acquire(ctx, mv, k)
+	// With --max-size, a dropped zip must not be fetched again.
+	if k == artifact.Zip && a.n.config.Retention.MaxSize > 0 {
+		if _, dropped, err := a.n.replica.Retention.LastDrop(ctx, mv); err != nil || dropped {
+			return err
+		}
+	}
+
+	err := a.n.mirror.Fetcher().Acquire(ctx, mv, k)
 	said := (*upstream.Error)(nil)
 	switch {
 	case errors.Is(err, artifact.ErrBadRequest):

@@ -25,15 +25,16 @@ const indexWait = 2 * time.Second
 
 // openSearch opens the index, and returns the handler of /search and /dependents/.
 func (n *Node) openSearch() http.Handler {
-	x := index.New(indexCatalog{n.replica.Retention, n}, filepath.Join(n.config.DataDir, "search.gz"), n.mirror.Answered)
-	n.closers.add(x.Close)
+	file := filepath.Join(n.config.DataDir, "search.gz")
+	x := index.New(indexCatalog{n.replica.Retention, n.mirrorLayer}, file, n.mirror.Answered)
+	n.parts.onClose(x.Close)
 	return pages.NewSearch(pages.SearchConfig{Site: n.site, Stored: n.stored, Index: x, Wait: indexWait, Who: n.ledger.Page})
 }
 
 // indexCatalog implements [index.Catalog].
 type indexCatalog struct {
 	replicate.Retention
-	n *Node
+	n *mirrorLayer
 }
 
 func (c indexCatalog) Len() int64 {
@@ -68,7 +69,7 @@ func (c indexCatalog) Open(ctx context.Context, ref artifact.Ref) (index.File, e
 		return inlineFile{bytes.NewReader(data)}, err
 	}
 	f, err := c.n.store.OpenContext(ctx, ref)
-	if errors.Is(err, fs.ErrNotExist) && c.n.cache != nil {
+	if errors.Is(err, fs.ErrNotExist) && c.n.backup.hasCache() {
 		return nil, index.ErrInBucket
 	}
 	return f, err

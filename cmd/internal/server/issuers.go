@@ -2,13 +2,17 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"sync/atomic"
+	"time"
 
 	"modmirror/cmd/internal/config"
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/auth/oidc"
+	"modmirror/replicate/catalog"
 )
 
 // issuers has the OIDC issuers of a node, which a reload can replace. The zero value has none.
@@ -18,7 +22,7 @@ type issuers struct {
 }
 
 // openIssuers returns the verifier of a list of issuers. It contacts none of them.
-func openIssuers(n *Node, list config.Issuers) (*oidc.Verifier, error) {
+func openIssuers(n *baseLayer, list config.Issuers) (*oidc.Verifier, error) {
 	dir := filepath.Join(n.config.DataDir, "oidc")
 	v, err := oidc.New(oidc.Config{Issuers: list, Dir: dir, Transport: n.env.upstream, RetryFor: n.config.Limits.RetryFor, Log: n.log})
 	if err != nil {
@@ -50,4 +54,42 @@ func (i *issuers) providers() []*oidc.Provider {
 		return v.Providers()
 	}
 	return nil
+}
+
+// Delegations implements [edges.Issuers].
+func (i *issuers) Delegations() []oidc.Delegation {
+	if v := i.current.Load(); v != nil {
+		return v.Delegations()
+	}
+	return nil
+}
+
+// limit is [oidc.Verifier.Limit] with the current rules.
+func (i *issuers) limit(r auth.Reader) (auth.Reader, error) {
+	if v := i.current.Load(); v != nil {
+		return v.Limit(r)
+	}
+	return auth.Reader{}, fmt.Errorf("this node is stopping: %w", artifact.ErrUnavailable)
+}
+
+// auditTime bounds the wait of a reload for its row in the audit.
+const auditTime = 5 * time.Second
+
+// replaceIssuers puts reloaded issuers into force. If that can change the rights of people, it adds
+// a row to the audit. Such a row also makes edges ask again about the tokens that they know.
+func replaceIssuers(n *ruleLayer, v *oidc.Verifier) {
+	hasPeople := len(n.issuers.providers())+len(v.Providers()) > 0
+	n.issuers.use(v)
+	if !hasPeople {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), auditTime)
+	defer cancel()
+
+	row := catalog.Audit{Time: time.Now().UTC().Round(0), Actor: "node " + n.replica.Registration.Self().Name,
+		Action: "sign-in rules", Reason: "a reload has changed the setting oidc"}
+	if err := n.replica.Proposer.Audit(ctx, row); err != nil {
+		n.log.Warn("the new sign-in rules are in force but not in the audit, and edges follow within 5 minutes", "err", err)
+	}
 }

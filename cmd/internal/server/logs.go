@@ -1,6 +1,8 @@
 package server
 
 import (
+	"context"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
@@ -29,7 +31,7 @@ func newLogHealth(c config.Node, metrics prometheus.Registerer) *logHealth {
 	return h
 }
 
-func (h *logHealth) problems(l *problemList) {
+func (h *logHealth) problems(_ context.Context, l *problemList) {
 	if err := h.own.Err(); err != nil {
 		l.add("log", "the log %v; check the program that reads the node's standard error, or the disk that it goes to", err)
 	}

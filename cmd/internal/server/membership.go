@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -18,12 +17,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/cmd/internal/server/listener"
-	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
@@ -33,53 +28,47 @@ import (
 
 // membership founds or joins the cluster of this node, and notices if the cluster refuses it.
 type membership struct {
-	config     config.Node
-	log        *slog.Logger
-	members    *cluster.Members
-	port       *listener.Port                   // tells clients what this node waits for
-	alarm      func(format string, args ...any) // tells operators
-	closers    *closers
-	clientAddr net.Addr // nil: the node has no client port
+	*baseLayer
 
-	identity      atomic.Pointer[replicate.Identity] // set before link
-	counted       atomic.Pointer[catalog.Peer]       // this node's row, once its boot is counted
-	replica       atomic.Pointer[replicate.Node]     // nil while it is being opened
-	mirror        atomic.Pointer[mirror.Mirror]      // nil while it is being opened
-	boot          string                             // random id of this boot
-	link          *peer.Link                         // set by open
-	identityProof peer.Credentials                   // for the internal port
-	joinVia       []peer.Member                      // nodes to ask for membership; nil: already a member
+	boot          string // random id of this boot
+	link          *peer.Link
+	identityProof peer.Credentials             // for the internal port
+	joinVia       []peer.Member                // nodes to ask for membership; nil: already a member
+	counted       atomic.Pointer[catalog.Peer] // this node's row, once its boot is counted
 
 	mu      sync.Mutex
 	refused error // guarded by mu; why the cluster refuses this node
 }
 
-// open opens the internal port. A node without a cluster then finds or founds one. The result is
-// the configuration with which the catalog must be opened.
-func (m *membership) open(ctx context.Context, network peer.Network, metrics prometheus.Registerer) (founding replicate.Config, err error) {
+// openMembership opens the internal port.
+func openMembership(ctx context.Context, base *baseLayer) (*membership, error) {
+	m := &membership{baseLayer: base, boot: rand.Text()}
 	c, listen := m.config.Cluster, m.config.PeerAddress()
+
 	id, err := replicate.Identify(m.config.DataDir)
 	if err != nil {
-		return founding, dataDirError(m.config.DataDir, err)
+		return nil, dataDirError(m.config.DataDir, err)
 	}
-	m.identity.Store(&id)
-	m.boot = rand.Text()
+	m.later.identity.Store(&id)
+
 	cred, err := m.credentials(id.Node)
 	if err != nil {
-		return founding, err
+		return nil, err
 	}
 	m.identityProof = cred
+
 	addr := c.Advertise
 	if addr == "" {
 		if addr, err = peer.AddressOf(ctx, listen, c.Join); err != nil {
-			return founding, fmt.Errorf("--peer-listen %s: %w; set --advertise host:port", listen, err)
+			return nil, fmt.Errorf("--peer-listen %s: %w; set --advertise host:port", listen, err)
 		}
 	}
+
 	at := peer.Config{
 		Listen: listen, Advertise: addr, Credentials: cred,
 		Self: m.hello, Check: m.checkPeer, RecoveredFrom: m.recoveredFrom, Leader: m.members.Leader,
 		Refused: func(r *peer.Refusal) { m.port.SetLastError(r) },
-		Network: network, Log: m.log, Metrics: metrics, Starting: m.port.Starting,
+		Network: m.env.network, Log: m.log, Metrics: m.metrics, Starting: m.port.Starting,
 	}
 	m.link, err = peer.Listen(at)
 	if errors.Is(err, syscall.EADDRINUSE) && !c.Clustered() { // another mirror has the port; announce publishes the new one
@@ -87,19 +76,22 @@ func (m *membership) open(ctx context.Context, network peer.Network, metrics pro
 		m.link, err = peer.Listen(at)
 	}
 	if err != nil {
-		return founding, fmt.Errorf("--peer-listen %s: %w", listen, err)
+		return nil, fmt.Errorf("--peer-listen %s: %w", listen, err)
 	}
-	*m.closers = append(*m.closers, m.link.Close)
+	m.parts.add(part{close: m.link.Close})
+
 	m.announce()
+	return m, nil
+}
+
+// formCluster finds or founds a cluster, if this node has none. It blocks until there is one, or ctx
+// ends. The result is the configuration with which the catalog must be opened.
+func (m *membership) formCluster(ctx context.Context) (founding replicate.Config, err error) {
+	c, id := m.config.Cluster, m.later.identity.Load()
 	if !id.Fresh || c.Expect <= 1 && len(c.Join) == 0 {
 		return founding, nil
 	}
-	return m.formCluster(ctx, id)
-}
 
-// formCluster finds or founds a cluster. It blocks until there is one, or ctx ends.
-func (m *membership) formCluster(ctx context.Context, id replicate.Identity) (founding replicate.Config, err error) {
-	c := m.config.Cluster
 	if c.Expect > 1 {
 		m.port.Waiting("it is looking for the %d new nodes of --bootstrap-expect, or for an existing cluster", c.Expect)
 	} else {
@@ -132,9 +124,9 @@ func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formatio
 	if err != nil {
 		return f, fmt.Errorf("find the other nodes: %w", err)
 	}
-	id := *m.identity.Load()
+	id := *m.later.identity.Load()
 	id.Cluster = f.Cluster
-	m.identity.Store(&id)
+	m.later.identity.Store(&id)
 	return f, nil
 }
 
@@ -142,7 +134,7 @@ func (m *membership) findCluster(ctx context.Context, expect int) (peer.Formatio
 // still empty. Without this, the node would have no cluster id. The cluster would then refuse the
 // node, although the quorum may need its vote.
 func (m *membership) resume(ctx context.Context) error {
-	known := cmp.Or(m.identity.Load().Cluster, m.replica.Load().Cluster())
+	known := cmp.Or(m.later.identity.Load().Cluster, m.later.replica.Load().Cluster())
 	if known != "" || len(m.config.Cluster.Join) == 0 {
 		return nil
 	}
@@ -180,13 +172,13 @@ func (m *membership) credentials(node string) (peer.Credentials, error) {
 }
 
 func (m *membership) hello() peer.Hello {
-	c, id := m.config.Cluster, m.identity.Load()
+	c, id := m.config.Cluster, m.later.identity.Load()
 	h := peer.Hello{Cluster: id.Cluster, Node: id.Node, Name: cmp.Or(c.NodeName, cluster.ShortID(id.Node)), Boot: m.boot,
 		Zone: c.Zone, Role: c.Role, Version: m.config.Build.Version, Level: catalog.NewestLevel}
 	if self := m.counted.Load(); self != nil { // Raft connects before replicate.Open returns
 		h.Boot, h.Starts, h.Earlier = self.Boot, self.Starts, self.EarlierBoots
 	}
-	if r := m.replica.Load(); r != nil {
+	if r := m.later.replica.Load(); r != nil {
 		self := r.Registration.Self()
 		h.Boot, h.Starts, h.Earlier = self.Boot, announcedStarts(self.Starts, r.Registration.Counted()), self.EarlierBoots
 		h.Cluster = cmp.Or(r.Cluster(), id.Cluster)
@@ -206,7 +198,7 @@ func announcedStarts(starts uint64, counted bool) uint64 {
 
 // checkPeer returns an error if the catalog refuses a node that connects to this one.
 func (m *membership) checkPeer(h peer.Hello) error {
-	r := m.replica.Load()
+	r := m.later.replica.Load()
 	if r == nil || h.Role == "" { // the catalog is not open yet, or h is a command
 		return nil
 	}
@@ -228,7 +220,7 @@ func (m *membership) checkPeer(h peer.Hello) error {
 }
 
 func (m *membership) recoveredFrom(cluster string) (at time.Time, ok bool) {
-	if r := m.replica.Load(); r != nil {
+	if r := m.later.replica.Load(); r != nil {
 		return r.Catalog.RecoveredFrom(cluster)
 	}
 	return at, false
@@ -247,10 +239,35 @@ func (s raftNetwork) Dial(ctx context.Context, id, addr string) (net.Conn, error
 func (m *membership) configureCatalog(c *replicate.Config) {
 	cl := m.config.Cluster
 	c.Voters, c.Profile = cl.Voters, cl.Profile
+	c.Complete, c.Priority = m.completeSeq, m.priority
 	c.OnRefused = m.onRefused
 	c.OnCounted = func(self catalog.Peer) { m.counted.Store(&self) }
-	c.Network, c.Monitor = raftNetwork{m.link.Raft(), m}, m.members
+	c.Network, c.Monitor = raftNetwork{m.link.Raft(), m}, &m.members
 	c.Self = catalog.Peer{Name: cl.NodeName, Address: m.link.Self().Address, Zone: cl.Zone, Role: cl.Role, Version: m.config.Build.Version}
+}
+
+// completeSeq returns the seq up to which a node stores all blobs and tiles. The leader checks it
+// before it promotes or removes a member. A node that is still pulling has a lower seq, but counts
+// as alive. Tiles that no source could deliver are skipped, or they would block all member changes.
+func (m *membership) completeSeq(id string) (int64, bool) {
+	if id == m.later.identity.Load().Node {
+		mirror := m.later.mirror.Load()
+		if mirror == nil {
+			return 0, false
+		}
+		return min(mirror.Keeper().Progress().Watermark, m.later.store.Load().provenSeq(context.Background())), true
+	}
+	s, entry, ok := m.members.LastStatus(id)
+	return s.Holds(), ok && entry.Healthy
+}
+
+// priority returns the --leader-priority of a node. ok is false if it does not answer.
+func (m *membership) priority(id string) (priority int, ok bool) {
+	if id == m.later.identity.Load().Node {
+		return m.config.Cluster.Priority, true
+	}
+	s, entry, ok := m.members.LastStatus(id)
+	return s.Priority, ok && entry.Healthy
 }
 
 // Forward sends a proposal to the leader.
@@ -272,7 +289,7 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 		return nil
 	}
 	m.port.Waiting("it has found its cluster and asks to become a member")
-	if err := m.link.Join(ctx, m.identity.Load().Cluster, m.joinVia); err != nil {
+	if err := m.link.Join(ctx, m.later.identity.Load().Cluster, m.joinVia); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	return m.catchUp(ctx, raft)
@@ -282,7 +299,7 @@ func (m *membership) join(ctx context.Context, raft *cluster.RaftLog) error {
 // committed. A leader sends its log to a new node at once, and the next leader may discard the
 // entry that added the node. No leader would then contact the node again.
 func (m *membership) confirmMembership(ctx context.Context) {
-	r := m.replica.Load()
+	r := m.later.replica.Load()
 	unconfirmed, err := r.Registration.Unconfirmed()
 	if unconfirmed {
 		var ask []peer.Member
@@ -328,21 +345,23 @@ func (m *membership) handOver(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	if err := m.replica.Load().Handover.Transfer(ctx, ""); err != nil {
+	if err := m.later.replica.Load().Handover.Transfer(ctx, ""); err != nil {
 		m.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}
 }
 
 // enter starts to accept joins, and blocks until this node is a member.
-func (m *membership) enter(ctx context.Context, raft *cluster.RaftLog) error {
+func (m *membership) enter(ctx context.Context, c *cluster.Cluster) error {
+	m.parts.onRun(m.confirmMembership, m.checkSeeds, func(ctx context.Context) { m.watchRefusals(ctx, c.Table) })
+
 	m.link.HandleJoin(m)
 	if err := m.resume(ctx); err != nil {
 		return err
 	}
 	if seeds, err := peer.ParseSeeds(m.config.Cluster.Join); err == nil && len(m.config.Cluster.Join) > 0 {
-		m.closers.background(ctx, func(ctx context.Context) { raft.FindMoved(ctx, seeds, m.log) })
+		m.parts.start(ctx, func(ctx context.Context) { c.Raft.FindMoved(ctx, seeds, m.log) })
 	}
-	return m.join(ctx, raft)
+	return m.join(ctx, c.Raft)
 }
 
 // checkSeeds warns of nodes in --join that belong to another cluster. A member ignores --join.
@@ -374,7 +393,7 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 		return err
 	}
 	m.log.Info("a node joins", "node", h.Node, "name", h.Name, "address", h.Address)
-	err := m.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
+	err := m.later.replica.Load().Membership.Join(ctx, replicate.Member{ID: h.Node, Address: h.Address})
 	if err != nil {
 		for _, o := range m.members.Others() {
 			if o.Address == h.Address && o.ID != h.Node {
@@ -388,7 +407,7 @@ func (m *membership) Join(ctx context.Context, h peer.Hello) error {
 // checkLeader returns a *peer.NotLeader if this node does not lead.
 func (m *membership) checkLeader() error {
 	lead, ok := m.members.Leader()
-	if ok && lead.ID == m.replica.Load().ID() {
+	if ok && lead.ID == m.later.replica.Load().ID() {
 		return nil
 	}
 	return &peer.NotLeader{Leader: lead}
@@ -396,14 +415,14 @@ func (m *membership) checkLeader() error {
 
 // announce writes the run files through which commands find this node; see package runfile.
 func (m *membership) announce() {
-	if m.clientAddr == nil {
+	if m.port.addr == nil {
 		return
 	}
 	r, err := m.runfileEntry()
 	if err == nil {
 		var withdraw func()
-		withdraw, err = runfile.Announce(r, m.identity.Load().Node)
-		m.closers.add(withdraw)
+		withdraw, err = runfile.Announce(r, m.later.identity.Load().Node)
+		m.parts.onClose(withdraw)
 	}
 	if err != nil {
 		m.log.Debug("commands on this machine may need flags to find this node", "err", err)
@@ -412,7 +431,7 @@ func (m *membership) announce() {
 
 func (m *membership) runfileEntry() (r runfile.Node, err error) {
 	c := m.config.Cluster
-	r.Server, r.Peer = m.config.Scheme()+"://"+runfile.FromHere(m.clientAddr.String()), runfile.FromHere(m.link.Addr().String())
+	r.Server, r.Peer = m.config.Scheme()+"://"+runfile.FromHere(m.port.addr.String()), runfile.FromHere(m.link.Addr().String())
 	r.DataDir, r.TLS, r.Started = m.config.DataDir, c.TLS, m.config.Origin.Started()
 	if c.TLS.IsZero() {
 		r.TokenFile = c.TokenFile

@@ -15,25 +15,25 @@ import (
 // node that cannot name its boot yet is refused temporarily, and is not treated as a clone.
 func TestHelloWhileOpening(t *testing.T) {
 	dir := t.TempDir()
-	open := func(starts uint64) (*Node, *replicate.Node) {
+	open := func(starts uint64) (*membership, *replicate.Node) {
 		t.Helper()
-		n := newNode(config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}}, slog.New(slog.DiscardHandler))
-		t.Cleanup(func() { n.Close() })
-		c, err := n.membership.open(t.Context(), nil, n.metrics)
+		base := newBaseLayer(config.Node{DataDir: dir, Cluster: config.Cluster{PeerListen: "localhost:0", NodeName: "n"}}, slog.New(slog.DiscardHandler))
+		t.Cleanup(func() { base.parts.close() })
+		n, err := openMembership(t.Context(), base)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if h := n.membership.hello(); h.Starts != 0 || h.Boot != n.membership.boot {
+		if h := n.hello(); h.Starts != 0 || h.Boot != n.boot {
 			t.Fatalf("before its directory is open the node says it is start %d, boot %s", h.Starts, h.Boot)
 		}
-		c.Dir = dir
-		n.membership.configureCatalog(&c)
+		c := replicate.Config{Dir: dir}
+		n.configureCatalog(&c)
 		r, err := replicate.Open(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { r.Close() })
-		if h := n.membership.hello(); h.Starts != starts || h.Boot != r.Registration.Self().Boot {
+		if h := n.hello(); h.Starts != starts || h.Boot != r.Registration.Self().Boot {
 			t.Errorf("the node says it is start %d, boot %s; want %d, %s", h.Starts, h.Boot, starts, r.Registration.Self().Boot)
 		}
 		return n, r
@@ -43,7 +43,7 @@ func TestHelloWhileOpening(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, r := open(2)
-	n.membership.replica.Store(r)
+	n.later.replica.Store(r)
 	n.members.Open(r.Table)
 	deadline := time.After(30 * time.Second)
 	for {
@@ -57,14 +57,14 @@ func TestHelloWhileOpening(t *testing.T) {
 			t.Fatal("the node does not register")
 		}
 	}
-	h := n.membership.hello()
+	h := n.hello()
 	if h.Starts != 2 || announcedStarts(2, false) != 0 {
 		t.Errorf("the node says it is start %d, and %d on a full disk; want 2 and none", h.Starts, announcedStarts(2, false))
 	}
 	h.Role, h.Name, h.Earlier, h.Boot = config.RoleVoter, "n", h.Boot, "another"
 	for starts, want := range map[uint64]peer.Class{0: peer.Starting, 1: peer.Clone, 2: peer.Clone, 3: ""} {
 		h.Starts = starts
-		if got := peer.ClassOf(n.membership.checkPeer(h)); got != want {
+		if got := peer.ClassOf(n.checkPeer(h)); got != want {
 			t.Errorf("one of start %d is refused as %q, want %q", starts, got, want)
 		}
 	}

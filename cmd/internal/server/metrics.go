@@ -2,10 +2,27 @@ package server
 
 import (
 	"context"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"modmirror/cmd/internal/config"
 )
+
+// newRegistry returns a registry with the metrics of the process.
+func newRegistry(build config.Build) *prometheus.Registry {
+	info := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name:        "modmirror_build_info",
+		Help:        "Always 1. The labels are the versions of modmirror and Go.",
+		ConstLabels: prometheus.Labels{"version": build.Version, "goversion": runtime.Version()},
+	}, func() float64 { return 1 })
+
+	r := prometheus.NewRegistry()
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), info)
+	return r
+}
 
 // nodeMetrics reports the missing blobs and the problems of a node.
 type nodeMetrics struct{ n *Node }

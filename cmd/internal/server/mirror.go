@@ -3,100 +3,98 @@ package server
 import (
 	"cmp"
 	"context"
+	"math"
+	"path/filepath"
 	"strings"
 
-	"modmirror/cmd/internal/api"
-	"modmirror/cmd/internal/config"
+	"golang.org/x/mod/module"
+
 	"modmirror/mirror"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/fetch/resolve"
+	"modmirror/mirror/store/gate"
+	"modmirror/mirror/store/repack"
 	"modmirror/mirror/store/upkeep"
+	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/replicate/cluster"
-	"modmirror/sumdb"
 )
 
-// relisted is called when the catalog's listing of a path has changed.
-func (n *Node) relisted(path string) {
-	if m := n.membership.mirror.Load(); m != nil {
-		m.Relisted(path)
-	}
-	n.changed.Note(path)
+// mirrorLayer has the mirror, the features that it uses, and the parts that delete its zips.
+type mirrorLayer struct {
+	*ruleLayer
+
+	backup *bucketFeature // nil: no --bucket
+	own    *ownFeature
+	edge   *edgeFeature // nil: the node obeys no centre
+
+	mirror  *mirror.Mirror
+	evictor *upkeep.Evictor
+	eraser  *upkeep.Eraser
 }
 
-func (n *Node) openMirror() error {
-	var err error
-	n.sumDBs, err = sumdb.NewSet(n.databases...)
-	if err != nil {
-		return err
+func openMirrorLayer(rules *ruleLayer) (_ *mirrorLayer, err error) {
+	n := &mirrorLayer{ruleLayer: rules}
+
+	if n.backup, err = openBucketFeature(n.storeLayer); err != nil {
+		return nil, err
 	}
-	if err := n.openOwnSumDB(); err != nil {
-		return err
+	if n.own, err = openOwnFeature(n.storeLayer); err != nil {
+		return nil, err
 	}
-	n.policy = api.NewPolicies(n.cluster.Raft, n.ledger.Feeds, n.ledger, n.metrics)
-	reportsMalware := n.upstream
-	if n.edge != nil { // its blocks come with the centre's rules
-		reportsMalware = nil
+	if n.edge, err = openEdgeFeature(n.ruleLayer); err != nil {
+		return nil, err
 	}
-	n.blocks = api.NewBlocks(api.BlocksConfig{Malware: n.config.Malware, DataDir: n.config.DataDir,
-		Log: n.cluster.Raft, Owners: n.cluster.Owners, Upstream: reportsMalware, Private: n.modules,
-		Who: n.ledger.Who, Logger: n.log, Metrics: n.metrics})
-	c := n.mirrorConfig()
-	if err := openSites(n, &c); err != nil {
-		return err
+
+	if n.evictor, err = newEvictor(n.clusterLayer); err != nil {
+		return nil, err
 	}
-	if c.Upkeep, err = n.upkeepConfig(); err != nil {
-		return err
+	if n.mirror, err = mirror.New(mirrorConfig(n)); err != nil {
+		return nil, err
 	}
-	if err := n.useBucket(&c.Upkeep); err != nil {
-		return err
+	if n.eraser, err = newEraser(n.clusterLayer, n.mirror); err != nil {
+		return nil, err
 	}
-	if err := n.edge.configureMirror(&c); err != nil {
-		return err
-	}
-	if n.env.mirror != nil {
-		n.env.mirror(&c)
-	}
-	n.mirror, err = mirror.New(c)
-	if err != nil {
-		return err
-	}
-	n.policy.Guard = n.mirror.Guard()
-	if err := n.openRetention(); err != nil {
-		return err
-	}
-	n.membership.mirror.Store(n.mirror)
+
+	m := n.mirror
+	n.later.mirror.Store(m)
 	n.membership.stopIfDiverged() // the catalog may have diverged before the mirror existed
-	n.closers.add(func() {
+
+	n.parts.add(part{run: m.Garbage().Run}, part{run: m.Keeper().Run}, part{run: m.Keeper().Scrubber().Run})
+	n.parts.onRun(n.evictor.Run, n.eraser.Run, m.Repacked().Run, m.Fetcher().CommitPending)
+	n.parts.onClose(func() {
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel() // drain has already waited for the fetches
-		_ = n.mirror.Close(ctx)
+		_ = m.Close(ctx)
 	})
-	return n.openPages()
+	return n, nil
 }
 
-func (n *Node) mirrorConfig() mirror.Config {
+func mirrorConfig(n *mirrorLayer) mirror.Config {
 	limits := n.config.Limits
 	c := mirror.Config{
 		Limits: flight.Limits{ClientWait: limits.ClientWait, FetchBudget: limits.Fetch, ZipBudget: limits.Zip,
 			MaxFetches: limits.Fetches, MaxZipFetches: limits.Fetches, MaxQueue: limits.Waiting},
 		Settings: resolve.Settings{ListTTL: n.config.ListTTL, NegativeTTL: n.config.NotFoundTTL,
 			ListBytes: limits.ListBytes()},
+		Upkeep: upkeepConfig(n.storeLayer),
 
 		Index: resumingPublisher{cluster.Publisher{Publisher: n.replica.Publisher, Spreader: n.peers.Spreader,
-			Commit: n.sumDBs.Commit, Tiles: n.sumDBs.TilesToSend}, n.ownSumDB},
+			Commit: n.sumDBs.Commit, Tiles: n.sumDBs.TilesToSend}, n.own.db},
 		Store:     n.store,
 		Checksums: n.sumDBs,
 		Peers:     n.peers,
 		Proofs:    n.replica.Catalog,
-		OwnSumDB:  n.ownSumDB,
+		OwnSumDB:  n.own.db,
 
 		Private:  n.modules,
 		Access:   n.access,
-		Removals: currentRemovals{n.replica.Retention, n.cluster.Freshness},
-		Blocks:   n.blocks.ForGuard(),
-		Policy:   &n.policy.Enforcer,
+		Removals: n.adopter.Removals(currentRemovals{n.replica.Retention, n.cluster.Freshness}),
+		Blocks:   n.adopter.Blocks(n.blocks.ForGuard()),
+		Policy:   n.enforcer,
+		Centre:   n.adopter.Bundled(n.enforcer.IsText),
 		Shadowed: n.blocks.Shadowed,
 
 		Retry:        n.retry,
@@ -105,10 +103,10 @@ func (n *Node) mirrorConfig() mirror.Config {
 		OnQuorumLoss: n.config.Cluster.OnLoss,
 		NoLookAhead:  n.config.NoLookAhead,
 		HotBytes:     limits.HotBytes(),
-		Uncompressed: repackSettings(n),
+		Uncompressed: repackSettings(n.storeLayer),
 		CheckSpace:   n.disk.Err,
 		Starved:      func() error { return cmp.Or(n.replica.Starved(), n.replica.Leaderless()) },
-		Ledger:       n.ledger,
+		Ledger:       n.recorder,
 		Requested:    n.requested,
 		Answered:     accessNote(n.config.AccessLog),
 		RefusalLink:  refusalLink,
@@ -116,29 +114,92 @@ func (n *Node) mirrorConfig() mirror.Config {
 		Log:          n.log,
 		Metrics:      n.metrics,
 	}
+
 	if n.sources != nil {
 		c.Upstream = n.sources
 	} else if n.config.Cluster.NoUpstream {
 		c.Upstream = cluster.NoUpstream{}
 	}
+
+	if n.backup != nil {
+		n.backup.configureMirror(&c)
+	}
+	if n.edge != nil {
+		n.edge.configureMirror(&c)
+	}
+	if n.env.mirror != nil {
+		n.env.mirror(&c)
+	}
 	return c
 }
 
-func (n *Node) upkeepConfig() (fetch.Upkeep, error) {
-	specs, err := config.ParseDatabases(n.config.SumDB)
-	var keys []string
-	for _, spec := range specs {
-		keys = append(keys, spec.Key)
-	}
+func upkeepConfig(n *storeLayer) fetch.Upkeep {
 	checks := []upkeep.ScrubCheck{{Name: "catalog", Run: n.replica.Catalog.Scrub}, {Name: "tiles", Run: n.sumDBs.Scrub}}
 	return fetch.Upkeep{
 		Changes:   n.replica.Catalog,
 		Node:      n.replica.ID(),
-		Databases: strings.Join(keys, ","),
+		Databases: strings.Join(keysOf(n.specs), ","),
 		Scrub:     upkeep.ScrubberConfig{Every: n.config.ScrubEvery, Limit: int64(n.config.ScrubLimit), Checks: checks},
-		Garbage: upkeep.CollectorConfig{Names: garbageCatalog{n.replica.Catalog, n}, Every: n.config.Garbage.Every,
-			TrashKeep: n.config.Garbage.TrashKeep, DiskLow: n.diskIsLow},
+		Garbage: upkeep.CollectorConfig{
+			Names:     garbageCatalog{n.replica.Catalog, n.clusterLayer},
+			Every:     n.config.Garbage.Every,
+			TrashKeep: n.config.Garbage.TrashKeep,
+			DiskLow:   func() bool { return n.disk.State() != "" }, // the trash must be emptied early
+		},
 		PullLimit:    int64(n.config.Cluster.PullLimit),
 		AcquireLimit: int64(n.config.Follow.Limit),
-	}, err
+	}
+}
+
+// repackedDir is the folder of the data directory for repacked zips.
+const repackedDir = "uncompressed"
+
+// repackMargin is the free space that repacked zips leave above the level of --low-disk.
+const repackMargin = 200 << 20
+
+// repackSettings keeps the repacked zips from being the reason for a low disk.
+func repackSettings(n *storeLayer) repack.Settings {
+	spare := func() int64 {
+		s := n.disk.Status()
+		if s.Total == 0 { // the system does not tell
+			return math.MaxInt64
+		}
+		low, _ := n.config.LowDisk.Of(disk.Usage{Total: s.Total})
+		return int64(s.Free) - int64(low+low/4) - repackMargin // the state "low" ends a quarter above its level
+	}
+	return repack.Settings{Dir: filepath.Join(n.config.DataDir, repackedDir), Limit: int64(n.config.UncompressedSize),
+		Spare: spare, Writable: n.checkWritable}
+}
+
+// requested is called for each zip that a client gets.
+func (n *mirrorLayer) requested(mv module.Version) {
+	n.evictor.Requested(mv)
+	if n.backup.hasCache() {
+		n.backup.cache.Requested(mv)
+	}
+}
+
+// gosumdb returns the GOSUMDB for new clients of n, or "".
+func (n *mirrorLayer) gosumdb(ctx context.Context) string {
+	if n.edge != nil {
+		return n.edge.sumDB.GOSUMDB(ctx)
+	}
+	return n.own.db.GOSUMDB(ctx)
+}
+
+// onEvent adds an event of the mirror to the activity. Events never name private modules.
+func (n *baseLayer) onEvent(e gate.Event) {
+	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes, From: e.Source, Reason: e.Reason}
+	if e.Kind != 0 {
+		h.Kind = e.Kind.String()
+	}
+	switch e.What {
+	case gate.Healed:
+		h.Label = "repaired"
+	case gate.Refused:
+		h.State = layout.Bad
+	case gate.Damaged, gate.Failed:
+		h.State = layout.Warn
+	}
+	n.activity.Add(h)
 }

@@ -38,7 +38,7 @@ func StartOffline(ctx context.Context, build config.Build, dir string, sumdbs []
 	go func() { _ = server.Serve(ln) }() // ends with stop
 	work, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	ended := make(chan error, 1)
-	go func() { ended <- n.run(work) }()
+	go func() { ended <- n.parts.run(work) }()
 	return "http://" + ln.Addr().String() + secret, func() error {
 		err := server.Close()
 		cancel()

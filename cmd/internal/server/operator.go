@@ -169,7 +169,7 @@ func (o operator) retire(r api.Request) (any, error) {
 	if err := o.n.cluster.Raft.Sync(ctx); err != nil { // the other name may just have been retired
 		return nil, err
 	}
-	st, err := o.n.ownSumDB.Status(ctx)
+	st, err := o.n.own.db.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -206,11 +206,11 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 	if err := json.Unmarshal(b, &c); err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
-	ctx, replica := r.Context(), o.n.membership.replica.Load()
+	ctx, replica := r.Context(), o.n.replica
 	if answer, done, err := o.forward(r.Request, b); done {
 		return answer, err
 	}
-	o.n.membership.log.Info("an operator changes the members", "change", c.Verb, "node", c.ID, "from", r.RemoteAddr)
+	o.n.log.Info("an operator changes the members", "change", c.Verb, "node", c.ID, "from", r.RemoteAddr)
 	switch c.Verb {
 	case "promote":
 		err = replica.Membership.Promote(ctx, c.ID)
@@ -221,13 +221,9 @@ func (o operator) changeMembers(r api.Request) (any, error) {
 			o.n.membership.link.Drop(c.ID)
 		}
 	case "transfer":
-		if c.ID == "" {
-			err = replica.Handover.Transfer(ctx, "")
-		} else {
-			err = replica.Handover.Transfer(ctx, c.ID)
-		}
+		err = replica.Handover.Transfer(ctx, c.ID)
 		if err == nil {
-			o.n.membership.members.PinLeader()
+			o.n.members.PinLeader()
 		}
 	default:
 		err = fmt.Errorf("unknown verb %q; want promote, demote, remove or transfer: %w", c.Verb, artifact.ErrMalformed)
@@ -269,7 +265,7 @@ const forwardedHeader = "Modmirror-Passed"
 
 // forwardTo sends a change to one node. answered is false if that node did not answer.
 func (o operator) forwardTo(ctx context.Context, m peer.Member, body []byte) (answer any, answered bool, err error) {
-	ctx, cancel := o.n.membership.members.WhileLeader(ctx, m.ID)
+	ctx, cancel := o.n.members.WhileLeader(ctx, m.ID)
 	defer cancel()
 	resp, err := o.n.membership.link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/members",
 		Header: http.Header{forwardedHeader: {"1"}}, Body: bytes.NewReader(body), Size: int64(len(body))})

@@ -24,13 +24,13 @@ const (
 )
 
 // checkOwnBucket refuses --own-sumdb-bucket if the server is known to ignore conditional writes.
-func (n *Node) checkOwnBucket(ctx context.Context) error {
-	if !n.config.Bucket.OwnSumDB || n.bucket == nil || n.config.Bucket.ReadOnly {
+func checkOwnBucket(ctx context.Context, c config.Bucket, store bucket.Store) error {
+	if !c.OwnSumDB || store == nil || c.ReadOnly {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
-	if errors.Is(bucket.CheckConditional(ctx, n.bucket), bucket.ErrUnconditional) {
+	if errors.Is(bucket.CheckConditional(ctx, store), bucket.ErrUnconditional) {
 		return config.Errorf("%v", own.ErrUnconditional)
 	}
 	return nil
@@ -38,14 +38,14 @@ func (n *Node) checkOwnBucket(ctx context.Context) error {
 
 // connectOwnBucket gives the own checksum database the bucket, also without --own-sumdb-bucket. A
 // name needs it until all nodes run without that option.
-func (n *Node) connectOwnBucket(c *own.Config) {
-	if n.backup == nil {
+func connectOwnBucket(n *clusterLayer, c *own.Config) {
+	if n.bucket == nil || n.config.Bucket.ReadOnly {
 		return
 	}
 
 	c.Bucket, c.UseBucket = continuous.OwnBucket{Store: n.bucket}, n.config.Bucket.OwnSumDB
 	c.OpenBucket = func(ctx context.Context, address string, toWrite bool) (own.Bucket, error) {
-		store, err := n.openOtherBucket(address)
+		store, err := n.buckets.openOther(address)
 		inUse := false
 		if err == nil && toWrite {
 			inUse, err = continuous.InUse(ctx, store)

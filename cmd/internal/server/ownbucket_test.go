@@ -13,6 +13,7 @@ import (
 
 	"modmirror/cmd/e2e/harness"
 	"modmirror/cmd/internal/api"
+	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/store/bucket/buckettest"
@@ -148,9 +149,8 @@ func TestOwnBucketIsTurnedOffByAllNodes(t *testing.T) {
 }
 
 func TestOwnBucketNeedsConditionalWrites(t *testing.T) {
-	n := &Node{bucket: &buckettest.Memory{Unconditional: true}}
-	n.config.Bucket.OwnSumDB = true
-	if err := n.checkOwnBucket(t.Context()); err == nil || !strings.Contains(err.Error(), "needs conditional writes") {
+	store := &buckettest.Memory{Unconditional: true}
+	if err := checkOwnBucket(t.Context(), config.Bucket{OwnSumDB: true}, store); err == nil || !strings.Contains(err.Error(), "needs conditional writes") {
 		t.Errorf("checkOwnBucket = %v", err)
 	}
 }

@@ -8,15 +8,137 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
+	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 	"modmirror/sumdb/witness"
 )
+
+// ownFeature is the cluster's own checksum database. Every node has it, because a node without a key
+// serves the heads that others sign.
+type ownFeature struct {
+	n       *storeLayer
+	db      *own.DB
+	monitor own.Monitor // status and metrics of db
+	signers signers
+}
+
+func openOwnFeature(n *storeLayer) (*ownFeature, error) {
+	keys, err := readSigningKeys(&n.config)
+	if err != nil {
+		return nil, err
+	}
+
+	o := &ownFeature{n: n}
+	o.signers.open(n.baseLayer, keys)
+	n.parts.onClose(func() { o.signers.witnesses.Close() })
+
+	c := keys.db
+	c.Catalog, c.Node, c.Sync, c.Commit = n.replica.Own, n.replica, n.cluster.Raft.Sync, n.sumDBs.Commit
+	c.Relay, c.CutOff, c.LostHeads = n.cluster.Raft.AskOwn, n.replica.CutOff, o.lostHeads
+	c.Witnesses, c.Alarm, c.Log = o.signers.witnesses, o.alarm, n.log
+	connectOwnBucket(n.clusterLayer, &c)
+
+	o.db = own.New(c)
+	o.monitor.Read = o.publicStatus
+	n.cluster.Raft.HandleOwn(o.db.Relayed)
+	return o, n.metrics.Register(&o.monitor)
+}
+
+// lostHeads implements [own.Config.LostHeads] with the statuses of the other nodes.
+func (o *ownFeature) lostHeads(name string) (heads []tlog.Tree) {
+	for _, s := range o.n.members.Reachable() {
+		if head, ok := s.LostHeads[name]; ok {
+			heads = append(heads, head)
+		}
+	}
+	return heads
+}
+
+func (o *ownFeature) alarm(format string, args ...any) {
+	o.n.activity.Alarm("%s", o.signers.hideFiles(fmt.Sprintf(format, args...)))
+}
+
+// publicStatus returns the status of the database in a form that every client may read.
+func (o *ownFeature) publicStatus(ctx context.Context) (*own.Status, error) {
+	st, err := o.db.Status(ctx)
+	if st != nil {
+		for i, name := range st.Names {
+			problem := errors.New(o.signers.hideFiles(name.Problem))
+			st.Names[i].Problem = artifact.PublicText(problem, artifact.MaxPlainText)
+		}
+	}
+	return st, err
+}
+
+// replaceKeys makes the database sign with k.
+func (o *ownFeature) replaceKeys(k signingKeys) {
+	old := o.signers.witnesses
+	o.signers.open(o.n.baseLayer, k)
+	o.db.Replace(k.db.Keys, o.signers.witnesses)
+	old.Close()
+}
+
+func (o *ownFeature) run(ctx context.Context) error {
+	var g sync.WaitGroup
+	g.Go(func() { o.db.Run(ctx) })
+	g.Go(func() { o.monitor.Run(ctx) })
+	g.Wait()
+	return nil
+}
+
+func (o *ownFeature) describe(ctx context.Context, s *api.Status) {
+	var err error
+	if s.OwnSumDB, err = o.monitor.Status(ctx); err != nil {
+		s.Ready = okOr(err)
+	}
+}
+
+func (o *ownFeature) problems(ctx context.Context, l *problemList) {
+	st, _ := o.monitor.Status(ctx) // the catalog reports its own damage
+	if st == nil || o.n.config.Bucket.ReadOnly {
+		return
+	}
+
+	others := o.n.members.Reachable()
+	for _, name := range st.Names {
+		l.addOwnName(name, others)
+	}
+}
+
+func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
+	kind := "own-sumdb"
+	if name.Lost > 0 {
+		kind = "own-sumdb-fork"
+	}
+	warnings := name.Warnings()
+	mayHaveKey := func(s cluster.Status) bool { return s.Rules == nil || slices.Contains(s.Signs, name.Name) } // older releases do not report their keys
+	if len(warnings) == 0 && name.State == own.Active && !name.HasKey && !slices.ContainsFunc(others, mayHaveKey) {
+		kind, warnings = "own-sumdb-key", []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
+	}
+	for _, warning := range warnings {
+		l.add(kind, "checksum database %s: %s", name.Name, warning)
+	}
+}
+
+// signingNames returns the names of the own checksum database for which this node has the key.
+func (o *ownFeature) signingNames(ctx context.Context) (names []string) {
+	if st, _ := o.monitor.Status(ctx); st != nil {
+		for _, name := range st.Names {
+			if name.HasKey {
+				names = append(names, name.Name)
+			}
+		}
+	}
+	return names
+}
 
 // signingKeys are the keys and witnesses of a configuration.
 type signingKeys struct {
@@ -47,7 +169,7 @@ type signers struct {
 }
 
 // open makes the witnesses of k. It contacts none of them.
-func (s *signers) open(n *Node, k signingKeys) {
+func (s *signers) open(n *baseLayer, k signingKeys) {
 	s.witnesses = witness.New(witness.Config{Witnesses: k.witnesses, Transport: n.env.upstream,
 		UserAgent: n.config.Build.UserAgent(), Log: n.log, Metrics: n.metrics})
 	if s.files == nil {
@@ -63,50 +185,5 @@ func (s *signers) open(n *Node, k signingKeys) {
 	s.hider.Store(strings.NewReplacer(pairs...))
 }
 
-// replace makes the own checksum database of n sign with k.
-func (s *signers) replace(n *Node, k signingKeys) {
-	old := s.witnesses
-	s.open(n, k)
-	n.ownSumDB.Replace(k.db.Keys, s.witnesses)
-	old.Close()
-}
-
 // hideFiles hides the names of the key files in text, because /status and the page are public.
 func (s *signers) hideFiles(text string) string { return s.hider.Load().Replace(text) }
-
-// openOwnSumDB is called on every node. A node without a key serves the heads that others sign.
-func (n *Node) openOwnSumDB() error {
-	keys, err := readSigningKeys(&n.config)
-	if err != nil {
-		return err
-	}
-	n.signers.open(n, keys)
-	n.closers.add(func() { n.signers.witnesses.Close() })
-	c, hide := keys.db, n.signers.hideFiles
-	c.Witnesses = n.signers.witnesses
-	c.Catalog, c.Node, c.Sync, c.Commit = n.replica.Own, n.replica, n.cluster.Raft.Sync, n.sumDBs.Commit
-	c.Relay, c.CutOff = n.cluster.Raft.AskOwn, n.replica.CutOff
-	c.LostHeads = func(name string) (heads []tlog.Tree) {
-		for _, s := range n.members.Reachable() {
-			if head, ok := s.LostHeads[name]; ok {
-				heads = append(heads, head)
-			}
-		}
-		return heads
-	}
-	c.Log = n.log
-	n.connectOwnBucket(&c)
-	c.Alarm = func(format string, args ...any) { n.activity.Alarm("%s", hide(fmt.Sprintf(format, args...))) }
-	n.ownSumDB = own.New(c)
-	n.cluster.Raft.HandleOwn(n.ownSumDB.Relayed)
-	n.signing.Read = func(ctx context.Context) (*own.Status, error) {
-		st, err := n.ownSumDB.Status(ctx)
-		if st != nil {
-			for i, name := range st.Names {
-				st.Names[i].Problem = artifact.PublicText(errors.New(hide(name.Problem)), artifact.MaxPlainText)
-			}
-		}
-		return st, err
-	}
-	return n.metrics.Register(&n.signing)
-}

@@ -5,19 +5,21 @@ import (
 	"fmt"
 	"net/http"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/cmd/internal/server/account"
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web/layout"
 )
 
 // pageGuard does the checks in front of the routes for browsers. Only these accept a session cookie.
 type pageGuard struct {
-	mirror       *mirror.Mirror
-	access       *auth.Access
-	site         *layout.Site
-	confidential func(*http.Request) bool // reports whether the connection is safe from eavesdropping
+	mirror  *mirror.Mirror
+	access  *auth.Access
+	site    *layout.Site
+	proxies fairshare.Proxies // trusted load balancers
 }
 
 // crossOrigin refuses forms sent from other sites, because a browser may add its user's login to
@@ -38,7 +40,7 @@ func (g pageGuard) handler(route Route, isForm bool) http.Handler {
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r = g.withSession(r)
-		if g.confidential(r) {
+		if api.IsConfidential(r, g.proxies) {
 			w = account.LeadToSignIn(w, r)
 		}
 		h.ServeHTTP(w, r)
@@ -63,7 +65,7 @@ func (g pageGuard) check(r *http.Request, needs right, isForm bool) error {
 		return refusal("this form was sent from another site")
 	}
 	sensitive := needs == adminToken || isForm && needs != anyClient // forms open to any client need no HTTPS
-	if sensitive && !g.confidential(r) {
+	if sensitive && !api.IsConfidential(r, g.proxies) {
 		return errPlainHTTP
 	}
 	if needs < loggedIn {

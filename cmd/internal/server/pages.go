@@ -2,32 +2,40 @@ package server
 
 import (
 	"cmp"
-	"context"
 	"net/http"
 	"net/netip"
 
+	"modmirror/cmd/internal/api"
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/pages"
+	"modmirror/mirror/web/stored"
 )
 
-// openPages opens the frame of all pages, and the pages of package web.
-func (n *Node) openPages() (err error) {
-	site := layout.Config{Version: n.config.Build.Version, SignIn: true, Visitor: n.visitor,
+// website has the parts that all pages share, and the pages of package web.
+type website struct {
+	site   *layout.Site // the frame of all pages
+	stored *stored.Modules
+	pages  *web.Page
+}
+
+func openWebsite(n *mirrorLayer, ledger *api.Ledger, source web.Source) (*website, error) {
+	frame := layout.Config{Version: n.config.Build.Version, SignIn: true, Visitor: n.visitor,
 		Downloads: n.mirror.Answered}
 	if n.config.Limits.PerAddress() || len(n.config.Access.Trusted) > 0 {
-		site.Client = clientAddress
+		frame.Client = clientAddress
 	}
-	n.site, n.stored = layout.New(site), n.storedModules()
-	n.pages, err = web.New(web.Config{Site: n.site, Source: pageSource{n}, Modules: n.stored, Private: n.isPrivate,
-		Entries: n.modules, RequireLogin: n.config.Access.RequireLogin,
-		Who: n.ledger.Page, GOSUMDB: func(ctx context.Context) string { return gosumdb(ctx, n) }})
+	site, modules := layout.New(frame), storedModules(n)
+
+	pages, err := web.New(web.Config{Site: site, Source: source, Modules: modules, Private: n.isPrivate,
+		Entries: n.modules, RequireLogin: n.config.Access.RequireLogin, Who: ledger.Page, GOSUMDB: n.gosumdb})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	n.closers.add(n.pages.Close)
-	return nil
+	n.parts.onClose(pages.Close)
+
+	return &website{site, modules, pages}, nil
 }
 
 // modulePages returns the handler of /modules/.
@@ -36,8 +44,8 @@ func (n *Node) modulePages() http.Handler {
 }
 
 // visitor returns the owner of the credential of r, for the menu.
-func (n *Node) visitor(r *http.Request) layout.Visitor {
-	reader, err := n.access.Reader(r)
+func (c *credentials) visitor(r *http.Request) layout.Visitor {
+	reader, err := c.access.Reader(r)
 	if err != nil {
 		return layout.Visitor{}
 	}

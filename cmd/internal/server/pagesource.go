@@ -12,11 +12,9 @@ import (
 
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/store/gate"
 	"modmirror/mirror/web"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/pages"
-	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/sumdb/own"
 )
@@ -38,7 +36,7 @@ func (s pageSource) Cluster(ctx context.Context) web.Cluster {
 		c.NotReady = listener.PublicText(err.Error())
 	}
 	c.Problems, c.Edges = publicProblems(v), edgeHost(s).rows(ctx)
-	if st, _ := s.n.signing.Status(ctx); st != nil { // the catalog reports its own damage
+	if st, _ := s.n.own.monitor.Status(ctx); st != nil { // the catalog reports its own damage
 		for _, name := range st.Names {
 			addOwnName(&c, name)
 		}
@@ -174,43 +172,6 @@ func coarse(n uint64) uint64 {
 
 func (s pageSource) Events() ([]web.Event, <-chan struct{}) { return s.n.activity.Events() }
 
-// onEvent adds an event of the mirror to the activity. Events never name private modules.
-func (n *Node) onEvent(e gate.Event) {
-	h := web.Event{Label: string(e.What), Module: e.Module.Path, Version: e.Module.Version, Bytes: e.Bytes, From: e.Source, Reason: e.Reason}
-	if e.Kind != 0 {
-		h.Kind = e.Kind.String()
-	}
-	switch e.What {
-	case gate.Healed:
-		h.Label = "repaired"
-	case gate.Refused:
-		h.State = layout.Bad
-	case gate.Damaged, gate.Failed:
-		h.State = layout.Warn
-	}
-	n.activity.Add(h)
-}
-
-// watchLeader adds each change of the leader to the activity, until ctx ends.
-func (n *Node) watchLeader(ctx context.Context) error {
-	for last := ""; ; {
-		id, _, moved := n.replica.Leader()
-		if id != last {
-			text := "no leader is known: nothing new can be committed"
-			if id != "" {
-				text = cmp.Or(n.members.Find(func(p catalog.Peer) bool { return p.ID == id }).Name, cluster.ShortID(id)) + " leads"
-			}
-			n.activity.Add(web.Event{Label: "leader", State: layout.Note, Reason: text})
-		}
-		last = id
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-moved:
-		}
-	}
-}
-
 func (s pageSource) Position() int64 {
 	position, _ := s.n.replica.Catalog.Root()
 	return position
@@ -232,7 +193,8 @@ func (s pageSource) copies(ctx context.Context, mvs []module.Version) ([]pages.C
 			all[i].Holders = append(all[i].Holders, pages.Holder{Node: h.Name, Zone: h.Zone, Holds: h.Holds, Known: h.Known, Cache: h.Cache})
 		}
 		if s.n.bucket != nil {
-			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: s.n.isConfirmed(ctx, mv), Known: true})
+			holds := s.n.backup.isConfirmed(ctx, mv)
+			all[i].Holders = append(all[i].Holders, pages.Holder{Node: "bucket", Holds: holds, Known: true})
 		}
 		position, err := s.n.replica.Catalog.SeqOf(ctx, mv)
 		if err != nil {

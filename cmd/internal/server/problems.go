@@ -5,17 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/server/listener"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/remote/feed"
 	"modmirror/replicate/cluster"
-	"modmirror/sumdb/own"
 )
 
 // problemList collects the lasting faults of this node. It is part of the status that nodes send
@@ -40,26 +41,32 @@ func (l *problemList) add(kind, format string, args ...any) {
 // problems returns the problems of this node, the worst first. It asks no other node.
 func (r *reporter) problems(ctx context.Context) problemList {
 	var l problemList
-	others := r.n.members.Reachable()
-	l.addBucket(ctx, r.n)                                                           // first, because its advice can save the own checksum database
-	if st, _ := r.n.signing.Status(ctx); st != nil && !r.n.config.Bucket.ReadOnly { // the catalog reports its own damage
-		for _, name := range st.Names {
-			l.addOwnName(name, others)
-		}
+	for _, check := range r.checks {
+		check(ctx, &l)
 	}
+	return l
+}
+
+func (r *reporter) checkCluster(ctx context.Context, l *problemList) {
 	r.n.cluster.Problems(ctx, l.add)
-	r.n.edge.addProblems(&l)
+}
+
+func (r *reporter) checkRules(ctx context.Context, l *problemList) {
 	r.n.blocks.Problems(ctx, l.add)
 	r.n.adopter.Problems(l.add)
-	l.addForgottenBucket(ctx, r, len(others) == 0)
-	l.addLostBlobs(ctx, r.n, others)
-	for _, text := range r.n.agreement.differences(r.n.replica.Registration.Self().Name, others) {
+}
+
+func (r *reporter) checkAgreement(_ context.Context, l *problemList) {
+	for _, text := range r.n.agreement.differences(r.n.replica.Registration.Self().Name, r.n.members.Reachable()) {
 		l.add("settings", "%s", text)
 	}
-	r.n.reloader.problems(&l)
+}
+
+func (r *reporter) checkPolicy(ctx context.Context, l *problemList) {
 	if _, err := r.n.policy.Current(ctx); err != nil && ctx.Err() == nil {
 		l.add("policy", "versions are refused, because the policy cannot be loaded: %v", err)
 	}
+
 	for _, f := range r.n.ledger.Feeds.Status() {
 		switch {
 		case f.Error == "":
@@ -69,15 +76,16 @@ func (r *reporter) problems(ctx context.Context) problemList {
 			l.add("advisories", "an advisory feed or --vulndb is not refreshed, and its last copy is in force; see modmirror policy show: %s", f.Error)
 		}
 	}
-	if r.n.follower != nil {
-		l.addFollower(r.n.follower.Status())
-	}
+}
+
+func (r *reporter) checkSources(_ context.Context, l *problemList) {
 	if err := egress.CheckVariables(); err != nil {
 		l.add("settings", "%v", err)
 	}
 	if err := r.n.upstream.Refusing(); err != nil {
 		l.add("upstream", "%v", err)
 	}
+
 	silent := r.n.sources.Private()
 	for _, match := range slices.Sorted(maps.Keys(silent)) {
 		if err := r.n.sources.Blocked(match); err != nil {
@@ -90,13 +98,20 @@ func (r *reporter) problems(ctx context.Context) problemList {
 		l.add("private-source", "the source of the private modules %s refuses the mirror's credentials; renew them%s",
 			match, r.n.sources.Doubt(match))
 	}
+
 	if r.n.unusedDatabases.Load() > 0 {
 		l.add("settings", "a checksum database of --sumdb is not in use yet; name it in --sumdb of every node, and restart them")
 	}
+}
+
+func (r *reporter) checkLedger(_ context.Context, l *problemList) {
 	if r.n.ledger.Failing() {
 		l.add("ledger", "the ledger file cannot be read or written, so modmirror who can miss downloads; see the node's log")
 	}
-	if cert := r.n.certificate.Load(); cert != nil {
+}
+
+func (r *reporter) checkCertificates(_ context.Context, l *problemList) {
+	if cert := r.n.port.certificate; cert != nil {
 		if err := cert.Err(time.Now()); err != nil {
 			l.add("certificate", "%v", err)
 		}
@@ -106,44 +121,20 @@ func (r *reporter) problems(ctx context.Context) problemList {
 			l.add("certificate", "%v", err)
 		}
 	}
-	l.addDisk(r.n)
-	l.addTimers(r.n.config.DataDir)
-	r.n.logs.problems(&l)
+}
+
+func (r *reporter) checkDelays(_ context.Context, l *problemList) {
 	for _, p := range r.delays.overdue() {
 		l.add(p.Kind, "%s", p.Text)
 	}
-	return l
 }
 
-func (l *problemList) addOwnName(name own.NameStatus, others []cluster.Status) {
-	kind := "own-sumdb"
-	if name.Lost > 0 {
-		kind = "own-sumdb-fork"
-	}
-	warnings := name.Warnings()
-	mayHaveKey := func(s cluster.Status) bool { return s.Rules == nil || slices.Contains(s.Signs, name.Name) } // older releases do not report their keys
-	if len(warnings) == 0 && name.State == own.Active && !name.HasKey && !slices.ContainsFunc(others, mayHaveKey) {
-		kind, warnings = "own-sumdb-key", []string{"no node that answers has its key, so new versions cannot be verified; start one with --own-sumdb-key-file"}
-	}
-	for _, warning := range warnings {
-		l.add(kind, "checksum database %s: %s", name.Name, warning)
-	}
-}
-
-func (l *problemList) addFollower(st feed.Status) {
-	if st.State == feed.StateFailing { // the reason can name a private module
-		l.add("follow", "the feed of --follow cannot be followed; modmirror status on this node has the reason")
-	}
-	if st.Refused+st.Failed > 0 {
-		l.add("follow", "the copy of --follow lacks %s; modmirror status on this node lists them", artifact.Count(st.Refused+st.Failed, "version"))
-	}
-}
-
-func (l *problemList) addDisk(n *Node) {
-	if n.disk.Status().State == "low" {
+func (r *reporter) checkDisk(_ context.Context, l *problemList) {
+	if r.n.disk.Status().State == "low" {
 		l.add("disk", "free disk space is below --low-disk")
 	}
-	scrub := n.mirror.Keeper().Report()
+
+	scrub := r.n.mirror.Keeper().Report()
 	if scrub.Health.Unhealed > 0 {
 		l.add("damage", "%s damaged and not repaired yet; see modmirror status on this node", artifact.Count(scrub.Health.Unhealed, "blob"))
 	}
@@ -154,16 +145,19 @@ func (l *problemList) addDisk(n *Node) {
 	}
 }
 
-// signingNames returns the names of the own checksum database for which this node has the key.
-func (r *reporter) signingNames(ctx context.Context) (names []string) {
-	if st, _ := r.n.signing.Status(ctx); st != nil {
-		for _, name := range st.Names {
-			if name.HasKey {
-				names = append(names, name.Name)
-			}
+// checkTimers reports the backups and drills of modmirror init whose last run has failed. No operator
+// watches them run.
+func (r *reporter) checkTimers(_ context.Context, l *problemList) {
+	if r.n.config.DataDir != config.SystemUnit.DataDir {
+		return
+	}
+
+	for _, job := range config.TimerJobs {
+		if _, err := os.Stat(filepath.Join(config.TimerState, job+".failed")); err == nil {
+			l.add("backup", "the last run of %s has failed; see journalctl -u %[1]s on this node, "+
+				"and then repeat it with systemctl start %[1]s", job)
 		}
 	}
-	return names
 }
 
 // publicProblems returns the problems of a view without the addresses of nodes.
@@ -260,8 +254,8 @@ func (r *reporter) lateWork(ctx context.Context) (all []delay) {
 	_, err := r.n.mirror.Garbage().Err()
 	add(err != nil, 6*time.Hour, "room", "garbage collection has failed for 6 hours; modmirror status on this node has the reason")
 	add(r.n.evictor.IsOver(), 6*time.Hour, "room", "the zips have exceeded --max-size for 6 hours; see the node's log")
-	if cache := r.n.cache.Status(); cache != nil {
-		add(cache.Over != "", 5*time.Minute, "room",
+	if r.n.backup.hasCache() {
+		add(r.n.backup.cache.Status().Over != "", 5*time.Minute, "room",
 			"the zips have exceeded --cache-size for 5 minutes, because they are not safe in the bucket; see modmirror status on this node")
 	}
 	add(r.n.eraser.Left() > 0, 12*time.Hour, "room", "removed or dropped zips have not been deleted for 12 hours; see the node's log")

@@ -18,7 +18,7 @@ const damagedCatalog = "the catalog is damaged: see this node's log, check the d
 // ready returns why this node should get no requests. If writes is true, it also returns why the
 // node cannot store new artifacts. A running node is ready unless it cannot trust its catalog, or
 // knows that other nodes give better answers.
-func (n *Node) ready(ctx context.Context, writes bool) error {
+func (n *mirrorLayer) ready(ctx context.Context, writes bool) error {
 	st, err := n.replica.Status(ctx)
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 	if err := cmp.Or(n.cluster.CheckCaughtUp(), n.cluster.Freshness.Err(), leftBehind(st, n.members.Reachable)); err != nil {
 		return err
 	}
-	if n.cache != nil { // it must store a dropped zip again to serve it
+	if n.backup.hasCache() { // it must store a dropped zip again to serve it
 		if err := n.store.Err(); err != nil && slices.ContainsFunc(n.members.Reachable(), isHealthy) {
 			return fmt.Errorf("this node can serve only the zips in its cache: %w", err)
 		}
@@ -68,7 +68,10 @@ func (n *Node) ready(ctx context.Context, writes bool) error {
 	if !n.cluster.QuorumLoss().Since.IsZero() {
 		return errors.New("this node cannot reach the leader, or a majority of the voters: it can commit nothing new")
 	}
-	return n.edge.writable()
+	if n.edge != nil {
+		return n.edge.writable()
+	}
+	return nil
 }
 
 // leftBehind returns an error if this node cannot write its catalog and lacks versions that a

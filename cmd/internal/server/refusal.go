@@ -13,7 +13,7 @@ import (
 // onRefused is called when the cluster permanently refuses this node.
 func (m *membership) onRefused(err error) {
 	m.log.Error("this node is no longer a member of its cluster; it serves stored modules only", "err", err)
-	m.alarm("the cluster no longer accepts this node: %v", err)
+	m.activity.Alarm("the cluster no longer accepts this node: %v", err)
 	if errors.Is(err, catalog.ErrClone) {
 		m.link.Retire()
 	}
@@ -29,7 +29,7 @@ func (m *membership) stopIfDiverged() {
 	m.mu.Lock()
 	err := m.refused
 	m.mu.Unlock()
-	if mirror := m.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
+	if mirror := m.later.mirror.Load(); mirror != nil && errors.Is(err, artifact.ErrDamaged) {
 		mirror.StopServing(err)
 	}
 }
@@ -40,7 +40,7 @@ func (m *membership) noteRefusal(err error) {
 	if !errors.As(err, &r) || r.By == "" || r.Class != peer.Clone && r.Class != peer.Twice {
 		return
 	}
-	if replica := m.replica.Load(); replica != nil {
+	if replica := m.later.replica.Load(); replica != nil {
 		replica.Registration.RefuseCopy(r)
 	}
 }
@@ -57,13 +57,13 @@ func (m raftNetwork) Running(ctx context.Context, p catalog.Peer) bool {
 }
 
 // watchRefusals logs when the other nodes begin to refuse this one, and when they accept it again.
-func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) error {
+func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for logged := false; ; {
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-tick.C:
 		}
 		for _, s := range table.All() {
@@ -72,7 +72,7 @@ func (m *membership) watchRefusals(ctx context.Context, table *peer.Table) error
 		switch err := m.members.Refused(); {
 		case err != nil && !logged:
 			m.log.Error("the other nodes refuse this node: it serves stored modules only", "err", err)
-			m.alarm("the other nodes refuse this node: %v", err)
+			m.activity.Alarm("the other nodes refuse this node: %v", err)
 			logged = true
 		case err == nil && logged:
 			m.log.Info("the other nodes accept this node again")

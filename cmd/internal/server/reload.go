@@ -14,19 +14,16 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/upstream"
-	"modmirror/mirror/upstream/git"
 	"modmirror/replicate/cluster"
 )
 
-// reloader applies the settings of [config.Reloadable] to a running node. Node.config keeps the
-// values of the start.
+// reloader applies the settings of [config.Reloadable] to a running node. baseLayer.config keeps
+// the values of the start.
 //
 // A reload has two steps. The first reads the file and opens everything that it names, and can
 // fail. The second switches to the new parts, and cannot fail.
 type reloader struct {
-	n       *Node
-	running atomic.Pointer[config.Node]
+	n       *mirrorLayer
 	restart atomic.Pointer[[]string] // the settings that wait for a restart
 	failed  atomic.Bool              // the last reload changed nothing
 
@@ -34,10 +31,10 @@ type reloader struct {
 	closed bool       // guarded by mu
 }
 
-func newReloader(n *Node) *reloader {
+func newReloader(n *mirrorLayer) *reloader {
 	r := &reloader{n: n}
-	r.running.Store(&n.config)
 	r.restart.Store(new([]string))
+	n.parts.onRun(r.run)
 	return r
 }
 
@@ -118,7 +115,7 @@ func (r *reloader) reload() api.Reloaded {
 
 // apply is the two steps of a reload. The caller holds r.mu.
 func (r *reloader) apply() (result api.Reloaded, err error) {
-	n, old := r.n, r.running.Load()
+	n, old := r.n, r.n.running.Load()
 	result = api.Reloaded{Changed: []string{}, Restart: []string{}}
 	if r.closed || old.Origin == nil {
 		return result, errors.New("this node is stopping, or was not started by modmirror serve")
@@ -135,11 +132,11 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 	if err := r.checkKeys(keys); err != nil {
 		return result, read.Locate(err)
 	}
-	verifier, err := openIssuers(n, next.Access.OIDC)
+	verifier, err := openIssuers(n.baseLayer, next.Access.OIDC)
 	if err != nil {
 		return result, read.Locate(err)
 	}
-	sources, err := openPrivateSources(n, next.Private)
+	sources, err := n.openPrivateSources(next.Private)
 	if err != nil {
 		return result, err
 	}
@@ -150,21 +147,21 @@ func (r *reloader) apply() (result api.Reloaded, err error) {
 		}
 		return differs
 	}
-	r.running.Store(next)
+	r.n.running.Store(next)
 	if changed("private", !old.Private.Equal(next.Private)) {
-		usePrivate(n, next.Private, sources)
+		n.usePrivate(next.Private, sources)
 	} else {
 		for _, s := range sources { // they were opened only to check their files
 			s.Discard()
 		}
 	}
 	if changed("oidc", !reflect.DeepEqual(old.Access.OIDC, next.Access.OIDC)) {
-		replaceIssuers(n, verifier)
+		replaceIssuers(n.ruleLayer, verifier)
 	}
-	newKeys := changed("own-sumdb-key-file", !n.ownSumDB.HasKeys(keys.db.Keys))
+	newKeys := changed("own-sumdb-key-file", !n.own.db.HasKeys(keys.db.Keys))
 	newWitnesses := changed("own-sumdb-witness", !slices.Equal(old.OwnSumDB.Witnesses, next.OwnSumDB.Witnesses))
 	if newKeys || newWitnesses {
-		n.signers.replace(n, keys)
+		n.own.replaceKeys(keys)
 	}
 	if changed("log-level", read.Level != old.Origin.Level.Level()) {
 		old.Origin.Level.Set(read.Level)
@@ -182,37 +179,14 @@ func (r *reloader) checkKeys(k signingKeys) error {
 	ctx, cancel := context.WithTimeout(context.Background(), checkKeysTime)
 	defer cancel()
 
-	if err := r.n.ownSumDB.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
+	if err := r.n.own.db.CheckKeys(ctx, k.db.Keys, k.witnesses); err != nil {
 		return config.Errorf("--own-sumdb-key-file: %v", err)
 	}
 	return nil
 }
 
-// openPrivateSources opens the sources of entries. A node without upstream access has none.
-func openPrivateSources(n *Node, entries config.Private) ([]*upstream.Private, error) {
-	if n.sources == nil {
-		return nil, nil
-	}
-	c := n.upstreamConfig()
-	return entries.OpenWith(c, func() (*git.Clones, error) { return n.sources.Clones(c.Git) })
-}
-
-// usePrivate makes entries the private entries of n, with the result of openPrivateSources.
-func usePrivate(n *Node, entries config.Private, sources []*upstream.Private) {
-	if n.sources == nil {
-		n.modules.Replace(entries.Modules())
-		return
-	}
-	n.sources.Replace(entries.Modules(), sources...)
-}
-
-// repository is [config.Private.Repository] of the running entries.
-func (r *reloader) repository(match, modulePath string) string {
-	return r.running.Load().Private.Repository(match, modulePath)
-}
-
 // problems adds the differences between the configuration file and the running node.
-func (r *reloader) problems(l *problemList) {
+func (r *reloader) problems(_ context.Context, l *problemList) {
 	if r.failed.Load() { // the error can name a private module
 		l.add("settings", "the last reload failed, so the node runs with its earlier settings; run modmirror reload on it to see why")
 	}

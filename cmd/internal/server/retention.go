@@ -6,27 +6,29 @@ import (
 	"errors"
 	"fmt"
 
-	"golang.org/x/mod/module"
-
-	"modmirror/cmd/internal/api"
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/guard"
-	"modmirror/mirror/remote/feed"
 	"modmirror/mirror/store/upkeep"
 	"modmirror/replicate"
 )
 
-// openRetention opens the evictor and the eraser. The mirror must exist, and must not serve yet.
-func (n *Node) openRetention() (err error) {
-	catalog := n.replica.Retention
-	if n.eraser, err = upkeep.NewEraser(n.mirror.Garbage(), catalog, n.removedCopies()); err != nil {
-		return err
-	}
-	n.evictor, err = upkeep.NewEvictor(upkeep.EvictorConfig{
+// newEraser returns the part that deletes removed versions, also from git clones and caches. m must
+// not serve yet.
+func newEraser(n *clusterLayer, m *mirror.Mirror) (*upkeep.Eraser, error) {
+	git := n.gitConfig()
+	private, direct := n.sources.Erasers(git.Dir)
+	copies := &upkeep.Copies{Removals: git.Removals, Caches: []upkeep.Cache{m.Repacked(), private, direct}}
+	return upkeep.NewEraser(m.Garbage(), n.replica.Retention, copies)
+}
+
+// newEvictor returns the part that keeps the zips within --max-size.
+func newEvictor(n *clusterLayer) (*upkeep.Evictor, error) {
+	return upkeep.NewEvictor(upkeep.EvictorConfig{
 		MaxSize:    int64(n.config.Retention.MaxSize),
 		KeepRecent: n.config.Retention.KeepRecent,
-		Catalog:    catalog,
+		Catalog:    n.replica.Retention,
 		Settle:     garbageCatalog{n.replica.Catalog, n}.Settle,
 		// If all disks are full, no node is an owner, and every node with upstream access drops
 		// zips.
@@ -37,7 +39,6 @@ func (n *Node) openRetention() (err error) {
 		Log:      n.log,
 		Metrics:  n.metrics,
 	})
-	return err
 }
 
 // storedOrigins gives remove, who and affected the same aliases that the guard finds.
@@ -52,28 +53,10 @@ func (s storedOrigins) ReadAs(path string, info artifact.RevInfo) string {
 
 func (s storedOrigins) Twins(path string) []string { return s.entries.Twins(path) }
 
-// skipDropped keeps a follower with --max-size from fetching zips again that it has dropped.
-type skipDropped struct {
-	feed.Target
-	n *Node
-}
-
-func (t skipDropped) Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error {
-	if k == artifact.Zip && t.n.config.Retention.MaxSize > 0 {
-		if _, dropped, err := t.n.replica.Retention.LastDrop(ctx, mv); err != nil || dropped {
-			return err
-		}
-	}
-	return t.Target.Acquire(ctx, mv, k)
-}
-
-// diskIsLow reports whether the trash must be emptied early.
-func (n *Node) diskIsLow() bool { return n.disk.State() != "" }
-
 // garbageCatalog is the catalog for the garbage collector.
 type garbageCatalog struct {
 	replicate.Reader
-	n *Node
+	n *clusterLayer
 }
 
 func (x garbageCatalog) Next(context.Context) (int64, error) {
@@ -98,12 +81,4 @@ func (x garbageCatalog) Settle(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
 	}
 	return x.n.cluster.Raft.Settle(ctx)
-}
-
-func (r *reporter) garbageStatus() api.Garbage {
-	s := api.Garbage{Garbage: r.n.mirror.Garbage().Last(), Restored: r.n.store.Restored()}
-	if at, err := r.n.mirror.Garbage().Err(); err != nil {
-		s.Error, s.ErrorAt = err.Error(), at
-	}
-	return s
 }

@@ -16,7 +16,7 @@ import (
 // clientRetries decides which errors a client of this node waits for. Sources mark their own
 // passing faults. This type adds those of the cluster, which only the node as a whole can judge.
 type clientRetries struct {
-	n        *Node
+	n        *storeLayer
 	repeated prometheus.Counter
 
 	mu          sync.Mutex // guards the fields below
@@ -25,7 +25,7 @@ type clientRetries struct {
 }
 
 // newRetryLoop returns the loop around the requests of clients.
-func newRetryLoop(n *Node) retry.Loop {
+func newRetryLoop(n *storeLayer) retry.Loop {
 	r := &clientRetries{n: n, repeated: promauto.With(n.metrics).NewCounter(prometheus.CounterOpts{
 		Name: "modmirror_retried_requests_total",
 		Help: "Requests of clients that met a passing fault of another host, and were repeated.",

@@ -84,7 +84,7 @@ func page(o mirror.Options, h http.Handler) handler { return handler{page: h, op
 
 // aboutRules is operatorAPI for the rules of the cluster. A node with outdated rules refuses, because even
 // a list would be wrong. The answer to a change names the nodes that do not have it yet.
-func (n *Node) aboutRules(h api.Handler, timeout time.Duration) handler {
+func (n *clusterLayer) aboutRules(h api.Handler, timeout time.Duration) handler {
 	return operatorAPI(func(r api.Request) (any, error) {
 		if err := n.cluster.Freshness.Err(); err != nil {
 			return nil, err
@@ -122,10 +122,16 @@ func (n *Node) openRoutes() (err error) {
 	if n.webhook, err = webhook.Open(n.importer, n.config.Access.WebhookSecret, n.log); err != nil {
 		return config.Errorf("--webhook-secret-file: %v", err)
 	}
-	n.closers.add(n.webhook.Close)
-	n.router = &router{table: n.edge.narrow(n.routes()), byPath: map[string]http.Handler{}}
-	adminPort := &api.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), SendError: n.mirror.SendError}
-	pages := pageGuard{n.mirror, n.access, n.site, adminPort.IsConfidential}
+	n.parts.onClose(n.webhook.Close)
+
+	table := n.routes()
+	if n.edge != nil {
+		table = n.edge.narrow(table)
+	}
+
+	n.router = &router{table: table, byPath: map[string]http.Handler{}}
+	adminPort := &api.ClientPort{Access: n.access, Proxies: n.config.Access.Proxies(), Mirror: n.mirror}
+	pages := pageGuard{n.mirror, n.access, n.site, adminPort.Proxies}
 	for _, route := range n.router.table {
 		if route.Ports&InternalPort != 0 {
 			n.membership.link.Handle(route.Pattern, route.internalHandler())
@@ -134,6 +140,7 @@ func (n *Node) openRoutes() (err error) {
 			n.router.add(route, n.mirror, adminPort, pages)
 		}
 	}
+
 	handler, err := withAccessLog(n)
 	if err != nil {
 		return err

@@ -34,18 +34,19 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	defer socket.Release()
 
 	n := newNode(c, log)
-	n.membership.clientAddr = socket.Addr()
 	defer func() { err = errors.Join(err, n.diskWatch.close(n.Close)) }()
-	n.closers.background(ctx, tuneGC) // early, so that opening needs no collection
+	n.parts.start(ctx, tuneGC) // early, so that opening needs no collection
 
-	cert, err := n.openCertificate()
+	cert, err := openCertificate(n.baseLayer)
 	if err != nil {
 		return err
 	}
+	n.port.addr, n.port.certificate = socket.Addr(), cert
+
 	work, stopWork := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopWork()
 	g, work := errgroup.WithContext(work)
-	srv := n.newServer(socket, cert, log)
+	srv := newServer(n.baseLayer, socket, cert, log)
 	srv.Failed = func(err error) { g.Go(func() error { return fmt.Errorf("serve %s: %w", c.Listen, err) }) }
 
 	start := sync.OnceFunc(srv.Start) // until then, clients wait in the listen queue
@@ -73,10 +74,7 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 	runfile.NotifyStarted("serving on " + c.Listen)
 	socket.Keep(n.isAlone()) // now, so that the port also outlasts a crash
 
-	g.Go(func() error { return n.run(work) })
-	if cert != nil {
-		g.Go(func() error { cert.Run(work); return nil })
-	}
+	g.Go(func() error { return n.parts.run(work) })
 	if c.ExitOnFault {
 		g.Go(func() error { return n.diskWatch.awaitFault(work, n.replica) })
 	}
@@ -104,10 +102,10 @@ func Serve(ctx context.Context, c config.Node, log *slog.Logger) (err error) {
 
 // isAlone reports whether the cluster has no other node. Only then should clients wait for a
 // restart. A closed port sends them, or their balancer, to another node.
-func (n *Node) isAlone() bool { return len(n.members.Others()) == 0 }
+func (n *baseLayer) isAlone() bool { return len(n.members.Others()) == 0 }
 
 // newServer returns the server of the client port. cert is nil for plain HTTP.
-func (n *Node) newServer(socket *listener.Socket, cert *listener.Certificate, log *slog.Logger) *listener.Server {
+func newServer(n *baseLayer, socket *listener.Socket, cert *listener.Certificate, log *slog.Logger) *listener.Server {
 	c, ln := n.config, mirror.GatherWrites(socket)
 	if cert != nil {
 		ln = listener.ExplainTLS(socket)
@@ -183,13 +181,16 @@ func drain(ctx context.Context, c config.Node, n *Node, srv clientServer, handOv
 		return nil
 	})
 	err := g.Wait()
-	n.flushBackup(context.WithoutCancel(ctx))
+
+	if n.backup.writes() {
+		n.backup.flush(context.WithoutCancel(ctx))
+	}
 	n.membership.handOver(context.WithoutCancel(ctx))
 	return err
 }
 
 // openCertificate reads the certificate of the client port. It returns nil for plain HTTP.
-func (n *Node) openCertificate() (*listener.Certificate, error) {
+func openCertificate(n *baseLayer) (*listener.Certificate, error) {
 	if n.config.ListenCert == "" {
 		return nil, nil
 	}
@@ -197,7 +198,7 @@ func (n *Node) openCertificate() (*listener.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--listen-cert: %w", err)
 	}
-	n.certificate.Store(cert)
+	n.parts.onRun(cert.Run)
 	return cert, nil
 }
 

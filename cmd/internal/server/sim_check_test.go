@@ -577,7 +577,7 @@ func (c *simChecker) lists(l *simLife, won map[simKey]artifact.Digest) {
 // id returns the node id on the current disk, or "" if there is none yet.
 func (n *simNode) id() string {
 	if l := n.life.Load(); l != nil {
-		if id := l.n.membership.identity.Load(); id != nil {
+		if id := l.n.later.identity.Load(); id != nil {
 			n.lastID.Store(&id.Node)
 		}
 	}

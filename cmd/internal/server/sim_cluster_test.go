@@ -231,7 +231,7 @@ func (l *simLife) run() {
 		l.servingSince.Store(new(time.Now()))
 		var watch sync.WaitGroup
 		watch.Go(func() { l.node.sim.check.watch(l) })
-		err = l.n.run(l.ctx)
+		err = l.n.parts.run(l.ctx)
 		watch.Wait()
 	}
 	if err != nil && l.node.refusals != nil {
@@ -300,7 +300,7 @@ func (n *simNode) stop() {
 		n.fail(false)
 		return
 	}
-	if l.n.mirror != nil {
+	if l.n.website != nil {
 		if err := drain(l.ctx, l.n.config, l.n, &http.Server{}, nil, l.n.log); err != nil {
 			n.sim.trace.add(n.name, "drains: %v", err)
 		}

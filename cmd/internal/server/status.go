@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"math"
 	"sync"
 	"time"
 
@@ -15,10 +14,41 @@ import (
 
 // reporter collects the state of all parts of a node, for operators and for the other nodes.
 type reporter struct {
-	n      *Node
-	delays delays
+	n        *Node
+	features []feature
+	checks   []func(context.Context, *problemList) // the one for the worst problems first
+	delays   delays
 
 	bucketWarning sync.Once
+}
+
+// newReporter returns the reporter of n, whose other services must be open.
+func newReporter(n *Node) *reporter {
+	r := &reporter{n: n}
+	add := func(f feature) {
+		r.features, r.checks = append(r.features, f), append(r.checks, f.problems)
+	}
+
+	if n.backup != nil {
+		add(n.backup) // first, because its advice can save the own checksum database
+	}
+	add(n.own)
+	r.checks = append(r.checks, r.checkCluster)
+
+	if n.edge != nil {
+		add(n.edge)
+	}
+	r.checks = append(r.checks, r.checkRules, r.checkForgottenBucket, r.checkLostBlobs,
+		r.checkAgreement, n.reloader.problems, r.checkPolicy)
+
+	if n.follower != nil {
+		add(n.follower)
+	}
+	r.checks = append(r.checks, r.checkSources, r.checkLedger, r.checkCertificates, r.checkDisk,
+		r.checkTimers, n.logs.problems, r.checkDelays)
+
+	n.parts.onRun(r.poll)
+	return r
 }
 
 // status returns the answer to /status. Clients can read it, so it names no private module.
@@ -42,8 +72,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		s.Node.Damage = damagedCatalog
 	}
 	s.Disk, s.Garbage, s.Scrub = r.n.disk.Status(), r.garbageStatus(), r.n.mirror.Keeper().Report()
-	s.Cache, s.Edges = r.n.cache.Status(), r.n.edges.List(ctx)
-	r.n.edge.describe(&s)
+	s.Edges = r.n.edges.List(ctx)
 	for i := range s.Scrub.Health.List {
 		if u := &s.Scrub.Health.List[i]; r.n.isPrivate(u.Module) {
 			u.Module, u.Version, u.Error = "", "", ""
@@ -54,14 +83,7 @@ func (r *reporter) status(ctx context.Context) api.Status {
 	if self, err := client.FindMember(v, r.n.replica.ID()); err == nil {
 		s.Member = &self
 	}
-	if r.n.backup != nil {
-		s.Bucket = new(r.n.backup.Status(ctx))
-		s.BucketScrub = r.n.tender.Status(ctx)
-	}
-	if r.n.follower != nil {
-		st := r.n.follower.Status()
-		s.Follow = &st
-	}
+
 	for _, db := range r.n.databases {
 		st, err := db.Status(ctx)
 		if err != nil {
@@ -75,8 +97,9 @@ func (r *reporter) status(ctx context.Context) api.Status {
 		out.Evidence = r.n.evidence.filesOf(st.Name)
 		s.Databases = append(s.Databases, out)
 	}
-	if s.OwnSumDB, err = r.n.signing.Status(ctx); err != nil {
-		s.Ready = okOr(err)
+
+	for _, f := range r.features {
+		f.describe(ctx, &s)
 	}
 	return s
 }
@@ -128,7 +151,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	s.Unreached = r.n.members.Unreached()
 	s.Proves = r.n.provenSeq(ctx)
 	r.describeStorage(&s.MemberView)
-	s.Problems, s.Signs, s.LostHeads = r.problems(ctx), r.signingNames(ctx), r.n.ownSumDB.LostHeads()
+	s.Problems, s.Signs, s.LostHeads = r.problems(ctx), r.n.own.signingNames(ctx), r.n.own.db.LostHeads()
 	_, changes, _ := r.n.replica.Leader()
 	s.LeaderChanges = &changes
 	for _, db := range r.n.databases {
@@ -171,38 +194,10 @@ func (r *reporter) poll(ctx context.Context) {
 	}
 }
 
-// completeSeq returns the seq up to which a node stores all blobs and tiles. The leader checks it
-// before it promotes or removes a member. A node that is still pulling has a lower seq, but counts
-// as alive. Tiles that no source could deliver are skipped, or they would block all member changes.
-func (n *Node) completeSeq(id string) (int64, bool) {
-	if id == n.membership.identity.Load().Node {
-		m := n.membership.mirror.Load()
-		if m == nil {
-			return 0, false
-		}
-		return min(m.Keeper().Progress().Watermark, n.provenSeq(context.Background())), true
+func (r *reporter) garbageStatus() api.Garbage {
+	s := api.Garbage{Garbage: r.n.mirror.Garbage().Last(), Restored: r.n.store.Restored()}
+	if at, err := r.n.mirror.Garbage().Err(); err != nil {
+		s.Error, s.ErrorAt = err.Error(), at
 	}
-	s, entry, ok := n.members.LastStatus(id)
-	return s.Holds(), ok && entry.Healthy
-}
-
-// priority returns the --leader-priority of a node. ok is false if it does not answer.
-func (n *Node) priority(id string) (priority int, ok bool) {
-	if id == n.membership.identity.Load().Node {
-		return n.config.Cluster.Priority, true
-	}
-	s, entry, ok := n.members.LastStatus(id)
-	return s.Priority, ok && entry.Healthy
-}
-
-func (n *Node) provenSeq(ctx context.Context) int64 {
-	least := int64(math.MaxInt64)
-	for _, db := range n.databases {
-		st, err := db.Status(ctx)
-		if err != nil {
-			return 0
-		}
-		least = min(least, st.Follow.Next)
-	}
-	return least
+	return s
 }

@@ -1,12 +1,16 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"io"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror/artifact"
 	"modmirror/mirror/web/browse"
 	"modmirror/mirror/web/stored"
 	"modmirror/replicate/catalog"
@@ -15,14 +19,84 @@ import (
 const libraryBytes = 64 << 20 // of the cache for what pages compute from zips
 
 // storedModules returns the stored modules as the pages may see them.
-func (n *Node) storedModules() *stored.Modules {
+func storedModules(n *mirrorLayer) *stored.Modules {
+	s := &storedNode{n: n}
 	return stored.New(stored.Config{Viewer: n.mirror.Viewer(), Library: browse.NewLibrary(libraryBytes),
-		Node:       &storedNode{n: n},
-		Advisories: n.advisoriesOf, Admin: n.adminName, Audit: n.auditView})
+		Node: s, Advisories: s.advisoriesOf, Admin: s.adminName, Audit: s.auditView})
 }
 
-func (n *Node) advisoriesOf(mv module.Version) (list []stored.Advisory) {
-	feeds := n.ledger.Feeds
+// storedNode implements [stored.Node].
+type storedNode struct {
+	n       *mirrorLayer
+	removed atomic.Pointer[removedVersions]
+}
+
+// removedVersions are the removed versions in one epoch of the rules.
+type removedVersions struct {
+	epoch uint64
+	set   map[module.Version]bool
+}
+
+func (s *storedNode) Paths(ctx context.Context, prefix string, limit int) ([]string, error) {
+	return s.n.replica.Catalog.Modules(ctx, prefix, "", limit)
+}
+
+func (s *storedNode) AllVersions(ctx context.Context, path string) ([]string, error) {
+	return s.n.replica.Catalog.Versions(ctx, path)
+}
+
+func (s *storedNode) Removed(ctx context.Context) map[module.Version]bool {
+	epoch := s.n.replica.Retention.Epoch()
+	if last := s.removed.Load(); last != nil && last.epoch == epoch {
+		return last.set
+	}
+
+	set := map[module.Version]bool{}
+	removals, err := s.n.replica.Retention.Removals(ctx)
+	for _, r := range removals {
+		if _, err := s.n.replica.Catalog.SeqOf(ctx, r.Module); !artifact.IsAbsent(err) {
+			set[r.Module] = true
+		}
+	}
+
+	if err == nil && ctx.Err() == nil { // otherwise a count is wrong once; the catalog reports its own damage
+		s.removed.Store(&removedVersions{epoch, set})
+	}
+	return set
+}
+
+func (s *storedNode) StoredAt(ctx context.Context, mv module.Version) time.Time {
+	seq, err := s.n.replica.Catalog.SeqOf(ctx, mv)
+	if err != nil {
+		return time.Time{}
+	}
+
+	at, err := s.n.replica.Catalog.TimeAt(ctx, seq)
+	if err != nil || at.Before(firstCommitTime) {
+		return time.Time{}
+	}
+	return at
+}
+
+func (s *storedNode) FetchInfo(ctx context.Context, mv module.Version) error {
+	req := artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Info}
+	return s.n.mirror.Fetcher().Ensure(ctx, req, "page")
+}
+
+func (s *storedNode) Query(r *http.Request, mv module.Version) (string, error) {
+	c, err := s.n.mirror.Get(r.Context(), r, artifact.Request{Op: artifact.OpQuery, Module: mv})
+	if err != nil {
+		return "", err
+	}
+	defer c.Close()
+
+	body, err := io.ReadAll(c)
+	info, malformed := artifact.ParseInfo(body)
+	return info.Version, cmp.Or(err, malformed)
+}
+
+func (s *storedNode) advisoriesOf(mv module.Version) (list []stored.Advisory) {
+	feeds := s.n.recorder.Feeds
 	for _, a := range feeds.MatchAll(mv.Path, mv.Version) {
 		list = append(list, stored.Advisory{Advisory: *a, Fixed: feeds.FixedIn(a.ID, mv.Path, mv.Version)})
 	}
@@ -30,15 +104,15 @@ func (n *Node) advisoriesOf(mv module.Version) (list []stored.Advisory) {
 }
 
 // adminName returns the name of the sender of r, or "" if that is no admin.
-func (n *Node) adminName(r *http.Request) string {
-	if reader, err := n.access.Reader(r); err == nil && reader.Admin {
+func (s *storedNode) adminName(r *http.Request) string {
+	if reader, err := s.n.access.Reader(r); err == nil && reader.Admin {
 		return reader.Name
 	}
 	return ""
 }
 
-func (n *Node) auditView(ctx context.Context, actor, action, reason string) error {
+func (s *storedNode) auditView(ctx context.Context, actor, action, reason string) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return n.replica.Proposer.Audit(ctx, catalog.Audit{Time: time.Now(), Actor: actor, Action: action, Reason: reason})
+	return s.n.replica.Proposer.Audit(ctx, catalog.Audit{Time: time.Now(), Actor: actor, Action: action, Reason: reason})
 }

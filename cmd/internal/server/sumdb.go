@@ -21,7 +21,7 @@ import (
 	"modmirror/sumdb"
 )
 
-func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
+func (n *storeLayer) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err := n.trustDatabase(ctx, spec.Key); err != nil {
 		return err
 	}
@@ -29,18 +29,15 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err != nil {
 		return err
 	}
-	n.closers = append(n.closers, tiles.Close)
+	n.parts.add(part{close: tiles.Close})
 	tiles.Share(n.health)
-	n.mu.Lock()
 	n.tiles = append(n.tiles, tiles)
-	n.mu.Unlock()
+
 	c := sumdb.Config{
 		Key:     spec.Key,
 		Catalog: n.replica.SumDBs,
 		Tiles:   tiles,
-		Private: func(path string) bool {
-			return n.modules.IsHidden(path)
-		},
+		Private: n.modules.IsHidden,
 		MayAsk:  n.checkPublic,
 		Offline: n.config.Offline,
 		Log:     n.log,
@@ -73,7 +70,7 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 	if err != nil {
 		return err
 	}
-	n.closers = append(n.closers, db.Close)
+	n.parts.add(part{run: db.Run, close: db.Close})
 	n.databases = append(n.databases, db)
 	return nil
 }
@@ -81,13 +78,13 @@ func (n *Node) openDatabase(ctx context.Context, spec sumdb.Spec) error {
 // addSources sets the sources of a checksum database. Like the go command, a node asks the upstream
 // proxies first and then the database itself. A database with a URL is asked only there. A node
 // without upstream access asks other nodes.
-func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
+func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if n.config.Cluster.NoUpstream {
 		c.Direct = n.peers.SumDB(spec.Name)
 		return nil
 	}
-	if n.edge != nil {
-		c.Direct = n.edge.below("/sumdb/" + spec.Name)
+	if n.obeyed != nil {
+		c.Direct = n.obeyed.below("/sumdb/" + spec.Name)
 		return nil
 	}
 	url := spec.URL
@@ -101,7 +98,7 @@ func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 	if err != nil {
 		return config.Errorf("--sumdb %s: %v", spec.Name, err)
 	}
-	n.closers.add(site.Close)
+	n.parts.onClose(site.Close)
 	c.Direct = site
 	return nil
 }
@@ -109,14 +106,14 @@ func (n *Node) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 // trustDatabase commits the key of a checksum database, and waits for a leader if necessary. A
 // leader without that key in --sumdb refuses it. This node then starts without the database, and
 // retries in the background.
-func (n *Node) trustDatabase(ctx context.Context, key string) error {
+func (n *storeLayer) trustDatabase(ctx context.Context, key string) error {
 	for try := 0; ; try++ {
 		err := n.replica.SumDBs.TrustDatabase(ctx, key)
 		if errors.Is(err, artifact.ErrRefused) && errors.Is(err, artifact.ErrUnavailable) {
 			n.log.Warn("a checksum database of --sumdb is not in use yet: name it in --sumdb of every node, and restart them one after the other", "err", err)
 			n.activity.Alarm("a checksum database of --sumdb is not in use yet: %v", err)
 			n.unusedDatabases.Add(1)
-			n.closers.background(ctx, func(ctx context.Context) { n.retryTrust(ctx, key) })
+			n.parts.start(ctx, func(ctx context.Context) { n.retryTrust(ctx, key) })
 			return nil
 		}
 		if !errors.Is(err, artifact.ErrUnavailable) {
@@ -132,7 +129,7 @@ func (n *Node) trustDatabase(ctx context.Context, key string) error {
 	}
 }
 
-func (n *Node) retryTrust(ctx context.Context, key string) {
+func (n *storeLayer) retryTrust(ctx context.Context, key string) {
 	tick := time.NewTicker(5 * time.Second)
 	defer tick.Stop()
 	for {
@@ -182,7 +179,7 @@ func (e *forkEvidence) filesOf(database string) []string {
 }
 
 // prove returns the proof of a stored version for a client that may read it.
-func (n *Node) prove(ctx context.Context, m module.Version) (any, error) {
+func (n *clusterLayer) prove(ctx context.Context, m module.Version) (any, error) {
 	if man, err := n.replica.Catalog.Manifest(ctx, m); err == nil && resolve.IsUnlisted(n.modules, man) {
 		return nil, fmt.Errorf("%s is not stored: %w", m, fs.ErrNotExist) // the same text as for a version that is not stored
 	}

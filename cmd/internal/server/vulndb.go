@@ -12,7 +12,7 @@ import (
 // serveVulnDB answers /vulndb. govulncheck and gopls can send a token only in the URL, which they
 // print. So the Go project's advisories about public modules need no login, also with
 // --require-login. An advisory about a private module always needs the right to that module.
-func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
+func (n *mirrorLayer) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 	guard := n.mirror.Guard()
 	needsLogin := n.config.Access.RequireLogin || n.edge != nil && n.edge.rights.requireLogin()
 
@@ -33,6 +33,6 @@ func (n *Node) serveVulnDB(w http.ResponseWriter, r *http.Request) error {
 	}
 
 	name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/vulndb"), "/")
-	n.ledger.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: needsLogin && noLogin != nil, Hides: hides})
+	n.recorder.Feeds.ServeVulnDB(w, r, name, advisory.Rights{OnlyGo: needsLogin && noLogin != nil, Hides: hides})
 	return nil
 }

@@ -70,12 +70,12 @@ func (s *state) adopt(claims []Claim) (further bool) {
 
 // saveClaims saves the progress of the following node, at most once per saveClaimEvery.
 func (f *Follower) saveClaims() {
-	if f.config.Heard == nil || time.Since(f.saved) < saveClaimEvery {
+	if time.Since(f.saved) < saveClaimEvery {
 		return
 	}
 	f.saved = time.Now()
-	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster())
-	if err == nil && s.adopt(f.config.Heard()) {
+	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
+	if err == nil && s.adopt(f.config.Cluster.Claims()) {
 		err = s.save(f.root)
 	}
 	if err != nil {

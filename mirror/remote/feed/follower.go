@@ -26,22 +26,29 @@ type Target interface {
 	Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error
 }
 
+// Cluster is the cluster of the [Target].
+type Cluster interface {
+	// ID returns the cluster's id. While it is "", nothing is followed.
+	ID() string
+	// ShouldFollow reports whether this node should follow for its cluster.
+	ShouldFollow() bool
+	// Claims returns the latest claims of the peers.
+	Claims() []Claim
+	// PolicyVersion returns the version of the cluster's policy, or 0 if it has none.
+	PolicyVersion(context.Context) int64
+}
+
 // Config configures a [Follower]. Source, Target, Dir and Cluster are required.
 type Config struct {
 	Source   Source
 	Target   Target
-	Dir      string         // the data directory, for feed.json
-	Cluster  func() string  // the target's cluster id; while it is "", nothing is followed
-	Lead     func() bool    // whether this node should follow for its cluster; nil: always
-	Heard    func() []Claim // the latest claims of the peers; nil: none
-	Parallel int            // concurrent entries; 0: 16
-	Zips     int            // concurrent zips among them; 0: Parallel
-	Private  bool           // also copy the private modules that Source lets this mirror read
-	Once     bool           // Run returns when every entry is copied or has failed
-	RetryFor time.Duration  // with Once, how long an entry is tried while its fault may pass
-
-	// Policy returns the version of the target's policy. It is nil if the target has no policy.
-	Policy func(context.Context) int64
+	Cluster  Cluster
+	Dir      string        // the data directory, for feed.json
+	Parallel int           // concurrent entries; 0: 16
+	Zips     int           // concurrent zips among them; 0: Parallel
+	Private  bool          // also copy the private modules that Source lets this mirror read
+	Once     bool          // Run returns when every entry is copied or has failed
+	RetryFor time.Duration // with Once, how long an entry is tried while its fault may pass
 
 	Log     *slog.Logger          // nil discards
 	Metrics prometheus.Registerer // nil: none
@@ -107,12 +114,6 @@ func New(c Config) (*Follower, error) {
 	if c.Zips <= 0 || c.Zips > c.Parallel {
 		c.Zips = c.Parallel
 	}
-	if c.Lead == nil {
-		c.Lead = func() bool { return true }
-	}
-	if c.Policy == nil {
-		c.Policy = func(context.Context) int64 { return 0 }
-	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -132,9 +133,9 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 	}
 	defer f.root.Close()
 	for ctx.Err() == nil {
-		if !f.config.Lead() || f.config.Cluster() == "" {
+		if !f.config.Cluster.ShouldFollow() || f.config.Cluster.ID() == "" {
 			f.update(func(s *Status) { s.State = StateWaiting })
-			if f.config.Cluster() != "" {
+			if f.config.Cluster.ID() != "" {
 				f.saveClaims()
 			}
 			artifact.Sleep(ctx, leadEvery)
@@ -149,12 +150,12 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 
 // lead follows until this node loses the lead. With Once, done reports the end of the feed.
 func (f *Follower) lead(ctx context.Context) (done bool, err error) {
-	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster())
+	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
 	if err != nil {
 		f.log.Warn("the saved cursor is unusable; the feed is read from the beginning", "file", StateName, "err", err)
 	}
-	heard := f.config.Heard != nil && s.adopt(f.config.Heard())
-	policy := f.config.Policy(ctx)
+	heard := s.adopt(f.config.Cluster.Claims())
+	policy := f.config.Cluster.PolicyVersion(ctx)
 	f.mu.Lock()
 	f.state, f.dirty, f.leading = s, heard, true
 	f.recheck = recheckState{urgent: s.Feed != "" && !s.Since.IsZero(), targetPolicy: policy, ended: time.Now()}
@@ -164,7 +165,7 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	background.Go(func() {
-		for f.config.Lead() && artifact.Sleep(ctx, leadEvery) {
+		for f.config.Cluster.ShouldFollow() && artifact.Sleep(ctx, leadEvery) {
 		}
 		cancel()
 	})

@@ -192,7 +192,7 @@ func (p *place) set(f func()) {
 
 func (p *place) follower(change func(*Config)) *Follower {
 	p.tb.Helper()
-	c := Config{Source: p, Target: p, Dir: p.dir, Cluster: func() string { return "D1" }, Parallel: 3}
+	c := Config{Source: p, Target: p, Dir: p.dir, Cluster: &fakeCluster{}, Parallel: 3}
 	if change != nil {
 		change(&c)
 	}
@@ -483,7 +483,7 @@ func TestLeaderFollows(t *testing.T) {
 		}
 		leads := false
 		f := p.follower(func(c *Config) {
-			c.Lead = func() bool { p.mu.Lock(); defer p.mu.Unlock(); return leads }
+			c.Cluster.(*fakeCluster).leads = func() bool { p.mu.Lock(); defer p.mu.Unlock(); return leads }
 		})
 		stop := p.run(f)
 		time.Sleep(time.Minute)
@@ -534,8 +534,8 @@ func TestGoesOnFromAClaim(t *testing.T) {
 		stranger.Feed, stranger.Cluster = claim.Feed, "D9"
 		heard := []Claim{stranger, *claim, wrong}
 		config := func(c *Config) {
-			c.Lead = func() bool { other.mu.Lock(); defer other.mu.Unlock(); return leads }
-			c.Heard = func() []Claim { return heard }
+			c.Cluster.(*fakeCluster).leads = func() bool { other.mu.Lock(); defer other.mu.Unlock(); return leads }
+			c.Cluster.(*fakeCluster).claims = func() []Claim { return heard }
 		}
 		stop = other.run(other.follower(config))
 		time.Sleep(time.Minute)
@@ -778,4 +778,28 @@ func TestParallel(t *testing.T) {
 			t.Errorf("%d zips at a time, want 2", p.most)
 		}
 	})
+}
+
+// fakeCluster is the target's cluster. The zero value is a single node without a policy.
+type fakeCluster struct {
+	leads  func() bool
+	policy func() int64
+	claims func() []Claim
+}
+
+func (c *fakeCluster) ID() string         { return "D1" }
+func (c *fakeCluster) ShouldFollow() bool { return c.leads == nil || c.leads() }
+
+func (c *fakeCluster) Claims() []Claim {
+	if c.claims == nil {
+		return nil
+	}
+	return c.claims()
+}
+
+func (c *fakeCluster) PolicyVersion(context.Context) int64 {
+	if c.policy == nil {
+		return 0
+	}
+	return c.policy()
 }

@@ -54,7 +54,7 @@ func (f *Follower) sawPolicy(p page) {
 // runRechecks rechecks the feed whenever that is due, until ctx ends.
 func (f *Follower) runRechecks(ctx context.Context) {
 	for artifact.Sleep(ctx, time.Second) {
-		if f.beginRecheck(f.config.Policy(ctx)) {
+		if f.beginRecheck(f.config.Cluster.PolicyVersion(ctx)) {
 			f.reread(ctx)
 		}
 	}

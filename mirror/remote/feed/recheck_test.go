@@ -89,7 +89,7 @@ func TestRecheckAfterNewPolicy(t *testing.T) {
 				s.broken[refusedZip] = artifact.ErrPolicy
 			}
 			f := s.newFollower(func(c *Config) {
-				c.Policy = func(context.Context) int64 { s.mu.Lock(); defer s.mu.Unlock(); return own }
+				c.Cluster.(*fakeCluster).policy = func() int64 { s.mu.Lock(); defer s.mu.Unlock(); return own }
 			})
 			f.status.Entries = 100_000
 			defer s.run(f)()

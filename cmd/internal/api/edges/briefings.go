@@ -12,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/guard"
 	"modmirror/mirror/remote/edge"
 )
@@ -88,7 +89,7 @@ func (s *Server) briefing(r request, path string, deadline time.Time) (b edge.Br
 		return c.Briefing, nil
 	}
 
-	below, err := s.config.Catalog.ListedBelow(ctx, path)
+	below, err := s.config.Replica.Catalog.ListedBelow(ctx, path)
 	if err != nil {
 		return b, err
 	}
@@ -118,7 +119,7 @@ func (s *Server) noteChanges(ctx context.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	end, _ := s.config.Catalog.Root()
+	end, _ := s.config.Replica.Catalog.Root()
 	entries := s.config.Private.Epoch()
 	if !t.started || entries != t.entries || end-t.next > maxJournal {
 		journal.start()
@@ -128,7 +129,7 @@ func (s *Server) noteChanges(ctx context.Context) {
 		return
 	}
 
-	for c, err := range s.config.Catalog.Changes(context.WithoutCancel(ctx), t.next) {
+	for c, err := range s.config.Replica.Catalog.Changes(context.WithoutCancel(ctx), t.next) {
 		if err != nil {
 			t.started = false
 			return
@@ -144,6 +145,10 @@ func (s *Server) addChanges(r request, since time.Time, news *edge.News) {
 	news.AllChanged = !ok
 	news.Changed = slices.DeleteFunc(paths, func(path string) bool {
 		audience, err := s.config.Mirror.Guard().MayRead(r.Request, path)
-		return err != nil || audience == guard.Public && s.config.IsPrivate(path)
+		if err != nil {
+			return true
+		}
+		// A stored module stays private when no entry matches it any more.
+		return audience == guard.Public && resolve.IsPrivate(s.config.Private, s.config.Replica.Catalog, path)
 	})
 }

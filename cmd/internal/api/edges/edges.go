@@ -34,37 +34,46 @@ import (
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate"
-	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
 	"modmirror/replicate/sites"
+	"modmirror/replicate/tokens"
 )
 
 // Config configures a Server.
 type Config struct {
-	Centre  *sites.Centre
-	Mirror  *mirror.Mirror
+	Centre   *sites.Centre
+	Mirror   *mirror.Mirror
+	Private  *private.List
+	Journal  *Journal // the caller notes the changes of listings
+	Recorder Recorder
+	Log      *slog.Logger
+
 	Access  *auth.Access
-	Catalog replicate.Reader
-	Cluster func() string  // returns the id of the cluster
-	Ledger  *ledger.Ledger // nil: switched off
-	Private *private.List
-	Journal *Journal // the caller notes the changes of listings
-	Log     *slog.Logger
+	People  *tokens.Tokens
+	Issuers Issuers
 
-	// Current returns a token with the rights that the sign-in rules still give it.
-	Current func(catalog.Token) (catalog.Token, error)
-	// IsPrivate also reports the private modules that no entry matches any more.
-	IsPrivate func(modulePath string) bool
-	// Issuers returns the issuers whose JWTs this node accepts.
-	Issuers func() []oidc.Delegation
-	// Announce sends a refusal to --refusals-to.
-	Announce func(ledger.Refusal)
+	Replica   *replicate.Node
+	Freshness *cluster.Freshness
+	Members   *cluster.Members
+	Link      *peer.Link
 
-	// CatchUp waits until this node has a token that another one may just have issued.
-	CatchUp func(ctx context.Context, prefix string) error
 	// Requested notes that a client has used a stored zip.
 	Requested func(module.Version)
-	// Peers returns the answers of the other nodes to [Server.Sightings], as far as they come.
-	Peers func(ctx context.Context) [][]byte
+}
+
+// Recorder takes the reports of edges about their clients.
+type Recorder interface {
+	// Own returns the ledger of this node, or nil if it is switched off.
+	Own() *ledger.Ledger
+	// Announce sends a refusal to --refusals-to.
+	Announce(ledger.Refusal)
+}
+
+// Issuers has the OIDC issuers of this node, which a reload can replace.
+type Issuers interface {
+	// Delegations returns the issuers whose JWTs this node accepts.
+	Delegations() []oidc.Delegation
 }
 
 // Server answers the requests of edges, and knows their state.

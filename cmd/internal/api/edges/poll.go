@@ -67,7 +67,7 @@ type rulesState struct {
 
 func (s *Server) rulesNow(ctx context.Context) rulesState {
 	all, _ := s.config.Centre.Rules(ctx, []string{private.All}) // the polls report an error
-	return rulesState{s.config.Catalog.TokenChanges(), all.Digest}
+	return rulesState{s.config.Replica.Catalog.TokenChanges(), all.Digest}
 }
 
 func (m *marks) wakeAll() {
@@ -83,12 +83,12 @@ func (s *Server) mark(ctx context.Context, maxAge time.Duration) (edge.Mark, <-c
 	m := &s.marks
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if changes := s.config.Catalog.TokenChanges(); changes != m.changes || time.Since(m.read) >= maxAge {
-		audit, err := s.config.Catalog.Audits(ctx)
+	if changes := s.config.Replica.Catalog.TokenChanges(); changes != m.changes || time.Since(m.read) >= maxAge {
+		audit, err := s.config.Replica.Catalog.Audits(ctx)
 		if err != nil {
 			return edge.Mark{}, nil, err
 		}
-		m.last, m.read, m.changes = edge.Mark{Cluster: s.config.Cluster()}, time.Now(), changes
+		m.last, m.read, m.changes = edge.Mark{Cluster: s.config.Replica.Cluster()}, time.Now(), changes
 		if len(audit) > 0 {
 			m.last.Audit = audit[len(audit)-1].Number
 		}
@@ -147,7 +147,8 @@ func (s *Server) poll(r request) (any, error) {
 	if q.Report.Protocol >= 2 {
 		news.Stamp = fmt.Sprintf("%.4x", s.rulesNow(ctx).rules)
 		s.addChanges(r, since, &news)
-		if issuers := issuersFor(s.config.Issuers(), r.edge.Read, current.Rules.RequireLogin); issuers.Digest != q.Issuers {
+		issuers := issuersFor(s.config.Issuers.Delegations(), r.edge.Read, current.Rules.RequireLogin)
+		if issuers.Digest != q.Issuers {
 			news.Issuers = &issuers
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"modmirror/mirror/auth"
 	"modmirror/mirror/remote/edge"
 	"modmirror/replicate/catalog"
+	"modmirror/replicate/cluster"
 	"modmirror/replicate/tokens"
 )
 
@@ -68,7 +69,7 @@ func (s *Server) jwtReader(ctx context.Context, jwt string) (edge.Reader, error)
 func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bool) (edge.Reader, error) {
 	t, err := s.findToken(ctx, c)
 	if errors.Is(err, fs.ErrNotExist) && mayBeNew {
-		if err = s.config.CatchUp(ctx, c.Prefix); err == nil {
+		if err = s.catchUp(ctx, c.Prefix); err == nil {
 			t, err = s.findToken(ctx, c)
 		}
 	}
@@ -83,7 +84,7 @@ func (s *Server) tokenReader(ctx context.Context, c edge.Credential, mayBeNew bo
 		return edge.Reader{Invalid: "this token is for an edge, which needs the centre itself"}, nil
 	}
 
-	switch t, err = s.config.Current(t); {
+	switch t, err = s.config.People.Current(t); {
 	case errors.Is(err, artifact.ErrUnavailable):
 		return edge.Reader{}, err
 	case err != nil:
@@ -107,10 +108,19 @@ func (s *Server) findToken(ctx context.Context, c edge.Credential) (catalog.Toke
 	copy(want.Hash[:], hash)
 	_, id, _ := strings.Cut(strings.TrimSuffix(c.Prefix, "_"), "_")
 	for _, id := range []string{id, catalog.HashID(want.Hash)} {
-		t, err := s.config.Catalog.TokenByID(ctx, id)
+		t, err := s.config.Replica.Catalog.TokenByID(ctx, id)
 		if err == nil && subtle.ConstantTimeCompare(hash, t.Hash[:]) == 1 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return t, err
 		}
 	}
 	return catalog.Token{}, fs.ErrNotExist
+}
+
+// catchUp waits until this node has a token that another one may just have issued.
+func (s *Server) catchUp(ctx context.Context, prefix string) error {
+	if !catalog.IsOwnedSecret(prefix) {
+		return s.config.Freshness.Check(ctx, cluster.NewTokens)
+	}
+	_, err := s.config.People.CatchUp(ctx, prefix)
+	return err
 }

@@ -3,12 +3,14 @@ package edges
 import (
 	"context"
 	"encoding/json"
+	"net/http"
 	"sync"
 	"time"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/remote/edge"
+	"modmirror/replicate/peer"
 )
 
 const (
@@ -119,7 +121,7 @@ func (s *Server) gather(ctx context.Context) {
 	asked := time.Now() // ages count from here, so a sighting never looks newer than it is
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), gatherTime)
 	defer cancel()
-	for _, answer := range s.config.Peers(ctx) {
+	for _, answer := range s.askPeers(ctx) {
 		var all []sighting
 		_ = json.Unmarshal(answer, &all) // the edges of that node then look silent
 		for _, seen := range all {
@@ -129,4 +131,26 @@ func (s *Server) gather(ctx context.Context) {
 		}
 	}
 	r.gathered = time.Now()
+}
+
+const maxSightings = 16 << 20 // bytes
+
+// askPeers returns the answers of the other nodes to [Server.Sightings], as far as they come.
+// It skips the nodes that are known to be down.
+func (s *Server) askPeers(ctx context.Context) [][]byte {
+	others := s.config.Members.Others()
+	answers := make([][]byte, len(others))
+
+	var g sync.WaitGroup
+	for i, other := range others {
+		if _, seen, ok := s.config.Members.LastStatus(other.ID); ok && !seen.Healthy {
+			continue
+		}
+		g.Go(func() {
+			q := peer.Request{Node: other.ID, Addr: other.Address, Method: http.MethodGet, Path: "/v1/edges"}
+			answers[i], _ = s.config.Link.Call(ctx, q, nil, maxSightings) // its edges move to other nodes
+		})
+	}
+	g.Wait()
+	return answers
 }

@@ -39,7 +39,7 @@ func (s *Server) sums(r request) (any, error) {
 	}
 	a := edge.Sums{Module: mv, Zip: man.ZipSum, Mod: man.ModSum}
 	if !man.Info.IsZero() {
-		a.Info, err = s.config.Catalog.Inline(ctx, man.Info.Digest)
+		a.Info, err = s.config.Replica.Catalog.Inline(ctx, man.Info.Digest)
 	}
 	return a, artifact.NotAbsent(err)
 }
@@ -68,7 +68,7 @@ func (s *Server) receive(r request) (any, error) {
 
 	for _, refusal := range q.Refusals {
 		refusal.Edge, refusal.Time = r.name(), earlier(refusal.Time.Add(skew), now).UTC()
-		s.config.Announce(refusal)
+		s.config.Recorder.Announce(refusal)
 	}
 
 	var rows []ledger.Row
@@ -88,15 +88,17 @@ func (s *Server) receive(r request) (any, error) {
 		rows = append(rows, row)
 		if row.Refused == "" && now.Sub(row.Last) < maxUseAge {
 			// Invented versions must not fill the bounded list of requests.
-			if man, err := s.config.Catalog.Manifest(r.Context(), mv); err == nil && !man.Zip.IsZero() {
+			if man, err := s.config.Replica.Catalog.Manifest(r.Context(), mv); err == nil && !man.Zip.IsZero() {
 				s.config.Requested(mv)
 			}
 		}
 	}
-	if s.config.Ledger == nil {
+
+	own := s.config.Recorder.Own()
+	if own == nil {
 		return struct{}{}, nil
 	}
-	return struct{}{}, s.config.Ledger.Receive(r.Context(), r.name(), q.Instance, rows)
+	return struct{}{}, own.Receive(r.Context(), r.name(), q.Instance, rows)
 }
 
 func earlier(a, b time.Time) time.Time {

@@ -8,7 +8,6 @@ package console
 
 import (
 	"cmp"
-	"context"
 	"embed"
 	"fmt"
 	"html/template"
@@ -18,12 +17,14 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/mod/module"
-
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
 )
 
 //go:embed assets
@@ -37,18 +38,16 @@ var templates = layout.NewTemplates(files, template.FuncMap{
 
 // Config configures a [Console]. All fields are required.
 type Config struct {
-	Site   *layout.Site
-	Stored *stored.Modules
+	Site      *layout.Site
+	Stored    *stored.Modules
+	Guard     *guard.Guard
+	Access    *auth.Access
+	Replica   *replicate.Node
+	Freshness *cluster.Freshness
 
 	// Call calls a route of the operator API, such as "GET /v1/tokens?kind=all", for the sender of r.
 	// It must check the route's right. Body and answer are as for package encoding/json.
 	Call func(r *http.Request, route string, body, answer any) error
-	// Refusals is [modmirror/mirror/guard.Guard.Refusals].
-	Refusals func(ctx context.Context, mv module.Version, lookUp bool) ([]*artifact.RefusedError, error)
-	// Name returns the name of the sender of r in the audit, or "".
-	Name func(r *http.Request) string
-	// Trouble returns an error if the node has outdated rules or no quorum.
-	Trouble func() error
 }
 
 // Console serves the pages. It has no state.
@@ -139,7 +138,7 @@ func (c *Console) serveAdmin(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (v *visit) render(w http.ResponseWriter) error {
-	if err := v.config.Trouble(); err != nil {
+	if err := cmp.Or(v.config.Freshness.Err(), v.config.Replica.Leaderless()); err != nil {
 		v.say(layout.Warn, "This node may show outdated data, and cannot make changes now: %s", layout.ErrorOf(err).Text)
 	}
 	return templates.Render(w, v.r, v.status, v.template, v)
@@ -223,4 +222,12 @@ func (v *visit) query(names ...string) string {
 		q.Set(name, v.field(name))
 	}
 	return "?" + q.Encode()
+}
+
+// actor returns the name of the visitor in the audit, or "".
+func (v *visit) actor() string {
+	if reader, err := v.config.Access.Reader(v.r); err == nil {
+		return reader.Name
+	}
+	return ""
 }

@@ -1,9 +1,11 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -73,7 +75,7 @@ func (c *Console) serveRefused(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (d *refusal) fill(v *visit, lookUp bool) (err error) {
-	d.Rules, err = v.config.Refusals(v.r.Context(), d.Module, lookUp)
+	d.Rules, err = v.refusals(d.Module, lookUp)
 	switch {
 	case errors.Is(err, guard.ErrUndated):
 		d.Undated = true
@@ -86,7 +88,7 @@ func (d *refusal) fill(v *visit, lookUp bool) (err error) {
 		d.Requests = v.waivers(func(w api.Waiver) bool {
 			return w.Module == d.Module.Path && w.Version == d.Module.Version
 		})
-		owner := v.config.Name(v.r)
+		owner := v.actor()
 		d.Waiting = slices.ContainsFunc(d.Requests, func(w api.Waiver) bool {
 			return w.State == api.WaiverOpen && w.Owner == owner
 		})
@@ -112,7 +114,7 @@ func (d *refusal) findAllowed(v *visit) error {
 		if len(d.Allowed) == maxAllowed {
 			break
 		}
-		rules, err := v.config.Refusals(v.r.Context(), module.Version{Path: path, Version: version}, false)
+		rules, err := v.refusals(module.Version{Path: path, Version: version}, false)
 		switch {
 		case version == d.Module.Version:
 		case err == nil && len(rules) == 0:
@@ -125,4 +127,11 @@ func (d *refusal) findAllowed(v *visit) error {
 		d.Newest = resolve.Newest(path, d.Allowed).Version
 	}
 	return nil
+}
+
+// refusals is [modmirror/mirror/guard.Guard.Refusals] with a time limit.
+func (v *visit) refusals(mv module.Version, lookUp bool) ([]*artifact.RefusedError, error) {
+	ctx, cancel := context.WithTimeout(v.r.Context(), 30*time.Second)
+	defer cancel()
+	return v.config.Guard.Refusals(ctx, mv, lookUp)
 }

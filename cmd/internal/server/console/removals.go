@@ -29,7 +29,7 @@ func changeRemoval(v *visit) error {
 			"Clients get this version again, if its source still has it.", "Undo the removal"}, "no longer removed"
 	}
 	valid := q
-	valid.By, valid.Time = v.config.Name(v.r), v.Now
+	valid.By, valid.Time = v.actor(), v.Now
 	if err := valid.Check(); err != nil { // before the question
 		return layout.BadRequest("%v", err)
 	}

@@ -21,6 +21,7 @@ import (
 	"runtime/pprof"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,6 +31,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/replicate/cluster"
 )
 
 // The parts, by their names in the archive.
@@ -49,10 +51,11 @@ const MaxSeconds = 300
 
 // Node answers the requests for parts.
 type Node struct {
-	Status, Cluster func(context.Context) any
-	Metrics         prometheus.Gatherer
-	Settings        func() config.Node
-	Private         *private.List
+	Status   func(context.Context) api.Status
+	Cluster  *cluster.Observer
+	Metrics  prometheus.Gatherer
+	Settings *atomic.Pointer[config.Node] // a reload replaces them
+	Private  *private.List
 
 	Starting bool // the node is still opening its parts, so it has no status, cluster or metrics
 }
@@ -80,9 +83,9 @@ func (n Node) Answer(r api.Request) (any, error) {
 	case status:
 		return hide.json(n.Status(r.Context()))
 	case members:
-		return hide.json(n.Cluster(r.Context()))
+		return hide.json(n.Cluster.View(r.Context()))
 	case settings:
-		return hide.json(settingsOf(n.Settings()))
+		return hide.json(settingsOf(*n.Settings.Load()))
 	case metrics:
 		return []byte(hide.text(metricsText(r.Context(), n.Metrics))), nil
 	default:

@@ -1,0 +1,143 @@
+package api
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/guard/advisory"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/replicate/peer"
+)
+
+// RecorderConfig configures a [Recorder].
+type RecorderConfig struct {
+	config.Ledger
+	DataDir    string
+	Node       string // name of this node
+	NoUpstream bool
+	Offline    bool              // also record the requests that the node cannot answer
+	Transport  http.RoundTripper // for feeds and webhooks; nil: the default
+	Link       Link
+	Members    Members
+	Access     *auth.Access
+	Proxies    fairshare.Proxies
+	Log        *slog.Logger
+
+	Private    func(modulePath string) bool
+	CheckSpace func(need int64) error // an error forbids writing to the disk
+	Alarm      func(format string, args ...any)
+	ToCentre   func(ledger.Refusal) // gets each refusal, and must not block; may be nil
+}
+
+// Members lists the other nodes of the cluster.
+type Members interface {
+	Others() []peer.Member
+}
+
+// Link is the internal port.
+type Link interface {
+	Do(context.Context, peer.Request) (*http.Response, error)
+}
+
+// Recorder records which client got which version from this node, and keeps the advisory feeds.
+// Each node has its own rows, outside the Raft log. [Ledger] answers queries about those of all nodes.
+type Recorder struct {
+	Feeds *advisory.Feeds
+
+	config    RecorderConfig
+	ledger    *ledger.Ledger // nil: switched off
+	wanted    *ledger.Ledger // nil: switched off, or not offline
+	notifiers []*ledger.Notifier
+	clients   *clientNames
+	queries   chan struct{} // semaphore for running queries
+	stop      context.CancelFunc
+	workers   sync.WaitGroup
+}
+
+// OpenRecorder opens the ledger and the advisory feeds, and starts their background work.
+func OpenRecorder(c RecorderConfig) (*Recorder, error) {
+	s := &Recorder{config: c, clients: newClients(c.Access, c.Proxies), queries: make(chan struct{}, 2)}
+	for _, target := range c.RefusalsTo {
+		n, err := ledger.NewNotifier(target)
+		if err != nil {
+			return nil, err
+		}
+		s.notifiers = append(s.notifiers, n)
+	}
+	if c.Keep > 0 {
+		s.ledger = ledger.Open(ledger.Config{Dir: filepath.Join(c.DataDir, "ledger"), Keep: time.Duration(c.Keep), Size: int64(c.Size), CheckSpace: c.CheckSpace, Log: c.Log})
+	}
+	s.wanted = openWanted(c)
+	s.Feeds = advisory.Open(advisory.Config{Dir: filepath.Join(c.DataDir, "advisories"), VulnDB: c.VulnDB, NoUpstream: c.NoUpstream,
+		Transport: c.Transport, CheckSpace: c.CheckSpace, Alarm: c.Alarm, Log: c.Log, Peers: s.feedCopies})
+
+	ctx, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	s.workers.Go(func() { s.Feeds.Run(ctx) })
+	s.workers.Go(func() { s.clients.run(ctx) })
+	for _, n := range s.notifiers {
+		s.workers.Go(func() { n.Run(ctx, c.Transport, c.Log) })
+	}
+	return s, nil
+}
+
+// Close stops the background work and saves the ledger.
+func (s *Recorder) Close() {
+	s.stop()
+	s.workers.Wait()
+	if s.ledger != nil {
+		s.ledger.Close()
+	}
+	if s.wanted != nil {
+		s.wanted.Close()
+	}
+}
+
+// Failing reports whether the ledger file cannot be read or written.
+func (s *Recorder) Failing() bool { return s.ledger != nil && s.ledger.Stats().Failing }
+
+// Own returns the ledger of this node, or nil if it is switched off.
+func (s *Recorder) Own() *ledger.Ledger { return s.ledger }
+
+// Describe implements [prometheus.Collector].
+func (s *Recorder) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(s, to) }
+
+// Collect implements [prometheus.Collector]. /metrics is public, so no label names a feed.
+func (s *Recorder) Collect(to chan<- prometheus.Metric) {
+	var st ledger.Stats
+	var unsaved, unsent, advisories, failing int64
+	if s.ledger != nil {
+		st = s.ledger.Stats()
+	}
+	if st.Failing {
+		unsaved = 1
+	}
+	for _, n := range s.notifiers {
+		unsent += n.Unsent()
+	}
+	for _, f := range s.Feeds.Status() {
+		advisories += int64(f.Advisories)
+		if f.Error != "" {
+			failing++
+		}
+	}
+	send := func(kind prometheus.ValueType, name, help string, value int64) {
+		to <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, nil), kind, float64(value))
+	}
+	send(prometheus.GaugeValue, "modmirror_ledger_rows", "Rows in the ledger of this node.", st.Rows)
+	send(prometheus.GaugeValue, "modmirror_ledger_bytes", "Estimated memory of the ledger, at most --ledger-size.", st.Bytes)
+	send(prometheus.GaugeValue, "modmirror_ledger_failing", "1 while the ledger file cannot be read or written.", unsaved)
+	send(prometheus.CounterValue, "modmirror_ledger_dropped_total", "Rows dropped because the ledger was full.", st.Dropped)
+	send(prometheus.CounterValue, "modmirror_ledger_unsent_total", "Refusals that did not reach a receiver of --refusals-to.", unsent)
+	send(prometheus.GaugeValue, "modmirror_advisory_entries", "Advisories in the feeds that are in force.", advisories)
+	send(prometheus.GaugeValue, "modmirror_advisory_failing_feeds", "Advisory feeds whose last refresh failed.", failing)
+}

@@ -1,0 +1,97 @@
+package server
+
+import (
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/cmd/internal/config"
+	"modmirror/cmd/internal/server/listener"
+	"modmirror/mirror"
+	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/remote/edge"
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/web"
+	"modmirror/replicate"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/peer"
+)
+
+// baseLayer has the parts of a node that need neither the data directory nor another host.
+type baseLayer struct {
+	config  config.Node                 // as at the start
+	running atomic.Pointer[config.Node] // as after the last reload
+	modules *private.List               // the private entries
+	env     environment
+	started time.Time
+
+	parts parts
+	later later
+
+	log      *slog.Logger
+	logs     *logHealth
+	metrics  *prometheus.Registry
+	activity web.Activity // recent events and alarms, for the pages
+	port     clientPort
+
+	members   cluster.Members // this node's view of the other nodes
+	agreement *agreement      // compares the settings of the nodes
+
+	disk      *disk.Space
+	health    *disk.Health // faults and hangs, shared by all parts that write
+	diskWatch diskWatch
+}
+
+// later has the parts that an earlier part calls, because each needs the other. A field is nil until
+// its part is open. Only the internal port and Raft work before that, so only they must expect nil.
+type later struct {
+	identity   atomic.Pointer[replicate.Identity] // set before the internal port opens
+	replica    atomic.Pointer[replicate.Node]
+	store      atomic.Pointer[storeLayer]
+	centreLink atomic.Pointer[edge.Client] // stays nil unless the node is an edge
+	mirror     atomic.Pointer[mirror.Mirror]
+	reporter   atomic.Pointer[reporter]
+}
+
+// clientPort answers clients. While the node opens, it tells them what the node waits for.
+type clientPort struct {
+	listener.Port
+
+	// Serve sets these before the node opens.
+	addr        net.Addr              // nil: the node has no listener
+	certificate *listener.Certificate // nil: plain HTTP
+}
+
+// environment lets the simulation replace a node's surroundings. A nil field means the real one.
+type environment struct {
+	network  peer.Network
+	upstream http.RoundTripper // to upstreams and checksum databases
+	bucket   func(address string) bucket.Store
+	disk     func(root *os.Root) disk.Disk
+	catalog  func(*replicate.Config) // edits the configuration before use
+	mirror   func(*mirror.Config)    // edits the configuration before use
+}
+
+func newBaseLayer(c config.Node, log *slog.Logger) *baseLayer {
+	modules, metrics := c.Private.Modules(), newRegistry(c.Build)
+	log = slog.New(modules.Handler(log.Handler()))
+
+	n := &baseLayer{
+		config: c, modules: modules, started: time.Now(),
+		log: log, logs: newLogHealth(c, metrics), metrics: metrics,
+		members: cluster.Members{Zone: c.Cluster.Zone}, agreement: newAgreement(c),
+		disk: disk.NewSpace(c.DataDir, c.LowDisk.Of, log), health: disk.NewHealth(),
+	}
+	n.running.Store(&n.config)
+
+	n.diskWatch = diskWatch{c.DataDir, n.health, log, &n.activity}
+	n.health.OnFailure(n.diskWatch.onFault)
+	n.parts.onRun(n.disk.Run, n.diskWatch.watchHangs, n.diskWatch.watchDataFiles)
+	return n
+}

@@ -1,0 +1,67 @@
+package server
+
+import (
+	"sync"
+
+	"modmirror/mirror/store/bucket"
+	"modmirror/mirror/store/bucket/s3"
+)
+
+// bucketAddress returns --bucket in the form in which nodes compare it.
+func bucketAddress(url string) string {
+	if address, err := s3.ParseAddress(url); err == nil {
+		return address.String()
+	}
+	return url
+}
+
+// buckets opens the bucket of --bucket, and those that the cluster used before. It makes no request,
+// so that a node starts while the bucket is down.
+type buckets struct {
+	n      *baseLayer
+	others sync.Map // address → bucket.Store
+}
+
+// openCurrent returns the bucket of --bucket, or nil if the node has none.
+func (b *buckets) openCurrent() (bucket.Store, error) {
+	c := &b.n.config.Bucket
+	if c.URL == "" {
+		return nil, nil
+	}
+	store, err := b.open(c.URL)
+	if err != nil {
+		return nil, err
+	}
+
+	if client, ok := store.(*s3.Store); ok {
+		b.n.metrics.MustRegister(client)
+		if warning := client.Warning(); warning != "" {
+			b.n.log.Warn(warning)
+		}
+	}
+
+	if c.ReadOnly {
+		return bucket.ReadOnly{Store: store}, nil
+	}
+	return store, nil
+}
+
+// openOther returns the objects below an address that the cluster used before.
+func (b *buckets) openOther(address string) (bucket.Store, error) {
+	if store, ok := b.others.Load(address); ok {
+		return store.(bucket.Store), nil
+	}
+
+	store, err := b.open(address)
+	if err == nil {
+		b.others.Store(address, store)
+	}
+	return store, err
+}
+
+func (b *buckets) open(address string) (bucket.Store, error) {
+	if b.n.env.bucket != nil {
+		return b.n.env.bucket(address), nil
+	}
+	return b.n.config.Bucket.S3.Open(b.n.config.Build, address)
+}

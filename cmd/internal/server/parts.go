@@ -1,0 +1,84 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"modmirror/cmd/internal/api"
+)
+
+// part has the background work and the end of one part of a node. Either may be nil.
+type part struct {
+	run   func(context.Context) error // returns when its context ends; an error stops the node
+	close func() error
+}
+
+// feature is a part that the operator switches on: a bucket, an own checksum database, a centre to
+// obey, or a mirror to follow.
+type feature interface {
+	// run does the background work until ctx ends. An error stops the node.
+	run(ctx context.Context) error
+	// describe adds the feature's state to s. Clients can read it, so it must name no private module.
+	describe(ctx context.Context, s *api.Status)
+	// problems adds the feature's lasting faults to l. It must ask no other node.
+	problems(ctx context.Context, l *problemList)
+}
+
+// parts lists the parts of a node in the order of opening. Only the goroutine that opens the node
+// adds to it.
+type parts []part
+
+func (p *parts) add(more ...part) { *p = append(*p, more...) }
+
+// onRun adds background work that cannot fail.
+func (p *parts) onRun(work ...func(context.Context)) {
+	for _, f := range work {
+		p.add(part{run: func(ctx context.Context) error { f(ctx); return nil }})
+	}
+}
+
+// onClose registers f to run when the node is closed, before the parts that were opened earlier are
+// closed.
+func (p *parts) onClose(f func()) {
+	p.add(part{close: func() error { f(); return nil }})
+}
+
+// start runs f from now until the node is closed.
+func (p *parts) start(ctx context.Context, f func(context.Context)) {
+	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var g sync.WaitGroup
+	g.Go(func() { f(ctx) })
+	p.onClose(func() { stop(); g.Wait() })
+}
+
+// run does the background work of all parts, until ctx ends or one of them fails.
+func (p *parts) run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, part := range *p {
+		if part.run != nil {
+			g.Go(func() error { return part.run(ctx) })
+		}
+	}
+
+	if err := g.Wait(); !errors.Is(err, context.Canceled) {
+		return err
+	}
+	return nil
+}
+
+// close closes all parts, the last one first. A second call does nothing.
+func (p *parts) close() error {
+	var errs []error
+	for _, part := range slices.Backward(*p) {
+		if part.close != nil {
+			errs = append(errs, part.close())
+		}
+	}
+
+	*p = nil
+	return errors.Join(errs...)
+}

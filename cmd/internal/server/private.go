@@ -1,0 +1,60 @@
+package server
+
+import (
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch/resolve"
+	"modmirror/replicate/peer"
+)
+
+// isPrivate reports whether a module's name must be kept secret. The catalog must be open.
+func (n *baseLayer) isPrivate(modulePath string) bool {
+	return resolve.IsPrivate(n.modules, n.later.replica.Load().Catalog, modulePath)
+}
+
+// entryOf returns the pattern of a module's private entry, or "" if the module is public.
+func (n *baseLayer) entryOf(modulePath string) string {
+	if e := n.modules.Of(modulePath); e != nil && !e.Public {
+		return e.Match
+	}
+	return ""
+}
+
+// repository is [config.Private.Repository] of the running entries.
+func (n *baseLayer) repository(match, modulePath string) string {
+	return n.running.Load().Private.Repository(match, modulePath)
+}
+
+// checkPublic returns an error if this node's entries would send a module path to a public host,
+// although the cluster knows the path as private.
+func (n *baseLayer) checkPublic(path string) error {
+	if n.modules.IsHidden(path) {
+		return nil
+	}
+	for _, id := range n.agreement.hiddenBy(path) {
+		if _, member := n.members.Seen(id); member {
+			return fmt.Errorf("%s is private on another node, and not on this one; the operator must give all nodes the same private entries: %w",
+				path, artifact.ErrUnavailable)
+		}
+	}
+	// The catalog is asked only if the entries of a node are unknown. Its answer reveals more,
+	// because it differs between stored and other modules.
+	unknown := func(m peer.Member) bool { s, _, _ := n.members.LastStatus(m.ID); return s.Settings == nil }
+	if n.modules.Of(path) != nil || !slices.ContainsFunc(n.members.Others(), unknown) {
+		return nil
+	}
+	for prefix := path; ; { // the go command also asks for each package below a module
+		if n.isPrivate(prefix) {
+			return fmt.Errorf("%s: not found: %w", path, fs.ErrNotExist)
+		}
+		i := strings.LastIndexByte(prefix, '/')
+		if i < 0 {
+			return nil
+		}
+		prefix = prefix[:i]
+	}
+}

@@ -1,0 +1,90 @@
+package server
+
+import (
+	"cmp"
+	"context"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/auth"
+	"modmirror/mirror/guard/ledger"
+	"modmirror/mirror/guard/policy"
+	"modmirror/replicate/cluster"
+	"modmirror/replicate/sites"
+)
+
+// ruleLayer has the rules that decide which client may have a version, and records the outcome.
+type ruleLayer struct {
+	*storeLayer
+	*credentials
+
+	recorder *api.Recorder // also has the advisory feeds
+	blocks   *api.Blocks
+	adopter  *sites.Site // takes the rules of a centre
+	enforcer *policy.Enforcer
+}
+
+func openRuleLayer(store *storeLayer) (_ *ruleLayer, err error) {
+	n := &ruleLayer{storeLayer: store}
+
+	if n.credentials, err = openCredentials(n.clusterLayer); err != nil {
+		return nil, err
+	}
+	if n.recorder, err = openRecorder(n.clusterLayer, n.access); err != nil {
+		return nil, err
+	}
+
+	n.blocks = newBlocks(n.clusterLayer, n.recorder)
+	n.adopter = sites.OpenSite(context.Background(),
+		sites.SiteConfig{Replica: n.replica, Feeds: n.recorder.Feeds, Sync: n.cluster.Raft.Sync, Log: n.log})
+	n.enforcer = api.NewEnforcer(n.cluster.Raft, n.recorder.Feeds, n.adopter, n.metrics)
+
+	n.parts.onRun(n.blocks.Run, n.adopter.Run, func(ctx context.Context) { n.enforcer.Run(ctx, n.replica.Wake) })
+	return n, nil
+}
+
+// openRecorder opens the ledger of this node, and the advisory feeds.
+func openRecorder(n *clusterLayer, access *auth.Access) (*api.Recorder, error) {
+	c := api.RecorderConfig{
+		Ledger:     n.config.Ledger,
+		DataDir:    n.config.DataDir,
+		Node:       cmp.Or(n.config.Cluster.NodeName, cluster.ShortID(n.replica.ID())),
+		NoUpstream: n.upstream == nil,
+		Offline:    n.config.Offline,
+		Transport:  n.env.upstream,
+		Link:       n.membership.link,
+		Members:    &n.members,
+		Access:     access,
+		Proxies:    n.config.Access.Proxies(),
+		Private:    n.isPrivate,
+		CheckSpace: func(need int64) error { return cmp.Or(n.health.Err(), n.health.Hanging(), n.disk.Err(need)) },
+		Alarm:      n.activity.Alarm,
+		Log:        n.log,
+	}
+	if n.obeyed != nil {
+		c.ToCentre = func(r ledger.Refusal) { n.later.centreLink.Load().Refused(r) }
+	}
+
+	recorder, err := api.OpenRecorder(c)
+	if err != nil {
+		return nil, err
+	}
+	n.parts.onClose(recorder.Close)
+	return recorder, n.metrics.Register(recorder)
+}
+
+func newBlocks(n *clusterLayer, recorder *api.Recorder) *api.Blocks {
+	reportsMalware := n.upstream
+	if n.obeyed != nil { // its blocks come with the centre's rules
+		reportsMalware = nil
+	}
+
+	return api.NewBlocks(api.BlocksConfig{Malware: n.config.Malware, DataDir: n.config.DataDir,
+		Log: n.cluster.Raft, Owners: n.cluster.Owners, Upstream: reportsMalware, Private: n.modules,
+		Recorder: recorder, Logger: n.log, Metrics: n.metrics})
+}
+
+// policyVersion returns the version of the newest policy that this node can load.
+func (n *ruleLayer) policyVersion(ctx context.Context) int64 {
+	_, _ = n.enforcer.Current(ctx) // loads a new policy; requests report its error
+	return n.enforcer.Version()
+}

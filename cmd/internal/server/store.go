@@ -1,0 +1,103 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/retry"
+	"modmirror/mirror/store"
+	"modmirror/replicate/cluster"
+	"modmirror/sumdb"
+)
+
+// storeLayer has the blobs on this disk and on the other nodes, and the public checksum databases
+// that verify them.
+type storeLayer struct {
+	*clusterLayer
+
+	store *store.Store
+	peers cluster.Peers
+	retry retry.Loop // around the requests of clients
+
+	databases       []*sumdb.DB
+	tiles           []*sumdb.TileStore
+	sumDBs          *sumdb.Set
+	unusedDatabases atomic.Int32 // entries of --sumdb that the cluster has not accepted
+}
+
+func openStoreLayer(ctx context.Context, cluster *clusterLayer) (_ *storeLayer, err error) {
+	n := &storeLayer{clusterLayer: cluster}
+	n.retry = newRetryLoop(n)
+
+	if n.store, err = openStore(n.baseLayer); err != nil {
+		return nil, err
+	}
+
+	n.peers = n.cluster.NewPeers(n.store)
+	if n.bucket != nil {
+		n.peers.FromBucket = func(ctx context.Context, ref artifact.Ref) (io.ReadSeekCloser, error) {
+			return n.later.mirror.Load().OpenInBucket(ctx, ref)
+		}
+	}
+
+	for _, spec := range n.specs {
+		if err := n.openDatabase(ctx, spec); err != nil {
+			return nil, err
+		}
+	}
+	if n.sumDBs, err = sumdb.NewSet(n.databases...); err != nil {
+		return nil, err
+	}
+
+	n.later.store.Store(n)
+	return n, nil
+}
+
+func openStore(n *baseLayer) (*store.Store, error) {
+	d := n.env.disk
+	if d == nil {
+		d = disk.New
+	}
+
+	s, err := store.OpenOn(n.config.DataDir, d)
+	if err != nil {
+		return nil, dataDirError(n.config.DataDir, err)
+	}
+	n.parts.add(part{close: s.Close})
+
+	n.disk.Refused = s.Full
+	n.metrics.MustRegister(n.disk)
+	s.Share(n.health)
+	return s, nil
+}
+
+func (n *storeLayer) checkWritable() error {
+	return cmp.Or(n.health.Err(), n.health.Hanging(), n.store.Err(), n.disk.Err(0))
+}
+
+// slowestWrite returns the longest recent write of a blob or tile, or 0 if none was slow.
+func (n *storeLayer) slowestWrite() time.Duration {
+	took := n.store.Slow()
+	for _, tiles := range n.tiles {
+		took = max(took, tiles.Slow())
+	}
+	return took
+}
+
+func (n *storeLayer) provenSeq(ctx context.Context) int64 {
+	least := int64(math.MaxInt64)
+	for _, db := range n.databases {
+		st, err := db.Status(ctx)
+		if err != nil {
+			return 0
+		}
+		least = min(least, st.Follow.Next)
+	}
+	return least
+}
