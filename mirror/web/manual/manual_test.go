@@ -133,3 +133,27 @@ func TestLinks(t *testing.T) {
 		t.Errorf("the links lead to %d of %d pages, or README.md has none", len(bodies), len(pages()))
 	}
 }
+
+// browse asks as a browser does, through a load balancer with the prefix /go.
+func browse(target string) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequest("GET", target, nil), httptest.NewRecorder()
+	r.Header.Set("Accept", "text/html")
+	r.Header.Set("X-Forwarded-Prefix", "/go")
+	Handler(layout.New(layout.Config{})).ServeHTTP(w, r)
+	return w
+}
+
+// The menu has each page once, in groups, from the tutorial to the reference.
+func TestMenu(t *testing.T) {
+	t.Parallel()
+	_, nav, _ := strings.Cut(browse("/manual/").Body.String(), `<nav aria-label="Manual">`)
+	for _, p := range pages() {
+		if n := strings.Count(nav, `href="/go/manual/`+p.Name+`"`); n != 1 {
+			t.Errorf("the menu has %s %d times; list it in one row of the table in README.md", p.file, n)
+		}
+	}
+
+	if !regexp.MustCompile(`(?s)<h2>\w.*/tutorial".*<h2>\w.*/install".*<h2>\w.*/reference"`).MatchString(nav) {
+		t.Errorf("the menu has no groups, or another order:\n%s", nav)
+	}
+}

@@ -1,0 +1,113 @@
+package manual
+
+import (
+	"io/fs"
+	"net/url"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"modmirror"
+	"modmirror/mirror/web/markdown"
+)
+
+// page is one file of the manual.
+type page struct {
+	Name, Title string // Name is "" for README.md, and "access" for docs/access.md
+	file, text  string
+
+	// rendered has links that are relative to /manual/, so it is the same below any path prefix.
+	rendered func() markdown.Document
+}
+
+var pages = sync.OnceValue(func() (all []*page) {
+	title := regexp.MustCompile(`(?m)^# (.*)`)
+	docs, _ := fs.Glob(modmirror.Manual, "docs/*.md") // the pattern is valid
+
+	for _, file := range append([]string{"README.md"}, docs...) {
+		text, err := modmirror.Manual.ReadFile(file)
+		if err != nil {
+			panic(err) // the file is embedded, so this is a bug
+		}
+
+		p := &page{Title: "Overview", file: file, text: string(text)}
+		if m := title.FindStringSubmatch(p.text); m != nil && p.file != "README.md" {
+			p.Name, p.Title = strings.TrimSuffix(path.Base(p.file), ".md"), strings.ReplaceAll(m[1], "`", "")
+		}
+		p.rendered = sync.OnceValue(func() markdown.Document {
+			return markdown.Render(nameOtherFiles(all, p), markdown.Options{
+				Link:  func(u *url.URL) string { return linkTo(all, p, u) },
+				Image: func(u *url.URL) string { return "./images/" + path.Base(u.Path) },
+			})
+		})
+		all = append(all, p)
+	}
+	return all
+})
+
+// pageNamed returns a page, or nil.
+func pageNamed(name string) *page {
+	for _, p := range pages() {
+		if p.Name == name {
+			return p
+		}
+	}
+	return nil
+}
+
+// group is a part of the menu.
+type group struct {
+	Title string
+	Pages []*page
+}
+
+// menu has a group for each row of the README's table of pages, so both have the same order.
+var menu = sync.OnceValue(func() (groups []group) {
+	_, table, _ := strings.Cut(pageNamed("").text, "\n## Manual\n")
+	for line := range strings.Lines(table) {
+		row, isRow := strings.CutPrefix(line, "|")
+		title, links, _ := strings.Cut(row, "|")
+
+		g := group{Title: strings.TrimSpace(title)}
+		for _, m := range fileLink.FindAllStringSubmatch(links, -1) {
+			if p := pageNamed(strings.TrimSuffix(path.Base(m[3]), ".md")); p != nil && !slices.Contains(g.Pages, p) {
+				g.Pages = append(g.Pages, p)
+			}
+		}
+		if isRow && len(g.Pages) > 0 {
+			groups = append(groups, g)
+		}
+	}
+	return groups
+})
+
+// linkTo returns the target of a link in from. Files outside the manual have none.
+func linkTo(all []*page, from *page, u *url.URL) string {
+	for _, p := range all {
+		if p.file == path.Join(path.Dir(from.file), u.Path) {
+			return (&url.URL{Path: "./" + p.Name, Fragment: u.Fragment}).String()
+		}
+	}
+	return ""
+}
+
+// fileLink matches a link or picture with a relative target: the "!", the label and the file.
+var fileLink = regexp.MustCompile(`(!?)\[([^][]*)\]\(([^):#\s]+)[^):\s]*\)`)
+
+// nameOtherFiles returns the text of a page. The program lacks the files outside the manual, so a
+// link to one becomes its name in the repository.
+func nameOtherFiles(all []*page, p *page) string {
+	return fileLink.ReplaceAllStringFunc(p.text, func(link string) string {
+		m := fileLink.FindStringSubmatch(link)
+		if m[1] == "!" || linkTo(all, p, &url.URL{Path: m[3]}) != "" {
+			return link
+		}
+		label, file := m[2], path.Join(path.Dir(p.file), m[3])
+		if strings.HasSuffix(file, strings.Trim(label, "`")) {
+			return "`" + file + "`"
+		}
+		return label + " (`" + file + "`)"
+	})
+}

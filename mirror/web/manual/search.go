@@ -1,0 +1,132 @@
+package manual
+
+import (
+	"slices"
+	"strings"
+)
+
+// The manual is so small that a search reads all of it.
+const (
+	maxQuery    = 200 // bytes
+	maxHits     = 30
+	maxExcerpt  = 280 // bytes
+	excerptLead = 80  // bytes before the first match
+)
+
+// hit is a section that matches a query.
+type hit struct {
+	*section
+	Excerpt string
+
+	words []string // of the query
+	score int
+}
+
+// search returns the best sections that have all words of a query, and the number of all such
+// sections. Punctuation is part of a word, so flags and metrics are found by their whole names.
+func search(in []*section, query string) (hits []hit, total int) {
+	words := strings.Fields(fold(strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))))
+	if len(words) == 0 {
+		return nil, 0
+	}
+	phrase := strings.Join(words, " ")
+	words = slices.Compact(slices.Sorted(slices.Values(words)))
+
+	for _, s := range in {
+		if countIn(s.folded, words) == len(words) {
+			hits = append(hits, hit{section: s, words: words, score: s.score(words, phrase)})
+		}
+	}
+	slices.SortStableFunc(hits, func(a, b hit) int { return b.score - a.score })
+
+	best := hits[:min(len(hits), maxHits)]
+	for i, h := range best {
+		best[i].Excerpt = excerpt(h.bestPassage(words, phrase), words)
+	}
+	return best, len(hits)
+}
+
+// countIn returns how many of the words a text in lower case has.
+func countIn(text string, words []string) (n int) {
+	for _, word := range words {
+		if strings.Contains(text, word) {
+			n++
+		}
+	}
+	return n
+}
+
+// score ranks a section that has all words. Its heading counts most, then a row that defines the
+// phrase, then the title of the page, and then how often the phrase occurs.
+func (s *section) score(words []string, phrase string) int {
+	score := (20*countIn(fold(s.Heading), words) + 6*countIn(fold(s.Page), words)) / len(words)
+	score += min(strings.Count(s.folded, phrase), 5)
+
+	if defines(s.folded, phrase) {
+		score += 15
+	}
+	return score
+}
+
+// defines reports whether a line of text, after its first, is a table row about a name or a flag.
+func defines(text, name string) bool {
+	return strings.Contains(text, "\n"+name+" ·") || strings.Contains(text, "\n--"+name+" ·")
+}
+
+// bestPassage returns the row that defines the phrase, or else the first passage that matches best.
+func (s *section) bestPassage(words []string, phrase string) (best string) {
+	most := -1
+	for _, passage := range s.passages {
+		folded := fold(passage)
+		if defines("\n"+folded, phrase) {
+			return passage
+		}
+		if n := countIn(folded, words) + countIn(folded, []string{phrase}); n > most {
+			best, most = passage, n
+		}
+	}
+	return best
+}
+
+// firstMatch returns the place of the first of the words in text, or an empty range at its end.
+func firstMatch(text string, words []string) (start, end int) {
+	folded := fold(text)
+	start, end = len(text), len(text)
+	for _, word := range words {
+		if i := strings.Index(folded, word); i >= 0 && i <= start {
+			start, end = i, i+len(word)
+		}
+	}
+	return start, end
+}
+
+// excerpt shortens a passage to the part around its first match.
+func excerpt(text string, words []string) string {
+	start, end := firstMatch(text, words)
+	if len(text) > maxExcerpt && excerptLead < start && start < end {
+		_, lead, _ := strings.Cut(text[start-excerptLead:start], " ")
+		text = "… " + lead + text[start:]
+	}
+	if len(text) <= maxExcerpt {
+		return text
+	}
+
+	text = strings.ToValidUTF8(text[:maxExcerpt], "")
+	if i := strings.LastIndexByte(text, ' '); i > maxExcerpt/2 {
+		text = text[:i]
+	}
+	return text + " …"
+}
+
+// piece is a part of an excerpt: some text, and the match that follows it.
+type piece struct{ Text, Match string }
+
+// Pieces splits the excerpt, so that the template can mark the matches and still escape all text.
+func (h hit) Pieces() (all []piece) {
+	for text := h.Excerpt; text != ""; {
+		start, end := firstMatch(text, h.words)
+		all = append(all, piece{text[:start], text[start:end]})
+		text = text[end:]
+	}
+	return all
+}

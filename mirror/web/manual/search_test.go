@@ -1,0 +1,94 @@
+package manual
+
+import (
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"modmirror/mirror/web/markdown"
+)
+
+func TestSearch(t *testing.T) {
+	t.Parallel()
+	in := sectionsOf(&page{Name: "p", Title: "Guide"}, markdown.Render("# Guide\n\nA [disk](hidden.md) has `--size`.\n\n"+
+		"## Full disk\n\nFirst.\n\nFree the *disk* & wait.\n\n```\n# no <h2> heading\n```\n\n"+
+		"## Flags\n\n| a | b |\n|---|---|\n| `--size-max` | Most |\n| `--size` | Bytes |\n", markdown.Options{}))
+
+	for query, want := range map[string]string{
+		"DISK":       "p#full-disk Free the disk & wait.|p#guide A disk has --size.",
+		"wait disk":  "p#full-disk Free the disk & wait.",
+		"`--size`":   "p#flags --size · Bytes|p#guide A disk has --size.",
+		"<h2>":       "p#full-disk # no <h2> heading",
+		"disk bytes": "",
+		"hidden":     "",
+		".*":         "",
+		" \xc2":      "",
+	} {
+		var got []string
+		hits, _ := search(in, query)
+		for _, h := range hits {
+			got = append(got, h.Link+" "+h.Excerpt)
+		}
+		if strings.Join(got, "|") != want {
+			t.Errorf("search(%q) = %q, want %q", query, got, want)
+		}
+	}
+}
+
+// The row that defines a setting, a metric or an alert is among the first three hits for its name.
+func TestSearchFindsNames(t *testing.T) {
+	t.Parallel()
+	text := pageNamed("reference").text + pageNamed("reference-monitoring").text
+	rows := regexp.MustCompile("(?m)^\\| [`[](--[a-z-]+|modmirror_\\w+|Modmirror\\w+)(` \\||\\])").FindAllStringSubmatch(text, -1)
+	if len(rows) < 300 {
+		t.Fatalf("the reference defines only %d names", len(rows))
+	}
+
+	for _, row := range rows {
+		hits, _ := search(sections(), row[1])
+		found := false
+		for _, h := range hits[:min(len(hits), 3)] {
+			found = found || strings.HasPrefix(h.Link, "reference") && strings.HasPrefix(h.Excerpt, row[1]+" ")
+		}
+		if !found {
+			t.Errorf("the first hits for %s lack its row in the reference", row[1])
+		}
+	}
+}
+
+func TestExcerpt(t *testing.T) {
+	t.Parallel()
+	for _, filler := range []string{"word ", "€"} {
+		long := strings.Repeat(filler, 200)
+		got := excerpt(long+"Needle"+long, []string{"needle"})
+		if !strings.Contains(got, "Needle") || len(got) > maxExcerpt+len(" …") || !utf8.ValidString(got) {
+			t.Errorf("excerpt = %q, want a short, valid text with the match", got)
+		}
+	}
+}
+
+func TestSearchPage(t *testing.T) {
+	t.Parallel()
+	if body := browse("/manual/policy").Body.String(); !strings.Contains(body, `action="/go/manual/search"`) {
+		t.Error("the search box of a page does not search the manual")
+	}
+
+	for query, want := range map[string]string{
+		"":                          "Enter a few words",
+		"e":                         "These are the best 30.",
+		"modmirror_disk_free_bytes": "<mark>modmirror_disk_free_bytes</mark> · Bytes free",
+		`"><blink>`:                 "No section has all words of <q>&#34;&gt;&lt;blink&gt;</q>",
+	} {
+		body := browse("/manual/search?q=" + url.QueryEscape(query)).Body.String()
+		if !strings.Contains(body, want) || strings.Contains(body, "<blink") {
+			t.Errorf("the results for %q lack %q, or have its markup:\n%s", query, want, body)
+		}
+	}
+
+	if w := browse("/manual/search?q=" + strings.Repeat("a", maxQuery+1)); w.Code != http.StatusBadRequest {
+		t.Errorf("a long query has the status %d, want 400", w.Code)
+	}
+}

@@ -1,0 +1,68 @@
+package manual
+
+import (
+	"html"
+	"regexp"
+	"strings"
+	"sync"
+
+	"modmirror/mirror/web/markdown"
+)
+
+// section is the text from one heading to the next.
+type section struct {
+	Page, Heading string
+	Link          string // relative to /manual/
+
+	passages []string // its paragraphs, list items, table rows and code blocks, without markup
+	folded   string   // the titles and the passages, in lower case
+}
+
+// sections has those of all pages, in the order of the menu.
+var sections = sync.OnceValue(func() (all []*section) {
+	ordered := []*page{pageNamed("")}
+	for _, g := range menu() {
+		ordered = append(ordered, g.Pages...)
+	}
+
+	for _, p := range ordered {
+		all = append(all, sectionsOf(p, p.rendered())...)
+	}
+	return all
+})
+
+// sectionsOf splits the rendered page, so its words and anchors are those that a reader gets.
+func sectionsOf(p *page, d markdown.Document) (all []*section) {
+	// In sanitized HTML, each "<" begins a tag.
+	heading := regexp.MustCompile(`(?s)<h[1-6]\b.*?</h[1-6]>`)
+	passageEnd := regexp.MustCompile(`</(p|li|tr|pre)>`)
+	nextCell := regexp.MustCompile(`(</t[dh]>\s*<t[dh]\b[^>]*>)+`)
+	tag := regexp.MustCompile(`<[^>]*>`)
+
+	bodies := heading.Split(string(d.HTML), -1)[1:]
+	for i := range min(len(bodies), len(d.Headings)) {
+		s := &section{Page: p.Title, Heading: d.Headings[i].Text, Link: p.Name + "#" + d.Headings[i].ID}
+		for _, markup := range passageEnd.Split(nextCell.ReplaceAllString(bodies[i], " · "), -1) {
+			text := strings.Join(strings.Fields(html.UnescapeString(tag.ReplaceAllString(markup, ""))), " ")
+			if text != "" {
+				s.passages = append(s.passages, text)
+			}
+		}
+
+		s.folded = fold(s.Page + "\n" + s.Heading + "\n" + strings.Join(s.passages, "\n"))
+		all = append(all, s)
+	}
+	return all
+}
+
+// fold returns text with its ASCII letters in lower case. Unlike strings.ToLower, it keeps each
+// byte in its place.
+func fold(text string) string {
+	b := []byte(text)
+	for i, c := range b {
+		if 'A' <= c && c <= 'Z' {
+			b[i] += 'a' - 'A'
+		}
+	}
+	return string(b)
+}
