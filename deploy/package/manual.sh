@@ -5,7 +5,7 @@ set -eu
 doc=$1
 mkdir -p "$doc/deploy/package" "$doc/replicate"
 cp -R docs LICENSE "$doc/"
-cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/docker-compose.yml "$doc/deploy/"
+cp -R deploy/balancer deploy/grafana deploy/helm deploy/kubernetes deploy/prometheus deploy/docker-compose.yml deploy/production.yaml "$doc/deploy/"
 cp deploy/package/composefiles.sh "$doc/deploy/package/"
 
 # A package has no source code, so a link to it becomes plain text.
