@@ -20,7 +20,7 @@
 #	docker compose -f deploy/docker-compose.yml exec node1 /modmirror private check git.example.com/team/lib
 #	docker compose -f deploy/docker-compose.yml exec node1 /modmirror token add ci --read git.example.com/team
 #
-# Clients then use https:// and that token: see docs/private.md. The containers' user must be able to read the files,
+# Clients then use https:// and that token: see docs/private-modules.md. The containers' user must be able to read the files,
 # so the mode of deploy/secret protects them from other users.
 x-node: &node
   image: modmirror:${TAG:-latest}

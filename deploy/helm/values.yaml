@@ -13,7 +13,7 @@ storage:
   size: 100Gi
   className: ""
 
-# The configuration file, see docs/configure.md. A change restarts the pods one at a time.
+# The configuration file, see docs/reference.md#settings. A change restarts the pods one at a time.
 config:
   max-connections-per-client: 4096 # behind a gateway, all clients have the same address
 
@@ -31,7 +31,7 @@ secrets:
   # It is read-only, so create a key for own-sumdb-key-file with --cluster: see docs/kubernetes.md.
   files: ""
 
-# An S3 bucket for a continuous backup, see docs/bucket.md. Further bucket settings go into config.
+# An S3 bucket for a continuous backup, see docs/storage.md#add-a-bucket. Further bucket settings go into config.
 bucket:
   # s3://NAME/PREFIX. If empty, there is no bucket.
   url: ""
@@ -131,7 +131,7 @@ backup:
   directory: modmirror
   schedule: "0 3 * * *"
   keep: 14
-  # More flags for the backup and restore commands, see docs/backup.md.
+  # More flags for the backup and restore commands, see docs/backup-and-recovery.md.
   args: []
   restoreArgs: []
   # Restore the newest backup into the empty volume of a single pod. No backups are made while this is set.

@@ -31,7 +31,7 @@ tests:
         alertname: ModmirrorOwnSumDBUnsigned
         exp_alerts:
           - exp_labels: {job: "modmirror", name: "sum.example.com", severity: "critical"}
-            exp_annotations: {summary: "New records of sum.example.com stay unsigned", runbook_url: "docs/own-sumdb.md#faults"}
+            exp_annotations: {summary: "New records of sum.example.com stay unsigned", runbook_url: "docs/checksum-database.md#faults"}
   - name: "an inherited name, a refused key and a working one"
     interval: 1m
     input_series:
@@ -45,9 +45,9 @@ tests:
         alertname: ModmirrorOwnSumDBKeyUnusable
         exp_alerts:
           - exp_labels: {job: "modmirror", name: "sum.example.com", severity: "warning"}
-            exp_annotations: {summary: "A node cannot sign as sum.example.com", runbook_url: "docs/own-sumdb.md#faults"}
+            exp_annotations: {summary: "A node cannot sign as sum.example.com", runbook_url: "docs/checksum-database.md#faults"}
           - exp_labels: {job: "modmirror", name: "sum2.example.com", severity: "warning"}
-            exp_annotations: {summary: "A node cannot sign as sum2.example.com", runbook_url: "docs/own-sumdb.md#faults"}
+            exp_annotations: {summary: "A node cannot sign as sum2.example.com", runbook_url: "docs/checksum-database.md#faults"}
   - name: "faults of the bucket, across a change of the leader"
     interval: 1m
     input_series:
@@ -63,17 +63,17 @@ tests:
         alertname: ModmirrorBucketFailing
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "A node cannot write or read the bucket; modmirror cluster status has the reason", runbook_url: "docs/bucket.md#faults"}
+            exp_annotations: {summary: "A node cannot write or read the bucket; modmirror cluster status has the reason", runbook_url: "docs/storage.md#faults-of-the-bucket"}
       - eval_time: 11m
         alertname: ModmirrorBucketBehind
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "The bucket lacks commits or blobs; modmirror cluster status describes them", runbook_url: "docs/bucket.md#faults"}
+            exp_annotations: {summary: "The bucket lacks commits or blobs; modmirror cluster status describes them", runbook_url: "docs/storage.md#faults-of-the-bucket"}
       - eval_time: 2m
         alertname: ModmirrorBucketForeign
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "The bucket belongs to another cluster or has newer commits, so this cluster has no backup", runbook_url: "docs/bucket.md#faults"}
+            exp_annotations: {summary: "The bucket belongs to another cluster or has newer commits, so this cluster has no backup", runbook_url: "docs/storage.md#faults-of-the-bucket"}
   - name: "problems with an alert of their own, and one without"
     interval: 1m
     input_series:
@@ -88,7 +88,7 @@ tests:
         alertname: ModmirrorProblem
         exp_alerts:
           - exp_labels: {job: "modmirror", kind: "settings", severity: "warning"}
-            exp_annotations: {summary: "A node reports a problem of the kind settings; modmirror cluster status describes it", runbook_url: "docs/monitoring.md#problems"}
+            exp_annotations: {summary: "A node reports a problem of the kind settings; modmirror cluster status describes it", runbook_url: "docs/reference-monitoring.md#problems"}
       - eval_time: 10m
         alertname: ModmirrorRulesOutdated
         exp_alerts:
@@ -98,7 +98,7 @@ tests:
         alertname: ModmirrorOwnSumDBForked
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "The own checksum database lacks a head that it has signed; clients with that head fail", runbook_url: "docs/own-sumdb.md#faults"}
+            exp_annotations: {summary: "The own checksum database lacks a head that it has signed; clients with that head fail", runbook_url: "docs/checksum-database.md#faults"}
   - name: "malware, suspects, and public versions under a private entry"
     interval: 1m
     input_series:
@@ -124,7 +124,7 @@ tests:
         alertname: ModmirrorPrivateShadowed
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Public versions are stored under a private entry; adopt or disown them", runbook_url: "docs/private.md#public-versions-under-a-private-entry"}
+            exp_annotations: {summary: "Public versions are stored under a private entry; adopt or disown them", runbook_url: "docs/private-modules.md#public-versions-under-a-private-entry"}
       - {eval_time: 40m, alertname: ModmirrorProblem, exp_alerts: []}
   - name: "a conflict, an hour after and later"
     interval: 1m
@@ -378,7 +378,7 @@ tests:
         alertname: ModmirrorRefused
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "critical"}
-            exp_annotations: {summary: "The cluster refuses a:3000", runbook_url: "docs/cluster.md#a-node-that-is-refused"}
+            exp_annotations: {summary: "The cluster refuses a:3000", runbook_url: "docs/cluster.md#reasons-for-a-refusal"}
       - {eval_time: 5m, alertname: ModmirrorDiverged, exp_alerts: []}
   - name: "somebody is refused at the internal port"
     interval: 1m
@@ -389,7 +389,7 @@ tests:
         alertname: ModmirrorPeersRefused
         exp_alerts:
           - exp_labels: {class: "token", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Connections to the internal port are refused: token", runbook_url: "docs/cluster.md#a-node-that-is-refused"}
+            exp_annotations: {summary: "Connections to the internal port are refused: token", runbook_url: "docs/cluster.md#reasons-for-a-refusal"}
   - name: "certificates from files expire: in five days, in twelve hours; one from the token renews itself"
     interval: 1m
     input_series:
@@ -471,7 +471,7 @@ tests:
         alertname: ModmirrorZoneSilent
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning", zone: "us1"}
-            exp_annotations: {summary: "Zone us1 is unreachable from at least one node", runbook_url: "docs/datacenters.md#a-zone-is-lost"}
+            exp_annotations: {summary: "Zone us1 is unreachable from at least one node", runbook_url: "docs/cluster.md#a-zone-is-lost"}
   - name: "blobs are not in every zone: under-replicated, by the bound of who knows best"
     interval: 1m
     input_series:
@@ -531,7 +531,7 @@ tests:
         alertname: ModmirrorFeedFailing
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Fetching from the followed mirror fails", runbook_url: "docs/follow.md#it-does-not-go-on"}
+            exp_annotations: {summary: "Fetching from the followed mirror fails", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
   - name: "the feed fails now and then"
     interval: 1m
     input_series:
@@ -549,7 +549,7 @@ tests:
         alertname: ModmirrorFeedNotFollowed
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "No node follows the other mirror", runbook_url: "docs/follow.md#it-does-not-go-on"}
+            exp_annotations: {summary: "No node follows the other mirror", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
   - name: "one of two follows, and is complete for long"
     interval: 1m
     input_series:
@@ -572,7 +572,7 @@ tests:
         alertname: ModmirrorFeedBehind
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "This mirror is 2h 0m 0s behind the followed mirror", runbook_url: "docs/follow.md#it-does-not-go-on"}
+            exp_annotations: {summary: "This mirror is 2h 0m 0s behind the followed mirror", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
   - name: "versions of the feed are refused, others cannot be had"
     interval: 1m
     input_series:
@@ -583,7 +583,7 @@ tests:
         alertname: ModmirrorFeedRefused
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "2 versions from the followed mirror failed verification", runbook_url: "docs/follow.md#it-does-not-go-on"}
+            exp_annotations: {summary: "2 versions from the followed mirror failed verification", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
       - {eval_time: 10m, alertname: ModmirrorFeedOwed, exp_alerts: []}
   - name: "versions of the feed cannot be had for long"
     interval: 1m
@@ -595,7 +595,7 @@ tests:
         alertname: ModmirrorFeedOwed
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "3 versions from the followed mirror have been on the retry list for six hours", runbook_url: "docs/follow.md#it-does-not-go-on"}
+            exp_annotations: {summary: "3 versions from the followed mirror have been on the retry list for six hours", runbook_url: "docs/remote-sites.md#a-follower-stops-or-falls-behind"}
       - {eval_time: 7h, alertname: ModmirrorFeedRefused, exp_alerts: []}
   - name: "a disk has failed"
     interval: 1m
@@ -631,7 +631,7 @@ tests:
         alertname: ModmirrorPolicyOutdated
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "a:3000 does not enforce the newest policy", runbook_url: "docs/policy.md#policy-and-ledger"}
+            exp_annotations: {summary: "a:3000 does not enforce the newest policy", runbook_url: "docs/troubleshooting.md#a-node-has-outdated-rules"}
   - name: "a node cannot refresh an advisory feed"
     interval: 1m
     input_series:
@@ -666,7 +666,7 @@ tests:
         alertname: ModmirrorEdgeBehind
         exp_alerts:
           - exp_labels: {edge: "tokyo", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "the edge tokyo is silent, serves by old rules, or cannot send its ledger", runbook_url: "docs/monitoring.md#edges"}
+            exp_annotations: {summary: "the edge tokyo is silent, serves by old rules, or cannot send its ledger", runbook_url: "docs/remote-sites.md#watch-an-edge"}
   - name: "a disk is low"
     interval: 1m
     input_series:
@@ -921,7 +921,7 @@ tests:
         alertname: ModmirrorOverSizeLimit
         exp_alerts:
           - exp_labels: {job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "Stored zips have exceeded --max-size for six hours", runbook_url: "docs/room.md#limit-the-size"}
+            exp_annotations: {summary: "Stored zips have exceeded --max-size for six hours", runbook_url: "docs/storage.md#limit-the-size"}
   - name: "a:3000 has not deleted dropped or removed zips for 12 hours"
     interval: 1m
     input_series:
@@ -932,7 +932,7 @@ tests:
         alertname: ModmirrorZipsNotDeleted
         exp_alerts:
           - exp_labels: {instance: "a:3000", job: "modmirror", severity: "warning"}
-            exp_annotations: {summary: "a:3000 has not deleted dropped or removed zips for 12 hours", runbook_url: "docs/room.md#other-copies"}
+            exp_annotations: {summary: "a:3000 has not deleted dropped or removed zips for 12 hours", runbook_url: "docs/policy.md#other-copies"}
   - name: "all is well"
     interval: 1m
     input_series:

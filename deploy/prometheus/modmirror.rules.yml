@@ -1,5 +1,6 @@
 # Alerts for Prometheus 2.40 or newer. The scrape job must be named modmirror and have every node as a target; see docs/monitoring.md.
 # Page the operator for critical alerts. Warnings can wait for working hours.
+# The comment above an alert also appears in docs/reference-monitoring.md.
 groups:
   - name: modmirror-trust
     rules:
@@ -18,7 +19,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "New records of {{ $labels.name }} stay unsigned"
-          runbook_url: docs/own-sumdb.md#faults
+          runbook_url: docs/checksum-database.md#faults
       # A node may not use its key, or a restore or recovery has ended the name. Retire such a name when its clients have moved.
       - alert: ModmirrorOwnSumDBKeyUnusable
         expr: max by (job, name) (modmirror_own_sumdb_signer_failing > 0 or modmirror_own_sumdb_state{state="inherited"})
@@ -26,7 +27,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A node cannot sign as {{ $labels.name }}"
-          runbook_url: docs/own-sumdb.md#faults
+          runbook_url: docs/checksum-database.md#faults
       # Data directories were rolled back or copied. Fires until the name is retired.
       - alert: ModmirrorOwnSumDBForked
         expr: max by (job) (modmirror_problems{kind="own-sumdb-fork"}) > 0
@@ -34,7 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The own checksum database lacks a head that it has signed; clients with that head fail
-          runbook_url: docs/own-sumdb.md#faults
+          runbook_url: docs/checksum-database.md#faults
       # Clients may have run the code. Fires for a day after the block.
       - alert: ModmirrorMalware
         expr: max by (job) (modmirror_malware_new_blocks) > 0
@@ -55,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Public versions are stored under a private entry; adopt or disown them
-          runbook_url: docs/private.md#public-versions-under-a-private-entry
+          runbook_url: docs/private-modules.md#public-versions-under-a-private-entry
       # A database has two records for one version, or two databases disagree.
       - alert: ModmirrorConflict
         expr: max by (job) (delta(modmirror_replicate_conflicts[1h])) > 0
@@ -203,7 +204,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The cluster refuses {{ $labels.instance }}
-          runbook_url: docs/cluster.md#a-node-that-is-refused
+          runbook_url: docs/cluster.md#reasons-for-a-refusal
       # Refusals for a few seconds are normal while nodes start.
       - alert: ModmirrorPeersRefused
         expr: sum by (job, class) (increase(modmirror_peer_refusals_total[10m])) > 0
@@ -211,7 +212,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Connections to the internal port are refused: {{ $labels.class }}"
-          runbook_url: docs/cluster.md#a-node-that-is-refused
+          runbook_url: docs/cluster.md#reasons-for-a-refusal
       # Only for --peer-cert. Certificates derived from the cluster token are renewed automatically.
       - alert: ModmirrorCertificateExpires
         expr: modmirror_peer_certificate_expires_timestamp_seconds{credentials="files"} - time() < 7 * 86400
@@ -249,7 +250,7 @@ groups:
 
   - name: modmirror-zones
     rules:
-      # Large zips take minutes on a slow link. Without a leader the timestamp stops. Silence this alert while a new zone copies data.
+      # Large zips take minutes on a slow link. It does not fire without a leader. Silence this alert while a new zone copies data.
       - alert: ModmirrorZoneBehind
         expr: >-
           time() - max by (job, zone) (modmirror_cluster_zone_complete_timestamp_seconds) > 900
@@ -266,7 +267,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Zone {{ $labels.zone }} is unreachable from at least one node
-          runbook_url: docs/datacenters.md#a-zone-is-lost
+          runbook_url: docs/cluster.md#a-zone-is-lost
       # Uses the tightest upper bound of any node. For an unreachable zone, it counts the blobs committed since the last contact.
       - alert: ModmirrorUnderReplicated
         expr: min by (job) (modmirror_cluster_under_replicated_blobs{missing_in="zone",bound="most"}) > 0
@@ -303,7 +304,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Fetching from the followed mirror fails
-          runbook_url: docs/follow.md#it-does-not-go-on
+          runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
       # All nodes with --follow are down. A missing leader has its own alert.
       - alert: ModmirrorFeedNotFollowed
         expr: max by (job) (modmirror_feed_leading) == 0 and on (job) max by (job) (modmirror_replicate_has_leader) == 1
@@ -311,15 +312,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No node follows the other mirror
-          runbook_url: docs/follow.md#it-does-not-go-on
-      # The timestamp also stops while the followed mirror is idle. Silence this alert during the first copy.
+          runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
+      # It does not fire while the followed mirror is idle. Silence this alert during the first copy.
       - alert: ModmirrorFeedBehind
         expr: time() - modmirror_feed_through_timestamp_seconds > 3600 and modmirror_feed_behind > 0 and modmirror_feed_leading == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: This mirror is {{ $value | humanizeDuration }} behind the followed mirror
-          runbook_url: docs/follow.md#it-does-not-go-on
+          runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
       # The followed mirror has a bad disk, or one of the two mirrors was given false records.
       - alert: ModmirrorFeedRefused
         expr: max by (job) (modmirror_feed_refused) > 0
@@ -327,7 +328,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} versions from the followed mirror failed verification"
-          runbook_url: docs/follow.md#it-does-not-go-on
+          runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
       # Each version is retried at least every ten minutes.
       - alert: ModmirrorFeedOwed
         expr: max by (job) (modmirror_feed_failed) > 0
@@ -335,7 +336,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} versions from the followed mirror have been on the retry list for six hours"
-          runbook_url: docs/follow.md#it-does-not-go-on
+          runbook_url: docs/remote-sites.md#a-follower-stops-or-falls-behind
 
   - name: modmirror-disk
     rules:
@@ -361,7 +362,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is low on disk space"
           runbook_url: docs/troubleshooting.md#the-disk-is-full
-      # The second condition excludes a new node, or a large download, on a mostly empty disk.
+      # It fires only below 40% of free space, which excludes a new node or a large download on a mostly empty disk.
       - alert: ModmirrorDiskFillsUp
         expr: >-
           predict_linear(modmirror_disk_free_bytes[6h], 4 * 86400) < 0
@@ -413,14 +414,14 @@ groups:
         annotations:
           summary: Garbage collection fails on {{ $labels.instance }}
           runbook_url: docs/troubleshooting.md#garbage-is-not-collected
-      # Both values are 0 without --max-size.
+      # It never fires without --max-size.
       - alert: ModmirrorOverSizeLimit
         expr: max by (job) (modmirror_room_zip_bytes - modmirror_room_limit_bytes) > 0
         for: 6h
         labels: {severity: warning}
         annotations:
           summary: "Stored zips have exceeded --max-size for six hours"
-          runbook_url: docs/room.md#limit-the-size
+          runbook_url: docs/storage.md#limit-the-size
       # The zips still take disk space, and a removed one may contain a secret.
       - alert: ModmirrorZipsNotDeleted
         expr: max by (job, instance) (modmirror_room_unerased_zips) > 0
@@ -428,7 +429,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not deleted dropped or removed zips for 12 hours"
-          runbook_url: docs/room.md#other-copies
+          runbook_url: docs/policy.md#other-copies
 
   - name: modmirror-service
     rules:
@@ -483,14 +484,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks a change of tokens, policy or removals, and refuses the requests that depend on it"
           runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
-      # Only the leader reports these, so they are by job. Builds go on, and the backup ages.
+      # It fires once for the cluster, because the leader writes the backup. Builds go on, and the backup ages.
       - alert: ModmirrorBucketFailing
         expr: max by (job) (modmirror_problems{kind="bucket"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A node cannot write or read the bucket; modmirror cluster status has the reason
-          runbook_url: docs/bucket.md#faults
+          runbook_url: docs/storage.md#faults-of-the-bucket
       # Silence it during the first upload of a large mirror.
       - alert: ModmirrorBucketBehind
         expr: max by (job) (modmirror_problems{kind="bucket-behind"}) > 0
@@ -498,7 +499,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The bucket lacks commits or blobs; modmirror cluster status describes them
-          runbook_url: docs/bucket.md#faults
+          runbook_url: docs/storage.md#faults-of-the-bucket
       # This does not end by itself. Two clusters may be serving the same clients.
       - alert: ModmirrorBucketForeign
         expr: max by (job) (modmirror_problems{kind="bucket-owner"}) > 0
@@ -506,15 +507,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The bucket belongs to another cluster or has newer commits, so this cluster has no backup
-          runbook_url: docs/bucket.md#faults
-      # The kinds that are left out have alerts of their own. A rolling change of settings takes less time.
+          runbook_url: docs/storage.md#faults-of-the-bucket
+      # It covers the kinds that have no alert of their own. A rolling change of settings takes less time.
       - alert: ModmirrorProblem
         expr: max by (job, kind) (modmirror_problems{kind!~"outdated|link|bucket|bucket-behind|bucket-owner|malware|malware-suspects|shadowed|own-sumdb|own-sumdb-fork|advisories|follow|upstream|private-source|ledger|disk|damage|scrub|behind|sumdb|room"}) > 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: "A node reports a problem of the kind {{ $labels.kind }}; modmirror cluster status describes it"
-          runbook_url: docs/monitoring.md#problems
+          runbook_url: docs/reference-monitoring.md#problems
       # The node is cut off from the leader, or cannot parse the newest policy.
       - alert: ModmirrorPolicyOutdated
         expr: modmirror_policy_version < on (job) group_left max by (job) (modmirror_policy_version)
@@ -522,7 +523,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not enforce the newest policy"
-          runbook_url: docs/policy.md#policy-and-ledger
+          runbook_url: docs/troubleshooting.md#a-node-has-outdated-rules
       # The feed is down, malformed, empty or much smaller. The node has tried about ten times.
       - alert: ModmirrorAdvisoryFeedFailing
         expr: modmirror_advisory_failing_feeds > 0
@@ -549,7 +550,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the edge {{ $labels.edge }} is silent, serves by old rules, or cannot send its ledger"
-          runbook_url: docs/monitoring.md#edges
+          runbook_url: docs/remote-sites.md#watch-an-edge
       # The normal p99 is below 10 ms. Zips depend on the client's bandwidth, and health checks would hide slow requests.
       - alert: ModmirrorSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(modmirror_mirror_request_seconds_bucket{outcome="hit",class!~"zip|page"}[5m]))) > 1

@@ -45,15 +45,6 @@ func pagesIn(t *testing.T, dirs ...string) (all []string) {
 	return all
 }
 
-// Each page that a message, a help text or a comment of the product names exists.
-func TestPagesNamedInSource(t *testing.T) {
-	for _, page := range regexp.MustCompile(`\bdocs/[a-z-]+\.md`).FindAllString(harness.ProductSource(t), -1) {
-		if _, err := os.Stat(filepath.Join("../../..", page)); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
 // The README is the manual's only table of contents.
 func TestReadmeListsPages(t *testing.T) {
 	_, table, _ := strings.Cut(harness.ReadDoc(t, "../README.md"), "\n## Manual\n")

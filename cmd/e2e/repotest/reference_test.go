@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"text/template"
 
@@ -133,8 +134,20 @@ func codeList(names []string) string {
 	return "`" + strings.Join(names, "`, `") + "`"
 }
 
-// codeWord matches a flag, a path, a variable, a URL, or a word with "@" or "=" in plain text.
-var codeWord = regexp.MustCompile(`\B(--|/|\$)\w[\w/-]*|[\w+]+://[\w/]*|[^\s(]*[@=]\S*\w`)
+// codeWord matches a command, a flag, a path, a variable, a URL, or a word with "@" or "=".
+var codeWord = sync.OnceValue(func() *regexp.Regexp {
+	var commands []string
+	for _, cmd := range cli.Root(config.Build{}).Commands() {
+		for _, c := range append(cmd.Commands(), cmd) {
+			commands = append(commands, c.CommandPath())
+		}
+	}
+	return regexp.MustCompile("(" + strings.Join(commands, "|") + `)\b( --[\w-]+)?` +
+		`|\B(--|/|\$)\w[\w/-]*|[\w+]+://[\w/]*|[^\s(]*[@=]\S*\w`)
+})
+
+// markCode puts the code in a plain text between backquotes.
+func markCode(text string) string { return codeWord().ReplaceAllString(text, "`$0`") }
 
 // sentence turns a text of the program, which is for a terminal, into a sentence in Markdown.
 func sentence(text string) string {
@@ -142,5 +155,5 @@ func sentence(text string) string {
 		return ""
 	}
 	text = strings.ToUpper(text[:1]) + strings.TrimSuffix(text[1:], ".") + "."
-	return codeWord.ReplaceAllString(text, "`$0`")
+	return markCode(text)
 }

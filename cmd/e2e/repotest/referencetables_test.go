@@ -104,7 +104,7 @@ func settingTables(t *testing.T, notes referenceNotes) (tables string) {
 			value, text := help.Describe(f)
 			def := notes.Defaults[f.Name]
 			if m := defaultInWords.FindStringSubmatch(text); m != nil {
-				text, def = strings.TrimSuffix(text, m[0]), cmp.Or(def, codeWord.ReplaceAllString(m[1], "`$0`"))
+				text, def = strings.TrimSuffix(text, m[0]), cmp.Or(def, markCode(m[1]))
 			} else if help.Default(f) != "" {
 				def = "`" + help.Default(f) + "`"
 			}

@@ -13,59 +13,59 @@ settings:
   data-dir: Only one process at a time can use it.
   upstream: >-
     After `,` the next entry is asked on a 404 or 410, and after `|` on any error. `file:///dir` and `off` work,
-    and `direct` [fetches from git](private-reference.md#public-modules-from-git). A URL may have a password.
+    and `direct` [fetches from git](private-modules.md#public-modules-from-git). A URL may have a password.
   sumdb: The node reaches them through the upstream if it offers that, else directly. There is no `off`.
-  private: Their names never go to the upstream. They get 403, unless their entry [names a source](private.md).
+  private: Their names never go to the upstream. They get 403, unless their entry [names a source](private-modules.md).
   listen-cert: It also turns on HTTP/2.
   path-prefix: Its first element must have no dot, and must not be one of the mirror's own [routes](#routes).
-  program-dir: See [the program for developers](install-reference.md#the-program-for-developers).
+  program-dir: See [the program for developers](install.md#the-program-for-developers).
   require-login: See [access](access.md).
-  personal-token-max: It applies to new [tokens](access-reference.md#personal-tokens-and-sessions).
-  webhook-secret-file: See [the webhook](move.md#webhook-for-tags).
+  personal-token-max: It applies to new [tokens](access.md#personal-tokens-and-sessions).
+  webhook-secret-file: See [the webhook](private-modules.md#webhook-for-tags).
   oidc: See [OIDC](access.md#oidc).
-  trusted-proxies: See [load balancers](access-reference.md#behind-a-balancer).
-  not-found-ttl: The time is [shorter for git](private-reference.md#after-a-push).
+  trusted-proxies: See [load balancers](clients-and-balancers.md#behind-a-balancer).
+  not-found-ttl: The time is [shorter for git](private-modules.md#release-a-version).
   no-look-ahead: This *look-ahead* can predict `.info` and zip files only if all requests of a client reach the same node.
   bootstrap-expect: With `0`, the node runs alone, or joins a cluster with `--join`.
   join: "`dns:` uses all addresses of the name. The node tries until one answers."
-  cluster-token-file: Create it with `modmirror cluster token --new`, and give it the mode 0600.
+  cluster-token-file: Its flag `--new` creates one. The file needs the mode 0600.
   peer-listen: It carries Raft, blobs and commands, over mutual TLS 1.3.
   advertise: Set it with NAT, containers or several networks.
   peer-ca: Also called `--tls-ca`.
   peer-cert: It must allow both server and client use. Also called `--tls-cert`.
   peer-key: Also called `--tls-key`.
   pull-limit: "`0` means no limit."
-  zone: Voters are spread over the [zones](datacenters.md), and a node prefers to copy from its own zone.
-  raft-profile: See [Raft timing](cluster-reference.md#raft-timing).
+  zone: Voters are spread over the [zones](cluster.md#span-several-datacenters), and a node prefers to copy from its own zone.
+  raft-profile: See [Raft timing](cluster.md#raft-timing).
   wan-limit: >-
     At least `64KiB`, or `0` for no limit. Transfers for a client or a commit are never slowed, but they reduce the
     rate of background copies. With `20MB`, while clients use 15 MB/s, background copies get 5 MB/s.
     They always get a tenth of the limit, here 2 MB/s.
   wan-schedule: Times without a zone are local. The windows must not overlap.
-  follow: See [followers](follow.md).
+  follow: See [followers](remote-sites.md#follow-another-mirror).
   follow-limit: At least `64KiB`, or `0` for no limit. Requests of clients are not slowed.
-  edge: See [edges](edge.md).
+  edge: The manual describes [edges](remote-sites.md#run-an-edge).
   edge-token-file: "`modmirror edge` calls it `--token-file`."
   low-disk: A percentage also applies to free inodes.
   exit-on-disk-fault: A leader first transfers the leadership.
-  scrub-every: See [the scrub](disk.md#scrub).
+  scrub-every: See [the scrub](storage.md#scrub).
   scrub-limit: "`modmirror status` warns if it is too low."
   trash-keep: It also applies to removed zips in the trash of a bucket.
-  max-size: See [the size limit](room.md#limit-the-size).
-  uncompressed-size: See [faster downloads](clients.md#faster-downloads).
+  max-size: See [the size limit](storage.md#limit-the-size).
+  uncompressed-size: See [faster downloads](clients-and-balancers.md#faster-downloads).
   bucket: >-
-    See [buckets](bucket.md). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
-  bucket-read-only: See [which cluster writes to a bucket](bucket.md#who-writes-to-a-prefix).
+    See [buckets](storage.md#add-a-bucket). Commands that take an `s3://` address also have `--bucket-endpoint` and the flags below it.
+  bucket-read-only: See [which cluster writes to a bucket](backup-and-recovery.md#who-writes-to-a-prefix).
   bucket-endpoint: Without it, the node reads `AWS_ENDPOINT_URL_S3`, `AWS_ENDPOINT_URL`, or `endpoint_url` of the profile.
   bucket-region: Without it, the node reads `AWS_REGION`, `AWS_DEFAULT_REGION`, or `region` of the profile.
   bucket-ca-file: Without the flag and the variable, the node reads `ca_bundle` of the profile.
   bucket-addressing: "`auto` is `host` for Amazon, Google and Alibaba."
-  bucket-access-key-file: See [credentials](bucket.md#credentials-and-permissions).
-  own-sumdb-key-file: It turns on [the database](own-sumdb.md). The node reads the file at its start and at a reload.
-  own-sumdb-witness: Commas also separate [witnesses](own-sumdb-reference.md#witnesses). The URL may have a password.
+  bucket-access-key-file: See [credentials](storage.md#credentials-and-permissions).
+  own-sumdb-key-file: It turns on [the database](checksum-database.md). The node reads the file at its start and at a reload.
+  own-sumdb-witness: Commas also separate [witnesses](checksum-database.md#witnesses). The URL may have a password.
   ledger-keep: For each row of the [ledger](policy.md#the-ledger), the time counts from its last request.
   ledger-size: 64 MB hold about a million rows.
-  no-malware-blocks: Set it on all nodes or on none. See [malware](malware.md).
+  no-malware-blocks: Set it on all nodes or on none. See [malware](policy.md#malware).
   malware-recheck: The node asks whether the upstream has blocked the version.
   drain-delay: Behind a load balancer, set `10s`.
   drain-timeout: A supervisor should wait for both times plus 5 s before it kills the node.
@@ -79,7 +79,7 @@ settings:
   max-per-upstream: At most half of them are for zips.
   cache-memory: >-
     It holds files of up to 64 KiB. Lists, `@latest` and queries have three more caches, each half as large and at most 32 MiB.
-  retry-for: See [what a client sees](clients.md#what-a-client-sees).
+  retry-for: See [what a client sees](clients-and-balancers.md#what-a-client-sees).
   fetch-timeout: If the checksum database does not know the version yet, the node waits for up to 80% of this time.
   lookup-timeout: It includes the proof of the record.
 
@@ -89,7 +89,7 @@ metrics:
   modmirror_mirror_requests_total: The class `page` includes health checks. The outcomes are those of the [access log](#access-log-fields).
   modmirror_bucket_reads_total: "`lost`, `damaged` and `failed` are faults."
   modmirror_bucket_requests_total: The results `denied`, `throttled` and `failed` are faults.
-  modmirror_upstream_requests_total: A request that is [held back](clients.md#what-a-client-sees) counts as `unavailable`.
+  modmirror_upstream_requests_total: A request that is [held back](clients-and-balancers.md#what-a-client-sees) counts as `unavailable`.
   modmirror_upstream_silent: The node then tries the upstream every 5 s.
   modmirror_private_upstream_silent: The node then tries that upstream every 5 s.
   modmirror_own_sumdb_witness_requests_total: >-
