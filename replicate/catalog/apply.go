@@ -232,6 +232,8 @@ func (s Tx) applyListing(l artifact.Listing) (Result, error) {
 	if err != nil {
 		return Result{Err: err}, nil
 	}
+
+	s.modules.begin(l.Path)
 	return Result{Listed: l.Path}, s.bucket(bucketListings).Put([]byte(l.Path), v)
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/lru"
 )
 
 // ErrLocked means that another process has the data directory open.
@@ -101,11 +102,13 @@ type Reader struct {
 	streamMu sync.Mutex
 	streams  map[*stream]bool // guarded by streamMu; snapshots that are being sent
 
-	own        Databases     // not changed once there are readers
-	generation atomic.Uint64 // how often db was replaced
-	tokens     atomic.Uint64 // how often tokens changed, see TokenChanges
-	retention  atomic.Uint64 // see Retention.Epoch
-	names      atomic.Uint64 // see Own.Epoch
+	own        Databases                          // not changed once there are readers
+	generation atomic.Uint64                      // how often db was replaced
+	tokens     atomic.Uint64                      // how often tokens changed, see TokenChanges
+	retention  atomic.Uint64                      // see Retention.Epoch
+	names      atomic.Uint64                      // see Own.Epoch
+	modules    moduleEpochs                       // see ModuleEpoch
+	public     *lru.Cache[string, publicVersions] // by module path
 	damage     damageLog
 	signed     signedHeads
 	diverged   atomic.Pointer[error] // see Diverge
@@ -119,7 +122,8 @@ type DB struct {
 
 // New returns the catalog at path, not yet opened. It logs damage to log, which may be nil.
 func New(path string, log *slog.Logger) *DB {
-	return &DB{Reader: Reader{path: path, streams: map[*stream]bool{}, damage: damageLog{log: log}}}
+	return &DB{Reader: Reader{path: path, streams: map[*stream]bool{}, damage: damageLog{log: log},
+		public: lru.New[string, publicVersions](8 << 20)}}
 }
 
 // File returns the path of catalog.db.
@@ -234,9 +238,13 @@ func (c *DB) Update(f func(s Tx) error) error {
 	if db == nil {
 		return errClosed
 	}
+
+	defer c.modules.end()
 	err := Safely(false, func() error {
 		return db.Update(func(tx *bbolt.Tx) error {
-			if err := f(newTx(tx)); err != nil || c.BeforeCommit == nil {
+			s := newTx(tx)
+			s.modules = &c.modules
+			if err := f(s); err != nil || c.BeforeCommit == nil {
 				return err
 			}
 			return c.BeforeCommit()

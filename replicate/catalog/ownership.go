@@ -52,6 +52,9 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 	if action == "" || len(c.Versions) == 0 {
 		return refused("no version is adopted or disowned"), nil
 	}
+
+	s.tx.modules.begin(c.Path)
+
 	var keys [][]byte
 	subject := c.Path
 	for _, v := range c.Versions {
@@ -101,30 +104,56 @@ func (k *checker) ownershipRow(key, value []byte) error {
 // PublicVersions returns the stored versions of a module path for which a public checksum database
 // vouches, each with the operator's decision. decidable is false below the feature level of these
 // decisions.
+//
+// Requests share the map, so the caller must not change it.
 func (c *Reader) PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error) {
-	all = map[string]artifact.Ownership{}
-	err = c.read(ctx, func(s Tx) error {
+	const versionCost = 96 // approximate bytes
+
+	epoch := c.ModuleEpoch(path)
+	err = c.read(ctx, func(s Tx) (err error) {
 		decidable = s.Level() >= blockLevel
-		for k, v := range withPrefix(s.bucket(bucketManifests), []byte(path+"@")) {
-			row, err := parseManifestRow(v)
-			if err != nil {
-				return damaged(err, "catalog row %q", k)
-			}
-			if row.Record.IsOwn() {
-				continue
-			}
-			o := artifact.Undecided
-			if v := s.get(bucketOwnership, k); v != nil {
-				if o, err = parseOwnership(k, v); err != nil {
-					return err
-				}
-			}
-			all[row.Module.Version] = o
+		if known, ok := c.public.Get(path); ok && known.epoch == epoch {
+			all = known.all
+			return nil
 		}
-		return nil
+
+		all, err = blocks{s}.publicVersions(path)
+		if len(all) > 0 && epoch%2 == 0 {
+			c.public.Put(path, publicVersions{epoch, all}, int64(len(all))*versionCost, 0)
+		}
+		return err
 	})
 	if err != nil {
 		return nil, false, fmt.Errorf("public versions: %w", err)
 	}
 	return all, decidable, nil
+}
+
+// publicVersions is a result of [Reader.PublicVersions]. Each request for a private module that was
+// once public needs it.
+type publicVersions struct {
+	epoch uint64
+	all   map[string]artifact.Ownership
+}
+
+func (s blocks) publicVersions(path string) (map[string]artifact.Ownership, error) {
+	all := map[string]artifact.Ownership{}
+	for k, v := range withPrefix(s.tx.bucket(bucketManifests), []byte(path+"@")) {
+		row, err := parseManifestRow(v)
+		if err != nil {
+			return nil, damaged(err, "catalog row %q", k)
+		}
+		if row.Record.IsOwn() {
+			continue
+		}
+
+		o := artifact.Undecided
+		if v := s.tx.get(bucketOwnership, k); v != nil {
+			if o, err = parseOwnership(k, v); err != nil {
+				return nil, err
+			}
+		}
+		all[row.Module.Version] = o
+	}
+	return all, nil
 }

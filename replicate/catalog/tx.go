@@ -23,6 +23,7 @@ import (
 // written, or is damaged ([artifact.ErrDamaged]). An absent row is not an error.
 type Tx struct {
 	nodeTable
+	modules *moduleEpochs // nil outside of [DB.Update]
 }
 
 // rows are the catalog's buckets.
@@ -35,7 +36,7 @@ type checksums struct{ tx Tx }
 // nodeTable has the rows of the nodes, the Raft configuration and the feature level.
 type nodeTable struct{ rows }
 
-func newTx(tx *bbolt.Tx) Tx { return Tx{nodeTable{rows{tx}}} }
+func newTx(tx *bbolt.Tx) Tx { return Tx{nodeTable: nodeTable{rows{tx}}} }
 
 func (s Tx) checksums() checksums { return checksums{s} }
 func (s Tx) retention() retention { return retention{s} }
@@ -127,6 +128,8 @@ func parseManifestRow(v []byte) (row manifestRow, err error) {
 
 // putManifest stores m as the newest leaf of the tree, and counts it if it is new.
 func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) {
+	s.modules.begin(m.Module.Path)
+
 	enc, err := m.AppendBinary(nil)
 	if err != nil {
 		return 0, err
