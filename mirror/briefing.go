@@ -49,11 +49,16 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 		return nil, onlyFault(err)
 	}
 
-	listed := artifact.ParseList(list, path)
-	artifact.SortVersions(held)
-	return slices.DeleteFunc(held, func(v string) bool {
-		return module.IsPseudoVersion(v) || slices.Contains(listed, v) || rules.IsDenied(r.Context(), v)
-	}), nil
+	listed := map[string]bool{}
+	for _, v := range artifact.ParseList(list, path) {
+		listed[v] = true
+	}
+
+	retracted := slices.DeleteFunc(held, func(v string) bool {
+		return listed[v] || module.IsPseudoVersion(v) || rules.IsDenied(r.Context(), v)
+	})
+	artifact.SortVersions(retracted)
+	return retracted, nil
 }
 
 // lastAnswer returns the last list or @latest of the source as the client of r gets it.

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -39,6 +40,9 @@ type memIndex struct {
 	publish    error
 	first      func(*artifact.Publication) // simulates another node that publishes first
 	asked      func(what string)           // guarded by mu; called after an answer was found, before it is returned
+
+	epoch atomic.Uint64 // of all modules
+	reads atomic.Int64  // versions that were read, as manifests or in listings
 }
 
 func newMemIndex() *memIndex {
@@ -65,6 +69,7 @@ func (x *memIndex) Manifest(_ context.Context, m module.Version) (artifact.Manif
 	defer x.meanwhile("manifest")
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.reads.Add(1)
 	man, ok := x.manifests[m]
 	if !ok {
 		return man, fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
@@ -82,7 +87,15 @@ func (x *memIndex) Inline(_ context.Context, d artifact.Digest) ([]byte, error) 
 	return b, nil
 }
 
+func (x *memIndex) ModuleEpoch(string) uint64 { return x.epoch.Load() }
+
 func (x *memIndex) Versions(_ context.Context, path string) ([]string, error) {
+	versions := x.versions(path)
+	x.reads.Add(int64(len(versions)))
+	return versions, nil
+}
+
+func (x *memIndex) versions(path string) []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	var out []string
@@ -91,17 +104,18 @@ func (x *memIndex) Versions(_ context.Context, path string) ([]string, error) {
 			out = append(out, m.Version)
 		}
 	}
-	return out, nil
+	return out
 }
 
-func (x *memIndex) FirstVersion(ctx context.Context, path string) (string, error) {
-	versions, err := x.Versions(ctx, path)
-	return append(versions, "")[0], err
+func (x *memIndex) FirstVersion(_ context.Context, path string) (string, error) {
+	x.reads.Add(1)
+	return append(x.versions(path), "")[0], nil
 }
 
-func (x *memIndex) HasLongListing(ctx context.Context, path string) bool {
-	l, _ := x.Listing(ctx, path)
-	return len(l.Versions) > 0
+func (x *memIndex) HasLongListing(_ context.Context, path string) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.listings[path].Versions) > 0
 }
 
 func (x *memIndex) Held(_ context.Context, path string, skip func(string) bool) ([]string, error) {
@@ -114,6 +128,7 @@ func (x *memIndex) Held(_ context.Context, path string, skip func(string) bool) 
 			out = append(out, m.Version)
 		}
 	}
+	x.reads.Add(int64(len(out)))
 	return out, nil
 }
 
@@ -166,6 +181,7 @@ func (x *memIndex) merge(p artifact.Publication) error {
 		return err
 	}
 	x.manifests[p.Manifest.Module] = have
+	x.epoch.Add(1)
 	for _, b := range [][]byte{p.Info, p.Mod} {
 		if b != nil {
 			x.inline[artifact.DigestOf(b)] = bytes.Clone(b)
@@ -178,6 +194,7 @@ func (x *memIndex) Listing(_ context.Context, path string) (artifact.Listing, er
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	l, ok := x.listings[path]
+	x.reads.Add(int64(len(l.Versions)))
 	if !ok {
 		return l, fmt.Errorf("listing of %s: %w", path, fs.ErrNotExist)
 	}
@@ -202,6 +219,7 @@ func (x *memIndex) PublishListing(_ context.Context, l artifact.Listing) error {
 	}
 	x.listings[l.Path] = known
 	x.publishes++
+	x.epoch.Add(1)
 	return nil
 }
 

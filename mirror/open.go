@@ -168,7 +168,7 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	}
 	alias, err := m.answerAlias(ctx, rd, req, c.answer)
 	if err == nil && req.Op == artifact.OpList && rd.audience != guard.Public && !m.config.Private.IsFromGit(req.Module.Path) {
-		alias, err = m.newestAlias(ctx, req.Module.Path)
+		alias, err = m.filter.NewestAlias(ctx, req.Module.Path)
 	}
 	if err == nil {
 		c.answer, err = m.filter.Allowed(ctx, req, guard.Alias{}, c.answer)

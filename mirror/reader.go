@@ -115,15 +115,6 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 	return alias, m.mayReadAs(rd, req.Module.Path, alias)
 }
 
-// newestAlias returns the alias of the newest stored version, for a list from another proxy.
-func (m *Mirror) newestAlias(ctx context.Context, path string) (guard.Alias, error) {
-	versions, _ := m.resolver.Index.Versions(ctx, path) // each version is checked again when it is requested
-	if len(versions) == 0 {
-		return guard.Alias{}, nil
-	}
-	return m.guard.AliasOf(ctx, resolve.Newest(path, versions))
-}
-
 // checkAbsence returns err, unless err reveals a missing version of another repository that the
 // reader may not read. Then it returns the same refusal as for a version that exists.
 func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Request, err error) error {

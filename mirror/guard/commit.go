@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -145,28 +144,19 @@ func (s *search) run(ctx context.Context) error {
 		return err
 	}
 	if info, ok := s.resolve(commit); ok && s.outranks(info.Version) {
-		s.guard.tagged.put(s.At(info.Version), origin{commit: commit, entries: s.guard.config.Private.Epoch()})
+		s.noteTag(info.Version, commit, s.guard.config.Private.Epoch())
 		if err := s.inherit(ctx, info.Version); err != nil {
 			return err
 		}
 	}
+
 	// The source's answer for a commit has only the highest tag, and none that is retracted or
 	// deleted.
-	others := slices.Collect(maps.Keys(s.findings().Commits))
-	for _, path := range s.spellings(s.path) {
-		stored, err := s.guard.config.Catalog.Versions(ctx, path)
-		if err != nil && !artifact.IsAbsent(err) {
-			return err
-		}
-		others = append(others, stored...)
+	others, err := s.candidates(ctx)
+	if err != nil {
+		return err
 	}
-	if s.mayAsk() {
-		tags, err := s.guard.config.Source.Tags(s.asking, s.path)
-		s.noteOutage(err)
-		others = slices.Concat(others, tags)
-	} else {
-		others = append(others, s.resolvedTags(ctx)...)
-	}
+
 	var better []module.Version
 	for _, v := range others {
 		if s.outranks(v) {
@@ -174,6 +164,66 @@ func (s *search) run(ctx context.Context) error {
 		}
 	}
 	return s.compare(ctx, commit, better)
+}
+
+// candidates returns the versions that may have the commit in question.
+func (s *search) candidates(ctx context.Context) (all []string, err error) {
+	for version, commit := range s.findings().Commits {
+		if commit == s.commit {
+			all = append(all, version)
+		}
+	}
+
+	mayAsk := s.mayAsk()
+	_, hasTag := s.guard.hasTag.Get(s.At(s.commit))
+	for _, path := range s.spellings(s.path) {
+		stored, err := s.storedCommits(ctx, path)
+		if err != nil {
+			return nil, err
+		}
+
+		all = slices.Concat(all, stored.versions[s.commit], stored.unreadable)
+		if mayAsk || hasTag {
+			all = append(all, stored.versions[""]...)
+		}
+	}
+
+	switch {
+	case mayAsk:
+		tags, err := s.guard.config.Source.Tags(s.asking, s.path)
+		s.noteOutage(err)
+		all = append(all, tags...)
+	case hasTag:
+		all = append(all, s.resolvedTags(ctx)...)
+	}
+	return all, nil
+}
+
+// commitIndex has the stored versions of a module path.
+type commitIndex struct {
+	versions   map[string][]string // by commit; "": only the source knows it
+	unreadable []string            // tags with a damaged info; only a refused one fails a search
+}
+
+func (m Module) storedCommits(ctx context.Context, path string) (commitIndex, error) {
+	return m.guard.commits.get(m, path, func() (commitIndex, int, error) {
+		stored, err := m.guard.config.Catalog.Versions(ctx, path)
+		if err != nil && !artifact.IsAbsent(err) {
+			return commitIndex{}, 0, err
+		}
+
+		index := commitIndex{versions: map[string][]string{}}
+		for _, v := range stored {
+			if commit, err := module.PseudoVersionRev(v); err == nil {
+				index.versions[commit] = append(index.versions[commit], v)
+			} else if o, err := m.guard.originOf(ctx, module.Version{Path: path, Version: v}); err == nil {
+				index.versions[o.commit] = append(index.versions[o.commit], v)
+			} else {
+				index.unreadable = append(index.unreadable, v)
+			}
+		}
+		return index, len(stored), ctx.Err()
+	})
 }
 
 // resolvedTags returns the listed tags whose commits an earlier search has asked the source about.
@@ -221,11 +271,13 @@ func (s *search) outranks(version string) bool {
 
 // compare returns the refusal of the newest of others that has the commit.
 func (s *search) compare(ctx context.Context, commit string, others []module.Version) error {
+	others = slices.DeleteFunc(others, func(other module.Version) bool {
+		r := s.rule(other.Version, s.Version)
+		return r.Refusal == nil && !r.mayChange()
+	})
 	slices.SortFunc(others, func(a, b module.Version) int { return semver.Compare(b.Version, a.Version) })
+
 	for _, other := range slices.Compact(others) {
-		if r := s.rule(other.Version, s.Version); r.Refusal == nil && !r.mayChange() {
-			continue
-		}
 		c, err := s.commitOf(ctx, other, "")
 		if err == nil && c == commit {
 			err = s.inherit(ctx, other.Version)
@@ -271,7 +323,7 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 		}
 	}
 	if hint != "" {
-		s.guard.tagged.put(own, origin{commit: hint, entries: s.guard.config.Private.Epoch()})
+		s.noteTag(mv.Version, hint, s.guard.config.Private.Epoch())
 		return hint, nil
 	}
 	entries := s.guard.config.Private.Epoch()
@@ -284,9 +336,15 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 	s.lookups++
 	info, ok := s.resolve(mv.Version)
 	if ok {
-		s.guard.tagged.put(own, origin{commit: info.Commit(), entries: entries})
+		s.noteTag(mv.Version, info.Commit(), entries)
 	}
 	return info.Commit(), nil
+}
+
+// noteTag records the commit that the source has named for a tag, in an epoch of the private entries.
+func (s *search) noteTag(tag, commit string, entries uint64) {
+	s.guard.hasTag.put(s.At(commit), struct{}{})
+	s.guard.tagged.put(s.At(tag), origin{commit: commit, entries: entries})
 }
 
 // mayAsk reports whether the source may be asked. If it may not, the search is partial.

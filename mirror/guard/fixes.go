@@ -1,13 +1,11 @@
 package guard
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -31,31 +29,25 @@ const (
 	unfixedFor    = 5 * time.Second // how long a version is served without looking for a fix again
 )
 
-// knownVersions are the versions of a module that the catalog knows. They are read once per
-// request.
-type knownVersions struct {
-	once     sync.Once
-	versions []string
-	err      error
-}
-
-// versions returns the published and listed versions of the module, in ascending order.
+// versions returns the published and listed versions of the module, in ascending order. Requests
+// share the slice.
 func (m Module) versions(ctx context.Context) ([]string, error) {
-	k, catalog := cmp.Or(m.known, new(knownVersions)), m.guard.config.Catalog
-	k.once.Do(func() {
+	catalog := m.guard.config.Catalog
+	return m.guard.known.get(m, m.path, func() ([]string, int, error) {
+		all := slices.Collect(maps.Keys(m.findings().Fixes))
 		for _, read := range []func(context.Context, string) ([]string, error){catalog.Versions, catalog.Listed} {
 			versions, err := read(ctx, m.path)
-			if k.versions = append(k.versions, versions...); err != nil && !artifact.IsAbsent(err) {
-				k.err = err
+			if err != nil && !artifact.IsAbsent(err) {
+				return nil, 0, err
 			}
+			all = append(all, versions...)
 		}
-		k.versions = ascending(slices.AppendSeq(k.versions, maps.Keys(m.findings().Fixes)))
+		return ascending(all), len(all), nil
 	})
-	return k.versions, k.err
 }
 
 func ascending(versions []string) []string {
-	semver.Sort(versions)
+	artifact.SortVersions(versions)
 	return slices.Compact(versions)
 }
 

@@ -57,6 +57,9 @@ type Catalog interface {
 	Versions(ctx context.Context, path string) ([]string, error)
 	// Listed returns the versions in the source's last list of a module, or nil.
 	Listed(ctx context.Context, path string) ([]string, error)
+	// ModuleEpoch returns a number that rises after each change of a module's versions or list. It
+	// must not block.
+	ModuleEpoch(path string) uint64
 	// IsUnlisted reports whether a module is private although no entry of this node matches it.
 	IsUnlisted(path string) bool
 }
@@ -96,9 +99,13 @@ type Guard struct {
 	entered memo[time.Time] // when a version's record entered the checksum database
 	origins memo[origin]    // of stored infos
 	tagged  memo[origin]    // the commits of tags, as the source named them
+	hasTag  memo[struct{}]  // the commits in tagged, as path@commit
 	cleared memo[clearance] // versions that share no commit with a refused one
 	unfixed memo[clearance] // versions whose flaws had no allowed fix
 	silent  atomic.Bool     // the last lookup in the checksum database timed out
+
+	commits moduleMemo[commitIndex]
+	known   moduleMemo[[]string] // see Module.versions
 
 	watches watches
 }
@@ -106,7 +113,8 @@ type Guard struct {
 // New returns a Guard.
 func New(c Config) *Guard {
 	g := &Guard{config: c, entered: newMemo[time.Time](), origins: newMemo[origin](), tagged: newMemo[origin](),
-		cleared: newMemo[clearance](), unfixed: newMemo[clearance]()}
+		hasTag: newMemo[struct{}](), cleared: newMemo[clearance](), unfixed: newMemo[clearance](),
+		commits: newModuleMemo[commitIndex](), known: newModuleMemo[[]string]()}
 	g.watches.guard = g
 	return g
 }

@@ -2,6 +2,7 @@ package guard
 
 import (
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -16,4 +17,40 @@ func newMemo[V any]() memo[V] { return memo[V]{lru.New[module.Version, V](4 << 2
 func (m memo[V]) put(mv module.Version, v V) {
 	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version) // the strings are parts of a request line
 	m.Put(mv, v, int64(len(mv.Path)+len(mv.Version)), 0)
+}
+
+// moduleMemo caches a value that is made from all versions of a module, by its path. Without it, a
+// check of each version would take quadratic time.
+type moduleMemo[V any] struct {
+	*lru.Cache[string, moduleValue[V]]
+}
+
+// moduleValue is a value with the epochs of the guard and of the module before it was made.
+type moduleValue[V any] struct {
+	value              V
+	epoch, moduleEpoch uint64
+}
+
+func newModuleMemo[V any]() moduleMemo[V] {
+	return moduleMemo[V]{lru.New[string, moduleValue[V]](32 << 20)}
+}
+
+// get returns the value for a spelling of m. It calls read unless it has one that is as new as m,
+// so a running import does not make one request read the versions again and again.
+func (c moduleMemo[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
+	const versionCost = 128 // approximate bytes
+
+	moduleEpoch := m.moduleEpoch
+	if path != m.path {
+		moduleEpoch = m.guard.config.Catalog.ModuleEpoch(path)
+	}
+	if known, ok := c.Get(path); ok && known.epoch >= m.epoch && known.moduleEpoch >= moduleEpoch {
+		return known.value, nil
+	}
+
+	v, versions, err := read()
+	if err == nil {
+		c.Put(path, moduleValue[V]{v, m.epoch, moduleEpoch}, int64(versions)*versionCost, time.Minute)
+	}
+	return v, err
 }

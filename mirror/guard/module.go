@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -27,9 +28,10 @@ type Module struct {
 	rules    *policy.Policy           // nil: none
 	facts    *policy.Facts            // for rules
 	pinned   []string                 // the versions that deny rules name exactly
-	known    *knownVersions           // nil unless the rules ask for fixes
 	told     *Findings                // of the centre; nil: none
 	survey   *Survey                  // gets the facts that checks find; nil for a client's request
+
+	moduleEpoch uint64 // of path in the catalog; only with rules
 }
 
 // Module returns the removals, blocks and rules for a module path.
@@ -65,8 +67,8 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 			m.pinned = append(m.pinned, m.rules.Pinned(twin)...)
 		}
 
-		if m.rules.HasFixable() {
-			m.known = new(knownVersions)
+		if g.config.Catalog != nil {
+			m.moduleEpoch = g.config.Catalog.ModuleEpoch(path)
 		}
 	}
 	return m, err
@@ -75,6 +77,14 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 // AllowsAll reports whether all versions are allowed.
 func (m Module) AllowsAll() bool {
 	return m.rules == nil && m.told == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
+}
+
+// NextWaiverEnd returns when the next waiver ends, or zero. That raises no epoch.
+func (m Module) NextWaiverEnd() time.Time {
+	if m.rules == nil {
+		return time.Time{}
+	}
+	return m.rules.NextEnd(m.facts.Now())
 }
 
 // At returns a version of the module.

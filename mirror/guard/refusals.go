@@ -64,6 +64,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 func (m Module) waiving(key string, mv module.Version) Module {
 	last := m.guard
 	m.guard, m.rules, m.facts = New(last.config), m.rules.Waiving(key), &last.config.Policy.Facts
+	m.guard.commits, m.guard.known = last.commits, last.known // no rule changes them
 	if at, ok := last.entered.Get(mv); ok {
 		m.guard.entered.put(mv, at)
 	}

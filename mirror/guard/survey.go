@@ -69,7 +69,7 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 
 func (m Module) noteWaiver(r Ruling) {
 	if r.waived {
-		m.survey.ExpireBy(m.rules.NextEnd(m.facts.Now()))
+		m.survey.ExpireBy(m.NextWaiverEnd())
 	}
 }
 

@@ -39,12 +39,11 @@ type choice struct {
 }
 
 func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context.CancelFunc, error) {
-	stored, err := r.config.Resolver.Held(ctx, r.path, nil)
+	stored, err := r.held(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	// IsDenied reads the catalog, so it must not run inside the read above.
-	stored = slices.DeleteFunc(stored, func(v string) bool { return r.IsDenied(ctx, v) })
+
 	wait := min(r.config.Resolver.Settings().ListBudget, r.config.ClientWait)
 	if len(stored) > 0 {
 		wait = min(wait, r.LookupWait())
@@ -53,32 +52,101 @@ func (r rules) newChoice(ctx context.Context, cachedOnly bool) (*choice, context
 	return &choice{rules: r, cachedOnly: cachedOnly, stored: stored, asking: asking}, cancel, nil
 }
 
-func (c *choice) list(ctx context.Context, all *resolve.Answer) (*resolve.Answer, error) {
+// held returns the held versions that are allowed.
+func (r rules) held(ctx context.Context) ([]string, error) {
+	const versionCost = 64 // approximate bytes
+
+	in := r.inputs(nil)
+	if allowed, ok := r.allowedHeld.get(in); ok {
+		return allowed, nil
+	}
+
+	all, err := r.config.Resolver.Held(ctx, r.path, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	// IsDenied reads the catalog, so it must not run inside the read above.
+	allowed := only(all, func(v string) bool { return !r.IsDenied(ctx, v) })
+	if ctx.Err() == nil {
+		r.allowedHeld.put(in, allowed, len(all)*versionCost, len(all))
+	}
+	return allowed, nil
+}
+
+// isComplete reports whether no failure has affected the choice, so that other requests may reuse it.
+func (c *choice) isComplete(ctx context.Context) bool {
+	return c.fault == nil && ctx.Err() == nil && (c.own == nil || c.own.fault == nil)
+}
+
+// list returns a list without the refused versions.
+func (r rules) list(ctx context.Context, all *resolve.Answer, cachedOnly bool) (*resolve.Answer, error) {
+	in := r.inputs(all.Body, cachedOnly)
+	if allowed, ok := r.allowedLists.get(in); ok {
+		return allowed, nil
+	}
+
+	c, cancel, err := r.newChoice(ctx, cachedOnly)
+	if err != nil {
+		return nil, err
+	}
+	defer cancel()
+
 	end, err := c.reserve(ctx, all.Body)
 	if err != nil {
 		return nil, err
 	}
 	defer end()
-	versions, err := c.choose(ctx, strings.Fields(string(all.Body)))
-	return resolve.NewAnswer(artifact.FormatList(versions)), err
+
+	listed := strings.Fields(string(all.Body))
+	chosen, err := c.choose(ctx, listed)
+	if err != nil {
+		return nil, err
+	}
+
+	allowed := resolve.NewAnswer(artifact.FormatList(chosen))
+	if c.isComplete(ctx) {
+		r.allowedLists.put(in, allowed, cap(allowed.Body), len(listed)+len(c.stored))
+	}
+	return allowed, nil
 }
 
 // latest returns a, or the newest allowed version if the version in a is refused.
-func (c *choice) latest(ctx context.Context, a *resolve.Answer) (*resolve.Answer, error) {
+func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (*resolve.Answer, error) {
 	info, err := artifact.ParseInfo(a.Body)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.CheckLatest(); err != nil {
+	if err := r.CheckLatest(); err != nil {
 		return nil, err
 	}
 
+	withInfo := guard.Question{Version: info.Version, Info: info} // the info names the commit of a tag that is not stored
+	if _, err := r.Check(ctx, withInfo); err == nil {
+		return a, nil
+	}
+
+	c, cancel, err := r.newChoice(ctx, cachedOnly)
+	if err != nil {
+		return nil, err
+	}
+	defer cancel()
+
+	if r.alias != "" { // the replacement for a refused version must pass both
+		own := *c
+		if own.rules, err = r.rulesOf(ctx, r.path, guard.Alias{}); err != nil {
+			return nil, err
+		}
+		c.own = &own
+	}
+
 	refusal := c.datedVerdict(ctx, info.Version)
-	if refusal == nil { // the info names the commit of a tag that is not stored
-		if _, refusal = c.Check(ctx, guard.Question{Version: info.Version, Info: info}); !guard.IsRefusal(refusal) {
+	if refusal == nil {
+		if _, refusal = c.Check(ctx, withInfo); !guard.IsRefusal(refusal) {
 			return a, nil
 		}
 	}
+
 	newest, err := c.newest(ctx)
 	if newest == "" { // after a 404 the go command would take the version from its next proxy
 		return nil, cmp.Or(err, refusal)
@@ -111,37 +179,57 @@ func (c *choice) datedVerdict(ctx context.Context, version string) error {
 
 // newest returns the version that @latest means without the refused ones, or "".
 func (c *choice) newest(ctx context.Context) (string, error) {
-	all := slices.Clone(c.stored)
-	if list, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly); err == nil {
-		end, err := c.reserve(ctx, list.Body)
-		if err != nil {
-			return "", err
-		}
-		defer end()
-		all = append(all, strings.Fields(string(list.Body))...)
+	var list []byte
+	if a, _, err := c.config.Resolver.List(ctx, c.path, c.cachedOnly); err == nil {
+		list = a.Body
 	} else if !artifact.IsAbsent(err) {
 		return "", err
 	}
-	artifact.SortVersions(all)
-	all, err := c.choose(ctx, slices.Compact(all))
-	if err == nil && len(all) == 0 {
-		all, err = c.knownCommits(ctx)
+
+	in := c.inputs(list, c.cachedOnly, c.own != nil)
+	newest, ok := c.newestAllowed.get(in)
+	if ok {
+		return newest, nil
 	}
-	if err != nil || len(all) == 0 {
+
+	end, err := c.reserve(ctx, list)
+	if err != nil {
 		return "", err
 	}
-	return slices.MaxFunc(all, c.compare), nil
+	defer end()
+
+	all := slices.Concat(c.stored, strings.Fields(string(list)))
+	artifact.SortVersions(all)
+	chosen, err := c.choose(ctx, slices.Compact(all))
+
+	var commits []string
+	if err == nil && len(chosen) == 0 {
+		commits, chosen, err = c.knownCommits(ctx)
+	}
+	if err != nil {
+		return "", err
+	}
+
+	if len(chosen) > 0 {
+		newest = strings.Clone(slices.MaxFunc(chosen, c.compare)) // a part of the list would keep all of it in memory
+	}
+	if c.isComplete(ctx) {
+		c.newestAllowed.put(in, newest, len(newest), len(all)+len(commits))
+	}
+	return newest, nil
 }
 
-// knownCommits returns the allowed pseudo-versions with any published artifact. A module that is
-// in a build list but is not built has no stored zip, and "go list -m -u all" fails if its @latest
-// does.
-func (c *choice) knownCommits(ctx context.Context) ([]string, error) {
+// knownCommits returns the pseudo-versions with any published artifact. A module that is in a build
+// list but is not built has no stored zip, and "go list -m -u all" fails if its @latest does.
+func (c *choice) knownCommits(ctx context.Context) (all, allowed []string, err error) {
 	published, err := c.config.Resolver.Index.Versions(ctx, c.path)
 	if err != nil && !artifact.IsAbsent(err) {
-		return nil, err
+		return nil, nil, err
 	}
-	return c.choose(ctx, only(published, module.IsPseudoVersion))
+
+	all = only(published, module.IsPseudoVersion)
+	allowed, err = c.choose(ctx, all)
+	return all, allowed, err
 }
 
 // release returns a version without the platform of a toolchain.
@@ -217,9 +305,13 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 			}
 			last, releases = release, releases+1
 		}
-		if hidden && !slices.Contains(c.stored, v) {
+		if hidden {
 			young[v] = true
 		}
+	}
+
+	for _, v := range c.stored {
+		delete(young, v)
 	}
 	return young
 }
@@ -232,7 +324,7 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 	if len(withGoMod) == 0 {
 		return nil
 	}
-	newest := slices.MaxFunc(withGoMod, resolve.CompareLatest)
+	newest := resolve.Newest(c.path, withGoMod).Version
 	if c.CentreRetracts(newest) {
 		return nil
 	}

@@ -58,9 +58,14 @@ type Filter struct {
 	staleWait time.Duration
 	failed    *lru.Cache[string, failedFetch]       // by module path
 	retracted *lru.Cache[string, gomod.Retractions] // by path@version
-	filtered  *lru.Cache[string, filteredList]      // see list.go
 	parsing   fairshare.Semaphore                   // one slot; held while a go.mod is read and parsed
 	longLists *fairshare.Large                      // limits the long lists that are filtered at once
+
+	// See reuse.go.
+	allowedLists  results[*resolve.Answer]
+	allowedHeld   results[[]string]
+	newestAllowed results[string]
+	newestKnown   results[string] // whatever the rules say
 }
 
 // New returns a Filter.
@@ -68,20 +73,30 @@ func New(c Config) *Filter {
 	const cacheBytes = 4 << 20
 	return &Filter{config: c, staleWait: c.Resolver.Settings().StaleWait,
 		failed: lru.New[string, failedFetch](cacheBytes), retracted: lru.New[string, gomod.Retractions](cacheBytes),
-		filtered: lru.New[string, filteredList](2 * cacheBytes),
-		parsing:  make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2)}
+		parsing: make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2),
+		allowedLists: newResults[*resolve.Answer](), allowedHeld: newResults[[]string](),
+		newestAllowed: newResults[string](), newestKnown: newResults[string]()}
 }
 
 // rules are the rules for one module path, or for its alias, at one moment.
 type rules struct {
 	*Filter
 	guard.Module
-	path string
+	path, alias string
+	state       state
 }
 
 func (f *Filter) rulesOf(ctx context.Context, path string, alias guard.Alias) (rules, error) {
+	state := f.stateOf(path) // before the rules are read, so that a change in between ends the reuse
 	m, err := f.config.Guard.ModuleAs(ctx, path, alias)
-	return rules{f, m, path}, err
+	return rules{f, m, path, alias.Path, state}, err
+}
+
+// inputs returns the inputs of a result that the rules make from an answer of the source.
+func (r rules) inputs(answer []byte, options ...bool) inputs {
+	in := inputs{fmt.Sprintln(r.path, r.alias, options), r.state, answer}
+	in.state.nextWaiverEnd = r.NextWaiverEnd().Unix()
+	return in
 }
 
 // verdict returns nil if a version may be offered; see [guard.Module.Check].
@@ -158,29 +173,31 @@ func (f *Filter) Allowed(ctx context.Context, req artifact.Request, alias guard.
 		_, err := f.CheckInfo(ctx, req, alias, a.Body)
 		return a, err
 	}
-	if req.Op == artifact.OpList {
-		return f.allowedList(ctx, req, alias, a)
-	}
 
 	r, err := f.rulesOf(ctx, req.Module.Path, alias)
-	if err != nil || r.AllowsAll() {
+	switch {
+	case err != nil || r.AllowsAll():
 		return a, err
+	case req.Op == artifact.OpList:
+		return r.list(ctx, a, req.CachedOnly)
 	}
+	return r.latest(ctx, a, req.CachedOnly)
+}
 
-	c, cancel, err := r.newChoice(ctx, req.CachedOnly)
-	if err != nil {
-		return nil, err
-	}
-	defer cancel()
-
-	if alias.Path != "" { // the replacement for a refused version must pass both
-		own := *c
-		if own.rules, err = f.rulesOf(ctx, req.Module.Path, guard.Alias{}); err != nil {
-			return nil, err
+// NewestAlias returns the alias of the newest stored version, for a list from another proxy.
+func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, error) {
+	in := inputs{key: path, state: f.stateOf(path)}
+	newest, ok := f.newestKnown.get(in)
+	if !ok {
+		versions, _ := f.config.Resolver.Index.Versions(ctx, path) // each version is checked again when it is requested
+		if len(versions) == 0 {
+			return guard.Alias{}, nil
 		}
-		c.own = &own
+
+		newest = resolve.Newest(path, versions).Version
+		f.newestKnown.put(in, newest, len(newest), len(versions))
 	}
-	return c.latest(ctx, a)
+	return f.config.Guard.AliasOf(ctx, module.Version{Path: path, Version: newest})
 }
 
 // explain returns err for a client. It adds the newest allowed version to a refusal by the policy.
@@ -213,4 +230,12 @@ func (f *Filter) LookupWait() time.Duration {
 // only returns a copy of versions with those for which keep reports true.
 func only(versions []string, keep func(string) bool) []string {
 	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return !keep(v) })
+}
+
+func setOf(versions []string) map[string]bool {
+	set := make(map[string]bool, len(versions))
+	for _, v := range versions {
+		set[v] = true
+	}
+	return set
 }

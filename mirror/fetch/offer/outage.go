@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -99,9 +100,14 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	path, c := req.Module.Path, &f.config
 	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != "" // with an own checksum database, every version needs a commit
 	cannotCommit := (own || !c.Fetcher.ServesUncommitted(path)) && c.Starved() != nil
-	if _, failed := f.failed.Get(path); !stale && !failed && !cannotCommit && !own {
-		return nil, nil
+	onlySigned := own && cannotCommit
+	if !stale && !cannotCommit && !f.hasFailedFetch(ctx, path, a) {
+		if !own || f.signsNewest(ctx, req, a) {
+			return nil, nil
+		}
+		onlySigned = true
 	}
+
 	offered = versionsIn(req.Op, a)
 	held, err := c.Resolver.Held(ctx, path, nil)
 	if held = c.Fetcher.Cached(ctx, path, held); err != nil || len(held) == 0 || len(offered) == 0 {
@@ -127,7 +133,7 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 		versions = slices.Concat(offered, held)
 	}
 	switch {
-	case own && (cannotCommit || !f.signs(ctx, resolve.Newest(path, versions))):
+	case onlySigned || own && !f.signs(ctx, resolve.Newest(path, versions)):
 		return offered, only(versions, isSigned)
 	case onlyHeld:
 		return offered, held
@@ -184,8 +190,9 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	// Newer usable versions can be refused or excluded, so the go command must reach the oldest
 	// one.
 	oldest := slices.MinFunc(usable, resolve.CompareLatest)
+	isUsable := setOf(usable)
 	kept := only(offered, func(v string) bool {
-		return resolve.CompareLatest(v, oldest) < 0 || slices.Contains(usable, v)
+		return isUsable[v] || resolve.CompareLatest(v, oldest) < 0
 	})
 	if len(kept) == len(offered) { // only the rules leave versions out, which is no outage
 		return a
@@ -210,6 +217,18 @@ func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []
 func (f *Filter) remember(failed failedFetch) {
 	mv := failed.req.Module
 	f.failed.Put(mv.Path, failed, int64(128+len(mv.String())), failedFetchTTL)
+}
+
+// hasFailedFetch reports whether fetchesFail can be true for a. It reads only one version.
+func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Answer) bool {
+	last, ok := f.failed.Get(path)
+	mv := last.req.Module
+	if !ok || !bytes.Contains(a.Body, []byte(mv.Version)) {
+		return false
+	}
+
+	man, err := f.config.Resolver.Manifest(ctx, mv)
+	return err != nil || !man.IsHeld() || len(f.config.Fetcher.Cached(ctx, path, []string{mv.Version})) == 0
 }
 
 // fetchesFail reports whether a fetch of an offered version has failed, and still fails.
@@ -243,6 +262,29 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	}
 	f.failed.Delete(path)
 	return false
+}
+
+// signsNewest is signs for the newest version that is in a or held. It reports true if there is no
+// held version to fall back on.
+func (f *Filter) signsNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) bool {
+	path := req.Module.Path
+	in := inputs{fmt.Sprintln(path, req.Op), f.stateOf(path), a.Body}
+	newest, ok := f.newestKnown.get(in)
+	if !ok {
+		held, err := f.config.Resolver.Held(ctx, path, nil)
+		if err != nil {
+			return true
+		}
+
+		offered, cached := versionsIn(req.Op, a), f.config.Fetcher.Cached(ctx, path, held)
+		if len(offered) > 0 && len(cached) > 0 {
+			newest = strings.Clone(resolve.Newest(path, slices.Concat(offered, cached)).Version)
+		}
+		if ctx.Err() == nil {
+			f.newestKnown.put(in, newest, len(newest), len(offered)+len(held))
+		}
+	}
+	return newest == "" || f.signs(ctx, module.Version{Path: path, Version: newest})
 }
 
 // signs reports whether the own checksum database signs new records. It tests this with the newest

@@ -1,11 +1,13 @@
 package resolve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -28,6 +30,9 @@ type Index interface {
 	FirstVersion(ctx context.Context, path string) (string, error)
 	// Held returns the versions of path with a published go.mod and zip. skip may be nil.
 	Held(ctx context.Context, path string, skip func(version string) bool) ([]string, error)
+	// ModuleEpoch returns a number that rises after each change of the manifests or the listing of
+	// path. It must not block.
+	ModuleEpoch(path string) uint64
 	// Modules returns at most limit published module paths that begin with prefix and sort after
 	// the path in after.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
@@ -147,7 +152,8 @@ func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.V
 	if !commitHash.MatchString(mv.Version) {
 		return mv
 	}
-	held, err := c.Held(ctx, mv.Path, nil)
+
+	held, err := c.Held(ctx, mv.Path, func(v string) bool { return !strings.Contains(v, mv.Version[:7]) })
 	held = slices.DeleteFunc(held, func(v string) bool {
 		rev, err := module.PseudoVersionRev(v) // 12 digits
 		return err != nil || !strings.HasPrefix(rev, mv.Version[:min(len(rev), len(mv.Version))])
@@ -174,31 +180,49 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 
 // Newest returns the version of path that @latest prefers. versions must not be empty.
 func Newest(path string, versions []string) module.Version {
-	return module.Version{Path: path, Version: slices.MaxFunc(versions, CompareLatest)}
+	newest := preferenceOf(versions[0])
+	for _, v := range versions[1:] {
+		if newest.rank == release && semver.Prerelease(v) != "" { // saves parsing a pseudo-version
+			continue
+		}
+		if p := preferenceOf(v); p.compare(newest) > 0 {
+			newest = p
+		}
+	}
+	return module.Version{Path: path, Version: newest.version}
 }
 
 // CompareLatest orders versions as @latest prefers them: releases over pre-releases over
 // pseudo-versions. It orders pseudo-versions by time.
-func CompareLatest(a, b string) int {
-	rank := func(v string) int {
-		switch {
-		case module.IsPseudoVersion(v):
-			return 0
-		case semver.Prerelease(v) != "":
-			return 1
-		}
-		return 2
+func CompareLatest(a, b string) int { return preferenceOf(a).compare(preferenceOf(b)) }
+
+// preference is a version that is parsed for [CompareLatest].
+type preference struct {
+	version string
+	rank    int
+	time    time.Time // of a pseudo-version; an invalid date is zero, and so the oldest
+}
+
+// The ranks of versions.
+const (
+	pseudoVersion = iota
+	preRelease
+	release
+)
+
+func preferenceOf(version string) preference {
+	if semver.Prerelease(version) == "" {
+		return preference{version: version, rank: release}
 	}
-	ra, rb := rank(a), rank(b)
-	if ra != rb {
-		return ra - rb
+	if at, err := module.PseudoVersionTime(version); err == nil || module.IsPseudoVersion(version) {
+		return preference{version: version, rank: pseudoVersion, time: at}
 	}
-	if ra == 0 {
-		ta, _ := module.PseudoVersionTime(a) // an invalid date is zero, and so the oldest
-		tb, _ := module.PseudoVersionTime(b)
-		if c := ta.Compare(tb); c != 0 {
-			return c
-		}
+	return preference{version: version, rank: preRelease}
+}
+
+func (p preference) compare(other preference) int {
+	if c := cmp.Or(p.rank-other.rank, p.time.Compare(other.time)); c != 0 {
+		return c
 	}
-	return semver.Compare(a, b)
+	return semver.Compare(p.version, other.version)
 }

@@ -20,7 +20,7 @@ func (r *Resolver) AbsencesNear(ctx context.Context, modulePath string, below []
 		below = append(below, above)
 	}
 	for _, p := range below {
-		if l, err := r.Index.Listing(ctx, p); err == nil && isNoModule(l) {
+		if r.isListedAsNoModule(ctx, p) {
 			all = append(all, module.Version{Path: p})
 		}
 	}

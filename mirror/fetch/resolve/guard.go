@@ -37,6 +37,9 @@ func (v GuardView) Versions(ctx context.Context, path string) ([]string, error) 
 	return v.r.Index.Versions(ctx, path)
 }
 
+// ModuleEpoch is [Index.ModuleEpoch].
+func (v GuardView) ModuleEpoch(path string) uint64 { return v.Index.ModuleEpoch(path) }
+
 // Listed returns the versions in the source's last list of a module.
 func (v GuardView) Listed(ctx context.Context, path string) ([]string, error) {
 	l, err := v.r.Index.Listing(ctx, path)

@@ -10,7 +10,7 @@ import (
 // ImportListing stores the list and @latest that another mirror had at a time. Either may be nil.
 // Newer answers in the catalog stay. A module without a stored version gets no listing.
 func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
-	if stored, err := r.Index.Versions(ctx, path); len(stored) == 0 && (err == nil || artifact.IsAbsent(err)) {
+	if first, err := r.Index.FirstVersion(ctx, path); first == "" && (err == nil || artifact.IsAbsent(err)) {
 		return nil
 	}
 	known, err := r.Index.Listing(ctx, path)

@@ -70,7 +70,7 @@ func forCatalog(versions []string) []string {
 func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitted int,
 	same func(artifact.Listing) bool) {
 	if r.config.Private.IsServed(l.Path) {
-		if versions, err := r.Index.Versions(ctx, l.Path); err != nil || len(versions) == 0 {
+		if first, err := r.Index.FirstVersion(ctx, l.Path); err != nil || first == "" {
 			return
 		}
 	}
@@ -148,7 +148,7 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 		return nil, false, err
 	}
 	merged := *e
-	merged.counted = len(held)
+	merged.counted, merged.outdated = len(held), false
 	if e.absent != nil {
 		if len(held) == 0 {
 			return &merged, true, nil

@@ -222,7 +222,7 @@ func TestPublishDuringMiss(t *testing.T) {
 	}
 }
 
-// Of two concurrent publications, the slower one does not remove the other from the list.
+// A version that is published while an earlier one is merged into the list is not lost.
 func TestPublishTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t, &lister{}, newMemIndex())
@@ -240,6 +240,7 @@ func TestPublishTwice(t *testing.T) {
 			}
 		})
 		publish("v1.1.0")
+		b.get(listOf) // merges
 		synctest.Wait()
 		b.set("", "", artifact.ErrUnavailable, 0)
 		for range 2 { // first from memory, then as a stale fallback

@@ -50,6 +50,16 @@ func isNoModule(l artifact.Listing) bool {
 	return !l.Listed.IsZero() && !l.Latested.IsZero() && len(l.Versions) == 0 && l.Latest == nil
 }
 
+// isListedAsNoModule is isNoModule for the listing of path. It decodes no long list.
+func (c Catalog) isListedAsNoModule(ctx context.Context, path string) bool {
+	if c.Index.HasLongListing(ctx, path) {
+		return false
+	}
+
+	l, err := c.Index.Listing(ctx, path)
+	return err == nil && isNoModule(l)
+}
+
 // wasNoModule returns the error for the list or @latest of a path for which isNoModule is true.
 func wasNoModule(path, name string) error {
 	return &CacheableError{artifact.NotExist("%s %s: the upstream had no such module when it was last asked", path, name)}

@@ -62,6 +62,7 @@ type entry struct {
 	absent   error     // the "not found"
 	versions []string  // for a list: those of the upstream
 	counted  int       // number of held versions that were considered, or upstreamOnly
+	outdated bool      // for a list: answer may lack a version that is held now
 	at       time.Time // when the answer was valid
 	failed   time.Time // when a refresh last failed
 	passing  bool      // it failed with a fault that is repeated
@@ -125,6 +126,10 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
 		e = p.catchUp(ctx, path)
 	}
+	if e != nil && e.outdated {
+		e = p.mergeAgain(ctx, path)
+	}
+
 	if e != nil {
 		switch age := time.Since(e.at); {
 		case age < p.config.ListTTL || cachedOnly:
@@ -352,20 +357,38 @@ func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	defer p.lock(path)()
 	p.absent.Delete(p.key(path))
 	e, ok := p.memory.Get(path)
-	if !ok || e.counted == upstreamOnly {
+	if !ok || e.counted == upstreamOnly || e.outdated {
 		return
 	}
 
-	if e.versions != nil {
-		if !p.IsOffline() && slices.Contains(e.versions, mv.Version) { // it is listed, held or not
-			return
-		}
-		if merged, cacheable, err := p.source.merge(ctx, path, e); err == nil && cacheable {
-			p.put(path, merged)
-			return
-		}
+	switch {
+	case e.versions == nil:
+		p.memory.Delete(path)
+	case module.IsPseudoVersion(mv.Version): // no list has it
+	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // it is listed, held or not
+	default: // the next request merges, because an import may publish thousands of versions before it
+		marked := *e
+		marked.outdated = true
+		p.put(path, &marked)
 	}
-	p.memory.Delete(path)
+}
+
+// mergeAgain adds the newly held versions to the cached list, and returns it or nil.
+func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
+	defer p.lock(path)()
+	e, ok := p.memory.Get(path)
+	if !ok || !e.outdated {
+		return e
+	}
+
+	merged, _, err := p.source.merge(context.WithoutCancel(ctx), path, e) // other clients need it too
+	if err != nil {
+		p.memory.Delete(path)
+		return nil
+	}
+
+	p.put(path, merged)
+	return merged
 }
 
 func (p *pathCache) ask(ctx context.Context, path string) (*entry, error) {

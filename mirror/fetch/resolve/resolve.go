@@ -185,10 +185,7 @@ func (r *Resolver) Published(ctx context.Context, mv module.Version) {
 	}
 
 	r.noModules.published(mv)
-	if r.IsOffline() || r.Index.HasLongListing(ctx, mv.Path) {
-		return
-	}
-	if l, err := r.Index.Listing(ctx, mv.Path); err == nil && isNoModule(l) {
+	if !r.IsOffline() && r.isListedAsNoModule(ctx, mv.Path) {
 		r.list.refreshLater(mv.Path)
 	}
 }
