@@ -422,7 +422,7 @@ func (g *rig) start(options ...func(*setup)) {
 		o(&c)
 	}
 	g.site = newSite(g.t, c)
-	g.Keeper = g.Mirror.Keeper()
+	g.Keeper = g.Mirror.Fetcher().Keeper
 	srv, m, store := httptest.NewServer(g.site), g.Mirror, g.store
 	g.srv = srv
 	g.t.Cleanup(func() {

@@ -241,7 +241,7 @@ func TestListsOfAnotherCatalog(t *testing.T) {
 	if err := n.index.PublishListing(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
-	n.Relisted("")
+	n.Resolver().Relisted("")
 	n.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 }
 
@@ -264,10 +264,10 @@ func TestClusterConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Keeper().Run(t.Context()); err == nil {
+	if err := m.Fetcher().Keeper.Run(t.Context()); err == nil {
 		t.Error("follows nothing")
 	}
-	if p := fmt.Sprint(m.Keeper().Progress()); p != fmt.Sprint(upkeep.Progress{}) {
+	if p := fmt.Sprint(m.Fetcher().Keeper.Progress()); p != fmt.Sprint(upkeep.Progress{}) {
 		t.Errorf("Progress = %s", p)
 	}
 }

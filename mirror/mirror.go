@@ -277,6 +277,12 @@ func (m *Mirror) Guard() *guard.Guard { return m.guard }
 // Fetcher returns the fetcher, for background work. It checks no reading rights.
 func (m *Mirror) Fetcher() *fetch.Fetcher { return m.fetcher }
 
+// Resolver returns the part that knows which versions exist. It checks no reading rights.
+func (m *Mirror) Resolver() *resolve.Resolver { return m.resolver }
+
+// Sources returns the upstream and the private sources, with their health.
+func (m *Mirror) Sources() *fetch.Sources { return m.sources }
+
 // Keeper returns the part that stores and repairs all published blobs. The caller runs it.
 func (m *Mirror) Keeper() *upkeep.Keeper { return m.fetcher.Keeper }
 

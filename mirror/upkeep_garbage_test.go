@@ -90,7 +90,7 @@ func (n *node) pass(after time.Duration) upkeep.Garbage {
 
 func (n *node) tryPass(after time.Duration) (upkeep.Garbage, error) {
 	n.lives(after)
-	return n.Garbage().Collect(n.t.Context(), false)
+	return n.Fetcher().Garbage.Collect(n.t.Context(), false)
 }
 
 // lives advances the collector's clock.
