@@ -98,7 +98,7 @@ type checklist[V any] struct {
 func newChecklist[V any](t *testing.T, what string, items map[string]V) checklist[V] {
 	c := checklist[V]{t, what, maps.Clone(items)}
 	t.Cleanup(func() {
-		if len(c.left) > 0 && !t.Failed() {
+		if len(c.left) > 0 {
 			t.Errorf("%s: add a row for each %s of %q", referenceDir, what, slices.Sorted(maps.Keys(c.left)))
 		}
 	})
