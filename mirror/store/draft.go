@@ -9,7 +9,6 @@ import (
 	"hash"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -212,7 +211,7 @@ func (d *Draft) Ref() artifact.Ref {
 
 // Name returns the path of the temporary file, which [artifact.CheckZip] needs. For a draft in
 // memory, the result is meaningless.
-func (d *Draft) Name() string { return filepath.Join(d.s.dir, filepath.FromSlash(d.name)) }
+func (d *Draft) Name() string { return d.s.pathOf(d.name) }
 
 // Commit stores the bytes durably under their digest, and ends the draft even if it fails. It
 // fsyncs the file, reads it back, renames it, and fsyncs the directory. An existing blob is read,
@@ -316,7 +315,7 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 		return d.s.writeError("rename a draft", err)
 	}
 	d.name = ""
-	if fi, err := d.s.root.Lstat(blobName(ref.Digest)); err == nil {
+	if fi, err := d.s.stat(ref.Digest); err == nil {
 		d.s.verified.add(ref.Digest, fileIDOf(fi)) // it was read back
 	}
 	return nil

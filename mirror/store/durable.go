@@ -2,6 +2,9 @@ package store
 
 import (
 	"context"
+	"fmt"
+	"io/fs"
+
 	"modmirror/mirror/artifact"
 )
 
@@ -14,11 +17,19 @@ func (s *Store) Durable(r artifact.Ref) error {
 		return err
 	}
 	defer s.Reserve(r.Digest)()
+
+	// A new node asks this for every blob. The trash comes first, because a reserved blob can leave
+	// it, but cannot enter it.
+	if s.isAbsent(trashName(r.Digest)) && s.isAbsent(blobName(r.Digest)) {
+		return fmt.Errorf("open %v: %w", r, fs.ErrNotExist)
+	}
+
 	f, err := s.openRestored(context.Background(), r)
 	if err != nil {
 		return err
 	}
 	_ = f.Close() // nothing was read
+
 	if err := s.shard(r.Digest).create(); err != nil {
 		return err
 	}

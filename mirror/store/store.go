@@ -244,7 +244,7 @@ func blobName(d artifact.Digest) string {
 
 // Has reports whether r is stored, with the right size.
 func (s *Store) Has(r artifact.Ref) bool {
-	fi, err := s.root.Lstat(blobName(r.Digest))
+	fi, err := s.stat(r.Digest)
 	return err == nil && fi.Mode().IsRegular() && fi.Size() == r.Size
 }
 
@@ -274,7 +274,7 @@ func (s *Store) OpenUnchecked(r artifact.Ref) (*os.File, error) { return s.open(
 func (s *Store) open(r artifact.Ref) (*os.File, error) {
 	if dir := s.shard(r.Digest).open(); dir != nil {
 		f, err := openIn(dir, r.Digest.String(), r)
-		if !errors.Is(err, fs.ErrNotExist) || s.isAbsent(r.Digest) {
+		if !errors.Is(err, fs.ErrNotExist) || s.isAbsent(blobName(r.Digest)) {
 			return f, err
 		}
 		// The directory may have been replaced since it was opened.
@@ -282,12 +282,23 @@ func (s *Store) open(r artifact.Ref) (*os.File, error) {
 	return openIn(s.root, blobName(r.Digest), r)
 }
 
-// isAbsent reports whether the blob d has no file. It needs one system call, where an os.Root
-// needs seven. It opens nothing, so a symbolic link out of the directory is harmless.
-func (s *Store) isAbsent(d artifact.Digest) bool {
-	_, err := os.Lstat(filepath.Join(s.dir, filepath.FromSlash(blobName(d))))
+// isAbsent reports whether there is no file with this name. It needs one system call, where an
+// os.Root needs seven. It opens nothing, so a symbolic link out of the directory is harmless.
+func (s *Store) isAbsent(name string) bool {
+	_, err := os.Lstat(s.pathOf(name))
 	return errors.Is(err, fs.ErrNotExist)
 }
+
+// stat describes the file of d. Once its directory is known to lie inside the store, that takes one
+// system call.
+func (s *Store) stat(d artifact.Digest) (fs.FileInfo, error) {
+	if s.shard(d).open() == nil {
+		return s.root.Lstat(blobName(d))
+	}
+	return os.Lstat(s.pathOf(blobName(d)))
+}
+
+func (s *Store) pathOf(name string) string { return filepath.Join(s.dir, filepath.FromSlash(name)) }
 
 func openIn(dir *os.Root, name string, r artifact.Ref) (*os.File, error) {
 	fi, err := dir.Lstat(name) // first, because opening a pipe would block
@@ -352,7 +363,7 @@ func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int, pace func
 // Named checks the directory entry of r without reading the blob. The error matches
 // [fs.ErrNotExist] if there is none, and [artifact.ErrDamaged] if it has the wrong type or size.
 func (s *Store) Named(r artifact.Ref) error {
-	fi, err := s.root.Lstat(blobName(r.Digest))
+	fi, err := s.stat(r.Digest)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return err
@@ -441,7 +452,7 @@ func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
 			}
 			continue
 		}
-		fi, err := s.root.Lstat(file)
+		fi, err := s.stat(d)
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
 			continue // removed meanwhile

@@ -143,6 +143,10 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 
 // intact reports whether r is stored and has its digest. With again, it rereads a verified blob.
 func (s *Store) intact(r artifact.Ref, again bool) bool {
+	if s.isAbsent(blobName(r.Digest)) { // the usual case, for which open takes longer
+		return false
+	}
+
 	f, err := s.open(r)
 	if err != nil {
 		return false
