@@ -18,7 +18,7 @@ import (
 // A zip that fails in bulk is pulled singly.
 
 const (
-	bulkPulls = 2                // concurrent batches: one receives while the other waits for the disk
+	bulkPulls = 3                // concurrent batches: two check their zips while one waits for the disk
 	bulkBlobs = 256              // the most blobs in a batch
 	bulkBytes = 32 << 20         // a batch ends once it has this size
 	bulkAhead = 16 * bulkBlobs   // a batch is chosen among this many blobs
