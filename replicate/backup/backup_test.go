@@ -65,10 +65,10 @@ func TestBackupSweeps(t *testing.T) {
 // A go.mod that is stored as a blob must have the sum in the catalog.
 func TestCheckModSum(t *testing.T) {
 	mod := []byte("module example.com/large\n")
-	if err := checkModSum(bytes.NewReader(mod), artifact.Manifest{ModSum: artifact.ModSum(mod)}); err != nil {
+	if err := checkModSum(bytes.NewReader(mod), artifact.ModSum(mod)); err != nil {
 		t.Errorf("checkModSum: %v", err)
 	}
-	if err := checkModSum(bytes.NewReader(mod[1:]), artifact.Manifest{ModSum: artifact.ModSum(mod)}); err == nil {
+	if err := checkModSum(bytes.NewReader(mod[1:]), artifact.ModSum(mod)); err == nil {
 		t.Error("checkModSum of other bytes is content")
 	}
 }

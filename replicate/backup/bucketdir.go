@@ -183,15 +183,27 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 	return err
 }
 
-// blobSizes lists the blobs below blobsDir or trashDir.
-func (d bucketDir) blobSizes(ctx context.Context, dir string) (map[artifact.Digest]int64, error) {
-	sizes := map[artifact.Digest]int64{}
+// noObject is the size of a blob that a bucket lacks.
+const noObject = -1
+
+// blobSizes lists blobsDir or trashDir, and returns the size there of each of blobs, by its index.
+func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) ([]int64, error) {
+	sizes := slices.Repeat([]int64{noObject}, blobs.indexes())
 	for o, err := range d.below(ctx, dir) {
 		if err != nil {
 			return nil, err
 		}
-		if digest, err := parseBlobFile(path.Join(blobsDir, o.Name)); err == nil {
-			sizes[digest] = o.Size
+		digest, err := parseBlobFile(path.Join(blobsDir, o.Name))
+		if err != nil {
+			continue
+		}
+
+		b, found, err := blobs.find(digest)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			sizes[b.index] = o.Size
 		}
 	}
 	return sizes, nil

@@ -54,9 +54,12 @@ func HasCatalog(dir string) error {
 // checkedCatalog is the catalog of a backup, after all its rows have passed their checks.
 type checkedCatalog struct {
 	*replicate.Catalog
-	manifest Manifest // computed from the catalog; only [Make] sets Made, Version and Node
-	blobs    blobList // all blobs that the catalog names
+	manifest Manifest  // computed from the catalog; only [Make] sets Made, Version and Node
+	blobs    *blobList // all blobs that the catalog names; its file is beside the catalog's
 }
+
+// Close closes the catalog, and removes the list of blobs.
+func (c *checkedCatalog) Close() error { return errors.Join(c.Catalog.Close(), c.blobs.Close()) }
 
 // openChecked opens the untrusted catalog at path, and checks all of it.
 func openChecked(ctx context.Context, path string, progress *progress.Bar) (*checkedCatalog, error) {
@@ -68,7 +71,12 @@ func openChecked(ctx context.Context, path string, progress *progress.Bar) (*che
 	if err != nil {
 		return nil, err
 	}
-	c := &checkedCatalog{Catalog: cat, manifest: Manifest{Format: manifestFormat, Catalog: sum}}
+	blobs, err := newBlobList(filepath.Dir(path))
+	if err != nil {
+		return nil, errors.Join(err, cat.Close())
+	}
+
+	c := &checkedCatalog{Catalog: cat, blobs: blobs, manifest: Manifest{Format: manifestFormat, Catalog: sum}}
 	if err := c.check(ctx, progress); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -83,6 +91,7 @@ func (c *checkedCatalog) check(ctx context.Context, progress *progress.Bar) (err
 	if c.manifest.Point, err = c.Point(ctx); err != nil {
 		return err
 	}
+
 	for m, err := range c.Manifests(ctx) {
 		if err == nil {
 			err = c.blobs.add(m)
@@ -91,7 +100,11 @@ func (c *checkedCatalog) check(ctx context.Context, progress *progress.Bar) (err
 			return err
 		}
 	}
-	c.manifest.Blobs = c.blobs.sum()
+	if err := c.blobs.finish(); err != nil {
+		return err
+	}
+
+	c.manifest.Blobs = c.blobs.sum
 	c.manifest.Databases, err = databasesOf(ctx, c.Catalog)
 	return err
 }

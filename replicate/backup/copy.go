@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -21,6 +22,7 @@ type copier struct {
 	verify   bool          // read the blobs that are already stored, and replace damaged ones
 	limit    *rate.Limiter // bytes per second; nil: no limit
 	progress *progress.Bar
+	checker  *checker // checks the go.sum hashes of each stored blob; nil for a backup
 
 	// liveBucket is the cluster's --bucket, or "". With a bucket, a node may lack a blob on purpose.
 	liveBucket string
@@ -32,13 +34,13 @@ type copier struct {
 	healed   []string // see [Report]
 }
 
-// fetch reads ref from the first source with an intact copy. The caller commits or discards the
+// fetch reads a blob from the first source with an intact copy. The caller commits or discards the
 // draft.
-func (c *copier) fetch(ctx context.Context, store *store.Store, ref artifact.Ref, use blobUse) (*store.Draft, error) {
+func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*store.Draft, error) {
 	var errs []error
 	expected := c.liveBucket != "" // the errors so far are no damage
 	for _, from := range c.from {
-		d, err := c.fetchFrom(ctx, store, ref, from)
+		d, err := c.fetchFrom(ctx, store, use.ref, from)
 		if err == nil {
 			if len(errs) > 0 && !expected {
 				c.reportDamage("%s was taken from %s: %v", use, from, errors.Join(errs...))
@@ -58,7 +60,7 @@ func (c *copier) fetch(ctx context.Context, store *store.Store, ref artifact.Ref
 		errs = append(errs, fmt.Errorf("with --cache-size, or after a restore, a zip may be only in %s: "+
 			"start the node with --bucket, and back up the running node", c.liveBucket))
 	}
-	return nil, fmt.Errorf("%s, sha256:%s, is not available: %w", use, ref.Digest, errors.Join(errs...))
+	return nil, fmt.Errorf("%s, sha256:%s, is not available: %w", use, use.ref.Digest, errors.Join(errs...))
 }
 
 func (c *copier) fetchFrom(ctx context.Context, store *store.Store, ref artifact.Ref, from blobSource) (*store.Draft, error) {
@@ -93,15 +95,20 @@ func (c *copier) reportDamage(format string, args ...any) {
 	c.healed = append(c.healed, fmt.Sprintf(format, args...))
 }
 
-// countBlob counts a blob that is in the store now.
-func (c *copier) countBlob(ref artifact.Ref, isNew bool) {
+// finishBlob checks and counts a blob that has reached its target. A new one is still in the page
+// cache, so the check does not read the disk.
+func (c *copier) finishBlob(ctx context.Context, b listedBlob, isNew bool) {
+	if c.checker != nil {
+		c.checker.checkCopied(ctx, b)
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.done++
 	c.progress.Set(c.done)
 	if isNew {
 		c.newBlobs++
-		c.newBytes += ref.Size
+		c.newBytes += b.ref.Size
 	}
 }
 
@@ -110,58 +117,99 @@ const (
 	maxCopies  = 8         // concurrent copies, which mostly wait for fsync
 )
 
-// copyAll copies the blobs that store lacks. If it returns nil, all blobs are durable.
-func (c *copier) copyAll(ctx context.Context, store *store.Store, blobs blobList) error {
-	err := c.forEach(ctx, blobs, func(ctx context.Context, ref artifact.Ref) error {
-		return c.copyOne(ctx, store, ref, blobs.of[ref.Digest])
-	})
-	if err != nil {
-		return err
+// workers returns how many blobs are handled at a time.
+func (c *copier) workers() int {
+	if c.checker != nil {
+		return maxCopies + runtime.GOMAXPROCS(0)
 	}
-
-	return store.SyncPlaced(blobs.refs)
+	return maxCopies
 }
 
-// forEach calls do for several blobs at a time, until the first error.
-func (c *copier) forEach(ctx context.Context, blobs blobList, do func(context.Context, artifact.Ref) error) error {
-	c.progress.Stage("blobs", len(blobs.refs))
+// blobTarget is the place to which a [copier] copies: a store, or a bucket.
+type blobTarget interface {
+	// has reports whether there is a copy of b, and its damage, if any.
+	has(ctx context.Context, b listedBlob) (found bool, damage, err error)
+
+	// put fetches and stores b.
+	put(ctx context.Context, b listedBlob) error
+}
+
+// fillStore copies the blobs that store lacks. If it returns nil, all blobs are durable.
+func (c *copier) fillStore(ctx context.Context, store *store.Store, blobs *blobList) error {
+	if err := c.copyAll(ctx, storeTarget{c, store}, blobs); err != nil {
+		return err
+	}
+	return store.SyncPlaced()
+}
+
+// copyAll copies several blobs at a time, until the first error.
+func (c *copier) copyAll(ctx context.Context, to blobTarget, blobs *blobList) error {
+	c.progress.Stage("blobs", blobs.sum.Files)
 	g, working := errgroup.WithContext(ctx)
-	g.SetLimit(maxCopies)
-	for _, ref := range blobs.refs {
+	g.SetLimit(c.workers())
+
+	for b, err := range blobs.all() {
+		if err != nil {
+			return errors.Join(err, g.Wait())
+		}
 		if working.Err() != nil {
 			break
 		}
-		g.Go(func() error { return do(working, ref) })
+		g.Go(func() error { return c.copyOne(working, to, b) })
 	}
+
 	if err := g.Wait(); err != nil {
 		return err
 	}
 	return context.Cause(ctx)
 }
 
-// copyOne copies a blob unless store has it. The caller must make it durable.
-func (c *copier) copyOne(ctx context.Context, store *store.Store, ref artifact.Ref, use blobUse) error {
-	have := store.Has(ref)
-	if have && c.verify {
-		err := store.Verify(ctx, ref)
-		if err != nil && !errors.Is(err, artifact.ErrDamaged) {
-			return err
-		}
-		if have = err == nil; !have {
-			c.reportDamage("%s was damaged in the backup, and is replaced: %v", use, err)
-		}
+// copyOne copies a blob unless the target has an intact copy.
+func (c *copier) copyOne(ctx context.Context, to blobTarget, b listedBlob) error {
+	found, damage, err := to.has(ctx, b)
+	if err != nil {
+		return err
 	}
-	if !have {
-		d, err := c.fetch(ctx, store, ref, use)
-		if err != nil {
-			return err
-		}
-		if err := d.Place(); err != nil {
+	if damage != nil {
+		c.reportDamage("%s was damaged in the backup, and is replaced: %v", b, damage)
+	}
+
+	isNew := !found || damage != nil
+	if isNew {
+		if err := to.put(ctx, b); err != nil {
 			return err
 		}
 	}
-	c.countBlob(ref, !have)
+
+	c.finishBlob(ctx, b, isNew)
 	return nil
+}
+
+// storeTarget is a store as a [blobTarget]. The caller must make its new blobs durable.
+type storeTarget struct {
+	copier *copier
+	store  *store.Store
+}
+
+func (t storeTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
+	found = t.store.Has(b.ref)
+	if !found || !t.copier.verify {
+		return found, nil, nil
+	}
+
+	err = t.store.Verify(ctx, b.ref)
+	if errors.Is(err, artifact.ErrDamaged) {
+		return true, err, nil
+	}
+	return true, nil, err
+}
+
+func (t storeTarget) put(ctx context.Context, b listedBlob) error {
+	d, err := t.copier.fetch(ctx, t.store, b.blobUse)
+	if err != nil {
+		return err
+	}
+	return d.Place()
 }
 
 // limitedReader reads no faster than its limiter allows, and fails when ctx ends.

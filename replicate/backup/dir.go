@@ -208,9 +208,14 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *chec
 	if err != nil {
 		return err
 	}
+
 	if err := d.fill(ctx, m, c); err != nil {
 		return err
 	}
+	if err := c.blobs.Close(); err != nil { // its file is in making, and is no part of a generation
+		return err
+	}
+
 	damaged, err := m.damagedCatalogs(ctx, d, all)
 	if err != nil {
 		return err
@@ -246,12 +251,12 @@ func (m *maker) damagedCatalogs(ctx context.Context, d files, all []generation) 
 }
 
 func (d backupDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err error) {
-	store, err := store.Open(d.path)
+	store, err := store.OpenToFill(d.path)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	if err := m.copyAll(ctx, store, c.blobs); err != nil {
+	if err := m.fillStore(ctx, store, c.blobs); err != nil {
 		return err
 	}
 	return m.collectTiles(ctx, d.path, c, nil)

@@ -63,16 +63,17 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 		return err
 	}
 	defer func() { err = errors.Join(err, blobs.Close()) }()
-	var list blobList
+
+	copier := &d.restore.copier
+	copier.from = []blobSource{s}
 	for _, m := range sample {
-		if err := list.add(m); err != nil {
-			return err
+		for _, use := range blobsOf(m) {
+			if err := copier.copyOne(ctx, storeTarget{copier, blobs}, listedBlob{blobUse: use}); err != nil {
+				return err
+			}
 		}
 	}
-	d.restore.copier.from = []blobSource{s}
-	if err := d.restore.copier.copyAll(ctx, blobs, list); err != nil {
-		return err
-	}
+
 	f := newChecker(dir, c, blobs, d.restore.copier.progress)
 	defer f.close()
 	f.checkBlobs(ctx, sample)

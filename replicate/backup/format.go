@@ -8,14 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"hash"
-	"iter"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/replicate/catalog"
@@ -99,61 +95,6 @@ func parseManifest(b []byte) (m Manifest, err error) {
 		return m, fmt.Errorf("%s is damaged: its checksum does not match: %w", manifestName, artifact.ErrRefused)
 	}
 	return m, nil
-}
-
-// blobList lists the blobs that a catalog names, each once, in the order of their digests.
-type blobList struct {
-	refs []artifact.Ref
-	of   map[artifact.Digest]blobUse // the first artifact with this digest, for messages
-}
-
-type blobUse struct {
-	module module.Version
-	kind   artifact.Kind
-}
-
-func (u blobUse) String() string { return fmt.Sprintf("%s of %s", u.kind, u.module) }
-
-// blobsOf yields the artifacts of m that are blobs. The catalog has the others.
-func blobsOf(m artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
-	return func(yield func(artifact.Kind, artifact.Ref) bool) {
-		for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-			ref := m.Ref(kind)
-			isBlob := kind.IsBlob(ref.Size)
-			if isBlob && !ref.IsZero() && !yield(kind, ref) {
-				return
-			}
-		}
-	}
-}
-
-func (l *blobList) add(m artifact.Manifest) error {
-	for kind, ref := range blobsOf(m) {
-		if _, known := l.of[ref.Digest]; known {
-			continue // if the sizes differ, one of the two artifacts fails its check
-		}
-		if ref.Size > artifact.MaxZip {
-			return fmt.Errorf("%s of %s has %d bytes: %w", kind, m.Module, ref.Size, artifact.ErrRefused)
-		}
-		if l.of == nil {
-			l.of = make(map[artifact.Digest]blobUse)
-		}
-		l.of[ref.Digest] = blobUse{m.Module, kind}
-		l.refs = append(l.refs, ref)
-	}
-	return nil
-}
-
-// sum sorts the list and returns its checksum.
-func (l *blobList) sum() Sum {
-	slices.SortFunc(l.refs, func(a, b artifact.Ref) int { return bytes.Compare(a.Digest[:], b.Digest[:]) })
-	s, h := Sum{Files: len(l.refs)}, sha256.New()
-	for _, r := range l.refs {
-		s.Bytes += r.Size
-		fmt.Fprintf(h, "%s %d\n", r.Digest, r.Size)
-	}
-	s.SHA256 = hexOf(h)
-	return s
 }
 
 func hexOf(h hash.Hash) string { return hex.EncodeToString(h.Sum(nil)) }

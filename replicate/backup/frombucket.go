@@ -79,17 +79,17 @@ func (s *bucketSource) catalog(ctx context.Context, path string) error {
 func (s *bucketSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
 func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
-	sizes, err := s.blobSizes(ctx, blobsDir)
+	sizes, err := s.blobSizes(ctx, blobsDir, c.blobs)
 	if err != nil {
 		return s.manifest, err
 	}
-	for _, ref := range c.blobs.refs { // fail before the long copy
-		if sizes[ref.Digest] != ref.Size && !store.Has(ref) {
-			return s.manifest, c.missingBlob(ref)
-		}
+	isAvailable := func(b listedBlob) bool { return sizes[b.index] == b.ref.Size || store.Has(b.ref) }
+	if err := c.requireBlobs(isAvailable); err != nil {
+		return s.manifest, err
 	}
+
 	to.from = []blobSource{s.bucketDir}
-	return s.manifest, to.copyAll(ctx, store, c.blobs)
+	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }
 
 // bucketTiles is the tiles of one database in a bucket, as a [sumdb.Source].

@@ -140,21 +140,17 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 	// The proofs were checked with the catalog. This finds the records that lack tiles.
 	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
 	defer f.close()
-	for m, err := range c.Manifests(ctx) {
-		if err != nil {
-			return err
-		}
-		f.report.Manifests++
-		f.checkRecord(ctx, m)
+	if err := f.checkRecords(ctx); err != nil {
+		return err
 	}
 	rep.Untiled, f.report.Problems = len(f.report.Problems), nil
 	r.report.Checked = f.report
-	return s.findBlobs(ctx, c, rep, func(m artifact.Manifest, kind artifact.Kind) bool { return r.rescue(ctx, f, m, kind) })
+	return s.findBlobs(ctx, c, rep, func(use blobUse) bool { return r.rescue(ctx, f, use) })
 }
 
 // rescue copies a blob from the replaced mirror, whose copy may be the last one. It reports
 // whether the restored directory has the blob now.
-func (r *restore) rescue(ctx context.Context, f *checker, m artifact.Manifest, kind artifact.Kind) bool {
+func (r *restore) rescue(ctx context.Context, f *checker, use blobUse) bool {
 	if r.report.Replaced == "" {
 		return false
 	}
@@ -163,12 +159,13 @@ func (r *restore) rescue(ctx context.Context, f *checker, m artifact.Manifest, k
 		return false
 	}
 	defer old.Close()
-	ref := m.Ref(kind)
+
+	ref := use.ref
 	r.copier.from = []blobSource{storeBlobs{old, r.report.Replaced}}
-	if r.copier.copyOne(ctx, f.store, ref, blobUse{m.Module, kind}) != nil {
+	if r.copier.copyOne(ctx, storeTarget{&r.copier, f.store}, listedBlob{blobUse: use}) != nil {
 		return false
 	}
-	if f.checkBlob(ctx, m, kind, ref) != nil {
+	if f.checkBlob(ctx, use) != nil {
 		_ = f.store.Remove(ref.Digest) // if it stays, the report still lists it
 		return false
 	}
@@ -177,16 +174,16 @@ func (r *restore) rescue(ctx context.Context, f *checker, m artifact.Manifest, k
 
 // findBlobs compares the blobs that c names with a listing of the bucket.
 func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep *ContinuousReport,
-	rescue func(artifact.Manifest, artifact.Kind) bool) error {
+	rescue func(blobUse) bool) error {
 	progress, err := c.BucketProgress(ctx, s.String())
 	if err != nil {
 		return err
 	}
-	stored, err := s.blobSizes(ctx, blobsDir)
+	stored, err := s.blobSizes(ctx, blobsDir, c.blobs)
 	if err != nil {
 		return err
 	}
-	trashed, err := s.blobSizes(ctx, trashDir)
+	trashed, err := s.blobSizes(ctx, trashDir, c.blobs)
 	if err != nil {
 		return err
 	}
@@ -194,18 +191,22 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 		if err != nil {
 			return err
 		}
-		for kind, ref := range blobsOf(change.Manifest) {
-			use := blobUse{change.Manifest.Module, kind}
+		for _, use := range blobsOf(change.Manifest) {
+			b, err := c.blobs.of(use)
+			if err != nil {
+				return err
+			}
+
 			if !progress.Confirmed(change.Seq) {
 				rep.Unconfirmed++
 			}
-			switch {
-			case stored[ref.Digest] == ref.Size:
-			case trashed[ref.Digest] == ref.Size:
+			switch ref := use.ref; {
+			case stored[b.index] == ref.Size:
+			case trashed[b.index] == ref.Size:
 				rep.Trashed++
 			case s.wasErased(ctx, use):
 				rep.Erased, rep.absent[ref.Digest] = append(rep.Erased, use.String()), true
-			case rescue(change.Manifest, kind):
+			case rescue(use):
 				rep.Rescued++
 			default:
 				rep.Missing, rep.absent[ref.Digest] = append(rep.Missing, use.String()), true

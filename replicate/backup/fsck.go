@@ -9,6 +9,7 @@ import (
 	"math"
 	"runtime"
 	"strings"
+	"sync"
 
 	"golang.org/x/mod/sumdb/tlog"
 	"golang.org/x/sync/errgroup"
@@ -81,6 +82,7 @@ type checker struct {
 	placed   Placed
 	progress *progress.Bar
 	report   FsckReport
+	mu       sync.Mutex // guards report while checkCopied runs
 
 	blobs     map[artifact.Digest]bool // checked blobs, which versions may share
 	databases map[string]*fsckDatabase // nil value: it could not be opened
@@ -206,9 +208,8 @@ func (f *checker) checkManifests(ctx context.Context) error {
 
 // blobCheck is the check of one artifact that is stored as a blob.
 type blobCheck struct {
-	manifest artifact.Manifest
-	kind     artifact.Kind
-	err      error
+	blobUse
+	err error
 }
 
 // checkBlobs checks the stored artifacts of some versions on all processors, and reports in the
@@ -219,16 +220,16 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 	g.SetLimit(runtime.GOMAXPROCS(0))
 
 	for _, m := range manifests {
-		for kind, ref := range blobsOf(m) {
-			if f.placed.MayLack(ctx, m, kind) && errors.Is(f.store.Named(ref), fs.ErrNotExist) {
+		for _, use := range blobsOf(m) {
+			if f.placed.MayLack(ctx, m, use.kind) && errors.Is(f.store.Named(use.ref), fs.ErrNotExist) {
 				f.report.InBucket++
 				continue
 			}
 
-			c := &blobCheck{manifest: m, kind: kind}
+			c := &blobCheck{blobUse: use}
 			checks = append(checks, c)
 			g.Go(func() error {
-				c.err = f.checkBlob(ctx, m, kind, ref)
+				c.err = f.checkBlob(ctx, use)
 				return nil
 			})
 		}
@@ -236,63 +237,92 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 	_ = g.Wait() // each check has its own error
 
 	for _, c := range checks {
-		f.reportBlob(c)
+		f.reportBlob(c, f.blobs[c.ref.Digest])
+		f.blobs[c.ref.Digest] = true
+	}
+}
+
+// checkCopied checks a blob for a [copier]. It is safe for concurrent use.
+func (f *checker) checkCopied(ctx context.Context, b listedBlob) {
+	for i, use := range b.uses {
+		err := f.checkSum(ctx, use)
+
+		f.mu.Lock()
+		f.reportBlob(&blobCheck{use, err}, i > 0)
+		f.mu.Unlock()
 	}
 }
 
 // reportBlob adds a check to the report. If versions share a blob, it counts once, and so does its
 // damage. But it must match each of them.
-func (f *checker) reportBlob(c *blobCheck) {
-	ref := c.manifest.Ref(c.kind)
-	isShared := f.blobs[ref.Digest]
+func (f *checker) reportBlob(c *blobCheck, isShared bool) {
 	if !isShared {
-		f.blobs[ref.Digest] = true
 		f.report.Blobs++
-		f.report.Bytes += ref.Size
+		f.report.Bytes += c.ref.Size
 	}
 
 	isLost := errors.Is(c.err, artifact.ErrDamaged) || errors.Is(c.err, fs.ErrNotExist)
 	if c.err != nil && !(isShared && isLost) {
-		f.problem("%s %s: %v", c.manifest.Module, c.kind, c.err)
+		f.problem("%s %s: %v", c.module, c.kind, c.err)
 	}
 }
 
-// checkBlob is safe for concurrent use.
-func (f *checker) checkBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind, ref artifact.Ref) error {
-	if err := f.store.Verify(ctx, ref); err != nil {
+// checkBlob checks the digest and the go.sum hash of a blob. It is safe for concurrent use.
+func (f *checker) checkBlob(ctx context.Context, use blobUse) error {
+	if err := f.store.Verify(ctx, use.ref); err != nil {
 		return orUnproven(f.store, err)
 	}
-	file, err := f.store.Open(ref)
+	return f.checkSum(ctx, use)
+}
+
+// checkSum checks the go.sum hash of a blob. The store checks the digest, unless it has just done so.
+func (f *checker) checkSum(ctx context.Context, use blobUse) error {
+	file, err := f.store.Open(use.ref)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if kind == artifact.Mod {
-		return checkModSum(file, m)
+
+	if use.kind == artifact.Mod {
+		return checkModSum(file, use.sum)
 	}
-	if kind != artifact.Zip {
+	if use.kind != artifact.Zip {
 		return nil // an info has no sum, so its digest is the only check
 	}
-	sums, err := artifact.CheckZip(ctx, file, ref.Size, m.Module)
+
+	sums, err := artifact.CheckZip(ctx, file, use.ref.Size, use.module)
 	if err != nil {
 		return err
 	}
-	if sums.H1 != m.ZipSum {
-		return fmt.Errorf("the zip's sum is %s, but the catalog says %s", sums.H1, m.ZipSum)
+	if sums.H1 != use.sum {
+		return fmt.Errorf("the zip's sum is %s, but the catalog says %s", sums.H1, use.sum)
 	}
 	return nil
 }
 
 // checkModSum checks a go.mod that is stored as a blob. The catalog checks the inline ones.
-func checkModSum(file io.Reader, m artifact.Manifest) error {
+func checkModSum(file io.Reader, want string) error {
 	b, err := io.ReadAll(file)
 	if err != nil {
 		return err
 	}
-	if sum := artifact.ModSum(b); sum != m.ModSum {
-		return fmt.Errorf("the go.mod's sum is %s, but the catalog says %s", sum, m.ModSum)
+	if sum := artifact.ModSum(b); sum != want {
+		return fmt.Errorf("the go.mod's sum is %s, but the catalog says %s", sum, want)
 	}
 	return nil
+}
+
+// checkRecords is checkManifests without the blobs.
+func (f *checker) checkRecords(ctx context.Context) error {
+	f.progress.Stage("records", -1)
+	for m, err := range f.catalog.Manifests(ctx) {
+		if err != nil {
+			return err
+		}
+		f.report.Manifests++
+		f.checkRecord(ctx, m)
+	}
+	return ctx.Err()
 }
 
 // checkRecord checks that the directory has all tiles that a client with an empty cache needs to

@@ -323,3 +323,35 @@ func TestMakeFromNodes(t *testing.T) {
 		t.Errorf("fsck of what was restored: %+v, %v", rep, err)
 	}
 }
+
+// A restore can be killed after it has stored a zip, and before it has checked it. So the next one
+// checks the zips that it finds, too.
+func TestResumedRestoreChecksStoredZips(t *testing.T) {
+	s := newStopped(t, 3, "package right\n", "package wrong\n")
+	public, file := keys(t)
+	ids, err := ParseIdentities([]string{file})
+	must(t, err)
+
+	plain, sealed := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "sealed")
+	for _, to := range []string{plain, plain + ".tar"} {
+		s.backup(to, func(c *replicate.Catalog) (*Source, error) { return FromStopped(t.Context(), s.dir, c) })
+	}
+	_, err = s.backupEncrypted(Options{To: sealed}, public)
+	must(t, err)
+
+	for _, from := range []string{plain, plain + ".tar", sealed} {
+		o := s.restoreOptions(from, filepath.Join(t.TempDir(), "restored"))
+		if from == sealed {
+			o.Identities = ids
+		}
+
+		for attempt := range 2 {
+			if _, err := Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), "3 problems") {
+				t.Errorf("attempt %d from %s: %v, want a refusal of 3 zips", attempt, from, err)
+			}
+			if zips, _ := filepath.Glob(filepath.Join(o.Dir, "blobs/sha256/*/*")); len(zips) != 3 {
+				t.Fatalf("attempt %d from %s leaves %d zips, want 3", attempt, from, len(zips))
+			}
+		}
+	}
+}

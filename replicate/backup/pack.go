@@ -70,10 +70,17 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	for _, db := range c.manifest.Databases {
 		p.Trees[db.Name] = db.Size
 	}
-	content, err := c.packed(ctx, &p)
+
+	blobs, err := newBlobList(work)
 	if err != nil {
 		return p, err
 	}
+	defer blobs.Close() // if its file stays, it is removed with work
+	records, err := c.packed(ctx, &p, blobs)
+	if err != nil {
+		return p, err
+	}
+
 	// Ranges are not unique: a pack may have only new tiles, or replace a damaged one.
 	p.Name = fmt.Sprintf("%012d-%012d-%s", p.From, p.Through, rand.Text())
 	dir, err := os.MkdirTemp(work, "pack-")
@@ -83,13 +90,13 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	defer os.RemoveAll(dir)
 	pick := func(database string) func(artifact.Record) bool {
 		edge := partialTiles{size: trees[database]}
-		return func(r artifact.Record) bool { return edge.needs(r.ID) || content.records[database][r.ID] }
+		return func(r artifact.Record) bool { return edge.needs(r.ID) || records[database][r.ID] }
 	}
 	if err := m.collectTiles(ctx, dir, c, pick); err != nil {
 		return p, err
 	}
 	p.File, err = s.createTar(ctx, p.file(), c.manifest, func(t tarWriter) error {
-		if err := m.tarBlobs(ctx, t, dir, content.blobs); err != nil {
+		if err := m.tarBlobs(ctx, t, dir, blobs); err != nil {
 			return err
 		}
 		return t.tiles(ctx, dir, c.manifest.Databases)
@@ -97,39 +104,44 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	return p, err
 }
 
-type packContent struct {
-	blobs   blobList
-	records map[string]map[int64]bool // by database and ID
-}
-
-// packed returns the content for p. It lowers p.Through if the content reaches packSize.
-func (c *checkedCatalog) packed(ctx context.Context, p *pack) (content packContent, err error) {
-	content.records = map[string]map[int64]bool{}
+// packed fills blobs with the blobs for p, and returns its records by database and ID. It lowers
+// p.Through if the blobs reach packSize.
+func (c *checkedCatalog) packed(ctx context.Context, p *pack, blobs *blobList) (map[string]map[int64]bool, error) {
+	records := map[string]map[int64]bool{}
+	counted := make([]bool, c.blobs.indexes()) // a shared blob takes its space once
 	var size int64
 	for change, err := range c.Changes(ctx, p.From) {
 		if err != nil {
-			return content, err
+			return nil, err
 		}
 		if change.Seq >= p.Through {
 			break
 		}
-		before := len(content.blobs.refs)
-		if err := content.blobs.add(change.Manifest); err != nil {
-			return content, err
+
+		if err := blobs.add(change.Manifest); err != nil {
+			return nil, err
 		}
-		for _, ref := range content.blobs.refs[before:] {
-			size += ref.Size
+		for _, use := range blobsOf(change.Manifest) {
+			b, err := c.blobs.of(use)
+			if err != nil {
+				return nil, err
+			}
+			if !counted[b.index] {
+				counted[b.index] = true
+				size += b.ref.Size
+			}
 		}
+
 		r := change.Manifest.Record
-		if content.records[r.Database] == nil {
-			content.records[r.Database] = map[int64]bool{}
+		if records[r.Database] == nil {
+			records[r.Database] = map[int64]bool{}
 		}
-		content.records[r.Database][r.ID] = true
+		records[r.Database][r.ID] = true
 		if size >= packSize {
 			p.Through = change.Seq + 1
 		}
 	}
-	return content, nil
+	return records, blobs.finish()
 }
 
 // partialTiles finds the tiles that were partial when the tree had this size, at most one per

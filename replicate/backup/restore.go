@@ -97,7 +97,7 @@ type RestoreReport struct {
 	OwnSumDB   Inherited         `json:"ownSumDB,omitempty"`
 	Continuous *ContinuousReport `json:"continuous,omitempty"`
 	Checked    FsckReport        `json:"checked"`
-	Copy       float64           `json:"copySeconds"`
+	Copy       float64           `json:"copySeconds"` // includes the checks of catalog and blobs
 	Verify     float64           `json:"checkSeconds"`
 	Seconds    float64           `json:"seconds"` // total
 	audit      []catalog.Audit   // entries for the new cluster
@@ -287,14 +287,18 @@ func (r *restore) checkSpace(c *checkedCatalog) error {
 
 // fill copies the blobs and tiles, and checks them as fsck does.
 func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *checkedCatalog, began time.Time) (err error) {
-	store, err := store.Open(r.Dir)
+	store, err := store.OpenToFill(r.Dir)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	if r.report.Manifest, err = src.fill(ctx, &r.copier, store, work, c); err != nil {
+
+	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
+	defer f.close()
+	if r.report.Manifest, err = src.fill(ctx, &copier{progress: f.progress, checker: f}, store, work, c); err != nil {
 		return err
 	}
+
 	if s, ok := src.(*continuousSource); ok {
 		err := r.fillContinuous(ctx, s, store, c)
 		r.report.Copy = time.Since(began).Seconds()
@@ -312,7 +316,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 		}
 	}
 	r.report.Copy = time.Since(began).Seconds()
-	err = r.verify(ctx, store, c)
+	err = r.verify(ctx, f, c)
 	r.report.Verify = time.Since(began).Seconds() - r.report.Copy
 	return err
 }
@@ -336,11 +340,15 @@ func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string,
 	return errors.Join(collect(tiles.Source(sumdb.TilesDir(src.String(), database))), tiles.Close())
 }
 
-// verify checks every artifact and every proof in the data directory.
-func (r *restore) verify(ctx context.Context, store *store.Store, c *checkedCatalog) error {
-	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
-	defer f.close()
-	if err := f.checkManifests(ctx); err != nil {
+// verify checks every proof in the data directory, and reports all problems. f has checked the
+// blobs during the copy.
+func (r *restore) verify(ctx context.Context, f *checker, c *checkedCatalog) error {
+	if checked, all := f.report.Blobs, c.manifest.Blobs.Files; checked != all {
+		return fmt.Errorf("%d of %d blobs were checked, which is a bug in modmirror", checked, all)
+	}
+	slices.Sort(f.report.Problems) // the checks have ended in any order
+
+	if err := f.checkRecords(ctx); err != nil {
 		return err
 	}
 	var names []string
@@ -350,6 +358,7 @@ func (r *restore) verify(ctx context.Context, store *store.Store, c *checkedCata
 	if err := f.checkTiles(ctx, names); err != nil {
 		return err
 	}
+
 	r.report.Checked = f.report
 	if n := len(f.report.Problems); n > 0 {
 		for _, p := range f.report.Problems {

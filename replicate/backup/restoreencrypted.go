@@ -87,28 +87,15 @@ func (s *encryptedSource) matches(m Manifest) error { return s.manifest.checkAga
 
 // fill reads all packs, and skips the blobs that only other generations need.
 func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (m Manifest, err error) {
-	in := packUnpacker{tarUnpacker: tarUnpacker{to: to, store: store, c: c}, wanted: map[artifact.Digest]artifact.Ref{}}
-	for _, ref := range c.blobs.refs {
-		in.wanted[ref.Digest] = ref
-	}
-	err = in.run(ctx, work, func() error {
+	in := packUnpacker{tarUnpacker{to: to, store: store, c: c}}
+	return s.manifest, in.run(ctx, work, func() error {
 		for _, p := range s.packs {
 			if err := s.read(p, &in); err != nil {
 				return err
 			}
 		}
-		return nil
+		return in.reuseStored()
 	})
-	if err != nil {
-		return s.manifest, err
-	}
-	for _, ref := range c.blobs.refs {
-		if !store.Has(ref) {
-			return s.manifest, fmt.Errorf("%s (%s) is missing in all packs: %w",
-				blobFile(ref.Digest), c.blobs.of[ref.Digest], artifact.ErrRefused)
-		}
-	}
-	return s.manifest, nil
 }
 
 func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
@@ -129,10 +116,7 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 }
 
 // packUnpacker copies the files of packs into a data directory.
-type packUnpacker struct {
-	tarUnpacker
-	wanted map[artifact.Digest]artifact.Ref // blobs in the catalog that were not found in a pack yet
-}
+type packUnpacker struct{ tarUnpacker }
 
 // files copies the wanted files of a pack.
 func (in *packUnpacker) files() error {
@@ -160,18 +144,35 @@ func (in *packUnpacker) files() error {
 }
 
 func (in *packUnpacker) blob(h *tar.Header) error {
-	d, err := parseBlobFile(h.Name)
-	if err != nil {
+	b, found, err := in.findBlob(h)
+	if err != nil || !found {
 		return err
 	}
-	ref, ok := in.wanted[d]
-	if !ok {
+	if in.taken[b.index] || in.store.Has(b.ref) {
 		return nil
 	}
-	delete(in.wanted, d)
-	if in.store.Has(ref) { // from an interrupted restore
-		in.to.countBlob(ref, false)
-		return nil
+	return in.commit(h, b)
+}
+
+// reuseStored handles the blobs that were not taken from a pack. An interrupted restore must have
+// stored them.
+func (in *packUnpacker) reuseStored() error {
+	for b, err := range in.c.blobs.all() {
+		switch {
+		case err != nil:
+			return err
+		case in.ctx.Err() != nil:
+			return context.Cause(in.ctx)
+		case in.taken[b.index]:
+			continue
+		case !in.store.Has(b.ref):
+			return fmt.Errorf("%s (%s) is missing in all packs: %w", blobFile(b.ref.Digest), b, artifact.ErrRefused)
+		}
+
+		in.commits.Go(func() error {
+			in.to.finishBlob(in.ctx, b, false)
+			return nil
+		})
 	}
-	return in.commit(h, ref)
+	return nil
 }

@@ -27,8 +27,9 @@ type restoreSource interface {
 	// matches compares the manifest of the backup with m, which is computed from the catalog.
 	matches(m Manifest) error
 
-	// fill commits every blob that c names to store, and returns the manifest of the backup.
-	// Packed tiles are unpacked below the temporary directory work, and are not yet authenticated.
+	// fill commits every blob that c names to store, and passes each to [copier.finishBlob] once.
+	// It returns the manifest of the backup. Packed tiles are unpacked below the temporary
+	// directory work, and are not yet authenticated.
 	fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (Manifest, error)
 
 	String() string
@@ -191,16 +192,25 @@ func (m Manifest) checkAgainst(found Manifest) error {
 }
 
 func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
-	for _, ref := range c.blobs.refs { // fail before the long copy
-		if !s.store.Has(ref) && !store.Has(ref) {
-			return s.manifest, c.missingBlob(ref)
-		}
+	isAvailable := func(b listedBlob) bool { return s.store.Has(b.ref) || store.Has(b.ref) }
+	if err := c.requireBlobs(isAvailable); err != nil {
+		return s.manifest, err
 	}
+
 	to.from = []blobSource{storeBlobs{s.store, s.path}}
-	return s.manifest, to.copyAll(ctx, store, c.blobs)
+	return s.manifest, to.fillStore(ctx, store, c.blobs)
 }
 
-func (c *checkedCatalog) missingBlob(ref artifact.Ref) error {
-	return fmt.Errorf("%s (%s) is missing, or has another size than %d bytes: %w",
-		blobFile(ref.Digest), c.blobs.of[ref.Digest], ref.Size, artifact.ErrRefused)
+// requireBlobs returns an error if a blob is missing, so that a restore fails before its long copy.
+func (c *checkedCatalog) requireBlobs(isAvailable func(listedBlob) bool) error {
+	for b, err := range c.blobs.all() {
+		if err != nil {
+			return err
+		}
+		if !isAvailable(b) {
+			return fmt.Errorf("%s (%s) is missing, or has another size than %d bytes: %w",
+				blobFile(b.ref.Digest), b, b.ref.Size, artifact.ErrRefused)
+		}
+	}
+	return nil
 }

@@ -114,8 +114,10 @@ type tarUnpacker struct {
 	to      *copier
 	store   *store.Store
 	c       *checkedCatalog
-	commits *errgroup.Group             // makes blobs durable while the next ones are read
+	commits *errgroup.Group             // stores and checks blobs while the next ones are read
 	blobs   int                         // number of blobs so far
+	taken   []bool                      // by the index of a blob; it has been read
+	due     int                         // index of the blob that must come next
 	stores  map[string]*sumdb.TileStore // by the directory of the tiles in the backup
 	last    string                      // name of the previous file
 }
@@ -123,7 +125,9 @@ type tarUnpacker struct {
 // run calls read, and waits until the blobs are durable. Tiles go to temporary stores below work,
 // because they are not authenticated yet.
 func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) (err error) {
-	in.to.progress.Stage("blobs", len(in.c.blobs.refs))
+	in.to.progress.Stage("blobs", in.c.blobs.sum.Files)
+	in.taken = make([]bool, in.c.blobs.indexes())
+
 	in.stores = map[string]*sumdb.TileStore{}
 	for _, db := range in.c.manifest.Databases {
 		tiles, errOpen := sumdb.OpenTiles(sumdb.TilesDir(work, db.Name))
@@ -133,9 +137,14 @@ func (in *tarUnpacker) run(ctx context.Context, work string, read func() error) 
 		defer func() { err = errors.Join(err, tiles.Close()) }()
 		in.stores[tilePrefix(db.Name)] = tiles
 	}
+
 	in.commits, in.ctx = errgroup.WithContext(ctx)
-	in.commits.SetLimit(maxCopies)
-	return errors.Join(read(), in.commits.Wait())
+	in.commits.SetLimit(in.to.workers())
+	if err := errors.Join(read(), in.commits.Wait()); err != nil {
+		return err
+	}
+
+	return in.store.SyncPlaced()
 }
 
 // files copies all files before the manifest, and returns the manifest.
@@ -164,33 +173,45 @@ func (in *tarUnpacker) files() (m Manifest, err error) {
 
 // blob copies a blob. It must be the next one that the catalog names.
 func (in *tarUnpacker) blob(h *tar.Header) error {
-	d, err := parseBlobFile(h.Name)
-	if err != nil {
+	b, found, err := in.findBlob(h)
+	switch {
+	case err != nil:
 		return err
-	}
-	refs := in.c.blobs.refs
-	if in.blobs == len(refs) || refs[in.blobs].Digest != d {
-		if use, known := in.c.blobs.of[d]; known {
-			return fmt.Errorf("%s (%s) is out of order, or an earlier file is missing: %w",
-				h.Name, use, artifact.ErrRefused)
-		}
+	case !found:
 		return fmt.Errorf("%q does not belong in this backup: no module version in it has such a file: %w",
 			h.Name, artifact.ErrRefused)
+	case b.index != in.due:
+		return fmt.Errorf("%s (%s) is out of order, or an earlier file is missing: %w", h.Name, b, artifact.ErrRefused)
 	}
+
 	in.blobs++
-	return in.commit(h, refs[in.blobs-1])
+	in.due += len(b.uses)
+	return in.commit(h, b)
 }
 
-// commit checks the current file against ref, and starts to commit it to the store.
-func (in *tarUnpacker) commit(h *tar.Header, ref artifact.Ref) error {
-	draft, err := newDraft(in.store, ref, in.tar, artifact.ErrRefused)
+// findBlob returns the blob that a file is named after, if the catalog has it.
+func (in *tarUnpacker) findBlob(h *tar.Header) (b listedBlob, found bool, err error) {
+	d, err := parseBlobFile(h.Name)
 	if err != nil {
-		return in.readError(fmt.Sprintf("%s (%s)", h.Name, in.c.blobs.of[ref.Digest]), err)
+		return b, false, err
 	}
+	return in.c.blobs.find(d)
+}
+
+// commit checks the current file against the digest of b, and starts to add it to the store.
+func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
+	draft, err := newDraft(in.store, b.ref, in.tar, artifact.ErrRefused)
+	if err != nil {
+		return in.readError(fmt.Sprintf("%s (%s)", h.Name, b), err)
+	}
+
+	in.taken[b.index] = true
 	in.commits.Go(func() error {
-		_, err := draft.Commit()
-		in.to.countBlob(ref, true)
-		return err
+		if err := draft.Place(); err != nil {
+			return err
+		}
+		in.to.finishBlob(in.ctx, b, true)
+		return nil
 	})
 	return nil
 }
@@ -222,11 +243,17 @@ func (in *tarUnpacker) manifest(h *tar.Header) (m Manifest, err error) {
 	if m, err = parseManifest(b); err != nil {
 		return m, err
 	}
-	if missing := len(in.c.blobs.refs) - in.blobs; missing > 0 {
-		ref := in.c.blobs.refs[in.blobs]
-		return m, fmt.Errorf("%s missing; the first is %s (%s): %w",
-			artifact.Count(missing, "blob"), blobFile(ref.Digest), in.c.blobs.of[ref.Digest], artifact.ErrRefused)
+
+	for b, err := range in.c.blobs.all() {
+		if err != nil {
+			return m, err
+		}
+		if !in.taken[b.index] {
+			return m, fmt.Errorf("%s missing; the first is %s (%s): %w",
+				artifact.Count(in.c.blobs.sum.Files-in.blobs, "blob"), blobFile(b.ref.Digest), b, artifact.ErrRefused)
+		}
 	}
+
 	if h, err := in.tar.Next(); err == nil {
 		return m, fmt.Errorf("%q does not belong in this backup: %s is the last: %w",
 			h.Name, manifestName, artifact.ErrRefused)

@@ -71,24 +71,30 @@ func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipien
 }
 
 // tarBlobs checks each blob in a temporary store below work, and then adds it to t.
-func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs blobList) (err error) {
+func (m *maker) tarBlobs(ctx context.Context, t tarWriter, work string, blobs *blobList) (err error) {
 	store, err := store.Open(work)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
-	m.progress.Stage("blobs", len(blobs.refs))
-	for _, ref := range blobs.refs {
-		d, err := m.fetch(ctx, store, ref, blobs.of[ref.Digest])
+
+	m.progress.Stage("blobs", blobs.sum.Files)
+	for b, err := range blobs.all() {
 		if err != nil {
 			return err
 		}
-		err = t.add(blobFile(ref.Digest), ref.Size, io.NewSectionReader(d, 0, ref.Size))
+
+		d, err := m.fetch(ctx, store, b.blobUse)
+		if err != nil {
+			return err
+		}
+		err = t.add(blobFile(b.ref.Digest), b.ref.Size, io.NewSectionReader(d, 0, b.ref.Size))
 		d.Discard()
 		if err != nil {
 			return err
 		}
-		m.countBlob(ref, true)
+
+		m.finishBlob(ctx, b, true)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func (d bucketDir) removeUnfinished(ctx context.Context) error {
 }
 
 func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err error) {
-	sizes, err := d.blobSizes(ctx, blobsDir)
+	sizes, err := d.blobSizes(ctx, blobsDir, c.blobs)
 	if err != nil {
 		return err
 	}
@@ -112,28 +112,11 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, drafts.Close()) }()
-	err = m.forEach(ctx, c.blobs, func(ctx context.Context, ref artifact.Ref) error {
-		size, have := sizes[ref.Digest]
-		if have && (m.verify || size != ref.Size) {
-			damage, err := m.checkFile(ctx, d, blobFile(ref.Digest), sumOfRef(ref))
-			if err != nil {
-				return err
-			}
-			if have = damage == nil; !have {
-				m.reportDamage("%s was damaged in the backup, and is replaced: %v", c.blobs.of[ref.Digest], damage)
-			}
-		}
-		if !have {
-			if err := d.putBlob(ctx, m, drafts, ref, c.blobs.of[ref.Digest]); err != nil {
-				return err
-			}
-		}
-		m.countBlob(ref, !have)
-		return nil
-	})
-	if err != nil {
+
+	if err := m.copyAll(ctx, bucketTarget{&m.copier, d, sizes, drafts}, c.blobs); err != nil {
 		return err
 	}
+
 	if err := m.collectTiles(ctx, d.temp, c, nil); err != nil {
 		return err
 	}
@@ -148,15 +131,37 @@ func (d bucketDir) fill(ctx context.Context, m *maker, c *checkedCatalog) (err e
 	return nil
 }
 
-func (d bucketDir) putBlob(ctx context.Context, m *maker, drafts *store.Store, ref artifact.Ref, use blobUse) error {
-	draft, err := m.fetch(ctx, drafts, ref, use)
+// bucketTarget is a bucket as a [blobTarget].
+type bucketTarget struct {
+	copier *copier
+	dir    bucketDir
+	sizes  []int64      // see [bucketDir.blobSizes]
+	drafts *store.Store // holds each blob between its check and its upload
+}
+
+func (t bucketTarget) has(ctx context.Context, b listedBlob) (found bool, damage, err error) {
+	size := t.sizes[b.index]
+	if size == noObject {
+		return false, nil, nil
+	}
+
+	if t.copier.verify || size != b.ref.Size {
+		damage, err = t.copier.checkFile(ctx, t.dir, blobFile(b.ref.Digest), sumOfRef(b.ref))
+	}
+	return true, damage, err
+}
+
+func (t bucketTarget) put(ctx context.Context, b listedBlob) error {
+	draft, err := t.copier.fetch(ctx, t.drafts, b.blobUse)
 	if err != nil {
 		return err
 	}
 	defer draft.Discard()
-	err = d.put(ctx, blobFile(ref.Digest), io.NewSectionReader(draft, 0, ref.Size), sumOfRef(ref))
+
+	name := blobFile(b.ref.Digest)
+	err = t.dir.put(ctx, name, io.NewSectionReader(draft, 0, b.ref.Size), sumOfRef(b.ref))
 	if errors.Is(err, artifact.ErrDamaged) { // the next backup would trust its size
-		err = errors.Join(err, d.remove(ctx, blobFile(ref.Digest)))
+		err = errors.Join(err, t.dir.remove(ctx, name))
 	}
 	return err
 }

@@ -1,0 +1,222 @@
+package backup
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// blobUse is an artifact that is stored as a blob.
+type blobUse struct {
+	module module.Version
+	kind   artifact.Kind
+	ref    artifact.Ref
+	sum    string // the go.sum hash; "" for an info
+}
+
+func (u blobUse) String() string { return fmt.Sprintf("%s of %s", u.kind, u.module) }
+
+// blobsOf returns the artifacts of m that are blobs. The catalog has the others.
+func blobsOf(m artifact.Manifest) []blobUse {
+	all := []blobUse{
+		{m.Module, artifact.Info, m.Info, ""},
+		{m.Module, artifact.Mod, m.Mod, m.ModSum},
+		{m.Module, artifact.Zip, m.Zip, m.ZipSum},
+	}
+	return slices.DeleteFunc(all, func(u blobUse) bool { return u.ref.IsZero() || !u.kind.IsBlob(u.ref.Size) })
+}
+
+// listedBlob is one digest in a [blobList].
+type listedBlob struct {
+	blobUse           // the first of uses, which names the blob in messages
+	uses    []blobUse // versions may share a go.mod
+	index   int       // the number of uses of all earlier blobs in the list
+}
+
+// blobList lists blobs, each once, in the order of their digests. The caller adds all versions,
+// calls finish, and may then read the list from several goroutines.
+//
+// A catalog can name millions of blobs. So the list is a temporary file with a line for each
+// [blobUse], and only a key of 8 bytes for each line is in memory.
+type blobList struct {
+	file *os.File // nil after Close
+	out  *bufio.Writer
+	size int64 // of the file
+	keys []lineKey
+	sum  Sum // set by finish
+}
+
+// lineKey is the first three bytes of a line's digest, followed by the line's offset in the file.
+type lineKey uint64
+
+const offsetBits = 40
+
+func keyOf(d artifact.Digest, offset int64) lineKey {
+	prefix := lineKey(d[0])<<16 | lineKey(d[1])<<8 | lineKey(d[2])
+	return prefix<<offsetBits | lineKey(offset)
+}
+
+func (k lineKey) prefix() uint64 { return uint64(k >> offsetBits) }
+func (k lineKey) offset() int64  { return int64(k % (1 << offsetBits)) }
+
+// newBlobList returns an empty list, whose file is in dir until Close.
+func newBlobList(dir string) (*blobList, error) {
+	f, err := os.CreateTemp(dir, "blobs-")
+	if err != nil {
+		return nil, err
+	}
+	return &blobList{file: f, out: bufio.NewWriter(f)}, nil
+}
+
+// Close removes the file. A second call does nothing.
+func (l *blobList) Close() error {
+	f := l.file
+	if f == nil {
+		return nil
+	}
+
+	l.file = nil
+	return errors.Join(f.Close(), os.Remove(f.Name()))
+}
+
+// add adds the blobs of m, which must be valid.
+func (l *blobList) add(m artifact.Manifest) error {
+	for _, u := range blobsOf(m) {
+		if u.ref.Size > artifact.MaxZip {
+			return fmt.Errorf("%s has %d bytes: %w", u, u.ref.Size, artifact.ErrRefused)
+		}
+
+		n, err := fmt.Fprintln(l.out, u.ref.Digest, u.ref.Size, int(u.kind), u.module.Path, u.module.Version, u.sum)
+		if err != nil {
+			return err
+		}
+		l.keys = append(l.keys, keyOf(u.ref.Digest, l.size))
+		l.size += int64(n)
+	}
+	return nil
+}
+
+// finish sorts the list, and computes its checksum.
+func (l *blobList) finish() error {
+	if err := l.out.Flush(); err != nil {
+		return err
+	}
+	slices.Sort(l.keys)
+
+	h := sha256.New()
+	for b, err := range l.all() {
+		if err != nil {
+			return err
+		}
+		l.sum.Files++
+		l.sum.Bytes += b.ref.Size // if another use has another size, one of the two fails its check
+		fmt.Fprintf(h, "%s %d\n", b.ref.Digest, b.ref.Size)
+	}
+
+	l.sum.SHA256 = hexOf(h)
+	return nil
+}
+
+// indexes returns the length of a slice that has an element for the index of each blob.
+func (l *blobList) indexes() int { return len(l.keys) }
+
+// all yields the blobs in the order of their digests. It stops after an error.
+func (l *blobList) all() iter.Seq2[listedBlob, error] {
+	return func(yield func(listedBlob, error) bool) {
+		for next := 0; next < len(l.keys); {
+			group, err := l.readGroup(next)
+			if err != nil {
+				yield(listedBlob{}, err)
+				return
+			}
+
+			for _, b := range group {
+				if !yield(b, nil) {
+					return
+				}
+				next += len(b.uses)
+			}
+		}
+	}
+}
+
+// find returns the blob with the digest d, if the list has it.
+func (l *blobList) find(d artifact.Digest) (b listedBlob, found bool, err error) {
+	first, _ := slices.BinarySearch(l.keys, keyOf(d, 0))
+	group, err := l.readGroup(first)
+	for _, b := range group {
+		if b.ref.Digest == d {
+			return b, true, nil
+		}
+	}
+	return listedBlob{}, false, err
+}
+
+// of is find for an artifact that was added to the list.
+func (l *blobList) of(use blobUse) (listedBlob, error) {
+	b, found, err := l.find(use.ref.Digest)
+	if err == nil && !found {
+		err = fmt.Errorf("%s is not among the blobs of the catalog: %w", use, artifact.ErrDamaged)
+	}
+	return b, err
+}
+
+// readGroup returns the sorted blobs that have the prefix of keys[first]. Most groups have one.
+func (l *blobList) readGroup(first int) (group []listedBlob, err error) {
+	var uses []blobUse
+	for _, k := range l.keys[first:] {
+		if k.prefix() != l.keys[first].prefix() {
+			break
+		}
+		u, err := l.readLine(k.offset())
+		if err != nil {
+			return nil, fmt.Errorf("read the temporary list of blobs: %w", err)
+		}
+		uses = append(uses, u)
+	}
+	slices.SortStableFunc(uses, func(a, b blobUse) int { return bytes.Compare(a.ref.Digest[:], b.ref.Digest[:]) })
+
+	for i, u := range uses {
+		if i == 0 || u.ref.Digest != uses[i-1].ref.Digest {
+			group = append(group, listedBlob{blobUse: u, index: first + i})
+		}
+		last := &group[len(group)-1]
+		last.uses = append(last.uses, u)
+	}
+	return group, nil
+}
+
+func (l *blobList) readLine(offset int64) (blobUse, error) {
+	const usualLine = 256 // bytes
+	line, err := bufio.NewReaderSize(io.NewSectionReader(l.file, offset, l.size-offset), usualLine).ReadString('\n')
+	if err != nil {
+		return blobUse{}, err
+	}
+
+	fields := strings.Split(strings.TrimSuffix(line, "\n"), " ")
+	if len(fields) != 6 {
+		return blobUse{}, fmt.Errorf("malformed line %q", line)
+	}
+
+	digest, errDigest := artifact.ParseDigest(fields[0])
+	size, errSize := strconv.ParseInt(fields[1], 10, 64)
+	kind, errKind := strconv.Atoi(fields[2])
+	return blobUse{
+		module: module.Version{Path: fields[3], Version: fields[4]},
+		kind:   artifact.Kind(kind),
+		ref:    artifact.Ref{Digest: digest, Size: size},
+		sum:    fields[5],
+	}, errors.Join(errDigest, errSize, errKind)
+}
