@@ -4,7 +4,6 @@ package bench
 
 import (
 	"encoding/json"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -22,9 +21,9 @@ import (
 
 // TestBenchRefill is run by `make bench-refill`. A new node joins a mirror with REFILL (default
 // 100,000) generated versions, whose zips have 50 KB on average and up to some MB. The test
-// measures the time until the node is ready and has the catalog and every blob. The baseline is a
-// durable copy of the same directory on the same disk. REFILL_ROUNDS sets the number of rounds
-// (default 3), and BENCH_DIR the disk.
+// measures the time until the node is ready and has the catalog and every blob. Each round also
+// measures the floor, and a durable copy of the same directory on the same disk. REFILL_ROUNDS sets
+// the number of rounds (default 3), and BENCH_DIR the disk.
 func TestBenchRefill(t *testing.T) {
 	b := refillBench{Cluster: &harness.Cluster{Site: harness.NewSite(t)}}
 	b.Bin = os.Getenv("MODMIRROR_BENCH_BINARY")
@@ -41,15 +40,12 @@ func TestBenchRefill(t *testing.T) {
 	b.Source = []string{"--upstream", b.Upstream.URL(), "--sumdb", b.DB.Key()}
 	b.Token = b.NewToken("cluster-token")
 	b.stock()
-	took := map[string][]float64{}
+
+	var table costTable
 	for range rounds {
-		b.round(took)
+		b.round(&table)
 	}
-	base := median(took["cp -r; sync"])
-	for _, what := range []string{"cp -r; sync", "tar | tar; sync", "the catalog is here", "a new node is complete"} {
-		s := took[what]
-		fmt.Printf("%-28s %7.2f s  %7.0f MB/s  %5.2f x cp  (%.2f to %.2f s)\n", what, median(s), float64(b.held.bytes)/1e6/median(s), median(s)/base, slices.Min(s), slices.Max(s))
-	}
+	table.print(b.held.bytes)
 }
 
 func numberOf(t *testing.T, name string, otherwise int) int {
@@ -75,6 +71,7 @@ type refillBench struct {
 	*harness.Cluster
 	number int
 	held   tally // blobs of the first node
+	floor  zipFloor
 }
 
 // stock fills the first node, and starts it.
@@ -89,36 +86,40 @@ func (b *refillBench) stock() {
 		b.T.Fatal(err)
 	}
 	b.T.Logf("stocked with %d versions, %d MB of blobs, in %v", b.number, b.held.bytes/1e6, time.Since(began).Round(time.Second))
+	b.floor = newZipFloor(b.T, full.Dir)
 	b.does("sync", "-f", b.Dir)
 	b.Run(full)
 }
 
-// round copies the first node's directory, and fills a new node, once.
-func (b *refillBench) round(took map[string][]float64) {
+// round measures the baselines, and fills a new node, once.
+func (b *refillBench) round(table *costTable) {
 	b.T.Helper()
-	note := func(what string, since time.Time) { took[what] = append(took[what], time.Since(since).Seconds()) }
-	full := b.Nodes[0]
-	for what, how := range map[string]string{
-		"cp -r; sync":     "cp -r %[1]s %[2]s && sync -f %[2]s",
-		"tar | tar; sync": "mkdir %[2]s && tar -C %[1]s -cf - . | tar -C %[2]s -xf - && sync -f %[2]s",
-	} {
-		to := filepath.Join(b.Dir, "copy")
-		began := time.Now()
-		b.does("sh", "-c", fmt.Sprintf(how, full.Dir, to))
-		note(what, began)
-		b.gone(to)
-	}
+	full, to := b.Nodes[0], filepath.Join(b.Dir, "copy")
+
+	table.add("cp -r; sync", costOfCopy(b.T, full.Dir, to))
+	b.gone(to)
+	const untar = `mkdir "$1" && tar -C "$0" -cf - . | tar -C "$1" -xf - && sync -f "$1"`
+	table.add("tar | tar; sync", costOfCommand(b.T, "sh", "-c", untar, full.Dir, to))
+	b.gone(to)
+	b.does("sync", "-f", b.Dir)
+	table.add(floorRow, b.floor.measure(b.T))
+
 	n := b.AddNode()
 	n.Extra = full.Extra
-	began := time.Now()
+	began, sent := time.Now(), processorTime(b.T, full.Cmd.Process.Pid)
 	b.Launch(n)
-	b.waits(n, func(s refilled) bool { return s.seq >= int64(b.number) })
-	note("the catalog is here", began)
-	b.waits(n, func(s refilled) bool { return s.held >= float64(b.number) && s.missing == 0 })
-	if err := n.WaitReady(time.Minute); err != nil {
-		b.T.Fatal(err)
-	}
-	note("a new node is complete", began)
+	memory := peakDuring(n.Cmd.Process.Pid, func() {
+		b.waits(n, func(s refilled) bool { return s.seq >= int64(b.number) })
+		table.add("the catalog is here", cost{wall: time.Since(began)})
+		b.waits(n, func(s refilled) bool { return s.held >= float64(b.number) && s.missing == 0 })
+		if err := n.WaitReady(time.Minute); err != nil {
+			b.T.Fatal(err)
+		}
+	})
+	took := time.Since(began)
+	table.add("a new node is complete", cost{took, processorTime(b.T, n.Cmd.Process.Pid), memory})
+	table.add("the first node meanwhile", cost{wall: took, cpu: processorTime(b.T, full.Cmd.Process.Pid) - sent})
+
 	if have, err := filesBelow(blobFilesOf(n)); err != nil || have != b.held {
 		b.T.Fatalf("the new node holds %+v, %v; the first one %+v", have, err, b.held)
 	}
@@ -138,7 +139,7 @@ type refilled struct {
 // waits polls a node until ok returns true.
 func (b *refillBench) waits(n *harness.Node, ok func(refilled) bool) {
 	b.T.Helper()
-	tick := time.NewTicker(50 * time.Millisecond)
+	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	deadline := time.After(30 * time.Minute)
 	for {
@@ -154,6 +155,9 @@ func (b *refillBench) waits(n *harness.Node, ok func(refilled) bool) {
 	}
 }
 
+// plainClient asks for no compression, which would take processor time from the measured node.
+var plainClient = &http.Client{Transport: &http.Transport{DisableCompression: true}}
+
 func refilledAt(url string) (s refilled, err error) {
 	body, err := harness.BodyOf(http.DefaultClient, url+"/status")
 	if err != nil {
@@ -163,7 +167,7 @@ func refilledAt(url string) (s refilled, err error) {
 	if err := json.Unmarshal(body, &st); err != nil {
 		return s, err
 	}
-	body, err = harness.BodyOf(http.DefaultClient, url+"/metrics")
+	body, err = harness.BodyOf(plainClient, url+"/metrics")
 	if err != nil {
 		return s, err
 	}
