@@ -32,11 +32,13 @@ func (a *Activity) Add(e Event) {
 	e.Version = artifact.Truncate(artifact.PlainText(e.Version), maxName)
 	e.From = artifact.PublicText(errors.New(e.From), maxText)
 	e.Reason = artifact.PublicText(errors.New(e.Reason), maxText)
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.seq++
 	e.ID, e.At = fmt.Sprint(a.seq), time.Now()
 	a.ring[a.seq%maxActivity] = e
+
 	if a.more != nil {
 		close(a.more)
 		a.more = nil
@@ -52,10 +54,12 @@ func (a *Activity) Alarm(format string, args ...any) {
 func (a *Activity) Events() ([]Event, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	out := make([]Event, 0, min(a.seq, maxActivity))
 	for seq := a.seq; seq > 0 && len(out) < maxActivity; seq-- {
 		out = append(out, a.ring[seq%maxActivity])
 	}
+
 	if a.more == nil {
 		a.more = make(chan struct{})
 	}

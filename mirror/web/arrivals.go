@@ -48,6 +48,7 @@ func (a *arrivals) current(r *http.Request, c Config) (own, public []arrival, er
 		}
 		defer done()
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err := a.catchUp(ctx, c); err != nil {
@@ -69,15 +70,18 @@ func (a *arrivals) catchUp(ctx context.Context, c Config) error {
 	if a.own == nil || position < a.next { // the catalog was replaced
 		a.next, a.own, a.public = 0, map[string]arrival{}, map[string]arrival{}
 	}
+
 	for change, err := range c.Source.Changes(ctx, a.next) {
 		if errors.Is(err, artifact.ErrDamaged) { // the health page reports it
 			continue
 		} else if err != nil {
 			return err
 		}
+
 		a.add(change)
 		a.next = change.Seq + 1
 	}
+
 	a.next = max(a.next, position)
 	return nil
 }
@@ -88,11 +92,13 @@ func (a *arrivals) add(change artifact.Change) {
 	if man.Record.IsOwn() {
 		modules = a.own
 	}
+
 	old, known := modules[man.Module.Path]
 	isRelease := !man.Zip.IsZero() && stored.Compare(man.Module.Version, old.Version.Version) > 0
 	if isRelease || !known && man.Record.IsOwn() { // a private module is listed even without a zip
 		modules[man.Module.Path] = arrival{man.Module, change.Seq}
 	}
+
 	if len(a.public) > 2*maxPublic {
 		for _, old := range sorted(a.public)[maxPublic:] {
 			delete(a.public, old.Path)

@@ -51,6 +51,7 @@ func newHub(p *Page, s *layout.Slots) *hub {
 func (h *hub) join(r *http.Request) (*stream, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.stop.Err() != nil {
 		return nil, layout.Errorf(http.StatusServiceUnavailable, "this node is about to stop; reload the page")
 	}
@@ -58,11 +59,13 @@ func (h *hub) join(r *http.Request) (*stream, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &stream{make(chan []byte, streamQueue), free}
 	h.streams[s] = true
 	if h.latest != nil {
 		s.frames <- h.latest
 	}
+
 	if !h.running {
 		h.running = true
 		h.feeding.Go(h.feed)
@@ -90,6 +93,7 @@ func (h *hub) drop(s *stream) {
 func (h *hub) publish(frame, latest []byte) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if latest != nil {
 		h.latest = latest
 	}
@@ -104,6 +108,7 @@ func (h *hub) publish(frame, latest []byte) bool {
 			close(s.frames)
 		}
 	}
+
 	if len(h.streams) == 0 {
 		h.running, h.latest = false, nil // latest would be stale for the next reader
 	}
@@ -120,6 +125,7 @@ func (p *Page) Close() {
 		close(s.frames)
 	}
 	h.mu.Unlock()
+
 	h.feeding.Wait()
 }
 
@@ -134,6 +140,7 @@ type sentState struct {
 func (h *hub) feed() {
 	tick := time.NewTicker(eventsEvery)
 	defer tick.Stop()
+
 	var last sentState
 	beat := time.Now()
 	for {
@@ -145,9 +152,11 @@ func (h *hub) feed() {
 		if frame != nil {
 			beat = time.Now()
 		}
+
 		if !h.publish(frame, latest) {
 			return
 		}
+
 		select {
 		case <-h.stop.Done():
 			return
@@ -170,6 +179,7 @@ func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
 	if err != nil {
 		return nil, nil // timed out; feed tries again soon
 	}
+
 	now := h.page.now().UTC()
 	for _, part := range []struct {
 		name string
@@ -185,6 +195,7 @@ func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
 			frame = append(frame, one...)
 		}
 	}
+
 	*last = sentState{c, events, true}
 	return frame, latest
 }
@@ -195,6 +206,7 @@ func (p *Page) event(name string, data any) []byte {
 	if err := templates.Execute(&html, name, data); err != nil {
 		return nil // a request for the page reports the error
 	}
+
 	out.WriteString("event: " + name + "\n")
 	text := bytes.ReplaceAll(html.Bytes(), []byte{'\r'}, []byte{' '}) // CR would also end a line
 	for line := range bytes.Lines(text) {
@@ -213,6 +225,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer p.hub.leave(s)
+
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
 	h.Set("Cache-Control", "no-store, no-transform")
@@ -221,6 +234,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	life := time.NewTimer(maxStreamAge)
 	defer life.Stop()
 	for frame, ok := []byte("retry: 3000\n\n"), true; ok; {

@@ -40,12 +40,14 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 		layout.SendText(w, r, http.StatusOK, p.setupText(r))
 		return nil
 	}
+
 	h := home{Frame: p.frame(r, ""), Setup: p.setup(r), Login: p.config.needsLogin(),
 		HasOwn: len(p.config.Entries.Served()) > 0}
 	h.Title = "modmirror at " + h.Host
 	if h.Cluster, err = p.clusterCache.cluster(r.Context(), p); err != nil {
 		return err
 	}
+
 	if err := p.addModules(r, &h); err != nil { // the setup and the health are still worth showing
 		h.Problem = layout.ErrorOf(err).Text
 	}
@@ -65,6 +67,7 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	}
 	own = slices.DeleteFunc(own, hidden)
 	h.OwnTotal = len(own)
+
 	for i, a := range own {
 		if r.URL.Query().Has("all") {
 			h.OwnPaths = append(h.OwnPaths, a.Path)

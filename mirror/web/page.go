@@ -55,6 +55,7 @@ func New(c Config) (*Page, error) {
 	if c.Site == nil || c.Source == nil || c.Modules == nil {
 		return nil, errors.New("web: Site, Source and Modules are needed")
 	}
+
 	if c.Private == nil {
 		c.Private = func(string) bool { return false }
 	}
@@ -139,6 +140,7 @@ func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	f := p.frame(r, "Health: modmirror")
 	data := healthPage{f, p.live(f.Now, c), recent{f.Root, f.Now, p.events()}}
 	return templates.Render(w, r, http.StatusOK, "health", data)

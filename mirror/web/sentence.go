@@ -11,6 +11,7 @@ import (
 func (c Cluster) sentence() (layout.State, string) {
 	needed := c.Voters/2 + 1
 	unreachable, unhealthy := c.countUnhealthy()
+
 	switch {
 	case c.NotReady != "":
 		return layout.Bad, "This node is not ready: " + c.NotReady + "."
@@ -99,6 +100,7 @@ func (z Zone) health() (layout.State, string) {
 			healthy++
 		}
 	}
+
 	switch {
 	case unreachable == len(z.Nodes):
 		return layout.Bad, "unreachable"

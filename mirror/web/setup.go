@@ -21,6 +21,7 @@ type setup struct {
 func (p *Page) setup(r *http.Request) setup {
 	a := layout.AddressOf(r)
 	s := setup{Lines: []string{"go env -w GOPROXY=" + a.String()}, Undo: "go env -u GOPROXY"}
+
 	if key := p.config.GOSUMDB(r.Context()); key != "" {
 		s.Lines = append(s.Lines, "go env -w GOSUMDB="+quote(key), "go env -u GOPRIVATE GONOPROXY GONOSUMDB")
 		s.Undo += " GOSUMDB"
@@ -32,6 +33,7 @@ func (p *Page) setup(r *http.Request) setup {
 		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"
 		s.Undo += " GONOSUMDB GONOPROXY"
 	}
+
 	if p.config.needsLogin() {
 		s.Login = "modmirror login " + a.String()
 	}
@@ -52,16 +54,19 @@ func quote(s string) string {
 func (p *Page) setupText(r *http.Request) string {
 	var b strings.Builder
 	b.WriteString("modmirror: a Go module mirror that verifies. To use it:\n\n")
+
 	s := p.setup(r)
 	for _, line := range s.Lines {
 		b.WriteString("\t" + line + "\n")
 	}
+
 	if s.Login != "" {
 		b.WriteString("\nTo sign in for private modules, and set up all of this:\n\n\t" + s.Login + "\n")
 	}
 	if s.Note != "" {
 		b.WriteString("\n" + s.Note + "\n")
 	}
+
 	b.WriteString("\nTo undo: " + s.Undo + "\n")
 	return b.String()
 }

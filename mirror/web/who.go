@@ -32,6 +32,7 @@ func (p *Page) serveWho(w http.ResponseWriter, r *http.Request) error {
 	case err != nil:
 		return err
 	}
+
 	data := who{Frame: p.frame(r, "Who fetched it: modmirror"), Answer: a, Match: r.FormValue("q"), Total: len(a.Rows)}
 	data.Rows = a.Rows[:min(len(a.Rows), whoRows)]
 	return templates.Render(w, r, http.StatusOK, "who", data)

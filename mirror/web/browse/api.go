@@ -61,6 +61,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	api = &API{Package: p.Package, Problems: p.problems, withShapes: exports != nil}
 	api.Synopsis = synopsis(d.Doc)
 	if p.Name == "main" {
@@ -75,6 +76,7 @@ func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 			api.add(t.Name+"."+f.Name, "method", oneLine(f.Decl), func() string { return funcShape(f.Decl) })
 		}
 	}
+
 	slices.SortStableFunc(api.Symbols, func(a, b Symbol) int { return cmp.Compare(a.Name, b.Name) })
 	return api, nil
 }
@@ -196,6 +198,7 @@ func oneLine(node ast.Node) string {
 		}
 		return true
 	})
+
 	text := format(token.NewFileSet(), node) // without positions, the printer ignores the source's line breaks
 	text = strings.Join(strings.Fields(text[:min(len(text), 4*maxDecl)]), " ")
 	return artifact.Clip(strings.ReplaceAll(text, elided, "…"), maxDecl)
@@ -206,6 +209,7 @@ func oneLine(node ast.Node) string {
 func (m *Module) Imports(dir string) (imports []string, complete bool, err error) {
 	seen, left := map[string]bool{}, int64(maxGoBytes)
 	complete = true
+
 	for _, f := range m.goFiles(dir, false) {
 		done := false
 		for limit := int64(maxHead); !done && limit <= min(left, 2<<20); limit *= 8 {
@@ -213,6 +217,7 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 			if err != nil {
 				return nil, false, err
 			}
+
 			left -= int64(len(src))
 			done = scanImports(src, f.Size <= limit, seen)
 		}
@@ -225,6 +230,7 @@ func (m *Module) Imports(dir string) (imports []string, complete bool, err error
 func scanImports(src []byte, wholeFile bool, seen map[string]bool) bool {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(src)), src, nil, 0)
+
 	for len(seen) < maxImports {
 		switch _, tok, lit := s.Scan(); tok {
 		case token.EOF:

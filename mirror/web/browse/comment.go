@@ -28,6 +28,7 @@ func (r *renderer) comment(text string) (headings []*comment.Heading) {
 	for word := range strings.FieldsSeq(text) {
 		plain = plain || len(word) > maxWord
 	}
+
 	if plain {
 		r.html(`<pre class="plain">`)
 		r.text(text[:min(len(text), maxComment)])
@@ -37,6 +38,7 @@ func (r *renderer) comment(text string) (headings []*comment.Heading) {
 		r.html("</pre>")
 		return nil
 	}
+
 	for _, block := range r.parser.Parse(text).Content {
 		if h, ok := block.(*comment.Heading); ok {
 			headings = append(headings, h)
@@ -69,6 +71,7 @@ func (r *renderer) block(block comment.Block) {
 		if x.Items[0].Number != "" {
 			tag = "ol>"
 		}
+
 		r.html("<", tag)
 		for _, item := range x.Items {
 			if item.Number != "" {
@@ -153,6 +156,7 @@ func (r *renderer) link(t target, label string) {
 	if t.name != "" {
 		anchor = "#" + escaper.Replace(t.name)
 	}
+
 	switch {
 	case t.path == "" || t.path == r.Path:
 		r.html(`<a href="#`, escaper.Replace(t.name), `">`)
@@ -175,6 +179,7 @@ func (r *renderer) addLinked(importPath string) bool {
 	if len(r.linked) == maxLinked || len(importPath) > 300 || importPath == "C" || module.CheckImportPath(importPath) != nil {
 		return false
 	}
+
 	r.linked = append(r.linked, strings.Clone(importPath))
 	return true
 }

@@ -63,6 +63,7 @@ func (v constValue) with(x constant.Value) constValue {
 	if math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0 || len(v.text) > maxConstantBits {
 		return unknownValue // a sum with 1e600000000 would take 250 MB
 	}
+
 	v.text = strconv.FormatFloat(f, 'g', -1, 64)
 	if !strings.ContainsAny(v.text, ".e") {
 		v.text += ".0"
@@ -131,6 +132,7 @@ func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	if e.left <= 0 || e.depth == maxConstantDepth {
 		return unknownValue
 	}
+
 	e.depth++
 	defer func() {
 		e.depth--

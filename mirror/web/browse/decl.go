@@ -72,10 +72,12 @@ func (r *renderer) decl(decl ast.Decl) {
 		r.html(`<pre class="decl">`)
 	}
 	defer r.html("</pre>\n")
+
 	if isFunc && r.broken[r.fileName(f)] != nil {
 		r.code(r.signature(f))
 		return
 	}
+
 	idents, uses := r.uses(decl)
 	anchors := anchorsOf(decl)
 	r.linkedCode(format(r.fset, decl), func(name string) {
@@ -83,11 +85,13 @@ func (r *renderer) decl(decl ast.Decl) {
 		if len(idents) > 0 && idents[0].Name == name {
 			id, idents = idents[0], idents[1:]
 		}
+
 		anchor, link := anchors[id], uses[id]
 		if anchor != "" && r.Len() < maxMarkup {
 			r.html("<span", r.id(anchor), ">")
 			defer r.html("</span>")
 		}
+
 		switch {
 		case name == elided:
 			r.html(`<span class="c">/* the long value is in the source */</span>`)
@@ -122,6 +126,7 @@ func (r *renderer) uses(decl ast.Decl) (idents []*ast.Ident, uses map[*ast.Ident
 		}
 	}
 	plain := func(id *ast.Ident) { uses[id] = target{} }
+
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
@@ -181,6 +186,7 @@ func importsOf(file *ast.File) map[string]string {
 			imports[spec.Name.Name] = importPath
 			continue
 		}
+
 		imports[path.Base(importPath)] = importPath
 		prefix, _, _ := module.SplitPathVersion(importPath)
 		for word := range strings.FieldsFuncSeq(path.Base(prefix), func(c rune) bool { return c != '_' && unicode.IsPunct(c) }) {

@@ -39,8 +39,10 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 	if !slices.ContainsFunc(platforms, func(p Platform) bool { return p.GOOS == goos }) {
 		goos = ""
 	}
+
 	return cached(m, "docs "+goos+" "+dir, func() (*Docs, int, error) {
 		defer m.reserve(dir)()
+
 		p, err := m.parse(dir, goos)
 		if err != nil {
 			return nil, 0, err
@@ -49,6 +51,7 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 		if err != nil {
 			return nil, 0, err
 		}
+
 		r, err := newRenderer(p, examples)
 		if err != nil {
 			return nil, 0, err
@@ -83,6 +86,7 @@ func (p *parsed) choices() (list []Platform) {
 		}
 		seen[string(files)] = true
 	}
+
 	if len(seen) == 1 {
 		return nil
 	}
@@ -111,9 +115,11 @@ func newRenderer(p *parsed, examples []*ast.File) (r *renderer, err error) {
 	for _, file := range p.files {
 		r.imports[p.fileName(file)] = importsOf(file)
 	}
+
 	if r.doc, err = p.exported(examples); err != nil {
 		return nil, err
 	}
+
 	d := r.doc
 	values, funcs := slices.Concat(d.Consts, d.Vars), slices.Clone(d.Funcs)
 	for _, t := range d.Types {
@@ -128,6 +134,7 @@ func newRenderer(p *parsed, examples []*ast.File) (r *renderer, err error) {
 	for _, f := range funcs {
 		r.names[f.Name] = true
 	}
+
 	r.parser = d.Parser()
 	known := r.parser.LookupSym
 	r.parser.LookupSym = func(recv, name string) bool { return known(recv, name) && (r.names[recv] || r.names[name]) }
@@ -167,6 +174,7 @@ func (r *renderer) render() {
 			r.examples("", d.Examples)
 		})
 	}
+
 	if len(d.Consts)+len(d.Vars)+len(d.Funcs)+len(d.Types) > 0 {
 		r.section("pkg-index", "Index", r.index)
 	}
@@ -223,6 +231,7 @@ func (r *renderer) index() {
 		}
 		examples.listExamples(anchor, list)
 	}
+
 	funcs := func(prefix string, list []*doc.Func) {
 		for i := 0; i < len(list) && r.Len() < maxMarkup/4; i++ {
 			f := list[i]
@@ -230,6 +239,7 @@ func (r *renderer) index() {
 			r.html("</li>\n")
 		}
 	}
+
 	r.html(`<ul class="index">`)
 	if len(r.doc.Consts) > 0 {
 		r.html(`<li><a href="#pkg-constants">Constants</a></li>`)
@@ -237,6 +247,7 @@ func (r *renderer) index() {
 	if len(r.doc.Vars) > 0 {
 		r.html(`<li><a href="#pkg-variables">Variables</a></li>`)
 	}
+
 	examples.listExamples("", r.doc.Examples)
 	funcs("", r.doc.Funcs)
 	for _, t := range r.doc.Types {
@@ -244,6 +255,7 @@ func (r *renderer) index() {
 			r.html("<li>The rest of the index is left out.</li>")
 			break
 		}
+
 		item(t.Name, "type "+t.Name, t.Doc, t.Examples)
 		r.html("<ul>")
 		funcs("", t.Funcs)
@@ -251,6 +263,7 @@ func (r *renderer) index() {
 		r.html("</ul></li>\n")
 	}
 	r.html("</ul>")
+
 	if examples.Len() > 0 {
 		r.html(`<h3 id="pkg-examples">Examples`, permalink("pkg-examples"), `</h3><ul class="index">`, examples.String(), "</ul>")
 		r.outlineItem("pkg-examples", "Examples", "</li>")
@@ -303,6 +316,7 @@ func (r *renderer) funcs(tag, prefix string, list []*doc.Func) {
 		if r.isFull() {
 			return
 		}
+
 		keyword := "func"
 		if f.Recv != "" {
 			keyword += " (" + f.Recv + ")"
@@ -310,6 +324,7 @@ func (r *renderer) funcs(tag, prefix string, list []*doc.Func) {
 		if r.hasOutline() {
 			r.outlineItem(prefix+f.Name, f.Name, "</li>")
 		}
+
 		r.heading(tag, prefix+f.Name, keyword, f.Decl.Name, f.Doc)
 		r.decl(f.Decl)
 		r.comment(f.Doc)
@@ -322,6 +337,7 @@ func (r *renderer) types() {
 		if r.isFull() {
 			return
 		}
+
 		start, end := "", "</li>"
 		if len(t.Funcs)+len(t.Methods) > 0 {
 			start, end = `<details><summary aria-label="Functions of `+t.Name+`"></summary><ul>`, "</ul></details></li>"
@@ -329,13 +345,16 @@ func (r *renderer) types() {
 		if r.hasOutline() {
 			r.outlineItem(t.Name, t.Name, start)
 		}
+
 		r.heading("h3", t.Name, "type", t.Decl.Specs[0].(*ast.TypeSpec).Name, t.Doc)
 		r.decl(t.Decl)
 		r.comment(t.Doc)
 		r.examples(t.Name, t.Examples)
+
 		r.values(slices.Concat(t.Consts, t.Vars))
 		r.funcs("h4", "", t.Funcs)
 		r.funcs("h4", t.Name+".", t.Methods)
+
 		if r.hasOutline() {
 			r.outline.html(end)
 		}

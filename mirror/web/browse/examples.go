@@ -29,6 +29,7 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 			continue
 		}
 		bytesLeft -= max(f.Size, 4<<10)
+
 		src, err := m.Head(f, f.Size)
 		if err != nil {
 			return nil, err
@@ -36,12 +37,14 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 		if !bytes.Contains(src, []byte("func Example")) {
 			continue
 		}
+
 		_, header := parseHeader(src)
 		_, tokens, err := shorten(src, tokensLeft, true)
 		if err != nil || platformsOf(f.Name, header)&(1<<p.platform) == 0 {
 			continue
 		}
 		tokensLeft -= tokens
+
 		file, err := parser.ParseFile(p.fset, path.Base(f.Name), src, parser.ParseComments)
 		if err == nil && len(file.Decls) <= maxExampleDecls && len(file.Imports) <= 200 { // go/doc copies them for each example
 			files = append(files, file)
@@ -58,6 +61,7 @@ func exampleNames(name string, e *doc.Example) (anchor, title, suffix string) {
 	if name == "" {
 		anchor, title = "example-package", "Package"
 	}
+
 	if letters := []rune(e.Suffix); len(letters) > 0 {
 		suffix = strings.ToUpper(string(letters[:1])) + string(letters[1:])
 		anchor, suffix = anchor+"-"+suffix, " ("+suffix+")"
@@ -70,6 +74,7 @@ func (r *renderer) examples(name string, list []*doc.Example) {
 		if r.isFull() {
 			return
 		}
+
 		anchor, _, suffix := exampleNames(name, e)
 		// The anchor is inside, so that a link to it opens the element.
 		r.html(`<details class="example"><summary>Example`, suffix, "</summary><div", r.id(anchor), ">")
@@ -77,6 +82,7 @@ func (r *renderer) examples(name string, list []*doc.Example) {
 		r.html("<pre>")
 		r.code(r.exampleCode(e))
 		r.html("</pre>")
+
 		if e.Output != "" {
 			label := "Output:"
 			if e.Unordered {
@@ -97,6 +103,7 @@ func (r *renderer) exampleCode(e *doc.Example) string {
 	if e.Play != nil {
 		return format(r.fset, e.Play)
 	}
+
 	comments := slices.DeleteFunc(slices.Clone(e.Comments), func(c *ast.CommentGroup) bool {
 		return c.Pos() < e.Code.Pos() || c.Pos() > e.Code.End() || outputComment.MatchString(c.Text())
 	})

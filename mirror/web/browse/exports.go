@@ -119,6 +119,7 @@ func (e *Exports) addScope(p *parsed) {
 	if e.scopes[p.Dir] != nil {
 		return
 	}
+
 	s := &scope{map[string]*constDecl{}, map[string]string{}}
 	e.scopes[p.Dir] = s
 

@@ -83,6 +83,7 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 		if len(name) > maxFileName {
 			return nil, 0, ErrDirectory
 		}
+
 		offset, err := f.DataOffset()
 		if err != nil {
 			return nil, 0, err
@@ -91,6 +92,7 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 			f.Method == zip.Deflate, offset, int64(f.CompressedSize64)})
 		bytes += 56 + len(name)
 	}
+
 	slices.SortFunc(files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
 	return files, bytes, nil
 }
@@ -163,11 +165,13 @@ func (m *Module) ReadFile(name string, limit int64) ([]byte, error) {
 func (m *Module) Head(f File, limit int64) ([]byte, error) {
 	r := m.Reader(f)
 	defer r.Close()
+
 	data := make([]byte, min(f.Size, limit))
 	_, err := io.ReadFull(r, data)
 	if err == nil && f.Size <= limit && crc32.ChecksumIEEE(data) != f.CRC32 && f.CRC32 != 0 {
 		err = zip.ErrChecksum
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read %q: %v: %w", f.Name, err, artifact.ErrDamaged)
 	}
@@ -180,6 +184,7 @@ func (m *Module) Reader(f File) io.ReadCloser {
 	if !f.deflated {
 		return io.NopCloser(packed)
 	}
+
 	in := inflaters.Get().(*inflater)
 	in.buffer.Reset(packed)
 	_ = in.Reader.(flate.Resetter).Reset(in.buffer, nil) // never fails

@@ -54,6 +54,7 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		if v, ok := l.cache.Get(key); ok {
 			return v, nil
 		}
+
 		defer recoverAs(&err)
 		v, size, err := compute()
 		if err == nil {
@@ -66,6 +67,7 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		if _, ok := l.cache.Get(key); ok || m.Turn == nil {
 			return work()
 		}
+
 		done, err := m.Turn()
 		if err != nil {
 			return nil, err
@@ -73,6 +75,7 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		defer done()
 		return work()
 	})
+
 	result, _ := v.(T)
 	return result, err
 }

@@ -37,6 +37,7 @@ func (m Markup) Write(w io.StringWriter, links Links) (err error) {
 			}
 		}
 	}
+
 	source := escaper.Replace(links.Source)
 	for rest := string(m); rest != "" && err == nil; {
 		text, after, found := strings.Cut(rest, linkMark)
@@ -44,6 +45,7 @@ func (m Markup) Write(w io.StringWriter, links Links) (err error) {
 		link, rest, _ = strings.Cut(after, linkMark)
 		importPath, link, _ := strings.Cut(link, partMark)
 		anchor, label, _ := strings.Cut(link, partMark)
+
 		switch url := links.Packages[importPath]; {
 		case found && importPath == "":
 			write(text, source)
@@ -79,6 +81,7 @@ func (b *builder) text(s string) {
 			n++
 		}
 		_, _ = escaper.WriteString(b, s[:n]) // a Builder does not fail
+
 		r, size := utf8.DecodeRuneInString(s[n:])
 		switch {
 		case size == 0:
@@ -112,6 +115,7 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 	file := token.NewFileSet().AddFile("", -1, len(src))
 	// The scanner drops carriage returns from its tokens, which would change their lengths.
 	s.Init(file, bytes.ReplaceAll([]byte(src), []byte("\r"), []byte(" ")), nil, scanner.ScanComments)
+
 	done := 0
 	for pos, tok, lit := s.Scan(); tok != token.EOF; pos, tok, lit = s.Scan() {
 		class := ""
@@ -127,6 +131,7 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 		case tok != token.IDENT || ident == nil:
 			continue
 		}
+
 		start := file.Offset(pos)
 		b.text(src[done:start])
 		done = start + len(lit)
@@ -134,6 +139,7 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 			ident(lit)
 			continue
 		}
+
 		for line := range strings.Lines(src[start:done]) {
 			text := strings.TrimSuffix(line, "\n")
 			b.html(`<span class="`, class, `">`)
@@ -145,5 +151,6 @@ func (b *builder) linkedCode(src string, ident, comment func(string)) {
 			b.html("</span>", line[len(text):])
 		}
 	}
+
 	b.text(src[done:])
 }

@@ -48,6 +48,7 @@ func platformsOf(name string, header []byte) (set platformSet) {
 	if !bytes.Contains(header, []byte("go:build")) && !bytes.Contains(header, []byte("+build")) {
 		header = []byte("package p") // only the name decides
 	}
+
 	for i, p := range platforms {
 		c.GOOS, c.GOARCH = p.GOOS, p.GOARCH
 		if ok, _ := c.MatchFile("", path.Base(name)); ok { // a malformed constraint matches nothing
@@ -107,6 +108,7 @@ func (m *Module) Packages(dir string) ([]Package, error) {
 				byDir[d] = append(byDir[d], f)
 			}
 		}
+
 		budget := maxHeads
 		for _, d := range slices.Sorted(maps.Keys(byDir)) {
 			p := Package{Dir: d, Path: m.ImportPath(d)}
@@ -164,12 +166,14 @@ func isSkipped(dir string) bool {
 func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool, err error) {
 	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1} // places of the package comment
 	slices.SortStableFunc(files, func(a, b File) int { return usual[path.Base(b.Name)] - usual[path.Base(a.Name)] })
+
 	excluded = true
 	for i, f := range files {
 		if *budget == 0 || i == maxDirHeads || p.Synopsis != "" {
 			return false, nil
 		}
 		*budget--
+
 		head, err := m.Head(f, maxHead)
 		if err != nil {
 			return false, err
@@ -178,6 +182,7 @@ func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool
 		if platformsOf(f.Name, header) == 0 {
 			continue
 		}
+
 		excluded = false
 		if file != nil {
 			p.Name, p.Synopsis = cmp.Or(p.Name, file.Name.Name), synopsis(file.Doc.Text())

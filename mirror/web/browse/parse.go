@@ -76,6 +76,7 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 		p.problem("Only the first %d of %d files were read.", maxGoFiles, len(files))
 		files = files[:maxGoFiles]
 	}
+
 	files, err := m.selectPlatform(p, files, goos)
 	if err != nil {
 		return nil, err
@@ -88,6 +89,7 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 			return nil, err
 		}
 	}
+
 	slices.SortFunc(p.files, func(a, b *ast.File) int { return cmp.Compare(p.fileName(a), p.fileName(b)) })
 	p.selectName()
 	p.dropRepeatedComments()
@@ -132,6 +134,7 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 		p.problem("Build constraints exclude all Go files of this directory.")
 		return nil, nil
 	}
+
 	p.platform = slices.IndexFunc(platforms, func(p Platform) bool { return p.GOOS == goos })
 	if p.platform < 0 || union&(1<<p.platform) == 0 {
 		p.platform = bits.TrailingZeros32(uint32(union))
@@ -139,6 +142,7 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 			p.problem("The package has no files for %s. This is its documentation for %s.", goos, platforms[p.platform])
 		}
 	}
+
 	for i, f := range files {
 		if p.available[i]&(1<<p.platform) != 0 {
 			selected = append(selected, f)
@@ -157,11 +161,13 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 		p.problem("%s is left out: it is too large.", name)
 		return nil
 	}
+
 	left.read -= int(f.Size)
 	src, err := m.Head(f, f.Size)
 	if err != nil {
 		return err
 	}
+
 	src, tokens, err := shorten(src, left.tokens, false)
 	if err == nil && len(src) > left.kept {
 		err = errBudget
@@ -181,6 +187,7 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 			name, list[0].Pos.Line, list[0].Msg)
 		p.broken[name] = src
 	}
+
 	if file.Name.Name != "" {
 		p.files = append(p.files, file)
 	}
@@ -195,6 +202,7 @@ func (p *parsed) selectName() {
 			p.Name = f.Name.Name
 		}
 	}
+
 	p.files = slices.DeleteFunc(p.files, func(f *ast.File) bool {
 		if f.Name.Name != p.Name && f.Name.Name != "documentation" {
 			p.problem("%s is left out: it belongs to package %s.", p.fileName(f), f.Name.Name)
@@ -210,14 +218,17 @@ func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	promoted := map[string][]*doc.Func{}
 	for _, t := range all.Types {
 		promoted[t.Name] = slices.DeleteFunc(t.Methods, func(f *doc.Func) bool { return f.Level < 2 || !ast.IsExported(f.Name) })
 	}
+
 	d, err := doc.NewFromFiles(p.fset, slices.Concat(p.files, examples), p.Path)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, t := range d.Types {
 		for _, f := range promoted[t.Name] {
 			f.Decl.Doc, f.Decl.Body = nil, nil
@@ -263,6 +274,7 @@ func embeddingIsBounded(files []*ast.File) bool {
 		}
 		delete(visiting, name)
 	}
+
 	for name := range embeds {
 		walk(name)
 	}

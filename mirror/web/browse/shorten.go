@@ -44,8 +44,10 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	if bytes.Count(src, []byte("\n")) > maxLines {
 		return nil, 0, ErrTooLarge
 	}
+
 	s := &shortener{src: src, file: token.NewFileSet().AddFile("", -1, len(src))}
 	s.scanner.Init(s.file, src, nil, scanner.ScanComments)
+
 	var decl token.Token // the keyword of the current declaration
 	var open []int       // for each open bracket, the nesting inside it
 	nesting := 0
@@ -77,6 +79,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 				nesting = open[len(open)-1]
 			}
 		}
+
 		if nesting > maxNesting {
 			return nil, 0, errNesting
 		}
@@ -84,6 +87,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 			break
 		}
 	}
+
 	if s.tokens > budget {
 		return nil, 0, errBudget
 	}
@@ -148,6 +152,7 @@ func (s *shortener) skipValue() {
 	if s.offset-start <= maxValue {
 		return
 	}
+
 	if literal > 0 && literal-start < 200 {
 		s.replace(literal, elided+"}")
 	} else {

@@ -39,6 +39,7 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 		s := &Source{First: (page-1)*PageLines + 1}
 		r := m.Reader(f)
 		defer r.Close()
+
 		in := bufio.NewReaderSize(r, maxLine)
 		head, _ := in.Peek(sniffed) // an error comes again with the next read
 		if isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff")); isUTF16 {
@@ -51,6 +52,7 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 		if s.Binary = bytes.IndexByte(head, 0) >= 0; s.Binary {
 			return s, 0, nil
 		}
+
 		text, whole, err := s.readLines(in)
 		if err != nil {
 			return nil, 0, fmt.Errorf("read %q: %v: %w", f.Name, err, artifact.ErrDamaged)
@@ -72,6 +74,7 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 		s.Last++
 		crlf = crlf || bytes.HasSuffix(line, []byte("\r\n"))
 		line = trimNewline(line)
+
 		shown, size := len(line), len(line)
 		if len(out) > maxPage {
 			shown = min(shown, maxShortLine)
@@ -86,6 +89,7 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 		if err != nil && err != io.EOF {
 			return "", false, err
 		}
+
 		if s.Last < s.First {
 			continue
 		}
@@ -95,6 +99,7 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 		}
 		out = append(out, '\n')
 	}
+
 	_, err = in.Peek(1)
 	s.More = err == nil
 	if crlf {
@@ -119,6 +124,7 @@ func (s *Source) render(text string, colour bool) {
 	if s.First == 1 {
 		text = strings.TrimPrefix(text, "\ufeff")
 	}
+
 	var lines, b builder
 	if colour && len(text) <= 2*maxPage {
 		lines.code(text)
@@ -126,6 +132,7 @@ func (s *Source) render(text string, colour bool) {
 		lines.text(text)
 	}
 	s.Hidden = lines.hidden
+
 	number := s.First
 	for line := range strings.Lines(lines.String()) {
 		n := strconv.Itoa(number)

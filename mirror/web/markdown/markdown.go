@@ -66,6 +66,7 @@ func Render(text string, o Options) Document {
 			return sanitize(raw, o)
 		}
 	}
+
 	d := Plain(text)
 	d.Plain = true
 	return d
@@ -89,12 +90,14 @@ func isCostly(text string) bool {
 		if len(start) < len(strings.TrimSpace(line)) && strings.Count(start, ">")+len(strings.Fields(start)) > maxNesting {
 			return true
 		}
+
 		for i := range len(line) {
 			if c := line[i]; (c == '*' || c == '_' || c == '~') && (i == 0 || line[i-1] != c) {
 				emphasis++
 			}
 		}
 	}
+
 	return emphasis > maxEmphasis || lines*columns > maxCells || strings.Count(text, "]:") > maxLabels
 }
 

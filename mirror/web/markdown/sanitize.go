@@ -85,6 +85,7 @@ func (s *sanitizer) next(raw string) string {
 		_, rest, _ := strings.Cut(raw[2:], "-->")
 		return rest
 	}
+
 	end := len(raw)
 	if i := strings.IndexByte(raw[1:], '<'); i >= 0 {
 		end = i + 1
@@ -94,6 +95,7 @@ func (s *sanitizer) next(raw string) string {
 		s.text(html.UnescapeString(raw[:end]))
 		return raw[end:]
 	}
+
 	switch name, isEnd := strings.ToLower(m[2]), m[1] != ""; {
 	case s.skipping != "":
 		if isEnd && name == s.skipping {
@@ -141,9 +143,11 @@ func (s *sanitizer) text(text string) {
 	if s.skipping != "" {
 		return
 	}
+
 	if m := alertPattern().FindStringSubmatch(text); m != nil && slices.Contains(s.open, "blockquote") {
 		s.out, text = append(s.out, "<strong>"+m[1]+"</strong><br/>"...), text[len(m[0]):]
 	}
+
 	s.out = append(s.out, escape(text)...)
 	if s.headingAt != 0 {
 		s.headingText.WriteString(text)
@@ -165,15 +169,18 @@ func (s *sanitizer) start(name string, attrs map[string]string) {
 	case "center":
 		name, attrs["align"] = "div", "center"
 	}
+
 	if !kept[name] || len(s.open) >= maxDepth || !s.makeRoomFor(name) {
 		s.anchor(attrs["id"])
 		return
 	}
+
 	s.open = append(s.open, name)
 	s.out = append(s.out, "<"+s.tagOf(name)...)
 	if levelOf(name) > 0 {
 		s.headingAt = len(s.out)
 	}
+
 	if align := strings.ToLower(attrs["align"]); align == "center" || align == "right" {
 		s.attribute("class", "align-"+align)
 	}
@@ -184,6 +191,7 @@ func (s *sanitizer) start(name string, attrs map[string]string) {
 	if name == "a" {
 		s.link(attrs)
 	}
+
 	s.out = append(s.out, '>')
 	if name != "a" {
 		s.anchor(attrs["id"])
@@ -213,6 +221,7 @@ func (s *sanitizer) makeRoomFor(name string) bool {
 		}
 		return false
 	}
+
 	if name == "a" || name == "p" {
 		s.end(name)
 	}
@@ -298,6 +307,7 @@ func (s *sanitizer) link(attrs map[string]string) {
 	if name := cmp.Or(attrs["name"], attrs["id"]); name != "" {
 		s.attribute("id", s.newID(slug(name)))
 	}
+
 	switch u, err := url.Parse(strings.TrimSpace(attrs["href"])); {
 	case err != nil || *u == url.URL{}:
 	case isRemote(u):
@@ -328,6 +338,7 @@ func (s *sanitizer) image(attrs map[string]string) {
 	if err != nil {
 		u = new(url.URL)
 	}
+
 	if u.Scheme == "" && u.Host == "" && s.Image != nil {
 		if src := s.Image(u); src != "" {
 			s.out = append(s.out, `<img loading="lazy"`...)
@@ -343,6 +354,7 @@ func (s *sanitizer) image(attrs map[string]string) {
 		s.out = append(s.out, label...)
 		return
 	}
+
 	s.out = append(s.out, "<a"...)
 	s.link(map[string]string{"href": attrs["src"]})
 	s.out = append(s.out, ">"+label+"</a>"...)
