@@ -20,7 +20,7 @@ const maxPublic = 250 // public modules that arrivals remembers
 // arrival is the highest stored version of a module.
 type arrival struct {
 	module.Version
-	position int64 // of its change in the catalog
+	position int64 // the seq of the change that stored it
 }
 
 func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
@@ -72,9 +72,10 @@ func (a *arrivals) catchUp(ctx context.Context, c Config) error {
 	}
 
 	for change, err := range c.Source.Changes(ctx, a.next) {
-		if errors.Is(err, artifact.ErrDamaged) { // the health page reports it
-			continue
-		} else if err != nil {
+		if errors.Is(err, artifact.ErrDamaged) {
+			continue // the health page reports it
+		}
+		if err != nil {
 			return err
 		}
 

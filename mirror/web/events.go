@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	eventsEvery    = 2 * time.Second        // between two polls of the cluster's state
+	eventsEvery    = 2 * time.Second        // time between two polls of the cluster's state
 	eventsGap      = 250 * time.Millisecond // minimum time between two updates
 	heartbeatEvery = 15 * time.Second       // heartbeat, so that proxies keep an idle stream open
 	streamQueue    = 8                      // frames that may wait for a slow reader
@@ -23,7 +23,7 @@ const (
 // hub feeds all event streams.
 type hub struct {
 	page  *Page
-	slots *layout.Slots // of streams
+	slots *layout.Slots // limits the open streams
 
 	mu      sync.Mutex // guards the next three fields
 	streams map[*stream]bool
@@ -136,7 +136,7 @@ type sentState struct {
 	valid   bool // false before the first update
 }
 
-// feed publishes the changes of the home page until no stream is left.
+// feed publishes the changes of the health page until no stream is left.
 func (h *hub) feed() {
 	tick := time.NewTicker(eventsEvery)
 	defer tick.Stop()
@@ -164,6 +164,8 @@ func (h *hub) feed() {
 			continue
 		case <-more:
 		}
+
+		// After a new event, wait a little, so that a burst of events causes one update.
 		select {
 		case <-h.stop.Done():
 			return
@@ -181,14 +183,16 @@ func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
 	}
 
 	now := h.page.now().UTC()
-	for _, part := range []struct {
+	parts := []struct {
 		name string
 		data any
 		same bool
 	}{
 		{"live", h.page.live(now, c), reflect.DeepEqual(c, last.cluster)},
 		{"recent", recent{"", now, events}, reflect.DeepEqual(events, last.events)},
-	} {
+	}
+
+	for _, part := range parts {
 		one := h.page.event(part.name, part.data)
 		latest = append(latest, one...)
 		if !part.same || !last.valid {
@@ -210,7 +214,8 @@ func (p *Page) event(name string, data any) []byte {
 	out.WriteString("event: " + name + "\n")
 	text := bytes.ReplaceAll(html.Bytes(), []byte{'\r'}, []byte{' '}) // CR would also end a line
 	for line := range bytes.Lines(text) {
-		if line = bytes.TrimSpace(line); len(line) > 0 {
+		line = bytes.TrimSpace(line)
+		if len(line) > 0 {
 			out.WriteString("data: " + string(line) + "\n")
 		}
 	}
@@ -237,12 +242,15 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 
 	life := time.NewTimer(maxStreamAge)
 	defer life.Stop()
-	for frame, ok := []byte("retry: 3000\n\n"), true; ok; {
-		if !sendFrame(w, frame) {
-			return nil
-		}
+
+	frame := []byte("retry: 3000\n\n")
+	for sendFrame(w, frame) {
 		select {
-		case frame, ok = <-s.frames:
+		case next, ok := <-s.frames:
+			if !ok {
+				return nil
+			}
+			frame = next
 		case <-life.C:
 			return nil
 		case <-r.Context().Done():

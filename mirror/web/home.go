@@ -26,12 +26,12 @@ type home struct {
 	Cluster Cluster
 	Login   bool // some modules need a login
 
-	HasOwn   bool        // the mirror serves private modules
-	OwnTotal int         // number of private modules that the reader may read
-	Own      []ownModule // latest versions of the most recently changed private modules
-	OwnPaths []string    // paths of all these modules, shown in place of Own
-	Releases []*stored.Version
-	Problem  string // why the lists are incomplete
+	ServesPrivate bool        // the mirror serves private modules
+	OwnTotal      int         // number of private modules that the reader may read
+	Own           []ownModule // latest versions of the most recently changed private modules
+	OwnPaths      []string    // paths of all these modules, shown in place of Own
+	Releases      []*stored.Version
+	Problem       string // why the lists are incomplete
 }
 
 func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
@@ -42,7 +42,7 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 	}
 
 	h := home{Frame: p.frame(r, ""), Setup: p.setup(r), Login: p.config.needsLogin(),
-		HasOwn: len(p.config.Entries.Served()) > 0}
+		ServesPrivate: len(p.config.Entries.Served()) > 0}
 	h.Title = "modmirror at " + h.Host
 	if h.Cluster, err = p.clusterCache.cluster(r.Context(), p); err != nil {
 		return err
@@ -90,8 +90,8 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	return err
 }
 
-// recentReleases returns the arrivals that their authors released last. An old version that a build
-// fetched today is no news.
+// recentReleases returns the arrivals with the newest release dates. It leaves out an old version,
+// even if a build fetched it today.
 func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Version, error) {
 	var list []*stored.Version
 	for _, a := range arrived {
@@ -108,7 +108,9 @@ func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Ver
 		if age > recentFor && !v.Released.IsZero() {
 			p.old.Put(v.Module, true, 256, 0)
 		}
-		return v.State() != stored.Verified || age > recentFor || age < -time.Hour // authors choose the time
+
+		isInFuture := age < -time.Hour // an author can give a version any time
+		return v.State() != stored.Verified || age > recentFor || isInFuture
 	})
 	slices.SortStableFunc(list, func(a, b *stored.Version) int { return b.Released.Compare(a.Released) })
 	list = list[:min(len(list), releaseRows)]

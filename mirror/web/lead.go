@@ -14,7 +14,8 @@ import (
 func LeadToDocs(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
-		if isRead && !strings.Contains(r.URL.Path, "/@") && layout.WantsHTML(r) && !r.URL.Query().Has("go-get") {
+		isBrowser := isRead && !strings.Contains(r.URL.Path, "/@") && layout.WantsHTML(r)
+		if isBrowser && !r.URL.Query().Has("go-get") {
 			if to := pageFor(r.URL.Path); to != "" {
 				layout.Redirect(w, r, (&url.URL{Path: to, RawQuery: r.URL.Query().Encode()}).String())
 				return

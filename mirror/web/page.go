@@ -11,6 +11,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/layout"
@@ -65,7 +66,8 @@ func New(c Config) (*Page, error) {
 	if c.Streams <= 0 {
 		c.Streams = 64
 	}
-	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(chan struct{}, 1)}}
+
+	p := &Page{config: c, now: time.Now, clusterCache: clusterCache{lock: make(task.Semaphore, 1)}}
 	p.synopses = lru.New[artifact.Digest, string](1 << 20)
 	p.old = lru.New[module.Version, bool](1 << 20)
 	p.hub = newHub(p, c.Site.NewSlots(c.Streams, c.Streams/4, "open health pages"))
@@ -78,25 +80,22 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *Page) serve(w http.ResponseWriter, r *http.Request) error {
-	path := r.URL.EscapedPath()
-	var err error
-	switch {
+	switch path := r.URL.EscapedPath(); {
 	case path == "/":
-		err = p.serveHome(w, r)
+		return p.serveHome(w, r)
 	case path == "/health":
-		err = p.serveHealth(w, r)
+		return p.serveHealth(w, r)
 	case path == "/robots.txt":
 		layout.SendText(w, r, http.StatusOK, robots)
+		return nil
 	case path == "/events":
-		err = p.serveEvents(w, r)
+		return p.serveEvents(w, r)
 	case path == "/who" && p.config.Who != nil:
-		err = p.serveWho(w, r)
+		return p.serveWho(w, r)
 	case strings.HasPrefix(path, layout.AssetsPrefix):
-		err = layout.ServeAsset(w, r)
-	default:
-		err = layout.NotFound("there is no page here")
+		return layout.ServeAsset(w, r)
 	}
-	return err
+	return layout.NotFound("there is no page here")
 }
 
 func (p *Page) frame(r *http.Request, title string) layout.Frame {
@@ -123,7 +122,7 @@ type live struct {
 }
 
 // live returns the part of the health page that all readers share. If the mirror serves private
-// modules, its counts include versions that some readers may not see.
+// modules, it hides the counts, because they include versions that some readers may not see.
 func (p *Page) live(now time.Time, c Cluster) live {
 	return live{now, c, len(p.config.Entries.Served()) == 0}
 }
@@ -146,7 +145,7 @@ func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
 	return templates.Render(w, r, http.StatusOK, "health", data)
 }
 
-const maxEvents = 30 // on the health page
+const maxEvents = 30 // events that the health page shows
 
 func (p *Page) events() []Event {
 	all, _ := p.config.Source.Events()
@@ -171,7 +170,7 @@ func (p *Page) publicEvents(all []Event) []Event {
 
 // clusterCache caches the state of the cluster, so that a thousand readers cost no more than one.
 type clusterCache struct {
-	lock chan struct{} // lock with a timeout; guards the fields below
+	lock task.Semaphore // guards the fields below
 	last Cluster
 	at   time.Time
 }
@@ -185,14 +184,16 @@ const (
 func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, cacheTimeout)
 	defer cancel()
-	select {
-	case g.lock <- struct{}{}:
-		defer func() { <-g.lock }()
-	case <-ctx.Done():
+
+	if !g.lock.Acquire(ctx) {
 		return Cluster{}, layout.Errorf(http.StatusServiceUnavailable, "the status of this node timed out; try again")
 	}
+	defer g.lock.Release()
+
 	closed := p.hub.stop.Err() != nil // the node is stopping, so the cached state is wrong
-	if now := p.now(); closed || g.at.IsZero() || now.Sub(g.at) >= cacheAge || now.Before(g.at) {
+	now := p.now()
+	isStale := g.at.IsZero() || now.Sub(g.at) >= cacheAge || now.Before(g.at)
+	if closed || isStale {
 		// All readers share the result, so one that disconnects must not cancel the call.
 		look, cancel := context.WithTimeout(context.WithoutCancel(ctx), cacheTimeout)
 		defer cancel()

@@ -29,7 +29,7 @@ func (p *Page) setup(r *http.Request) setup {
 			"there they override go env, and can silently bypass the mirror and its verification. " +
 			"Keep the patterns of private modules that this mirror does not serve, or their names leak."
 	} else if served := p.config.Entries.Served(); len(served) > 0 {
-		// no public checksum database knows private modules
+		// No public checksum database knows private modules.
 		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"
 		s.Undo += " GONOSUMDB GONOPROXY"
 	}
@@ -42,9 +42,9 @@ func (p *Page) setup(r *http.Request) setup {
 
 // quote quotes s as one word for a shell.
 func quote(s string) string {
-	if !strings.ContainsFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+", r)
-	}) {
+	const safe = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789./,-_~+"
+	needsQuotes := func(r rune) bool { return !strings.ContainsRune(safe, r) }
+	if !strings.ContainsFunc(s, needsQuotes) {
 		return s
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"

@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// synopsisWait is how long the front page reads zips. The next request goes on with the others.
+// synopsisWait limits the time for which the front page reads zips. The next request reads the
+// remaining ones.
 const synopsisWait = 2 * time.Second
 
 // ownModule is the latest version of a private module.

@@ -28,7 +28,7 @@ func badge(s layout.State, text string) layout.Badge { return layout.Badge{State
 // nodeCard is the data of the template "node".
 type nodeCard struct {
 	Now    time.Time
-	Counts bool // see live
+	Counts bool // a copy of live.Counts
 	Node
 }
 

@@ -40,7 +40,7 @@ type Cluster struct {
 	Edges      []Edge
 }
 
-// Edge is the edges that share a token.
+// Edge describes a group of edges that share a token.
 type Edge struct {
 	Name     string
 	State    layout.State
@@ -48,7 +48,7 @@ type Edge struct {
 	Running  int
 	Lag      string
 	HitRate  string
-	Versions string // of the program
+	Versions string // the versions of modmirror that they run
 }
 
 // OwnName is a name of the own checksum database.
@@ -60,7 +60,7 @@ type OwnName struct {
 	Witnesses []string // their names
 }
 
-// Zone is the nodes of one datacenter or rack.
+// Zone groups the nodes of one datacenter or rack.
 type Zone struct {
 	Name     string    // "": the nodes have no zone
 	Complete time.Time // the zone has all artifacts committed before then; zero: unknown
@@ -71,7 +71,7 @@ type Zone struct {
 // Node describes one node. For a peer, most values are from its last report.
 type Node struct {
 	ID, Name    string
-	Version     string // of the program
+	Version     string // the version of modmirror that it runs
 	Role        string // leader, voter, replica, …
 	Self        bool
 	Unreachable bool

@@ -44,7 +44,7 @@ type Symbol struct {
 // error matches [fs.ErrNotExist] if dir has no package.
 func (m *Module) API(dir string) (*API, error) { return m.readAPI(dir, nil) }
 
-// readAPI also adds the package's constants to exports, unless that is nil.
+// readAPI implements API. If exports is not nil, it also adds the package's constants to exports.
 func (m *Module) readAPI(dir string, exports *Exports) (api *API, err error) {
 	defer recoverAs(&err)
 	defer m.reserve(dir)()
@@ -133,7 +133,8 @@ func (a *API) addType(spec *ast.TypeSpec) {
 	case *ast.InterfaceType:
 		kind = "method"
 		embedded := slices.DeleteFunc(slices.Clone(t.Methods.List), func(f *ast.Field) bool { return f.Names != nil })
-		if head.Type = ast.NewIdent("interface"); len(embedded) > 0 {
+		head.Type = ast.NewIdent("interface")
+		if len(embedded) > 0 {
 			head.Type = &ast.InterfaceType{Methods: &ast.FieldList{List: embedded}}
 		}
 	}
@@ -166,7 +167,12 @@ func members(spec *ast.TypeSpec) []*ast.Field {
 
 // embeddedName returns the name of an embedded field, or nil for another field.
 func embeddedName(f *ast.Field) *ast.Ident {
-	for x := f.Type; f.Names == nil; {
+	if f.Names != nil {
+		return nil
+	}
+
+	x := f.Type
+	for {
 		switch t := x.(type) {
 		case *ast.Ident:
 			return t
@@ -184,7 +190,6 @@ func embeddedName(f *ast.Field) *ast.Ident {
 			return nil
 		}
 	}
-	return nil
 }
 
 // oneLine prints a node without line breaks. It removes the comments from the node.
@@ -207,10 +212,12 @@ func oneLine(node ast.Node) string {
 // Imports returns the sorted imports of all Go files in dir except tests, whatever their build
 // constraints are. "C" means cgo. If it returns false, a limit has hidden some imports.
 func (m *Module) Imports(dir string) (imports []string, complete bool, err error) {
-	seen, left := map[string]bool{}, int64(maxGoBytes)
+	seen := map[string]bool{}
+	left := int64(maxGoBytes)
 	complete = true
 
 	for _, f := range m.goFiles(dir, false) {
+		// Imports come first in a file. Read more of it only if they do not end in its head.
 		done := false
 		for limit := int64(maxHead); !done && limit <= min(left, 2<<20); limit *= 8 {
 			src, err := m.Head(f, limit)

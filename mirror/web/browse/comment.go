@@ -93,7 +93,8 @@ func (r *renderer) inline(texts []comment.Text) {
 		switch x := t.(type) {
 		case *comment.Link:
 			u, err := url.Parse(x.URL)
-			if err != nil || u.Scheme != "http" && u.Scheme != "https" || r.Len() > maxMarkup {
+			isWebLink := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+			if !isWebLink || r.Len() > maxMarkup {
 				r.inline(x.Text)
 				continue
 			}
@@ -118,7 +119,7 @@ func (r *renderer) commentLine(line string) {
 		return
 	}
 
-	// After a word, the line cannot be a heading, a list or code.
+	// The prefix "x " keeps the parser from reading the line as a heading, a list or code.
 	for _, t := range r.parser.Parse("x " + line).Content[0].(*comment.Paragraph).Text {
 		var start, label, end string
 		switch x := t.(type) {
@@ -150,7 +151,7 @@ func plainText(texts []comment.Text) (s string) {
 // target is a name in a package. An empty path means this package, an empty name the package itself.
 type target struct{ path, name string }
 
-// link writes label as a link to t. A link to another package stays open; see [Markup].
+// link writes label as a link to t. For another package it writes a placeholder; see [Markup].
 func (r *renderer) link(t target, label string) {
 	anchor := ""
 	if t.name != "" {
@@ -176,7 +177,10 @@ func (r *renderer) addLinked(importPath string) bool {
 	if slices.Contains(r.linked, importPath) {
 		return true
 	}
-	if len(r.linked) == maxLinked || len(importPath) > 300 || importPath == "C" || module.CheckImportPath(importPath) != nil {
+	if len(r.linked) == maxLinked {
+		return false
+	}
+	if len(importPath) > 300 || importPath == "C" || module.CheckImportPath(importPath) != nil {
 		return false
 	}
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// This file computes constants. Package go/types has no limit on time or memory: forty lines that
-// each double a string would stop the node.
+// This file computes the values of constants. It does not use go/types, which has no limit on time
+// or memory: forty lines that each double a string would exhaust the node's memory.
 
 const (
 	maxConstantText  = 64 << 10
@@ -32,14 +32,14 @@ type constValue struct {
 
 var unknownValue = constValue{isUnknown: true}
 
-// basicTypes has the predeclared types, with their bits if they are unsigned.
+// basicTypes maps each predeclared type to its size in bits if it is unsigned, and otherwise to 0.
 var basicTypes = map[string]uint{
 	"uint8": 8, "byte": 8, "uint16": 16, "uint32": 32, "uint64": 64, "uint": 64, "uintptr": 64,
 	"int8": 0, "int16": 0, "int32": 0, "rune": 0, "int64": 0, "int": 0,
 	"float32": 0, "float64": 0, "string": 0, "bool": 0,
 }
 
-// with returns a value that has the type of v.
+// with returns x as a value of the type of v.
 func (v constValue) with(x constant.Value) constValue {
 	switch {
 	case v.basic == "string" && x.Kind() == constant.Int:
@@ -60,7 +60,8 @@ func (v constValue) with(x constant.Value) constValue {
 	}
 
 	f, _ := constant.Float64Val(x)
-	if math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0 || len(v.text) > maxConstantBits {
+	isOutOfRange := math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0
+	if isOutOfRange || len(v.text) > maxConstantBits {
 		return unknownValue // a sum with 1e600000000 would take 250 MB
 	}
 
@@ -78,7 +79,8 @@ func (v constValue) operand() string {
 	return v.text
 }
 
-// hasForeignType reports whether another module decides how v is divided or complemented.
+// hasForeignType reports whether the underlying type of v is unknown, as for a type of another
+// module. The results of / and ^ depend on that type.
 func (v constValue) hasForeignType() bool { return v.typ != "" && v.basic == "" }
 
 // basicOf returns the predeclared type behind a name, or "".
@@ -117,7 +119,7 @@ func (e *Exports) valueOf(c *constDecl) constValue {
 	if c.value != nil {
 		return *c.value
 	}
-	c.value = &unknownValue // ends a cycle
+	c.value = &unknownValue // stops the recursion if c depends on itself
 
 	v := e.eval(c, c.expr)
 	if c.typ != nil {
@@ -244,7 +246,8 @@ func binaryValue(x constValue, op token.Token, y constValue) constValue {
 	if x.typ == "" {
 		typed = y
 	}
-	if x.exact == nil || y.exact == nil || op == token.QUO && typed.hasForeignType() {
+	isFormula := x.exact == nil || y.exact == nil
+	if isFormula || op == token.QUO && typed.hasForeignType() {
 		return constValue{text: x.operand() + " " + op.String() + " " + y.operand(), compound: true}
 	}
 

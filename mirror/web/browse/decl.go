@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/printer"
 	"go/token"
+	"maps"
 	"path"
 	"strconv"
 	"strings"
@@ -13,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-const maxPrinted = 4 << 20 // bytes of one declaration; alignment can multiply its source
+const maxPrinted = 4 << 20 // bytes of one declaration; alignment can make it far longer than its source
 
 // printed collects the output of go/printer, up to maxPrinted.
 type printed struct{ bytes.Buffer }
@@ -45,9 +46,14 @@ func anchorsOf(decl ast.Decl) map[*ast.Ident]string {
 			}
 		}
 	}
-	gen, _ := decl.(*ast.GenDecl)
-	for i := 0; gen != nil && i < len(gen.Specs); i++ {
-		switch spec := gen.Specs[i].(type) {
+
+	gen, ok := decl.(*ast.GenDecl)
+	if !ok {
+		return anchors
+	}
+
+	for _, spec := range gen.Specs {
+		switch spec := spec.(type) {
 		case *ast.ValueSpec:
 			define("", spec.Names...)
 		case *ast.TypeSpec:
@@ -63,7 +69,7 @@ func anchorsOf(decl ast.Decl) map[*ast.Ident]string {
 }
 
 // decl writes a declaration with its anchors and links. The printer writes the identifiers in the
-// order of [ast.Inspect], which connects its text with the tree.
+// order of [ast.Inspect], so each name in its text can be matched with a node of the tree.
 func (r *renderer) decl(decl ast.Decl) {
 	f, isFunc := decl.(*ast.FuncDecl)
 	if isFunc {
@@ -117,10 +123,15 @@ func (r *renderer) signature(f *ast.FuncDecl) string {
 // uses returns the identifiers of a declaration in order, and the names that they refer to.
 func (r *renderer) uses(decl ast.Decl) (idents []*ast.Ident, uses map[*ast.Ident]target) {
 	uses = map[*ast.Ident]target{}
-	imports, typeParams := r.imports[r.fileName(decl)], map[string]bool{}
+	imports := r.imports[r.fileName(decl)]
+
+	typeParams := map[string]bool{}
 	declare := func(params *ast.FieldList) {
-		for i := 0; params != nil && i < len(params.List); i++ {
-			for _, id := range params.List[i].Names {
+		if params == nil {
+			return
+		}
+		for _, param := range params.List {
+			for _, id := range param.Names {
 				typeParams[id.Name] = true
 			}
 		}
@@ -179,6 +190,8 @@ func receiverParams(f *ast.FuncDecl) (names []string) {
 // importsOf returns the imports of a file by their names. A package's name is guessed from its path:
 // "gopkg.in/yaml.v3" and "example.com/go-yaml/v2" both give yaml.
 func importsOf(file *ast.File) map[string]string {
+	isSeparator := func(c rune) bool { return c != '_' && unicode.IsPunct(c) }
+
 	imports, guesses := map[string]string{}, map[string]string{}
 	for _, spec := range file.Imports {
 		importPath, _ := strconv.Unquote(spec.Path.Value) // "" is not linked
@@ -189,12 +202,11 @@ func importsOf(file *ast.File) map[string]string {
 
 		imports[path.Base(importPath)] = importPath
 		prefix, _, _ := module.SplitPathVersion(importPath)
-		for word := range strings.FieldsFuncSeq(path.Base(prefix), func(c rune) bool { return c != '_' && unicode.IsPunct(c) }) {
+		for word := range strings.FieldsFuncSeq(path.Base(prefix), isSeparator) {
 			guesses[word] = importPath
 		}
 	}
-	for name, importPath := range imports {
-		guesses[name] = importPath
-	}
+
+	maps.Copy(guesses, imports)
 	return guesses
 }

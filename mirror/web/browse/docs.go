@@ -25,7 +25,7 @@ type Docs struct {
 	Platform   Platform
 	Platforms  []Platform // the choice to offer; empty if all platforms have the same files
 	Files      []string   // names of the Go files for all platforms, without tests
-	Imports    []string   // on Platform
+	Imports    []string   // the imports of the files for Platform
 	Problems   []string   // sentences that say what was left out
 
 	Linked  []string // the import paths that Body needs in [Links]
@@ -57,15 +57,26 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 			return nil, 0, err
 		}
 		r.render()
-		d := &Docs{Package: p.Package, Deprecated: isDeprecated(r.doc.Doc), Platform: platforms[p.platform],
-			Platforms: p.choices(), Problems: p.problems, Outline: Markup(r.outline.String()), Body: Markup(r.String())}
+
+		d := &Docs{
+			Package:    p.Package,
+			Deprecated: isDeprecated(r.doc.Doc),
+			Platform:   platforms[p.platform],
+			Platforms:  p.choices(),
+			Problems:   p.problems,
+			Outline:    Markup(r.outline.String()),
+			Body:       Markup(r.String()),
+		}
 		d.Synopsis = synopsis(r.doc.Doc)
-		d.Imports = slices.DeleteFunc(r.doc.Imports, func(path string) bool { return path != "C" && !r.addLinked(path) })
-		d.Imports, d.Linked = slices.Clone(d.Imports), r.linked
+		isLeftOut := func(path string) bool { return path != "C" && !r.addLinked(path) }
+		d.Imports = slices.Clone(slices.DeleteFunc(r.doc.Imports, isLeftOut))
+		d.Linked = r.linked
+
 		size := r.Cap() + r.outline.Cap() + 100*len(d.Linked)
 		for _, f := range m.goFiles(dir, false) {
 			if len(d.Files) < maxGoFiles {
-				d.Files, size = append(d.Files, strings.Clone(path.Base(f.Name))), size+32+len(f.Name)
+				d.Files = append(d.Files, strings.Clone(path.Base(f.Name)))
+				size += 32 + len(f.Name)
 			}
 		}
 		return d, size, nil
@@ -74,6 +85,7 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 
 // choices returns the four usual platforms, the current one, and each one with another set of files.
 func (p *parsed) choices() (list []Platform) {
+	// A set of files is written with one digit for each file: "101" has the first and the third.
 	none := strings.Repeat("0", len(p.available))
 	seen := map[string]bool{}
 	for i, platform := range platforms {
@@ -81,10 +93,13 @@ func (p *parsed) choices() (list []Platform) {
 		for j, set := range p.available {
 			files[j] += byte(set >> i & 1)
 		}
-		if key := string(files); key != none && (i < 4 || i == p.platform || !seen[key]) {
+
+		key := string(files)
+		isOffered := i < 4 || i == p.platform || !seen[key]
+		if key != none && isOffered {
 			list = append(list, platform)
 		}
-		seen[string(files)] = true
+		seen[key] = true
 	}
 
 	if len(seen) == 1 {
@@ -103,15 +118,20 @@ type renderer struct {
 	parser   *comment.Parser
 	imports  map[string]map[string]string // by file name; see importsOf
 	names    map[string]bool              // the exported names of the package
-	ids      map[string]bool              // written so far
+	ids      map[string]bool              // the anchors that the page has so far
 	linked   []string
 	deadline time.Time
 	full     bool
 }
 
 func newRenderer(p *parsed, examples []*ast.File) (r *renderer, err error) {
-	r = &renderer{parsed: p, imports: map[string]map[string]string{}, names: map[string]bool{}, ids: map[string]bool{},
-		deadline: time.Now().Add(maxRenderTime)}
+	r = &renderer{
+		parsed:   p,
+		imports:  map[string]map[string]string{},
+		names:    map[string]bool{},
+		ids:      map[string]bool{},
+		deadline: time.Now().Add(maxRenderTime),
+	}
 	for _, file := range p.files {
 		r.imports[p.fileName(file)] = importsOf(file)
 	}
@@ -124,7 +144,9 @@ func newRenderer(p *parsed, examples []*ast.File) (r *renderer, err error) {
 	values, funcs := slices.Concat(d.Consts, d.Vars), slices.Clone(d.Funcs)
 	for _, t := range d.Types {
 		r.names[t.Name] = true
-		values, funcs = append(append(values, t.Consts...), t.Vars...), append(funcs, t.Funcs...)
+		values = append(values, t.Consts...)
+		values = append(values, t.Vars...)
+		funcs = append(funcs, t.Funcs...)
 	}
 	for _, v := range values {
 		for _, name := range v.Names {
@@ -190,7 +212,8 @@ func (r *renderer) render() {
 	if len(d.Types) > 0 {
 		r.section("pkg-types", "Types", r.types)
 	}
-	if notes := d.Notes["BUG"]; len(notes) > 0 { // like go doc, no other markers
+
+	if notes := d.Notes["BUG"]; len(notes) > 0 { // go doc shows no other notes either
 		r.section("pkg-notes", "Notes", func() {
 			r.html(`<h3 id="pkg-note-BUG">Bugs</h3><ul>`)
 			for i := 0; i < len(notes) && !r.isFull(); i++ {
@@ -265,7 +288,8 @@ func (r *renderer) index() {
 	r.html("</ul>")
 
 	if examples.Len() > 0 {
-		r.html(`<h3 id="pkg-examples">Examples`, permalink("pkg-examples"), `</h3><ul class="index">`, examples.String(), "</ul>")
+		r.html(`<h3 id="pkg-examples">Examples`, permalink("pkg-examples"), "</h3>")
+		r.html(`<ul class="index">`, examples.String(), "</ul>")
 		r.outlineItem("pkg-examples", "Examples", "</li>")
 	}
 }
@@ -284,7 +308,9 @@ func (r *renderer) sourceLink(n ast.Node) string {
 	if pos.Line > PageLines {
 		page = "?page=" + strconv.Itoa((pos.Line-1)/PageLines+1)
 	}
-	return `<a href="` + sourceMark + escaper.Replace(url.PathEscape(pos.Filename)) + page + "#L" + strconv.Itoa(pos.Line) + `">`
+
+	file := escaper.Replace(url.PathEscape(pos.Filename))
+	return `<a href="` + sourceMark + file + page + "#L" + strconv.Itoa(pos.Line) + `">`
 }
 
 func (r *renderer) values(list []*doc.Value) {
@@ -340,7 +366,8 @@ func (r *renderer) types() {
 
 		start, end := "", "</li>"
 		if len(t.Funcs)+len(t.Methods) > 0 {
-			start, end = `<details><summary aria-label="Functions of `+t.Name+`"></summary><ul>`, "</ul></details></li>"
+			start = `<details><summary aria-label="Functions of ` + t.Name + `"></summary><ul>`
+			end = "</ul></details></li>"
 		}
 		if r.hasOutline() {
 			r.outlineItem(t.Name, t.Name, start)

@@ -14,10 +14,11 @@ import (
 
 // Limits for the test files of one package.
 const (
-	maxTestFile      = 1 << 20
-	maxTestBytes     = 16 << 20
-	maxExampleTokens = 300_000
-	maxExampleDecls  = 1000 // in one file; go/doc needs quadratic time
+	maxTestFile       = 1 << 20
+	maxTestBytes      = 16 << 20
+	maxExampleTokens  = 300_000
+	maxExampleDecls   = 1000 // declarations in one file; go/doc needs quadratic time
+	maxExampleImports = 200  // imports of one file; go/doc copies them for each example
 )
 
 // parseExamples returns the test files of p that have examples. It skips those that exceed a limit
@@ -46,7 +47,7 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 		tokensLeft -= tokens
 
 		file, err := parser.ParseFile(p.fset, path.Base(f.Name), src, parser.ParseComments)
-		if err == nil && len(file.Decls) <= maxExampleDecls && len(file.Imports) <= 200 { // go/doc copies them for each example
+		if err == nil && len(file.Decls) <= maxExampleDecls && len(file.Imports) <= maxExampleImports {
 			files = append(files, file)
 		} else {
 			p.problem("The examples in %s are left out: the file is too large, or does not parse.", path.Base(f.Name))
@@ -76,7 +77,7 @@ func (r *renderer) examples(name string, list []*doc.Example) {
 		}
 
 		anchor, _, suffix := exampleNames(name, e)
-		// The anchor is inside, so that a link to it opens the element.
+		// The anchor is inside <details>, so that a link to it opens the element.
 		r.html(`<details class="example"><summary>Example`, suffix, "</summary><div", r.id(anchor), ">")
 		r.comment(e.Doc)
 		r.html("<pre>")

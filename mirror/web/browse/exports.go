@@ -23,9 +23,9 @@ type Exports struct {
 	*Module
 	ctx    context.Context
 	scopes map[string]*scope // by directory; nil: it has no readable package
-	names  map[string]string // of packages, by directory
-	left   int               // of constantBudget
-	depth  int               // of the current computation
+	names  map[string]string // package names by directory
+	left   int               // the unused part of constantBudget
+	depth  int               // the current depth of calls to eval
 }
 
 // scope has the declarations of one package on which constants can depend.
@@ -46,7 +46,8 @@ type constDecl struct {
 // Key identifies the zip of m, for caches.
 func (m *Module) Key() string { return m.key }
 
-// Exports returns a reader of the APIs of m. After ctx has ended, constants load no more packages.
+// Exports returns a reader of the APIs of m. After ctx has ended, it parses no further packages to
+// compute constants.
 func (m *Module) Exports(ctx context.Context) *Exports {
 	return &Exports{Module: m, ctx: ctx, scopes: map[string]*scope{}, names: map[string]string{}, left: constantBudget}
 }
@@ -114,7 +115,8 @@ func (e *Exports) scopeOf(dir string) *scope {
 	return e.scopes[dir]
 }
 
-// addScope must run before go/doc removes the unexported names from p.
+// addScope records the constants and types of p. It must run before go/doc removes the unexported
+// names from p.
 func (e *Exports) addScope(p *parsed) {
 	if e.scopes[p.Dir] != nil {
 		return

@@ -23,7 +23,8 @@ import (
 // ErrTooLarge is matched by the error for a file that exceeds the caller's limit.
 var ErrTooLarge = errors.New("the file is too large")
 
-// Limits of a zip's directory. Within them, it takes 200 MB to read, and fits into a node's cache.
+// Limits of a zip's directory. The largest allowed one takes 200 MB of memory to read, and fits into
+// a node's cache.
 const (
 	maxDirectory = 32 << 20 // bytes
 	maxFileName  = 4096     // bytes; the go command cannot unpack a longer name
@@ -44,7 +45,7 @@ type Module struct {
 	Turn Turn
 
 	library *Library
-	key     string // of this zip in the library
+	key     string // identifies this zip in the library's cache
 	zip     io.ReaderAt
 	files   []File // sorted by name
 }
@@ -52,7 +53,7 @@ type Module struct {
 // File is a file of a zip.
 type File struct {
 	Name  string // such as "http2/frame.go"
-	Size  int64  // unpacked
+	Size  int64  // bytes after unpacking
 	CRC32 uint32 // an author can make it collide: equal values do not prove equal contents
 
 	deflated       bool
@@ -63,7 +64,7 @@ type File struct {
 type Entry struct {
 	Name  string // without the directory
 	IsDir bool
-	Size  int64 // of a directory: of all files below it
+	Size  int64 // bytes; for a directory, the sum of all files below it
 }
 
 // readDirectory returns the sorted files of a zip, and their size in memory.
@@ -73,8 +74,10 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 	if err != nil {
 		return nil, 0, err
 	}
-	limited.left = math.MaxInt64 // DataOffset reads, too
-	files, prefix := make([]File, 0, len(z.File)), mv.String()+"/"
+	limited.left = math.MaxInt64 // the reads of DataOffset do not count
+
+	files = make([]File, 0, len(z.File))
+	prefix := mv.String() + "/"
 	for _, f := range z.File {
 		name, ok := strings.CutPrefix(f.Name, prefix)
 		if !ok || strings.HasSuffix(f.Name, "/") {
@@ -97,14 +100,15 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 	return files, bytes, nil
 }
 
-// limitedReader stops package zip, which keeps all that it reads of a directory.
+// limitedReader bounds the memory of archive/zip, which keeps the whole directory of a zip.
 type limitedReader struct {
 	io.ReaderAt
 	left int64 // bytes
 }
 
 func (r *limitedReader) ReadAt(b []byte, offset int64) (int, error) {
-	if r.left -= int64(len(b)); r.left < 0 {
+	r.left -= int64(len(b))
+	if r.left < 0 {
 		return 0, ErrDirectory
 	}
 	return r.ReaderAt.ReadAt(b, offset)
@@ -168,7 +172,8 @@ func (m *Module) Head(f File, limit int64) ([]byte, error) {
 
 	data := make([]byte, min(f.Size, limit))
 	_, err := io.ReadFull(r, data)
-	if err == nil && f.Size <= limit && crc32.ChecksumIEEE(data) != f.CRC32 && f.CRC32 != 0 {
+	canVerify := f.Size <= limit && f.CRC32 != 0
+	if err == nil && canVerify && crc32.ChecksumIEEE(data) != f.CRC32 {
 		err = zip.ErrChecksum
 	}
 

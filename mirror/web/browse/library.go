@@ -18,23 +18,24 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 )
 
-// Library caches what was computed from zips. It is safe for concurrent use.
+// Library caches results that are computed from zips. It is safe for concurrent use.
 type Library struct {
 	cache   *lru.Cache[string, any]
 	shared  singleflight.Group
-	parsing chan struct{} // lock; held while a large package is parsed, which can take 300 MB
+	parsing task.Semaphore // lock; held while a large package is parsed, which can take 300 MB
 }
 
 // NewLibrary returns a Library that caches at most maxBytes.
 func NewLibrary(maxBytes int64) *Library {
-	return &Library{cache: lru.New[string, any](maxBytes), parsing: make(chan struct{}, 1)}
+	return &Library{cache: lru.New[string, any](maxBytes), parsing: make(task.Semaphore, 1)}
 }
 
 // Open returns a view of the verified zip of mv, which r reads. The view is valid as long as r is.
-// If the zip's directory is not cached, Open reads it in a turn: see [Module.Turn], which it sets.
+// Open sets [Module.Turn] to turn, and calls it if the zip's directory is not cached.
 // The error may match [ErrDirectory].
 func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn Turn) (*Module, error) {
 	m := &Module{Version: mv, Turn: turn, library: l, key: ref.Digest.String() + " " + mv.String(), zip: r}
@@ -49,7 +50,8 @@ func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn 
 // cached returns the result of compute for this zip and key. Concurrent callers share one call,
 // which runs on the goroutine of the first. compute also returns the size of its result in bytes.
 func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {
-	l, key := m.library, m.key+" "+key
+	l := m.library
+	key = m.key + " " + key
 	work := func() (_ any, err error) {
 		if v, ok := l.cache.Get(key); ok {
 			return v, nil
@@ -62,7 +64,9 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		}
 		return v, err
 	}
-	// The wait for a turn is shared under its own key. A caller that has a turn must not join it.
+
+	// A caller without m.Turn may hold a turn already. It must not join a call that waits for one,
+	// so the two kinds of caller use different keys.
 	v, err, _ := l.shared.Do(fmt.Sprint(m.Turn != nil, key), func() (any, error) {
 		if _, ok := l.cache.Get(key); ok || m.Turn == nil {
 			return work()
@@ -87,8 +91,8 @@ func recoverAs(err *error) {
 	}
 }
 
-// Cached is the library's cache for a result of the caller. The result must depend only on the zip
-// and on key. compute also returns its size in bytes.
+// Cached returns the result of compute, and keeps it in the library's cache. The result must depend
+// only on the zip and on key. compute also returns the size of its result in bytes.
 func Cached[T any](m *Module, key string, compute func() (T, int, error)) (T, error) {
 	return cached(m, "caller "+key, compute)
 }

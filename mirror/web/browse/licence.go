@@ -11,8 +11,9 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// A scanner for all licences of the library takes seconds and 100 MB to build. So a small one for the
-// usual licences is built at its first use. A larger one is built for each module that needs it.
+// A scanner for all licences that licensecheck knows takes seconds and 100 MB to build. So a small
+// one for the usual licences is built at its first use. A larger one is built for each module that
+// needs it.
 const (
 	usualLicences = "Apache-2.0 BSD-2-Clause BSD-3-Clause ISC MIT"
 	rarerLicences = `0BSD AGPL-3.0 AGPL-3.0-only AGPL-3.0-or-later Anti996 Artistic-2.0 BlueOak-1.0.0 BSD-1-Clause
@@ -27,7 +28,7 @@ const OtherTerms = "other terms"
 
 var usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
 
-// scanned has the results by the hash of the text, which most versions of a module share.
+// scanned caches scan results by the hash of the text, which most versions of a module share.
 var scanned = sync.OnceValue(func() *lru.Cache[[32]byte, licensecheck.Coverage] {
 	return lru.New[[32]byte, licensecheck.Coverage](256 << 10)
 })

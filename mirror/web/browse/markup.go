@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// Markup is safe HTML whose links to other pages are still open. These depend on the reader, so one
-// cached Markup serves all readers. [Markup.Write] completes it.
+// Markup is safe HTML with placeholders for its links to other pages. Only those links depend on
+// the reader, so one cached Markup serves all readers. [Markup.Write] fills them in.
 type Markup string
 
-// The marks of open links. Escaped text never contains them.
+// These marks delimit the placeholders. Escaped text never contains them.
 const (
 	linkMark   = "\x00" // before and after "IMPORTPATH\x01#ANCHOR\x01HTML"
 	partMark   = "\x01"
@@ -24,8 +24,8 @@ const (
 
 // Links are the URLs that complete a [Markup].
 type Links struct {
-	Source   string            // of the package's source directory, with a final slash
-	Packages map[string]string // by import path; the names of other packages stay plain text
+	Source   string            // URL of the package's source directory, with a final slash
+	Packages map[string]string // URLs by import path; a package without one is not linked
 }
 
 // Write writes the HTML in many small parts, so w should be buffered.
@@ -63,7 +63,7 @@ var escaper = strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", `"`, "
 // builder builds a Markup.
 type builder struct {
 	strings.Builder
-	hidden bool // text has had invisible characters
+	hidden bool // the written text contains invisible characters
 }
 
 // html writes strings that are safe already.
@@ -77,7 +77,7 @@ func (b *builder) html(parts ...string) {
 func (b *builder) text(s string) {
 	for s != "" {
 		n := 0
-		for n < len(s) && (s[n] >= ' ' && s[n] < 0x7f || s[n] == '\n' || s[n] == '\t') {
+		for n < len(s) && isPlainASCII(s[n]) {
 			n++
 		}
 		_, _ = escaper.WriteString(b, s[:n]) // a Builder does not fail
@@ -88,7 +88,7 @@ func (b *builder) text(s string) {
 		case r == utf8.RuneError && size == 1:
 			fmt.Fprintf(b, `\x%02X`, s[n])
 		case r < ' ':
-			b.WriteRune('␀' + r) // the block "Control Pictures"
+			b.WriteRune('␀' + r) // its symbol in the Unicode block "Control Pictures"
 		case isInvisible(r):
 			b.hidden = true
 			fmt.Fprintf(b, "<mark>%U</mark>", r)
@@ -99,17 +99,21 @@ func (b *builder) text(s string) {
 	}
 }
 
-// isInvisible reports whether r can hide or reorder text. The two joiners are part of normal words
-// and emoji.
+func isPlainASCII(c byte) bool { return c >= ' ' && c < 0x7f || c == '\n' || c == '\t' }
+
+// isInvisible reports whether r can hide or reorder text.
 func isInvisible(r rune) bool {
-	return r != '\u200c' && r != '\u200d' && unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp) ||
-		r == 0xfffe || r == 0xffff
+	if r == '\u200c' || r == '\u200d' {
+		return false // these joiners are part of normal words and emoji
+	}
+	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp) || r == 0xfffe || r == 0xffff
 }
 
 // code writes Go source with colours. No element spans a line break.
 func (b *builder) code(src string) { b.linkedCode(src, nil, b.text) }
 
-// linkedCode is code with functions that write the identifiers, and each line of a comment.
+// linkedCode is like code, but calls ident to write each identifier, and comment to write each line
+// of a comment. ident may be nil.
 func (b *builder) linkedCode(src string, ident, comment func(string)) {
 	var s scanner.Scanner
 	file := token.NewFileSet().AddFile("", -1, len(src))

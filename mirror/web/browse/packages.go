@@ -21,7 +21,7 @@ import (
 const (
 	maxHead     = 32 << 10 // bytes of a file in which a listing looks for the package clause
 	maxHeads    = 5000     // files that one listing reads
-	maxDirHeads = 40       // the same for one directory
+	maxDirHeads = 40       // files that a listing reads in one directory
 	maxSynopsis = 300      // bytes
 )
 
@@ -60,7 +60,7 @@ func platformsOf(name string, header []byte) (set platformSet) {
 
 // Package is a directory with Go files.
 type Package struct {
-	Dir      string // in the module
+	Dir      string // relative to the module's root
 	Path     string // import path
 	Name     string // "main" for a command; "" if the listing reached its limit
 	Synopsis string // the first sentence of the documentation
@@ -146,7 +146,8 @@ func (m *Module) Synopsis() (string, error) {
 	readme, _ := m.ReadFile("README.md", maxHead) // it is optional
 	for paragraph := range strings.SplitSeq(strings.ReplaceAll(string(readme), "\r", ""), "\n\n") {
 		sentence := synopsis(paragraph)
-		if strings.HasSuffix(sentence, ".") && utf8.ValidString(sentence) && !strings.ContainsAny(sentence, "#[<>*=|`\x00") {
+		isPlainText := utf8.ValidString(sentence) && !strings.ContainsAny(sentence, "#[<>*=|`\x00")
+		if isPlainText && strings.HasSuffix(sentence, ".") {
 			return sentence, nil
 		}
 	}
@@ -155,7 +156,8 @@ func (m *Module) Synopsis() (string, error) {
 
 func isSkipped(dir string) bool {
 	for elem := range strings.SplitSeq(dir, "/") {
-		if elem == "testdata" || elem == "vendor" || strings.HasPrefix(elem, "_") || strings.HasPrefix(elem, ".") {
+		isHidden := strings.HasPrefix(elem, "_") || strings.HasPrefix(elem, ".")
+		if isHidden || elem == "testdata" || elem == "vendor" {
 			return true
 		}
 	}
@@ -164,7 +166,8 @@ func isSkipped(dir string) bool {
 
 // summarize sets the name and synopsis of p. It reports whether no platform builds any of the files.
 func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool, err error) {
-	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1} // places of the package comment
+	// Start with the files that usually have the package comment.
+	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1}
 	slices.SortStableFunc(files, func(a, b File) int { return usual[path.Base(b.Name)] - usual[path.Base(a.Name)] })
 
 	excluded = true
@@ -185,7 +188,8 @@ func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool
 
 		excluded = false
 		if file != nil {
-			p.Name, p.Synopsis = cmp.Or(p.Name, file.Name.Name), synopsis(file.Doc.Text())
+			p.Name = cmp.Or(p.Name, file.Name.Name)
+			p.Synopsis = synopsis(file.Doc.Text())
 		}
 	}
 	return excluded, nil
@@ -202,5 +206,6 @@ func parseHeader(src []byte) (*ast.File, []byte) {
 }
 
 func synopsis(text string) string {
-	return strings.Clone(artifact.Clip(new(doc.Package).Synopsis(text[:min(len(text), 4*maxSynopsis)]), maxSynopsis))
+	sentence := new(doc.Package).Synopsis(text[:min(len(text), 4*maxSynopsis)])
+	return strings.Clone(artifact.Clip(sentence, maxSynopsis))
 }

@@ -2,6 +2,7 @@ package browse
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"go/ast"
@@ -23,8 +24,8 @@ const (
 	maxGoBytes  = 64 << 20
 	maxGoFiles  = 5000
 	maxKept     = 16 << 20  // bytes outside of function bodies and long values
-	maxTokens   = 1_200_000 // the same in tokens
-	maxPromoted = 300_000   // embedded types and their methods, counted for each way to them
+	maxTokens   = 1_200_000 // tokens outside of function bodies and long values
+	maxPromoted = 300_000   // embedded types and their methods, counted once for each chain of embeddings
 	maxProblems = 10
 
 	largePackage = 1 << 20 // bytes
@@ -40,7 +41,7 @@ type parsed struct {
 	files     []*ast.File
 	broken    map[string][]byte // the source of the files with syntax errors, by name
 	platform  int               // index in platforms
-	available []platformSet     // of each file, also of those for other platforms
+	available []platformSet     // for each file of the package, the platforms that build it
 	problems  []string
 }
 
@@ -61,13 +62,19 @@ func (m *Module) reserve(dir string) (release func()) {
 	if size < largePackage {
 		return func() {}
 	}
-	m.library.parsing <- struct{}{}
-	return func() { <-m.library.parsing }
+
+	m.library.parsing.Acquire(context.Background())
+	return m.library.parsing.Release
 }
 
 // parse parses the package in dir for goos, or for the default platform if goos has no files.
 func (m *Module) parse(dir, goos string) (*parsed, error) {
-	p := &parsed{Package: Package{Dir: dir, Path: m.ImportPath(dir)}, fset: token.NewFileSet(), broken: map[string][]byte{}}
+	p := &parsed{
+		Package: Package{Dir: dir, Path: m.ImportPath(dir)},
+		fset:    token.NewFileSet(),
+		broken:  map[string][]byte{},
+	}
+
 	files := m.goFiles(dir, false)
 	if len(files) == 0 {
 		return nil, fmt.Errorf("package %s: %w", p.Path, fs.ErrNotExist)
@@ -81,7 +88,8 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Small files first, so that one generated file cannot use up the limits.
+
+	// Parse small files first, so that one generated file cannot use up the limits.
 	slices.SortStableFunc(files, func(a, b File) int { return cmp.Compare(a.Size, b.Size) })
 	left := budget{maxGoBytes, maxKept, maxTokens}
 	for _, f := range files {
@@ -106,11 +114,16 @@ func (p *parsed) dropRepeatedComments() {
 	left := int64(4 << 20)
 	for _, file := range p.files {
 		for _, decl := range file.Decls {
-			if gen, ok := decl.(*ast.GenDecl); ok && gen.Tok == token.TYPE && gen.Doc != nil && len(gen.Specs) > 1 {
-				if left -= int64(gen.Doc.End()-gen.Doc.Pos()) * int64(len(gen.Specs)); left < 0 {
-					p.problem("The comment of a group of types in %s is left out: it is too long.", p.fileName(file))
-					gen.Doc = nil
-				}
+			gen, ok := decl.(*ast.GenDecl)
+			isGroupOfTypes := ok && gen.Tok == token.TYPE && len(gen.Specs) > 1
+			if !isGroupOfTypes || gen.Doc == nil {
+				continue
+			}
+
+			left -= int64(gen.Doc.End()-gen.Doc.Pos()) * int64(len(gen.Specs))
+			if left < 0 {
+				p.problem("The comment of a group of types in %s is left out: it is too long.", p.fileName(file))
+				gen.Doc = nil
 			}
 		}
 	}
@@ -128,7 +141,8 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 		}
 		_, header := parseHeader(head)
 		set := platformsOf(f.Name, header)
-		p.available, union = append(p.available, set), union|set
+		p.available = append(p.available, set)
+		union |= set
 	}
 	if union == 0 {
 		p.problem("Build constraints exclude all Go files of this directory.")
@@ -151,10 +165,11 @@ func (m *Module) selectPlatform(p *parsed, files []File, goos string) (selected 
 	return selected, nil
 }
 
-// budget is the rest of the limits of a package.
+// budget is the unused part of maxGoBytes, maxKept and maxTokens.
 type budget struct{ read, kept, tokens int }
 
-// parseFile adds f to p. A file that exceeds a limit or has syntax errors is a problem, not an error.
+// parseFile adds f to p. If f exceeds a limit or has syntax errors, it notes that in p.problems and
+// returns nil.
 func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 	name := path.Base(f.Name)
 	if f.Size > int64(min(maxGoFile, left.read)) {
@@ -176,9 +191,11 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 		p.problem("%s is left out: %v.", name, err)
 		return nil
 	}
-	left.kept, left.tokens = left.kept-len(src), left.tokens-tokens
+	left.kept -= len(src)
+	left.tokens -= tokens
+
 	mode := parser.ParseComments | parser.SkipObjectResolution
-	if tokens < 50_000 { // without AllErrors, the parser gives up after ten
+	if tokens < 50_000 { // without AllErrors, the parser gives up after ten errors
 		mode |= parser.AllErrors
 	}
 	file, err := parser.ParseFile(p.fset, name, src, mode)
@@ -196,9 +213,11 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 
 // selectName keeps the files of one package: the one named like its directory, or else the largest.
 func (p *parsed) selectName() {
-	votes := map[string]int{path.Base(p.Path): maxGoFiles, "documentation": -maxGoFiles} // go/build ignores that one
+	// go/build ignores the files of a package named "documentation".
+	votes := map[string]int{path.Base(p.Path): maxGoFiles, "documentation": -maxGoFiles}
 	for _, f := range p.files {
-		if votes[f.Name.Name]++; p.Name == "" || votes[f.Name.Name] > votes[p.Name] {
+		votes[f.Name.Name]++
+		if p.Name == "" || votes[f.Name.Name] > votes[p.Name] {
 			p.Name = f.Name.Name
 		}
 	}
@@ -221,7 +240,9 @@ func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
 
 	promoted := map[string][]*doc.Func{}
 	for _, t := range all.Types {
-		promoted[t.Name] = slices.DeleteFunc(t.Methods, func(f *doc.Func) bool { return f.Level < 2 || !ast.IsExported(f.Name) })
+		promoted[t.Name] = slices.DeleteFunc(t.Methods, func(f *doc.Func) bool {
+			return f.Level < 2 || !ast.IsExported(f.Name)
+		})
 	}
 
 	d, err := doc.NewFromFiles(p.fset, slices.Concat(p.files, examples), p.Path)
@@ -243,7 +264,8 @@ func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
 // embeddingIsBounded reports whether go/doc can collect the promoted methods. It follows every path
 // through embedded types, which can take exponential time.
 func embeddingIsBounded(files []*ast.File) bool {
-	embeds, methods := map[string][]string{}, map[string]int{}
+	embeds := map[string][]string{} // for each type, the types that it embeds
+	methods := map[string]int{}     // for each type, its number of methods
 	for _, file := range files {
 		for _, decl := range file.Decls {
 			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv != nil && len(f.Recv.List) > 0 {
@@ -251,9 +273,13 @@ func embeddingIsBounded(files []*ast.File) bool {
 					methods[name.Name]++
 				}
 			}
-			gen, _ := decl.(*ast.GenDecl)
-			for i := 0; gen != nil && gen.Tok == token.TYPE && i < len(gen.Specs); i++ {
-				spec := gen.Specs[i].(*ast.TypeSpec)
+
+			gen, ok := decl.(*ast.GenDecl)
+			if !ok || gen.Tok != token.TYPE {
+				continue
+			}
+			for _, spec := range gen.Specs {
+				spec := spec.(*ast.TypeSpec)
 				for _, f := range members(spec) {
 					if name := embeddedName(f); name != nil {
 						embeds[spec.Name.Name] = append(embeds[spec.Name.Name], name.Name)
@@ -262,12 +288,15 @@ func embeddingIsBounded(files []*ast.File) bool {
 			}
 		}
 	}
-	left, visiting := maxPromoted, map[string]bool{}
+
+	left := maxPromoted
+	visiting := map[string]bool{}
 	var walk func(name string)
 	walk = func(name string) {
 		visiting[name] = true
 		for _, inner := range embeds[name] {
-			if left--; left >= 0 && !visiting[inner] {
+			left--
+			if left >= 0 && !visiting[inner] {
 				left -= methods[inner]
 				walk(inner)
 			}

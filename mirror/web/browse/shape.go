@@ -9,7 +9,10 @@ import (
 	"strconv"
 )
 
-// typeParams has the type parameters of a declaration, and for each a name made from its position.
+// The shape of a declaration is a string that changes only if its meaning for callers does. For
+// example, "func(a, b int)" and "func(x int, y int)" have the same shape.
+
+// typeParams maps the type parameters of a declaration to their positions, such as "T" to "0".
 type typeParams map[string]string
 
 func typeParamsOf(list *ast.FieldList) typeParams {

@@ -10,8 +10,8 @@ import (
 const (
 	maxName    = 500       // bytes of an identifier
 	maxValue   = 8 << 10   // bytes of a constant's or variable's value that documentation shows
-	maxNesting = 1000      // tokens on the way to the innermost part of a declaration
-	maxLines   = 1_500_000 // of a file; the scanner keeps 8 bytes for each
+	maxNesting = 1000      // depth of a declaration's syntax tree, estimated from its tokens
+	maxLines   = 1_500_000 // lines of a file; the scanner keeps 8 bytes for each
 )
 
 // elided is the identifier that takes the place of a long value.
@@ -32,10 +32,10 @@ type shortener struct {
 	out     []byte
 	copied  int // out has src up to this offset
 
-	offset    int // of tok
+	offset    int // where tok starts in src
 	tok, prev token.Token
 	lit       string
-	tokens    int // kept so far, comments included
+	tokens    int // number of tokens kept so far, comments included
 }
 
 // shorten returns the shortened source and its number of tokens, which is at most budget. With
@@ -52,6 +52,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	var open []int       // for each open bracket, the nesting inside it
 	nesting := 0
 	for s.next(); s.tok != token.EOF; s.next() {
+		declaresValues := decl == token.VAR || decl == token.CONST
 		switch {
 		case s.tok == token.IDENT && len(s.lit) > maxName:
 			return nil, 0, errName
@@ -61,9 +62,11 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 		case len(open) == 0 && decl == token.FUNC && s.opensBlock():
 			s.skipBody()
 			continue
-		case len(open) <= 1 && (decl == token.VAR || decl == token.CONST) && s.tok == token.ASSIGN:
+		case len(open) <= 1 && declaresValues && s.tok == token.ASSIGN:
 			s.skipValue()
 		}
+
+		// Each token can deepen the tree, as in a+b+c, until a comma or semicolon ends the expression.
 		nesting++
 		switch depthChange(s.tok) {
 		case 1:
@@ -75,7 +78,8 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 			}
 		}
 		if s.tok == token.SEMICOLON || s.tok == token.COMMA {
-			if nesting = 0; len(open) > 0 {
+			nesting = 0
+			if len(open) > 0 {
 				nesting = open[len(open)-1]
 			}
 		}
@@ -97,7 +101,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	return append(s.out, src[s.copied:]...), s.tokens, nil
 }
 
-// next reads the next token that is no comment.
+// next reads the next token that is not a comment.
 func (s *shortener) next() {
 	s.prev = s.tok
 	for {
@@ -120,7 +124,7 @@ func depthChange(tok token.Token) int {
 	return 0
 }
 
-// opensBlock reports whether the current token opens a body or a literal, and no type.
+// opensBlock reports whether the current token opens a body or a literal, rather than a type.
 func (s *shortener) opensBlock() bool {
 	return s.tok == token.LBRACE && s.prev != token.STRUCT && s.prev != token.INTERFACE
 }
@@ -131,7 +135,9 @@ func (s *shortener) skipBody() {
 	for depth := 1; depth > 0 && s.tok != token.EOF; depth += depthChange(s.tok) {
 		s.next()
 	}
-	if s.offset-start > maxValue || !bytes.Contains(s.src[start:s.offset], []byte("BUG(")) { // keep notes
+
+	// A short body with a BUG note stays, because the documentation shows such notes.
+	if s.offset-start > maxValue || !bytes.Contains(s.src[start:s.offset], []byte("BUG(")) {
 		s.replace(start, "")
 		s.tokens = tokens + 1
 	}
@@ -139,13 +145,15 @@ func (s *shortener) skipBody() {
 
 // skipValue moves from an equals sign to the token after the values.
 func (s *shortener) skipValue() {
-	start, tokens, literal := s.offset+1, s.tokens, 0
+	start, tokens := s.offset+1, s.tokens
+	literal := 0 // offset after the opening brace of the first literal; 0: there is none
 	for depth := 0; s.tok != token.EOF; {
 		s.next()
 		if depth == 0 && literal == 0 && s.opensBlock() {
 			literal = s.offset + 1
 		}
-		if depth += depthChange(s.tok); depth < 0 || depth == 0 && s.tok == token.SEMICOLON {
+		depth += depthChange(s.tok)
+		if depth < 0 || depth == 0 && s.tok == token.SEMICOLON {
 			break
 		}
 	}

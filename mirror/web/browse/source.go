@@ -42,14 +42,17 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 
 		in := bufio.NewReaderSize(r, maxLine)
 		head, _ := in.Peek(sniffed) // an error comes again with the next read
-		if isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff")); isUTF16 {
+		isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
+		if isUTF16 {
 			data, _ := m.ReadFile(f.Name, maxPage) // a larger file counts as binary
 			if text, err := textfile.Decode(data); err == nil && text != "" {
 				in, head = bufio.NewReaderSize(strings.NewReader(text), maxLine), nil
 				s.Notes = append(s.Notes, "The file is encoded in UTF-16.")
 			}
 		}
-		if s.Binary = bytes.IndexByte(head, 0) >= 0; s.Binary {
+
+		s.Binary = bytes.IndexByte(head, 0) >= 0
+		if s.Binary {
 			return s, 0, nil
 		}
 
@@ -65,8 +68,10 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 // readLines returns the lines of the page, each with a newline, and whether none of them is cut.
 func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error) {
 	var out []byte
-	cut, crlf := 0, false
-	for s.Last = 0; s.Last < s.First+PageLines-1; {
+	cut := 0 // number of lines that are cut
+	crlf := false
+
+	for s.Last < s.First+PageLines-1 {
 		line, err := in.ReadSlice('\n')
 		if len(line) == 0 && err == io.EOF {
 			break
@@ -82,6 +87,8 @@ func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error
 		if s.Last >= s.First {
 			out = append(out, line[:shown]...)
 		}
+
+		// Skip the rest of a line that is longer than the buffer.
 		for err == bufio.ErrBufferFull {
 			line, err = in.ReadSlice('\n')
 			size += len(trimNewline(line))

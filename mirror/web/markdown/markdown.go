@@ -21,11 +21,11 @@ import (
 
 // Options say how a text fits into its page.
 type Options struct {
-	IDPrefix string // of the ids of headings, and of the links to them
+	IDPrefix string // starts the id of each heading, and the links to it
 	Demote   bool   // headings are one level lower, because the page has its own h1
 
 	// Link and Image return the URL on this site for a relative reference, or "" if there is none.
-	// If one is nil, there never is.
+	// A nil function is like one that always returns "".
 	Link, Image func(ref *url.URL) string
 }
 
@@ -86,13 +86,17 @@ func isCostly(text string) bool {
 		if strings.TrimSpace(rest) == "" { // it may be the second line of a table
 			columns = max(columns, strings.Count(line, "|"))
 		}
-		start := line[:len(line)-len(strings.TrimLeft(line, " \t>*+-.)0123456789"))]
-		if len(start) < len(strings.TrimSpace(line)) && strings.Count(start, ">")+len(strings.Fields(start)) > maxNesting {
+
+		markers := line[:len(line)-len(strings.TrimLeft(line, " \t>*+-.)0123456789"))]
+		hasText := len(markers) < len(strings.TrimSpace(line))
+		if hasText && strings.Count(markers, ">")+len(strings.Fields(markers)) > maxNesting {
 			return true
 		}
 
 		for i := range len(line) {
-			if c := line[i]; (c == '*' || c == '_' || c == '~') && (i == 0 || line[i-1] != c) {
+			c := line[i]
+			isEmphasis := c == '*' || c == '_' || c == '~'
+			if isEmphasis && (i == 0 || line[i-1] != c) {
 				emphasis++
 			}
 		}
@@ -103,14 +107,20 @@ func isCostly(text string) bool {
 
 // convert returns goldmark's HTML, or false if that takes too long or is too large.
 func convert(text string) (raw string, ok bool) {
-	defer func() { ok = recover() == nil && ok }() // a limit, or a bug of the parser
+	defer func() {
+		if recover() != nil { // the text exceeds a limit, or the parser has a bug
+			ok = false
+		}
+	}()
+
 	var out limitedBuffer
 	ctx := limitedContext{parser.NewContext(), time.Now().Add(maxTime)}
 	err := converter().Convert([]byte(text), &out, parser.WithContext(ctx))
 	return out.buffer.String(), err == nil
 }
 
-// limitedContext stops the parser, which calls these methods for each line and each possible link.
+// limitedContext panics after its deadline, to stop the parser. The parser calls its methods for
+// each line and each possible link.
 type limitedContext struct {
 	parser.Context
 	deadline time.Time
@@ -126,7 +136,7 @@ func (c limitedContext) Get(key parser.ContextKey) any { c.check(); return c.Con
 func (c limitedContext) OpenedBlocks() []parser.Block  { c.check(); return c.Context.OpenedBlocks() }
 func (c limitedContext) IsInLinkLabel() bool           { c.check(); return c.Context.IsInLinkLabel() }
 
-// limitedBuffer stops the renderer, which ignores the errors of its writer.
+// limitedBuffer panics above maxHTML, because the renderer ignores the errors of its writer.
 type limitedBuffer struct{ buffer bytes.Buffer }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {

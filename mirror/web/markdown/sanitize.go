@@ -37,7 +37,7 @@ var parents = map[string]map[string]bool{
 	"tr": set("table thead tbody tfoot"), "td": set("tr"), "th": set("tr"),
 }
 
-const maxDepth = 100 // of elements
+const maxDepth = 100 // levels of nested elements
 
 // These patterns need not agree with a browser, because no part of their input is copied unescaped.
 // A tokenizer that does, such as x/net/html, would read all tags after a stray "<title>" as text.
@@ -60,7 +60,7 @@ var (
 type sanitizer struct {
 	Options
 	out      []byte
-	open     []string        // elements, the innermost last
+	open     []string        // the open elements, the innermost last
 	skipping string          // the dropped element whose end tag is next; "": none
 	unclosed map[string]bool // dropped elements of which no end tag is left
 	ids      map[string]int  // how often each anchor is used
@@ -132,7 +132,8 @@ func attributes(text string) map[string]string {
 // escape returns text as HTML, without the control characters that XML forbids.
 func escape(text string) string {
 	return html.EscapeString(strings.Map(func(c rune) rune {
-		if c < ' ' && c != '\n' && c != '\t' || c == 0xfffe || c == 0xffff {
+		isControl := c < ' ' && c != '\n' && c != '\t'
+		if isControl || c == 0xfffe || c == 0xffff {
 			return -1
 		}
 		return c
@@ -145,7 +146,8 @@ func (s *sanitizer) text(text string) {
 	}
 
 	if m := alertPattern().FindStringSubmatch(text); m != nil && slices.Contains(s.open, "blockquote") {
-		s.out, text = append(s.out, "<strong>"+m[1]+"</strong><br/>"...), text[len(m[0]):]
+		s.out = append(s.out, "<strong>"+m[1]+"</strong><br/>"...)
+		text = text[len(m[0]):]
 	}
 
 	s.out = append(s.out, escape(text)...)
@@ -259,7 +261,8 @@ func (s *sanitizer) closeFrom(depth int) {
 			h := Heading{Level: level, Text: strings.TrimSpace(s.headingText.String())}
 			h.ID = s.newID(slug(h.Text))
 			s.out = slices.Insert(s.out, s.headingAt, []byte(` id="`+escape(h.ID)+`"`)...)
-			s.headings, s.headingAt = append(s.headings, h), 0
+			s.headings = append(s.headings, h)
+			s.headingAt = 0
 			s.headingText.Reset()
 		}
 		s.out = append(s.out, "</"+s.tagOf(name)+">"...)
@@ -269,7 +272,8 @@ func (s *sanitizer) closeFrom(depth int) {
 
 // levelOf returns the level of a heading, or 0 for another element.
 func levelOf(name string) int {
-	if len(name) == 2 && name[0] == 'h' && '1' <= name[1] && name[1] <= '6' {
+	switch name {
+	case "h1", "h2", "h3", "h4", "h5", "h6":
 		return int(name[1] - '0')
 	}
 	return 0
@@ -297,7 +301,8 @@ func slug(text string) string {
 
 func (s *sanitizer) newID(slug string) string {
 	slug = cmp.Or(slug, "section")
-	if s.ids[slug]++; s.ids[slug] > 1 {
+	s.ids[slug]++
+	if s.ids[slug] > 1 {
 		slug += "-" + strconv.Itoa(s.ids[slug]-1)
 	}
 	return s.IDPrefix + slug
@@ -349,7 +354,9 @@ func (s *sanitizer) image(attrs map[string]string) {
 			return
 		}
 	}
-	label := `<span class="image">` + escape(cmp.Or(strings.TrimSpace(attrs["alt"]), attrs["title"], "image")) + "</span>"
+
+	description := cmp.Or(strings.TrimSpace(attrs["alt"]), attrs["title"], "image")
+	label := `<span class="image">` + escape(description) + "</span>"
 	if slices.Contains(s.open, "a") {
 		s.out = append(s.out, label...)
 		return
