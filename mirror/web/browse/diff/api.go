@@ -216,6 +216,7 @@ func changeOf(before, after bool) Change {
 func compareMaps[T any](from, to map[string]string, element func(key string, c Change, from, to string) T) []T {
 	keys := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
 	slices.Sort(keys)
+
 	list := []T{}
 	for _, key := range slices.Compact(keys) {
 		if a, b := from[key], to[key]; a != b {

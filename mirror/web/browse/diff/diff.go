@@ -63,6 +63,7 @@ func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
 func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) (*Report, error) {
 	r := &Report{Files: []File{}, Imports: []Import{}, Unchecked: []string{}, API: []Package{},
 		Requirements: []Requirement{}, Limits: []string{}}
+
 	steps := []func(context.Context, *browse.Module, *browse.Module) error{
 		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod}
 	for _, step := range steps {
@@ -105,6 +106,7 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 			alike[1] = append(alike[1], f)
 		}
 	}
+
 	for _, f := range from.Files("") {
 		if _, ok := to.Stat(f.Name); !ok {
 			r.Files = append(r.Files, File{Name: f.Name, Change: Removed})
@@ -120,10 +122,12 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 			uncompared = uncompared || change == Uncompared
 		}
 	}
+
 	if uncompared {
 		r.Limits = append(r.Limits, `The time did not suffice for the files marked "not compared". `+
 			"They have the same size and CRC-32 in both versions, so they are equal unless the author has forged that.")
 	}
+
 	slices.SortFunc(r.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
 	return nil
 }
@@ -133,6 +137,7 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 	if ctx.Err() != nil {
 		return Uncompared, nil
 	}
+
 	old, _ := from.Stat(f.Name)
 	a, b := from.Reader(old), to.Reader(f)
 	defer a.Close()
@@ -141,6 +146,7 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 		if ctx.Err() != nil {
 			return Uncompared, nil
 		}
+
 		x, y := buffer[:min(left, half)], buffer[half:][:min(left, half)]
 		if _, err := io.ReadFull(a, x); err != nil {
 			return "", err

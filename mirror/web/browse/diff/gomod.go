@@ -47,6 +47,7 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 				m.Version.Version, artifact.Clip(err.Error(), 300)))
 			return nil
 		}
+
 		versions[i] = map[string]string{}
 		for j, mv := range f.Require {
 			if semver.Compare(mv.Version, versions[i][mv.Path]) > 0 {
@@ -55,6 +56,7 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 		}
 		versions[i]["go"], versions[i]["toolchain"] = f.Go, f.Toolchain
 	}
+
 	all := compareMaps(versions[0], versions[1], func(path string, c Change, a, b string) Requirement {
 		return Requirement{path, c, a, b, indirect[path]}
 	})

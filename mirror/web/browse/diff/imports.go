@@ -69,6 +69,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 			if old.has(imp.Path) && !now.reachesFurther(old) {
 				continue
 			}
+
 			if known[dir] == nil {
 				known[dir] = importsOf(ctx, from, oldFiles[dir])
 			}
@@ -102,6 +103,7 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 		if len(missing) == 0 || !isBuilt(f.Name) || isAside(dirOf(f.Name)) {
 			continue
 		}
+
 		h := readHeader(ctx, from, f.Name)
 		for _, imp := range h.imports {
 			switch {
@@ -125,6 +127,7 @@ func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 		if !strings.HasSuffix(f.Name, ".go") {
 			continue
 		}
+
 		isMarked := f.Change == Removed || readHeader(ctx, to, f.Name).generated
 		if isMarked && (f.Change == Added || readHeader(ctx, from, f.Name).generated) {
 			r.Files[i].Generated, generated[f.Name] = true, true

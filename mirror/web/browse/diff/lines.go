@@ -51,18 +51,21 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 	if t.TooLarge = max(old.Size, now.Size) > limits.Bytes; t.TooLarge {
 		return t, nil
 	}
+
 	var lines [2][]string
 	for i, m := range []*browse.Module{from, to} {
 		data, err := m.ReadFile(name, limits.Bytes)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
+
 		t.Binary = bytes.IndexByte(data[:min(len(data), 8000)], 0) >= 0
 		if t.TooLarge = bytes.Count(data, []byte("\n")) > maxFileLines; t.TooLarge || t.Binary {
 			return t, nil
 		}
 		lines[i] = slices.Collect(strings.Lines(string(data)))
 	}
+
 	t.addHunks(lines[0], lines[1], limits.Lines)
 	return t, nil
 }
@@ -108,6 +111,7 @@ func newLine(from, to int, text string) Line {
 	l := Line{From: from, To: to}
 	text, ended := strings.CutSuffix(text, "\n")
 	text, crlf := strings.CutSuffix(text, "\r")
+
 	switch changed := from == 0 || to == 0; {
 	case len(text) > maxLineBytes:
 		text, l.Note = text[:maxLineBytes], fmt.Sprintf("%d more bytes are not shown", len(text)-maxLineBytes)
@@ -116,6 +120,7 @@ func newLine(from, to int, text string) Line {
 	case changed && crlf:
 		l.Note = "CRLF"
 	}
+
 	var b strings.Builder
 	for _, r := range text { // an invalid byte becomes U+FFFD
 		if r == '\t' || unicode.IsGraphic(r) {
@@ -172,15 +177,18 @@ func anchorsOf(a, b []string) []pair {
 		if c.inA != 1 || c.inB != 1 {
 			continue
 		}
+
 		n, _ := slices.BinarySearchFunc(ends, int(c.indexB), func(end, j int) int { return unique[end].b - j })
 		if previous = append(previous, -1); n > 0 {
 			previous[len(unique)] = ends[n-1]
 		}
+
 		if n == len(ends) {
 			ends = append(ends, 0)
 		}
 		ends[n], unique = len(unique), append(unique, pair{i, int(c.indexB)})
 	}
+
 	anchors := make([]pair, len(ends))
 	for n := len(ends) - 1; n >= 0; n-- {
 		if anchors[n] = unique[ends[n]]; n > 0 {

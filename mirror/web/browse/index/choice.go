@@ -25,6 +25,7 @@ func (s *state) noteGoMod(v *version, f *gomod.File) {
 	if len(f.Retract) > 0 && f.Retract.Size() <= maxRetractionBytes {
 		s.retracted[e] = f.Retract
 	}
+
 	if e.names.Load() != noNames || s.pending[e] > 0 {
 		s.pending[e]++
 	}

@@ -52,6 +52,7 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 		return false
 	}
 	*used += cost
+
 	for i, mv := range f.Require {
 		id, ok := g.wantedIDs[mv.Version]
 		if !ok {
@@ -147,6 +148,7 @@ func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 			d.previous[i+1], last[id] = last[id], int32(i+1)
 		}
 	}
+
 	for _, from := range entries {
 		if last[from.id] == 0 || from.path == path || !r.MayRead(from.path) {
 			continue

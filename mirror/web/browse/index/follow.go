@@ -26,10 +26,12 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 		x.state = s
 		x.mu.Unlock()
 	}
+
 	if err := x.followRemovals(ctx, s); err != nil {
 		return err
 	}
 	x.retryMissing(ctx, s)
+
 	var damage error
 	for change, err := range x.catalog.Changes(ctx, s.seq) {
 		if err != nil { // the next job starts here again, and skips the versions that it has
@@ -42,10 +44,12 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 			s.seq, s.at = change.Seq+1, change.At
 			x.mu.Unlock()
 		}
+
 		if err := p.rest(ctx); err != nil {
 			return err
 		}
 	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if !s.synced {
@@ -60,6 +64,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	if s.removed != nil && epoch == s.epoch {
 		return nil
 	}
+
 	removals, err := x.catalog.Removals(ctx)
 	if err != nil {
 		return err
@@ -68,8 +73,10 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	for _, r := range removals {
 		removed[r.Module] = true
 	}
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	for _, set := range []map[module.Version]bool{s.removed, removed} {
 		for mv := range set {
 			if v := s.find(mv); v != nil && v.gone.Swap(removed[mv]) != removed[mv] {
@@ -77,6 +84,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 			}
 		}
 	}
+
 	for _, e := range s.entries {
 		s.pending[e]++ // another version may now be the newest one that is served
 	}
@@ -118,6 +126,7 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	}
 	id := uint32(len(s.versions) - 1)
 	x.mu.Unlock()
+
 	if isNew && !man.Mod.IsZero() {
 		x.addGoMod(ctx, s, missingGoMod{id, man.Mod})
 	}
@@ -151,6 +160,7 @@ func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 		e.requirers.Store(s.requirers[path])
 		s.byPath[path], s.entries = e, append(s.entries, e)
 	}
+
 	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
 	if semver.Prerelease(v.name) == "" {
 		v.rank = 2
@@ -192,8 +202,10 @@ func (x *Index) retryMissing(ctx context.Context, s *state) {
 func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 	data, readErr := x.readGoMod(ctx, m.ref)
 	f, err := gomod.Parse(data)
+
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	switch v := s.versions[m.id]; {
 	case errors.Is(readErr, gomod.ErrTooLarge), errors.Is(err, gomod.ErrTooLarge):
 		s.skipped = append(s.skipped, v)
@@ -211,6 +223,7 @@ func (x *Index) readGoMod(ctx context.Context, ref artifact.Ref) ([]byte, error)
 	if ref.Size > gomod.MaxRead {
 		return nil, gomod.ErrTooLarge
 	}
+
 	f, err := x.catalog.Open(ctx, ref)
 	if errors.Is(err, ErrInBucket) {
 		f, err = x.catalog.OpenInBucket(ctx, ref)
@@ -219,6 +232,7 @@ func (x *Index) readGoMod(ctx context.Context, ref artifact.Ref) ([]byte, error)
 		return nil, err
 	}
 	defer f.Close()
+
 	data := make([]byte, ref.Size)
 	_, err = io.ReadFull(io.NewSectionReader(f, 0, ref.Size), data)
 	return data, err

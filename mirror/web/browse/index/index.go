@@ -191,6 +191,7 @@ func (x *Index) Update(ctx context.Context) bool {
 		s := x.stateLocked()
 		last, at, current := s.seq-1, s.at, s.synced && s.seq == seq && s.epoch == epoch && len(s.missing) == 0
 		x.mu.Unlock()
+
 		if current && x.hasChange(ctx, last, at) {
 			return true
 		}
@@ -229,6 +230,7 @@ func (x *Index) newestFor(r Reader, e *entry) *version {
 	if v := e.newest.Load(); v == nil || shows(r, v) {
 		return v
 	}
+
 	for _, v := range x.versionsOf(e) {
 		if shows(r, v) {
 			return v
@@ -242,6 +244,7 @@ func (x *Index) versionsOf(e *entry) []*version {
 	x.mu.Lock()
 	all := slices.Clone(e.versions)
 	x.mu.Unlock()
+
 	slices.SortFunc(all, newestFirst)
 	return all
 }

@@ -49,12 +49,14 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 		j.mu.Unlock()
 		return false, err
 	}
+
 	current := *slot
 	if started = current == nil; started {
 		current = &job{done: make(chan struct{}), start: time.Now()}
 		*slot = current
 		j.running.Go(func() {
 			current.err = work(j.ctx, &pace{j.downloads, j.downloads(), time.Now()})
+
 			j.mu.Lock()
 			*slot = nil
 			j.mu.Unlock()
@@ -62,6 +64,7 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 		})
 	}
 	j.mu.Unlock()
+
 	select {
 	case <-current.done:
 		return started, current.err

@@ -53,6 +53,7 @@ func wordsOf(text string) (words []string) {
 		if before, _, _ := strings.Cut(w, "@"); before != "" {
 			w = before
 		}
+
 		isVersion := len(words) > 0 && semver.Canonical(w) != "" && strings.Count(w, ".") >= 2
 		if w = strings.TrimPrefix(w, "pkg.go.dev/"); w != "" && !isVersion && len(words) < maxWords {
 			words = append(words, w)

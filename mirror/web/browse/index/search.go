@@ -109,6 +109,7 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
 			continue
 		}
+
 		if n != noNames && n.version.gone.Load() {
 			n = noNames
 		}

@@ -59,6 +59,7 @@ func (s symbols) find(words query, limit int) (found []string) {
 				if i < 0 {
 					break
 				}
+
 				start := strings.LastIndexByte(s.lower[:at+i+1], '\n') + 1
 				at = start + strings.IndexByte(s.lower[start:], '\n')
 				if name := s.all[start:at]; !slices.Contains(found, name) {
