@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxSymbols        = 3000 // in a report
+	maxSymbols        = 3000 // symbols that a report lists
 	maxPackageSymbols = 500
 	maxPackages       = 1000
 	maxProblems       = 10
@@ -27,7 +27,7 @@ type Package struct {
 	Path    string   `json:"path"`
 	Change  Change   `json:"change"`
 	Names   Counts   `json:"names,omitzero"`
-	Symbols []Symbol `json:"symbols,omitempty"` // of a changed package: removed, then changed, then added
+	Symbols []Symbol `json:"symbols,omitempty"` // only for a changed package; in the order removed, changed, added
 	More    int      `json:"more,omitempty"`    // symbols that are not listed
 }
 
@@ -72,7 +72,8 @@ func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error 
 		for _, source := range sources {
 			for _, dir := range importers()[source] {
 				if !queued[dir] {
-					queued[dir], queue = true, append(queue, dir)
+					queued[dir] = true
+					queue = append(queue, dir)
 				}
 			}
 		}
@@ -103,7 +104,8 @@ func (c *apiComparison) comparePackages(ctx context.Context, dirs []string) (sou
 			symbols = compareSymbols(old, now)
 		}
 
-		if slices.ContainsFunc(symbols, func(s Symbol) bool { return s.Change == Changed && now[s.Name].Kind == "const" }) {
+		isChangedConstant := func(s Symbol) bool { return s.Change == Changed && now[s.Name].Kind == "const" }
+		if slices.ContainsFunc(symbols, isChangedConstant) {
 			sources = append(sources, dir)
 		}
 		if isPublic(dir) && (hadPackage != hasPackage || len(symbols) > 0) {
@@ -159,7 +161,7 @@ func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
 		}
 		seen[dir] = true
 
-		imports, _, _ := m.Imports(dir) // the step for files reports a damaged zip
+		imports, _, _ := m.Imports(dir) // compareFiles reports a damaged zip
 		for _, path := range imports {
 			if imported, ok := m.DirOf(path); ok && len(m.Files(imported)) > 0 {
 				importers[imported] = append(importers[imported], dir)
@@ -171,11 +173,11 @@ func importersIn(ctx context.Context, m *browse.Exports) map[string][]string {
 
 // isPublic reports whether other modules are meant to import the package in dir.
 func isPublic(dir string) bool {
-	return !isAside(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
+	return !isSkipped(dir) && !slices.Contains(strings.Split(dir, "/"), "internal")
 }
 
-// isAside reports whether the pattern "./..." skips dir.
-func isAside(dir string) bool {
+// isSkipped reports whether the pattern "./..." skips dir.
+func isSkipped(dir string) bool {
 	return slices.ContainsFunc(strings.Split(dir, "/"), func(elem string) bool {
 		return elem == "testdata" || elem == "vendor" || strings.IndexAny(elem, "_.") == 0
 	})
@@ -186,7 +188,8 @@ func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.
 	api, err := m.API(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && api.Name == "main" {
 		return nil, false
-	} else if err != nil {
+	}
+	if err != nil {
 		api = &browse.API{Problems: []string{"It cannot be read."}}
 	}
 

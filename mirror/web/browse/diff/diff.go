@@ -24,12 +24,12 @@ const stepTime = 4 * time.Second
 // Change says what has happened to a file, a name or a requirement.
 type Change string
 
-// The changes.
+// The kinds of change.
 const (
 	Added      Change = "added"
 	Removed    Change = "removed"
 	Changed    Change = "changed"
-	Uncompared Change = "not compared" // a file with the same size and checksum, after the time limit
+	Uncompared Change = "not compared" // size and checksum are equal, and no time was left to compare the bytes
 )
 
 // File is a file that differs.
@@ -61,15 +61,18 @@ func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
 }
 
 func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) (*Report, error) {
+	// The lists are empty rather than nil, so that the JSON has [] and not null.
 	r := &Report{Files: []File{}, Imports: []Import{}, Unchecked: []string{}, API: []Package{},
 		Requirements: []Requirement{}, Limits: []string{}}
 
 	steps := []func(context.Context, *browse.Module, *browse.Module) error{
-		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod}
+		r.compareFiles, r.compareImports, r.compareAPI, r.compareGoMod,
+	}
 	for _, step := range steps {
 		stepCtx, cancel := context.WithTimeout(ctx, limit)
 		err := step(stepCtx, from, to)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -93,7 +96,7 @@ func (r *Report) Size() int64 {
 }
 
 func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) error {
-	var alike [2][]browse.File // Go files, and the others
+	var alikeGo, alikeOther []browse.File // files with the same size and checksum in both versions
 	for _, f := range to.Files("") {
 		switch old, ok := from.Stat(f.Name); {
 		case !ok:
@@ -101,9 +104,9 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 		case old.Size != f.Size || old.CRC32 != f.CRC32:
 			r.Files = append(r.Files, File{Name: f.Name, Change: Changed})
 		case isBuilt(f.Name):
-			alike[0] = append(alike[0], f)
+			alikeGo = append(alikeGo, f)
 		default:
-			alike[1] = append(alike[1], f)
+			alikeOther = append(alikeOther, f)
 		}
 	}
 
@@ -112,12 +115,16 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 			r.Files = append(r.Files, File{Name: f.Name, Change: Removed})
 		}
 	}
-	buffer, uncompared := make([]byte, 64<<10), false
-	for _, f := range slices.Concat(alike[:]...) {
+
+	// Go files come first, because the time may not be enough for all files.
+	buffer := make([]byte, 64<<10)
+	uncompared := false
+	for _, f := range slices.Concat(alikeGo, alikeOther) {
 		change, err := compareBytes(ctx, from, to, f, buffer)
 		if err != nil {
 			return err
-		} else if change != "" {
+		}
+		if change != "" {
 			r.Files = append(r.Files, File{Name: f.Name, Change: change})
 			uncompared = uncompared || change == Uncompared
 		}
@@ -142,7 +149,9 @@ func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, b
 	a, b := from.Reader(old), to.Reader(f)
 	defer a.Close()
 	defer b.Close()
-	for left, half := f.Size, int64(len(buffer)/2); left > 0; left -= half {
+
+	half := int64(len(buffer) / 2)
+	for left := f.Size; left > 0; left -= half {
 		if ctx.Err() != nil {
 			return Uncompared, nil
 		}

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-const maxRequirements = 2000 // in a report
+const maxRequirements = 2000 // requirements that a report lists
 
 // Requirement is a line of the go.mod that differs.
 type Requirement struct {
@@ -31,6 +31,17 @@ func (r Requirement) IsModule() bool { return r.Path != "go" && r.Path != "toolc
 // IsDowngrade reports whether r goes back to an older version of a module.
 func (r Requirement) IsDowngrade() bool {
 	return r.Change == Changed && semver.Compare(r.To, r.From) < 0
+}
+
+// group orders a report: the go and toolchain lines, then direct requirements, then indirect ones.
+func (r Requirement) group() int {
+	switch {
+	case !r.IsModule():
+		return 0
+	case !r.Indirect:
+		return 1
+	}
+	return 2
 }
 
 func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error {
@@ -51,7 +62,8 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 		versions[i] = map[string]string{}
 		for j, mv := range f.Require {
 			if semver.Compare(mv.Version, versions[i][mv.Path]) > 0 {
-				versions[i][mv.Path], indirect[mv.Path] = mv.Version, f.Indirect[j]
+				versions[i][mv.Path] = mv.Version
+				indirect[mv.Path] = f.Indirect[j]
 			}
 		}
 		versions[i]["go"], versions[i]["toolchain"] = f.Go, f.Toolchain
@@ -60,11 +72,10 @@ func (r *Report) compareGoMod(_ context.Context, from, to *browse.Module) error 
 	all := compareMaps(versions[0], versions[1], func(path string, c Change, a, b string) Requirement {
 		return Requirement{path, c, a, b, indirect[path]}
 	})
-	group := func(r Requirement) int { // the go and toolchain lines, direct requirements, indirect ones
-		return slices.Index([]bool{!r.IsModule(), !r.Indirect, true}, true)
-	}
-	slices.SortStableFunc(all, func(a, b Requirement) int { return group(a) - group(b) })
-	if r.Requirements = all; len(all) > maxRequirements {
+	slices.SortStableFunc(all, func(a, b Requirement) int { return a.group() - b.group() })
+
+	r.Requirements = all
+	if len(all) > maxRequirements {
 		r.Requirements = slices.Clone(all[:maxRequirements])
 		r.Limits = append(r.Limits,
 			fmt.Sprintf("Only %d of %d changed requirements are listed.", maxRequirements, len(all)))

@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	maxImports     = 5000 // in a report
-	maxFileImports = 100  // sensitive ones
+	maxImports     = 5000 // imports that a report lists
+	maxFileImports = 100  // sensitive imports of one file
 )
 
 // Import is a sensitive import that a file did not have before.
@@ -26,7 +26,7 @@ type Import struct {
 	Line int    `json:"line"`
 	// Known says that another file of the package has imported the same path before.
 	Known bool `json:"knownInPackage"`
-	// KnownInModule says that some package of the module has.
+	// KnownInModule says that some package of the module has imported the path before.
 	KnownInModule bool `json:"knownInModule"`
 	Generated     bool `json:"generated,omitempty"` // see [File]
 
@@ -34,7 +34,7 @@ type Import struct {
 }
 
 func isSensitive(path string) bool {
-	return path == "os/exec" || path == "unsafe" || path == "C" || path == "net" || strings.HasPrefix(path, "net/")
+	return slices.Contains([]string{"os/exec", "unsafe", "C", "net"}, path) || strings.HasPrefix(path, "net/")
 }
 
 // compareImports looks at each file by itself, whatever its build constraints are. Otherwise an old
@@ -64,7 +64,8 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 			continue
 		}
 
-		old, dir := readHeader(ctx, from, f.Name), dirOf(f.Name) // an incomplete one only makes more imports new
+		old := readHeader(ctx, from, f.Name) // if it is incomplete, more imports count as new, which is safe
+		dir := dirOf(f.Name)
 		for _, imp := range now.imports {
 			if old.has(imp.Path) && !now.reachesFurther(old) {
 				continue
@@ -79,7 +80,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 		}
 	}
 
-	// These only make warnings milder, so they come last, and the time limit hides nothing.
+	// These steps only make warnings milder. They come last, so that the time limit hides no warning.
 	r.markKnownInModule(ctx, from)
 	r.markGenerated(ctx, from, to)
 	if ctx.Err() != nil && len(r.Imports) > 0 {
@@ -88,8 +89,8 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 	return nil
 }
 
-// markKnownInModule counts only the old files that a dependent's program can contain. Otherwise a
-// tool or a test's data would excuse the first os/exec of a library.
+// markKnownInModule sets KnownInModule. It counts only the old files that a dependent's program can
+// contain. Otherwise os/exec in a tool or in test data would make its first use in a library known.
 func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 	missing := map[string]bool{} // not found in a library yet
 	for _, imp := range r.Imports {
@@ -100,7 +101,7 @@ func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
 
 	inCommand := map[string]bool{}
 	for _, f := range from.Files("") {
-		if len(missing) == 0 || !isBuilt(f.Name) || isAside(dirOf(f.Name)) {
+		if len(missing) == 0 || !isBuilt(f.Name) || isSkipped(dirOf(f.Name)) {
 			continue
 		}
 
@@ -130,7 +131,8 @@ func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 
 		isMarked := f.Change == Removed || readHeader(ctx, to, f.Name).generated
 		if isMarked && (f.Change == Added || readHeader(ctx, from, f.Name).generated) {
-			r.Files[i].Generated, generated[f.Name] = true, true
+			r.Files[i].Generated = true
+			generated[f.Name] = true
 		}
 	}
 
@@ -145,14 +147,16 @@ type use struct {
 	inCommand bool
 }
 
-// importsOf returns the uses that files excuse. A library excuses a command, but not the reverse.
+// importsOf returns the uses that count as known because of files. An import of a library is also
+// known for a command, but not the reverse.
 func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[use]bool {
 	all := map[use]bool{}
 	for _, f := range files {
 		h := readHeader(ctx, m, f.Name)
 		for _, imp := range h.imports {
 			if !h.ignored {
-				all[use{imp.Path, h.command}], all[use{imp.Path, true}] = true, true
+				all[use{imp.Path, h.command}] = true
+				all[use{imp.Path, true}] = true
 			}
 		}
 	}
@@ -164,7 +168,7 @@ type header struct {
 	imports   []Import // the sensitive ones
 	preamble  []byte   // the text before the package clause
 	ignored   bool     // it mentions the build tag "ignore", as generators do
-	excluded  bool     // that tag is sure to keep it out of builds
+	excluded  bool     // it has exactly "//go:build ignore", which keeps it out of builds
 	generated bool     // it has the comment of go.dev/s/generatedcode
 	command   bool     // its package is main
 	complete  bool
@@ -183,7 +187,11 @@ func (h *header) has(path string) bool {
 // readHeader returns an incomplete header after any error or limit.
 func readHeader(ctx context.Context, m *browse.Module, name string) (h header) {
 	f, ok := m.Stat(name)
-	for limit := int64(8 << 10); ok && !h.complete && limit <= 2<<20 && ctx.Err() == nil; limit *= 16 {
+	if !ok {
+		return h
+	}
+
+	for limit := int64(8 << 10); !h.complete && limit <= 2<<20 && ctx.Err() == nil; limit *= 16 {
 		src, err := m.Head(f, limit)
 		if err != nil {
 			break
@@ -206,7 +214,8 @@ func scanHeader(name string, src []byte, wholeFile bool) (h header) {
 			h.ignored = h.ignored || isTag && slices.Contains(strings.Fields(text), "ignore")
 
 			startsLine := file.PositionFor(pos, false).Column == 1
-			h.excluded = h.excluded || text == "//go:build ignore" && startsLine && h.preamble == nil
+			isIgnoreLine := text == "//go:build ignore" && startsLine && h.preamble == nil
+			h.excluded = h.excluded || isIgnoreLine
 
 			isMark := strings.HasPrefix(text, "// Code generated ") && strings.HasSuffix(text, " DO NOT EDIT.")
 			h.generated = h.generated || isMark && pkg == ""
@@ -221,7 +230,7 @@ func scanHeader(name string, src []byte, wholeFile bool) (h header) {
 				h.imports = append(h.imports, Import{Path: path, File: name, Line: file.PositionFor(pos, false).Line})
 			}
 		case token.EOF, token.CONST, token.VAR, token.TYPE, token.FUNC:
-			// At the end of a part, "var" may be the start of a longer name.
+			// If src is cut short, a final "var" may be the start of a longer name.
 			h.complete = wholeFile || file.Offset(pos)+len("const")+utf8.UTFMax < len(src)
 			return h
 		}

@@ -16,20 +16,20 @@ import (
 
 const (
 	maxFileLines = 250_000
-	maxLineBytes = 1000 // that are shown
+	maxLineBytes = 1000 // bytes that are shown of one line
 	contextLines = 3
 )
 
 // Limits are the limits of [Lines] for one file.
 type Limits struct {
-	Bytes int64 // of each version
-	Lines int   // of the result
+	Bytes int64 // maximum size of each version of the file
+	Lines int   // maximum number of lines in the result
 }
 
 // Text is the difference between two versions of a file.
 type Text struct {
 	Hunks            [][]Line
-	Added, Removed   int   // lines, also those after the limit
+	Added, Removed   int   // numbers of lines, including those after the limit
 	FromSize, ToSize int64 // bytes
 	Binary           bool
 	TooLarge         bool // the lines are not compared
@@ -40,7 +40,7 @@ type Text struct {
 type Line struct {
 	From, To int // line numbers; 0: that version does not have the line
 	Text     string
-	Note     string // what Text cannot show
+	Note     string // a remark on the line, such as "CRLF"
 }
 
 // Lines compares a file, which one of the versions may lack.
@@ -48,7 +48,8 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 	old, _ := from.Stat(name)
 	now, _ := to.Stat(name)
 	t := &Text{FromSize: old.Size, ToSize: now.Size}
-	if t.TooLarge = max(old.Size, now.Size) > limits.Bytes; t.TooLarge {
+	if max(old.Size, now.Size) > limits.Bytes {
+		t.TooLarge = true
 		return t, nil
 	}
 
@@ -60,7 +61,8 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 		}
 
 		t.Binary = bytes.IndexByte(data[:min(len(data), 8000)], 0) >= 0
-		if t.TooLarge = bytes.Count(data, []byte("\n")) > maxFileLines; t.TooLarge || t.Binary {
+		t.TooLarge = bytes.Count(data, []byte("\n")) > maxFileLines
+		if t.TooLarge || t.Binary {
 			return t, nil
 		}
 		lines[i] = slices.Collect(strings.Lines(string(data)))
@@ -70,33 +72,48 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 	return t, nil
 }
 
+// addHunks adds the differences between a and b with their context, in at most limit lines.
 func (t *Text) addHunks(a, b []string, limit int) {
 	budget := limit * 100 // bytes, so that long lines cannot make a huge page
 	add := func(from, to int, text string) {
-		if t.Cut = t.Cut || limit == 0 || budget < 0; !t.Cut {
-			l := newLine(from, to, text)
-			t.Hunks[len(t.Hunks)-1] = append(t.Hunks[len(t.Hunks)-1], l)
-			limit, budget = limit-1, budget-len(l.Text)
+		if t.Cut || limit == 0 || budget < 0 {
+			t.Cut = true
+			return
 		}
+
+		l := newLine(from, to, text)
+		t.Hunks[len(t.Hunks)-1] = append(t.Hunks[len(t.Hunks)-1], l)
+		limit--
+		budget -= len(l.Text)
 	}
-	edits, shown := editsOf(a, b), 0 // shown counts lines of a
+
+	edits := editsOf(a, b)
+	shown := 0 // index of the next line of a
 	for i, e := range edits {
-		t.Removed, t.Added = t.Removed+e.End-e.Start, t.Added+e.ReplEnd-e.ReplStart
+		t.Removed += e.End - e.Start
+		t.Added += e.ReplEnd - e.ReplStart
 		if t.Cut {
 			continue
 		}
+
+		// Add the context before the edit. After a gap, it starts a new hunk.
 		if i == 0 || e.Start-contextLines > shown {
-			t.Hunks, shown = append(t.Hunks, nil), max(e.Start-contextLines, 0)
+			t.Hunks = append(t.Hunks, nil)
+			shown = max(e.Start-contextLines, 0)
 		}
 		for ; shown < e.Start; shown++ {
 			add(shown+1, shown+1+e.ReplStart-e.Start, a[shown])
 		}
+
+		// Add the removed lines, and then the new ones.
 		for ; shown < e.End; shown++ {
 			add(shown+1, 0, a[shown])
 		}
 		for j := e.ReplStart; j < e.ReplEnd; j++ {
 			add(0, j+1, b[j])
 		}
+
+		// Add the context after the edit.
 		end := min(e.End+contextLines, len(a))
 		if i+1 < len(edits) {
 			end = min(end, edits[i+1].Start)
@@ -114,7 +131,8 @@ func newLine(from, to int, text string) Line {
 
 	switch changed := from == 0 || to == 0; {
 	case len(text) > maxLineBytes:
-		text, l.Note = text[:maxLineBytes], fmt.Sprintf("%d more bytes are not shown", len(text)-maxLineBytes)
+		l.Note = fmt.Sprintf("%d more bytes are not shown", len(text)-maxLineBytes)
+		text = text[:maxLineBytes]
 	case changed && !ended:
 		l.Note = "no newline at the end"
 	case changed && crlf:
@@ -146,7 +164,8 @@ func editsOf(a, b []string) (edits []lcs.Diff) {
 			edits = append(edits, lcs.Diff{Start: i, End: anchor.a, ReplStart: j, ReplEnd: anchor.b})
 		default:
 			for _, e := range lcs.DiffLines(x, y) {
-				e.Start, e.End, e.ReplStart, e.ReplEnd = i+e.Start, i+e.End, j+e.ReplStart, j+e.ReplEnd
+				e.Start, e.End = i+e.Start, i+e.End
+				e.ReplStart, e.ReplEnd = j+e.ReplStart, j+e.ReplEnd
 				edits = append(edits, e)
 			}
 		}
@@ -158,7 +177,7 @@ func editsOf(a, b []string) (edits []lcs.Diff) {
 // pair is the index of a line in both files.
 type pair struct{ a, b int }
 
-// anchorsOf returns a longest sequence of unique lines that rises in both files.
+// anchorsOf returns a longest sequence of lines that occur once in each file, in the same order.
 func anchorsOf(a, b []string) []pair {
 	type seen struct{ inA, inB, indexB int32 }
 	counts := make(map[string]seen, len(a))
@@ -170,8 +189,11 @@ func anchorsOf(a, b []string) []pair {
 			counts[line] = seen{c.inA, c.inB + 1, int32(j)}
 		}
 	}
+
+	// Find a longest increasing subsequence. The elements of ends and previous are indexes in unique.
 	var unique []pair
-	var ends, previous []int // ends[n] ends the best sequence of length n+1; both index unique
+	var ends []int     // ends[n] is the last line of the best sequence of length n+1
+	var previous []int // previous[k] is the line before unique[k] in its sequence, or -1
 	for i, line := range a {
 		c := counts[line]
 		if c.inA != 1 || c.inB != 1 {
@@ -179,19 +201,22 @@ func anchorsOf(a, b []string) []pair {
 		}
 
 		n, _ := slices.BinarySearchFunc(ends, int(c.indexB), func(end, j int) int { return unique[end].b - j })
-		if previous = append(previous, -1); n > 0 {
+		previous = append(previous, -1)
+		if n > 0 {
 			previous[len(unique)] = ends[n-1]
 		}
 
 		if n == len(ends) {
 			ends = append(ends, 0)
 		}
-		ends[n], unique = len(unique), append(unique, pair{i, int(c.indexB)})
+		ends[n] = len(unique)
+		unique = append(unique, pair{i, int(c.indexB)})
 	}
 
 	anchors := make([]pair, len(ends))
 	for n := len(ends) - 1; n >= 0; n-- {
-		if anchors[n] = unique[ends[n]]; n > 0 {
+		anchors[n] = unique[ends[n]]
+		if n > 0 {
 			ends[n-1] = previous[ends[n]]
 		}
 	}

@@ -11,9 +11,9 @@ import (
 type Summary struct {
 	Files        Counts `json:"files"`
 	Generated    int    `json:"generatedFiles"`
-	Tests        int    `json:"testFiles"` // that are not generated
+	Tests        int    `json:"testFiles"` // test files, without generated ones
 	Packages     Counts `json:"packages"`
-	Names        Counts `json:"names"` // in changed packages
+	Names        Counts `json:"names"` // exported names of the changed packages
 	Requirements Counts `json:"requirements"`
 }
 
@@ -68,28 +68,28 @@ func (r *Report) summarize() {
 	}
 }
 
-// isTest does not trust the directory testdata, because a package can import from there.
+// isTest reports whether f is a test. Files in testdata do not count, because a package can import them.
 func (f File) isTest() bool { return strings.HasSuffix(f.Name, "_test.go") }
 
 // FilesToRead returns all files: Go source, then other files, then tests, then generated files.
 func (r *Report) FilesToRead() []File {
-	var groups [4][]File
+	var source, other, tests, generated []File
 	for _, f := range r.Files {
-		i := 1
 		switch {
 		case f.Generated:
-			i = 3
+			generated = append(generated, f)
 		case f.isTest():
-			i = 2
+			tests = append(tests, f)
 		case isBuilt(f.Name):
-			i = 0
+			source = append(source, f)
+		default:
+			other = append(other, f)
 		}
-		groups[i] = append(groups[i], f)
 	}
-	return slices.Concat(groups[:]...)
+	return slices.Concat(source, other, tests, generated)
 }
 
-// MayBreak reports whether p has more than additions.
+// MayBreak reports whether p was removed, or has removed or changed names.
 func (p Package) MayBreak() bool { return p.Change == Removed || p.Names.Removed+p.Names.Changed > 0 }
 
 // PackagesToRead returns all packages of the API, first those that may break a caller.
@@ -120,8 +120,8 @@ type ImportGroup struct {
 	Path      string
 	Imports   []Import
 	Generated int  // imports in generated files
-	Packages  int  // that did not have the import
-	Notable   bool // some import is more than routine
+	Packages  int  // number of packages that did not have the import before
+	Notable   bool // isNotable is true for one of Imports
 }
 
 // GroupImports groups the imports that are new for the module, and the others. It keeps the order.

@@ -7,16 +7,19 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-const maxRetractionBytes = 16 << 10 // of one module; more are ignored
+const maxRetractionBytes = 16 << 10 // the retractions of a module are ignored if they are larger
 
 func (v *version) isIncompatible() bool { return strings.HasSuffix(v.name, "+incompatible") }
 
-// noteGoMod keeps what the newest go.mod that an author wrote says about the other versions. The
-// caller holds Index.mu.
+// noteGoMod records the retractions in f, if it is the module's newest go.mod so far. It ignores a
+// go.mod that was generated for a version without one. The caller holds Index.mu.
 func (s *state) noteGoMod(v *version, f *gomod.File) {
 	e := v.entry
-	isMadeUp := f.Go == "" && len(f.Require)+len(f.Retract) == 0
-	if isMadeUp || v.isIncompatible() || e.newestGoMod != nil && newestFirst(v, e.newestGoMod) > 0 {
+	isGenerated := f.Go == "" && len(f.Require)+len(f.Retract) == 0
+	if isGenerated || v.isIncompatible() {
+		return
+	}
+	if e.newestGoMod != nil && newestFirst(v, e.newestGoMod) > 0 {
 		return
 	}
 

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxGraphBytes = 64 << 20 // for public modules, and the same for private ones
+	maxGraphBytes = 64 << 20 // memory for the requirements of public modules; private ones get as much
 	maxFileBytes  = 256 << 10
 	maxEarlier    = 10
 )
@@ -21,7 +21,7 @@ type graph struct {
 	requirers map[string]*requirers // by the required path
 	wanted    []string              // the distinct required versions
 	wantedIDs map[string]uint32
-	votes     map[*entry]vote // of private modules
+	votes     map[*entry]vote // the requirements of each private module, for the order of results
 
 	publicBytes, privateBytes int
 	missing                   []missingGoMod // this node does not have the file yet
@@ -34,14 +34,20 @@ type edge struct {
 	wanted uint32 // index in graph.wanted, times two; plus one if the requirement is indirect
 }
 
-// addEdges adds the requirements of a version, unless they exceed a limit.
+func (e edge) wantedID() uint32 { return e.wanted / 2 }
+func (e edge) isIndirect() bool { return e.wanted%2 == 1 }
+
+// addEdges adds the requirements of a version. If they exceed a limit, it adds none and returns false.
 func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
-	used, cost := &g.publicBytes, 0
+	used := &g.publicBytes
 	if private {
 		used = &g.privateBytes
 	}
+
+	cost := 0
 	for _, mv := range f.Require {
-		if cost += 10; g.requirers[mv.Path] == nil {
+		cost += 10
+		if g.requirers[mv.Path] == nil {
 			cost += 80 + len(mv.Path)
 		}
 		if _, ok := g.wantedIDs[mv.Version]; !ok {
@@ -57,10 +63,13 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 		id, ok := g.wantedIDs[mv.Version]
 		if !ok {
 			id = uint32(len(g.wanted))
-			g.wantedIDs[mv.Version], g.wanted = id, append(g.wanted, mv.Version)
+			g.wantedIDs[mv.Version] = id
+			g.wanted = append(g.wanted, mv.Version)
 		}
-		if id *= 2; f.Indirect[i] {
-			id++
+
+		wanted := 2 * id
+		if f.Indirect[i] {
+			wanted++
 		}
 
 		list := g.requirers[mv.Path]
@@ -68,7 +77,7 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 			list = new(requirers)
 			g.requirers[mv.Path] = list
 		}
-		list.edges = append(list.edges, edge{from, id})
+		list.edges = append(list.edges, edge{from, wanted})
 	}
 	return true
 }
@@ -82,7 +91,7 @@ func (g *graph) compact() {
 
 // Requirement is a line in the go.mod of a dependent.
 type Requirement struct {
-	Version  string `json:"version"`  // of the dependent
+	Version  string `json:"version"`  // the version of the dependent
 	Requires string `json:"requires"` // the version of the required module
 	Indirect bool   `json:"indirect"`
 }
@@ -107,16 +116,16 @@ type Dependents struct {
 	versions []*version
 	wanted   []string
 	edges    []edge
-	previous []int32 // the previous edge of the same module; both count from 1
-	buffer   []edge
-	groups   [4][]found
+	previous []int32    // for each edge, the previous edge of the same module; edges count from 1 here
+	buffer   []edge     // reused by chain
+	groups   [4][]found // private and current, private and former, public and current, public and former
 }
 
-// found is a dependent in few bytes, because a popular module has many.
+// found is a compact form of Dependent, because a popular module has many dependents.
 type found struct {
 	edge
 	newest *version
-	last   int32 // of its chain of edges
+	last   int32 // the module's last edge, from which Dependents.previous leads to the others
 }
 
 // Dependents returns the modules that require path. If only is not "", it considers only the
@@ -128,7 +137,8 @@ func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 	if list := s.requirers[path]; list != nil {
 		d.edges = list.edges
 	}
-	entries, unread := s.byPathLocked(), slices.Clone(s.skipped)
+	entries := s.byPathLocked()
+	unread := slices.Clone(s.skipped)
 	for _, m := range s.missing {
 		unread = append(unread, s.versions[m.id])
 	}
@@ -139,13 +149,16 @@ func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 			d.Unread++
 		}
 	}
-	// The edges of the module with id i are chained from last[i], so there is no map and no sorting.
+
+	// Group the edges by module without a map or a sort. The edges of the module with id i form a
+	// linked list that starts at last[i].
 	last := make([]int32, len(entries))
 	d.previous = make([]int32, len(d.edges)+1)
 	for i, e := range d.edges {
-		if only == "" || d.wanted[e.wanted/2] == only {
+		if only == "" || d.wanted[e.wantedID()] == only {
 			id := d.versions[e.from].entry.id
-			d.previous[i+1], last[id] = last[id], int32(i+1)
+			d.previous[i+1] = last[id]
+			last[id] = int32(i + 1)
 		}
 	}
 
@@ -153,20 +166,24 @@ func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 		if last[from.id] == 0 || from.path == path || !r.MayRead(from.path) {
 			continue
 		}
-		if e, ok := d.newestShown(last[from.id]); ok {
-			v, newest := d.versions[e.from], from.newest.Load()
-			if v != newest {
-				newest = cmp.Or(x.newestFor(r, from), v)
-			}
-			group := 0
-			if !from.private.Load() {
-				group = 2
-			}
-			if v != newest {
-				group++
-			}
-			d.groups[group] = append(d.groups[group], found{e, newest, last[from.id]})
+		e, ok := d.newestShown(last[from.id])
+		if !ok {
+			continue
 		}
+
+		v, newest := d.versions[e.from], from.newest.Load()
+		if v != newest {
+			newest = cmp.Or(x.newestFor(r, from), v)
+		}
+
+		group := 0
+		if !from.private.Load() {
+			group = 2
+		}
+		if v != newest {
+			group++
+		}
+		d.groups[group] = append(d.groups[group], found{e, newest, last[from.id]})
 	}
 	return d
 }
@@ -190,7 +207,8 @@ func (d Dependent) IsCurrent() bool { return d.Version == d.Newest }
 
 // chain returns the edges of one module, newest first. The next call overwrites them.
 func (d *Dependents) chain(last int32) []edge {
-	for d.buffer = d.buffer[:0]; last != 0; last = d.previous[last] {
+	d.buffer = d.buffer[:0]
+	for ; last != 0; last = d.previous[last] {
 		d.buffer = append(d.buffer, d.edges[last-1])
 	}
 	slices.SortFunc(d.buffer, d.compare)
@@ -212,11 +230,11 @@ func (d *Dependents) compare(a, b edge) int {
 	if order := newestFirst(d.versions[a.from], d.versions[b.from]); order != 0 {
 		return order
 	}
-	return semver.Compare(d.wanted[b.wanted/2], d.wanted[a.wanted/2])
+	return semver.Compare(d.wanted[b.wantedID()], d.wanted[a.wantedID()])
 }
 
 func (d *Dependents) requirement(e edge) Requirement {
-	return Requirement{d.versions[e.from].name, d.wanted[e.wanted/2], e.wanted%2 == 1}
+	return Requirement{d.versions[e.from].name, d.wanted[e.wantedID()], e.isIndirect()}
 }
 
 // Earlier returns up to ten other versions that older versions of a dependent require.
@@ -227,7 +245,8 @@ func (d *Dependents) Earlier(of Dependent) (list []Requirement) {
 		r := d.requirement(e)
 		isOther := !seen[r.Requires] && r.Version != of.Version
 		if isOther && len(list) < maxEarlier && shows(d.reader, d.versions[e.from]) {
-			list, seen[r.Requires] = append(list, r), true
+			list = append(list, r)
+			seen[r.Requires] = true
 		}
 	}
 	return list

@@ -12,11 +12,12 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// The file keeps the names of public modules, so that a restart reads no zip again. It has lines of
-// JSON, compressed with gzip, whose checksum finds damage. It only saves work, so errors are ignored.
+// A file keeps the package lists of public modules, so that a restart reads no zip again. It has
+// lines of JSON, compressed with gzip, whose checksum finds damage. It only saves work, so errors
+// are ignored.
 const (
-	fileFormat = "modmirror-search-1" // the comment in the header
-	saveAfter  = 100                  // zips that were read from the disk
+	fileFormat = "modmirror-search-1" // the comment in the gzip header
+	saveAfter  = 100                  // the file is written after this many zips were read from the disk
 )
 
 // saved is a row of the file.
@@ -52,7 +53,8 @@ func (x *Index) load(sh *shelf) {
 		return
 	}
 
-	rows, decoder := map[uint64]saved{}, json.NewDecoder(io.LimitReader(in, 4*int64(sh.maxBytes)))
+	rows := map[uint64]saved{}
+	decoder := json.NewDecoder(io.LimitReader(in, 4*int64(sh.maxBytes)))
 	for {
 		var row saved
 		err := decoder.Decode(&row)
@@ -69,7 +71,7 @@ func (x *Index) load(sh *shelf) {
 // save writes the file after a pass, if that saves enough work.
 func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
 	var unvisited map[uint64]saved
-	if ctx.Err() != nil { // the node stops
+	if ctx.Err() != nil { // the node is stopping, so keep the rows that the pass has not reached
 		unvisited = sh.saved
 	}
 
@@ -88,11 +90,11 @@ func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
 	out.Comment = fileFormat
 	encoder := json.NewEncoder(out)
 	for _, row := range unvisited {
-		_ = encoder.Encode(row) // to memory
+		_ = encoder.Encode(row) // a write to memory cannot fail
 	}
 	for _, e := range entries {
 		if n := e.names.Load(); n != noNames && !n.cut && !e.private.Load() {
-			_ = encoder.Encode(saved{n.zip, n.text(0, len(n.lower))}) // to memory
+			_ = encoder.Encode(saved{n.zip, n.text(0, len(n.lower))})
 		}
 	}
 

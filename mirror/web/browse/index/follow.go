@@ -20,7 +20,8 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 	x.mu.Lock()
 	s := x.stateLocked()
 	x.mu.Unlock()
-	if !x.hasChange(ctx, s.seq-1, s.at) {
+
+	if !x.hasChange(ctx, s.seq-1, s.at) { // the catalog was replaced, so start again
 		s = newState(s.privateEpoch)
 		x.mu.Lock()
 		x.state = s
@@ -104,7 +105,9 @@ func (e *entry) findNewest() {
 
 // add adds a manifest, or its new parts.
 func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
-	private, goMod := x.catalog.IsPrivate(man), shortDigest(man.Mod)
+	private := x.catalog.IsPrivate(man)
+	goMod := shortDigest(man.Mod)
+
 	x.mu.Lock()
 	v := s.find(man.Module)
 	isNew := v == nil || v.goMod != goMod
@@ -117,7 +120,8 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 
 	hasZip := !man.Zip.IsZero()
 	hadZip := v.hasZip.Swap(hasZip)
-	if hasZip || hadZip || isNew && v.entry.names.Load() != noNames {
+	mayOutdateNames := isNew && v.entry.names.Load() != noNames
+	if hasZip || hadZip || mayOutdateNames {
 		s.pending[v.entry]++
 	}
 	if hasZip && !hadZip && !private {
@@ -132,7 +136,8 @@ func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	}
 }
 
-// maxScanned is the number of versions of a module that are not in state.byName. That saves most of the map.
+// The first maxScanned versions of a module are found by a linear search. Only later ones are in
+// state.byName, which keeps that map small.
 const maxScanned = 64
 
 // find returns the version that was last added with this name, or nil.
@@ -158,7 +163,8 @@ func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 		e = &entry{id: len(s.entries), path: path, lower: fold(path), unversioned: int32(len(unversioned))}
 		e.names.Store(noNames)
 		e.requirers.Store(s.requirers[path])
-		s.byPath[path], s.entries = e, append(s.entries, e)
+		s.byPath[path] = e
+		s.entries = append(s.entries, e)
 	}
 
 	v := &version{entry: e, name: strings.Clone(mv.Version), goMod: goMod}
@@ -173,7 +179,9 @@ func (s *state) newVersion(mv module.Version, goMod uint64) *version {
 	if len(e.versions) >= maxScanned {
 		s.byName[v.module()] = v
 	}
-	s.versions, e.versions = append(s.versions, v), append(e.versions, v)
+	s.versions = append(s.versions, v)
+	e.versions = append(e.versions, v)
+
 	if old != nil {
 		old.gone.Store(true)
 	}
@@ -211,9 +219,10 @@ func (x *Index) addGoMod(ctx context.Context, s *state, m missingGoMod) {
 		s.skipped = append(s.skipped, v)
 	case readErr != nil:
 		s.missing = append(s.missing, m)
-	case err == nil && !s.addEdges(m.id, v.entry.private.Load(), f): // no build can use a malformed file
+	case err != nil: // no build can use a malformed file, so its requirements do not count
+	case !s.addEdges(m.id, v.entry.private.Load(), f):
 		s.skipped = append(s.skipped, v)
-	case err == nil:
+	default:
 		s.countUses(v, f)
 		s.noteGoMod(v, f)
 	}

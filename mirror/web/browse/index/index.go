@@ -5,7 +5,7 @@
 // version that clients can download. Of a private module, it also has the exported names.
 //
 // The index works only after a query: it then reads the catalog's changes since the last one. So it
-// costs nothing at the start or on an idle node. While clients download, it mostly rests.
+// costs nothing at the start or on an idle node. While clients download, it pauses most of the time.
 //
 // # Promises
 //
@@ -91,10 +91,10 @@ type Index struct {
 // headers and read them without the lock.
 type state struct {
 	seq          int64     // number of changes that were read
-	at           time.Time // of the last of them
-	epoch        uint64
-	privateEpoch uint64 // of the marks of private modules
-	synced       bool   // seq and epoch were the catalog's at some time
+	at           time.Time // time of the last change that was read
+	epoch        uint64    // Catalog.Epoch when the removals were read
+	privateEpoch uint64    // Catalog.PrivateEpoch for which entry.private is valid
+	synced       bool      // the last job has read the catalog to its end without an error
 	removed      map[module.Version]bool
 
 	byPath   map[string]*entry
@@ -129,7 +129,7 @@ type entry struct {
 	zips        atomic.Int32              // counts the versions whose zip was stored
 
 	newestGoMod *version // see noteGoMod
-	recheck     bool     // time alone can make names obsolete
+	recheck     bool     // names can become obsolete without a change of the catalog; see recheckAfter
 	versions    []*version
 }
 
@@ -137,7 +137,7 @@ type entry struct {
 type version struct {
 	entry  *entry
 	name   string
-	goMod  uint64 // the start of its digest; 0: none is stored
+	goMod  uint64 // shortDigest of its go.mod; 0: none is stored
 	rank   uint8  // 2 for a release, 1 for a prerelease, 0 for a pseudo-version
 	hasZip atomic.Bool
 	gone   atomic.Bool // removed, or replaced by one with another go.mod
@@ -161,8 +161,8 @@ func New(c Catalog, file string, downloads func() uint64) *Index {
 	return x
 }
 
-// stateLocked returns the state. If other modules are private now, the index begins again, so
-// that no query treats a private module as public.
+// stateLocked returns the state. If the set of private modules has changed, it starts a new state,
+// so that no query treats a private module as public.
 func (x *Index) stateLocked() *state {
 	if epoch := x.catalog.PrivateEpoch(); epoch != x.state.privateEpoch {
 		x.state = newState(epoch)
@@ -171,12 +171,23 @@ func (x *Index) stateLocked() *state {
 }
 
 func newState(privateEpoch uint64) *state {
-	return &state{privateEpoch: privateEpoch, byPath: map[string]*entry{}, byName: map[module.Version]*version{},
-		graph: graph{requirers: map[string]*requirers{}, wantedIDs: map[string]uint32{}, votes: map[*entry]vote{}},
-		contents: contents{pending: map[*entry]int{}, inBucket: map[*entry]bool{},
+	return &state{
+		privateEpoch: privateEpoch,
+		byPath:       map[string]*entry{},
+		byName:       map[module.Version]*version{},
+		graph: graph{
+			requirers: map[string]*requirers{},
+			wantedIDs: map[string]uint32{},
+			votes:     map[*entry]vote{},
+		},
+		contents: contents{
+			pending:      map[*entry]int{},
+			inBucket:     map[*entry]bool{},
 			retracted:    map[*entry]gomod.Retractions{},
 			privateNames: shelf{private: true, maxBytes: 64 << 20, maxModuleBytes: 4 << 20},
-			publicNames:  shelf{maxBytes: 24 << 20, maxModuleBytes: 512 << 10}}}
+			publicNames:  shelf{maxBytes: 24 << 20, maxModuleBytes: 512 << 10},
+		},
+	}
 }
 
 // Close stops the work of the index, and waits for its end.
@@ -189,7 +200,8 @@ func (x *Index) Update(ctx context.Context) bool {
 	for range 2 { // a job that is already running may have started too early
 		x.mu.Lock()
 		s := x.stateLocked()
-		last, at, current := s.seq-1, s.at, s.synced && s.seq == seq && s.epoch == epoch && len(s.missing) == 0
+		last, at := s.seq-1, s.at
+		current := s.synced && s.seq == seq && s.epoch == epoch && len(s.missing) == 0
 		x.mu.Unlock()
 
 		if current && x.hasChange(ctx, last, at) {
@@ -214,7 +226,8 @@ func (x *Index) hasChange(ctx context.Context, seq int64, at time.Time) bool {
 // byPathLocked returns all modules, sorted by path.
 func (s *state) byPathLocked() []*entry {
 	if s.sorted < len(s.entries) {
-		s.entries, s.sorted = slices.Clone(s.entries), len(s.entries) // queries still read the old slice
+		s.entries = slices.Clone(s.entries) // queries still read the old slice
+		s.sorted = len(s.entries)
 		slices.SortFunc(s.entries, func(a, b *entry) int { return strings.Compare(a.path, b.path) })
 	}
 	return s.entries

@@ -51,7 +51,8 @@ func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *
 	}
 
 	current := *slot
-	if started = current == nil; started {
+	started = current == nil
+	if started {
 		current = &job{done: make(chan struct{}), start: time.Now()}
 		*slot = current
 		j.running.Go(func() {
@@ -84,7 +85,7 @@ func (j *jobs) age(slot **job) time.Duration {
 	return time.Since((*slot).start)
 }
 
-// pace makes a job give way to downloads.
+// pace slows a job down while clients download.
 type pace struct {
 	downloads func() uint64
 	seen      uint64

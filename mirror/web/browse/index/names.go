@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// names are the packages of one zip. They do not change.
+// names lists the packages of one zip. It is not modified after it is built.
 //
 // A search scans the packages of all modules, so each module has one text with a line for each
 // package: "directory\tname\tsynopsis\n". The name is empty if it is the last element of the path.
@@ -23,7 +23,7 @@ type names struct {
 	zip      uint64    // see shortDigest
 	lower    string    // the text in lower case
 	capitals string    // a bit for each byte of lower, set if the letter there is a capital
-	symbols  []symbols // for each line; nil in a public module
+	symbols  []symbols // the exported names for each line; nil in a public module
 	cut      bool      // a limit has left out some packages
 }
 
@@ -43,7 +43,7 @@ func (n *names) setText(text string) {
 	n.capitals = strings.TrimRight(string(capitals), "\x00")
 }
 
-// text returns a part of the text with its capitals.
+// text returns a part of the text in its original case.
 func (n *names) text(from, to int) string {
 	var b strings.Builder
 	for i, c := range n.lower[from:to] {
@@ -91,7 +91,8 @@ func lineOf(p browse.Package) string {
 
 // read fills n with at most limit bytes about the packages in a zip.
 func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip File, limit int) error {
-	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, zip, nil) // the pages keep their cache
+	// A separate library keeps the index from displacing the cache of the pages.
+	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, zip, nil)
 	var packages []browse.Package
 	if err == nil {
 		packages, err = m.Packages("")
@@ -99,7 +100,8 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) { // another attempt would fail, too
 		n.cut = true
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 
@@ -112,7 +114,7 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 
 		var exported symbols
 		row := lineOf(found)
-		size := len(row) * 9 / 8
+		size := len(row) * 9 / 8 // capitals takes one bit for each byte
 		if private && size <= limit {
 			exported = symbolsOf(m, found)
 			size += exported.size()

@@ -30,9 +30,10 @@ type word struct {
 	text  string
 	slash int // offset of the last slash, or -1
 
-	// matchModule sets the other fields, for the packages of that module.
+	// matchModule sets the fields below for one module, and matchPackage uses them. For example, the
+	// word "chi/middleware" has the dir "middleware" in the module example.com/chi.
 	inModule bool   // the module path contains the word
-	dir      string // the rest of a word that starts with the end of the module path; "": it does not
+	dir      string // the part of the word after the end of the module path; "": there is none
 	isWhole  bool   // the word starts with the whole module path
 }
 
@@ -49,16 +50,20 @@ func wordsOf(text string) (words []string) {
 	text, _, _ = strings.Cut(fold(text), " //")
 	fields := strings.Fields(text)
 	for _, w := range fields {
-		w = strings.TrimPrefix(strings.TrimPrefix(strings.Trim(w, "\"'`#"), "https://"), "http://")
+		w = strings.Trim(w, "\"'`#")
+		w = strings.TrimPrefix(strings.TrimPrefix(w, "https://"), "http://")
 		if before, _, _ := strings.Cut(w, "@"); before != "" {
 			w = before
 		}
 
 		isVersion := len(words) > 0 && semver.Canonical(w) != "" && strings.Count(w, ".") >= 2
-		if w = strings.TrimPrefix(w, "pkg.go.dev/"); w != "" && !isVersion && len(words) < maxWords {
+		w = strings.TrimPrefix(w, "pkg.go.dev/")
+		if w != "" && !isVersion && len(words) < maxWords {
 			words = append(words, w)
 		}
 	}
+
+	// Of a line such as "go get example.com/m", keep only the path.
 	keywords := []string{"go", "require", "import"}
 	if n := len(words); n > 1 && strings.Contains(words[n-1], "/") && slices.Contains(keywords, words[0]) {
 		return words[n-1:]
@@ -84,17 +89,20 @@ func endsWith(path, end string) bool {
 // matchModule returns how well the path of e matches, and prepares q for the packages of e.
 // People leave out a major version: "chi/middleware" is in the module chi/v5.
 func (q query) matchModule(e *entry) int {
-	unversioned, quality := e.lower[:e.unversioned], inPath
+	unversioned := e.lower[:e.unversioned]
+	quality := inPath
 	for i := range q {
 		w := &q[i]
-		w.inModule, w.dir, w.isWhole = strings.Contains(e.lower, w.text), "", false
+		w.dir, w.isWhole = "", false
+		w.inModule = strings.Contains(e.lower, w.text)
 		if !w.inModule {
 			quality = noMatch
 		}
 
 		for at := w.slash; at > 0 && w.dir == ""; at = strings.LastIndexByte(w.text[:at], '/') {
 			if start := w.text[:at]; strings.HasSuffix(e.lower, start) || strings.HasSuffix(unversioned, start) {
-				w.dir, w.isWhole = w.text[at+1:], start == e.lower
+				w.dir = w.text[at+1:]
+				w.isWhole = start == e.lower
 			}
 		}
 	}
@@ -109,7 +117,7 @@ func (q query) matchModule(e *entry) int {
 	return quality
 }
 
-// names reports whether a word has the last element of the path of e.
+// names reports whether a word names the module e, as "chi" and "chi/middleware" name example.com/chi.
 func (q query) names(e *entry) bool {
 	unversioned := e.lower[:e.unversioned]
 	name := unversioned[strings.LastIndexByte(unversioned, '/')+1:]

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-const maxSymbols = 8 // of one hit
+const maxSymbols = 8 // symbols that one hit lists
 
 // Hit is a module or a package.
 type Hit struct {
 	Module   string   `json:"module"`
 	Private  bool     `json:"private"`
 	Package  string   `json:"package,omitempty"` // import path; "": the hit is the module
-	Version  string   `json:"version,omitempty"` // of Package, Synopsis and Symbols
+	Version  string   `json:"version,omitempty"` // the version that has Package, Synopsis and Symbols
 	Synopsis string   `json:"synopsis,omitempty"`
 	Symbols  []string `json:"symbols,omitempty"` // the best matches, such as "Client.Do"
 }
@@ -21,19 +21,19 @@ type Hit struct {
 // Results is a page of hits.
 type Results struct {
 	Hits     []Hit
-	Total    int // on all pages
+	Total    int // number of hits on all pages
 	Pending  int // modules whose newest zip is not read yet
 	InBucket int // modules whose newest zip is not read, because only the bucket has it
 	Cut      int // modules whose names exceed the limits
 }
 
-// match is a hit before it is known to be on the page.
+// match is a compact form of Hit. Only the matches on the requested page become hits.
 type match struct {
 	entry      *entry
 	names      *names // nil: the hit has no package
 	line, at   int32  // number and offset of the package's line
 	rank       int32
-	pathAlone  bool // the module would match without its names
+	pathAlone  bool // the module's path matches, whatever its packages are
 	privateUse int32
 	publicUse  int32
 }
@@ -67,11 +67,11 @@ func rankOf(quality int, private bool, dir string) int32 {
 	return int32(2*noMatch + quality)
 }
 
-// best keeps the first matches of the results, because a short word matches most packages.
+// best keeps only the best matches, because a short word matches most packages.
 type best struct {
 	size    int
 	matches []match
-	isFull  bool // the first size matches are sorted
+	isFull  bool // matches[:size] is sorted, so a match that is worse than its last can be dropped
 }
 
 func (b *best) add(m match) {
@@ -81,7 +81,8 @@ func (b *best) add(m match) {
 
 	b.matches = append(b.matches, m)
 	if len(b.matches) == 2*b.size {
-		b.matches, b.isFull = b.sorted(), true
+		b.matches = b.sorted()
+		b.isFull = true
 	}
 }
 
@@ -96,15 +97,20 @@ func (b *best) sorted() []match {
 func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 	x.mu.Lock()
 	s := x.stateLocked()
-	entries, votes := s.entries, slices.Collect(maps.Values(s.votes))
-	pending, inBucket := slices.Collect(maps.Keys(s.pending)), slices.Collect(maps.Keys(s.inBucket))
+	entries := s.entries
+	votes := slices.Collect(maps.Values(s.votes))
+	pending := slices.Collect(maps.Keys(s.pending))
+	inBucket := slices.Collect(maps.Keys(s.inBucket))
 	x.mu.Unlock()
 
 	res := Results{Pending: x.countShown(r, pending), InBucket: x.countShown(r, inBucket)}
-	q, uses, first := parseQuery(text), privateUses(r, votes), best{size: offset + limit}
+	q := parseQuery(text)
+	uses := privateUses(r, votes)
+	first := best{size: offset + limit}
+
 	var found []match
 	for _, e := range entries {
-		// The right to a private module is checked before the text, so the time does not tell of a match.
+		// Check the right to a private module first, so that the response time reveals no match.
 		private, n := e.private.Load(), e.names.Load()
 		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
 			continue
@@ -153,7 +159,8 @@ func (x *Index) countShown(r Reader, entries []*entry) (count int) {
 // matches appends the matches in a module to the empty list found. The module and the package in
 // its top directory are one match, which comes last.
 func (q query) matches(found []match, e *entry, n *names) []match {
-	private, own := e.private.Load(), q.matchModule(e)
+	private := e.private.Load()
+	own := q.matchModule(e)
 	module := match{entry: e, line: -1, pathAlone: own != noMatch}
 
 	if q.mayMatch(n) {
@@ -175,14 +182,17 @@ func (q query) matches(found []match, e *entry, n *names) []match {
 		}
 	}
 
-	if own == noMatch && len(found) == 0 && len(q) == 1 && q[0].isWhole { // another version may have the package
-		own, module.pathAlone = inPath, true
+	// If the query is a path inside the module, show the module. Another version may have the package.
+	isPathInside := len(q) == 1 && q[0].isWhole
+	if own == noMatch && len(found) == 0 && isPathInside {
+		own = inPath
+		module.pathAlone = true
 	}
 	if own == noMatch {
 		return found
 	}
 
-	if strings.HasPrefix(n.lower, "\t") {
+	if strings.HasPrefix(n.lower, "\t") { // the first package is in the top directory
 		module.names, module.line = n, 0
 	}
 	module.rank = rankOf(own, private, "")
@@ -195,7 +205,8 @@ func (x *Index) shownOf(r Reader, found []match) []match {
 		return found
 	}
 
-	e, n, module := found[0].entry, found[0].names, found[len(found)-1]
+	e, n := found[0].entry, found[0].names
+	module := found[len(found)-1]
 	switch private := e.private.Load(); {
 	case !private && !r.MayRead(e.path):
 	case n != nil && (!private || r.MayDownload(n.version.module())):
@@ -208,7 +219,7 @@ func (x *Index) shownOf(r Reader, found []match) []match {
 }
 
 // confirm takes the names out of a public match whose version was refused after the job read it. It
-// reports whether a match is left. There are too many public matches to ask for each, so this is
+// reports whether a match is left. Checking all public matches would be too slow, so Search calls it
 // only for those on the page.
 func (x *Index) confirm(r Reader, s *state, m *match) bool {
 	if m.names == nil || m.entry.private.Load() || r.MayDownload(m.names.version.module()) {
@@ -224,7 +235,8 @@ func (x *Index) confirm(r Reader, s *state, m *match) bool {
 }
 
 func (m match) hit(q query) Hit {
-	h, n := Hit{Module: m.entry.path, Private: m.entry.private.Load()}, m.names
+	h := Hit{Module: m.entry.path, Private: m.entry.private.Load()}
+	n := m.names
 	if n == nil {
 		return h
 	}

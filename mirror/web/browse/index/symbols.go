@@ -51,6 +51,7 @@ func (s symbols) unqualified(word string) string {
 
 // find returns at most limit symbols that contain one of the words. Exact matches come first.
 func (s symbols) find(words query, limit int) (found []string) {
+	// Look for a whole name, then a whole member, then a prefix, then any part.
 	for _, around := range [][2]string{{"\n", "\n"}, {".", "\n"}, {"\n", ""}, {"", ""}} {
 		for _, w := range words {
 			pattern := around[0] + s.unqualified(w.text) + around[1]

@@ -8,7 +8,8 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// maxVoters bounds the private modules whose requirements order one search. Each costs a check of rights.
+// maxVoters limits how many private modules influence the order of results. Each costs a check of
+// the reader's rights.
 const maxVoters = 300
 
 // requirers are the versions that require one module path.
@@ -17,15 +18,16 @@ type requirers struct {
 	public atomic.Int32 // counts the edges from public modules
 }
 
-// vote is the requirements of the newest version of a private module.
+// vote lists the requirements of a private module's newest version. They rank higher in a search.
 type vote struct {
 	version  *version
 	requires []*requirers
 }
 
-// countUses counts the requirements of v, whose edges are added. The caller holds Index.mu.
+// countUses counts the requirements of v. The caller has added their edges, and holds Index.mu.
 func (s *state) countUses(v *version, f *gomod.File) {
-	private, own := v.entry.private.Load(), vote{version: v}
+	private := v.entry.private.Load()
+	own := vote{version: v}
 	for _, mv := range f.Require {
 		list := s.requirers[mv.Path]
 		if e := s.byPath[mv.Path]; e != nil {

@@ -11,20 +11,24 @@ import (
 )
 
 const (
-	maxRefused   = 20          // newest versions that are tried for one that is served
-	recheckAfter = time.Minute // holds end, and advisories and zips arrive, without a new epoch
+	// maxRefused limits how many of a module's newest versions are tried to find one that is served.
+	maxRefused = 20
 
-	// A node with a cache reads public zips from its bucket up to one bucketShare of the bytes of all
-	// zips. Beyond that, one query reads at most maxNamed, of the modules that it names.
+	// recheckAfter is the time after which a query checks modules again. The epoch does not change
+	// when a hold ends, or when an advisory or a zip arrives.
+	recheckAfter = time.Minute
+
+	// A node with a cache reads public zips from its bucket, up to 1/bucketShare of the bytes of all
+	// public zips. Beyond that, a query reads only the modules that it names, at most maxNamed.
 	bucketShare = 10
 	maxNamed    = 3
 )
 
-// ErrInBucket is the error of [Catalog.Open] for a blob that this node leaves to its bucket.
+// ErrInBucket is the error of [Catalog.Open] for a blob that is in the bucket but not on this node.
 var ErrInBucket = errors.New("only the bucket has the file")
 
-// shelf has the names of the private modules, or of the public ones. Each has its own limits and
-// job, so public modules neither displace nor delay private ones.
+// shelf has the limits and the progress of reading either the private zips or the public ones. Each
+// kind has its own job, so public modules neither displace nor delay private ones.
 type shelf struct {
 	private                  bool
 	maxBytes, maxModuleBytes int
@@ -32,8 +36,8 @@ type shelf struct {
 	rechecked time.Time // guarded by Index.mu; the start of the last pass with a recheck
 
 	// Only the job uses the other fields.
-	bytes      int
-	fromBucket int64            // bytes
+	bytes      int              // total size of the names
+	fromBucket int64            // bytes that were read from the bucket
 	saved      map[uint64]saved // the file's rows by zip, during the first pass
 	isLoaded   bool
 	unsaved    int // a measure of the work that a restart would repeat
@@ -70,7 +74,8 @@ func (x *Index) updateShelf(ctx context.Context, r Reader, s *state, sh *shelf, 
 
 	for range 2 { // a job that is already running may have started too early
 		x.mu.Lock()
-		due, pending := time.Since(sh.rechecked) > recheckAfter, s.pendingOn(sh)
+		due := time.Since(sh.rechecked) > recheckAfter
+		pending := s.pendingOn(sh)
 		x.mu.Unlock()
 
 		if !slices.ContainsFunc(pending, func(e *entry) bool { return x.isShown(r, e) }) {
@@ -110,7 +115,7 @@ func (x *Index) markNamed(s *state, q query) bool {
 		return false
 	}
 
-	// Modules that are read count too, or each reload would read further ones.
+	// Modules that were read already count towards maxNamed. Otherwise each reload would read more.
 	var named []*entry
 	for _, e := range s.entries {
 		if e.zips.Load() > 0 && q.names(e) {
@@ -122,7 +127,8 @@ func (x *Index) markNamed(s *state, q query) bool {
 	marked := false
 	for _, e := range named[:min(len(named), maxNamed)] {
 		if _, ok := s.inBucket[e]; ok {
-			s.inBucket[e], marked = true, true
+			marked = true
+			s.inBucket[e] = true
 			s.pending[e]++
 		}
 	}
@@ -166,7 +172,8 @@ func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) erro
 		if err != nil {
 			fresh = x.ifServed(ctx, e.names.Load())
 		}
-		sh.bytes += fresh.size() - e.names.Swap(fresh).size()
+		old := e.names.Swap(fresh)
+		sh.bytes += fresh.size() - old.size()
 
 		x.mu.Lock()
 		e.recheck = sh.private || !isNewest || err != nil
@@ -191,7 +198,8 @@ func (x *Index) ifServed(ctx context.Context, n *names) *names {
 	return n
 }
 
-// noteRead records the result of reading a module that had so many changes. The caller holds Index.mu.
+// noteRead records the result of reading a module. changes is the value of s.pending[e] before the
+// read. The caller holds Index.mu.
 func (s *state) noteRead(e *entry, changes int, err error) {
 	switch {
 	case err == nil:
