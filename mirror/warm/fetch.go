@@ -39,6 +39,7 @@ func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	if it.onlyInfo {
 		return r.fetchListed(ctx, mv)
 	}
+
 	kinds := []artifact.Kind{artifact.Mod}
 	if it.zip {
 		kinds = []artifact.Kind{artifact.Zip, artifact.Mod, artifact.Info}
@@ -46,16 +47,19 @@ func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	if err := r.noteIfMissing(ctx, mv, kinds[0], it); err != nil {
 		return err
 	}
+
 	for _, k := range kinds {
 		if _, err := r.Source.get(ctx, requestFor(mv, k), firstByte); err != nil {
 			return err
 		}
 	}
+
 	if e := r.List.Versions[mv]; e != nil && len(e.Pins) > 0 {
 		if err := r.compare(ctx, mv, e); err != nil {
 			return err
 		}
 	}
+
 	if it.selected && !it.zip {
 		return r.fetchListed(ctx, mv)
 	}
@@ -68,6 +72,7 @@ func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
 	if modlist.Check(mv) != nil {
 		return nil
 	}
+
 	_, err := r.Source.get(ctx, requestFor(mv, artifact.Info), firstByte)
 	if f, ok := errors.AsType[*failure](err); ok && f.status < http.StatusInternalServerError {
 		return nil
@@ -80,6 +85,7 @@ func (r *run) noteIfMissing(ctx context.Context, mv module.Version, k artifact.K
 	if err := modlist.Check(mv); err != nil {
 		return &failure{text: err.Error()}
 	}
+
 	req := requestFor(mv, k)
 	req.CachedOnly = true
 	_, err := r.Source.get(ctx, req, firstByte)
@@ -100,6 +106,7 @@ func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) 
 	if err != nil {
 		return err
 	}
+
 	if differences, _ := e.Compare("the mirror", s.ModSum, s.ZipSum); differences != nil {
 		return &failure{text: strings.Join(differences, "; ")}
 	}

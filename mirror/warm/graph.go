@@ -42,6 +42,7 @@ func mainOf(f *modfile.File) mainModule {
 	if f.Module != nil {
 		m.path = f.Module.Mod.Path
 	}
+
 	for _, r := range f.Replace {
 		m.replace[r.Old] = r.New
 	}
@@ -71,10 +72,12 @@ func (r *run) addBuild(ctx context.Context, m mainModule) error {
 	if err != nil {
 		return err
 	}
+
 	listed := map[string]bool{}
 	for _, mv := range m.require {
 		listed[mv.Path] = true
 	}
+
 	for path, v := range selected {
 		if mv, ok := m.actual(module.Version{Path: path, Version: v}); ok && path != m.path {
 			if listed[path] || !m.pruned {
@@ -83,6 +86,7 @@ func (r *run) addBuild(ctx context.Context, m mainModule) error {
 			r.selected[mv] = true
 		}
 	}
+
 	if len(r.selected) > maxVersions {
 		return errTooMany
 	}
@@ -101,6 +105,7 @@ func (r *run) addSelected() {
 	for path, version := range highest {
 		r.selected[module.Version{Path: path, Version: version}] = true
 	}
+
 	for mv := range r.selected {
 		if r.items[mv] == nil {
 			r.item(mv).onlyInfo = true
@@ -124,11 +129,13 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 		}
 		return next
 	}
+
 	// The graph ends at a pruned module only if the pruned main module requires it directly.
 	for level, prune := require(m.summary), m.pruned; len(level) > 0; prune = false {
 		if err := r.each(ctx, level, r.readMod); err != nil {
 			return nil, err
 		}
+
 		var next []module.Version
 		for _, mv := range level {
 			s := r.items[mv].summary
@@ -152,6 +159,7 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	if err := r.noteIfMissing(ctx, mv, artifact.Mod, it); err != nil {
 		return err
 	}
+
 	b, err := r.Source.get(ctx, requestFor(mv, artifact.Mod), smallAnswer)
 	if len(b) == smallAnswer {
 		r.largeMod.Lock()
@@ -164,11 +172,13 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 	if len(b) > gomod.MaxRead {
 		return &failure{text: fmt.Sprintf("its go.mod is larger than %d MiB, so its requirements are not read; warm a go.sum instead", gomod.MaxRead>>20)}
 	}
+
 	f, err := gomod.Parse(b)
 	if err != nil {
 		return &failure{text: err.Error()}
 	}
 	it.summary = &summary{require: f.Require, pruned: f.Pruned()}
+
 	cost := 0
 	for _, mv := range f.Require {
 		cost += requirementCost + len(mv.Path) + len(mv.Version)
@@ -193,11 +203,13 @@ func (r *run) addRoots(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, query := range r.List.Roots { // only a query that failed belongs in the report
 		if isPackage[query] || modlist.Check(query) != nil && r.item(query).failure == nil {
 			delete(r.items, query)
 		}
 	}
+
 	if err := r.each(ctx, roots, r.readMod); err != nil {
 		return err
 	}

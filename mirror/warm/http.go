@@ -54,11 +54,13 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rc := http.NewResponseController(w) // not every writer has deadlines
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(callTimeout + 2*bodyTimeout))
+
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
 		http.Error(w, "POST a go.sum, a go.mod or a list of versions", http.StatusMethodNotAllowed)
 		return
 	}
+
 	memory := &account{node: &h.memory}
 	defer memory.release() // the report takes memory until it is sent
 	report, err := h.warm(rc, r, memory)
@@ -66,6 +68,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.SendError(w, r, err)
 		return
 	}
+
 	status := http.StatusOK
 	if len(report.Problems) > 0 {
 		status = http.StatusUnprocessableEntity // not 5xx, which load balancers count against the node
@@ -74,6 +77,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(r.Header.Get("Accept"), "application/json") {
 		contentType, write = "application/json", func(w io.Writer) error { return json.NewEncoder(w).Encode(report) }
 	}
+
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
@@ -88,10 +92,12 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 	if err := h.May(r, ""); err != nil {
 		return Report{}, err
 	}
+
 	defer h.calls.Add(-1)
 	if h.calls.Add(1) > maxCalls {
 		return Report{}, fmt.Errorf("%d other calls of %s are running: %w", maxCalls, Path, artifact.ErrUnavailable)
 	}
+
 	c, err := h.parseRequest(r, memory)
 	if err != nil {
 		memory.release()
@@ -102,6 +108,7 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 		return Report{}, err
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // an expired deadline would cancel the request
+
 	c.Source = local{h, r}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &artifact.BudgetError{Budget: callTimeout})
 	defer cancel()
@@ -109,6 +116,7 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 	if revoked := h.May(r, ""); revoked != nil { // the report can name private modules
 		return Report{}, revoked
 	}
+
 	if err == errTooMany {
 		err = fmt.Errorf("%w: %w", err, artifact.ErrBadRequest)
 	}
@@ -122,6 +130,7 @@ func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err 
 			return c, err
 		}
 	}
+
 	metered := &meteredBody{body: io.LimitReader(r.Body, maxBody+1), to: memory}
 	body, err := io.ReadAll(metered)
 	if err != nil {
@@ -130,6 +139,7 @@ func (h *Handler) parseRequest(r *http.Request, memory *account) (c Config, err 
 	if len(body) == 0 || len(body) > maxBody {
 		return c, fmt.Errorf("send a go.sum, a go.mod or a list of up to %d MiB as the body (curl --data-binary)", maxBody>>20)
 	}
+
 	h.parsing.Lock()
 	defer h.parsing.Unlock()
 	if err := memory.take(metered.lines * lineCost); err != nil {
@@ -148,6 +158,7 @@ type local struct {
 func (l local) open(ctx context.Context, req artifact.Request) (*mirror.Content, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	req.Tagged = true
 	c, err := l.handler.Get(ctx, l.caller, req)
 	if mirror.StatusOf(err) == http.StatusForbidden && l.handler.Refused != nil {
@@ -156,6 +167,7 @@ func (l local) open(ctx context.Context, req artifact.Request) (*mirror.Content,
 	if err != nil {
 		return nil, cmp.Or(context.Cause(ctx), failureOf(mirror.StatusOf(err), mirror.Reason(err), false, false))
 	}
+
 	if err := failureOf(http.StatusOK, "", c.Uncommitted, c.Outage); err != nil {
 		c.Close()
 		return nil, err
@@ -169,6 +181,7 @@ func (l local) get(ctx context.Context, req artifact.Request, limit int) ([]byte
 		return nil, err
 	}
 	defer c.Close()
+
 	b := make([]byte, min(int64(limit), c.Size))
 	if _, err := io.ReadFull(c, b); err != nil {
 		return nil, &failure{http.StatusInternalServerError, "the mirror cannot read its copy; see modmirror status"}
@@ -182,6 +195,7 @@ func (l local) sums(ctx context.Context, mv module.Version) (sums, error) {
 		return sums{}, err
 	}
 	defer c.Close()
+
 	if c.Manifest.ModSum == "" {
 		return sums{}, failureOf(http.StatusNotFound, mv.String()+" is not stored", false, false)
 	}

@@ -56,11 +56,13 @@ type meteredBody struct {
 
 func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.body.Read(p)
+
 	count := func(s string) int { return bytes.Count(p[:n], []byte(s)) }
 	b.lines += count("\n") + count("\r") - count("\r\n")
 	if b.lines > maxLines {
 		return n, fmt.Errorf("the body has more than %d lines; split it: %w", maxLines, artifact.ErrBadRequest)
 	}
+
 	if over := b.to.take(2 * n); over != nil {
 		return n, over
 	}

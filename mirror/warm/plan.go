@@ -24,8 +24,10 @@ func Plan(ctx context.Context, c Config) ([]Need, error) {
 	if err := r.plan(ctx); err != nil {
 		return nil, err
 	}
+
 	all := slices.Collect(maps.Keys(r.items))
 	module.Sort(all)
+
 	needs := make([]Need, len(all))
 	for i, mv := range all {
 		it := r.items[mv]

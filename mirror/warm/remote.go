@@ -35,6 +35,7 @@ func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error)
 	if err != nil {
 		return s, err
 	}
+
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, fmt.Errorf("the server does not answer like modmirror: the proof of %s: %w", mv, err)
 	}

@@ -127,12 +127,15 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	if err := r.plan(ctx); err != nil {
 		return Report{}, err
 	}
+
 	all := slices.Collect(maps.Keys(r.items))
 	module.Sort(all)
+
 	var mu sync.Mutex
 	done := 0
 	err := r.each(ctx, all, func(ctx context.Context, mv module.Version, it *item) error {
 		err := r.fetch(ctx, mv, it)
+
 		mu.Lock()
 		defer mu.Unlock()
 		if done++; r.Progress != nil {
@@ -156,6 +159,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 		default:
 			report.Stored++
 		}
+
 		if mv.Path == toolchainModule {
 			report.Toolchains = append(report.Toolchains, strings.TrimPrefix(mv.Version, toolchainVersion))
 		}
@@ -167,6 +171,7 @@ func (r *run) plan(ctx context.Context) error {
 	if len(r.List.Toolchains)*len(r.Platforms) > maxVersions {
 		return errTooMany
 	}
+
 	for mv, e := range r.List.Versions {
 		r.item(mv).zip = e.Zip
 	}
@@ -175,6 +180,7 @@ func (r *run) plan(ctx context.Context) error {
 			r.item(module.Version{Path: toolchainModule, Version: toolchainVersion + name + "." + p}).zip = true
 		}
 	}
+
 	for _, f := range r.List.Mains {
 		if err := r.addBuild(ctx, mainOf(f)); err != nil {
 			return err
@@ -183,6 +189,7 @@ func (r *run) plan(ctx context.Context) error {
 	if err := r.addRoots(ctx); err != nil {
 		return err
 	}
+
 	r.addSelected()
 	return nil
 }
@@ -203,6 +210,7 @@ func (r *run) each(parent context.Context, versions []module.Version, f func(con
 			todo[mv] = it
 		}
 	}
+
 	if len(r.items) > maxVersions {
 		return errTooMany
 	}
@@ -211,6 +219,7 @@ func (r *run) each(parent context.Context, versions []module.Version, f func(con
 	if err := r.memory.take(added * versionCost); err != nil {
 		return err
 	}
+
 	g, ctx := errgroup.WithContext(parent)
 	g.SetLimit(r.Jobs)
 	for mv, it := range todo {
@@ -226,6 +235,7 @@ func (r *run) each(parent context.Context, versions []module.Version, f func(con
 			return err
 		})
 	}
+
 	err := g.Wait()
 	return cmp.Or(context.Cause(parent), err)
 }

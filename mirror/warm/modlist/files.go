@@ -26,6 +26,7 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	if path == "-" {
 		return l.read("standard input", stdin)
 	}
+
 	fi, err := os.Stat(path)
 	switch {
 	case err != nil:
@@ -35,6 +36,7 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	case !slices.Contains(names, filepath.Base(path)):
 		return l.skip(l.loadFile(path))
 	}
+
 	for _, name := range names {
 		if err := l.loadFile(filepath.Join(filepath.Dir(path), name)); !os.IsNotExist(err) && l.skip(err) != nil {
 			return err
@@ -52,12 +54,14 @@ func (l *List) loadTree(dir string, names []string) error {
 		} else if err != nil {
 			return l.skip(err)
 		}
+
 		switch name := d.Name(); {
 		case d.IsDir() && (name == "vendor" || name == "testdata" || name == "node_modules" || name == ".git"):
 			return fs.SkipDir
 		case d.IsDir() || !slices.Contains(names, name):
 			return nil
 		}
+
 		found = true
 		return l.skip(l.loadFile(path))
 	})

@@ -19,6 +19,7 @@ func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) 
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := parse(name, data, nil)
 	if all, ok := errors.AsType[modfile.ErrorList](err); ok && len(all) > 0 {
 		if l.Skip == nil {
@@ -69,6 +70,7 @@ func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
 	if toolchain != nil && (toolchain.Name == "default" || version.Compare(toolchain.Name, name) > 0) {
 		name = toolchain.Name
 	}
+
 	// Go 1.21.0 was the first release that switches toolchains, so no release downloads it. A name
 	// with a suffix is a custom build.
 	if version.Compare(name, "go1.21.0") > 0 && !strings.Contains(name, "-") && !slices.Contains(l.Toolchains, name) {

@@ -71,6 +71,7 @@ func (e *Entry) Compare(holder, modSum, zipSum string) (differences []string, us
 	if e == nil {
 		return nil, true
 	}
+
 	usable = true
 	for _, p := range e.Pins {
 		file, sum := "go.mod", modSum
@@ -108,10 +109,12 @@ func (l *List) Parse(name string, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("%s:%w", name, err)
 	}
+
 	lines := strings.Split(lineEnds.Replace(text), "\n")
 	if i := slices.IndexFunc(lines, func(line string) bool { return len(line) > maxLine }); i >= 0 {
 		return fmt.Errorf("%s:%d: the line is longer than %d KiB; are the line ends missing?", name, i+1, maxLine>>10)
 	}
+
 	sides := splitConflicts(lines)
 	for _, lines := range sides {
 		if err := l.parseLines(name, lines); err != nil {
@@ -132,6 +135,7 @@ func splitConflicts(lines []string) [][]string {
 			section = marker[0]
 			continue
 		}
+
 		if section == '>' || section == '<' {
 			ours[i] = line
 		}
@@ -139,6 +143,7 @@ func splitConflicts(lines []string) [][]string {
 			theirs[i] = line
 		}
 	}
+
 	if slices.Equal(ours, theirs) {
 		return [][]string{ours}
 	}
@@ -155,6 +160,7 @@ func (l *List) parseLines(name string, lines []string) error {
 			lines[i] = ""
 		}
 	}
+
 	switch rest := []byte(strings.Join(lines, "\n")); {
 	case moduleLine.Match(rest):
 		return l.addMod(name, rest)
@@ -188,6 +194,7 @@ func (l *List) addSum(f []string, where string) error {
 	if len(f) > 3 {
 		return errors.New("a go.sum line has three words; is a line end missing?")
 	}
+
 	version, isMod := strings.CutSuffix(f[1], "/go.mod")
 	e, err := l.add(module.Version{Path: f[0], Version: version}, !isMod)
 	hash, isH1 := strings.CutPrefix(f[2], "h1:")
@@ -197,6 +204,7 @@ func (l *List) addSum(f []string, where string) error {
 	if b, err := base64.StdEncoding.DecodeString(hash); err != nil || len(b) != 32 {
 		return fmt.Errorf("%q is not a go.sum hash; is the line cut short?", f[2])
 	}
+
 	p := Pin{artifact.Zip, f[2], where}
 	if isMod {
 		p.Kind = artifact.Mod
@@ -216,6 +224,7 @@ func (l *List) addListed(f []string) error {
 			return nil
 		}
 	}
+
 	path, query, _ := strings.Cut(f[0], "@")
 	switch {
 	case len(f) == 2:
@@ -224,12 +233,14 @@ func (l *List) addListed(f []string) error {
 	case len(f) != 1 || query == "":
 		return fmt.Errorf("%.80q is not a go.sum line, MODULE VERSION or MODULE@VERSION", strings.Join(f, " "))
 	}
+
 	if _, err := module.EscapeVersion(query); err != nil {
 		return err
 	}
 	if err := module.CheckPath(strings.TrimSuffix(path, Package)); err != nil {
 		return err
 	}
+
 	l.Roots = append(l.Roots, module.Version{Path: path, Version: query})
 	return nil
 }
@@ -238,6 +249,7 @@ func (l *List) add(mv module.Version, zip bool) (*Entry, error) {
 	if err := Check(mv); err != nil {
 		return nil, err
 	}
+
 	if l.Versions == nil {
 		l.Versions = map[module.Version]*Entry{}
 	}

@@ -50,6 +50,7 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 	if bytes.Count(body, []byte(",")) > maxValues {
 		return "", nil, fmt.Errorf("the event has more than %d values", maxValues)
 	}
+
 	var e event
 	if err := json.Unmarshal(body, &e); err != nil {
 		return "", nil, fmt.Errorf("the body is not a push event in JSON: %w", err)
@@ -60,6 +61,7 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 	if len(tags) > maxWaiting {
 		return "", nil, fmt.Errorf("the event has more than %d tags; push fewer at a time", maxWaiting)
 	}
+
 	host, repo := "", strings.ToLower(e.Repository.Project.Key)+"/"+e.Repository.Slug
 	if u, err := url.Parse(cmp.Or(e.Repository.HTMLURL, e.Project.WebURL, e.Repository.Links.HTML.Href)); err == nil && u.Host != "" {
 		host, repo = strings.ToLower(u.Hostname()), strings.Trim(u.Path, "/")
@@ -67,6 +69,7 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 	if len(host)+len(repo)+len(template) > maxName {
 		return "", nil, fmt.Errorf("the name of the repository, with ?module=, is longer than %d bytes", maxName)
 	}
+
 	root = strings.NewReplacer("{path}", repo, "{name}", path.Base(repo)).Replace(cmp.Or(template, host+"/{path}"))
 	if module.CheckPath(root) != nil {
 		if len(tags) == 0 { // git hosts disable a webhook that fails often
@@ -83,12 +86,14 @@ func (e *event) tags() (tags []string) {
 			tags = append(tags, tag)
 		}
 	}
+
 	add(e.Ref, e.After)
 	for _, c := range e.Push.Changes {
 		if c.New.Type == "tag" {
 			tags = append(tags, c.New.Name)
 		}
 	}
+
 	var changes []struct{ RefID, ToHash string }
 	if json.Unmarshal(e.Changes, &changes) == nil {
 		for _, c := range changes {
@@ -104,6 +109,7 @@ func versionsOf(root, tag string) []module.Version {
 	if len(tag) > maxName {
 		return nil
 	}
+
 	dir, version := path.Split(tag)
 	modPath := strings.TrimSuffix(root+"/"+dir, "/")
 	all := []module.Version{{Path: modPath, Version: version}}

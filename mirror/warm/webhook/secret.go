@@ -36,19 +36,23 @@ func readSecrets(file string) (secrets []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s is not text in UTF-8 or UTF-16", file)
 	}
+
 	for line := range strings.Lines(text) {
 		if line = strings.TrimSpace(line); line != "" {
 			secrets = append(secrets, line)
 		}
 	}
+
 	if len(secrets) == 0 || slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecret }) {
 		return nil, fmt.Errorf("%s must have one secret of at least %d characters on each line; make one with `openssl rand -hex 32`", file, minSecret)
 	}
+
 	// A comment must not become a secret. If the file has only one line, that line is the secret,
 	// whatever it contains.
 	if len(secrets) > 1 && slices.ContainsFunc(secrets, func(s string) bool { return s[0] == '#' || strings.ContainsAny(s, " \t") }) {
 		return nil, fmt.Errorf("%s has a line with a comment or a space; write only secrets, one on each line", file)
 	}
+
 	if len(secrets) > maxSecrets {
 		return nil, fmt.Errorf("%s has more than %d secrets; give several webhooks the same one", file, maxSecrets)
 	}
@@ -63,6 +67,7 @@ func authenticate(h http.Header, body []byte, secrets []string, now time.Time) e
 		if hasToken(h, secret) || hasHubSignature(h, body, secret) {
 			return nil
 		}
+
 		if hasStandardSignature(h, body, secret) {
 			sent, _ := strconv.ParseInt(h.Get("Webhook-Timestamp"), 10, 64) // a malformed time is too old
 			if now.Add(-maxSkew).Unix() <= sent && sent <= now.Add(maxSkew).Unix() {
@@ -93,6 +98,7 @@ func hasStandardSignature(h http.Header, body []byte, secret string) bool {
 	if len(got) == 0 || err != nil || len(key) < minSecret {
 		return false
 	}
+
 	mac := sign(key, h.Get("Webhook-Id")+"."+h.Get("Webhook-Timestamp")+".", body)
 	want := base64.StdEncoding.AppendEncode([]byte("v1,"), mac)
 	return slices.ContainsFunc(got, func(s string) bool { return hmac.Equal([]byte(s), want) })

@@ -90,6 +90,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	rc := http.NewResponseController(w) // not every writer has deadlines
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(2 * bodyTimeout))
+
 	status, text := h.answer(r)
 	w.Header().Set("Allow", http.MethodPost)
 	w.Header().Set("Cache-Control", "no-store")
@@ -105,6 +106,7 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 	case r.ContentLength > maxBody:
 		return http.StatusRequestEntityTooLarge, fmt.Sprintf("the event is larger than %d MiB", maxBody>>20)
 	}
+
 	counted := &countedBody{body: http.MaxBytesReader(nil, r.Body, maxBody), budget: h.bodies}
 	defer counted.release()
 	body, err := io.ReadAll(counted)
@@ -114,6 +116,7 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 	if err != nil {
 		return http.StatusBadRequest, "the event is cut short or too large"
 	}
+
 	secrets, err := readSecrets(h.secretFile)
 	if err != nil {
 		h.log.Error("cannot read the secret of webhooks", "err", err)
@@ -122,12 +125,14 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 	if err := authenticate(r.Header, body, secrets, time.Now()); err != nil {
 		return http.StatusForbidden, err.Error()
 	}
+
 	h.parsing.Lock()
 	root, tags, err := parseEvent(body, r.URL.Query().Get("module"))
 	h.parsing.Unlock()
 	if err != nil {
 		return http.StatusBadRequest, artifact.PlainText(err.Error())
 	}
+
 	if root != "" && h.mirror.IsPrivate(root) {
 		h.mirror.Pushed(r.Context(), root)
 	}
@@ -186,11 +191,13 @@ func (h *Handler) schedule(candidates []module.Version) bool {
 	if h.waiting[mv] || len(h.waiting) >= maxWaiting || h.ctx.Err() != nil {
 		return h.waiting[mv]
 	}
+
 	h.waiting[mv] = true
 	h.fetches.Go(func() {
 		if err := h.fetch(candidates); err != nil && h.ctx.Err() == nil {
 			h.log.Warn("cannot fetch a pushed tag", "module", mv.Path, "version", mv.Version, "err", err)
 		}
+
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		delete(h.waiting, mv)
@@ -204,6 +211,7 @@ func (h *Handler) fetch(candidates []module.Version) (err error) {
 		if !artifact.Sleep(h.ctx, delay) {
 			return h.ctx.Err()
 		}
+
 		for _, mv := range candidates {
 			if err = h.mirror.FetchTag(h.ctx, mv); !artifact.IsAbsent(err) {
 				break
