@@ -25,7 +25,7 @@ func (f *failure) Error() string { return artifact.PlainText(f.text) }
 
 const (
 	requestTimeout = 10 * time.Minute
-	applyLag       = time.Second // until every node has applied a commit
+	applyLag       = time.Second // time that other nodes get to apply a commit
 )
 
 // How many bytes of an answer are read.
@@ -113,7 +113,7 @@ func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) 
 	return nil
 }
 
-// notAppliedYet takes a 404 for a passing fault, because another node may have stored the version.
+// notAppliedYet treats a 404 as temporary, because another node may have just stored the version.
 func notAppliedYet(err error) *retry.Fault {
 	if f, ok := errors.AsType[*failure](err); ok && f.status == http.StatusNotFound {
 		return &retry.Fault{Err: err}
@@ -126,7 +126,7 @@ func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
 }
 
 // Source is the mirror of a run. A [failure] concerns one version, and other errors end the run.
-// A Source outlasts passing faults by itself.
+// A Source retries after temporary faults by itself.
 type Source interface {
 	// get makes the mirror store the answer to req, and returns its first bytes.
 	get(ctx context.Context, req artifact.Request, limit int) ([]byte, error)

@@ -38,7 +38,11 @@ type mainModule struct {
 }
 
 func mainOf(f *modfile.File) mainModule {
-	m := mainModule{summary: summarize(f), replace: map[module.Version]module.Version{}, exclude: map[module.Version]bool{}}
+	m := mainModule{
+		summary: summarize(f),
+		replace: map[module.Version]module.Version{},
+		exclude: map[module.Version]bool{},
+	}
 	if f.Module != nil {
 		m.path = f.Module.Mod.Path
 	}
@@ -57,9 +61,10 @@ func mainOf(f *modfile.File) mainModule {
 func (m mainModule) actual(mv module.Version) (_ module.Version, ok bool) {
 	to, ok := m.replace[mv]
 	if !ok {
-		if to, ok = m.replace[module.Version{Path: mv.Path}]; !ok {
-			to = mv
-		}
+		to, ok = m.replace[module.Version{Path: mv.Path}]
+	}
+	if !ok {
+		to = mv
 	}
 	return to, to.Version != "" && !m.exclude[mv]
 }
@@ -131,7 +136,9 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 	}
 
 	// The graph ends at a pruned module only if the pruned main module requires it directly.
-	for level, prune := require(m.summary), m.pruned; len(level) > 0; prune = false {
+	prune := m.pruned
+	level := require(m.summary)
+	for len(level) > 0 {
 		if err := r.each(ctx, level, r.readMod); err != nil {
 			return nil, err
 		}
@@ -142,12 +149,14 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 			if s == nil || expanded[mv] {
 				continue
 			}
-			if below := require(s); !prune || !s.pruned {
+			below := require(s)
+			if !prune || !s.pruned {
 				expanded[mv] = true
 				next = append(next, below...)
 			}
 		}
 		level = next
+		prune = false
 	}
 	return selected, nil
 }
@@ -170,7 +179,9 @@ func (r *run) readMod(ctx context.Context, mv module.Version, it *item) error {
 		return err
 	}
 	if len(b) > gomod.MaxRead {
-		return &failure{text: fmt.Sprintf("its go.mod is larger than %d MiB, so its requirements are not read; warm a go.sum instead", gomod.MaxRead>>20)}
+		return &failure{text: fmt.Sprintf(
+			"its go.mod is larger than %d MiB, so its requirements are not read; warm a go.sum instead",
+			gomod.MaxRead>>20)}
 	}
 
 	f, err := gomod.Parse(b)
@@ -193,12 +204,15 @@ func (r *run) addRoots(ctx context.Context) error {
 	isPackage := map[module.Version]bool{}
 	err := r.each(ctx, r.List.Roots, func(ctx context.Context, query module.Version, _ *item) error {
 		mv, err := r.resolveRoot(ctx, query)
-		if err == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			roots, isPackage[query] = append(roots, mv), mv.Path != query.Path
+		if err != nil {
+			return err
 		}
-		return err
+
+		mu.Lock()
+		defer mu.Unlock()
+		roots = append(roots, mv)
+		isPackage[query] = mv.Path != query.Path
+		return nil
 	})
 	if err != nil {
 		return err

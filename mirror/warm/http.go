@@ -26,7 +26,7 @@ const Path = "/warm"
 const (
 	maxBody     = 8 << 20
 	maxLines    = 200_000
-	maxCalls    = 16 // at a time, on one node
+	maxCalls    = 16 // concurrent calls on one node
 	bodyTimeout = time.Minute
 	callTimeout = 15 * time.Minute
 )
@@ -75,7 +75,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	contentType, write := "text/plain; charset=utf-8", report.Print
 	if strings.Contains(r.Header.Get("Accept"), "application/json") {
-		contentType, write = "application/json", func(w io.Writer) error { return json.NewEncoder(w).Encode(report) }
+		contentType = "application/json"
+		write = func(w io.Writer) error { return json.NewEncoder(w).Encode(report) }
 	}
 
 	w.Header().Set("Content-Type", contentType)
@@ -113,7 +114,9 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 	ctx, cancel := context.WithTimeoutCause(r.Context(), callTimeout, &artifact.BudgetError{Budget: callTimeout})
 	defer cancel()
 	report, err := Run(ctx, c)
-	if revoked := h.May(r, ""); revoked != nil { // the report can name private modules
+
+	// Check the login again: it may have been revoked, and the report can name private modules.
+	if revoked := h.May(r, ""); revoked != nil {
 		return Report{}, revoked
 	}
 

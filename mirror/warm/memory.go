@@ -25,7 +25,7 @@ var (
 	errBusy = fmt.Errorf("other calls of %s use the memory for it; try again: %w", Path, artifact.ErrUnavailable)
 )
 
-// account is the memory of one call. A nil account has no limit.
+// account counts the memory of one call. A nil account has no limit.
 type account struct {
 	used atomic.Int64
 	node *atomic.Int64 // used by all calls
@@ -36,7 +36,10 @@ func (a *account) take(n int) error {
 	if a == nil {
 		return nil
 	}
-	switch own, all := a.used.Add(int64(n)), a.node.Add(int64(n)); {
+
+	own := a.used.Add(int64(n))
+	all := a.node.Add(int64(n))
+	switch {
 	case own > callMemory:
 		return errTooLarge
 	case all > nodeMemory:

@@ -20,7 +20,7 @@ import (
 
 // Remote is the [Source] of a command.
 type Remote struct {
-	// Send sends a GET request to a mirror's client port. An error that may pass is a [retry.Fault].
+	// Send sends a GET request to a mirror's client port. A temporary error is a [retry.Fault].
 	Send func(ctx context.Context, path string, h http.Header) (*http.Response, error)
 	Host *outlast.Host // nil: no request is repeated
 }
@@ -61,19 +61,21 @@ func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err
 	return b, err
 }
 
-// brokenAnswer is the error of a body. If it lasts, it fails only its version.
+// brokenAnswer is an error in reading a body. If it persists, only that version fails, not the run.
 type brokenAnswer struct{ error }
 
 func (e brokenAnswer) Unwrap() error { return e.error }
 
-// open sends one request, and returns the body of an answer that is no failure.
+// open sends one request, and returns the body of a successful answer.
 func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser, error) {
-	resp, err := m.Send(ctx, path, http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, mirror.TaggedHeader: {"true"}})
+	header := http.Header{"Range": {fmt.Sprintf("bytes=0-%d", limit-1)}, mirror.TaggedHeader: {"true"}}
+	resp, err := m.Send(ctx, path, header)
 	if err != nil {
 		return nil, err
 	}
 
-	uncommitted, outage := resp.Header.Get("Modmirror-Committed") == "false", resp.Header.Get("Modmirror-Outage") == "true"
+	uncommitted := resp.Header.Get("Modmirror-Committed") == "false"
+	outage := resp.Header.Get("Modmirror-Outage") == "true"
 	if failureOf(resp.StatusCode, "", uncommitted, outage) == nil {
 		return resp.Body, nil
 	}
@@ -90,8 +92,9 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 	return nil, outlast.MarkStatus(failed, resp.StatusCode, resp.Header)
 }
 
-// isFinal reports whether a node, and not a balancer, has sent an error that is no outage. A node's
-// 429 is about a wrong token, and its 502 about a failed check. Only a node adds a request id.
+// isFinal reports whether a retry is useless: the error comes from a node and is not an outage.
+// From a node, 429 means a wrong token and 502 a failed check. From a load balancer, both are
+// temporary. Only a node adds a request id.
 func isFinal(resp *http.Response, text []byte) bool {
 	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
 		bytes.Contains(text, []byte("\nrequest id: "))

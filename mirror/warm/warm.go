@@ -44,7 +44,7 @@ var errTooMany = fmt.Errorf("the input needs more than %d versions; split it", m
 type Config struct {
 	Source    Source
 	List      *modlist.List
-	Platforms []string              // of toolchains, from ParsePlatforms
+	Platforms []string              // platforms for which toolchains are fetched; see ParsePlatforms
 	Jobs      int                   // at least 1
 	Progress  func(done, total int) // called one at a time; nil: none
 
@@ -74,7 +74,9 @@ func (r Report) Print(w io.Writer) error {
 	for _, p := range r.Problems {
 		fmt.Fprintf(b, "failed %s@%s: %s\n", p.Module, p.Version, p.Reason)
 	}
-	fmt.Fprintf(b, "versions: %d fetched, %d already stored, %d failed, in %.1f s\n", r.Fetched, r.Stored, len(r.Problems), r.Seconds)
+
+	fmt.Fprintf(b, "versions: %d fetched, %d already stored, %d failed, in %.1f s\n",
+		r.Fetched, r.Stored, len(r.Problems), r.Seconds)
 	if len(r.Toolchains) > 0 {
 		fmt.Fprintf(b, "toolchains: %s\n", strings.Join(r.Toolchains, ", "))
 	}
@@ -86,7 +88,8 @@ var platform = regexp.MustCompile(`^[a-z0-9]+[/_-][a-z0-9]+$`)
 // ParsePlatforms parses values such as "linux/amd64,darwin/arm64", or "none".
 func ParsePlatforms(values []string) (platforms []string, err error) {
 	for p := range strings.SplitSeq(strings.ToLower(strings.Join(values, ",")), ",") {
-		switch p = strings.TrimSpace(p); {
+		p = strings.TrimSpace(p)
+		switch {
 		case p == "none":
 		case !platform.MatchString(p):
 			return nil, fmt.Errorf("%.40q is not a platform; write GOOS/GOARCH, such as linux/amd64, or none", p)
@@ -107,7 +110,7 @@ type item struct {
 	onlyInfo bool // no build reads it, so the report counts it only if it fails
 	fetched  bool // a file was not stored before
 	failure  error
-	summary  *summary // of its go.mod; nil: not read
+	summary  *summary // its parsed go.mod; nil: not read
 }
 
 type run struct {
@@ -138,7 +141,8 @@ func Run(ctx context.Context, c Config) (Report, error) {
 
 		mu.Lock()
 		defer mu.Unlock()
-		if done++; r.Progress != nil {
+		done++
+		if r.Progress != nil {
 			r.Progress(done, len(all))
 		}
 		return err
@@ -146,7 +150,11 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	report := Report{Versions: len(all), Toolchains: []string{}, Problems: []Problem{}, Seconds: time.Since(start).Seconds()}
+	return r.report(all, time.Since(start)), nil
+}
+
+func (r *run) report(all []module.Version, took time.Duration) Report {
+	report := Report{Versions: len(all), Toolchains: []string{}, Problems: []Problem{}, Seconds: took.Seconds()}
 	for _, mv := range all {
 		switch it := r.items[mv]; {
 		case it.failure != nil:
@@ -164,7 +172,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 			report.Toolchains = append(report.Toolchains, strings.TrimPrefix(mv.Version, toolchainVersion))
 		}
 	}
-	return report, nil
+	return report
 }
 
 func (r *run) plan(ctx context.Context) error {
@@ -203,7 +211,8 @@ func (r *run) item(mv module.Version) *item {
 
 // each calls f once for each version that has not failed. A [failure] is kept in the item, and any
 // other error ends the run.
-func (r *run) each(parent context.Context, versions []module.Version, f func(context.Context, module.Version, *item) error) error {
+func (r *run) each(parent context.Context, versions []module.Version,
+	f func(context.Context, module.Version, *item) error) error {
 	todo := map[module.Version]*item{}
 	for _, mv := range versions {
 		if it := r.item(mv); it.failure == nil {
@@ -229,7 +238,8 @@ func (r *run) each(parent context.Context, versions []module.Version, f func(con
 		g.Go(func() error {
 			err := f(ctx, mv, it)
 			if failed, ok := errors.AsType[*failure](err); ok {
-				it.failure = err // the report and its JSON have further copies of the text
+				it.failure = err
+				// The text counts three times, because the report and its JSON copy it.
 				return r.memory.take(3 * (len(failed.text) + len(mv.Path) + len(mv.Version)))
 			}
 			return err

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // maxFile bounds a file, in bytes.
@@ -18,6 +20,9 @@ var (
 	SumFiles   = []string{"go.sum", "go.work.sum"}
 	BuildFiles = []string{"go.sum", "go.work.sum", "go.mod", "go.work"}
 )
+
+// ignoredDirs are the directories that [List.Load] does not search.
+var ignoredDirs = []string{"vendor", "testdata", "node_modules", ".git"}
 
 // Load adds a file, or stdin if path is "-". For a directory, it adds all files below it that have
 // one of the names. A file with such a name also adds its siblings, because a go.sum does not say
@@ -38,7 +43,11 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	}
 
 	for _, name := range names {
-		if err := l.loadFile(filepath.Join(filepath.Dir(path), name)); !os.IsNotExist(err) && l.skip(err) != nil {
+		err := l.loadFile(filepath.Join(filepath.Dir(path), name))
+		if os.IsNotExist(err) {
+			continue
+		}
+		if err := l.skip(err); err != nil {
 			return err
 		}
 	}
@@ -47,16 +56,17 @@ func (l *List) Load(path string, stdin io.Reader, names []string) error {
 
 func (l *List) loadTree(dir string, names []string) error {
 	found := false
-	root := dir + string(filepath.Separator) // follows a link
+	root := dir + string(filepath.Separator) // with the separator, WalkDir follows dir if it is a symlink
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if path == root {
 			return err
-		} else if err != nil {
+		}
+		if err != nil {
 			return l.skip(err)
 		}
 
 		switch name := d.Name(); {
-		case d.IsDir() && (name == "vendor" || name == "testdata" || name == "node_modules" || name == ".git"):
+		case d.IsDir() && slices.Contains(ignoredDirs, name):
 			return fs.SkipDir
 		case d.IsDir() || !slices.Contains(names, name):
 			return nil
@@ -90,12 +100,12 @@ func (l *List) loadFile(path string) error {
 }
 
 func (l *List) read(name string, r io.Reader) error {
-	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
+	data, err := bounded.ReadAll(r, maxFile)
+	if bounded.IsTooLarge(err) {
+		return fmt.Errorf("%s is larger than %d MiB; split it", name, maxFile>>20)
+	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
-	}
-	if len(data) > maxFile {
-		return fmt.Errorf("%s is larger than %d MiB; split it", name, maxFile>>20)
 	}
 	return l.Parse(name, data)
 }

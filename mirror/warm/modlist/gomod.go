@@ -14,27 +14,34 @@ import (
 
 // parseWith calls a parser of package modfile in bounded memory, and returns its first error. With
 // l.Skip, only the line of an unknown directive is skipped.
-func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) (*F, error), name string, data []byte) (*F, error) {
+func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) (*F, error),
+	name string, data []byte) (*F, error) {
 	data, err := gomod.Shorten(name, data)
 	if err != nil {
 		return nil, err
 	}
 
 	f, err := parse(name, data, nil)
-	if all, ok := errors.AsType[modfile.ErrorList](err); ok && len(all) > 0 {
-		if l.Skip == nil {
-			return nil, &all[0]
+	all, ok := errors.AsType[modfile.ErrorList](err)
+	if !ok || len(all) == 0 {
+		return f, err
+	}
+	if l.Skip == nil {
+		return nil, &all[0]
+	}
+
+	lines := bytes.Split(data, []byte("\n"))
+	for _, e := range all {
+		hasLine := e.Pos.Line >= 1 && e.Pos.Line <= len(lines)
+		if !hasLine || !strings.HasPrefix(e.Err.Error(), "unknown directive") { // the error has no type to match
+			return nil, &e
 		}
-		lines := bytes.Split(data, []byte("\n"))
-		for _, e := range all {
-			if e.Pos.Line < 1 || e.Pos.Line > len(lines) || !strings.HasPrefix(e.Err.Error(), "unknown directive") { // the error has no type to match
-				return nil, &e
-			}
-			lines[e.Pos.Line-1] = nil
-		}
-		if f, err = parse(name, bytes.Join(lines, []byte("\n")), nil); err == nil {
-			l.Skip(&all[0])
-		}
+		lines[e.Pos.Line-1] = nil
+	}
+
+	f, err = parse(name, bytes.Join(lines, []byte("\n")), nil)
+	if err == nil {
+		l.Skip(&all[0])
 	}
 	return f, err
 }
@@ -63,7 +70,8 @@ func (l *List) addWork(name string, data []byte) error {
 func (l *List) addToolchain(goLine *modfile.Go, toolchain *modfile.Toolchain) {
 	name := ""
 	if goLine != nil {
-		if name = "go" + goLine.Version; version.Lang(name) == name {
+		name = "go" + goLine.Version
+		if version.Lang(name) == name {
 			name += ".0"
 		}
 	}

@@ -45,7 +45,7 @@ type List struct {
 // Package ends the path of a root that names a package, and not its module.
 const Package = "/..."
 
-// Entry has the facts about one version from the files.
+// Entry holds what the files say about one version.
 type Entry struct {
 	Zip  bool  // a build needs the zip, not only the go.mod
 	Pins []Pin // without duplicates
@@ -79,7 +79,8 @@ func (e *Entry) Compare(holder, modSum, zipSum string) (differences []string, us
 			file, sum = "zip", zipSum
 		}
 		if p.Sum != sum {
-			differences = append(differences, fmt.Sprintf("the %s in %s has %s, and %s has %s", file, holder, sum, p.Where, p.Sum))
+			differences = append(differences,
+				fmt.Sprintf("the %s in %s has %s, and %s has %s", file, holder, sum, p.Where, p.Sum))
 			usable = usable && e.Has(p.Kind, sum)
 		}
 	}
@@ -91,8 +92,10 @@ func (e *Entry) Has(k artifact.Kind, sum string) bool {
 	return e != nil && slices.ContainsFunc(e.Pins, func(p Pin) bool { return p.Kind == k && p.Sum == sum })
 }
 
+// lineEnds also removes byte order marks, which concatenated files have in the middle.
+var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\ufeff", "")
+
 var (
-	lineEnds   = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\ufeff", "") // concatenated files have byte order marks in the middle
 	hashWord   = regexp.MustCompile(`^h[0-9]+:`)
 	moduleLine = regexp.MustCompile(`(?m)^\s*module[ \t"(]`)
 	workLine   = regexp.MustCompile(`(?m)^\s*(use[ \t(]|go[ \t]+1)`)
@@ -100,7 +103,7 @@ var (
 
 const (
 	maxLine = 16 << 10 // bytes
-	maxPins = 32       // of one version; more than two are a conflict already
+	maxPins = 32       // hashes of one version; more than two are a conflict already
 )
 
 // Parse adds the content of a file. An error begins with name and the line.
@@ -124,11 +127,11 @@ func (l *List) Parse(name string, data []byte) error {
 	return nil
 }
 
-// splitConflicts returns the file of each side of a merge, or lines alone. Lines of the other side
-// are blank, so line numbers stay.
+// splitConflicts returns one file for each side of a merge conflict, or a single file if there is
+// no conflict. Lines of the other side are blank, so line numbers stay the same.
 func splitConflicts(lines []string) [][]string {
 	ours, theirs := make([]string, len(lines)), make([]string, len(lines))
-	section := byte('>')
+	section := byte('>') // the last conflict marker; '>' means outside of a conflict
 	for i, line := range lines {
 		switch marker := line[:min(len(line), 7)]; marker {
 		case "<<<<<<<", "|||||||", "=======", ">>>>>>>":
@@ -167,13 +170,17 @@ func (l *List) parseLines(name string, lines []string) error {
 	case workLine.Match(rest):
 		return l.addWork(name, rest)
 	}
-	listed := slices.ContainsFunc(lines, func(line string) bool { return len(words(line)) > 1 })
+
+	// The output of "go list -m all" begins with the main modules, which have no version.
+	mayBeMain := slices.ContainsFunc(lines, func(line string) bool { return len(words(line)) > 1 })
 	for i, line := range lines {
 		f := words(line)
-		if len(f) == 0 || listed && len(f) == 1 && module.CheckImportPath(f[0]) == nil { // "go list -m all" begins with the main modules
+		isMain := mayBeMain && len(f) == 1 && module.CheckImportPath(f[0]) == nil
+		if len(f) == 0 || isMain {
 			continue
 		}
-		listed = false
+
+		mayBeMain = false
 		if err := l.addListed(f); err != nil {
 			return fmt.Errorf("%s:%d: %w", name, i+1, err)
 		}
@@ -197,9 +204,13 @@ func (l *List) addSum(f []string, where string) error {
 
 	version, isMod := strings.CutSuffix(f[1], "/go.mod")
 	e, err := l.add(module.Version{Path: f[0], Version: version}, !isMod)
-	hash, isH1 := strings.CutPrefix(f[2], "h1:")
-	if err != nil || !isH1 { // the go command also ignores other algorithms
+	if err != nil {
 		return err
+	}
+
+	hash, isH1 := strings.CutPrefix(f[2], "h1:")
+	if !isH1 {
+		return nil // the go command also ignores other algorithms
 	}
 	if b, err := base64.StdEncoding.DecodeString(hash); err != nil || len(b) != 32 {
 		return fmt.Errorf("%q is not a go.sum hash; is the line cut short?", f[2])
@@ -220,7 +231,8 @@ func (l *List) addSum(f []string, where string) error {
 
 func (l *List) addListed(f []string) error {
 	if i := slices.Index(f, "=>"); i >= 0 && i+1 < len(f) {
-		if f = f[i+1:]; modfile.IsDirectoryPath(f[0]) {
+		f = f[i+1:]
+		if modfile.IsDirectoryPath(f[0]) {
 			return nil
 		}
 	}

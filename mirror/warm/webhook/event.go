@@ -55,15 +55,19 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 	if err := json.Unmarshal(body, &e); err != nil {
 		return "", nil, fmt.Errorf("the body is not a push event in JSON: %w", err)
 	}
-	if tags = e.tags(); e.Ref == "" && len(e.Push.Changes) == 0 && !bytes.HasPrefix(e.Changes, []byte("[")) {
+	isPush := e.Ref != "" || len(e.Push.Changes) > 0 || bytes.HasPrefix(e.Changes, []byte("["))
+	if !isPush {
 		return "", nil, nil
 	}
+
+	tags = e.tags()
 	if len(tags) > maxWaiting {
 		return "", nil, fmt.Errorf("the event has more than %d tags; push fewer at a time", maxWaiting)
 	}
 
 	host, repo := "", strings.ToLower(e.Repository.Project.Key)+"/"+e.Repository.Slug
-	if u, err := url.Parse(cmp.Or(e.Repository.HTMLURL, e.Project.WebURL, e.Repository.Links.HTML.Href)); err == nil && u.Host != "" {
+	webPage := cmp.Or(e.Repository.HTMLURL, e.Project.WebURL, e.Repository.Links.HTML.Href)
+	if u, err := url.Parse(webPage); err == nil && u.Host != "" {
 		host, repo = strings.ToLower(u.Hostname()), strings.Trim(u.Path, "/")
 	}
 	if len(host)+len(repo)+len(template) > maxName {
@@ -82,7 +86,8 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 
 func (e *event) tags() (tags []string) {
 	add := func(ref, commit string) {
-		if tag, ok := strings.CutPrefix(ref, "refs/tags/"); ok && strings.Trim(commit, "0") != "" { // a hash of zeros means a deleted tag
+		isDeleted := strings.Trim(commit, "0") == ""
+		if tag, ok := strings.CutPrefix(ref, "refs/tags/"); ok && !isDeleted {
 			tags = append(tags, tag)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 const (
 	minSecret  = 16              // bytes
 	maxSecrets = 32              // each one costs a pass over the body of an unauthenticated sender
-	maxSkew    = 5 * time.Minute // between the signed time of an event and the clock of this node
+	maxSkew    = 5 * time.Minute // allowed difference between an event's signed time and this node's clock
 )
 
 var errWrongSecret = errors.New("the secret of the webhook is missing, or differs from --webhook-secret-file")
@@ -38,7 +38,8 @@ func readSecrets(file string) (secrets []string, err error) {
 	}
 
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" {
+		line = strings.TrimSpace(line)
+		if line != "" {
 			secrets = append(secrets, line)
 		}
 	}
@@ -49,7 +50,8 @@ func readSecrets(file string) (secrets []string, err error) {
 
 	// A comment must not become a secret. If the file has only one line, that line is the secret,
 	// whatever it contains.
-	if len(secrets) > 1 && slices.ContainsFunc(secrets, func(s string) bool { return s[0] == '#' || strings.ContainsAny(s, " \t") }) {
+	isComment := func(s string) bool { return s[0] == '#' || strings.ContainsAny(s, " \t") }
+	if len(secrets) > 1 && slices.ContainsFunc(secrets, isComment) {
 		return nil, fmt.Errorf("%s has a line with a comment or a space; write only secrets, one on each line", file)
 	}
 

@@ -68,11 +68,18 @@ type Handler struct {
 
 // Open returns a Handler. It reads secretFile for each event. With "", it refuses all events.
 func Open(m Mirror, secretFile string, log *slog.Logger) (*Handler, error) {
-	h := &Handler{mirror: m, secretFile: secretFile, log: log, bodies: semaphore.NewWeighted(maxBodies), waiting: map[module.Version]bool{}}
 	if secretFile != "" {
 		if _, err := readSecrets(secretFile); err != nil {
 			return nil, err
 		}
+	}
+
+	h := &Handler{
+		mirror:     m,
+		secretFile: secretFile,
+		log:        log,
+		bodies:     semaphore.NewWeighted(maxBodies),
+		waiting:    map[module.Version]bool{},
 	}
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	return h, nil
@@ -166,11 +173,14 @@ func (b *countedBody) release() { b.budget.Release(b.held) }
 // accept schedules the tags of the repository with the module path root. Other events get 200: git
 // hosts disable a webhook that fails.
 func (h *Handler) accept(root string, tags []string) (status int, text string) {
+	isPublic := func(mv module.Version) bool { return !h.mirror.IsPrivate(mv.Path) }
+
 	status = http.StatusOK
 	var lines []string
 	for _, tag := range tags {
 		all := versionsOf(root, tag)
-		private := slices.DeleteFunc(slices.Clone(all), func(mv module.Version) bool { return !h.mirror.IsPrivate(mv.Path) })
+		private := slices.DeleteFunc(slices.Clone(all), isPublic)
+
 		switch {
 		case len(all) == 0:
 		case len(private) == 0:
@@ -178,18 +188,25 @@ func (h *Handler) accept(root string, tags []string) (status int, text string) {
 		case !h.schedule(private):
 			return http.StatusServiceUnavailable, "too many tags are waiting, or the node is stopping; send the event again"
 		default:
-			status, lines = http.StatusAccepted, append(lines, "fetching "+private[0].String())
+			status = http.StatusAccepted
+			lines = append(lines, "fetching "+private[0].String())
 		}
 	}
 	return status, cmp.Or(strings.Join(lines, "\n"), "nothing to fetch: the event has no new version tag")
 }
 
+// schedule starts the fetch of a tag, unless it is waiting already. It returns false if too many
+// tags are waiting or h is closed.
 func (h *Handler) schedule(candidates []module.Version) bool {
 	mv := candidates[0]
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.waiting[mv] || len(h.waiting) >= maxWaiting || h.ctx.Err() != nil {
-		return h.waiting[mv]
+
+	if h.waiting[mv] {
+		return true
+	}
+	if len(h.waiting) >= maxWaiting || h.ctx.Err() != nil {
+		return false
 	}
 
 	h.waiting[mv] = true
@@ -213,7 +230,8 @@ func (h *Handler) fetch(candidates []module.Version) (err error) {
 		}
 
 		for _, mv := range candidates {
-			if err = h.mirror.FetchTag(h.ctx, mv); !artifact.IsAbsent(err) {
+			err = h.mirror.FetchTag(h.ctx, mv)
+			if !artifact.IsAbsent(err) {
 				break
 			}
 		}

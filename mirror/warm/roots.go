@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 
@@ -23,8 +24,36 @@ const (
 	maxSearchedList = 1 << 20
 )
 
-// resolveTyped resolves an argument as "go install" takes it: a module, or a package in one.
-func (r *run) resolveTyped(ctx context.Context, query module.Version) (module.Version, error) {
+// resolveRoot returns the module version for a root, which may name a package. The module of a
+// package is the longest prefix of its path that has the version.
+func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Version, error) {
+	prefix, isPackage := strings.CutSuffix(query.Path, modlist.Package)
+	if !isPackage {
+		return r.resolveArgument(ctx, query)
+	}
+
+	var absent error
+	for ; prefix != "."; prefix = path.Dir(prefix) {
+		if module.CheckPath(prefix) != nil { // such as gopkg.in/user
+			continue
+		}
+
+		mv, err := r.resolveQuery(ctx, module.Version{Path: prefix, Version: query.Version})
+		if err == nil {
+			_, err = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
+		}
+		if !isNotFound(err) {
+			return mv, err
+		}
+		if absent == nil {
+			absent = err
+		}
+	}
+	return query, absent
+}
+
+// resolveArgument resolves an argument as "go install" takes it: a module, or a package in one.
+func (r *run) resolveArgument(ctx context.Context, query module.Version) (module.Version, error) {
 	mv, err := r.resolveQuery(ctx, query)
 	absent := err
 	if err == nil && mv == query { // the source has not been asked yet
@@ -44,8 +73,9 @@ func (r *run) resolveTyped(ctx context.Context, query module.Version) (module.Ve
 	return parent, r.checkPackage(ctx, parent, strings.TrimPrefix(query.Path, parent.Path+"/"))
 }
 
-// checkPackage returns an error if a version lacks a directory. Otherwise a mistyped module would
-// pass for a package of the one above it. A zip has the names of its files as plain text.
+// checkPackage returns an error if a version lacks a directory. Otherwise a mistyped module path
+// would count as a package of its parent module. It searches the raw bytes, because a zip stores the
+// names of its files as plain text.
 func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) error {
 	r.largeMod.Lock()
 	defer r.largeMod.Unlock()
@@ -54,7 +84,9 @@ func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) e
 	if err != nil || len(zip) == maxSearchedZip || bytes.Contains(zip, []byte(mv.String()+"/"+dir+"/")) {
 		return err
 	}
-	return &failure{http.StatusNotFound, fmt.Sprintf("404 Not Found: there is no such module, and %s has no directory %s", mv, dir)}
+
+	text := fmt.Sprintf("404 Not Found: there is no such module, and %s has no directory %s", mv, dir)
+	return &failure{http.StatusNotFound, text}
 }
 
 // resolveQuery is resolve, but finds "v1" and "v1.2" in the list if the source does not know them.
