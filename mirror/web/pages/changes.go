@@ -106,6 +106,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	held, err := p.stored.Versions(r, target.Path, true)
 	if err != nil {
 		return err
@@ -115,6 +116,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Method == http.MethodPost {
 		return p.fetch(w, r, from, to)
 	}
@@ -178,6 +180,7 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 		if !isMissing(v) {
 			continue
 		}
+
 		_, err := p.stored.Fetch(r, v.Module)
 		if err == nil {
 			continue
@@ -203,6 +206,7 @@ func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name stri
 		}
 		return p.stored.Sibling(r, to, name)
 	}
+
 	earlier := slices.DeleteFunc(slices.Clone(held),
 		func(v string) bool { return stored.Compare(v, to.Module.Version) >= 0 })
 	for _, name := range earlier[:min(len(earlier), maxRefused)] {
@@ -229,6 +233,7 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 		if v == nil {
 			continue
 		}
+
 		z, err := p.stored.Zip(r, v.Module, p.site.Turns(r))
 		if err != nil {
 			if !isMissing(v) {
@@ -240,6 +245,7 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 		z.Turn = nil // one turn covers the rest
 		zips[i] = z.Module
 	}
+
 	if from == nil && to.Refusal == nil {
 		return nil
 	}
@@ -254,6 +260,7 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 	if err != nil || layout.WantsJSON(r) {
 		return err
 	}
+
 	data.arrange()
 	return data.addFiles(ctx, zips[0], zips[1], r.URL.Query().Get("page"))
 }

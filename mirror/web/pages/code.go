@@ -48,6 +48,7 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else if strings.HasPrefix(r.URL.Path, "/raw/") {
 		serve = p.serveRaw
 	}
+
 	p.site.Handler(func(w http.ResponseWriter, r *http.Request) error {
 		if isQuery, err := p.resolveQuery(w, r); isQuery {
 			return err
@@ -80,6 +81,7 @@ type link struct{ Name, URL string }
 // newView returns the view of a file or directory. url returns the link to one of its parents.
 func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string, url func(string) string) codeView {
 	frame := p.site.Frame(r, title)
+
 	crumbs := []link{{v.Module.Path, url("")}}
 	for i := 1; i <= len(name); i++ {
 		if i == len(name) || name[i] == '/' {
@@ -87,6 +89,7 @@ func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, na
 		}
 	}
 	crumbs[len(crumbs)-1].URL = ""
+
 	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs, nil}
 }
 
@@ -112,6 +115,7 @@ func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string
 	if r.Method == http.MethodHead {
 		return nil
 	}
+
 	before, after, _ := bytes.Cut(page.Bytes(), []byte(bodyMark))
 	out := bufio.NewWriterSize(w, 32<<10)
 	_, _ = out.Write(before) // an error means that the client has left

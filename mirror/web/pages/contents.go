@@ -53,9 +53,11 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	if !key.withZip && (v.Mod.IsZero() || v.Refusal != nil && v.Rule() == nil && v.Removal() == nil) {
 		return new(contents), nil // the go.mod is missing, or is a stranger's
 	}
+
 	if c, ok := s.contents.Get(key); ok && c.GoMod.Stored == !v.Mod.IsZero() {
 		return c, nil
 	}
+
 	var z *stored.Zip
 	if key.withZip { // before the turn, because the zip may have to come from a peer
 		var err error
@@ -65,6 +67,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 		defer z.Close()
 		z.Turn = nil // one turn covers the rest
 	}
+
 	ctx, done, err := s.Site.Costly(r)
 	if err != nil {
 		return nil, err
@@ -76,11 +79,13 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	} else if !artifact.IsAbsent(err) && !guard.IsRefusal(err) {
 		return nil, err
 	}
+
 	if key.withZip {
 		if err := c.readZip(z, root); err != nil {
 			return nil, err
 		}
 	}
+
 	var ttl time.Duration
 	if c.Readme != nil && c.Readme.Plain { // perhaps only because the machine was busy
 		ttl = time.Minute
@@ -147,19 +152,23 @@ func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv 
 		layout.Redirect(w, r, layout.SourceURL(mv.Path, cmp.Or(mv.Version, "latest"), name))
 		return nil
 	}
+
 	z, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
 	if err != nil {
 		return err
 	}
 	defer z.Close()
+
 	f, contentType, ok := findImage(z.Module, name)
 	if !ok {
 		return layout.NotFound("%s has no such image of at most %d MiB", mv, maxImage>>20)
 	}
+
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.FormatInt(f.Size, 10))
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox")
 	w.Header().Set("Cross-Origin-Resource-Policy", "same-origin")
+
 	if r.Method != http.MethodHead {
 		body := z.Reader(f)
 		defer body.Close()

@@ -65,13 +65,16 @@ func (p *searchHandler) serveDependents(w http.ResponseWriter, r *http.Request) 
 	} else if err := p.config.Stored.MayRead(r, target.Path); err != nil {
 		return err
 	}
+
 	if module.CheckPath(target.Path) != nil || data.Only != "" && !semver.IsValid(data.Only) {
 		return layout.BadRequest("this is not a valid module path or version")
 	}
+
 	if err := p.findDependents(r, &data); err != nil {
 		return err
 	}
 	data.Clients = p.clientsOf(r, module.Version{Path: data.Module, Version: data.Only})
+
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, data)
 	}
@@ -84,6 +87,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 	if !p.config.Index.Update(wait) {
 		data.Incomplete = append(data.Incomplete, notCaughtUp)
 	}
+
 	_, done, err := p.config.Site.Costly(r)
 	if err != nil {
 		return err
@@ -94,6 +98,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		data.Incomplete = append(data.Incomplete, "The requirements of "+artifact.Count(found.Unread, "stored version")+
 			" are unknown. Their go.mod files have not reached this node, or exceed a limit of the index.")
 	}
+
 	total := 0
 	for d := range found.All() {
 		behind := d.IsCurrent() && d.Requires != data.Latest && semver.Compare(d.Requires, data.Latest) < 0
@@ -108,6 +113,7 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		}
 		total++
 	}
+
 	data.paging = newPaging(page, pageDependents, total)
 	return nil
 }
@@ -122,6 +128,7 @@ func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
 	} else if err != nil {
 		answer = ledger.Answer{Warnings: []string{mirror.Reason(err)}}
 	}
+
 	// The query is a pattern, which also matches the modules below the path.
 	rows := append([]ledger.Row{}, answer.Rows...)
 	rows = slices.DeleteFunc(rows, func(row ledger.Row) bool { return row.Module != mv.Path })

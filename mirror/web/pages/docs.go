@@ -59,6 +59,7 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 			return layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
 		}
 	}
+
 	if to := p.pageOfTab(r, target); to != "" {
 		layout.Redirect(w, r, to)
 		return nil
@@ -77,6 +78,7 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 			return err
 		}
 	}
+
 	if page.Below, err = zip.Packages(dir); err != nil {
 		return err
 	}
@@ -135,6 +137,7 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var withDir *stored.Version
 	var firstErr error
 	for i, v := range candidates {
@@ -142,6 +145,7 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		if v.Refusal != nil && isGuess { // do not open it, and audit it, on a guess
 			continue
 		}
+
 		zip, err := p.open(r, v.Module)
 		if err != nil && v.Refusal != nil || err != nil && layout.ErrorOf(err).Status != http.StatusNotFound {
 			return nil, nil, err
@@ -149,6 +153,7 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
+
 		dir := dirIn(v.Module.Path, target.Path)
 		if zip.HasPackage(dir) {
 			return v, zip, nil
@@ -158,10 +163,12 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		}
 		zip.Close()
 	}
+
 	if withDir != nil {
 		zip, err := p.open(r, withDir.Module)
 		return withDir, zip, err
 	}
+
 	missing := &layout.Error{Status: http.StatusNotFound, Text: "no stored module has the package " + target.String()}
 	if len(candidates) > 0 {
 		mv := candidates[0].Module

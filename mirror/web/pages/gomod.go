@@ -51,6 +51,7 @@ func parseGoMod(data []byte, tooLarge bool) goMod {
 		}
 	}
 	g.Spans = append(g.Spans, span{Text: strings.TrimRight(text[shown:], "\n")})
+
 	g.size = 2*len(text) + 64*len(g.Spans)
 	return g
 }

@@ -54,6 +54,7 @@ func (l *linker) versionOf(importPath string) (version string, ok bool) {
 			found = l.lookUp(p)
 			l.found[p] = found
 		}
+
 		if found != nil {
 			return found.Version, true
 		} else if l.required[p] != "" {
@@ -71,6 +72,7 @@ func (l *linker) lookUp(modulePath string) *module.Version {
 			return &mv
 		}
 	}
+
 	if held, err := l.modules.Versions(l.request, modulePath, true); err == nil && len(held) > 0 {
 		return &module.Version{Path: modulePath}
 	}

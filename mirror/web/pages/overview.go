@@ -91,6 +91,7 @@ func (s *overviewHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	case file != "":
 		return s.serveImage(w, r, mv, file)
 	}
+
 	v, err := s.Modules.Find(r, mv)
 	switch q := r.URL.Query(); {
 	case artifact.IsAbsent(err) && layout.WantsHTML(r) && !layout.WantsJSON(r):
@@ -155,6 +156,7 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	if page.Contents, err = s.contentsOf(r, v, page.Root); err != nil { // the status is still worth showing
 		page.Contents, page.Problem = new(contents), layout.ErrorOf(err).Text
 	}
+
 	status := http.StatusOK
 	if v.State() == stored.NotStored {
 		status = http.StatusNotFound

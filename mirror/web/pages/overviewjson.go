@@ -59,6 +59,7 @@ func statusOf(v *stored.Version) statusJSON {
 	out := statusJSON{Path: v.Module.Path, Version: v.Module.Version, State: v.State(), Released: v.Released,
 		Advisories: v.Advisories, Deprecated: v.Notices.Deprecated}
 	out.Retraction, out.Retracted = v.Notices.Retraction(v.Module.Version)
+
 	switch rule, removal := v.Rule(), v.Removal(); {
 	case removal != nil:
 		out.Refusal = &refusalJSON{Reason: removal.Reason, Since: removal.Time}
@@ -67,6 +68,7 @@ func statusOf(v *stored.Version) statusJSON {
 	case v.Refusal != nil:
 		out.Refusal = &refusalJSON{Reason: mirror.Reason(v.Refusal)}
 	}
+
 	if v.IsStored() {
 		out.Record = &recordJSON{v.Record.Database, v.Record.ID, v.ZipSum, v.ModSum}
 	}

@@ -94,6 +94,7 @@ func (p *searchHandler) pageOfName(r *http.Request, hits []searchHit, anchor str
 		if h.Version == "" {
 			continue
 		}
+
 		zip, err := p.config.Stored.Zip(r, module.Version{Path: h.Module, Version: h.Version}, p.config.Site.Turns(r))
 		if err != nil {
 			continue

@@ -101,6 +101,7 @@ func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
 		}
 		return name, name != ".." && !strings.HasPrefix(name, "../")
 	}
+
 	mv := m.Version
 	return markdown.Options{IDPrefix: readmePrefix, Demote: true,
 		Link: func(u *url.URL) string {

@@ -117,8 +117,10 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 	if len(text) > maxQueryLen {
 		return layout.BadRequest("the search text is too long; the limit is %d bytes", maxQueryLen)
 	}
+
 	data := searchResults{Frame: p.config.Site.Frame(r, cmp.Or(text, "All modules")+": modmirror"), Hits: []searchHit{}}
 	data.Query = text
+
 	isBrowser := layout.WantsHTML(r) && !layout.WantsJSON(r)
 	if isBrowser {
 		if to := p.pageOfPasted(r, &data); to != "" {
@@ -160,14 +162,17 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 		data.Incomplete = append(data.Incomplete, notCaughtUp)
 	}
 	p.config.Index.UpdateNames(wait, asker, text)
+
 	_, done, err := p.config.Site.Costly(r)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	page := pageOf(r)
 	found := p.config.Index.Search(asker, text, (page-1)*pageHits, pageHits)
 	data.paging = newPaging(page, pageHits, found.Total)
+
 	if found.Pending > 0 {
 		data.Incomplete = append(data.Incomplete, "The packages of "+
 			artifact.Count(found.Pending, "module")+" are not indexed yet. Reload the page in a moment.")
@@ -180,6 +185,7 @@ func (p *searchHandler) search(r *http.Request, text string, data *searchResults
 		data.Incomplete = append(data.Incomplete, "Some packages of "+
 			artifact.Count(found.Cut, "module")+" exceed the size limit of the index.")
 	}
+
 	for _, h := range found.Hits {
 		row := searchHit{Hit: h}
 		if v, err := p.config.Stored.Find(r, module.Version{Path: h.Module, Version: h.Version}); err == nil {

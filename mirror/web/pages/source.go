@@ -45,10 +45,12 @@ func (p *codeHandler) openTarget(r *http.Request, prefix string) (*stored.Versio
 	if err != nil {
 		return nil, nil, "", err
 	}
+
 	v, err := p.modules.Find(r, mv)
 	if err != nil {
 		return nil, nil, "", err
 	}
+
 	zip, err := p.open(r, v.Module)
 	return v, zip, strings.TrimSuffix(name, "/"), err
 }
@@ -64,11 +66,13 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	if err != nil || number < 1 || number > 100_000 {
 		return layout.BadRequest("page must be a number from 1 to 100000")
 	}
+
 	v, zip, name, err := p.openTarget(r, "/src/")
 	if err != nil {
 		return err
 	}
 	defer zip.Close()
+
 	mv := v.Module
 	page := sourcePage{Name: name, Prev: number - 1}
 	dir, more, isEmpty := name, false, false
@@ -85,6 +89,7 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 		if len(entries) == 0 && name != "" {
 			return noSuchFile(zip, name)
 		}
+
 		size := func(e browse.Entry) int { return len(mv.Path) + len(mv.Version) + len(name) + 2*len(e.Name) }
 		for range number {
 			page.Entries = layout.Fit(entries, size)
@@ -92,12 +97,14 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 		}
 		more, isEmpty = len(entries) > 0, len(page.Entries) == 0
 	}
+
 	if isEmpty && number > 1 {
 		return layout.NotFound("there is no page %d", number)
 	}
 	if more {
 		page.Next = number + 1
 	}
+
 	if zip.HasPackage(dir) {
 		page.DocsURL = layout.PackageURL(zip.ImportPath(dir), mv.Version)
 	}
@@ -124,10 +131,12 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	defer zip.Close()
+
 	file, ok := zip.Stat(name)
 	if !ok {
 		return noSuchFile(zip, name)
 	}
+
 	if file.Size > largeBody {
 		free, err := p.large.Take(r)
 		if err != nil {
@@ -137,12 +146,14 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	}
 	in, part := zip.Reader(file), make([]byte, min(file.Size, largeBody))
 	defer in.Close()
+
 	read := func(left int64) error {
 		_, done, err := p.site.Costly(r)
 		if err != nil {
 			return err
 		}
 		defer done()
+
 		part = part[:min(left, largeBody)]
 		_, err = io.ReadFull(in, part)
 		return err
@@ -150,6 +161,7 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	if err := read(file.Size); err != nil {
 		return err
 	}
+
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("Content-Security-Policy", "default-src 'none'; sandbox")

@@ -37,6 +37,7 @@ func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, 
 	all, err := s.Modules.Versions(r, v.Module.Path, false)
 	l.Stored = s.Modules.Count(r, v.Module.Path, all)
 	l.Removed = len(all) - l.Stored
+
 	if err == nil && listed {
 		var more []string
 		more, err = s.Modules.Listed(r, v.Module.Path)
@@ -47,10 +48,12 @@ func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, 
 	if l.Total = len(all); err != nil || len(all) == 0 {
 		return l, err
 	}
+
 	page, err := l.selectPage(r.Context(), all, from, size)
 	if err != nil {
 		return l, err
 	}
+
 	for _, version := range page {
 		other, err := s.Modules.Sibling(r, v, version)
 		if err == nil {
@@ -69,6 +72,7 @@ func (l *versionList) selectPage(ctx context.Context, all []string, from string,
 	var page []string // sorted; the extra element becomes l.Next
 	oldest := all[0]
 	l.From = 1
+
 	for i, v := range all {
 		if i%1024 == 0 && ctx.Err() != nil {
 			return nil, context.Cause(ctx)
@@ -76,6 +80,7 @@ func (l *versionList) selectPage(ctx context.Context, all []string, from string,
 		if stored.Compare(v, oldest) < 0 {
 			oldest = v
 		}
+
 		switch {
 		case from != "" && stored.Compare(v, from) > 0:
 			l.From++
@@ -83,10 +88,12 @@ func (l *versionList) selectPage(ctx context.Context, all []string, from string,
 		case len(page) > size && stored.Compare(v, page[size]) < 0:
 			continue
 		}
+
 		at, _ := slices.BinarySearchFunc(page, v, func(a, b string) int { return stored.Compare(b, a) })
 		page = slices.Insert(page, at, v)
 		page = page[:min(len(page), size+1)]
 	}
+
 	if len(page) == 0 {
 		l.From--
 		return []string{oldest}, nil
@@ -103,6 +110,7 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	if len(from) > maxVersionLen {
 		return layout.BadRequest("the version is too long")
 	}
+
 	ctx, done, err := s.Site.Costly(r)
 	if err != nil {
 		return err
@@ -116,6 +124,7 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	if layout.WantsJSON(r) {
 		return layout.SendJSON(w, r, listOf(v, l))
 	}
+
 	f := s.Site.Frame(r, "Versions of "+v.Module.Path)
 	return overviewTemplates.Render(w, r, http.StatusOK, "versions", struct {
 		layout.Frame
@@ -133,9 +142,11 @@ func (s *overviewHandler) entries(ctx context.Context, f layout.Frame, versions 
 			mvs = append(mvs, v.Module)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, copiesTimeout)
 	defer cancel()
 	copies, err := s.Copies(ctx, mvs)
+
 	for _, v := range versions {
 		e := versionRow{Frame: f, Version: v}
 		if v.IsStored() && err == nil {

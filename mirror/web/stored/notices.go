@@ -35,6 +35,7 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	if !n.retracted.Contains(version) {
 		return "", false
 	}
+
 	for _, r := range n.reasons {
 		if semver.Compare(r.Low, version) <= 0 && semver.Compare(version, r.High) <= 0 {
 			return r.reason, true
@@ -61,10 +62,12 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 	if n, ok := s.notices.Get(goMod); ok {
 		return n
 	}
+
 	data, err := s.GoMod(r, mv)
 	if err != nil {
 		return new(Notices)
 	}
+
 	n := parseNotices(data)
 	s.notices.Put(goMod, n, int64(256+len(n.Deprecated)+len(n.reasons)*(maxMessage+128))+n.retracted.Size(), 0)
 	return n
@@ -83,11 +86,13 @@ func parseNotices(data []byte) *Notices {
 	if err != nil {
 		return new(Notices)
 	}
+
 	lines := bytes.Count(data, []byte("\n"))
 	n := &Notices{retracted: f.Retract, hasGoMod: lines > 1}
 	if len(data) > maxCommented || len(f.Retract) == 0 && !bytes.Contains(data, []byte("Deprecated:")) {
 		return n
 	}
+
 	if short, err := gomod.Shorten("go.mod", data); err != nil || (len(data)-len(short))*lines > maxCommentLines {
 		return n
 	}
@@ -95,6 +100,7 @@ func parseNotices(data []byte) *Notices {
 	if err != nil {
 		return n
 	}
+
 	message := func(s string) string { return strings.Clone(artifact.Truncate(s, maxMessage)) }
 	if full.Module != nil {
 		n.Deprecated = message(full.Module.Deprecated)

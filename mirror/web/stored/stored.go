@@ -90,6 +90,7 @@ func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	if err := module.CheckPath(mv.Path); err != nil || mv.Version != "" && !artifact.IsCanonical(mv) {
 		return nil, artifact.NotExist("%s is not a valid module or version", mv)
 	}
+
 	notices := s.noticesOf(r, mv.Path, all)
 	latest, err := s.latest(r, mv.Path, all, notices)
 	if err != nil {
@@ -98,6 +99,7 @@ func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	if mv.Version = cmp.Or(mv.Version, latest); mv.Version == "" {
 		return nil, artifact.NotExist("no version of %s is stored", mv.Path)
 	}
+
 	v := &Version{Latest: latest, Notices: notices}
 	return v, s.fill(r, v, mv)
 }
@@ -136,6 +138,7 @@ func (s *Modules) preferred(r *http.Request, path string, held []string, notices
 	if compatible := withGoMod(held); notices.hasGoMod && len(compatible) > 0 {
 		held = compatible
 	}
+
 	newest := resolve.Newest(path, held).Version
 	for i := 0; i < maxSkipped && len(held) > 0; i++ {
 		mv := resolve.Newest(path, held)
@@ -160,6 +163,7 @@ func (s *Modules) Containing(r *http.Request, importPath, version string) (found
 	if err := s.MayRead(r, importPath); err != nil {
 		return nil, err
 	}
+
 	for p := importPath; p != "."; p = path.Dir(p) {
 		v, err := s.Find(r, module.Version{Path: p, Version: version})
 		if err == nil && v.IsStored() {
@@ -178,6 +182,7 @@ func (s *Modules) GoMod(r *http.Request, mv module.Version) ([]byte, error) {
 		return nil, err
 	}
 	defer c.Close()
+
 	if c.Size > gomod.MaxRead {
 		return nil, gomod.ErrTooLarge
 	}
@@ -206,6 +211,7 @@ func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zi
 	if err != nil {
 		return nil, err
 	}
+
 	m, err := s.config.Library.Open(mv, c.Manifest.Zip, c, turn)
 	if errors.Is(err, browse.ErrDirectory) {
 		err = layout.Errorf(http.StatusUnprocessableEntity,

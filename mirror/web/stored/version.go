@@ -78,6 +78,7 @@ func (v *Version) IsMalicious() bool {
 // Badges returns the status of v in a few words. A version with a known flaw has no green badge.
 func (v *Version) Badges() (list []layout.Badge) {
 	add := func(s layout.State, text string) { list = append(list, layout.Badge{State: s, Text: text}) }
+
 	switch state := v.State(); {
 	case state == Held:
 		add(layout.Warn, "held until "+v.Rule().Until.UTC().Format("2006-01-02"))
@@ -88,11 +89,13 @@ func (v *Version) Badges() (list []layout.Badge) {
 	case len(v.Advisories) == 0:
 		add(layout.OK, state)
 	}
+
 	if v.IsMalicious() {
 		add(layout.Bad, "malicious")
 	} else if len(v.Advisories) > 0 {
 		add(layout.Warn, "vulnerable")
 	}
+
 	if _, ok := v.Notices.Retraction(v.Module.Version); ok {
 		add(layout.Warn, "retracted")
 	}

@@ -78,6 +78,7 @@ func (f *Fake) Audit() []string {
 // Add stores "path@version" with these files, by name.
 func (f *Fake) Add(pathVersion string, files map[string]string) *Version {
 	path, version, _ := strings.Cut(pathVersion, "@")
+
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -85,6 +86,7 @@ func (f *Fake) Add(pathVersion string, files map[string]string) *Version {
 		_, _ = w.Write([]byte(files[name]))
 	}
 	_ = z.Close()
+
 	v := &Version{Mod: []byte(cmp.Or(files["go.mod"], "module "+path+"\n")), Zip: b.Bytes()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -151,6 +153,7 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 	if err := f.MayRead(r, mv.Path); err != nil {
 		return s, err
 	}
+
 	v := f.at(mv)
 	s.Module, s.Refusal = mv, v.Refusal
 	if !v.Upstream {
@@ -206,6 +209,7 @@ func (f *Fake) Fetch(r *http.Request, mv module.Version) (string, error) {
 	if !slices.Contains(listed, mv.Version) {
 		return "", artifact.NotExist("%s: not found", mv)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.versions[mv].Upstream = false
