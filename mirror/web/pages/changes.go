@@ -28,25 +28,28 @@ var changesTemplates = layout.NewTemplates(changesAssets, nil)
 
 const (
 	changesPageFiles = 100
-	changesPageLines = 5000    // of all files of a page
-	changesPageBytes = 8 << 20 // of all files that a page compares
+	changesPageLines = 5000    // lines that a page shows, over all its files
+	changesPageBytes = 8 << 20 // bytes that a page compares, over all its files
 	maxChoices       = 500     // versions in the form
-	maxRefused       = 50      // refused versions that the default for from looks past
-	maxListed        = 200     // unchecked files
+	maxRefused       = 50      // earlier versions that findFrom tries
+	maxListed        = 200     // unchecked files that a page lists
 	reportCacheBytes = 16 << 20
-	retryLimits      = time.Minute // a report that has met a limit may be complete on a less busy node
+
+	// incompleteReportTTL is how long a report that hit a limit is cached. It may be complete when
+	// the node is less busy.
+	incompleteReportTTL = time.Minute
 )
 
 // Limits of a file among others, and of a file on a page of its own.
 var (
-	amongOthers = diff.Limits{Bytes: 1 << 20, Lines: 400}
-	alone       = diff.Limits{Bytes: 8 << 20, Lines: 20_000}
+	listedFileLimits = diff.Limits{Bytes: 1 << 20, Lines: 400}
+	singleFileLimits = diff.Limits{Bytes: 8 << 20, Lines: 20_000}
 )
 
 type changesHandler struct {
 	site    *layout.Site
 	stored  *stored.Modules
-	reports *lru.Cache[[2]string, *diff.Report] // by the zips
+	reports *lru.Cache[[2]string, *diff.Report] // by the keys of both zips
 }
 
 // NewChanges returns the handler of the page that shows what changed between two versions:
@@ -54,8 +57,8 @@ type changesHandler struct {
 //	GET  /diff/MODULE?from=VERSION&to=VERSION
 //	POST /diff/MODULE?from=VERSION&to=VERSION   fetches both versions first
 //
-// Without to, it is the latest version. Without from, it is the stored version before to. The
-// parameter page selects further files, file selects one file, and format=json omits the lines.
+// The parameter "to" defaults to the latest version, and "from" to the stored version before that.
+// "page" selects further files, "file" selects one file, and "format=json" omits the lines.
 //
 // An admin also gets refused versions, stored or not. If there is no earlier version, all of a
 // refused version counts as new.
@@ -77,8 +80,8 @@ type comparison struct {
 	*diff.Report
 	New, Known       []diff.ImportGroup // new for the module, or only for some files
 	NewModules       []diff.Requirement
-	Packages         []diff.Package // of API, in reading order
-	MoreImports      int            // that do not fit on the page
+	Packages         []diff.Package // Report.API in reading order
+	MoreImports      int            // number of imports that do not fit on the page
 	UncheckedFiles   []string
 	Shown            []changedFile
 	Only             string // the one file that was asked for
@@ -121,8 +124,12 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 		return p.fetch(w, r, from, to)
 	}
 
-	data := &comparison{Frame: p.site.Frame(r, "Changes in "+to.Module.String()), Path: target.Path, To: to.Module.Version,
-		Only: query.Get("file")}
+	data := &comparison{
+		Frame: p.site.Frame(r, "Changes in "+to.Module.String()),
+		Path:  target.Path,
+		To:    to.Module.Version,
+		Only:  query.Get("file"),
+	}
 	data.Header = to.Header(data.Frame, "Changes")
 	if from != nil {
 		data.From = from.Module.Version
@@ -132,7 +139,8 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	status := http.StatusOK
 	if err := p.compare(r, data, from, to); err != nil {
 		data.Problem = layout.ErrorOf(err)
-		if status = data.Problem.Status; layout.WantsJSON(r) || !layout.WantsHTML(r) || data.Problem.Link == "" {
+		status = data.Problem.Status
+		if layout.WantsJSON(r) || !layout.WantsHTML(r) || data.Problem.Link == "" {
 			return err
 		}
 	}
@@ -150,7 +158,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 
 // choices returns the versions in the form, newest first.
 func (p *changesHandler) choices(r *http.Request, data *comparison, held []string) []string {
-	listed, _ := p.stored.Listed(r, data.Path) // the stored versions suffice
+	listed, _ := p.stored.Listed(r, data.Path) // after an error, the form offers only stored versions
 	listed = slices.Clone(listed)
 	stored.Sort(listed)
 
@@ -165,7 +173,7 @@ func (p *changesHandler) choices(r *http.Request, data *comparison, held []strin
 // isMissing reports whether v needs a fetch that no known rule forbids. v may be nil.
 func isMissing(v *stored.Version) bool { return v != nil && v.Refusal == nil && v.Zip.IsZero() }
 
-// fetch stores both versions as a download would, and leads back to the comparison.
+// fetch stores both versions as a download would, and redirects back to the comparison.
 func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to *stored.Version) error {
 	if _, err := layout.ReadForm(w, r, 1<<10); err != nil {
 		return err
@@ -186,8 +194,8 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 			continue
 		}
 
-		// The fetch may have shown that the version is held. The comparison handles that.
-		if now, unread := p.stored.Status(r, v.Module); unread != nil || now.Refusal == nil {
+		// The fetch may have shown that the policy holds the version back. The comparison handles that.
+		if status, statusErr := p.stored.Status(r, v.Module); statusErr != nil || status.Refusal == nil {
 			e := *layout.ErrorOf(err)
 			e.Link, e.Label = back, "Back to the comparison"
 			return &e
@@ -199,7 +207,8 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 }
 
 // findFrom returns the named version, or else the last one before to that clients can download, or nil.
-func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name string, held []string) (*stored.Version, error) {
+func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name string,
+	held []string) (*stored.Version, error) {
 	if name != "" {
 		if mv := (module.Version{Path: to.Module.Path, Version: name}); !artifact.IsCanonical(mv) {
 			return nil, layout.NotFound("%.100q is not a version of %s", name, mv.Path)
@@ -242,7 +251,7 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 			return err
 		}
 		defer z.Close()
-		z.Turn = nil // one turn covers the rest
+		z.Turn = nil // Costly below takes one turn for all further work
 		zips[i] = z.Module
 	}
 
@@ -278,7 +287,7 @@ func (p *changesHandler) report(ctx context.Context, from, to *browse.Module) (*
 
 	var ttl time.Duration
 	if len(report.Limits)+len(report.Unchecked) > 0 {
-		ttl = retryLimits
+		ttl = incompleteReportTTL
 	}
 	p.reports.Put(key, report, report.Size(), ttl)
 	return report, nil
@@ -300,7 +309,7 @@ func (p *comparison) arrange() {
 	p.Packages = p.PackagesToRead()
 }
 
-// HasNotableKnown reports whether an import that the module had before still deserves a look.
+// HasNotableKnown reports whether an import is notable although the module had it before.
 func (p *comparison) HasNotableKnown() bool {
 	return slices.ContainsFunc(p.Known, func(g diff.ImportGroup) bool { return g.Notable })
 }
@@ -326,10 +335,12 @@ func (p *comparison) List(groups []diff.ImportGroup) importList {
 func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, number string) (err error) {
 	p.Page, _ = strconv.Atoi(number)
 	p.Page = min(max(p.Page, 1), max(len(p.Files)-1, 0)/changesPageFiles+1)
-	list, limits := p.FilesToRead()[(p.Page-1)*changesPageFiles:], amongOthers
+
+	list, limits := p.FilesToRead()[(p.Page-1)*changesPageFiles:], listedFileLimits
 	p.Prev = p.Page - 1
 	if len(list) > changesPageFiles {
-		list, p.Next = list[:changesPageFiles], p.Page+1
+		list = list[:changesPageFiles]
+		p.Next = p.Page + 1
 	}
 
 	if p.Only != "" {
@@ -337,13 +348,14 @@ func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, numb
 		if i < 0 {
 			return layout.NotFound("no file with this name differs between %s and %s", p.From, p.To)
 		}
-		list, limits = p.Files[i:i+1], alone
+		list, limits = p.Files[i:i+1], singleFileLimits
 	}
 
 	lines, size := 0, int64(0)
 	for _, f := range list {
 		shown := changedFile{File: f}
-		if p.Only != "" || lines < changesPageLines && size < changesPageBytes && f.Change != diff.Uncompared && ctx.Err() == nil {
+		hasRoom := lines < changesPageLines && size < changesPageBytes && ctx.Err() == nil
+		if p.Only != "" || hasRoom && f.Change != diff.Uncompared {
 			if shown.Text, err = diff.Lines(from, to, f.Name, limits); err != nil {
 				return err
 			}

@@ -21,11 +21,14 @@ var codeAssets embed.FS
 
 var codeTemplates = layout.NewTemplates(codeAssets, nil)
 
-const largeBody = 2 << 20 // bytes of an answer that needs a slot while it is sent
+const largeBody = 2 << 20 // bytes; a larger answer needs a slot while it is sent
 
 type codeHandler struct {
 	locator
-	large *layout.Slots // a slow client keeps its page in memory, also after the cache has dropped it
+
+	// large limits the large answers that are sent at a time. A slow client keeps its page in
+	// memory, even after the cache has dropped it.
+	large *layout.Slots
 }
 
 // NewCode returns the handler of the documentation and the source of stored modules:
@@ -56,7 +59,8 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 		err := serve(w, r)
 		if errors.Is(err, browse.ErrSyntax) {
-			return layout.Errorf(http.StatusUnprocessableEntity, "this mirror cannot read the Go files of the package; see their source")
+			return layout.Errorf(http.StatusUnprocessableEntity,
+				"this mirror cannot read the Go files of the package; see their source")
 		}
 		return err
 	}).ServeHTTP(w, r)
@@ -71,15 +75,16 @@ func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, err
 type codeView struct {
 	layout.Frame
 	Header   layout.ModuleHeader
-	Refused  bool      // so the reader is an admin
-	Crumbs   []link    // from the module to the current file or directory
+	Refused  bool      // the version is refused, so only an admin gets this page
+	Crumbs   []link    // breadcrumbs from the module to the current file or directory
 	Document *textFile // a README, or the formatted file; nil: none
 }
 
 type link struct{ Name, URL string }
 
 // newView returns the view of a file or directory. url returns the link to one of its parents.
-func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string, url func(string) string) codeView {
+func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string,
+	url func(string) string) codeView {
 	frame := p.site.Frame(r, title)
 
 	crumbs := []link{{v.Module.Path, url("")}}
@@ -97,7 +102,8 @@ func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, na
 const bodyMark = "<template></template>"
 
 // render sends a page. It streams the body, which can have 30 MB, from the cache.
-func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any, body browse.Markup, links browse.Links) error {
+func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any,
+	body browse.Markup, links browse.Links) error {
 	var page bytes.Buffer
 	if err := codeTemplates.Execute(&page, name, data); err != nil {
 		return err

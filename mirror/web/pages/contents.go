@@ -25,7 +25,7 @@ import (
 // Limits of what a page shows of a zip. It says what it leaves out, and links the source.
 const (
 	maxReadme   = 512 << 10 // bytes
-	maxLicence  = 64 << 10  // bytes of each
+	maxLicence  = 64 << 10  // bytes of each licence
 	maxLicences = 8
 	maxImage    = 4 << 20 // bytes
 )
@@ -42,7 +42,7 @@ type contents struct {
 
 type contentsKey struct {
 	module  module.Version
-	root    string // is in the links of the README
+	root    string // the URL prefix, which the README's links contain
 	withZip bool
 }
 
@@ -50,8 +50,9 @@ type contentsKey struct {
 // zip, so that an admin can look at the status without a row in the audit.
 func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
 	key := contentsKey{v.Module, root, v.State() == stored.Verified}
-	if !key.withZip && (v.Mod.IsZero() || v.Refusal != nil && v.Rule() == nil && v.Removal() == nil) {
-		return new(contents), nil // the go.mod is missing, or is a stranger's
+	isNameRefused := v.Refusal != nil && v.Rule() == nil && v.Removal() == nil
+	if !key.withZip && (v.Mod.IsZero() || isNameRefused) {
+		return new(contents), nil // the go.mod is missing, or may be an outsider's under the same path
 	}
 
 	if c, ok := s.contents.Get(key); ok && c.GoMod.Stored == !v.Mod.IsZero() {
@@ -59,13 +60,13 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	var z *stored.Zip
-	if key.withZip { // before the turn, because the zip may have to come from a peer
+	if key.withZip { // open it before taking the turn, because it may have to come from a peer
 		var err error
 		if z, err = s.Modules.Zip(r, v.Module, s.Site.Turns(r)); err != nil {
 			return nil, err
 		}
 		defer z.Close()
-		z.Turn = nil // one turn covers the rest
+		z.Turn = nil // Costly below takes one turn for all further work
 	}
 
 	ctx, done, err := s.Site.Costly(r)
@@ -73,8 +74,11 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 		return nil, err
 	}
 	defer done()
-	r, c := r.WithContext(ctx), new(contents)
-	if data, err := s.Modules.GoMod(r, v.Module); err == nil || errors.Is(err, gomod.ErrTooLarge) {
+	r = r.WithContext(ctx)
+
+	c := new(contents)
+	data, err := s.Modules.GoMod(r, v.Module)
+	if err == nil || errors.Is(err, gomod.ErrTooLarge) {
 		c.GoMod = parseGoMod(data, err != nil)
 	} else if !artifact.IsAbsent(err) && !guard.IsRefusal(err) {
 		return nil, err
@@ -87,7 +91,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	var ttl time.Duration
-	if c.Readme != nil && c.Readme.Plain { // perhaps only because the machine was busy
+	if c.Readme != nil && c.Readme.Plain { // rendering may have timed out only because the node was busy
 		ttl = time.Minute
 	}
 	s.contents.Put(key, c, c.size(), ttl)
@@ -134,7 +138,7 @@ func (c *contents) readZip(z *stored.Zip, root string) error {
 	return err
 }
 
-// imageTypes are the images that a page may show. SVG is none, because it can contain scripts.
+// imageTypes are the images that a page may show. SVG is excluded, because it can contain scripts.
 var imageTypes = map[string]string{
 	".gif": "image/gif", ".jpeg": "image/jpeg", ".jpg": "image/jpeg", ".png": "image/png", ".webp": "image/webp",
 }

@@ -56,12 +56,19 @@ func (p *searchHandler) serveDependents(w http.ResponseWriter, r *http.Request) 
 	if err != nil {
 		return err
 	}
-	data := dependents{Frame: p.config.Site.Frame(r, "Dependents of "+target.Path), Module: target.Path,
-		Only: cmp.Or(r.URL.Query().Get("version"), target.Version), List: []dependent{}}
+
+	data := dependents{
+		Frame:  p.config.Site.Frame(r, "Dependents of "+target.Path),
+		Module: target.Path,
+		Only:   cmp.Or(r.URL.Query().Get("version"), target.Version),
+		List:   []dependent{},
+	}
+
 	// A module that is not stored can have dependents too.
 	data.Header = layout.ModuleHeader{Root: data.Root, Module: module.Version{Path: target.Path}, Tab: "Dependents"}
 	if v, err := p.config.Stored.Find(r, data.Header.Module); err == nil {
-		data.Header, data.Latest = v.Header(data.Frame, "Dependents"), v.Latest
+		data.Header = v.Header(data.Frame, "Dependents")
+		data.Latest = v.Latest
 	} else if err := p.config.Stored.MayRead(r, target.Path); err != nil {
 		return err
 	}
@@ -93,7 +100,9 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 		return err
 	}
 	defer done()
-	found, page := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only), pageOf(r)
+
+	page := pageOf(r)
+	found := p.config.Index.Dependents(indexReader{p.config.Stored, r}, data.Module, data.Only)
 	if found.Unread > 0 {
 		data.Incomplete = append(data.Incomplete, "The requirements of "+artifact.Count(found.Unread, "stored version")+
 			" are unknown. Their go.mod files have not reached this node, or exceed a limit of the index.")
@@ -125,7 +134,8 @@ func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
 	answer, err := p.config.Who(query)
 	if errors.Is(err, artifact.ErrLogin) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		answer = ledger.Answer{Warnings: []string{mirror.Reason(err)}}
 	}
 

@@ -19,11 +19,11 @@ type docsPage struct {
 	codeView
 	*browse.Docs
 	Outline  template.HTML
-	Imported []link   // a URL is complete, or empty
-	Files    []string // those of Docs that fit on the page
+	Imported []link   // the imports; each URL includes Root, or is empty
+	Files    []string // the part of Docs.Files that fits on the page
 	Below    []browse.Package
-	Unlisted int64 // further packages below
-	Facts    facts
+	Unlisted int64 // number of packages that do not fit into Below
+	Facts    moduleInfo
 	Licence  string
 }
 
@@ -54,8 +54,10 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	if rest = strings.TrimSuffix(rest, "/"); rest != "" { // the form of pkg.go.dev, MODULE@VERSION/DIRECTORY
-		if target.Path += "/" + rest; module.CheckImportPath(target.Path) != nil {
+	rest = strings.TrimSuffix(rest, "/")
+	if rest != "" { // the form of pkg.go.dev, MODULE@VERSION/DIRECTORY
+		target.Path += "/" + rest
+		if module.CheckImportPath(target.Path) != nil {
 			return layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
 		}
 	}
@@ -86,7 +88,8 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		page.Below = page.Below[1:]
 	}
 	listed := layout.Fit(page.Below, func(p browse.Package) int { return 2*len(p.Path) + len(p.Synopsis) })
-	page.Below, page.Unlisted = listed, int64(len(page.Below)-len(listed))
+	page.Unlisted = int64(len(page.Below) - len(listed))
+	page.Below = listed
 	page.Files = layout.Fit(page.Docs.Files, func(name string) int { return len(target.Path) + 2*len(name) })
 
 	title := page.Command() + " - " + target.Path
@@ -94,7 +97,8 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		return layout.PackageURL(zip.ImportPath(dir), v.Module.Version)
 	})
 	page.Header.LatestURL = layout.PackageURL(target.Path, v.Latest)
-	page.Facts = factsOf(r, p.modules, v, page.Root, target.Path)
+	page.Facts = moduleInfoOf(r, p.modules, v, page.Root, target.Path)
+
 	if page.Licence, err = licenceOf(zip.Module); err != nil {
 		return err
 	}
@@ -102,7 +106,10 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 
-	links := browse.Links{Source: strings.TrimSuffix(page.FileURL(""), "/") + "/", Packages: p.packageURLs(r, zip, page.Linked)}
+	links := browse.Links{
+		Source:   strings.TrimSuffix(page.FileURL(""), "/") + "/",
+		Packages: p.packageURLs(r, zip, page.Linked),
+	}
 	for _, importPath := range page.Imports {
 		page.Imported = append(page.Imported, link{importPath, links.Packages[importPath]})
 	}
@@ -142,14 +149,15 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 	var firstErr error
 	for i, v := range candidates {
 		isGuess := withDir != nil || i > 0 && v.Zip.IsZero()
-		if v.Refusal != nil && isGuess { // do not open it, and audit it, on a guess
+		if v.Refusal != nil && isGuess { // opening a refused zip writes an audit row, which a guess must not cause
 			continue
 		}
 
 		zip, err := p.open(r, v.Module)
-		if err != nil && v.Refusal != nil || err != nil && layout.ErrorOf(err).Status != http.StatusNotFound {
-			return nil, nil, err
-		} else if err != nil {
+		if err != nil {
+			if v.Refusal != nil || layout.ErrorOf(err).Status != http.StatusNotFound {
+				return nil, nil, err
+			}
 			firstErr = cmp.Or(firstErr, err)
 			continue
 		}
@@ -158,7 +166,8 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 		if zip.HasPackage(dir) {
 			return v, zip, nil
 		}
-		if withDir == nil && firstErr == nil && (dir == "" || len(zip.Files(dir)) > 0) {
+		hasDir := dir == "" || len(zip.Files(dir)) > 0
+		if hasDir && withDir == nil && firstErr == nil {
 			withDir = v
 		}
 		zip.Close()

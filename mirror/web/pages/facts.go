@@ -15,11 +15,11 @@ import (
 
 const maxNested = 50 // modules that a page lists
 
-// facts are what the overview and the documentation say about a module. See assets/facts.html.
-type facts struct {
-	Root, Path string // Path is that of the page
+// moduleInfo describes a module on its overview and in its documentation. See assets/facts.html.
+type moduleInfo struct {
+	Root, Path string // Path is the module or package that the page shows
 	Date       dated
-	Repository link // the URL is complete, or empty
+	Repository link // its URL is absolute, or empty
 	NewerMajor string
 	Nested     []string
 	MoreNested bool
@@ -38,8 +38,8 @@ func dateOf(r *http.Request, modules *stored.Modules, v *stored.Version) dated {
 	return dated{"Released", v.Released}
 }
 
-func factsOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, importPath string) facts {
-	f := facts{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
+func moduleInfoOf(r *http.Request, modules *stored.Modules, v *stored.Version, root, importPath string) moduleInfo {
+	f := moduleInfo{Root: root, Path: importPath, Date: dateOf(r, modules, v)}
 	f.NewerMajor = modules.NewerMajor(r, v.Module.Path)
 	f.Nested, f.MoreNested = modules.Nested(r, importPath, maxNested)
 

@@ -15,13 +15,15 @@ import (
 
 const maxModuleDepth = 12 // elements of the longest prefix that a fetch tries
 
-// fetch stores a module, or the module of a package, for the reader. It leads to the page.
+// fetch stores a module, or the module of a package, for the reader. It then redirects to its page.
 func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target module.Version) error {
 	form, err := layout.ReadForm(w, r, 1<<10)
 	if err != nil {
 		return err
 	}
-	if version := strings.TrimPrefix(strings.TrimSpace(form.Get("version")), "@"); version != "" && version != "latest" {
+
+	version := strings.TrimPrefix(strings.TrimSpace(form.Get("version")), "@")
+	if version != "" && version != "latest" {
 		target.Version = version
 	}
 	if _, err := module.EscapeVersion(target.Version); err != nil && target.Version != "" {
@@ -38,7 +40,8 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok {
 			e.Link, e.Label = layout.RefusedURL(mv.Path, refused.Module.Version), "What you can do"
 		} else if e.Status == http.StatusNotFound && mv.Version == "" {
-			e.Link, e.Fetch, e.Search = "", target, path.Base(target.Path)
+			e.Link = ""
+			e.Fetch, e.Search = target, path.Base(target.Path)
 		}
 		return &e
 	}
@@ -54,7 +57,7 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 }
 
 // fetchContaining tries each prefix of a path as a module, the longest first, until one has the
-// package. If none has it, the error comes with the longest module.
+// package. If none has it, it returns the longest module that exists, and an error.
 func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version) (module.Version, error) {
 	var longest module.Version
 	var absent error
@@ -85,7 +88,7 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {
 	zip, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
 	if err != nil {
-		return true // the page of the package has the reason
+		return true // the page of the package will show the error
 	}
 	defer zip.Close()
 

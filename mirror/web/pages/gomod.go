@@ -42,12 +42,15 @@ func parseGoMod(data []byte, tooLarge bool) goMod {
 	if g.TooLarge {
 		return g
 	}
-	text, shown := markdown.Decode(data), 0
+
+	text := markdown.Decode(data)
+	shown := 0 // Spans has text up to this offset
 	for _, at := range versionedPath().FindAllStringSubmatchIndex(text, -1) {
 		path, version := text[at[2]:at[3]], text[at[4]:at[5]]
 		if module.Check(path, version) == nil {
 			link := span{text[at[0]:at[1]], layout.ModuleURL(path, module.CanonicalVersion(version))}
-			g.Spans, shown = append(g.Spans, span{Text: text[shown:at[0]]}, link), at[1]
+			g.Spans = append(g.Spans, span{Text: text[shown:at[0]]}, link)
+			shown = at[1]
 		}
 	}
 	g.Spans = append(g.Spans, span{Text: strings.TrimRight(text[shown:], "\n")})

@@ -12,12 +12,14 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// packageURLs returns the documentation of the packages that this reader may see, by import path.
+// packageURLs returns the URLs of the packages that this reader may see, by import path.
 // The standard library is in no module, so its links lead to pkg.go.dev.
 func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths []string) map[string]string {
-	urls, root := map[string]string{}, layout.AddressOf(r).Root
+	root := layout.AddressOf(r).Root
 	l := linker{modules: p.modules, request: r, from: zip.Version.Path, required: requirements(zip),
 		found: map[string]*module.Version{}}
+
+	urls := map[string]string{}
 	for _, importPath := range importPaths {
 		isBelow := strings.HasPrefix(importPath+"/", l.from+"/")
 		if layout.IsStandard(importPath) {
@@ -42,7 +44,7 @@ type linker struct {
 
 const (
 	maxLookups = 300       // paths that one page asks the catalog about
-	maxGoMod   = 256 << 10 // bytes; it is read for each request
+	maxGoMod   = 256 << 10 // bytes; small, because each request reads the go.mod
 )
 
 // versionOf returns the version to link: the required one if it is stored and allowed, or else ""
@@ -57,7 +59,8 @@ func (l *linker) versionOf(importPath string) (version string, ok bool) {
 
 		if found != nil {
 			return found.Version, true
-		} else if l.required[p] != "" {
+		}
+		if l.required[p] != "" {
 			break
 		}
 	}
@@ -68,7 +71,8 @@ func (l *linker) versionOf(importPath string) (version string, ok bool) {
 func (l *linker) lookUp(modulePath string) *module.Version {
 	mv := module.Version{Path: modulePath, Version: l.required[modulePath]}
 	if mv.Version != "" && l.modules.Shows(l.request, mv) {
-		if status, err := l.modules.Status(l.request, mv); err == nil && status.Refusal == nil && !status.Zip.IsZero() {
+		status, err := l.modules.Status(l.request, mv)
+		if err == nil && status.Refusal == nil && !status.Zip.IsZero() {
 			return &mv
 		}
 	}

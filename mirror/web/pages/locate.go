@@ -40,8 +40,8 @@ func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, err
 	return true, nil
 }
 
-// missing answers for a path that has no page. It leads a browser to another reading of the path if
-// that is stored, and otherwise offers to fetch it. It returns other errors unchanged.
+// missing answers for a path that has no page. It redirects a browser to a corrected path if that
+// is stored, and otherwise offers a fetch. It returns other errors unchanged.
 func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.Version, err error) error {
 	e := *layout.ErrorOf(err)
 	if e.Status != http.StatusNotFound || !layout.WantsHTML(r) {
@@ -86,8 +86,8 @@ func cutName(text string) (importPath, anchor string) {
 	return text, ""
 }
 
-// locate returns the stored module or directory that target means, or "". The path may have wrong
-// capitals, end in an exported name, or be that of a git host's page.
+// locate returns the stored module or directory that target means, or "". The path may be in the
+// wrong case, end in an exported name, or be that of a git host's page.
 func (l locator) locate(r *http.Request, target module.Version) (importPath, anchor string) {
 	if found := l.spell(r, target.Path, target.Version); found != "" {
 		return found, ""
@@ -100,7 +100,7 @@ func (l locator) locate(r *http.Request, target module.Version) (importPath, anc
 	return l.spell(r, other, target.Version), anchor
 }
 
-// spell returns importPath with the capitals of the stored module or directory, or "".
+// spell returns importPath in the upper and lower case of the stored module or directory, or "".
 func (l locator) spell(r *http.Request, importPath, version string) string {
 	if l.modules.MayRead(r, importPath) != nil {
 		return ""
@@ -111,7 +111,8 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 		if modulePath == importPath {
 			return importPath
 		}
-		if dir, ok := l.spellDir(r, module.Version{Path: modulePath, Version: version}, dirIn(modulePath, importPath)); ok {
+		mv := module.Version{Path: modulePath, Version: version}
+		if dir, ok := l.spellDir(r, mv, dirIn(modulePath, importPath)); ok {
 			found = append(found, path.Join(modulePath, dir))
 		}
 	}
@@ -130,8 +131,9 @@ func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (strin
 		mv.Version = ""
 	}
 
+	// Opening a refused zip writes an audit row, which a guess must not cause.
 	v, err := l.modules.Find(r, mv)
-	if err != nil || v.State() != stored.Verified { // do not open a refused zip, and audit it, on a guess
+	if err != nil || v.State() != stored.Verified {
 		return "", false
 	}
 	if dir == "" {

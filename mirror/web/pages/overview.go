@@ -114,7 +114,7 @@ type versionRow struct {
 	Copies
 }
 
-// Retraction returns the words that say that the version is retracted, or "".
+// Retraction returns the reason why the version is retracted, or "" if it is not.
 func (e versionRow) Retraction() string {
 	reason, ok := e.Notices.Retraction(e.Module.Version)
 	switch {
@@ -126,7 +126,7 @@ func (e versionRow) Retraction() string {
 	return reason
 }
 
-const recentVersions = 8 // beside the README
+const recentVersions = 8 // versions that the overview lists beside the README
 
 // overviewPage is the data of the template "overview".
 type overviewPage struct {
@@ -136,8 +136,8 @@ type overviewPage struct {
 	Contents *contents
 	Problem  string // why Contents lacks the zip's parts
 	Recent   versionList
-	Dates    map[string]dated // of Recent, by version
-	Facts    facts
+	Dates    map[string]dated // the date of each version in Recent
+	Facts    moduleInfo
 }
 
 func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, v *stored.Version) (err error) {
@@ -148,13 +148,16 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	}
 
 	s.Modules.AddDates(r, append([]*stored.Version{v}, page.Recent.Versions...)...)
-	page.Facts, page.Dates = factsOf(r, s.Modules, v, page.Root, v.Module.Path), map[string]dated{}
+	page.Facts = moduleInfoOf(r, s.Modules, v, page.Root, v.Module.Path)
+	page.Dates = map[string]dated{}
 	for _, other := range page.Recent.Versions {
 		page.Dates[other.Module.Version] = dateOf(r, s.Modules, other)
 	}
 
-	if page.Contents, err = s.contentsOf(r, v, page.Root); err != nil { // the status is still worth showing
-		page.Contents, page.Problem = new(contents), layout.ErrorOf(err).Text
+	page.Contents, err = s.contentsOf(r, v, page.Root)
+	if err != nil { // the status is still worth showing
+		page.Contents = new(contents)
+		page.Problem = layout.ErrorOf(err).Text
 	}
 
 	status := http.StatusOK

@@ -17,7 +17,7 @@ import (
 // pasted is a search text that names one package or module.
 type pasted struct {
 	module.Version
-	query, anchor string // each with its first character
+	query, anchor string // including the leading "?" and "#"
 }
 
 // parsePasted reads a path, a URL, an import, a go command or a line of a go.mod.
@@ -39,7 +39,8 @@ func parsePasted(text string) (p pasted, ok bool) {
 	}
 
 	text = strings.TrimSuffix(strings.Trim(text, quotes), "/...")
-	isPrefix := strings.HasSuffix(text, "/") && !strings.Contains(text, "//") // it asks for the modules below
+	// A path with a final slash asks for the modules below it.
+	isPrefix := strings.HasSuffix(text, "/") && !strings.Contains(text, "//")
 	for _, prefix := range []string{"https://", "http://", "www.", "pkg.go.dev/", "godoc.org/"} {
 		text = strings.TrimPrefix(text, prefix)
 	}
@@ -66,7 +67,7 @@ func parsePasted(text string) (p pasted, ok bool) {
 }
 
 // pageOfPasted returns the page of the stored package that the search text names. If there is none,
-// it adds the other ways to that package to data.
+// it sets data.Outside or data.Fetch, which offer other ways to reach the package.
 func (p *searchHandler) pageOfPasted(r *http.Request, data *searchResults) string {
 	text, isPath := parsePasted(data.Query)
 	importPath, anchor := cutName(text.Path)

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	readmePrefix  = "readme-"         // of the anchors in a document, as on pkg.go.dev
-	formattedView = "?view=formatted" // follows the URL of the source of a Markdown file
-	maxHeadings   = 200               // in an outline
+	readmePrefix  = "readme-"         // starts each anchor in a document, as on pkg.go.dev
+	formattedView = "?view=formatted" // selects the formatted view of a Markdown file
+	maxHeadings   = 200               // headings that an outline lists
 )
 
 // textFile is a rendered file of a zip.
@@ -88,7 +88,7 @@ func findReadme(m *browse.Module, dir string) string {
 	return ""
 }
 
-// readmeOptions leads the relative links of a README into the source of its module. A link that
+// readmeOptions points the relative links of a README at the source of its module. A link that
 // leaves the module, as in a repository with several, has no target.
 func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
 	resolve := func(u *url.URL) (string, bool) {

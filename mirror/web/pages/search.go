@@ -133,7 +133,7 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		return err
 	}
 
-	// The index has no exported names of public packages, so "cobra.Command" goes by its package.
+	// The index has no exported names of public packages. For "cobra.Command", search for "cobra".
 	if qualifier, anchor := cutName(text); data.Total == 0 && anchor != "" {
 		data.Incomplete = nil
 		if err := p.search(r, qualifier, &data); err != nil {

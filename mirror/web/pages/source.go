@@ -16,11 +16,11 @@ import (
 
 type sourcePage struct {
 	codeView
-	Name       string // of the file or directory
-	DocsURL    string // "": the directory is no package
+	Name       string // path of the file or directory in the module
+	DocsURL    string // "": the directory is not a package
 	Prev, Next int    // page numbers; 0: none
 
-	Entries []browse.Entry // of a directory
+	Entries []browse.Entry // the listing of a directory; nil for a file
 
 	File   browse.File
 	Source *browse.Source // nil for a directory
@@ -57,8 +57,12 @@ func (p *codeHandler) openTarget(r *http.Request, prefix string) (*stored.Versio
 
 func noSuchFile(zip *stored.Zip, name string) error {
 	mv := zip.Version
-	return &layout.Error{Status: http.StatusNotFound, Text: mv.String() + " has no file " + strconv.Quote(artifact.Truncate(name, 200)),
-		Link: layout.SourceURL(mv.Path, mv.Version, ""), Label: "See its files"}
+	return &layout.Error{
+		Status: http.StatusNotFound,
+		Text:   mv.String() + " has no file " + strconv.Quote(artifact.Truncate(name, 200)),
+		Link:   layout.SourceURL(mv.Path, mv.Version, ""),
+		Label:  "See its files",
+	}
 }
 
 func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error {
@@ -75,15 +79,19 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 
 	mv := v.Module
 	page := sourcePage{Name: name, Prev: number - 1}
-	dir, more, isEmpty := name, false, false
+	dir := name
+	var more, isEmpty bool
 	var body browse.Markup
 	if file, ok := zip.Stat(name); ok {
 		if page.Source, err = zip.Source(file, number); err != nil {
 			return err
 		}
-		page.File, page.RawURL = file, "/raw/"+strings.TrimPrefix(layout.SourceURL(mv.Path, mv.Version, name), "/src/")
-		dir, _ = strings.CutSuffix(strings.TrimSuffix(name, path.Base(name)), "/")
-		body, more, isEmpty = page.Source.Lines, page.Source.More, page.Source.Lines == ""
+
+		page.File = file
+		page.RawURL = "/raw/" + strings.TrimPrefix(layout.SourceURL(mv.Path, mv.Version, name), "/src/")
+		dir = strings.TrimSuffix(strings.TrimSuffix(name, path.Base(name)), "/")
+		body = page.Source.Lines
+		more, isEmpty = page.Source.More, body == ""
 	} else {
 		entries := zip.List(name)
 		if len(entries) == 0 && name != "" {
@@ -124,7 +132,8 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	return p.render(w, r, view, page, body, browse.Links{})
 }
 
-// serveRaw unpacks a file in parts, each in a turn of its own. So a slow client holds no turn.
+// serveRaw sends the bytes of a file. It takes a turn only to unpack the next part, so a slow client
+// blocks no other page.
 func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	_, zip, name, err := p.openTarget(r, "/raw/")
 	if err != nil {
@@ -144,7 +153,9 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 		}
 		defer free()
 	}
-	in, part := zip.Reader(file), make([]byte, min(file.Size, largeBody))
+
+	part := make([]byte, min(file.Size, largeBody))
+	in := zip.Reader(file)
 	defer in.Close()
 
 	read := func(left int64) error {
@@ -167,11 +178,20 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Content-Security-Policy", "default-src 'none'; sandbox")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Content-Length", strconv.FormatInt(file.Size, 10)) // tells the client if a later part fails
-	for left := file.Size; r.Method != http.MethodHead; {
+	if r.Method == http.MethodHead {
+		return nil
+	}
+
+	// The status is sent with the first part, so a later error can only end the body.
+	left := file.Size
+	for {
 		n, err := w.Write(part)
-		if left -= int64(n); err != nil || left == 0 || read(left) != nil {
-			break
+		left -= int64(n)
+		if err != nil || left == 0 {
+			return nil
+		}
+		if err := read(left); err != nil {
+			return nil
 		}
 	}
-	return nil
 }

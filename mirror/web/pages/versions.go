@@ -33,7 +33,8 @@ func (l versionList) Known() int { return l.Total - l.Removed }
 
 // list returns up to size versions of the module of v, starting at from. With listed, it includes
 // the versions that are not stored.
-func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int, listed bool) (l versionList, err error) {
+func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int,
+	listed bool) (l versionList, err error) {
 	all, err := s.Modules.Versions(r, v.Module.Path, false)
 	l.Stored = s.Modules.Count(r, v.Module.Path, all)
 	l.Removed = len(all) - l.Stored
@@ -45,7 +46,8 @@ func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, 
 		slices.Sort(all)
 		all = slices.Compact(all)
 	}
-	if l.Total = len(all); err != nil || len(all) == 0 {
+	l.Total = len(all)
+	if err != nil || len(all) == 0 {
 		return l, err
 	}
 
@@ -116,7 +118,8 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 		return err
 	}
 	l, err := s.list(r.WithContext(ctx), v, from, pageVersions, true)
-	if done(); err != nil {
+	done()
+	if err != nil {
 		return err
 	}
 
@@ -134,8 +137,10 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	}{f, v.Header(f, "Versions"), l, s.entries(r.Context(), f, l.Versions)})
 }
 
-// entries adds the copies to versions. If the nodes cannot say, the page does without them.
-func (s *overviewHandler) entries(ctx context.Context, f layout.Frame, versions []*stored.Version) (entries []versionRow) {
+// entries returns a row for each version, with the nodes that hold it. If that query fails, the
+// rows name no nodes.
+func (s *overviewHandler) entries(ctx context.Context, f layout.Frame,
+	versions []*stored.Version) (entries []versionRow) {
 	var mvs []module.Version
 	for _, v := range versions {
 		if v.IsStored() {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Node answers the questions of pages that a [Viewer] does not. Only Query checks rights.
+// Node provides the data that pages need beyond a [Viewer]. Only Query checks rights.
 type Node interface {
 	// Paths returns up to limit stored module paths that start with prefix.
 	Paths(ctx context.Context, prefix string, limit int) ([]string, error)

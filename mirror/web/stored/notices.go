@@ -20,7 +20,7 @@ import (
 type Notices struct {
 	Deprecated string // the author's message; "": the module is not deprecated
 
-	hasGoMod  bool // the author wrote the file; the go command did not make it up
+	hasGoMod  bool // the author wrote the file; it was not generated for a version without one
 	retracted gomod.Retractions
 	reasons   []retraction
 }
@@ -69,7 +69,8 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 	}
 
 	n := parseNotices(data)
-	s.notices.Put(goMod, n, int64(256+len(n.Deprecated)+len(n.reasons)*(maxMessage+128))+n.retracted.Size(), 0)
+	size := int64(256+len(n.Deprecated)+len(n.reasons)*(maxMessage+128)) + n.retracted.Size()
+	s.notices.Put(goMod, n, size, 0)
 	return n
 }
 

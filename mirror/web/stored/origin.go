@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	dateWait      = 500 * time.Millisecond
-	dateRetry     = 10 * time.Minute // after the source has failed
-	dateRetrySoon = 5 * time.Second  // after the page has stopped waiting
-	dateFetches   = 8                // at a time, for one page
+	dateWait      = 500 * time.Millisecond // how long a page waits for release times
+	dateRetry     = 10 * time.Minute       // pause before the next fetch if the source has failed
+	dateRetrySoon = 5 * time.Second        // pause before the next fetch if the page has stopped waiting
+	dateFetches   = 8                      // concurrent fetches for one page
 )
 
 // AddDates fetches the release times that verified versions lack, and waits briefly for them. Many
@@ -48,7 +48,7 @@ func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 			return err
 		})
 	}
-	_ = fetches.Wait() // the page then shows when the version was stored
+	_ = fetches.Wait() // after an error, the page shows when the version was stored
 
 	for _, v := range undated {
 		if status, err := s.Status(r, v.Module); err == nil {

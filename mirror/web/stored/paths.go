@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	maxPaths     = 1000 // that one question reads from the catalog
-	maxSpellings = 16   // of one prefix
-	maxSpelled   = 300  // bytes of a path
+	maxPaths     = 1000 // paths that one call reads from the catalog
+	maxSpellings = 16   // variants in case that Spellings follows for one prefix
+	maxSpelled   = 300  // bytes of a path that Spellings considers
 )
 
 // Removed returns the stored versions that are removed, also those that a reader may not see.
@@ -46,7 +46,7 @@ func (s *Modules) Has(r *http.Request, path string) bool {
 	})
 }
 
-// paths serves hints, which a page can do without. So an error gives no paths.
+// paths returns stored paths with a prefix. It ignores errors, because pages use them only as hints.
 func (s *Modules) paths(r *http.Request, prefix string, limit int) []string {
 	paths, _ := s.config.Node.Paths(r.Context(), prefix, limit)
 	return paths
@@ -88,8 +88,8 @@ func (s *Modules) Nested(r *http.Request, path string, limit int) (nested []stri
 	return nested, false
 }
 
-// Spellings returns the stored modules whose path is importPath or a prefix of it, if capitals make
-// no difference. The longest come first. It walks the sorted catalog, so it needs no index.
+// Spellings returns the stored modules whose path is importPath or a prefix of it, ignoring case.
+// The longest come first. It walks the sorted catalog letter by letter, so it needs no index.
 func (s *Modules) Spellings(r *http.Request, importPath string) (found []string) {
 	prefixes := []string{""}
 	for i := range min(len(importPath), maxSpelled) {

@@ -35,7 +35,7 @@ func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, er
 
 		version, err := s.resolveIn(r.WithContext(ctx), p, query)
 		if refused, ok := errors.AsType[*artifact.RefusedError](err); ok && artifact.IsCanonical(refused.Module) {
-			return refused.Module.Version, nil // its page has the reason
+			return refused.Module.Version, nil // the version's page will show the refusal
 		}
 		if !artifact.IsAbsent(err) {
 			return version, err
@@ -48,7 +48,8 @@ func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, 
 	all, err := s.Versions(r, modulePath, false)
 	if err != nil {
 		return "", err
-	} else if len(all) == 0 {
+	}
+	if len(all) == 0 {
 		return "", artifact.NotExist("no version of %s is stored", modulePath)
 	}
 

@@ -4,12 +4,51 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"golang.org/x/mod/module"
 
+	"modmirror/mirror"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/guard"
 	"modmirror/mirror/web/layout"
 )
+
+// auditEvery is how long one row of the audit covers an admin's views of a version on this node.
+const auditEvery = 12 * time.Hour
+
+// openRefused opens a refused zip for an admin, after the audit has a row about it.
+func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error) (*mirror.Content, error) {
+	refused := &layout.Error{Status: http.StatusForbidden, Text: mirror.Reason(refusal),
+		Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the status of this version"}
+	admin := s.config.Admin(r)
+	if admin == "" || errors.As(refusal, new(*artifact.RemovedError)) {
+		return nil, refused
+	}
+
+	c, err := s.OpenRefused(r, mv)
+	if guard.IsRefusal(err) {
+		return nil, refused
+	}
+	if err != nil {
+		return nil, reviewError(mv, err)
+	}
+	if s.config.Admin(r) == "" { // the token was revoked during the fetch
+		c.Close()
+		return nil, refused
+	}
+
+	key := admin + " " + mv.String()
+	if _, ok := s.audited.Get(key); !ok {
+		if err := s.config.Audit(r.Context(), admin, "view refused source", mv.String()); err != nil {
+			c.Close()
+			return nil, layout.Errorf(http.StatusServiceUnavailable,
+				"viewing a refused version needs a row in the audit, which cannot be written now: %s", mirror.Reason(err))
+		}
+		s.audited.Put(key, true, int64(len(key)), auditEvery)
+	}
+	return c, nil
+}
 
 // reviewError tells an admin why the zip of a refused version does not open.
 func reviewError(mv module.Version, err error) error {

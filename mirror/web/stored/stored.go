@@ -1,9 +1,11 @@
-// Package stored is how pages ask the node about stored modules, for the reader of one request.
+// Package stored gives pages the stored modules that the reader of a request may see.
 //
-// Every answer has passed the guard. Nothing enters the ledger. Only a review fetches code.
-// [Modules.AddDates] and [Modules.Resolve] ask a source too, but only about stored modules. A reader
-// without the right to a path gets the same error whether or not the module exists. The zip of a
-// refused version opens only for an admin, with a row in the audit. A removed zip never opens.
+// Every answer has passed the guard, and views are not recorded in the ledger. A view fetches code
+// only when an admin reviews a refused version. [Modules.AddDates] and [Modules.Resolve] ask a
+// source too, but only about stored modules.
+//
+// A reader without the right to a path gets the same error whether or not the module exists. The zip
+// of a refused version opens only for an admin, with a row in the audit. A removed zip never opens.
 //
 // Package storedtest, below it, has stored modules for tests.
 package stored
@@ -17,7 +19,6 @@ import (
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"golang.org/x/mod/module"
 	"golang.org/x/mod/semver"
@@ -32,7 +33,7 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// Viewer is [mirror.Viewer].
+// Viewer has the methods of [mirror.Viewer], which tests replace with a fake.
 type Viewer interface {
 	MayRead(r *http.Request, path string) error
 	Shows(r *http.Request, mv module.Version) bool
@@ -51,7 +52,7 @@ type Config struct {
 	Library    *browse.Library
 	Advisories func(module.Version) []Advisory
 
-	// Admin returns the name of the reader for the audit, or "" if the reader is no admin.
+	// Admin returns the name of the reader for the audit, or "" if the reader is not an admin.
 	Admin func(*http.Request) string
 	// Audit commits a row of the audit.
 	Audit func(ctx context.Context, actor, action, reason string) error
@@ -61,15 +62,20 @@ type Config struct {
 type Modules struct {
 	Viewer
 	config  Config
-	audited *lru.Cache[string, bool]              // by admin and version
-	notices *lru.Cache[artifact.Digest, *Notices] // by go.mod
+	audited *lru.Cache[string, bool]              // the views that have a recent audit row, by admin and version
+	notices *lru.Cache[artifact.Digest, *Notices] // by the digest of the go.mod
 	dated   *lru.Cache[module.Version, bool]      // versions whose info was asked for
 }
 
 // New returns the Modules of c.
 func New(c Config) *Modules {
-	return &Modules{c.Viewer, c, lru.New[string, bool](1 << 20), lru.New[artifact.Digest, *Notices](4 << 20),
-		lru.New[module.Version, bool](1 << 20)}
+	return &Modules{
+		Viewer:  c.Viewer,
+		config:  c,
+		audited: lru.New[string, bool](1 << 20),
+		notices: lru.New[artifact.Digest, *Notices](4 << 20),
+		dated:   lru.New[module.Version, bool](1 << 20),
+	}
 }
 
 // Sort sorts versions, newest first.
@@ -81,7 +87,7 @@ func Sort(versions []string) {
 func Compare(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
 // Find returns a version with its status. It need not be stored: see [Version.IsStored]. The version
-// "" is the latest stored one, and an error that matches [io/fs.ErrNotExist] if there is none.
+// "" means the latest stored one. If there is none, the error matches [io/fs.ErrNotExist].
 func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	all, err := s.Versions(r, mv.Path, false)
 	if err != nil {
@@ -96,7 +102,8 @@ func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	if err != nil {
 		return nil, err
 	}
-	if mv.Version = cmp.Or(mv.Version, latest); mv.Version == "" {
+	mv.Version = cmp.Or(mv.Version, latest)
+	if mv.Version == "" {
 		return nil, artifact.NotExist("no version of %s is stored", mv.Path)
 	}
 
@@ -111,13 +118,15 @@ func (s *Modules) Sibling(r *http.Request, v *Version, version string) (*Version
 }
 
 func (s *Modules) fill(r *http.Request, v *Version, mv module.Version) (err error) {
-	if v.Status, err = s.Status(r, mv); err == nil {
-		v.Advisories = s.config.Advisories(mv)
+	v.Status, err = s.Status(r, mv)
+	if err != nil {
+		return err
 	}
-	return err
+	v.Advisories = s.config.Advisories(mv)
+	return nil
 }
 
-const maxSkipped = 50 // refused or retracted versions that latest looks past
+const maxSkipped = 50 // refused or retracted versions that latest skips
 
 // latest returns the version that a page shows by default. It prefers one with a zip, and then one
 // that is neither refused nor retracted. Like the go command, it avoids +incompatible versions of a
@@ -133,7 +142,7 @@ func (s *Modules) latest(r *http.Request, path string, all []string, notices *No
 	return s.preferred(r, path, held, notices)
 }
 
-// preferred is latest among the versions in held, which it changes.
+// preferred chooses among held by the rules of latest. It may overwrite the elements of held.
 func (s *Modules) preferred(r *http.Request, path string, held []string, notices *Notices) (string, error) {
 	if compatible := withGoMod(held); notices.hasGoMod && len(compatible) > 0 {
 		held = compatible
@@ -143,8 +152,13 @@ func (s *Modules) preferred(r *http.Request, path string, held []string, notices
 	for i := 0; i < maxSkipped && len(held) > 0; i++ {
 		mv := resolve.Newest(path, held)
 		status, err := s.Status(r, mv)
-		if _, retracted := notices.Retraction(mv.Version); err != nil || status.Refusal == nil && !retracted {
+		if err != nil {
 			return mv.Version, err
+		}
+
+		_, retracted := notices.Retraction(mv.Version)
+		if status.Refusal == nil && !retracted {
+			return mv.Version, nil
 		}
 		held = slices.DeleteFunc(held, func(v string) bool { return v == mv.Version })
 	}
@@ -198,7 +212,8 @@ type Zip struct {
 // Zip opens the stored zip of a version. The error for a refused or missing zip is a [layout.Error]
 // that links the page with the reason, or with the button that fetches it.
 //
-// The caller must have no turn. Work that is not cached waits for one, starting with the directory.
+// The caller must not hold a turn: Zip waits for one if the zip's directory is not cached, and so
+// does later work on the zip.
 func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zip, error) {
 	c, err := s.Open(r, mv, artifact.Zip)
 	if guard.IsRefusal(err) {
@@ -222,37 +237,4 @@ func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zi
 		return nil, err
 	}
 	return &Zip{m, c}, nil
-}
-
-// auditEvery is how long one row of the audit covers an admin's views of a version on this node.
-const auditEvery = 12 * time.Hour
-
-// openRefused opens a refused zip for an admin, after the audit has a row about it.
-func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error) (*mirror.Content, error) {
-	refused := &layout.Error{Status: http.StatusForbidden, Text: mirror.Reason(refusal),
-		Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the status of this version"}
-	admin := s.config.Admin(r)
-	if admin == "" || errors.As(refusal, new(*artifact.RemovedError)) {
-		return nil, refused
-	}
-	c, err := s.OpenRefused(r, mv)
-	if guard.IsRefusal(err) {
-		return nil, refused
-	} else if err != nil {
-		return nil, reviewError(mv, err)
-	}
-	if s.config.Admin(r) == "" { // the token was revoked during the fetch
-		c.Close()
-		return nil, refused
-	}
-	key := admin + " " + mv.String()
-	if _, ok := s.audited.Get(key); !ok {
-		if err := s.config.Audit(r.Context(), admin, "view refused source", mv.String()); err != nil {
-			c.Close()
-			return nil, layout.Errorf(http.StatusServiceUnavailable,
-				"viewing a refused version needs a row in the audit, which cannot be written now: %s", mirror.Reason(err))
-		}
-		s.audited.Put(key, true, int64(len(key)), auditEvery)
-	}
-	return c, nil
 }

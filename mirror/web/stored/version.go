@@ -16,7 +16,7 @@ type Version struct {
 	mirror.Status
 	Latest     string // the version that pages show by default; "": none is stored
 	Advisories []Advisory
-	Notices    *Notices // of the module
+	Notices    *Notices // the module's deprecation and retractions
 }
 
 // Advisory is a known flaw of a version.
@@ -27,10 +27,10 @@ type Advisory struct {
 
 // The states of a version. Clients can download only the last three.
 const (
-	Removed   = "removed"    // by an operator
-	Blocked   = "blocked"    // as malware, by the upstream
-	Held      = "held"       // too new for the policy
-	Refused   = "refused"    // by any other rule
+	Removed   = "removed"    // an operator has removed it
+	Blocked   = "blocked"    // the upstream blocks it as malware
+	Held      = "held"       // it is too new for the policy
+	Refused   = "refused"    // another rule refuses it
 	NotStored = "not stored" // nothing is verified yet
 	ModOnly   = "go.mod only"
 	Verified  = "verified"

@@ -44,7 +44,7 @@ type Version struct {
 	Advisories []stored.Advisory
 	Upstream   bool          // only the upstream has it, until it is fetched
 	Branch     string        // a query that resolves to it
-	Age        time.Duration // of its release, at the time Released
+	Age        time.Duration // how long before [Released] it was released
 }
 
 // New returns a Fake without modules.
@@ -131,7 +131,8 @@ func (f *Fake) Shows(r *http.Request, mv module.Version) bool {
 // Versions implements [stored.Viewer].
 func (f *Fake) Versions(r *http.Request, path string, held bool) (versions []string, err error) {
 	for _, mv := range f.All() {
-		if mv.Path == path && f.Shows(r, mv) && (!held || f.at(mv).Zip != nil) {
+		isListed := !held || f.at(mv).Zip != nil
+		if mv.Path == path && isListed && f.Shows(r, mv) {
 			versions = append(versions, mv.Version)
 		}
 	}
@@ -157,7 +158,9 @@ func (f *Fake) Status(r *http.Request, mv module.Version) (s mirror.Status, err 
 	v := f.at(mv)
 	s.Module, s.Refusal = mv, v.Refusal
 	if !v.Upstream {
-		s.Released, s.ModSum, s.ZipSum, s.Mod = Released.Add(-v.Age), "h1:mod"+mv.Version, "h1:zip"+mv.Version, artifact.RefOf(v.Mod)
+		s.Released = Released.Add(-v.Age)
+		s.ModSum, s.ZipSum = "h1:mod"+mv.Version, "h1:zip"+mv.Version
+		s.Mod = artifact.RefOf(v.Mod)
 		s.Record = artifact.Record{Database: "sum.example.com", ID: 44212345, Text: []byte("record")}
 		if v.Zip != nil {
 			s.Zip = artifact.RefOf(v.Zip)
