@@ -33,9 +33,11 @@ func AddressOf(r *http.Request) Address {
 	if s := strings.ToLower(forwarded(r, "Proto")[0]); s == "http" || s == "https" {
 		a.Scheme = s
 	}
+
 	if host := forwarded(r, "Host")[0]; isHostPort(host) {
 		a.Host = host
 	}
+
 	for _, v := range forwarded(r, "Prefix") {
 		if v = strings.Trim(v, "/"); v != "" {
 			a.Root += "/" + v
@@ -61,6 +63,7 @@ func isRoot(s string) bool {
 	if s == "" {
 		return true
 	}
+
 	for name := range strings.SplitSeq(s[1:], "/") {
 		if strings.Trim(name, ".") == "" {
 			return false // empty, "." or ".."
@@ -80,6 +83,7 @@ func hostOf(r *http.Request) string {
 	if isHostPort(r.Host) {
 		return r.Host
 	}
+
 	if local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
 		if _, port, err := net.SplitHostPort(local.String()); err == nil {
 			return net.JoinHostPort("localhost", port)
@@ -97,9 +101,11 @@ func isHostPort(s string) bool {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || len(s) > 255 {
 		return false
 	}
+
 	if a, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 		return a.Zone() == "" && a.Is6() == strings.HasPrefix(s, "[")
 	}
+
 	for i := range len(host) {
 		if c := host[i]; !isAlphanumeric(c) && (i == 0 || c != '-' && c != '.') {
 			return false

@@ -60,6 +60,7 @@ func NewTemplates(own embed.FS, funcs template.FuncMap) *Templates {
 		}
 		return set
 	})
+
 	registered = append(registered, t)
 	return t
 }
@@ -80,10 +81,12 @@ func loadAssets(from embed.FS) (list []asset) {
 		if contentTypes[ext] == "" {
 			continue
 		}
+
 		b, err := from.ReadFile(file)
 		if err != nil {
 			panic(err) // the file is embedded, so this is a bug
 		}
+
 		sum := sha256.Sum256(b)
 		name := "/" + strings.TrimSuffix(file, ext) + "." + hex.EncodeToString(sum[:8]) + ext
 		list = append(list, asset{name, "sha256-" + base64.StdEncoding.EncodeToString(sum[:]), b})

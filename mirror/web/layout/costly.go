@@ -44,16 +44,19 @@ func (s *Site) Costly(r *http.Request) (ctx context.Context, done func(), err er
 		sleep(r.Context(), refusalDelay)
 		return nil, nil, err
 	}
+
 	downloads := s.config.Downloads()
 	if err := s.costly.await(r.Context()); err != nil {
 		free()
 		return nil, nil, err
 	}
+
 	start := time.Now()
 	ctx, cancel := context.WithTimeout(r.Context(), costlyTimeout)
 	return ctx, func() {
 		cancel()
 		s.charge(r, time.Since(start))
+
 		var rested time.Time
 		if s.config.Downloads() != downloads {
 			rested = time.Now().Add(min(restFactor*time.Since(start), maxRest))
@@ -76,6 +79,7 @@ func (s *Site) Turns(r *http.Request) func() (done func(), err error) {
 func (c *costly) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
+
 	select {
 	case rested := <-c.workers:
 		select {

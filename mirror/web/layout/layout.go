@@ -67,6 +67,7 @@ func New(c Config) *Site {
 	if c.Downloads == nil {
 		c.Downloads = func() uint64 { return 0 }
 	}
+
 	s := &Site{config: c, pacer: pacer{paidAt: lru.New[reader, time.Time](1 << 20)}}
 	s.costly = newCostly(s)
 	return s
@@ -110,6 +111,7 @@ func (s *Site) Handler(serve func(http.ResponseWriter, *http.Request) error) htt
 			s.SendError(w, r, err)
 			return
 		}
+
 		m := &meter{ResponseWriter: w}
 		if err := serve(m, r); err != nil {
 			s.SendError(m, r, err)
@@ -134,6 +136,7 @@ func (t *Templates) Render(w http.ResponseWriter, r *http.Request, status int, n
 	if err := t.Execute(&b, name, data); err != nil {
 		return fmt.Errorf("page %s: %w", name, err)
 	}
+
 	SetPageHeaders(w)
 	send(w, r, status, htmlType, b.Bytes())
 	return nil

@@ -65,12 +65,14 @@ func SplitTarget(target string) (m module.Version, rest string, err error) {
 	if len(target) > maxTarget {
 		return m, "", BadRequest("the path is too long")
 	}
+
 	path, after, _ := strings.Cut(target, "@")
 	version, rest, _ := strings.Cut(after, "/")
 	m = module.Version{Path: unescape(strings.TrimSuffix(path, "/")), Version: unescape(version)}
 	if first, _, _ := strings.Cut(m.Path, "/"); module.CheckImportPath(m.Path) != nil || !strings.Contains(first, ".") {
 		return m, "", BadRequest("%q is not the path of a module or package", artifact.Truncate(path, 200))
 	}
+
 	if m.Version == "latest" {
 		m.Version = ""
 	}
@@ -114,6 +116,7 @@ func (h ModuleHeader) Tabs() []tab {
 	if version == "" {
 		return []tab{{"Overview", ModuleURL(path, "")}, {"Dependents", DependentsURL(path)}}
 	}
+
 	return []tab{
 		{"Overview", ModuleURL(path, version)},
 		{"Docs", PackageURL(path, version)},

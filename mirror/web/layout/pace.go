@@ -58,9 +58,11 @@ type pacer struct {
 func (p *pacer) isBusy(downloads uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now := time.Now()
 	seconds := now.Sub(p.countedAt).Seconds()
 	reached := downloads > p.downloads && float64(downloads-p.downloads) >= busyRate*max(seconds, 1)
+
 	if reached {
 		p.busyUntil = now.Add(busyFor)
 	}
@@ -74,6 +76,7 @@ func (p *pacer) isBusy(downloads uint64) bool {
 func (p *pacer) admit(who reader) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if wait := p.debt(who) - pauseCredit; wait > 0 {
 		return wait
 	}
@@ -119,6 +122,7 @@ func (s *Site) pace(r *http.Request) error {
 		if who == (reader{}) && time.Since(start) >= sharedWait {
 			break
 		}
+
 		if time.Since(start) >= maxWait || r.Context().Err() != nil {
 			return Errorf(http.StatusTooManyRequests, "this node is busy with downloads, and your login or address "+
 				"has asked for many pages; try again in a minute")

@@ -33,12 +33,14 @@ func (s *Slots) Take(r *http.Request) (free func(), err error) {
 	client := s.client(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case s.held[client] >= s.perClient:
 		return nil, Errorf(http.StatusTooManyRequests, "too many %s from your address at a time; try again in a moment", s.what)
 	case s.all >= s.max:
 		return nil, Errorf(http.StatusServiceUnavailable, "too many %s on this node at a time; try again in a moment", s.what)
 	}
+
 	s.all++
 	s.held[client]++
 	return func() { s.free(client) }, nil
@@ -54,6 +56,7 @@ func (s *Slots) Taken() int {
 func (s *Slots) free(client netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.all--
 	if s.held[client]--; s.held[client] == 0 {
 		delete(s.held, client)

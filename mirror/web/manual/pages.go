@@ -104,6 +104,7 @@ func nameOtherFiles(all []*page, p *page) string {
 		if m[1] == "!" || linkTo(all, p, &url.URL{Path: m[3]}) != "" {
 			return link
 		}
+
 		label, file := m[2], path.Join(path.Dir(p.file), m[3])
 		if strings.HasSuffix(file, strings.Trim(label, "`")) {
 			return "`" + file + "`"
