@@ -39,7 +39,8 @@ func AddressOf(r *http.Request) Address {
 	}
 
 	for _, v := range forwarded(r, "Prefix") {
-		if v = strings.Trim(v, "/"); v != "" {
+		v = strings.Trim(v, "/")
+		if v != "" {
 			a.Root += "/" + v
 		}
 	}
@@ -107,7 +108,9 @@ func isHostPort(s string) bool {
 	}
 
 	for i := range len(host) {
-		if c := host[i]; !isAlphanumeric(c) && (i == 0 || c != '-' && c != '.') {
+		c := host[i]
+		isSeparator := i > 0 && (c == '-' || c == '.')
+		if !isAlphanumeric(c) && !isSeparator {
 			return false
 		}
 	}

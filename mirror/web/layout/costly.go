@@ -10,31 +10,32 @@ import (
 // Limits of the costly pages of one node.
 const (
 	maxWaiting    = 32               // pages that run or wait
-	maxPerClient  = 8                // of these, from one address
-	maxWait       = 10 * time.Second // for a turn
-	costlyTimeout = 20 * time.Second // of the work
-	restFactor    = 9                // beside downloads, a worker rests this many times as long as it worked
-	refusalDelay  = time.Second      // so that a crawler does not spin on a full queue
+	maxPerClient  = 8                // pages of one address that run or wait
+	maxWait       = 10 * time.Second // longest wait for a turn
+	costlyTimeout = 20 * time.Second // timeout of the work in one turn
+	restFactor    = 9                // during downloads, a worker rests this many times as long as it worked
+	refusalDelay  = time.Second      // delays a refusal, so that a crawler does not retry in a tight loop
 	maxRest       = 3 * time.Second
 )
 
 // costly runs few costly pages at a time, so that a crawler does not slow down downloads.
 type costly struct {
 	waiting *Slots
-	workers chan time.Time // one element for each free worker: the end of its rest
+	workers chan time.Time // for each free worker, the time at which its rest ends
 }
 
 func newCostly(s *Site) *costly {
-	c := &costly{s.NewSlots(maxWaiting, maxPerClient, "pages"), make(chan time.Time, min(max(runtime.GOMAXPROCS(0)/4, 1), 4))}
-	for range cap(c.workers) {
+	workers := min(max(runtime.GOMAXPROCS(0)/4, 1), 4)
+	c := &costly{waiting: s.NewSlots(maxWaiting, maxPerClient, "pages"), workers: make(chan time.Time, workers)}
+	for range workers {
 		c.workers <- time.Time{}
 	}
 	return c
 }
 
-// Costly waits for a turn to read a zip, to parse or to search. The work must end with ctx. The
-// caller must call done once, before it sends the page: a slow client must not hold the turn.
-// A caller that has a turn must not ask for a second one.
+// Costly waits for a turn, which is the permission to read a zip, to parse or to search. The work
+// must end with ctx. The caller must call done once, before it sends the page: a slow client must
+// not hold the turn. A caller that has a turn must not ask for a second one.
 //
 // A quarter of the processors work for such pages, at least one and at most four. While clients
 // download modules, each of these workers rests nine tenths of the time.

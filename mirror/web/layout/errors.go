@@ -16,9 +16,9 @@ type Error struct {
 	Status int
 	Text   string
 	Link   string // a path of this site that helps, without Root; "": none
-	Label  string // of Link
+	Label  string // the text of Link
 
-	// Further ways on, each of which may be empty.
+	// The error page also offers these next steps. Each may be empty.
 	Fetch   module.Version // a module or package that the page offers to fetch
 	Search  string         // a text to search for
 	Outside string         // a URL of pkg.go.dev
@@ -55,7 +55,7 @@ func ErrorOf(err error) *Error {
 // SendError sends an error page to a browser, and plain text to other clients. The router turns a 401
 // for a browser into a redirect to /signin.
 func (s *Site) SendError(w http.ResponseWriter, r *http.Request, err error) {
-	e, browser := ErrorOf(err), WantsHTML(r) && !WantsJSON(r)
+	e := ErrorOf(err)
 	switch {
 	case e.Status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="modmirror", charset="UTF-8"`)
@@ -64,7 +64,7 @@ func (s *Site) SendError(w http.ResponseWriter, r *http.Request, err error) {
 		w.Header().Set("Retry-After", "5")
 	}
 
-	if browser {
+	if WantsHTML(r) && !WantsJSON(r) {
 		s.sendErrorPage(w, r, e)
 	} else {
 		SendText(w, r, e.Status, e.Text+"\n")

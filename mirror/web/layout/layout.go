@@ -33,7 +33,7 @@ import (
 
 // Config configures a [Site]. The zero value is a site without logins.
 type Config struct {
-	Version string // of the program
+	Version string // the version of modmirror
 	SignIn  bool   // people can sign in at /signin
 
 	// Visitor identifies the sender of a request. If it is nil, all visitors are anonymous.
@@ -78,7 +78,7 @@ type Frame struct {
 	Title, Host, Version string
 	Root                 string // prefix of every link; see Address
 	Here                 string // path and query of this page, without Root
-	Query                string // in the search field
+	Query                string // the text in the search field
 	Visitor              Visitor
 	SignIn               bool // see Config
 	Now                  time.Time
@@ -87,8 +87,16 @@ type Frame struct {
 // Frame returns the frame of the page that r asks for.
 func (s *Site) Frame(r *http.Request, title string) Frame {
 	a := AddressOf(r)
-	return Frame{Title: title, Host: a.Host + a.Root, Root: a.Root, Here: r.URL.RequestURI(),
-		Version: s.config.Version, Visitor: s.config.Visitor(r), SignIn: s.config.SignIn, Now: time.Now().UTC()}
+	return Frame{
+		Title:   title,
+		Host:    a.Host + a.Root,
+		Root:    a.Root,
+		Here:    r.URL.RequestURI(),
+		Version: s.config.Version,
+		Visitor: s.config.Visitor(r),
+		SignIn:  s.config.SignIn,
+		Now:     time.Now().UTC(),
+	}
 }
 
 // In reports whether the page is below path. The menu marks that entry.
@@ -200,17 +208,17 @@ func LocalPath(path string) string {
 	return path
 }
 
-// WantsHTML tells a browser from a terminal.
+// WantsHTML reports whether r comes from a browser rather than from a command.
 func WantsHTML(r *http.Request) bool {
 	return strings.Contains(r.Header.Get("Accept"), "text/html") && !strings.HasPrefix(r.UserAgent(), "curl/")
 }
 
-// WantsJSON reports whether r asks for the JSON twin of a page, by ?format=json or its Accept header.
+// WantsJSON reports whether r asks for a page as JSON, by ?format=json or its Accept header.
 func WantsJSON(r *http.Request) bool {
 	return r.URL.Query().Get("format") == "json" || strings.HasPrefix(r.Header.Get("Accept"), "application/json")
 }
 
-const formWait = 30 * time.Second // for the body of a form
+const formWait = 30 * time.Second // timeout for reading the body of a form
 
 // ReadForm returns the fields in the body of a POST. The body may have at most limit bytes.
 func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, error) {

@@ -69,7 +69,9 @@ func SplitTarget(target string) (m module.Version, rest string, err error) {
 	path, after, _ := strings.Cut(target, "@")
 	version, rest, _ := strings.Cut(after, "/")
 	m = module.Version{Path: unescape(strings.TrimSuffix(path, "/")), Version: unescape(version)}
-	if first, _, _ := strings.Cut(m.Path, "/"); module.CheckImportPath(m.Path) != nil || !strings.Contains(first, ".") {
+
+	host, _, _ := strings.Cut(m.Path, "/")
+	if module.CheckImportPath(m.Path) != nil || !strings.Contains(host, ".") {
 		return m, "", BadRequest("%q is not the path of a module or package", artifact.Truncate(path, 200))
 	}
 
@@ -84,10 +86,12 @@ func SplitTarget(target string) (m module.Version, rest string, err error) {
 
 // unescape replaces "!a" with "A", and so on. It leaves other text unchanged.
 func unescape(s string) string {
+	isLower := func(c byte) bool { return 'a' <= c && c <= 'z' }
+
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		if c == '!' && i+1 < len(s) && 'a' <= s[i+1] && s[i+1] <= 'z' {
+		if c == '!' && i+1 < len(s) && isLower(s[i+1]) {
 			i++
 			c = s[i] - 'a' + 'A'
 		}
@@ -98,13 +102,13 @@ func unescape(s string) string {
 
 // ModuleHeader is the data of the template "moduleHeader": the name, status and tabs of a version.
 type ModuleHeader struct {
-	Root   string // of the Frame
+	Root   string // a copy of Frame.Root
 	Module module.Version
 	Tab    string  // the current tab: Overview, Docs, Source, Changes, Dependents or Versions
 	Badges []Badge // the status of the version
 	Latest string  // the newest stored version; "": unknown
 
-	LatestURL string // the current page in that version; "": the module's page
+	LatestURL string // the link to the current page in version Latest; "": link the module's page
 }
 
 // tab is a link of a ModuleHeader.

@@ -12,23 +12,30 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// A download takes less than a millisecond, so its p99 rises if pages use a processor for 1% of the
-// time. So on a busy node, each page earns its reader a pause of pauseFactor times its cost. A
-// reader has some credit, so a person seldom waits.
+// This file slows down readers who ask for many pages while the node is busy with downloads. A
+// download takes less than a millisecond, so its 99th percentile rises if pages use a processor for
+// 1% of the time.
+//
+// Each reader has a debt, which is a duration that shrinks as time passes. On a busy node, a page
+// adds pauseFactor times its processor time to the debt. The reader waits only while the debt is
+// above pauseCredit. For example, a page that takes 5 ms adds one second. A person can open 120 such
+// pages without a pause, and a crawler then gets one page per second.
+
 const (
 	pauseFactor = 200
-	pageCost    = 400 * time.Microsecond // estimated processor time, without the work in a turn
-	kibCost     = 10 * time.Microsecond  // the same for each KiB of the answer
-	maxPause    = 8 * time.Second        // for one turn or one answer
-	pauseCredit = 2 * time.Minute        // of pauses that a reader need not make
+	pageCost    = 400 * time.Microsecond // estimated processor time of a page, without its work in [Site.Costly]
+	kibCost     = 10 * time.Microsecond  // estimated processor time for each KiB of the answer
+	maxPause    = 8 * time.Second        // the most debt that one costly step or one answer adds
+	pauseCredit = 2 * time.Minute        // the debt that a reader may have without waiting
 	maxDebt     = pauseCredit + time.Minute
 
-	// If the node cannot tell addresses apart, all anonymous readers are one. Their pages wait this
-	// long at most, and are not refused.
+	// If the node cannot tell addresses apart, all anonymous readers share one debt. Their pages
+	// wait at most sharedWait, and are not refused.
 	sharedWait = time.Second
 
-	busyRate = 50              // downloads per second, from which a node is busy
-	busyFor  = 2 * time.Second // after the rate was last reached
+	// A node counts as busy for busyFor after it has reached busyRate downloads per second.
+	busyRate = 50
+	busyFor  = 2 * time.Second
 )
 
 // reader is a login, or else an address. So a crawler does not use up the credit of people who have
@@ -45,13 +52,13 @@ func (s *Site) readerOf(r *http.Request) reader {
 	return reader{address: s.config.Client(r)}
 }
 
-// pacer spaces the pages of each reader while the node is busy.
+// pacer tracks whether the node is busy, and the debt of each reader.
 type pacer struct {
 	mu        sync.Mutex // guards the fields below
-	downloads uint64     // at countedAt
+	downloads uint64     // the number of downloads at the time countedAt
 	countedAt time.Time
 	busyUntil time.Time
-	paidAt    *lru.Cache[reader, time.Time] // when a reader will have made all its pauses
+	paidAt    *lru.Cache[reader, time.Time] // when the debt of each reader reaches zero
 }
 
 // isBusy reports whether the node is busy, given the number of downloads so far.
@@ -72,7 +79,8 @@ func (p *pacer) isBusy(downloads uint64) bool {
 	return now.Before(p.busyUntil)
 }
 
-// admit returns how long a reader must wait for its next page. If that is 0, it charges the page.
+// admit returns how long a reader must wait for its next page. If that is 0, it adds the debt for
+// pageCost.
 func (p *pacer) admit(who reader) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,19 +92,19 @@ func (p *pacer) admit(who reader) time.Duration {
 	return 0
 }
 
-// debt returns the pauses that a reader has not made yet. The caller holds mu.
+// debt returns the current debt of a reader. The caller holds mu.
 func (p *pacer) debt(who reader) time.Duration {
 	paidAt, _ := p.paidAt.Get(who)
 	return max(time.Until(paidAt), 0)
 }
 
-// add adds the pause for this much processor time. The caller holds mu.
+// add raises a reader's debt for work that took cost of processor time. The caller holds mu.
 func (p *pacer) add(who reader, cost time.Duration) {
 	debt := min(p.debt(who)+min(pauseFactor*cost, maxPause), maxDebt)
 	p.paidAt.Put(who, time.Now().Add(debt), int64(64+len(who.name)), 0)
 }
 
-// charge adds processor time to the reader of r, if the node is busy.
+// charge raises the debt of the reader of r, if the node is busy.
 func (s *Site) charge(r *http.Request, cost time.Duration) {
 	if s.pacer.isBusy(s.config.Downloads()) {
 		who := s.readerOf(r)
@@ -109,17 +117,21 @@ func (s *Site) charge(r *http.Request, cost time.Duration) {
 // pace waits until the reader of r may have a page. Forms, assets and the sign-in never wait, so a
 // person behind the address of a crawler can sign in.
 func (s *Site) pace(r *http.Request) error {
-	if r.Method == http.MethodPost || strings.HasPrefix(r.URL.Path, AssetsPrefix) ||
-		strings.HasPrefix(r.URL.Path, "/signin") || !s.pacer.isBusy(s.config.Downloads()) {
+	isExempt := r.Method == http.MethodPost ||
+		strings.HasPrefix(r.URL.Path, AssetsPrefix) || strings.HasPrefix(r.URL.Path, "/signin")
+	if isExempt || !s.pacer.isBusy(s.config.Downloads()) {
 		return nil
 	}
-	who, start := s.readerOf(r), time.Now()
+
+	who := s.readerOf(r)
+	isShared := who == reader{}
+	start := time.Now()
 	for s.pacer.isBusy(s.config.Downloads()) {
 		wait := s.pacer.admit(who)
 		if wait == 0 {
 			break
 		}
-		if who == (reader{}) && time.Since(start) >= sharedWait {
+		if isShared && time.Since(start) >= sharedWait {
 			break
 		}
 

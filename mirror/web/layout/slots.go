@@ -23,7 +23,8 @@ type Slots struct {
 func (s *Site) NewSlots(total, perClient int, what string) *Slots {
 	client := s.config.Client
 	if client == nil {
-		perClient, client = math.MaxInt, func(*http.Request) netip.Addr { return netip.Addr{} }
+		perClient = math.MaxInt
+		client = func(*http.Request) netip.Addr { return netip.Addr{} }
 	}
 	return &Slots{max: total, perClient: max(perClient, 1), what: what, client: client, held: map[netip.Addr]int{}}
 }
@@ -36,9 +37,11 @@ func (s *Slots) Take(r *http.Request) (free func(), err error) {
 
 	switch {
 	case s.held[client] >= s.perClient:
-		return nil, Errorf(http.StatusTooManyRequests, "too many %s from your address at a time; try again in a moment", s.what)
+		return nil, Errorf(http.StatusTooManyRequests,
+			"too many %s from your address at a time; try again in a moment", s.what)
 	case s.all >= s.max:
-		return nil, Errorf(http.StatusServiceUnavailable, "too many %s on this node at a time; try again in a moment", s.what)
+		return nil, Errorf(http.StatusServiceUnavailable,
+			"too many %s on this node at a time; try again in a moment", s.what)
 	}
 
 	s.all++
@@ -58,7 +61,8 @@ func (s *Slots) free(client netip.Addr) {
 	defer s.mu.Unlock()
 
 	s.all--
-	if s.held[client]--; s.held[client] == 0 {
+	s.held[client]--
+	if s.held[client] == 0 {
 		delete(s.held, client)
 	}
 }

@@ -17,7 +17,7 @@ func IsStandard(importPath string) bool {
 	return slices.Contains(standardLibrary, top)
 }
 
-// outsidePath has no dot outside of a version, so it cannot name a private module.
+// outsidePath allows a dot only in a version, so a path that it matches names no private module.
 var outsidePath = regexp.MustCompile(`^[\w/-]{1,100}(@[\w.]{1,20}[\w/]{0,100})?$`)
 
 // OutsideURL returns the page of pkg.go.dev for a path that is in no module, such as "net/http". For

@@ -32,11 +32,11 @@ var templates = layout.NewTemplates(files, nil)
 type view struct {
 	layout.Frame
 	Menu []group
-	Name string // of the page
+	Name string // the name of the current page
 
 	markdown.Document
 	From  string // the former page that the reader asked for, or ""
-	Moves []move // of that page, or else of this one
+	Moves []move // the moved sections of From, or else of the current page
 
 	Hits  []hit
 	Total int // sections that match
@@ -70,7 +70,8 @@ func Handler(site *layout.Site) http.Handler {
 			layout.Redirect(w, r, "/manual/"+p.Name+"?from="+name)
 			return nil
 		}
-		return &layout.Error{Status: http.StatusNotFound, Text: "the manual has no such page", Link: "/manual/", Label: "Manual"}
+		return &layout.Error{Status: http.StatusNotFound, Text: "the manual has no such page",
+			Link: "/manual/", Label: "Manual"}
 	})
 }
 

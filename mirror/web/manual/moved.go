@@ -12,7 +12,7 @@ var movedText string
 // move says where a page or section of an earlier release is today. A browser does not send the
 // anchor of a URL, so the page lists its moves, and manual.js follows the one that applies.
 type move struct {
-	Anchor string // the old one; "": the page as a whole
+	Anchor string // the old anchor; "": the page as a whole
 	To     string // "page" or "page#anchor"
 }
 

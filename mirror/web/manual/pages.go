@@ -34,7 +34,8 @@ var pages = sync.OnceValue(func() (all []*page) {
 
 		p := &page{Title: "Overview", file: file, text: string(text)}
 		if m := title.FindStringSubmatch(p.text); m != nil && p.file != "README.md" {
-			p.Name, p.Title = strings.TrimSuffix(path.Base(p.file), ".md"), strings.ReplaceAll(m[1], "`", "")
+			p.Name = strings.TrimSuffix(path.Base(p.file), ".md")
+			p.Title = strings.ReplaceAll(m[1], "`", "")
 		}
 		p.rendered = sync.OnceValue(func() markdown.Document {
 			return markdown.Render(nameOtherFiles(all, p), markdown.Options{

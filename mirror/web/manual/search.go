@@ -18,14 +18,15 @@ type hit struct {
 	*section
 	Excerpt string
 
-	words []string // of the query
+	words []string // the words of the query
 	score int
 }
 
 // search returns the best sections that have all words of a query, and the number of all such
 // sections. Punctuation is part of a word, so flags and metrics are found by their whole names.
 func search(in []*section, query string) (hits []hit, total int) {
-	words := strings.Fields(fold(strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))))
+	unquoted := strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))
+	words := strings.Fields(fold(unquoted))
 	if len(words) == 0 {
 		return nil, 0
 	}

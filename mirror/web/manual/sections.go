@@ -18,7 +18,7 @@ type section struct {
 	folded   string   // the titles and the passages, in lower case
 }
 
-// sections has those of all pages, in the order of the menu.
+// sections returns the sections of all pages, in the order of the menu.
 var sections = sync.OnceValue(func() (all []*section) {
 	ordered := []*page{pageNamed("")}
 	for _, g := range menu() {

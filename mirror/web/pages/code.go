@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-//go:embed assets/code.* assets/facts.html
+//go:embed assets/code.* assets/moduleinfo.html
 var codeAssets embed.FS
 
 var codeTemplates = layout.NewTemplates(codeAssets, nil)

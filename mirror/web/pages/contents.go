@@ -50,8 +50,8 @@ type contentsKey struct {
 // zip, so that an admin can look at the status without a row in the audit.
 func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
 	key := contentsKey{v.Module, root, v.State() == stored.Verified}
-	isNameRefused := v.Refusal != nil && v.Rule() == nil && v.Removal() == nil
-	if !key.withZip && (v.Mod.IsZero() || isNameRefused) {
+	isShadowed := v.Refusal != nil && v.Rule() == nil && v.Removal() == nil
+	if !key.withZip && (v.Mod.IsZero() || isShadowed) {
 		return new(contents), nil // the go.mod is missing, or may be an outsider's under the same path
 	}
 

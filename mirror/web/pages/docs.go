@@ -18,13 +18,13 @@ import (
 type docsPage struct {
 	codeView
 	*browse.Docs
-	Outline  template.HTML
-	Imported []link   // the imports; each URL includes Root, or is empty
-	Files    []string // the part of Docs.Files that fits on the page
-	Below    []browse.Package
-	Unlisted int64 // number of packages that do not fit into Below
-	Facts    moduleInfo
-	Licence  string
+	Outline    template.HTML
+	Imported   []link   // the imports; each URL includes Root, or is empty
+	Files      []string // the part of Docs.Files that fits on the page
+	Below      []browse.Package
+	Unlisted   int64 // number of packages that do not fit into Below
+	ModuleInfo moduleInfo
+	Licence    string
 }
 
 // FoldsReadme reports whether the README would push the documentation far down.
@@ -97,7 +97,7 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		return layout.PackageURL(zip.ImportPath(dir), v.Module.Version)
 	})
 	page.Header.LatestURL = layout.PackageURL(target.Path, v.Latest)
-	page.Facts = moduleInfoOf(r, p.modules, v, page.Root, target.Path)
+	page.ModuleInfo = moduleInfoOf(r, p.modules, v, page.Root, target.Path)
 
 	if page.Licence, err = licenceOf(zip.Module); err != nil {
 		return err

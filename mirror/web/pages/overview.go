@@ -17,7 +17,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-//go:embed assets/overview.* assets/facts.html assets/status.html assets/versions.html
+//go:embed assets/overview.* assets/moduleinfo.html assets/status.html assets/versions.html
 var overviewAssets embed.FS
 
 var overviewTemplates = layout.NewTemplates(overviewAssets, template.FuncMap{
@@ -131,13 +131,13 @@ const recentVersions = 8 // versions that the overview lists beside the README
 // overviewPage is the data of the template "overview".
 type overviewPage struct {
 	layout.Frame
-	Header   layout.ModuleHeader
-	V        *stored.Version
-	Contents *contents
-	Problem  string // why Contents lacks the zip's parts
-	Recent   versionList
-	Dates    map[string]dated // the date of each version in Recent
-	Facts    moduleInfo
+	Header     layout.ModuleHeader
+	V          *stored.Version
+	Contents   *contents
+	Problem    string // why Contents lacks the zip's parts
+	Recent     versionList
+	Dates      map[string]dated // the date of each version in Recent
+	ModuleInfo moduleInfo
 }
 
 func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, v *stored.Version) (err error) {
@@ -148,7 +148,7 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	}
 
 	s.Modules.AddDates(r, append([]*stored.Version{v}, page.Recent.Versions...)...)
-	page.Facts = moduleInfoOf(r, s.Modules, v, page.Root, v.Module.Path)
+	page.ModuleInfo = moduleInfoOf(r, s.Modules, v, page.Root, v.Module.Path)
 	page.Dates = map[string]dated{}
 	for _, other := range page.Recent.Versions {
 		page.Dates[other.Module.Version] = dateOf(r, s.Modules, other)

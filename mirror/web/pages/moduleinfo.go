@@ -15,7 +15,7 @@ import (
 
 const maxNested = 50 // modules that a page lists
 
-// moduleInfo describes a module on its overview and in its documentation. See assets/facts.html.
+// moduleInfo describes a module on its overview and in its documentation. See assets/moduleinfo.html.
 type moduleInfo struct {
 	Root, Path string // Path is the module or package that the page shows
 	Date       dated
