@@ -42,8 +42,8 @@ const (
 
 // Limits of a file among others, and of a file on a page of its own.
 var (
-	listedFileLimits = diff.Limits{Bytes: 1 << 20, Lines: 400}
-	singleFileLimits = diff.Limits{Bytes: 8 << 20, Lines: 20_000}
+	amongOthers = diff.Limits{Bytes: 1 << 20, Lines: 400}
+	alone       = diff.Limits{Bytes: 8 << 20, Lines: 20_000}
 )
 
 type changesHandler struct {
@@ -336,7 +336,7 @@ func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, numb
 	p.Page, _ = strconv.Atoi(number)
 	p.Page = min(max(p.Page, 1), max(len(p.Files)-1, 0)/changesPageFiles+1)
 
-	list, limits := p.FilesToRead()[(p.Page-1)*changesPageFiles:], listedFileLimits
+	list, limits := p.FilesToRead()[(p.Page-1)*changesPageFiles:], amongOthers
 	p.Prev = p.Page - 1
 	if len(list) > changesPageFiles {
 		list = list[:changesPageFiles]
@@ -348,7 +348,7 @@ func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, numb
 		if i < 0 {
 			return layout.NotFound("no file with this name differs between %s and %s", p.From, p.To)
 		}
-		list, limits = p.Files[i:i+1], singleFileLimits
+		list, limits = p.Files[i:i+1], alone
 	}
 
 	lines, size := 0, int64(0)
