@@ -44,8 +44,8 @@ func TestCostlyIsBounded(t *testing.T) {
 			_, done, _ := s.Costly(r)
 			defer done()
 		}
-		if _, _, err := s.Costly(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.costly.waiting.Taken() != cap(s.costly.workers) {
-			t.Errorf("Costly = %v, with %d pages in the queue", err, s.costly.waiting.Taken())
+		if _, _, err := s.Costly(r); err == nil || ErrorOf(err).Status != http.StatusServiceUnavailable || s.costly.waiting.taken() != cap(s.costly.workers) {
+			t.Errorf("Costly = %v, with %d pages in the queue", err, s.costly.waiting.taken())
 		}
 	})
 }
@@ -58,4 +58,11 @@ func TestLocalPath(t *testing.T) {
 			t.Errorf("LocalPath(%q) = %q, want %q", path, got, want)
 		}
 	}
+}
+
+// taken returns the number of slots in use.
+func (s *Slots) taken() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all
 }

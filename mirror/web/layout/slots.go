@@ -49,13 +49,6 @@ func (s *Slots) Take(r *http.Request) (free func(), err error) {
 	return func() { s.free(client) }, nil
 }
 
-// Taken returns the number of slots in use.
-func (s *Slots) Taken() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.all
-}
-
 func (s *Slots) free(client netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
