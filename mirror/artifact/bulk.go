@@ -42,6 +42,7 @@ func ParseBulk(b []byte) ([]Ref, error) {
 	if len(b) == 0 || len(b)%bulkRef != 0 || len(b) > MaxBulk*bulkRef {
 		return nil, fmt.Errorf("%d bytes do not name 1 to %d blobs: %w", len(b), MaxBulk, ErrMalformed)
 	}
+
 	refs := make([]Ref, 0, len(b)/bulkRef)
 	for ; len(b) > 0; b = b[bulkRef:] {
 		size := binary.BigEndian.Uint64(b[bulkRef-8:])
@@ -50,6 +51,7 @@ func ParseBulk(b []byte) ([]Ref, error) {
 		}
 		refs = append(refs, Ref{Digest: Digest(b[:bulkRef-8]), Size: int64(size)})
 	}
+
 	return refs, nil
 }
 
@@ -70,6 +72,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 		if _, err := io.ReadFull(r, head[:1]); err != nil {
 			return cutShort(i, len(refs), err)
 		}
+
 		var err error
 		switch head[0] {
 		case BulkAbsent:
@@ -83,6 +86,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 			if size := binary.BigEndian.Uint64(head[1:]); size != uint64(ref.Size) {
 				return fmt.Errorf("part %d of %d has %d bytes, but the request was for %v: %w: %w", i+1, len(refs), size, ref, ErrMalformed, ErrUnavailable)
 			}
+
 			body := &io.LimitedReader{R: r, N: ref.Size}
 			if err = take(i, body, nil); err == nil {
 				if _, derr := io.Copy(io.Discard, body); derr != nil || body.N > 0 {
@@ -96,6 +100,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 			return err
 		}
 	}
+
 	if n, _ := io.ReadFull(r, make([]byte, 1)); n > 0 {
 		return fmt.Errorf("there is more after the last of %d parts: %w: %w", len(refs), ErrMalformed, ErrUnavailable)
 	}

@@ -36,10 +36,12 @@ func OpenCheckpoint(log note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > maxCheckpoint {
 		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w", len(msg), maxCheckpoint, ErrRefused)
 	}
+
 	n, err := note.Open(msg, note.VerifierList(log))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w", log.Name(), log.KeyHash(), err, ErrRefused)
 	}
+
 	if lines := strings.Split(n.Text, "\n"); len(lines) == 4 {
 		size, sizeErr := strconv.ParseInt(lines[1], 10, 64)
 		root, rootErr := tlog.ParseHash(lines[2])
@@ -57,6 +59,7 @@ func Cosigners(msg []byte, witnesses []string) []string {
 	if len(msg) > maxCheckpoint {
 		return nil
 	}
+
 	var keys []string
 	counted := map[string]bool{}
 	for _, key := range witnesses {
@@ -69,6 +72,7 @@ func Cosigners(msg []byte, witnesses []string) []string {
 			keys = append(keys, key)
 		}
 	}
+
 	return keys
 }
 
@@ -93,6 +97,7 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 	name, rest, _ := strings.Cut(key, "+")
 	_, encoded, _ := strings.Cut(rest, "+")
 	material, err := base64.StdEncoding.DecodeString(encoded)
+
 	// Categories such as "printable" grow with Unicode, and nodes of different releases must agree.
 	illegal := func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }
 	switch {
@@ -105,6 +110,7 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 	case FormatWitnessKey(name, material[1:]) != key:
 		return witnessVerifier{}, errors.New("the hash in the key does not match the rest of it")
 	}
+
 	return witnessVerifier{name, material[1:]}, nil
 }
 
@@ -126,6 +132,7 @@ func (v witnessVerifier) Verify(text, sig []byte) bool {
 	if len(sig) != 8+ed25519.SignatureSize {
 		return false
 	}
+
 	seconds := int64(binary.BigEndian.Uint64(sig))
 	return seconds >= 0 && ed25519.Verify(v.public, fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text), sig[8:])
 }

@@ -38,6 +38,7 @@ func (d *Decoder) Take(n int) []byte {
 		d.Fail("cut short")
 		return nil
 	}
+
 	out := d.Rest[:n:n]
 	d.Rest = d.Rest[n:]
 	return out
@@ -65,11 +66,13 @@ func (d *Decoder) Int() int64 {
 	if d.Err != nil {
 		return 0
 	}
+
 	v, n := binary.Uvarint(d.Rest)
 	if n <= 0 || int64(v) < 0 || n > 1 && d.Rest[n-1] == 0 { // also rejects a padded encoding
 		d.Fail("malformed number")
 		return 0
 	}
+
 	d.Rest = d.Rest[n:]
 	return int64(v)
 }

@@ -32,11 +32,13 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	if m.Record.ID < 0 || m.Record.TreeSize < 0 || len(m.Record.Proof) > maxProof {
 		return b, fmt.Errorf("encode manifest of %s: record out of range", m.Module)
 	}
+
 	const rest = 256 // bytes of sums, refs and numbers
 	b = slices.Grow(b, len(m.Module.Path)+len(m.Module.Version)+len(m.Record.Database)+len(m.Record.Text)+len(m.Record.Proof)*tlog.HashSize+rest)
 	b = append(b, manifestFormat)
 	b = AppendString(b, m.Module.Path)
 	b = AppendString(b, m.Module.Version)
+
 	b = AppendString(b, m.Record.Database)
 	b = binary.AppendUvarint(b, uint64(m.Record.ID))
 	b = AppendString(b, m.Record.Text)
@@ -45,6 +47,7 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	for _, h := range m.Record.Proof {
 		b = append(b, h[:]...)
 	}
+
 	b = AppendString(b, m.ModSum)
 	b = AppendString(b, m.ZipSum)
 	for _, r := range []Ref{m.Info, m.Mod, m.Zip} {
@@ -59,6 +62,7 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 		b = append(b, r.Digest[:]...)
 		b = binary.AppendUvarint(b, uint64(r.Size))
 	}
+
 	return b, nil
 }
 
@@ -68,8 +72,10 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 	if f := d.Byte(); d.Err == nil && f != manifestFormat {
 		return fmt.Errorf("decode manifest: it has format %d, and this version of modmirror knows format %d: a later version may have written it", f, manifestFormat)
 	}
+
 	var out Manifest
 	out.Module = module.Version{Path: d.Text(), Version: d.Text()}
+
 	out.Record.Database = d.Text()
 	out.Record.ID = d.Int()
 	if text := d.Bytes(); len(text) > 0 {
@@ -84,6 +90,7 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 			copy(out.Record.Proof[i][:], d.Take(tlog.HashSize))
 		}
 	}
+
 	out.ModSum, out.ZipSum = d.Text(), d.Text()
 	for _, r := range []*Ref{&out.Info, &out.Mod, &out.Zip} {
 		if d.Byte() == 0 {
@@ -92,12 +99,14 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 		copy(r.Digest[:], d.Take(len(r.Digest)))
 		r.Size = d.Int()
 	}
+
 	if err := d.End(); err != nil {
 		return fmt.Errorf("decode manifest: %w", err)
 	}
 	if again, err := out.AppendBinary(nil); err != nil || !bytes.Equal(again, data) {
 		return fmt.Errorf("decode manifest: not in canonical form")
 	}
+
 	*m = out
 	return nil
 }
@@ -123,5 +132,6 @@ func IsHeld(manifest []byte) bool {
 			d.Int()
 		}
 	}
+
 	return d.Err == nil && has[2] && (has[1] || string(path) == toolchain)
 }

@@ -86,6 +86,7 @@ func classOf(err error) string {
 	case ofOne && errors.Is(err, ErrMalformed):
 		return "astray"
 	}
+
 	for _, c := range classes {
 		switch {
 		case !errors.Is(err, c.err):
@@ -95,6 +96,7 @@ func classOf(err error) string {
 			return c.name
 		}
 	}
+
 	return "internal"
 }
 

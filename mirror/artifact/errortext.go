@@ -42,6 +42,7 @@ func PublicText(err error, limit int) string {
 		}
 		return r
 	}, Truncate(err.Error(), 4*limit))
+
 	for _, h := range redactions {
 		s = h.pattern.ReplaceAllString(s, h.instead)
 	}

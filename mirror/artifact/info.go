@@ -79,6 +79,7 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 	if err := json.Unmarshal(b, &read); err != nil {
 		return info, errors.New(Clip(err.Error(), 200))
 	}
+
 	info.Version, info.Time = read.Version, read.Time.UTC()
 	if c := module.CanonicalVersion(info.Version); c == "" || c != info.Version {
 		return info, fmt.Errorf("version %s is not canonical", quote(info.Version))
@@ -86,6 +87,7 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 	if y := info.Time.Year(); y < 0 || y > 9999 {
 		return info, fmt.Errorf("time out of range")
 	}
+
 	if fields, err := parseObject(b, "Origin"); err == nil {
 		info.Origin = parseOrigin(fields["Origin"])
 	}
@@ -106,6 +108,7 @@ func parseOrigin(b json.RawMessage) json.RawMessage {
 			return nil
 		}
 	}
+
 	var out bytes.Buffer
 	if err := json.Compact(&out, b); err != nil || out.Len() > maxOrigin {
 		return nil
@@ -122,6 +125,7 @@ func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) 
 	if t, err := d.Token(); err != nil || t != json.Delim('{') {
 		return nil, fmt.Errorf("not a JSON object")
 	}
+
 	fields := make(map[string]json.RawMessage)
 	for d.More() {
 		key, err := d.Token()
@@ -132,6 +136,7 @@ func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) 
 		if err := d.Decode(&value); err != nil {
 			return nil, err
 		}
+
 		for _, name := range names {
 			if !strings.EqualFold(name, key.(string)) {
 				continue
@@ -142,6 +147,7 @@ func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) 
 			fields[name] = value
 		}
 	}
+
 	return fields, nil
 }
 

@@ -18,6 +18,7 @@ func ParseList(b []byte, path string) []string {
 	if module.CheckPath(path) != nil {
 		return list
 	}
+
 	_, major, _ := module.SplitPathVersion(path)
 	for line := range strings.Lines(string(b)) {
 		f := strings.Fields(line)
@@ -28,6 +29,7 @@ func ParseList(b []byte, path string) []string {
 			list = append(list, strings.Clone(f[0]))
 		}
 	}
+
 	SortVersions(list)
 	return slices.Compact(list)
 }
@@ -41,6 +43,7 @@ func NewestPseudoVersion(b []byte, path string) string {
 		if len(f) == 0 || !module.IsPseudoVersion(f[0]) || module.CanonicalVersion(f[0]) != f[0] || module.Check(path, f[0]) != nil {
 			continue
 		}
+
 		t, err := module.PseudoVersionTime(f[0])
 		if len(f) > 1 {
 			t, err = time.Parse(time.RFC3339, f[1])
@@ -49,6 +52,7 @@ func NewestPseudoVersion(b []byte, path string) string {
 			best, bestTime = f[0], t
 		}
 	}
+
 	return strings.Clone(best)
 }
 
@@ -58,6 +62,7 @@ func FormatList(versions []string) []byte {
 	for _, v := range versions {
 		size += len(v) + 1
 	}
+
 	b := make([]byte, 0, size) // no spare capacity, because callers cache it
 	for _, v := range versions {
 		b = append(b, v...)
@@ -73,6 +78,7 @@ func SortVersions(versions []string) {
 	for i, v := range versions {
 		keys[i] = newSortKey(v)
 	}
+
 	slices.SortFunc(keys, sortKey.compare)
 	for i, k := range keys {
 		versions[i] = k.version
@@ -95,12 +101,14 @@ func newSortKey(v string) sortKey {
 		if end < 0 {
 			end = len(rest)
 		}
+
 		n, err := strconv.ParseUint(rest[:end], 10, 64)
 		if k.numbers[i], ok = n, err == nil; i < 2 {
 			ok = ok && end < len(rest) && rest[end] == '.'
 		}
 		rest = rest[min(end+1, len(rest)):]
 	}
+
 	k.ok = ok && semver.IsValid(v)
 	return k
 }

@@ -58,6 +58,7 @@ func (m Manifest) Validate() error {
 	if c := module.CanonicalVersion(m.Module.Version); c != m.Module.Version {
 		return &module.ModuleError{Path: m.Module.Path, Version: m.Module.Version, Err: fmt.Errorf("version is not canonical")}
 	}
+
 	for _, k := range []Kind{Info, Mod, Zip} {
 		r := m.Ref(k)
 		if r.IsZero() {
@@ -67,6 +68,7 @@ func (m Manifest) Validate() error {
 			return fmt.Errorf("manifest of %s: %s of %d bytes", m.Module, k, r.Size)
 		}
 	}
+
 	zip, mod, err := m.Record.Sums(m.Module)
 	if err != nil {
 		return err
@@ -74,6 +76,7 @@ func (m Manifest) Validate() error {
 	if zip != m.ZipSum || mod != m.ModSum {
 		return fmt.Errorf("manifest of %s has sums %s and %s, its record %s and %s: %w", m.Module, m.ZipSum, m.ModSum, zip, mod, ErrRefused)
 	}
+
 	return nil
 }
 
@@ -90,6 +93,7 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	if !m.Mod.IsZero() && !n.Mod.IsZero() && m.Mod != n.Mod {
 		return m, fmt.Errorf("%s: committed go.mod %v, now %v: %w", m.Module, m.Mod, n.Mod, ErrConflict)
 	}
+
 	out := m
 	if out.Info.IsZero() {
 		out.Info = n.Info
@@ -100,6 +104,7 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	if out.Zip.IsZero() {
 		out.Zip = n.Zip
 	}
+
 	return out, nil
 }
 

@@ -28,12 +28,14 @@ func Pinned[T any](ctx context.Context, resolve func() (T, error)) (value T, err
 	if !ok {
 		return resolve()
 	}
+
 	if !p.taken.Swap(true) {
 		defer close(p.done)
 		p.value, p.err = value, ErrUnavailable // stays if resolve panics
 		p.value, p.err = resolve()
 		return p.value.(T), p.err
 	}
+
 	select {
 	case <-p.done:
 		return p.value.(T), p.err

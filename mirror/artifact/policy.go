@@ -56,6 +56,7 @@ func (e *RefusedError) Explain() string { return e.ExplainWith("") }
 // ExplainWith is Explain with one more line. It leaves that line out if the reason would have no room.
 func (e *RefusedError) ExplainWith(line string) string {
 	const layout, room, minReason = "2006-01-02 15:04 UTC", 600, 40
+
 	rest := "\nsince: " + e.Since.UTC().Format(layout)
 	if e.Policy > 0 {
 		rest += " (policy " + strconv.FormatInt(e.Policy, 10) + ")"
@@ -65,6 +66,7 @@ func (e *RefusedError) ExplainWith(line string) string {
 	}
 	rest += "\nnewest allowed version: " + Truncate(cmp.Or(e.Newest, "none found"), 60)
 	rest += "\ncontact: " + Truncate(cmp.Or(e.Contact, "the operator of this mirror"), 100)
+
 	first := Truncate(e.Module.Version, 60) + " is refused by the rule: " + Truncate(e.Rule, 120) + "\nreason: "
 	if line != "" && len(first)+len(rest)+len(line) < room-minReason {
 		rest += "\n" + line

@@ -33,11 +33,13 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 	if err := checkText(text); err != nil {
 		return "", "", fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrRefused)
 	}
+
 	for line := range strings.Lines(text) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), " ")
 		if len(f) < 2 || f[0] != m.Path {
 			continue
 		}
+
 		var dst *string
 		switch f[1] {
 		case m.Version:
@@ -47,6 +49,7 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 		default:
 			continue
 		}
+
 		if len(f) != 3 || !strings.Contains(f[2], ":") {
 			return "", "", fmt.Errorf("record %d of %s has the malformed line %q: %w", r.ID, r.Database, line, ErrRefused)
 		}
@@ -58,6 +61,7 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 		}
 		*dst = f[2]
 	}
+
 	if zip == "" {
 		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w", r.ID, r.Database, m.Path+" "+m.Version+" h1:…", ErrRefused)
 	}
@@ -79,6 +83,7 @@ func (r Record) Check(root tlog.Hash) error {
 	if r.ID < 0 || r.ID >= r.TreeSize {
 		return fmt.Errorf("record id %d is outside of the tree of %d records of %s: %w", r.ID, r.TreeSize, r.Database, ErrRefused)
 	}
+
 	if err := tlog.CheckRecord(r.Proof, r.TreeSize, root, r.ID, tlog.RecordHash(r.Text)); err != nil {
 		return fmt.Errorf("record %d of %s is not in its signed tree of %d records: %v: %w", r.ID, r.Database, r.TreeSize, err, ErrRefused)
 	}

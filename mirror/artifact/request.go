@@ -38,16 +38,19 @@ func ParseRequest(escapedPath string) (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
+
 	var req Request
 	if rest, ok := strings.CutPrefix(p, CachedOnlyPrefix+"/"); ok {
 		req.CachedOnly = true
 		p = p[len(p)-len(rest)-1:]
 	}
+
 	if mod, ok := strings.CutSuffix(p, "/@latest"); ok {
 		req.Op = OpLatest
 		req.Module.Path, err = ParseModulePath(mod)
 		return req.orZero(err)
 	}
+
 	i := strings.LastIndex(p, "/@v/")
 	if i < 0 {
 		return Request{}, NotExist("there is no page %q here, and no module path without /@v/ or /@latest", p)
@@ -64,6 +67,7 @@ func (r *Request) parseFile(file string) error {
 		r.Op = OpList
 		return nil
 	}
+
 	dot := strings.LastIndexByte(file, '.')
 	if dot < 0 {
 		return NotExist("%q is not list, .info, .mod or .zip", file)
@@ -78,6 +82,7 @@ func (r *Request) parseFile(file string) error {
 	default:
 		return NotExist("%q is not list, .info, .mod or .zip", file)
 	}
+
 	escaped := file[:dot]
 	if c := upper(escaped); c != 0 {
 		return NotExist("version %q is not escaped: write !%c for %c", escaped, c|0x20, c)
@@ -86,11 +91,13 @@ func (r *Request) parseFile(file string) error {
 	if err != nil || strings.HasPrefix(version, "-") {
 		return BadRequest("%q is not an escaped version", escaped)
 	}
+
 	r.Module.Version = version
 	if IsCanonical(r.Module) {
 		r.Op = OpArtifact
 		return nil
 	}
+
 	if r.Kind != Info {
 		return NotExist("version %q is not canonical for %s: only its .info can be asked for", version, r.Module.Path)
 	}
@@ -98,6 +105,7 @@ func (r *Request) parseFile(file string) error {
 	case "latest", "upgrade", "patch": // the go command resolves these from list and @latest
 		return NotExist("the query %q is resolved by the client", version)
 	}
+
 	r.Op, r.Kind = OpQuery, 0
 	return nil
 }
@@ -126,16 +134,19 @@ func (r Request) Path() string {
 	if r.CachedOnly {
 		path = CachedOnlyPrefix[1:] + "/" + path
 	}
+
 	switch r.Op {
 	case OpList:
 		return "/" + path + "/@v/list"
 	case OpLatest:
 		return "/" + path + "/@latest"
 	}
+
 	version, err := module.EscapeVersion(r.Module.Version)
 	if err != nil {
 		return ""
 	}
+
 	kind := r.Kind
 	if r.Op == OpQuery {
 		kind = Info
@@ -143,6 +154,7 @@ func (r Request) Path() string {
 	if strings.Contains(version, "%") {
 		version = url.PathEscape(version)
 	}
+
 	return "/" + path + "/@v/" + version + "." + kind.String()
 }
 
@@ -152,6 +164,7 @@ func DecodePath(escaped string) (string, error) {
 	if len(escaped) > maxPath {
 		return "", BadRequest("path of %d bytes is longer than %d", len(escaped), maxPath)
 	}
+
 	p := escaped
 	if strings.IndexByte(escaped, '%') >= 0 {
 		for _, no := range [...]string{"%2f", "%2F", "%5c", "%5C"} {
@@ -159,11 +172,13 @@ func DecodePath(escaped string) (string, error) {
 				return "", BadRequest("path %q has an encoded slash", escaped)
 			}
 		}
+
 		var err error
 		if p, err = url.PathUnescape(escaped); err != nil {
 			return "", BadRequest("path %q is not properly encoded", escaped)
 		}
 	}
+
 	for i := range len(p) {
 		if c := p[i]; c < ' ' || c == 0x7f || c == '\\' {
 			return "", BadRequest("path %q has a control character or a backslash", p)
@@ -182,6 +197,7 @@ func DecodePath(escaped string) (string, error) {
 			return "", BadRequest("path %q is not clean", p)
 		}
 	}
+
 	return p, nil
 }
 
@@ -191,6 +207,7 @@ func ParseModulePath(p string) (string, error) {
 	if len(p) < 2 {
 		return "", BadRequest("path lacks a module path")
 	}
+
 	p = p[1:]
 	if c := upper(p); c != 0 {
 		return "", NotExist("module path %q is not escaped: write !%c for %c", p, c|0x20, c)
@@ -199,6 +216,7 @@ func ParseModulePath(p string) (string, error) {
 	if err != nil {
 		return "", BadRequest("%q is not an escaped module path", p)
 	}
+
 	if !HasPublicHost(path) {
 		return "", BadRequest("module path %q does not begin with a public host name", path)
 	}

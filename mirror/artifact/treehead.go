@@ -20,10 +20,12 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > MaxTreeHead {
 		return tlog.Tree{}, fmt.Errorf("tree head of %d bytes is larger than %d: %w", len(msg), MaxTreeHead, ErrRefused)
 	}
+
 	n, err := note.Open(msg, note.VerifierList(v))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("tree head is not signed by %s+%08x: %v: %w", v.Name(), v.KeyHash(), err, ErrRefused)
 	}
+
 	tree, err := tlog.ParseTree([]byte(n.Text))
 	if err != nil {
 		return tlog.Tree{}, fmt.Errorf("signed note of %s is not a tree head: %v: %w", v.Name(), err, ErrRefused)
@@ -53,12 +55,14 @@ func (f Fork) Check(v note.Verifier) error {
 	if err != nil {
 		return err
 	}
+
 	if a.N == b.N {
 		if a.Hash == b.Hash {
 			return fmt.Errorf("the tree heads of %s at %d are the same: %w", f.Database, a.N, ErrRefused)
 		}
 		return nil
 	}
+
 	if err := tlog.CheckTree(f.Proof, b.N, b.Hash, a.N, f.Derived); err != nil {
 		return fmt.Errorf("evidence of a fork of %s between %d and %d records: %v: %w", f.Database, a.N, b.N, err, ErrRefused)
 	}

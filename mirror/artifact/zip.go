@@ -105,6 +105,7 @@ func checkZip(ctx context.Context, r *zipSource, size int64, path string, m modu
 		return ZipSums{}, err
 	}
 	defer release()
+
 	var rules struct { // set by the goroutine below
 		names [sha256.Size]byte
 		err   error
@@ -116,11 +117,13 @@ func checkZip(ctx context.Context, r *zipSource, size int64, path string, m modu
 	if readers == 1 {
 		wg.Wait()
 	}
+
 	z, err := recovered(func() (*zip.Reader, error) { return openEntries(ctx, r, size, dir) })
 	wg.Wait()
 	if err := cmp.Or(rules.err, err); err != nil {
 		return ZipSums{}, err
 	}
+
 	raw, err := checkEntries(z.File)
 	if err != nil {
 		return ZipSums{}, err
@@ -128,6 +131,7 @@ func checkZip(ctx context.Context, r *zipSource, size int64, path string, m modu
 	if rules.names != sumNames(fileNames(z.File)) {
 		return ZipSums{}, fmt.Errorf("the file %s has other entries: %w", path, ErrUnavailable)
 	}
+
 	h := hasher{files: z.File, sums: make([][sha256.Size]byte, len(z.File))}
 	if err := h.run(ctx, raw); err != nil {
 		return ZipSums{}, err
@@ -194,6 +198,7 @@ func checkEntries(files []*zip.File) (raw int64, err error) {
 		default:
 			return 0, fmt.Errorf("entry %s: not a regular file", quote(f.Name))
 		}
+
 		for elem := range strings.SplitSeq(f.Name, "/") {
 			if s := strings.TrimSpace(elem); s != elem && strings.EqualFold(s, "go.mod") {
 				// Windows drops a trailing blank, which creates a nested module
@@ -201,11 +206,13 @@ func checkEntries(files []*zip.File) (raw int64, err error) {
 				return 0, fmt.Errorf("entry %s: looks like a go.mod, but has blanks around the name", quote(f.Name))
 			}
 		}
+
 		if f.UncompressedSize64 > uint64(modzip.MaxZipFile-raw) {
 			return 0, fmt.Errorf("entries of more than the limit of %d bytes, unpacked", modzip.MaxZipFile)
 		}
 		raw += int64(f.UncompressedSize64)
 	}
+
 	return raw, nil
 }
 
@@ -226,11 +233,13 @@ const workerBytes = 256 << 10
 func (h *hasher) run(ctx context.Context, raw int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	// Largest first, so that no worker ends up alone with the largest file.
 	order := indexes(len(h.files))
 	slices.SortStableFunc(order, func(a, b int) int {
 		return cmp.Compare(h.files[b].UncompressedSize64, h.files[a].UncompressedSize64)
 	})
+
 	work := func() {
 		if _, err := recovered(func() (any, error) { return nil, h.work(ctx, order) }); err != nil {
 			h.mu.Lock()
@@ -241,6 +250,7 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 			cancel()
 		}
 	}
+
 	var wg sync.WaitGroup
 	for range min(runtime.GOMAXPROCS(0)-1, len(order)-1, int(raw/workerBytes)) {
 		wg.Go(work)
@@ -253,12 +263,14 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 func (h *hasher) work(ctx context.Context, order []int) error {
 	in := inflaters.Get().(*inflater)
 	defer inflaters.Put(in)
+
 	state := sha256.New()
 	for {
 		n := int(h.next.Add(1)) - 1
 		if n >= len(order) {
 			return nil
 		}
+
 		f := h.files[order[n]]
 		state.Reset()
 		var target []byte
@@ -275,6 +287,7 @@ func (h *hasher) work(ctx context.Context, order []int) error {
 		if err != nil {
 			return fmt.Errorf("entry %s: %w", quote(f.Name), err)
 		}
+
 		state.Sum(h.sums[order[n]][:0])
 	}
 }
@@ -290,6 +303,7 @@ func checkLink(name, target string) error {
 	if strings.Contains(down, "/..") { // ".." after another link could lead anywhere
 		return fmt.Errorf("a link that leads down and up again, to %s", quote(target))
 	}
+
 	at := strings.Index(name, "@")
 	_, in, _ := strings.Cut(name[max(at, 0):], "/")
 	if strings.HasPrefix(target, "/") || strings.ContainsFunc(target, func(r rune) bool { return r < ' ' || r == '\\' || r == ':' }) ||
@@ -321,6 +335,7 @@ func (in *inflater) inflate(ctx context.Context, f *zip.File, to func([]byte)) e
 	}
 	in.packed.Reset(raw)
 	defer in.packed.Reset(nil) // the pool must not keep a large f in memory
+
 	contents := io.Reader(in.packed)
 	if f.Method == zip.Deflate && f.CompressedSize64 > 0 {
 		if err := in.flate.(flate.Resetter).Reset(in.packed, nil); err != nil {
@@ -328,6 +343,7 @@ func (in *inflater) inflate(ctx context.Context, f *zip.File, to func([]byte)) e
 		}
 		contents = in.flate
 	}
+
 	crc, n, err := in.copy(ctx, contents, f.UncompressedSize64, to)
 	switch {
 	case err != nil:
@@ -337,6 +353,7 @@ func (in *inflater) inflate(ctx context.Context, f *zip.File, to func([]byte)) e
 	case crc != f.CRC32 && (f.CRC32 != 0 || f.Flags&hasDescriptor != 0): // as in archive/zip, 0 can mean no CRC
 		return zip.ErrChecksum
 	}
+
 	switch _, err := in.packed.ReadByte(); err {
 	case io.EOF:
 		return nil
@@ -353,6 +370,7 @@ func (in *inflater) copy(ctx context.Context, r io.Reader, most uint64, to func(
 		if err := ctx.Err(); err != nil {
 			return 0, 0, err
 		}
+
 		k, err := r.Read(in.buf[:])
 		to(in.buf[:k])
 		crc = crc32.Update(crc, crc32.IEEETable, in.buf[:k])
@@ -364,6 +382,7 @@ func (in *inflater) copy(ctx context.Context, r io.Reader, most uint64, to func(
 			return 0, 0, err
 		}
 	}
+
 	return crc, n, nil
 }
 
@@ -371,6 +390,7 @@ func (in *inflater) copy(ctx context.Context, r io.Reader, most uint64, to func(
 func (h *hasher) h1() string {
 	order := indexes(len(h.files))
 	slices.SortFunc(order, func(a, b int) int { return strings.Compare(h.files[a].Name, h.files[b].Name) })
+
 	all := sha256.New()
 	for _, i := range order {
 		fmt.Fprintf(all, "%x  %s\n", h.sums[i], h.files[i].Name)
@@ -403,6 +423,7 @@ func (s *zipSource) hold(size int64) (done func()) {
 	if size <= 0 || size > smallZip {
 		return func() {}
 	}
+
 	b := smallZips.Get().(*[smallZip]byte)
 	if n, _ := s.r.ReadAt(b[:size], 0); int64(n) == size {
 		s.r = bytes.NewReader(b[:size])
@@ -444,6 +465,7 @@ func Clip(s string, n int) string {
 		}
 		return r
 	}, s)
+
 	if len(s) > n {
 		s = strings.ToValidUTF8(s[:n], "") + "…"
 	}

@@ -45,6 +45,7 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	if err != nil {
 		return directory{}, err
 	}
+
 	le := binary.LittleEndian
 	n, length, start := int64(le.Uint16(end[10:])), int64(le.Uint32(end[12:])), int64(le.Uint32(end[16:]))
 	stop := size - int64(len(end))
@@ -56,6 +57,7 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 			return directory{}, err
 		}
 	}
+
 	if length > MaxZipDirectory {
 		return directory{}, fmt.Errorf("a directory of %d bytes, more than the limit of %d", length, MaxZipDirectory)
 	}
@@ -65,6 +67,7 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	if n < 0 || length < 0 || start < 0 || start != stop-length {
 		return directory{}, fmt.Errorf("bytes in front of the zip or behind its directory: the directory of %d bytes at %d does not end at %d", length, start, stop)
 	}
+
 	return walkDirectory(r, n, start, length)
 }
 
@@ -83,6 +86,7 @@ func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
 	if err := readFull(r, b, size-int64(len(b))); err != nil {
 		return nil, err
 	}
+
 	at := bytes.LastIndex(b[:max(0, len(b)-endLen+4)], binary.LittleEndian.AppendUint32(nil, endMagic))
 	if at < 0 {
 		return nil, fmt.Errorf("not a zip, or cut short: no end of a directory in %d bytes", size)
@@ -102,11 +106,13 @@ func readEnd64(r io.ReaderAt, n, length, start, stop int64) (n64, length64, star
 	if err := readFull(r, b[:], stop-int64(len(b))); err != nil {
 		return 0, 0, 0, 0, err
 	}
+
 	le := binary.LittleEndian
 	end, locator := b[:end64Len], b[end64Len:]
 	if le.Uint32(locator) != locator64Magic {
 		return n, length, start, stop, nil
 	}
+
 	stop -= int64(len(b))
 	ok := le.Uint32(locator[4:]) == 0 && le.Uint64(locator[8:]) == uint64(stop) && le.Uint32(locator[16:]) == 1 &&
 		le.Uint32(end) == end64Magic && le.Uint64(end[4:]) == end64Len-12 && le.Uint64(end[16:]) == 0 &&
@@ -114,6 +120,7 @@ func readEnd64(r io.ReaderAt, n, length, start, stop int64) (n64, length64, star
 	if !ok {
 		return 0, 0, 0, 0, errors.New("malformed zip64 end of the directory")
 	}
+
 	return int64(le.Uint64(end[32:])), int64(le.Uint64(end[40:])), int64(le.Uint64(end[48:])), stop, nil
 }
 
@@ -128,6 +135,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 		if _, err := io.ReadFull(b, h[:]); err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
 		}
+
 		le := binary.LittleEndian
 		nameLen, rest := int(le.Uint16(h[28:])), int(le.Uint16(h[30:]))+int(le.Uint16(h[32:]))
 		if le.Uint32(h[:]) != directoryMagic || le.Uint16(h[34:]) != 0 || le.Uint32(h[42:]) == math.MaxUint32 {
@@ -136,6 +144,7 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 		if nameLen > maxZipName {
 			return directory{}, fmt.Errorf("entry %d has a name of %d bytes, more than the limit of %d", len(d.offsets), nameLen, maxZipName)
 		}
+
 		name, err := b.Peek(nameLen)
 		if err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
@@ -153,9 +162,11 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 		}
 		d.offsets = append(d.offsets, le.Uint32(h[42:]))
 	}
+
 	if _, err := b.ReadByte(); err != io.EOF {
 		return directory{}, fmt.Errorf("bytes between the %d entries of the directory and its end", n)
 	}
+
 	d.memory += n*entryMemory + 3*length
 	return d, nil
 }
@@ -167,8 +178,10 @@ func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) 
 	if len(files) != len(d.offsets) {
 		return fmt.Errorf("a directory of %d entries reads as %d", len(d.offsets), len(files))
 	}
+
 	order := indexes(len(files))
 	slices.SortFunc(order, func(a, b int) int { return cmp.Compare(d.offsets[a], d.offsets[b]) })
+
 	var pos int64
 	r = &readAhead{r: r}
 	buf := make([]byte, localLen+maxZipName)
@@ -183,12 +196,14 @@ func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) 
 		if off := int64(d.offsets[n]); off != pos {
 			return fmt.Errorf("entry %s begins at %d, not at %d: bytes in front of it that belong to no entry", quote(f.Name), off, pos)
 		}
+
 		end, err := checkLocal(r, f, pos, next, buf)
 		if err != nil {
 			return fmt.Errorf("entry %s: %w", quote(f.Name), err)
 		}
 		pos = end
 	}
+
 	if pos != d.start {
 		return fmt.Errorf("%d bytes in front of the directory that belong to no entry", d.start-pos)
 	}
@@ -204,6 +219,7 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 	if err := readFull(r, h, off); err != nil {
 		return 0, err
 	}
+
 	le := binary.LittleEndian
 	if le.Uint32(h) != localMagic {
 		return 0, errors.New("no local header where the directory says")
@@ -214,6 +230,7 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 	if le.Uint16(h[8:]) != f.Method || f.Method != zip.Store && f.Method != zip.Deflate {
 		return 0, fmt.Errorf("compressed by method %d, by %d in the local header", f.Method, le.Uint16(h[8:]))
 	}
+
 	extra := off + int64(len(h))
 	data := extra + int64(le.Uint16(h[28:]))
 	if data > next || f.CompressedSize64 > uint64(next-data) {
@@ -222,6 +239,7 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 	if err := checkLocalSizes(r, f, h, extra, data); err != nil {
 		return 0, err
 	}
+
 	end = data + int64(f.CompressedSize64)
 	if f.Flags&hasDescriptor == 0 {
 		return end, nil // the caller detects a gap before next
@@ -245,6 +263,7 @@ func checkLocalSizes(r io.ReaderAt, f *zip.File, h []byte, extra, data int64) er
 	if err := checkDirectoryExtra(f); err != nil {
 		return err
 	}
+
 	packed, raw := uint64(le.Uint32(h[18:])), uint64(le.Uint32(h[22:]))
 	announced := packed == math.MaxUint32 && raw == math.MaxUint32
 	packed64, raw64, err := checkLocalExtra(r, extra, data, f.Name, announced)
@@ -254,6 +273,7 @@ func checkLocalSizes(r io.ReaderAt, f *zip.File, h []byte, extra, data int64) er
 	if announced {
 		packed, raw = packed64, raw64
 	}
+
 	same := func(local, want uint64) bool { return local == want || local == 0 && f.Flags&hasDescriptor != 0 }
 	if !same(uint64(le.Uint32(h[14:])), uint64(f.CRC32)) || !same(packed, f.CompressedSize64) || !same(raw, f.UncompressedSize64) {
 		return errors.New("its local header has another checksum or other sizes")
@@ -269,6 +289,7 @@ func checkDescriptor(r io.ReaderAt, f *zip.File, from, to int64) error {
 	if n != 12 && n != 16 && n != 20 && n != 24 {
 		return fmt.Errorf("%d bytes behind it, which are no data descriptor and belong to no entry", n)
 	}
+
 	b := buf[:n]
 	if err := readFull(r, b, from); err != nil {
 		return err
@@ -312,6 +333,7 @@ func (a *readAhead) ReadAt(p []byte, off int64) (int, error) {
 	if len(p) > len(a.buf) {
 		return a.r.ReadAt(p, off)
 	}
+
 	if off < a.from || off+int64(len(p)) > a.from+int64(a.n) {
 		n, err := a.r.ReadAt(a.buf[:], off)
 		a.from, a.n = off, n

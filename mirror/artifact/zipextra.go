@@ -26,6 +26,7 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 		}
 		id, field := le.Uint16(b), b[4:4+le.Uint16(b[2:])]
 		b = b[4+len(field):]
+
 		switch {
 		case id == unicodePathField && (len(field) < 5 || string(field[5:]) != name):
 			return nil, fmt.Errorf("an extra field gives it another name, %s", quote(string(field[min(5, len(field)):])))
@@ -35,6 +36,7 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 			sizes = field
 		}
 	}
+
 	return sizes, nil
 }
 
@@ -61,6 +63,7 @@ func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool)
 	if err := readFull(r, b, from); err != nil {
 		return 0, 0, err
 	}
+
 	sizes, err := checkExtra(b, name)
 	switch {
 	case err != nil:
@@ -72,5 +75,6 @@ func checkLocalExtra(r io.ReaderAt, from, to int64, name string, announced bool)
 	case len(sizes) != 16:
 		return 0, 0, errors.New("its local header lacks the zip64 sizes that it announces")
 	}
+
 	return binary.LittleEndian.Uint64(sizes[8:]), binary.LittleEndian.Uint64(sizes), nil
 }

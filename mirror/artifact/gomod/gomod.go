@@ -67,6 +67,7 @@ func Parse(data []byte) (*File, error) {
 	if p.inBlock {
 		return nil, fmt.Errorf("go.mod:%d: a block has no closing parenthesis", x.number)
 	}
+
 	p.file.Retract = merge(p.file.Retract)
 	return &p.file, nil
 }
@@ -86,6 +87,7 @@ func Shorten(name string, data []byte) ([]byte, error) {
 		}
 		short = append(append(short, l.text...), '\n')
 	}
+
 	return short, nil
 }
 
@@ -116,6 +118,7 @@ func (p *parser) statement(l *line) error {
 	default:
 		return p.directive(verbOf(words[0]), words[1:])
 	}
+
 	return nil
 }
 
@@ -136,6 +139,7 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	if verb == "" {
 		return nil
 	}
+
 	args := make([]string, 0, keptWords)
 	for _, w := range words {
 		if p.kept += len(w); p.kept > maxKept {
@@ -143,6 +147,7 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 		}
 		args = append(args, string(w))
 	}
+
 	f := &p.file
 	switch {
 	case verb == "retract":
@@ -171,6 +176,7 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 		}
 		f.Go = m[1]
 	}
+
 	if len(f.Require)+len(f.Retract) > maxDirectives {
 		return fmt.Errorf("%w: it exceeds the limit of %d requirements and retractions", ErrTooLarge, maxDirectives)
 	}
@@ -192,11 +198,13 @@ func parseRequirement(args []string) (module.Version, error) {
 	if len(args) != 2 {
 		return module.Version{}, errors.New("usage: require module/path v1.2.3")
 	}
+
 	path, pathErr := unquote(args[0])
 	v, err := unquote(args[1])
 	if err := errors.Join(pathErr, err); err != nil {
 		return module.Version{}, err
 	}
+
 	v = module.CanonicalVersion(v)
 	if _, major, ok := module.SplitPathVersion(path); !ok || v == "" || module.CheckPathMajor(v, major) != nil {
 		return module.Version{}, fmt.Errorf("require %.200q: %.80q is not a version of this module", path, args[1])
@@ -214,6 +222,7 @@ func parseInterval(args []string) (r interval, ok bool) {
 	default:
 		r = interval{args[0], args[0]}
 	}
+
 	low, lowErr := unquote(r.low)
 	high, highErr := unquote(r.high)
 	return interval{low, high}, lowErr == nil && highErr == nil
@@ -227,6 +236,7 @@ type interval struct{ low, high string }
 // merge sorts and joins intervals, so that a long version list costs one binary search a version.
 func merge(all []interval) (merged Retractions) {
 	slices.SortFunc(all, func(a, b interval) int { return semver.Compare(a.low, b.low) })
+
 	for _, r := range all {
 		switch last := len(merged) - 1; {
 		case semver.Compare(r.low, r.high) > 0:

@@ -40,12 +40,14 @@ func (x *lexer) next(l *line) error {
 	x.number++
 	*l = line{}
 	start := x.rest
+
 	for {
 		x.rest = bytes.TrimLeft(x.rest, " \t\r")
 		if len(x.rest) == 0 || x.rest[0] == '\n' || hasPrefix(x.rest, "//") {
 			l.rest, x.rest, _ = bytes.Cut(x.rest, []byte("\n"))
 			return nil
 		}
+
 		n, err := wordLength(x.rest)
 		if err != nil {
 			return err
@@ -83,6 +85,7 @@ func wordLength(b []byte) (int, error) {
 		}
 		return 0, errors.New("a quoted string does not end")
 	}
+
 	n := 0
 	for n < len(b) && !hasPrefix(b[n:], "//") {
 		if hasPrefix(b[n:], "/*") {
@@ -97,5 +100,6 @@ func wordLength(b []byte) (int, error) {
 		}
 		n += size
 	}
+
 	return n, nil
 }

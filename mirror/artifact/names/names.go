@@ -33,6 +33,7 @@ func Canonical(modulePath string) string {
 	if _, rest, _ := strings.Cut(p, "/"); !strings.Contains(rest, gitSuffix) {
 		return p
 	}
+
 	elems := strings.Split(p, "/")
 	for i := 1; i < len(elems); i++ {
 		elems[i] = stem(elems[i])
@@ -77,6 +78,7 @@ func ParseVersion(text string) (module.Version, error) {
 	if err := module.CheckPath(p); err != nil {
 		return module.Version{}, fmt.Errorf("%.100q is not one module; write it like example.com/m@v1.2.3", p)
 	}
+
 	v = "v" + strings.TrimPrefix(strings.TrimPrefix(v, "V"), "v")
 	if unescaped, err := module.UnescapeVersion(v); err == nil {
 		v = unescaped
@@ -91,6 +93,7 @@ func ParseVersion(text string) (module.Version, error) {
 	if err != nil {
 		return module.Version{}, err
 	}
+
 	return module.Version{Path: p, Version: v}, nil
 }
 
@@ -113,6 +116,7 @@ func Release(mv module.Version) string {
 	if !ok || mv.Path != toolchain {
 		return mv.Version
 	}
+
 	name = strings.TrimSuffix(name, path.Ext(name))
 	lang := version.Lang(name)
 	rest, ok := strings.CutPrefix(name, lang)
@@ -124,6 +128,7 @@ func Release(mv module.Version) string {
 	case rest[0] != '.':
 		rest = ".0-" + rest
 	}
+
 	return "v" + lang[len("go"):] + rest
 }
 

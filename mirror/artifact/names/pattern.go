@@ -28,6 +28,7 @@ const wildcard = `*?[\`
 func Compile(text string) (Pattern, error) {
 	s := strings.ToLower(strings.TrimSuffix(strings.TrimSuffix(text, "/"), "/**"))
 	p := Pattern{text, strings.Split(s, "/"), isGlob(s)}
+
 	for i, elem := range p.elems {
 		if _, err := path.Match(elem, ""); err != nil || elem == "" || strings.Contains(elem, ",") {
 			return Pattern{}, fmt.Errorf("%.100q is not a pattern as in GOPRIVATE", text)
@@ -90,6 +91,7 @@ func (p Pattern) walk(modulePath Path) (n int, ended bool) {
 		if n > 0 && glob != anyGit {
 			elem = stem(elem)
 		}
+
 		if glob == elem || glob == "*" {
 			continue
 		}
@@ -100,6 +102,7 @@ func (p Pattern) walk(modulePath Path) (n int, ended bool) {
 			return n, false
 		}
 	}
+
 	return n, !more
 }
 
@@ -133,12 +136,14 @@ func covers(glob, other string) bool {
 	if glob == other || glob == "*" {
 		return true
 	}
+
 	if strings.Contains(other, "[") {
 		other = class.ReplaceAllString(other, "?")
 	}
 	if isGlob(other) && strings.Contains(glob, "[") || strings.Contains(other, "*") && strings.Contains(glob, "?") {
 		return false
 	}
+
 	ok, _ := path.Match(glob, other)
 	return ok
 }
@@ -154,6 +159,7 @@ func (p Pattern) Intersect(o Pattern) (Pattern, bool) {
 			return Pattern{}, false
 		}
 	}
+
 	elems := slices.Clone(p.elems)
 	for i, elem := range o.elems {
 		if covers(elems[i], elem) {
@@ -174,6 +180,7 @@ func (p Pattern) Examples() (paths []string) {
 			}
 			elems[i] = strings.NewReplacer("*", fill, "?", "q", `\`, "").Replace(elem)
 		}
+
 		// The extra element makes paths such as example.com/v1 and gopkg.in/user valid.
 		for _, s := range []string{strings.Join(elems, "/"), strings.Join(elems, "/") + "/zq.v1"} {
 			if module.CheckPath(s) == nil && p.Match(s) {
@@ -181,6 +188,7 @@ func (p Pattern) Examples() (paths []string) {
 			}
 		}
 	}
+
 	return paths
 }
 
@@ -214,6 +222,7 @@ func ParseSelector(text string) (s Selector, err error) {
 			s.Patterns = append(s.Patterns, p)
 		}
 	}
+
 	s.Versions, err = ParseRange(within)
 	return s, err
 }

@@ -37,6 +37,7 @@ func StoredRange(s string) (Range, error) {
 	if r.text == "" || r.text == "*" {
 		return Range{}, nil
 	}
+
 	for part := range strings.SplitSeq(r.text, "||") {
 		alternatives, err := parseAlternative(part)
 		if err != nil {
@@ -44,11 +45,13 @@ func StoredRange(s string) (Range, error) {
 		}
 		r.alternatives = append(r.alternatives, alternatives...)
 	}
+
 	for _, all := range r.alternatives {
 		if c := all[0]; len(all) == 1 && c.op == "=" && semver.IsValid(c.version) {
 			r.exact = append(r.exact, semver.Canonical(c.version))
 		}
 	}
+
 	return r, nil
 }
 
@@ -60,12 +63,14 @@ func parseAlternative(s string) ([][]comparison, error) {
 		op := s[:len(s)-len(rest)]
 		rest = strings.TrimLeft(rest, " ")
 		end := strings.IndexAny(rest+" ", " ,<>=!")
+
 		c, err := parseComparison(op, rest[:end])
 		if err != nil {
 			return nil, err
 		}
 		all, s = append(all, c), rest[end:]
 	}
+
 	switch {
 	case len(all) == 0:
 		return nil, errors.New("an alternative is empty")
@@ -74,6 +79,7 @@ func parseAlternative(s string) ([][]comparison, error) {
 	case len(all) > 32:
 		return nil, errors.New("more than 32 comparisons")
 	}
+
 	// Refuse a range that matches nothing: its rule would only appear to protect.
 	for _, a := range all {
 		for _, b := range all {
@@ -83,6 +89,7 @@ func parseAlternative(s string) ([][]comparison, error) {
 			}
 		}
 	}
+
 	return [][]comparison{all}, nil
 }
 
@@ -103,6 +110,7 @@ func parseComparison(op, text string) (comparison, error) {
 		}
 		v = short
 	}
+
 	if !semver.IsValid(v) {
 		return comparison{}, fmt.Errorf("%.80q is not a version", text)
 	}
@@ -113,6 +121,7 @@ func (c comparison) admits(version string) bool {
 	if strings.HasSuffix(c.version, ".") {
 		return strings.HasPrefix(version, c.version) == (c.op == "=")
 	}
+
 	switch order := semver.Compare(version, c.version); {
 	case c.op == "!=":
 		return order != 0
