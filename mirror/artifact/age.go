@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Answers about a missing version or a branch lag at most 5 seconds behind a git repository. The
-// caches of the source and of the mirror share that time.
+// An answer about a missing version or a branch lags at most 5 seconds behind the git repository.
+// The source may cache it for SourceLag, and the mirror for another MirrorLag.
 const (
 	SourceLag = 4 * time.Second
 	MirrorLag = time.Second

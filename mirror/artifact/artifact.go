@@ -32,7 +32,7 @@ type Kind uint8
 const (
 	Info Kind = iota + 1 // JSON with version and time; not authenticated by any checksum database
 	Mod                  // the go.mod file
-	Zip                  // the source
+	Zip                  // the source code
 )
 
 // String returns the file name extension that the GOPROXY protocol uses for k, without the dot.
@@ -102,7 +102,7 @@ type Ref struct {
 // RefOf returns the Ref of b.
 func RefOf(b []byte) Ref { return Ref{Digest: DigestOf(b), Size: int64(len(b))} }
 
-// IsZero reports whether r names nothing.
+// IsZero reports whether r is the zero Ref.
 func (r Ref) IsZero() bool { return r == Ref{} }
 
 // String returns the digest and the size, for messages.

@@ -11,8 +11,11 @@ type Block struct {
 	Module module.Version
 	Time   time.Time // when this mirror first got the refusal
 	Source string    // the upstream, without credentials; only it can lift the block
-	Reason string    // in the upstream's words
-	Stored bool      // the mirror has or had the zip, so clients may have it; set by reads of the catalog
+	Reason string    // the upstream's explanation
+
+	// Stored reports whether the mirror has or had the zip, so that clients may have it too. The
+	// catalog sets it when the block is read.
+	Stored bool
 }
 
 // MaxBlockText bounds the source and the reason of a [Block], in bytes.

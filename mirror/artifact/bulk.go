@@ -21,8 +21,11 @@ import (
 // MaxBulk is how many blobs one request may name.
 const MaxBulk = 512
 
+// bulkRef is the number of bytes for each blob in a request.
+const bulkRef = len(Digest{}) + 8
+
+// The first byte of a part in an answer.
 const (
-	bulkRef    = len(Digest{}) + 8 // bytes per blob in a request
 	BulkAbsent = 0
 	bulkHere   = 1
 	BulkLater  = 2
@@ -84,17 +87,20 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 				return cutShort(i, len(refs), err)
 			}
 			if size := binary.BigEndian.Uint64(head[1:]); size != uint64(ref.Size) {
-				return fmt.Errorf("part %d of %d has %d bytes, but the request was for %v: %w: %w", i+1, len(refs), size, ref, ErrMalformed, ErrUnavailable)
+				return fmt.Errorf("part %d of %d has %d bytes, but the request was for %v: %w: %w",
+					i+1, len(refs), size, ref, ErrMalformed, ErrUnavailable)
 			}
 
 			body := &io.LimitedReader{R: r, N: ref.Size}
-			if err = take(i, body, nil); err == nil {
-				if _, derr := io.Copy(io.Discard, body); derr != nil || body.N > 0 {
-					return cutShort(i, len(refs), derr)
-				}
+			if err := take(i, body, nil); err != nil {
+				return err
+			}
+			if _, err := io.Copy(io.Discard, body); err != nil || body.N > 0 {
+				return cutShort(i, len(refs), err)
 			}
 		default:
-			return fmt.Errorf("part %d of %d begins with %#x: %w: %w", i+1, len(refs), head[0], ErrMalformed, ErrUnavailable)
+			return fmt.Errorf("part %d of %d begins with %#x: %w: %w",
+				i+1, len(refs), head[0], ErrMalformed, ErrUnavailable)
 		}
 		if err != nil {
 			return err
@@ -107,6 +113,7 @@ func ReadBulk(r io.Reader, refs []Ref, take func(i int, body io.Reader, absent e
 	return nil
 }
 
+// cutShort returns the error for an answer that ends within the part with the given index.
 func cutShort(part, parts int, err error) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF

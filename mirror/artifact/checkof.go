@@ -30,10 +30,11 @@ func CheckOf(ctx context.Context, f ZipFile, man Manifest, k Kind) error {
 	case Zip:
 		return checkZipOf(ctx, f, man)
 	}
-	return nil // no sum vouches for an info
+	return nil // a record has no sum for an info
 }
 
-// ModSumOf returns the go.sum hash of the go.mod with this digest (golang.org/x/mod/sumdb/dirhash.Hash1).
+// ModSumOf returns the go.sum hash of the go.mod with this digest
+// (golang.org/x/mod/sumdb/dirhash.Hash1).
 func ModSumOf(d Digest) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s  go.mod\n", d))
 	return "h1:" + base64.StdEncoding.EncodeToString(sum[:])
@@ -45,7 +46,8 @@ func checkZipOf(ctx context.Context, f ZipFile, man Manifest) error {
 	if err != nil && err != io.EOF {
 		return fmt.Errorf("read a zip's first bytes: %v: %w", err, ErrUnavailable)
 	}
-	if said, err := CheckZipHead(head[:n], man); said {
+
+	if decided, err := CheckZipHead(head[:n], man); decided {
 		return err
 	}
 	return checkWholeZip(ctx, f, man)
@@ -54,16 +56,17 @@ func checkZipOf(ctx context.Context, f ZipFile, man Manifest) error {
 // HeadLen is how many leading bytes of a zip [CheckZipHead] needs.
 const HeadLen = 512
 
-// CheckZipHead is [CheckOf] for the first bytes of a zip. said is false if they do not decide,
-// because the zip has no entries or the names are too long.
-func CheckZipHead(head []byte, man Manifest) (said bool, err error) {
+// CheckZipHead is [CheckOf] for the first bytes of a zip. decided is false if these bytes are not
+// enough, because the zip has no entries or the names are too long.
+func CheckZipHead(head []byte, man Manifest) (decided bool, err error) {
 	name, ok := firstName(head)
 	prefix := man.Module.Path + "@" + man.Module.Version + "/"
 	switch {
 	case !ok || len(prefix) > HeadLen-localLen:
 		return false, nil
 	case !bytes.HasPrefix(name, []byte(prefix)):
-		return true, fmt.Errorf("a zip with the entry %s is none of %s: %w", quote(string(name)), man.Module, ErrRefused)
+		return true, fmt.Errorf("a zip with the entry %s is none of %s: %w",
+			quote(string(name)), man.Module, ErrRefused)
 	}
 	return true, nil
 }

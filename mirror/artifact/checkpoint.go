@@ -25,36 +25,44 @@ const (
 	cosignatureType = 0x04     // the first byte of the key material (c2sp.org/signed-note)
 )
 
-// FormatCheckpoint returns the note text of a checkpoint (c2sp.org/tlog-checkpoint) of the log called name.
+// FormatCheckpoint returns the note text of a checkpoint (c2sp.org/tlog-checkpoint) of the log
+// called name.
 func FormatCheckpoint(name string, t tlog.Tree) string {
 	return fmt.Sprintf("%s\n%d\n%s\n", name, t.N, t.Hash)
 }
 
-// OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts only the text that
-// [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An error matches [ErrRefused].
+// OpenCheckpoint verifies the log's signature on a checkpoint, and returns its tree. It accepts
+// only the text that [FormatCheckpoint] returns for the log's name, and ignores cosignatures. An
+// error matches [ErrRefused].
 func OpenCheckpoint(log note.Verifier, msg []byte) (tlog.Tree, error) {
 	if len(msg) > maxCheckpoint {
-		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w", len(msg), maxCheckpoint, ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("checkpoint of %d bytes is larger than %d: %w",
+			len(msg), maxCheckpoint, ErrRefused)
 	}
 
 	n, err := note.Open(msg, note.VerifierList(log))
 	if err != nil {
-		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w", log.Name(), log.KeyHash(), err, ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("checkpoint is not signed by %s+%08x: %v: %w",
+			log.Name(), log.KeyHash(), err, ErrRefused)
 	}
 
 	if lines := strings.Split(n.Text, "\n"); len(lines) == 4 {
 		size, sizeErr := strconv.ParseInt(lines[1], 10, 64)
 		root, rootErr := tlog.ParseHash(lines[2])
 		tree := tlog.Tree{N: size, Hash: root}
-		if sizeErr == nil && rootErr == nil && size >= 0 && size <= MaxTreeSize && FormatCheckpoint(log.Name(), tree) == n.Text {
+		inRange := size >= 0 && size <= MaxTreeSize
+		if sizeErr == nil && rootErr == nil && inRange && FormatCheckpoint(log.Name(), tree) == n.Text {
 			return tree, nil
 		}
 	}
-	return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w", Truncate(n.Text, 200), log.Name(), ErrRefused)
+
+	return tlog.Tree{}, fmt.Errorf("signed note %q is not a checkpoint of %s: %w",
+		Truncate(n.Text, 200), log.Name(), ErrRefused)
 }
 
-// Cosigners returns the keys in witnesses that have a valid cosignature on the note msg, in their order.
-// A public key counts once: a cosignature does not cover the name of the witness, so a copy is valid under any name.
+// Cosigners returns the keys in witnesses that have a valid cosignature on the note msg, in their
+// order. A public key counts once: a cosignature does not cover the name of the witness, so a copy
+// is valid under any name.
 func Cosigners(msg []byte, witnesses []string) []string {
 	if len(msg) > maxCheckpoint {
 		return nil
@@ -76,8 +84,9 @@ func Cosigners(msg []byte, witnesses []string) []string {
 	return keys
 }
 
-// NewWitnessVerifier returns a verifier of Ed25519 cosignatures (c2sp.org/tlog-cosignature). It accepts only the
-// spelling of [FormatWitnessKey], so callers can compare keys as strings. The verifier reads no clock.
+// NewWitnessVerifier returns a verifier of Ed25519 cosignatures (c2sp.org/tlog-cosignature). It
+// accepts only the spelling of [FormatWitnessKey], so callers can compare keys as strings. The
+// verifier reads no clock.
 func NewWitnessVerifier(key string) (note.Verifier, error) {
 	v, err := parseWitnessKey(key)
 	if err != nil {
@@ -92,7 +101,8 @@ func FormatWitnessKey(name string, public ed25519.PublicKey) string {
 	return fmt.Sprintf("%s+%08x+%s", name, v.KeyHash(), base64.StdEncoding.EncodeToString(v.material()))
 }
 
-// parseWitnessKey keeps key out of its errors, because an operator may pass a secret by mistake.
+// parseWitnessKey parses NAME+HASH+KEY. Its errors do not quote key, because an operator may pass a
+// secret by mistake.
 func parseWitnessKey(key string) (witnessVerifier, error) {
 	name, rest, _ := strings.Cut(key, "+")
 	_, encoded, _ := strings.Cut(rest, "+")
@@ -104,7 +114,8 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 	case err != nil || name == "" || len(material) == 0:
 		return witnessVerifier{}, errors.New("the key does not have the form NAME+HASH+KEY")
 	case len(name) > maxWitnessName || !utf8.ValidString(name) || strings.ContainsFunc(name, illegal):
-		return witnessVerifier{}, fmt.Errorf("the name in the key must be at most %d bytes of text without spaces", maxWitnessName)
+		return witnessVerifier{}, fmt.Errorf("the name in the key must be at most %d bytes of text without spaces",
+			maxWitnessName)
 	case material[0] != cosignatureType || len(material) != 1+ed25519.PublicKeySize:
 		return witnessVerifier{}, errors.New("the key is not an Ed25519 cosignature key (type 0x04)")
 	case FormatWitnessKey(name, material[1:]) != key:
@@ -114,6 +125,7 @@ func parseWitnessKey(key string) (witnessVerifier, error) {
 	return witnessVerifier{name, material[1:]}, nil
 }
 
+// witnessVerifier is a [note.Verifier] for the cosignatures of one witness.
 type witnessVerifier struct {
 	name   string
 	public ed25519.PublicKey
@@ -134,5 +146,10 @@ func (v witnessVerifier) Verify(text, sig []byte) bool {
 	}
 
 	seconds := int64(binary.BigEndian.Uint64(sig))
-	return seconds >= 0 && ed25519.Verify(v.public, fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text), sig[8:])
+	if seconds < 0 {
+		return false
+	}
+
+	signed := fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", seconds, text)
+	return ed25519.Verify(v.public, signed, sig[8:])
 }

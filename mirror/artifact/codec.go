@@ -11,7 +11,8 @@ func AppendString[T string | []byte](b []byte, s T) []byte {
 	return append(b, s...)
 }
 
-// AppendOptional appends bytes that may be absent: nil is the byte 0, anything else the byte 1 and a string.
+// AppendOptional appends bytes that may be absent: nil is the byte 0, anything else the byte 1 and
+// a string.
 func AppendOptional(b, s []byte) []byte {
 	if s == nil {
 		return append(b, 0)
@@ -68,7 +69,8 @@ func (d *Decoder) Int() int64 {
 	}
 
 	v, n := binary.Uvarint(d.Rest)
-	if n <= 0 || int64(v) < 0 || n > 1 && d.Rest[n-1] == 0 { // also rejects a padded encoding
+	padded := n > 1 && d.Rest[n-1] == 0
+	if n <= 0 || int64(v) < 0 || padded {
 		d.Fail("malformed number")
 		return 0
 	}

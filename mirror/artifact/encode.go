@@ -24,7 +24,8 @@ import (
 // a uvarint size.
 const manifestFormat = 1
 
-// maxProof bounds an inclusion proof: one hash for each level of a tree of 2^62 records, and one spare.
+// maxProof bounds an inclusion proof: one hash for each level of a tree of 2^62 records, and one
+// spare.
 const maxProof = 64
 
 // AppendBinary appends the canonical encoding of m to b.
@@ -34,7 +35,9 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	}
 
 	const rest = 256 // bytes of sums, refs and numbers
-	b = slices.Grow(b, len(m.Module.Path)+len(m.Module.Version)+len(m.Record.Database)+len(m.Record.Text)+len(m.Record.Proof)*tlog.HashSize+rest)
+	texts := len(m.Module.Path) + len(m.Module.Version) + len(m.Record.Database) + len(m.Record.Text)
+	b = slices.Grow(b, texts+len(m.Record.Proof)*tlog.HashSize+rest)
+
 	b = append(b, manifestFormat)
 	b = AppendString(b, m.Module.Path)
 	b = AppendString(b, m.Module.Version)
@@ -66,11 +69,13 @@ func (m Manifest) AppendBinary(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// UnmarshalBinary decodes the one encoding that AppendBinary makes of a manifest, and refuses everything else.
+// UnmarshalBinary decodes the one encoding that AppendBinary makes of a manifest, and refuses
+// everything else.
 func (m *Manifest) UnmarshalBinary(data []byte) error {
 	d := Decoder{Rest: data}
 	if f := d.Byte(); d.Err == nil && f != manifestFormat {
-		return fmt.Errorf("decode manifest: it has format %d, and this version of modmirror knows format %d: a later version may have written it", f, manifestFormat)
+		return fmt.Errorf("decode manifest: it has format %d, and this version of modmirror knows format %d: a later version may have written it",
+			f, manifestFormat)
 	}
 
 	var out Manifest
@@ -115,7 +120,7 @@ func (m *Manifest) UnmarshalBinary(data []byte) error {
 // them, because a module may have 10,000 versions.
 func IsHeld(manifest []byte) bool {
 	d := Decoder{Rest: manifest}
-	d.Take(1)
+	d.Take(1) // format
 	path := d.Bytes()
 	d.Bytes() // version
 	d.Bytes() // database
@@ -123,11 +128,13 @@ func IsHeld(manifest []byte) bool {
 	d.Bytes() // text
 	d.Int()   // tree size
 	d.Take(int(min(d.Int(), maxProof+1)) * tlog.HashSize)
-	d.Bytes() // sums
-	d.Bytes()
+	d.Bytes() // go.mod sum
+	d.Bytes() // zip sum
+
 	var has [3]bool // info, go.mod, zip
 	for i := range has {
-		if has[i] = d.Byte() == 1; has[i] {
+		has[i] = d.Byte() == 1
+		if has[i] {
 			d.Take(len(Digest{}))
 			d.Int()
 		}

@@ -57,17 +57,19 @@ var (
 // IsNodeSpecific reports whether another node may get a better answer from the upstream. Examples
 // are missing credentials and a captive portal. Bytes that failed a check never count.
 func IsNodeSpecific(err error) bool {
-	of := (interface{ IsNodeSpecific() bool })(nil)
 	switch {
 	case errors.Is(err, ErrRefused), errors.Is(err, ErrConflict):
 		return false
 	case errors.Is(err, errDenied), errors.Is(err, errAstray):
 		return true
 	}
-	return errors.As(err, &of) && of.IsNodeSpecific()
+
+	var specific interface{ IsNodeSpecific() bool }
+	return errors.As(err, &specific) && specific.IsNodeSpecific()
 }
 
-// ErrSilent means that an upstream or a checksum database did not answer in time. It may answer another node.
+// ErrSilent means that an upstream or a checksum database did not answer in time. It may answer
+// another node.
 var ErrSilent = fmt.Errorf("%w: %w", ErrUnavailable, context.DeadlineExceeded)
 
 // maxWireError bounds the text of an error between nodes, in bytes.
@@ -80,21 +82,21 @@ func ErrorClass(err error) (class, text string) {
 
 // classOf returns the name of the class of err, "internal" if it has none.
 func classOf(err error) string {
-	switch ofOne := IsNodeSpecific(err); {
-	case ofOne && errors.Is(err, ErrPolicy):
+	switch specific := IsNodeSpecific(err); {
+	case specific && errors.Is(err, ErrPolicy):
 		return "denied"
-	case ofOne && errors.Is(err, ErrMalformed):
+	case specific && errors.Is(err, ErrMalformed):
 		return "astray"
 	}
 
 	for _, c := range classes {
-		switch {
-		case !errors.Is(err, c.err):
-		case c.name == "late" && errors.Is(err, ErrUnavailable):
-			return silentClass
-		default:
-			return c.name
+		if !errors.Is(err, c.err) {
+			continue
 		}
+		if c.name == "late" && errors.Is(err, ErrUnavailable) {
+			return silentClass
+		}
+		return c.name
 	}
 
 	return "internal"
@@ -102,15 +104,18 @@ func classOf(err error) string {
 
 // ClassError is the inverse of ErrorClass. The error has only that class, whatever its text says.
 func ClassError(class, text string) error {
+	text = Truncate(text, maxWireError)
+
 	if err := nodeSpecificClasses[class]; err != nil {
-		return &classError{Truncate(text, maxWireError), err}
+		return &classError{text, err}
 	}
 	for _, c := range classes {
 		if c.name == class {
-			return &classError{Truncate(text, maxWireError), c.err}
+			return &classError{text, c.err}
 		}
 	}
-	return &classError{Truncate(text, maxWireError), ErrUnavailable} // an unknown class, from a newer release
+
+	return &classError{text, ErrUnavailable} // an unknown class, from a newer release
 }
 
 // SaidBy wraps a non-nil err in a [PeerError]. The text stays unchanged, because clients see it.

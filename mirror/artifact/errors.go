@@ -15,7 +15,7 @@ var (
 	// evidence, such as both hashes.
 	ErrRefused = errors.New("verification failed")
 
-	// ErrConflict means that other content was committed first for this version, and stays.
+	// ErrConflict means that other content is already committed for this version. That content stays.
 	ErrConflict = errors.New("conflicts with what is committed")
 
 	// ErrMalformed means that an upstream or a checksum database sent an invalid answer.
@@ -65,7 +65,7 @@ func IsAbsent(err error) bool { return err != nil && classOf(err) == "absent" }
 // IsUnknown reports whether err has no class: it comes from a connection, a disk or a bug.
 func IsUnknown(err error) bool { return err != nil && classOf(err) == "internal" }
 
-// NotAbsent turns an absence into an [ErrUnavailable], so that a missing file is not a 404.
+// NotAbsent turns a "not found" into an [ErrUnavailable], so that a missing file is not a 404.
 func NotAbsent(err error) error {
 	if IsAbsent(err) {
 		return fmt.Errorf("%v: %w", err, ErrUnavailable)
@@ -74,11 +74,11 @@ func NotAbsent(err error) error {
 }
 
 // SearchFailed reports whether err is a "not found" of an upstream whose own search failed, such
-// as "not found: fetch timed out". Clients must get it as 404, or go get fails. But it proves no
-// absence, so it must not be cached or replicated.
+// as "not found: fetch timed out". Clients must get it as 404, or go get fails. But the module may
+// exist, so the answer must not be cached or replicated.
 //
-// Only the text tells such an answer apart. The text reaches all nodes and chained mirrors,
-// including older releases.
+// SearchFailed matches text, because nothing else marks such an answer. The text reaches all nodes
+// and chained mirrors, including older releases.
 func SearchFailed(err error) bool {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return false
@@ -87,7 +87,45 @@ func SearchFailed(err error) bool {
 	return slices.ContainsFunc(searchFailed, func(words string) bool { return strings.Contains(text, words) })
 }
 
-// searchFailed has the phrases for a silent or failing host. Each has a space, so no module path
-// matches. An unknown host or a demand for a password is the normal end of a search.
-var searchFailed = []string{"timed out", " timeout", " time-out", "timeout exceeded", "deadline exceeded", " temporar", "connection refused",
-	"connection reset", "bad upstream", "bad gateway", "service unavailable", "internal server error"}
+// searchFailed lists the phrases that describe a silent or failing host. Each contains a space, so
+// no module path matches. An unknown host and a demand for a password are not listed, because a
+// search for a missing module normally ends with them.
+var searchFailed = []string{
+	"timed out", " timeout", " time-out", "timeout exceeded", "deadline exceeded", " temporar",
+	"connection refused", "connection reset",
+	"bad upstream", "bad gateway", "service unavailable", "internal server error",
+}
+
+// ErrWithheld means that this mirror's own rules forbid a source to read something, such as a
+// refused repository. It matches [ErrPolicy], and says nothing about the mirror's credential.
+var ErrWithheld = fmt.Errorf("not served by this mirror: %w", ErrPolicy)
+
+// ErrAbsentElsewhere means that a private path leads to another repository, which lacks the module
+// or version. It matches [fs.ErrNotExist].
+var ErrAbsentElsewhere = fmt.Errorf("%s: %w", absentElsewhere, fs.ErrNotExist)
+
+const absentElsewhere = "the path leads to another repository, which has no such module or version"
+
+// IsAbsentElsewhere reports whether err began as [ErrAbsentElsewhere]. Like [IsNoZip], it matches
+// text.
+func IsAbsentElsewhere(err error) bool {
+	return IsAbsent(err) && strings.Contains(err.Error(), absentElsewhere)
+}
+
+// ErrNoZip means that a version exists, but its files break the rules for module zips
+// (go.dev/ref/mod#zip-path-size-constraints). Builds may still need its go.mod. It matches
+// [fs.ErrNotExist].
+var ErrNoZip error = noZipError{}
+
+type noZipError struct{}
+
+func (noZipError) Error() string { return "no module zip can hold the files of this version" }
+func (noZipError) Unwrap() error { return fs.ErrNotExist }
+
+// IsNoZip reports whether err began as [ErrNoZip]. It matches text, because caches and peers keep
+// only the text of a "not found".
+func IsNoZip(err error) bool { return IsAbsent(err) && strings.Contains(err.Error(), ErrNoZip.Error()) }
+
+// NoZipSum is the zip's sum in the record of a version with [ErrNoZip]. It is the hash of an empty
+// file list.
+const NoZipSum = "h1:47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU="

@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
 	"regexp"
 	"strings"
@@ -15,7 +16,7 @@ var redactions = []struct {
 	pattern *regexp.Regexp
 	instead string
 }{
-	// Only known schemes: one sum in 4096 begins with slashes, and h1://… is not a URL.
+	// URLs. The schemes are listed, because one sum in 4096 begins with "h1://" and is not a URL.
 	{regexp.MustCompile(`(?i)(https?|file|ftps?|wss?|ssh|git|svn|hg|bzr|socks[45]?[ah]?|unix|tcp|udp|tls)://[^\s"]*[^\s":;,.]`), "the upstream"},
 	{regexp.MustCompile(`\[[0-9a-fA-F:.]*:[0-9a-fA-F:.]*(%[^\]\s]+)?\](:\d+)?` + // IPv6
 		`|\b\d{1,3}(\.\d{1,3}){3}(:\d+)?\b` + // IPv4
@@ -72,4 +73,15 @@ func Truncate(s string, n int) string {
 		n--
 	}
 	return s[:n] + "…"
+}
+
+// Count returns a number with its noun, such as "1 node", "2 nodes" or "3 entries".
+func Count[N int | int64 | uint64](n N, noun string) string {
+	switch stem, isRY := strings.CutSuffix(noun, "ry"); {
+	case n == 1:
+		return "1 " + noun
+	case isRY:
+		return fmt.Sprintf("%d %sries", n, stem)
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }

@@ -14,8 +14,8 @@ func IsPublicName(host string) bool {
 	return err != nil && last != "localhost" && !IsNumeric(host)
 }
 
-// IsNumeric reports whether host, in lower case, would be read as an IPv4 address, because its last label is a number (WHATWG
-// URL, host parsing): 127.0.0.1, but also 127.1, 0x7f.1 and 2130706433.
+// IsNumeric reports whether host, in lower case, would be read as an IPv4 address, because its last
+// label is a number (WHATWG URL, host parsing): 127.0.0.1, but also 127.1, 0x7f.1 and 2130706433.
 func IsNumeric(host string) bool {
 	host = strings.TrimSuffix(host, ".")
 	last := host[strings.LastIndexByte(host, '.')+1:]

@@ -15,9 +15,9 @@ import (
 //
 //	{"Version":"v1.2.0","Time":"2026-03-01T12:00:00Z","Origin":{"VCS":"git","URL":"https://…"}}
 type RevInfo struct {
-	Version string          // canonical
-	Time    time.Time       // of the commit, as its author says; UTC; zero if unknown
-	Origin  json.RawMessage // where it came from: a JSON object without white space, or nil
+	Version string          // a canonical version
+	Time    time.Time       // the commit time that the author claims, in UTC; zero if unknown
+	Origin  json.RawMessage // the source of the version: a JSON object without white space, or nil
 }
 
 // maxOrigin keeps a canonical info far below MaxInline. A real Origin has about 200 bytes.
@@ -28,7 +28,7 @@ const maxOrigin = 16 << 10
 // last of two equal fields, and ignores unknown ones. An error matches [ErrMalformed].
 //
 // It drops an Origin that is duplicated, too long, or unreadable for the go command. The Origin is
-// only informative, and must not spoil a version permanently.
+// only informative, so a bad one must not make a version permanently unusable.
 func ParseInfo(b []byte) (RevInfo, error) {
 	info, err := parseInfo(b)
 	if err != nil {
@@ -51,8 +51,8 @@ func CanonicalInfo(b []byte, m module.Version) ([]byte, error) {
 	return info.JSON(), nil
 }
 
-// JSON returns the canonical form of an info: the fields in the order of RevInfo, no white space, the time in UTC; a
-// zero Time and an empty Origin are left out. Version must be canonical.
+// JSON returns the canonical form of an info. It has the fields in the order of RevInfo, no white
+// space, and the time in UTC. It omits a zero Time and an empty Origin. Version must be canonical.
 func (i RevInfo) JSON() []byte {
 	b := []byte(`{"Version":"` + i.Version + `"`) // nothing in a canonical version needs an escape
 	if !i.Time.IsZero() {
@@ -71,8 +71,10 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 	if len(b) > MaxInfo {
 		return info, fmt.Errorf("more than the limit of %d bytes", MaxInfo)
 	}
-	b = bytes.ToValidUTF8(b, []byte("\uFFFD")) // as encoding/json reads it
-	var read struct {                          // the fields that the go command reads
+
+	// Replace invalid UTF-8 as encoding/json does, and read the fields that the go command reads.
+	b = bytes.ToValidUTF8(b, []byte("\uFFFD"))
+	var read struct {
 		Version string
 		Time    time.Time
 	}
@@ -94,7 +96,8 @@ func parseInfo(b []byte) (info RevInfo, err error) {
 	return info, nil
 }
 
-// parseOrigin returns the canonical form of an Origin, or nil if there is none that is worth keeping.
+// parseOrigin returns the canonical form of an Origin, or nil if it is missing, malformed or too
+// long.
 func parseOrigin(b json.RawMessage) json.RawMessage {
 	// The fields of cmd/go's codehost.Origin. They must be strings, or the go command cannot read
 	// the info at all.
@@ -116,7 +119,8 @@ func parseOrigin(b json.RawMessage) json.RawMessage {
 	return out.Bytes()
 }
 
-// parseObject parses b as one JSON object and returns its fields of the given names, spelled in any case.
+// parseObject parses b as one JSON object and returns its fields of the given names, spelled in any
+// case.
 func parseObject(b []byte, names ...string) (map[string]json.RawMessage, error) {
 	if !json.Valid(b) {
 		return nil, fmt.Errorf("not JSON")

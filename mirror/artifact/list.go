@@ -34,13 +34,17 @@ func ParseList(b []byte, path string) []string {
 	return slices.Compact(list)
 }
 
-// NewestPseudoVersion returns the pseudo-version of the latest time in an upstream's answer to /@v/list of path, or "".
-// The time is that of the line, or else the one in the version. The go command takes it if the upstream has no @latest.
+// NewestPseudoVersion returns the newest pseudo-version in an upstream's /@v/list of path, or "".
+// The go command uses that version if the upstream has no @latest. A time on the line takes
+// precedence over the time in the version.
 func NewestPseudoVersion(b []byte, path string) string {
 	best, bestTime := "", time.Time{}
 	for line := range strings.Lines(string(b)) {
 		f := strings.Fields(line)
-		if len(f) == 0 || !module.IsPseudoVersion(f[0]) || module.CanonicalVersion(f[0]) != f[0] || module.Check(path, f[0]) != nil {
+		if len(f) == 0 || !module.IsPseudoVersion(f[0]) {
+			continue
+		}
+		if module.CanonicalVersion(f[0]) != f[0] || module.Check(path, f[0]) != nil {
 			continue
 		}
 
@@ -103,7 +107,9 @@ func newSortKey(v string) sortKey {
 		}
 
 		n, err := strconv.ParseUint(rest[:end], 10, 64)
-		if k.numbers[i], ok = n, err == nil; i < 2 {
+		k.numbers[i] = n
+		ok = err == nil
+		if i < 2 { // a dot must follow the major and the minor number
 			ok = ok && end < len(rest) && rest[end] == '.'
 		}
 		rest = rest[min(end+1, len(rest)):]

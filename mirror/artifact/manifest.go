@@ -31,7 +31,8 @@ func (m Manifest) Ref(k Kind) Ref {
 	return Ref{}
 }
 
-// toolchain is the module whose versions are the Go toolchains. The go command asks for their zips, never for their go.mod.
+// toolchain is the module whose versions are the Go toolchains. The go command asks for their zips,
+// never for their go.mod.
 const toolchain = "golang.org/toolchain"
 
 // IsHeld reports whether the go.mod and the zip are published, which is all that a build needs. For
@@ -49,14 +50,15 @@ func NewManifest(mv module.Version, r Record) (Manifest, error) {
 	return Manifest{Module: mv, Record: r, ZipSum: zip, ModSum: mod}, nil
 }
 
-// Validate reports whether m is well-formed and its sums are those of its record. It does not check the record's proof,
-// which needs a tree's root hash (see [Record.Check]).
+// Validate checks that m is well-formed and its sums are those of its record. It does not check the
+// record's proof, which needs a tree's root hash (see [Record.Check]).
 func (m Manifest) Validate() error {
 	if err := module.Check(m.Module.Path, m.Module.Version); err != nil {
 		return err
 	}
 	if c := module.CanonicalVersion(m.Module.Version); c != m.Module.Version {
-		return &module.ModuleError{Path: m.Module.Path, Version: m.Module.Version, Err: fmt.Errorf("version is not canonical")}
+		err := fmt.Errorf("version is not canonical")
+		return &module.ModuleError{Path: m.Module.Path, Version: m.Module.Version, Err: err}
 	}
 
 	for _, k := range []Kind{Info, Mod, Zip} {
@@ -74,7 +76,8 @@ func (m Manifest) Validate() error {
 		return err
 	}
 	if zip != m.ZipSum || mod != m.ModSum {
-		return fmt.Errorf("manifest of %s has sums %s and %s, its record %s and %s: %w", m.Module, m.ZipSum, m.ModSum, zip, mod, ErrRefused)
+		return fmt.Errorf("manifest of %s has sums %s and %s, its record %s and %s: %w",
+			m.Module, m.ZipSum, m.ModSum, zip, mod, ErrRefused)
 	}
 
 	return nil
@@ -88,7 +91,8 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 		return m, fmt.Errorf("merge manifests of %s and %s", m.Module, n.Module)
 	}
 	if m.ZipSum != n.ZipSum || m.ModSum != n.ModSum {
-		return m, fmt.Errorf("%s: committed zip %s and go.mod %s, now zip %s and go.mod %s: %w", m.Module, m.ZipSum, m.ModSum, n.ZipSum, n.ModSum, ErrConflict)
+		return m, fmt.Errorf("%s: committed zip %s and go.mod %s, now zip %s and go.mod %s: %w",
+			m.Module, m.ZipSum, m.ModSum, n.ZipSum, n.ModSum, ErrConflict)
 	}
 	if !m.Mod.IsZero() && !n.Mod.IsZero() && m.Mod != n.Mod {
 		return m, fmt.Errorf("%s: committed go.mod %v, now %v: %w", m.Module, m.Mod, n.Mod, ErrConflict)
@@ -108,9 +112,9 @@ func (m Manifest) Merge(n Manifest) (Manifest, error) {
 	return out, nil
 }
 
-// Publication is a manifest to be committed, with the bytes of its inline parts. Nil bytes mean a
-// blob, or a part that is not being published. Acks tell the leader which nodes store the blobs,
-// and are not committed.
+// Publication is a manifest to be committed, with the bytes of its inline parts. Info and Mod are
+// nil if that part is a blob, or is not being published. Acks tell the leader which nodes store the
+// blobs, and are not committed.
 type Publication struct {
 	Manifest  Manifest
 	Info, Mod []byte
@@ -122,15 +126,26 @@ type Publication struct {
 // module at Path.
 type Listing struct {
 	Path     string
-	Versions []string  // of /@v/list: canonical, sorted by semantic version, no pseudo-versions
+	Versions []string  // the answer to /@v/list: canonical, sorted, without pseudo-versions
 	Listed   time.Time // when the upstream sent Versions; UTC, whole seconds
-	Latest   []byte    // of /@latest: canonical info JSON
+	Latest   []byte    // the answer to /@latest: a canonical info
 	Latested time.Time // when the upstream sent Latest; UTC, whole seconds
 }
 
-// validH1 reports whether s is a go.sum hash of the only algorithm in use: "h1:" and 32 bytes in base64.
+// validH1 reports whether s is a go.sum hash of the only algorithm in use: "h1:" and 32 bytes in
+// base64.
 func validH1(s string) bool {
 	s, ok := strings.CutPrefix(s, "h1:")
 	b, err := base64.StdEncoding.Strict().DecodeString(s)
 	return ok && err == nil && len(b) == 32
+}
+
+// Change is a manifest at one position (seq) in the catalog's order of changes. All nodes have the
+// same manifest and time at the same Seq. At rises strictly with Seq, and is in UTC and whole
+// microseconds. If an older release recorded no time, At is shortly after the start of 1970.
+type Change struct {
+	Seq      int64
+	At       time.Time
+	Manifest Manifest
+	Refused  bool // set in a feed if the mirror serves only the go.mod of the version
 }

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// origin has the fields of an Origin that say which content a version is.
+// origin has the fields of [RevInfo.Origin] that identify the content of a version.
 type origin struct {
 	URL, Subdir            string
 	Hash, ReadAs, Spelling string
@@ -19,7 +19,8 @@ func (i RevInfo) origin() (o origin) {
 	return o
 }
 
-// Commit returns the first 12 digits of the commit, as a pseudo-version has them; "": unknown.
+// Commit returns the first 12 digits of the commit hash, as in a pseudo-version, or "" if it is
+// unknown.
 func (i RevInfo) Commit() string {
 	const digits = 12
 	hash := strings.ToLower(i.origin().Hash)
@@ -33,8 +34,8 @@ func (i RevInfo) Commit() string {
 // after a redirect or a go-import page. It is "" if the module's own path names that repository.
 func (i RevInfo) ReadAs() string { return i.origin().ReadAs }
 
-// Vanity reports whether the operator or the module's author chose the name that leads to
-// [RevInfo.ReadAs], as with a go-import page whose repository declares that name.
+// Vanity reports whether the module's path is an intended alias of [RevInfo.ReadAs], chosen by the
+// operator or the author. An example is a go-import page whose repository declares that path.
 func (i RevInfo) Vanity() bool { return i.origin().Vanity }
 
 // Spelling returns the path of a private module in the letter case of its go.mod. It is "" if the

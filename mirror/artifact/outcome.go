@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// Outcome says how the answer to a [Request] came about, for logs and metrics.
+// Outcome says how a [Request] was answered, for logs and metrics.
 type Outcome uint8
 
 // The outcomes of a request.
@@ -17,7 +17,7 @@ const (
 	OutcomeMiss                   // not found
 	OutcomeRefused                // a failed check, a refusal or a bad request
 	OutcomeError                  // an outage or a bug
-	OutcomeGone                   // the client left first
+	OutcomeGone                   // the client disconnected before the answer
 	NumOutcomes
 )
 
@@ -28,7 +28,7 @@ func (o Outcome) String() string { return outcomeNames[o] }
 // MaxReason bounds the first line of an error for clients. The go command shows 648 bytes in all.
 const MaxReason = 420
 
-// ErrOffline is for a version that is not stored on a mirror without an upstream.
+// ErrOffline means that a version is not stored, and the mirror has no upstream to fetch it from.
 var ErrOffline = NotExist("not stored; this mirror runs offline")
 
 // IsFailure reports whether err leaves a request unanswered, which is a 5xx status for a client.
@@ -38,10 +38,11 @@ func IsFailure(err error) bool {
 		!errors.Is(err, ErrRefused) && !errors.Is(err, ErrConflict)
 }
 
-// AfterPeer adds the error of a peer that was asked first to err, unless err means "not found".
-func AfterPeer(err, ofPeer error) error {
-	if err == nil || ofPeer == nil || IsAbsent(err) {
+// AfterPeer adds peerErr, the error of a peer that was asked first, to the text of err. It leaves a
+// "not found" unchanged.
+func AfterPeer(err, peerErr error) error {
+	if err == nil || peerErr == nil || IsAbsent(err) {
 		return err
 	}
-	return fmt.Errorf("%w; before that, %v", err, ofPeer)
+	return fmt.Errorf("%w; before that, %v", err, peerErr)
 }

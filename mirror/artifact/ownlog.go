@@ -20,7 +20,8 @@ func (r Record) IsOwn() bool { return strings.HasPrefix(r.Database, OwnLog) }
 // NewOwnRecord returns the record of m for the cluster's own log, with the sums of its zip and
 // go.mod. The record gets its ID when the manifest is committed.
 func NewOwnRecord(m module.Version, zip, mod string) Record {
-	return Record{Database: OwnLog, Text: fmt.Appendf(nil, "%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zip, m.Path, m.Version, mod)}
+	text := fmt.Appendf(nil, "%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zip, m.Path, m.Version, mod)
+	return Record{Database: OwnLog, Text: text}
 }
 
 // Logged is a record of the cluster's own log.
@@ -31,16 +32,18 @@ type Logged struct {
 	Source         Source // zero for a private version
 }
 
-// Source says where a public version was proven: record ID is in the signed tree of TreeSize records of Database.
+// Source says where a public version was proven. Its record has the index ID in Database, and was
+// checked against the signed tree of size TreeSize.
 type Source struct {
 	Database     string
 	ID, TreeSize int64
 }
 
-// IsPrivate reports whether the cluster alone vouches for the version.
+// IsPrivate reports whether the version is private, so that no public database has proven it.
 func (l Logged) IsPrivate() bool { return l.Source.Database == "" }
 
-// Text returns the record as it is hashed into the tree. A public version has a third line for auditors, which the go command ignores:
+// Text returns the record as it is hashed into the tree. A public version has a third line for
+// auditors, which the go command ignores:
 //
 //	golang.org/x/text v0.3.0 h1:g61tztE5qeGQ89tm6NTjjM9VPIm088od1l6aSorWRWg=
 //	golang.org/x/text v0.3.0/go.mod h1:NqM8EUOU14njkJ3fqMW+pc6Ldnwhi/IjpwHt7yyuwOQ=
@@ -58,11 +61,11 @@ type OwnHead struct {
 	Key        string   // the verifier key, which is the clients' GOSUMDB
 	Cluster    string   // the id of the cluster that signed
 	By         string   // the id of the node that signed
-	Note       []byte   // for the go command
-	Checkpoint []byte   // the same tree for witnesses (c2sp.org/tlog-checkpoint), with their cosignatures
-	Witnesses  []string // their keys, sorted. A majority must cosign this head and the next one.
-	Bucket     string   // the address of the bucket that has its records; "": none
-	Segment    int64    // the number of the bucket's segment that ends with them
+	Note       []byte   // the signed tree head for the go command
+	Checkpoint []byte   // the same tree as a checkpoint (c2sp.org/tlog-checkpoint), with cosignatures
+	Witnesses  []string // the sorted keys of the witnesses; a majority must cosign this head and the next
+	Bucket     string   // the address of the bucket that has the tree's records, or ""
+	Segment    int64    // the number of the segment in Bucket that ends with the tree's last record
 }
 
 // OwnName is a name under which the cluster's own log is a checksum database, with its newest head.
@@ -71,10 +74,11 @@ type OwnName struct {
 	OwnHead
 	Tree      tlog.Tree
 	Retired   bool // an operator has retired the name
-	Inherited bool // from the cluster that this one was restored or recovered from
+	Inherited bool // the name comes from the cluster that this one was restored or recovered from
 
-	// Saved reports whether the records of the head are in Bucket. If Bucket is set without it, the
-	// name was bound after its last head, and Segment is the newest segment at that time.
+	// Saved reports whether the records of the head are in Bucket. If Saved is false and Bucket is
+	// set, the name was bound to the bucket after its last head. Segment is then the newest segment
+	// at the time of the binding.
 	Saved bool
 }
 
@@ -88,15 +92,15 @@ func Resuming(name string) error {
 		"see modmirror status: %w", name, ErrUnavailable)
 }
 
-// IsActive reports whether the name gets further heads.
+// IsActive reports whether the cluster still signs tree heads under the name.
 func (n OwnName) IsActive() bool { return !n.Retired && !n.Inherited }
 
 // OwnState is the progress of the cluster's own log.
 type OwnState struct {
 	Cluster   string
-	Size      int64     // records, signed or not
-	Behind    int64     // changes of the catalog that were not yet searched for public versions
-	Refounded time.Time // of the last restore or recovery; zero: there was none
+	Size      int64     // the number of records, signed or not
+	Behind    int64     // the number of catalog changes not yet searched for public versions
+	Refounded time.Time // the time of the last restore or recovery; zero if there was none
 }
 
 // IsMajority reports whether cosigners contains most of the witnesses. Without witnesses it is true.

@@ -8,7 +8,7 @@ import (
 
 // pin holds the revision that a source has resolved a version to.
 type pin struct {
-	taken atomic.Bool
+	taken atomic.Bool   // a caller has started to resolve the version
 	done  chan struct{} // closed when value and err are set
 	value any
 	err   error
@@ -16,13 +16,15 @@ type pin struct {
 
 type pinKey struct{}
 
-// WithPin returns a context for fetching the info, go.mod and zip of one version from one source. A source whose versions can change, as git
-// tags can, uses [Pinned] to make all three from the same revision.
+// WithPin returns a context for fetching the info, go.mod and zip of one version from one source. A
+// source whose versions can change, as git tags can, uses [Pinned] to make all three from the same
+// revision.
 func WithPin(ctx context.Context) context.Context {
 	return context.WithValue(ctx, pinKey{}, &pin{done: make(chan struct{})})
 }
 
-// Pinned returns the result of resolve. Below a context of [WithPin], only the first call runs resolve, and all calls get its result.
+// Pinned returns the result of resolve. If ctx comes from [WithPin], only the first call runs
+// resolve, and all calls get its result.
 func Pinned[T any](ctx context.Context, resolve func() (T, error)) (value T, err error) {
 	p, ok := ctx.Value(pinKey{}).(*pin)
 	if !ok {
@@ -31,7 +33,7 @@ func Pinned[T any](ctx context.Context, resolve func() (T, error)) (value T, err
 
 	if !p.taken.Swap(true) {
 		defer close(p.done)
-		p.value, p.err = value, ErrUnavailable // stays if resolve panics
+		p.value, p.err = value, ErrUnavailable // the other callers get this if resolve panics
 		p.value, p.err = resolve()
 		return p.value.(T), p.err
 	}

@@ -11,7 +11,7 @@ import (
 
 // Policy is one version of the cluster's rule file. Package policy interprets it.
 type Policy struct {
-	Version int64 // from 1 on; 0: no policy was ever applied
+	Version int64 // counts from 1; 0 if no policy was ever applied
 	Time    time.Time
 	By      string
 	Text    string
@@ -33,14 +33,14 @@ const (
 // RefusedError is the refusal of a version by a rule of the policy. It matches [ErrPolicy].
 type RefusedError struct {
 	Module  module.Version
-	Policy  int64  // the version of the policy; 0: none is in force
-	Rule    string // such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
-	Waiver  string // the value of a waiver's key "rule" that opens only this rule; "": its kind
+	Policy  int64  // the version of the policy; 0 if none is in force
+	Rule    string // the rule, such as "deny example.com/m <v1.2.0" or "advisory MAL-2026-1"
+	Waiver  string // the "rule" value of a waiver for only this rule; if empty, use the rule's kind
 	Reason  string
 	Contact string
 	Since   time.Time
-	Until   time.Time // the end of a hold; zero: none is known
-	Newest  string    // the newest allowed version; "": none is known
+	Until   time.Time // the time from which the version is allowed; zero if unknown
+	Newest  string    // the newest allowed version; empty if unknown
 }
 
 func (e *RefusedError) Error() string {
@@ -49,11 +49,13 @@ func (e *RefusedError) Error() string {
 
 func (e *RefusedError) Unwrap() error { return ErrPolicy }
 
-// Explain returns the lines for a developer, without the last newline. The go command shows 8 lines and 648 bytes, so the reason is shortened
-// before any other line is lost. A mirror behind this one passes on the first line only.
+// Explain returns the lines for a developer, without the last newline. The go command shows 8 lines
+// and 648 bytes, so the reason is shortened before any other line is lost. A mirror behind this one
+// passes on the first line only.
 func (e *RefusedError) Explain() string { return e.ExplainWith("") }
 
-// ExplainWith is Explain with one more line. It leaves that line out if the reason would have no room.
+// ExplainWith is Explain with one more line. It leaves that line out if the reason would have no
+// room.
 func (e *RefusedError) ExplainWith(line string) string {
 	const layout, room, minReason = "2006-01-02 15:04 UTC", 600, 40
 
@@ -71,5 +73,7 @@ func (e *RefusedError) ExplainWith(line string) string {
 	if line != "" && len(first)+len(rest)+len(line) < room-minReason {
 		rest += "\n" + line
 	}
-	return first + Truncate(PlainText(strings.Join(strings.Fields(e.Reason), " ")), room-len(first)-len(rest)) + rest
+
+	reason := PlainText(strings.Join(strings.Fields(e.Reason), " "))
+	return first + Truncate(reason, room-len(first)-len(rest)) + rest
 }

@@ -19,7 +19,7 @@ type Record struct {
 	ID       int64            // the record's index in the database's log
 	Text     []byte           // go.sum lines, exactly as they are hashed into the tree
 	TreeSize int64            // the size of the tree that Proof is for; ID < TreeSize
-	Proof    tlog.RecordProof // inclusion of Text at ID in that tree
+	Proof    tlog.RecordProof // proves that the tree has Text at the index ID
 }
 
 // IsZero reports whether r is empty.
@@ -51,28 +51,32 @@ func (r Record) Sums(m module.Version) (zip, mod string, err error) {
 		}
 
 		if len(f) != 3 || !strings.Contains(f[2], ":") {
-			return "", "", fmt.Errorf("record %d of %s has the malformed line %q: %w", r.ID, r.Database, line, ErrRefused)
+			return "", "", fmt.Errorf("record %d of %s has the malformed line %q: %w",
+				r.ID, r.Database, line, ErrRefused)
 		}
 		if !strings.HasPrefix(f[2], "h1:") {
 			continue // another algorithm: kept in the text, not used
 		}
 		if !validH1(f[2]) || *dst != "" && *dst != f[2] {
-			return "", "", fmt.Errorf("record %d of %s has conflicting or malformed h1 lines for %s: %q: %w", r.ID, r.Database, m, text, ErrRefused)
+			return "", "", fmt.Errorf("record %d of %s has conflicting or malformed h1 lines for %s: %q: %w",
+				r.ID, r.Database, m, text, ErrRefused)
 		}
 		*dst = f[2]
 	}
 
 	if zip == "" {
-		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w", r.ID, r.Database, m.Path+" "+m.Version+" h1:…", ErrRefused)
+		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w",
+			r.ID, r.Database, m.Path+" "+m.Version+" h1:…", ErrRefused)
 	}
 	if mod == "" {
-		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w", r.ID, r.Database, m.Path+" "+m.Version+"/go.mod h1:…", ErrRefused)
+		return "", "", fmt.Errorf("record %d of %s lacks the line %q: %w",
+			r.ID, r.Database, m.Path+" "+m.Version+"/go.mod h1:…", ErrRefused)
 	}
 	return zip, mod, nil
 }
 
-// Check reports whether r is included in the tree of r.TreeSize records that has this root hash. A failure matches
-// [ErrRefused]. Check is pure: every node repeats it when it applies a manifest.
+// Check verifies that r is included in the tree of r.TreeSize records that has this root hash. A
+// failure matches [ErrRefused]. Check is pure: every node repeats it when it applies a manifest.
 func (r Record) Check(root tlog.Hash) error {
 	if err := checkText(string(r.Text)); err != nil {
 		return fmt.Errorf("record %d of %s: %v: %w", r.ID, r.Database, err, ErrRefused)
@@ -81,11 +85,13 @@ func (r Record) Check(root tlog.Hash) error {
 		return fmt.Errorf("record %d of %s claims a tree of %d records: %w", r.ID, r.Database, r.TreeSize, ErrRefused)
 	}
 	if r.ID < 0 || r.ID >= r.TreeSize {
-		return fmt.Errorf("record id %d is outside of the tree of %d records of %s: %w", r.ID, r.TreeSize, r.Database, ErrRefused)
+		return fmt.Errorf("record id %d is outside of the tree of %d records of %s: %w",
+			r.ID, r.TreeSize, r.Database, ErrRefused)
 	}
 
 	if err := tlog.CheckRecord(r.Proof, r.TreeSize, root, r.ID, tlog.RecordHash(r.Text)); err != nil {
-		return fmt.Errorf("record %d of %s is not in its signed tree of %d records: %v: %w", r.ID, r.Database, r.TreeSize, err, ErrRefused)
+		return fmt.Errorf("record %d of %s is not in its signed tree of %d records: %v: %w",
+			r.ID, r.Database, r.TreeSize, err, ErrRefused)
 	}
 	return nil
 }

@@ -5,18 +5,37 @@ import (
 	"io/fs"
 	"net/url"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"golang.org/x/mod/module"
+)
+
+// Op is the type of a [Request].
+type Op uint8
+
+// The requests of the GOPROXY protocol (go.dev/ref/mod#goproxy-protocol).
+const (
+	OpList     Op = iota + 1 // /@v/list: the versions of a module
+	OpLatest                 // /@latest: the info of the version to use if none is listed
+	OpArtifact               // /@v/V.info, .mod or .zip of a canonical version V: immutable
+	OpQuery                  // /@v/Q.info of a query such as a branch: the info of its version
 )
 
 // Request is a request of the GOPROXY protocol.
 type Request struct {
 	Op         Op
 	Module     module.Version // the version is empty for OpList and OpLatest, a query for OpQuery
-	Kind       Kind           // for OpArtifact
+	Kind       Kind           // the requested artifact, if Op is OpArtifact
 	CachedOnly bool           // answer from stored data, never fetch
-	Tagged     bool           // for OpLatest: the highest tag, also of a module from git
+	Tagged     bool           // answer OpLatest with the highest tag, even for a module from git
+}
+
+// Answer is the upstream's answer to a list, @latest or query, as one node passes it to another.
+type Answer struct {
+	Body []byte        // the answer; a list does not include the versions that only the mirror has
+	Age  time.Duration // the time since the upstream answered; a duration, because clocks differ
+	From string        // the name of the peer, for messages; QueryForPeer leaves it empty
 }
 
 // maxPath bounds the path of a request, in bytes.
@@ -40,9 +59,9 @@ func ParseRequest(escapedPath string) (Request, error) {
 	}
 
 	var req Request
-	if rest, ok := strings.CutPrefix(p, CachedOnlyPrefix+"/"); ok {
+	if strings.HasPrefix(p, CachedOnlyPrefix+"/") {
 		req.CachedOnly = true
-		p = p[len(p)-len(rest)-1:]
+		p = p[len(CachedOnlyPrefix):]
 	}
 
 	if mod, ok := strings.CutSuffix(p, "/@latest"); ok {
@@ -61,7 +80,7 @@ func ParseRequest(escapedPath string) (Request, error) {
 	return req.orZero(req.parseFile(p[i+len("/@v/"):]))
 }
 
-// parseFile parses what follows "/@v/".
+// parseFile parses the file name after "/@v/" into r.
 func (r *Request) parseFile(file string) error {
 	if file == "list" {
 		r.Op = OpList
@@ -84,7 +103,7 @@ func (r *Request) parseFile(file string) error {
 	}
 
 	escaped := file[:dot]
-	if c := upper(escaped); c != 0 {
+	if c := firstUpper(escaped); c != 0 {
 		return NotExist("version %q is not escaped: write !%c for %c", escaped, c|0x20, c)
 	}
 	version, err := module.UnescapeVersion(escaped)
@@ -110,6 +129,7 @@ func (r *Request) parseFile(file string) error {
 	return nil
 }
 
+// orZero returns r if err is nil, and otherwise the zero Request and err.
 func (r Request) orZero(err error) (Request, error) {
 	if err != nil {
 		return Request{}, err
@@ -167,8 +187,8 @@ func DecodePath(escaped string) (string, error) {
 
 	p := escaped
 	if strings.IndexByte(escaped, '%') >= 0 {
-		for _, no := range [...]string{"%2f", "%2F", "%5c", "%5C"} {
-			if strings.Contains(escaped, no) {
+		for _, slash := range [...]string{"%2f", "%2F", "%5c", "%5C"} {
+			if strings.Contains(escaped, slash) {
 				return "", BadRequest("path %q has an encoded slash", escaped)
 			}
 		}
@@ -190,9 +210,8 @@ func DecodePath(escaped string) (string, error) {
 	if len(p) == 0 || p[0] != '/' {
 		return "", BadRequest("path %q does not begin with a slash", p)
 	}
-	for rest, more := p[1:], true; more; {
-		var elem string
-		elem, rest, more = strings.Cut(rest, "/")
+
+	for elem := range strings.SplitSeq(p[1:], "/") {
 		if elem == "" || elem == "." || elem == ".." {
 			return "", BadRequest("path %q is not clean", p)
 		}
@@ -209,7 +228,7 @@ func ParseModulePath(p string) (string, error) {
 	}
 
 	p = p[1:]
-	if c := upper(p); c != 0 {
+	if c := firstUpper(p); c != 0 {
 		return "", NotExist("module path %q is not escaped: write !%c for %c", p, c|0x20, c)
 	}
 	path, err := module.UnescapePath(p)
@@ -223,7 +242,8 @@ func ParseModulePath(p string) (string, error) {
 	return path, nil
 }
 
-// HasPublicHost reports whether a valid module path can begin with the name of a public host.
+// HasPublicHost reports whether the first element of a valid module path looks like a public host
+// name.
 func HasPublicHost(path string) bool {
 	host, _, _ := strings.Cut(path, "/")
 	return IsPublicName(host)
@@ -239,8 +259,8 @@ func IsCanonical(m module.Version) bool {
 	return ok && module.CheckPathMajor(m.Version, major) == nil
 }
 
-// upper returns the first upper-case letter of s, or 0.
-func upper(s string) byte {
+// firstUpper returns the first upper-case letter of s, or 0.
+func firstUpper(s string) byte {
 	for i := range len(s) {
 		if c := s[i]; 'A' <= c && c <= 'Z' {
 			return c

@@ -15,10 +15,12 @@ type Removal struct {
 	Reason string
 }
 
-// MaxRemovalReason bounds the reason of a removal, in bytes. The go command shows 648 bytes of an error.
+// MaxRemovalReason bounds the reason of a removal, in bytes. The go command shows 648 bytes of an
+// error.
 const MaxRemovalReason = 300
 
-// RemovedError refuses a removed version. It matches [ErrPolicy]. Its text is for clients, so it does not name the operator.
+// RemovedError refuses a removed version. It matches [ErrPolicy]. Its text is for clients, so it
+// does not name the operator.
 type RemovedError struct{ Removal }
 
 func (e *RemovedError) Error() string {
@@ -35,10 +37,10 @@ type StoredZip struct {
 	Private bool      // its record is in the cluster's own log
 }
 
-// DroppedZip is a zip that has left its manifest, and that every node must erase.
+// DroppedZip is a zip that was taken out of its manifest, and that every node must erase.
 type DroppedZip struct {
 	Module  module.Version
 	Ref     Ref
 	Seq     int64 // the change that dropped it
-	Removed bool  // by an operator, and not by eviction
+	Removed bool  // an operator removed it; if false, it was evicted
 }

@@ -14,16 +14,20 @@ type BudgetError struct{ Budget time.Duration }
 func (e *BudgetError) Error() string { return fmt.Sprintf("not done within %v", e.Budget) }
 func (e *BudgetError) Unwrap() error { return context.DeadlineExceeded }
 
-// InTime turns a timeout caused by the budget of ctx into a plain message that names the argument
-// who. It logs the original error, whose details do not help a developer. Other errors are returned
-// unchanged.
-func InTime(ctx context.Context, log *slog.Logger, who string, err error) error {
-	late := (*BudgetError)(nil)
-	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) || !errors.As(context.Cause(ctx), &late) {
+// InTime replaces a timeout that the budget of ctx caused with the plain message "SOURCE did not
+// answer within 30s". It logs the original error, whose details do not help a developer. It returns
+// other errors unchanged.
+func InTime(ctx context.Context, log *slog.Logger, source string, err error) error {
+	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	log.Info("no answer in time", "who", who, "after", late.Budget, "err", err)
-	return fmt.Errorf("%s did not answer within %v: %w", who, late.Budget, context.DeadlineExceeded)
+	late, ok := errors.AsType[*BudgetError](context.Cause(ctx))
+	if !ok {
+		return err
+	}
+
+	log.Info("no answer in time", "who", source, "after", late.Budget, "err", err)
+	return fmt.Errorf("%s did not answer within %v: %w", source, late.Budget, context.DeadlineExceeded)
 }
 
 // Sleep waits for d. It returns false if ctx ends first.

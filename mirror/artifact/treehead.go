@@ -23,7 +23,8 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 
 	n, err := note.Open(msg, note.VerifierList(v))
 	if err != nil {
-		return tlog.Tree{}, fmt.Errorf("tree head is not signed by %s+%08x: %v: %w", v.Name(), v.KeyHash(), err, ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("tree head is not signed by %s+%08x: %v: %w",
+			v.Name(), v.KeyHash(), err, ErrRefused)
 	}
 
 	tree, err := tlog.ParseTree([]byte(n.Text))
@@ -31,7 +32,8 @@ func OpenTreeHead(v note.Verifier, msg []byte) (tlog.Tree, error) {
 		return tlog.Tree{}, fmt.Errorf("signed note of %s is not a tree head: %v: %w", v.Name(), err, ErrRefused)
 	}
 	if tree.N > MaxTreeSize {
-		return tlog.Tree{}, fmt.Errorf("tree head of %s has %d records, more than %d: %w", v.Name(), tree.N, int64(MaxTreeSize), ErrRefused)
+		return tlog.Tree{}, fmt.Errorf("tree head of %s has %d records, more than %d: %w",
+			v.Name(), tree.N, int64(MaxTreeSize), ErrRefused)
 	}
 	return tree, nil
 }
@@ -45,7 +47,8 @@ type Fork struct {
 	Proof    tlog.TreeProof // proves Derived; empty if both trees have the same size
 }
 
-// Check reports whether f proves a fork. An error matches [ErrRefused] and means that f proves nothing.
+// Check returns nil if f proves a fork. An error matches [ErrRefused] and means that f proves
+// nothing.
 func (f Fork) Check(v note.Verifier) error {
 	a, err := OpenTreeHead(v, f.A)
 	if err != nil {
@@ -64,17 +67,21 @@ func (f Fork) Check(v note.Verifier) error {
 	}
 
 	if err := tlog.CheckTree(f.Proof, b.N, b.Hash, a.N, f.Derived); err != nil {
-		return fmt.Errorf("evidence of a fork of %s between %d and %d records: %v: %w", f.Database, a.N, b.N, err, ErrRefused)
+		return fmt.Errorf("evidence of a fork of %s between %d and %d records: %v: %w",
+			f.Database, a.N, b.N, err, ErrRefused)
 	}
 	if f.Derived == a.Hash {
-		return fmt.Errorf("the tree heads of %s at %d and %d records are consistent: %w", f.Database, a.N, b.N, ErrRefused)
+		return fmt.Errorf("the tree heads of %s at %d and %d records are consistent: %w",
+			f.Database, a.N, b.N, ErrRefused)
 	}
 	return nil
 }
 
 // String returns the evidence as text, in the form in which the go command prints it.
 func (f Fork) String() string {
-	s := fmt.Sprintf("SECURITY ERROR\n%s signed two histories that contradict each other.\nold database:\n\t%q\nnew database:\n\t%q\nthe new database's hash at the old size is %v\nproof of misbehavior:", f.Database, f.A, f.B, f.Derived)
+	s := fmt.Sprintf("SECURITY ERROR\n%s signed two histories that contradict each other.\n"+
+		"old database:\n\t%q\nnew database:\n\t%q\n"+
+		"the new database's hash at the old size is %v\nproof of misbehavior:", f.Database, f.A, f.B, f.Derived)
 	for _, h := range f.Proof {
 		s += "\n\t" + h.String()
 	}

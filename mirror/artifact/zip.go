@@ -30,10 +30,19 @@ import (
 // costs before inflation (CVE-2021-39293, CVE-2025-61728). The largest toolchains have 12,000
 // entries and a directory of 2 MB.
 const (
-	MaxZipDirectory = 64 << 20 // bytes of the central directory: some 500,000 entries
-	maxZipName      = 4096     // bytes of an entry's name: PATH_MAX of the systems that unpack it
-	maxZipNames     = 1 << 29  // sum of length times depth of all names: the cost of x/mod's check
-	largeDirectory  = 32 << 20 // bytes of memory above which the two readers run one after the other
+	// MaxZipDirectory bounds the central directory, in bytes. That is about 500,000 entries.
+	MaxZipDirectory = 64 << 20
+
+	// maxZipName bounds the name of an entry, in bytes. It is PATH_MAX of the systems that unpack it.
+	maxZipName = 4096
+
+	// maxZipNames bounds the cost of x/mod's check, which is the sum of length times depth of all
+	// names.
+	maxZipNames = 1 << 29
+
+	// largeDirectory is a size in bytes of memory. Above it, x/mod and archive/zip read the
+	// directory one after the other, and not concurrently.
+	largeDirectory = 32 << 20
 )
 
 // ZipFile is an [os.File] or a draft of the store. CheckZip calls ReadAt concurrently. It also
@@ -65,8 +74,8 @@ type ZipSums struct {
 // CVE-2025-54368). Comments, modes, times and other extra fields pass. Steps 2 and 3 run
 // concurrently; if both fail, the error is that of step 2.
 //
-// A bad zip gives [ErrRefused] with the first offender, a failed read [ErrUnavailable], and an
-// ended ctx its cause. Errors do not name m.
+// For a bad zip the error matches [ErrRefused] and names the first bad entry. For a failed read it
+// matches [ErrUnavailable]. If ctx ends, it wraps the cause. Errors do not name m.
 //
 // CheckZip uses all processors, with about 140 KB each and 800 bytes per entry. It waits while
 // other checks hold too much memory (see [CheckZipMemory]). The caller limits the number of
@@ -87,15 +96,21 @@ func CheckZip(ctx context.Context, f ZipFile, size int64, m module.Version) (Zip
 	return ZipSums{}, fmt.Errorf("%s: %w", Clip(err.Error(), 1000), ErrRefused)
 }
 
+// checkZip runs the four steps that [CheckZip] describes.
 func checkZip(ctx context.Context, r *zipSource, size int64, path string, m module.Version) (ZipSums, error) {
 	if size > MaxZip {
 		return ZipSums{}, fmt.Errorf("%d bytes, more than the limit of %d", size, MaxZip)
 	}
-	defer r.hold(size)()
+
+	done := r.preload(size)
+	defer done()
+
 	dir, err := readDirectory(r, size)
 	if err != nil {
 		return ZipSums{}, err
 	}
+
+	// x/mod and archive/zip each keep a copy of the directory in memory.
 	readers := int64(2)
 	if dir.memory > largeDirectory {
 		readers = 1
@@ -128,6 +143,7 @@ func checkZip(ctx context.Context, r *zipSource, size int64, path string, m modu
 	if err != nil {
 		return ZipSums{}, err
 	}
+	// x/mod opened the file by its name, so check that it saw the same entries.
 	if rules.names != sumNames(fileNames(z.File)) {
 		return ZipSums{}, fmt.Errorf("the file %s has other entries: %w", path, ErrUnavailable)
 	}
@@ -149,7 +165,7 @@ func openEntries(ctx context.Context, r *zipSource, size int64, dir directory) (
 }
 
 // checkModuleZip applies x/mod's rules to the file at path, and returns a hash of its file names.
-// An error quotes only the first offender, because there may be 500,000.
+// An error quotes only the first bad entry, because there may be 500,000.
 func checkModuleZip(m module.Version, path string) (names [sha256.Size]byte, err error) {
 	cf, err := modzip.CheckZip(m, path)
 	var perr *fs.PathError
@@ -166,7 +182,7 @@ func checkModuleZip(m module.Version, path string) (names [sha256.Size]byte, err
 	return names, err
 }
 
-// fileNames yields the names of the entries that are no directories.
+// fileNames yields the names of the entries that are not directories.
 func fileNames(files []*zip.File) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, f := range files {
@@ -177,6 +193,7 @@ func fileNames(files []*zip.File) iter.Seq[string] {
 	}
 }
 
+// sumNames returns a hash of the names, in their order.
 func sumNames(names iter.Seq[string]) (sum [sha256.Size]byte) {
 	h := sha256.New()
 	for name := range names {
@@ -193,9 +210,10 @@ func checkEntries(files []*zip.File) (raw int64, err error) {
 		if strings.Contains(f.Name, "\n") { // a newline would end a line of the h1 input
 			return 0, fmt.Errorf("entry %s: newline in the name", quote(f.Name))
 		}
-		switch t := f.Mode().Type(); {
-		case t == 0, t == fs.ModeDir, t == fs.ModeSymlink && f.UncompressedSize64 <= maxZipName: // see checkLink
-		default:
+
+		t := f.Mode().Type()
+		shortLink := t == fs.ModeSymlink && f.UncompressedSize64 <= maxZipName // checkLink checks its target
+		if !t.IsRegular() && !shortLink && t != fs.ModeDir {
 			return 0, fmt.Errorf("entry %s: not a regular file", quote(f.Name))
 		}
 
@@ -219,17 +237,17 @@ func checkEntries(files []*zip.File) (raw int64, err error) {
 // hasher computes the h1 of a zip's entries, in parallel: inflating takes most of the time.
 type hasher struct {
 	files []*zip.File
-	sums  [][sha256.Size]byte
+	sums  [][sha256.Size]byte // the SHA-256 of each file
 
-	next  atomic.Int64
-	mu    sync.Mutex
-	first error // guarded by mu
+	next     atomic.Int64 // the number of files that workers have taken
+	mu       sync.Mutex
+	firstErr error // the first error of a worker; guarded by mu
 }
 
 // workerBytes is how many unpacked bytes justify another goroutine.
 const workerBytes = 256 << 10
 
-// run computes the sums of all files, which have raw bytes together.
+// run computes the sums of all files. raw is their total unpacked size in bytes.
 func (h *hasher) run(ctx context.Context, raw int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -244,8 +262,8 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 		if _, err := recovered(func() (any, error) { return nil, h.work(ctx, order) }); err != nil {
 			h.mu.Lock()
 			defer h.mu.Unlock()
-			if h.first == nil {
-				h.first = err
+			if h.firstErr == nil {
+				h.firstErr = err
 			}
 			cancel()
 		}
@@ -257,9 +275,11 @@ func (h *hasher) run(ctx context.Context, raw int64) error {
 	}
 	work()
 	wg.Wait()
-	return h.first
+
+	return h.firstErr
 }
 
+// work hashes files, whose indexes it takes from order, until none is left.
 func (h *hasher) work(ctx context.Context, order []int) error {
 	in := inflaters.Get().(*inflater)
 	defer inflaters.Put(in)
@@ -305,9 +325,10 @@ func checkLink(name, target string) error {
 	}
 
 	at := strings.Index(name, "@")
-	_, in, _ := strings.Cut(name[max(at, 0):], "/")
-	if strings.HasPrefix(target, "/") || strings.ContainsFunc(target, func(r rune) bool { return r < ' ' || r == '\\' || r == ':' }) ||
-		!fs.ValidPath(path.Join(path.Dir(in), target)) {
+	_, inModule, _ := strings.Cut(name[max(at, 0):], "/")
+	resolved := path.Join(path.Dir(inModule), target)
+	isUnsafe := func(r rune) bool { return r < ' ' || r == '\\' || r == ':' }
+	if strings.HasPrefix(target, "/") || strings.ContainsFunc(target, isUnsafe) || !fs.ValidPath(resolved) {
 		return fmt.Errorf("a link that leads out of the module, to %s", quote(target))
 	}
 	return nil
@@ -364,9 +385,12 @@ func (in *inflater) inflate(ctx context.Context, f *zip.File, to func([]byte)) e
 	}
 }
 
-// copy passes r to the callback until EOF or more than most bytes, and returns the CRC.
-func (in *inflater) copy(ctx context.Context, r io.Reader, most uint64, to func([]byte)) (crc uint32, n uint64, err error) {
-	for n <= most {
+// copy passes the bytes of r to the callback, and returns their CRC and number. It stops at EOF,
+// or after more than limit bytes.
+func (in *inflater) copy(
+	ctx context.Context, r io.Reader, limit uint64, to func([]byte),
+) (crc uint32, n uint64, err error) {
+	for n <= limit {
 		if err := ctx.Err(); err != nil {
 			return 0, 0, err
 		}
@@ -386,7 +410,8 @@ func (in *inflater) copy(ctx context.Context, r io.Reader, most uint64, to func(
 	return crc, n, nil
 }
 
-// h1 returns the hash over the lines "<sum>  <name>\n" in the order of names (golang.org/x/mod/sumdb/dirhash.Hash1).
+// h1 returns the hash over the lines "<sum>  <name>\n" in the order of names
+// (golang.org/x/mod/sumdb/dirhash.Hash1).
 func (h *hasher) h1() string {
 	order := indexes(len(h.files))
 	slices.SortFunc(order, func(a, b int) int { return strings.Compare(h.files[a].Name, h.files[b].Name) })
@@ -418,8 +443,8 @@ const smallZip = 1 << 20
 
 var smallZips = sync.Pool{New: func() any { return new([smallZip]byte) }}
 
-// hold buffers a small zip until done is called. If that read fails, later reads report the error.
-func (s *zipSource) hold(size int64) (done func()) {
+// preload buffers a small zip until done is called. If that read fails, later reads report the error.
+func (s *zipSource) preload(size int64) (done func()) {
 	if size <= 0 || size > smallZip {
 		return func() {}
 	}
@@ -460,7 +485,8 @@ func quote(s string) string {
 // Clip returns an untrusted text for a message, on one line and of at most n bytes.
 func Clip(s string, n int) string {
 	s = strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f || r == '\u2028' || r == '\u2029' {
+		isControl := r < ' ' || r == 0x7f
+		if isControl || r == '\u2028' || r == '\u2029' {
 			return ' '
 		}
 		return r

@@ -14,7 +14,8 @@ import (
 	"slices"
 )
 
-// The records of a zip file, by APPNOTE.TXT of PKWARE, 4.3.7 to 4.3.16. Numbers are little-endian.
+// The signatures and sizes of the records in a zip file (APPNOTE.TXT of PKWARE, 4.3.7 to 4.3.16).
+// All numbers in the records are little-endian.
 const (
 	localMagic     = 0x04034b50
 	directoryMagic = 0x02014b50
@@ -33,9 +34,9 @@ const (
 
 // directory holds the positions of a zip's central directory and entries.
 type directory struct {
-	start   int64 // offset of the first header, which is the end of the last entry
-	offsets []uint32
-	memory  int64 // bytes that one reader takes, roughly
+	start   int64    // offset of the first header, which is the end of the last entry
+	offsets []uint32 // offset of each entry's local header
+	memory  int64    // estimated bytes of memory that one reader of the directory needs
 }
 
 // readDirectory walks the central directory and keeps only the offsets, so that an oversized one
@@ -47,9 +48,13 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	}
 
 	le := binary.LittleEndian
-	n, length, start := int64(le.Uint16(end[10:])), int64(le.Uint32(end[12:])), int64(le.Uint32(end[16:]))
+	n := int64(le.Uint16(end[10:])) // the number of entries
+	length := int64(le.Uint32(end[12:]))
+	start := int64(le.Uint32(end[16:]))
 	stop := size - int64(len(end))
-	if le.Uint32(end[4:]) != 0 || le.Uint16(end[8:]) != le.Uint16(end[10:]) {
+
+	disks, entriesOnDisk := le.Uint32(end[4:]), int64(le.Uint16(end[8:]))
+	if disks != 0 || entriesOnDisk != n {
 		return directory{}, errors.New("more than one disk")
 	}
 	if n == math.MaxUint16 || length == math.MaxUint32 || start == math.MaxUint32 {
@@ -64,8 +69,9 @@ func readDirectory(r io.ReaderAt, size int64) (directory, error) {
 	if n > length/directoryLen {
 		return directory{}, fmt.Errorf("%d entries in a directory of %d bytes", n, length)
 	}
-	if n < 0 || length < 0 || start < 0 || start != stop-length {
-		return directory{}, fmt.Errorf("bytes in front of the zip or behind its directory: the directory of %d bytes at %d does not end at %d", length, start, stop)
+	if min(n, length, start) < 0 || start != stop-length {
+		return directory{}, fmt.Errorf("bytes in front of the zip or behind its directory: the directory of %d bytes at %d does not end at %d",
+			length, start, stop)
 	}
 
 	return walkDirectory(r, n, start, length)
@@ -80,7 +86,7 @@ func readEnd(r io.ReaderAt, size int64) ([]byte, error) {
 	return findEnd(r, size, endLen+math.MaxUint16)
 }
 
-// findEnd is readEnd for an end that lies in the last n bytes.
+// findEnd searches the last n bytes of the file for the end record; see readEnd.
 func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
 	b := make([]byte, min(size, n))
 	if err := readFull(r, b, size-int64(len(b))); err != nil {
@@ -92,7 +98,8 @@ func findEnd(r io.ReaderAt, size, n int64) ([]byte, error) {
 		return nil, fmt.Errorf("not a zip, or cut short: no end of a directory in %d bytes", size)
 	}
 	if comment := int(binary.LittleEndian.Uint16(b[at+20:])); at+endLen+comment != len(b) {
-		return nil, fmt.Errorf("the end of the directory, with a comment of %d bytes, is not the end of the file: other bytes follow it", comment)
+		return nil, fmt.Errorf("the end of the directory, with a comment of %d bytes, is not the end of the file: other bytes follow it",
+			comment)
 	}
 	return b[at:], nil
 }
@@ -114,10 +121,12 @@ func readEnd64(r io.ReaderAt, n, length, start, stop int64) (n64, length64, star
 	}
 
 	stop -= int64(len(b))
-	ok := le.Uint32(locator[4:]) == 0 && le.Uint64(locator[8:]) == uint64(stop) && le.Uint32(locator[16:]) == 1 &&
-		le.Uint32(end) == end64Magic && le.Uint64(end[4:]) == end64Len-12 && le.Uint64(end[16:]) == 0 &&
-		le.Uint64(end[24:]) == le.Uint64(end[32:])
-	if !ok {
+	validLocator := le.Uint32(locator[4:]) == 0 && // the disk of the end record
+		le.Uint64(locator[8:]) == uint64(stop) && // the offset of the end record
+		le.Uint32(locator[16:]) == 1 // the number of disks
+	validEnd := le.Uint32(end) == end64Magic && le.Uint64(end[4:]) == end64Len-12
+	oneDisk := le.Uint64(end[16:]) == 0 && le.Uint64(end[24:]) == le.Uint64(end[32:])
+	if !validLocator || !validEnd || !oneDisk {
 		return 0, 0, 0, 0, errors.New("malformed zip64 end of the directory")
 	}
 
@@ -129,38 +138,47 @@ func walkDirectory(r io.ReaderAt, n, start, length int64) (directory, error) {
 	b := bufio.NewReaderSize(io.NewSectionReader(r, start, length), 2*maxZipName)
 	d := directory{start: start, offsets: make([]uint32, 0, n)}
 	var h [directoryLen]byte
-	var names int64
-	var before []byte // the previous name
+	var namesCost int64
+	var previousName []byte
+
 	for range n {
 		if _, err := io.ReadFull(b, h[:]); err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
 		}
 
 		le := binary.LittleEndian
-		nameLen, rest := int(le.Uint16(h[28:])), int(le.Uint16(h[30:]))+int(le.Uint16(h[32:]))
-		if le.Uint32(h[:]) != directoryMagic || le.Uint16(h[34:]) != 0 || le.Uint32(h[42:]) == math.MaxUint32 {
+		nameLen := int(le.Uint16(h[28:]))
+		extraLen := int(le.Uint16(h[30:]))
+		commentLen := int(le.Uint16(h[32:]))
+		disk := le.Uint16(h[34:])
+		offset := le.Uint32(h[42:])
+		if le.Uint32(h[:]) != directoryMagic || disk != 0 || offset == math.MaxUint32 {
 			return directory{}, fmt.Errorf("malformed header of entry %d of the directory", len(d.offsets))
 		}
 		if nameLen > maxZipName {
-			return directory{}, fmt.Errorf("entry %d has a name of %d bytes, more than the limit of %d", len(d.offsets), nameLen, maxZipName)
+			return directory{}, fmt.Errorf("entry %d has a name of %d bytes, more than the limit of %d",
+				len(d.offsets), nameLen, maxZipName)
 		}
 
 		name, err := b.Peek(nameLen)
 		if err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
 		}
-		if names += int64(nameLen) * int64(1+bytes.Count(name, []byte("/"))); names > maxZipNames {
-			return directory{}, fmt.Errorf("names too long and deep together: entry %d, %s", len(d.offsets), quote(string(name)))
+		namesCost += int64(nameLen) * int64(1+bytes.Count(name, []byte("/")))
+		if namesCost > maxZipNames {
+			return directory{}, fmt.Errorf("names too long and deep together: entry %d, %s",
+				len(d.offsets), quote(string(name)))
 		}
-		if f := le.Uint16(h[8:]); f&1 != 0 {
+		if flags := le.Uint16(h[8:]); flags&1 != 0 {
 			return directory{}, fmt.Errorf("entry %s: encrypted", quote(string(name)))
 		}
-		d.memory += newFolders(name, before)
-		before = append(before[:0], name...)
-		if _, err := b.Discard(nameLen + rest); err != nil {
+
+		d.memory += newFoldersMemory(name, previousName)
+		previousName = append(previousName[:0], name...)
+		if _, err := b.Discard(nameLen + extraLen + commentLen); err != nil {
 			return directory{}, fmt.Errorf("directory of %d entries is cut short: %w", n, err)
 		}
-		d.offsets = append(d.offsets, le.Uint32(h[42:]))
+		d.offsets = append(d.offsets, offset)
 	}
 
 	if _, err := b.ReadByte(); err != io.EOF {
@@ -189,12 +207,15 @@ func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		f, next := files[n], d.start
+
+		f := files[n]
+		next := d.start
 		if i+1 < len(order) {
 			next = int64(d.offsets[order[i+1]])
 		}
 		if off := int64(d.offsets[n]); off != pos {
-			return fmt.Errorf("entry %s begins at %d, not at %d: bytes in front of it that belong to no entry", quote(f.Name), off, pos)
+			return fmt.Errorf("entry %s begins at %d, not at %d: bytes in front of it that belong to no entry",
+				quote(f.Name), off, pos)
 		}
 
 		end, err := checkLocal(r, f, pos, next, buf)
@@ -210,7 +231,8 @@ func (d directory) check(ctx context.Context, r io.ReaderAt, files []*zip.File) 
 	return nil
 }
 
-// checkLocal checks the local header of f at off and returns where the entry ends, no later than next.
+// checkLocal checks the local header of f at off and returns where the entry ends, no later than
+// next.
 func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end int64, err error) {
 	h := buf[:min(localLen+len(f.Name), len(buf))]
 	if next-off < int64(len(h)) {
@@ -225,10 +247,12 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 		return 0, errors.New("no local header where the directory says")
 	}
 	if nameLen := int(le.Uint16(h[26:])); nameLen != len(f.Name) || string(h[localLen:]) != f.Name {
-		return 0, fmt.Errorf("its local header has another name, %s", quote(string(h[localLen:min(len(h), localLen+nameLen)])))
+		return 0, fmt.Errorf("its local header has another name, %s",
+			quote(string(h[localLen:min(len(h), localLen+nameLen)])))
 	}
-	if le.Uint16(h[8:]) != f.Method || f.Method != zip.Store && f.Method != zip.Deflate {
-		return 0, fmt.Errorf("compressed by method %d, by %d in the local header", f.Method, le.Uint16(h[8:]))
+	supported := f.Method == zip.Store || f.Method == zip.Deflate
+	if method := le.Uint16(h[8:]); method != f.Method || !supported {
+		return 0, fmt.Errorf("compressed by method %d, by %d in the local header", f.Method, method)
 	}
 
 	extra := off + int64(len(h))
@@ -253,8 +277,8 @@ func checkLocal(r io.ReaderAt, f *zip.File, off, next int64, buf []byte) (end in
 // hasDescriptor is the flag of an entry whose checksum and sizes follow its data.
 const hasDescriptor = 8
 
-// checkLocalSizes compares the local header h, and the extra fields from extra to data, with the
-// directory. If f has a data descriptor, the header may have zeros.
+// checkLocalSizes compares the local header h and its extra fields with the directory. The fields
+// lie between the offsets extra and data. If f has a data descriptor, the header may have zeros.
 func checkLocalSizes(r io.ReaderAt, f *zip.File, h []byte, extra, data int64) error {
 	le := binary.LittleEndian
 	if flags := le.Uint16(h[6:]); flags != f.Flags {
@@ -275,18 +299,19 @@ func checkLocalSizes(r io.ReaderAt, f *zip.File, h []byte, extra, data int64) er
 	}
 
 	same := func(local, want uint64) bool { return local == want || local == 0 && f.Flags&hasDescriptor != 0 }
-	if !same(uint64(le.Uint32(h[14:])), uint64(f.CRC32)) || !same(packed, f.CompressedSize64) || !same(raw, f.UncompressedSize64) {
+	crc := uint64(le.Uint32(h[14:]))
+	if !same(crc, uint64(f.CRC32)) || !same(packed, f.CompressedSize64) || !same(raw, f.UncompressedSize64) {
 		return errors.New("its local header has another checksum or other sizes")
 	}
 	return nil
 }
 
-// checkDescriptor checks that exactly a data descriptor of f lies between two offsets: checksum and sizes of 4 or 8 bytes,
-// with or without a signature (APPNOTE.TXT, 4.3.9).
+// checkDescriptor checks that the bytes between two offsets are the data descriptor of f. It has an
+// optional signature, the checksum, and two sizes of 4 or 8 bytes each (APPNOTE.TXT, 4.3.9).
 func checkDescriptor(r io.ReaderAt, f *zip.File, from, to int64) error {
 	var buf [24]byte
 	n := to - from
-	if n != 12 && n != 16 && n != 20 && n != 24 {
+	if !slices.Contains([]int64{12, 16, 20, 24}, n) {
 		return fmt.Errorf("%d bytes behind it, which are no data descriptor and belong to no entry", n)
 	}
 
@@ -294,15 +319,20 @@ func checkDescriptor(r io.ReaderAt, f *zip.File, from, to int64) error {
 	if err := readFull(r, b, from); err != nil {
 		return err
 	}
-	le, ok := binary.LittleEndian, true
+
+	le := binary.LittleEndian
+	validMagic := true
 	if n == 16 || n == 24 {
-		ok, b = le.Uint32(b) == descriptorMagic, b[4:]
+		validMagic = le.Uint32(b) == descriptorMagic
+		b = b[4:]
 	}
 	packed, raw := uint64(le.Uint32(b[4:])), uint64(le.Uint32(b[8:]))
 	if len(b) == 20 {
 		packed, raw = le.Uint64(b[4:]), le.Uint64(b[12:])
 	}
-	if !ok || le.Uint32(b) != f.CRC32 || packed != f.CompressedSize64 || raw != f.UncompressedSize64 {
+
+	sameSizes := packed == f.CompressedSize64 && raw == f.UncompressedSize64
+	if !validMagic || le.Uint32(b) != f.CRC32 || !sameSizes {
 		return errors.New("its data descriptor has another checksum or other sizes")
 	}
 	return nil

@@ -20,7 +20,8 @@ const (
 // checkExtra checks that the extra fields b are complete, give no other name, and have zip64 sizes
 // at most once. It returns these sizes, or nil.
 func checkExtra(b []byte, name string) (sizes []byte, err error) {
-	for le := binary.LittleEndian; len(b) > 0; {
+	le := binary.LittleEndian
+	for len(b) > 0 {
 		if len(b) < 4 || int(le.Uint16(b[2:])) > len(b)-4 {
 			return nil, errors.New("its extra fields are cut short")
 		}
@@ -29,7 +30,8 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 
 		switch {
 		case id == unicodePathField && (len(field) < 5 || string(field[5:]) != name):
-			return nil, fmt.Errorf("an extra field gives it another name, %s", quote(string(field[min(5, len(field)):])))
+			return nil, fmt.Errorf("an extra field gives it another name, %s",
+				quote(string(field[min(5, len(field)):])))
 		case id == zip64Field && sizes != nil:
 			return nil, errors.New("two extra fields with zip64 sizes")
 		case id == zip64Field:
@@ -40,20 +42,25 @@ func checkExtra(b []byte, name string) (sizes []byte, err error) {
 	return sizes, nil
 }
 
-// checkDirectoryExtra checks the extra fields of a directory entry. It allows only the zip64 sizes
-// that the header defers to them, as "zip -fz" does. Programs disagree about a size given twice.
+// checkDirectoryExtra checks the extra fields of a directory entry. They may have a zip64 size only
+// if the header announces it with 0xffffffff, as "zip -fz" does. Programs disagree about a size that
+// is given twice.
 func checkDirectoryExtra(f *zip.File) error {
 	sizes, err := checkExtra(f.Extra, f.Name)
+	if err != nil {
+		return err
+	}
+
 	announced := 0
 	for _, size := range [...]uint32{f.UncompressedSize, f.CompressedSize} {
 		if size == math.MaxUint32 {
 			announced += 8
 		}
 	}
-	if err == nil && sizes != nil && (announced == 0 || len(sizes) != announced) {
-		err = errors.New("zip64 sizes in the directory that its header does not announce")
+	if sizes != nil && (announced == 0 || len(sizes) != announced) {
+		return errors.New("zip64 sizes in the directory that its header does not announce")
 	}
-	return err
+	return nil
 }
 
 // checkLocalExtra checks the extra fields of a local header, and returns their zip64 sizes. These

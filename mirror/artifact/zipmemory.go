@@ -51,11 +51,12 @@ func CheckZipMemory(r io.ReaderAt, size int64) error {
 	return nil
 }
 
-// newFolders returns the memory for the folders of name that the previous name does not share.
-func newFolders(name, before []byte) (memory int64) {
+// newFoldersMemory returns the memory for the folders of name that the previous name does not share.
+func newFoldersMemory(name, previous []byte) (memory int64) {
 	shared := true
 	for i, c := range name {
-		if shared = shared && i < len(before) && before[i] == c; !shared && c == '/' {
+		shared = shared && i < len(previous) && previous[i] == c
+		if !shared && c == '/' {
 			memory += int64(folderMemory + i)
 		}
 	}

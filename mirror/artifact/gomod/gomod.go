@@ -25,24 +25,25 @@ const (
 	// MaxRead is the size in bytes above which callers do not read a file for its directives.
 	MaxRead = 1 << 20
 
-	maxDirectives = 20_000 // requirements and retractions together
-	maxKept       = 2 << 20
-	maxWords      = 50_000 // for Shorten
+	maxDirectives = 20_000  // requirements and retractions together
+	maxKept       = 2 << 20 // bytes of all words that Parse copies
+	maxWords      = 50_000  // words that Shorten accepts
 )
 
 // ErrTooLarge is matched by the error for a file that exceeds a limit.
 var ErrTooLarge = errors.New("the file is too large")
 
-// File has the directives that count in the go.mod of a dependency. It shares no memory with the input.
+// File has the directives that count in the go.mod of a dependency. It shares no memory with the
+// input.
 type File struct {
-	Module  string // "": there is no module line
-	Go      string // such as 1.21; "": there is no go line
+	Module  string // the module path; empty without a module line
+	Go      string // the Go version, such as 1.21; empty without a go line
 	Require []module.Version
 	Retract Retractions
 
-	// The go command ignores these in a dependency. They are for people.
-	Toolchain string // such as go1.24.1; "": there is no toolchain line
-	Indirect  []bool // for each element of Require: it has the comment "// indirect"
+	// The go command ignores these fields in a dependency. They are only for display.
+	Toolchain string // the toolchain, such as go1.24.1; empty without a toolchain line
+	Indirect  []bool // whether each element of Require has the comment "// indirect"
 }
 
 // Pruned reports whether f lists all modules that its packages need, so that the go command does not
@@ -51,8 +52,11 @@ func (f *File) Pruned() bool { return version.Compare("go"+f.Go, "go1.17") >= 0 
 
 // Parse reads the go.mod of a dependency. It stops at the first error, which names the line.
 func Parse(data []byte) (*File, error) {
-	x, p := lexer{rest: data}, parser{}
-	for l := new(line); len(x.rest) > 0; {
+	var p parser
+	x := lexer{rest: data}
+	l := new(line)
+
+	for len(x.rest) > 0 {
 		err := x.next(l)
 		if err == nil && l.count > 0 {
 			err = p.statement(l)
@@ -76,12 +80,17 @@ func Parse(data []byte) (*File, error) {
 // at most about 25 MB. It drops the comments and keeps the line numbers. name is for errors.
 func Shorten(name string, data []byte) ([]byte, error) {
 	var short []byte
-	x, words := lexer{rest: data}, 0
-	for l := new(line); len(x.rest) > 0; {
+	var words int
+	x := lexer{rest: data}
+	l := new(line)
+
+	for len(x.rest) > 0 {
 		if err := x.next(l); err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", name, x.number, err)
 		}
-		if words += l.count; words > maxWords || len(short)+len(l.text) > MaxRead {
+
+		words += l.count
+		if words > maxWords || len(short)+len(l.text) > MaxRead {
 			return nil, fmt.Errorf("%s:%d: %w: the limit is %d words and %d MiB without comments",
 				name, x.number, ErrTooLarge, maxWords, MaxRead>>20)
 		}
@@ -91,25 +100,30 @@ func Shorten(name string, data []byte) ([]byte, error) {
 	return short, nil
 }
 
+// parser collects the directives of a file, line by line.
 type parser struct {
 	file      File
 	hasModule bool
 	inBlock   bool
-	verb      string // of the block; "": its lines are ignored
+	verb      string // the verb of the open block; if empty, the block is ignored
 	kept      int    // bytes of the words that were copied
 }
 
+// statement handles a line that has words. The line opens a block, closes one, or is a directive.
 func (p *parser) statement(l *line) error {
 	words := l.words()
 	switch {
 	case p.inBlock && string(words[0]) == ")":
-		if p.inBlock = false; l.count > 1 {
+		p.inBlock = false
+		if l.count > 1 {
 			return errors.New("want the end of the line after a closing parenthesis")
 		}
 	case p.inBlock:
 		return p.directive(p.verb, words)
 	case l.count > 1 && string(l.last[1]) == "(":
-		if p.inBlock, p.verb = true, ""; l.count == 2 && string(words[0]) != "go" {
+		p.inBlock = true
+		p.verb = ""
+		if l.count == 2 && string(words[0]) != "go" {
 			p.verb = verbOf(words[0])
 		}
 	case l.count > 2 && string(l.last[0]) == "(" && string(l.last[1]) == ")": // an empty block
@@ -135,6 +149,7 @@ func verbOf(word []byte) string {
 // laxGo matches a go version that old releases accepted, such as 1.13-beta.
 var laxGo = regexp.MustCompile(`^v?([1-9][0-9]*\.(?:0|[1-9][0-9]*))[^0-9].*$`)
 
+// directive adds one directive to the file. words are its arguments.
 func (p *parser) directive(verb string, words [][]byte) (err error) {
 	if verb == "" {
 		return nil
@@ -142,7 +157,8 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 
 	args := make([]string, 0, keptWords)
 	for _, w := range words {
-		if p.kept += len(w); p.kept > maxKept {
+		p.kept += len(w)
+		if p.kept > maxKept {
 			return fmt.Errorf("%w: its directives exceed the limit of %d MiB", ErrTooLarge, maxKept>>20)
 		}
 		args = append(args, string(w))
@@ -167,7 +183,7 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	case verb == "module":
 		p.hasModule = true
 		f.Module, err = unquote(args[0])
-	case modfile.GoVersionRE.MatchString(args[0]):
+	case modfile.GoVersionRE.MatchString(args[0]): // from here on, the verb is "go"
 		f.Go = args[0]
 	default:
 		m := laxGo.FindStringSubmatch(args[0])
@@ -183,15 +199,16 @@ func (p *parser) directive(verb string, words [][]byte) (err error) {
 	return err
 }
 
+// unquote returns the value of a word. Only a word in double quotes may contain quotes.
 func unquote(word string) (string, error) {
-	s, err := word, error(nil)
 	if word[0] == '"' {
-		s, err = strconv.Unquote(word)
+		if s, err := strconv.Unquote(word); err == nil {
+			return s, nil
+		}
+	} else if !strings.ContainsAny(word, "\"'`") {
+		return word, nil
 	}
-	if err != nil || word[0] != '"' && strings.ContainsAny(word, "\"'`") {
-		return "", fmt.Errorf("invalid quoted string %.80q", word)
-	}
-	return s, nil
+	return "", fmt.Errorf("invalid quoted string %.80q", word)
 }
 
 func parseRequirement(args []string) (module.Version, error) {
@@ -214,8 +231,9 @@ func parseRequirement(args []string) (module.Version, error) {
 
 // parseInterval reads "v1.0.0" or "[ v1.0.0 , v1.1.0 ]". Further words are ignored.
 func parseInterval(args []string) (r interval, ok bool) {
+	inBrackets := len(args) >= 5 && args[0] == "[" && args[2] == "," && args[4] == "]"
 	switch {
-	case len(args) >= 5 && args[0] == "[" && args[2] == "," && args[4] == "]":
+	case inBrackets:
 		r = interval{args[1], args[3]}
 	case len(args) == 0 || args[0] == "[" || args[0] == "(":
 		return r, false
@@ -233,13 +251,13 @@ type Retractions []interval // sorted and disjoint
 
 type interval struct{ low, high string }
 
-// merge sorts and joins intervals, so that a long version list costs one binary search a version.
+// merge sorts intervals and joins those that overlap, so that Contains can use a binary search.
 func merge(all []interval) (merged Retractions) {
 	slices.SortFunc(all, func(a, b interval) int { return semver.Compare(a.low, b.low) })
 
 	for _, r := range all {
 		switch last := len(merged) - 1; {
-		case semver.Compare(r.low, r.high) > 0:
+		case semver.Compare(r.low, r.high) > 0: // an empty interval
 		case last < 0 || semver.Compare(merged[last].high, r.low) < 0:
 			merged = append(merged, r)
 		case semver.Compare(merged[last].high, r.high) < 0:

@@ -12,18 +12,18 @@ import (
 // "retract [ v1.0.0 , v1.1.0 ]".
 const keptWords = 7
 
-// line is one line. Punctuation and quoted strings are words too.
+// line is a line of a file, split into words. Punctuation and quoted strings are words too.
 type line struct {
-	first [keptWords][]byte
-	last  [2][]byte
-	count int    // of all words
-	text  []byte // up to the end of the last word
-	rest  []byte // the comment, with its slashes
+	first   [keptWords][]byte // the first words
+	last    [2][]byte         // the last two words
+	count   int               // the number of all words
+	text    []byte            // the line up to the end of its last word
+	comment []byte            // the comment, with its slashes
 }
 
 // isIndirect reports whether the comment of l is "// indirect", or starts with "// indirect; ".
 func (l *line) isIndirect() bool {
-	text := bytes.TrimSpace(bytes.TrimPrefix(l.rest, []byte("//")))
+	text := bytes.TrimSpace(bytes.TrimPrefix(l.comment, []byte("//")))
 	return string(text) == "indirect" || hasPrefix(text, "indirect; ") || hasPrefix(text, "indirect;\t")
 }
 
@@ -31,8 +31,8 @@ func (l *line) words() [][]byte { return l.first[:min(l.count, keptWords)] }
 
 // lexer splits a file into lines of words (go.dev/ref/mod#go-mod-file-lexical). It allocates nothing.
 type lexer struct {
-	rest   []byte
-	number int // of the line that next returned last
+	rest   []byte // the input that is not read yet
+	number int    // the number of the line that was read last
 }
 
 // next reads one line into l. The caller must check that rest is not empty.
@@ -44,7 +44,7 @@ func (x *lexer) next(l *line) error {
 	for {
 		x.rest = bytes.TrimLeft(x.rest, " \t\r")
 		if len(x.rest) == 0 || x.rest[0] == '\n' || hasPrefix(x.rest, "//") {
-			l.rest, x.rest, _ = bytes.Cut(x.rest, []byte("\n"))
+			l.comment, x.rest, _ = bytes.Cut(x.rest, []byte("\n"))
 			return nil
 		}
 
@@ -53,11 +53,14 @@ func (x *lexer) next(l *line) error {
 			return err
 		}
 		word := x.rest[:n]
+		x.rest = x.rest[n:]
+
 		if l.count < keptWords {
 			l.first[l.count] = word
 		}
-		x.rest = x.rest[n:]
-		l.count, l.last, l.text = l.count+1, [2][]byte{l.last[1], word}, start[:len(start)-len(x.rest)]
+		l.count++
+		l.last = [2][]byte{l.last[1], word}
+		l.text = start[:len(start)-len(x.rest)]
 	}
 }
 

@@ -41,10 +41,12 @@ func Canonical(modulePath string) string {
 	return strings.Join(elems, "/")
 }
 
-// fold removes capitals and their escapes.
+// fold returns s in lower case, without the "!" that escapes a capital.
 func fold(s string) string {
 	for i := range len(s) { // a fast path, because most paths are already folded
-		if c := s[i]; c-'A' <= 'Z'-'A' || c == '!' || c >= utf8.RuneSelf {
+		c := s[i]
+		isUpper := 'A' <= c && c <= 'Z'
+		if isUpper || c == '!' || c >= utf8.RuneSelf {
 			return strings.ReplaceAll(strings.ToLower(s), "!", "")
 		}
 	}
@@ -67,7 +69,7 @@ func Key(mv module.Version) module.Version {
 	return module.Version{Path: Canonical(mv.Path), Version: VersionKey(mv.Version)}
 }
 
-// VersionKey returns the version of [Key].
+// VersionKey returns a version without "+incompatible", as in [Key].
 func VersionKey(version string) string { return strings.TrimSuffix(version, incompatible) }
 
 // ParseVersion parses one exact version as people write it, such as "example.com/Lib@1.2.3". The
@@ -86,12 +88,14 @@ func ParseVersion(text string) (module.Version, error) {
 	if module.CanonicalVersion(v) != v {
 		return module.Version{}, fmt.Errorf("%.100q names no exact version; write it like %.100s@v1.2.3", text, p)
 	}
-	err := module.Check(p, v)
-	if _, major, _ := module.SplitPathVersion(p); err != nil && major == "" && module.Check(p, v+incompatible) == nil {
-		v, err = v+incompatible, nil
-	}
-	if err != nil {
-		return module.Version{}, err
+
+	if err := module.Check(p, v); err != nil {
+		// People often leave out "+incompatible".
+		_, major, _ := module.SplitPathVersion(p)
+		if major != "" || module.Check(p, v+incompatible) != nil {
+			return module.Version{}, err
+		}
+		v += incompatible
 	}
 
 	return module.Version{Path: p, Version: v}, nil
@@ -109,8 +113,11 @@ func unescape(s string) string {
 	return strings.Join(parts, "")
 }
 
-// Release returns the version by which rules and lists order mv. That is its own, except for a toolchain: v0.0.1-go1.26.3.linux-amd64
-// is v1.26.3, and v0.0.1-go1.27rc1.linux-amd64 is v1.27.0-rc1.
+// Release returns the version by which rules and lists order mv. That is mv.Version, except for a
+// toolchain:
+//
+//	v0.0.1-go1.26.3.linux-amd64    v1.26.3
+//	v0.0.1-go1.27rc1.linux-amd64   v1.27.0-rc1
 func Release(mv module.Version) string {
 	name, ok := strings.CutPrefix(mv.Version, "v0.0.1-")
 	if !ok || mv.Path != toolchain {
@@ -133,3 +140,16 @@ func Release(mv module.Version) string {
 }
 
 const toolchain = "golang.org/toolchain"
+
+// IsInside reports whether path can name a package below the root of a module. Both paths
+// must be canonical. example.com/m/v2/x is not inside example.com/m, but in another major version.
+func IsInside(path, modulePath string) bool {
+	rest, ok := strings.CutPrefix(path, modulePath)
+	if !ok || !strings.HasPrefix(rest, "/") {
+		return false
+	}
+
+	next, _, _ := strings.Cut(rest[1:], "/")
+	_, major, ok := module.SplitPathVersion(modulePath + "/" + next)
+	return !ok || major == ""
+}

@@ -13,9 +13,9 @@ import (
 // Pattern is a pattern as in GOPRIVATE: globs of path elements, which match a module path or its
 // beginning (go.dev/ref/mod#environment-variables). It matches all spellings of a path alike.
 type Pattern struct {
-	text  string
-	elems []string // canonical
-	glob  bool
+	text  string   // the pattern as it was written
+	elems []string // the elements in canonical form
+	glob  bool     // an element has a wildcard
 }
 
 // anyGit keeps its ".git" in a canonical pattern, because it would match everything without it.
@@ -106,9 +106,9 @@ func (p Pattern) walk(modulePath Path) (n int, ended bool) {
 	return n, !more
 }
 
-// Narrower reports whether p is more specific than o. Elements "*" at the end of a pattern only say
-// how long a path must be, so host/hr is narrower than host/*/*, which is narrower than host. Of
-// host/hr and host/*/docs, neither is narrower.
+// Narrower reports whether p is more specific than o. A "*" at the end of a pattern only demands
+// one more element. So host/hr is narrower than host/*/*, which is narrower than host. Of host/hr
+// and host/*/docs, neither is narrower.
 func (p Pattern) Narrower(o Pattern) bool {
 	return p.within(o) && (len(p.elems) > len(o.elems) || !o.within(p))
 }
@@ -140,7 +140,13 @@ func covers(glob, other string) bool {
 	if strings.Contains(other, "[") {
 		other = class.ReplaceAllString(other, "?")
 	}
-	if isGlob(other) && strings.Contains(glob, "[") || strings.Contains(other, "*") && strings.Contains(glob, "?") {
+
+	// other is matched as plain text below. A class or a "?" could match one of its wildcard
+	// characters, although that wildcard stands for more.
+	if isGlob(other) && strings.Contains(glob, "[") {
+		return false
+	}
+	if strings.Contains(other, "*") && strings.Contains(glob, "?") {
 		return false
 	}
 
@@ -170,6 +176,7 @@ func (p Pattern) Intersect(o Pattern) (Pattern, bool) {
 }
 
 // Examples returns some valid module paths that p matches. If there are none, p matches no module.
+// It replaces the wildcards with arbitrary text, such as "zq".
 func (p Pattern) Examples() (paths []string) {
 	for _, fill := range []string{"zq", "7", ""} {
 		elems := slices.Clone(p.elems)
@@ -192,7 +199,8 @@ func (p Pattern) Examples() (paths []string) {
 	return paths
 }
 
-// member returns a character of a class such as [a-f] that a path can have, or the class itself.
+// member returns a character that is in a class such as [a-f] and is valid in a path. If there is
+// none, it returns the class.
 func member(class string) string {
 	for _, c := range "qabcdefghijklmnoprstuvwxyz0123456789-_.~" {
 		if ok, _ := path.Match(class, string(c)); ok {
@@ -204,7 +212,7 @@ func member(class string) string {
 
 // Selector is a set of versions of modules. The zero Selector contains all.
 type Selector struct {
-	Patterns []Pattern // nil: all modules
+	Patterns []Pattern // nil selects all modules
 	Versions Range
 }
 
@@ -213,7 +221,8 @@ type Selector struct {
 //	github.com/acme/*,example.com/lib@>=v1.4.0 <v1.4.3
 func ParseSelector(text string) (s Selector, err error) {
 	list, within, _ := strings.Cut(text, "@")
-	if list = strings.TrimSpace(list); list != "" {
+	list = strings.TrimSpace(list)
+	if list != "" {
 		for item := range strings.SplitSeq(list, ",") {
 			p, err := ParsePattern(strings.TrimPrefix(strings.TrimSpace(item), "https://"))
 			if err != nil {
@@ -227,12 +236,27 @@ func ParseSelector(text string) (s Selector, err error) {
 	return s, err
 }
 
-// Contains reports whether s has a version. A toolchain is found by its release and by its version.
+// Contains reports whether s selects mv. A range can select a toolchain by its [Release] or by its
+// module version.
 func (s Selector) Contains(mv module.Version) bool {
-	folded, version := Fold(mv.Path), Release(mv)
+	folded := Fold(mv.Path)
+	version := Release(mv)
 	if strings.Contains(s.Versions.String(), "0.0.1-go") {
 		version = mv.Version
 	}
 	return s.Versions.Contains(version) &&
 		(s.Patterns == nil || slices.ContainsFunc(s.Patterns, func(p Pattern) bool { return p.Matches(folded) }))
+}
+
+// MayOverlap reports whether a path may exist that both p and o match. Unlike
+// [Pattern.Intersect], it reports true in doubt.
+func (p Pattern) MayOverlap(o Pattern) bool {
+	for i := range min(len(p.elems), len(o.elems)) {
+		a, b := p.elems[i], o.elems[i]
+		inDoubt := isGlob(a) && isGlob(b) || a == anyGit || b == anyGit
+		if !inDoubt && !covers(a, b) && !covers(b, a) {
+			return false
+		}
+	}
+	return true
 }

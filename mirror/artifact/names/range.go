@@ -23,15 +23,16 @@ import (
 // every version.
 type Range struct {
 	text         string
-	alternatives [][]comparison
-	exact        []string
+	alternatives [][]comparison // a version must meet all comparisons of one alternative
+	exact        []string       // the versions that are named one by one
 }
 
-// comparison has one of the operators <, <=, >, >=, = and !=. With the last two, version may be a prefix that ends in a dot.
+// comparison has one of the operators <, <=, >, >=, = and !=. With = and !=, version may be a
+// prefix that ends in a dot, such as "v1.4.".
 type comparison struct{ op, version string }
 
-// StoredRange parses a range that [ParseRange] of any release has accepted. Its grammar must not change,
-// because all nodes of a cluster must read a policy alike.
+// StoredRange parses a range that [ParseRange] of any release has accepted. Its grammar must not
+// change, because all nodes of a cluster must read a policy alike.
 func StoredRange(s string) (Range, error) {
 	r := Range{text: strings.Join(strings.Fields(s), " ")}
 	if r.text == "" || r.text == "*" {
@@ -41,7 +42,8 @@ func StoredRange(s string) (Range, error) {
 	for part := range strings.SplitSeq(r.text, "||") {
 		alternatives, err := parseAlternative(part)
 		if err != nil {
-			return Range{}, fmt.Errorf(`version range %.80q: %w; write it like ">=v1.4.0 <v1.4.3 || v2.0.1"`, r.text, err)
+			return Range{}, fmt.Errorf(`version range %.80q: %w; write it like ">=v1.4.0 <v1.4.3 || v2.0.1"`,
+				r.text, err)
 		}
 		r.alternatives = append(r.alternatives, alternatives...)
 	}
@@ -55,7 +57,8 @@ func StoredRange(s string) (Range, error) {
 	return r, nil
 }
 
-// parseAlternative returns one alternative, or one for each version of a plain list.
+// parseAlternative parses the text between two "||". It returns one alternative, or one for each
+// version of a plain list.
 func parseAlternative(s string) ([][]comparison, error) {
 	var all []comparison
 	for s = strings.Trim(s, " ,"); s != ""; s = strings.TrimLeft(s, " ,") {
@@ -68,7 +71,8 @@ func parseAlternative(s string) ([][]comparison, error) {
 		if err != nil {
 			return nil, err
 		}
-		all, s = append(all, c), rest[end:]
+		all = append(all, c)
+		s = rest[end:]
 	}
 
 	switch {
@@ -83,14 +87,22 @@ func parseAlternative(s string) ([][]comparison, error) {
 	// Refuse a range that matches nothing: its rule would only appear to protect.
 	for _, a := range all {
 		for _, b := range all {
-			bounds := a.op[0] == '>' && b.op[0] == '<' && !(a.admits(b.version) && b.admits(a.version)) && semver.Compare(a.version, b.version) >= 0
-			if bounds || a.op == "=" && semver.IsValid(a.version) && !b.admits(a.version) {
+			if a.contradicts(b) {
 				return nil, fmt.Errorf("no version is both %s%s and %s%s", a.op, a.version, b.op, b.version)
 			}
 		}
 	}
 
 	return [][]comparison{all}, nil
+}
+
+// contradicts reports whether c is a lower bound or an exact version that o rules out.
+func (c comparison) contradicts(o comparison) bool {
+	if c.op[0] == '>' && o.op[0] == '<' {
+		overlap := c.admits(o.version) && o.admits(c.version)
+		return !overlap && semver.Compare(c.version, o.version) >= 0
+	}
+	return c.op == "=" && semver.IsValid(c.version) && !o.admits(c.version)
 }
 
 func parseComparison(op, text string) (comparison, error) {
@@ -101,6 +113,8 @@ func parseComparison(op, text string) (comparison, error) {
 	if !slices.Contains([]string{"=", "!=", "<", "<=", ">", ">="}, op) {
 		return comparison{}, fmt.Errorf("unknown operator %.10q", op)
 	}
+
+	// A short version, such as v1.4 or v1.4.x, has no patch number.
 	if short := strings.TrimRight(v, ".xX*"); semver.IsValid(short) && strings.Count(short, ".") < 2 {
 		switch op {
 		case "=", "!=":
@@ -117,6 +131,7 @@ func parseComparison(op, text string) (comparison, error) {
 	return comparison{op, v}, nil
 }
 
+// admits reports whether version meets c.
 func (c comparison) admits(version string) bool {
 	if strings.HasSuffix(c.version, ".") {
 		return strings.HasPrefix(version, c.version) == (c.op == "=")

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// OfURL returns the canonical path that the URL of a git repository has as its host and path.
+// OfURL returns the host and path of a git repository's URL, as a canonical path.
 func OfURL(rawURL string) string {
 	u, err := url.Parse(rawURL)
 	if err != nil {

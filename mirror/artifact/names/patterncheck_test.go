@@ -31,7 +31,7 @@ func FuzzCanMatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text, path string) {
 		p, err := Compile(text)
 		if err == nil && module.CheckPath(path) == nil && module.MatchPrefixPatterns(text, path) && p.Match(path) && !CanMatch(strings.TrimSuffix(text, "/")) {
-			t.Errorf("%q matches %q, and is refused: %v", text, path, mistake(text))
+			t.Errorf("%q matches %q, and is refused: %v", text, path, checkPattern(text))
 		}
 	})
 }

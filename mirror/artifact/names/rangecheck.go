@@ -10,25 +10,28 @@ import (
 	"golang.org/x/mod/semver"
 )
 
-// ParseRange parses a range as people write it. The empty string means all versions. A misleading
-// range, which selects other versions than it appears to, is an error.
+// ParseRange parses a range as people write it. The empty string means all versions. It refuses a
+// range that does not select the versions that it appears to select.
 func ParseRange(s string) (Range, error) {
 	r, err := StoredRange(s)
 	if err != nil {
 		return r, err
 	}
-	excluding := 0
+
+	excluding := 0 // the number of alternatives that have only "!="
 	for _, all := range r.alternatives {
 		if !slices.ContainsFunc(all, func(c comparison) bool { return c.op != "!=" }) {
 			excluding++
 		}
-		if err := r.mistake(all); err != nil {
+		if err := r.checkAlternative(all); err != nil {
 			return Range{}, fmt.Errorf("version range %.80q: %w", r.text, err)
 		}
 	}
 	if excluding > 1 {
-		return Range{}, fmt.Errorf(`version range %.80q: each alternative contains the versions that the other excludes; write it like "!=v1.0.0 !=v1.0.1"`, r.text)
+		return Range{}, fmt.Errorf(`version range %.80q: each alternative contains the versions that the other excludes; write it like "!=v1.0.0 !=v1.0.1"`,
+			r.text)
 	}
+
 	return r, nil
 }
 
@@ -38,24 +41,30 @@ var (
 	pseudoLike   = regexp.MustCompile(`^v0\.0\.0-[0-9a-f]{7,40}$|^v0\.0\.0-\d{14}-|[-.]0\.\d{14}(-|$)`)
 )
 
-// mistake returns why an alternative misleads, or nil.
-func (r Range) mistake(all []comparison) error {
+// checkAlternative returns why an alternative misleads, or nil.
+func (r Range) checkAlternative(all []comparison) error {
 	for i, a := range all {
 		rev, _ := module.PseudoVersionRev(a.version)
+		bare := a.op == "=" && !strings.Contains(r.text, "="+a.version) // written without an operator
 		switch ends := twoVersions.FindStringSubmatch(a.version); {
 		case commitOrDate.MatchString(a.version):
-			return fmt.Errorf("%s is a commit or a date; write a tag or a pseudo-version", strings.Trim(a.version, "v."))
-		case a.op == "=" && ends != nil && !strings.Contains(r.text, "="+a.version):
-			return fmt.Errorf(`that is one pre-release; write ">=%s <=v%s", or "=%s" if you mean it`, ends[1], ends[2], a.version)
-		case a.op == "=" && pseudoLike.MatchString(a.version) && len(rev) != 12 && !strings.Contains(r.text, "="+a.version):
-			return fmt.Errorf("%s is not a whole pseudo-version, which has a time and 12 digits of the commit; copy it from go.mod", a.version)
+			return fmt.Errorf("%s is a commit or a date; write a tag or a pseudo-version",
+				strings.Trim(a.version, "v."))
+		case bare && ends != nil:
+			return fmt.Errorf(`that is one pre-release; write ">=%s <=v%s", or "=%s" if you mean it`,
+				ends[1], ends[2], a.version)
+		case bare && pseudoLike.MatchString(a.version) && len(rev) != 12:
+			return fmt.Errorf("%s is not a whole pseudo-version, which has a time and 12 digits of the commit; copy it from go.mod",
+				a.version)
 		}
+
 		for j, b := range all {
 			if i != j && a.overrides(b) {
 				return fmt.Errorf("a version must meet both %s and %s; separate alternatives with ||", a, b)
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -72,6 +81,8 @@ func (c comparison) overrides(o comparison) bool {
 	case semver.IsValid(c.version):
 		return true
 	}
+
+	// c is a prefix such as "v1.4.". o is useful only if it divides the versions with that prefix.
 	missing := 3 - strings.Count(c.version, ".")
 	low := c.version + strings.Repeat("0.", missing-1) + "0-0"
 	high := c.version + strings.Repeat("999999999.", missing-1) + "999999999"
@@ -82,7 +93,7 @@ func (c comparison) String() string {
 	return strings.TrimPrefix(c.op, "=") + strings.TrimSuffix(c.version, ".")
 }
 
-// Doubt returns a remark if r probably misses versions that it is meant for, or "".
+// Doubt returns a warning if r probably misses versions that it is meant for, or "".
 func (r Range) Doubt() string {
 	for _, all := range r.alternatives {
 		for _, c := range all {
@@ -96,13 +107,14 @@ func (r Range) Doubt() string {
 
 // HasMajor reports whether r may contain a version of a major version, such as v2.
 func (r Range) HasMajor(major string) bool {
-	candidates := []string{major + ".0.0-0", major + ".999999999.0"}
 	for _, all := range r.alternatives {
 		for _, c := range all {
-			if semver.Major(strings.TrimSuffix(c.version, ".")) == major && (c.op != "<" || semver.Compare(c.version, major+".0.0") > 0) {
+			inMajor := semver.Major(strings.TrimSuffix(c.version, ".")) == major
+			if inMajor && (c.op != "<" || semver.Compare(c.version, major+".0.0") > 0) {
 				return true
 			}
 		}
 	}
-	return slices.ContainsFunc(candidates, r.Contains)
+
+	return r.Contains(major+".0.0-0") || r.Contains(major+".999999999.0")
 }

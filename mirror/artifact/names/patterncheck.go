@@ -6,45 +6,48 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"golang.org/x/mod/module"
 )
 
 // ParsePattern parses a pattern as people write it. It accepts escapes, and the endings "/...",
-// "/**" and "/". If the pattern can match no module, or other modules than it seems to, the error
-// names the cause.
+// "/**" and "/". It refuses a pattern that matches no module or is [Misleading], and names the cause.
 func ParsePattern(text string) (Pattern, error) {
-	s := plain(text)
-	err := cmp.Or(mistake(s), Misleading(text))
+	s := normalize(text)
+	err := cmp.Or(checkPattern(s), Misleading(text))
 	if err == nil {
 		return Compile(s)
 	}
+
 	if better := Meant(text); better != "" {
 		return Pattern{}, fmt.Errorf("%.100q is not a module path or a pattern: %w; write %.100s", text, err, better)
 	}
 	return Pattern{}, fmt.Errorf("%.100q is not a module path or a pattern such as github.com/acme/*: %w", text, err)
 }
 
-// StoredPattern reads a pattern that [ParsePattern] of any release has accepted. It may match nothing.
+// StoredPattern reads a pattern that [ParsePattern] of any release has accepted. It may match
+// nothing.
 func StoredPattern(text string) Pattern {
-	p, err := Compile(plain(text))
+	p, err := Compile(normalize(text))
 	if err != nil {
-		return Pattern{text: text, elems: []string{"/"}} // no element has a slash
+		return Pattern{text: text, elems: []string{"/"}} // matches nothing, because no element has a slash
 	}
 	return p
 }
 
-// plain removes escapes, and the endings that mean "and everything below".
-func plain(text string) string {
+// normalize removes escapes, and the endings that mean "and everything below".
+func normalize(text string) string {
 	for _, ending := range []string{"/", "/...", "/**"} {
 		text = strings.TrimSuffix(text, ending)
 	}
 	return unescape(text)
 }
 
-// CanMatch reports whether text, unchanged, may match a module. In doubt it reports true.
-func CanMatch(text string) bool { return mistake(text) == nil }
+// CanMatch reports whether the pattern text, exactly as written, may match a module. In doubt it
+// reports true.
+func CanMatch(text string) bool { return checkPattern(text) == nil }
 
 var (
 	globToken = regexp.MustCompile(`(?s)\[(\\.|[^\]\\])*\]|\\?.`)
@@ -56,14 +59,16 @@ var (
 	errRegexp = errors.New("patterns are globs, not regular expressions")
 )
 
-// mistake returns why a pattern can match no module path, or nil.
-func mistake(s string) error {
+// checkPattern returns why a pattern can match no module path, or nil.
+func checkPattern(s string) error {
 	var err error
 	for i, elem := range strings.Split(strings.ToLower(s), "/") {
-		if err = elementMistake(elem, i == 0); err != nil {
+		if err = checkElement(elem, i == 0); err != nil {
 			break
 		}
 	}
+
+	// Prefer a cause that explains the whole pattern to the error of one element.
 	switch {
 	case err == nil:
 		return nil
@@ -85,24 +90,31 @@ func mistake(s string) error {
 	return err
 }
 
-func elementMistake(elem string, isHost bool) error {
+// checkElement returns why one element of a pattern can match nothing, or nil.
+func checkElement(elem string, isHost bool) error {
 	if _, err := path.Match(elem, ""); err != nil {
 		return errors.New("a [ has no ], or a backslash has nothing to escape")
 	}
+
 	allowed, part := pathChar, "path"
 	if isHost {
 		allowed, part = hostChar, "host"
 	}
 	tokens := globToken.FindAllString(elem, -1)
 	for i, token := range tokens {
+		validClass := token[0] == '[' && member(token) != token
+		if token == "*" || token == "?" || validClass {
+			continue
+		}
+
 		switch c := strings.TrimPrefix(token, `\`); {
-		case token == "*" || token == "?" || token[0] == '[' && member(token) != token:
 		case !allowed.MatchString(c):
 			return fmt.Errorf("no module has %+.20q in its %s", c, part)
 		case c == "." && (i == 0 || i == len(tokens)-1):
 			return errors.New("no element of a module path begins or ends with a dot")
 		}
 	}
+
 	switch {
 	case elem == "":
 		return errors.New("it has a slash too many")
@@ -114,9 +126,9 @@ func elementMistake(elem string, isHost bool) error {
 	return nil
 }
 
-// Misleading returns why a pattern matches other modules than it seems to, or nil.
+// Misleading returns an error if a pattern does not match the modules that it appears to match.
 func Misleading(text string) error {
-	switch s := plain(text); {
+	switch s := normalize(text); {
 	case strings.HasPrefix(text, "!"):
 		return errors.New("a pattern cannot be negated")
 	case strings.Contains(s, "**"):
@@ -139,24 +151,30 @@ var (
 func Meant(text string) string {
 	s := port.ReplaceAllString(scheme.ReplaceAllString(text, ""), "$1/")
 	s = strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(s, "^"), "$"), "(/.*)?")
-	s = regexToGlob.Replace(plain(strings.TrimPrefix(s, "/")))
+	s = regexToGlob.Replace(normalize(strings.TrimPrefix(s, "/")))
 	if strings.HasPrefix(s, ".") { // as in NO_PROXY
 		s = "*" + s
 	}
-	if s == text || strings.Contains(text, "!") || mistake(s) != nil || Misleading(s) != nil {
+
+	if s == text || strings.Contains(text, "!") {
+		return ""
+	}
+	if checkPattern(s) != nil || Misleading(s) != nil {
 		return ""
 	}
 	return s
 }
 
-// Doubt returns a remark if a valid pattern probably misses the modules that it is meant for, or "".
+// Doubt returns a warning if a valid pattern probably misses the modules that it is meant for, or "".
 func (p Pattern) Doubt() string {
 	e := p.elems
-	forge := len(e) > 3 && (e[0] == "github.com" || e[0] == "bitbucket.org") && !isGlob(e[2])
+	belowRepo := len(e) > 3 && (e[0] == "github.com" || e[0] == "bitbucket.org") && !isGlob(e[2])
+	repoPage := belowRepo && len(e) > 4 && slices.Contains([]string{"tree", "blob", "releases"}, e[3])
+
 	switch last := e[len(e)-1]; {
-	case forge && len(e) == 4 && last == "*":
+	case belowRepo && len(e) == 4 && last == "*":
 		return fmt.Sprintf("%s does not match %s itself; for that, leave out /*", p, path.Dir(p.text))
-	case forge && len(e) > 4 && (e[3] == "tree" || e[3] == "blob" || e[3] == "releases"), e[0] == "pkg.go.dev", e[0] == "www.github.com":
+	case repoPage, e[0] == "pkg.go.dev", e[0] == "www.github.com":
 		return fmt.Sprintf("%s looks like the address of a web page; write the module path from go.mod", p)
 	case len(e) == 2 && e[0] == "gopkg.in" && !strings.ContainsAny(last, ".*"):
 		return fmt.Sprintf("%s matches a user of gopkg.in; for the module %[1]s.v2, write that or %[1]s.*", p)
