@@ -87,6 +87,7 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 			to = fileRecorder{w, from}
 		}
 		next.ServeHTTP(to, r.WithContext(context.WithValue(r.Context(), lineKey{}, w.line)))
+
 		if r.Context().Err() == nil {
 			w.begin(http.StatusOK) // the server's default
 		}

@@ -23,6 +23,7 @@ var errDelayed = errors.New("it was too slow, or an earlier write has failed")
 func (l *Log) run(out io.WriteCloser) {
 	defer close(l.closed)
 	defer out.Close()
+
 	var (
 		batch  bytes.Buffer
 		warned time.Time
@@ -51,11 +52,13 @@ func (l *Log) collect(batch *bytes.Buffer) bool {
 		l.config.describe(ln)
 		_ = encoder.Encode(ln) // it has only valid values
 	}
+
 	select {
 	case ln := <-l.queue:
 		encode(ln)
 	case <-l.closing:
 	}
+
 	for len(l.queue) > 0 && batch.Len() < maxBatch {
 		encode(<-l.queue)
 	}
@@ -75,6 +78,7 @@ func openOutput(name string) (*output, error) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // or the end of the reader ends the node
 		return &output{file: os.Stdout}, nil
 	}
+
 	o := &output{name: name}
 	if err := o.reopen(); err != nil && !isPipeWithoutReader(name, err) {
 		return nil, err
@@ -94,6 +98,7 @@ func (o *output) reopen() error {
 	if err != nil {
 		return err
 	}
+
 	_ = o.Close() // each write has reported its own error
 	o.file, o.torn = f, false
 	return nil
@@ -114,11 +119,13 @@ func (o *output) Write(lines []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if o.torn {
 		if _, err := o.file.WriteString("\n"); err != nil {
 			return 0, err
 		}
 	}
+
 	n, err := o.file.Write(lines)
 	o.torn = n > 0 && lines[n-1] != '\n'
 	return n, err

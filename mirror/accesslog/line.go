@@ -64,6 +64,7 @@ func traceparent(values []string) string {
 	if m == nil {
 		return ""
 	}
+
 	version, trace, parent, more := m[1], m[2], m[3], m[4]
 	if version == "ff" || version == "00" && more != "" || strings.Trim(trace, "0") == "" || strings.Trim(parent, "0") == "" {
 		return ""
@@ -119,10 +120,12 @@ func moduleOf(path string) (mv module.Version, ok bool) {
 	if req, err := artifact.ParseRequest(path); err == nil {
 		return req.Module, true
 	}
+
 	m := aboutModule.FindStringSubmatch(strings.TrimPrefix(path, artifact.CachedOnlyPrefix))
 	if m == nil {
 		return mv, false
 	}
+
 	mv = module.Version{Path: m[1], Version: m[2]}
 	if unescaped, err := module.UnescapePath(mv.Path); err == nil {
 		mv.Path = unescaped
@@ -130,5 +133,6 @@ func moduleOf(path string) (mv module.Version, ok bool) {
 	if unescaped, err := module.UnescapeVersion(mv.Version); err == nil {
 		mv.Version = unescaped
 	}
+
 	return mv, module.CheckPath(mv.Path) == nil
 }

@@ -153,12 +153,14 @@ func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
 			return nil, err
 		}
 	}
+
 	if e := known.reader.Expires; !e.IsZero() && !now.Before(e) {
 		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, known.reader.Name, e.UTC().Format(time.RFC3339))}
 	}
 	if known.reader.Edge && ctx.Value(noEdges{}) != nil {
 		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w", known.reader.Name, artifact.ErrPolicy)
 	}
+
 	a.uses.note(known, now)
 	return &known.reader, nil
 }
@@ -184,6 +186,7 @@ func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byt
 	if err != nil {
 		return nil, err
 	}
+
 	reader, err := a.ask(ctx, credential)
 	if err == errUnknown && a.memory.get(key) == nil { // a revoked credential stays in the cache
 		if again, failed := a.config.CatchUp(ctx, credential); failed != nil {
@@ -195,6 +198,7 @@ func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byt
 	if err == nil {
 		err = checkPlace(reader, header)
 	}
+
 	switch {
 	case errors.Is(err, artifact.ErrUnavailable), errors.Is(err, artifact.ErrDamaged):
 		return nil, fmt.Errorf("the credential cannot be checked now: %w", err)
@@ -208,6 +212,7 @@ func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byt
 		}
 		return nil, fmt.Errorf("%w: %s", artifact.ErrLogin, artifact.PublicText(err, maxReason))
 	}
+
 	for text := range strings.SplitSeq(strings.Join(reader.Read, ","), ",") {
 		if p, err := names.Compile(text); err == nil {
 			reader.read = append(reader.read, p)
@@ -241,6 +246,7 @@ func credentialOf(header string) (string, error) {
 	if secret, ok := strings.CutPrefix(header, sessionScheme); ok {
 		return secret, nil
 	}
+
 	scheme, rest, _ := strings.Cut(header, " ")
 	credential := strings.Trim(rest, " ")
 	switch strings.ToLower(scheme) {
@@ -251,6 +257,7 @@ func credentialOf(header string) (string, error) {
 	default:
 		credential = ""
 	}
+
 	if credential == "" {
 		return "", fmt.Errorf("%w: the Authorization header has no token: send it as the password, or as Bearer", artifact.ErrLogin)
 	}

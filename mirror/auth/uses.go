@@ -27,6 +27,7 @@ func (u *uses) note(k *known, now time.Time) {
 	if k.reader.Token == "" || k.day.Load() == today || k.day.Swap(today) == today || dayOf(k.reader.Used) >= today {
 		return
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.ids == nil {
@@ -45,6 +46,7 @@ func (a *Access) Uses(limit int, record func(ids []string) error) (more bool, er
 	if err := record(ids); err != nil {
 		return false, err
 	}
+
 	a.uses.mu.Lock()
 	defer a.uses.mu.Unlock()
 	for _, id := range ids {

@@ -63,6 +63,7 @@ func (u *Upstream) Down(down bool) {
 func (u *Upstream) Status(prefix string, code int, body string, header ...string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	u.faults.statuses = slices.DeleteFunc(u.faults.statuses, func(s status) bool { return s.prefix == prefix })
 	if code != 0 {
 		s := status{prefix: prefix, code: code, body: body}
@@ -71,6 +72,7 @@ func (u *Upstream) Status(prefix string, code int, body string, header ...string
 		}
 		u.faults.statuses = append(u.faults.statuses, s)
 	}
+
 	slices.SortStableFunc(u.faults.statuses, func(a, b status) int { return len(b.prefix) - len(a.prefix) })
 }
 
@@ -100,6 +102,7 @@ func (u *Upstream) Stall(m module.Version, k artifact.Kind, after int) {
 func (u *Upstream) Release() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.faults.release != nil {
 		close(u.faults.release)
 		u.faults.release = nil
@@ -157,12 +160,14 @@ func (u *Upstream) Heal() {
 func (u *Upstream) fault(m module.Version, k artifact.Kind, set func(*fault)) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if u.faults.artifacts == nil {
 		u.faults.artifacts = make(map[target]fault)
 	}
 	if u.faults.release == nil {
 		u.faults.release = make(chan struct{})
 	}
+
 	f := u.faults.artifacts[target{m, k}]
 	set(&f)
 	u.faults.artifacts[target{m, k}] = f

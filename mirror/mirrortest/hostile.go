@@ -34,6 +34,7 @@ func RawZip(comment string, entries ...Entry) []byte {
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
 	must(z.SetComment(comment))
+
 	locals := make(map[string]string)
 	for _, e := range entries {
 		h := &zip.FileHeader{Name: e.Name, Method: zip.Deflate, Flags: e.Flags, Extra: e.Extra, CRC32: crc32.ChecksumIEEE([]byte(e.Data)), UncompressedSize64: uint64(len(e.Data))}
@@ -50,17 +51,20 @@ func RawZip(comment string, entries ...Entry) []byte {
 		if e.Mode != 0 {
 			h.SetMode(e.Mode)
 		}
+
 		data = append(data, e.Behind...)
 		h.CompressedSize64 = uint64(len(data))
 		w, err := z.CreateRaw(h)
 		must(err)
 		_, err = w.Write(data)
 		must(err)
+
 		if e.Local != "" {
 			locals[e.Name] = e.Local
 		}
 	}
 	must(z.Close())
+
 	out := b.Bytes()
 	for name, local := range locals {
 		if len(name) != len(local) {
@@ -75,6 +79,7 @@ func RawZip(comment string, entries ...Entry) []byte {
 func Repack(b []byte) []byte {
 	r, err := zip.NewReader(bytes.NewReader(b), int64(len(b)))
 	must(err)
+
 	var out bytes.Buffer
 	z := zip.NewWriter(&out)
 	for _, f := range r.File {
@@ -85,6 +90,7 @@ func Repack(b []byte) []byte {
 		_, err = io.Copy(dst, src)
 		must(err)
 	}
+
 	must(z.Close())
 	return out.Bytes()
 }
@@ -99,12 +105,14 @@ func Bomb(m module.Version, size int64) []byte {
 	_, err = w.Write(mib)
 	must(err)
 	must(w.Flush())
+
 	n := int(size >> 20)
 	data := append(bytes.Repeat(block.Bytes(), n), 3, 0) // and an empty last block
 	h := &zip.FileHeader{Name: m.String() + "/bomb.bin", Method: zip.Deflate, CompressedSize64: uint64(len(data)), UncompressedSize64: uint64(n) << 20}
 	for range n {
 		h.CRC32 = crc32.Update(h.CRC32, crc32.IEEETable, mib)
 	}
+
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
 	dst, err := z.CreateRaw(h)
@@ -154,6 +162,7 @@ func HostileZips(m module.Version) []Hostile {
 	clean := HonestZip(m)
 	streamed, descriptor := streamedZip(m)
 	p := m.String() + "/"
+
 	with := func(more ...Entry) []byte { return RawZip("", append(honest(m), more...)...) }
 	change := func(set func(e *Entry)) []byte {
 		list := honest(m)
@@ -232,9 +241,11 @@ func gap(b, name []byte) []byte {
 	local := bytes.Index(b, name) - 30
 	central := bytes.LastIndex(b, name) - 46
 	end := len(b) - 22
+
 	le := binary.LittleEndian
 	le.PutUint32(b[central+42:], le.Uint32(b[central+42:])+uint32(len(junk)))
 	le.PutUint32(b[end+16:], le.Uint32(b[end+16:])+uint32(len(junk)))
+
 	out := append(bytes.Clone(b[:local]), junk...)
 	return append(out, b[local:]...)
 }

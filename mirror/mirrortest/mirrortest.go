@@ -93,10 +93,12 @@ func (u *Upstream) URL() string {
 // Close releases stalled requests, and stops the server. It blocks until that is done.
 func (u *Upstream) Close() {
 	u.Release()
+
 	u.mu.Lock()
 	s := u.server
 	u.server = nil
 	u.mu.Unlock()
+
 	if s != nil {
 		s.CloseClientConnections()
 		s.Close()
@@ -121,6 +123,7 @@ func (u *Upstream) AddArchive(a *txtar.Archive) (module.Version, error) {
 	if !ok {
 		return m, fmt.Errorf("mirrortest: the archive begins with %q, not with module@version", first)
 	}
+
 	files := make(map[string]string)
 	override := make(map[string][]byte)
 	for _, f := range a.Files {
@@ -130,6 +133,7 @@ func (u *Upstream) AddArchive(a *txtar.Archive) (module.Version, error) {
 		}
 		files[f.Name] = string(f.Data)
 	}
+
 	mod := override[".mod"]
 	if mod == nil {
 		mod = []byte(cmp.Or(files["go.mod"], "module "+modfile.AutoQuote(path)+"\n"))
@@ -138,6 +142,7 @@ func (u *Upstream) AddArchive(a *txtar.Archive) (module.Version, error) {
 	if err != nil {
 		return m, fmt.Errorf("mirrortest: %w", err)
 	}
+
 	u.AddZip(m, zip, mod, override[".info"])
 	return m, nil
 }
@@ -148,6 +153,7 @@ func (u *Upstream) AddZip(m module.Version, zip, mod, info []byte) {
 	if info == nil {
 		info = Info(m)
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.project(m.Path)
@@ -201,11 +207,13 @@ func (u *Upstream) LoadDir(dir string) ([]module.Version, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var list []module.Version
 	for _, e := range names {
 		if ext := filepath.Ext(e.Name()); ext != ".txt" && ext != ".txtar" {
 			continue
 		}
+
 		a, err := txtar.ParseFile(filepath.Join(dir, e.Name()))
 		if err != nil {
 			return list, err
@@ -216,6 +224,7 @@ func (u *Upstream) LoadDir(dir string) ([]module.Version, error) {
 		}
 		list = append(list, m)
 	}
+
 	return list, nil
 }
 
@@ -243,12 +252,14 @@ func (u *Upstream) Sums(m module.Version) (zip, mod string) {
 func (u *Upstream) Versions() []module.Version {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	var list []module.Version
 	for path, p := range u.projects {
 		for v := range p.releases {
 			list = append(list, module.Version{Path: path, Version: v})
 		}
 	}
+
 	module.Sort(list)
 	return list
 }
@@ -273,6 +284,7 @@ func Info(m module.Version) []byte {
 			t = pt
 		}
 	}
+
 	b, err := json.Marshal(struct {
 		Version string
 		Time    time.Time
@@ -292,6 +304,7 @@ func (p *project) list() []byte {
 		}
 	}
 	semver.Sort(vs)
+
 	var b bytes.Buffer
 	for _, v := range vs {
 		b.WriteString(v + "\n")
@@ -304,6 +317,7 @@ func (p *project) latest() string {
 	if v, ok := p.aliases["latest"]; ok {
 		return v
 	}
+
 	rank := func(v string) int {
 		switch {
 		case module.IsPseudoVersion(v):
@@ -313,6 +327,7 @@ func (p *project) latest() string {
 		}
 		return 2
 	}
+
 	best := ""
 	for v := range p.releases {
 		if best == "" || rank(v) > rank(best) || rank(v) == rank(best) && semver.Compare(v, best) > 0 {

@@ -53,6 +53,7 @@ func (u *Upstream) Await(ctx context.Context, urlPath string, n int) error {
 		if u.Count(urlPath) >= n {
 			return nil
 		}
+
 		select {
 		case <-arrived:
 		case <-ctx.Done():
@@ -89,6 +90,7 @@ func (u *Upstream) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	u.arrived = make(chan struct{})
 	h := u.route(r.URL.Path)
 	u.mu.Unlock()
+
 	h(w, r)
 }
 
@@ -110,6 +112,7 @@ func (u *Upstream) route(urlPath string) http.HandlerFunc {
 			}
 		}
 	}
+
 	if h := u.mounted(urlPath); h != nil {
 		return h
 	}
@@ -148,11 +151,13 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 		escaped, ok = strings.CutSuffix(name, "/@latest")
 		file = "@latest"
 	}
+
 	modPath, err := module.UnescapePath(escaped)
 	p := u.projects[modPath]
 	if !ok || err != nil || p == nil {
 		return notFound("unknown module")
 	}
+
 	switch file {
 	case "list":
 		return text("text/plain; charset=utf-8", p.list())
@@ -162,6 +167,7 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 		}
 		return notFound("no versions")
 	}
+
 	ext := path.Ext(file)
 	version, err := module.UnescapeVersion(strings.TrimSuffix(file, ext))
 	if err != nil {
@@ -171,6 +177,7 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 	if !ok {
 		return notFound("unknown file")
 	}
+
 	if v, ok := p.aliases[version]; ok && k == artifact.Info {
 		version = v
 	}
@@ -178,6 +185,7 @@ func (u *Upstream) module(name string) http.HandlerFunc {
 	if r == nil || !semver.IsValid(version) {
 		return notFound("unknown revision " + version)
 	}
+
 	f := u.faults.artifacts[target{module.Version{Path: modPath, Version: version}, k}]
 	return f.serve(k, r.data(k), u.faults.release)
 }
@@ -217,6 +225,7 @@ func (f fault) serve(k artifact.Kind, b []byte, release <-chan struct{}) http.Ha
 			w.Header().Set("Content-Encoding", "gzip")
 			b = compress(b)
 		}
+
 		w.Header().Set("Content-Type", contentType)
 		if !f.unsized {
 			w.Header().Set("Content-Length", strconv.Itoa(len(b)+f.length))
@@ -232,9 +241,11 @@ func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-
 			fl.Flush()
 		}
 	}
+
 	if f.unsized {
 		flush() // net/http knows the length of a short body by itself
 	}
+
 	switch {
 	case f.stall && f.stallAt < 0:
 		wait(r, release, 0)
@@ -272,6 +283,7 @@ func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-
 	default:
 		w.Write(b)
 	}
+
 	if f.length > 0 {
 		flush()
 		panic(http.ErrAbortHandler)
@@ -286,6 +298,7 @@ func wait(r *http.Request, release <-chan struct{}, d time.Duration) {
 		defer t.Stop()
 		timer = t.C
 	}
+
 	select {
 	case <-release:
 	case <-r.Context().Done():

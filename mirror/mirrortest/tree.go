@@ -14,11 +14,13 @@ import (
 func (u *Upstream) WriteTree(dir string) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	for modPath, p := range u.projects {
 		escaped, err := module.EscapePath(modPath)
 		if err != nil {
 			return err
 		}
+
 		files := map[string][]byte{"@v/list": p.list()}
 		if r := p.releases[p.latest()]; r != nil {
 			files["@latest"] = r.data(artifact.Info)
@@ -28,6 +30,7 @@ func (u *Upstream) WriteTree(dir string) error {
 				files["@v/"+query+".info"] = r.data(artifact.Info)
 			}
 		}
+
 		for v, r := range p.releases {
 			ev, err := module.EscapeVersion(v)
 			if err != nil {
@@ -37,6 +40,7 @@ func (u *Upstream) WriteTree(dir string) error {
 				files["@v/"+ev+"."+k.String()] = r.data(k)
 			}
 		}
+
 		for name, b := range files {
 			file := filepath.Join(dir, filepath.FromSlash(escaped), filepath.FromSlash(name))
 			if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
@@ -47,6 +51,7 @@ func (u *Upstream) WriteTree(dir string) error {
 			}
 		}
 	}
+
 	return nil
 }
 

@@ -54,6 +54,7 @@ func hashZip(b []byte) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var names []string
 	files := make(map[string]*zip.File)
 	for _, f := range z.File {

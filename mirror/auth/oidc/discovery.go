@@ -28,6 +28,7 @@ func (s *keySet) discover(ctx context.Context) (doc discovery, err error) {
 	if err != nil {
 		return doc, err
 	}
+
 	if err := json.Unmarshal(b, &doc); err != nil {
 		return doc, fmt.Errorf("its discovery document: %w", err)
 	}

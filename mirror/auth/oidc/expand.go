@@ -22,6 +22,7 @@ func expand(pattern string, claims map[string]any) (patterns []string) {
 	if at == nil {
 		return []string{pattern}
 	}
+
 	endings := expand(pattern[at[1]:], claims)
 	for _, value := range valuesOf(claims, pattern[at[0]+1:at[1]-1]) {
 		text := strings.TrimPrefix(textOf(value), "/") // Keycloak writes /shop/backend
@@ -32,6 +33,7 @@ func expand(pattern string, claims map[string]any) (patterns []string) {
 			patterns = append(patterns, pattern[:at[0]]+text+ending)
 		}
 	}
+
 	return patterns
 }
 
@@ -56,12 +58,14 @@ func withoutCovered(patterns []string) []string {
 	for _, p := range patterns {
 		all[p] = true
 	}
+
 	return slices.DeleteFunc(patterns, func(p string) bool {
 		for i := range len(p) {
 			if p[i] == '/' && all[p[:i]] {
 				return true
 			}
 		}
+
 		repeated := seen[p]
 		seen[p] = true
 		return repeated

@@ -171,6 +171,7 @@ func (s *keySet) close() {
 	s.closed = true
 	reading := s.reading
 	s.mu.Unlock()
+
 	if reading != nil {
 		<-reading
 	}
@@ -190,6 +191,7 @@ func (s *keySet) fetch(ctx context.Context, now time.Time) (have savedKeys, keys
 	if err := s.checkEndpoint("the keys", doc.Keys); err != nil {
 		return have, nil, err
 	}
+
 	b, err := s.get(ctx, doc.Keys)
 	if err != nil {
 		return have, nil, err
@@ -210,6 +212,7 @@ func (s *keySet) get(ctx context.Context, from string) ([]byte, error) {
 		return nil, retry.MarkTransport(err)
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
 		return nil, fmt.Errorf("%s answers %s: it must be readable without a login; in Kubernetes, bind the ClusterRole "+
 			"system:service-account-issuer-discovery to the group system:unauthenticated", from, resp.Status)

@@ -81,11 +81,13 @@ func New(c Config) (*Verifier, error) {
 	if err := Check(c.Issuers); err != nil {
 		return nil, err
 	}
+
 	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
 	for _, i := range c.Issuers {
 		if v.keys[i.URL] == nil {
 			v.keys[i.URL] = newKeySet(i.URL, c)
 		}
+
 		entry := &issuer{Issuer: i, keys: v.keys[i.URL], log: c.Log}
 		if i.Audience != "" {
 			v.issuers[i.URL] = entry
@@ -98,6 +100,7 @@ func New(c Config) (*Verifier, error) {
 			v.providers = append(v.providers, p)
 		}
 	}
+
 	return v, nil
 }
 
@@ -146,6 +149,7 @@ func (i *Issuer) check() error {
 	case i.Own && isShared(u):
 		return fmt.Errorf("issuer %s: it gives tokens to strangers too: leave out own, and name the owner in each rule", i.URL)
 	}
+
 	for _, r := range i.Rules {
 		err := r.check(!i.Own && !tenantIssuer.MatchString(i.URL))
 		if errors.Is(err, errNoOwner) && !isShared(u) {
@@ -155,6 +159,7 @@ func (i *Issuer) check() error {
 			return fmt.Errorf("issuer %s: %w", i.URL, err)
 		}
 	}
+
 	return nil
 }
 
@@ -175,6 +180,7 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 	if err != nil {
 		return auth.Reader{}, fmt.Errorf("no JWT with an asymmetric signature: %w", fs.ErrNotExist)
 	}
+
 	var from struct {
 		Issuer string `json:"iss"`
 	}
@@ -185,6 +191,7 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 	if i == nil {
 		return auth.Reader{}, fmt.Errorf("the issuer %.100q is not configured here: %w", from.Issuer, fs.ErrNotExist)
 	}
+
 	if len(credential) > maxClaims {
 		return auth.Reader{}, fmt.Errorf("the JWT has more than %d KiB; let its issuer send fewer groups", maxClaims>>10)
 	}
@@ -211,6 +218,7 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 	if err := i.validate(known, i.Audience, now); err != nil {
 		return r, err
 	}
+
 	r, matched := rightsOf(i.Rules, all)
 	if !matched && i.hasOverage(all) {
 		return r, errors.New(overageAdvice)
@@ -218,6 +226,7 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 	if !matched { // otherwise any token of the issuer would pass --require-login
 		return r, noRuleError(known.Subject)
 	}
+
 	// The admin rules of an entry for people must not cover the CI jobs that these people start.
 	r.Admin = r.Admin && i.Client.ID == ""
 	r.Name = artifact.Truncate(artifact.PlainText(known.Subject), maxName) + " of " + strings.TrimPrefix(i.URL, "https://")
@@ -267,12 +276,14 @@ func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
 	if err := json.Unmarshal(set, &all); err != nil {
 		return nil, err
 	}
+
 	for _, raw := range all.Keys[:min(len(all.Keys), maxKeys)] {
 		var k jose.JSONWebKey
 		if err := k.UnmarshalJSON(raw); err == nil && k.Valid() && k.IsPublic() && (k.Use == "" || k.Use == "sig") {
 			keys = append(keys, k)
 		}
 	}
+
 	if len(keys) == 0 {
 		return nil, errors.New("there is no public key for signatures in it")
 	}

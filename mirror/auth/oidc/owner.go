@@ -50,6 +50,7 @@ func namesOwner(claim, pattern string) bool {
 	case claim == "sub" && subjectOwner.MatchString(pattern):
 		return true
 	}
+
 	owner, _, _ := strings.Cut(pattern, "/")
 	return !strings.ContainsAny(owner, wildcards)
 }
@@ -72,6 +73,7 @@ var sharedHosts = []string{
 func isShared(u *url.URL) bool {
 	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
 	first, _, _ := strings.Cut(strings.ToLower(strings.TrimLeft(u.Path, "/")), "/")
+
 	switch host {
 	case "login.microsoftonline.com", "sts.windows.net":
 		return slices.Contains([]string{"", "common", "organizations", "consumers", "{tenantid}", personalAccounts}, first)

@@ -26,6 +26,7 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	if err != nil {
 		return auth.Reader{}, err
 	}
+
 	r, matched := rightsOf(i.Rules, claims)
 	overage := i.hasOverage(claims)
 	switch {
@@ -63,6 +64,7 @@ func (i *issuer) personName(claims map[string]any) (string, error) {
 	claim := cmp.Or(i.Client.PersonClaim, "email")
 	name := textOf(lookUp(claims, claim))
 	vouched := i.Client.PersonClaim != "" && claims["email_verified"] == nil // the operator vouches for the claim
+
 	switch {
 	case name == "":
 		return "", fmt.Errorf("the provider sent no claim %s; the operator must change scopes or person-claim", claim)
@@ -95,6 +97,7 @@ func (i *issuer) claimsInRules() (names []string) {
 			names = append(names, claim[1:len(claim)-1])
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -125,6 +128,7 @@ func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string
 	if info["sub"] != nil && textOf(info["sub"]) != textOf(claims["sub"]) {
 		return errors.New("the provider's userinfo is about another account")
 	}
+
 	// The claim email_verified applies only to the address from the same source.
 	if claims["email"] == nil {
 		delete(claims, "email_verified")
@@ -150,11 +154,13 @@ func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (
 	if err := keys.checkEndpoint("userinfo", endpoint); err != nil {
 		return nil, err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint, nil)
 	if err != nil {
 		return nil, err
 	}
 	req.Header.Set("Authorization", "Bearer "+accessToken)
+
 	resp, err := keys.client.Do(req)
 	if err != nil {
 		return nil, err

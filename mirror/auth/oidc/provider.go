@@ -35,6 +35,7 @@ func (c Client) scopes() []string {
 	if c.Scopes == nil {
 		return []string{"openid", "email", "profile"}
 	}
+
 	all := []string{"openid"}
 	if cmp.Or(c.PersonClaim, "email") == "email" {
 		all = append(all, "email")
@@ -111,6 +112,7 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 	if err != nil {
 		return auth.Reader{}, p.report(err)
 	}
+
 	r, err := p.issuer.person(claims)
 	if err != nil {
 		return r, p.report(err)
@@ -157,7 +159,9 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 		if time.Since(asked) < discoveryAge {
 			return doc, err
 		}
+
 		doc, err = p.issuer.keys.discoverSignIn(context.WithoutCancel(ctx)) // the client has a timeout
+
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.doc, p.problem, p.asked = doc, err, time.Now()
@@ -194,6 +198,7 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 	case query.Get("code") == "":
 		return nil, errors.New("the answer of the provider has no code")
 	}
+
 	doc, err := p.endpoints(ctx)
 	if err != nil {
 		return nil, err
@@ -202,11 +207,13 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 	if err != nil {
 		return nil, err
 	}
+
 	idToken, _ := token.Extra("id_token").(string)
 	claims, err := p.verify(ctx, idToken, a.Nonce)
 	if err != nil {
 		return nil, err
 	}
+
 	if doc.UserInfo != "" && p.issuer.lacksClaims(claims) {
 		err = p.addUserInfo(ctx, doc.UserInfo, token.AccessToken, claims)
 	}
@@ -221,6 +228,7 @@ func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier 
 		c.ClientSecret = p.secret.Login().Secret()
 		hidden = append(hidden, c.ClientSecret, "…")
 	}
+
 	ctx = context.WithValue(ctx, oauth2.HTTPClient, p.issuer.keys.client)
 	token, err := c.Exchange(ctx, code, oauth2.VerifierOption(verifier))
 	answer, answered := errors.AsType[*oauth2.RetrieveError](err)
@@ -258,6 +266,7 @@ func (p *Provider) verify(ctx context.Context, idToken, nonce string) (claims ma
 	if err := i.validate(known, i.Client.ID, now); err != nil {
 		return nil, err
 	}
+
 	switch party := textOf(claims["azp"]); {
 	case party != "" && party != i.Client.ID:
 		return nil, errors.New("the ID token is for another client")

@@ -38,11 +38,13 @@ func (r *Rule) check(needsOwner bool) error {
 	case r.Admin && len(r.Claims) == 0:
 		return errors.New("a rule would make every account an admin: add claims, such as a group")
 	}
+
 	for _, pattern := range r.Read {
 		if host, _, _ := strings.Cut(pattern, "/"); strings.Contains(host, "{") {
 			return fmt.Errorf("read: %s: a claim can only follow the host, as in gitlab.example.com/{groups}", pattern)
 		}
 	}
+
 	safe := !needsOwner
 	for name, patterns := range r.Claims {
 		if len(patterns) == 0 {
@@ -55,6 +57,7 @@ func (r *Rule) check(needsOwner bool) error {
 		}
 		safe = safe || !slices.ContainsFunc(patterns, func(p string) bool { return !namesOwner(name, p) })
 	}
+
 	if !safe {
 		return errNoOwner
 	}
@@ -81,6 +84,7 @@ func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool)
 			r.Read = append(r.Read, expand(pattern, claims)...)
 		}
 	}
+
 	r.Read = withoutCovered(r.Read)
 	return r, matched
 }
@@ -107,6 +111,7 @@ func lookUp(claims map[string]any, name string) any {
 	if v, ok := claims[name]; ok {
 		return v
 	}
+
 	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
 		if inner, ok := claims[name[:i]].(map[string]any); ok {
 			if v := lookUp(inner, name[i+1:]); v != nil {
@@ -152,6 +157,7 @@ func coversSubject(pattern, subject string) bool {
 	if !strings.HasSuffix(pattern, "*") {
 		return false
 	}
+
 	pattern = strings.TrimSuffix(pattern, ":*")
 	for i := range len(subject) {
 		if subject[i] == ':' && matchesGlob(pattern, subject[:i]) {

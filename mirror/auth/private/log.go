@@ -26,6 +26,7 @@ func (h *handler) Handle(ctx context.Context, r slog.Record) error {
 	if !h.hides() {
 		return h.Handler.Handle(ctx, r)
 	}
+
 	out := slog.NewRecord(r.Time, r.Level, h.list.Hide(r.Message), r.PC)
 	r.Attrs(func(a slog.Attr) bool {
 		out.AddAttrs(h.hide(a))
@@ -38,6 +39,7 @@ func (h *handler) WithAttrs(attrs []slog.Attr) slog.Handler {
 	if !h.hides() {
 		return &handler{h.Handler.WithAttrs(attrs), h.list}
 	}
+
 	hidden := make([]slog.Attr, len(attrs))
 	for i, a := range attrs {
 		hidden[i] = h.hide(a)
@@ -51,6 +53,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 
 func (h *handler) hide(a slog.Attr) slog.Attr {
 	a.Value = a.Value.Resolve()
+
 	switch a.Value.Kind() {
 	case slog.KindString:
 		a.Value = slog.StringValue(h.list.Hide(a.Value.String()))
@@ -65,6 +68,7 @@ func (h *handler) hide(a slog.Attr) slog.Attr {
 			a.Value = slog.StringValue(h.list.Hide(s))
 		}
 	}
+
 	return a
 }
 
@@ -86,6 +90,7 @@ func (l *List) Hide(text string) string {
 					return s[:at] + e.Match
 				}
 			}
+
 			next := strings.IndexByte(s[at:], '/')
 			if next < 0 {
 				return s

@@ -52,6 +52,7 @@ func New(entries ...Entry) (*List, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		match := strings.ToLower(strings.TrimSuffix(e.Match, "/"))
 		if seen[match] {
 			return nil, fmt.Errorf("the pattern %q stands twice", e.Match)
@@ -59,6 +60,7 @@ func New(entries ...Entry) (*List, error) {
 		seen[match] = true
 		s.entries = append(s.entries, entry{e, pattern})
 	}
+
 	l := &List{}
 	l.current.Store(s)
 	return l, nil
@@ -96,6 +98,7 @@ func (s *snapshot) of(modulePath string) *Entry {
 			found = append(found, e)
 		}
 	}
+
 	var best *entry
 	for _, e := range found {
 		wider := slices.ContainsFunc(found, func(o *entry) bool { return o != e && o.pattern.Narrower(e.pattern) })
@@ -106,6 +109,7 @@ func (s *snapshot) of(modulePath string) *Entry {
 	if len(found) == 0 {
 		return nil
 	}
+
 	return &cmp.Or(best, found[0]).Entry
 }
 
@@ -164,6 +168,7 @@ func (s *snapshot) hasPrivateBelow(modulePath string) bool {
 	if len(s.entries) == 0 {
 		return false
 	}
+
 	path := names.Fold(modulePath)
 	for i := range s.entries {
 		if e := &s.entries[i]; !e.Public && e.pattern.IsBelow(path) {
@@ -204,6 +209,7 @@ func (l *List) WhollyServed(rights []string) (patterns []string) {
 				return overlaps && !o.Served && !o.Public && !e.pattern.Narrower(o.pattern)
 			})
 		}
+
 		switch {
 		case !e.Served || e.Public:
 		case isWhole(e.pattern):
@@ -216,6 +222,7 @@ func (l *List) WhollyServed(rights []string) (patterns []string) {
 			}
 		}
 	}
+
 	return patterns
 }
 

@@ -18,6 +18,7 @@ func (l *List) load() *snapshot {
 	if s := l.current.Load(); s != nil {
 		return s
 	}
+
 	l.current.CompareAndSwap(nil, &snapshot{replaced: make(chan struct{})})
 	return l.current.Load()
 }

@@ -47,6 +47,7 @@ func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 		if !e.pattern.IsGlob() {
 			path = e.Match + strings.TrimPrefix(path, e.pattern.Prefix()) // keeps the ".git" of the pattern
 		}
+
 		switch winner := s.of(path); {
 		case !isHost(host):
 			why = fmt.Sprintf("clients cannot ask for modules of the host %s", host)
@@ -56,5 +57,6 @@ func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 			why = fmt.Sprintf("the entry %s decides about all its modules", winner.Match)
 		}
 	}
+
 	return why
 }

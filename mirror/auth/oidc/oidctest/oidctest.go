@@ -79,6 +79,7 @@ func (p *Provider) Authorize(page string) *url.URL {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests[code] = q
+
 	back, _ := url.Parse(q.Get("redirect_uri"))
 	back.RawQuery = url.Values{"code": {code}, "state": {q.Get("state")}}.Encode()
 	return back
@@ -92,6 +93,7 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	status, answer := http.StatusOK, map[string]any{}
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
@@ -107,6 +109,7 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		status = cmp.Or(p.behavior.UserInfoStatus, status)
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(answer) // the client notices a short body
@@ -118,6 +121,7 @@ func (p *Provider) token(r *http.Request) (int, map[string]any) {
 	if b.InForm || b.Secret == "" {
 		id, secret = r.FormValue("client_id"), r.FormValue("client_secret")
 	}
+
 	q := p.requests[code]
 	if b.Once {
 		delete(p.requests, code)
