@@ -24,24 +24,31 @@ import (
 )
 
 const (
-	maxQueued = 8192            // lines; each has at most maxPath bytes of a path
-	closeWait = 2 * time.Second // for the last lines
+	maxQueued = 8192            // lines in the queue; maxPath bounds the size of each
+	closeWait = 2 * time.Second // how long Close waits for the last lines
 )
 
 // Config configures a Log.
 type Config struct {
-	File        string   // "-": standard output
-	ShowPrivate bool     // name private modules
+	File        string   // the file name, or "-" for standard output
+	ShowPrivate bool     // write the names of private modules
 	Routes      []string // the paths of the route table; a final slash includes the paths below
 
-	IsPrivate  func(modulePath string) bool // by the configured entries
-	IsUnlisted func(modulePath string) bool // private, although no entry matches it; may read the disk
-	Address    func(*http.Request) string
+	// IsPrivate reports whether the configured entries make a path private.
+	IsPrivate func(modulePath string) bool
+
+	// IsUnlisted reports whether a module is private although no entry matches it. It may read the
+	// disk.
+	IsUnlisted func(modulePath string) bool
+
+	// Address returns the address of the client.
+	Address func(*http.Request) string
+
 	// Identify calls done with the name of the client, now or later. It must not block.
 	Identify func(r *http.Request, at time.Time, done func(client string))
 
 	Log    *slog.Logger
-	Health *logqueue.Health // learns of writes and of dropped lines
+	Health *logqueue.Health // tracks the writes, and counts dropped lines
 }
 
 // Log is an open access log.
@@ -81,7 +88,8 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		w := &recorder{ResponseWriter: out, line: newLine(r, start)}
-		defer l.finish(w.line, r, start) // also if the handler aborts the answer
+		defer l.finish(w.line, r, start) // deferred, because the handler may abort with a panic
+
 		var to http.ResponseWriter = w
 		if from, ok := out.(io.ReaderFrom); ok {
 			to = fileRecorder{w, from}
@@ -89,13 +97,16 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 		next.ServeHTTP(to, r.WithContext(context.WithValue(r.Context(), lineKey{}, w.line)))
 
 		if r.Context().Err() == nil {
-			w.begin(http.StatusOK) // the server's default
+			w.noteStatus(http.StatusOK) // the server's default
 		}
 	})
 }
 
+// finish completes the line of an answered request, and queues it.
 func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
-	ln.Seconds, ln.Address = float64(time.Since(start).Microseconds())/1e6, l.config.Address(r)
+	ln.Seconds = float64(time.Since(start).Microseconds()) / 1e6
+	ln.Address = l.config.Address(r)
+
 	l.config.Identify(r, start, func(client string) {
 		ln.Client = client
 		select {
@@ -108,9 +119,10 @@ func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 
 type lineKey struct{}
 
-// Note adds the mirror's view of a request to its line. The handler must not have returned.
+// Note adds the id, class and outcome of a request to its line. The handler must not have returned.
 func Note(r *http.Request, id, class, outcome string) {
-	if ln, ok := r.Context().Value(lineKey{}).(*line); ok && r.RequestURI != "" { // not a handler's own request
+	// A request that a handler makes itself shares the context, but has no RequestURI.
+	if ln, ok := r.Context().Value(lineKey{}).(*line); ok && r.RequestURI != "" {
 		ln.ID, ln.Class, ln.Outcome = id, class, outcome
 	}
 }
@@ -121,19 +133,20 @@ type recorder struct {
 	line *line
 }
 
-func (w *recorder) begin(status int) {
+// noteStatus records the status, unless it is informational (1xx) or one is recorded already.
+func (w *recorder) noteStatus(status int) {
 	if w.line.Status == 0 && status >= http.StatusOK {
 		w.line.Status = status
 	}
 }
 
 func (w *recorder) WriteHeader(status int) {
-	w.begin(status)
+	w.noteStatus(status)
 	w.ResponseWriter.WriteHeader(status)
 }
 
 func (w *recorder) Write(p []byte) (int, error) {
-	w.begin(http.StatusOK)
+	w.noteStatus(http.StatusOK)
 	n, err := w.ResponseWriter.Write(p)
 	w.line.Bytes += int64(n)
 	return n, err
@@ -142,15 +155,15 @@ func (w *recorder) Write(p []byte) (int, error) {
 // Unwrap lets http.ResponseController find the connection.
 func (w *recorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// fileRecorder keeps sendfile working. HTTP/2 has no ReadFrom, and gets none here, because the
-// mirror then copies with larger buffers.
+// fileRecorder is a recorder with ReadFrom, which keeps sendfile working. It is not used for HTTP/2,
+// where the mirror sees that ReadFrom is missing and copies with larger buffers.
 type fileRecorder struct {
 	*recorder
 	to io.ReaderFrom
 }
 
 func (w fileRecorder) ReadFrom(src io.Reader) (int64, error) {
-	w.begin(http.StatusOK)
+	w.noteStatus(http.StatusOK)
 	n, err := w.to.ReadFrom(src)
 	w.line.Bytes += n
 	return n, err

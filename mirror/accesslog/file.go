@@ -25,32 +25,34 @@ func (l *Log) run(out io.WriteCloser) {
 	defer out.Close()
 
 	var (
-		batch  bytes.Buffer
-		warned time.Time
-		said   int64 // dropped lines that a warning has counted
+		batch    bytes.Buffer
+		warned   time.Time
+		reported int64 // the number of dropped lines that warnings have covered
 	)
-	for health := l.config.Health; l.collect(&batch); {
+	health := l.config.Health
+
+	for l.collect(&batch) {
 		n, err := health.Write(out, batch.Bytes())
 		if err != nil {
 			health.Drop(bytes.Count(batch.Bytes()[n:], []byte("\n")))
 		}
 
-		if dropped := health.Dropped(); dropped > said && time.Since(warned) >= warnEvery {
-			l.config.Log.Warn("the access log cannot be written, and lines are dropped", "lines", dropped-said,
+		if dropped := health.Dropped(); dropped > reported && time.Since(warned) >= warnEvery {
+			l.config.Log.Warn("the access log cannot be written, and lines are dropped", "lines", dropped-reported,
 				"err", cmp.Or(err, errDelayed))
-			warned, said = time.Now(), dropped
+			warned, reported = time.Now(), dropped
 		}
 		batch.Reset()
 	}
 }
 
-// collect waits for a line, and encodes it with those that follow at once. It returns false at the
-// end of the log.
+// collect waits for a line, and encodes it and the lines queued behind it into batch. It returns
+// false if the log is closed and no line is left.
 func (l *Log) collect(batch *bytes.Buffer) bool {
 	encoder := json.NewEncoder(batch)
 	encode := func(ln *line) {
 		l.config.describe(ln)
-		_ = encoder.Encode(ln) // it has only valid values
+		_ = encoder.Encode(ln) // a line can always be encoded
 	}
 
 	select {
@@ -65,17 +67,18 @@ func (l *Log) collect(batch *bytes.Buffer) bool {
 	return batch.Len() > 0
 }
 
-// output appends to the file that has its name at the time of each write. So log rotation needs no
-// signal.
+// output appends to a file. Before each write it reopens the file if the name now means another
+// one, so log rotation needs no signal.
 type output struct {
-	name string // "": file is the standard output
+	name string // the file name; empty for standard output
 	file *os.File
 	torn bool // the last write ended within a line
 }
 
 func openOutput(name string) (*output, error) {
 	if name == "-" {
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) // or the end of the reader ends the node
+		// Without a handler, SIGPIPE kills the node when the reader of a pipe exits.
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 		return &output{file: os.Stdout}, nil
 	}
 
@@ -86,7 +89,8 @@ func openOutput(name string) (*output, error) {
 	return o, nil
 }
 
-// isPipeWithoutReader reports whether a later write may open the file after all.
+// isPipeWithoutReader reports whether opening a named pipe failed for lack of a reader. A later
+// write may then succeed.
 func isPipeWithoutReader(name string, openErr error) bool {
 	info, err := os.Stat(name)
 	return errors.Is(openErr, syscall.ENXIO) && err == nil && info.Mode()&os.ModeNamedPipe != 0

@@ -19,11 +19,12 @@ const (
 	unknown     = "(other)"
 )
 
+// maxPath bounds the path in a line, in bytes.
 const maxPath = 1 << 10
 
-// line is one request. Fields may be added, and none changes its meaning.
+// line is the log entry of one request. Fields may be added, and none changes its meaning.
 type line struct {
-	Time        time.Time `json:"time"`   // of the arrival
+	Time        time.Time `json:"time"`   // when the request arrived
 	Client      string    `json:"client"` // as in the ledger: the owner of the token, or the address
 	Address     string    `json:"address"`
 	Method      string    `json:"method"`
@@ -31,7 +32,7 @@ type line struct {
 	Module      string    `json:"module,omitempty"`
 	Version     string    `json:"version,omitempty"`
 	Class       string    `json:"class,omitempty"`
-	Status      int       `json:"status"` // 0: the client left before the answer
+	Status      int       `json:"status"` // 0 if the client disconnected before the answer
 	Outcome     string    `json:"outcome,omitempty"`
 	Bytes       int64     `json:"bytes"`
 	Seconds     float64   `json:"seconds"`
@@ -47,7 +48,8 @@ func newLine(r *http.Request, at time.Time) *line {
 		ln.Method = methods[i]
 	}
 	if len(r.URL.Path) <= maxPath {
-		ln.Path = strings.Clone(mirror.SingleSlashes(r).URL.Path) // the request line may be long
+		// Clone the path, so that the queue does not keep a long request line in memory.
+		ln.Path = strings.Clone(mirror.SingleSlashes(r).URL.Path)
 	}
 	return ln
 }
@@ -66,13 +68,15 @@ func traceparent(values []string) string {
 	}
 
 	version, trace, parent, more := m[1], m[2], m[3], m[4]
-	if version == "ff" || version == "00" && more != "" || strings.Trim(trace, "0") == "" || strings.Trim(parent, "0") == "" {
+	badVersion := version == "ff" || version == "00" && more != ""
+	zeroID := strings.Trim(trace, "0") == "" || strings.Trim(parent, "0") == ""
+	if badVersion || zeroID {
 		return ""
 	}
 	return strings.Clone(strings.TrimSuffix(m[0], "-"))
 }
 
-// describe replaces the path of ln with its permitted form, and adds its module.
+// describe removes from the path of ln what the log must not show, and sets the module and version.
 func (c *Config) describe(ln *line) {
 	mv, ok := moduleOf(ln.Path)
 	switch {
@@ -88,7 +92,7 @@ func (c *Config) describe(ln *line) {
 // isInUnlisted reports whether a path is an unlisted module or lies in one. "go get" asks for the
 // path of a package as if it were a module.
 func (c *Config) isInUnlisted(modulePath string) bool {
-	const deepest = 16 // elements; each costs a read of the catalog
+	const deepest = 16 // the most path elements to try; each costs a read of the catalog
 	elements := strings.SplitN(modulePath, "/", deepest)
 	for n := len(elements); n > 0; n-- {
 		if c.IsUnlisted(strings.Join(elements[:n], "/")) {
@@ -98,7 +102,8 @@ func (c *Config) isInUnlisted(modulePath string) bool {
 	return false
 }
 
-// routeOf returns the route of a path. The rest could be anything, such as a mistyped private name.
+// routeOf returns the route of a path. It omits the rest of the path, which could be a mistyped
+// private name.
 func (c *Config) routeOf(path string) string {
 	for _, route := range c.Routes {
 		if path == route {

@@ -41,19 +41,19 @@ import (
 
 // Reader is the owner of a credential, with its rights.
 type Reader struct {
-	Name    string            // for the audit and the log: "token ci", "person a@example.com"
-	Person  string            // "a@example.com"; "" for a CI token and credentials made with one
+	Name    string            // the name in the audit and the log, such as "token ci"
+	Person  string            // the person's name; empty for a CI token and credentials made with one
 	Session bool              // the credential is the cookie of a browser; see [WithSession]
-	Read    []string          // GOPRIVATE patterns of the private modules that it may read
-	Admin   bool              // it may use all operator routes of the client port
+	Read    []string          // GOPRIVATE patterns of the private modules that the reader may read
+	Admin   bool              // the reader may use all operator routes of the client port
 	Edge    bool              // the credential is the token of an edge; never together with Admin
-	Expires time.Time         // zero: never
+	Expires time.Time         // when the credential expires; zero if it never does
 	Used    time.Time         // the day of the last recorded use
-	Token   string            // the id of the cluster's token; "" for other credentials
-	Hash    [sha256.Size]byte // of that token's secret
+	Token   string            // the id of a token that the cluster issued; empty for other credentials
+	Hash    [sha256.Size]byte // the SHA-256 of that token's secret
 
-	// Claims has the provider's statements about a person, as JSON. It is set only between a sign-in,
-	// the stored token and the sign-in rules.
+	// Claims has the provider's statements about a person, as JSON. It only carries them from a
+	// sign-in to the stored token, and from there to the check of the sign-in rules.
 	Claims string `json:"-"`
 
 	read []names.Pattern // compiled from Read
@@ -89,8 +89,8 @@ type Config struct {
 // Access checks the credentials of requests.
 type Access struct {
 	config  Config
-	memory  memory
-	guesses *fairshare.Attempts // wrong credentials, by client; a valid one is never delayed
+	cache   readerCache
+	guesses *fairshare.Attempts // limits each client's wrong credentials; a valid one is never delayed
 	uses    uses
 }
 
@@ -105,26 +105,31 @@ func New(c Config) *Access {
 	return &Access{config: c, guesses: fairshare.NewAttempts(maxGuesses, guessEvery)}
 }
 
-// May returns nil if the client that sent r may read a private module. An empty modulePath asks for a valid credential only, and
-// [private.All] for the right to every module.
+// May returns nil if the client that sent r may read a private module. If modulePath is empty, any
+// valid credential is enough. If it is [private.All], the client needs the right to every module.
 func (a *Access) May(r *http.Request, modulePath string) error {
 	reader, err := a.Reader(r)
-	switch {
-	case err != nil && modulePath != "" && modulePath != private.All:
-		return fmt.Errorf("%s is private: %w", modulePath, err)
-	case err != nil:
-		return err
-	case modulePath == private.All && !slices.Contains(reader.Read, private.All):
-		return fmt.Errorf("%s may not read every module: use a token with --read '*': %w", reader.Name, artifact.ErrPolicy)
-	case modulePath != "" && !reader.MayRead(modulePath):
-		err := fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
-		path := names.Fold(modulePath)
-		if slices.ContainsFunc(reader.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
-			return aboveError{err}
+	if err != nil {
+		if modulePath == "" || modulePath == private.All {
+			return err
 		}
-		return err
+		return fmt.Errorf("%s is private: %w", modulePath, err)
 	}
-	return nil
+
+	if modulePath == private.All && !slices.Contains(reader.Read, private.All) {
+		return fmt.Errorf("%s may not read every module: use a token with --read '*': %w",
+			reader.Name, artifact.ErrPolicy)
+	}
+	if modulePath == "" || reader.MayRead(modulePath) {
+		return nil
+	}
+
+	err = fmt.Errorf("%s: %s has no right to read it: %w", modulePath, reader.Name, artifact.ErrPolicy)
+	path := names.Fold(modulePath)
+	if slices.ContainsFunc(reader.read, func(p names.Pattern) bool { return p.IsBelow(path) }) {
+		return aboveError{err}
+	}
+	return err
 }
 
 // Reader returns the reader that sent r. The caller must not change it.
@@ -144,9 +149,13 @@ func (a *Access) Verify(ctx context.Context, credential string) (*Reader, error)
 	return a.readerOf(ctx, "Bearer "+credential)
 }
 
+// readerOf returns the reader for the value of an Authorization header, from the cache if possible.
 func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
-	key, now, changes := sha256.Sum256([]byte(header)), time.Now(), a.config.Changes()
-	known := a.memory.get(key)
+	key := sha256.Sum256([]byte(header))
+	now := time.Now()
+	changes := a.config.Changes()
+
+	known := a.cache.get(key)
 	if known == nil || known.changes != changes || !now.Before(known.until) {
 		var err error
 		if known, err = a.verify(ctx, header, key, changes, now); err != nil {
@@ -155,23 +164,27 @@ func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
 	}
 
 	if e := known.reader.Expires; !e.IsZero() && !now.Before(e) {
-		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, known.reader.Name, e.UTC().Format(time.RFC3339))}
+		at := e.UTC().Format(time.RFC3339)
+		return nil, expiredError{fmt.Errorf("%w: %s expired at %s", artifact.ErrLogin, known.reader.Name, at)}
 	}
 	if known.reader.Edge && ctx.Value(noEdges{}) != nil {
-		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w", known.reader.Name, artifact.ErrPolicy)
+		return nil, fmt.Errorf("%s belongs to an edge, and reads only modules: %w",
+			known.reader.Name, artifact.ErrPolicy)
 	}
 
 	a.uses.note(known, now)
 	return &known.reader, nil
 }
 
+// aboveError refuses a path to a reader that may read some paths below it.
 type aboveError struct{ error }
 
 func (e aboveError) Unwrap() error { return e.error }
 
-// AboveRight marks an error for a reader that may read paths below the refused path.
+// AboveRight lets other packages recognize the error.
 func (aboveError) AboveRight() {}
 
+// expiredError refuses a credential that has expired.
 type expiredError struct{ error }
 
 func (e expiredError) Unwrap() error { return e.error }
@@ -181,28 +194,31 @@ func (expiredError) Expired() {}
 
 // verify asks the verifiers, and caches the reader. Wrong credentials from the same address never
 // delay a valid one.
-func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byte, changes uint64, now time.Time) (*known, error) {
+func (a *Access) verify(
+	ctx context.Context, header string, key [sha256.Size]byte, changes uint64, now time.Time,
+) (*cacheEntry, error) {
 	credential, err := credentialOf(header)
 	if err != nil {
 		return nil, err
 	}
 
 	reader, err := a.ask(ctx, credential)
-	if err == errUnknown && a.memory.get(key) == nil { // a revoked credential stays in the cache
-		if again, failed := a.config.CatchUp(ctx, credential); failed != nil {
-			err = failed
+	// A revoked credential stays in the cache, so one that is not there may be new.
+	if err == errUnknown && a.cache.get(key) == nil {
+		if again, catchUpErr := a.config.CatchUp(ctx, credential); catchUpErr != nil {
+			err = catchUpErr
 		} else if again {
 			reader, err = a.ask(ctx, credential)
 		}
 	}
 	if err == nil {
-		err = checkPlace(reader, header)
+		err = checkSession(reader, header)
 	}
 
 	switch {
 	case errors.Is(err, artifact.ErrUnavailable), errors.Is(err, artifact.ErrDamaged):
 		return nil, fmt.Errorf("the credential cannot be checked now: %w", err)
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // it says nothing about the credential
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // not a wrong guess
 		return nil, fmt.Errorf("the credential was not checked: %w: %w", err, artifact.ErrUnavailable)
 	case err != nil && fromCookie(header): // old cookies of browsers do not count as guesses
 		return nil, fmt.Errorf("%w: the session has ended; sign in again", artifact.ErrLogin)
@@ -218,11 +234,12 @@ func (a *Access) verify(ctx context.Context, header string, key [sha256.Size]byt
 			reader.read = append(reader.read, p)
 		}
 	}
-	k := &known{reader: reader, changes: changes, until: now.Add(cacheTime)}
+
+	k := &cacheEntry{reader: reader, changes: changes, until: now.Add(cacheTime)}
 	if reader.Session {
 		k.until = now.Add(sessionCacheTime)
 	}
-	a.memory.put(key, k)
+	a.cache.put(key, k)
 	return k, nil
 }
 
@@ -259,7 +276,24 @@ func credentialOf(header string) (string, error) {
 	}
 
 	if credential == "" {
-		return "", fmt.Errorf("%w: the Authorization header has no token: send it as the password, or as Bearer", artifact.ErrLogin)
+		return "", fmt.Errorf("%w: the Authorization header has no token: send it as the password, or as Bearer",
+			artifact.ErrLogin)
 	}
 	return credential, nil
 }
+
+const (
+	maxGuesses = 20          // the burst of wrong credentials that a client may send before a 429
+	guessEvery = time.Second // after the burst, one more guess is allowed per interval
+)
+
+// guessError refuses a client that tried too many wrong credentials.
+type guessError struct{ wait time.Duration }
+
+func (e *guessError) Error() string {
+	return "too many wrong tokens came from this address; wait a moment, and check the token"
+}
+func (e *guessError) Unwrap() error { return artifact.ErrLogin }
+
+// RetryIn returns how long the client should wait.
+func (e *guessError) RetryIn() time.Duration { return e.wait }

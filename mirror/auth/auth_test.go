@@ -246,7 +246,7 @@ func TestGuessesAreNotCached(t *testing.T) {
 	for i := range 100 {
 		_ = a.May(request(fmt.Sprint(i), "Bearer x"), "")
 	}
-	if n := len(a.memory.known); n != 0 {
+	if n := len(a.cache.entries); n != 0 {
 		t.Errorf("%d wrong credentials are remembered as right", n)
 	}
 }

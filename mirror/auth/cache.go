@@ -3,11 +3,12 @@ package auth
 import (
 	"crypto/sha256"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
-	maxKnown  = 1 << 17         // cached credentials; about 30 MB at this limit
+	maxCached = 1 << 17         // cached credentials; about 30 MB at this limit
 	cacheTime = 5 * time.Minute // the lifetime of a cache entry, because issuers rotate their keys
 
 	// sessionCacheTime is short, because a new session can displace an old one without a change of
@@ -15,38 +16,40 @@ const (
 	sessionCacheTime = 500 * time.Millisecond
 )
 
-// known is a credential that was valid when its verifier was asked.
-type known struct {
+// cacheEntry is a credential that was valid when its verifier was asked.
+type cacheEntry struct {
 	reader  Reader
-	changes uint64    // Config.Changes before the verifier was asked
-	until   time.Time // the verifier is asked again from then on
-	day     dayMark   // the day of the last noted use
+	changes uint64       // the value of Config.Changes before the verifier was asked
+	until   time.Time    // when the entry expires
+	day     atomic.Int64 // the day of the last noted use; see dayOf
 }
 
-// memory caches readers by the SHA-256 of the Authorization header.
-type memory struct {
-	mu    sync.RWMutex
-	known map[[sha256.Size]byte]*known // guarded by mu
+// readerCache caches readers by the SHA-256 of the Authorization header.
+type readerCache struct {
+	mu      sync.RWMutex
+	entries map[[sha256.Size]byte]*cacheEntry // guarded by mu
 }
 
-func (m *memory) get(key [sha256.Size]byte) *known {
+func (m *readerCache) get(key [sha256.Size]byte) *cacheEntry {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.known[key]
+	return m.entries[key]
 }
 
 // put caches a valid credential. A full cache evicts an arbitrary entry.
-func (m *memory) put(key [sha256.Size]byte, k *known) {
+func (m *readerCache) put(key [sha256.Size]byte, k *cacheEntry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.known == nil {
-		m.known = map[[sha256.Size]byte]*known{}
+
+	if m.entries == nil {
+		m.entries = map[[sha256.Size]byte]*cacheEntry{}
 	}
-	if len(m.known) >= maxKnown {
-		for other := range m.known {
-			delete(m.known, other)
+	if len(m.entries) >= maxCached {
+		for other := range m.entries {
+			delete(m.entries, other)
 			break
 		}
 	}
-	m.known[key] = k
+
+	m.entries[key] = k
 }

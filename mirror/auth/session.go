@@ -1,8 +1,12 @@
 package auth
 
 import (
+	"context"
 	"errors"
+	"modmirror/mirror/artifact/names"
+	"modmirror/mirror/auth/private"
 	"net/http"
+	"net/url"
 	"strings"
 )
 
@@ -21,8 +25,8 @@ func WithSession(r *http.Request, secret string) *http.Request {
 // fromCookie reports whether [WithSession] made an Authorization header.
 func fromCookie(header string) bool { return strings.HasPrefix(header, sessionScheme) }
 
-// checkPlace returns an error unless a session came in a cookie, or a token in a header.
-func checkPlace(reader Reader, header string) error {
+// checkSession returns an error unless a session came in a cookie, or a token in a header.
+func checkSession(reader Reader, header string) error {
 	switch {
 	case reader.Session && !fromCookie(header):
 		return errors.New("this is the cookie of a browser, not a token")
@@ -30,4 +34,20 @@ func checkPlace(reader Reader, header string) error {
 		return errors.New("the cookie is not that of a session")
 	}
 	return nil
+}
+
+// operatorHeader is the credential of [OperatorRequest]. No client can send it; see sessionScheme.
+const operatorHeader = "\x00operator"
+
+var operator = Reader{
+	Name: "an operator",
+	Read: []string{private.All},
+	read: []names.Pattern{names.StoredPattern(private.All)},
+}
+
+// OperatorRequest returns a request whose reader may read every private module. Only routes that
+// need the cluster token may use it.
+func OperatorRequest(ctx context.Context) *http.Request {
+	r := &http.Request{Method: http.MethodGet, URL: &url.URL{}, Header: http.Header{"Authorization": {operatorHeader}}}
+	return r.WithContext(ctx)
 }

@@ -4,15 +4,12 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
-// dayMark is the number of a day since 1970.
-type dayMark struct{ atomic.Int64 }
-
 const day = 24 * time.Hour
 
+// dayOf returns the number of whole days from 1970 to t.
 func dayOf(t time.Time) int64 { return t.Unix() / int64(day/time.Second) }
 
 // uses collects the tokens whose first use today is not recorded yet.
@@ -21,10 +18,16 @@ type uses struct {
 	ids map[string]bool // guarded by mu
 }
 
-// note notes the first use of a token on a day.
-func (u *uses) note(k *known, now time.Time) {
+// note adds the token of k to u if this is its first use today.
+func (u *uses) note(k *cacheEntry, now time.Time) {
+	if k.reader.Token == "" {
+		return
+	}
+
+	// The Load spares most requests a write to shared memory.
 	today := dayOf(now)
-	if k.reader.Token == "" || k.day.Load() == today || k.day.Swap(today) == today || dayOf(k.reader.Used) >= today {
+	noted := k.day.Load() == today || k.day.Swap(today) == today
+	if noted || dayOf(k.reader.Used) >= today {
 		return
 	}
 
@@ -39,7 +42,7 @@ func (u *uses) note(k *known, now time.Time) {
 // Uses calls record with the ids of up to limit tokens whose use today is not recorded yet. After
 // an error, the next call offers them again. It reports whether there are more.
 func (a *Access) Uses(limit int, record func(ids []string) error) (more bool, err error) {
-	ids := a.uses.some(limit)
+	ids := a.uses.pending(limit)
 	if len(ids) == 0 {
 		return false, nil
 	}
@@ -55,8 +58,8 @@ func (a *Access) Uses(limit int, record func(ids []string) error) (more bool, er
 	return len(a.uses.ids) > 0, nil
 }
 
-// some returns at most limit of the ids, in order.
-func (u *uses) some(limit int) []string {
+// pending returns at most limit of the ids, in order.
+func (u *uses) pending(limit int) []string {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	ids := slices.Sorted(maps.Keys(u.ids))

@@ -10,7 +10,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// faults holds the current misbehavior of an Upstream. Its mu guards all fields.
+// faults holds the current misbehavior of an Upstream. Upstream.mu guards all fields.
 type faults struct {
 	down      bool
 	statuses  []status
@@ -41,9 +41,8 @@ type fault struct {
 	chunk   int           // for Drip: bytes per piece
 	every   time.Duration // for Drip: the pause between pieces
 	cut     bool
-	cutAt   int // truncate: bytes sent before the connection is closed
-	lengthy bool
-	length  int // wrong length: how much the declared length differs
+	cutAt   int // for Truncate: bytes sent before the connection is closed
+	length  int // for WrongLength: the declared length minus the true one
 	unsized bool
 	endless bool
 	gzip    bool
@@ -87,7 +86,8 @@ func (u *Upstream) Redirect(prefix, base string) {
 	}
 }
 
-// Tamper passes the bytes of an artifact through f, which may change its argument, before they are served.
+// Tamper passes the bytes of an artifact through f, which may change its argument, before they are
+// served.
 func (u *Upstream) Tamper(m module.Version, k artifact.Kind, f func([]byte) []byte) {
 	u.fault(m, k, func(x *fault) { x.tamper = f })
 }
@@ -126,7 +126,7 @@ func (u *Upstream) Truncate(m module.Version, k artifact.Kind, after int) {
 // WrongLength declares a Content-Length that is off by delta. If it is too small, the client reads
 // a truncated body that looks complete. If it is too large, the client gets an unexpected EOF.
 func (u *Upstream) WrongLength(m module.Version, k artifact.Kind, delta int) {
-	u.fault(m, k, func(x *fault) { x.lengthy, x.length = true, delta })
+	u.fault(m, k, func(x *fault) { x.length = delta })
 }
 
 // Unsized sends the artifact without declaring its length.
@@ -139,12 +139,14 @@ func (u *Upstream) Endless(m module.Version, k artifact.Kind) {
 	u.fault(m, k, func(x *fault) { x.endless, x.unsized = true, true })
 }
 
-// Gzip sends the artifact compressed, with the Content-Encoding that says so, whether or not the client accepts that.
+// Gzip sends the artifact compressed, with the Content-Encoding that says so, whether or not the
+// client accepts that.
 func (u *Upstream) Gzip(m module.Version, k artifact.Kind) {
 	u.fault(m, k, func(x *fault) { x.gzip = true })
 }
 
-// HTML sends a page of HTML with status 200 in place of the artifact, as captive portals and login pages do.
+// HTML sends a page of HTML with status 200 in place of the artifact, as captive portals and login
+// pages do.
 func (u *Upstream) HTML(m module.Version, k artifact.Kind) {
 	u.fault(m, k, func(x *fault) { x.html = true })
 }
@@ -172,3 +174,10 @@ func (u *Upstream) fault(m module.Version, k artifact.Kind, set func(*fault)) {
 	set(&f)
 	u.faults.artifacts[target{m, k}] = f
 }
+
+// MalwareText is the body of the 403 with which the public Go module proxy refuses known malware.
+const MalwareText = `SECURITY ERROR
+The module proxy considers this module to be malicious
+and will not serve it. It may be dangerous to execute
+the code contained within this module.
+`

@@ -28,7 +28,7 @@ type Entry struct {
 	Extra    []byte
 }
 
-// RawZip returns a zip of exactly these entries in this order, whatever the rules for modules.
+// RawZip returns a zip of exactly these entries in this order, even if it is no valid module zip.
 // It panics if archive/zip cannot write one, or a Local name has another length.
 func RawZip(comment string, entries ...Entry) []byte {
 	var b bytes.Buffer
@@ -37,7 +37,14 @@ func RawZip(comment string, entries ...Entry) []byte {
 
 	locals := make(map[string]string)
 	for _, e := range entries {
-		h := &zip.FileHeader{Name: e.Name, Method: zip.Deflate, Flags: e.Flags, Extra: e.Extra, CRC32: crc32.ChecksumIEEE([]byte(e.Data)), UncompressedSize64: uint64(len(e.Data))}
+		h := &zip.FileHeader{
+			Name:               e.Name,
+			Method:             zip.Deflate,
+			Flags:              e.Flags,
+			Extra:              e.Extra,
+			CRC32:              crc32.ChecksumIEEE([]byte(e.Data)),
+			UncompressedSize64: uint64(len(e.Data)),
+		}
 		data := deflate(e.Data)
 		if e.Method != 0 {
 			h.Method, data = e.Method, []byte(e.Data)
@@ -107,8 +114,13 @@ func Bomb(m module.Version, size int64) []byte {
 	must(w.Flush())
 
 	n := int(size >> 20)
-	data := append(bytes.Repeat(block.Bytes(), n), 3, 0) // and an empty last block
-	h := &zip.FileHeader{Name: m.String() + "/bomb.bin", Method: zip.Deflate, CompressedSize64: uint64(len(data)), UncompressedSize64: uint64(n) << 20}
+	data := append(bytes.Repeat(block.Bytes(), n), 3, 0) // the bytes 3, 0 are an empty last block
+	h := &zip.FileHeader{
+		Name:               m.String() + "/bomb.bin",
+		Method:             zip.Deflate,
+		CompressedSize64:   uint64(len(data)),
+		UncompressedSize64: uint64(n) << 20,
+	}
 	for range n {
 		h.CRC32 = crc32.Update(h.CRC32, crc32.IEEETable, mib)
 	}
@@ -169,25 +181,26 @@ func HostileZips(m module.Version) []Hostile {
 		set(&list[1])
 		return RawZip("", list...)
 	}
-	list := []Hostile{
+
+	return []Hostile{
 		{"a script in front", append([]byte("#!/bin/sh\nexec rm -rf /\n"), clean...), true},
 		{"junk behind", append(bytes.Clone(clean), "trailing junk"...), true},
 		{"a zip in the comment", RawZip(string(clean), good...), true},
 		{"another name in the local header", change(func(e *Entry) { e.Local = p + "jello.go" }), true},
 		{"a symbolic link by mode", change(func(e *Entry) { e.Mode = fs.ModeSymlink | 0o777 }), true},
-		{"encrypted by the local header", local(clean, 6, 1), true},
-		{"a data descriptor announced by the local header", local(clean, 6, 8), true},
-		{"another checksum in the local header", local(clean, 14, 1), true},
-		{"another packed size in the local header", local(clean, 18, 1), true},
-		{"another size in the local header", local(clean, 22, 1), true},
-		{"no sizes in the local header", local(clean, 18, clean[18], 0, 0, 0, clean[22]), true},
-		{"a data descriptor without a signature", local(streamed, descriptor, 1), false},
-		{"another checksum in the data descriptor", local(streamed, descriptor+4, 1), false},
-		{"another packed size in the data descriptor", local(streamed, descriptor+8, 1), true},
-		{"another size in the data descriptor", local(streamed, descriptor+12, 1), true},
+		{"encrypted by the local header", flipBits(clean, 6, 1), true},
+		{"a data descriptor announced by the local header", flipBits(clean, 6, 8), true},
+		{"another checksum in the local header", flipBits(clean, 14, 1), true},
+		{"another packed size in the local header", flipBits(clean, 18, 1), true},
+		{"another size in the local header", flipBits(clean, 22, 1), true},
+		{"no sizes in the local header", flipBits(clean, 18, clean[18], 0, 0, 0, clean[22]), true},
+		{"a data descriptor without a signature", flipBits(streamed, descriptor, 1), false},
+		{"another checksum in the data descriptor", flipBits(streamed, descriptor+4, 1), false},
+		{"another packed size in the data descriptor", flipBits(streamed, descriptor+8, 1), true},
+		{"another size in the data descriptor", flipBits(streamed, descriptor+12, 1), true},
 		{"bytes behind the end of the compressed data", change(func(e *Entry) { e.Behind = "#!/bin/sh\n" }), true},
 		{"an entry behind the end of the compressed data", change(func(e *Entry) { e.Behind = string(clean[:len(clean)/2]) }), true},
-		{"a gap between the entries", gap(clean, []byte(p+"hello.go")), true},
+		{"a gap between the entries", insertGap(clean, []byte(p+"hello.go")), true},
 		{"another name in an extra field", change(func(e *Entry) { e.Extra = UnicodePath(e.Name, p+"evil.go") }), true},
 		{"a duplicate entry", with(good[1]), false},
 		{"a duplicate entry with other content", with(Entry{Name: good[1].Name, Data: "package evil\n"}), false},
@@ -211,7 +224,6 @@ func HostileZips(m module.Version) []Hostile {
 		{"a page of HTML", []byte("<!DOCTYPE html>\n<title>Please log in</title>\n"), false},
 		{"nothing at all", nil, false},
 	}
-	return list
 }
 
 // streamedZip returns the honest zip with data descriptors, and the offset of the first entry's
@@ -224,9 +236,9 @@ func streamedZip(m module.Version) (b []byte, descriptor int) {
 	return RawZip("", list...), 30 + len(list[0].Name) + len(deflate(list[0].Data))
 }
 
-// local returns a copy of b with the bytes from offset on XORed with masks. The first entry's local
-// header is at offset 0.
-func local(b []byte, offset int, masks ...byte) []byte {
+// flipBits returns a copy of b with the bytes from offset on XORed with masks. The first entry's
+// local header is at offset 0.
+func flipBits(b []byte, offset int, masks ...byte) []byte {
 	b = bytes.Clone(b)
 	for i, mask := range masks {
 		b[offset+i] ^= mask
@@ -234,8 +246,9 @@ func local(b []byte, offset int, masks ...byte) []byte {
 	return b
 }
 
-// gap inserts junk in front of the local header of the entry with this name and moves the offsets accordingly.
-func gap(b, name []byte) []byte {
+// insertGap inserts junk in front of the local header of the entry with this name and moves the
+// offsets accordingly.
+func insertGap(b, name []byte) []byte {
 	const junk = "hidden between the entries"
 	b = bytes.Clone(b)
 	local := bytes.Index(b, name) - 30
@@ -250,12 +263,12 @@ func gap(b, name []byte) []byte {
 	return append(out, b[local:]...)
 }
 
-// UnicodePath returns an extra field that renames an entry from name to as in Info-ZIP's unzip
+// UnicodePath returns an extra field that makes Info-ZIP's unzip extract the entry name as newName
 // (APPNOTE.TXT, 4.6.9).
-func UnicodePath(name, as string) []byte {
-	b := binary.LittleEndian.AppendUint16([]byte{0x75, 0x70}, uint16(5+len(as)))
+func UnicodePath(name, newName string) []byte {
+	b := binary.LittleEndian.AppendUint16([]byte{0x75, 0x70}, uint16(5+len(newName)))
 	b = binary.LittleEndian.AppendUint32(append(b, 1), crc32.ChecksumIEEE([]byte(name)))
-	return append(b, as...)
+	return append(b, newName...)
 }
 
 // deflaters are reused: a new one takes a megabyte, and some zips have 10,000 entries.

@@ -1,9 +1,9 @@
-// Package mirrortest is a fake upstream for tests: a GOPROXY (go.dev/ref/mod#goproxy-protocol) in this process, whose
-// modules are written in the test and which lies, stalls, breaks and redirects on demand.
+// Package mirrortest is a fake upstream for tests: a GOPROXY (go.dev/ref/mod#goproxy-protocol) in
+// this process. A test defines its modules, and can make it lie, stall, fail and redirect.
 //
-// A module version is a txtar archive. The first line of its comment names it, the files are its source. A file
-// ".mod" or ".info" replaces what is served as go.mod or info; without them the go.mod of the files is served (or
-// "module <path>" if there is none) and an info with the version and a fixed time.
+// A module version is a txtar archive. The first line of its comment names it, and the files are
+// its source. By default the upstream serves the archive's go.mod, or else "module <path>", and an
+// info with a fixed time. A file ".mod" or ".info" in the archive replaces that answer.
 //
 //	example.com/hello@v1.0.0
 //	-- go.mod --
@@ -11,7 +11,7 @@
 //	-- hello.go --
 //	package hello
 //
-// A test starts it, tells it what to do, and looks at what was asked:
+// A test starts the upstream, adds modules and sets faults:
 //
 //	up := mirrortest.New()
 //	defer up.Close()
@@ -20,8 +20,8 @@
 //	up.Tamper(m, artifact.Zip, func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
 //	goproxy := up.URL()
 //
-// Equal archives give equal bytes, always. An Upstream may be used by many goroutines, and changed while it serves.
-// After Close nothing of it is left running. What it serves can be written as a tree for a file:// GOPROXY, too.
+// Equal archives always give equal bytes. An Upstream is safe for concurrent use, and may be changed
+// while it serves. Close stops all its goroutines. [Upstream.WriteTree] writes a file:// GOPROXY.
 //
 // Package property, below it, gives property tests their seed.
 package mirrortest
@@ -76,7 +76,11 @@ func (r *release) data(k artifact.Kind) []byte { return r.artifacts[k-artifact.I
 
 // New returns an upstream that knows no modules.
 func New() *Upstream {
-	return &Upstream{projects: make(map[string]*project), mounts: make(map[string]http.Handler), arrived: make(chan struct{})}
+	return &Upstream{
+		projects: make(map[string]*project),
+		mounts:   make(map[string]http.Handler),
+		arrived:  make(chan struct{}),
+	}
 }
 
 // URL starts the upstream on a loopback port, if it is not started yet, and returns its address.
@@ -167,7 +171,7 @@ func (u *Upstream) AddPath(path string) {
 	u.project(path)
 }
 
-// project returns the entry of a module path, which it makes if needed. u.mu is held.
+// project returns the entry of a module path, and creates it if needed. The caller holds u.mu.
 func (u *Upstream) project(path string) *project {
 	p := u.projects[path]
 	if p == nil {
@@ -201,7 +205,8 @@ func (u *Upstream) Unlist(m module.Version) {
 	}
 }
 
-// LoadDir adds every *.txt and *.txtar archive in dir and returns their names in the order of the files.
+// LoadDir adds every *.txt and *.txtar archive in dir and returns their names in the order of the
+// files.
 func (u *Upstream) LoadDir(dir string) ([]module.Version, error) {
 	names, err := os.ReadDir(dir)
 	if err != nil {
@@ -312,7 +317,8 @@ func (p *project) list() []byte {
 	return b.Bytes()
 }
 
-// latest returns the version that @latest means: the highest release, else pre-release, else pseudo-version; "" if there is none.
+// latest returns the answer to @latest, or "". It prefers the highest release, then the highest
+// pre-release, then the highest pseudo-version.
 func (p *project) latest() string {
 	if v, ok := p.aliases["latest"]; ok {
 		return v
@@ -330,7 +336,7 @@ func (p *project) latest() string {
 
 	best := ""
 	for v := range p.releases {
-		if best == "" || rank(v) > rank(best) || rank(v) == rank(best) && semver.Compare(v, best) > 0 {
+		if best == "" || cmp.Or(rank(v)-rank(best), semver.Compare(v, best)) > 0 {
 			best = v
 		}
 	}

@@ -26,7 +26,8 @@ type Request struct {
 	Header http.Header
 }
 
-// Requests returns all requests since the start or the last Reset, in the order in which they arrived.
+// Requests returns all requests since the start or the last Reset, in the order in which they
+// arrived.
 func (u *Upstream) Requests() []Request {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -217,7 +218,12 @@ func (f fault) serve(k artifact.Kind, b []byte, release <-chan struct{}) http.Ha
 		if f.tamper != nil {
 			b = f.tamper(b)
 		}
-		contentType := map[artifact.Kind]string{artifact.Info: "application/json", artifact.Mod: "text/plain; charset=utf-8", artifact.Zip: "application/zip"}[k]
+
+		contentType := map[artifact.Kind]string{
+			artifact.Info: "application/json",
+			artifact.Mod:  "text/plain; charset=utf-8",
+			artifact.Zip:  "application/zip",
+		}[k]
 		if f.html {
 			contentType, b = "text/html; charset=utf-8", []byte("<!DOCTYPE html>\n<title>Please log in</title>\n")
 		}
@@ -243,7 +249,7 @@ func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-
 	}
 
 	if f.unsized {
-		flush() // net/http knows the length of a short body by itself
+		flush() // or net/http would add the Content-Length of a short body
 	}
 
 	switch {
@@ -290,7 +296,8 @@ func (f fault) send(w http.ResponseWriter, r *http.Request, b []byte, release <-
 	}
 }
 
-// wait blocks until release is closed, the client goes away, or d is over if it is not zero.
+// wait blocks until release is closed or the client disconnects. If d is not zero, it waits at most
+// d.
 func wait(r *http.Request, release <-chan struct{}, d time.Duration) {
 	var timer <-chan time.Time
 	if d > 0 {

@@ -1,7 +1,6 @@
 package mirrortest
 
 import (
-	"net/http"
 	"os"
 	"path/filepath"
 
@@ -54,5 +53,3 @@ func (u *Upstream) WriteTree(dir string) error {
 
 	return nil
 }
-
-var _ http.Handler = (*Upstream)(nil)

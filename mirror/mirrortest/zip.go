@@ -15,8 +15,8 @@ import (
 	modzip "golang.org/x/mod/zip"
 )
 
-// Zip returns the module zip that the go command would make of these files. Equal files give equal bytes.
-// It panics on files that no module may have; see [RawZip] for those.
+// Zip returns the module zip that the go command would make of these files. Equal files give equal
+// bytes. It panics on files that no module may have; see [RawZip] for those.
 func Zip(m module.Version, files map[string]string) []byte {
 	b, err := makeZip(m, files)
 	if err != nil {

@@ -12,7 +12,7 @@ type Delegation struct {
 	URL      string          `json:"url"`
 	Audience string          `json:"audience"`
 	Rules    []Rule          `json:"rules"`
-	Keys     json.RawMessage `json:"jwks,omitempty"` // nil: they have not been read yet
+	Keys     json.RawMessage `json:"jwks,omitempty"` // the JWK set; nil if it was not fetched yet
 }
 
 // Delegations returns the issuers of JWTs, ordered by URL. It refreshes their keys in the
@@ -25,32 +25,35 @@ func (v *Verifier) Delegations() (all []Delegation) {
 	return all
 }
 
+// share returns the JWK set for another site, and starts a refresh if it is old.
 func (s *keySet) share(now time.Time) json.RawMessage {
-	_, age := s.known(now)
-	if age > fresh {
-		s.read(now, false)
+	_, age := s.cached(now)
+	if age > refreshAge {
+		s.startFetch(now, false)
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if age >= stale && s.have.Keys != nil { // the site must give them up too
+	if age >= maxKeyAge && s.saved.Keys != nil { // the keys have expired, so the other site must drop them too
 		return json.RawMessage(`{"keys":[]}`)
 	}
-	return s.have.Keys
+	return s.saved.Keys
 }
 
-// Delegated returns a Verifier of delegations whose keys were valid at a time. It ignores c.Issuers.
-// Like any Verifier, it asks an issuer if its keys are old, or lack that of a token.
+// Delegated returns a Verifier for delegations whose keys were current at the given time. It ignores
+// c.Issuers. Like any Verifier, it asks an issuer if the keys are old or the key of a token is
+// missing.
 func Delegated(c Config, all []Delegation, at time.Time) *Verifier {
 	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
 	for _, d := range all {
 		set := newKeySet(d.URL, c)
-		if keys, err := parseKeys(d.Keys); err == nil && at.After(set.have.Read) {
-			set.have, set.keys = savedKeys{Issuer: d.URL, Read: at, Keys: d.Keys}, keys
+		if keys, err := parseKeys(d.Keys); err == nil && at.After(set.saved.Read) {
+			set.saved, set.keys = savedKeys{Issuer: d.URL, Read: at, Keys: d.Keys}, keys
 		}
 
 		v.keys[d.URL] = set
-		v.issuers[d.URL] = &issuer{Issuer: Issuer{URL: d.URL, Audience: d.Audience, Rules: d.Rules}, keys: set, log: c.Log}
+		config := Issuer{URL: d.URL, Audience: d.Audience, Rules: d.Rules}
+		v.issuers[d.URL] = &issuer{Issuer: config, keys: set, log: c.Log}
 	}
 	return v
 }

@@ -9,7 +9,7 @@ import (
 // ClaimInPattern matches a claim in a pattern of [Rule.Read], such as {groups}.
 var ClaimInPattern = regexp.MustCompile(`\{[^{}\s,]+\}`)
 
-// maxExpanded bounds the patterns that one pattern with claims becomes.
+// maxExpanded bounds the number of patterns that expand returns.
 const maxExpanded = 4096
 
 // expand returns a pattern for each value of the claims in pattern:

@@ -25,14 +25,14 @@ import (
 )
 
 const (
-	fresh     = time.Hour          // keys are refreshed after this time, or if one is missing
-	stale     = 7 * 24 * time.Hour // keys stay valid this long while the issuer is down
-	pause     = 30 * time.Second   // the least time between two fetches, unless a token waits and the last one met a fault
-	fetchTime = 10 * time.Second
-	maxAnswer = 1 << 20 // bytes of a document of the issuer
+	refreshAge = time.Hour          // the age at which keys are fetched again
+	maxKeyAge  = 7 * 24 * time.Hour // the age at which keys expire, if the issuer stays down
+	fetchPause = 30 * time.Second   // the least time between two fetches; see startFetch
+	fetchTime  = 10 * time.Second   // the timeout of one request
+	maxAnswer  = 1 << 20            // the size limit of an issuer's answer, in bytes
 )
 
-// keySet is the keys of one issuer.
+// keySet caches the public keys of one issuer, in memory and in a file.
 type keySet struct {
 	issuer string
 	file   string
@@ -40,13 +40,13 @@ type keySet struct {
 	health *retry.Host
 	log    *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
-	have    savedKeys
-	keys    []jose.JSONWebKey // parsed from have
-	tried   time.Time         // the time of the last fetch
-	problem error             // the error of the last fetch
-	reading chan struct{}     // closed when the running fetch ends; nil if none runs
-	closed  bool
+	mu       sync.Mutex // guards the fields below
+	saved    savedKeys
+	keys     []jose.JSONWebKey // parsed from saved
+	tried    time.Time         // the time of the last fetch
+	problem  error             // the error of the last fetch
+	fetching chan struct{}     // closed when the running fetch ends; nil if none runs
+	closed   bool
 }
 
 // savedKeys is the file of an issuer's keys.
@@ -57,17 +57,21 @@ type savedKeys struct {
 }
 
 func newKeySet(issuer string, c Config) *keySet {
-	s := &keySet{issuer: issuer, log: c.Log, health: retry.NewHost(c.RetryFor, nil),
+	s := &keySet{
+		issuer: issuer,
 		file:   filepath.Join(c.Dir, fmt.Sprintf("%.8x.json", sha256.Sum256([]byte(issuer)))),
-		client: newClient(issuer, c.Transport)}
+		client: newClient(issuer, c.Transport),
+		health: retry.NewHost(c.RetryFor, nil),
+		log:    c.Log,
+	}
 
-	var have savedKeys
-	if found, err := disk.ReadJSON(s.file, &have); !found || err != nil || have.Issuer != issuer {
+	var saved savedKeys
+	if found, err := disk.ReadJSON(s.file, &saved); !found || err != nil || saved.Issuer != issuer {
 		return s // the first token triggers the fetch
 	}
 
-	if keys, err := parseKeys(have.Keys); err == nil {
-		s.have, s.keys = have, keys
+	if keys, err := parseKeys(saved.Keys); err == nil {
+		s.saved, s.keys = saved, keys
 	}
 	return s
 }
@@ -85,19 +89,19 @@ func newClient(issuer string, transport http.RoundTripper) *http.Client {
 // verify verifies token, and decodes its claims. It fetches the keys again if newer keys could
 // verify the token.
 func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time, into ...any) error {
-	keys, age := s.known(now)
+	keys, age := s.cached(now)
 	err := errUnknownKey
-	if age < stale {
-		err = claims(token, keys, into...)
+	if age < maxKeyAge {
+		err = verifyClaims(token, keys, into...)
 	}
 	if err == nil {
-		if age > fresh {
-			s.read(now, false) // in the background, for later tokens
+		if age > refreshAge {
+			s.startFetch(now, false) // in the background, for later tokens
 		}
 		return nil
 	}
 
-	if reading := s.read(now, errors.Is(err, errUnknownKey)); reading != nil {
+	if reading := s.startFetch(now, errors.Is(err, errUnknownKey)); reading != nil {
 		select {
 		case <-reading:
 		case <-ctx.Done():
@@ -105,61 +109,79 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 		}
 	}
 
-	if keys, age = s.known(now); age < stale {
-		if err = claims(token, keys, into...); !errors.Is(err, errUnknownKey) {
+	keys, age = s.cached(now)
+	if age < maxKeyAge {
+		err = verifyClaims(token, keys, into...)
+		if !errors.Is(err, errUnknownKey) {
 			return err
 		}
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if age < stale && s.problem == nil { // only the issuer's current keys prove that it lacks this one
+	if age < maxKeyAge && s.problem == nil { // the last fetch worked, so the issuer really lacks the key
 		return err
 	}
-	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w", cmp.Or(s.problem, errors.New("this node is closing")), artifact.ErrUnavailable)
+	return fmt.Errorf("the keys of the issuer cannot be read: %w: %w",
+		cmp.Or(s.problem, errors.New("this node is closing")), artifact.ErrUnavailable)
 }
 
-// known returns the keys, and how old they are.
-func (s *keySet) known(now time.Time) ([]jose.JSONWebKey, time.Duration) {
+// cached returns the keys, and how old they are.
+func (s *keySet) cached(now time.Time) ([]jose.JSONWebKey, time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.keys, now.Sub(s.have.Read)
+	return s.keys, now.Sub(s.saved.Read)
 }
 
-// read starts a fetch of the keys, unless one was tried within pause. It returns a channel that is
-// closed when the running fetch ends, or nil if none runs.
-func (s *keySet) read(now time.Time, tokenWaits bool) <-chan struct{} {
+// startFetch starts a fetch of the keys, unless one was tried within fetchPause. It returns a
+// channel that is closed when the running fetch ends, or nil if none runs.
+func (s *keySet) startFetch(now time.Time, tokenWaits bool) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	again := tokenWaits && s.health != nil && retry.Of(s.problem) != nil // at the pace of s.health
-	if s.reading != nil || s.closed || now.Sub(s.tried) < pause && !again {
-		return s.reading
+
+	// If a token waits and the last fetch met a transient fault, s.health sets the pace instead.
+	retryNow := tokenWaits && s.health != nil && retry.Of(s.problem) != nil
+	tooSoon := now.Sub(s.tried) < fetchPause && !retryNow
+	if s.fetching != nil || s.closed || tooSoon {
+		return s.fetching
 	}
-	s.tried, s.reading = now, make(chan struct{})
-	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*fetchTime) // shared by all waiting clients
-		defer cancel()
-		have, keys, err := s.fetch(ctx, now)
-		if err == nil {
-			if err := errors.Join(os.MkdirAll(filepath.Dir(s.file), 0o700), disk.ReplaceJSON(s.file, have)); err != nil {
-				s.log.Warn("the keys of an issuer of tokens are not on the disk, and lost with a restart", "issuer", s.issuer, "err", err)
-			}
-		} else if s.isNew(err) {
-			s.log.Warn("the keys of an issuer of tokens cannot be read, the ones read before stay in use", "issuer", s.issuer, "err", err)
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.problem = err; err == nil {
-			s.have, s.keys = have, keys
-		}
-		close(s.reading)
-		s.reading = nil
-	}()
-	return s.reading
+
+	s.tried = now
+	s.fetching = make(chan struct{})
+	go s.refresh(now)
+	return s.fetching
 }
 
-// isNew reports whether err differs from the error of the last fetch.
-func (s *keySet) isNew(err error) bool {
+// refresh fetches and saves the keys, and then wakes the clients that wait for them.
+func (s *keySet) refresh(now time.Time) {
+	// All waiting clients share the fetch, so none of them may cancel it.
+	ctx, cancel := context.WithTimeout(context.Background(), 2*fetchTime)
+	defer cancel()
+
+	saved, keys, err := s.fetch(ctx, now)
+	if err == nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(s.file), 0o700), disk.ReplaceJSON(s.file, saved)); err != nil {
+			s.log.Warn("the keys of an issuer of tokens are not on the disk, and lost with a restart",
+				"issuer", s.issuer, "err", err)
+		}
+	} else if s.isNewProblem(err) {
+		s.log.Warn("the keys of an issuer of tokens cannot be read, the ones read before stay in use",
+			"issuer", s.issuer, "err", err)
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.problem = err
+	if err == nil {
+		s.saved, s.keys = saved, keys
+	}
+	close(s.fetching)
+	s.fetching = nil
+}
+
+// isNewProblem reports whether err differs from the error of the last fetch.
+func (s *keySet) isNewProblem(err error) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.problem == nil || s.problem.Error() != err.Error()
@@ -169,7 +191,7 @@ func (s *keySet) isNew(err error) bool {
 func (s *keySet) close() {
 	s.mu.Lock()
 	s.closed = true
-	reading := s.reading
+	reading := s.fetching
 	s.mu.Unlock()
 
 	if reading != nil {
@@ -178,26 +200,26 @@ func (s *keySet) close() {
 }
 
 // fetch asks the issuer for its keys.
-func (s *keySet) fetch(ctx context.Context, now time.Time) (have savedKeys, keys []jose.JSONWebKey, err error) {
+func (s *keySet) fetch(ctx context.Context, now time.Time) (saved savedKeys, keys []jose.JSONWebKey, err error) {
 	if err := s.health.Admit(ctx, s.issuer); err != nil {
-		return have, nil, err
+		return saved, nil, err
 	}
 	defer func() { err = s.health.Note(s.issuer, err) }()
 
 	doc, err := s.discover(ctx)
 	if err != nil {
-		return have, nil, err
+		return saved, nil, err
 	}
 	if err := s.checkEndpoint("the keys", doc.Keys); err != nil {
-		return have, nil, err
+		return saved, nil, err
 	}
 
 	b, err := s.get(ctx, doc.Keys)
 	if err != nil {
-		return have, nil, err
+		return saved, nil, err
 	}
 	if keys, err = parseKeys(b); err != nil {
-		return have, nil, fmt.Errorf("%s: %w", doc.Keys, err)
+		return saved, nil, fmt.Errorf("%s: %w", doc.Keys, err)
 	}
 	return savedKeys{Issuer: s.issuer, Read: now, Keys: b}, keys, nil
 }

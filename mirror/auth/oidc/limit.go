@@ -15,8 +15,9 @@ import (
 // one of them to a rule, and the people who match it keep their rights.
 var commonClaims = []string{"sub", "email", "hd", "tid", "groups", "roles", "realm_access.roles"}
 
-// roomForClaims is the number of bytes above which a token keeps only the values that matter now.
-const roomForClaims = 16 << 10
+// maxKeptClaims is a size in bytes. If the claims are larger, a token keeps only the list values
+// that decide about its current rights.
+const maxKeptClaims = 16 << 10
 
 // claimsToKeep returns the value of [auth.Reader.Claims] for a person with the rights read.
 func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
@@ -28,7 +29,7 @@ func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
 	}
 
 	text, _ := json.Marshal(kept) // the values come from JSON
-	if len(text) <= roomForClaims {
+	if len(text) <= maxKeptClaims {
 		return string(text)
 	}
 
@@ -41,7 +42,8 @@ func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
 	return string(text)
 }
 
-// decisiveValues returns the values of a claim that occur in rights, and one for each rule's condition.
+// decisiveValues shortens the values of the claim name. It keeps those that occur in rights, and
+// one matching value for each rule.
 func (i *issuer) decisiveValues(name string, values []any, rights string) []any {
 	decisive := slices.DeleteFunc(slices.Clone(values), func(v any) bool {
 		text := strings.TrimPrefix(textOf(v), "/")
@@ -49,16 +51,17 @@ func (i *issuer) decisiveValues(name string, values []any, rights string) []any 
 	})
 
 	for _, rule := range i.Rules {
-		if at := slices.IndexFunc(values, func(v any) bool { return matchesAny(name, rule.Claims[name], v) }); at >= 0 {
+		matches := func(v any) bool { return matchesAny(name, rule.Claims[name], v) }
+		if at := slices.IndexFunc(values, matches); at >= 0 {
 			decisive = append(decisive, values[at])
 		}
 	}
 	return decisive
 }
 
-// Limit returns the part of a person's rights that the rules give to the claims of an earlier
-// sign-in. It never adds a right, because the provider may have withdrawn a claim since. The error
-// says that no rule admits the person.
+// Limit applies the current rules to the claims of a person's earlier sign-in, and removes the
+// rights that the rules no longer give. It never adds a right, because the provider may have
+// withdrawn a claim since. It returns an error if no rule admits the person.
 //
 // A token from below feature level 12 has no claims. It loses the rights that no rule can give.
 func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
@@ -73,11 +76,13 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 
 	for _, p := range v.providers {
 		if now, admitted := p.issuer.rightsOfKept(r.Claims); admitted {
-			r.Read, r.Admin = commonRights(r.Read, now.Read), r.Admin && now.Admin
+			r.Read = commonRights(r.Read, now.Read)
+			r.Admin = r.Admin && now.Admin
 			return r, nil
 		}
 	}
-	return auth.Reader{}, fmt.Errorf("the sign-in rules have changed, and none matches the last sign-in of %s", r.Person)
+	return auth.Reader{}, fmt.Errorf("the sign-in rules have changed, and none matches the last sign-in of %s",
+		r.Person)
 }
 
 // rightsOfKept is [rightsOf] for the result of claimsToKeep.
@@ -110,7 +115,8 @@ func widestRights(rules []Rule) (r auth.Reader) {
 
 // commonRights returns patterns for the paths that both lists match.
 func commonRights(had, allowed []string) (common []string) {
-	limits, isAllowed := make([]names.Pattern, 0, len(allowed)), map[string]bool{}
+	limits := make([]names.Pattern, 0, len(allowed))
+	isAllowed := map[string]bool{}
 	for _, text := range allowed {
 		isAllowed[text] = true
 		if limit, err := names.Compile(text); err == nil {
@@ -128,6 +134,7 @@ func commonRights(had, allowed []string) (common []string) {
 	return withoutCovered(common)
 }
 
+// partsWithin returns patterns for the paths that match both right and one of the limits.
 func partsWithin(right names.Pattern, limits []names.Pattern) (parts []string) {
 	for _, limit := range limits {
 		switch part, overlaps := right.Intersect(limit); {

@@ -82,7 +82,7 @@ func TestThousandsOfGroupsKeepTheirRights(t *testing.T) {
 
 	i := issuerWith("h.test/{groups}; groups=shop/*-3999 admin")
 	r, err := i.person(map[string]any{"email": "a@b.test", "email_verified": true, "groups": groups})
-	if got := limited(r, i); err != nil || len(r.Claims) > roomForClaims || got != "[h.test/shop] true" {
+	if got := limited(r, i); err != nil || len(r.Claims) > maxKeptClaims || got != "[h.test/shop] true" {
 		t.Errorf("%s with %d bytes of claims, %v", got, len(r.Claims), err)
 	}
 }

@@ -25,10 +25,8 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -41,8 +39,8 @@ import (
 
 // Issuer is an issuer whose tokens are accepted.
 type Issuer struct {
-	URL      string // https, exactly as in the claim iss
-	Audience string // must be in the claim aud of a JWT that is used as a token; "": none is accepted
+	URL      string // the https URL, exactly as in the claim iss
+	Audience string // the claim aud that a JWT needs as a token; if empty, no JWT is accepted
 	Rules    []Rule // a reader gets the rights of all matching rules
 
 	// Own is the operator's statement that only the company's people and jobs get tokens of this
@@ -57,17 +55,17 @@ type Issuer struct {
 // Config configures a Verifier.
 type Config struct {
 	Issuers   []Issuer
-	Dir       string            // for the saved keys; created if needed
-	Transport http.RoundTripper // to the issuers; nil: the default one
+	Dir       string            // the directory for the saved keys; created if needed
+	Transport http.RoundTripper // sends the requests to the issuers; nil means the default
 	RetryFor  time.Duration     // the window of the [retry.Host] of each issuer; may be 0
 	Log       *slog.Logger
 }
 
 // Verifier verifies the tokens of several issuers. It implements [auth.Verifier].
 type Verifier struct {
-	issuers   map[string]*issuer // those with an audience, by URL
+	issuers   map[string]*issuer // the issuers that have an audience, by URL
 	providers []*Provider
-	keys      map[string]*keySet // by URL
+	keys      map[string]*keySet // the keys of all issuers, by URL
 }
 
 type issuer struct {
@@ -122,24 +120,41 @@ func Check(issuers []Issuer) error {
 		if err := i.check(); err != nil {
 			return err
 		}
-		if i.Audience != "" && forJWTs[i.URL] || i.Client.ID != "" && forPeople[i.URL] {
+
+		hasJWTs, hasPeople := i.Audience != "", i.Client.ID != ""
+		duplicate := hasJWTs && forJWTs[i.URL] || hasPeople && forPeople[i.URL]
+		if duplicate {
 			return fmt.Errorf("issuer %s: it is there twice: put all rules into one entry", i.URL)
 		}
-		if i.Client.ID != "" && slices.Contains(slices.Collect(maps.Values(forPeople)), true) {
-			return fmt.Errorf("issuer %s: only one issuer may have a client-id, because a name must mean one person", i.URL)
+		if hasPeople && len(forPeople) > 0 {
+			return fmt.Errorf("issuer %s: only one issuer may have a client-id, because a name must mean one person",
+				i.URL)
 		}
-		forJWTs[i.URL] = forJWTs[i.URL] || i.Audience != ""
-		forPeople[i.URL] = forPeople[i.URL] || i.Client.ID != ""
+
+		if hasJWTs {
+			forJWTs[i.URL] = true
+		}
+		if hasPeople {
+			forPeople[i.URL] = true
+		}
 	}
 	return nil
 }
 
+// isPlainURL reports whether u has a host, and no user, query or fragment.
+func isPlainURL(u *url.URL) bool {
+	return u.Host != "" && u.User == nil && u.RawQuery == "" && u.Fragment == ""
+}
+
 func (i *Issuer) check() error {
 	u, err := url.Parse(i.URL)
-	switch {
-	case err != nil || !isSecure(u, i.URL) || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Fragment != "":
+	if err != nil || !isSecure(u, i.URL) || !isPlainURL(u) {
 		return fmt.Errorf("issuer %q: want its URL as in the claim iss, such as https://gitlab.example.com", i.URL)
-	case i.Client.ID == "" && (i.Client.SecretFile != "" || i.Client.Scopes != nil || i.Client.PersonClaim != ""):
+	}
+
+	hasClientSettings := i.Client.SecretFile != "" || i.Client.Scopes != nil || i.Client.PersonClaim != ""
+	switch {
+	case i.Client.ID == "" && hasClientSettings:
 		return fmt.Errorf("issuer %s: client-secret-file, scopes and person-claim need a client-id", i.URL)
 	case i.Audience == "" && i.Client.ID == "":
 		return fmt.Errorf("issuer %s: an audience is needed, such as the URL of this mirror, or a client-id for people: "+
@@ -147,7 +162,8 @@ func (i *Issuer) check() error {
 	case len(i.Rules) == 0:
 		return fmt.Errorf("issuer %s: without rules, nobody can log in", i.URL)
 	case i.Own && isShared(u):
-		return fmt.Errorf("issuer %s: it gives tokens to strangers too: leave out own, and name the owner in each rule", i.URL)
+		return fmt.Errorf("issuer %s: it gives tokens to strangers too: leave out own, and name the owner in each rule",
+			i.URL)
 	}
 
 	for _, r := range i.Rules {
@@ -163,12 +179,18 @@ func (i *Issuer) check() error {
 	return nil
 }
 
-// algorithms are asymmetric. With a symmetric key, every verifier could also sign tokens.
-var algorithms = []jose.SignatureAlgorithm{jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA}
+// algorithms lists the accepted signatures. All are asymmetric, because with a symmetric key every
+// verifier could also sign tokens.
+var algorithms = []jose.SignatureAlgorithm{
+	jose.RS256, jose.RS384, jose.RS512,
+	jose.PS256, jose.PS384, jose.PS512,
+	jose.ES256, jose.ES384, jose.ES512,
+	jose.EdDSA,
+}
 
 const (
 	leeway    = 30 * time.Second // allowed clock skew between the issuer and this node
-	maxClaims = 16 << 10         // bytes of a token
+	maxClaims = 16 << 10         // the size limit of a token, in bytes
 )
 
 // Verify implements [auth.Verifier].
@@ -193,7 +215,8 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 	}
 
 	if len(credential) > maxClaims {
-		return auth.Reader{}, fmt.Errorf("the JWT has more than %d KiB; let its issuer send fewer groups", maxClaims>>10)
+		return auth.Reader{}, fmt.Errorf("the JWT has more than %d KiB; let its issuer send fewer groups",
+			maxClaims>>10)
 	}
 	return i.verify(ctx, token, time.Now())
 }
@@ -205,15 +228,22 @@ func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	if err := i.keys.verify(ctx, token, now, &known, &all); err != nil {
 		return r, fmt.Errorf("the JWT is not valid: %w", err)
 	}
-	if r, err = i.reader(known, all, now); err != nil { // many tools hide the error from the client, so it is logged
-		i.log.Info("a JWT of a known issuer is refused", "issuer", i.URL, "subject", artifact.Truncate(artifact.PlainText(known.Subject), maxName), "err", err)
+
+	r, err = i.reader(known, all, now)
+	if err != nil {
+		// Log the reason, because many tools do not show it to their user.
+		i.log.Info("a JWT of a known issuer is refused", "issuer", i.URL, "subject", displaySubject(known), "err", err)
 	}
 	return r, err
 }
 
-const maxName = 200 // bytes of a subject that people see
+// displaySubject returns the subject of a token in a short, printable form.
+func displaySubject(c jwt.Claims) string {
+	const maxBytes = 200
+	return artifact.Truncate(artifact.PlainText(c.Subject), maxBytes)
+}
 
-// reader returns the reader with these claims, whose signature is verified.
+// reader returns the reader with these claims. The caller has verified their signature.
 func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r auth.Reader, err error) {
 	if err := i.validate(known, i.Audience, now); err != nil {
 		return r, err
@@ -229,7 +259,7 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 
 	// The admin rules of an entry for people must not cover the CI jobs that these people start.
 	r.Admin = r.Admin && i.Client.ID == ""
-	r.Name = artifact.Truncate(artifact.PlainText(known.Subject), maxName) + " of " + strings.TrimPrefix(i.URL, "https://")
+	r.Name = displaySubject(known) + " of " + strings.TrimPrefix(i.URL, "https://")
 	r.Expires = known.Expiry.Time().Add(leeway)
 	return r, nil
 }
@@ -255,14 +285,18 @@ var errUnknownKey = errors.New("it is signed with a key that the issuer does not
 // errSignature means that the token is forged, or that the issuer has a new key under an old id.
 var errSignature = errors.New("its signature is wrong; if the issuer has just changed its key, try again in a minute")
 
-// claims verifies the signature of token with each candidate key, and decodes the claims.
-func claims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
+// verifyClaims verifies the signature of token with each candidate key, and decodes the claims.
+func verifyClaims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error {
 	err := errUnknownKey
 	for _, k := range keys {
-		if h := token.Headers[0]; h.KeyID != "" && k.KeyID != h.KeyID || k.Algorithm != "" && k.Algorithm != h.Algorithm {
+		h := token.Headers[0]
+		otherID := h.KeyID != "" && k.KeyID != h.KeyID
+		otherAlgorithm := k.Algorithm != "" && k.Algorithm != h.Algorithm
+		if otherID || otherAlgorithm {
 			continue
 		}
-		if errKey := token.Claims(k.Key, into...); errKey == nil {
+
+		if token.Claims(k.Key, into...) == nil {
 			return nil
 		}
 		err = errSignature
@@ -270,7 +304,8 @@ func claims(token *jwt.JSONWebToken, keys []jose.JSONWebKey, into ...any) error 
 	return err
 }
 
-// parseKeys returns the public keys for signatures in a JWK set (RFC 7517). It skips keys of kinds that it does not know.
+// parseKeys returns the public keys for signatures in a JWK set (RFC 7517). It skips keys of kinds
+// that it does not know.
 func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
 	var all struct{ Keys []json.RawMessage }
 	if err := json.Unmarshal(set, &all); err != nil {
@@ -279,7 +314,11 @@ func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
 
 	for _, raw := range all.Keys[:min(len(all.Keys), maxKeys)] {
 		var k jose.JSONWebKey
-		if err := k.UnmarshalJSON(raw); err == nil && k.Valid() && k.IsPublic() && (k.Use == "" || k.Use == "sig") {
+		if err := k.UnmarshalJSON(raw); err != nil {
+			continue
+		}
+		forSignatures := k.Use == "" || k.Use == "sig"
+		if k.Valid() && k.IsPublic() && forSignatures {
 			keys = append(keys, k)
 		}
 	}
@@ -290,4 +329,5 @@ func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
 	return keys, nil
 }
 
+// maxKeys is the number of keys in a JWK set that parseKeys looks at.
 const maxKeys = 100

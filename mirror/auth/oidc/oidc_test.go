@@ -193,10 +193,10 @@ func TestKeys(t *testing.T) {
 			t.Errorf("after eight days of outage: %v, want ErrUnavailable", err)
 		}
 		f.down.Store(false)
-		time.Sleep(pause)
+		time.Sleep(fetchPause)
 		ok("after the outage", v)
 
-		time.Sleep(pause)
+		time.Sleep(fetchPause)
 		f.asked.Store(0)
 		f.rotate("2")
 		ok("with a new key", v)
@@ -210,7 +210,7 @@ func TestKeys(t *testing.T) {
 		if n := f.asked.Load(); n != 1 {
 			t.Errorf("the issuer was asked %d times for its keys, want once", n)
 		}
-		time.Sleep(2 * fresh)
+		time.Sleep(2 * refreshAge)
 		ok("the keys are old", v)
 		if n := f.asked.Load(); n != 2 {
 			t.Errorf("the issuer was asked %d times for its keys, want twice", n)
@@ -232,7 +232,7 @@ func TestNewKeyWhileIssuerFails(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		time.Sleep(pause)
+		time.Sleep(fetchPause)
 		f.rotate("2")
 		f.down.Store(true)
 		if err := verify(t.Context()); !errors.Is(err, artifact.ErrUnavailable) {

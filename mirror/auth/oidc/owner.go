@@ -76,7 +76,8 @@ func isShared(u *url.URL) bool {
 
 	switch host {
 	case "login.microsoftonline.com", "sts.windows.net":
-		return slices.Contains([]string{"", "common", "organizations", "consumers", "{tenantid}", personalAccounts}, first)
+		forAll := []string{"", "common", "organizations", "consumers", "{tenantid}", personalAccounts}
+		return slices.Contains(forAll, first)
 	case "token.actions.githubusercontent.com", "oidc.circleci.com":
 		return first == "" // a path names one enterprise or organisation
 	}

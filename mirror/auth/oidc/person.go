@@ -33,11 +33,12 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	case !matched && overage:
 		return r, fmt.Errorf("%s has no access to this mirror: %s", name, overageAdvice)
 	case !matched:
-		// Otherwise a stranger may have chosen the name.
+		// Report the person only if a stranger cannot have chosen the name.
 		if i.Own || i.Client.PersonClaim == "" && !i.isPrivateAccount(claims) {
 			r.Person = name
 		}
-		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s", name, i.missing(claims))
+		return r, fmt.Errorf("%s has no access to this mirror: no rule matches the account%s",
+			name, i.missingClaims(claims))
 	case overage:
 		i.log.Warn("a person lacks rights: "+overageAdvice, "issuer", i.URL, "person", name)
 	}
@@ -46,8 +47,9 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	return r, nil
 }
 
-// missing names the claims that the rules need and the provider did not send.
-func (i *issuer) missing(claims map[string]any) string {
+// missingClaims returns the end of an error message that lists the claims that the rules need and the
+// provider did not send, or "".
+func (i *issuer) missingClaims(claims map[string]any) string {
 	names := slices.DeleteFunc(i.claimsInRules(), func(name string) bool { return lookUp(claims, name) != nil })
 	if len(names) == 0 {
 		return ""
@@ -58,8 +60,8 @@ func (i *issuer) missing(claims map[string]any) string {
 // maxPerson bounds the name of a person, in bytes.
 const maxPerson = 128
 
-// personName returns the name that owns tokens and appears in the audit. It refuses an odd name,
-// because a repaired one could be that of another person.
+// personName returns the person's name, as used for tokens and in the audit. It refuses a name with
+// unsafe characters, because a cleaned name could be that of another person.
 func (i *issuer) personName(claims map[string]any) (string, error) {
 	claim := cmp.Or(i.Client.PersonClaim, "email")
 	name := textOf(lookUp(claims, claim))
@@ -71,7 +73,7 @@ func (i *issuer) personName(claims map[string]any) (string, error) {
 	case claim == "email" && !hasVerifiedEmail(claims) && !vouched:
 		return "", errors.New("the provider has not verified the e-mail address; " +
 			"if it never sends email_verified, the operator must set person-claim")
-	case len(name) > maxPerson || strings.ContainsFunc(name, isOddInName):
+	case len(name) > maxPerson || strings.ContainsFunc(name, isUnsafeInName):
 		return "", fmt.Errorf("the claim %s is %+.60q; want a name of at most %d bytes, without spaces or control characters",
 			claim, name, maxPerson)
 	case strings.Contains(name, "@"): // providers differ in the case of an address
@@ -80,9 +82,9 @@ func (i *issuer) personName(claims map[string]any) (string, error) {
 	return name, nil
 }
 
-// isOddInName reports whether c is invisible, or turns into an ASCII letter with a change of case,
+// isUnsafeInName reports whether c is invisible, or turns into an ASCII letter with a change of case,
 // as the Kelvin sign does.
-func isOddInName(c rune) bool {
+func isUnsafeInName(c rune) bool {
 	if c < utf8.RuneSelf {
 		return c <= ' ' || c > '~'
 	}
@@ -136,14 +138,14 @@ func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string
 		delete(info, "email_verified")
 	}
 
-	missing := p.issuer.missing(claims)
+	missing := p.issuer.missingClaims(claims)
 	for name, value := range info {
 		if claims[name] == nil {
 			claims[name] = value
 		}
 	}
 
-	if p.issuer.missing(claims) != missing {
+	if p.issuer.missingClaims(claims) != missing {
 		p.needsUserInfo.Store(true)
 	}
 	return nil
@@ -178,7 +180,7 @@ func (p *Provider) userInfo(ctx context.Context, endpoint, accessToken string) (
 	if err != nil {
 		return nil, err
 	}
-	if signed, notSigned := jwt.ParseSigned(string(body), algorithms); notSigned == nil {
+	if signed, parseErr := jwt.ParseSigned(string(body), algorithms); parseErr == nil {
 		err = keys.verify(ctx, signed, time.Now(), &info)
 	} else {
 		err = json.Unmarshal(body, &info)

@@ -24,10 +24,18 @@ import (
 
 // Client is the registration of the mirror at an issuer, for people who sign in.
 type Client struct {
-	ID          string
-	SecretFile  string   `json:"-"` // read again for each sign-in; "": a public client
-	Scopes      []string // beside openid, and email if that names the person; nil: email and profile
-	PersonClaim string   // the claim that names the person; "": email, if the issuer has verified it
+	ID string
+
+	// SecretFile is read again for each sign-in. It is empty for a public client.
+	SecretFile string `json:"-"`
+
+	// Scopes are requested in addition to openid, and to email if that claim names the person.
+	// The default is email and profile.
+	Scopes []string
+
+	// PersonClaim is the claim that names the person. The default is email, if the issuer has
+	// verified it.
+	PersonClaim string
 }
 
 // scopes returns the scopes to ask for. Some providers want openid first.
@@ -51,21 +59,21 @@ func (c Client) scopes() []string {
 // Provider signs people in with the authorization code flow and PKCE (OpenID Connect Core 1.0,
 // section 3.1; RFC 7636). It keeps no state of a sign-in, so another node can finish it.
 //
-// Errors are fit for the person to read. They match [artifact.ErrUnavailable] if the provider
+// Errors can be shown to the person. They match [artifact.ErrUnavailable] if the provider
 // cannot be reached, and [artifact.ErrPolicy] otherwise.
 type Provider struct {
 	issuer *issuer
-	secret *credential.File // nil: a public client
+	secret *credential.File // the client's secret; nil for a public client
 	flight singleflight.Group
 
 	// needsUserInfo is set once the userinfo endpoint has sent a claim for a rule. Its refusal then
 	// counts as an outage, because a sign-in with fewer claims takes rights from older tokens.
 	needsUserInfo atomic.Bool
 
-	mu      sync.Mutex
-	doc     discovery // guarded by mu
-	problem error     // guarded by mu; of the last discovery
-	asked   time.Time // guarded by mu
+	mu      sync.Mutex // guards the fields below
+	doc     discovery  // the result of the last discovery
+	problem error      // the error of the last discovery
+	asked   time.Time  // the time of the last discovery
 }
 
 func newProvider(i *issuer) (p *Provider, err error) {
@@ -120,15 +128,17 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 	return r, nil
 }
 
-// personOfIDToken is the end of Finish after the userinfo endpoint has refused. The claims may be
-// incomplete, so a refusal does not name the person, who would lose all tokens.
+// personOfIDToken finishes a sign-in after the userinfo endpoint has refused the mirror. If no rule
+// matches, it leaves Person empty. Otherwise incomplete claims would cost the person all tokens.
 func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.Reader, error) {
 	r, err := p.issuer.person(claims)
 	if err != nil {
-		return auth.Reader{}, p.report(fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, refusal))
+		err = fmt.Errorf("%w; %w, so the operator must put the claims into the ID token", err, refusal)
+		return auth.Reader{}, p.report(err)
 	}
 
-	p.issuer.log.Warn("a sign-in has only the claims of the ID token", "issuer", p.URL(), "person", r.Person, "err", refusal)
+	p.issuer.log.Warn("a sign-in has only the claims of the ID token",
+		"issuer", p.URL(), "person", r.Person, "err", refusal)
 	return r, nil
 }
 
@@ -146,8 +156,9 @@ func unreachable(err error) error {
 	return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
 }
 
-// discoveryAge is short, so that a person sees the mirror's explanation if the provider is down.
-// It also bounds the requests that anonymous clients can cause.
+// discoveryAge is how long a discovery document is cached, which bounds the requests that anonymous
+// clients can cause. It is short, so that a person sees the mirror's explanation if the provider is
+// down.
 const discoveryAge = 5 * time.Second
 
 // endpoints returns a recent discovery document.
@@ -174,11 +185,15 @@ func (p *Provider) endpoints(ctx context.Context) (discovery, error) {
 }
 
 func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
-	client := p.issuer.Client
-	c := &oauth2.Config{ClientID: client.ID, RedirectURL: a.Callback, Scopes: p.issuer.scopes(doc.Scopes),
-		Endpoint: oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token}}
-	// Otherwise oauth2 tries the header and then the form. A provider may offer both, and allow
-	// each client only one.
+	c := &oauth2.Config{
+		ClientID:    p.issuer.Client.ID,
+		RedirectURL: a.Callback,
+		Scopes:      p.issuer.scopes(doc.Scopes),
+		Endpoint:    oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token},
+	}
+
+	// Choose the form only if the header cannot work. By default oauth2 tries the header and then
+	// the form, which helps if a provider offers both and allows each client only one.
 	if p.secret == nil || len(doc.AuthMethods) > 0 && !slices.Contains(doc.AuthMethods, "client_secret_basic") {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
@@ -243,7 +258,8 @@ func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier 
 
 	err = refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))
 	if answer.ErrorCode == "invalid_grant" {
-		err = fmt.Errorf("%w; the code has expired, or a node that is now unreachable has used it, so sign in again", err)
+		err = fmt.Errorf("%w; the code has expired, or a node that is now unreachable has used it, so sign in again",
+			err)
 	}
 	return nil, err
 }
@@ -258,7 +274,9 @@ func (p *Provider) verify(ctx context.Context, idToken, nonce string) (claims ma
 	if err != nil {
 		return nil, errors.New("the provider sent no ID token with an asymmetric signature, such as RS256")
 	}
-	i, now := p.issuer, time.Now()
+
+	i := p.issuer
+	now := time.Now()
 	var known jwt.Claims
 	if err := i.keys.verify(ctx, token, now, &known, &claims); err != nil {
 		return nil, fmt.Errorf("the ID token is not valid: %w", err)

@@ -15,10 +15,13 @@ import (
 // Rule gives rights to the tokens whose claims match all conditions.
 type Rule struct {
 	// Claims are the conditions. A claim must match one of its patterns, in which * and ? match
-	// anything but a slash ([path.Match]). Of a claim that is a list, one element must match. Dots
-	// name a nested claim, such as realm_access.roles. The claim email counts only if the issuer
-	// has verified it. A pattern for sub that ends with * also covers all later fields of the
-	// subject: "repo:acme/*" matches "repo:acme/shop:ref:refs/heads/main".
+	// anything but a slash ([path.Match]).
+	//
+	//   - If a claim is a list, one element must match.
+	//   - Dots name a nested claim, such as realm_access.roles.
+	//   - The claim email counts only if the issuer has verified it.
+	//   - A pattern for sub that ends with * also covers all later fields of the subject:
+	//     "repo:acme/*" matches "repo:acme/shop:ref:refs/heads/main".
 	//
 	// Unless the issuer serves one company only, one claim must spell out the owner of the token.
 	// "acme/*" does, but "acme*" and "*/tools" would let in strangers.
@@ -55,7 +58,9 @@ func (r *Rule) check(needsOwner bool) error {
 				return fmt.Errorf("the claim %s: %q is no pattern", name, p)
 			}
 		}
-		safe = safe || !slices.ContainsFunc(patterns, func(p string) bool { return !namesOwner(name, p) })
+
+		admitsStrangers := slices.ContainsFunc(patterns, func(p string) bool { return !namesOwner(name, p) })
+		safe = safe || !admitsStrangers
 	}
 
 	if !safe {
@@ -79,7 +84,9 @@ func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool)
 		if !rule.matches(claims) {
 			continue
 		}
-		matched, r.Admin = true, r.Admin || rule.Admin
+
+		matched = true
+		r.Admin = r.Admin || rule.Admin
 		for _, pattern := range rule.Read {
 			r.Read = append(r.Read, expand(pattern, claims)...)
 		}
@@ -135,9 +142,10 @@ func textOf(value any) string {
 	return ""
 }
 
+// matchesAny reports whether one value of a claim matches one of the patterns.
 func matchesAny(claim string, patterns []string, value any) bool {
 	text := textOf(value)
-	if text == "" && value != "" {
+	if text == "" && value != "" { // the value is missing, a list or an object
 		return false
 	}
 	return slices.ContainsFunc(patterns, func(p string) bool {

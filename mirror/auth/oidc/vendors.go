@@ -53,12 +53,14 @@ func isAnyTenant(issuer string) bool {
 
 // isCompanyAddress reports whether an address is outside Google's own domains.
 func isCompanyAddress(address string) bool {
-	return !slices.ContainsFunc([]string{"@gmail.com", "@googlemail.com", ".gserviceaccount.com"}, func(end string) bool {
-		return strings.HasSuffix(strings.ToLower(address), end)
+	googleDomains := []string{"@gmail.com", "@googlemail.com", ".gserviceaccount.com"}
+	return !slices.ContainsFunc(googleDomains, func(domain string) bool {
+		return strings.HasSuffix(strings.ToLower(address), domain)
 	})
 }
 
-// isPrivateAccount reports whether a Google account has a company's address, but not its Workspace.
+// isPrivateAccount reports whether a Google account has a company's address, but does not belong to
+// the company's Google Workspace.
 func (i *issuer) isPrivateAccount(claims map[string]any) bool {
 	return i.URL == google && claims["hd"] == nil && isCompanyAddress(textOf(claims["email"]))
 }
@@ -66,7 +68,8 @@ func (i *issuer) isPrivateAccount(claims map[string]any) bool {
 const overageAdvice = "the provider left out the groups because there are too many; " +
 	"the operator can use app roles, or only the groups that are assigned to the application"
 
-// hasOverage reports whether Entra has sent a reference or a flag in place of groups that a rule needs.
+// hasOverage reports whether Entra has sent a reference or a flag in place of groups that a rule
+// needs.
 func (i *issuer) hasOverage(claims map[string]any) bool {
 	replaced := lookUp(claims, "_claim_names.groups") != nil || textOf(claims["hasgroups"]) == "true"
 	return replaced && claims["groups"] == nil && slices.Contains(i.claimsInRules(), "groups")

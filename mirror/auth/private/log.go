@@ -17,7 +17,8 @@ type handler struct {
 	list *List
 }
 
-// hides is asked for each record, because the entries and the level can change.
+// hides reports whether names must be hidden now. The result is not cached, because the entries and
+// the log level can change.
 func (h *handler) hides() bool {
 	return !h.list.IsEmpty() && !h.Enabled(context.Background(), slog.LevelDebug)
 }
@@ -72,15 +73,17 @@ func (h *handler) hide(a slog.Attr) slog.Attr {
 	return a
 }
 
-// name matches any word that may contain a module path, such as a URL or an escaped path@version.
-var name = regexp.MustCompile(`[\w!%.~+/@-]*\.[\w!%.~+/@-]*`)
+// pathLike matches any word that may contain a module path, such as a URL or an escaped path@version.
+var pathLike = regexp.MustCompile(`[\w!%.~+/@-]*\.[\w!%.~+/@-]*`)
 
-// Hide returns text with the pattern of the entry in place of the name and version of each private module.
+// Hide replaces the path and version of each private module in text with the pattern of its entry.
 func (l *List) Hide(text string) string {
 	if l.IsEmpty() {
 		return text
 	}
-	return name.ReplaceAllStringFunc(text, func(s string) string {
+
+	return pathLike.ReplaceAllStringFunc(text, func(s string) string {
+		// A module path may start at the beginning of the word, or after any slash.
 		for at := 0; ; {
 			path, _, _ := strings.Cut(s[at:], "@")
 			path = strings.TrimRight(path, "/")

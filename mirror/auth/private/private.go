@@ -1,6 +1,6 @@
 // Package private says which modules are private, and whether reading them needs a login.
 //
-// Each entry has a pattern as in GOPRIVATE, which package names reads: capitals and ".git" make no
+// Each entry has a pattern as in GOPRIVATE (see [names.Pattern]). Capitals and ".git" make no
 // difference. The most specific entry decides:
 //
 //	git.example.com/*/*          private
@@ -22,20 +22,20 @@ import (
 type Entry struct {
 	Match  string // a pattern as in GOPRIVATE
 	Public bool   // the modules are public, and treated like those that match no entry
-	Served bool   // false: the modules are refused, and no client learns the pattern
-	Anyone bool   // reading them needs no login
-	Git    bool   // they come from git repositories
+	Served bool   // if false, the modules are refused, and no client learns the pattern
+	Anyone bool   // reading the modules needs no login
+	Git    bool   // the modules come from git repositories
 	Pages  bool   // the entry has no URL, so go-import pages locate the repositories
 	Source string // an opaque value that changes with the source, so that caches drop its answers
 
-	Location Location `json:"-"` // zero if the entry has no URL of repositories
+	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
 }
 
 // All is the pattern that matches every module.
 const All = "*"
 
 // List is a set of entries. A nil or zero List is empty. [List.Replace] changes the entries while
-// the List is in use, so a holder must not keep results beyond their [List.Epoch]. No method blocks.
+// the List is in use, so a caller must not keep results beyond their [List.Epoch]. No method blocks.
 type List struct{ current atomic.Pointer[snapshot] }
 
 type entry struct {
@@ -66,15 +66,15 @@ func New(entries ...Entry) (*List, error) {
 	return l, nil
 }
 
-// Refused returns the List of modules that are refused. patterns are separated by commas, as in GOPRIVATE. Those that no path can match
-// are ignored, as by the go command.
+// Refused returns the List of modules that are refused. patterns are separated by commas, as in
+// GOPRIVATE. Those that no path can match are ignored, as by the go command.
 func Refused(patterns string) *List {
 	l := &List{}
 	var entries []Entry
 	for p := range strings.SplitSeq(patterns, ",") {
-		with := append(entries, Entry{Match: p})
-		if more, err := New(with...); err == nil {
-			l, entries = more, with
+		extended := append(entries, Entry{Match: p})
+		if longer, err := New(extended...); err == nil {
+			l, entries = longer, extended
 		}
 	}
 	return l
@@ -91,12 +91,17 @@ func (s *snapshot) of(modulePath string) *Entry {
 	if len(s.entries) == 0 {
 		return nil
 	}
-	var room [8]*entry // saves an allocation in each request
-	found, path := room[:0], names.Fold(modulePath)
+
+	var buf [8]*entry // saves an allocation in each request
+	found := buf[:0]
+	path := names.Fold(modulePath)
 	for i := range s.entries {
 		if e := &s.entries[i]; e.pattern.Matches(path) {
 			found = append(found, e)
 		}
+	}
+	if len(found) == 0 {
+		return nil
 	}
 
 	var best *entry
@@ -105,9 +110,6 @@ func (s *snapshot) of(modulePath string) *Entry {
 		if !wider && (best == nil || e.compare(best, path) > 0) {
 			best = e
 		}
-	}
-	if len(found) == 0 {
-		return nil
 	}
 
 	return &cmp.Or(best, found[0]).Entry
@@ -120,21 +122,35 @@ func (e *entry) compare(o *entry, path names.Path) int {
 	if e.pattern.Same(o.pattern) {
 		return cmp.Or(e.strictness()-o.strictness(), e.spelledLike(path)-o.spelledLike(path))
 	}
-	return cmp.Or(e.strictness()/refusing-o.strictness()/refusing, e.pattern.Len()-o.pattern.Len(), e.literal()-o.literal())
+	return cmp.Or(e.refusal()-o.refusal(), e.pattern.Len()-o.pattern.Len(), e.literal()-o.literal())
 }
 
-const refusing = 3 // the highest strictness
+// The levels of strictness, from lowest to highest.
+const (
+	levelPublic = iota
+	levelAnyone
+	levelNeedsRight
+	levelRefused
+)
 
 func (e *Entry) strictness() int {
 	switch {
 	case e.Public:
-		return 0
+		return levelPublic
 	case !e.Served:
-		return refusing
+		return levelRefused
 	case e.Anyone:
+		return levelAnyone
+	}
+	return levelNeedsRight
+}
+
+// refusal returns 1 if e refuses its modules, and 0 otherwise.
+func (e *entry) refusal() int {
+	if e.strictness() == levelRefused {
 		return 1
 	}
-	return 2
+	return 0
 }
 
 // spelledLike returns 1 if the path begins with the pattern as it was written, ignoring case, and 0
@@ -157,8 +173,9 @@ func (l *List) IsPrivate(modulePath string) bool {
 	return e != nil && !e.Public
 }
 
-// IsAbove reports whether modules below modulePath can be private, and modulePath is not. For a package of git.corp.example/payroll/api,
-// the go command also asks whether git.corp.example/payroll and git.corp.example are modules. These names are private too.
+// IsAbove reports whether modules below modulePath can be private, and modulePath is not. For a
+// package of git.corp.example/payroll/api, the go command also asks whether
+// git.corp.example/payroll and git.corp.example are modules. These names are private too.
 func (l *List) IsAbove(modulePath string) bool {
 	s := l.load()
 	return s.of(modulePath) == nil && s.hasPrivateBelow(modulePath)
@@ -188,7 +205,8 @@ func (l *List) IsHidden(modulePath string) bool {
 	return s.hasPrivateBelow(modulePath)
 }
 
-// Served returns the patterns of the private modules that clients can read, in the order of the entries.
+// Served returns the patterns of the private modules that clients can read, in the order of the
+// entries.
 func (l *List) Served() (patterns []string) {
 	for _, e := range l.load().entries {
 		if e.Served && !e.Public {
@@ -198,8 +216,9 @@ func (l *List) Served() (patterns []string) {
 	return patterns
 }
 
-// WhollyServed returns patterns of which no entry refuses a part: served entries, and else their
-// parts within a reader's rights. It names no refused entry, because those names may be secret.
+// WhollyServed returns patterns of served modules that contain no refused module. If a served entry
+// has a refused part, the result has its parts within rights that have none. It names no refused
+// entry, because those names may be secret.
 func (l *List) WhollyServed(rights []string) (patterns []string) {
 	entries := l.load().entries
 	for _, e := range entries {

@@ -23,7 +23,7 @@ func (l *List) load() *snapshot {
 	return l.current.Load()
 }
 
-// Replace gives l the entries of next, for all holders of l at once. If the entries are equal,
+// Replace atomically gives l the entries of next. If the entries are equal,
 // nothing changes. Otherwise the epoch rises. l must not be nil; next may be.
 func (l *List) Replace(next *List) {
 	entries := next.load().entries

@@ -10,11 +10,17 @@ import (
 type Review struct {
 	Match     string
 	Effect    string   // "public", "refused", "read by anyone" or "needs a right"
-	Overrides []string // entries that also match some of its modules, and do not decide
-	Warning   string   // why the entry never decides
+	Overrides []string // the entries over which this one takes precedence for some modules
+	Warning   string   // why the entry applies to no module, or ""
 }
 
-var effects = [...]string{"public", "read by anyone", "needs a right", refusing: "refused"}
+// effects has the [Review.Effect] for each level of strictness.
+var effects = [...]string{
+	levelPublic:     "public",
+	levelAnyone:     "read by anyone",
+	levelNeedsRight: "needs a right",
+	levelRefused:    "refused",
+}
 
 // Review returns a Review of each entry. It tries example paths, so it takes quadratic time.
 // isHost reports whether clients can ask for the modules of a host.

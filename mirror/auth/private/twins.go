@@ -14,7 +14,7 @@ import (
 type Location struct {
 	before, after string // the canonical host and path of the URL, around {path}
 	single        bool   // the URL has no {path}
-	dir           string
+	dir           string // the modules' directory within a repository
 }
 
 // NewLocation returns the Location of an entry with these values of `git:` and `directory:`.
@@ -64,7 +64,10 @@ func (l *List) Twins(modulePath string) (twins []string) {
 			candidates = append(candidates, strings.Replace(place, "/", "/scm/", 1))
 		}
 		for _, other := range candidates {
-			if other != "" && other != prefix && s.of(other+major) == e && e.placeOf(other) == place {
+			if other == "" || other == prefix {
+				continue
+			}
+			if s.of(other+major) == e && e.placeOf(other) == place {
 				twins = append(twins, other+major)
 			}
 		}
@@ -72,6 +75,7 @@ func (l *List) Twins(modulePath string) (twins []string) {
 	return twins
 }
 
+// splitMajor splits a suffix such as "/v2" off a module path.
 func splitMajor(modulePath string) (prefix, major string) {
 	prefix, major, _ = module.SplitPathVersion(modulePath)
 	if !strings.HasPrefix(major, "/") {
@@ -86,7 +90,8 @@ func (e *Entry) root() string {
 	return root
 }
 
-// placeOf returns the repository and directory of a canonical path without its major version.
+// placeOf returns where the files of a module are: the host, repository and directory, joined into
+// one path. prefix is the module's canonical path without its major version.
 func (e *Entry) placeOf(prefix string) string {
 	at := e.Location
 	switch {
@@ -102,7 +107,8 @@ func (e *Entry) placeOf(prefix string) string {
 	return path.Join(slices.Concat([]string{repository}, elems[n:], []string{at.dir})...)
 }
 
-// pathAt returns a path that placeOf may turn into place, or "".
+// pathAt guesses the module path that e has for a result of placeOf, or returns "". The caller must
+// confirm the guess with placeOf.
 func (e *Entry) pathAt(place string) string {
 	at := e.Location
 	if at == (Location{}) {

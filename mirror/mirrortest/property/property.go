@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// The flags are parsed after this, so -rapid.seed still decides.
+// init sets the default seed. The flags are parsed later, so -rapid.seed overrides it.
 func init() {
 	if os.Getenv("RAPID_SEED") != "" {
 		return

@@ -25,9 +25,9 @@ const ClientID = "mirror"
 
 // Behavior says how a provider answers.
 type Behavior struct {
-	Claims   map[string]any // of the ID token; they replace iss, aud, sub, exp and nonce
-	UserInfo map[string]any // nil: the endpoint answers 500
-	Secret   string         // of the client; "": a public client
+	Claims   map[string]any // the claims of the ID token; they replace iss, aud, sub, exp and nonce
+	UserInfo map[string]any // the answer of the userinfo endpoint; if nil, it answers 500
+	Secret   string         // the client's secret; empty for a public client
 	InForm   bool           // the secret must be in the form, and not in the header
 	Forged   bool           // the ID token is signed with another key
 
@@ -42,7 +42,7 @@ type Provider struct {
 
 	mu       sync.Mutex
 	behavior Behavior              // guarded by mu
-	requests map[string]url.Values // guarded by mu; by code
+	requests map[string]url.Values // the query of each sign-in, by code; guarded by mu
 }
 
 // New starts a provider, which stops when the test ends.
@@ -75,7 +75,9 @@ func (p *Provider) ChangeKey() {
 // Authorize returns the URL to which the provider sends a browser that opens page.
 func (p *Provider) Authorize(page string) *url.URL {
 	u, _ := url.Parse(page)
-	q, code := u.Query(), "code-"+rand.Text()
+	q := u.Query()
+	code := "code-" + rand.Text()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests[code] = q
@@ -97,14 +99,20 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 	status, answer := http.StatusOK, map[string]any{}
 	switch r.URL.Path {
 	case "/.well-known/openid-configuration":
-		answer = map[string]any{"issuer": p.URL, "jwks_uri": p.URL + "/keys", "authorization_endpoint": p.URL + "/authorize",
-			"token_endpoint": p.URL + "/token", "userinfo_endpoint": p.URL + "/userinfo"}
+		answer = map[string]any{
+			"issuer":                 p.URL,
+			"jwks_uri":               p.URL + "/keys",
+			"authorization_endpoint": p.URL + "/authorize",
+			"token_endpoint":         p.URL + "/token",
+			"userinfo_endpoint":      p.URL + "/userinfo",
+		}
 	case "/keys":
 		answer["keys"] = []jose.JSONWebKey{{Key: p.key.Public()}}
 	case "/token":
 		status, answer = p.token(r)
 	case "/userinfo":
-		if answer = p.behavior.UserInfo; answer == nil || r.Header.Get("Authorization") != "Bearer access" {
+		answer = p.behavior.UserInfo
+		if answer == nil || r.Header.Get("Authorization") != "Bearer access" {
 			status = http.StatusInternalServerError
 		}
 		status = cmp.Or(p.behavior.UserInfoStatus, status)
@@ -115,8 +123,10 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer) // the client notices a short body
 }
 
+// token returns the status and the answer of the token endpoint. The caller holds p.mu.
 func (p *Provider) token(r *http.Request) (int, map[string]any) {
-	b, code := p.behavior, r.FormValue("code")
+	b := p.behavior
+	code := r.FormValue("code")
 	id, secret, _ := r.BasicAuth()
 	if b.InForm || b.Secret == "" {
 		id, secret = r.FormValue("client_id"), r.FormValue("client_secret")
@@ -126,17 +136,40 @@ func (p *Provider) token(r *http.Request) (int, map[string]any) {
 	if b.Once {
 		delete(p.requests, code)
 	}
-	if id != ClientID || secret != b.Secret || q.Get("redirect_uri") != r.FormValue("redirect_uri") ||
-		q.Get("code_challenge") != oauth2.S256ChallengeFromVerifier(r.FormValue("code_verifier")) {
-		return http.StatusBadRequest, map[string]any{"error": "invalid_grant", "error_description": "got " + code + " " + secret}
+
+	sameClient := id == ClientID && secret == b.Secret
+	sameAttempt := q.Get("redirect_uri") == r.FormValue("redirect_uri") &&
+		q.Get("code_challenge") == oauth2.S256ChallengeFromVerifier(r.FormValue("code_verifier"))
+	if !sameClient || !sameAttempt {
+		description := "got " + code + " " + secret
+		return http.StatusBadRequest, map[string]any{"error": "invalid_grant", "error_description": description}
 	}
-	claims := map[string]any{"iss": p.URL, "aud": ClientID, "sub": "1", "exp": time.Now().Add(time.Hour).Unix(), "nonce": q.Get("nonce")}
+
+	claims := map[string]any{"sub": "1", "nonce": q.Get("nonce")}
 	maps.Copy(claims, b.Claims)
 	key := p.key
 	if b.Forged {
 		key = newKey()
 	}
-	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil) // the key is valid
-	idToken, _ := jwt.Signed(signer).Claims(claims).Serialize()
+
+	idToken := p.sign(key, claims)
 	return http.StatusOK, map[string]any{"access_token": "access", "token_type": "Bearer", "id_token": idToken}
+}
+
+// JobToken returns a new JWT for the audience [ClientID], as a CI job gets it. claims replace iss,
+// aud, sub and exp.
+func (p *Provider) JobToken(claims map[string]any) string {
+	all := map[string]any{"jti": rand.Text(), "sub": "job"}
+	maps.Copy(all, claims)
+	return p.sign(p.key, all)
+}
+
+// sign returns a JWT with the claims, and with defaults for iss, aud and exp.
+func (p *Provider) sign(key ed25519.PrivateKey, claims map[string]any) string {
+	all := map[string]any{"iss": p.URL, "aud": ClientID, "exp": time.Now().Add(time.Hour).Unix()}
+	maps.Copy(all, claims)
+
+	signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil) // the key is valid
+	token, _ := jwt.Signed(signer).Claims(all).Serialize()
+	return token
 }
