@@ -108,6 +108,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 	if err != nil {
 		return Login{}, time.Time{}, err
 	}
+
 	var installed struct {
 		ID int64 `json:"id"`
 	}
@@ -118,6 +119,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 	if err != nil {
 		return Login{}, time.Time{}, err
 	}
+
 	var token struct {
 		Token   string    `json:"token"`
 		Expires time.Time `json:"expires_at"`
@@ -128,6 +130,7 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 	if token.Token == "" || bytes.ContainsAny([]byte(token.Token), "\r\n") {
 		return Login{}, time.Time{}, errors.New("GitHub answers without a token")
 	}
+
 	return Bearer(token.Token), token.Expires, nil
 }
 
@@ -142,11 +145,13 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 	req.Header.Set("Authorization", "Bearer "+proof)
 	req.Header.Set("Accept", "application/vnd.github+json")
 	req.Header.Set("User-Agent", "modmirror")
+
 	resp, err := a.client.Do(req)
 	if err != nil {
 		return retry.MarkTransport(err)
 	}
 	defer resp.Body.Close()
+
 	switch resp.StatusCode {
 	case http.StatusOK, http.StatusCreated:
 	case http.StatusNotFound:
@@ -196,10 +201,12 @@ func (a *App) key() (*rsa.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
 		return nil, errors.New("it has no private key in PEM: download one from the settings of the app")
 	}
+
 	if key, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil {
 		return key, nil
 	}
@@ -207,5 +214,6 @@ func (a *App) key() (*rsa.PrivateKey, error) {
 	if key, ok := any.(*rsa.PrivateKey); ok && err == nil {
 		return key, nil
 	}
+
 	return nil, errors.New("it has no RSA key that can be read: download one from the settings of the app")
 }

@@ -93,6 +93,7 @@ func (l Login) In(text string) bool {
 	if l.IsZero() {
 		return false
 	}
+
 	secret := l.secret
 	if secret == "" {
 		secret = l.user
@@ -131,6 +132,7 @@ func Open(f Files, source string, log *slog.Logger) (*File, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
+
 	login, err := f.read(source, log)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", f.Name(), err)
@@ -144,8 +146,10 @@ func (f *File) Name() string { return f.files.Name() }
 // Login returns the credential in the file, or the last good one if the file is unusable.
 func (f *File) Login() Login {
 	login, err := f.files.read(f.url, slog.New(slog.DiscardHandler)) // Open has logged the warnings
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	switch {
 	case err == nil:
 		if login != f.login {
@@ -165,6 +169,7 @@ func (f Files) read(source string, log *slog.Logger) (Login, error) {
 	if err != nil {
 		return Login{}, err
 	}
+
 	if f.Netrc != "" {
 		return inNetrc(text, source, log.With("file", f.Netrc))
 	}
@@ -191,6 +196,7 @@ func readText(name string) (string, error) {
 	case len(data) > maxFile:
 		return "", fmt.Errorf("it has more than %d bytes", maxFile)
 	}
+
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return "", errors.New("it is no text in UTF-8 or UTF-16")

@@ -28,6 +28,7 @@ func inNetrc(text, source string, log *slog.Logger) (Login, error) {
 			best, bestRank = e, rank
 		}
 	}
+
 	const advice = `put a password with spaces in straight double quotes, and begin a comment with #`
 	switch {
 	case bestRank == 0:
@@ -38,6 +39,7 @@ func inNetrc(text, source string, log *slog.Logger) (Login, error) {
 	default:
 		log.Warn("a word after the password in a netrc file is ignored: "+advice, "line", best.strayLine)
 	}
+
 	return best.login, nil
 }
 
@@ -49,6 +51,7 @@ func parseMachine(s string) *url.URL {
 		}
 		s = "//" + s
 	}
+
 	u, err := url.Parse(s)
 	if err != nil {
 		return &url.URL{}
@@ -61,6 +64,7 @@ func (e netrcEntry) rank(source *url.URL) int {
 	if e.isDefault {
 		return 1
 	}
+
 	m := parseMachine(e.machine)
 	dir := strings.TrimRight(m.Path, "/")
 	port := cmp.Or(source.Port(), map[string]string{"http": "80"}[source.Scheme], "443")
@@ -110,6 +114,7 @@ func parseNetrc(text string) []netrcEntry {
 			afterPassword = false
 		}
 	}
+
 	return entries
 }
 

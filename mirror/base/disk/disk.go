@@ -24,6 +24,7 @@ func Size(n int64) string {
 	if n < 1000 {
 		return fmt.Sprintf("%d B", n)
 	}
+
 	v, i := float64(n)/1000, 0
 	for ; v >= 999.95 && i < len(units)-1; i++ {
 		v /= 1000

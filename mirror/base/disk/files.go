@@ -22,6 +22,7 @@ func Replace(path string, data []byte) error {
 		return err
 	}
 	defer root.Close()
+
 	if err := ReplaceIn(root, filepath.Base(path), data); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
@@ -61,6 +62,7 @@ func ReplaceIn(root *os.Root, name string, data []byte) error {
 		_ = root.Remove(tmp)
 		return err
 	}
+
 	return SyncDirIn(root, path.Dir(name))
 }
 
@@ -95,6 +97,7 @@ func Create(path string, fill func(tmp string) error) error {
 	if _, err := os.Lstat(path); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+TempMark+"*")
 	if err != nil {
 		return err
@@ -104,12 +107,14 @@ func Create(path string, fill func(tmp string) error) error {
 	if err := f.Close(); err != nil {
 		return err
 	}
+
 	if err := fill(tmp); err != nil {
 		return err
 	}
 	if err := errors.Join(giveFile(tmp), SyncFile(tmp)); err != nil {
 		return err
 	}
+
 	if err := nameFile(tmp, path); errors.Is(err, fs.ErrExist) {
 		return nil
 	} else if err != nil {
@@ -129,6 +134,7 @@ func nameFile(tmp, path string) error {
 	if err == nil || errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
@@ -145,6 +151,7 @@ func Sweep(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range names {
 		if strings.Contains(e.Name(), TempMark) && e.Type().IsRegular() {
 			if err := os.Remove(filepath.Join(dir, e.Name())); err != nil {

@@ -47,6 +47,7 @@ func (d watched) Create(name string) (f File, err error) {
 		}
 		return nil, err
 	}
+
 	return watchedFile{f, d.latch}, nil
 }
 

@@ -60,6 +60,7 @@ func (h *Health) hangs(why error) (over func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.hanging[&why] = true
+
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -99,6 +100,7 @@ func NewLatch(hung time.Duration) *Latch {
 func (l *Latch) Share(h *Health) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if err := l.health.Err(); err != nil {
 		_ = h.Fail(err)
 	}
@@ -154,6 +156,7 @@ func (l *Latch) Watch(what string, write func() error) error {
 	var id string
 	var ended func()
 	paused := make(chan struct{})
+
 	timer := time.AfterFunc(l.hung, func() {
 		defer close(paused)
 		id = fmt.Sprint("hang ", l.hangs.Add(1))
@@ -161,10 +164,12 @@ func (l *Latch) Watch(what string, write func() error) error {
 			what, l.hung, artifact.ErrUnavailable)
 		ended = l.disk().hangs(why)
 		l.Pause(id, why)
+
 		if l.onHang != nil {
 			l.onHang()
 		}
 	})
+
 	defer func() {
 		if timer.Stop() {
 			return
@@ -205,6 +210,7 @@ func (l *Latch) Resume(change string) {
 	for _, why := range l.waiting {
 		l.paused = why
 	}
+
 	if l.paused == nil {
 		l.writing, l.stop = context.WithCancelCause(l.health.failed)
 	}

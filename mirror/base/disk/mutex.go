@@ -16,6 +16,7 @@ type Mutex struct {
 func (m *Mutex) Lock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.free.L == nil {
 		m.free.L = &m.mu
 	}

@@ -19,6 +19,7 @@ func owner(dir string) (uid, gid int, other bool, err error) {
 	if os.Geteuid() != 0 {
 		return 0, 0, false, nil
 	}
+
 	info, err := os.Stat(dir)
 	if err != nil {
 		return 0, 0, false, err
@@ -60,6 +61,7 @@ func GiveTree(dir string) error {
 	if err != nil || !other {
 		return err
 	}
+
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -71,6 +73,7 @@ func GiveTree(dir string) error {
 		if err != nil {
 			return err
 		}
+
 		st, ok := info.Sys().(*syscall.Stat_t)
 		if !ok || st.Uid != 0 || !d.IsDir() && st.Nlink > 1 {
 			return nil

@@ -67,6 +67,7 @@ func NewSpace(dir string, low func(Usage) (bytes, files uint64), log *slog.Logge
 func (s *Space) Run(ctx context.Context) {
 	tick := time.NewTicker(spaceEvery)
 	defer tick.Stop()
+
 	for {
 		s.measure()
 		select {
@@ -85,6 +86,7 @@ func (s *Space) measure() (r Usage, known bool) {
 		defer s.mu.Unlock()
 		return s.usage, true
 	}
+
 	done := s.measuring
 	if done == nil {
 		done = make(chan struct{})
@@ -96,10 +98,12 @@ func (s *Space) measure() (r Usage, known bool) {
 		}()
 	}
 	s.mu.Unlock()
+
 	select {
 	case <-done:
 	case <-time.After(spaceWait):
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.usage, s.known
@@ -109,6 +113,7 @@ func (s *Space) measure() (r Usage, known bool) {
 func (s *Space) update(r Usage, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.measuring = nil
 	if !ok {
 		return
@@ -135,12 +140,14 @@ func (s *Space) update(r Usage, ok bool) {
 	case !low && s.isLow:
 		s.log.Info("disk space is no longer low", attrs...)
 	}
+
 	s.isLow, s.isFull = low, full
 }
 
 // State returns "full", "low", or "" if there is enough space.
 func (s *Space) State() string {
 	s.measure()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -176,11 +183,14 @@ func (s *Space) Status() SpaceStatus {
 // Err returns an artifact.ErrNoSpace if the disk is full, or has no space for need more bytes.
 func (s *Space) Err(need int64) error {
 	r, known := s.measure()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.refusedNow() {
 		return fmt.Errorf("%w: a write has just failed, with %s free on the disk of %s", artifact.ErrNoSpace, Size(int64(r.Free)), s.dir)
 	}
+
 	reserve, files := reserve(r)
 	have := fmt.Sprintf("have %s and %d files free on the disk of %s", Size(int64(r.Free)), r.FreeFiles, s.dir)
 	switch {

@@ -29,15 +29,18 @@ func (s *Stopwatch) Time(write func() error) error {
 	begin := time.Now()
 	s.begun = append(s.begun, begin)
 	s.mu.Unlock()
+
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		i := slices.Index(s.begun, begin)
 		s.begun = slices.Delete(s.begun, i, i+1)
 		if now := time.Now(); now.Sub(begin) >= longWrite {
 			s.took, s.ended = s.lately(now)+now.Sub(begin), now
 		}
 	}()
+
 	return write()
 }
 
@@ -46,11 +49,13 @@ func (s *Stopwatch) Time(write func() error) error {
 func (s *Stopwatch) Slow() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	now := time.Now()
 	took := s.lately(now)
 	if len(s.begun) > 0 && now.Sub(s.begun[0]) >= longWrite {
 		took += now.Sub(s.begun[0])
 	}
+
 	if took < SlowWrite {
 		return 0
 	}

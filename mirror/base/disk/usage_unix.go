@@ -10,6 +10,7 @@ func ReadUsage(dir string) (r Usage, ok bool) {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return Usage{}, false
 	}
+
 	block := uint64(st.Bsize)
 	return Usage{Free: uint64(st.Bavail) * block, Total: uint64(st.Blocks) * block, FreeFiles: st.Ffree, Files: st.Files}, true
 }

@@ -73,6 +73,7 @@ func (c *Conns) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		conn := &meteredConn{Conn: accepted, conns: c}
 		victim, ok := c.admit(conn)
 		if victim != nil {
@@ -82,6 +83,7 @@ func (c *Conns) Accept() (net.Conn, error) {
 		if ok {
 			return conn, nil
 		}
+
 		c.refused.Inc()
 		_ = conn.Close() // the server has not seen it
 	}
@@ -94,8 +96,10 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	if ap, err := netip.ParseAddrPort(remote); err == nil && c.Proxies.Trusts(ap.Addr()) {
 		perClient = c.max
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	from := c.clients[addr]
 	switch {
 	case from != nil && from.open >= perClient:
@@ -111,6 +115,7 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 		c.clients[addr] = from
 	}
 	from.open++
+
 	entry := &connection{Conn: conn, addr: addr}
 	entry.waiting = from.waiting.PushBack(entry)
 	c.all[conn] = entry
@@ -148,6 +153,7 @@ func (c *Conns) forget(entry *connection) {
 	if cl.open--; cl.open == 0 {
 		delete(c.clients, entry.addr)
 	}
+
 	c.endHeader(entry)
 	delete(c.all, entry.Conn)
 	c.open.Set(float64(len(c.all)))
@@ -162,12 +168,14 @@ func (c *Conns) State(conn net.Conn, s http.ConnState) {
 		m.active.Store(s == http.StateActive)
 		m.read.Store(0)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	entry := c.all[conn]
 	if entry == nil {
 		return // evicted
 	}
+
 	switch s {
 	case http.StateActive: // the header of a request is complete
 		c.endHeader(entry)

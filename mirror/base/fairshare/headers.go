@@ -68,12 +68,15 @@ func Accepted(conn net.Conn) net.Conn {
 func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	entry := c.all[conn]
 	if entry == nil || entry.waiting == nil {
 		return nil
 	}
+
 	c.headerTotal += bytes - c.headers[entry]
 	c.headers[entry] = bytes
+
 	for c.headerTotal > headerBytes {
 		longest := entry
 		for other, n := range c.headers {
@@ -84,6 +87,7 @@ func (c *Conns) chargeHeader(conn net.Conn, bytes int64) (victims []net.Conn) {
 		c.forget(longest)
 		victims = append(victims, longest.Conn)
 	}
+
 	return victims
 }
 
@@ -100,6 +104,7 @@ func LimitFields(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		w.Header().Set("Connection", "close")
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // the server must not wait for a body
 		http.Error(w, fmt.Sprintf("the request has more than %d header fields", maxFields), http.StatusRequestHeaderFieldsTooLarge)

@@ -48,6 +48,7 @@ func Reserve(ctx context.Context, size int64) error {
 	if !ok {
 		return nil
 	}
+
 	select {
 	case <-t.settled:
 	case t.slots <- struct{}{}:
@@ -58,6 +59,7 @@ func Reserve(ctx context.Context, size int64) error {
 	case <-ctx.Done():
 		return fmt.Errorf("wait for other large files to leave the memory: %w", context.Cause(ctx))
 	}
+
 	return nil
 }
 
@@ -68,6 +70,7 @@ func ReadAll(ctx context.Context, r io.Reader) ([]byte, error) {
 	if err != nil || len(head) <= LargeSize {
 		return head, err
 	}
+
 	if err := Reserve(ctx, int64(len(head))); err != nil {
 		return nil, err
 	}

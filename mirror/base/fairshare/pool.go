@@ -74,6 +74,7 @@ func (p *Pool) Try(ctx context.Context) (leave func(), ok bool) {
 func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	w := &waiter{Client(ctx), make(chan struct{})}
 	leave = func() { p.leave(w.client) }
+
 	p.mu.Lock()
 	if p.admit(w.client) {
 		p.mu.Unlock()
@@ -81,17 +82,20 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 	}
 	p.waiting = append(p.waiting, w)
 	p.mu.Unlock()
+
 	select {
 	case <-w.ready:
 		return leave, nil
 	case <-ctx.Done():
 	}
+
 	p.mu.Lock()
 	i := slices.Index(p.waiting, w)
 	if i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 	}
 	p.mu.Unlock()
+
 	if i < 0 { // the slot was granted just as ctx ended
 		leave()
 	}
@@ -104,6 +108,7 @@ func (p *Pool) admit(client string) bool {
 	if counts && p.counted >= p.most || !counts && p.total >= p.most {
 		return false
 	}
+
 	p.held[client]++
 	p.total++
 	if counts {
@@ -118,6 +123,7 @@ func (p *Pool) counts(client string, n int) bool { return client == "" || n < p.
 func (p *Pool) leave(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.held[client]--
 	p.total--
 	if p.counts(client, p.held[client]) {
@@ -126,6 +132,7 @@ func (p *Pool) leave(client string) {
 	if p.held[client] == 0 {
 		delete(p.held, client)
 	}
+
 	p.waiting = slices.DeleteFunc(p.waiting, func(w *waiter) bool {
 		if !p.admit(w.client) {
 			return false

@@ -51,6 +51,7 @@ func (p Proxies) Handler(next http.Handler) http.Handler {
 	if len(p) == 0 {
 		return next
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p.TrustsConn(r) {
 			if a, ok := p.behind(r.Header["X-Forwarded-For"]); ok {

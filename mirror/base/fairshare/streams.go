@@ -40,9 +40,11 @@ func LimitStreams(next http.Handler) http.Handler {
 func (s *streams) enter(client string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.total >= maxStreams || s.total >= busyStreams && s.byClient[client] >= fewStreams {
 		return false
 	}
+
 	s.total++
 	s.byClient[client]++
 	return true
@@ -51,6 +53,7 @@ func (s *streams) enter(client string) bool {
 func (s *streams) leave(client string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.total--
 	if s.byClient[client]--; s.byClient[client] == 0 {
 		delete(s.byClient, client)

@@ -142,8 +142,10 @@ func Do[T any](ctx context.Context, j Job, work func(context.Context) (T, error)
 		outcome = artifact.OutcomeFetched
 		return run(j, fairshare.Client(ctx), work)
 	})
+
 	timer := time.NewTimer(j.Wait)
 	defer timer.Stop()
+
 	select {
 	case r := <-done:
 		v, _ = r.Val.(T)
@@ -183,6 +185,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	defer cancel()
+
 	ctx, slot, err := fairshare.Hold(ctx, slots)
 	if err != nil {
 		if g.base.Err() != nil {
@@ -191,8 +194,10 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 		return fmt.Errorf("waited %v for other fetches to end: %w", budget, artifact.ErrUnavailable)
 	}
 	defer slot.Leave()
+
 	ctx, end := g.large.Task(ctx)
 	defer end()
+
 	err = work(ctx)
 	if g.base.Err() != nil && errors.Is(err, context.Canceled) {
 		return ErrClosing
@@ -203,6 +208,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.closed {
 		return nil, ErrClosing
 	}
@@ -210,6 +216,7 @@ func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	if !ok {
 		return nil, fmt.Errorf("%d fetches are already running or queued: %w", g.Queue.Held(), artifact.ErrUnavailable)
 	}
+
 	g.running.Add(1)
 	return func() { free(); g.running.Done() }, nil
 }
@@ -220,17 +227,20 @@ func (g *Group) Close(ctx context.Context, linger time.Duration) (err error) {
 	g.mu.Lock()
 	g.closed = true
 	g.mu.Unlock()
+
 	done := make(chan struct{})
 	go func() {
 		g.running.Wait()
 		close(done)
 	}()
+
 	select {
 	case <-done:
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 		g.stopWaiting()
 	}
+
 	g.cancel()
 	select {
 	case <-done:

@@ -60,6 +60,7 @@ func (h *Health) Err() error {
 	if e, ok := errors.AsType[*fs.PathError](cause); ok {
 		cause = e.Err
 	}
+
 	switch {
 	case !h.began.IsZero() && time.Since(h.began) >= stallTime:
 		return errors.New("takes no more lines")

@@ -41,6 +41,7 @@ func New[K comparable, V any](maxBytes int64) *Cache[K, V] {
 func (c *Cache[K, V]) Get(key K) (v V, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.expire()
 	e := c.byKey[key]
 	if e == nil {
@@ -50,6 +51,7 @@ func (c *Cache[K, V]) Get(key K) (v V, ok bool) {
 		c.remove(e)
 		return v, false
 	}
+
 	if c.root.next != e {
 		e.unlink()
 		c.pushFront(e)
@@ -79,6 +81,7 @@ func (c *Cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
 		c.remove(old)
 	}
 	c.expire()
+
 	e := &entry[K, V]{key: key, value: v, cost: cost + EntryCost}
 	if s, ok := any(&e.key).(*string); ok {
 		*s = strings.Clone(*s) // the key may be a substring of a long request line
@@ -90,6 +93,7 @@ func (c *Cache[K, V]) put(key K, v V, cost int64, ttl time.Duration) {
 	if ttl > 0 {
 		e.expires = time.Now().Add(ttl)
 	}
+
 	c.byKey[e.key] = e
 	c.bytes += e.cost
 	c.pushFront(e)

@@ -39,6 +39,7 @@ func (p *Bar) stage(name string, total int) {
 	if !p.terminal {
 		return
 	}
+
 	p.done()
 	p.bar = progressbar.NewOptions(total, progressbar.OptionSetWriter(p.w), progressbar.OptionSetDescription(name),
 		progressbar.OptionShowCount(), progressbar.OptionThrottle(100*time.Millisecond), progressbar.OptionClearOnFinish())

@@ -48,6 +48,7 @@ func Send[T any](ctx context.Context, h *Host, key string, send func(context.Con
 	nextCopy := firstCopyAfter
 	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
+
 	for {
 		select {
 		case r := <-c.results:

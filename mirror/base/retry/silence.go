@@ -129,6 +129,7 @@ func (h *Host) noteUnanswered(probed time.Time) {
 func (h *Host) checkWaiting(began time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	now := time.Now()
 	if now.Sub(began) < suspectAfter || now.Sub(h.alive) < suspectAfter {
 		return nil

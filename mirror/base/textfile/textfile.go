@@ -30,11 +30,13 @@ func Decode(data []byte) (string, error) {
 		if unicode.IsControl(r) && !strings.ContainsRune("\t\r\n\u0085", r) {
 			return "", fmt.Errorf("%d: there is a control character, %U", line, r)
 		}
+
 		if r == '\n' {
 			line++
 		}
 		i += n
 	}
+
 	return text, nil
 }
 

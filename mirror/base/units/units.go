@@ -64,6 +64,7 @@ func ParseDuration(text string) (time.Duration, error) {
 	if strings.Contains(s, ",") {
 		return 0, errComma
 	}
+
 	s, negative := strings.CutPrefix(s, "-")
 	var sum time.Duration
 	for s = strings.TrimPrefix(s, "+"); ; {
@@ -71,6 +72,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		if m == nil {
 			return 0, errDuration
 		}
+
 		number, unit := m[1], durationUnits[strings.ToLower(m[2])]
 		switch {
 		case m[2] == "" && m[0] != s:
@@ -102,6 +104,7 @@ func times(number string, unit time.Duration) (time.Duration, bool) {
 			base, name = durationUnits[u], u
 		}
 	}
+
 	d, err := time.ParseDuration(number + name)
 	return d * (unit / base), err == nil && d <= math.MaxInt64/(unit/base)
 }
@@ -148,6 +151,7 @@ func ParseRate(text string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	if m := bitUnit.FindStringSubmatch(unit); m != nil {
 		bits, err := bytesOf(number, m[1]+m[2]+m[3], errRate)
 		return (bits + 7) / 8, err // round up, because 0 would mean no limit
@@ -181,6 +185,7 @@ func bytesOf(number, unit string, want error) (int64, error) {
 	if m == nil {
 		return 0, fmt.Errorf("%.20q is not a unit here; %w", unit, want)
 	}
+
 	n, _ := strconv.ParseFloat(number, 64) // too large a number is infinite
 	switch n *= float64(prefixes[strings.ToLower(m[1])]); {
 	case n > 1<<62:

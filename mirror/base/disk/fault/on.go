@@ -89,6 +89,7 @@ func due(file string, n Name) (*rule, int) {
 	c := &control
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	b, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		die(err.Error())
@@ -99,6 +100,7 @@ func due(file string, n Name) (*rule, int) {
 		}
 		c.text, c.hits = text, make(map[Name]int)
 	}
+
 	c.hits[n]++
 	for i := range c.rules {
 		if r := &c.rules[i]; r.name == n && (c.hits[n] == r.first || r.on && c.hits[n] > r.first) {
@@ -114,6 +116,7 @@ func parseRules(text string) (rules []rule, err error) {
 		if len(f) == 0 {
 			continue
 		}
+
 		r, err := parseRule(f)
 		if err != nil {
 			return nil, fmt.Errorf("rule %q: %w", strings.TrimSpace(line), err)
@@ -136,6 +139,7 @@ func parseRule(f []string) (r rule, err error) {
 	if r.first, err = strconv.Atoi(strings.TrimSuffix(f[1], "+")); err != nil || r.first < 1 {
 		return r, fmt.Errorf("%q is not a hit number", f[1])
 	}
+
 	switch {
 	case len(f) == 3 && (f[2] == "kill" || f[2] == "stop"):
 		return r, nil
