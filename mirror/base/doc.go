@@ -1,9 +1,9 @@
 // Package base has no code. The packages below it are helpers for all packages but artifact.
 //
 //	disk        durable files, free space, and the health of a disk; disk/fault has the failpoints
-//	flight      one fetch for equal requests
-//	retry       outlasts the passing faults of other hosts
-//	egress      the way out through a company's HTTP proxy
+//	flight      one shared fetch for equal requests
+//	retry       retries after transient faults of other hosts
+//	egress      outgoing requests through a company's HTTP proxy
 //	fairshare   limits for each client; fairshare/task has semaphores and signals, and
 //	            fairshare/bounded has limits for streams
 //	lru         a cache that is bounded in bytes

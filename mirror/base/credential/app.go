@@ -1,7 +1,6 @@
 package credential
 
 import (
-	"bytes"
 	"context"
 	"crypto/rsa"
 	"crypto/x509"
@@ -19,6 +18,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
 )
 
@@ -26,34 +26,40 @@ import (
 // token that lasts an hour (docs.github.com/apps, "Authenticating as a GitHub App installation").
 type App struct {
 	ID    string // the app ID or the client ID
-	Key   string // file with the private key, PEM
+	Key   string // the name of the PEM file with the private key
 	Owner string // the organisation or user
 
-	api    string // URL without a slash at the end
+	api    string // the URL of GitHub's API, without a final slash
 	client *http.Client
 
 	// Health holds requests back while GitHub fails. It may be nil. Set it before the first use.
 	Health *retry.Host
 
-	turn  chan bool // lock; guards the fields below, and is held while GitHub is asked
-	login Login
-	until time.Time // when login expires
-	again time.Time // the earliest retry after GitHub gave no token
+	lock    task.Semaphore // guards the fields below, and is held while GitHub is asked
+	login   Login
+	expires time.Time // when login expires
+	retryAt time.Time // the earliest retry after GitHub gave no token
 }
 
 // renewal is how long before its expiry a token is replaced, so that running fetches can finish.
 const renewal = 10 * time.Minute
 
-// answerTime is short, because a stalled request holds up all fetches, and a new one costs little.
+// answerTime is the timeout of a request to GitHub. It is short, because a stalled request holds up
+// all fetches, and a new one costs little.
 const answerTime = 10 * time.Second
 
 // maxAnswer bounds an answer of GitHub, in bytes.
 const maxAnswer = 1 << 20
 
-// OpenApp returns an App at the GitHub that has the repository at a URL. transport may be nil.
+// OpenApp returns an App of the GitHub server that hosts repository. transport may be nil.
 func OpenApp(id, key string, repository *url.URL, owner string, transport http.RoundTripper) (*App, error) {
-	a := &App{ID: id, Key: key, Owner: owner, turn: make(chan bool, 1), api: apiOf(repository), client: &http.Client{Transport: egress.Checked(transport), Timeout: answerTime,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+	client := &http.Client{
+		Transport:     egress.Checked(transport),
+		Timeout:       answerTime,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	a := &App{ID: id, Key: key, Owner: owner, api: apiOf(repository), client: client, lock: make(task.Semaphore, 1)}
+
 	if _, err := a.key(); err != nil {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}
@@ -73,13 +79,14 @@ func apiOf(repository *url.URL) string {
 // Login returns a token that lasts at least some minutes. If GitHub gives no new one, it returns
 // the last one until that expires.
 func (a *App) Login(ctx context.Context) (Login, error) {
-	select {
-	case a.turn <- true:
-		defer func() { <-a.turn }()
-	case <-ctx.Done():
+	if !a.lock.Acquire(ctx) {
 		return Login{}, context.Cause(ctx)
 	}
-	if now := time.Now(); a.until.Sub(now) > renewal || now.Before(a.until) && now.Before(a.again) {
+	defer a.lock.Release()
+
+	now := time.Now()
+	postponed := now.Before(a.expires) && now.Before(a.retryAt)
+	if a.expires.Sub(now) > renewal || postponed {
 		return a.login, nil
 	}
 
@@ -93,9 +100,9 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 
 	switch {
 	case err == nil:
-		a.login, a.until = login, until
-	case time.Now().Before(a.until):
-		a.again = time.Now().Add(time.Minute) // so that a hanging GitHub does not delay every request
+		a.login, a.expires = login, until
+	case time.Now().Before(a.expires):
+		a.retryAt = time.Now().Add(time.Minute) // so that a hanging GitHub does not delay every request
 		return a.login, nil
 	default:
 		return Login{}, fmt.Errorf("GitHub App %s with the key in %s: %w", a.ID, a.Key, err)
@@ -103,6 +110,7 @@ func (a *App) Login(ctx context.Context) (Login, error) {
 	return login, nil
 }
 
+// renew asks GitHub for a new token, and returns it with its expiry.
 func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 	proof, err := a.proof(time.Now())
 	if err != nil {
@@ -124,10 +132,11 @@ func (a *App) renew(ctx context.Context) (Login, time.Time, error) {
 		Token   string    `json:"token"`
 		Expires time.Time `json:"expires_at"`
 	}
-	if err := a.ask(ctx, http.MethodPost, fmt.Sprintf("/app/installations/%d/access_tokens", installed.ID), proof, &token); err != nil {
+	path := fmt.Sprintf("/app/installations/%d/access_tokens", installed.ID)
+	if err := a.ask(ctx, http.MethodPost, path, proof, &token); err != nil {
 		return Login{}, time.Time{}, err
 	}
-	if token.Token == "" || bytes.ContainsAny([]byte(token.Token), "\r\n") {
+	if token.Token == "" || strings.ContainsAny(token.Token, "\r\n") {
 		return Login{}, time.Time{}, errors.New("GitHub answers without a token")
 	}
 
@@ -195,7 +204,7 @@ func (a *App) proof(now time.Time) (string, error) {
 	return jwt.Signed(signer).Claims(claims).Serialize()
 }
 
-// key reads the private key. A new one needs no restart.
+// key reads the private key from its file each time, so a new key needs no restart.
 func (a *App) key() (*rsa.PrivateKey, error) {
 	text, err := readText(a.Key)
 	if err != nil {
@@ -210,8 +219,8 @@ func (a *App) key() (*rsa.PrivateKey, error) {
 	if key, err := x509.ParsePKCS1PrivateKey(block.Bytes); err == nil {
 		return key, nil
 	}
-	any, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-	if key, ok := any.(*rsa.PrivateKey); ok && err == nil {
+	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
+	if key, ok := parsed.(*rsa.PrivateKey); ok && err == nil {
 		return key, nil
 	}
 

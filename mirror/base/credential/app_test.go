@@ -76,16 +76,16 @@ func TestApp(t *testing.T) {
 	}
 	want("ghs_1")
 	want("ghs_1")
-	a.until = time.Now().Add(5 * time.Minute) // it expires soon
+	a.expires = time.Now().Add(5 * time.Minute) // it expires soon
 	want("ghs_2")
-	a.until, down = time.Now().Add(5*time.Minute), true
+	a.expires, down = time.Now().Add(5*time.Minute), true
 	want("ghs_2")
 	before := len(asked)
 	want("ghs_2")
 	if len(asked) != before {
 		t.Errorf("GitHub is asked again at once after it failed: %q", asked[before:])
 	}
-	a.until = time.Now().Add(-time.Minute)
+	a.expires = time.Now().Add(-time.Minute)
 	if l, err := a.Login(t.Context()); !l.IsZero() || err == nil || !strings.Contains(err.Error(), "GitHub App 1234 with the key in "+name) || !strings.Contains(err.Error(), "502") {
 		t.Errorf("an expired token: %v", err)
 	}

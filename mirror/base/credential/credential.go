@@ -22,9 +22,11 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 
+	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/textfile"
 )
 
@@ -70,8 +72,8 @@ func (l Login) ForGit() string {
 	return "Basic " + l.basic()
 }
 
-// Swapped returns l in the alternative form of [Login.ForGit], or in the usual one if swap is
-// false. Only tokens have two forms.
+// Swapped returns a copy of l. If swap is true, [Login.ForGit] sends its token the other way: as a
+// bearer token in place of a password, or the reverse. It has no effect on a user's password.
 func (l Login) Swapped(swap bool) Login {
 	l.swapped = swap && l.bearer
 	return l
@@ -98,8 +100,12 @@ func (l Login) In(text string) bool {
 	if secret == "" {
 		secret = l.user
 	}
-	return strings.Contains(text, secret) || strings.Contains(text, url.QueryEscape(secret)) || strings.Contains(text, url.PathEscape(secret)) ||
-		strings.Contains(text, l.basic()) || strings.Contains(text, strings.TrimPrefix(l.ForGit(), "Basic "))
+
+	forms := []string{
+		secret, url.QueryEscape(secret), url.PathEscape(secret),
+		l.basic(), strings.TrimPrefix(l.ForGit(), "Basic "),
+	}
+	return slices.ContainsFunc(forms, func(form string) bool { return strings.Contains(text, form) })
 }
 
 // Files names the file of a credential. Only one of the three files is set.
@@ -110,7 +116,7 @@ type Files struct {
 	Netrc    string
 }
 
-// Name returns the path of the file; "": there is none.
+// Name returns the path of the file, or "" if none is set.
 func (f Files) Name() string { return f.Token + f.Password + f.Netrc }
 
 // maxFile bounds a file, in bytes.
@@ -119,15 +125,16 @@ const maxFile = 1 << 20
 // File is a credential in a file, for one host.
 type File struct {
 	files Files
-	url   string // of the source
+	url   string // the URL or host of the source
 	log   *slog.Logger
 
-	mu    sync.Mutex
-	login Login  // guarded by mu; the last good credential
-	said  string // guarded by mu; the error that was logged last
+	mu        sync.Mutex
+	login     Login  // guarded by mu; the last good credential
+	loggedErr string // guarded by mu; the error that was logged last
 }
 
-// Open reads a credential. source is a URL or a host, and selects the entry of a netrc file. log may be nil.
+// Open reads a credential. source is a URL or a host, and selects the entry of a netrc file. log
+// may be nil.
 func Open(f Files, source string, log *slog.Logger) (*File, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -155,9 +162,9 @@ func (f *File) Login() Login {
 		if login != f.login {
 			f.log.Info("a credential has changed and was read again", "file", f.Name())
 		}
-		f.login, f.said = login, ""
-	case err.Error() != f.said:
-		f.said = err.Error()
+		f.login, f.loggedErr = login, ""
+	case err.Error() != f.loggedErr:
+		f.loggedErr = err.Error()
 		f.log.Warn("a credential cannot be read; the one read before stays in use", "file", f.Name(), "err", err)
 	}
 	return f.login
@@ -171,7 +178,7 @@ func (f Files) read(source string, log *slog.Logger) (Login, error) {
 	}
 
 	if f.Netrc != "" {
-		return inNetrc(text, source, log.With("file", f.Netrc))
+		return netrcLogin(text, source, log.With("file", f.Netrc))
 	}
 	if strings.ContainsAny(text, "\r\n") {
 		return Login{}, errors.New("it has several lines: write nothing but the token or password")
@@ -189,27 +196,29 @@ func readText(name string) (string, error) {
 		return "", withoutPath(err)
 	}
 	defer file.Close()
-	data, err := io.ReadAll(io.LimitReader(file, maxFile+1))
-	switch {
-	case err != nil:
-		return "", withoutPath(err)
-	case len(data) > maxFile:
+
+	data, err := bounded.ReadAll(file, maxFile)
+	if bounded.IsTooLarge(err) {
 		return "", fmt.Errorf("it has more than %d bytes", maxFile)
+	}
+	if err != nil {
+		return "", withoutPath(err)
 	}
 
 	text, err := textfile.Decode(data)
 	if err != nil {
 		return "", errors.New("it is no text in UTF-8 or UTF-16")
 	}
-	if text = strings.TrimSpace(text); text == "" {
+	text = strings.TrimSpace(text)
+	if text == "" {
 		return "", errors.New("it is empty")
 	}
 	return text, nil
 }
 
-// withoutPath returns the cause of an error about a file whose path the caller names.
+// withoutPath removes the path from a file error, because the caller names the file itself.
 func withoutPath(err error) error {
-	if p := (*fs.PathError)(nil); errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err
 	}
 	return err

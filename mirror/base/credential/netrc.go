@@ -15,12 +15,12 @@ type netrcEntry struct {
 	machine   string
 	isDefault bool
 	login     Login
-	strayLine int // the line on which an unknown word follows the password; 0: none
+	strayLine int // the line on which an unknown word follows the password, or 0
 }
 
-// inNetrc returns the login for a source: that of the most specific machine, or else the default.
+// netrcLogin returns the login for a source: that of the most specific machine, or else the default.
 // Of equal machines, the first one counts.
-func inNetrc(text, source string, log *slog.Logger) (Login, error) {
+func netrcLogin(text, source string, log *slog.Logger) (Login, error) {
 	at := parseMachine(source)
 	best, bestRank := netrcEntry{}, 0
 	for _, e := range parseNetrc(text) {
@@ -32,7 +32,8 @@ func inNetrc(text, source string, log *slog.Logger) (Login, error) {
 	const advice = `put a password with spaces in straight double quotes, and begin a comment with #`
 	switch {
 	case bestRank == 0:
-		return Login{}, fmt.Errorf("it has no password for this host: write `machine %s login USER password PASSWORD`", at.Host)
+		return Login{}, fmt.Errorf("it has no password for this host: write `machine %s login USER password PASSWORD`",
+			at.Host)
 	case best.strayLine == 0:
 	case strings.IndexAny(best.login.secret, `"'“„‘`) == 0:
 		return Login{}, fmt.Errorf("line %d: the quotes of the password cannot be read: %s", best.strayLine, advice)
@@ -59,7 +60,8 @@ func parseMachine(s string) *url.URL {
 	return u
 }
 
-// rank returns how specific e is for a source. It is 0 if e is for another source.
+// rank returns how specific e is for a source, or 0 if e is for another source. The default entry
+// ranks lowest. A longer path ranks higher, and for equal paths a port does.
 func (e netrcEntry) rank(source *url.URL) int {
 	if e.isDefault {
 		return 1
@@ -67,9 +69,16 @@ func (e netrcEntry) rank(source *url.URL) int {
 
 	m := parseMachine(e.machine)
 	dir := strings.TrimRight(m.Path, "/")
-	port := cmp.Or(source.Port(), map[string]string{"http": "80"}[source.Scheme], "443")
+	sameHost := m.Host != "" && strings.EqualFold(m.Hostname(), source.Hostname())
+
+	defaultPort := "443"
+	if source.Scheme == "http" {
+		defaultPort = "80"
+	}
+	port := cmp.Or(source.Port(), defaultPort)
+
 	switch {
-	case m.Host == "" || !strings.EqualFold(m.Hostname(), source.Hostname()) || !strings.HasPrefix(source.Path+"/", dir+"/"):
+	case !sameHost || !strings.HasPrefix(source.Path+"/", dir+"/"):
 		return 0
 	case m.Port() == "":
 		return 2 + 2*len(dir)
@@ -83,23 +92,34 @@ func (e netrcEntry) rank(source *url.URL) int {
 // at the start of a line or in place of a keyword, so a password may begin with it.
 func parseNetrc(text string) []netrcEntry {
 	entries := []netrcEntry{{}} // the first one takes the words before any machine
-	keyword, inMacro := "", false
+	keyword := ""               // the keyword whose value is the next word
+	inMacro := false
+
 	for n, line := range strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n") {
 		line = strings.TrimSpace(line)
 		inMacro = inMacro && line != "" // a macro ends with an empty line
 		afterPassword := false
-		for first := true; line != "" && !inMacro && (line[0] != '#' || keyword != "" && !first); first = false {
+
+		for first := true; line != "" && !inMacro; first = false {
+			if line[0] == '#' && (first || keyword == "") {
+				break
+			}
+
 			var word string
 			word, line = cutWord(line)
 			e := &entries[len(entries)-1]
 			if keyword != "" {
 				e.set(keyword, word)
-				keyword, afterPassword = "", keyword == "password"
+				afterPassword = keyword == "password"
+				keyword = ""
 				continue
 			}
-			switch word = strings.ToLower(word); word {
+
+			word = strings.ToLower(word)
+			switch word {
 			case "machine":
-				entries, keyword = append(entries, netrcEntry{}), word
+				entries = append(entries, netrcEntry{})
+				keyword = word
 			case "default":
 				entries = append(entries, netrcEntry{isDefault: true})
 			case "login", "user", "username", "password", "account", "port", "protocol":
@@ -148,9 +168,14 @@ func cutWord(line string) (word, rest string) {
 
 var netrcEscapes = map[byte]byte{'n': '\n', 'r': '\r', 't': '\t'}
 
+// cutQuoted returns the text in the double quotes with which line begins, and the rest of the line.
 func cutQuoted(line string) (word, rest string, ok bool) {
+	if !strings.HasPrefix(line, `"`) {
+		return "", "", false
+	}
+
 	var b []byte
-	for i := 1; line[0] == '"' && i < len(line); i++ {
+	for i := 1; i < len(line); i++ {
 		switch c := line[i]; {
 		case c == '"':
 			return string(b), line[i+1:], true

@@ -31,7 +31,7 @@ func TestNetrcForms(t *testing.T) {
 		"path":                      {host + other + "machine h.example/go/pro" + other + "machine h.example/go login ci password pw", "pw"},
 	} {
 		var log bytes.Buffer
-		got, err := inNetrc(c.text, "https://h.example:8443/go/proxy", slog.New(slog.NewTextHandler(&log, nil)))
+		got, err := netrcLogin(c.text, "https://h.example:8443/go/proxy", slog.New(slog.NewTextHandler(&log, nil)))
 		if got != Basic("ci", c.password) || err != nil || log.Len() > 0 {
 			t.Errorf("%s: %q with %q, %v %s; want ci with %q", name, got.user, got.secret, err, &log, c.password)
 		}
@@ -51,7 +51,7 @@ func TestNetrcMachines(t *testing.T) {
 		{"::1", "http://[::1]:8080", true},
 		{"[::1]:80", "http://[::1]", true},
 	} {
-		_, err := inNetrc("machine "+c.machine+" login ci password pw", c.source, nil)
+		_, err := netrcLogin("machine "+c.machine+" login ci password pw", c.source, nil)
 		if (err == nil) != c.want {
 			t.Errorf("machine %s for %s: %v, want a match: %v", c.machine, c.source, err, c.want)
 		}
@@ -62,7 +62,7 @@ func TestNetrcMachines(t *testing.T) {
 func TestNetrcPasswordWithSpaces(t *testing.T) {
 	for password, refused := range map[string]bool{`'s3 cret'`: true, `"s3 cret`: true, `“s3 cret”`: true, `s3 cret`: false} {
 		var log bytes.Buffer
-		_, err := inNetrc("machine h.example\nlogin ci password "+password, "h.example", slog.New(slog.NewTextHandler(&log, nil)))
+		_, err := netrcLogin("machine h.example\nlogin ci password "+password, "h.example", slog.New(slog.NewTextHandler(&log, nil)))
 		said, line := log.String(), "line=2"
 		if err != nil {
 			said, line = err.Error(), "line 2"

@@ -14,8 +14,8 @@ import "fmt"
 
 // Usage is the size of a file system, and the part of it that is free for this process.
 type Usage struct {
-	Free, Total      uint64 // bytes
-	FreeFiles, Files uint64 // every blob is a file; Files is 0 if the file system has no limit
+	Free, Total      uint64 // sizes in bytes
+	FreeFiles, Files uint64 // inodes, one for each blob; Files is 0 if there is no limit
 }
 
 // Size formats a number of bytes for people, such as 1.5 GB.

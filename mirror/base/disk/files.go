@@ -72,7 +72,9 @@ func writeIn(root *os.Root, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, err = f.Write(data); err == nil {
+
+	_, err = f.Write(data)
+	if err == nil {
 		err = errors.Join(giveFile(f.Name()), fsync(f))
 	}
 	return errors.Join(err, f.Close())
@@ -145,7 +147,8 @@ func nameFile(tmp, path string) error {
 	return os.Rename(tmp, path)
 }
 
-// Sweep removes the temporary files that a crash left in dir. The caller holds the lock of the data directory.
+// Sweep removes the temporary files that a crash left in dir. The caller holds the lock of the data
+// directory.
 func Sweep(dir string) error {
 	names, err := os.ReadDir(dir)
 	if err != nil {

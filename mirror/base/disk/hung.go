@@ -21,8 +21,8 @@ func HungLimit() time.Duration {
 // IsFull reports whether a disk operation failed because the disk or a quota is full.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
-// IsTransient reports whether a disk operation failed for lack of file descriptors or memory, and lost
-// no data. A failed fsync never counts, because the kernel reports lost data only once.
+// IsTransient reports whether a disk operation failed for lack of file descriptors or memory, and
+// lost no data. A failed fsync never counts, because the kernel reports lost data only once.
 func IsTransient(err error) bool {
 	var path *fs.PathError
 	if errors.As(err, &path) && path.Op == "sync" {
@@ -31,6 +31,7 @@ func IsTransient(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
+// watched is a Disk whose changes go through a Latch.
 type watched struct {
 	Disk
 	latch *Latch
@@ -40,7 +41,10 @@ type watched struct {
 func (l *Latch) On(d Disk) Disk { return watched{d, l} }
 
 func (d watched) Create(name string) (f File, err error) {
-	err = d.latch.Watch("create a file", func() (err error) { f, err = d.Disk.Create(name); return err })
+	err = d.latch.Watch("create a file", func() (err error) {
+		f, err = d.Disk.Create(name)
+		return err
+	})
 	if err != nil {
 		if f != nil {
 			_ = f.Close() // nothing was written
@@ -74,7 +78,10 @@ type watchedFile struct {
 }
 
 func (f watchedFile) Write(p []byte) (n int, err error) {
-	err = f.latch.Watch("write to a file", func() error { n, err = f.File.Write(p); return err })
+	err = f.latch.Watch("write to a file", func() error {
+		n, err = f.File.Write(p)
+		return err
+	})
 	return n, err
 }
 

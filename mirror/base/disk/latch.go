@@ -39,8 +39,8 @@ func (h *Health) Err() error { return context.Cause(h.failed) }
 // Done returns a channel that is closed when the disk fails.
 func (h *Health) Done() <-chan struct{} { return h.failed.Done() }
 
-// OnFailure calls the callback once, in its own goroutine, as soon as the disk has failed.
-func (h *Health) OnFailure(to func(error)) { context.AfterFunc(h.failed, func() { to(h.Err()) }) }
+// OnFailure calls f once, in its own goroutine, as soon as the disk has failed.
+func (h *Health) OnFailure(f func(error)) { context.AfterFunc(h.failed, func() { f(h.Err()) }) }
 
 // Hanging returns the error of a hanging operation. It returns nil if none hangs or the disk
 // failed.
@@ -55,8 +55,8 @@ func (h *Health) Hanging() error {
 	return nil
 }
 
-// hangs records a hanging operation until over is called.
-func (h *Health) hangs(why error) (over func()) {
+// noteHang records a hanging operation until over is called.
+func (h *Health) noteHang(why error) (over func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.hanging[&why] = true
@@ -77,13 +77,13 @@ func (h *Health) hangs(why error) (over func()) {
 // hang together, so a permanent stop would take down all of them.
 type Latch struct {
 	hung           time.Duration // the limit for one operation
-	pace           Stopwatch
+	stopwatch      Stopwatch
 	hangs          atomic.Int64 // counts the operations that hung
 	onHang, onOver func()       // may be nil; see OnHang
 
 	mu      sync.Mutex // guards the fields below
 	health  *Health
-	waiting map[string]error        // by operation that hangs or waits for disk space
+	waiting map[string]error        // the reason of each pause, by its name
 	paused  error                   // one of the errors in waiting, or nil
 	writing context.Context         // ends at a failure or a pause; replaced when writes resume
 	stop    context.CancelCauseFunc // cancels writing
@@ -108,7 +108,7 @@ func (l *Latch) Share(h *Health) {
 	l.writing, l.stop = context.WithCancelCause(h.failed)
 }
 
-// OnHang sets callbacks for the begin and the end of a hang. Call it before the first write.
+// OnHang sets callbacks for the start and the end of a hang. Call it before the first write.
 func (l *Latch) OnHang(begin, end func()) { l.onHang, l.onOver = begin, end }
 
 // Err returns why writes are stopped or paused, or nil.
@@ -150,8 +150,8 @@ func (l *Latch) Writing() context.Context {
 // Fail stops writes permanently, and returns the first failure.
 func (l *Latch) Fail(err error) error { return l.disk().Fail(err) }
 
-// Watch runs write, the disk operation called what, and pauses other writes while it hangs.
-// It always waits for write, because a system call that hangs cannot be canceled.
+// Watch runs the disk operation write, and pauses other writes while it hangs. what names it in
+// errors. It always waits for write, because a system call that hangs cannot be canceled.
 func (l *Latch) Watch(what string, write func() error) error {
 	var id string
 	var ended func()
@@ -162,7 +162,7 @@ func (l *Latch) Watch(what string, write func() error) error {
 		id = fmt.Sprint("hang ", l.hangs.Add(1))
 		why := fmt.Errorf("the disk hangs: %q has been hanging for %v, and nothing is written until it is over: %w",
 			what, l.hung, artifact.ErrUnavailable)
-		ended = l.disk().hangs(why)
+		ended = l.disk().noteHang(why)
 		l.Pause(id, why)
 
 		if l.onHang != nil {
@@ -174,38 +174,44 @@ func (l *Latch) Watch(what string, write func() error) error {
 		if timer.Stop() {
 			return
 		}
-		<-paused
+
+		<-paused // the timer has fired, and its function must finish first
 		l.Resume(id)
 		ended()
 		if l.onOver != nil {
 			l.onOver()
 		}
 	}()
-	return l.pace.Time(write)
+
+	return l.stopwatch.Time(write)
 }
 
 // Slow is [Stopwatch.Slow] for the watched operations.
-func (l *Latch) Slow() time.Duration { return l.pace.Slow() }
+func (l *Latch) Slow() time.Duration { return l.stopwatch.Slow() }
 
 // Pause pauses writes until [Latch.Resume] is called with the same name. Callers use it while they
 // retry an operation on a full disk.
-func (l *Latch) Pause(change string, why error) {
+func (l *Latch) Pause(name string, why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting[change] = why; l.paused == nil {
+
+	l.waiting[name] = why
+	if l.paused == nil {
 		l.paused = why
 		l.stop(why)
 	}
 }
 
 // Resume ends the pause with this name, if there is one. Writes resume after the last pause.
-func (l *Latch) Resume(change string) {
+func (l *Latch) Resume(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.waiting[change] == nil {
+
+	if l.waiting[name] == nil {
 		return
 	}
-	delete(l.waiting, change)
+
+	delete(l.waiting, name)
 	l.paused = nil
 	for _, why := range l.waiting {
 		l.paused = why

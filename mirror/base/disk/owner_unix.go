@@ -40,8 +40,8 @@ func giveFile(path string) error {
 	return give(path, uid, gid)
 }
 
-// give is chown. If root may not chown, as in many containers, the mirror also runs as root and
-// needs no change of owner.
+// give changes the owner of a file. It ignores a refusal: where root may not chown, as in many
+// containers, the mirror runs as root too.
 func give(path string, uid, gid int) error {
 	err := os.Lchown(path, uid, gid)
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
@@ -53,7 +53,8 @@ func give(path string, uid, gid int) error {
 // GiveTree gives root's files below dir to the owner of dir. It skips files with several hard
 // links, because an attacker may have linked a file of root from elsewhere.
 func GiveTree(dir string) error {
-	dir, err := filepath.EvalSymlinks(dir) // systemd makes /var/lib/modmirror a symlink; WalkDir follows none
+	// systemd makes /var/lib/modmirror a symbolic link, and WalkDir follows none.
+	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
 		return err
 	}
@@ -75,7 +76,10 @@ func GiveTree(dir string) error {
 		}
 
 		st, ok := info.Sys().(*syscall.Stat_t)
-		if !ok || st.Uid != 0 || !d.IsDir() && st.Nlink > 1 {
+		if !ok || st.Uid != 0 {
+			return nil
+		}
+		if !d.IsDir() && st.Nlink > 1 {
 			return nil
 		}
 		return give(path, uid, gid)

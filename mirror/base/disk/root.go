@@ -13,7 +13,7 @@ import (
 // that lose power, fill up or return wrong bytes. Names are slash-separated and relative to the
 // data directory. A file's contents are durable after Sync, and its name after SyncDir.
 type Disk interface {
-	Create(name string) (File, error) // a new file, never an existing one
+	Create(name string) (File, error) // fails if the file exists
 	Rename(oldname, newname string) error
 	Remove(name string) error
 	Mkdir(name string) error
@@ -71,11 +71,14 @@ func MakeDir(dir string, sync func(string) error) error {
 			return err
 		}
 	}
-	made := os.Mkdir(dir, DirPerm)
-	if made != nil && !errors.Is(made, fs.ErrExist) {
-		return made
+
+	err := os.Mkdir(dir, DirPerm)
+	existed := errors.Is(err, fs.ErrExist)
+	if err != nil && !existed {
+		return err
 	}
-	if err := sync(parent); err != nil && made == nil {
+
+	if err := sync(parent); err != nil && !existed {
 		return err
 	}
 	return nil

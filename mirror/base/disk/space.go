@@ -36,10 +36,10 @@ type Space struct {
 	// quota. It may be nil. Set it before the first use.
 	Refused func() time.Time
 
-	dir  string
-	low  func(Usage) (bytes, files uint64)
-	log  *slog.Logger
-	look func(dir string) (Usage, bool) // replaced by tests
+	dir       string
+	low       func(Usage) (bytes, files uint64)
+	log       *slog.Logger
+	readUsage func(dir string) (Usage, bool) // replaced by tests
 
 	mu        sync.Mutex // guards the fields below
 	usage     Usage
@@ -51,7 +51,7 @@ type Space struct {
 }
 
 const (
-	spaceEvery = 2 * time.Second        // between two measurements in the background
+	spaceEvery = 2 * time.Second        // the interval of measurements in the background
 	spaceFresh = 100 * time.Millisecond // how long a measurement is reused
 	spaceWait  = time.Second            // timeout of statfs, which can hang with the disk
 	refusedFor = 10 * time.Second       // how long the disk counts as full after a failed write
@@ -60,7 +60,7 @@ const (
 
 // NewSpace returns a Space for the disk of dir. low gives the limits of the state "low".
 func NewSpace(dir string, low func(Usage) (bytes, files uint64), log *slog.Logger) *Space {
-	return &Space{dir: dir, low: low, log: log, look: ReadUsage}
+	return &Space{dir: dir, low: low, log: log, readUsage: ReadUsage}
 }
 
 // Run measures the disk periodically until ctx ends.
@@ -92,7 +92,7 @@ func (s *Space) measure() (r Usage, known bool) {
 		done = make(chan struct{})
 		s.measuring = done
 		go func() {
-			r, ok := s.look(s.dir)
+			r, ok := s.readUsage(s.dir)
 			s.update(r, ok)
 			close(done)
 		}()
@@ -119,24 +119,29 @@ func (s *Space) update(r Usage, ok bool) {
 		return
 	}
 	s.usage, s.known, s.at = r, true, time.Now()
-	eased := func(bytes, files uint64, is bool) bool {
-		if is {
+
+	// A state that already holds has higher limits, so that it does not flap.
+	isBelow := func(bytes, files uint64, wasBelow bool) bool {
+		if wasBelow {
 			bytes, files = bytes+bytes/hysteresis, files+files/hysteresis
 		}
 		return hasLess(r, bytes, files)
 	}
 	bytes, files := reserve(r)
-	full := eased(bytes, files, s.isFull)
+	full := isBelow(bytes, files, s.isFull)
 	bytes, files = s.low(r)
-	low := full || eased(bytes, files, s.isLow)
+	low := full || isBelow(bytes, files, s.isLow)
+
 	attrs := []any{"dir", s.dir, "free", Size(int64(r.Free)), "of", Size(int64(r.Total)), "files", r.FreeFiles}
 	switch {
 	case full && !s.isFull:
-		s.log.Error("the disk is full: new versions are refused until space is freed; stored modules are served", attrs...)
+		s.log.Error("the disk is full: new versions are refused until space is freed; stored modules are served",
+			attrs...)
 	case !full && s.isFull:
 		s.log.Info("the disk is no longer full", attrs...)
 	case low && !s.isLow:
-		s.log.Warn("the disk runs low: free some space, or new versions will be refused", append(attrs, "threshold", Size(int64(bytes)))...)
+		s.log.Warn("the disk runs low: free some space, or new versions will be refused",
+			append(attrs, "threshold", Size(int64(bytes)))...)
 	case !low && s.isLow:
 		s.log.Info("disk space is no longer low", attrs...)
 	}
@@ -170,14 +175,21 @@ type SpaceStatus struct {
 	Free      uint64 `json:"freeBytes"`
 	Total     uint64 `json:"totalBytes"`
 	FreeFiles uint64 `json:"freeFiles"`
-	Files     uint64 `json:"totalFiles"` // 0: unlimited
-	State     string `json:"state"`      // "", "low", or "full": new artifacts are refused
+	Files     uint64 `json:"totalFiles"` // 0 if there is no limit
+	State     string `json:"state"`      // "", "low" or "full"; a full disk refuses new artifacts
 }
 
 // Status returns the current state of the disk.
 func (s *Space) Status() SpaceStatus {
 	r, _ := s.measure()
-	return SpaceStatus{Directory: s.dir, Free: r.Free, Total: r.Total, FreeFiles: r.FreeFiles, Files: r.Files, State: s.State()}
+	return SpaceStatus{
+		Directory: s.dir,
+		Free:      r.Free,
+		Total:     r.Total,
+		FreeFiles: r.FreeFiles,
+		Files:     r.Files,
+		State:     s.State(),
+	}
 }
 
 // Err returns an artifact.ErrNoSpace if the disk is full, or has no space for need more bytes.
@@ -188,7 +200,8 @@ func (s *Space) Err(need int64) error {
 	defer s.mu.Unlock()
 
 	if s.refusedNow() {
-		return fmt.Errorf("%w: a write has just failed, with %s free on the disk of %s", artifact.ErrNoSpace, Size(int64(r.Free)), s.dir)
+		return fmt.Errorf("%w: a write has just failed, with %s free on the disk of %s",
+			artifact.ErrNoSpace, Size(int64(r.Free)), s.dir)
 	}
 
 	reserve, files := reserve(r)
@@ -197,9 +210,11 @@ func (s *Space) Err(need int64) error {
 	case !known:
 		return nil
 	case need > 0 && r.Free < uint64(need)+reserve:
-		return fmt.Errorf("%w: need %s, and %s for the log and the catalog, %s", artifact.ErrNoSpace, Size(need), Size(int64(reserve)), have)
+		return fmt.Errorf("%w: need %s, and %s for the log and the catalog, %s",
+			artifact.ErrNoSpace, Size(need), Size(int64(reserve)), have)
 	case s.isFull && r.Free < reserve+reserve/hysteresis:
-		return fmt.Errorf("%w: need more than %s for the log and the catalog, %s", artifact.ErrNoSpace, Size(int64(reserve)), have)
+		return fmt.Errorf("%w: need more than %s for the log and the catalog, %s",
+			artifact.ErrNoSpace, Size(int64(reserve)), have)
 	case s.isFull:
 		return fmt.Errorf("%w: need more than %d files, %s", artifact.ErrNoSpace, files, have)
 	}

@@ -16,7 +16,7 @@ import (
 func fakeSpace(r *Usage) (*Space, *bytes.Buffer) {
 	logs := new(bytes.Buffer)
 	d := NewSpace("/data", func(r Usage) (bytes, files uint64) { return r.Total / 20, r.Files / 20 }, slog.New(slog.NewTextHandler(logs, nil)))
-	d.look = func(string) (Usage, bool) { return *r, true }
+	d.readUsage = func(string) (Usage, bool) { return *r, true }
 	return d, logs
 }
 
@@ -114,7 +114,7 @@ func TestSpaceThatDoesNotAnswer(t *testing.T) {
 		d.measure()
 		gate := make(chan bool)
 		asked := 0
-		d.look = func(string) (Usage, bool) { asked++; <-gate; return Usage{Free: 1e9, Total: 100e9}, true }
+		d.readUsage = func(string) (Usage, bool) { asked++; <-gate; return Usage{Free: 1e9, Total: 100e9}, true }
 		for range 5 {
 			time.Sleep(spaceEvery)
 			begin := time.Now()

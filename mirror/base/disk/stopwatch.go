@@ -11,7 +11,7 @@ import (
 const SlowWrite = 3 * time.Second
 
 const (
-	longWrite = time.Second      // writes of this length add up, as an artifact needs several
+	longWrite = time.Second      // writes that take this long add up, because an artifact needs several
 	slowFor   = 30 * time.Second // how long a disk counts as slow after its last long write
 )
 
@@ -37,7 +37,8 @@ func (s *Stopwatch) Time(write func() error) error {
 		i := slices.Index(s.begun, begin)
 		s.begun = slices.Delete(s.begun, i, i+1)
 		if now := time.Now(); now.Sub(begin) >= longWrite {
-			s.took, s.ended = s.lately(now)+now.Sub(begin), now
+			s.took = s.recentTotal(now) + now.Sub(begin)
+			s.ended = now
 		}
 	}()
 
@@ -51,7 +52,7 @@ func (s *Stopwatch) Slow() time.Duration {
 	defer s.mu.Unlock()
 
 	now := time.Now()
-	took := s.lately(now)
+	took := s.recentTotal(now)
 	if len(s.begun) > 0 && now.Sub(s.begun[0]) >= longWrite {
 		took += now.Sub(s.begun[0])
 	}
@@ -62,8 +63,8 @@ func (s *Stopwatch) Slow() time.Duration {
 	return took
 }
 
-// lately returns took, or 0 if it has expired. The caller holds mu.
-func (s *Stopwatch) lately(now time.Time) time.Duration {
+// recentTotal returns took, or 0 if it has expired. The caller holds mu.
+func (s *Stopwatch) recentTotal(now time.Time) time.Duration {
 	if now.Sub(s.ended) >= slowFor {
 		return 0
 	}

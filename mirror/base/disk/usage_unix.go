@@ -12,5 +12,10 @@ func ReadUsage(dir string) (r Usage, ok bool) {
 	}
 
 	block := uint64(st.Bsize)
-	return Usage{Free: uint64(st.Bavail) * block, Total: uint64(st.Blocks) * block, FreeFiles: st.Ffree, Files: st.Files}, true
+	return Usage{
+		Free:      uint64(st.Bavail) * block,
+		Total:     uint64(st.Blocks) * block,
+		FreeFiles: st.Ffree,
+		Files:     st.Files,
+	}, true
 }

@@ -14,8 +14,8 @@ import (
 // Error means that a request has ended at an HTTP proxy. It says nothing about the host, or about
 // the credential for the host.
 type Error struct {
-	Host   string // that the request was for
-	Status int    // of the proxy's answer; 0 if there was none
+	Host   string // the host that the request was for
+	Status int    // the status of the proxy's answer; 0 if there was none
 	Page   bool   // the proxy has read the request, so the answer may concern only its path
 	Err    error  // why there was no answer
 }
@@ -39,13 +39,13 @@ func (e *Error) Remedy() string {
 		return "check the proxy, and its address in HTTPS_PROXY or HTTP_PROXY"
 	case e.Status == http.StatusProxyAuthRequired || e.Status == http.StatusUnauthorized:
 		return "check the proxy's user and password in HTTPS_PROXY or HTTP_PROXY"
-	case e.mayPass():
+	case e.isTransient():
 		return "check that the proxy can reach the host, or add an internal host to NO_PROXY"
 	}
 	return "have the host allowed at the proxy, or add an internal host to NO_PROXY"
 }
 
-func (e *Error) mayPass() bool {
+func (e *Error) isTransient() bool {
 	isBusy := e.Status == http.StatusRequestTimeout || e.Status == http.StatusTooManyRequests
 	return e.Status == 0 || isBusy || e.Status >= http.StatusInternalServerError
 }
@@ -59,11 +59,11 @@ func Of(err error) *Error {
 // IsRefusal reports whether err lasts until an operator changes the proxy or its variables.
 func IsRefusal(err error) bool {
 	e := Of(err)
-	return e != nil && !e.mayPass() || errors.Is(err, ErrMalformed)
+	return e != nil && !e.isTransient() || errors.Is(err, ErrMalformed)
 }
 
-// Doubt returns the end of a message about a refusal from a URL, or "" if the URL takes no proxy.
-// Some proxies do not mark their block pages, so [Checked] lets these through.
+// Doubt returns a hint to append to the message about a refusal from a URL, or "" if the URL uses no
+// proxy. The refusal may be the proxy's, because [Checked] cannot recognize every block page.
 func Doubt(rawURL string) string {
 	if !IsProxied(rawURL) {
 		return ""

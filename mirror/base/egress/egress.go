@@ -1,5 +1,5 @@
-// Package egress is the way out through a company's HTTP proxy. It decides which proxy a URL takes,
-// for this program and for git, and tells the proxy's own answers from those of the host.
+// Package egress sends outgoing requests through a company's HTTP proxy. It chooses the proxy for a
+// URL, for this program and for git, and distinguishes the proxy's answers from those of the host.
 //
 //	HTTPS_PROXY=http://user:password@proxy.example.com:3128    for https URLs
 //	HTTP_PROXY=http://proxy.example.com:3128                   for http URLs
@@ -27,9 +27,9 @@ import (
 	"golang.org/x/net/http/httpproxy"
 )
 
-// Rules say which proxy each URL takes.
+// Rules say which proxy to use for each URL.
 type Rules struct {
-	proxies map[string]string                // by the scheme of the URL
+	proxies map[string]string                // the proxy for each scheme
 	applies func(*url.URL) (*url.URL, error) // returns nil for loopback and the hosts of NO_PROXY
 }
 
@@ -51,7 +51,7 @@ func NewRules(getenv func(name string) string) Rules {
 	return Rules{map[string]string{"http": value("HTTP_PROXY"), "https": value("HTTPS_PROXY")}, matcher.ProxyFunc()}
 }
 
-// ErrMalformed means that the variable for a URL names no proxy.
+// ErrMalformed means that HTTPS_PROXY or HTTP_PROXY is not a valid URL of a proxy.
 var ErrMalformed = errors.New("the proxy in the environment (HTTPS_PROXY or HTTP_PROXY) cannot be used: " +
 	"want the URL of a host and port, with special characters of a password encoded, such as %23 for #")
 
@@ -75,7 +75,8 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 	if err != nil || defaultPorts[via.Scheme] == "" || via.Hostname() == "" {
 		return nil, ErrMalformed
 	}
-	if strings.Contains(via.Path+via.RawQuery+via.Fragment, "@") { // a character of the password has ended the host
+	// An unescaped "/", "?" or "#" in the password ends the host too early.
+	if strings.Contains(via.Path+via.RawQuery+via.Fragment, "@") {
 		return nil, ErrMalformed
 	}
 
@@ -83,7 +84,8 @@ func (r Rules) ProxyFor(u *url.URL) (*url.URL, error) {
 	return &url.URL{Scheme: via.Scheme, User: via.User, Host: net.JoinHostPort(via.Hostname(), port)}, nil
 }
 
-// processRules are read at the first request, because a command first takes over a node's variables.
+// processRules returns the rules of this process. It reads them at the first request, because a
+// command may copy a node's variables into its environment before that.
 var processRules = sync.OnceValue(func() Rules { return NewRules(os.Getenv) })
 
 // Proxy returns the proxy for a request of this process, as [http.Transport.Proxy] does.

@@ -42,7 +42,7 @@ func (a *Attempts) Take(key string, now time.Time) (wait time.Duration, ok bool)
 	return 0, true
 }
 
-// Refund takes back an attempt that was right.
+// Refund returns one attempt to key, after a guess has turned out to be right.
 func (a *Attempts) Refund(key string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

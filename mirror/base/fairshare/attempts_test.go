@@ -45,7 +45,7 @@ func TestAttemptsAreBounded(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		for i := range 200 {
-			a.Take("new " + strconv.Itoa(i), time.Now())
+			a.Take("new "+strconv.Itoa(i), time.Now())
 		}
 		if n := len(a.refilled); n != 200 {
 			t.Errorf("%d keys are remembered, want only the 200 that must wait", n)

@@ -34,7 +34,7 @@ type Conns struct {
 	all         map[net.Conn]*connection
 	clients     map[netip.Addr]*client
 	headers     map[*connection]int64 // bytes of incomplete headers above freeHeader
-	headerTotal int64                 // the sum of headers
+	headerTotal int64                 // the sum of the values in headers
 }
 
 // client holds the connections of one address.
@@ -46,14 +46,18 @@ type client struct {
 type connection struct {
 	net.Conn
 	addr    netip.Addr
-	waiting *list.Element // in the client's list; nil while a request is answered
+	waiting *list.Element // the element in client.waiting; nil while a request is answered
 }
 
 // NewConns bounds the connections of ln. The server must report the state of each to [Conns.State].
 func NewConns(ln net.Listener, max, perClient int, reg prometheus.Registerer) *Conns {
 	c := &Conns{
-		Listener: ln, max: max, perClient: perClient,
-		all: make(map[net.Conn]*connection), clients: make(map[netip.Addr]*client), headers: make(map[*connection]int64),
+		Listener:  ln,
+		max:       max,
+		perClient: perClient,
+		all:       make(map[net.Conn]*connection),
+		clients:   make(map[netip.Addr]*client),
+		headers:   make(map[*connection]int64),
 	}
 
 	var set metric.Set
@@ -85,14 +89,16 @@ func (c *Conns) Accept() (net.Conn, error) {
 		}
 
 		c.refused.Inc()
-		_ = conn.Close() // the server has not seen it
+		_ = conn.Close() // the server never gets this connection, so it cannot close it
 	}
 }
 
-// admit registers conn if the limits allow it. The caller must close the evicted victim.
+// admit registers conn if the limits allow it. If it evicts another connection, it returns that as
+// victim, and the caller must close it.
 func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	remote := conn.RemoteAddr().String()
-	addr, perClient := AddrOf(remote), c.perClient
+	addr := AddrOf(remote)
+	perClient := c.perClient
 	if ap, err := netip.ParseAddrPort(remote); err == nil && c.Proxies.Trusts(ap.Addr()) {
 		perClient = c.max
 	}
@@ -101,16 +107,20 @@ func (c *Conns) admit(conn net.Conn) (victim net.Conn, ok bool) {
 	defer c.mu.Unlock()
 
 	from := c.clients[addr]
-	switch {
-	case from != nil && from.open >= perClient:
-		victim = c.evict(from)
-	case len(c.all) >= c.max:
-		victim = c.evict(c.mostIdle())
+	clientFull := from != nil && from.open >= perClient
+	if clientFull || len(c.all) >= c.max {
+		if clientFull {
+			victim = c.evict(from)
+		} else {
+			victim = c.evict(c.mostIdle())
+		}
+		if victim == nil {
+			return nil, false
+		}
 	}
-	if victim == nil && (from != nil && from.open >= perClient || len(c.all) >= c.max) {
-		return nil, false
-	}
-	if from = c.clients[addr]; from == nil { // the victim may have been its last connection
+
+	from = c.clients[addr] // look again, because the victim may have been the client's last connection
+	if from == nil {
 		from = new(client)
 		c.clients[addr] = from
 	}
@@ -150,7 +160,8 @@ func (c *Conns) forget(entry *connection) {
 	if entry.waiting != nil {
 		cl.waiting.Remove(entry.waiting)
 	}
-	if cl.open--; cl.open == 0 {
+	cl.open--
+	if cl.open == 0 {
 		delete(c.clients, entry.addr)
 	}
 
@@ -173,7 +184,7 @@ func (c *Conns) State(conn net.Conn, s http.ConnState) {
 	defer c.mu.Unlock()
 	entry := c.all[conn]
 	if entry == nil {
-		return // evicted
+		return // the connection was evicted
 	}
 
 	switch s {

@@ -13,9 +13,9 @@ import (
 // has no limit on their number. So Conns counts the bytes that arrive before a request is complete.
 // These may be encrypted, so it cannot count lines.
 const (
-	freeHeader  = 4 << 10 // free bytes per connection; enough for TLS and a normal request
-	headerBytes = 2 << 20 // further bytes of all connections together
-	maxFields   = 200     // header fields of a complete request
+	freeHeader  = 4 << 10 // bytes that each connection may send uncounted: TLS and a normal request
+	headerBytes = 2 << 20 // the limit for further bytes, of all connections together
+	maxFields   = 200     // the limit for the header fields of a complete request
 )
 
 // meteredConn reports long headers to Conns.
@@ -107,6 +107,7 @@ func LimitFields(next http.Handler) http.Handler {
 
 		w.Header().Set("Connection", "close")
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now()) // the server must not wait for a body
-		http.Error(w, fmt.Sprintf("the request has more than %d header fields", maxFields), http.StatusRequestHeaderFieldsTooLarge)
+		text := fmt.Sprintf("the request has more than %d header fields", maxFields)
+		http.Error(w, text, http.StatusRequestHeaderFieldsTooLarge)
 	})
 }

@@ -25,14 +25,15 @@ type largeTask struct {
 	slots   chan struct{}
 	settle  sync.Once     // closes settled
 	settled chan struct{} // closed when the task has a slot or has ended
-	held    bool          // set in settle
+	held    bool          // the task has a slot; written only within settle
 }
 
 // Task returns the context of a task that may call [Reserve]. The caller must call end once.
 func (l *Large) Task(ctx context.Context) (_ context.Context, end func()) {
 	t := &largeTask{slots: l.slots, settled: make(chan struct{})}
 	return context.WithValue(ctx, largeKey{}, t), func() {
-		if t.settle.Do(func() { close(t.settled) }); t.held {
+		t.settle.Do(func() { close(t.settled) })
+		if t.held {
 			<-t.slots
 		}
 	}
@@ -52,8 +53,13 @@ func Reserve(ctx context.Context, size int64) error {
 	select {
 	case <-t.settled:
 	case t.slots <- struct{}{}:
-		first := false
-		if t.settle.Do(func() { first, t.held = true, true; close(t.settled) }); !first {
+		kept := false
+		t.settle.Do(func() {
+			kept = true
+			t.held = true
+			close(t.settled)
+		})
+		if !kept { // the task already has a slot, or has ended
 			<-t.slots
 		}
 	case <-ctx.Done():

@@ -33,12 +33,13 @@ func Client(ctx context.Context) string {
 
 // Pool divides slots among clients, as the package doc describes. It is safe for concurrent use.
 type Pool struct {
-	most, share int
+	size  int // the number of slots
+	share int // how many slots of one client count against other clients
 
-	mu      sync.Mutex     // guards all below
-	held    map[string]int // by client
-	total   int
-	counted int // the part of total that counts against other clients
+	mu      sync.Mutex     // guards the fields below
+	held    map[string]int // the slots in use, by client
+	total   int            // the slots in use
+	counted int            // the part of total that counts against other clients
 	waiting []*waiter
 }
 
@@ -48,12 +49,12 @@ type waiter struct {
 }
 
 // New returns a Pool with the given number of slots.
-func New(most int) *Pool {
-	return &Pool{most: most, share: max(1, most/4), held: map[string]int{}}
+func New(size int) *Pool {
+	return &Pool{size: size, share: max(1, size/4), held: map[string]int{}}
 }
 
 // Most returns the number of slots.
-func (p *Pool) Most() int { return p.most }
+func (p *Pool) Most() int { return p.size }
 
 // Held returns the number of slots in use.
 func (p *Pool) Held() int {
@@ -105,7 +106,11 @@ func (p *Pool) Take(ctx context.Context) (leave func(), err error) {
 // admit gives client a slot if its share allows one. The caller holds mu.
 func (p *Pool) admit(client string) bool {
 	counts := p.counts(client, p.held[client])
-	if counts && p.counted >= p.most || !counts && p.total >= p.most {
+	used := p.total
+	if counts {
+		used = p.counted
+	}
+	if used >= p.size {
 		return false
 	}
 
@@ -120,6 +125,7 @@ func (p *Pool) admit(client string) bool {
 // counts reports whether the next slot of a client that holds n counts against other clients.
 func (p *Pool) counts(client string, n int) bool { return client == "" || n < p.share }
 
+// leave frees a slot of client, and admits the waiters that fit now.
 func (p *Pool) leave(client string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -54,7 +54,7 @@ func (p Proxies) Handler(next http.Handler) http.Handler {
 
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if p.TrustsConn(r) {
-			if a, ok := p.behind(r.Header["X-Forwarded-For"]); ok {
+			if a, ok := p.forwardedClient(r.Header["X-Forwarded-For"]); ok {
 				r = r.WithContext(For(r.Context(), clientOf(a).String()))
 			}
 		}
@@ -62,39 +62,44 @@ func (p Proxies) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// Addr returns the whole address of the client of r, behind the proxies.
+// Addr returns the address of the client of r, behind the proxies. Unlike [AddrOf], it does not
+// shorten an IPv6 address.
 func (p Proxies) Addr(r *http.Request) netip.Addr {
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // zero if it does not parse
 	if p.Trusts(from.Addr()) {
-		if a, ok := p.behind(r.Header["X-Forwarded-For"]); ok {
+		if a, ok := p.forwardedClient(r.Header["X-Forwarded-For"]); ok {
 			return a.Unmap().WithZone("")
 		}
 	}
 	return from.Addr().Unmap().WithZone("")
 }
 
-// behind returns the client's address from the trusted part of the headers, if there is one.
-func (p Proxies) behind(headers []string) (client netip.Addr, ok bool) {
+// forwardedClient returns the client's address from the trusted part of the headers, if there is one.
+func (p Proxies) forwardedClient(headers []string) (client netip.Addr, ok bool) {
 	for _, h := range slices.Backward(headers) {
-		for more := true; more; {
+		for {
 			i := strings.LastIndexByte(h, ',')
-			a, err := forwarded(h[i+1:])
+			a, err := parseForwarded(h[i+1:])
 			if err != nil { // the proxy did not know its client, so the rest is untrusted
 				return client, ok
 			}
-			if client, ok = a, true; !p.Trusts(a) {
+
+			client, ok = a, true
+			if !p.Trusts(a) {
 				return client, ok
 			}
-			if more = i >= 0; more {
-				h = h[:i]
+
+			if i < 0 {
+				break
 			}
+			h = h[:i]
 		}
 	}
 	return client, ok
 }
 
-// forwarded parses an address in X-Forwarded-For. Some proxies add the port.
-func forwarded(s string) (netip.Addr, error) {
+// parseForwarded parses an address in X-Forwarded-For. Some proxies add the port.
+func parseForwarded(s string) (netip.Addr, error) {
 	s = strings.TrimSpace(s)
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return ap.Addr(), nil

@@ -6,7 +6,7 @@ import (
 	"modmirror/mirror/base/fairshare/task"
 )
 
-// Taker hands out a limited number of slots. [Pool] and [Semaphore] implement it.
+// Taker hands out a limited number of slots. [Pool] and [task.Semaphore] implement it.
 type Taker interface {
 	// Take waits for a slot until ctx ends. On success the caller must call leave once.
 	Take(ctx context.Context) (leave func(), err error)
@@ -38,7 +38,7 @@ func Held(ctx context.Context) *Slot {
 	if p, ok := ctx.Value(slotKey{}).(*Slot); ok {
 		return p
 	}
-	return &Slot{of: make(Semaphore, 1)}
+	return &Slot{of: make(task.Semaphore, 1)}
 }
 
 // Take waits for the slot, unless it is held.

@@ -3,12 +3,13 @@ package fairshare
 import (
 	"context"
 	"errors"
+	"modmirror/mirror/base/fairshare/task"
 	"testing"
 )
 
 // A task can leave its slot, and take it again.
 func TestPlaceIsLeft(t *testing.T) {
-	places := make(Semaphore, 1)
+	places := make(task.Semaphore, 1)
 	ctx, p, err := Hold(t.Context(), places)
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 const (
 	maxStreams  = 4096               // open requests of all clients
 	busyStreams = maxStreams / 4 * 3 // the rest is reserved for clients with few open requests
-	fewStreams  = 64
+	fewStreams  = 64                 // a client with fewer open requests may use that reserve
 )
 
 // streams counts the open requests of HTTP/2.
@@ -55,7 +55,8 @@ func (s *streams) leave(client string) {
 	defer s.mu.Unlock()
 
 	s.total--
-	if s.byClient[client]--; s.byClient[client] == 0 {
+	s.byClient[client]--
+	if s.byClient[client] == 0 {
 		delete(s.byClient, client)
 	}
 }

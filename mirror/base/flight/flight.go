@@ -26,8 +26,8 @@ import (
 // Limits bound the flights of a Group. A zero field means its default.
 type Limits struct {
 	ClientWait  time.Duration // how long a client waits for a flight; default 5m
-	ZipBudget   time.Duration // to fetch and check a zip; default 10m
-	FetchBudget time.Duration // the same for an info, go.mod or query; default 2m30s
+	ZipBudget   time.Duration // the time to fetch and check a zip; default 10m
+	FetchBudget time.Duration // the time to fetch an info, go.mod or query; default 2m30s
 
 	MaxFetches    int // concurrent fetches of infos, go.mod files, lists and queries; default 64
 	MaxZipFetches int // concurrent fetches of zips; default 64, as a download is a cheap stream
@@ -38,21 +38,21 @@ type Limits struct {
 // Group has the flights of one node, and the slots that several packages share.
 type Group struct {
 	Limits
-	Queue   *fairshare.Pool     // a slot for each flight
-	Lagging *fairshare.Pool     // for versions that wait for their record, in place of a fetch slot
-	Small   *fairshare.Pool     // for all fetches from the upstream except zips
-	Zips    *fairshare.Pool     // for fetches of zips
-	Checks  *fairshare.Pool     // for reading zips, which takes a processor
-	Asks    fairshare.Semaphore // for requests to peers
+	Queue   *fairshare.Pool // a slot for each flight
+	Lagging *fairshare.Pool // slots that replace the fetch slot while a version waits for its record
+	Small   *fairshare.Pool // slots for all fetches from the upstream except zips
+	Zips    *fairshare.Pool // slots for fetches of zips
+	Checks  *fairshare.Pool // slots for checks of zips, each of which keeps a processor busy
+	Asks    task.Semaphore  // slots for requests to peers
 
 	// Epoch, if set before the first use, separates flights: a caller joins only those that began
 	// in the current epoch.
 	Epoch func() uint64
 
 	shared singleflight.Group
-	large  *fairshare.Large // for flights with a large list, info or go.mod in memory
+	large  *fairshare.Large // limits the flights with a large list, info or go.mod in memory
 
-	base        context.Context // of all flights; Close cancels it
+	base        context.Context // the parent context of all flights; Close cancels it
 	cancel      context.CancelFunc
 	waiting     context.Context // ends when Close times out; clients then stop waiting, too
 	stopWaiting context.CancelFunc
@@ -69,11 +69,19 @@ func NewGroup(l Limits) *Group {
 	l.FetchBudget = cmp.Or(max(l.FetchBudget, 0), 150*time.Second)
 	l.MaxFetches = cmp.Or(max(l.MaxFetches, 0), 64)
 	l.MaxZipFetches = cmp.Or(max(l.MaxZipFetches, 0), 64)
-	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0))) // a refill may take one
+	l.MaxChecks = cmp.Or(max(l.MaxChecks, 0), max(2, runtime.GOMAXPROCS(0))) // a refill may occupy one slot
 	l.MaxQueue = cmp.Or(max(l.MaxQueue, 0), 1024)
-	g := &Group{Limits: l, Queue: fairshare.New(l.MaxQueue), Small: fairshare.New(l.MaxFetches),
-		Zips: fairshare.New(l.MaxZipFetches), Checks: fairshare.New(l.MaxChecks),
-		Lagging: fairshare.New(128), Asks: make(fairshare.Semaphore, l.MaxQueue), large: fairshare.NewLarge(2)}
+
+	g := &Group{
+		Limits:  l,
+		Queue:   fairshare.New(l.MaxQueue),
+		Lagging: fairshare.New(128),
+		Small:   fairshare.New(l.MaxFetches),
+		Zips:    fairshare.New(l.MaxZipFetches),
+		Checks:  fairshare.New(l.MaxChecks),
+		Asks:    make(task.Semaphore, l.MaxQueue),
+		large:   fairshare.NewLarge(2),
+	}
 	g.base, g.cancel = context.WithCancel(context.Background())
 	g.waiting, g.stopWaiting = context.WithCancel(context.Background())
 	return g
@@ -205,6 +213,7 @@ func (g *Group) Run(client string, budget time.Duration, slots fairshare.Taker,
 	return err
 }
 
+// enter takes a place in the queue for a new flight, and makes Close wait until leave is called.
 func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -218,7 +227,10 @@ func (g *Group) enter(ctx context.Context) (leave func(), err error) {
 	}
 
 	g.running.Add(1)
-	return func() { free(); g.running.Done() }, nil
+	return func() {
+		free()
+		g.running.Done()
+	}, nil
 }
 
 // Close refuses new flights and waits for the running ones. When ctx ends, Close cancels them and

@@ -3,10 +3,9 @@ package flight
 import (
 	"context"
 	"fmt"
+	"modmirror/mirror/base/fairshare/task"
 	"testing"
 	"time"
-
-	"modmirror/mirror/base/fairshare"
 )
 
 // A caller gets the result of work that ended before Close timed out, even if Close returns first.
@@ -15,7 +14,7 @@ func TestCloseInTime(t *testing.T) {
 	work, end := make(chan struct{}), make(chan struct{})
 	got := make(chan error)
 	go func() {
-		v, _, err := Do(t.Context(), f.Job("key", time.Minute, make(fairshare.Semaphore, 1)), func(context.Context) (string, error) {
+		v, _, err := Do(t.Context(), f.Job("key", time.Minute, make(task.Semaphore, 1)), func(context.Context) (string, error) {
 			close(work)
 			<-end
 			return "done", nil
@@ -41,14 +40,14 @@ func TestCloseInTime(t *testing.T) {
 // Work that was cancelled by Close says why it ended.
 func TestCancelledWork(t *testing.T) {
 	f := NewGroup(Limits{MaxQueue: 1})
-	err := f.Run("", time.Minute, make(fairshare.Semaphore, 1), func(ctx context.Context) error {
+	err := f.Run("", time.Minute, make(task.Semaphore, 1), func(ctx context.Context) error {
 		f.cancel()
 		return fmt.Errorf("fetch: %w", ctx.Err())
 	})
 	if err != ErrClosing {
 		t.Errorf("run = %v, want %v", err, ErrClosing)
 	}
-	if err := f.Run("", time.Minute, make(fairshare.Semaphore), nil); err != ErrClosing {
+	if err := f.Run("", time.Minute, make(task.Semaphore), nil); err != ErrClosing {
 		t.Errorf("run without a slot = %v, want %v", err, ErrClosing)
 	}
 }

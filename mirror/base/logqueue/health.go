@@ -17,8 +17,8 @@ const (
 // Health watches the writes to a log. The zero value is ready to use.
 type Health struct {
 	mu        sync.Mutex // guards the fields below
-	began     time.Time  // of the running write; zero: there is none
-	err       error      // of the last write
+	began     time.Time  // when the running write began; zero if none runs
+	err       error      // the error of the last write
 	dropped   int64
 	droppedAt time.Time
 }
@@ -37,21 +37,23 @@ func (h *Health) Write(w io.Writer, p []byte) (int, error) {
 	return n, err
 }
 
-// Drop counts lines that the log lacks.
+// Drop records that lines were dropped.
 func (h *Health) Drop(lines int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.dropped, h.droppedAt = h.dropped+int64(lines), time.Now()
+	h.dropped += int64(lines)
+	h.droppedAt = time.Now()
 }
 
-// Dropped returns the number of lines that the log lacks.
+// Dropped returns the total number of dropped lines.
 func (h *Health) Dropped() int64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.dropped
 }
 
-// Err returns the current fault of the log, as words that follow its name. It names no file.
+// Err returns the current fault of the log, or nil. Its text continues a sentence such as "the
+// access log …", and names no file.
 func (h *Health) Err() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

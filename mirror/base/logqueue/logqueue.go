@@ -1,12 +1,12 @@
-// Package logqueue keeps a log whose reader stalls or leaves, or whose disk is full, from stopping
-// the program.
+// Package logqueue writes a log in the background. The program keeps running if the log's reader
+// stalls or exits, or its disk is full.
 //
 // Promises:
 //
-//   - A write waits for at most 100 ms, and all writes together for a tenth of the time. So a
-//     healthy log has each line before the program goes on, also if the program then crashes.
+//   - Write waits for its line, so a healthy log has the line even if the program then crashes.
+//   - One Write waits at most 100 ms, and all of them together at most a tenth of the time.
 //   - Up to 1 MiB of lines wait for the log, in order. A write that fails is repeated.
-//   - Further lines are dropped and counted. The log says so where they are missing.
+//   - Further lines are dropped and counted. A notice in the log marks the gap.
 package logqueue
 
 import (
@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	maxQueued  = 1 << 20 // bytes
-	maxWait    = 100 * time.Millisecond
-	waitShare  = 10 // writers wait for one part in this many of the time
-	retryEvery = time.Second
-	closeWait  = 2 * time.Second // for the last lines
+	maxQueued  = 1 << 20                // the size of the queue, in bytes
+	maxWait    = 100 * time.Millisecond // the longest wait of one Write
+	waitShare  = 10                     // writers wait for at most 1/waitShare of the time
+	retryEvery = time.Second            // the pause after a failed write
+	closeWait  = 2 * time.Second        // how long Close waits for the last lines
 )
 
 // A Queue writes lines to a log in the background. Each call of Write is one line.
@@ -36,24 +36,32 @@ type Queue struct {
 	closing chan struct{}
 	closed  chan struct{}
 
-	mu       sync.Mutex
-	lines    []*line   // guarded by mu; the first is being written
-	size     int       // guarded by mu; bytes of lines
-	waitFrom time.Time // guarded by mu; writers may wait for their share of the time since then
+	mu    sync.Mutex // guards the fields below
+	lines []*line    // the queue; its first line is being written
+	size  int        // the bytes of all queued lines
+
+	// waitFrom limits the waiting: a writer may wait for 1/waitShare of the time since waitFrom.
+	// Each wait moves it forward.
+	waitFrom time.Time
 }
 
 // line is a line of the log, or a gap.
 type line struct {
 	text    []byte
 	dropped int           // guarded by Queue.mu; the number of lines in the gap
-	written chan struct{} // nil: no writer waits
+	written chan struct{} // closed when the line is written; nil if no writer waits
 }
 
 // New returns a queue in front of out. notice makes the line that stands for dropped lines, and may
 // be nil. The caller must call Close.
 func New(out io.Writer, notice func(dropped int) []byte) *Queue {
-	q := &Queue{out: out, notice: notice,
-		added: task.NewSignal(), closing: make(chan struct{}), closed: make(chan struct{})}
+	q := &Queue{
+		out:     out,
+		notice:  notice,
+		added:   task.NewSignal(),
+		closing: make(chan struct{}),
+		closed:  make(chan struct{}),
+	}
 	go q.run()
 	return q
 }
@@ -80,7 +88,7 @@ func (q *Queue) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// add queues or drops p. If the writer should wait, add returns for what, and for how long.
+// add queues or drops p. If written is not nil, the writer should wait for it, at most for patience.
 func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -96,12 +104,14 @@ func (q *Queue) add(p []byte, now time.Time) (written <-chan struct{}, patience 
 	}
 
 	ln := &line{text: bytes.Clone(p)}
-	q.lines, q.size = append(q.lines, ln), q.size+len(p)
+	q.lines = append(q.lines, ln)
+	q.size += len(p)
 
 	if earliest := now.Add(-waitShare * maxWait); q.waitFrom.Before(earliest) {
 		q.waitFrom = earliest
 	}
-	if patience = now.Sub(q.waitFrom) / waitShare; isIdle && patience > 0 {
+	patience = now.Sub(q.waitFrom) / waitShare
+	if isIdle && patience > 0 {
 		ln.written = make(chan struct{})
 	}
 	return ln.written, patience
@@ -146,7 +156,8 @@ func (q *Queue) flush() bool {
 	}
 }
 
-// first returns the text of the first line. If that is a gap, it ends here.
+// first returns the text of the first line. It turns a gap into its notice, so that later drops
+// start a new gap.
 func (q *Queue) first() (text []byte, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -169,7 +180,9 @@ func (q *Queue) removeFirst() {
 
 	ln := q.lines[0]
 	q.lines[0] = nil
-	q.lines, q.size = q.lines[1:], q.size-len(ln.text)
+	q.lines = q.lines[1:]
+	q.size -= len(ln.text)
+
 	if ln.written != nil {
 		close(ln.written)
 	}

@@ -18,7 +18,7 @@ type Cache[K comparable, V any] struct {
 
 	mu    sync.Mutex // guards the fields below and the links of the entries
 	byKey map[K]*entry[K, V]
-	root  entry[K, V] // of a ring: root.next was used last, root.prev is evicted next
+	root  entry[K, V] // the head of a ring: root.next was used last, root.prev is evicted next
 	bytes int64
 }
 
@@ -26,7 +26,7 @@ type entry[K comparable, V any] struct {
 	key        K
 	value      V
 	cost       int64
-	expires    time.Time // zero: never
+	expires    time.Time // zero if the entry never expires
 	prev, next *entry[K, V]
 }
 
@@ -59,8 +59,8 @@ func (c *Cache[K, V]) Get(key K) (v V, ok bool) {
 	return e.value, true
 }
 
-// Put caches v, which points to cost bytes, under key for ttl. A zero ttl means no expiry.
-// A value that is larger than the whole cache is not kept.
+// Put caches v under key for ttl. cost is the number of bytes that v points to. A zero ttl means no
+// expiry. A value that is larger than the whole cache is not kept.
 func (c *Cache[K, V]) Put(key K, v V, cost int64, ttl time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

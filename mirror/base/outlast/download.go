@@ -15,14 +15,16 @@ import (
 // stallTime is how long a body may pause before it is asked for again.
 const stallTime = 15 * time.Second
 
-// silenceCheck is when a request without an answer looks whether the whole host is silent.
+// silenceCheck is how long a request waits for an answer before it checks whether the host is silent.
 const silenceCheck = 7 * time.Second
 
 var errStalled = fmt.Errorf("no data for %v", stallTime)
 
-// Download is Do for a request with a body, and also asks again if the answer stalls. open returns
-// the body of a good answer, or an error with its mark. It may run several times at once. use reads
-// the body, anew in each attempt, and must wrap the errors of the reader.
+// Download is [Host.Do] for a download, which it also repeats if the answer stalls.
+//
+// open returns the body of a good answer, or an error that is marked if it is transient. It may run
+// several times at once. use reads the body from its start in each attempt, and must wrap the errors
+// of the reader.
 func (h *Host) Download(ctx context.Context, key string, open func(context.Context) (io.ReadCloser, error),
 	use func(io.Reader) error) error {
 	var health *retry.Host
@@ -52,7 +54,8 @@ func (h *Host) Download(ctx context.Context, key string, open func(context.Conte
 	})
 }
 
-// watchedBody ends a body that stalls, and marks its errors. Those of the caller's disk stay unmarked.
+// watchedBody ends a body that stalls, and marks read errors as transient. The caller's own errors,
+// such as those of its disk, stay unmarked.
 type watchedBody struct {
 	ctx    context.Context
 	watch  *bounded.Watchdog // cancels ctx

@@ -1,11 +1,11 @@
 // Package outlast applies package retry to a command that sends many requests, such as an import.
-// The command loops around each request, and nothing further out repeats it.
+// Each request has its own retry loop, and the command must not add another one around it.
 //
 // # Promises
 //
 //   - A host that has never answered costs no wait, because its address is probably mistyped.
-//   - An outage costs one window, not one for each request. The time that a node has waited for its
-//     own source counts.
+//   - An outage costs one retry window in all, not one for each request. If the host is a mirror,
+//     the time that it has waited for its own source counts towards the window.
 //   - A request fails only after it was sent, unless the host has forbidden that with Retry-After.
 //   - The user gets one line about a wait, and none about a single failure.
 package outlast
@@ -24,17 +24,18 @@ import (
 
 // Config says how a command waits. The zero value repeats nothing.
 type Config struct {
-	Window time.Duration     // how long a fault is repeated
-	Say    func(line string) // tells the user of a wait, from any goroutine; nil: nothing
+	Window time.Duration     // how long a failing request is retried
+	Say    func(line string) // tells the user about a wait, from any goroutine; may be nil
 }
 
-// A fault is brief, and may be chance, within these limits.
+// A fault that is not worth a whole window is still retried within these limits, because it may be
+// a single failure.
 const (
 	briefAttempts = 3
 	briefTime     = 2 * time.Second
 )
 
-// quietPause is the longest Retry-After that is waited for without a word. A node always asks for it.
+// quietPause is the longest Retry-After that the user is not told about. It is a node's default.
 const quietPause = 5 * time.Second
 
 // Host repeats the requests to one host. It is safe for concurrent use. A nil Host sends each
@@ -44,10 +45,10 @@ type Host struct {
 	name   string
 	health *retry.Host
 
-	mu      sync.Mutex // guards the fields below
-	reached bool       // the host has answered
-	said    time.Time
-	givenUp map[int]time.Time // by HTTP status, when a request last ended with it
+	mu      sync.Mutex        // guards the fields below
+	reached bool              // the host has answered
+	said    time.Time         // when the user was last told about a wait
+	givenUp map[int]time.Time // when a request was last given up, by its HTTP status
 }
 
 // Host returns a Host, or nil if the window is 0. name is for people, such as "the mirror at URL".
@@ -66,7 +67,7 @@ func (h *Host) Close() {
 	}
 }
 
-// Reached records that the host has answered, also if that was not within Do.
+// Reached records that the host has answered. A caller uses it for requests that it sent without Do.
 func (h *Host) Reached() {
 	if h == nil {
 		return
@@ -86,21 +87,22 @@ func (h *Host) Do(ctx context.Context, key string, send func(context.Context) er
 
 	r := &request{host: h, key: key, send: send, began: time.Now()}
 	err := retry.Loop{Window: h.config.Window, Judge: r.judge, Waits: r.waits}.Do(ctx, r.attempt)
-	switch {
-	case retry.Of(err) == nil:
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	default:
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.givenUp[statusOf(err)] = time.Now()
+	if retry.Of(err) == nil {
+		return err
 	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.givenUp[statusOf(err)] = time.Now()
 	return err
 }
 
-// isWorthWaiting reports whether err gets a whole window. A status for which a request has just
-// waited in vain does not. retry.Host misses that outage if the host answers for its stored files
-// in between.
+// isWorthWaiting reports whether err is retried for a whole window. It is not if the host has never
+// answered, or if a request with the same status was just given up. retry.Host does not notice the
+// second case if the host still serves its stored files.
 func (h *Host) isWorthWaiting(err error) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -129,13 +131,13 @@ type request struct {
 	send  func(context.Context) error
 	began time.Time
 
-	attempts    int       // that were sent
-	last        error     // of the last of them
-	firstFailed time.Time // zero: none has failed
+	attempts    int       // how often the request was sent
+	last        error     // the error of the last attempt
+	firstFailed time.Time // when the first attempt failed, or zero
 }
 
-// attempt sends the first request also to a failing host. A few broken files in a row look like an
-// outage, and must not fail the files after them.
+// attempt sends the request, unless it is held back. The first attempt goes even to a failing host:
+// a few broken files in a row look like an outage, and must not fail the files after them.
 func (r *request) attempt(ctx context.Context) error {
 	health := r.host.health
 	if refusal := health.Admit(ctx, r.key); refusal != nil && (r.attempts > 0 || retry.Of(refusal).RetryIn() > 0) {
@@ -154,7 +156,8 @@ func (r *request) attempt(ctx context.Context) error {
 	return health.Note(r.key, r.last)
 }
 
-// heldBack gives a refusal of retry.Host the request's own error, if it has one.
+// heldBack returns the error for an attempt that retry.Host refused. If an earlier attempt was sent,
+// the result has its text.
 func (r *request) heldBack(refusal error) error {
 	if r.last == nil {
 		return refusal
@@ -164,6 +167,7 @@ func (r *request) heldBack(refusal error) error {
 	return &retry.Fault{Err: r.last, Since: f.Since, NotBefore: f.NotBefore}
 }
 
+// judge is the [retry.Loop.Judge] of the request.
 func (r *request) judge(err error) *retry.Fault {
 	f := retry.Of(err)
 	if f == nil || r.host.isWorthWaiting(err) {
@@ -176,6 +180,7 @@ func (r *request) judge(err error) *retry.Fault {
 	return nil
 }
 
+// waits runs before each pause, and tells the user unless the fault is brief.
 func (r *request) waits(err error, _ int) {
 	if r.firstFailed.IsZero() {
 		r.firstFailed = time.Now()

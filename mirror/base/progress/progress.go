@@ -41,8 +41,13 @@ func (p *Bar) stage(name string, total int) {
 	}
 
 	p.done()
-	p.bar = progressbar.NewOptions(total, progressbar.OptionSetWriter(p.w), progressbar.OptionSetDescription(name),
-		progressbar.OptionShowCount(), progressbar.OptionThrottle(100*time.Millisecond), progressbar.OptionClearOnFinish())
+	p.bar = progressbar.NewOptions(total,
+		progressbar.OptionSetWriter(p.w),
+		progressbar.OptionSetDescription(name),
+		progressbar.OptionShowCount(),
+		progressbar.OptionThrottle(100*time.Millisecond),
+		progressbar.OptionClearOnFinish(),
+	)
 }
 
 // Set shows that n steps are done.
@@ -86,14 +91,16 @@ func (p *Bar) Versions(done, total int) {
 	if p.terminal || time.Since(p.logged) < 10*time.Second {
 		return
 	}
-	if p.logged = time.Now(); total < done {
+
+	p.logged = time.Now()
+	if total < done { // the total is unknown
 		fmt.Fprintf(p.w, "%d versions\n", done)
 	} else {
 		fmt.Fprintf(p.w, "%d of %d versions\n", done, total)
 	}
 }
 
-// Println writes a line in place of the bar, which returns with the next step.
+// Println writes a line in place of the bar. The next step draws the bar again.
 func (p *Bar) Println(line string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -1,8 +1,8 @@
-// Package retry outlasts the passing faults of other hosts. The go command never repeats a request,
-// so one failed answer would fail a build. All parts of the product use this package for that:
+// Package retry repeats requests after transient faults of other hosts. The go command never repeats
+// a request, so one failed answer would fail a build. All parts of the product use this package:
 //
-//	Mark, MarkTransport, MarkStatus   the code that talks to a host says that an error may pass
-//	Loop                              repeats a client's whole request while it fails that way
+//	Mark, MarkTransport, MarkStatus   mark an error as transient, by wrapping it in a Fault
+//	Loop                              repeats a client's whole request while its error is marked
 //	Host                              remembers one host's failures, and holds requests back from it
 //	Send                              asks again if an answer stalls
 //
@@ -11,10 +11,10 @@
 // a mark is never repeated. That covers refusals, failed checks and the faults of this node, which
 // a balancer must get at once.
 //
-// A fault is repeated for a window of time, [DefaultWindow] unless the operator sets another. The
+// A request is repeated for a window of time, [DefaultWindow] unless the operator sets another. The
 // window begins with the first failure of the request, or earlier if the host was failing already.
-// So a host that has failed for a whole window is down, and costs a request no time. A node passes
-// the age of a fault on to other nodes and edges in a header:
+// So a host that has failed for a whole window counts as down, and requests to it fail at once. A
+// node passes the age of a fault on to other nodes and edges in a header:
 //
 //	HTTP/1.1 503 Service Unavailable
 //	Modmirror-Fault-Age: 12
@@ -34,14 +34,14 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// Fault marks an error as a fault of another host that may pass. It changes neither the text nor
+// Fault marks an error as a transient fault of another host. It changes neither the text nor
 // the class of the error. A Fault is never changed after it was returned.
 type Fault struct {
 	Err       error
 	Since     time.Time // when a run of failures began; zero if this failure may be a single one
 	NotBefore time.Time // when the host allows the next request; zero if it has not said
 
-	status  int  // of HTTP; 0 if there was no answer
+	status  int  // the HTTP status; 0 if there was no answer
 	counted bool // a Host has counted the failure already, here or on another node
 	unsent  bool // a Host has held the request back
 }
@@ -52,8 +52,8 @@ func (f *Fault) Unwrap() error { return f.Err }
 // RetryIn returns how long the host has asked to wait, or 0.
 func (f *Fault) RetryIn() time.Duration { return max(0, time.Until(f.NotBefore)) }
 
-// Of returns the mark of err, or nil. An error that has become an answer on its way, such as "not
-// found" or a refusal, has none.
+// Of returns the Fault in err, or nil. It also returns nil if a caller has wrapped the Fault in a
+// final answer, such as "not found" or a refusal.
 func Of(err error) *Fault {
 	if err == nil {
 		return nil
@@ -66,13 +66,13 @@ func Of(err error) *Fault {
 	return f
 }
 
-// IsSingle reports whether err is a fault of a host that may have answered just before and after.
+// IsSingle reports whether err is a Fault that is not known to be part of a run of failures.
 func IsSingle(err error) bool {
 	f := Of(err)
 	return f != nil && f.Since.IsZero()
 }
 
-// Mark marks err as a fault that may pass. It returns nil and marked errors unchanged.
+// Mark marks err as transient. It returns nil and marked errors unchanged.
 func Mark(err error) error {
 	if err == nil || Of(err) != nil {
 		return err
@@ -90,9 +90,10 @@ func MarkSince(err error, since time.Time) error {
 }
 
 // MarkTransport marks the error of a request that got no complete answer. A canceled request,
-// an invalid certificate and a refusal by the HTTP proxy do not pass, and stay unmarked.
+// an invalid certificate and a refusal by the HTTP proxy are not transient, and stay unmarked.
 func MarkTransport(err error) error {
-	if errors.Is(err, context.Canceled) || errors.As(err, new(*tls.CertificateVerificationError)) || egress.IsRefusal(err) {
+	badCertificate := errors.As(err, new(*tls.CertificateVerificationError))
+	if errors.Is(err, context.Canceled) || badCertificate || egress.IsRefusal(err) {
 		return err
 	}
 	return Mark(err)
@@ -110,9 +111,9 @@ func StatusOf(resp *http.Response) int {
 // MarkStatus marks the error for an HTTP answer if its status is 408, 429 or a 5xx other than 501.
 // It reads Retry-After and [AgeHeader] from h, which may be nil.
 func MarkStatus(err error, status int, h http.Header) error {
-	passes := status == http.StatusRequestTimeout || status == http.StatusTooManyRequests ||
-		status >= http.StatusInternalServerError && status != http.StatusNotImplemented
-	if err == nil || !passes {
+	busy := status == http.StatusRequestTimeout || status == http.StatusTooManyRequests
+	transient := busy || status >= http.StatusInternalServerError && status != http.StatusNotImplemented
+	if err == nil || !transient {
 		return err
 	}
 
@@ -136,10 +137,12 @@ func ParseRetryAfter(s string, now time.Time) time.Duration {
 	return max(0, min(d, time.Hour))
 }
 
-// Either returns err for a request that one of several sources could have answered. others are
-// their errors, and may be nil. The result has the mark of the source that is most likely to
-// answer soon, so that a source which is down for good does not end the wait for another. A "not
-// found" carries such a mark too, for a caller that has further sources.
+// Either returns err for a request that one of several sources could have answered. others are the
+// errors of the other sources, and may be nil.
+//
+// The result has the mark of the source that is most likely to answer soon. So a source that is
+// permanently down does not end the wait for another. Even a "not found" gets that mark, because
+// the caller may have further sources.
 func Either(err error, others ...error) error {
 	own, _ := errors.AsType[*Fault](err)
 	best := own
@@ -152,7 +155,7 @@ func Either(err error, others ...error) error {
 	if err == nil || best == own {
 		return err
 	}
-	return best.on(err)
+	return best.withErr(err)
 }
 
 // windowUsed returns how much of a window has passed when the host may be asked again. A run of
@@ -164,35 +167,38 @@ func (f *Fault) windowUsed() time.Duration {
 	return briefWait + time.Since(f.Since) + f.RetryIn()
 }
 
-// Oldest returns err, given the error of another node that has asked the same host. If both nodes
-// meet a run of failures, the older one counts. So a client does not wait anew at each node that a
-// balancer tries.
-func Oldest(err, ofPeer error) error {
-	own, peer := Of(err), Of(ofPeer)
-	if own == nil || peer == nil || peer.Since.IsZero() || !peer.Since.Before(own.Since) {
+// Oldest returns err. peerErr is the error of another node that has asked the same host. If that
+// node's run of failures began earlier, err gets its start time. So a client's window does not
+// start again at each node that a balancer tries.
+func Oldest(err, peerErr error) error {
+	own, peer := Of(err), Of(peerErr)
+	if own == nil || peer == nil {
+		return err
+	}
+	if peer.Since.IsZero() || !peer.Since.Before(own.Since) {
 		return err
 	}
 
-	older := own.on(err)
+	older := own.withErr(err)
 	older.Since = peer.Since
 	return older
 }
 
 // AfterPeer is [artifact.AfterPeer] with the mark of [Oldest].
-func AfterPeer(err, ofPeer error) error { return Oldest(artifact.AfterPeer(err, ofPeer), ofPeer) }
+func AfterPeer(err, peerErr error) error { return Oldest(artifact.AfterPeer(err, peerErr), peerErr) }
 
-// on returns a copy of the mark on another error.
-func (f *Fault) on(err error) *Fault {
+// withErr returns a copy of f that wraps err.
+func (f *Fault) withErr(err error) *Fault {
 	c := *f
 	c.Err = err
 	return &c
 }
 
-// AgeHeader says that an error answer is about a fault of another host, and for how many seconds
-// that has lasted. Clocks differ, so it is not a time.
+// AgeHeader marks an error answer as caused by a fault of another host. Its value is the age of the
+// fault in seconds, and not a start time, because clocks differ.
 const AgeHeader = "Modmirror-Fault-Age"
 
-// In returns how long err asks a client to wait, or 0. Any error with a method RetryIn can ask.
+// In returns how long a client should wait after err. That is the result of its method RetryIn, or 0.
 func In(err error) time.Duration {
 	var e interface{ RetryIn() time.Duration }
 	if !errors.As(err, &e) {
@@ -235,6 +241,7 @@ func MarkAged(err error, h http.Header) error {
 	return err
 }
 
+// parseAge returns the start of the fault in [AgeHeader]. For an age of 0, since is zero.
 func parseAge(h http.Header) (since time.Time, ok bool) {
 	seconds, err := strconv.ParseUint(h.Get(AgeHeader), 10, 31)
 	if err != nil || seconds == 0 {

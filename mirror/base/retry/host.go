@@ -14,13 +14,12 @@ import (
 )
 
 const (
-	// A failing host gets one request at a time, its trial, and one a second on average. Other
-	// requests wait trialWait for the result, and are refused until the trial is trialLimit old.
-	trialEvery = time.Second
-	trialWait  = time.Second
-	trialLimit = 5 * time.Second
+	// A trial is a request that tests whether a failing host works again. One runs at a time.
+	trialEvery = time.Second     // the average interval between trials
+	trialWait  = time.Second     // how long other requests wait for the result of a trial
+	trialLimit = 5 * time.Second // the age at which an unanswered trial makes way for the next
 
-	maxFiles = 1024 // failing files that are remembered
+	maxFiles = 1024 // the number of failing files that a Host remembers
 )
 
 // Host is the health of one host. It is safe for concurrent use. A nil Host admits every request.
@@ -37,13 +36,13 @@ const (
 type Host struct {
 	window time.Duration
 
-	mu       sync.Mutex // guards the fields below
-	all      streak
-	firstKey string // of the first failure in all; further failures of it do not count there
-	files    map[string]*streak
-	held     time.Time // see above
-	cause    string    // of the last failure; names no module, because all clients may read it
-	inBody   bool      // a header has arrived since the last complete answer
+	mu        sync.Mutex         // guards the fields below
+	all       streak             // the failures of the whole host
+	firstKey  string             // the file that began the streak all; its failures alone do not fail the host
+	files     map[string]*streak // the failures of each file, by key
+	heldUntil time.Time          // the end of the Retry-After of a 429
+	cause     string             // why the last request failed; it names no module, as all clients see it
+	inBody    bool               // a header has arrived since the last complete answer
 
 	trial      chan struct{} // closed when the running trial ends; nil if none runs
 	trialBegan time.Time
@@ -61,9 +60,9 @@ func NewHost(window time.Duration, probe func(context.Context) error) *Host {
 	return &Host{window: window, files: map[string]*streak{}, silence: silence{probe: probe}}
 }
 
-// streaks returns the current streak of a file, or nil, and forgets those that are over. The caller
-// holds h.mu.
-func (h *Host) streaks(key string, now time.Time) (file *streak) {
+// fileStreak returns the current streak of a file, or nil. It first forgets the streaks of the host
+// and the file if they are over. The caller holds h.mu.
+func (h *Host) fileStreak(key string, now time.Time) (file *streak) {
 	if h.all.isOver(now, h.window) {
 		h.all = streak{}
 	}
@@ -117,10 +116,10 @@ func (h *Host) admitNow(key string) error {
 	return h.admit(key)
 }
 
-// The caller of admit holds h.mu.
+// admit decides about a request by the state of the host and the file. The caller holds h.mu.
 func (h *Host) admit(key string) error {
 	now := time.Now()
-	file := h.streaks(key, now)
+	file := h.fileStreak(key, now)
 
 	switch {
 	case now.Before(h.notBefore(file)):
@@ -150,12 +149,12 @@ func (h *Host) HasFailed(key string) bool {
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.streaks(key, time.Now()) != nil
+	return h.fileStreak(key, time.Now()) != nil
 }
 
 // notBefore returns the end of the Retry-After that applies to a file. The caller holds h.mu.
 func (h *Host) notBefore(file *streak) time.Time {
-	t := h.held
+	t := h.heldUntil
 	if file != nil && file.notBefore.After(t) {
 		t = file.notBefore
 	}
@@ -165,8 +164,8 @@ func (h *Host) notBefore(file *streak) time.Time {
 	return t
 }
 
-// failingSince returns when the failures of the host or the file began, or zero if they may be
-// single or over. The caller holds h.mu.
+// failingSince returns when the failures of the host or the file began. It returns zero unless one
+// of the two is known to fail now. The caller holds h.mu.
 func (h *Host) failingSince(file *streak, now time.Time) (since time.Time) {
 	for _, s := range []*streak{&h.all, file} {
 		if s.provesFailure(now) && (since.IsZero() || s.since.Before(since)) {
@@ -185,12 +184,13 @@ func (h *Host) refusal(file *streak, now time.Time) error {
 	return &Fault{Err: err, Since: h.failingSince(file, now), NotBefore: h.notBefore(file), counted: true, unsent: true}
 }
 
-// The caller of beginTrial and endTrial holds h.mu.
+// beginTrial starts a trial, in place of a running one. The caller holds h.mu.
 func (h *Host) beginTrial(now time.Time) {
 	h.endTrial()
 	h.trial, h.trialBegan = make(chan struct{}), now
 }
 
+// endTrial wakes the requests that wait for the trial. The caller holds h.mu.
 func (h *Host) endTrial() {
 	if h.trial != nil {
 		close(h.trial)
@@ -210,12 +210,15 @@ func (h *Host) Note(key string, err error) error {
 
 	switch {
 	case f != nil && !f.counted:
-		return h.noteFailure(key, f.on(err))
-	case f != nil && f.status == 0: // a refusal, or a failure that Send has counted
-	case f != nil, !artifact.IsFailure(err), artifact.IsRefusal(err): // a mirror that reports another host's fault answers too
+		return h.noteFailure(key, f.withErr(err))
+	case f != nil && f.status == 0:
+	// Admit refused the request, or Send has counted its failure.
+	case f != nil, !artifact.IsFailure(err), artifact.IsRefusal(err):
+		// The host has answered. That includes a mirror that reports the fault of its own source.
 		h.noteAnswer()
 		delete(h.files, key)
-	default: // the request was canceled, or failed on this node
+	default:
+		// The request was canceled, or failed on this node.
 		h.all.asked = time.Time{}
 		if file := h.files[key]; file != nil {
 			file.asked = time.Time{}
@@ -225,10 +228,10 @@ func (h *Host) Note(key string, err error) error {
 	return err
 }
 
-// noteFailure counts f, and completes it. The caller holds h.mu.
+// noteFailure counts f, sets its Since, and returns it. The caller holds h.mu.
 func (h *Host) noteFailure(key string, f *Fault) error {
 	now := time.Now()
-	file := h.streaks(key, now)
+	file := h.fileStreak(key, now)
 	if file == nil {
 		if len(h.files) >= maxFiles {
 			clear(h.files)
@@ -242,13 +245,15 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 		h.firstKey = key
 	}
 	h.all.add(f, now)
-	rateLimited := f.status == http.StatusTooManyRequests // concerns all files
+
+	// One broken file must not make the whole host fail. But a rate limit concerns all files.
+	rateLimited := f.status == http.StatusTooManyRequests
 	if key == h.firstKey && h.all.failures == 2 && !rateLimited {
 		h.all.failures = 1
 	}
 
-	if rateLimited && file.notBefore.After(h.held) {
-		h.held = file.notBefore
+	if rateLimited && file.notBefore.After(h.heldUntil) {
+		h.heldUntil = file.notBefore
 	}
 	if f.status != 0 {
 		h.noteAlive(now)
@@ -256,11 +261,14 @@ func (h *Host) noteFailure(key string, f *Fault) error {
 	h.cause = causeOf(f)
 	h.endTrial()
 
-	f.Since, f.counted, f.status = h.failingSince(file, now), true, 0
+	f.Since = h.failingSince(file, now)
+	f.counted = true
+	f.status = 0 // so that a second Note does not take f for an answer
 	return f
 }
 
-// Alive records that bytes of a body have arrived. A host that fills the link is not silent.
+// Alive records that bytes of a body have arrived. The host is then not silent, even if its
+// downloads leave no bandwidth for a probe.
 func (h *Host) Alive() {
 	if h == nil {
 		return
@@ -271,8 +279,9 @@ func (h *Host) Alive() {
 	h.noteAlive(time.Now())
 }
 
-// noteHeader ends the wait of other requests before a long download ends. Further headers count
-// only after a complete answer, because a host whose bodies all break off sends headers too.
+// noteHeader records that the header of an answer has arrived. That ends the host's streak, so other
+// requests need not wait for a long download. It does so only once until an answer is complete,
+// because a host whose bodies all break off sends headers too.
 func (h *Host) noteHeader() {
 	h.mu.Lock()
 	defer h.mu.Unlock()

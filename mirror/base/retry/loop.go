@@ -18,22 +18,25 @@ const (
 	longestPause = 3 * time.Second
 )
 
-// Some attempts are made even if they outlast the window, unless the host is down. One download can
-// take longer than the window before it breaks off. And while a slow request meets only single
-// failures, its host answers in between, so the request gets further with each attempt.
+// The least number of attempts, which are made even after the window, unless the host is down.
 const (
-	minAttempts       = 3
+	// minAttempts is needed because one download can take longer than the window before it fails.
+	minAttempts = 3
+
+	// minSingleAttempts applies while the failures are single ones. The host then answers in
+	// between, so a slow request gets further with each attempt.
 	minSingleAttempts = 6
 )
 
 // Loop repeats work that fails with a [Fault]. The zero value repeats nothing.
 type Loop struct {
-	Window time.Duration // how long a fault is repeated
+	Window time.Duration // how long failing work is repeated
 
-	// Limit bounds the time of all attempts together, from the second one on. 0 means no limit.
+	// Limit bounds the time of all attempts together, but never interrupts the first. 0 means no
+	// limit.
 	Limit time.Duration
 
-	// Judge, if not nil, returns the mark that counts for an error, in place of [Of].
+	// Judge, if not nil, replaces [Of]. Work is repeated only if it returns a Fault for the error.
 	Judge func(error) *Fault
 
 	// Waits, if not nil, is called before each pause, with the error and the number of attempts so
@@ -106,10 +109,10 @@ func backoff(attempts int) time.Duration {
 	return d - rand.N(d/2)
 }
 
-// givenUp returns err with a mark that is at least as old as the wait for it. A loop further out,
-// such as that of an edge, then counts the time that has passed here.
+// givenUp returns the final error of a loop: err, with a Since no later than the first failure. An
+// outer loop, such as that of an edge, then counts the time that has passed here.
 func givenUp(err error, f *Fault, firstFailure time.Time) error {
-	f = f.on(err)
+	f = f.withErr(err)
 	if f.Since.IsZero() || firstFailure.Before(f.Since) {
 		f.Since = firstFailure
 	}
@@ -131,13 +134,16 @@ func (l Loop) IsPaused(err error) (paused, sent bool) {
 // no further attempt.
 const briefWait = 2 * time.Second
 
-// Briefly is [Loop.Do] for a caller that has an older answer to fall back on. It only gets past
+// Briefly is [Loop.Do] for a caller that has an older answer to fall back on. It retries only after
 // single failures, and returns as soon as the host is known to fail. So it may run inside Do.
 func Briefly[T any](ctx context.Context, l Loop, f func(context.Context) (T, error)) (T, error) {
 	start := time.Now()
 	for attempts := 1; ; attempts++ {
 		v, err := f(ctx)
-		if l.Window <= 0 || !IsSingle(err) || attempts > failingAfter || time.Since(start) > briefWait {
+		if l.Window <= 0 || !IsSingle(err) {
+			return v, err
+		}
+		if attempts > failingAfter || time.Since(start) > briefWait {
 			return v, err
 		}
 

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	firstCopyAfter = 10 * time.Second // the wait for each further copy is twice as long
-	checkEvery     = 500 * time.Millisecond
+	firstCopyAfter = 10 * time.Second       // the wait before a request is sent again; it then doubles
+	checkEvery     = 500 * time.Millisecond // how often Send checks a request without an answer
 )
 
 // Ask is [Host.Admit], [Send] and [Host.Note], for a result that is complete when send returns.
@@ -26,10 +26,10 @@ func Ask[T any](ctx context.Context, h *Host, key string, send func(context.Cont
 	return v, h.Note(key, err)
 }
 
-// Send calls send for an admitted request, and again while no call has returned for long. It returns
-// the first result, and gives later ones to discard, which may be nil. The fault of a copy is no
-// result, because the first call may still succeed. It fails if the host is
-// silent for the whole window.
+// Send calls send for an admitted request. While no answer comes, it starts further calls, called
+// copies, at growing intervals. It returns the first result, and gives later ones to discard, which
+// may be nil. The Fault of a copy is no result, because the first call may still succeed. Send fails
+// if the host is silent for the whole window.
 //
 // send must be safe to run several times at once, and must return soon after its context ends. The
 // context of the result lasts until the caller calls release, which it must do after a success.
@@ -106,14 +106,14 @@ func (c *copies[T]) start(ctx context.Context) {
 	}()
 }
 
-// take returns the function that ends the context of r.
+// take returns the function that cancels the call of r. From then on, end leaves that call alone.
 func (c *copies[T]) take(r result[T]) context.CancelFunc {
 	cancel := c.cancels[r.call]
 	c.cancels[r.call] = nil
 	return cancel
 }
 
-// end cancels the other calls, and waits for them.
+// end cancels the calls whose results were not taken, and waits for them.
 func (c *copies[T]) end(discard func(T)) {
 	running := 0
 	for _, cancel := range c.cancels {

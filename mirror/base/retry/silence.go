@@ -12,12 +12,13 @@ import (
 // A request without an answer proves little: a module proxy can need minutes for a new version
 // (go.dev/issue/70042). So it stays open, and a probe shows whether the host answers at all.
 const (
-	suspectAfter = 2 * time.Second // without any answer of the host; then it gets a probe
-	silentAfter  = 3 * time.Second // without an answer to the probe; then the host is silent
-	probeEvery   = 5 * time.Second // earlier probes stay open, so that a slow host is heard too
+	suspectAfter = 2 * time.Second // a host that sends nothing for this time gets a probe
+	silentAfter  = 3 * time.Second // a host that leaves a probe unanswered for this time is silent
+	probeEvery   = 5 * time.Second // the interval of probes; earlier ones stay open, for slow hosts
 	probeTimeout = 15 * time.Second
 
-	// silentTrialEvery admits a real request now and then, in case only the probe is unanswered.
+	// silentTrialEvery is the interval of real requests to a silent host, which may ignore only
+	// probes.
 	silentTrialEvery = 30 * time.Second
 )
 
@@ -27,12 +28,12 @@ type silence struct {
 
 	alive       time.Time // when the host last sent anything
 	probed      time.Time // when the last probe began
-	silentSince time.Time // zero: the host is not silent
+	silentSince time.Time // when the silence began; zero if the host is not silent
 	confirmed   time.Time // when a probe was last found unanswered
 	nextTrial   time.Time
 
 	probes     sync.WaitGroup
-	probing    context.Context // of the running probes; nil if there were none since Close
+	probing    context.Context // the context of the probes; nil if none was sent since Close
 	stopProbes context.CancelFunc
 }
 
@@ -59,8 +60,8 @@ func (h *Host) Silent() time.Time {
 func (h *Host) admitSilent(now time.Time) error {
 	h.startProbe(now)
 
-	// While probes confirm the silence, nobody should pay for a trial often. Without them, the host
-	// may have been back for long.
+	// A trial makes a client wait, so trials are rare while probes confirm the silence. Without a
+	// recent probe, the host may have recovered long ago.
 	if now.Before(h.nextTrial) && now.Sub(h.confirmed) <= freshFor {
 		return h.silenceError(now)
 	}
@@ -76,7 +77,8 @@ func (h *Host) admitSilent(now time.Time) error {
 // silenceError returns the error for a request to a silent host. The caller holds h.mu.
 func (h *Host) silenceError(now time.Time) *Fault {
 	f := &Fault{counted: true}
-	f.Err = fmt.Errorf("no answer to any request for %v: %w", now.Sub(h.silentSince).Round(time.Second), artifact.ErrSilent)
+	f.Err = fmt.Errorf("no answer to any request for %v: %w",
+		now.Sub(h.silentSince).Round(time.Second), artifact.ErrSilent)
 	if now.Sub(h.confirmed) <= freshFor {
 		f.Since = h.silentSince
 	}
@@ -101,7 +103,7 @@ func (h *Host) startProbe(now time.Time) {
 		err := h.probe(ctx)
 		verdict.Stop()
 
-		if ctx.Err() == nil && !isTimeout(err) { // a refused connection is no silence either
+		if ctx.Err() == nil && !isTimeout(err) { // even a refused connection ends the silence
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.noteAlive(time.Now())
@@ -124,8 +126,8 @@ func (h *Host) noteUnanswered(probed time.Time) {
 	}
 }
 
-// checkWaiting is called for a request that has had no answer since it began. It returns an error
-// once the host has been silent for the whole window.
+// checkWaiting probes the host, if needed, for a request that has had no answer since it began. It
+// returns an error once the host has been silent for the whole window.
 func (h *Host) checkWaiting(began time.Time) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

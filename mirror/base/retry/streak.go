@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	failingAfter = 3 // failures in a row; fewer can be chance
+	failingAfter = 3 // a host or file is failing after this many failures in a row
 
 	freshFor    = 10 * time.Second // how long a failure proves that the host still fails
-	downFor     = 10 * time.Minute // how long a host that is not asked counts as down
-	longestHold = 5 * time.Minute  // of a Retry-After, so that one wrong header cannot stop a node for long
+	downFor     = 10 * time.Minute // how long a host that is down counts as down without a new request
+	longestHold = 5 * time.Minute  // caps Retry-After, so that a wrong header cannot stop a node for long
 )
 
 // streak is a run of failures without an answer in between, of a host or of one file.
 type streak struct {
 	failures    int
-	since, last time.Time // of the first and the last failure
-	asked       time.Time // when the first request after last was admitted; zero if none is open
-	notBefore   time.Time // from the Retry-After of the last failure
-	doubted     bool      // the last failure came after a pause, so it may be one of a host that is back
+	since, last time.Time // the times of the first and the last failure
+	asked       time.Time // when the first request since the last failure was sent; zero if none runs
+	notBefore   time.Time // the end of the Retry-After of the last failure
+	doubted     bool      // the last failure followed a long pause, in which the host may have recovered
 	trials      *rate.Limiter
 	err         error // the last failure
 }
@@ -45,9 +45,9 @@ func (s *streak) pause(now time.Time) time.Duration {
 
 // isOver reports whether the last failure is too old to say anything about the host.
 func (s *streak) isOver(now time.Time, window time.Duration) bool {
-	keep := longestPause + time.Second // an earlier hiccup must not shorten the window of an outage
+	keep := longestPause + time.Second // short, so that an old single failure does not age a new outage
 	switch {
-	case s.last.Sub(s.since) >= window-longestPause:
+	case s.last.Sub(s.since) >= window-longestPause: // the host is down
 		keep = downFor
 	case s.isFailing():
 		keep = max(window/2, freshFor)
@@ -63,13 +63,17 @@ func (s *streak) provesFailure(now time.Time) bool {
 // add counts a failure.
 func (s *streak) add(f *Fault, now time.Time) {
 	if s.failures == 0 {
-		s.since, s.trials = now, rate.NewLimiter(rate.Every(trialEvery), 2)
+		s.since = now
+		s.trials = rate.NewLimiter(rate.Every(trialEvery), 2)
 	}
 
-	slow := !s.asked.IsZero() && now.Sub(s.asked) > briefWait // a second attempt would cost too much
+	// A doubted failure leads to another attempt, which costs too much if this one was slow.
+	slow := !s.asked.IsZero() && now.Sub(s.asked) > briefWait
 	s.doubted = s.isFailing() && s.pause(now) > freshFor && !slow && f.RetryIn() == 0
 
 	s.failures++
-	s.last, s.asked, s.err = now, time.Time{}, f.Err
+	s.last = now
+	s.asked = time.Time{}
+	s.err = f.Err
 	s.notBefore = now.Add(min(f.RetryIn(), longestHold))
 }

@@ -34,7 +34,9 @@ var yamlCauses = sync.OnceValue(func() []yamlCause {
 // ExplainYAML returns the message of a syntax error in a YAML text, with its line and its likely
 // cause. The message quotes nothing from the text except the name of an unknown alias.
 func ExplainYAML(err error, text string) string {
-	message, line := strings.TrimPrefix(err.Error(), "yaml: "), 1
+	message := strings.TrimPrefix(err.Error(), "yaml: ")
+	line := 1
+
 	// Package yaml gives no line number for an error in the first line, or for an unknown alias.
 	if m := yamlLine().FindStringSubmatch(message); m != nil {
 		message = message[len(m[0]):]
@@ -56,7 +58,9 @@ func ExplainYAML(err error, text string) string {
 			}
 		}
 	}
-	return fmt.Sprintf("line %d: %s; from this line on, check the indentation (spaces only), quotes and brackets", line, message)
+
+	return fmt.Sprintf("line %d: %s; from this line on, check the indentation (spaces only), quotes and brackets",
+		line, message)
 }
 
 // CheckKeySpaces returns an error if a key in a YAML text has a no-break space beside its colon, as

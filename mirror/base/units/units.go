@@ -6,7 +6,7 @@
 //	20MB  20MB/s  200mbit  200Mbps                   rates
 //
 // A text with two likely meanings, such as 1M or 1,5GB, is an error that names both. Errors do not
-// repeat the text. The caller adds it, and where it was found.
+// quote the text: the caller adds the text and its location.
 package units
 
 import (
@@ -54,8 +54,8 @@ var (
 	errComma    = errors.New("a comma can mean decimals or thousands; write numbers like 1.5 and 1500")
 )
 
-// ParseDuration parses numbers with units, also all that [time.ParseDuration] does. The result can
-// be negative.
+// ParseDuration parses numbers with units, such as "1w 2d". It accepts everything that
+// [time.ParseDuration] does. The result can be negative.
 func ParseDuration(text string) (time.Duration, error) {
 	s := strings.TrimSpace(text)
 	if d, err := time.ParseDuration(s); err == nil {
@@ -66,8 +66,10 @@ func ParseDuration(text string) (time.Duration, error) {
 	}
 
 	s, negative := strings.CutPrefix(s, "-")
+	s = strings.TrimPrefix(s, "+")
+
 	var sum time.Duration
-	for s = strings.TrimPrefix(s, "+"); ; {
+	for {
 		m := term.FindStringSubmatch(s)
 		if m == nil {
 			return 0, errDuration
@@ -84,20 +86,27 @@ func ParseDuration(text string) (time.Duration, error) {
 		case unit == 0:
 			return 0, fmt.Errorf("%.20q is not a unit of time; %w", m[2], errDuration)
 		}
-		d, ok := times(number, unit)
-		if sum += d; !ok || sum < 0 {
+
+		d, ok := multiply(number, unit)
+		sum += d
+		if !ok || sum < 0 {
 			return 0, errors.New("want a duration of at most 290 years")
 		}
-		if s = s[len(m[0]):]; s == "" && negative {
-			return -sum, nil
-		} else if s == "" {
-			return sum, nil
+
+		s = s[len(m[0]):]
+		if s == "" {
+			break
 		}
 	}
+
+	if negative {
+		return -sum, nil
+	}
+	return sum, nil
 }
 
-// times multiplies a decimal number with a unit. It uses no floats, so that 0.1d is exact.
-func times(number string, unit time.Duration) (time.Duration, bool) {
+// multiply multiplies a decimal number with a unit. It uses no floats, so that 0.1d is exact.
+func multiply(number string, unit time.Duration) (time.Duration, bool) {
 	base, name := time.Nanosecond, "ns"
 	for _, u := range []string{"us", "ms", "s", "m", "h"} {
 		if unit >= durationUnits[u] {
@@ -156,18 +165,21 @@ func ParseRate(text string) (int64, error) {
 		bits, err := bytesOf(number, m[1]+m[2]+m[3], errRate)
 		return (bits + 7) / 8, err // round up, because 0 would mean no limit
 	}
-	if unit = perTime.ReplaceAllString(unit, ""); bitOrNot.MatchString(unit) {
+
+	unit = perTime.ReplaceAllString(unit, "")
+	if bitOrNot.MatchString(unit) {
 		return 0, fmt.Errorf("the unit %s can mean bytes or bits; write %sB or %[1]sit", unit, unit[:len(unit)-1])
 	}
 	return bytesOf(number, unit, errRate)
 }
 
-// HasUnit reports whether a valid size or rate is more than a number.
+// HasUnit reports whether a valid size or rate has a unit after its number.
 func HasUnit(text string) bool {
 	_, unit, _ := split(text, nil)
 	return unit != ""
 }
 
+// split splits a size or rate into its number and unit. want is the error for another form.
 func split(text string, want error) (number, unit string, err error) {
 	s := strings.TrimPrefix(strings.TrimSpace(text), "+")
 	switch m := term.FindStringSubmatch(s); {
@@ -180,6 +192,7 @@ func split(text string, want error) (number, unit string, err error) {
 	}
 }
 
+// bytesOf multiplies a number with a unit of size. want describes the valid form in errors.
 func bytesOf(number, unit string, want error) (int64, error) {
 	m := byteUnit.FindStringSubmatch(unit)
 	if m == nil {
@@ -187,7 +200,8 @@ func bytesOf(number, unit string, want error) (int64, error) {
 	}
 
 	n, _ := strconv.ParseFloat(number, 64) // too large a number is infinite
-	switch n *= float64(prefixes[strings.ToLower(m[1])]); {
+	n *= float64(prefixes[strings.ToLower(m[1])])
+	switch {
 	case n > 1<<62:
 		return 0, errors.New("the number is too large")
 	case n > 0 && n < 1, unit == "" && n != math.Trunc(n):

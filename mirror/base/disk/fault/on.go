@@ -32,11 +32,11 @@ func Error(n Name) error { return hit(n) }
 func Limit(name string, n int64) int64 {
 	for _, set := range strings.Split(os.Getenv("MODMIRROR_FAULTS_LIMITS"), ",") {
 		if key, value, _ := strings.Cut(set, "="); key == name {
-			less, err := strconv.ParseInt(value, 10, 64)
+			limit, err := strconv.ParseInt(value, 10, 64)
 			if err != nil {
 				die(fmt.Sprintf("limit %s: %v", name, err))
 			}
-			return less
+			return limit
 		}
 	}
 	return n
@@ -44,12 +44,12 @@ func Limit(name string, n int64) int64 {
 
 // rule is one line of the control file.
 type rule struct {
-	name  Name
-	first int  // the number of the hit that triggers the rule
-	on    bool // later hits trigger it too
-	do    string
-	delay time.Duration
-	err   error
+	name    Name
+	first   int  // the number of the hit that triggers the rule
+	repeats bool // later hits trigger it too
+	action  string
+	delay   time.Duration
+	err     error
 }
 
 var control struct {
@@ -69,17 +69,18 @@ func hit(n Name) error {
 	if r == nil {
 		return nil
 	}
-	fmt.Fprintf(os.Stderr, "fault: %s hit %d: %s\n", n, count, r.do)
+
+	fmt.Fprintf(os.Stderr, "fault: %s hit %d: %s\n", n, count, r.action)
 	switch {
 	case r.err != nil:
 		return r.err
 	case r.delay > 0:
 		time.Sleep(r.delay)
-	case r.do == "stop":
+	case r.action == "stop":
 		_ = syscall.Kill(os.Getpid(), syscall.SIGSTOP) // a process may stop itself
 	default:
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
-		select {} // the signal is on its way
+		select {} // wait for the signal to arrive
 	}
 	return nil
 }
@@ -102,9 +103,12 @@ func due(file string, n Name) (*rule, int) {
 	}
 
 	c.hits[n]++
+	count := c.hits[n]
 	for i := range c.rules {
-		if r := &c.rules[i]; r.name == n && (c.hits[n] == r.first || r.on && c.hits[n] > r.first) {
-			return r, c.hits[n]
+		r := &c.rules[i]
+		triggered := count == r.first || r.repeats && count > r.first
+		if r.name == n && triggered {
+			return r, count
 		}
 	}
 	return nil, 0
@@ -130,13 +134,16 @@ func parseRule(f []string) (r rule, err error) {
 	if len(f) < 3 {
 		return r, errors.New("want a point, a hit number and an action")
 	}
-	r.name, r.do = Name(f[0]), strings.Join(f[2:], " ")
+
+	r.name, r.action = Name(f[0]), strings.Join(f[2:], " ")
 	point := slices.IndexFunc(Points, func(p Description) bool { return p.Name == r.name })
 	if point < 0 {
 		return r, errors.New("there is no such point")
 	}
-	r.on = strings.HasSuffix(f[1], "+")
-	if r.first, err = strconv.Atoi(strings.TrimSuffix(f[1], "+")); err != nil || r.first < 1 {
+
+	r.repeats = strings.HasSuffix(f[1], "+")
+	r.first, err = strconv.Atoi(strings.TrimSuffix(f[1], "+"))
+	if err != nil || r.first < 1 {
 		return r, fmt.Errorf("%q is not a hit number", f[1])
 	}
 
@@ -144,12 +151,14 @@ func parseRule(f []string) (r rule, err error) {
 	case len(f) == 3 && (f[2] == "kill" || f[2] == "stop"):
 		return r, nil
 	case len(f) == 4 && f[2] == "delay":
-		if r.delay, err = time.ParseDuration(f[3]); err == nil && r.delay <= 0 {
+		r.delay, err = time.ParseDuration(f[3])
+		if err == nil && r.delay <= 0 {
 			err = errors.New("the delay must be positive")
 		}
 		return r, err
 	case len(f) == 4 && f[2] == "error" && Points[point].Errors:
-		if r.err = errnos[f[3]]; r.err == nil {
+		r.err = errnos[f[3]]
+		if r.err == nil {
 			return r, fmt.Errorf("%q is none of EIO, ENOSPC, EDQUOT", f[3])
 		}
 		return r, nil
