@@ -65,7 +65,7 @@ func CheckZipHead(head []byte, man Manifest) (decided bool, err error) {
 	case !ok || len(prefix) > HeadLen-localLen:
 		return false, nil
 	case !bytes.HasPrefix(name, []byte(prefix)):
-		return true, fmt.Errorf("a zip with the entry %s is none of %s: %w",
+		return true, fmt.Errorf("a zip with the entry %s does not belong to %s: %w",
 			quote(string(name)), man.Module, ErrRefused)
 	}
 	return true, nil

@@ -161,7 +161,7 @@ func (s *keySet) refresh(now time.Time) {
 	saved, keys, err := s.fetch(ctx, now)
 	if err == nil {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(s.file), 0o700), disk.ReplaceJSON(s.file, saved)); err != nil {
-			s.log.Warn("the keys of an issuer of tokens are not on the disk, and lost with a restart",
+			s.log.Warn("the keys of an issuer of tokens cannot be saved, so a restart loses them",
 				"issuer", s.issuer, "err", err)
 		}
 	} else if s.isNewProblem(err) {

@@ -253,7 +253,7 @@ func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier 
 	case !answered:
 		return nil, unreachable(err)
 	case answer.ErrorCode == "" || answer.Response.StatusCode >= 500:
-		return nil, unreachable(fmt.Errorf("it answers a code with status %d", answer.Response.StatusCode))
+		return nil, unreachable(fmt.Errorf("its token endpoint answers with status %d", answer.Response.StatusCode))
 	}
 
 	err = refusedBy(answer.ErrorCode, strings.NewReplacer(hidden...).Replace(answer.ErrorDescription))

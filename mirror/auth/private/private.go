@@ -55,7 +55,7 @@ func New(entries ...Entry) (*List, error) {
 
 		match := strings.ToLower(strings.TrimSuffix(e.Match, "/"))
 		if seen[match] {
-			return nil, fmt.Errorf("the pattern %q stands twice", e.Match)
+			return nil, fmt.Errorf("the pattern %q is listed twice", e.Match)
 		}
 		seen[match] = true
 		s.entries = append(s.entries, entry{e, pattern})

@@ -177,7 +177,7 @@ func (a *App) ask(ctx context.Context, method, path, proof string, v any) error 
 		return retry.MarkTransport(fmt.Errorf("%s %s: %w", method, a.api+path, err))
 	}
 	if err := json.Unmarshal(b, v); err != nil {
-		return fmt.Errorf("%s %s: the answer is no JSON that is expected", method, a.api+path)
+		return fmt.Errorf("%s %s: the answer is not the expected JSON", method, a.api+path)
 	}
 	return nil
 }

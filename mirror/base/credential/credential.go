@@ -207,7 +207,7 @@ func readText(name string) (string, error) {
 
 	text, err := textfile.Decode(data)
 	if err != nil {
-		return "", errors.New("it is no text in UTF-8 or UTF-16")
+		return "", errors.New("it is not text in UTF-8 or UTF-16")
 	}
 	text = strings.TrimSpace(text)
 	if text == "" {

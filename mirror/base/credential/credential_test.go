@@ -64,7 +64,7 @@ func TestFilesWithoutCredential(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "secret")
 	for text, want := range map[string]string{
-		"": "it is empty", " \r\n\t": "it is empty", "s3cret\ns3cret": "several lines", "s3cret\x00": "no text", "s3cret\xfc": "no text", strings.Repeat("s3cret", 1<<20): "more than",
+		"": "it is empty", " \r\n\t": "it is empty", "s3cret\ns3cret": "several lines", "s3cret\x00": "not text", "s3cret\xfc": "not text", strings.Repeat("s3cret", 1<<20): "more than",
 	} {
 		write(t, file, text)
 		if _, err := Open(Files{User: "u", Password: file}, "h.example", nil); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), file) || strings.Contains(err.Error(), "s3cret") {
