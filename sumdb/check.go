@@ -58,6 +58,7 @@ func (s *TileStore) walk(ctx context.Context, f func(name string) bool) error {
 	if s.root == nil {
 		return nil
 	}
+
 	return fs.WalkDir(s.root.FS(), "tile", func(name string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) && name == "tile" {
 			return fs.SkipAll
@@ -100,6 +101,7 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	case err != nil:
 		return err
 	}
+
 	if r.TreeSize != head.N {
 		r.TreeSize, r.Proof = head.N, proof
 	}

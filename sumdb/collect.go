@@ -48,6 +48,7 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 		if try > 0 {
 			r.from, r.skipStore = c.From[try-1:try], true
 		}
+
 		hashes, err := c.Store.hasher.read(c.Head, r, indexes)
 		if err == nil {
 			err = r.err
@@ -55,6 +56,7 @@ func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Ha
 		if err == nil {
 			return hashes, nil
 		}
+
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -114,6 +116,7 @@ func (r *collectReader) fetch(ctx context.Context, t tlog.Tile) ([]byte, error) 
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", s, err))
 	}
+
 	if len(errs) == 0 {
 		errs = append(errs, errors.New("no source is available"))
 	}
@@ -149,6 +152,7 @@ func ParseTileFile(name string, file []byte) (tlog.Tile, []byte, error) {
 	if err != nil || checkTile(t) != nil || keyOf(t).path() != name {
 		return t, nil, fmt.Errorf("%q is no tile: %w", name, artifact.ErrRefused)
 	}
+
 	b, err := parseTileFile(file)
 	if err != nil {
 		return t, nil, err

@@ -43,6 +43,7 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	if err != nil {
 		return composed{}, err
 	}
+
 	now, err := srv.currentHead(ctx, heldOnly) // after the lookup, which may move the head
 	if err != nil {
 		return composed{}, err
@@ -50,6 +51,7 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	if record.ID >= now.N {
 		return srv.composePending(ctx, m, record, heldOnly)
 	}
+
 	h, err := srv.storedHeadFor(ctx, record, now)
 	switch {
 	case err != nil && heldOnly:
@@ -60,6 +62,7 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	if err != nil {
 		return composed{}, fmt.Errorf("answer for %s: %w", m, notAbsent(err))
 	}
+
 	if !heldOnly {
 		srv.prefetchAnchors(ctx, record, now)
 	}
@@ -75,6 +78,7 @@ func (srv *server) composePending(ctx context.Context, m module.Version, record 
 	if !ok {
 		return composed{}, fmt.Errorf("record %d of %s lies beyond every tree head that is known here: %w", record.ID, srv.name, artifact.ErrUnavailable)
 	}
+
 	r, err := srv.trees.prove(ctx, h, record, !heldOnly)
 	if err != nil {
 		return composed{}, fmt.Errorf("answer for record %d: %w", record.ID, notHeldAsAbsent(err))
@@ -99,6 +103,7 @@ func (srv *server) currentHead(ctx context.Context, heldOnly bool) (head, error)
 		h, err := srv.advancer.ensureHead(ctx)
 		return h, notAbsent(err)
 	}
+
 	h, err := srv.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return h, fmt.Errorf("no tree head of %s is held: %w", srv.name, fs.ErrNotExist)
@@ -155,6 +160,7 @@ func (srv *server) bestHead(ctx context.Context, record artifact.Record, now hea
 			return a, nil
 		}
 	}
+
 	_, err := srv.trees.prove(ctx, now, record, online)
 	return now, err
 }

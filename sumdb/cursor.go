@@ -58,6 +58,7 @@ func (s *TileStore) cursor() (cursor, error) {
 	if s.root == nil {
 		return cursor{}, nil
 	}
+
 	b, err := s.root.ReadFile(cursorFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return cursor{}, nil
@@ -76,6 +77,7 @@ func (s *TileStore) setCursor(c cursor) error {
 	if err := s.Flush(); err != nil {
 		return fmt.Errorf("store cursor: %w", err)
 	}
+
 	if err := s.replaceFile(cursorFile, []byte(c.String()), func() {}); err != nil {
 		return fmt.Errorf("store cursor: %w", err)
 	}

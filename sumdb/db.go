@@ -146,6 +146,7 @@ func Open(c Config) (*DB, error) {
 	if c.Catalog == nil || c.Tiles == nil {
 		return nil, fmt.Errorf("checksum database %s: no catalog or no tile store", v.Name())
 	}
+
 	if c.LookupBudget <= 0 {
 		c.LookupBudget = 120 * time.Second
 	}
@@ -156,8 +157,10 @@ func Open(c Config) (*DB, error) {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
 	c.Log = c.Log.With("database", v.Name())
+
 	all := &shared{Config: c, name: v.Name()}
 	all.ctx, all.cancel = context.WithCancel(context.Background())
+
 	db := &DB{shared: all, sources: newSources(all), progress: new(followProgress)}
 	db.trees = &trees{shared: all, sources: db.sources, hasher: newHasher(),
 		ready: lru.New[[2]int64, bool](anchorBytes)}
@@ -166,6 +169,7 @@ func Open(c Config) (*DB, error) {
 	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history, forkWatch: db.forkWatch}
 	db.records = newRecords(db.advancer)
 	db.server = newServer(db.records)
+
 	checked := db.lastChecked(time.Now())
 	if len(db.sources.list) == 0 {
 		checked = nil
@@ -203,6 +207,7 @@ func (db *DB) Close() error {
 	db.mu.Lock()
 	db.closed = true
 	db.mu.Unlock()
+
 	db.cancel()
 	db.wg.Wait()
 	db.metrics.Unregister()

@@ -67,12 +67,14 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	if status == http.StatusInternalServerError {
 		reason = "internal error"
 	}
+
 	body := reason + advice[status] + "\n"
 	h := w.Header()
 	id := h.Get("X-Request-Id")
 	if id != "" {
 		body += "request id: " + id + "\n"
 	}
+
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h["Cache-Control"] = cacheNever
@@ -80,6 +82,7 @@ func writeError(w http.ResponseWriter, log *slog.Logger, err error) int {
 	if status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout {
 		retry.SetHeaders(h, err)
 	}
+
 	w.WriteHeader(status)
 	_, _ = w.Write([]byte(body)) // fails only if the client is gone or used HEAD
 	logError(log, status, id, err)
@@ -137,6 +140,7 @@ func severity(err error) int {
 			return 10 - i
 		}
 	}
+
 	if errors.Is(err, fs.ErrNotExist) {
 		return 1
 	}

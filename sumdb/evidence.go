@@ -36,6 +36,7 @@ func WriteEvidence(dir string, f artifact.Fork) (path string, isNew bool, err er
 	if err != nil {
 		return "", false, err
 	}
+
 	dir = filepath.Join(dir, evidenceDir)
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return "", false, err
@@ -43,12 +44,14 @@ func WriteEvidence(dir string, f artifact.Fork) (path string, isNew bool, err er
 	if err := disk.SyncDir(filepath.Dir(dir)); err != nil {
 		return "", false, err
 	}
+
 	text := []byte(f.String())
 	for i := 1; ; i++ {
 		path := filepath.Join(dir, name)
 		if i > 1 {
 			path = fmt.Sprintf("%s-%d.txt", strings.TrimSuffix(path, ".txt"), i)
 		}
+
 		have, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return path, true, disk.Replace(path, text)

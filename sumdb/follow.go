@@ -86,6 +86,7 @@ func (db *DB) runFollower(ctx context.Context) {
 		case <-time.After(followIdle):
 		}
 	}
+
 	f.save(true)
 }
 
@@ -103,15 +104,18 @@ func (db *DB) newFollower() *follower {
 // pass stores the tiles of all new heads and records.
 func (f *follower) pass(ctx context.Context) error {
 	defer f.save(false)
+
 	if err := f.follow(ctx); err != nil {
 		return err
 	}
 	f.fillGaps(ctx)
+
 	for ctx.Err() == nil {
 		changes, next, err := f.read(ctx)
 		if err != nil || next == f.next {
 			return err
 		}
+
 		for batch := range slices.Chunk(changes, followBatch) {
 			if err := f.follow(ctx); err != nil { // a record may be newer than f.tree
 				return err
@@ -122,9 +126,11 @@ func (f *follower) pass(ctx context.Context) error {
 			if err := f.Tiles.Flush(); err != nil {
 				return err
 			}
+
 			f.next = batch[len(batch)-1].Seq + 1
 			f.progress.set(f, nil)
 		}
+
 		f.next = next
 		f.save(false)
 	}
@@ -137,11 +143,13 @@ func (f *follower) read(ctx context.Context) (changes []artifact.Change, next in
 	if err != nil {
 		return nil, 0, fmt.Errorf("changes of %s: %w", f.name, err)
 	}
+
 	f.progress.setEnd(end)
 	if end < f.next {
 		f.restart(fmt.Errorf("%d changes were covered, and there are %d", f.next, end))
 		return nil, 0, fmt.Errorf("the catalog was replaced: %w", artifact.ErrUnavailable)
 	}
+
 	read, last := 0, f.next-1
 	for c, err := range f.Changes.Records(ctx, f.name, f.next) {
 		if err != nil {
@@ -166,9 +174,11 @@ func (f *follower) follow(ctx context.Context) error {
 	if err != nil || now.Tree == f.tree {
 		return err
 	}
+
 	if f.tree.N > now.N {
 		f.restart(fmt.Errorf("the tree had %d records, and has %d", f.tree.N, now.N))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*fetchBudget)
 	defer cancel()
 	if f.tree.N > 0 {
@@ -179,6 +189,7 @@ func (f *follower) follow(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := f.trees.holdEdge(ctx, now.Tree, now.Tree, true); err != nil {
 		return err
 	}
@@ -186,6 +197,7 @@ func (f *follower) follow(ctx context.Context) error {
 	if err := f.Tiles.Flush(); err != nil {
 		return err
 	}
+
 	f.tree = now.Tree
 	return nil
 }
@@ -199,6 +211,7 @@ func (f *follower) followHeads(ctx context.Context, now head) {
 		if err != nil || older.N <= f.tree.N {
 			return
 		}
+
 		h = older
 		if failed < 16 && f.trees.holdEdge(ctx, h.Tree, now.Tree, true) == nil {
 			failed = 0
@@ -224,6 +237,7 @@ func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
+
 	var bad []artifact.Change
 	for _, c := range batch {
 		if err2 := f.holdRecords(ctx, []artifact.Change{c}); err2 != nil {
@@ -233,6 +247,7 @@ func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error
 	if len(bad) == len(batch) || len(f.records)+len(bad) > maxGaps || ctx.Err() != nil {
 		return err
 	}
+
 	for _, c := range bad {
 		f.records[c.Seq] = c.Manifest.Record
 		f.Log.Warn("tiles of a committed record are not held yet", "module", c.Manifest.Module.Path, "version", c.Manifest.Module.Version, "err", err)
@@ -283,6 +298,7 @@ func (f *follower) save(now bool) {
 	if c == f.saved || !now && c.next < f.saved.next+followRead && time.Since(f.savedAt) < followSave {
 		return
 	}
+
 	if err := f.Tiles.setCursor(c); err != nil {
 		f.Log.Warn("tile cursor not saved", "err", err)
 		return

@@ -37,6 +37,7 @@ func (w *forkWatch) enqueue(h head) {
 	if h.N == 0 || w.isChecked(h) {
 		return
 	}
+
 	select {
 	case w.queue <- h:
 	default:
@@ -60,6 +61,7 @@ func (w *forkWatch) watch(ctx context.Context) {
 			if w.isChecked(h) {
 				continue
 			}
+
 			ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 			outcome := "failed"
 			err := w.catchPanic("check tree head", func() (err error) {
@@ -67,6 +69,7 @@ func (w *forkWatch) watch(ctx context.Context) {
 				return err
 			})
 			cancel()
+
 			w.metrics.headChecked(outcome)
 			if err == nil {
 				w.seen.Put(h.Tree, true, 0, 0)
@@ -82,6 +85,7 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 	if err := w.history.frozen(ctx); err != nil {
 		return "frozen", err
 	}
+
 	now, err := w.history.committed(ctx)
 	if err != nil {
 		return "failed", err
@@ -89,11 +93,13 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 	if h.N > now.N {
 		return w.checkNewer(ctx, h)
 	}
+
 	proof, err := w.history.consistent(ctx, now, h, w.trees.view(ctx, now.Tree))
 	if err != nil {
 		return outcomeOf(err), err
 	}
 	w.trees.ready.Put([2]int64{h.N, now.N}, true, 0, 0)
+
 	if better, err := w.improves(ctx, h, now); err != nil || !better {
 		return "consistent", err
 	}
@@ -111,6 +117,7 @@ func (w *forkWatch) checkNewer(ctx context.Context, h head) (outcome string, err
 	if err != nil {
 		return "failed", err
 	}
+
 	v := w.trees.stage(ctx, h)
 	if h.N <= known.N {
 		v = w.trees.view(ctx, known.Tree)
@@ -134,6 +141,7 @@ func (w *forkWatch) improves(ctx context.Context, h, now head) (bool, error) {
 		if h.N>>bits >= now.N>>bits {
 			continue
 		}
+
 		old, err := w.history.anchor(ctx, now, bits)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return false, err

@@ -60,6 +60,7 @@ func (n *hasher) of(t tlog.Tile, data []byte) *innerHashes {
 	if known, ok := n.inner.Get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
 		return known
 	}
+
 	h := newInnerHashes(data)
 	n.inner.Put(keyOf(t), h, 2*int64(len(data)), 0)
 	return h
@@ -77,6 +78,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		}
 		p.need(tlog.TileForIndex(tileHeight, x))
 	}
+
 	data, err := r.ReadTiles(p.tiles)
 	if err != nil {
 		return nil, err
@@ -84,6 +86,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 	if len(data) != len(p.tiles) {
 		return nil, fmt.Errorf("%d tiles read, want %d", len(data), len(p.tiles))
 	}
+
 	read := make(map[tileKey]*innerHashes, len(data))
 	for i, t := range p.tiles {
 		if len(data[i]) != t.W*tlog.HashSize {
@@ -91,6 +94,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		}
 		read[keyOf(t)] = n.of(t, data[i])
 	}
+
 	if rootOf(tree.N, read) != tree.Hash {
 		return nil, errInconsistent
 	}
@@ -100,6 +104,7 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 		}
 	}
 	r.SaveTiles(p.tiles, data)
+
 	hashes := make([]tlog.Hash, len(indexes))
 	for i, x := range indexes {
 		level, at := tlog.SplitStoredHashIndex(x)

@@ -76,6 +76,7 @@ func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 			}
 			err = worse(err, notAbsent(err2))
 		}
+
 		if err == nil {
 			err = fmt.Errorf("no tree head of %s is committed, and there is nowhere to ask for one: %w", adv.name, artifact.ErrUnavailable)
 		}
@@ -93,12 +94,14 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	if h.N == 0 {
 		return head{}, fmt.Errorf("%s is empty: %w", adv.name, artifact.ErrUnavailable)
 	}
+
 	if err := adv.history.sync(ctx); err != nil { // another node may have committed one long ago
 		adv.Log.Debug("catalog has not caught up", "err", err)
 	}
 	if now, err := adv.history.committed(ctx); !errors.Is(err, fs.ErrNotExist) {
 		return now, err
 	}
+
 	view := adv.trees.stage(ctx, h)
 	if _, err := view.ReadHashes(nil); err != nil { // the right edge
 		return head{}, err
@@ -106,6 +109,7 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	if err := view.save(adv.Tiles.Put); err != nil {
 		return head{}, err
 	}
+
 	switch err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, 0, nil); {
 	case err == nil:
 		adv.Log.Info("first tree head, trusted on first use", "size", h.N, "root", h.Hash.String())
@@ -123,6 +127,7 @@ func (adv *advancer) latest(ctx context.Context, s *source) (head, error) {
 	if err != nil {
 		return head{}, err
 	}
+
 	h, err := adv.history.openHead(msg)
 	if err != nil {
 		err = fmt.Errorf("%s: %w", s, err)
@@ -151,6 +156,7 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		if h.N <= now.N {
 			return nil
 		}
+
 		view := adv.trees.stage(ctx, h)
 		proof, err := adv.history.consistent(ctx, now, h, view)
 		if err != nil {
@@ -173,6 +179,7 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		if err != nil {
 			return fmt.Errorf("commit tree head of %d records: %w", h.N, err)
 		}
+
 		adv.Log.Info("tree head moved", "from", now.N, "to", h.N, "root", h.Hash.String())
 		adv.metrics.advances.Inc()
 		adv.metrics.size.Set(float64(h.N))
@@ -189,6 +196,7 @@ func (adv *advancer) refresh(ctx context.Context) error {
 		if err := adv.history.frozen(ctx); err != nil {
 			return nil, err
 		}
+
 		heads, err := adv.latestHeads(ctx)
 		moved := false
 		for i, r := range heads {
@@ -199,11 +207,13 @@ func (adv *advancer) refresh(ctx context.Context) error {
 					err = worse(err, err2)
 					continue
 				}
+
 				adv.noteRollback(ctx, r.val)
 				moved = true
 			}
 			adv.forkWatch.enqueue(r.val) // the first head too: advance checks only larger heads
 		}
+
 		if !moved && err == nil {
 			err = fmt.Errorf("no source for the tree head of %s: %w", adv.name, artifact.ErrUnavailable)
 		}
@@ -221,6 +231,7 @@ func (adv *advancer) refresh(ctx context.Context) error {
 func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err error) {
 	ctx, cancel := context.WithTimeout(ctx, latestBudget)
 	defer cancel()
+
 	for _, r := range adv.askAll(ctx, adv.sources.list, adv.latest) {
 		switch {
 		case r.unsupported, r.err == nil && r.val.N == 0:
@@ -245,6 +256,7 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 		wg.Go(func() { results[i] = askOne(ctx, adv.sources, s, latest) })
 	}
 	wg.Wait()
+
 	slices.SortStableFunc(results, func(a, b result[head]) int { return cmp.Compare(b.val.N, a.val.N) })
 	return results
 }
@@ -253,6 +265,7 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeShare(ctx, fetchBudget, n))
 	defer cancel()
+
 	err := adv.advance(ctx, r.val)
 	if isInvalid(err) {
 		adv.Log.Warn("invalid tree head", "source", r.source.String(), "size", r.val.N, "err", err)
@@ -283,6 +296,7 @@ func (adv *advancer) poll(ctx context.Context) {
 	if len(adv.sources.list) == 0 {
 		return
 	}
+
 	for retry := time.Second; ctx.Err() == nil; {
 		wait := jitter(adv.HeadInterval)
 		if err := adv.catchPanic("refresh", func() error { return adv.tick(ctx) }); err != nil && ctx.Err() == nil {

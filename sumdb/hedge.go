@@ -63,20 +63,24 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+
 		results := make(chan result[T], len(order))
 		var newest *source
 		var silence <-chan time.Time // the hedge delay of newest; nil if it is the last source
 		open := 0
+
 		next := func() {
 			silence = nil
 			if len(order) == 0 || ctx.Err() != nil {
 				return
 			}
+
 			s := order[0]
 			order, newest = order[1:], s
 			if len(order) > 0 {
 				silence = time.After(timeShare(ctx, s.hedgeDelay(c), len(order)+1))
 			}
+
 			open++
 			wg.Go(func() { results <- askOne(ctx, from, s, f) })
 		}

@@ -52,6 +52,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 	if h, ok := hist.opened.Get(string(msg)); ok {
 		return h, nil
 	}
+
 	tree, err := artifact.OpenTreeHead(hist.verifier, msg)
 	if err != nil {
 		return head{}, err
@@ -64,6 +65,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 		hist.metrics.extraLines.Inc()
 		hist.Log.Warn("signed tree head has unknown lines", "note", n.Text)
 	}
+
 	h := head{Tree: tree, note: []byte(n.Text + "\n")}
 	for _, sig := range n.Sigs {
 		raw, err := base64.StdEncoding.DecodeString(sig.Base64)
@@ -72,6 +74,7 @@ func (hist *history) openHead(msg []byte) (head, error) {
 		}
 		h.note = fmt.Appendf(h.note, "— %s %s\n", sig.Name, base64.StdEncoding.EncodeToString(raw))
 	}
+
 	hist.opened.Put(string(msg), h, int64(len(h.note)), 0)
 	return h, nil
 }
@@ -123,6 +126,7 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 	if _, ok := hist.others.Get(h.Tree); ok {
 		return nil, otherHistory(hist.name, h)
 	}
+
 	a, b := now, h
 	if h.N < now.N {
 		a, b = h, now
@@ -136,6 +140,7 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 	if a.N == 0 {
 		return nil, nil
 	}
+
 	derived, err := tlog.TreeHash(a.N, v)
 	if err != nil {
 		return nil, err
@@ -147,6 +152,7 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 	if err := tlog.CheckTree(proof, b.N, b.Hash, a.N, derived); err != nil {
 		return nil, fmt.Errorf("consistency of %d and %d records of %s: %v: %w", a.N, b.N, hist.name, err, artifact.ErrRefused)
 	}
+
 	if derived != a.Hash {
 		return nil, hist.fork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note, Derived: derived, Proof: proof})
 	}
@@ -176,6 +182,7 @@ func (hist *history) Frozen(ctx context.Context) error {
 	if f := hist.unsaved.Load(); f != nil {
 		return fmt.Errorf("the evidence is not committed yet: %w", frozenBy(*f))
 	}
+
 	f, err := hist.Catalog.Fork(ctx, hist.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -211,6 +218,7 @@ func (hist *history) fork(ctx context.Context, h head, f artifact.Fork) error {
 			return otherHistory(hist.name, h)
 		}
 	}
+
 	hist.metrics.forks.Inc()
 	hist.Log.Error("checksum database forked", "source", h.from, "evidence", f.String())
 	if uncommitted != nil {

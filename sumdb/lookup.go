@@ -31,10 +31,12 @@ func parseLookup(msg []byte) (answer, error) {
 	if len(msg) > maxLookup {
 		return answer{}, fmt.Errorf("lookup response of %d bytes: %w", len(msg), artifact.ErrMalformed)
 	}
+
 	id, text, rest, err := tlog.ParseRecord(msg)
 	if err != nil {
 		return answer{}, fmt.Errorf("lookup response is no record: %v: %w", err, artifact.ErrMalformed)
 	}
+
 	line, _, _ := bytes.Cut(msg, []byte("\n"))
 	if id < 0 || id >= maxTree || string(line) != strconv.FormatInt(id, 10) {
 		return answer{}, fmt.Errorf("lookup response has the record id %.40q: %w", line, artifact.ErrMalformed)
@@ -57,6 +59,7 @@ func checkModule(m module.Version) error {
 	if module.CanonicalVersion(m.Version) != m.Version {
 		return fmt.Errorf("%s: version is not canonical", m)
 	}
+
 	host, _, _ := strings.Cut(m.Path, "/")
 	if _, err := netip.ParseAddr(host); err == nil {
 		return fmt.Errorf("%s: module path begins with an IP address", m)
@@ -92,12 +95,14 @@ func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.R
 		if errors.Is(a.err, fs.ErrNotExist) && isInvalid(err) {
 			return r, err
 		}
+
 		recs.noteLookup(m, a)
 		if a.err == nil || errors.Is(a.err, fs.ErrNotExist) || errors.Is(a.err, errFrozen) {
 			return a.val, a.err
 		}
 		err = worse(err, a.err)
 	}
+
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -141,6 +146,7 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version, 
 	if err != nil {
 		return r, err
 	}
+
 	r, err = recs.verify(ctx, s, m, msg)
 	if isInvalid(err) {
 		err = fmt.Errorf("answer of %s: %w", s, err) // the cause may also be a tile of another source
@@ -160,12 +166,14 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 		return r, err
 	}
 	h.from = from.String()
+
 	var at head // the head that r is proven against
 	defer func() {
 		if at.Tree != h.Tree {
 			recs.forkWatch.enqueue(h) // also if r is invalid: its head may prove a fork
 		}
 	}()
+
 	if a.id >= h.N {
 		return r, fmt.Errorf("record id %d is not in the tree of %d records that it came with: %w", a.id, h.N, artifact.ErrMalformed)
 	}
@@ -173,9 +181,11 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	if _, _, err := r.Sums(m); err != nil {
 		return r, err
 	}
+
 	if at, err = recs.advancer.headFor(ctx, a.id, h); err != nil {
 		return r, err
 	}
+
 	v := recs.trees.view(ctx, at.Tree)
 	// Peers are asked last if this node made the lookup itself: they probably lack the tiles too.
 	// But if Config.Owner is nil, the sources may be other nodes, and more distant than the peers.

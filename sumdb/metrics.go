@@ -132,6 +132,7 @@ func outcome(err error) string {
 			return o.word
 		}
 	}
+
 	if err != nil {
 		return "failed"
 	}

@@ -33,6 +33,7 @@ func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head,
 	if len(adv.sources.list) > 0 {
 		finds = append(finds, adv.refreshIfOld)
 	}
+
 	var why error
 	for _, find := range finds {
 		err := find(ctx)
@@ -45,6 +46,7 @@ func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head,
 		}
 		why, now = worse(why, err), h
 	}
+
 	if why != nil {
 		return now, fmt.Errorf("%s is beyond the tree of %d records, and there is no newer one: %w",
 			t.Path(), now.N, notAbsent(why))
@@ -58,6 +60,7 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 	if len(adv.sources.peers()) == 0 {
 		return nil
 	}
+
 	return adv.doFresh(ctx, "learn", fetchBudget, func(ctx context.Context) error {
 		heads, err := adv.peerHeads(ctx)
 		for _, r := range heads {
@@ -92,10 +95,12 @@ func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err e
 func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
 	ctx, cancel := context.WithTimeout(ctx, peerBudget)
 	defer cancel()
+
 	msg, err := adv.sources.get(ctx, s, "/latest", artifact.MaxTreeHead)
 	if err != nil {
 		return head{}, err
 	}
+
 	h, err := adv.history.openHead(msg)
 	if err != nil {
 		return h, fmt.Errorf("%s: %w", s, err)
@@ -108,10 +113,12 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 	if err := adv.history.frozen(ctx); err != nil {
 		return err
 	}
+
 	known, err := adv.history.newest(ctx)
 	if err != nil || h.N <= known.N {
 		return err
 	}
+
 	v := adv.trees.stage(ctx, h)
 	if _, err := adv.history.consistent(ctx, known, h, v); err != nil {
 		return err
@@ -139,6 +146,7 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why 
 	case len(srv.sources.list) == 0:
 		return nil, fmt.Errorf("%s is of a newer tree than the %d records known here, and there is nowhere to ask for it: %w", t.Path(), now.N, artifact.ErrUnavailable)
 	}
+
 	var known []byte
 	if n := now.N>>uint(t.L*tileHeight) - t.N<<tileHeight; n > 0 {
 		part := t

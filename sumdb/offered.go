@@ -52,6 +52,7 @@ func (o *offeredTiles) Get(_ context.Context, path string, _ int64) ([]byte, err
 	if b, size := o.tiles[keyOf(t)], t.W*tlog.HashSize; err == nil && len(b) >= size {
 		return b[:size:size], nil
 	}
+
 	o.missed.Store(true)
 	return nil, fmt.Errorf("%s lacks %s: %w", o, strings.TrimPrefix(path, "/"), fs.ErrNotExist)
 }
@@ -81,6 +82,7 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 		}
 		offered.tiles[keyOf(t)] = b
 	}
+
 	s := newSource(-int(offers.Add(1)), offered, false)
 	adv := db.withSource(s)
 	if err := db.history.sync(ctx); err != nil {
@@ -89,12 +91,14 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	if err := db.history.frozen(ctx); err != nil {
 		return err
 	}
+
 	var gap error
 	if signed != nil {
 		if gap = adv.offerHead(ctx, signed, offered); gap != nil && !errors.Is(gap, ErrGap) {
 			return gap
 		}
 	}
+
 	now, err := db.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return gap
@@ -102,6 +106,7 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	if err != nil {
 		return err
 	}
+
 	if err := adv.storeOffered(ctx, now, s, tiles); err != nil {
 		return err
 	}
@@ -117,16 +122,19 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 		return err
 	}
 	h.from = offered.String()
+
 	now, err := adv.history.committed(ctx)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	older := h.N <= now.N
 	if older {
 		_, err = adv.history.consistent(ctx, now, h, adv.trees.view(ctx, now.Tree))
 	} else {
 		err = adv.advance(ctx, h)
 	}
+
 	switch {
 	case err == nil, isInvalid(err), errors.Is(err, errFrozen), commitMustWait(err), !offered.missed.Load():
 		return err
@@ -145,10 +153,12 @@ func (adv *advancer) storeOffered(ctx context.Context, now head, s *source, tile
 			indexes = append(indexes, tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight))
 		}
 	}
+
 	v := adv.trees.view(ctx, now.Tree)
 	if _, err := v.read(indexes, attempt{only: s}); err == nil {
 		return nil
 	}
+
 	for one := range slices.Chunk(indexes, 1) {
 		_, err := v.read(one, attempt{only: s})
 		if isInvalid(err) || errors.Is(err, errNotStored) || ctx.Err() != nil {
@@ -169,6 +179,7 @@ func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) 
 	if err := db.history.frozen(ctx); err != nil {
 		return r, err
 	}
+
 	now, err := db.history.committed(ctx)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return r, err
@@ -176,6 +187,7 @@ func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) 
 	if r.ID >= now.N {
 		return r, fmt.Errorf("record %d lies beyond the tree of %d records: %w", r.ID, now.N, ErrGap)
 	}
+
 	r, err = db.trees.prove(ctx, now, r, false)
 	if errors.Is(err, errNotHeld) {
 		err = fmt.Errorf("%v: %w", err, ErrGap)
@@ -232,6 +244,7 @@ func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, erro
 	if err != nil {
 		return r, err
 	}
+
 	read := func(indexes []int64) ([]tlog.Hash, error) { return c.hasher.read(c.tree, tileFunc(c.tile), indexes) }
 	err = checkRecords(c.tree, tlog.HashReaderFunc(read), []artifact.Record{r}, artifact.ErrRefused)
 	if errors.Is(err, errInconsistent) {

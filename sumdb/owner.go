@@ -32,6 +32,7 @@ type ownerSet struct {
 func (o *ownerSet) of(src Source) *source {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	s := o.known[src.String()]
 	if s == nil {
 		if o.known == nil || len(o.known) == maxOwners {
@@ -50,6 +51,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	if owner == nil {
 		return recs.find(ctx, m)
 	}
+
 	budget := timeShare(ctx, ownerTimeout, 2)
 	v, err := recs.doShared(ctx, "ask the owner for "+m.String(), budget, func(ctx context.Context) (any, error) {
 		return recs.lookupByOwner(ctx, owner, m)
@@ -62,6 +64,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 		r, _ := v.(artifact.Record)
 		return r, err
 	}
+
 	recs.Log.Debug("lookup at the owner failed", "module", m.Path, "version", m.Version, "err", err)
 	r, err2 := recs.find(ctx, m)
 	switch {
@@ -87,6 +90,7 @@ func (recs *records) owner(ctx context.Context, m module.Version) *source {
 	if at, ok := recs.absent.Get(m); ok && time.Since(at) < absentFor {
 		return nil
 	}
+
 	src := recs.Owner(m)
 	if src == nil {
 		return nil
@@ -104,6 +108,7 @@ func (recs *records) lookupByOwner(ctx context.Context, owner *source, m module.
 		return artifact.Record{}, err
 	}
 	defer end()
+
 	r, err := recs.lookupAt(ctx, owner, m, path)
 	recs.noteLookup(m, result[artifact.Record]{source: owner, val: r, err: err})
 	if err != nil {
@@ -122,6 +127,7 @@ func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error)
 	if path != "/latest" && !strings.HasPrefix(path, "/lookup/") && !strings.HasPrefix(path, "/tile/") {
 		return nil, fmt.Errorf("%.100q is no path of a checksum database: %w", path, artifact.ErrMalformed)
 	}
+
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "/", nil)
 	if err != nil {
 		return nil, err

@@ -26,10 +26,12 @@ func (srv *server) servePeer(w http.ResponseWriter, r *http.Request, path string
 		newReply(h.note, typeText, cacheNever).send(w, r)
 		return
 	}
+
 	if !strings.HasPrefix(path, "/tile/") {
 		writeError(w, srv.Log, &statusError{http.StatusNotFound, "a peer has /latest and /tile"})
 		return
 	}
+
 	held := r.Clone(r.Context())
 	held.Header.Set("Disable-Module-Fetch", "true")
 	srv.serve(w, held, path)

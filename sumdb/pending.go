@@ -38,6 +38,7 @@ func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()
 func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if len(a.heads) == 0 {
 		return head{}, false
 	}
@@ -45,6 +46,7 @@ func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 	if last.N <= n {
 		return head{}, false
 	}
+
 	if use {
 		last.used = true
 		a.wake.Notify()
@@ -57,10 +59,12 @@ func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 func (a *pendingHeads) add(h head) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	n := len(a.heads)
 	if n > 0 && a.heads[n-1].N >= h.N {
 		return
 	}
+
 	switch {
 	case n > 0 && !a.heads[n-1].used:
 		a.heads = a.heads[:n-1]
@@ -100,12 +104,14 @@ func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 		adv.history.pending.add(h)
 		return nil
 	}
+
 	if h.N <= last.N {
 		v = adv.trees.view(ctx, last.Tree)
 	}
 	if _, err := adv.history.consistent(ctx, last, h, v); err != nil {
 		return err
 	}
+
 	if err := v.save(adv.Tiles.PutOrBuffer); err != nil {
 		return err
 	}
@@ -120,6 +126,7 @@ func (adv *advancer) headBeyond(ctx context.Context, id int64, h head) (head, er
 	if waiting, ok := adv.history.pending.above(id, false); ok {
 		h = waiting
 	}
+
 	err := adv.advance(ctx, h)
 	if err == nil {
 		return adv.history.committed(ctx)
@@ -146,6 +153,7 @@ func (adv *advancer) runPending(ctx context.Context) {
 			return
 		case <-adv.history.pending.wake:
 		}
+
 		for wait := time.Second; ctx.Err() == nil; wait = min(2*wait, 15*time.Second) {
 			err := adv.catchPanic("commit tree heads", func() error { return adv.resolveAll(ctx) })
 			if err == nil {
@@ -162,11 +170,13 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 	if _, err := adv.Catalog.Fork(ctx, adv.name); err == nil {
 		adv.history.pending.clear()
 	}
+
 	var waits error
 	for _, h := range adv.history.pending.all() {
 		ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 		err := adv.resolveOne(ctx, h)
 		cancel()
+
 		if errors.Is(err, errUncommitted) {
 			waits = err
 			continue
@@ -190,6 +200,7 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	if err != nil {
 		return err
 	}
+
 	if h.N > now.N && !h.used {
 		return fmt.Errorf("tree head of %d records, shown by %s, %w", h.N, h.from, errUncommitted)
 	}
@@ -207,6 +218,7 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	if err != nil {
 		return err
 	}
+
 	if h.used && h.N < now.N { // records with a proof against it are not published yet
 		if err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, now.N, proof); err != nil {
 			return err

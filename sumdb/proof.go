@@ -77,6 +77,7 @@ func ProofOf(ctx context.Context, c provable, m module.Version) (Proof, error) {
 	if man.Record.TreeSize == math.MaxInt64 {
 		return Proof{}, fmt.Errorf("manifest of %s: tree size out of range", m)
 	}
+
 	if man.Record.IsOwn() {
 		root, err := c.LogRoot(ctx, man.Record.TreeSize)
 		if err != nil {
@@ -86,6 +87,7 @@ func ProofOf(ctx context.Context, c provable, m module.Version) (Proof, error) {
 		p.Log = &proofLog{man.Record.TreeSize, root}
 		return p, nil
 	}
+
 	head, err := c.TreeHead(ctx, man.Record.Database, man.Record.TreeSize+1)
 	if err != nil {
 		return Proof{}, fmt.Errorf("tree head of %s at %d: %v: %w",
@@ -100,6 +102,7 @@ func newProof(m artifact.Manifest, treeHead []byte) Proof {
 		Database: m.Record.Database, Record: proofRecord{m.Record.ID, string(m.Record.Text)},
 		TreeHead: string(treeHead), Path: m.Record.Proof,
 	}
+
 	ref := func(r artifact.Ref) *proofRef {
 		if r.IsZero() {
 			return nil
@@ -150,10 +153,12 @@ func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, err
 	if err := p.isOf(m); err != nil {
 		return nil, err
 	}
+
 	i := slices.IndexFunc(keys, func(k note.Verifier) bool { return k.Name() == p.Database })
 	if i < 0 {
 		return nil, fmt.Errorf("the proof is by the database %.200q, whose key is not pinned (--sumdb)", p.Database)
 	}
+
 	tree, err := artifact.OpenTreeHead(keys[i], []byte(p.TreeHead))
 	if err != nil {
 		return nil, err
@@ -170,6 +175,7 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 	if err := r.Check(tree.Hash); err != nil {
 		return err
 	}
+
 	zip, mod, err := r.Sums(m)
 	if err != nil {
 		return err
@@ -229,6 +235,7 @@ func printProven(w io.Writer, key note.Verifier) error {
 func (p Proof) PrintOwn(w io.Writer) error {
 	p.printSums(w)
 	p.printRecord(w)
+
 	unsigned := "signs nothing"
 	if p.Own != nil {
 		unsigned = "has not signed it"

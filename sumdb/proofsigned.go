@@ -50,10 +50,12 @@ func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Versio
 	if absent != nil && !errors.Is(absent, fs.ErrNotExist) {
 		return Proof{}, absent
 	}
+
 	own, l, err := signedProofOf(ctx, log, m)
 	if err != nil {
 		return Proof{}, artifact.NotAbsent(err)
 	}
+
 	if absent != nil {
 		if own == nil || len(own.Heads) == 0 || l.IsPrivate() {
 			return Proof{}, absent
@@ -70,17 +72,20 @@ func signedProofOf(ctx context.Context, log signedLog, m module.Version) (own *s
 	if err != nil || len(names) == 0 {
 		return nil, l, err
 	}
+
 	own = &signedProof{Heads: []signedHead{}}
 	if l, err = log.Find(ctx, m); errors.Is(err, fs.ErrNotExist) {
 		return own, l, nil
 	} else if err != nil {
 		return nil, l, err
 	}
+
 	for _, active := range []bool{true, false} {
 		for _, n := range slices.Backward(names) {
 			if n.IsActive() != active || n.Tree.N <= l.ID {
 				continue
 			}
+
 			path, err := tlog.ProveRecord(n.Tree.N, l.ID, log.Hashes(ctx))
 			if err != nil {
 				return nil, l, err
@@ -124,10 +129,12 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 			onlyOwn = onlyOwn || h.name() == p.Database
 		}
 	}
+
 	if v.pinned != nil {
 		// A client knows only the own key, and should still get both proofs.
 		keys = append(slices.Clone(keys), defaultVerifier())
 	}
+
 	isKnown := slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == p.Database })
 	switch enough := v.pinned != nil || !strict; {
 	case enough && p.IsOwn():
@@ -162,6 +169,7 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 	if _, err := p.by(h).Check(m, []note.Verifier{key}); err != nil {
 		return nil, err
 	}
+
 	tree, treeErr := artifact.OpenTreeHead(key, []byte(h.TreeHead))
 	checkpoint, err := artifact.OpenCheckpoint(key, []byte(h.Checkpoint))
 	switch err := errors.Join(treeErr, err); {
@@ -194,10 +202,12 @@ func (v Verdict) Print(w io.Writer) (err error) {
 	if err != nil || v.Own == nil {
 		return err
 	}
+
 	if v.head == nil {
 		_, err = fmt.Fprintln(w, "\nThe own checksum database has not signed this version. That takes seconds if modmirror status shows an active name.")
 		return err
 	}
+
 	fmt.Fprintln(w)
 	v.by(*v.head).printRecord(w)
 	printLines(w, "signed tree head", v.head.TreeHead)
@@ -208,6 +218,7 @@ func (v Verdict) Print(w io.Writer) (err error) {
 	if v.public == nil && strings.Count(v.Own.Record.Text, "\n") > 2 {
 		fmt.Fprintln(w, "The record's last line names a public database, record and tree size. Checking these needs a stored version and that database's key.")
 	}
+
 	if v.pinned != nil {
 		return printProven(w, v.pinned)
 	}

@@ -38,10 +38,12 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 	defer cancel()
+
 	now, err := db.committed(ctx)
 	if err != nil {
 		return notAbsent(err)
 	}
+
 	v := db.trees.view(ctx, now.Tree)
 	v.first.sent = make(map[tlog.Tile][]byte)
 	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
@@ -49,6 +51,7 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 			v.first.sent[t], sent = slices.Clone(sent[:tileBytes]), sent[tileBytes:] // caches keep the copy
 		}
 	}
+
 	if err := checkRecords(now.Tree, v, []artifact.Record{r}, artifact.ErrUnavailable); err != nil {
 		return notAbsent(err)
 	}
@@ -65,6 +68,7 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 	if err := db.Tiles.Flush(); err != nil {
 		return r, err
 	}
+
 	h, err := db.committedBelow(ctx, r.TreeSize+1)
 	if err == nil && h.N == r.TreeSize && r.Check(h.Hash) == nil {
 		return r, nil
@@ -76,6 +80,7 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 	if err != nil {
 		return r, notAbsent(err)
 	}
+
 	if now.N <= r.ID {
 		waiting, ok := db.pending.above(r.ID, true)
 		if !ok {
@@ -88,5 +93,6 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 			return r, notAbsent(err)
 		}
 	}
+
 	return db.trees.prove(ctx, now, r, true)
 }

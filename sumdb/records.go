@@ -58,10 +58,12 @@ func (recs *records) record(ctx context.Context, m module.Version) (r artifact.R
 	if recs.Private != nil && recs.Private(m.Path) {
 		return r, "", fmt.Errorf("%s is private and not asked of %s: %w", m, recs.name, errPrivate)
 	}
+
 	r, err = recs.Catalog.Record(ctx, recs.name, m)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return r, "catalog", err
 	}
+
 	if recs.MayAsk != nil {
 		if err := recs.MayAsk(m.Path); err != nil {
 			return r, "", err
@@ -71,6 +73,7 @@ func (recs *records) record(ctx context.Context, m module.Version) (r artifact.R
 	if err == nil || recs.Sync == nil {
 		return r, how, err
 	}
+
 	late, err := recs.findAfterSync(ctx, m, err)
 	return late, "catalog", err
 }
@@ -86,6 +89,7 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 	if err := recs.history.frozen(ctx); err != nil {
 		return r, "", err
 	}
+
 	if r, ok := recs.verified.Get(m); ok {
 		if r, err := recs.reprove(ctx, r); err == nil {
 			return r, "cache", nil
@@ -94,6 +98,7 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 	if at, ok := recs.absent.Get(m); ok && time.Since(at) < absentFor {
 		return r, "", fmt.Errorf("%s: %s does not know it: %w", m, recs.name, fs.ErrNotExist)
 	}
+
 	v, err := recs.doShared(ctx, "lookup "+m.String(), recs.LookupBudget, func(ctx context.Context) (any, error) {
 		return recs.lookup(ctx, m)
 	})

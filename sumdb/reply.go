@@ -33,6 +33,7 @@ func (a reply) send(w http.ResponseWriter, r *http.Request) {
 	h["Content-Type"] = a.contentType
 	h["Cache-Control"] = a.cacheFor
 	h["Content-Length"] = a.length
+
 	w.WriteHeader(http.StatusOK)
 	if r.Method != http.MethodHead {
 		_, _ = w.Write(a.body) // the client detects a short body by its length

@@ -45,6 +45,7 @@ func (db *DB) Scrub(ctx context.Context) error {
 
 func (db *DB) repair(ctx context.Context, name string, why error) {
 	db.metrics.damaged.Inc()
+
 	t, err := tlog.ParseTilePath(path.Clean(name))
 	if err == nil {
 		err = checkTile(t)
@@ -53,6 +54,7 @@ func (db *DB) repair(ctx context.Context, name string, why error) {
 		db.Log.Warn("ignoring an unknown file among the tiles", "database", db.name, "file", name, "err", why)
 		return
 	}
+
 	if err := db.refetch(ctx, t); err != nil {
 		db.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet", "database", db.name, "tile", t.Path(), "damage", why, "err", err)
 		return
@@ -65,14 +67,17 @@ func (db *DB) repair(ctx context.Context, name string, why error) {
 func (db *DB) refetch(ctx context.Context, t tlog.Tile) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 	defer cancel()
+
 	now, err := db.committed(ctx)
 	if err != nil {
 		return notAbsent(err)
 	}
+
 	index := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight)
 	if index >= tlog.StoredHashIndex(0, now.N) {
 		return fmt.Errorf("the tile is in no committed tree: %w", fs.ErrNotExist)
 	}
+
 	db.Tiles.hot.Delete(keyOf(t)) // otherwise the cached copy would hide the damaged file
 	v := db.trees.view(ctx, now.Tree)
 	if _, err := v.ReadHashes([]int64{index}); err != nil {

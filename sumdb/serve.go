@@ -92,6 +92,7 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string, find recordFinder) (class string, err error) {
 	class, _, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	heldOnly := isHeldOnly(r)
+
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		class = "other"
@@ -129,6 +130,7 @@ func isHeldOnly(r *http.Request) bool {
 func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOnly bool) error {
 	ctx, cancel := context.WithTimeout(r.Context(), supportedBudget)
 	defer cancel()
+
 	if _, err := srv.currentHead(ctx, heldOnly); err != nil {
 		class := artifact.ErrUnavailable
 		if errors.Is(err, artifact.ErrNoQuorum) {
@@ -136,6 +138,7 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOn
 		}
 		return retry.Either(fmt.Errorf("no lookup can be answered yet: %v: %w", err, class), err)
 	}
+
 	newReply(nil, typeText, cacheNever).send(w, r)
 	return nil
 }
@@ -143,10 +146,12 @@ func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOn
 func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, heldOnly bool) error {
 	ctx, cancel := context.WithTimeout(r.Context(), fetchBudget)
 	defer cancel()
+
 	now, err := srv.currentHead(ctx, heldOnly)
 	if err != nil {
 		return err
 	}
+
 	h, err := srv.newestUsable(ctx, now, func(h head) error {
 		if !srv.trees.edgeHeld(ctx, h, h, false) {
 			return fmt.Errorf("the edge of the tree of %d records %w", h.N, errNotHeld)
@@ -162,6 +167,7 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, heldOnly 
 	if err != nil {
 		h = now
 	}
+
 	newReply(h.note, typeText, cacheLatest).send(w, r)
 	return nil
 }
@@ -176,6 +182,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 		}
 		c.module = m
 	}
+
 	m := c.module
 	if srv.Private != nil && srv.Private(m.Path) { // also for a cached answer
 		return fmt.Errorf("%s is private and not asked of %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
@@ -184,6 +191,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 		c.reply.send(w, r)
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), srv.LookupBudget)
 	defer cancel()
 	if heldOnly {
@@ -193,6 +201,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	if err != nil {
 		return err
 	}
+
 	if c.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
 	} else if !heldOnly { // with heldOnly, the head may not be the best one
@@ -209,6 +218,7 @@ func parseLookupPath(p string) (m module.Version, err error) {
 	if !ok || !ok2 {
 		return m, fmt.Errorf("want /lookup/<module>@<version>")
 	}
+
 	if m.Path, err = module.UnescapePath(escPath); err != nil {
 		return m, err
 	}
@@ -226,6 +236,7 @@ func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string
 			return err
 		}
 	}
+
 	data, proven, err := srv.tile(r.Context(), t, heldOnly)
 	if err != nil {
 		return err
@@ -234,6 +245,7 @@ func (srv *server) serveTile(w http.ResponseWriter, r *http.Request, path string
 		newReply(data, typeBinary, cacheNever).send(w, r)
 		return nil
 	}
+
 	if !known {
 		srv.tilePaths.Put(path, t, 0, 0)
 	}
@@ -252,6 +264,7 @@ func parseTilePath(p string) (tlog.Tile, error) {
 	if err != nil {
 		return t, badRequest(err.Error())
 	}
+
 	if t.L == -1 {
 		return t, &statusError{http.StatusNotFound, "data tiles are not served here"}
 	}
@@ -276,12 +289,14 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []by
 	case heldOnly:
 		return nil, false, unreadable(t, missing)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 	defer cancel()
 	now, err := srv.advancer.ensureHead(ctx)
 	if err != nil {
 		return nil, false, notAbsent(err)
 	}
+
 	if !within(t, now.N) {
 		if now, err = srv.advancer.headWith(ctx, t, now); err != nil && !errors.Is(missing, fs.ErrNotExist) {
 			return nil, false, unreadable(t, missing)
@@ -290,6 +305,7 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []by
 			return b, false, err
 		}
 	}
+
 	b, err = srv.tileOf(ctx, t, now)
 	return b, true, err
 }
@@ -304,6 +320,7 @@ func (srv *server) tileOf(ctx context.Context, t tlog.Tile, now head) ([]byte, e
 		}
 		return nil, notAbsent(err)
 	}
+
 	b, err := srv.Tiles.Tile(t)
 	return b, notAbsent(err)
 }

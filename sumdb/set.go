@@ -67,6 +67,7 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request, answer func(*DB, htt
 			best, path = db, rest
 		}
 	}
+
 	if best == nil {
 		writeError(w, slog.New(slog.DiscardHandler), &statusError{http.StatusNotFound, "this mirror does not serve that checksum database"})
 		return

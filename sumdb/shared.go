@@ -33,12 +33,14 @@ type shared struct {
 func (w *shared) begin() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.closed {
 		return fmt.Errorf("%s: shutting down: %w", w.name, artifact.ErrUnavailable)
 	}
 	if w.running >= maxShared {
 		return fmt.Errorf("%s: too many requests at once: %w", w.name, artifact.ErrUnavailable)
 	}
+
 	w.running++
 	w.wg.Add(1)
 	return nil
@@ -70,13 +72,16 @@ func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	ch := w.flights.DoChan(key, func() (any, error) {
 		if err := w.begin(); err != nil {
 			return nil, err
 		}
 		defer w.end()
+
 		ctx, cancel := context.WithTimeout(w.ctx, budget)
 		defer cancel()
+
 		var v any
 		err := w.catchPanic(key, func() (err error) {
 			v, err = f(ctx)
@@ -84,6 +89,7 @@ func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 		})
 		return v, err
 	})
+
 	select {
 	case r := <-ch:
 		if errors.Is(r.Err, context.Canceled) && w.ctx.Err() != nil {
@@ -106,6 +112,7 @@ func (w *shared) doFresh(ctx context.Context, key string, budget time.Duration, 
 			err := f(ctx)
 			return begun, err
 		})
+
 		begun, ran := v.(time.Time)
 		if err != nil && !ran || !begun.Before(called) {
 			return err

@@ -81,6 +81,7 @@ func (s *source) isDemoted(c class, now time.Time) bool {
 func (s *source) noteSupport(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	switch {
 	case err == nil, errors.Is(err, fs.ErrNotExist):
 		s.usable, s.until = err == nil, time.Now().Add(supportedFor)
@@ -107,6 +108,7 @@ func (s *source) demoteSilent(c class, d time.Duration) {
 // demote records err, and demotes s for requests of class c for at least d.
 func (s *source) demote(c class, err error, d time.Duration) {
 	s.setError(err)
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if until := time.Now().Add(d); until.After(s.demoted[c]) {

@@ -28,6 +28,7 @@ func newSources(all *shared) *sources {
 	if all.Offline {
 		return from
 	}
+
 	for _, p := range all.Proxies {
 		from.list = append(from.list, newSource(len(from.list), p, true))
 	}
@@ -49,10 +50,13 @@ func (from *sources) peers() []*source {
 	if from.Peers == nil {
 		return nil
 	}
+
 	list := from.Peers()
 	list = list[:min(len(list), maxPeers)]
+
 	from.known.mu.Lock()
 	defer from.known.mu.Unlock()
+
 	now := make(map[string]*source, len(list))
 	var out []*source
 	for _, p := range list {
@@ -155,6 +159,7 @@ func (from *sources) get(ctx context.Context, s *source, path string, limit int6
 	if err == nil && int64(len(b)) > limit {
 		err = fmt.Errorf("%s: %s of more than %d bytes: %w", s, path, limit, artifact.ErrMalformed)
 	}
+
 	from.metrics.countRequest(s, path, err, time.Since(start))
 	if err != nil && !classified(err) {
 		err = fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
@@ -172,6 +177,7 @@ func (from *sources) noteBadTiles(s *source, err error) {
 	s.mu.Lock()
 	s.refused++
 	s.mu.Unlock()
+
 	if !s.peer {
 		s.setError(err)
 		return
@@ -187,6 +193,7 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		b, err := from.tileAt(ctx, how.only, t)
 		return b, notAbsent(err)
 	}
+
 	order := from.order(classTile)
 	if how.peersLast {
 		order = demotedLast(classTile, slices.Concat(from.list, from.peers()))
@@ -205,6 +212,7 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		err = worse(err, a.err)
 		isLate = isLate || !a.source.peer && errors.Is(a.err, fs.ErrNotExist)
 	}
+
 	if isLate { // a database publishes a head first, and its caches get the tiles a moment later
 		late := from.late.Note(t.Path(), retry.Mark(artifact.ErrUnavailable))
 		if time.Since(retry.Of(late).Since) < time.Second { // concurrent lookups share one 404, and each counts it
@@ -212,6 +220,7 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		}
 		return nil, retry.Either(notAbsent(err), late)
 	}
+
 	if err == nil {
 		err = ctx.Err()
 	}
@@ -233,6 +242,7 @@ func (from *sources) tileAt(ctx context.Context, s *source, t tlog.Tile) ([]byte
 			return b[:size:size], nil
 		}
 	}
+
 	if err == nil && len(b) != size {
 		err = fmt.Errorf("%s: %s has %d bytes, want %d: %w", s, t.Path(), len(b), size, artifact.ErrMalformed)
 		s.setError(err)

@@ -45,6 +45,7 @@ func ParseSpec(s string) (Spec, error) {
 	if len(f) == 0 || len(f) > 2 {
 		return Spec{}, fmt.Errorf("checksum database: want a name or key and an optional URL, not %d words", len(f))
 	}
+
 	key := f[0]
 	if strings.Contains(key, "://") {
 		return Spec{}, fmt.Errorf("checksum database: want a name or key in front of the URL")
@@ -56,6 +57,7 @@ func ParseSpec(s string) (Spec, error) {
 	if err != nil {
 		return Spec{}, fmt.Errorf("checksum database %q: neither a known name nor a verifier key name+hash+key: %v", key, err)
 	}
+
 	spec := Spec{Name: v.Name(), Key: key}
 	if !validName(spec.Name) {
 		return Spec{}, fmt.Errorf("checksum database %q: the name is not host[/path]", spec.Name)
@@ -96,6 +98,7 @@ func validName(name string) bool {
 	if err != nil || u.Host == "" || *u != (url.URL{Scheme: "https", Host: u.Host, Path: u.Path}) || u.String() != "https://"+name {
 		return false
 	}
+
 	for i, elem := range strings.Split(name, "/") {
 		if elem == "" || elem[0] == '.' || strings.ContainsAny(elem, `\%`) {
 			return false

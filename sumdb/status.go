@@ -48,6 +48,7 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 	if at := db.advancer.checked.Load(); at != 0 {
 		s.Checked = time.Unix(0, at)
 	}
+
 	for _, src := range db.sources.list {
 		s.Sources = append(s.Sources, src.status())
 	}
@@ -55,11 +56,13 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 		s.Peers = append(s.Peers, p.status())
 	}
 	s.Follow = db.progress.status()
+
 	if err := db.Frozen(ctx); errors.Is(err, errFrozen) {
 		s.Forked = true
 	} else if err != nil {
 		return s, err
 	}
+
 	now, err := db.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -67,6 +70,7 @@ func (db *DB) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return s, err
 	}
+
 	s.Size, s.Root = now.N, now.Hash
 	if h, ok := db.pending.above(now.N, false); ok {
 		s.Ahead = h.N

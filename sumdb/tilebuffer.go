@@ -16,6 +16,7 @@ func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 	if err == nil || s.readOnly {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buffered)+len(tiles) > maxBuffered { // they are fetched again when needed
@@ -38,12 +39,14 @@ func (s *TileStore) Flush() error {
 		tiles, data = append(tiles, tlog.Tile{H: tileHeight, L: k.l, N: k.n, W: len(b) / tlog.HashSize}), append(data, b)
 	}
 	s.mu.Unlock()
+
 	if len(tiles) == 0 {
 		return nil
 	}
 	if err := s.Put(tiles, data); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, t := range tiles {

@@ -95,6 +95,7 @@ func OpenTiles(dir string) (*TileStore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open tiles: %w", err)
 	}
+
 	s := newTileStore(root)
 	if err := s.recover(); err != nil {
 		root.Close()
@@ -148,6 +149,7 @@ func (s *TileStore) recover() error {
 			return err
 		}
 	}
+
 	dirs := []string{"."}
 	err := fs.WalkDir(s.root.FS(), "tile", func(name string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() {
@@ -158,6 +160,7 @@ func (s *TileStore) recover() error {
 	if err != nil {
 		return err
 	}
+
 	for _, dir := range dirs {
 		if err := s.syncDir(dir); err != nil {
 			return err
@@ -177,6 +180,7 @@ func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 	if err := checkTile(t); err != nil {
 		return nil, err
 	}
+
 	k, size := keyOf(t), t.W*tlog.HashSize
 	if b, ok := s.hot.Get(k); ok && len(b) >= size {
 		return b[:size:size], nil
@@ -184,15 +188,18 @@ func (s *TileStore) Tile(t tlog.Tile) ([]byte, error) {
 	if b := s.bufferedTile(k); len(b) >= size {
 		return b[:size:size], nil
 	}
+
 	b, err := s.read(k)
 	if err != nil {
 		return nil, err
 	}
+
 	s.mu.Lock()
 	if !s.unsynced[k] {
 		s.hot.Update(k, b, int64(len(b)), func(old []byte) bool { return len(old) < len(b) })
 	}
 	s.mu.Unlock()
+
 	if len(b) < size {
 		return nil, fs.ErrNotExist
 	}
@@ -204,11 +211,13 @@ func (s *TileStore) read(k tileKey) ([]byte, error) {
 	if s.root == nil {
 		return nil, fs.ErrNotExist
 	}
+
 	f, err := s.root.Open(k.path())
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	b := make([]byte, tileBytes+sha256.Size+1)
 	n, err := io.ReadFull(f, b)
 	if err != nil && err != io.ErrUnexpectedEOF && err != io.EOF {
@@ -226,6 +235,7 @@ func parseTileFile(file []byte) ([]byte, error) {
 	if n <= 0 || n > tileBytes || n%tlog.HashSize != 0 {
 		return nil, fmt.Errorf("file of %d bytes: %w", len(file), artifact.ErrDamaged)
 	}
+
 	b, sum := file[:n:n], file[n:]
 	if got := sha256.Sum256(b); got != [sha256.Size]byte(sum) {
 		return nil, fmt.Errorf("file has the digest %x, want %x: %w", got, sum, artifact.ErrDamaged)
@@ -273,6 +283,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	if err := s.Err(); err != nil { // even if the cache has all the tiles
 		return fmt.Errorf("%w: %w: %w", errNotStored, err, artifact.ErrUnavailable)
 	}
+
 	batch := make(map[tileKey][]byte)
 	for i, t := range tiles {
 		if err := checkTile(t); err != nil {
@@ -281,6 +292,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 		if len(data[i]) != t.W*tlog.HashSize {
 			return fmt.Errorf("put tile %s of %d bytes", t.Path(), len(data[i]))
 		}
+
 		k := keyOf(t)
 		if hot, ok := s.hot.Get(k); ok && bytes.HasPrefix(hot, data[i]) {
 			continue
@@ -292,6 +304,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	keys, err := s.lock(batch)
 	defer s.unlock(keys)
 	if err == nil {
@@ -308,6 +321,7 @@ func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 	if err := s.Err(); err != nil { // the store may have failed during the wait for the keys
 		return err
 	}
+
 	var g errgroup.Group
 	g.SetLimit(tileWrites)
 	held := make([][]byte, len(keys)) // the final contents of the files
@@ -318,6 +332,7 @@ func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 				held[i] = old
 				return nil
 			}
+
 			b := bytes.Clone(batch[k])
 			if err := s.writeFile(k, b); err != nil {
 				return err
@@ -329,10 +344,12 @@ func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
 	if err := g.Wait(); err != nil {
 		return err // files that were renamed stay in s.unsynced until a later Put
 	}
+
 	if err := s.syncParents(keys); err != nil {
 		return err
 	}
 	fault.Point(fault.TilesDurable)
+
 	for i, k := range keys {
 		s.hot.Put(k, held[i], int64(len(held[i])), 0)
 	}
@@ -346,6 +363,7 @@ func (s *TileStore) writeFile(k tileKey, b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	return s.replaceFile(name, tileFile(b), func() {
 		s.mu.Lock()
 		s.unsynced[k] = true
@@ -379,6 +397,7 @@ func (s *TileStore) replaceFile(name string, data []byte, before func()) (err er
 	if err != nil {
 		return err
 	}
+
 	before()
 	return s.change("rename a file", func() error { return s.root.Rename(temp, name) })
 }
@@ -395,6 +414,7 @@ func (s *TileStore) syncParents(keys []tileKey) error {
 		}
 	}
 	s.mu.Unlock()
+
 	var g errgroup.Group
 	g.SetLimit(tileWrites)
 	for dir := range dirs { // concurrently, so that one journal commit covers all
@@ -403,6 +423,7 @@ func (s *TileStore) syncParents(keys []tileKey) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for dir := range dirs {
@@ -449,6 +470,7 @@ func (s *TileStore) change(what string, f func() error) error {
 	if err == nil {
 		return nil
 	}
+
 	err = fmt.Errorf("%s: %w", what, err)
 	switch {
 	case disk.IsFull(err):
@@ -480,6 +502,7 @@ func (s *TileStore) lock(batch map[tileKey][]byte) (taken []tileKey, err error) 
 			if !busy {
 				break
 			}
+
 			select {
 			case <-other:
 			case <-s.latch.Writing().Done(): // the other writer may hang forever

@@ -49,10 +49,12 @@ func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record,
 		}
 		indexes[i] = tlog.StoredHashIndex(0, r.ID)
 	}
+
 	hashes, err := hr.ReadHashes(indexes)
 	if err != nil {
 		return err
 	}
+
 	for i, r := range records {
 		if hashes[i] != tlog.RecordHash(r.Text) {
 			return fmt.Errorf("record %d of %s has another hash in the tree of %d records; text %.300q: %w",
@@ -72,6 +74,7 @@ func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool)
 	if _, ok := trees.ready.Get(key); ok {
 		return nil
 	}
+
 	root, err := tlog.TreeHash(a.N, &view{trees: trees, ctx: ctx, tree: now, online: online})
 	if err != nil {
 		return fmt.Errorf("edge of the tree of %d records in that of %d: %w", a.N, now.N, err)
@@ -79,6 +82,7 @@ func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool)
 	if root != a.Hash {
 		return fmt.Errorf("the tree of %d records %w (it has %d records)", a.N, errOtherTree, now.N)
 	}
+
 	trees.ready.Put(key, true, 0, 0)
 	return nil
 }
@@ -95,6 +99,7 @@ func (v *view) prove(r artifact.Record) (artifact.Record, error) {
 	if r.ID >= v.tree.N {
 		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w", r.ID, v.tree.N, v.trees.name, artifact.ErrRefused)
 	}
+
 	var err error
 	r.TreeSize = v.tree.N
 	if r.Proof, err = proveRecord(v.tree, r, v); err != nil {
@@ -122,6 +127,7 @@ func proveRecord(tree tlog.Tree, r artifact.Record, hr tlog.HashReader) (tlog.Re
 	if err != nil {
 		return nil, err
 	}
+
 	if want := tlog.RecordHash(r.Text); leaf[0] != want {
 		return nil, fmt.Errorf("record %d of %s has the hash %v, its signed tree of %d records has %v there; text %.300q: %w",
 			r.ID, r.Database, want, tree.N, leaf[0], r.Text, artifact.ErrRefused)

@@ -39,10 +39,12 @@ func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	if v.tree.N <= 0 || v.tree.N > maxTree {
 		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrRefused)
 	}
+
 	hashes, err := v.read(indexes, v.first)
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
 	}
+
 	v.trees.metrics.badTiles.Inc()
 	if !v.online || !v.trees.sources.askable() {
 		return nil, fmt.Errorf("tiles held of the tree of %d records of %s do not lead to its root: %w: %w", v.tree.N, v.trees.name, artifact.ErrDamaged, artifact.ErrUnavailable)
@@ -74,6 +76,7 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 			err = fmt.Errorf("%s: %w", s, err2)
 		}
 	}
+
 	if len(liars) > 0 && len(liars) < len(order) && v.ctx.Err() == nil {
 		if hashes, err2 := v.read(indexes, attempt{without: liars}); err2 == nil {
 			return hashes, nil
@@ -89,9 +92,11 @@ func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchBudget, n))
 	defer cancel()
 	one.ctx = ctx
+
 	if !s.peer {
 		return one.read(indexes, attempt{only: s, skipStore: true})
 	}
+
 	hashes, err := one.read(indexes, attempt{only: s})
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
@@ -164,6 +169,7 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 			if data[i] = r.sent[t]; data[i] != nil {
 				continue
 			}
+
 			if why == nil && errors.Is(err, fs.ErrNotExist) {
 				why = fmt.Errorf("%s %w", t.Path(), errNotHeld)
 			} else if !errors.Is(err, fs.ErrNotExist) {
