@@ -34,7 +34,8 @@ func CheckEdge(store *TileStore, a, now tlog.Tree) error {
 	case err != nil:
 		return fmt.Errorf("tiles do not lead to the signed root of %d records: %v: %w", now.N, err, artifact.ErrDamaged)
 	case root != a.Hash:
-		return fmt.Errorf("tiles do not lead from the head of %d records to that of %d: %w", now.N, a.N, artifact.ErrDamaged)
+		return fmt.Errorf("tiles do not lead from the head of %d records to that of %d: %w",
+			now.N, a.N, artifact.ErrDamaged)
 	}
 	return nil
 }
@@ -75,7 +76,8 @@ func (s *TileStore) walk(ctx context.Context, f func(name string) bool) error {
 
 func (s *TileStore) checkFile(name string) error {
 	t, err := tlog.ParseTilePath(path.Clean(name))
-	if err != nil || checkTile(t) != nil || strings.Contains(name, ".p") || keyOf(t).path() != name {
+	isTile := err == nil && checkTile(t) == nil
+	if !isTile || strings.Contains(name, ".p") || keyOf(t).path() != name {
 		return fmt.Errorf("is no tile: %w", artifact.ErrDamaged)
 	}
 	_, err = s.read(keyOf(t))
@@ -87,7 +89,8 @@ func (s *TileStore) checkFile(name string) error {
 // stored data is wrong.
 func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	if r.ID < 0 || r.ID >= head.N {
-		return fmt.Errorf("record id %d of %s is not in the tree of %d records: %w", r.ID, r.Database, head.N, artifact.ErrRefused)
+		return fmt.Errorf("record id %d of %s is not in the tree of %d records: %w",
+			r.ID, r.Database, head.N, artifact.ErrRefused)
 	}
 
 	v := &heldTiles{store: store}
@@ -97,7 +100,8 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 	case v.err != nil:
 		return fmt.Errorf("record %d of %s: %w", r.ID, r.Database, v.err)
 	case err != nil && !errors.Is(err, artifact.ErrRefused):
-		return fmt.Errorf("record %d of %s: tiles do not lead to the signed root of %d records: %v: %w", r.ID, r.Database, head.N, err, artifact.ErrRefused)
+		return fmt.Errorf("record %d of %s: tiles do not lead to the signed root of %d records: %v: %w",
+			r.ID, r.Database, head.N, err, artifact.ErrRefused)
 	case err != nil:
 		return err
 	}
@@ -111,7 +115,7 @@ func CheckOffline(store *TileStore, head tlog.Tree, r artifact.Record) error {
 // heldTiles reads tiles only from a store.
 type heldTiles struct {
 	store *TileStore
-	err   error // of the last read; it tells an unreadable tile from a wrong one
+	err   error // the error of the last read; it distinguishes an unreadable tile from a wrong one
 }
 
 func (h *heldTiles) tile(t tlog.Tile) ([]byte, error) {

@@ -35,7 +35,8 @@ func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
 func (c *Collector) Edge(ctx context.Context, a tlog.Tree) error {
 	root, err := tlog.TreeHash(a.N, c.reader(ctx))
 	if err == nil && root != a.Hash {
-		err = fmt.Errorf("the tree of %d records has the root %v in that of %d records, and its signed head says %v: %w", a.N, root, c.Head.N, a.Hash, artifact.ErrRefused)
+		err = fmt.Errorf("the tree of %d records has the root %v in that of %d records, and its signed head says %v: %w",
+			a.N, root, c.Head.N, a.Hash, artifact.ErrRefused)
 	}
 	return err
 }
@@ -75,7 +76,7 @@ type collectReader struct {
 	from      []Source
 	skipStore bool
 	complete  bool  // all tiles were read, so a later error is about their content
-	err       error // of SaveTiles
+	err       error // the error of SaveTiles, which cannot return one
 }
 
 func (r *collectReader) names() string {

@@ -13,10 +13,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// composed is the answer to a lookup: a record and a head. A cached one is valid only while the
+// lookupReply is the answer to a lookup: a record and a head. A cached one is valid only while the
 // newest committed head stays the same, so each use checks the catalog. Nothing else can
 // invalidate it, because records and heads are only added.
-type composed struct {
+type lookupReply struct {
 	module module.Version
 	reply  reply
 	newest int64 // size of the newest committed head when the answer was made
@@ -24,29 +24,31 @@ type composed struct {
 	uncommitted bool // the head is pending, so the answer is not cached
 }
 
+// notCommitted is the value of the header Modmirror-Committed in an answer with a pending head.
 var notCommitted = []string{"false"}
 
-// composedCost is the approximate size of a composed without its body and names, in bytes.
-const composedCost = 300
+// lookupReplyCost is the approximate size of a lookupReply without its body and names, in bytes.
+const lookupReplyCost = 300
 
-func (c composed) cost() int64 {
-	return int64(len(c.reply.body)+len(c.module.Path)+len(c.module.Version)) + composedCost
+func (c lookupReply) cost() int64 {
+	return int64(len(c.reply.body)+len(c.module.Path)+len(c.module.Version)) + lookupReplyCost
 }
 
-// recordFinder is findViaOwner, find or findHeld.
+// recordFinder is a method that finds the record for a lookup: findViaOwner, find or findHeld.
 type recordFinder func(*records, context.Context, module.Version) (artifact.Record, error)
 
 // compose returns the answer for m: its record, and a head whose tiles are stored here. If
 // heldOnly is set, no source is asked.
-func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool, find recordFinder) (composed, error) {
+func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
+	find recordFinder) (lookupReply, error) {
 	record, err := find(srv.records, ctx, m)
 	if err != nil {
-		return composed{}, err
+		return lookupReply{}, err
 	}
 
 	now, err := srv.currentHead(ctx, heldOnly) // after the lookup, which may move the head
 	if err != nil {
-		return composed{}, err
+		return lookupReply{}, err
 	}
 	if record.ID >= now.N {
 		return srv.composePending(ctx, m, record, heldOnly)
@@ -55,45 +57,48 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	h, err := srv.storedHeadFor(ctx, record, now)
 	switch {
 	case err != nil && heldOnly:
-		return composed{}, fmt.Errorf("answer for %s: %w", m, notHeldAsAbsent(err))
+		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notHeldAsAbsent(err))
 	case err != nil:
 		h, err = srv.bestHead(ctx, record, now, true)
 	}
 	if err != nil {
-		return composed{}, fmt.Errorf("answer for %s: %w", m, notAbsent(err))
+		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, notAbsent(err))
 	}
 
 	if !heldOnly {
 		srv.prefetchAnchors(ctx, record, now)
 	}
-	return newComposed(m, record, h, cacheLookup, now.N)
+	return newLookupReply(m, record, h, cacheLookup, now.N)
 }
 
 // composePending returns the answer for a record beyond the committed head. The answer stays
 // valid: its head is signed and consistent with the committed one, so only a fork can contradict
 // it.
 func (srv *server) composePending(ctx context.Context, m module.Version, record artifact.Record,
-	heldOnly bool) (composed, error) {
+	heldOnly bool) (lookupReply, error) {
 	h, ok := srv.history.pending.above(record.ID, false)
 	if !ok {
-		return composed{}, fmt.Errorf("record %d of %s lies beyond every tree head that is known here: %w", record.ID, srv.name, artifact.ErrUnavailable)
+		return lookupReply{}, fmt.Errorf("record %d of %s lies beyond every tree head that is known here: %w",
+			record.ID, srv.name, artifact.ErrUnavailable)
 	}
 
 	r, err := srv.trees.prove(ctx, h, record, !heldOnly)
 	if err != nil {
-		return composed{}, fmt.Errorf("answer for record %d: %w", record.ID, notHeldAsAbsent(err))
+		return lookupReply{}, fmt.Errorf("answer for record %d: %w", record.ID, notHeldAsAbsent(err))
 	}
-	c, err := newComposed(m, r, h, cacheNever, 0)
+
+	c, err := newLookupReply(m, r, h, cacheNever, 0)
 	c.uncommitted = true
 	return c, err
 }
 
-func newComposed(m module.Version, record artifact.Record, h head, cacheFor []string, newest int64) (composed, error) {
+func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor []string,
+	newest int64) (lookupReply, error) {
 	text, err := tlog.FormatRecord(record.ID, record.Text)
 	if err != nil {
-		return composed{}, fmt.Errorf("answer for %s: %w", m, err)
+		return lookupReply{}, fmt.Errorf("answer for %s: %w", m, err)
 	}
-	return composed{module: m, reply: newReply(slices.Concat(text, h.note), typeText, cacheFor), newest: newest}, nil
+	return lookupReply{module: m, reply: newReply(slices.Concat(text, h.note), typeText, cacheFor), newest: newest}, nil
 }
 
 // currentHead returns the newest committed head, and commits the first if there is none. With
@@ -119,17 +124,19 @@ func notHeldAsAbsent(err error) error {
 	return err
 }
 
-// storedHeadFor is bestHead without fetching. If that finds nothing, it tries older heads.
+// storedHeadFor returns a head under which the stored tiles prove record. It tries the choices of
+// bestHead first, and then older heads. It fetches nothing.
 func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, now head) (head, error) {
 	h, err := srv.bestHead(ctx, record, now, false)
 	if err == nil {
 		return h, nil
 	}
-	older, err2 := srv.newestUsable(ctx, now, func(h head) error {
+
+	older, olderErr := srv.newestUsable(ctx, now, func(h head) error {
 		_, err := srv.trees.prove(ctx, h, record, false)
 		return err
 	})
-	if err2 == nil {
+	if olderErr == nil {
 		return older, nil
 	}
 	return h, err
@@ -139,7 +146,8 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, no
 // answer.
 func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, now head) {
 	for _, bits := range []uint{deepBits, anchorBits} {
-		if a, err := srv.history.anchor(ctx, now, bits); err == nil && record.ID < a.N && !srv.trees.edgeHeld(ctx, a, now, false) {
+		a, err := srv.history.anchor(ctx, now, bits)
+		if err == nil && record.ID < a.N && !srv.trees.edgeHeld(ctx, a, now, false) {
 			srv.forkWatch.enqueue(a)
 		}
 	}
@@ -173,8 +181,9 @@ func (srv *server) newestUsable(ctx context.Context, now head, check func(head) 
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		older, err2 := srv.history.committedBelow(ctx, h.N)
-		if err2 != nil {
+
+		older, readErr := srv.history.committedBelow(ctx, h.N)
+		if readErr != nil {
 			break
 		}
 		h, err = older, check(older)

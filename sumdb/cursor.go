@@ -47,7 +47,9 @@ func parseCursor(s string) (c cursor, err error) {
 		hash, _ := base64.StdEncoding.DecodeString(lines[3])
 		copy(c.tree.Hash[:], hash)
 	}
-	if c.next < 0 || c.tree.N < 0 || c.tree.N > maxTree || c.String() != s {
+
+	inRange := c.next >= 0 && c.tree.N >= 0 && c.tree.N <= maxTree
+	if !inRange || c.String() != s {
 		return cursor{}, fmt.Errorf("cursor %.200q: %w", s, artifact.ErrDamaged)
 	}
 	return c, nil

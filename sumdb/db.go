@@ -53,7 +53,7 @@ type Config struct {
 	Catalog Catalog    // stores the committed heads and records
 	Tiles   *TileStore // the caller closes it after the DB
 
-	Proxies []Source // in the order of asking; each is used while it answers /supported
+	Proxies []Source // asked in this order; each is used while it answers /supported
 	Direct  Source   // the database itself, used after the proxies; nil: never
 
 	// Peers returns the other nodes, which answer with [DB.ServePeer]. They are asked for tiles
@@ -88,7 +88,7 @@ type Config struct {
 	// is only called for uncommitted records, so it may be slower than Private. Nil: no limit.
 	MayAsk func(modulePath string) error
 
-	// Retry repeats the request of a client after a passing fault. The requests of other nodes and
+	// Retry repeats the request of a client after a temporary fault. The requests of other nodes and
 	// calls of [DB.Record] are made once.
 	Retry retry.Loop
 
@@ -103,8 +103,8 @@ type Config struct {
 var errPrivate = fmt.Errorf("%w: private", artifact.ErrPolicy)
 
 const (
-	maxShared  = 4096 // shared operations at the same time; each is a goroutine
-	maxLookups = 512  // how many of those may be lookups
+	maxShared  = 4096 // limit of concurrent operations in doShared; each is a goroutine
+	maxLookups = 512  // limit of concurrent lookups, which count towards maxShared
 
 	absentFor = 2 * time.Second // how long a 404 of a lookup is cached
 )
@@ -112,7 +112,7 @@ const (
 // Bounds of caches, in bytes.
 const (
 	verifiedBytes  = 8 << 20
-	composedBytes  = 8 << 20
+	replyBytes     = 8 << 20
 	pathBytes      = 2 << 20
 	headBytes      = 256 << 10
 	absentBytes    = 512 << 10
@@ -124,7 +124,7 @@ const (
 // Each of its parts uses only the parts listed before it.
 type DB struct {
 	*shared                   // configuration, metrics and shared operations
-	sources   *sources        // peers, proxies and the database, in the order of asking
+	sources   *sources        // sends requests to peers, proxies and the database
 	trees     *trees          // reads authenticated hashes from stored or fetched tiles
 	*history                  // committed heads, pending heads and forks
 	forkWatch *forkWatch      // checks the other heads that sources have shown
@@ -166,7 +166,8 @@ func Open(c Config) (*DB, error) {
 		ready: lru.New[[2]int64, bool](anchorBytes)}
 	db.history = newHistory(all, v)
 	db.forkWatch = newForkWatch(all, db.trees, db.history)
-	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history, forkWatch: db.forkWatch}
+	db.advancer = &advancer{shared: all, sources: db.sources, trees: db.trees, history: db.history,
+		forkWatch: db.forkWatch}
 	db.records = newRecords(db.advancer)
 	db.server = newServer(db.records)
 
@@ -174,7 +175,7 @@ func Open(c Config) (*DB, error) {
 	if len(db.sources.list) == 0 {
 		checked = nil
 	}
-	all.metrics = newMetrics(db.name, db.cached, checked)
+	all.metrics = newMetrics(db.name, db.cachedBytes, checked)
 	if err := all.metrics.Register(c.Metrics); err != nil {
 		all.cancel()
 		return nil, fmt.Errorf("checksum database %s: %w", db.name, err)
@@ -182,9 +183,10 @@ func Open(c Config) (*DB, error) {
 	return db, nil
 }
 
-func (db *DB) cached() int64 {
+// cachedBytes returns the size of all caches.
+func (db *DB) cachedBytes() int64 {
 	return db.opened.Bytes() + db.records.verified.Bytes() + db.records.absent.Bytes() +
-		db.composed.Bytes() + db.tilePaths.Bytes() + db.forkWatch.seen.Bytes() + db.others.Bytes() +
+		db.replies.Bytes() + db.tilePaths.Bytes() + db.forkWatch.seen.Bytes() + db.acknowledged.Bytes() +
 		db.trees.ready.Bytes() + db.trees.hasher.inner.Bytes() + db.Tiles.Cached()
 }
 

@@ -100,7 +100,9 @@ func logError(log *slog.Logger, status int, id string, err error) {
 	case status > http.StatusInternalServerError, status == http.StatusForbidden:
 		level = slog.LevelInfo
 	}
-	log.Log(context.Background(), level, "no answer", "id", id, "status", status, "err", fmt.Sprintf("%.*s", maxLogged, err))
+
+	log.Log(context.Background(), level, "no answer", "id", id, "status", status, "err", fmt.Sprintf("%.*s",
+		maxLogged, err))
 }
 
 // isInvalid reports whether err is about an answer that is malformed or failed a check.
@@ -117,16 +119,17 @@ func notAbsent(err error) error {
 	return err
 }
 
-// classified reports whether err already has a class that callers know.
+// classified reports whether err already matches one of the errors that callers test for.
 func classified(err error) bool {
 	return slices.ContainsFunc([]error{
-		fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrRefused, artifact.ErrPolicy, artifact.ErrUnavailable, context.DeadlineExceeded, context.Canceled,
+		fs.ErrNotExist, artifact.ErrMalformed, artifact.ErrRefused, artifact.ErrPolicy, artifact.ErrUnavailable,
+		context.DeadlineExceeded, context.Canceled,
 	}, func(e error) bool { return errors.Is(err, e) })
 }
 
 // worse returns the more serious of two errors: a failed check, then a malformed answer, then no
 // answer. An absence counts least, because an outage of other sources must not look like an
-// absence. The result is repeated as long as one of the two faults may pass.
+// absence. If either error is temporary, the result is marked for a retry.
 func worse(a, b error) error {
 	if a == nil || b != nil && severity(b) > severity(a) {
 		a, b = b, a
@@ -134,8 +137,10 @@ func worse(a, b error) error {
 	return retry.Either(a, b)
 }
 
+// severity ranks an error for worse. A higher number is more serious.
 func severity(err error) int {
-	for i, e := range []error{artifact.ErrRefused, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable} {
+	worstFirst := []error{artifact.ErrRefused, artifact.ErrMalformed, context.DeadlineExceeded, artifact.ErrUnavailable}
+	for i, e := range worstFirst {
 		if errors.Is(err, e) {
 			return 10 - i
 		}

@@ -38,48 +38,53 @@ const (
 
 	followRead  = 512     // changes that are read at once
 	followBatch = 64      // records whose tiles are read, fetched and stored together
-	maxGaps     = 4 << 10 // records and heads whose tiles were unavailable
+	maxGaps     = 4 << 10 // limit of the records, and of the heads, that wait for a retry
 )
 
 // follower stores the tiles that a new client needs for every committed record, and the edge of
 // every committed head in the shape of the newest. It is used by one goroutine.
 //
-// Invariant: the tiles of every record before next, except those in records, are stored in the
-// shape of tree. To grow tree, only the old edge is needed in the new shape: all other tiles were
-// full.
+// A record or head whose tiles are unavailable is a gap. The follower skips it and retries later.
+//
+// Invariant: the tiles of every record before next, except for gaps, are stored in the shape of
+// tree. To grow tree, only the old edge is needed in the new shape: all other tiles were full.
 type follower struct {
 	*shared
 	trees    *trees
 	history  *history
 	progress *followProgress
 
-	next    int64
-	tree    tlog.Tree
-	saved   cursor
+	next    int64     // the Seq of the next change to process
+	tree    tlog.Tree // the tree in whose shape the tiles are stored
+	saved   cursor    // the content of the cursor file
 	savedAt time.Time // when the cursor was saved
 
-	records map[int64]artifact.Record // gaps, by Seq: their tiles were unavailable
-	heads   map[int64]head            // gaps, by size: their edges were unavailable
-	retry   time.Time                 // when to retry the gaps
-	wait    time.Duration             // the current backoff of retry
+	recordGaps map[int64]artifact.Record // recordGaps whose tiles were unavailable, by Seq
+	headGaps   map[int64]head            // headGaps whose edges were unavailable, by size
+	retryAt    time.Time                 // when to retry the gaps
+	wait       time.Duration             // the current pause between two retries
 }
 
 // runFollower runs a follower until ctx is done.
 func (db *DB) runFollower(ctx context.Context) {
 	f := db.newFollower()
-	fail := time.Second
+	backoff := time.Second
 	for ctx.Err() == nil {
-		wake, least := db.Changes.Wake(), followPause
+		wake := db.Changes.Wake()
 		err := db.catchPanic("hold tiles", func() error { return f.pass(ctx) })
 		db.progress.set(f, err)
+
+		pause := followPause
 		if err != nil && ctx.Err() == nil {
 			db.Log.Warn("tiles of committed records are not held yet",
 				"behind", db.progress.status().Behind, "err", err)
-			least, fail = jitter(fail), min(2*fail, followRetry)
+			pause = jitter(backoff)
+			backoff = min(2*backoff, followRetry)
 		} else {
-			fail = time.Second
+			backoff = time.Second
 		}
-		artifact.Sleep(ctx, least)
+
+		artifact.Sleep(ctx, pause)
 		select {
 		case <-ctx.Done():
 		case <-wake:
@@ -92,7 +97,8 @@ func (db *DB) runFollower(ctx context.Context) {
 
 func (db *DB) newFollower() *follower {
 	f := &follower{shared: db.shared, trees: db.trees, history: db.history, progress: db.progress, savedAt: time.Now(),
-		records: make(map[int64]artifact.Record), heads: make(map[int64]head)}
+		recordGaps: make(map[int64]artifact.Record), headGaps: make(map[int64]head)}
+
 	c, err := db.Tiles.cursor()
 	if err != nil {
 		db.Log.Warn("checking the tiles of all records again", "err", err)
@@ -137,7 +143,8 @@ func (f *follower) pass(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// read returns this database's changes among the next followRead, and the Seq after them.
+// read reads up to followRead changes. It returns those of this database, and the Seq at which the
+// next read starts.
 func (f *follower) read(ctx context.Context) (changes []artifact.Change, next int64, err error) {
 	end, err := f.Changes.Next(ctx)
 	if err != nil {
@@ -155,10 +162,14 @@ func (f *follower) read(ctx context.Context) (changes []artifact.Change, next in
 		if err != nil {
 			return nil, 0, fmt.Errorf("changes of %s from %d: %w", f.name, f.next, err)
 		}
-		if last = c.Seq; c.Manifest.Record.Database == f.name {
+
+		last = c.Seq
+		if c.Manifest.Record.Database == f.name {
 			changes = append(changes, c)
 		}
-		if read++; read == followRead {
+
+		read++
+		if read == followRead {
 			return changes, last + 1, nil
 		}
 	}
@@ -205,20 +216,22 @@ func (f *follower) follow(ctx context.Context) error {
 // followHeads stores the edges of the heads between f.tree and now, in the shape of now. Another
 // node may have given any of them to a client. An unavailable edge becomes a gap.
 func (f *follower) followHeads(ctx context.Context, now head) {
+	const maxFailures = 16 // after this many in a row, the remaining heads become gaps without a try
+
 	failed := 0
-	for h := now; len(f.heads) < maxGaps; {
+	for h := now; len(f.headGaps) < maxGaps; {
 		older, err := f.history.committedBelow(ctx, h.N)
 		if err != nil || older.N <= f.tree.N {
 			return
 		}
 
 		h = older
-		if failed < 16 && f.trees.holdEdge(ctx, h.Tree, now.Tree, true) == nil {
+		if failed < maxFailures && f.trees.holdEdge(ctx, h.Tree, now.Tree, true) == nil {
 			failed = 0
 			continue
 		}
 		failed++
-		f.heads[h.N] = h
+		f.headGaps[h.N] = h
 	}
 }
 
@@ -226,8 +239,8 @@ func (f *follower) followHeads(ctx context.Context, now head) {
 func (f *follower) restart(why error) {
 	f.Log.Warn("checking the tiles of all records again", "err", why)
 	f.next, f.tree = 0, tlog.Tree{}
-	clear(f.records)
-	clear(f.heads)
+	clear(f.recordGaps)
+	clear(f.headGaps)
 	f.save(true)
 }
 
@@ -240,17 +253,19 @@ func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error
 
 	var bad []artifact.Change
 	for _, c := range batch {
-		if err2 := f.holdRecords(ctx, []artifact.Change{c}); err2 != nil {
-			err, bad = err2, append(bad, c)
+		if recordErr := f.holdRecords(ctx, []artifact.Change{c}); recordErr != nil {
+			err = recordErr
+			bad = append(bad, c)
 		}
 	}
-	if len(bad) == len(batch) || len(f.records)+len(bad) > maxGaps || ctx.Err() != nil {
+	if len(bad) == len(batch) || len(f.recordGaps)+len(bad) > maxGaps || ctx.Err() != nil {
 		return err
 	}
 
 	for _, c := range bad {
-		f.records[c.Seq] = c.Manifest.Record
-		f.Log.Warn("tiles of a committed record are not held yet", "module", c.Manifest.Module.Path, "version", c.Manifest.Module.Version, "err", err)
+		f.recordGaps[c.Seq] = c.Manifest.Record
+		f.Log.Warn("tiles of a committed record are not held yet",
+			"module", c.Manifest.Module.Path, "version", c.Manifest.Module.Version, "err", err)
 	}
 	return nil
 }
@@ -268,34 +283,38 @@ func (f *follower) holdRecords(ctx context.Context, batch []artifact.Change) err
 
 // fillGaps retries the gaps, with backoff.
 func (f *follower) fillGaps(ctx context.Context) {
-	if len(f.records)+len(f.heads) == 0 || time.Now().Before(f.retry) {
+	if len(f.recordGaps)+len(f.headGaps) == 0 || time.Now().Before(f.retryAt) {
 		return
 	}
-	for _, seq := range slices.Sorted(maps.Keys(f.records)) {
-		c := artifact.Change{Seq: seq, Manifest: artifact.Manifest{Record: f.records[seq]}}
+
+	for _, seq := range slices.Sorted(maps.Keys(f.recordGaps)) {
+		c := artifact.Change{Seq: seq, Manifest: artifact.Manifest{Record: f.recordGaps[seq]}}
 		if f.holdRecords(ctx, []artifact.Change{c}) == nil {
-			delete(f.records, seq)
+			delete(f.recordGaps, seq)
 		}
 	}
-	for n, h := range f.heads {
+	for n, h := range f.headGaps {
 		if f.trees.holdEdge(ctx, h.Tree, f.tree, true) == nil {
-			delete(f.heads, n)
+			delete(f.headGaps, n)
 		}
 	}
-	if len(f.records)+len(f.heads) == 0 {
+
+	if len(f.recordGaps)+len(f.headGaps) == 0 {
 		f.wait = 0
 	}
 	f.wait = min(max(2*f.wait, followIdle), 10*followRetry)
-	f.retry = time.Now().Add(jitter(f.wait))
+	f.retryAt = time.Now().Add(jitter(f.wait))
 }
 
-// save writes the cursor if it has moved far, if the last save is old enough, or if now is set.
-func (f *follower) save(now bool) {
+// save writes the cursor if it has moved far, if the last save is old enough, or if force is set.
+func (f *follower) save(force bool) {
 	c := cursor{next: f.next, tree: f.tree}
-	for seq := range f.records {
+	for seq := range f.recordGaps {
 		c.next = min(c.next, seq)
 	}
-	if c == f.saved || !now && c.next < f.saved.next+followRead && time.Since(f.savedAt) < followSave {
+
+	due := force || c.next >= f.saved.next+followRead || time.Since(f.savedAt) >= followSave
+	if c == f.saved || !due {
 		return
 	}
 
@@ -342,7 +361,7 @@ func (p *followProgress) setEnd(end int64) {
 func (p *followProgress) set(f *follower, err error) {
 	p.mu.Lock()
 	p.next = f.next
-	p.last = FollowStatus{Gaps: len(f.records) + len(f.heads), Size: f.tree.N, Err: err}
+	p.last = FollowStatus{Gaps: len(f.recordGaps) + len(f.headGaps), Size: f.tree.N, Err: err}
 	p.mu.Unlock()
 	f.metrics.behind.Set(float64(p.status().Behind))
 }

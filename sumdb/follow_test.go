@@ -226,8 +226,8 @@ func TestFollowerGap(t *testing.T) {
 		if err := f.pass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if f.save(true); len(f.records) != 1 || f.next != 10 || f.saved.next != 1 {
-			t.Errorf("%d gaps, next %d, saved %d", len(f.records), f.next, f.saved.next)
+		if f.save(true); len(f.recordGaps) != 1 || f.next != 10 || f.saved.next != 1 {
+			t.Errorf("%d gaps, next %d, saved %d", len(f.recordGaps), f.next, f.saved.next)
 		}
 		p.progress.set(f, nil)
 		if s, _ := p.Status(t.Context()); s.Follow.Behind < 1 || s.Follow.Gaps < 1 {
@@ -238,8 +238,8 @@ func TestFollowerGap(t *testing.T) {
 		if err := f.pass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if f.save(true); len(f.records)+len(f.heads) != 0 || f.saved.next != 10 {
-			t.Errorf("%d gaps, saved %d", len(f.records), f.saved.next)
+		if f.save(true); len(f.recordGaps)+len(f.headGaps) != 0 || f.saved.next != 10 {
+			t.Errorf("%d gaps, saved %d", len(f.recordGaps), f.saved.next)
 		}
 		p.progress.set(f, nil)
 		if s, _ := p.Status(t.Context()); s.Follow.Behind != 0 {

@@ -47,7 +47,7 @@ func (w *forkWatch) enqueue(h head) {
 
 func (w *forkWatch) isChecked(h head) bool {
 	_, ours := w.seen.Get(h.Tree)
-	_, other := w.history.others.Get(h.Tree)
+	_, other := w.history.acknowledged.Get(h.Tree)
 	return ours || other
 }
 
@@ -80,9 +80,10 @@ func (w *forkWatch) watch(ctx context.Context) {
 	}
 }
 
-// check proves h consistent with the committed head, and commits it if it is a better anchor.
+// check proves h consistent with the committed head, and commits it if it is a better anchor. The
+// outcome is a label for the metrics.
 func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err error) {
-	if err := w.history.frozen(ctx); err != nil {
+	if err := w.history.checkFrozen(ctx); err != nil {
 		return "frozen", err
 	}
 
@@ -104,7 +105,7 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 		return "consistent", err
 	}
 	if err := w.Catalog.CommitTreeHead(ctx, w.name, h.note, now.N, proof); err != nil {
-		return "failed", err // also if the head has moved; h is checked again when it is next seen
+		return "failed", err // the head may have moved; h is checked again when a source next shows it
 	}
 	w.Log.Info("older tree head kept as an anchor", "size", h.N, "newest", now.N)
 	return "anchor", nil

@@ -35,7 +35,7 @@ func FuzzParseLookup(f *testing.F) {
 
 func FuzzParseSpec(f *testing.F) {
 	f.Add("sum.golang.org")
-	f.Add(known["sum.golang.org"] + " https://sum.example.com/x")
+	f.Add(knownKeys["sum.golang.org"] + " https://sum.example.com/x")
 	f.Add("off")
 	f.Fuzz(func(t *testing.T, s string) {
 		spec, err := ParseSpec(s)

@@ -142,19 +142,23 @@ func (p *plan) add(t tlog.Tile) {
 // need adds t and its ancestors up to the edge. A tile outside the edge is full, so it has a
 // parent.
 func (p *plan) need(t tlog.Tile) {
-	for t.W = tileWidth; !p.has[keyOf(t)]; t.L, t.N = t.L+1, t.N/tileWidth {
+	t.W = tileWidth
+	for !p.has[keyOf(t)] {
 		p.add(t)
+		t.L++
+		t.N /= tileWidth
 	}
 }
 
-// hashAt returns hash n of a level of the tree. Its tile was read.
+// hashAt returns hash n of a level of the tree. Its tile must be in read.
 func hashAt(read map[tileKey]*innerHashes, level int, n int64) tlog.Hash {
 	inner := level % tileHeight
 	wide := tileWidth >> inner // hashes of this level in a full tile
 	return read[tileKey{level / tileHeight, n / int64(wide)}].at(inner, int(n%int64(wide)))
 }
 
-// rootOf returns the root of the tree of size records, whose right edge was read (RFC 6962, section 2.1).
+// rootOf returns the root of the tree of size records (RFC 6962, section 2.1). The tree's right
+// edge must be in read.
 func rootOf(size int64, read map[tileKey]*innerHashes) (root tlog.Hash) {
 	for rest := size; rest > 0; rest &= rest - 1 { // from the smallest complete subtree to the largest
 		level := bits.TrailingZeros64(uint64(rest))

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// advances limits the attempts of a compare-and-set of the head.
-const advances = 8
+// maxAdvances limits the attempts to move the head while other nodes or lookups move it too.
+const maxAdvances = 8
 
 // advancer commits the first head and moves it forward. A head that it cannot commit stays
 // pending.
@@ -32,7 +32,7 @@ type advancer struct {
 // lookup moves the head needlessly. Otherwise it commits h, the head that came with the record.
 // Without a quorum it returns a pending head.
 func (adv *advancer) headFor(ctx context.Context, id int64, h head) (head, error) {
-	for range advances {
+	for range maxAdvances {
 		now, err := adv.history.committed(ctx)
 		if errors.Is(err, fs.ErrNotExist) {
 			if now, err = adv.bootstrap(ctx); err != nil {
@@ -43,7 +43,9 @@ func (adv *advancer) headFor(ctx context.Context, id int64, h head) (head, error
 		if err != nil || now.N > id {
 			return now, err
 		}
-		if now, err = adv.headBeyond(ctx, id, h); err != nil || now.N > id {
+
+		now, err = adv.headBeyond(ctx, id, h)
+		if err != nil || now.N > id {
 			return now, err
 		}
 	}
@@ -67,18 +69,19 @@ func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 	v, err := adv.doShared(ctx, "bootstrap", fetchBudget, func(ctx context.Context) (any, error) {
 		var err error
 		for a := range ask(ctx, adv.sources, classLatest, adv.latest) {
-			h, err2 := a.val, a.err
-			if err2 == nil {
-				h, err2 = adv.commitFirst(ctx, h)
+			h, headErr := a.val, a.err
+			if headErr == nil {
+				h, headErr = adv.commitFirst(ctx, h)
 			}
-			if err2 == nil {
+			if headErr == nil {
 				return h, nil
 			}
-			err = worse(err, notAbsent(err2))
+			err = worse(err, notAbsent(headErr))
 		}
 
 		if err == nil {
-			err = fmt.Errorf("no tree head of %s is committed, and there is nowhere to ask for one: %w", adv.name, artifact.ErrUnavailable)
+			err = fmt.Errorf("no tree head of %s is committed, and there is nowhere to ask for one: %w",
+				adv.name, artifact.ErrUnavailable)
 		}
 		return head{}, err
 	})
@@ -103,7 +106,7 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 	}
 
 	view := adv.trees.stage(ctx, h)
-	if _, err := view.ReadHashes(nil); err != nil { // the right edge
+	if _, err := view.ReadHashes(nil); err != nil { // even an empty read fetches the right edge
 		return head{}, err
 	}
 	if err := view.save(adv.Tiles.Put); err != nil {
@@ -123,7 +126,7 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 
 // latest asks s for its newest head.
 func (adv *advancer) latest(ctx context.Context, s *source) (head, error) {
-	msg, err := adv.sources.fetch(ctx, s, "/latest", artifact.MaxTreeHead)
+	msg, err := adv.sources.getShared(ctx, s, "/latest", artifact.MaxTreeHead)
 	if err != nil {
 		return head{}, err
 	}
@@ -141,10 +144,11 @@ func (adv *advancer) latest(ctx context.Context, s *source) (head, error) {
 // the old head are on disk in h's shape, so the old head can serve as an anchor. A head that
 // contradicts the committed one is a fork. Without a quorum or disk space, h becomes pending.
 func (adv *advancer) advance(ctx context.Context, h head) error {
-	if err := adv.history.frozen(ctx); err != nil {
+	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
-	for range advances {
+
+	for range maxAdvances {
 		now, err := adv.history.committed(ctx)
 		if errors.Is(err, fs.ErrNotExist) {
 			_, err = adv.commitFirst(ctx, h)
@@ -162,7 +166,9 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 		if err != nil {
 			return err
 		}
-		if err = view.save(adv.Tiles.Put); err == nil {
+
+		err = view.save(adv.Tiles.Put)
+		if err == nil {
 			err = adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, now.N, proof)
 		}
 		if errors.Is(err, artifact.ErrStale) {
@@ -172,8 +178,8 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 			continue
 		}
 		if commitMustWait(err) {
-			if err2 := adv.addPending(ctx, h, view); err2 != nil {
-				return err2
+			if err := adv.addPending(ctx, h, view); err != nil {
+				return err
 			}
 		}
 		if err != nil {
@@ -193,7 +199,7 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 // the others for a check. That detects sources that show different histories.
 func (adv *advancer) refresh(ctx context.Context) error {
 	_, err := adv.doShared(ctx, "refresh", latestBudget+fetchBudget, func(ctx context.Context) (any, error) {
-		if err := adv.history.frozen(ctx); err != nil {
+		if err := adv.history.checkFrozen(ctx); err != nil {
 			return nil, err
 		}
 
@@ -201,10 +207,12 @@ func (adv *advancer) refresh(ctx context.Context) error {
 		moved := false
 		for i, r := range heads {
 			if !moved {
-				if err2 := adv.advanceOne(ctx, r, len(heads)-i); errors.Is(err2, errFrozen) {
-					return nil, err2
-				} else if err2 != nil {
-					err = worse(err, err2)
+				advanceErr := adv.advanceOne(ctx, r, len(heads)-i)
+				if errors.Is(advanceErr, errFrozen) {
+					return nil, advanceErr
+				}
+				if advanceErr != nil {
+					err = worse(err, advanceErr)
 					continue
 				}
 
@@ -261,7 +269,8 @@ func (adv *advancer) askAll(ctx context.Context, list []*source,
 	return results
 }
 
-// advanceOne is advance for the first of n heads, limited to its share of the time.
+// advanceOne tries to advance to the head in r. Because n heads remain to be tried, it uses at most
+// 1/n of the remaining time.
 func (adv *advancer) advanceOne(ctx context.Context, r result[head], n int) error {
 	ctx, cancel := context.WithTimeout(ctx, timeShare(ctx, fetchBudget, n))
 	defer cancel()
@@ -299,9 +308,11 @@ func (adv *advancer) poll(ctx context.Context) {
 
 	for retry := time.Second; ctx.Err() == nil; {
 		wait := jitter(adv.HeadInterval)
-		if err := adv.catchPanic("refresh", func() error { return adv.tick(ctx) }); err != nil && ctx.Err() == nil {
+		err := adv.catchPanic("refresh", func() error { return adv.pollOnce(ctx) })
+		if err != nil && ctx.Err() == nil {
 			adv.Log.Warn("tree head not refreshed", "err", err)
-			wait, retry = min(jitter(retry), wait), min(2*retry, time.Minute)
+			wait = min(jitter(retry), wait)
+			retry = min(2*retry, time.Minute)
 		} else {
 			retry = time.Second
 		}
@@ -309,7 +320,7 @@ func (adv *advancer) poll(ctx context.Context) {
 	}
 }
 
-func (adv *advancer) tick(ctx context.Context) error {
+func (adv *advancer) pollOnce(ctx context.Context) error {
 	if _, err := adv.ensureHead(ctx); err != nil {
 		return err
 	}

@@ -23,8 +23,8 @@ func classOf(path string) class {
 	return class(c)
 }
 
-// A source may be silent for this long before the next one is asked too. A database needs some
-// seconds for the first lookup of a version, but not for a tile or a head.
+// The hedge delay is how long a source may be silent before the next one is asked too. A database
+// needs some seconds for the first lookup of a version, but not for a tile or a head.
 const (
 	lookupHedge = 10 * time.Second
 	fetchHedge  = 3 * time.Second
@@ -45,19 +45,21 @@ type result[T any] struct {
 	unsupported bool // the source is a proxy that does not serve this database; val and err are unset
 }
 
-// ask calls f, which begins with a request of class c, for the sources, best first. It yields the
-// results as they arrive. The next source is asked when the last one has failed, or has been
-// silent for its hedge delay. So a hanging source costs only that delay, and a slow one can still
-// answer. Ending the iteration cancels the open requests.
+// ask calls f for one source after another, best first, and yields the results as they arrive. c
+// is the class of the first request that f sends. The next source is asked when the last one has
+// failed, or has been silent for its hedge delay. So a hanging source costs only that delay, and a
+// slow one can still answer. Ending the iteration cancels the open requests.
 //
 // A proxy is asked for /supported only when it is next, and yields nothing without support. If ask
 // yields nothing at all, there is no source or ctx is done.
-func ask[T any](ctx context.Context, from *sources, c class, f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
+func ask[T any](ctx context.Context, from *sources, c class,
+	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return askInOrder(ctx, from, c, from.order(c), f)
 }
 
 // askInOrder is ask for the given sources.
-func askInOrder[T any](ctx context.Context, from *sources, c class, order []*source, f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
+func askInOrder[T any](ctx context.Context, from *sources, c class, order []*source,
+	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return func(yield func(result[T]) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -65,7 +67,7 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 		defer cancel()
 
 		results := make(chan result[T], len(order))
-		var newest *source
+		var newest *source           // the source that was asked last
 		var silence <-chan time.Time // the hedge delay of newest; nil if it is the last source
 		open := 0
 
@@ -76,7 +78,8 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 			}
 
 			s := order[0]
-			order, newest = order[1:], s
+			order = order[1:]
+			newest = s
 			if len(order) > 0 {
 				silence = time.After(timeShare(ctx, s.hedgeDelay(c), len(order)+1))
 			}
@@ -84,7 +87,9 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 			open++
 			wg.Go(func() { results <- askOne(ctx, from, s, f) })
 		}
-		for next(); open > 0; {
+
+		next()
+		for open > 0 {
 			select {
 			case r := <-results:
 				open--
@@ -102,7 +107,9 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 	}
 }
 
-func askOne[T any](ctx context.Context, from *sources, s *source, f func(context.Context, *source) (T, error)) result[T] {
+// askOne calls f for s, if s serves this database.
+func askOne[T any](ctx context.Context, from *sources, s *source,
+	f func(context.Context, *source) (T, error)) result[T] {
 	r := result[T]{source: s}
 	if ok, err := from.supported(ctx, s); !ok {
 		r.unsupported, r.err = err == nil, err

@@ -22,20 +22,20 @@ import (
 // catalog.
 type history struct {
 	*shared
-	verifier note.Verifier
-	opened   *lru.Cache[string, head]    // by note
-	others   *lru.Cache[tlog.Tree, bool] // heads of another history that an operator has acknowledged
-	pending  pendingHeads
-	unsaved  atomic.Pointer[artifact.Fork] // evidence that is not committed yet
+	verifier     note.Verifier
+	opened       *lru.Cache[string, head]    // results of openHead, by signed note
+	acknowledged *lru.Cache[tlog.Tree, bool] // heads of another history that an operator has acknowledged
+	pending      pendingHeads
+	unsaved      atomic.Pointer[artifact.Fork] // evidence that is not committed yet
 }
 
 func newHistory(all *shared, v note.Verifier) *history {
 	return &history{
-		shared:   all,
-		verifier: v,
-		opened:   lru.New[string, head](headBytes),
-		others:   lru.New[tlog.Tree, bool](seenHeadsBytes),
-		pending:  newPendingHeads(),
+		shared:       all,
+		verifier:     v,
+		opened:       lru.New[string, head](headBytes),
+		acknowledged: lru.New[tlog.Tree, bool](seenHeadsBytes),
+		pending:      newPendingHeads(),
 	}
 }
 
@@ -123,7 +123,7 @@ func (hist *history) sync(ctx context.Context) error {
 // consistent proves that the smaller of the trees now and h is a prefix of the larger, whose view
 // is v. If it is not, consistent commits the evidence of a fork. Other errors prove nothing.
 func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog.TreeProof, error) {
-	if _, ok := hist.others.Get(h.Tree); ok {
+	if _, ok := hist.acknowledged.Get(h.Tree); ok {
 		return nil, otherHistory(hist.name, h)
 	}
 
@@ -135,7 +135,7 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 		if a.Hash == b.Hash {
 			return nil, nil
 		}
-		return nil, hist.fork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note})
+		return nil, hist.reportFork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note})
 	}
 	if a.N == 0 {
 		return nil, nil
@@ -150,11 +150,12 @@ func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog
 		return nil, err
 	}
 	if err := tlog.CheckTree(proof, b.N, b.Hash, a.N, derived); err != nil {
-		return nil, fmt.Errorf("consistency of %d and %d records of %s: %v: %w", a.N, b.N, hist.name, err, artifact.ErrRefused)
+		return nil, fmt.Errorf("consistency of %d and %d records of %s: %v: %w",
+			a.N, b.N, hist.name, err, artifact.ErrRefused)
 	}
 
 	if derived != a.Hash {
-		return nil, hist.fork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note, Derived: derived, Proof: proof})
+		return nil, hist.reportFork(ctx, h, artifact.Fork{Database: hist.name, A: a.note, B: b.note, Derived: derived, Proof: proof})
 	}
 	return proof, nil
 }
@@ -165,8 +166,8 @@ var errFrozen = fmt.Errorf("frozen by a fork: %w", artifact.ErrUnavailable)
 // errOtherHistory marks a head that contradicts ours and that an operator has acknowledged.
 var errOtherHistory = fmt.Errorf("which an operator has acknowledged: %w", artifact.ErrRefused)
 
-// frozen is Frozen, but first retries the commit of unsaved evidence.
-func (hist *history) frozen(ctx context.Context) error {
+// checkFrozen retries the commit of unsaved evidence, and then returns the result of Frozen.
+func (hist *history) checkFrozen(ctx context.Context) error {
 	if f := hist.unsaved.Load(); f != nil {
 		if err := hist.Catalog.CommitFork(ctx, *f); err != nil {
 			return fmt.Errorf("%s is %w; the evidence is not committed yet: %v", hist.name, errFrozen, err)
@@ -194,35 +195,38 @@ func (hist *history) Frozen(ctx context.Context) error {
 }
 
 func frozenBy(f artifact.Fork) error {
-	return fmt.Errorf("%s signed two histories that contradict each other; nothing new is verified until an operator has removed the source that shows the wrong one and run 'modmirror sumdb ack-fork': %w", f.Database, errFrozen)
+	return fmt.Errorf("%s signed two histories that contradict each other; nothing new is verified until an operator has removed the source that shows the wrong one and run 'modmirror sumdb ack-fork': %w",
+		f.Database, errFrozen)
 }
 
 // otherHistory returns the error for a head that an operator has acknowledged as part of another
 // history. From then on, a 404 of the source that showed it does not count.
 func otherHistory(name string, h head) error {
-	return fmt.Errorf("%s shows a tree head of %d records of the other history of %s, %w; remove that source", cmp.Or(h.from, "a source"), h.N, name, errOtherHistory)
+	return fmt.Errorf("%s shows a tree head of %d records of the other history of %s, %w; remove that source",
+		cmp.Or(h.from, "a source"), h.N, name, errOtherHistory)
 }
 
-// fork commits the evidence f against the foreign head h, and returns an error that matches
+// reportFork commits the evidence f against the foreign head h, and returns an error that matches
 // errFrozen. It returns other errors if f proves nothing, or if an operator has acknowledged h.
-// Only the catalog knows about acknowledgements, so fork always tries to commit f.
-func (hist *history) fork(ctx context.Context, h head, f artifact.Fork) error {
+// Only the catalog knows about acknowledgements, so it always tries to commit f.
+func (hist *history) reportFork(ctx context.Context, h head, f artifact.Fork) error {
 	if err := f.Check(hist.verifier); err != nil {
 		return err
 	}
-	uncommitted := hist.Catalog.CommitFork(ctx, f)
-	if uncommitted == nil {
+
+	commitErr := hist.Catalog.CommitFork(ctx, f)
+	if commitErr == nil {
 		hist.pending.clear()
 		if _, err := hist.Catalog.Fork(ctx, hist.name); errors.Is(err, fs.ErrNotExist) {
-			hist.others.Put(h.Tree, true, 0, 0)
+			hist.acknowledged.Put(h.Tree, true, 0, 0)
 			return otherHistory(hist.name, h)
 		}
 	}
 
 	hist.metrics.forks.Inc()
 	hist.Log.Error("checksum database forked", "source", h.from, "evidence", f.String())
-	if uncommitted != nil {
-		hist.Log.Error("evidence of a fork is not committed", "err", uncommitted)
+	if commitErr != nil {
+		hist.Log.Error("evidence of a fork is not committed", "err", commitErr)
 		hist.unsaved.Store(&f)
 	}
 	return frozenBy(f)

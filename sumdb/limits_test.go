@@ -159,7 +159,7 @@ func TestNamesAreCounted(t *testing.T) {
 	if w := get(t, l, "/lookup/"+unknown.Path+"@v1.0.0"); w.Code != 404 {
 		t.Fatalf("%d %s", w.Code, w.Body)
 	}
-	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.composed.Bytes() - int64(len(known.Path)), "absent": l.records.absent.Bytes()} {
+	for name, n := range map[string]int64{"verified": l.records.verified.Bytes() - int64(len(known.Path)), "composed": l.replies.Bytes() - int64(len(known.Path)), "absent": l.records.absent.Bytes()} {
 		if n < 500+lru.EntryCost {
 			t.Errorf("%s: %d bytes are counted", name, n)
 		}
@@ -170,7 +170,7 @@ func TestNamesAreCounted(t *testing.T) {
 	if n := l.tilePaths.Bytes(); n < lru.EntryCost {
 		t.Errorf("paths of tiles: %d bytes are counted", n)
 	}
-	if all, want := l.cached(), l.opened.Bytes()+l.records.verified.Bytes()+l.records.absent.Bytes()+l.composed.Bytes()+l.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.others.Bytes()+
+	if all, want := l.cachedBytes(), l.opened.Bytes()+l.records.verified.Bytes()+l.records.absent.Bytes()+l.replies.Bytes()+l.tilePaths.Bytes()+l.forkWatch.seen.Bytes()+l.acknowledged.Bytes()+
 		l.trees.ready.Bytes()+l.trees.hasher.inner.Bytes()+l.tiles.Cached(); all != want {
 		t.Errorf("%d bytes in all, want %d", all, want)
 	}

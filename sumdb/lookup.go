@@ -21,7 +21,7 @@ import (
 type answer struct {
 	id   int64
 	text []byte
-	note []byte // the rest, after the record
+	note []byte // the signed tree head that follows the record
 }
 
 // parseLookup checks only the syntax of a lookup response. The id must be canonical, whereas
@@ -89,9 +89,11 @@ func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.R
 		return r, err
 	}
 	defer end()
-	for a := range ask(ctx, recs.sources, classLookup, func(ctx context.Context, s *source) (artifact.Record, error) {
+
+	lookupAt := func(ctx context.Context, s *source) (artifact.Record, error) {
 		return recs.lookupAt(ctx, s, m, path)
-	}) {
+	}
+	for a := range ask(ctx, recs.sources, classLookup, lookupAt) {
 		if errors.Is(a.err, fs.ErrNotExist) && isInvalid(err) {
 			return r, err
 		}
@@ -133,12 +135,14 @@ func (recs *records) noteLookup(m module.Version, a result[artifact.Record]) {
 		recs.absent.Put(m, time.Now(), nameCost(m), 0)
 	case isInvalid(a.err):
 		recs.metrics.badRecords.Inc()
-		recs.Log.Warn("invalid lookup response", "module", m.Path, "version", m.Version, "source", a.source.String(), "err", a.err)
+		recs.Log.Warn("invalid lookup response",
+			"module", m.Path, "version", m.Version, "source", a.source.String(), "err", a.err)
 	}
 }
 
 // lookupAt asks s for m and verifies the answer.
-func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version, path string) (r artifact.Record, err error) {
+func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version,
+	path string) (r artifact.Record, err error) {
 	msg, err := recs.sources.get(ctx, s, path, maxLookup)
 	if err != nil && s.isForked() {
 		return r, notAbsent(err)
@@ -155,8 +159,10 @@ func (recs *records) lookupAt(ctx context.Context, s *source, m module.Version, 
 	return r, notAbsent(err)
 }
 
-// verify checks the lookup response msg, and returns its record with a proof from headFor's head.
-func (recs *records) verify(ctx context.Context, from *source, m module.Version, msg []byte) (r artifact.Record, err error) {
+// verify checks the lookup response msg, and returns its record with a proof. The proof is against
+// the head that headFor chooses, which may differ from the one in msg.
+func (recs *records) verify(ctx context.Context, from *source, m module.Version,
+	msg []byte) (r artifact.Record, err error) {
 	a, err := parseLookup(msg)
 	if err != nil {
 		return r, err
@@ -175,7 +181,8 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	}()
 
 	if a.id >= h.N {
-		return r, fmt.Errorf("record id %d is not in the tree of %d records that it came with: %w", a.id, h.N, artifact.ErrMalformed)
+		return r, fmt.Errorf("record id %d is not in the tree of %d records that it came with: %w",
+			a.id, h.N, artifact.ErrMalformed)
 	}
 	r = artifact.Record{Database: recs.name, ID: a.id, Text: a.text}
 	if _, _, err := r.Sums(m); err != nil {

@@ -18,8 +18,8 @@ import (
 type metrics struct {
 	metric.Set
 
-	requests     *prometheus.CounterVec   // to sources, by class and outcome
-	seconds      *prometheus.HistogramVec // of requests to sources, by class
+	requests     *prometheus.CounterVec   // requests to sources, by class and outcome
+	seconds      *prometheus.HistogramVec // duration of requests to sources, by class
 	records      *prometheus.CounterVec   // lookups, by origin of the record or kind of failure
 	served       *prometheus.CounterVec   // answers to clients, by class and status
 	checkedHeads *prometheus.CounterVec   // heads checked, by outcome
@@ -35,7 +35,7 @@ type metrics struct {
 	behind       prometheus.Gauge
 	size         prometheus.Gauge
 
-	good map[string]prometheus.Counter // served with status 200, by class; resolved once, never changed
+	good map[string]prometheus.Counter // the counters in served for status 200, by class; read-only
 }
 
 // newMetrics declares the metrics of a database. checked is nil if no source is ever asked.

@@ -32,7 +32,7 @@ func TestHeadAgeMetric(t *testing.T) {
 		}{{time.Minute, true, time.Minute}, {time.Minute, false, 0}, {time.Hour, true, time.Hour}, {time.Hour, false, 0}} {
 			time.Sleep(step.wait) // simulated time
 			l.src.Lie(sumdbtest.Lies{Down: step.down})
-			if err := l.advancer.tick(t.Context()); (err != nil) != step.down {
+			if err := l.advancer.pollOnce(t.Context()); (err != nil) != step.down {
 				t.Errorf("tick with the source down %v: %v", step.down, err)
 			}
 			if got := age(); got != step.want {

@@ -17,7 +17,8 @@ const (
 	freshPause = 10 * time.Millisecond // delay of each run of doFresh, so that many requests share it
 )
 
-// plausible reports whether a client can know a tree with t, if the newest one here has n records.
+// plausible reports whether a client may know a tree that contains t, given that the newest tree
+// here has n records. It allows for twice as many records, plus a million.
 func plausible(t tlog.Tile, n int64) bool {
 	return within(t, 2*n+1<<20)
 }
@@ -26,6 +27,7 @@ func plausible(t tlog.Tile, n int64) bool {
 // peer or a source. A client may have seen a newer head on another node a moment ago. That client
 // then checks this node's older heads with tiles in the newer shape.
 func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head, error) {
+	// The first attempt asks no other node, because a pending head may already contain t.
 	finds := []func(context.Context) error{func(context.Context) error { return nil }}
 	if plausible(t, now.N) {
 		finds = append(finds, adv.history.sync, adv.learnFromPeers)
@@ -36,15 +38,17 @@ func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head,
 
 	var why error
 	for _, find := range finds {
-		err := find(ctx)
-		h, err2 := adv.history.newest(ctx)
-		if err2 != nil {
-			return h, notAbsent(err2)
+		findErr := find(ctx)
+		h, err := adv.history.newest(ctx)
+		if err != nil {
+			return h, notAbsent(err)
 		}
 		if within(t, h.N) {
 			return h, nil
 		}
-		why, now = worse(why, err), h
+
+		why = worse(why, findErr)
+		now = h
 	}
 
 	if why != nil {
@@ -64,15 +68,17 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 	return adv.doFresh(ctx, "learn", fetchBudget, func(ctx context.Context) error {
 		heads, err := adv.peerHeads(ctx)
 		for _, r := range heads {
-			err2 := adv.learnOne(ctx, r.val)
-			if err2 == nil {
-				return err // all others are smaller
+			learnErr := adv.learnOne(ctx, r.val)
+			if learnErr == nil {
+				return err // the remaining heads are smaller
 			}
-			if isInvalid(err2) {
-				r.source.setError(err2)
-				adv.Log.Warn("invalid tree head from a peer", "source", r.source.String(), "size", r.val.N, "err", err2)
+
+			if isInvalid(learnErr) {
+				r.source.setError(learnErr)
+				adv.Log.Warn("invalid tree head from a peer",
+					"source", r.source.String(), "size", r.val.N, "err", learnErr)
 			}
-			err = worse(err, err2)
+			err = worse(err, learnErr)
 		}
 		return err
 	})
@@ -91,7 +97,8 @@ func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err e
 	return heads, err
 }
 
-// peerLatest is latest with a peer's timeout. The request is not shared: see doFresh.
+// peerLatest asks the peer s for its newest head. It does not join a running request, whose answer
+// may be too old; see doFresh.
 func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
 	ctx, cancel := context.WithTimeout(ctx, peerBudget)
 	defer cancel()
@@ -109,8 +116,9 @@ func (adv *advancer) peerLatest(ctx context.Context, s *source) (head, error) {
 	return h, nil
 }
 
+// learnOne proves h and adds it to the pending heads, if it is newer than all known heads.
 func (adv *advancer) learnOne(ctx context.Context, h head) error {
-	if err := adv.history.frozen(ctx); err != nil {
+	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
 
@@ -141,10 +149,11 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 // matches [fs.ErrNotExist] only if both why and a source's answer do.
 func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why error) ([]byte, error) {
 	switch {
-	case !plausible(t, now.N), isInvalid(why), srv.history.frozen(ctx) != nil:
+	case !plausible(t, now.N), isInvalid(why), srv.history.checkFrozen(ctx) != nil:
 		return nil, why
 	case len(srv.sources.list) == 0:
-		return nil, fmt.Errorf("%s is of a newer tree than the %d records known here, and there is nowhere to ask for it: %w", t.Path(), now.N, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("%s is of a newer tree than the %d records known here, and there is nowhere to ask for it: %w",
+			t.Path(), now.N, artifact.ErrUnavailable)
 	}
 
 	var known []byte
@@ -157,18 +166,21 @@ func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why 
 		}
 		known = b
 	}
-	for a := range ask(ctx, srv.sources, classTile, func(ctx context.Context, s *source) ([]byte, error) {
+
+	fetch := func(ctx context.Context, s *source) ([]byte, error) {
 		if s.peer { // a peer has only proven tiles, and was already asked for its head
 			return nil, fs.ErrNotExist
 		}
 		return srv.sources.tileAt(ctx, s, t)
-	}) {
+	}
+	for a := range ask(ctx, srv.sources, classTile, fetch) {
 		err := a.err
 		if err == nil && bytes.HasPrefix(a.val, known) {
 			return a.val, nil
 		}
 		if err == nil {
-			err = fmt.Errorf("%s: %s does not continue the tree of %d records: %w", a.source, t.Path(), now.N, errBadTiles)
+			err = fmt.Errorf("%s: %s does not continue the tree of %d records: %w",
+				a.source, t.Path(), now.N, errBadTiles)
 			srv.sources.noteBadTiles(a.source, err)
 		}
 		why = worse(why, err)

@@ -49,7 +49,8 @@ func (o *offeredTiles) String() string { return "the bundle" }
 
 func (o *offeredTiles) Get(_ context.Context, path string, _ int64) ([]byte, error) {
 	t, err := parseTilePath(path)
-	if b, size := o.tiles[keyOf(t)], t.W*tlog.HashSize; err == nil && len(b) >= size {
+	b, size := o.tiles[keyOf(t)], t.W*tlog.HashSize
+	if err == nil && len(b) >= size {
 		return b[:size:size], nil
 	}
 
@@ -88,13 +89,14 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	if err := db.history.sync(ctx); err != nil {
 		return err
 	}
-	if err := db.history.frozen(ctx); err != nil {
+	if err := db.history.checkFrozen(ctx); err != nil {
 		return err
 	}
 
 	var gap error
 	if signed != nil {
-		if gap = adv.offerHead(ctx, signed, offered); gap != nil && !errors.Is(gap, ErrGap) {
+		gap = adv.offerHead(ctx, signed, offered)
+		if gap != nil && !errors.Is(gap, ErrGap) {
 			return gap
 		}
 	}
@@ -116,6 +118,8 @@ func (db *DB) OfferTiles(ctx context.Context, signed []byte, tiles map[tlog.Tile
 	return gap
 }
 
+// offerHead commits the signed head if it is newer than the committed one. Otherwise it only checks
+// the head for a fork.
 func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offeredTiles) error {
 	h, err := adv.history.openHead(signed)
 	if err != nil {
@@ -149,7 +153,8 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 func (adv *advancer) storeOffered(ctx context.Context, now head, s *source, tiles map[tlog.Tile][]byte) error {
 	var indexes []int64
 	for t := range tiles {
-		if t.W = 1; within(t, now.N) {
+		t.W = 1
+		if within(t, now.N) {
 			indexes = append(indexes, tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight))
 		}
 	}
@@ -176,7 +181,7 @@ func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) 
 	if err != nil {
 		return r, err
 	}
-	if err := db.history.frozen(ctx); err != nil {
+	if err := db.history.checkFrozen(ctx); err != nil {
 		return r, err
 	}
 

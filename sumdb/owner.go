@@ -20,7 +20,7 @@ import (
 
 const (
 	ownerTimeout = lookupHedge + 5*time.Second // the owner tries its next source after lookupHedge
-	maxOwners    = 64                          // owners whose health is kept
+	maxOwners    = 64                          // limit of the size of an ownerSet
 )
 
 // ownerSet keeps the health of the owners between lookups.
@@ -45,7 +45,8 @@ func (o *ownerSet) of(src Source) *source {
 	return s
 }
 
-// findViaOwner is find for a client's lookup, but asks the owner first; see [Config.Owner].
+// findViaOwner finds the record for a client's lookup. It asks the owner first, and the sources if
+// that fails; see [Config.Owner].
 func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifact.Record, error) {
 	owner := recs.owner(ctx, m)
 	if owner == nil {
@@ -66,22 +67,22 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	}
 
 	recs.Log.Debug("lookup at the owner failed", "module", m.Path, "version", m.Version, "err", err)
-	r, err2 := recs.find(ctx, m)
+	r, localErr := recs.find(ctx, m)
 	switch {
-	case err2 == nil:
+	case localErr == nil:
 		return r, nil
-	case errors.Is(err2, fs.ErrNotExist) && isInvalid(err): // see lookup
+	case errors.Is(localErr, fs.ErrNotExist) && isInvalid(err): // a 404 must not hide a failed check
 		return r, err
-	case errors.Is(err2, fs.ErrNotExist):
-		return r, err2
+	case errors.Is(localErr, fs.ErrNotExist):
+		return r, localErr
 	}
-	return r, retry.AfterPeer(err2, err)
+	return r, retry.AfterPeer(localErr, err)
 }
 
 // owner returns the node to ask for m. It returns nil if that is this node, if m or its absence is
 // known here, if the database is frozen, or if the owner is demoted.
 func (recs *records) owner(ctx context.Context, m module.Version) *source {
-	if recs.Owner == nil || len(recs.sources.list) == 0 || recs.history.frozen(ctx) != nil {
+	if recs.Owner == nil || len(recs.sources.list) == 0 || recs.history.checkFrozen(ctx) != nil {
 		return nil
 	}
 	if _, err := recs.findHeld(ctx, m); !errors.Is(err, fs.ErrNotExist) {
@@ -122,7 +123,8 @@ func (recs *records) lookupByOwner(ctx context.Context, owner *source, m module.
 func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error) {
 	i := slices.IndexFunc(s.dbs, func(db *DB) bool { return db.name == database })
 	if i < 0 {
-		return nil, fmt.Errorf("this node does not know the checksum database %.100q: %w", database, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("this node does not know the checksum database %.100q: %w",
+			database, artifact.ErrUnavailable)
 	}
 	if path != "/latest" && !strings.HasPrefix(path, "/lookup/") && !strings.HasPrefix(path, "/tile/") {
 		return nil, fmt.Errorf("%.100q is no path of a checksum database: %w", path, artifact.ErrMalformed)
@@ -138,12 +140,24 @@ func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error)
 	if w.status == http.StatusOK {
 		return w.body.Bytes(), nil
 	}
-	why := map[int]error{http.StatusNotFound: fs.ErrNotExist, http.StatusForbidden: artifact.ErrRefused,
-		http.StatusBadRequest: artifact.ErrMalformed, http.StatusGatewayTimeout: artifact.ErrSilent}[w.status]
-	if why == nil {
-		why = artifact.ErrUnavailable
+
+	err = fmt.Errorf("%s: %w", strings.TrimSpace(w.body.String()), errorOfStatus(w.status))
+	return nil, retry.MarkAged(err, w.header)
+}
+
+// errorOfStatus returns the class of errors that an HTTP status stands for.
+func errorOfStatus(status int) error {
+	switch status {
+	case http.StatusNotFound:
+		return fs.ErrNotExist
+	case http.StatusForbidden:
+		return artifact.ErrRefused
+	case http.StatusBadRequest:
+		return artifact.ErrMalformed
+	case http.StatusGatewayTimeout:
+		return artifact.ErrSilent
 	}
-	return nil, retry.MarkAged(fmt.Errorf("%s: %w", strings.TrimSpace(w.body.String()), why), w.header)
+	return artifact.ErrUnavailable
 }
 
 // bodyWriter buffers a response. Those of a checksum database are small.
@@ -157,7 +171,7 @@ func (w *bodyWriter) Header() http.Header         { return w.header }
 func (w *bodyWriter) WriteHeader(status int)      { w.status = status }
 func (w *bodyWriter) Write(b []byte) (int, error) { return w.body.Write(b) }
 
-// ServeOwner answers a node that takes this one for the owner; see [Config.Owner]. Unlike
+// ServeOwner answers a node that considers this node the owner; see [Config.Owner]. Unlike
 // ServeHTTP it never asks an owner, so two nodes that disagree do not wait for each other.
 func (srv *server) ServeOwner(w http.ResponseWriter, r *http.Request) {
 	srv.answer(w, r, r.URL.Path, (*records).find, retry.Loop{})

@@ -8,7 +8,7 @@ import (
 
 const (
 	peerBudget = time.Second // timeout of one request to a peer
-	maxPeers   = 16          // peers that are asked
+	maxPeers   = 16          // at most this many peers are asked
 )
 
 // ServePeer answers another node: /tile/… from the store, and /latest with the newest proven head,

@@ -180,7 +180,7 @@ func TestPeersChange(t *testing.T) {
 		t.Errorf("Peers = %+v", s.Peers)
 	}
 	list = nil
-	if s, _ := p.Status(t.Context()); len(s.Peers) != 0 || p.sources.askable() != true {
+	if s, _ := p.Status(t.Context()); len(s.Peers) != 0 || p.sources.hasTileSource() != true {
 		t.Errorf("Peers = %+v", s.Peers)
 	}
 }

@@ -22,7 +22,7 @@ const maxPending = 64
 // one is valid even if that head is never committed. They are kept in memory only.
 type pendingHeads struct {
 	mu    sync.Mutex
-	heads []pendingHead // guarded by mu; by size
+	heads []pendingHead // guarded by mu; sorted by size
 	wake  task.Signal   // wakes runPending
 }
 
@@ -195,6 +195,8 @@ func (adv *advancer) resolveAll(ctx context.Context) error {
 // errUncommitted means that another node is expected to commit a head.
 var errUncommitted = errors.New("is not committed yet")
 
+// resolveOne checks h against the committed head, commits it if a record needs it, and removes it
+// from the pending heads.
 func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 	now, err := adv.history.committed(ctx)
 	if err != nil {
@@ -211,7 +213,8 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 		adv.history.pending.remove(h.Tree)
 		return nil
 	}
-	if err := adv.history.frozen(ctx); err != nil {
+
+	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
 	}
 	proof, err := adv.history.consistent(ctx, now, h.head, adv.trees.view(ctx, now.Tree))

@@ -58,7 +58,7 @@ type proofRecord struct {
 	Text string `json:"text"`
 }
 
-// provable is a running node, or the catalog of a stopped one.
+// provable provides the parts of a proof. It is a running node, or the catalog of a stopped one.
 type provable interface {
 	Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error)
 	TreeHead(ctx context.Context, db string, below int64) ([]byte, error)
@@ -132,16 +132,18 @@ func (p Proof) IsOwn() bool { return artifact.Record{Database: p.Database}.IsOwn
 
 // CheckOwn verifies that p leads from exactly m to the root of the cluster's own log that it names.
 func (p Proof) CheckOwn(m module.Version) error {
-	if err := p.isOf(m); err != nil {
+	if err := p.checkModule(m); err != nil {
 		return err
 	}
-	if !p.IsOwn() || p.Log == nil || p.TreeHead != "" || strings.ContainsFunc(p.Database, unicode.IsControl) {
+
+	hasOnlyRoot := p.Log != nil && p.TreeHead == ""
+	if !p.IsOwn() || !hasOnlyRoot || strings.ContainsFunc(p.Database, unicode.IsControl) {
 		return fmt.Errorf("the proof is by %.200q, which is no log of a cluster", p.Database)
 	}
 	return p.checkRecord(m, tlog.Tree{N: p.Log.Size, Hash: p.Log.Root})
 }
 
-func (p Proof) isOf(m module.Version) error {
+func (p Proof) checkModule(m module.Version) error {
 	if p.Module != m.Path || p.Version != m.Version {
 		return fmt.Errorf("the proof is about %.300q@%.100q, not %s", p.Module, p.Version, m)
 	}
@@ -150,7 +152,7 @@ func (p Proof) isOf(m module.Version) error {
 
 // Check verifies p for exactly m, trusting only keys. It returns the key that signed the head.
 func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, error) {
-	if err := p.isOf(m); err != nil {
+	if err := p.checkModule(m); err != nil {
 		return nil, err
 	}
 
@@ -171,7 +173,8 @@ func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, err
 
 // checkRecord verifies that the record is in tree, and has the hashes of m.
 func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
-	r := artifact.Record{Database: p.Database, ID: p.Record.ID, Text: []byte(p.Record.Text), TreeSize: tree.N, Proof: p.Path}
+	r := artifact.Record{Database: p.Database, ID: p.Record.ID, Text: []byte(p.Record.Text), TreeSize: tree.N,
+		Proof: p.Path}
 	if err := r.Check(tree.Hash); err != nil {
 		return err
 	}
@@ -181,7 +184,8 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 		return err
 	}
 	if zip != p.ZipSum || mod != p.ModSum {
-		return fmt.Errorf("the mirror's hashes are %.100q and %.100q, the record's %s and %s", p.ZipSum, p.ModSum, zip, mod)
+		return fmt.Errorf("the mirror's hashes are %.100q and %.100q, the record's %s and %s",
+			p.ZipSum, p.ModSum, zip, mod)
 	}
 	return errors.Join(p.Mod.check(), p.Zip.check())
 }

@@ -23,7 +23,7 @@ type signedProof struct {
 }
 
 type signedHead struct {
-	Key        string      `json:"key"` // as the mirror claims
+	Key        string      `json:"key"` // the verifier key, according to the mirror
 	TreeHead   string      `json:"treeHead"`
 	Checkpoint string      `json:"checkpoint"`
 	Witnesses  []string    `json:"witnesses,omitempty"`
@@ -60,23 +60,28 @@ func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Versio
 		if own == nil || len(own.Heads) == 0 || l.IsPrivate() {
 			return Proof{}, absent
 		}
-		p = Proof{Module: m.Path, Version: m.Version, ModSum: l.ModSum, ZipSum: l.ZipSum, Own: own}.by(own.Heads[0])
+		p = Proof{Module: m.Path, Version: m.Version, ModSum: l.ModSum, ZipSum: l.ZipSum,
+			Own: own}.against(own.Heads[0])
 	}
 	p.Own = own
 	return p, nil
 }
 
-// signedProofOf returns nil if the log has no name.
-func signedProofOf(ctx context.Context, log signedLog, m module.Version) (own *signedProof, l artifact.Logged, err error) {
+// signedProofOf proves m under each name of the log that has signed it, and also returns the log's
+// entry for m. The proof is nil if the log has no name.
+func signedProofOf(ctx context.Context, log signedLog,
+	m module.Version) (own *signedProof, l artifact.Logged, err error) {
 	names, err := log.Names(ctx)
 	if err != nil || len(names) == 0 {
 		return nil, l, err
 	}
 
 	own = &signedProof{Heads: []signedHead{}}
-	if l, err = log.Find(ctx, m); errors.Is(err, fs.ErrNotExist) {
+	l, err = log.Find(ctx, m)
+	if errors.Is(err, fs.ErrNotExist) {
 		return own, l, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, l, err
 	}
 
@@ -97,8 +102,8 @@ func signedProofOf(ctx context.Context, log signedLog, m module.Version) (own *s
 	return own, l, nil
 }
 
-// by returns p as a proof by one name of the own checksum database.
-func (p Proof) by(h signedHead) Proof {
+// against returns p as a proof against h, a head of the own checksum database.
+func (p Proof) against(h signedHead) Proof {
 	p.Database, p.Record, p.TreeHead, p.Path, p.Log = h.name(), p.Own.Record, h.TreeHead, h.Path, nil
 	return p
 }
@@ -108,7 +113,7 @@ type Verdict struct {
 	Proof
 
 	public note.Verifier // nil: no public database vouches for the version
-	head   *signedHead   // of the own database; nil: there is none
+	head   *signedHead   // the head of the own database; nil: there is none
 	pinned note.Verifier // the caller's key for head; nil: only the mirror named the key
 }
 
@@ -136,13 +141,15 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 	}
 
 	isKnown := slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == p.Database })
-	switch enough := v.pinned != nil || !strict; {
-	case enough && p.IsOwn():
+	ownIsEnough := v.pinned != nil || !strict
+	switch {
+	case ownIsEnough && p.IsOwn():
 		err = p.CheckOwn(m)
-	case enough && onlyOwn, v.pinned != nil && !isKnown:
-		v.Proof = p.by(*v.head) // the result must contain nothing unchecked
+	case ownIsEnough && onlyOwn, v.pinned != nil && !isKnown:
+		v.Proof = p.against(*v.head) // the result must contain nothing unchecked
 	case v.head != nil && (p.IsOwn() || onlyOwn):
-		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)", v.head.name())
+		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)",
+			v.head.name())
 	default:
 		v.public, err = p.Check(m, keys)
 	}
@@ -166,7 +173,7 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 	if err != nil {
 		return nil, fmt.Errorf("key %.300q: %w", h.Key, err)
 	}
-	if _, err := p.by(h).Check(m, []note.Verifier{key}); err != nil {
+	if _, err := p.against(h).Check(m, []note.Verifier{key}); err != nil {
 		return nil, err
 	}
 
@@ -180,7 +187,7 @@ func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier)
 	case len(h.Witnesses) > artifact.MaxWitnesses || !artifact.IsMajority(h.cosigners(), h.Witnesses):
 		return nil, errors.New("most witnesses have not cosigned the checkpoint")
 	case slices.ContainsFunc(keys, func(k note.Verifier) bool { return k.Name() == key.Name() }):
-		return p.by(h).Check(m, keys)
+		return p.against(h).Check(m, keys)
 	}
 	return nil, nil
 }
@@ -209,11 +216,12 @@ func (v Verdict) Print(w io.Writer) (err error) {
 	}
 
 	fmt.Fprintln(w)
-	v.by(*v.head).printRecord(w)
+	v.against(*v.head).printRecord(w)
 	printLines(w, "signed tree head", v.head.TreeHead)
 	printLines(w, "checkpoint", v.head.Checkpoint)
 	if all, valid := v.head.Witnesses, v.head.cosigners(); len(all) > 0 {
-		printLines(w, fmt.Sprintf("cosigned by %d of the %d witnesses that the mirror names", len(valid), len(all)), strings.Join(valid, "\n"))
+		printLines(w, fmt.Sprintf("cosigned by %d of the %d witnesses that the mirror names",
+			len(valid), len(all)), strings.Join(valid, "\n"))
 	}
 	if v.public == nil && strings.Count(v.Own.Record.Text, "\n") > 2 {
 		fmt.Fprintln(w, "The record's last line names a public database, record and tree size. Checking these needs a stored version and that database's key.")

@@ -10,14 +10,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// sentTiles returns the tiles that go with a request to hold record id: the full ones of levels 0 and
-// 1. Other nodes usually have the rest, because many records share them.
+// sentTiles returns the tiles that a node sends along when it asks a peer to Hold record id: the
+// full ones of levels 0 and 1. The peer usually has the rest, because many records share them.
 func sentTiles(size, id int64) []tlog.Tile {
 	return slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
 }
 
-// TilesToSend returns the bytes for another node's Hold of r. They end before the first tile that
-// this node cannot read.
+// TilesToSend returns the concatenated tiles that another node needs to [DB.Hold] r. It stops at
+// the first tile that this node cannot read.
 func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	for _, t := range sentTiles(r.TreeSize, r.ID) {
 		b, err := db.Tiles.Tile(t)
@@ -48,7 +48,8 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	v.first.sent = make(map[tlog.Tile][]byte)
 	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
 		if len(sent) >= tileBytes {
-			v.first.sent[t], sent = slices.Clone(sent[:tileBytes]), sent[tileBytes:] // caches keep the copy
+			v.first.sent[t] = slices.Clone(sent[:tileBytes]) // a cached tile must not refer to the request
+			sent = sent[tileBytes:]
 		}
 	}
 
@@ -73,7 +74,8 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 	if err == nil && h.N == r.TreeSize && r.Check(h.Hash) == nil {
 		return r, nil
 	}
-	if err := db.frozen(ctx); err != nil {
+
+	if err := db.checkFrozen(ctx); err != nil {
 		return r, err
 	}
 	now, err := db.committed(ctx)
@@ -84,7 +86,8 @@ func (db *DB) Commit(ctx context.Context, r artifact.Record) (artifact.Record, e
 	if now.N <= r.ID {
 		waiting, ok := db.pending.above(r.ID, true)
 		if !ok {
-			return r, fmt.Errorf("record %d of %s lies beyond the committed tree of %d records; look it up again: %w", r.ID, db.name, now.N, artifact.ErrUnavailable)
+			return r, fmt.Errorf("record %d of %s lies beyond the committed tree of %d records; look it up again: %w",
+				r.ID, db.name, now.N, artifact.ErrUnavailable)
 		}
 		if err := db.advancer.advance(ctx, waiting); err != nil {
 			return r, err

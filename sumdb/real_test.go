@@ -68,8 +68,8 @@ func realLatest(t testing.TB) []byte {
 func newReal(t testing.TB) (*lab, *sumdbtest.Files) {
 	t.Helper()
 	f := realFiles()
-	l := &lab{cat: sumdbtest.NewCatalog(known[realName]), tiles: openTiles(t, t.TempDir())}
-	l.DB = open(t, Config{Key: known[realName], Catalog: l.cat, Tiles: l.tiles, Direct: f})
+	l := &lab{cat: sumdbtest.NewCatalog(knownKeys[realName]), tiles: openTiles(t, t.TempDir())}
+	l.DB = open(t, Config{Key: knownKeys[realName], Catalog: l.cat, Tiles: l.tiles, Direct: f})
 	return l, f
 }
 
@@ -139,7 +139,7 @@ func TestRealOfflineClients(t *testing.T) {
 	}
 	for name, head := range heads {
 		for _, m := range realModules {
-			wantLines(t, newGoClient(off, known[realName], head), m)
+			wantLines(t, newGoClient(off, knownKeys[realName], head), m)
 		}
 		_ = name
 	}
@@ -178,7 +178,7 @@ func TestRealNewerClient(t *testing.T) {
 		t.Fatalf("commits %v, want %v", got, want)
 	}
 	off := l.offline(t)
-	c := newGoClient(off, known[realName], realLatest(t))
+	c := newGoClient(off, knownKeys[realName], realLatest(t))
 	// Such a client has the right edge of its own tree in its module cache.
 	for _, tile := range []string{"3/000.p/4", "2/004.p/73", "1/x001/097.p/65", "0/x280/897.p/124"} {
 		b, err := os.ReadFile(filepath.Join("testdata", realName, "tile/8", tile))
@@ -202,7 +202,7 @@ func TestRealNewerClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	esc, _ := escape(realModules[0])
-	off.composed.Put("/lookup/"+esc, composed{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
+	off.replies.Put("/lookup/"+esc, lookupReply{module: realModules[0], reply: newReply(slices.Concat(text, now.note), typeText, cacheLookup), newest: now.N}, 0, 0)
 	c.cache = map[string][]byte{}
 	if lines, err := c.lookup(realModules[0]); err == nil {
 		t.Errorf("with the newest head: %q, want an error", lines)

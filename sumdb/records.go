@@ -24,7 +24,7 @@ type records struct {
 	advancer  *advancer
 
 	lookups  task.Semaphore                              // has maxLookups slots
-	verified *lru.Cache[module.Version, artifact.Record] // verified, perhaps never committed
+	verified *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
 	absent   *lru.Cache[module.Version, time.Time]       // when a source said 404
 	owners   ownerSet                                    // state of the owners that were asked
 }
@@ -43,15 +43,16 @@ func newRecords(adv *advancer) *records {
 	}
 }
 
-// find is DB.Record without the flush: to answer a client, buffered tiles are enough.
+// find returns the verified record of m. Unlike DB.Record it does not flush the tiles, because
+// buffered tiles are enough to answer a client.
 func (recs *records) find(ctx context.Context, m module.Version) (artifact.Record, error) {
-	r, how, err := recs.record(ctx, m)
+	r, how, err := recs.findWithOrigin(ctx, m)
 	recs.metrics.countLookup(how, err)
 	return r, err
 }
 
-// record is find, and also returns the record's origin for the metrics.
-func (recs *records) record(ctx context.Context, m module.Version) (r artifact.Record, how string, err error) {
+// findWithOrigin does the work of find. how says where the record came from, for the metrics.
+func (recs *records) findWithOrigin(ctx context.Context, m module.Version) (r artifact.Record, how string, err error) {
 	if err := checkModule(m); err != nil {
 		return r, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
@@ -86,7 +87,7 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 		}
 		return r, "", fmt.Errorf("%s is not stored, and there is nowhere to ask for it: %w", m, artifact.ErrUnavailable)
 	}
-	if err := recs.history.frozen(ctx); err != nil {
+	if err := recs.history.checkFrozen(ctx); err != nil {
 		return r, "", err
 	}
 
@@ -112,15 +113,16 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 // node may have committed it. The argument why is the error so far. An offline node reports an
 // absence only after a sync.
 func (recs *records) findAfterSync(ctx context.Context, m module.Version, why error) (artifact.Record, error) {
-	synced := recs.history.sync(ctx)
+	syncErr := recs.history.sync(ctx)
 	r, err := recs.Catalog.Record(ctx, recs.name, m)
 	switch {
 	case err == nil:
 		return r, nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return r, err
-	case synced != nil && recs.Offline && errors.Is(why, fs.ErrNotExist):
-		return r, fmt.Errorf("%s is not stored on this node, which cannot say whether another one has it: %v: %w", m, synced, artifact.ErrUnavailable)
+	case syncErr != nil && recs.Offline && errors.Is(why, fs.ErrNotExist):
+		return r, fmt.Errorf("%s is not stored on this node, which cannot say whether another one has it: %v: %w",
+			m, syncErr, artifact.ErrUnavailable)
 	}
 	return r, why
 }

@@ -187,12 +187,12 @@ func TestReadyAnswersAreBounded(t *testing.T) {
 	if grown := heap() - before; grown > rounds*size/4 {
 		t.Errorf("%d bytes more in use after %d requests", grown, len(paths))
 	}
-	kept, ok := l.composed.Get(paths[0])
+	kept, ok := l.replies.Get(paths[0])
 	if n, _ := l.tilePaths.Size(); !ok || n != rounds {
 		t.Fatalf("answer cached: %v; %d tile paths cached", ok, n)
 	}
-	if l.composed.Bytes() < rounds*int64(len(kept.reply.body)+len(paths[0])+composedCost+lru.EntryCost) || l.composed.Bytes() > composedBytes {
-		t.Errorf("%d answers count as %d bytes", rounds, l.composed.Bytes())
+	if l.replies.Bytes() < rounds*int64(len(kept.reply.body)+len(paths[0])+lookupReplyCost+lru.EntryCost) || l.replies.Bytes() > replyBytes {
+		t.Errorf("%d answers count as %d bytes", rounds, l.replies.Bytes())
 	}
 	runtime.KeepAlive(l)
 }

@@ -15,7 +15,7 @@ import (
 
 // To spare the processor and the disk, Scrub rests three times as long as it reads.
 const (
-	scrubTiles = 64 // files at a time
+	scrubTiles = 64 // files that are read between two rests
 	scrubRest  = 3
 )
 
@@ -28,7 +28,9 @@ func (db *DB) Scrub(ctx context.Context) error {
 		if err := db.Tiles.checkFile(name); errors.Is(err, artifact.ErrDamaged) {
 			db.repair(ctx, name, err)
 		}
-		if n++; n%scrubTiles == 0 {
+
+		n++
+		if n%scrubTiles == 0 {
 			artifact.Sleep(ctx, scrubRest*time.Since(begin))
 			begin = time.Now()
 		}
@@ -56,11 +58,13 @@ func (db *DB) repair(ctx context.Context, name string, why error) {
 	}
 
 	if err := db.refetch(ctx, t); err != nil {
-		db.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet", "database", db.name, "tile", t.Path(), "damage", why, "err", err)
+		db.Log.Error("a stored tile is damaged: check the disk; no good copy is available yet",
+			"database", db.name, "tile", t.Path(), "damage", why, "err", err)
 		return
 	}
 	db.metrics.repaired.Inc()
-	db.Log.Warn("a stored tile was damaged: check the disk; the tile is repaired", "database", db.name, "tile", t.Path(), "damage", why)
+	db.Log.Warn("a stored tile was damaged: check the disk; the tile is repaired",
+		"database", db.name, "tile", t.Path(), "damage", why)
 }
 
 // refetch reads the first hash of t in the committed tree, which authenticates and stores t.

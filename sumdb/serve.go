@@ -17,9 +17,9 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// How long others may cache an answer. A tile never changes. A lookup stays valid too, because the
-// tiles of older heads stay served, but after an hour there may be a better anchor. Callers of
-// /latest want a current answer.
+// These Cache-Control values say how long clients and proxies may cache an answer. A tile never
+// changes. A lookup stays valid too, because the tiles of older heads stay served, but after an
+// hour there may be a better anchor. Callers of /latest want a current answer.
 var (
 	cacheTile   = []string{"public, max-age=31536000, immutable"}
 	cacheLookup = []string{"public, max-age=3600"}
@@ -40,8 +40,8 @@ type server struct {
 	advancer  *advancer
 	records   *records
 
-	composed  *lru.Cache[string, composed]  // answers to lookups, by path
-	tilePaths *lru.Cache[string, tlog.Tile] // parsed paths of served tiles
+	replies   *lru.Cache[string, lookupReply] // answers to lookups, by path
+	tilePaths *lru.Cache[string, tlog.Tile]   // parsed paths of served tiles
 }
 
 func newServer(recs *records) *server {
@@ -53,7 +53,7 @@ func newServer(recs *records) *server {
 		forkWatch: recs.forkWatch,
 		advancer:  recs.advancer,
 		records:   recs,
-		composed:  lru.New[string, composed](composedBytes),
+		replies:   lru.New[string, lookupReply](replyBytes),
 		tilePaths: lru.New[string, tlog.Tile](pathBytes),
 	}
 }
@@ -88,8 +88,10 @@ func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, f
 	srv.metrics.countAnswer(class, status)
 }
 
-// answerOnce returns the class of the request for the metrics. After an error, it has sent nothing.
-func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string, find recordFinder) (class string, err error) {
+// answerOnce makes one attempt to serve path, and returns the class of the request for the metrics.
+// If it returns an error, it has sent nothing.
+func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path string,
+	find recordFinder) (class string, err error) {
 	class, _, _ = strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	heldOnly := isHeldOnly(r)
 
@@ -116,6 +118,7 @@ func (srv *server) answerOnce(w http.ResponseWriter, r *http.Request, path strin
 	return class, err
 }
 
+// isHeldOnly reports whether the client wants an answer from stored data only.
 func isHeldOnly(r *http.Request) bool {
 	v := r.Header["Disable-Module-Fetch"]
 	if len(v) == 0 {
@@ -158,13 +161,13 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, heldOnly 
 		}
 		return nil
 	})
-	if err != nil && heldOnly {
-		return notHeldAsAbsent(err)
-	}
-	if err != nil && !srv.trees.edgeHeld(ctx, now, now, true) {
-		return err
-	}
 	if err != nil {
+		if heldOnly {
+			return notHeldAsAbsent(err)
+		}
+		if !srv.trees.edgeHeld(ctx, now, now, true) {
+			return err
+		}
 		h = now
 	}
 
@@ -174,8 +177,8 @@ func (srv *server) serveLatest(w http.ResponseWriter, r *http.Request, heldOnly 
 
 func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path string, heldOnly bool,
 	find recordFinder) error {
-	c, composed := srv.composed.Get(path)
-	if !composed {
+	c, cached := srv.replies.Get(path)
+	if !cached {
 		m, err := parseLookupPath(path)
 		if err != nil {
 			return badRequest(err.Error())
@@ -187,7 +190,8 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	if srv.Private != nil && srv.Private(m.Path) { // also for a cached answer
 		return fmt.Errorf("%s is private and not asked of %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
-	if now, err := srv.history.committed(r.Context()); composed && err == nil && now.N == c.newest {
+
+	if now, err := srv.history.committed(r.Context()); cached && err == nil && now.N == c.newest {
 		c.reply.send(w, r)
 		return nil
 	}
@@ -205,7 +209,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	if c.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
 	} else if !heldOnly { // with heldOnly, the head may not be the best one
-		srv.composed.Put(path, c, c.cost(), 0)
+		srv.replies.Put(path, c, c.cost(), 0)
 	}
 	c.reply.send(w, r)
 	return nil
@@ -213,9 +217,9 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 
 // parseLookupPath parses /lookup/<escaped path>@<escaped version>.
 func parseLookupPath(p string) (m module.Version, err error) {
-	p, ok := strings.CutPrefix(p, "/lookup/")
-	escPath, escVersion, ok2 := strings.Cut(p, "@")
-	if !ok || !ok2 {
+	p, isLookup := strings.CutPrefix(p, "/lookup/")
+	escPath, escVersion, hasVersion := strings.Cut(p, "@")
+	if !isLookup || !hasVersion {
 		return m, fmt.Errorf("want /lookup/<module>@<version>")
 	}
 
@@ -298,9 +302,11 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []by
 	}
 
 	if !within(t, now.N) {
-		if now, err = srv.advancer.headWith(ctx, t, now); err != nil && !errors.Is(missing, fs.ErrNotExist) {
+		now, err = srv.advancer.headWith(ctx, t, now)
+		if err != nil && !errors.Is(missing, fs.ErrNotExist) {
 			return nil, false, unreadable(t, missing)
-		} else if err != nil {
+		}
+		if err != nil {
 			b, err = srv.unprovenTile(ctx, t, now, err)
 			return b, false, err
 		}

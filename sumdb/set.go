@@ -58,18 +58,22 @@ func (s *Set) ServePeer(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*DB).servePeer)
 }
 
-func (s *Set) serve(w http.ResponseWriter, r *http.Request, answer func(*DB, http.ResponseWriter, *http.Request, string)) {
+// serve passes the request to the database with the longest name that matches the path.
+func (s *Set) serve(w http.ResponseWriter, r *http.Request,
+	answer func(*DB, http.ResponseWriter, *http.Request, string)) {
 	var best *DB
 	var path string // the rest of the path, after the database's name
 	for _, db := range s.dbs {
 		rest, ok := strings.CutPrefix(r.URL.Path, "/sumdb/"+db.name)
-		if ok && strings.HasPrefix(rest, "/") && (best == nil || len(db.name) > len(best.name)) {
+		matches := ok && strings.HasPrefix(rest, "/")
+		if matches && (best == nil || len(db.name) > len(best.name)) {
 			best, path = db, rest
 		}
 	}
 
 	if best == nil {
-		writeError(w, slog.New(slog.DiscardHandler), &statusError{http.StatusNotFound, "this mirror does not serve that checksum database"})
+		writeError(w, slog.New(slog.DiscardHandler),
+			&statusError{http.StatusNotFound, "this mirror does not serve that checksum database"})
 		return
 	}
 	answer(best, w, r, path)
@@ -77,7 +81,7 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request, answer func(*DB, htt
 
 // Hold is [DB.Hold] of r's database.
 func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
-	db, err := s.of(r)
+	db, err := s.databaseOf(r)
 	if err != nil {
 		return err
 	}
@@ -86,7 +90,7 @@ func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 
 // TilesToSend is [DB.TilesToSend] of r's database.
 func (s *Set) TilesToSend(r artifact.Record) []byte {
-	db, err := s.of(r)
+	db, err := s.databaseOf(r)
 	if err != nil {
 		return nil
 	}
@@ -95,20 +99,21 @@ func (s *Set) TilesToSend(r artifact.Record) []byte {
 
 // Commit is [DB.Commit] of r's database.
 func (s *Set) Commit(ctx context.Context, r artifact.Record) (artifact.Record, error) {
-	db, err := s.of(r)
+	db, err := s.databaseOf(r)
 	if err != nil {
 		return r, err
 	}
 	return db.Commit(ctx, r)
 }
 
-func (s *Set) of(r artifact.Record) (*DB, error) {
+func (s *Set) databaseOf(r artifact.Record) (*DB, error) {
 	for _, db := range s.dbs {
 		if db.name == r.Database {
 			return db, nil
 		}
 	}
-	return nil, fmt.Errorf("checksum database %q is not configured on this node: %w", r.Database, artifact.ErrUnavailable)
+	return nil, fmt.Errorf("checksum database %q is not configured on this node: %w",
+		r.Database, artifact.ErrUnavailable)
 }
 
 // Scrub is [DB.Scrub] of every database.

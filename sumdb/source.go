@@ -44,14 +44,14 @@ type source struct {
 	Source
 	id      int            // distinguishes sources of the same name
 	proxy   bool           // asked for /supported before anything else
-	peer    bool           // another node
+	peer    bool           // the source is another node
 	fetches task.Semaphore // per source, so that a hanging one does not block the others
 
 	mu        sync.Mutex
 	usable    bool                // guarded by mu; the answer to /supported
 	until     time.Time           // guarded by mu; when usable expires
-	demoted   map[class]time.Time // guarded by mu; no entry: the source answers
-	forked    bool                // guarded by mu; it showed an acknowledged fork: asked last, 404 ignored
+	demoted   map[class]time.Time // guarded by mu; when each demotion expires
+	forked    bool                // guarded by mu; it showed an acknowledged fork, so it is asked last and its 404 is ignored
 	lastErr   error               // guarded by mu
 	lastErrAt time.Time           // guarded by mu
 	refused   int64               // guarded by mu; reads of tiles from it that did not lead to the signed root
@@ -69,8 +69,9 @@ func newSource(id int, src Source, proxy bool) *source {
 func (s *source) isDemoted(c class, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	late, known := s.demoted[c]
-	if !known || now.Before(late) {
+
+	until, known := s.demoted[c]
+	if !known || now.Before(until) {
 		return known
 	}
 	s.demoted[c] = now.Add(c.hedgeDelay())

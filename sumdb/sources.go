@@ -20,7 +20,7 @@ type sources struct {
 	*shared
 	list  []*source // proxies and the database; never changed
 	known peerSet
-	late  *retry.Host // since when tiles of a signed tree are missing; it holds no request back
+	late  *retry.Host // records since when tiles of a signed tree are missing; it never delays a request
 }
 
 func newSources(all *shared) *sources {
@@ -40,9 +40,9 @@ func newSources(all *shared) *sources {
 
 // peerSet keeps the health of the peers between calls of Config.Peers.
 type peerSet struct {
-	mu   sync.Mutex
-	now  map[string]*source // guarded by mu; by name
-	next int                // guarded by mu; numbers the peers
+	mu     sync.Mutex
+	byName map[string]*source // guarded by mu; by name
+	next   int                // guarded by mu; numbers the peers
 }
 
 // peers returns the current peers.
@@ -64,7 +64,8 @@ func (from *sources) peers() []*source {
 		if now[name] != nil {
 			continue
 		}
-		s := from.known.now[name]
+
+		s := from.known.byName[name]
 		if s == nil {
 			from.known.next++
 			s = newSource(len(from.list)+from.known.next, p, false)
@@ -73,12 +74,13 @@ func (from *sources) peers() []*source {
 		now[name] = s
 		out = append(out, s)
 	}
-	from.known.now = now
+
+	from.known.byName = now
 	return out
 }
 
-// askable reports whether there is any source for tiles.
-func (from *sources) askable() bool { return len(from.list) > 0 || len(from.peers()) > 0 }
+// hasTileSource reports whether there is any source for tiles.
+func (from *sources) hasTileSource() bool { return len(from.list) > 0 || len(from.peers()) > 0 }
 
 // order returns the sources for a request of class c: peers first (only for tiles), demoted ones
 // last.
@@ -103,8 +105,8 @@ func demotedLast(c class, all []*source) []*source {
 }
 
 // supported reports whether s serves this database. The answer is cached for at most a minute, so
-// a proxy that gains support or comes back is used again. A passing fault is no answer: the last
-// one stays, and without any the fault is returned.
+// a proxy that gains support or comes back is used again. After a temporary fault, a proxy that had
+// support keeps it. For any other proxy, the fault is returned.
 func (from *sources) supported(ctx context.Context, s *source) (bool, error) {
 	if !s.proxy {
 		return true, nil
@@ -117,8 +119,8 @@ func (from *sources) supported(ctx context.Context, s *source) (bool, error) {
 		return usable, nil
 	}
 
-	_, err := from.doShared(ctx, fmt.Sprintf("supported %d %s",
-		s.id, s), supportedBudget, func(ctx context.Context) (any, error) {
+	key := fmt.Sprintf("supported %d %s", s.id, s)
+	_, err := from.doShared(ctx, key, supportedBudget, func(ctx context.Context) (any, error) {
 		_, err := from.get(ctx, s, "/supported", maxLookup)
 		s.noteSupport(err)
 		return nil, err
@@ -132,10 +134,10 @@ func (from *sources) supported(ctx context.Context, s *source) (bool, error) {
 	return false, err
 }
 
-// fetch is get, but concurrent callers share one request.
-func (from *sources) fetch(ctx context.Context, s *source, path string, limit int64) ([]byte, error) {
-	b, err := from.doShared(ctx, fmt.Sprintf("get %d %s %s %d",
-		s.id, s, path, limit), s.budget(), func(ctx context.Context) (any, error) {
+// getShared is like get, but concurrent callers share one request.
+func (from *sources) getShared(ctx context.Context, s *source, path string, limit int64) ([]byte, error) {
+	key := fmt.Sprintf("get %d %s %s %d", s.id, s, path, limit)
+	b, err := from.doShared(ctx, key, s.budget(), func(ctx context.Context) (any, error) {
 		return from.get(ctx, s, path, limit)
 	})
 	if errors.Is(err, context.DeadlineExceeded) && !s.peer { // the caller's time can end before the request's
@@ -198,14 +200,17 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 	if how.peersLast {
 		order = demotedLast(classTile, slices.Concat(from.list, from.peers()))
 	}
-	var err error
-	var isLate bool
-	for a := range askInOrder(ctx, from, classTile, order, func(ctx context.Context, s *source) ([]byte, error) {
+
+	fetch := func(ctx context.Context, s *source) ([]byte, error) {
 		if how.without[s] {
 			return nil, fmt.Errorf("%s: its tiles were bad: %w", s, artifact.ErrUnavailable)
 		}
 		return from.tileAt(ctx, s, t)
-	}) {
+	}
+
+	var err error
+	var isLate bool
+	for a := range askInOrder(ctx, from, classTile, order, fetch) {
 		if a.err == nil {
 			return a.val, from.late.Note(t.Path(), nil)
 		}
@@ -215,7 +220,10 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 
 	if isLate { // a database publishes a head first, and its caches get the tiles a moment later
 		late := from.late.Note(t.Path(), retry.Mark(artifact.ErrUnavailable))
-		if time.Since(retry.Of(late).Since) < time.Second { // concurrent lookups share one 404, and each counts it
+
+		// Concurrent lookups share one 404, but each of them reports it. So during the first
+		// second, the fault still counts as new.
+		if time.Since(retry.Of(late).Since) < time.Second {
 			late = retry.MarkSince(late, time.Time{})
 		}
 		return nil, retry.Either(notAbsent(err), late)
@@ -234,11 +242,11 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 // peer serves every width by itself.
 func (from *sources) tileAt(ctx context.Context, s *source, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize
-	b, err := from.fetch(ctx, s, "/"+t.Path(), int64(size))
+	b, err := from.getShared(ctx, s, "/"+t.Path(), int64(size))
 	if !s.peer && t.W < tileWidth && errors.Is(err, fs.ErrNotExist) {
 		full := t
 		full.W = tileWidth
-		if b, err2 := from.fetch(ctx, s, "/"+full.Path(), tileBytes); err2 == nil && len(b) == tileBytes {
+		if b, err := from.getShared(ctx, s, "/"+full.Path(), tileBytes); err == nil && len(b) == tileBytes {
 			return b[:size:size], nil
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
-// known maps well-known names to keys, as in cmd/go/internal/modfetch/key.go.
-var known = map[string]string{
+// knownKeys maps well-known names to keys, as in cmd/go/internal/modfetch/key.go.
+var knownKeys = map[string]string{
 	"sum.golang.org": "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8",
 }
 
@@ -28,7 +28,8 @@ type Spec struct {
 	URL string
 }
 
-// ParseSpec parses the value of GOSUMDB: a well-known name or a verifier key, and an optional URL after a space.
+// ParseSpec parses the value of GOSUMDB: a well-known name or a verifier key, and an optional URL
+// after a space.
 //
 //	sum.golang.org
 //	sum.golang.google.cn
@@ -50,12 +51,13 @@ func ParseSpec(s string) (Spec, error) {
 	if strings.Contains(key, "://") {
 		return Spec{}, fmt.Errorf("checksum database: want a name or key in front of the URL")
 	}
-	if k, ok := known[key]; ok {
+	if k, ok := knownKeys[key]; ok {
 		key = k
 	}
 	v, err := note.NewVerifier(key)
 	if err != nil {
-		return Spec{}, fmt.Errorf("checksum database %q: neither a known name nor a verifier key name+hash+key: %v", key, err)
+		return Spec{}, fmt.Errorf("checksum database %q: neither a known name nor a verifier key name+hash+key: %v",
+			key, err)
 	}
 
 	spec := Spec{Name: v.Name(), Key: key}
@@ -63,7 +65,7 @@ func ParseSpec(s string) (Spec, error) {
 		return Spec{}, fmt.Errorf("checksum database %q: the name is not host[/path]", spec.Name)
 	}
 	if len(f) == 2 {
-		if spec.URL, err = parseBase(f[1]); err != nil {
+		if spec.URL, err = parseBaseURL(f[1]); err != nil {
 			return Spec{}, fmt.Errorf("checksum database %q: %v", spec.Name, err)
 		}
 	}
@@ -73,7 +75,7 @@ func ParseSpec(s string) (Spec, error) {
 // String returns the form that ParseSpec parses.
 func (s Spec) String() string {
 	out := s.Key
-	if known[s.Name] == s.Key {
+	if knownKeys[s.Name] == s.Key {
 		out = s.Name
 	}
 	if s.URL != "" {
@@ -95,7 +97,11 @@ func (s Spec) Direct() string {
 // collide with the URLs and files of the shorter name.
 func validName(name string) bool {
 	u, err := url.Parse("https://" + name)
-	if err != nil || u.Host == "" || *u != (url.URL{Scheme: "https", Host: u.Host, Path: u.Path}) || u.String() != "https://"+name {
+	if err != nil || u.Host == "" {
+		return false
+	}
+	onlyHostAndPath := *u == url.URL{Scheme: "https", Host: u.Host, Path: u.Path}
+	if !onlyHostAndPath || u.String() != "https://"+name {
 		return false
 	}
 
@@ -110,12 +116,14 @@ func validName(name string) bool {
 	return true
 }
 
-func parseBase(s string) (string, error) {
+func parseBaseURL(s string) (string, error) {
 	u, err := url.Parse(s)
 	if err != nil {
 		return "", fmt.Errorf("malformed URL") // the error would repeat a password
 	}
-	if u.Scheme != "https" && u.Scheme != "http" && u.Scheme != "file" || u.Host == "" && u.Scheme != "file" || u.Opaque != "" {
+
+	isWeb := (u.Scheme == "https" || u.Scheme == "http") && u.Host != ""
+	if !isWeb && u.Scheme != "file" || u.Opaque != "" {
 		return "", fmt.Errorf("want an https, http or file URL")
 	}
 	if u.User != nil && u.Scheme != "https" {

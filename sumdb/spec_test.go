@@ -11,7 +11,7 @@ func TestParseSpec(t *testing.T) {
 	t.Parallel()
 	key := sumdbtest.New("sum.example.com/team").Key()
 	tmp := sumdbtest.New("tile/tmp").Key()
-	real := known["sum.golang.org"]
+	real := knownKeys["sum.golang.org"]
 	for in, want := range map[string]Spec{
 		"sum.golang.org": {"sum.golang.org", real, ""},
 		real:             {"sum.golang.org", real, ""},

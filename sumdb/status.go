@@ -13,7 +13,7 @@ import (
 type Status struct {
 	Name, Key    string
 	Size         int64     // records in the newest committed head; 0: there is none
-	Root         tlog.Hash // of that head
+	Root         tlog.Hash // the root hash of the newest committed head
 	Anchor, Deep int64     // sizes of the anchor and the deep anchor; 0: there is none
 	Checked      time.Time // when a source last confirmed the head, since Open; zero: never
 	Forked       bool      // frozen by a fork
@@ -27,7 +27,7 @@ type Status struct {
 // SourceStatus is the health of one source.
 type SourceStatus struct {
 	Name      string
-	Proxy     bool  // asked for /supported
+	Proxy     bool  // the source is a proxy, so it is asked for /supported
 	Usable    bool  // the database itself, or a proxy that recently confirmed /supported
 	LastError error // nil: none since Open
 	LastAt    time.Time
@@ -38,7 +38,8 @@ func (s *source) status() SourceStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return SourceStatus{
-		Name: s.String(), Proxy: s.proxy, Usable: !s.proxy || s.usable, LastError: s.lastErr, LastAt: s.lastErrAt, Refused: s.refused,
+		Name: s.String(), Proxy: s.proxy, Usable: !s.proxy || s.usable,
+		LastError: s.lastErr, LastAt: s.lastErrAt, Refused: s.refused,
 	}
 }
 

@@ -19,7 +19,8 @@ func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.buffered)+len(tiles) > maxBuffered { // they are fetched again when needed
+
+	if len(s.buffered)+len(tiles) > maxBuffered { // dropped tiles are fetched again when needed
 		clear(s.buffered)
 	}
 	for i, t := range tiles {
@@ -36,7 +37,8 @@ func (s *TileStore) Flush() error {
 	var tiles []tlog.Tile
 	var data [][]byte
 	for k, b := range s.buffered {
-		tiles, data = append(tiles, tlog.Tile{H: tileHeight, L: k.l, N: k.n, W: len(b) / tlog.HashSize}), append(data, b)
+		tiles = append(tiles, tlog.Tile{H: tileHeight, L: k.l, N: k.n, W: len(b) / tlog.HashSize})
+		data = append(data, b)
 	}
 	s.mu.Unlock()
 

@@ -35,7 +35,7 @@ const (
 	hotTiles   = 64 << 20                       // bytes of tiles kept in memory
 	tileTemp   = ".tmp"                         // directory of files that are not renamed yet
 	tileWrites = 8                              // files of one batch that are written at the same time
-	maxTree    = artifact.MaxTreeSize           // records
+	maxTree    = artifact.MaxTreeSize           // records in the largest tree that is accepted
 	maxLevel   = (52 + tileHeight) / tileHeight // levels of a tree of maxTree records
 )
 
@@ -251,7 +251,10 @@ func tileFile(b []byte) []byte {
 
 // checkTile checks that a store can hold t.
 func checkTile(t tlog.Tile) error {
-	if t.H != tileHeight || t.L < 0 || t.L >= maxLevel || t.N < 0 || t.N > maxTree>>tileHeight || t.W < 1 || t.W > tileWidth {
+	validLevel := t.L >= 0 && t.L < maxLevel
+	validNumber := t.N >= 0 && t.N <= maxTree>>tileHeight
+	validShape := t.H == tileHeight && t.W >= 1 && t.W <= tileWidth
+	if !validLevel || !validNumber || !validShape {
 		return fmt.Errorf("there is no tile of height %d, level %d, number %d, width %d", t.H, t.L, t.N, t.W)
 	}
 	return nil
@@ -377,10 +380,11 @@ func (s *TileStore) writeFile(k tileKey, b []byte) error {
 func (s *TileStore) replaceFile(name string, data []byte, before func()) (err error) {
 	temp := path.Join(tileTemp, strconv.FormatUint(s.names.Add(1), 10))
 	var f *os.File
-	if err := s.change("create a file", func() (err error) {
+	err = s.change("create a file", func() (err error) {
 		f, err = s.root.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL|disk.NoPoll, 0o666)
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 	defer func() {
@@ -388,11 +392,16 @@ func (s *TileStore) replaceFile(name string, data []byte, before func()) (err er
 			err = errors.Join(err, s.root.Remove(temp))
 		}
 	}()
-	if err = s.change("write a file", func() error { _, err := f.Write(data); return err }); err == nil {
+
+	err = s.change("write a file", func() error {
+		_, err := f.Write(data)
+		return err
+	})
+	if err == nil {
 		err = s.fsync(f)
 	}
-	if err2 := s.change("close a file", f.Close); err == nil {
-		err = err2
+	if closeErr := s.change("close a file", f.Close); err == nil {
+		err = closeErr
 	}
 	if err != nil {
 		return err
@@ -450,14 +459,17 @@ func (s *TileStore) fsync(f *os.File) error {
 	return s.change("fsync", func() error { return s.fsyncOnce(f) })
 }
 
-// fsyncOnce must stay a function of its own: where fsync is inlined, the compiler does not remove
-// empty calls inside its closure.
+// fsyncOnce must stay a function of its own. Inside the closure in fsync, the compiler would not
+// remove the call of fault.Error, which is empty in a release build.
 func (s *TileStore) fsyncOnce(f *os.File) error {
 	err := fault.Error(fault.TileFsync)
 	if err == nil {
 		err = s.sync(f)
 	}
-	if disk.IsFull(err) && isDir(f) { // fatal: the rename is done, and a second fsync may falsely pass
+
+	// For a directory, a full disk must stop all writes too: the rename is done, and a second fsync
+	// may falsely succeed. The %v hides the cause from change.
+	if disk.IsFull(err) && isDir(f) {
 		err = fmt.Errorf("of a directory: %v", err)
 	}
 	return err
@@ -478,7 +490,9 @@ func (s *TileStore) change(what string, f func() error) error {
 	case disk.IsTransient(err), errors.Is(err, fs.ErrClosed):
 		return err
 	}
-	_ = s.latch.Fail(fmt.Errorf("the tiles are not written any more after a disk fault: %w: %w", err, artifact.ErrUnavailable))
+
+	_ = s.latch.Fail(fmt.Errorf("the tiles are not written any more after a disk fault: %w: %w",
+		err, artifact.ErrUnavailable))
 	return err
 }
 

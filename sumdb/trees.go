@@ -39,7 +39,7 @@ func (trees *trees) holdRecords(ctx context.Context, tree tlog.Tree, records ...
 }
 
 // checkRecords checks that tree, which hr reads, contains records. If the tree is too small for a
-// record, the error matches beyond.
+// record, the error wraps the argument beyond.
 func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record, beyond error) error {
 	indexes := make([]int64, len(records))
 	for i, r := range records {
@@ -97,7 +97,8 @@ func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, online
 // prove is [trees.prove] for the tree of v.
 func (v *view) prove(r artifact.Record) (artifact.Record, error) {
 	if r.ID >= v.tree.N {
-		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w", r.ID, v.tree.N, v.trees.name, artifact.ErrRefused)
+		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w",
+			r.ID, v.tree.N, v.trees.name, artifact.ErrRefused)
 	}
 
 	var err error

@@ -29,7 +29,8 @@ type view struct {
 // maxStaged limits staged. A consistency proof needs at most the right edges of two trees, twice.
 const maxStaged = 8 * maxLevel
 
-// errNotHeld follows the path of a tile that is not stored and may not be fetched.
+// errNotHeld means that a tile is not stored and may not be fetched. Its text follows the tile's
+// path.
 var errNotHeld = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
 
 var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrRefused)
@@ -46,8 +47,9 @@ func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	}
 
 	v.trees.metrics.badTiles.Inc()
-	if !v.online || !v.trees.sources.askable() {
-		return nil, fmt.Errorf("tiles held of the tree of %d records of %s do not lead to its root: %w: %w", v.tree.N, v.trees.name, artifact.ErrDamaged, artifact.ErrUnavailable)
+	if !v.online || !v.trees.sources.hasTileSource() {
+		return nil, fmt.Errorf("tiles held of the tree of %d records of %s do not lead to its root: %w: %w",
+			v.tree.N, v.trees.name, artifact.ErrDamaged, artifact.ErrUnavailable)
 	}
 	return v.oneByOne(indexes, err)
 }
@@ -64,21 +66,22 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 		if ok, _ := v.trees.sources.supported(v.ctx, s); !ok {
 			continue
 		}
-		hashes, err2 := v.readAt(indexes, s, len(order)-i)
-		if err2 == nil {
+
+		hashes, readErr := v.readAt(indexes, s, len(order)-i)
+		if readErr == nil {
 			return hashes, nil
 		}
-		if errors.Is(err2, errBadTiles) {
+		if errors.Is(readErr, errBadTiles) {
 			v.trees.metrics.badTiles.Inc()
-			v.trees.Log.Warn("invalid tiles", "source", s.String(), "size", v.tree.N, "err", err2)
-			v.trees.sources.noteBadTiles(s, err2)
+			v.trees.Log.Warn("invalid tiles", "source", s.String(), "size", v.tree.N, "err", readErr)
+			v.trees.sources.noteBadTiles(s, readErr)
 			liars[s] = true
-			err = fmt.Errorf("%s: %w", s, err2)
+			err = fmt.Errorf("%s: %w", s, readErr)
 		}
 	}
 
 	if len(liars) > 0 && len(liars) < len(order) && v.ctx.Err() == nil {
-		if hashes, err2 := v.read(indexes, attempt{without: liars}); err2 == nil {
+		if hashes, err := v.read(indexes, attempt{without: liars}); err == nil {
 			return hashes, nil
 		}
 	}
@@ -101,8 +104,9 @@ func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 	if !errors.Is(err, errBadTiles) {
 		return hashes, err
 	}
-	hashes, err2 := one.read(indexes, attempt{only: s, skipStore: true}) // the stored tiles may be the bad ones
-	if err2 == nil {
+
+	// The stored tiles may be the bad ones.
+	if hashes, err := one.read(indexes, attempt{only: s, skipStore: true}); err == nil {
 		return hashes, nil
 	}
 	return nil, err
@@ -121,12 +125,14 @@ type attempt struct {
 func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	r := &tileReader{view: v, attempt: a}
 	hashes, err := v.trees.hasher.read(v.tree, r, indexes)
+	badTiles := err != nil && r.complete
 	switch {
 	case r.err != nil: // a proof must not depend on tiles that could not be saved
 		return nil, r.err
-	case err != nil && r.complete && a.only != nil && !r.fetched: // the source sent nothing: not its fault
-		return nil, fmt.Errorf("tree of %d records of %s: tiles held here are bad: %v: %w", v.tree.N, v.trees.name, err, artifact.ErrUnavailable)
-	case err != nil && r.complete:
+	case badTiles && a.only != nil && !r.fetched: // the source sent nothing, so it is not to blame
+		return nil, fmt.Errorf("tree of %d records of %s: tiles held here are bad: %v: %w",
+			v.tree.N, v.trees.name, err, artifact.ErrUnavailable)
+	case badTiles:
 		return nil, fmt.Errorf("%w: tree of %d records of %s: %v", errBadTiles, v.tree.N, v.trees.name, err)
 	}
 	return hashes, err
@@ -137,7 +143,8 @@ func (v *view) save(put func([]tlog.Tile, [][]byte) error) error {
 	tiles := make([]tlog.Tile, 0, len(v.staged))
 	data := make([][]byte, 0, len(v.staged))
 	for t, b := range v.staged {
-		tiles, data = append(tiles, t), append(data, b)
+		tiles = append(tiles, t)
+		data = append(data, b)
 	}
 	return put(tiles, data)
 }
@@ -148,7 +155,7 @@ type tileReader struct {
 	attempt
 	fetched  bool  // some tiles came from a source
 	complete bool  // all tiles were read, so a later error is about their content
-	err      error // of SaveTiles, which cannot return one
+	err      error // the error of SaveTiles, which cannot return one
 }
 
 func (r *tileReader) Height() int { return tileHeight }
@@ -159,14 +166,9 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	var why error // the worst reason for a missing tile: damaged is worse than not stored
 	for i, t := range tiles {
 		if !r.skipStore {
-			if data[i] = r.staged[t]; data[i] != nil {
-				continue
-			}
-			var err error
-			if data[i], err = r.trees.Tiles.Tile(t); err == nil {
-				continue
-			}
-			if data[i] = r.sent[t]; data[i] != nil {
+			b, err := r.localTile(t)
+			if err == nil {
+				data[i] = b
 				continue
 			}
 
@@ -179,7 +181,8 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 		}
 		missing = append(missing, i)
 	}
-	if len(missing) > 0 && (!r.online || !r.trees.sources.askable()) {
+
+	if len(missing) > 0 && (!r.online || !r.trees.sources.hasTileSource()) {
 		if why == nil { // the store was skipped, and there is no source
 			why = fmt.Errorf("%s %w", tiles[missing[0]].Path(), errNotHeld)
 		}
@@ -195,6 +198,20 @@ func (r *tileReader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 
 	r.complete, r.fetched = true, len(missing) > 0
 	return data, nil
+}
+
+// localTile returns t from the staged tiles, the store, or the tiles that a peer has sent. If none
+// of them has t, it returns the error of the store.
+func (r *tileReader) localTile(t tlog.Tile) ([]byte, error) {
+	if b := r.staged[t]; b != nil {
+		return b, nil
+	}
+
+	b, err := r.trees.Tiles.Tile(t)
+	if err != nil && r.sent[t] != nil {
+		return r.sent[t], nil
+	}
+	return b, err
 }
 
 // unreadable returns a temporary error for a stored tile that cannot be read: t does exist.
