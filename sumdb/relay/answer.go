@@ -35,6 +35,7 @@ func (c *logCopy) storedAnswer(ctx context.Context, m module.Version) (answer, b
 	if a, ok := c.answers.Get(m); ok {
 		return a, true
 	}
+
 	a, err := c.readAnswer(ctx, m)
 	if err == nil {
 		c.remember(m, a)
@@ -68,6 +69,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 	if err != nil {
 		return answer{}, err
 	}
+
 	path, err := module.EscapePath(m.Path)
 	if err != nil {
 		return answer{}, err
@@ -76,10 +78,12 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 	if err != nil {
 		return answer{}, err
 	}
+
 	msg, err := c.get(ctx, "lookup/"+path+"@"+version, maxAnswer)
 	if err != nil {
 		return answer{}, err
 	}
+
 	a, err := c.check(ctx, m, msg, fromCentre)
 	if err != nil {
 		return answer{}, err
@@ -88,6 +92,7 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 		return answer{}, fmt.Errorf("%s has the sums %s and %s for %s, but this mirror has verified %s and %s: %w",
 			c.name, a.zip, a.mod, m, zip, mod, artifact.ErrRefused)
 	}
+
 	c.remember(m, a)
 	return a, nil
 }
@@ -99,6 +104,7 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 	if err != nil {
 		return answer{}, fmt.Errorf("the answer of %s is no record: %v: %w", c.name, err, artifact.ErrMalformed)
 	}
+
 	h, err := c.openHead(signed)
 	if err != nil {
 		return answer{}, err
@@ -106,6 +112,7 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 	if err := c.accept(ctx, h, from); err != nil { // first, because the head may prove a fork
 		return answer{}, err
 	}
+
 	if id < 0 || id >= h.tree.N {
 		return answer{}, fmt.Errorf("record %d of %s is not in the tree of %d records that it came with: %w",
 			id, c.name, h.tree.N, artifact.ErrMalformed)
@@ -117,10 +124,12 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 	if hashes[0] != tlog.RecordHash(text) {
 		return answer{}, fmt.Errorf("record %d of %s has another hash in the signed tree: %w", id, c.name, artifact.ErrRefused)
 	}
+
 	a := answer{private: bytes.Count(text, []byte("\n")) == 2} // see [artifact.Logged.Text]
 	if a.zip, a.mod, err = (artifact.Record{Database: c.name, ID: id, Text: text}).Sums(m); err != nil {
 		return answer{}, err
 	}
+
 	record, err := tlog.FormatRecord(id, text)
 	a.body = slices.Concat(record, signed)
 	return a, err

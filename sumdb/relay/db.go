@@ -91,12 +91,14 @@ func (db *DB) Close() (err error) {
 func (db *DB) copyOf(key string) (*logCopy, error) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
+
 	if db.copies == nil {
 		return nil, fmt.Errorf("shutting down: %w", artifact.ErrUnavailable)
 	}
 	if c := db.copies[key]; c != nil {
 		return c, nil
 	}
+
 	c, err := openCopy(&db.config, db.requests, key)
 	if err != nil {
 		return nil, fmt.Errorf("open the copy of checksum database %s: %v: %w", nameOf(key), err, artifact.ErrUnavailable)
@@ -115,6 +117,7 @@ func (db *DB) keyOf(name string) (string, error) {
 	if err != nil {
 		return "", artifact.NotAbsent(err)
 	}
+
 	for _, n := range slices.Backward(names) {
 		if nameOf(n.Key) == name {
 			return n.Key, nil
@@ -158,6 +161,7 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	if c.head.Load() == nil {
 		ctx, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
@@ -165,6 +169,7 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 			return nil, err
 		}
 	}
+
 	h := c.head.Load()
 	signed := artifact.OwnHead{Key: c.key, Note: h.Note, Checkpoint: h.Checkpoint}
 	return &artifact.OwnName{Name: name, OwnHead: signed, Tree: h.tree}, nil
@@ -183,10 +188,12 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	if a, ok := c.storedAnswer(ctx, m); ok && (private || !a.private) {
 		return a.body, nil
 	}
+
 	proven, err := prove(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
 	a, err := c.fetchAnswer(ctx, m, proven)
@@ -196,6 +203,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	if a.private && !private {
 		return nil, fmt.Errorf("%s has no public record of %s: %w", name, m, artifact.ErrUnavailable)
 	}
+
 	_ = c.saveAnswer(m, a) // it stays in memory, and Run saves it if the version is stored
 	return a.body, nil
 }
@@ -211,8 +219,10 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	if err != nil {
 		return nil, false, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
+
 	h := c.head.Load()
 	switch {
 	case t.L < 0:

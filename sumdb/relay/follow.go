@@ -46,6 +46,7 @@ func (db *DB) Run(ctx context.Context) {
 		if !artifact.Sleep(ctx, roundPause) || more {
 			continue
 		}
+
 		select {
 		case <-changed:
 		case <-db.behind:
@@ -63,6 +64,7 @@ func (db *DB) round(ctx context.Context) (more bool) {
 		if err != nil {
 			continue // Problems reports it
 		}
+
 		wasStalled := c.stalled.Load()
 		full, err := c.complete(ctx, db.config.Stored)
 		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
@@ -82,6 +84,7 @@ func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err 
 		full = c.findMissing(ctx, stored)
 		err = cmp.Or(c.fetchTiles(ctx), c.fetchMissing(ctx))
 	}
+
 	if unsaved := cmp.Or(c.saveFork(), c.locked(ctx, c.saveHead)); unsaved != nil && ctx.Err() == nil {
 		c.tiled = 0 // a full buffer drops its tiles
 		return false, fmt.Errorf("save: %v", unsaved)
@@ -99,12 +102,14 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 		for id := first; id < end; id += tileWidth {
 			indexes = append(indexes, tlog.StoredHashIndex(0, id))
 		}
+
 		reading, cancel := context.WithTimeout(ctx, answerTime)
 		_, err := c.reader(reading, tree, fromCentre).ReadHashes(indexes)
 		cancel()
 		if err != nil {
 			return err
 		}
+
 		if c.tiles.Flush() != nil {
 			return nil // more tiles would not fit either, and saveHead reports it
 		}
@@ -119,10 +124,12 @@ func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 	if c.missing == nil {
 		c.missing = map[module.Version]artifact.Record{}
 	}
+
 	for change, err := range stored.Changes(ctx, c.next) {
 		if len(c.missing) >= batchRecords {
 			return true
 		}
+
 		c.next = max(c.next, change.Seq+1)
 		if err != nil || change.Manifest.Record.IsZero() { // the catalog reports its own damage
 			continue
@@ -139,13 +146,16 @@ func (c *logCopy) fetchMissing(ctx context.Context) error {
 	var mu sync.Mutex // guards c.missing
 	var g errgroup.Group
 	g.SetLimit(fetchRecords)
+
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
+
 	for m, proven := range maps.Clone(c.missing) {
 		g.Go(func() error {
 			if err := c.keepAnswer(ctx, m, proven); err != nil {
 				return err
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			delete(c.missing, m)
@@ -162,6 +172,7 @@ func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artif
 	if !ok {
 		a, err = c.fetchAnswer(ctx, m, proven)
 	}
+
 	switch {
 	case err == nil:
 		return c.saveAnswer(m, a)

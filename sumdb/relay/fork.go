@@ -30,10 +30,12 @@ func (c *logCopy) saveFork() error {
 	if f == nil {
 		return nil
 	}
+
 	path, _, err := sumdb.WriteEvidence(c.dir, *f)
 	if err != nil {
 		return err
 	}
+
 	c.fork.Store(nil)
 	c.log.Error("the evidence of the fork is in a file, for the operator of the centre", "file", path)
 	return nil

@@ -67,6 +67,7 @@ func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, er
 	if config.Health != nil {
 		c.tiles.Share(config.Health)
 	}
+
 	if c.saved, err = c.readHead(); err != nil {
 		c.log.Warn("the stored head is not readable, and is fetched again", "err", err)
 	}
@@ -119,6 +120,7 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 			c.stalled.Store(err != nil)
 		}
 	}()
+
 	msg, err := c.get(ctx, "latest", artifact.MaxTreeHead)
 	if err != nil {
 		return artifact.NotAbsent(err)
@@ -127,6 +129,7 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if err := c.accept(ctx, h, fromCentre); err != nil {
 		return err
 	}
@@ -143,6 +146,7 @@ func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	_ = c.locked(ctx, func() error {
 		if now := c.head.Load(); c.isCheckpoint(msg, now.tree) {
 			c.head.Store(&head{Note: now.Note, Checkpoint: msg, tree: now.tree})
@@ -164,6 +168,7 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 	if from == fromDisk { // it must not wait for a caller that waits for the centre
 		return errNotStored
 	}
+
 	if other := c.offered.Load(); other == nil || other.tree.N < h.tree.N {
 		c.offered.Store(h)
 	}
@@ -184,6 +189,7 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 	} else if h.tree.N <= now.tree.N {
 		return c.checkPrefix(h, now, c.reader(ctx, now.tree, fromCentre))
 	}
+
 	// Tiles of a forked tree must not replace the stored ones, so they wait for the proof.
 	r := c.reader(ctx, h.tree, fromCentre)
 	r.staged = map[tlog.Tile][]byte{}
@@ -193,6 +199,7 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 	if err := c.checkPrefix(now, h, r); err != nil {
 		return err
 	}
+
 	r.saveStaged()
 	c.head.Store(&head{Note: h.Note, Checkpoint: now.Checkpoint, tree: h.tree})
 	_ = c.saveHead() // Run tries again, and reports the error
@@ -204,6 +211,7 @@ func (c *logCopy) saveHead() error {
 	if err := c.tiles.Flush(); err != nil {
 		return err
 	}
+
 	h := c.head.Load()
 	if h == c.saved {
 		return nil
@@ -220,6 +228,7 @@ func (c *logCopy) checkPrefix(a, b *head, r tlog.HashReader) (err error) {
 	if a.tree.N == 0 || a.tree == b.tree {
 		return nil
 	}
+
 	fork := artifact.Fork{Database: c.name, A: a.Note, B: b.Note}
 	if a.tree.N < b.tree.N {
 		if fork.Derived, err = tlog.TreeHash(a.tree.N, r); err != nil || fork.Derived == a.tree.Hash {

@@ -23,6 +23,7 @@ func parseTile(path string) (t tlog.Tile, size int64, err error) {
 	if t, err = tlog.ParseTilePath(path); err != nil {
 		return t, 0, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
 	}
+
 	shift := min(max(t.L, 0), 64) * tileHeight
 	if t.H != tileHeight || t.N < 0 || t.N >= int64(artifact.MaxTreeSize)>>shift>>tileHeight {
 		return t, 0, fmt.Errorf("%.100s: tiles have the height 8, and lie within the log: %w", path, fs.ErrNotExist)
@@ -44,10 +45,12 @@ func (c *logCopy) tile(ctx context.Context, tree tlog.Tree, t tlog.Tile) ([]byte
 	if data, err := c.tiles.Tile(t); err == nil {
 		return data, nil
 	}
+
 	first := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight)
 	if _, err := c.reader(ctx, tree, fromCentre).ReadHashes([]int64{first}); err != nil {
 		return nil, err
 	}
+
 	data, err := c.tiles.Tile(t)
 	return data, artifact.NotAbsent(err)
 }
@@ -138,6 +141,7 @@ func (r *reader) saveStaged() {
 	for t, b := range r.staged {
 		tiles, data = append(tiles, t), append(data, b)
 	}
+
 	r.staged = nil
 	r.SaveTiles(tiles, data)
 }

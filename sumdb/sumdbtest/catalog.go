@@ -56,6 +56,7 @@ func NewCatalog(keys ...string) *Catalog {
 		forks:     make(map[string]artifact.Fork),
 		acked:     make(map[string]map[tlog.Tree]bool),
 	}
+
 	for _, key := range keys {
 		v, err := note.NewVerifier(key)
 		if err != nil {
@@ -93,6 +94,7 @@ func (c *Catalog) Commits() []int64 {
 func (c *Catalog) Publish(m module.Version, r artifact.Record) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	h, ok := c.heads[r.Database][r.TreeSize]
 	if !ok {
 		return fmt.Errorf("no committed tree head of %s has %d records: %w", r.Database, r.TreeSize, artifact.ErrRefused)
@@ -103,6 +105,7 @@ func (c *Catalog) Publish(m module.Version, r artifact.Record) error {
 	if err := r.Check(h.tree.Hash); err != nil {
 		return err
 	}
+
 	if c.down {
 		return errDown
 	}
@@ -125,6 +128,7 @@ func (c *Catalog) Record(ctx context.Context, db string, m module.Version) (arti
 func (c *Catalog) TreeHead(ctx context.Context, db string, below int64) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	best := int64(-1)
 	for n := range maps.Keys(c.heads[db]) {
 		if n < below && n > best {
@@ -141,6 +145,7 @@ func (c *Catalog) TreeHead(ctx context.Context, db string, below int64) ([]byte,
 func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	v := c.verifiers[db]
 	if v == nil || ctx.Err() != nil {
 		return fmt.Errorf("commit tree head of %s: %w", db, artifact.ErrUnavailable)
@@ -148,6 +153,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 	if c.down {
 		return errDown
 	}
+
 	tree, err := artifact.OpenTreeHead(v, msg)
 	if err != nil {
 		return err
@@ -158,6 +164,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 	if h, ok := c.heads[db][tree.N]; ok && h.tree == tree {
 		return nil
 	}
+
 	if c.stale > 0 {
 		c.stale--
 		return fmt.Errorf("told to lose: %w", artifact.ErrStale)
@@ -166,6 +173,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 	if newest != base {
 		return fmt.Errorf("base %d, newest %d: %w", base, newest, artifact.ErrStale)
 	}
+
 	root := c.heads[db][newest].tree.Hash
 	switch {
 	case !ok:
@@ -180,6 +188,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 	if err != nil {
 		return fmt.Errorf("%v: %w", err, artifact.ErrRefused)
 	}
+
 	msg = slices.Clone(msg)
 	c.commit(func(c *Catalog) {
 		c.heads[db][tree.N] = committedHead{tree, msg}
@@ -193,6 +202,7 @@ func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, bas
 func (c *Catalog) CommitFork(ctx context.Context, f artifact.Fork) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	v := c.verifiers[f.Database]
 	if v == nil || ctx.Err() != nil {
 		return fmt.Errorf("commit fork of %s: %w", f.Database, artifact.ErrUnavailable)
@@ -200,6 +210,7 @@ func (c *Catalog) CommitFork(ctx context.Context, f artifact.Fork) error {
 	if c.down {
 		return errDown
 	}
+
 	if err := f.Check(v); err != nil {
 		return err
 	}
@@ -239,10 +250,12 @@ func trees(v note.Verifier, f artifact.Fork) (out []tlog.Tree) {
 func (c *Catalog) AckFork(db string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	f, ok := c.forks[db]
 	if !ok {
 		panic("no fork of " + db)
 	}
+
 	c.commit(func(c *Catalog) {
 		if c.acked[db] == nil {
 			c.acked[db] = make(map[tlog.Tree]bool)

@@ -128,6 +128,7 @@ func (d *Database) append(text []byte) int64 {
 	if err != nil {
 		panic(err)
 	}
+
 	d.records = append(d.records, text)
 	d.hashes = append(d.hashes, more...)
 	return id
@@ -146,10 +147,12 @@ func (d *Database) head(n int64) []byte {
 	if err != nil {
 		panic(err)
 	}
+
 	signer := d.signer
 	if d.lies.WrongKey {
 		signer = d.other
 	}
+
 	text := string(tlog.FormatTree(tlog.Tree{N: n, Hash: root})) + d.lies.HeadLines
 	msg, err := note.Sign(&note.Note{Text: text}, signer)
 	if err != nil {

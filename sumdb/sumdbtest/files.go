@@ -31,9 +31,11 @@ func (f *Files) Get(ctx context.Context, path string, limit int64) ([]byte, erro
 func (f *Files) answer(ctx context.Context, path string, limit int64) ([]byte, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if path == "/supported" {
 		return nil, nil
 	}
+
 	name := strings.TrimPrefix(path, "/")
 	b, ok := f.replaced[name]
 	if !ok {
@@ -42,6 +44,7 @@ func (f *Files) answer(ctx context.Context, path string, limit int64) ([]byte, e
 			return nil, err
 		}
 	}
+
 	if int64(len(b)) > limit {
 		return nil, fmt.Errorf("%s has more than %d bytes: %w", path, limit, artifact.ErrMalformed)
 	}

@@ -46,18 +46,22 @@ func (r *Replica) Cut(cut bool) {
 func (r *Replica) Apply(n int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.cut {
 		n = 0
 	}
+
 	r.main.mu.Lock()
 	entries := r.main.log[r.applied:]
 	r.main.mu.Unlock()
+
 	n = min(n, len(entries))
 	r.local.mu.Lock()
 	for _, f := range entries[:n] {
 		f(r.local)
 	}
 	r.local.mu.Unlock()
+
 	if n > 0 {
 		r.applied += n
 		close(r.wake)
@@ -138,6 +142,7 @@ func (r *Replica) Records(ctx context.Context, db string, from int64) iter.Seq2[
 		r.local.mu.Lock()
 		changes := r.local.changes
 		r.local.mu.Unlock()
+
 		for seq := max(from, 0); seq < int64(len(changes)); seq++ {
 			m := changes[seq]
 			rec, err := r.local.Record(ctx, db, m)

@@ -52,6 +52,7 @@ func (d *Database) Hang() (release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.release = ch
+
 	return func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -74,11 +75,13 @@ func (d *Database) AnswerAs(other *Database) {
 func (d *Database) ForgedTile(id int64, forged string) (path string, data []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	t := tlog.Tile{H: 8, L: 0, N: id >> 8, W: int(min(256, int64(len(d.records))-id>>8<<8))}
 	data, err := tlog.ReadTileData(t, d.hashes)
 	if err != nil {
 		panic(err)
 	}
+
 	h := tlog.RecordHash([]byte(forged))
 	copy(data[(id&255)*tlog.HashSize:], h[:])
 	return t.Path(), data
@@ -90,11 +93,13 @@ func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
 	path, data := d.ForgedTile(id, forged)
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	t := tlog.Tile{H: 8, L: 1, N: id >> 16, W: int(min(256, int64(len(d.records))>>8-id>>16<<8))}
 	parent, err := tlog.ReadTileData(t, d.hashes)
 	if err != nil || len(data) != 256*tlog.HashSize {
 		panic(fmt.Sprintf("tile above record %d: %v", id, err))
 	}
+
 	level := make([]tlog.Hash, 256)
 	for i := range level {
 		copy(level[i][:], data[i*tlog.HashSize:])
@@ -104,6 +109,7 @@ func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
 			level[i] = tlog.NodeHash(level[2*i], level[2*i+1])
 		}
 	}
+
 	copy(parent[(id>>8&255)*tlog.HashSize:], level[0][:])
 	return map[string][]byte{path: data, t.Path(): parent}
 }
@@ -115,6 +121,7 @@ func (d *Database) Count(class string) int {
 	if class != "" {
 		return d.counts[class]
 	}
+
 	n := 0
 	for _, c := range d.counts {
 		n += c
@@ -157,6 +164,7 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 	release, as := d.release, d.as
 	silent := d.lies.Silent == class && class != ""
 	d.mu.Unlock()
+
 	if silent {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -171,6 +179,7 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 	if as != nil {
 		return as.answer(ctx, path)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -181,6 +190,7 @@ func (d *Database) answer(ctx context.Context, path string) ([]byte, error) {
 	case d.lies.HugeBody:
 		return bytes.Repeat([]byte("a"), 64<<20), nil
 	}
+
 	switch class {
 	case "supported":
 		if d.lies.Unsupported {
@@ -221,11 +231,13 @@ func (d *Database) lookup(escaped string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := module.Version{Path: p, Version: v}
 	id, ok := d.ids[m]
 	if !ok || id >= d.size() || d.lies.Missing {
 		return nil, fmt.Errorf("not found: %s: %w", m, fs.ErrNotExist)
 	}
+
 	text := string(d.records[id])
 	if forged, ok := d.lies.Records[m]; ok {
 		text = forged
@@ -234,6 +246,7 @@ func (d *Database) lookup(escaped string) ([]byte, error) {
 	if forged, ok := d.lies.IDs[m]; ok {
 		number = forged
 	}
+
 	msg := []byte(number + "\n" + text + "\n" + d.lies.Between)
 	if !d.lies.NoHead {
 		msg = append(msg, d.head(d.size())...)
@@ -246,6 +259,7 @@ func (d *Database) tile(path string) ([]byte, error) {
 	if b, ok := d.lies.Tiles[path]; ok {
 		return b, nil
 	}
+
 	t, err := tlog.ParseTilePath(path)
 	if err != nil {
 		return nil, err

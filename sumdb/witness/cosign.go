@@ -53,6 +53,7 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 	if req.Checkpoint, err = withoutCosignatures(req); err != nil {
 		return nil, err
 	}
+
 	start := time.Now()
 	j := &job{Request: req, results: make(chan result, len(g.members))}
 	defer j.returned.Store(true)
@@ -60,6 +61,7 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 	if err != nil {
 		return nil, err
 	}
+
 	t := tally{Request: req, members: g.members, answers: make([]answer, len(g.members))}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -77,6 +79,7 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 				timer.Reset(limit - time.Since(start))
 			}
 		}
+
 		select {
 		case r := <-j.results:
 			t.answers[r.member] = r.answer
@@ -133,6 +136,7 @@ func (t *tally) isAhead() bool {
 	if len(t.keys(ahead)) == 0 {
 		return false
 	}
+
 	all := t.keysFunc(func(answer) bool { return true })
 	others := t.keysFunc(func(a answer) bool { return a.outcome != ahead })
 	return t.All || t.Enough(all) && !t.Enough(others)
@@ -155,6 +159,7 @@ func (t *tally) verdict() ([]byte, error) {
 	if !t.Enough(t.keys(signed)) {
 		return nil, fmt.Errorf("too few cosignatures: %s: %w", t.describe(), artifact.ErrUnavailable)
 	}
+
 	msg := slices.Clone(t.Checkpoint) // workers still read the original
 	for _, a := range t.answers {
 		msg = append(msg, a.line...)

@@ -87,6 +87,7 @@ func New(cfg Config) *Group {
 		metrics:   newMetrics(cfg.Metrics),
 		queues:    map[queueID]*queue{},
 	}
+
 	if cfg.Transport == nil {
 		// HTTP/1.1 closes the connection of a request that times out, so a dead connection is not used again.
 		own := &http.Transport{Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
@@ -94,6 +95,7 @@ func New(cfg Config) *Group {
 		own.Protocols.SetHTTP1(true)
 		g.client.Transport, g.closeIdle = egress.Checked(egress.Configure(own)), own.CloseIdleConnections
 	}
+
 	for i, spec := range cfg.Witnesses {
 		v, err := artifact.NewWitnessVerifier(spec.Key)
 		if err != nil {
@@ -105,6 +107,7 @@ func New(cfg Config) *Group {
 		}
 	}
 	slices.SortFunc(g.members, func(a, b member) int { return strings.Compare(a.Key, b.Key) })
+
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	return g
 }
@@ -127,6 +130,7 @@ func (g *Group) Close() {
 	g.mu.Lock() // enqueue starts no worker after this
 	g.cancel()
 	g.mu.Unlock()
+
 	g.workers.Wait()
 	g.closeIdle()
 }

@@ -41,9 +41,11 @@ type queue struct {
 func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.ctx.Err() != nil {
 		return nil, errClosed
 	}
+
 	expected := make([]time.Duration, len(g.members))
 	for i := range g.members {
 		id := queueID{i, j.Name}
@@ -52,6 +54,7 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 			q = &queue{queueID: id, last: signed}
 			g.queues[id] = q
 		}
+
 		// A slow witness skips the checkpoints that no caller waits for, which bounds its queue.
 		q.jobs = append(slices.DeleteFunc(q.jobs, func(old *job) bool { return old.returned.Load() }), j)
 		if q.busy {
@@ -95,6 +98,7 @@ func (g *Group) work(q *queue, j *job) {
 		}
 		next := q.pop()
 		g.mu.Unlock()
+
 		j.results <- result{q.member, a}
 		j = next
 	}
@@ -105,6 +109,7 @@ func (g *Group) logChange(q *queue, a answer) {
 		return
 	}
 	q.last = a.outcome
+
 	name := g.members[q.member].Name()
 	if a.outcome == signed {
 		g.log.Info("witness cosigns again", "witness", name, "log", q.log)

@@ -25,12 +25,14 @@ func ParseSpecs(values []string) ([]Spec, error) {
 	if len(values) > artifact.MaxWitnesses {
 		return nil, fmt.Errorf("%d witnesses are too many; list at most %d", len(values), artifact.MaxWitnesses)
 	}
+
 	var specs []Spec
 	for i, value := range values {
 		spec, err := parseSpec(value)
 		if err != nil {
 			return nil, fmt.Errorf("witness %d: %w", i+1, err)
 		}
+
 		name, public := splitKey(spec.Key)
 		for j, earlier := range specs {
 			if n, p := splitKey(earlier.Key); n == name || p == public || earlier.URL == spec.URL {
@@ -50,6 +52,7 @@ func parseSpec(value string) (Spec, error) {
 	if len(fields) != 2 {
 		return Spec{}, errors.New(`write its key and its URL as one value: "NAME+HASH+KEY https://witness.example.com"`)
 	}
+
 	key, prefix := fields[0], fields[1]
 	if _, err := note.NewVerifier(key); err == nil {
 		name, public := splitKey(key)
@@ -58,6 +61,7 @@ func parseSpec(value string) (Spec, error) {
 	if _, err := artifact.NewWitnessVerifier(key); err != nil {
 		return Spec{}, fmt.Errorf("%w; copy the Ed25519 verifier key that the witness publishes", err)
 	}
+
 	if !validPrefix(prefix) {
 		return Spec{}, errors.New("the URL must have the form https://HOST[:PORT][/PATH] or http://HOST[:PORT][/PATH]")
 	}
@@ -69,6 +73,7 @@ func validPrefix(prefix string) bool {
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.ContainsAny(prefix, "?#") {
 		return false
 	}
+
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	return u.Port() == "" || err == nil && port > 0
 }

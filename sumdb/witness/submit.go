@@ -56,6 +56,7 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 	if q.size > req.Size {
 		q.size = 0 // a larger old size is forbidden; 0 makes the witness report its size
 	}
+
 	for range maxAttempts {
 		a = g.attempt(m, req, q.size)
 		g.metrics.requests.WithLabelValues(m.Name(), string(a.outcome)).Inc()
@@ -73,6 +74,7 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 func (g *Group) attempt(m member, req Request, old int64) answer {
 	ctx, cancel := context.WithTimeout(g.ctx, timeout)
 	defer cancel()
+
 	body := fmt.Appendf(nil, "old %d\n", old)
 	if 0 < old && old < req.Size {
 		proof, err := req.Prove(ctx, old)
@@ -83,10 +85,12 @@ func (g *Group) attempt(m member, req Request, old int64) answer {
 			body = fmt.Appendf(body, "%s\n", hash)
 		}
 	}
+
 	status, reply, err := g.post(ctx, m.URL+endpoint, fmt.Appendf(body, "\n%s", req.Checkpoint))
 	if err == nil {
 		return interpret(m, req, old, status, reply)
 	}
+
 	if ctx.Err() != nil {
 		return failure(unavailable, silent)
 	}
@@ -104,11 +108,13 @@ func (g *Group) post(ctx context.Context, target string, body []byte) (int, []by
 	}
 	r.Header.Set("User-Agent", g.userAgent)
 	r.Header["Idempotency-Key"] = nil // not sent; lets net/http retry if the witness has closed an idle connection
+
 	resp, err := g.client.Do(r)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
+
 	reply, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	return resp.StatusCode, reply, err
 }
@@ -139,6 +145,7 @@ func verify(v note.Verifier, req Request, body []byte) answer {
 	if len(body) > maxAnswer {
 		return failure(invalid, "sent more than %d KiB (check its URL)", maxAnswer>>10)
 	}
+
 	n, err := note.Open(slices.Concat(req.Checkpoint, body), note.VerifierList(v))
 	// An empty line in body would extend the text of the note, and the cosignature would cover that text.
 	if err != nil || len(n.Text) >= len(req.Checkpoint) {

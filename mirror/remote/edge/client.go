@@ -92,6 +92,7 @@ func New(c Config) (*Client, error) {
 	if c.Counters == nil {
 		c.Counters = func() (int64, int64) { return 0, 0 }
 	}
+
 	instance, err := loadInstance(c.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("the id of this edge: %w", err)
@@ -117,6 +118,7 @@ func loadInstance(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return "", err
 	}
+
 	path := filepath.Join(dir, "instance")
 	b, err := os.ReadFile(path)
 	if id := strings.TrimSpace(string(b)); ledger.IsInstance(id) {
@@ -124,6 +126,7 @@ func loadInstance(dir string) (string, error) {
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
+
 	id := rand.Text()[:12]
 	return id, disk.Replace(path, []byte(id+"\n"))
 }
@@ -137,6 +140,7 @@ func (c *Client) Run(ctx context.Context) {
 		g.Go(func() { f(ctx) })
 	}
 	g.Wait()
+
 	c.health.Close()
 	c.jwts.close()
 	c.leave(context.WithoutCancel(ctx))
@@ -220,11 +224,13 @@ const (
 func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question, answer any) (proof, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
 	defer cancel()
+
 	resp, p, err := c.post(ctx, path, timeout, question)
 	if err != nil {
 		return p, err
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
 		return p, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
@@ -233,6 +239,7 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 	if _, err := p.open(signed, AnswerKind, body); err != nil {
 		return p, err
 	}
+
 	if err := json.Unmarshal(body, answer); err != nil {
 		return p, unavailable("the answer of the centre is malformed: %v", err)
 	}
@@ -249,6 +256,7 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration, q
 	if err != nil {
 		return nil, proof{}, err
 	}
+
 	nonce := rand.Text()
 	p := proof{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
 	p.key, _ = note.NewVerifier(key) // ParseToken has checked it
@@ -271,6 +279,7 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration, q
 		}
 		return nil, p, retry.Either(unavailable("the centre cannot be reached: %v", err), retry.MarkTransport(err))
 	}
+
 	resp.Body = cancelOnClose{resp.Body, cancel}
 	if resp.StatusCode != http.StatusOK {
 		defer resp.Body.Close()
@@ -294,6 +303,7 @@ func refusalOf(resp *http.Response) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the status is enough
 	text, _, _ := strings.Cut(string(b), "\n")
 	text = artifact.PlainText(text)
+
 	status := resp.StatusCode
 	if resp.Header.Get(CentreHeader) == "" {
 		// Each release that can issue the token of an edge has the routes, so this is not the centre.
@@ -303,6 +313,7 @@ func refusalOf(resp *http.Response) error {
 		}
 		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status), status, resp.Header)
 	}
+
 	switch status {
 	case http.StatusUnauthorized, http.StatusTooManyRequests: // 429 follows many 401
 		return ErrRevoked

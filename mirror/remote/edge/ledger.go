@@ -42,6 +42,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 			return
 		}
 		cluster = link.mark.Cluster
+
 		err := c.flush(ctx)
 		if err == nil {
 			err = c.repeat(ctx)
@@ -54,6 +55,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 		if failures == 2 && ctx.Err() == nil { // a single failure needs no operator
 			c.config.Log.Warn("cannot send the ledger to the centre; the rows wait", "err", err)
 		}
+
 		c.update(func(s *linkState) {
 			if err == nil {
 				s.backlog = time.Time{}
@@ -75,6 +77,7 @@ func (c *Client) flush(ctx context.Context) (err error) {
 		}
 		return nil
 	}
+
 	for more := c.config.Ledger != nil; more && err == nil; {
 		more, err = c.config.Ledger.Send(MaxRows, send)
 	}
@@ -100,13 +103,16 @@ func (c *Client) sendRows(ctx context.Context, rows []ledger.Row) error {
 // leave saves the tokens, sends the last rows, and tells the centre that this edge stops on purpose.
 func (c *Client) leave(ctx context.Context) {
 	_ = c.tokens.save() // keepSaved has logged a failing disk
+
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
+
 	link := c.state()
 	err := link.err
 	if link.works() {
 		err = c.flush(ctx)
 	}
+
 	if link.works() && err == nil {
 		q := Poll{Rules: link.digest, Mark: link.mark, Report: c.report(link)}
 		q.Report.Stopped = true

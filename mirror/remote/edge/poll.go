@@ -81,6 +81,7 @@ func (c *Client) Status() Status {
 	} else if link.briefErr != nil {
 		s.Current, s.Error = false, "the centre's findings about some stored modules are missing; see the log"
 	}
+
 	if c.config.Ledger != nil {
 		s.Unsent = c.config.Ledger.Unsent()
 	}
@@ -118,6 +119,7 @@ func (c *Client) follow(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
+
 		c.notePoll(err)
 		if first {
 			close(c.tried)
@@ -127,6 +129,7 @@ func (c *Client) follow(ctx context.Context) {
 		} else if t, ok := c.config.Transport.(*http.Transport); ok {
 			t.CloseIdleConnections() // a new connection may lead to another node
 		}
+
 		jittered := pause/2 + rand.N(pause/2) // many edges must not return together after an outage
 		if !artifact.Sleep(ctx, max(jittered-time.Since(began), 0)) {
 			return
@@ -199,6 +202,7 @@ func (c *Client) poll(ctx context.Context) error {
 	}
 	c.update(func(s *linkState) { s.mark = news.Mark })
 	c.noteProtocol(&news, began)
+
 	if news.Rules != nil {
 		st, err := p.open(news.Signed, rules.KindRules, news.Rules)
 		if err != nil {
@@ -262,6 +266,7 @@ func (c *Client) offer(st rules.Statement, o offer) {
 		if s.behind.IsZero() {
 			s.behind = time.Now()
 		}
+
 		select {
 		case <-c.offers:
 		default:
@@ -280,11 +285,13 @@ func (c *Client) adopt(ctx context.Context) {
 			return
 		case o = <-c.offers:
 		}
+
 		err := c.config.Adopt(ctx, o.signed, o.body, o.key)
 		c.briefer.wake()
 		if err != nil && ctx.Err() == nil && c.state().adoptErr == nil {
 			c.config.Log.Error("cannot adopt the rules of the centre", "err", err)
 		}
+
 		c.update(func(s *linkState) {
 			if s.adoptErr = err; err == nil && len(c.offers) == 0 {
 				s.behind = time.Time{}

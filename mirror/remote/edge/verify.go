@@ -32,10 +32,12 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 	if !ok {
 		return auth.Reader{}, fs.ErrNotExist
 	}
+
 	c.awaitFirstPoll(ctx)
 	if err := c.Revoked(); err != nil {
 		return auth.Reader{}, err
 	}
+
 	reader, ok := c.tokens.use(q.Hash)
 	if !ok && q.JWT != "" && !c.state().works() { // a job must not wait for a centre that is away
 		if r, err := c.verifyAlone(ctx, q.JWT, artifact.ErrUnavailable); err == nil {
@@ -52,6 +54,7 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 			return auth.Reader{}, err
 		}
 	}
+
 	switch {
 	case reader.Name != "":
 		return auth.Reader{Name: reader.Name, Person: reader.Person, Read: reader.Read, Expires: reader.Expires}, nil
@@ -69,10 +72,12 @@ func (c *Client) Changes() uint64 { return c.tokens.changes() }
 func describe(credential string) (q Credential, ok bool) {
 	hash := sha256.Sum256([]byte(credential))
 	q = Credential{Hash: hex.EncodeToString(hash[:]), Used: true}
+
 	if strings.HasPrefix(credential, tokenMark) {
 		q.Prefix = strings.Clone(credential[:strings.LastIndexByte(credential, '_')+1])
 		return q, len(q.Prefix) <= maxPrefix
 	}
+
 	q.JWT = credential
 	return q, strings.HasPrefix(credential, "ey") && strings.Count(credential, ".") == 2
 }
@@ -90,11 +95,13 @@ func (c *Client) awaitFirstPoll(ctx context.Context) {
 func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	leave, err := c.asking.Take(ctx)
 	if err != nil {
 		return Reader{}, unavailable("too many unknown credentials wait for the centre")
 	}
 	defer leave()
+
 	select {
 	case <-c.tried:
 	case <-ctx.Done():
@@ -158,6 +165,7 @@ func (c *Client) confirmTokens(ctx context.Context, news News, key string) error
 		}
 		c.tokens.revise(list, a.List)
 	}
+
 	c.tokens.confirm(news, key, recheck)
 	return nil
 }

@@ -28,10 +28,12 @@ const (
 func (f *Follower) Claim() *Claim {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	s := f.state
 	if !f.leading || s.Feed == "" || s.Since.IsZero() {
 		return nil
 	}
+
 	c := Claim{Feed: s.Feed, Cluster: s.Cluster, Since: s.Since}
 	owed := slices.Clone(s.Owed)
 	slices.SortFunc(owed, func(a, b Owed) int { return a.At.Compare(b.At) })
@@ -74,6 +76,7 @@ func (f *Follower) saveClaims() {
 		return
 	}
 	f.saved = time.Now()
+
 	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
 	if err == nil && s.adopt(f.config.Cluster.Claims()) {
 		err = s.save(f.root)

@@ -24,6 +24,7 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 		f.advance(p, 0)
 		return nil
 	}
+
 	done := make([]bool, len(p.entries))
 	results := make(chan entryResult, f.config.Parallel)
 	next, active, low := 0, 0, 0
@@ -37,6 +38,7 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 		if active == 0 {
 			break
 		}
+
 		r := <-results
 		active--
 		if ctx.Err() != nil && r.err != nil {
@@ -53,6 +55,7 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 		if done[r.index] = f.record(p.entries[r.index], r.err); !done[r.index] {
 			stuck = r.err
 		}
+
 		for low < len(done) && done[low] {
 			low++
 		}
@@ -96,6 +99,7 @@ func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
 			err = errors.Join(err, fmt.Errorf("panic: %v", p))
 		}
 	}()
+
 	for _, k := range e.Kinds() {
 		err = errors.Join(err, f.acquirePart(ctx, e, k))
 	}
@@ -118,6 +122,7 @@ func (f *Follower) acquirePart(ctx context.Context, e Entry, k artifact.Kind) er
 func (f *Follower) advance(p page, low int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	since, through := f.state.Since, f.state.Through
 	if low < len(p.entries) {
 		since = p.entries[low].Timestamp
@@ -132,6 +137,7 @@ func (f *Follower) advance(p page, low int) {
 			through = p.entries[low-1].Timestamp
 		}
 	}
+
 	f.dirty = f.dirty || !since.Equal(f.state.Since)
 	f.state.Since, f.state.Through, f.status.Through = since, through, through
 	if p.behind >= 0 {
@@ -144,6 +150,7 @@ func (f *Follower) advance(p page, low int) {
 func (f *Follower) record(e Entry, err error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.status.Entries++
 	switch {
 	case err == nil:
@@ -154,6 +161,7 @@ func (f *Follower) record(e Entry, err error) bool {
 		f.skip(e)
 		return true
 	}
+
 	refused := isRefusal(err)
 	f.metrics.entries.WithLabelValues(outcomeOf(refused)).Inc()
 	return f.addOwed(e, err, refused, time.Now())

@@ -79,12 +79,14 @@ const (
 func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 	s := bufio.NewScanner(body)
 	s.Buffer(make([]byte, 0, 4<<10), maxLine)
+
 	last := q.Since
 	for s.Scan() {
 		line := bytes.TrimSpace(s.Bytes())
 		if len(line) == 0 {
 			continue
 		}
+
 		var e Entry
 		if err := json.Unmarshal(line, &e); err != nil {
 			return nil, malformed("line %d of the feed, %.100q, is not an entry", len(list)+1, line)
@@ -92,6 +94,7 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 		if len(e.Parts) > maxParts {
 			return nil, malformed("line %d of the feed has %d parts, more than %d", len(list)+1, len(e.Parts), maxParts)
 		}
+
 		e.Timestamp = e.Timestamp.UTC()
 		if e.Timestamp.Before(last) {
 			return nil, malformed("line %d of the feed is out of order: %s follows %s", len(list)+1, Format(e.Timestamp), Format(last))
@@ -99,8 +102,10 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 		if last = e.Timestamp; len(list) == q.limit() {
 			return nil, malformed("the feed has more than the %d entries that were asked for", q.limit())
 		}
+
 		list = append(list, e)
 	}
+
 	if err := s.Err(); err != nil {
 		return nil, fmt.Errorf("read the feed: %w", err)
 	}

@@ -108,6 +108,7 @@ func New(c Config) (*Follower, error) {
 	if c.Source == nil || c.Target == nil || c.Dir == "" || c.Cluster == nil {
 		return nil, errors.New("feed: Source, Target, Dir and Cluster are needed")
 	}
+
 	if c.Parallel <= 0 {
 		c.Parallel = 16
 	}
@@ -132,6 +133,7 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 		return fmt.Errorf("follow: %w", err)
 	}
 	defer f.root.Close()
+
 	for ctx.Err() == nil {
 		if !f.config.Cluster.ShouldFollow() || f.config.Cluster.ID() == "" {
 			f.update(func(s *Status) { s.State = StateWaiting })
@@ -141,6 +143,7 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 			artifact.Sleep(ctx, leadEvery)
 			continue
 		}
+
 		if done, err := f.lead(ctx); done || err != nil {
 			return err
 		}
@@ -156,6 +159,7 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	}
 	heard := s.adopt(f.config.Cluster.Claims())
 	policy := f.config.Cluster.PolicyVersion(ctx)
+
 	f.mu.Lock()
 	f.state, f.dirty, f.leading = s, heard, true
 	f.recheck = recheckState{urgent: s.Feed != "" && !s.Since.IsZero(), targetPolicy: policy, ended: time.Now()}
@@ -171,9 +175,11 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	})
 	background.Go(func() { f.retry(ctx) })
 	background.Go(func() { f.runRechecks(ctx) })
+
 	done, err = f.follow(ctx)
 	cancel()
 	background.Wait()
+
 	f.save(true)
 	f.update(func(*Status) { f.leading, f.failing, f.recheck = false, false, recheckState{} })
 	return done, err
@@ -193,6 +199,7 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 			artifact.Sleep(ctx, saveEvery)
 			continue
 		}
+
 		begin := time.Now()
 		p, err := f.next(ctx, idle)
 		took := time.Since(begin)
@@ -204,6 +211,7 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		if ctx.Err() != nil {
 			break
 		}
+
 		if err != nil {
 			if failures++; f.config.Once && failures >= onceFailures {
 				return false, fmt.Errorf("follow %s: %w", f.config.Source, err)
@@ -213,11 +221,13 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 			artifact.Sleep(ctx, backoff(failures))
 			continue
 		}
+
 		failures = 0
 		f.update(func(*Status) { f.failing = false })
 		idle = p.atEnd()
 		f.save(idle)
 		f.logProgress(false)
+
 		if idle && f.config.Once {
 			return f.finishOnce(ctx)
 		}
@@ -236,6 +246,7 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 	if idle && !f.config.Once {
 		q.Wait = pollWait
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, q.Wait+time.Minute)
 	defer cancel()
 	p, err := readPage(ctx, f.config.Source, q)
@@ -247,6 +258,7 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 	} else if changed {
 		return f.next(ctx, false)
 	}
+
 	f.update(func(s *Status) { s.State, s.Error, s.LastRead = StateFollowing, "", time.Now() })
 	return p, nil
 }
@@ -257,10 +269,12 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 func (f *Follower) rewind(p page) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	s := &f.state
 	if s.Feed == "" && p.id != "" {
 		s.Feed, f.dirty = p.id, true
 	}
+
 	switch {
 	case p.id == "" && s.Feed != "":
 		return false, malformed("the source no longer sends a cluster id; before, it was %s", s.Feed)
@@ -280,6 +294,7 @@ func (f *Follower) rewind(p page) (bool, error) {
 		s.Changed = fmt.Sprintf("since %s it ends at %s, and was read up to %s: it has lost entries", FormatSet(f.shrunkAt), FormatSet(p.through), FormatSet(s.Since))
 		s.Since, s.Through = p.through.Add(time.Microsecond), p.through
 	}
+
 	f.shrunkAt, f.dirty = time.Time{}, true
 	f.status.FeedID, f.status.Through, f.status.Changed = s.Feed, s.Through, s.Changed
 	f.log.Warn("the source of the feed has changed; its entries are read again",
@@ -309,6 +324,7 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	if ctx.Err() != nil {
 		return false, nil
 	}
+
 	f.logProgress(true)
 	if st := f.Status(); st.Refused+st.Failed > 0 {
 		return true, fmt.Errorf("%d versions were refused, and %d could not be fetched: %w", st.Refused, st.Failed, ErrIncomplete)
@@ -320,6 +336,7 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 func (f *Follower) save(now bool) {
 	f.saving.Lock()
 	defer f.saving.Unlock()
+
 	f.mu.Lock()
 	if !f.dirty || !now && time.Since(f.saved) < saveEvery {
 		f.mu.Unlock()
@@ -329,6 +346,7 @@ func (f *Follower) save(now bool) {
 	s.Owed = slices.Clone(s.Owed)
 	f.dirty, f.saved = false, time.Now()
 	f.mu.Unlock()
+
 	if err := s.save(f.root); err != nil {
 		f.log.Warn("cannot save the cursor of the feed", "file", StateName, "err", err)
 		f.mu.Lock()

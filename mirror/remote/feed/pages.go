@@ -124,6 +124,7 @@ func (s *Pages) build(ctx context.Context, q Query, may func(modulePath string) 
 	if err != nil {
 		return p, err
 	}
+
 	p.cluster, p.policy = s.catalog.Cluster(), s.catalog.PolicyVersion(ctx)
 	return p, s.fill(ctx, &p, q, may, from, total)
 }
@@ -141,18 +142,21 @@ func (s *Pages) fill(ctx context.Context, p *Page, q Query, may func(modulePath 
 			p.through, p.behind = last, max(total-c.Seq, 1)
 			return nil
 		}
+
 		if path := c.Manifest.Module.Path; s.private(path) && !may(path) {
 			continue
 		}
 		if c.Refused && !q.Parts {
 			continue
 		}
+
 		if p.Lines, err = EntryOf(c, q.Parts).AppendTo(p.Lines); err != nil {
 			return err
 		}
 		p.entries++
 		last = c.At
 	}
+
 	if last.After(p.through) { // published while the page was built
 		p.through = last
 	}

@@ -64,6 +64,7 @@ func (f *Follower) runRechecks(ctx context.Context) {
 func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	r := &f.recheck
 	if f.state.Feed == "" { // the public index hides nothing, and is too long to read again
 		return false
@@ -74,6 +75,7 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	if f.status.State == StateWaiting || f.status.State == StateFailing { // the source has not answered
 		return false
 	}
+
 	entries := time.Duration(max(r.entries, f.status.Entries))
 	wait := min(max(entries*recheckPerEntry, f.minPause), maxRecheckPause)
 	if r.urgent {
@@ -84,6 +86,7 @@ func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	if time.Since(r.ended) < wait {
 		return false
 	}
+
 	r.running, r.urgent = r.urgent, false
 	return true
 }
@@ -93,6 +96,7 @@ func (f *Follower) reread(ctx context.Context) {
 	f.mu.Lock()
 	feed, end, givenUp := f.state.Feed, f.state.Since, f.state.GivenUp
 	f.mu.Unlock()
+
 	entries, unlisted := 0, 0
 	for since := (time.Time{}); since.Before(end); {
 		p, err := f.rereadPage(ctx, since)
@@ -102,19 +106,23 @@ func (f *Follower) reread(ctx context.Context) {
 		if p.id != feed { // the cursor restarts at the beginning; see [Follower.rewind]
 			break
 		}
+
 		p.entries = slices.DeleteFunc(p.entries, func(e Entry) bool { return !e.Timestamp.Before(end) })
 		entries += len(p.entries)
 		unlisted += f.acquireAgain(ctx, p.entries)
 		if ctx.Err() != nil {
 			return
 		}
+
 		if p.atEnd() || len(p.entries) == 0 {
 			break
 		}
 		since = p.end(since)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	r := &f.recheck
 	r.running, r.ended, r.entries = false, time.Now(), entries
 	f.status.Rechecked = r.ended
@@ -137,6 +145,7 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error
 		if ctx.Err() != nil {
 			return p, err
 		}
+
 		err = fmt.Errorf("reread the feed from %s: %w", FormatSet(since), err)
 		f.update(func(*Status) { f.recheck.err, f.recheck.failures = err, failures })
 		f.countFailure(err, failures)
@@ -152,12 +161,14 @@ func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted 
 		if !f.takeSlot(ctx) {
 			break
 		}
+
 		all.Go(func() {
 			defer f.freeSlot()
 			err := f.acquire(ctx, e)
 			if err == nil || ctx.Err() != nil || errors.Is(err, artifact.ErrPolicy) {
 				return
 			}
+
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.metrics.entries.WithLabelValues(outcomeOf(isRefusal(err))).Inc()
@@ -167,6 +178,7 @@ func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted 
 			}
 		})
 	}
+
 	all.Wait()
 	return unlisted
 }
@@ -181,6 +193,7 @@ func (f *Follower) withoutOwed(entries []Entry) []Entry {
 		o := &f.state.Owed[i]
 		owed[o.module()] = o
 	}
+
 	return slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool {
 		o := owed[e.Module()]
 		if o != nil && o.At.Equal(e.Timestamp) && !slices.Equal(o.Parts, e.Parts) {
@@ -197,6 +210,7 @@ func (f *Follower) awaitRecheck(ctx context.Context) error {
 		f.mu.Lock()
 		r := f.recheck
 		f.mu.Unlock()
+
 		if r.failures >= onceFailures {
 			return fmt.Errorf("follow %s: %w", f.config.Source, r.err)
 		}

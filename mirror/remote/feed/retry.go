@@ -135,6 +135,7 @@ func (f *Follower) retry(ctx context.Context) {
 func (f *Follower) due() (Entry, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	now := time.Now()
 	for i := range f.state.Owed {
 		if o := &f.state.Owed[i]; !o.trying && !now.Before(o.next) {

@@ -43,6 +43,7 @@ func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
 	if len(p.id) > maxID {
 		return p, malformed("the header %s is too long: %.100q", HeaderID, p.id)
 	}
+
 	if s := h.Get(HeaderThrough); s != "" {
 		if p.through, err = time.Parse(time.RFC3339Nano, s); err != nil {
 			return p, malformed("the header %s is not a time: %.100q", HeaderThrough, s)
@@ -68,6 +69,7 @@ func (p page) end(since time.Time) time.Time {
 	if len(p.entries) == 0 {
 		return since
 	}
+
 	last := p.entries[len(p.entries)-1].Timestamp
 	if p.id != "" || p.full && !last.After(since) {
 		return last.Add(time.Microsecond)

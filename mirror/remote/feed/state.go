@@ -84,6 +84,7 @@ func loadState(root *os.Root, source, cluster string) (s state, err error) {
 		return none, err
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(io.LimitReader(f, maxState))
 	if err == nil {
 		err = json.Unmarshal(b, &s)
@@ -100,6 +101,7 @@ func loadState(root *os.Root, source, cluster string) (s state, err error) {
 	if err != nil {
 		return none, err
 	}
+
 	s.Source = source
 	return s, nil
 }

@@ -45,6 +45,7 @@ const maxShown = 20
 func (f *Follower) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	s := f.status
 	if s.Rechecking = f.recheck.pending(); s.Rechecking {
 		s.Behind = max(s.Behind, 1)
@@ -52,6 +53,7 @@ func (f *Follower) Status() Status {
 	if err := f.recheck.err; err != nil && s.State == StateFollowing {
 		s.State, s.Error = StateFailing, err.Error()
 	}
+
 	s.Refused = f.state.GivenUp
 	for _, o := range f.state.Owed {
 		if o.Refused {
@@ -91,6 +93,7 @@ func (f *Follower) logProgress(now bool) {
 	}
 	f.loggedAt, f.loggedEntries = time.Now(), entries
 	f.mu.Unlock()
+
 	s := f.Status()
 	f.log.Info("followed a feed", "source", s.Source, "through", FormatSet(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
 }

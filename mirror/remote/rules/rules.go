@@ -122,6 +122,7 @@ func (r Rules) Encode() ([]byte, error) {
 	for _, e := range r.Private {
 		d.Entries = append(d.Entries, entry{e.Match, e.Public, e.Served, e.Anyone, e.Git, e.Pages})
 	}
+
 	body, err := json.MarshalIndent(d, "", " ")
 	if err == nil && len(body) >= MaxBody {
 		return nil, fmt.Errorf("the rules are larger than %d MiB; replace removals by rules of the policy", MaxBody>>20)
@@ -145,10 +146,12 @@ func Decode(body []byte) (Rules, error) {
 	if len(body) > MaxBody {
 		return Rules{}, fmt.Errorf("the rules are larger than %d MiB", MaxBody>>20)
 	}
+
 	var d document
 	if err := json.Unmarshal(body, &d); err != nil {
 		return Rules{}, fmt.Errorf("malformed rules: %w", err)
 	}
+
 	for _, e := range d.Entries {
 		d.Private = append(d.Private, private.Entry{Match: e.Match, Public: e.Public, Served: e.Served,
 			Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})

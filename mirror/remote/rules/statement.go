@@ -87,6 +87,7 @@ func parse(text string) (Statement, error) {
 	if m == nil {
 		return Statement{}, errors.New("malformed statement")
 	}
+
 	st := Statement{Kind: m[1], Cluster: m[2], For: m[5]}
 	// A field that does not parse fails the comparison below.
 	st.Index, _ = strconv.ParseUint(m[3], 10, 64)
@@ -114,6 +115,7 @@ func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	if len(signed) > MaxSigned {
 		return Statement{}, fmt.Errorf("a statement of %d bytes: %w", len(signed), ErrUnverified)
 	}
+
 	n, err := note.Open(signed, note.VerifierList(v))
 	if errors.As(err, new(*note.UnverifiedNoteError)) {
 		return Statement{}, fmt.Errorf("%w: the statement is not signed with the key %s+%08x; "+
@@ -124,6 +126,7 @@ func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	if len(n.UnverifiedSigs) > 0 {
 		return Statement{}, fmt.Errorf("%w: the statement has further signatures", ErrUnverified)
 	}
+
 	st, err := parse(n.Text)
 	if err == nil && st.Kind != kind {
 		return Statement{}, fmt.Errorf("%w: the statement is about %s, not about %s", ErrUnverified, st.Kind, kind)

@@ -63,6 +63,7 @@ func (w *Witness) Trust(logKey string) {
 	if err != nil {
 		panic(err)
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.trusted[logKey] = v
@@ -104,6 +105,7 @@ func (w *Witness) ServeHTTP(rw http.ResponseWriter, r *http.Request) {
 			status, reply = w.add(string(body))
 		}
 	}
+
 	if status == http.StatusConflict {
 		rw.Header().Set("Content-Type", "text/x.tlog.size")
 	}
@@ -125,9 +127,11 @@ func parse(body string) (s submission, ok bool) {
 	if m == nil {
 		return s, false
 	}
+
 	s.checkpoint, s.origin = m[3], m[4]
 	s.old, _ = strconv.ParseInt(m[1], 10, 64) // 18 digits fit
 	s.tree.N, _ = strconv.ParseInt(m[5], 10, 64)
+
 	var hashes []tlog.Hash
 	for field := range strings.FieldsSeq(m[6] + "\n" + m[2]) {
 		h, err := tlog.ParseHash(field)
@@ -143,6 +147,7 @@ func parse(body string) (s submission, ok bool) {
 func (w *Witness) add(body string) (status int, reply string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.down {
 		return http.StatusServiceUnavailable, "down\n"
 	}
@@ -150,6 +155,7 @@ func (w *Witness) add(body string) (status int, reply string) {
 	if !ok {
 		return http.StatusBadRequest, "malformed request\n"
 	}
+
 	var keys []note.Verifier
 	for _, v := range w.trusted {
 		if v.Name() == s.origin {
@@ -163,12 +169,14 @@ func (w *Witness) add(body string) (status int, reply string) {
 	if err != nil {
 		return http.StatusForbidden, "no trusted signature\n"
 	}
+
 	at := position{s.origin, s.tree.N}
 	if root, ok := w.shown[at]; !ok {
 		w.shown[at] = s.tree.Hash
 	} else if root != s.tree.Hash {
 		w.recordContradiction(s)
 	}
+
 	switch have := w.newest[s.origin]; {
 	case s.old != have.N, have.N > 0 && s.tree.N == have.N && s.tree != have:
 		return http.StatusConflict, fmt.Sprintln(have.N)
@@ -178,6 +186,7 @@ func (w *Witness) add(body string) (status int, reply string) {
 		w.recordContradiction(s)
 		return http.StatusUnprocessableEntity, "inconsistent tree\n"
 	}
+
 	w.newest[s.origin] = s.tree
 	return http.StatusOK, w.Cosignature(n.Text)
 }
@@ -196,10 +205,12 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Body != nil {
 		defer r.Body.Close()
 	}
+
 	h := t[r.URL.Host]
 	if h == nil {
 		return nil, fmt.Errorf("no such host: %s", r.URL.Host)
 	}
+
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, r)
 	if err := r.Context().Err(); err != nil {
