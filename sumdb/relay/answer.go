@@ -19,8 +19,8 @@ import (
 type answer struct {
 	body    []byte // the record and a head
 	private bool   // no public checksum database has the version
-	zip     string // sum
-	mod     string // sum
+	zip     string // the h1 sum of the zip
+	mod     string // the h1 sum of go.mod
 }
 
 const maxAnswer = artifact.MaxRecord + artifact.MaxTreeHead
@@ -122,11 +122,13 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 		return answer{}, err
 	}
 	if hashes[0] != tlog.RecordHash(text) {
-		return answer{}, fmt.Errorf("record %d of %s has another hash in the signed tree: %w", id, c.name, artifact.ErrRefused)
+		return answer{}, fmt.Errorf("record %d of %s has another hash in the signed tree: %w",
+			id, c.name, artifact.ErrRefused)
 	}
 
 	a := answer{private: bytes.Count(text, []byte("\n")) == 2} // see [artifact.Logged.Text]
-	if a.zip, a.mod, err = (artifact.Record{Database: c.name, ID: id, Text: text}).Sums(m); err != nil {
+	a.zip, a.mod, err = artifact.Record{Database: c.name, ID: id, Text: text}.Sums(m)
+	if err != nil {
 		return answer{}, err
 	}
 

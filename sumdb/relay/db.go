@@ -61,7 +61,7 @@ type DB struct {
 }
 
 const (
-	maxRequests = 64 // to the centre at the same time
+	maxRequests = 64 // limit of concurrent requests to the centre
 
 	// answerTime is the timeout of one answer. The centre waits up to 15s for a new head.
 	answerTime = 30 * time.Second
@@ -101,7 +101,8 @@ func (db *DB) copyOf(key string) (*logCopy, error) {
 
 	c, err := openCopy(&db.config, db.requests, key)
 	if err != nil {
-		return nil, fmt.Errorf("open the copy of checksum database %s: %v: %w", nameOf(key), err, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("open the copy of checksum database %s: %v: %w",
+			nameOf(key), err, artifact.ErrUnavailable)
 	}
 	db.copies[key] = c
 	return c, nil
@@ -126,7 +127,7 @@ func (db *DB) keyOf(name string) (string, error) {
 	return "", fs.ErrNotExist
 }
 
-func (db *DB) named(name string) (*logCopy, error) {
+func (db *DB) copyByName(name string) (*logCopy, error) {
 	key, err := db.keyOf(name)
 	if err != nil {
 		return nil, err
@@ -146,7 +147,7 @@ func (db *DB) Has(_ context.Context, name string) bool {
 
 // GOSUMDB returns the value for new clients, or "" if no name is active.
 func (db *DB) GOSUMDB(context.Context) string {
-	names, _ := db.config.Names() // unknown names are no names
+	names, _ := db.config.Names() // the list is empty until the names are known
 	for _, n := range slices.Backward(names) {
 		if !n.Ended {
 			return n.Key
@@ -157,7 +158,7 @@ func (db *DB) GOSUMDB(context.Context) string {
 
 // Head returns the newest head of a name. Its Checkpoint may be that of an older head, or empty.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
-	c, err := db.named(name)
+	c, err := db.copyByName(name)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +182,7 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error),
 ) ([]byte, error) {
-	c, err := db.named(name)
+	c, err := db.copyByName(name)
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +212,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 // Tile returns the hashes or records at a path such as tile/8/0/001.p/7, and whether they are
 // authenticated. The caller must not change them.
 func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
-	c, err := db.named(name)
+	c, err := db.copyByName(name)
 	if err != nil {
 		return nil, false, err
 	}
@@ -231,7 +232,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 		data, err = c.tile(ctx, h.tree, t)
 		return data, err == nil, err
 	default: // the client has a head from the centre or from another edge
-		if data, err = c.getTile(ctx, t); err == nil {
+		data, err = c.getTile(ctx, t)
+		if err == nil {
 			db.behind.Notify()
 		}
 	}
@@ -248,8 +250,8 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return ok
 }
 
-// Signs reports whether the copy of the current name gets new records. It asks for none, because
-// the centre lists only versions that it can sign.
+// Signs reports whether the copy of the current name gets new records. It does not look the version
+// up, because the centre lists only versions that it can sign.
 func (db *DB) Signs(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
 ) bool {

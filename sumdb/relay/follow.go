@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	pollEvery  = 10 * time.Second // between two requests for the head, if nothing else happens
+	pollEvery  = 10 * time.Second // interval of requests for the head while the node is idle
 	roundPause = time.Second      // the centre signs new versions once a second
 	headTime   = 10 * time.Second // timeout of a request for the head, with its proof
 
 	batchTiles   = 16  // tiles that are fetched at the same time
 	batchRecords = 256 // records that one round fetches
-	fetchRecords = 8   // how many of those at the same time
+	fetchRecords = 8   // records that are fetched at the same time
 )
 
 // progress says how complete a copy is. It begins anew after a restart, so that all stored tiles
@@ -58,7 +58,7 @@ func (db *DB) Run(ctx context.Context) {
 
 // round works on each copy once, and reports whether the next round should follow soon.
 func (db *DB) round(ctx context.Context) (more bool) {
-	names, _ := db.config.Names() // unknown names are no names
+	names, _ := db.config.Names() // the list is empty until the names are known
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
 		if err != nil {
@@ -68,10 +68,15 @@ func (db *DB) round(ctx context.Context) (more bool) {
 		wasStalled := c.stalled.Load()
 		full, err := c.complete(ctx, db.config.Stored)
 		faulty := err != nil && !isOutage(err) && !errors.Is(err, errFork)
-		if !c.faulty.Swap(faulty) && faulty {
+		wasFaulty := c.faulty.Swap(faulty)
+		if faulty && !wasFaulty {
 			c.log.Warn("the copy of the centre's checksum database is incomplete; trying again", "err", err)
 		}
-		more = more || full && err == nil || !wasStalled && c.stalled.Load() // one lost request is no outage
+
+		firstFailure := !wasStalled && c.stalled.Load() // it may be a single lost request, so retry soon
+		if full && err == nil || firstFailure {
+			more = true
+		}
 	}
 	return more
 }
@@ -80,13 +85,14 @@ func (db *DB) round(ctx context.Context) (more bool) {
 func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err error) {
 	asking, cancel := context.WithTimeout(ctx, headTime)
 	defer cancel()
-	if err = c.refresh(asking); err == nil {
+	err = c.refresh(asking)
+	if err == nil {
 		full = c.findMissing(ctx, stored)
 		err = cmp.Or(c.fetchTiles(ctx), c.fetchMissing(ctx))
 	}
 
 	if unsaved := cmp.Or(c.saveFork(), c.locked(ctx, c.saveHead)); unsaved != nil && ctx.Err() == nil {
-		c.tiled = 0 // a full buffer drops its tiles
+		c.tiled = 0 // check all tiles again, because the store drops buffered ones when it has too many
 		return false, fmt.Errorf("save: %v", unsaved)
 	}
 	return full, err
@@ -118,8 +124,9 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 	return nil
 }
 
-// findMissing adds to c.missing, and reports whether that is full. A client whose go.sum has a
-// version sends no lookup, but the next client may need one during an outage.
+// findMissing adds stored versions without a stored record to c.missing, and reports whether the
+// batch is full. A client whose go.sum has a version sends no lookup, but the next client may need
+// one during an outage.
 func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 	if c.missing == nil {
 		c.missing = map[module.Version]artifact.Record{}
@@ -178,7 +185,7 @@ func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artif
 		return c.saveAnswer(m, a)
 	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, fs.ErrNotExist):
 		return nil
-	case proven.IsOwn() && !isOutage(err) && !errors.Is(err, errFork): // the log must not name it
+	case proven.IsOwn() && !isOutage(err) && !errors.Is(err, errFork): // the log must not name a private module
 		return errors.New("the record of a private version fails its check; its clients get the reason")
 	}
 	return err

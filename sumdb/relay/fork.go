@@ -53,7 +53,7 @@ func (c *logCopy) hasEvidence() bool {
 // Problems reports the lasting faults of the copies. They name no module. An outage of the centre
 // is not among them, because the link to the centre reports it.
 func (db *DB) Problems(add func(kind, format string, args ...any)) {
-	names, _ := db.config.Names() // unknown names are no names
+	names, _ := db.config.Names() // the list is empty until the names are known
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
 		switch {

@@ -29,14 +29,14 @@ type logCopy struct {
 	log       *slog.Logger
 
 	tiles   *sumdb.TileStore
-	answers *lru.Cache[module.Version, answer] // checked
+	answers *lru.Cache[module.Version, answer] // answers that have passed their check
 
 	lock    task.Semaphore       // held while the head is changed or saved
-	head    atomic.Pointer[head] // nil before the first
+	head    atomic.Pointer[head] // the newest proven head; nil if there is none yet
 	saved   *head                // guarded by lock; the head on disk
 	offered atomic.Pointer[head] // the newest head of the callers that wait for lock
 
-	fork    atomic.Pointer[artifact.Fork] // the first one, until it is on disk
+	fork    atomic.Pointer[artifact.Fork] // evidence of the first fork, until it is on disk
 	stalled atomic.Bool                   // the last request for the newest head has failed
 
 	progress
@@ -58,9 +58,18 @@ func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, er
 	if err != nil {
 		return nil, err
 	}
-	c := &logCopy{key: key, name: v.Name(), verifier: v, dir: filepath.Join(config.Dir, fmt.Sprintf("%08x", v.KeyHash())),
-		centre: config.Centre, requests: requests, log: config.Log.With("database", v.Name()),
-		answers: lru.New[module.Version, answer](answerBytes), lock: make(task.Semaphore, 1)}
+
+	c := &logCopy{
+		key:      key,
+		name:     v.Name(),
+		verifier: v,
+		dir:      filepath.Join(config.Dir, fmt.Sprintf("%08x", v.KeyHash())),
+		centre:   config.Centre,
+		requests: requests,
+		log:      config.Log.With("database", v.Name()),
+		answers:  lru.New[module.Version, answer](answerBytes),
+		lock:     make(task.Semaphore, 1),
+	}
 	if c.tiles, err = sumdb.OpenTiles(c.dir); err != nil {
 		return nil, err
 	}
@@ -165,7 +174,7 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 	if now := c.head.Load(); now != nil && h.tree.N <= now.tree.N {
 		return c.checkPrefix(h, now, c.reader(ctx, now.tree, from))
 	}
-	if from == fromDisk { // it must not wait for a caller that waits for the centre
+	if from == fromDisk { // a local read must not wait for the lock, whose holder may wait for the centre
 		return errNotStored
 	}
 
@@ -175,13 +184,13 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 	return c.locked(ctx, func() error {
 		// Each move costs a round trip and an fsync. One move to the newest head serves all callers.
 		if newest := c.offered.Swap(nil); newest != nil && newest.tree.N > h.tree.N {
-			_ = c.advance(ctx, newest) // its own caller gets the error
+			_ = c.advance(ctx, newest) // the caller that offered newest gets the error in its turn
 		}
 		return c.advance(ctx, h)
 	})
 }
 
-// advance is accept for a caller that has the lock.
+// advance does the work of accept. The caller has the lock.
 func (c *logCopy) advance(ctx context.Context, h *head) error {
 	now := c.head.Load()
 	if now == nil {
@@ -231,7 +240,8 @@ func (c *logCopy) checkPrefix(a, b *head, r tlog.HashReader) (err error) {
 
 	fork := artifact.Fork{Database: c.name, A: a.Note, B: b.Note}
 	if a.tree.N < b.tree.N {
-		if fork.Derived, err = tlog.TreeHash(a.tree.N, r); err != nil || fork.Derived == a.tree.Hash {
+		fork.Derived, err = tlog.TreeHash(a.tree.N, r)
+		if err != nil || fork.Derived == a.tree.Hash {
 			return err
 		}
 		if fork.Proof, err = tlog.ProveTree(b.tree.N, a.tree.N, r); err != nil {

@@ -35,7 +35,8 @@ func (c *logCopy) getTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize
 	data, err := c.get(ctx, t.Path(), int64(size))
 	if err == nil && len(data) != size {
-		return nil, fmt.Errorf("the centre's %s has %d bytes, want %d: %w", t.Path(), len(data), size, artifact.ErrMalformed)
+		return nil, fmt.Errorf("the centre's %s has %d bytes, want %d: %w",
+			t.Path(), len(data), size, artifact.ErrMalformed)
 	}
 	return data, err
 }
@@ -60,7 +61,7 @@ type origin bool
 
 const (
 	fromDisk   origin = false
-	fromCentre origin = true // if they are not stored
+	fromCentre origin = true // tiles that are not stored are fetched
 )
 
 var errNotStored = fmt.Errorf("a head or tile is not stored: %w", artifact.ErrUnavailable)
@@ -68,30 +69,31 @@ var errNotStored = fmt.Errorf("a head or tile is not stored: %w", artifact.ErrUn
 // reader reads authenticated hashes of one tree, and stores the tiles that it fetches. One
 // goroutine uses it at a time.
 type reader struct {
-	of   *logCopy
+	copy *logCopy
 	ctx  context.Context
 	tree tlog.Tree
 	from origin
 
 	staged    map[tlog.Tile][]byte // if not nil, it gets the tiles in place of the store
 	skipStore bool
-	err       error // of the last ReadTiles
+	err       error // the error of the last ReadTiles
 }
 
 func (c *logCopy) reader(ctx context.Context, tree tlog.Tree, from origin) *reader {
-	return &reader{of: c, ctx: ctx, tree: tree, from: from}
+	return &reader{copy: c, ctx: ctx, tree: tree, from: from}
 }
 
 // ReadHashes implements [tlog.HashReader].
 func (r *reader) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	hashes, err := tlog.TileHashReader(r.tree, r).ReadHashes(indexes)
-	if err != nil && r.err == nil && r.from == fromCentre && !r.skipStore {
+	badTiles := err != nil && r.err == nil
+	if badTiles && r.from == fromCentre && !r.skipStore {
 		r.skipStore = true // the stored tiles may belong to another history
 		return r.ReadHashes(indexes)
 	}
-	if err != nil && r.err == nil {
+	if badTiles {
 		return nil, fmt.Errorf("tiles of %s do not lead to the signed root of %d records: %v: %w",
-			r.of.name, r.tree.N, err, artifact.ErrRefused)
+			r.copy.name, r.tree.N, err, artifact.ErrRefused)
 	}
 	return hashes, err
 }
@@ -105,7 +107,7 @@ func (r *reader) ReadTiles(tiles []tlog.Tile) ([][]byte, error) {
 	for i, t := range tiles {
 		data[i] = r.staged[t]
 		if data[i] == nil && !r.skipStore {
-			data[i], _ = r.of.tiles.Tile(t) // a damaged tile is fetched like a missing one
+			data[i], _ = r.copy.tiles.Tile(t) // a damaged tile is fetched like a missing one
 		}
 	}
 
@@ -118,7 +120,7 @@ func (r *reader) fetch(ctx context.Context, t tlog.Tile) ([]byte, error) {
 		return nil, errNotStored
 	}
 
-	data, err := r.of.getTile(ctx, t)
+	data, err := r.copy.getTile(ctx, t)
 	return data, artifact.NotAbsent(err)
 }
 
@@ -130,7 +132,7 @@ func (r *reader) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 			r.staged[t] = data[i]
 		}
 	case r.from == fromCentre:
-		_ = r.of.tiles.PutOrBuffer(tiles, data) // it fails only for a read-only store
+		_ = r.copy.tiles.PutOrBuffer(tiles, data) // it fails only for a read-only store
 	}
 }
 
@@ -139,7 +141,8 @@ func (r *reader) saveStaged() {
 	var tiles []tlog.Tile
 	var data [][]byte
 	for t, b := range r.staged {
-		tiles, data = append(tiles, t), append(data, b)
+		tiles = append(tiles, t)
+		data = append(data, b)
 	}
 
 	r.staged = nil

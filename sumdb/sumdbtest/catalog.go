@@ -97,7 +97,8 @@ func (c *Catalog) Publish(m module.Version, r artifact.Record) error {
 
 	h, ok := c.heads[r.Database][r.TreeSize]
 	if !ok {
-		return fmt.Errorf("no committed tree head of %s has %d records: %w", r.Database, r.TreeSize, artifact.ErrRefused)
+		return fmt.Errorf("no committed tree head of %s has %d records: %w",
+			r.Database, r.TreeSize, artifact.ErrRefused)
 	}
 	if _, _, err := r.Sums(m); err != nil {
 		return err
@@ -109,7 +110,10 @@ func (c *Catalog) Publish(m module.Version, r artifact.Record) error {
 	if c.down {
 		return errDown
 	}
-	c.commit(func(c *Catalog) { c.records[r.Database][m] = r; c.changes = append(c.changes, m) })
+	c.commit(func(c *Catalog) {
+		c.records[r.Database][m] = r
+		c.changes = append(c.changes, m)
+	})
 	return nil
 }
 

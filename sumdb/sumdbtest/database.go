@@ -27,7 +27,7 @@ type Database struct {
 	mu      sync.Mutex
 	records [][]byte                 // guarded by mu, as all below
 	hashes  hashes                   // stored hashes of records
-	ids     map[module.Version]int64 // of records
+	ids     map[module.Version]int64 // the id of each version's record
 	lies    Lies
 	counts  map[string]int
 	release chan struct{} // closed when hanging ends; nil: nothing hangs
@@ -141,7 +141,7 @@ func (d *Database) Head(n int64) []byte {
 	return d.head(n)
 }
 
-// head is Head. The caller holds mu.
+// head signs the tree of the first n records. The caller holds mu.
 func (d *Database) head(n int64) []byte {
 	root, err := tlog.TreeHash(n, d.hashes)
 	if err != nil {

@@ -264,7 +264,9 @@ func (d *Database) tile(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.lies.TilesMissing || t.H != 8 || t.L < 0 || t.L > 7 || t.N<<8+int64(t.W) > d.size()>>uint(8*t.L) {
+
+	exists := t.H == 8 && t.L >= 0 && t.L <= 7 && t.N<<8+int64(t.W) <= d.size()>>uint(8*t.L)
+	if d.lies.TilesMissing || !exists {
 		return nil, fmt.Errorf("%s: %w", path, fs.ErrNotExist)
 	}
 	return tlog.ReadTileData(t, d.hashes)

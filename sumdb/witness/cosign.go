@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	timeout = 5 * time.Second       // for one request, and for one call of Cosign
+	timeout = 5 * time.Second       // limits one request, and also one call of Cosign
 	grace   = 20 * time.Millisecond // the longest wait for more cosignatures than are needed
 )
 
@@ -28,8 +28,8 @@ var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnava
 
 // Request asks for cosignatures on one checkpoint.
 type Request struct {
-	Name       string // of the log
-	Size       int64  // of the checkpoint's tree
+	Name       string // the name of the log
+	Size       int64  // the number of records in the checkpoint's tree
 	Checkpoint []byte // signed by the log; cosignatures on it are dropped
 
 	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is called concurrently,
@@ -96,8 +96,9 @@ func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err e
 
 // withoutCosignatures returns a copy of the checkpoint that has the log's signatures only.
 func withoutCosignatures(req Request) ([]byte, error) {
-	_, err := note.Open(req.Checkpoint, nil)
-	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, fmt.Sprintf("%s\n%d\n", req.Name, req.Size)) {
+	header := fmt.Sprintf("%s\n%d\n", req.Name, req.Size)
+	_, err := note.Open(req.Checkpoint, nil) // without verifiers, the parsed note is in the error
+	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, header) {
 		// A witness may have the name of the log, but a cosignature is longer.
 		sigs := slices.DeleteFunc(e.Note.UnverifiedSigs, func(s note.Signature) bool {
 			return s.Name != req.Name || len(s.Base64) != base64.StdEncoding.EncodedLen(4+ed25519.SignatureSize)
@@ -106,7 +107,8 @@ func withoutCosignatures(req Request) ([]byte, error) {
 			return note.Sign(&note.Note{Text: e.Note.Text, Sigs: sigs})
 		}
 	}
-	return nil, fmt.Errorf("cosign: the note is not a signed checkpoint of %s with %d records: %w", req.Name, req.Size, artifact.ErrUnavailable)
+	return nil, fmt.Errorf("cosign: the note is not a signed checkpoint of %s with %d records: %w",
+		req.Name, req.Size, artifact.ErrUnavailable)
 }
 
 // tally holds the answers to one call of Cosign.
@@ -169,7 +171,8 @@ func (t *tally) verdict() ([]byte, error) {
 
 // describe says why each missing cosignature is missing.
 func (t *tally) describe() string {
-	parts := []string{fmt.Sprintf("%d of %d witnesses cosigned %s at %d records", len(t.keys(signed)), len(t.members), t.Name, t.Size)}
+	parts := []string{fmt.Sprintf("%d of %d witnesses cosigned %s at %d records",
+		len(t.keys(signed)), len(t.members), t.Name, t.Size)}
 	for i, a := range t.answers {
 		if a.outcome == pending {
 			if t.isAhead() { // Cosign may have returned without waiting for this witness

@@ -93,7 +93,8 @@ func New(cfg Config) *Group {
 		own := &http.Transport{Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
 			TLSHandshakeTimeout: timeout, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: maxAnswer}
 		own.Protocols.SetHTTP1(true)
-		g.client.Transport, g.closeIdle = egress.Checked(egress.Configure(own)), own.CloseIdleConnections
+		g.client.Transport = egress.Checked(egress.Configure(own))
+		g.closeIdle = own.CloseIdleConnections
 	}
 
 	for i, spec := range cfg.Witnesses {

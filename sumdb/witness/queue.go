@@ -34,7 +34,7 @@ type queue struct {
 
 	// Owned by the worker.
 	size int64   // the records that the witness had at its last answer
-	last outcome // of the last job
+	last outcome // the outcome of the last job
 }
 
 // enqueue hands j to every witness, and returns how long each one is expected to take.
@@ -61,7 +61,9 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 			expected[i] = timeout
 			continue
 		}
-		expected[i], q.busy = q.expected, true
+
+		expected[i] = q.expected
+		q.busy = true
 		first := q.pop()
 		g.workers.Go(func() { g.work(q, first) })
 	}

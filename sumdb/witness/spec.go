@@ -15,7 +15,7 @@ import (
 
 // Spec names a witness.
 type Spec struct {
-	Key string // as [artifact.NewWitnessVerifier] takes it
+	Key string // the verifier key; see [artifact.NewWitnessVerifier]
 	URL string // the submission prefix, without /add-checkpoint; it may contain a password
 }
 
@@ -36,7 +36,8 @@ func ParseSpecs(values []string) ([]Spec, error) {
 		name, public := splitKey(spec.Key)
 		for j, earlier := range specs {
 			if n, p := splitKey(earlier.Key); n == name || p == public || earlier.URL == spec.URL {
-				return nil, fmt.Errorf("witness %d has the name, public key or URL of witness %d; list each witness once", i+1, j+1)
+				return nil, fmt.Errorf("witness %d has the name, public key or URL of witness %d; list each witness once",
+					i+1, j+1)
 			}
 		}
 		specs = append(specs, spec)
@@ -70,7 +71,10 @@ func parseSpec(value string) (Spec, error) {
 
 func validPrefix(prefix string) bool {
 	u, err := url.Parse(prefix)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || strings.ContainsAny(prefix, "?#") {
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
+		return false
+	}
+	if u.Hostname() == "" || strings.ContainsAny(prefix, "?#") {
 		return false
 	}
 

@@ -97,7 +97,8 @@ func (g *Group) attempt(m member, req Request, old int64) answer {
 	if e, ok := errors.AsType[*url.Error](err); ok {
 		err = e.Err // without the URL, whose user name or path may be a token
 	}
-	return failure(unavailable, "is not reachable: %s (check its URL and that it runs)", artifact.Truncate(artifact.PlainText(err.Error()), 200))
+	return failure(unavailable, "is not reachable: %s (check its URL and that it runs)",
+		artifact.Truncate(artifact.PlainText(err.Error()), 200))
 }
 
 // post returns the status of the answer, and at most maxAnswer+1 bytes of its body.
@@ -161,7 +162,8 @@ func interpretConflict(req Request, old int64, body []byte) answer {
 	case err == nil && size > req.Size:
 		return failure(ahead, "already has %d records", size)
 	case err == nil && size != old:
-		return answer{outcome: stale, size: size, problem: "reports another size at each attempt (check that only one cluster has the log's key)"}
+		return answer{outcome: stale, size: size,
+			problem: "reports another size at each attempt (check that only one cluster has the log's key)"}
 	case old == req.Size && old > 0:
 		return contradiction(old)
 	}

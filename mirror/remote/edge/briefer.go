@@ -13,17 +13,18 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
-// Site is the mirror of an edge, as far as briefings concern it.
+// Site is the part of an edge's mirror that the briefer uses.
 type Site interface {
 	// Modules returns the stored module paths that begin with prefix.
 	Modules(ctx context.Context, prefix string) ([]string, error)
 	// Grown returns the modules that have gained a file since the last call.
 	Grown(ctx context.Context) ([]string, error)
-	// Rules returns a number that rises when the rules change, and the centre's number of its policy.
+	// Rules returns a counter that rises when the rules change, and the version of the centre's policy.
 	Rules() (epoch uint64, policy int64)
-	// MayHaveFindings reports whether more than holds can lead to findings about a module.
+	// MayHaveFindings reports whether any rule other than a hold can lead to findings about a module.
 	MayHaveFindings(ctx context.Context, path string) bool
 	// TakeBriefing stores a briefing, except for its findings.
 	TakeBriefing(ctx context.Context, path string, b Briefing) error
@@ -31,36 +32,41 @@ type Site interface {
 
 const (
 	briefEvery  = 250 * time.Millisecond // how often the briefer looks for work; that sends no request
-	briefAgain  = 30 * time.Second       // after a failed or partial briefing
-	routinePace = time.Second            // the mean pause between routine questions, which all edges have at once
-	briefAll    = 24 * time.Hour         // in case a node of the centre has not reported a change
-	changeSlack = 2 * time.Second        // by which the nodes of the centre may apply a change apart
-	maxTaking   = 16                     // briefings that are stored at a time
-	maxQuestion = 128 << 10              // bytes of the paths in one question
+	briefAgain  = 30 * time.Second       // pause before a failed or partial briefing is requested again
+	routinePace = time.Second            // mean pause between routine requests; it spreads the load of many edges
+	briefAll    = 24 * time.Hour         // how often all briefings are refreshed, in case a change was not reported
+	changeSlack = 2 * time.Second        // how much later than another a node of the centre may apply a change
+	maxStoring  = 16                     // limit of briefings that are stored concurrently
+	maxQuestion = 128 << 10              // limit of the module paths in one request, in bytes
 )
 
-// briefer keeps a briefing for each stored module. It asks about a module when the edge gains a file
-// of it, when the centre reports a change, and when the rules change. So an idle edge asks nothing.
+// briefer keeps a current [Briefing] for each stored module. It asks the centre about a module when
+// the edge gains a file of it, when the centre reports a change, and when the rules change. So an
+// idle edge asks nothing.
+//
+// Modules wait in two queues. For example, if the centre reports a change of example.com/a, that
+// module is urgent and is requested at once. example.com/a/b is routine: it is added to the next
+// urgent request, or waits for routinePace.
 type briefer struct {
 	c     *Client
-	woken chan struct{}
+	woken task.Signal
 
 	mu    sync.Mutex
 	heard heardChanges // guarded by mu
 
 	// Owned by the goroutine of run:
-	digests   map[string]string // of the last briefing, for each stored module
+	digests   map[string]string // the digest of the last briefing, for each stored module
 	urgent    map[string]bool   // modules whose briefing has probably changed
 	routine   map[string]bool   // modules whose briefing may have changed
 	again     map[string]error  // modules to ask about at againAt, with the error of the last attempt
 	againAt   time.Time
-	expires   map[string]time.Time // of briefings
-	routineAt time.Time            // of the next routine question
+	expires   map[string]time.Time // when each briefing expires
+	routineAt time.Time            // when the next routine request may be sent
 	allAt     time.Time            // when to ask about all modules
-	reviewed  rulesState
+	reviewed  rulesState           // the rules at the last call of review
 }
 
-// heardChanges is the part of the polls that the briefer has not handled yet.
+// heardChanges has the changes that polls have reported and that the briefer has not handled yet.
 type heardChanges struct {
 	paths map[string]bool
 	all   bool
@@ -74,33 +80,28 @@ type rulesState struct {
 }
 
 func newBriefer(c *Client) *briefer {
-	return &briefer{c: c, woken: make(chan struct{}, 1), heard: heardChanges{paths: map[string]bool{}},
+	return &briefer{c: c, woken: task.NewSignal(), heard: heardChanges{paths: map[string]bool{}},
 		digests: map[string]string{}, urgent: map[string]bool{}, routine: map[string]bool{}, again: map[string]error{},
 		expires: map[string]time.Time{}}
 }
 
-// hear notes the changes that the centre has reported.
-func (b *briefer) hear(news News) {
+// noteChanges records the changes that the centre has reported.
+func (b *briefer) noteChanges(news News) {
 	if b.c.config.Site == nil {
 		return
 	}
-	defer b.wake()
+	defer b.woken.Notify()
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.heard.all, b.heard.stamp = b.heard.all || news.AllChanged, news.Stamp
+	b.heard.all = b.heard.all || news.AllChanged
+	b.heard.stamp = news.Stamp
 	for _, p := range news.Changed {
 		b.heard.paths[p] = true
 	}
 }
 
-func (b *briefer) wake() {
-	select {
-	case b.woken <- struct{}{}:
-	default:
-	}
-}
-
+// run keeps the briefings current until ctx ends.
 func (b *briefer) run(ctx context.Context) {
 	if b.c.config.Site == nil {
 		return
@@ -128,7 +129,9 @@ func (b *briefer) run(ctx context.Context) {
 		if err != nil && !artifact.Sleep(ctx, minPause) {
 			return
 		}
-		failing = b.report(cmp.Or(err, cmp.Or(slices.Collect(maps.Values(b.again))...)), failing)
+
+		moduleErr := cmp.Or(slices.Collect(maps.Values(b.again))...)
+		failing = b.report(cmp.Or(err, moduleErr), failing)
 	}
 }
 
@@ -150,10 +153,10 @@ func (b *briefer) report(err error, since time.Time) time.Time {
 	return since
 }
 
-// step asks one question, if there is one.
+// step updates the queues, and sends one request if any module is due.
 func (b *briefer) step(ctx context.Context) error {
 	if err := b.plan(ctx); err != nil {
-		b.allAt = time.Time{} // the changes that plan has taken are lost
+		b.allAt = time.Time{} // plan has consumed the reported changes, so ask about all modules
 		return err
 	}
 
@@ -163,12 +166,12 @@ func (b *briefer) step(ctx context.Context) error {
 		}
 	}
 	if len(b.urgent) > 0 {
-		b.wake()
+		b.woken.Notify()
 	}
 	return b.c.findings.save()
 }
 
-// plan adds to the modules to ask about.
+// plan queues the modules whose briefings may be out of date.
 func (b *briefer) plan(ctx context.Context) error {
 	b.mu.Lock()
 	heard := b.heard
@@ -184,7 +187,7 @@ func (b *briefer) plan(ctx context.Context) error {
 
 	rules := rulesState{stamp: heard.stamp}
 	rules.epoch, rules.policy = site.Rules()
-	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy // a hold concerns any module
+	all := heard.all || now.After(b.allAt) || rules.policy != b.reviewed.policy // a new policy may hold any module
 	if all || rules != b.reviewed {
 		if err := b.review(ctx, all); err != nil {
 			return err
@@ -196,7 +199,8 @@ func (b *briefer) plan(ctx context.Context) error {
 		b.add(b.routine, slices.Collect(maps.Keys(b.again))...)
 		for p, at := range b.expires {
 			if now.After(at) {
-				b.digests[p], b.routine[p] = "", true
+				b.digests[p] = ""
+				b.routine[p] = true
 			}
 		}
 		b.againAt = now.Add(briefAgain)
@@ -204,7 +208,8 @@ func (b *briefer) plan(ctx context.Context) error {
 	return b.addRelatives(ctx, heard.paths)
 }
 
-// review adds the modules that the rules concern, or all.
+// review queues the modules that may have findings as urgent. If all is set, it queues the other
+// stored modules as routine.
 func (b *briefer) review(ctx context.Context, all bool) error {
 	stored, err := b.c.config.Site.Modules(ctx, "")
 	if err != nil {
@@ -224,7 +229,7 @@ func (b *briefer) review(ctx context.Context, all bool) error {
 	return nil
 }
 
-// addRelatives adds the stored modules at, above and below the changed paths.
+// addRelatives queues the stored modules at, above and below the changed paths.
 func (b *briefer) addRelatives(ctx context.Context, changed map[string]bool) error {
 	for p := range changed {
 		below, err := b.c.config.Site.Modules(ctx, p+"/")
@@ -251,11 +256,12 @@ func (b *briefer) add(to map[string]bool, stored ...string) {
 	}
 }
 
-// next returns the modules for the next question, with their digests.
+// next returns the modules for the next request, with their digests.
 func (b *briefer) next() map[string]string {
 	queues := []map[string]bool{b.urgent}
 	if len(b.routine) > 0 && (len(b.urgent) > 0 || time.Now().After(b.routineAt)) {
-		queues, b.routineAt = append(queues, b.routine), time.Now().Add(routinePace/2+rand.N(routinePace))
+		queues = append(queues, b.routine)
+		b.routineAt = time.Now().Add(routinePace/2 + rand.N(routinePace))
 	}
 
 	have, size := map[string]string{}, 0
@@ -273,6 +279,7 @@ func (b *briefer) next() map[string]string {
 
 var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
 
+// ask requests the briefings of the modules in have, and stores them.
 func (b *briefer) ask(ctx context.Context, have map[string]string) error {
 	var a Briefings
 	if _, err := b.c.call(ctx, ModulesPath, slowTimeout, Modules{b.c.state().mark, have}, &a); err != nil {
@@ -280,7 +287,7 @@ func (b *briefer) ask(ctx context.Context, have map[string]string) error {
 	}
 
 	b.c.findings.adopt(a.Modules)
-	_ = b.c.findings.save() // before the slow part; step reports a failure
+	_ = b.c.findings.save() // save early, because storing the briefings is slow; step reports a failure
 
 	for p := range have {
 		delete(b.urgent, p)
@@ -290,18 +297,20 @@ func (b *briefer) ask(ctx context.Context, have map[string]string) error {
 	for _, p := range a.Failed {
 		b.again[p] = errNoBriefing
 	}
-	b.take(ctx, a.Modules)
+
+	b.store(ctx, a.Modules)
 	return nil
 }
 
-func (b *briefer) take(ctx context.Context, briefings map[string]Briefing) {
+// store passes briefings to the site. A failed or partial one is requested again later.
+func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
 	defer cancel()
 
 	paths := slices.Collect(maps.Keys(briefings))
 	errs := make([]error, len(paths))
 	var g errgroup.Group
-	g.SetLimit(maxTaking)
+	g.SetLimit(maxStoring)
 	for i, p := range paths {
 		g.Go(func() error {
 			errs[i] = b.c.config.Site.TakeBriefing(ctx, p, briefings[p])
@@ -318,7 +327,8 @@ func (b *briefer) take(ctx context.Context, briefings map[string]Briefing) {
 		}
 
 		if errs[i] != nil || got.Partial {
-			b.digests[p], b.again[p] = "", errs[i]
+			b.digests[p] = ""
+			b.again[p] = errs[i]
 		} else {
 			b.digests[p] = got.Digest
 		}

@@ -34,12 +34,12 @@ import (
 
 // Config configures a Client. URL, Token, Dir and Adopt are required.
 type Config struct {
-	URL       string            // of the centre's client port
-	Token     func() string     // called for each request, so that the token can be rotated
-	Dir       string            // for the id of this edge and the hashes of tokens; New creates it
-	Transport http.RoundTripper // nil: a new one
+	URL       string            // the URL of the centre's client port
+	Token     func() string     // returns the edge's token; called for each request, so it can be rotated
+	Dir       string            // stores the id of this edge and the hashes of tokens; New creates it
+	Transport http.RoundTripper // nil: the client creates its own
 
-	// RetryFor is the window of the [retry.Host] for questions that a client waits for. It may be 0.
+	// RetryFor is how long a request that a client waits for is retried; see [retry.Host]. It may be 0.
 	RetryFor time.Duration
 
 	// OfflineTokens is how long remembered tokens work after the last contact with the centre.
@@ -51,12 +51,13 @@ type Config struct {
 
 	// Site gets the briefings about its modules. It may be nil.
 	Site Site
-	// CopiesAhead shortens the polls, so that lists follow soon after the copied files.
+	// CopiesAhead means that the edge copies files before clients ask for them. Polls are then
+	// shorter, so that version lists are updated soon after the files.
 	CopiesAhead bool
 
 	Ledger   *ledger.Ledger              // its rows are sent to the centre; may be nil
-	Counters func() (hits, misses int64) // since the start; may be nil
-	Version  string                      // of the program
+	Counters func() (hits, misses int64) // returns the counts of requests since the start; may be nil
+	Version  string                      // the version of modmirror, which is reported to the centre
 	Log      *slog.Logger                // nil discards
 }
 
@@ -64,16 +65,16 @@ type Config struct {
 type Client struct {
 	config   Config
 	instance string
-	tokens   *memory
+	tokens   *tokenCache
 	findings *findings
 	briefer  *briefer
 	jwts     jwtVerifier
-	refusals chan ledger.Refusal // on their way to the centre
+	refusals chan ledger.Refusal // the queue of sendRefusals
 	health   *retry.Host
-	asking   *fairshare.Pool // divides the questions about unknown credentials among clients
-	offers   chan offer      // the newest rules that Adopt has not got yet
+	asking   *fairshare.Pool // limits the requests about unknown credentials, fairly among clients
+	offers   chan offer      // the newest rules that were not passed to Adopt yet
 	tried    chan struct{}   // closed when the first poll has ended
-	sent     []sentBatch     // the oldest first; owned by sendLedger, and then by leave
+	sent     []sentBatch     // batches to repeat, oldest first; owned by sendLedger, and then by leave
 
 	mu   sync.Mutex
 	link linkState // guarded by mu
@@ -85,7 +86,9 @@ func New(c Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.URL, c.Log = strings.TrimRight(c.URL, "/"), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+
+	c.URL = strings.TrimRight(c.URL, "/")
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.Transport == nil {
 		c.Transport = newTransport()
 	}
@@ -98,7 +101,7 @@ func New(c Config) (*Client, error) {
 		return nil, fmt.Errorf("the id of this edge: %w", err)
 	}
 
-	client := &Client{config: c, instance: instance, tokens: loadMemory(c, key), asking: fairshare.New(maxAsking),
+	client := &Client{config: c, instance: instance, tokens: loadTokenCache(c, key), asking: fairshare.New(maxAsking),
 		offers: make(chan offer, 1), tried: make(chan struct{}), findings: loadFindings(c),
 		refusals: make(chan ledger.Refusal, maxQueuedRefusals)}
 	client.briefer = newBriefer(client)
@@ -123,7 +126,8 @@ func loadInstance(dir string) (string, error) {
 	b, err := os.ReadFile(path)
 	if id := strings.TrimSpace(string(b)); ledger.IsInstance(id) {
 		return id, nil
-	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 
@@ -131,14 +135,16 @@ func loadInstance(dir string) (string, error) {
 	return id, disk.Replace(path, []byte(id+"\n"))
 }
 
-// Run keeps up the link until ctx ends. Then it sends the last rows of the ledger, for at most
+// Run maintains the link until ctx ends. Then it sends the last rows of the ledger, for at most
 // three seconds. Call it once.
 func (c *Client) Run(ctx context.Context) {
 	var g sync.WaitGroup
-	for _, f := range []func(context.Context){c.follow, c.adopt, c.sendLedger, c.sendRefusals, c.briefer.run,
-		c.tokens.keepSaved} {
-		g.Go(func() { f(ctx) })
-	}
+	g.Go(func() { c.runPolls(ctx) })
+	g.Go(func() { c.adopt(ctx) })
+	g.Go(func() { c.sendLedger(ctx) })
+	g.Go(func() { c.sendRefusals(ctx) })
+	g.Go(func() { c.briefer.run(ctx) })
+	g.Go(func() { c.tokens.keepSaved(ctx) })
 	g.Wait()
 
 	c.health.Close()
@@ -199,15 +205,15 @@ var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge'
 var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
 	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
 
-// proof has the values that a statement in an answer must match.
-type proof struct {
+// expectation has the values that a statement in an answer must match.
+type expectation struct {
 	key     note.Verifier
 	keyText string
 	binding string
 }
 
 // open returns the statement about body, if the centre has made it for this request.
-func (p proof) open(signed []byte, kind string, body []byte) (rules.Statement, error) {
+func (p expectation) open(signed []byte, kind string, body []byte) (rules.Statement, error) {
 	st, err := rules.Open(signed, p.key, kind)
 	if err != nil || st.For != p.binding || st.Check(body) != nil {
 		return rules.Statement{}, ErrImpostor
@@ -221,7 +227,8 @@ const (
 )
 
 // call sends a question and decodes the signed answer. timeout bounds the wait for its first byte.
-func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question, answer any) (proof, error) {
+func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question,
+	answer any) (expectation, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
 	defer cancel()
 
@@ -235,7 +242,8 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 	if err != nil {
 		return p, retry.Mark(unavailable("the answer of the centre is cut short: %v", err))
 	}
-	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader)) // open refuses a part
+
+	signed, _ := base64.StdEncoding.DecodeString(resp.Header.Get(StatementHeader)) // bad base64 fails in open
 	if _, err := p.open(signed, AnswerKind, body); err != nil {
 		return p, err
 	}
@@ -246,19 +254,21 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 	return p, nil
 }
 
-// post returns an answer with status 200. It follows no redirect, so the secret goes to one host.
-func (c *Client) post(ctx context.Context, path string, timeout time.Duration, question any) (*http.Response, proof, error) {
+// post sends a question to the centre. Any status but 200 is an error. It follows no redirect, so
+// the secret goes to no other host.
+func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
+	question any) (*http.Response, expectation, error) {
 	secret, key, err := ParseToken(c.config.Token())
 	if err != nil {
-		return nil, proof{}, unavailable("%v", err)
+		return nil, expectation{}, unavailable("%v", err)
 	}
 	body, err := json.Marshal(question)
 	if err != nil {
-		return nil, proof{}, err
+		return nil, expectation{}, err
 	}
 
 	nonce := rand.Text()
-	p := proof{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
+	p := expectation{keyText: key, binding: Binding(sha256.Sum256([]byte(secret)), path, nonce, body)}
 	p.key, _ = note.NewVerifier(key) // ParseToken has checked it
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -267,8 +277,13 @@ func (c *Client) post(ctx context.Context, path string, timeout time.Duration, q
 		cancel()
 		return nil, p, err
 	}
-	req.Header = http.Header{"Authorization": {"Bearer " + secret}, "Content-Type": {"application/json"},
-		NonceHeader: {nonce}, "Idempotency-Key": nil} // the last lets net/http retry on a closed connection
+	req.Header = http.Header{
+		"Authorization":   {"Bearer " + secret},
+		"Content-Type":    {"application/json"},
+		NonceHeader:       {nonce},
+		"Idempotency-Key": nil, // not sent; lets net/http retry on a closed connection
+	}
+
 	silent := time.AfterFunc(timeout, cancel)
 	defer silent.Stop()
 	resp, err := egress.Checked(c.config.Transport).RoundTrip(req)
@@ -311,11 +326,12 @@ func refusalOf(resp *http.Response) error {
 			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
 				"the centre runs behind this URL", status))
 		}
-		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status), status, resp.Header)
+		return retry.MarkStatus(unavailable("the centre or a proxy before it answers with status %d", status),
+			status, resp.Header)
 	}
 
 	switch status {
-	case http.StatusUnauthorized, http.StatusTooManyRequests: // 429 follows many 401
+	case http.StatusUnauthorized, http.StatusTooManyRequests: // the centre sends 429 after repeated 401s
 		return ErrRevoked
 	case http.StatusNotFound:
 		return fmt.Errorf("%s: %w", text, fs.ErrNotExist)

@@ -21,9 +21,9 @@
 //     rows only after it has signed a poll.
 //   - A client whose token is remembered never waits for the centre.
 //   - Without the centre, remembered tokens work for [Config.OfflineTokens], also after a restart.
-//     A token whose revocation has arrived never returns. For the same time, the edge verifies new
-//     JWTs itself (jwt.go).
+//     Once its revocation has arrived, a token never works again. For the same time, the edge
+//     verifies new JWTs itself (jwt.go).
 //   - The edge has a [Briefing] about each stored module, so that it gives the centre's answers also
 //     without the link (briefer.go).
-//   - Ledger rows carry totals, so the centre may get one any number of times, at any node.
+//   - Ledger rows carry totals, so it is harmless to send a row twice, also to another node.
 package edge

@@ -1,9 +1,6 @@
 package edge
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -25,7 +22,7 @@ type findingsFile struct {
 // briefer changes them.
 type findings struct {
 	path    string
-	byPath  atomic.Pointer[map[string]*guard.Findings] // the map never changes
+	byPath  atomic.Pointer[map[string]*guard.Findings] // the map is replaced, never modified
 	epoch   atomic.Uint64
 	briefed atomic.Bool // the centre sends findings
 	unsaved bool
@@ -35,11 +32,8 @@ func loadFindings(c Config) *findings {
 	f := &findings{path: filepath.Join(c.Dir, "findings.json")}
 
 	var file findingsFile
-	b, err := os.ReadFile(f.path)
-	if err == nil {
-		err = json.Unmarshal(b, &file)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	_, err := disk.ReadJSON(f.path, &file)
+	if err != nil {
 		c.Log.Warn("cannot read the findings of the centre; until it answers, only its rules decide", "err", err)
 	}
 
@@ -66,7 +60,7 @@ func (f *findings) drop() {
 	f.briefed.Store(false)
 	f.byPath.Store(&map[string]*guard.Findings{})
 	f.epoch.Add(1)
-	_ = os.Remove(f.path) // the next run drops them again
+	_ = os.Remove(f.path) // if this fails, the next run drops the findings again
 }
 
 // adopt puts the findings of briefings into force.

@@ -10,15 +10,15 @@ import (
 	"modmirror/mirror/auth/oidc"
 )
 
-// verifyAlone verifies a JWT without the centre. Each CI job has a new one, so none is remembered.
+// verifyLocally verifies a JWT without the centre. Each CI job has a new one, so none is remembered.
 // outage says why the centre has not answered, and is the result if this edge cannot decide.
-func (c *Client) verifyAlone(ctx context.Context, jwt string, outage error) (auth.Reader, error) {
+func (c *Client) verifyLocally(ctx context.Context, jwt string, outage error) (auth.Reader, error) {
 	issuers := c.tokens.issuers()
 	if len(issuers.List) == 0 || c.tokens.lapsed(time.Now()) {
 		return auth.Reader{}, outage
 	}
 
-	r, err := c.jwts.of(c.config, issuers, c.tokens.standing().Confirmed).Verify(ctx, jwt)
+	r, err := c.jwts.get(c.config, issuers, c.tokens.identity().Confirmed).Verify(ctx, jwt)
 	if err != nil && issuers.Partial { // the centre may have a rule for it
 		return auth.Reader{}, outage
 	}
@@ -31,11 +31,11 @@ type jwtVerifier struct {
 	verifier *oidc.Verifier
 	digest   string
 	at       time.Time
-	closing  sync.WaitGroup // of replaced verifiers
+	closing  sync.WaitGroup // waits for replaced verifiers to close
 }
 
-// of returns the verifier of issuers that the centre has last confirmed at a time.
-func (j *jwtVerifier) of(c Config, issuers Issuers, at time.Time) *oidc.Verifier {
+// get returns a verifier for issuers. The argument at is when the centre last confirmed them.
+func (j *jwtVerifier) get(c Config, issuers Issuers, at time.Time) *oidc.Verifier {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.digest == issuers.Digest && at.Sub(j.at) < recheckEvery {
@@ -46,7 +46,8 @@ func (j *jwtVerifier) of(c Config, issuers Issuers, at time.Time) *oidc.Verifier
 		j.closing.Go(j.verifier.Close)
 	}
 	config := oidc.Config{Dir: filepath.Join(c.Dir, "oidc"), Transport: c.Transport, RetryFor: c.RetryFor, Log: c.Log}
-	j.verifier, j.digest, j.at = oidc.Delegated(config, issuers.List, at), issuers.Digest, at
+	j.verifier = oidc.Delegated(config, issuers.List, at)
+	j.digest, j.at = issuers.Digest, at
 	return j.verifier
 }
 
@@ -59,18 +60,18 @@ func (j *jwtVerifier) close() {
 	j.closing.Wait()
 }
 
-func (m *memory) issuers() Issuers {
+func (m *tokenCache) issuers() Issuers {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.file.Issuers
 }
 
-// setIssuers replaces the issuers, and ends the JWTs that the former ones have admitted. The caller
-// holds mu.
-func (m *memory) setIssuers(issuers Issuers) {
+// setIssuers replaces the issuers, and forgets all JWTs that were accepted under the old ones. The
+// caller holds mu.
+func (m *tokenCache) setIssuers(issuers Issuers) {
 	for _, old := range m.file.Issuers.List {
 		for i, d := range issuers.List {
-			if d.URL == old.URL && d.Keys == nil { // this node of the centre has not read them yet
+			if d.URL == old.URL && d.Keys == nil { // the answering node has not fetched the issuer's keys yet
 				issuers.List[i].Keys = old.Keys
 			}
 		}
@@ -84,5 +85,5 @@ func (m *memory) setIssuers(issuers Issuers) {
 	}
 
 	m.epoch.Add(1)
-	m.changed()
+	m.dirty.Notify()
 }

@@ -16,10 +16,10 @@ const (
 	// A node of the centre answers before it has saved the rows, and a crash loses its last five
 	// seconds. So each batch is sent once more.
 	repeatAfter = 10 * time.Second
-	maxRepeats  = 32 // batches that wait for that; the oldest is most likely saved
+	maxRepeats  = 32 // limit of batches that wait to be sent again; beyond it, the oldest is dropped
 )
 
-// sentBatch is rows that the centre has got once.
+// sentBatch is a batch of rows that was sent once, and waits to be sent again.
 type sentBatch struct {
 	rows []ledger.Row
 	at   time.Time
@@ -33,12 +33,15 @@ func (c *Client) sendLedger(ctx context.Context) {
 	}
 
 	failures := 0
-	for cluster := ""; artifact.Sleep(ctx, sendEvery); {
+	cluster := ""
+	for artifact.Sleep(ctx, sendEvery) {
 		link := c.state()
 		if !link.works() {
 			continue
 		}
-		if cluster != "" && cluster != link.mark.Cluster && c.config.Ledger.MarkUnsent(ctx) != nil {
+
+		restored := cluster != "" && cluster != link.mark.Cluster
+		if restored && c.config.Ledger.MarkUnsent(ctx) != nil {
 			return
 		}
 		cluster = link.mark.Cluster
@@ -72,7 +75,9 @@ func (c *Client) flush(ctx context.Context) (err error) {
 		if err := c.sendRows(ctx, rows); err != nil {
 			return err
 		}
-		if c.sent = append(c.sent, sentBatch{rows, time.Now()}); len(c.sent) > maxRepeats {
+
+		c.sent = append(c.sent, sentBatch{rows, time.Now()})
+		if len(c.sent) > maxRepeats {
 			c.sent = slices.Delete(c.sent, 0, 1)
 		}
 		return nil
@@ -84,7 +89,7 @@ func (c *Client) flush(ctx context.Context) (err error) {
 	return err
 }
 
-// repeat sends the batches whose time has come.
+// repeat sends each batch a second time, once repeatAfter has passed.
 func (c *Client) repeat(ctx context.Context) error {
 	for len(c.sent) > 0 && time.Since(c.sent[0].at) >= repeatAfter {
 		if err := c.sendRows(ctx, c.sent[0].rows); err != nil {
@@ -96,7 +101,8 @@ func (c *Client) repeat(ctx context.Context) error {
 }
 
 func (c *Client) sendRows(ctx context.Context, rows []ledger.Row) error {
-	_, err := c.call(ctx, LedgerPath, slowTimeout, Batch{Instance: c.instance, Now: time.Now(), Rows: rows}, &struct{}{})
+	_, err := c.call(ctx, LedgerPath, slowTimeout, Batch{Instance: c.instance, Now: time.Now(), Rows: rows},
+		&struct{}{})
 	return err
 }
 

@@ -20,35 +20,35 @@ import (
 // Together they stay below the 10 seconds in which a revocation must arrive.
 const (
 	pollWait    = 6 * time.Second
-	shortWait   = 2 * time.Second // for [Config.CopiesAhead]
+	shortWait   = 2 * time.Second // replaces pollWait if [Config.CopiesAhead] is set
 	pollSlack   = 2 * time.Second
-	slowTimeout = 30 * time.Second // for a poll after a failure, so that a slow centre is still heard
-	minPause    = time.Second      // between the starts of two polls
-	maxPause    = 4 * time.Second  // the same, after failures
+	slowTimeout = 30 * time.Second // timeout of a poll after a failure, long enough for a slow centre
+	minPause    = time.Second      // time between the starts of two polls
+	maxPause    = 4 * time.Second  // limit to which minPause grows after failures
 )
 
 // linkState is the result of the polls so far.
 type linkState struct {
-	contact  time.Time     // of the last signed answer to a poll
-	err      error         // of the last poll
+	contact  time.Time     // when the last signed answer to a poll arrived
+	err      error         // the error of the last poll
 	logged   string        // the last error that was logged since the link worked
-	failing  time.Time     // since when the polls fail
+	failing  time.Time     // when the polls began to fail
 	proven   bool          // the centre has signed an answer, and no impostor has answered a poll since
-	slow     time.Duration // how much later than asked the last answer came
-	mark     Mark          // the newest one
-	oldSince time.Time     // since when only nodes with protocol 1 answer; zero: the last one was newer
-	polled   time.Time     // when the last poll began that a node with briefings has answered
-	briefErr error         // why briefings have failed for a while
+	slow     time.Duration // how far the last poll exceeded its requested wait
+	mark     Mark          // the newest mark of the centre
+	oldSince time.Time     // since when all answers have had protocol 1; zero if the last had a newer one
+	polled   time.Time     // the start of the last poll that was answered with protocol 2 or later
+	briefErr error         // the error of briefings that keep failing
 
-	newest   rules.Statement // about the newest rules that have arrived
-	digest   string          // of those rules; "": they are wanted again
-	behind   time.Time       // since when rules wait for Adopt; zero: all are adopted
+	newest   rules.Statement // the statement about the newest rules that have arrived
+	digest   string          // the digest of the newest rules; if empty, the centre sends them again
+	behind   time.Time       // since when rules have been waiting for Adopt; zero: all are adopted
 	adoptErr error
 
-	backlog time.Time // since when ledger rows cannot be sent; zero: they can
+	backlog time.Time // when sending the ledger began to fail; zero while it works
 }
 
-// offer is rules on their way to Adopt.
+// offer holds signed rules that wait for [Config.Adopt].
 type offer struct {
 	signed, body []byte
 	key          note.Verifier
@@ -56,30 +56,33 @@ type offer struct {
 
 // Status is the state of the link. It names no module, except in Read.
 type Status struct {
-	Centre  string    `json:"centre"`           // its URL
-	Name    string    `json:"name,omitempty"`   // of the edge's token; "": the centre has never answered
-	Read    []string  `json:"-"`                // the patterns of that token, also from an earlier run
+	Centre  string    `json:"centre"`           // the centre's URL
+	Name    string    `json:"name,omitempty"`   // the name of the edge's token; "": the centre has never answered
+	Read    []string  `json:"-"`                // the module patterns that the edge may read; kept across restarts
 	Contact time.Time `json:"contact,omitzero"` // when the centre last answered
 	Current bool      `json:"current"`          // the link works, and the newest rules are in force
 	Revoked bool      `json:"revoked,omitempty"`
 	Error   string    `json:"error,omitempty"` // why it is not current
-	Unsent  int       `json:"unsent"`          // rows of the ledger
+	Unsent  int       `json:"unsent"`          // ledger rows that are not sent yet
 }
 
 // Status returns the state of the link.
 func (c *Client) Status() Status {
-	link, known := c.state(), c.tokens.standing()
+	link, known := c.state(), c.tokens.identity()
 	s := Status{Centre: c.config.URL, Name: known.Name, Read: known.Read, Contact: link.contact, Revoked: known.Revoked,
 		Current: link.works() && link.behind.IsZero()}
 	if s.Contact.IsZero() {
 		s.Contact = known.Confirmed
 	}
-	if link.err != nil {
+
+	switch {
+	case link.err != nil:
 		s.Error = artifact.PublicText(link.err, artifact.MaxPlainText)
-	} else if link.adoptErr != nil { // the reason can name a private module
+	case link.adoptErr != nil: // the reason can name a private module
 		s.Error = "the centre's newest rules cannot be adopted; see the log"
-	} else if link.briefErr != nil {
-		s.Current, s.Error = false, "the centre's findings about some stored modules are missing; see the log"
+	case link.briefErr != nil:
+		s.Current = false
+		s.Error = "the centre's findings about some stored modules are missing; see the log"
 	}
 
 	if c.config.Ledger != nil {
@@ -88,8 +91,8 @@ func (c *Client) Status() Status {
 	return s
 }
 
-// Revoked returns [ErrRevoked] from the centre's refusal of the edge's token until its next signed
-// answer, also after a restart. The edge must not serve private modules in that time.
+// Revoked returns [ErrRevoked] if the centre has refused the edge's token. That lasts until the next
+// signed answer, also across a restart. The edge must not serve private modules in that time.
 func (c *Client) Revoked() error {
 	if c.tokens.revoked.Load() {
 		return ErrRevoked
@@ -111,9 +114,10 @@ func (c *Client) update(change func(*linkState)) {
 	change(&c.link)
 }
 
-// follow polls until ctx ends.
-func (c *Client) follow(ctx context.Context) {
-	for pause, first := minPause, true; ; first = false {
+// runPolls polls the centre until ctx ends.
+func (c *Client) runPolls(ctx context.Context) {
+	pause := minPause
+	for first := true; ; first = false {
 		began := time.Now()
 		err := c.poll(ctx)
 		if ctx.Err() != nil {
@@ -124,7 +128,9 @@ func (c *Client) follow(ctx context.Context) {
 		if first {
 			close(c.tried)
 		}
-		if pause = min(2*pause, maxPause); err == nil {
+
+		pause = min(2*pause, maxPause)
+		if err == nil {
 			pause = minPause
 		} else if t, ok := c.config.Transport.(*http.Transport); ok {
 			t.CloseIdleConnections() // a new connection may lead to another node
@@ -150,7 +156,7 @@ func (c *Client) notePoll(err error) {
 		logged = ""
 	case last.works() && retry.Of(err) != nil: // a single failure needs no operator
 	default:
-		logged = artifact.PublicText(err, artifact.MaxPlainText) // without ports
+		logged = artifact.PublicText(err, artifact.MaxPlainText) // has no port numbers, which vary
 	}
 
 	c.update(func(s *linkState) {
@@ -165,17 +171,20 @@ func (c *Client) notePoll(err error) {
 
 	switch {
 	case err == nil && (last.logged != "" || last.contact.IsZero()):
-		c.config.Log.Info("the centre answers", "centre", c.config.URL, "edge", c.tokens.standing().Name)
+		c.config.Log.Info("the centre answers", "centre", c.config.URL, "edge", c.tokens.identity().Name)
 	case err != nil && logged != last.logged:
 		c.config.Log.Warn("the link to the centre fails", "centre", c.config.URL, "err", err)
 	}
 }
 
+// poll sends one poll, and handles the rules and revocations in its answer.
 func (c *Client) poll(ctx context.Context) error {
 	link := c.state()
-	q, timeout := Poll{Rules: link.digest, Mark: link.mark, Report: c.report(link)}, slowTimeout
+	q := Poll{Rules: link.digest, Mark: link.mark, Report: c.report(link)}
+	timeout := slowTimeout
 	if link.works() {
-		q.Wait, timeout = int(pollWait/time.Second), pollWait+pollSlack+2*link.slow
+		q.Wait = int(pollWait / time.Second)
+		timeout = pollWait + pollSlack + 2*link.slow
 	}
 	if c.config.CopiesAhead {
 		q.Wait = min(q.Wait, int(shortWait/time.Second))
@@ -193,7 +202,11 @@ func (c *Client) poll(ctx context.Context) error {
 	if err != nil {
 		return linkError(err)
 	}
-	c.update(func(s *linkState) { s.proven, s.slow = true, min(max(time.Since(due), 0), slowTimeout) })
+	c.update(func(s *linkState) {
+		s.proven = true
+		s.slow = min(max(time.Since(due), 0), slowTimeout)
+	})
+
 	if news.Mark.Before(link.mark) {
 		return errOlder
 	}
@@ -220,7 +233,7 @@ func (c *Client) poll(ctx context.Context) error {
 func (c *Client) noteProtocol(news *News, began time.Time) {
 	if news.Protocol >= 2 {
 		c.update(func(s *linkState) { s.polled, s.oldSince = began, time.Time{} })
-		c.briefer.hear(*news)
+		c.briefer.noteChanges(*news)
 		return
 	}
 
@@ -230,12 +243,14 @@ func (c *Client) noteProtocol(news *News, began time.Time) {
 	}
 }
 
-// isOldCentre reports whether the centre has protocol 1 for longer than in a rolling upgrade.
+// isOldCentre reports whether the centre has answered with protocol 1 for longer than a rolling
+// upgrade takes.
 func (s linkState) isOldCentre() bool {
 	return !s.oldSince.IsZero() && s.contact.Sub(s.oldSince) > 5*time.Minute
 }
 
-// linkError makes sure that err says nothing about a client's credential or a module.
+// linkError turns err into [artifact.ErrUnavailable], so that callers do not mistake a failure of
+// the link for an unknown credential or module.
 func linkError(err error) error {
 	if errors.Is(err, artifact.ErrUnavailable) {
 		return err
@@ -287,13 +302,14 @@ func (c *Client) adopt(ctx context.Context) {
 		}
 
 		err := c.config.Adopt(ctx, o.signed, o.body, o.key)
-		c.briefer.wake()
+		c.briefer.woken.Notify()
 		if err != nil && ctx.Err() == nil && c.state().adoptErr == nil {
 			c.config.Log.Error("cannot adopt the rules of the centre", "err", err)
 		}
 
 		c.update(func(s *linkState) {
-			if s.adoptErr = err; err == nil && len(c.offers) == 0 {
+			s.adoptErr = err
+			if err == nil && len(c.offers) == 0 {
 				s.behind = time.Time{}
 			}
 		})

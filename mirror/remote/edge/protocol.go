@@ -30,30 +30,31 @@ const (
 // The headers of the link.
 const (
 	NonceHeader     = "Modmirror-Nonce"
-	StatementHeader = "Modmirror-Statement" // in base64
-	// CentreHeader is in every answer of a centre. It tells the centre's refusals from those of a
-	// proxy or an older release.
+	StatementHeader = "Modmirror-Statement" // has the signed statement, in base64
+	// CentreHeader is in every answer of a centre. It distinguishes the centre's refusals from those
+	// of a proxy or an older release.
 	CentreHeader = "Modmirror-Centre"
 )
 
 // AnswerKind is the kind of the statement about an answer.
 const AnswerKind = "answer"
 
-// Bounds of messages.
+// Limits of the number of items in one request.
 const (
-	MaxCredentials = 1000 // in one question
-	MaxModules     = 200  // in one question
-	MaxRefusals    = 100  // in one batch
-	MaxRows        = 1000 // in one batch
+	MaxCredentials = 1000
+	MaxModules     = 200
+	MaxRefusals    = 100
+	MaxRows        = 1000
 )
 
-// Binding returns the field For of the statements in the answer to a request.
+// Binding returns a hash that identifies one request. The centre signs it as [rules.Statement.For],
+// so that the answer is valid for no other request.
 func Binding(secretHash [sha256.Size]byte, path, nonce string, question []byte) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%x %q %q %x", secretHash, path, nonce, sha256.Sum256(question)))
 	return hex.EncodeToString(sum[:])
 }
 
-// keySeparator is not part of any secret.
+// keySeparator divides the two parts of an edge's token. No secret contains it.
 const keySeparator = "~"
 
 // FormatToken returns the token of an edge.
@@ -94,43 +95,43 @@ type Poll struct {
 
 // Report is the state of one running edge.
 type Report struct {
-	Instance string `json:"instance"` // tells the edges with one token apart
-	Version  string `json:"version"`  // of the program
-	Hits     int64  `json:"hits"`     // requests since its start that it answered itself
+	Instance string `json:"instance"` // distinguishes the edges that share a token
+	Version  string `json:"version"`  // the version of modmirror
+	Hits     int64  `json:"hits"`     // requests that the edge has answered itself since its start
 	Misses   int64  `json:"misses"`
-	Behind   int64  `json:"behind,omitempty"`   // seconds for which it has not managed to adopt the newest rules
-	Backlog  int64  `json:"backlog,omitempty"`  // seconds for which it has not managed to send its ledger
-	Stopped  bool   `json:"stopped,omitempty"`  // it has sent its whole ledger, and stops
+	Behind   int64  `json:"behind,omitempty"`   // seconds for which the newest rules have waited to be adopted
+	Backlog  int64  `json:"backlog,omitempty"`  // seconds for which sending the ledger has failed
+	Stopped  bool   `json:"stopped,omitempty"`  // the edge has sent its whole ledger, and is shutting down
 	Protocol int    `json:"protocol,omitempty"` // see [rules.Protocol]
 }
 
 // News answers a [Poll].
 type News struct {
-	Name   string   `json:"name"` // of the edge's token
-	Read   []string `json:"read"` // the patterns of that token
+	Name   string   `json:"name"` // the name of the edge's token
+	Read   []string `json:"read"` // the module patterns that the edge may read
 	Mark   Mark     `json:"mark"`
-	Rules  []byte   `json:"rules,omitempty"`  // only if they are new to the edge
+	Rules  []byte   `json:"rules,omitempty"`  // omitted if the edge has these rules already
 	Signed []byte   `json:"signed,omitempty"` // the statement about Rules
 
 	Protocol int      `json:"protocol,omitempty"`
-	Issuers  *Issuers `json:"issuers,omitempty"` // only if they are new to the edge
+	Issuers  *Issuers `json:"issuers,omitempty"` // omitted if the edge has these issuers already
 
 	// These say which briefings may be out of date.
-	Stamp      string   `json:"stamp,omitempty"`      // changes with all rules, also those that the edge may not know
+	Stamp      string   `json:"stamp,omitempty"`      // changes when any rule does, even one hidden from the edge
 	Changed    []string `json:"changed,omitempty"`    // module paths; the modules above and below them count too
-	AllChanged bool     `json:"allChanged,omitempty"` // the node cannot name the paths
+	AllChanged bool     `json:"allChanged,omitempty"` // the centre cannot list the paths, so any may have changed
 }
 
-// Issuers lets an edge verify JWTs while the centre is away.
+// Issuers lets an edge verify JWTs while the centre is unreachable.
 type Issuers struct {
-	Digest  string            `json:"digest"` // "": there are none
+	Digest  string            `json:"digest"` // empty if there are no issuers
 	List    []oidc.Delegation `json:"list,omitempty"`
-	Partial bool              `json:"partial,omitempty"` // rules about modules beyond the edge's right are left out
+	Partial bool              `json:"partial,omitempty"` // rules for modules that the edge may not read are omitted
 }
 
 // Modules asks for briefings.
 type Modules struct {
-	Mark Mark              `json:"mark"` // a node that is before this mark refuses to answer
+	Mark Mark              `json:"mark"` // a node that has not reached this mark refuses to answer
 	Have map[string]string `json:"have"` // by module path: the Digest of the edge's last briefing, or ""
 }
 
@@ -140,33 +141,36 @@ type Briefings struct {
 	Failed  []string            `json:"failed,omitempty"` // the edge must ask about these again
 }
 
-// Briefing is the centre's knowledge of a module, as far as an edge needs it to give the same answers
-// without the link.
+// Briefing is the information about a module that an edge needs to answer like the centre, even
+// during an outage.
 type Briefing struct {
-	Digest string `json:"digest"` // of the other fields
+	Digest string `json:"digest"` // a hash of the other fields
 	guard.Survey
 
-	List   []byte           `json:"list"` // nil: unknown
-	Latest []byte           `json:"latest,omitempty"`
-	Newest string           `json:"newest,omitempty"` // the stored version whose go.mod has the retractions
-	Absent []module.Version `json:"absent,omitempty"` // above and below the module; without a version: no module
+	List   []byte `json:"list"` // the answer to /@v/list; nil if it is unknown
+	Latest []byte `json:"latest,omitempty"`
+	Newest string `json:"newest,omitempty"` // the stored version whose go.mod has the retractions
+
+	// Absent has the versions at paths above and below the module that are known not to exist. An
+	// empty version means that the path is no module at all.
+	Absent []module.Version `json:"absent,omitempty"`
 }
 
 // DigestOf returns a short hash of the JSON of a message.
 func DigestOf(message any) string {
-	b, _ := json.Marshal(message) // the answer with that message would fail too
+	b, _ := json.Marshal(message) // an error shows when the message itself is sent
 	return fmt.Sprintf("%.12x", sha256.Sum256(b))
 }
 
 // Credentials asks about the credentials of clients.
 type Credentials struct {
-	Mark Mark         `json:"mark"` // a node that is before this mark refuses to answer
+	Mark Mark         `json:"mark"` // a node that has not reached this mark refuses to answer
 	List []Credential `json:"list"`
 }
 
 // Credential is a token without its secret, or a JWT.
 type Credential struct {
-	Prefix string `json:"prefix,omitempty"` // of a token, up to its last underscore
+	Prefix string `json:"prefix,omitempty"` // the start of a token, up to its last underscore
 	Hash   string `json:"hash,omitempty"`   // SHA-256 of the whole token
 	JWT    string `json:"jwt,omitempty"`
 	Used   bool   `json:"used,omitempty"` // a client has sent it since the last question about it
@@ -181,7 +185,7 @@ type Readers struct {
 // Reader is the owner of a credential. It is never an admin.
 type Reader struct {
 	Name    string    `json:"name,omitempty"`    // "": the credential is not valid
-	Invalid string    `json:"invalid,omitempty"` // the reason for the client; "": it is unknown
+	Invalid string    `json:"invalid,omitempty"` // why the credential is not valid; "": the centre does not know it
 	Person  string    `json:"person,omitempty"`
 	Read    []string  `json:"read,omitempty"`
 	Expires time.Time `json:"expires,omitzero"`
@@ -192,10 +196,10 @@ type Sums struct {
 	Module module.Version `json:"module"`
 	Zip    string         `json:"zip"` // the h1 hashes of go.sum
 	Mod    string         `json:"mod"`
-	Info   []byte         `json:"info"` // as stored, even if the policy refuses the version
+	Info   []byte         `json:"info"` // the stored .info file, even if the policy refuses the version
 }
 
-// Batch is rows of the ledger of one edge, with their totals so far.
+// Batch carries ledger rows of one edge, with their totals so far.
 type Batch struct {
 	Instance string       `json:"instance"`
 	Now      time.Time    `json:"now"` // the edge's clock, to correct the times for skew

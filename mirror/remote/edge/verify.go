@@ -20,10 +20,10 @@ const (
 	tokenMark = "mmt_" // begins every token of a cluster
 	maxPrefix = 32
 
-	maxAsking    = 16               // open questions about unknown credentials
-	askTimeout   = 10 * time.Second // a client waits
-	firstWait    = 2 * time.Second  // for the first poll, before tokens of the last run are trusted
-	recheckEvery = 5 * time.Minute  // without a revocation; it tells the centre which tokens are in use
+	maxAsking    = 16               // limit of concurrent requests about unknown credentials
+	askTimeout   = 10 * time.Second // how long a client waits for the centre to check its credential
+	firstWait    = 2 * time.Second  // how long to wait for the first poll before trusting saved tokens
+	recheckEvery = 5 * time.Minute  // interval of routine rechecks, which tell the centre which tokens are in use
 )
 
 // Verify implements [auth.Verifier] for the tokens and JWTs of the centre.
@@ -39,8 +39,8 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 	}
 
 	reader, ok := c.tokens.use(q.Hash)
-	if !ok && q.JWT != "" && !c.state().works() { // a job must not wait for a centre that is away
-		if r, err := c.verifyAlone(ctx, q.JWT, artifact.ErrUnavailable); err == nil {
+	if !ok && q.JWT != "" && !c.state().works() { // a CI job must not wait for an unreachable centre
+		if r, err := c.verifyLocally(ctx, q.JWT, artifact.ErrUnavailable); err == nil {
 			return r, nil
 		}
 	}
@@ -49,8 +49,9 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 		var err error
 		reader, err = c.ask(ctx, q)
 		if err != nil && q.JWT != "" && !errors.Is(err, ErrRevoked) {
-			return c.verifyAlone(ctx, q.JWT, err)
-		} else if err != nil {
+			return c.verifyLocally(ctx, q.JWT, err)
+		}
+		if err != nil {
 			return auth.Reader{}, err
 		}
 	}
@@ -64,11 +65,12 @@ func (c *Client) Verify(ctx context.Context, credential string) (auth.Reader, er
 	return auth.Reader{}, fs.ErrNotExist
 }
 
-// Changes is for [auth.Config].
+// Changes returns a value that changes when earlier results of Verify may be out of date; see
+// [auth.Config].
 func (c *Client) Changes() uint64 { return c.tokens.changes() }
 
-// describe returns the question about a credential. ok is false if it is neither a token nor a JWT.
-// It may then be the password for another server, which must not travel on.
+// describe returns a credential in the form in which it is sent to the centre. ok is false if it is
+// neither a token nor a JWT. It may then be the password for another server, and must not be sent.
 func describe(credential string) (q Credential, ok bool) {
 	hash := sha256.Sum256([]byte(credential))
 	q = Credential{Hash: hex.EncodeToString(hash[:]), Used: true}
@@ -82,7 +84,8 @@ func describe(credential string) (q Credential, ok bool) {
 	return q, strings.HasPrefix(credential, "ey") && strings.Count(credential, ".") == 2
 }
 
-// awaitFirstPoll keeps a token from working that was revoked while the edge was down.
+// awaitFirstPoll waits briefly for the first poll after a start. Otherwise the edge would accept a
+// token that was revoked while it was down.
 func (c *Client) awaitFirstPoll(ctx context.Context) {
 	select {
 	case <-c.tried:
@@ -121,7 +124,8 @@ func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 		}
 
 		err = cmp.Or(err, errOlder)
-		if !c.state().works() || c.health != nil && retry.Of(err) != nil { // the client's request is repeated
+		callerRetries := c.health != nil && retry.Of(err) != nil
+		if !c.state().works() || callerRetries {
 			break
 		}
 	}
@@ -143,7 +147,8 @@ func (s linkState) refusal(retryFor time.Duration) error {
 // readers asks the centre about credentials. Every error matches [artifact.ErrUnavailable].
 func (c *Client) readers(ctx context.Context, list []Credential) (a Readers, err error) {
 	q := Credentials{Mark: c.state().mark, List: list}
-	switch _, err := c.call(ctx, ReadersPath, slowTimeout, q, &a); {
+	_, err = c.call(ctx, ReadersPath, slowTimeout, q, &a)
+	switch {
 	case err != nil:
 		return a, linkError(err)
 	case a.Mark.Before(q.Mark):
@@ -154,8 +159,8 @@ func (c *Client) readers(ctx context.Context, list []Credential) (a Readers, err
 	return a, nil
 }
 
-// confirmTokens prolongs the remembered tokens after a poll. After a revocation it first asks about
-// all of them, so that none of the revoked ones returns in a later outage.
+// confirmTokens extends the validity of the remembered tokens after a poll. After a revocation it
+// first asks about all of them, so that no revoked token works during a later outage.
 func (c *Client) confirmTokens(ctx context.Context, news News, key string) error {
 	due, recheck := c.tokens.due(news.Mark)
 	for list := range slices.Chunk(due, MaxCredentials) {

@@ -27,13 +27,20 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 
 	done := make([]bool, len(p.entries))
 	results := make(chan entryResult, f.config.Parallel)
-	next, active, low := 0, 0, 0
-	var stuck error
+	var (
+		next   int   // index of the next entry to start
+		low    int   // index of the first unfinished entry
+		active int   // entries in progress
+		stuck  error // once it is set, no further entry starts
+	)
 	for {
-		for stuck == nil && ctx.Err() == nil && next < len(p.entries) && active < f.config.Parallel {
+		mayStart := stuck == nil && ctx.Err() == nil
+		if mayStart && next < len(p.entries) && active < f.config.Parallel {
 			i := next
 			go func() { results <- entryResult{i, f.acquireInSlot(ctx, p.entries[i])} }()
-			next, active = next+1, active+1
+			next++
+			active++
+			continue
 		}
 		if active == 0 {
 			break
@@ -44,15 +51,22 @@ func (f *Follower) copyPage(ctx context.Context, p page) error {
 		if ctx.Err() != nil && r.err != nil {
 			continue // a canceled entry is neither a success nor a failure
 		}
-		if !isFailure(r.err) {
+
+		if isFailure(r.err) {
+			f.failures++
+		} else {
 			f.failures = 0
-		} else if f.failures++; f.failures >= stuckAfter && (stuck != nil || r.index > low) {
-			stuck = r.err
-			continue
-		} else if f.failures >= stuckAfter {
-			stuck = r.err
 		}
-		if done[r.index] = f.record(p.entries[r.index], r.err); !done[r.index] {
+		if f.failures >= stuckAfter {
+			readAgain := stuck != nil || r.index > low
+			stuck = r.err
+			if readAgain {
+				continue
+			}
+		}
+
+		done[r.index] = f.record(p.entries[r.index], r.err)
+		if !done[r.index] {
 			stuck = r.err
 		}
 
@@ -71,24 +85,12 @@ func isFailure(err error) bool {
 	return err != nil && !isRefusal(err) && !errors.Is(err, artifact.ErrPolicy)
 }
 
-// takeSlot waits until fewer than [Config.Parallel] entries are being acquired. It reports false if
-// ctx ends first.
-func (f *Follower) takeSlot(ctx context.Context) bool {
-	select {
-	case f.slots <- struct{}{}:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-func (f *Follower) freeSlot() { <-f.slots }
-
+// acquireInSlot waits until fewer than [Config.Parallel] entries are in progress, and acquires e.
 func (f *Follower) acquireInSlot(ctx context.Context, e Entry) error {
-	if !f.takeSlot(ctx) {
+	if !f.slots.Acquire(ctx) {
 		return context.Cause(ctx)
 	}
-	defer f.freeSlot()
+	defer f.slots.Release()
 	return f.acquire(ctx, e)
 }
 
@@ -108,12 +110,10 @@ func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
 
 func (f *Follower) acquirePart(ctx context.Context, e Entry, k artifact.Kind) error {
 	if k == artifact.Zip {
-		select {
-		case f.zips <- struct{}{}:
-			defer func() { <-f.zips }()
-		case <-ctx.Done():
+		if !f.zips.Acquire(ctx) {
 			return context.Cause(ctx)
 		}
+		defer f.zips.Release()
 	}
 	return f.config.Target.Acquire(ctx, e.Module(), k)
 }
@@ -139,7 +139,8 @@ func (f *Follower) advance(p page, low int) {
 	}
 
 	f.dirty = f.dirty || !since.Equal(f.state.Since)
-	f.state.Since, f.state.Through, f.status.Through = since, through, through
+	f.state.Since, f.state.Through = since, through
+	f.status.Through = through
 	if p.behind >= 0 {
 		f.status.Behind = p.behind + int64(len(p.entries)-low)
 	}
@@ -154,7 +155,7 @@ func (f *Follower) record(e Entry, err error) bool {
 	f.status.Entries++
 	switch {
 	case err == nil:
-		f.clearOwed(e)
+		f.removeRetry(e)
 		f.metrics.entries.WithLabelValues(outcomeDone).Inc()
 		return true
 	case errors.Is(err, artifact.ErrPolicy):
@@ -164,12 +165,12 @@ func (f *Follower) record(e Entry, err error) bool {
 
 	refused := isRefusal(err)
 	f.metrics.entries.WithLabelValues(outcomeOf(refused)).Inc()
-	return f.addOwed(e, err, refused, time.Now())
+	return f.addRetry(e, err, refused, time.Now())
 }
 
 // skip records that the target's rules exclude e. The caller holds mu.
 func (f *Follower) skip(e Entry) {
 	f.status.Skipped++
-	f.clearOwed(e)
+	f.removeRetry(e)
 	f.metrics.entries.WithLabelValues(outcomeSkipped).Inc()
 }

@@ -36,7 +36,7 @@
 // A Follower promises:
 //
 //   - It skips nothing. Its cursor passes an entry only when the target has all its parts durably,
-//     or when the entry is owed. Owed entries have failed; they are saved with the cursor and retried.
+//     or when the entry has failed and is in the retry list. That list is saved with the cursor.
 //   - It rereads the feed behind its cursor, to get versions that either mirror allows again.
 //   - After a crash it resumes at the cursor. Repeating an entry is harmless.
 //   - It does not trust the source: every artifact passes the target's gate.

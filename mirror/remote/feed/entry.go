@@ -70,7 +70,7 @@ func (e Entry) Kinds() (list []artifact.Kind) {
 
 const (
 	maxLine  = 8 << 10
-	maxParts = 16                 // of an entry; bounds the memory of a page
+	maxParts = 16                 // limit of the parts in an entry; it bounds the memory of a page
 	maxPage  = MaxLimit * 4 << 10 // bytes of a response; a path has at most 2 KiB, typically 50 bytes
 )
 
@@ -97,9 +97,12 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 
 		e.Timestamp = e.Timestamp.UTC()
 		if e.Timestamp.Before(last) {
-			return nil, malformed("line %d of the feed is out of order: %s follows %s", len(list)+1, Format(e.Timestamp), Format(last))
+			return nil, malformed("line %d of the feed is out of order: %s follows %s", len(list)+1,
+				Format(e.Timestamp), Format(last))
 		}
-		if last = e.Timestamp; len(list) == q.limit() {
+		last = e.Timestamp
+
+		if len(list) == q.limit() {
 			return nil, malformed("the feed has more than the %d entries that were asked for", q.limit())
 		}
 

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Target is the mirror that is kept up to date.
@@ -45,10 +46,10 @@ type Config struct {
 	Cluster  Cluster
 	Dir      string        // the data directory, for feed.json
 	Parallel int           // concurrent entries; 0: 16
-	Zips     int           // concurrent zips among them; 0: Parallel
+	Zips     int           // limit of concurrent downloads of zips; 0: Parallel
 	Private  bool          // also copy the private modules that Source lets this mirror read
 	Once     bool          // Run returns when every entry is copied or has failed
-	RetryFor time.Duration // with Once, how long an entry is tried while its fault may pass
+	RetryFor time.Duration // with Once, how long an entry is retried after a temporary fault
 
 	Log     *slog.Logger          // nil discards
 	Metrics prometheus.Registerer // nil: none
@@ -56,22 +57,22 @@ type Config struct {
 
 const (
 	pollWait     = 25 * time.Second // the parameter "wait" at the end of the feed
-	pollEvery    = 5 * time.Second  // between empty pages, if the source does not wait
+	pollEvery    = 5 * time.Second  // pause after an empty page, if the source does not wait
 	leadEvery    = 500 * time.Millisecond
 	saveEvery    = time.Second
 	firstBackoff = time.Second
 	maxBackoff   = time.Minute
 	stuckAfter   = 8               // consecutive failures that stop the current page
 	shrinkGrace  = 5 * time.Minute // how long a source whose feed has shrunk counts as merely lagging
-	logEvery     = time.Minute     // between progress lines in the log
-	maxOwed      = 10_000
-	onceTries    = 3  // with Once, attempts for each owed version
+	logEvery     = time.Minute     // interval of progress lines in the log
+	maxRetries   = 10_000
+	onceTries    = 3  // with Once, attempts for each failed version
 	onceFailures = 10 // with Once, consecutive failed requests before Run gives up
 )
 
 // Follower keeps a target up to date with a feed. It reads one page at a time, and acquires
 // several entries concurrently. The cursor is the timestamp of the first unfinished entry. It is
-// saved durably with the owed entries, and is never ahead of the target. After a crash, the
+// saved durably with the failed entries, and is never ahead of the target. After a crash, the
 // follower repeats the entries since the last save.
 //
 // In a cluster, the leader follows. The other nodes save its progress ([Follower.Claim]), so a new
@@ -80,13 +81,13 @@ type Follower struct {
 	config  Config
 	log     *slog.Logger
 	metrics *metrics
-	slots   chan struct{} // one for each entry that the feed or a recheck is acquiring
-	zips    chan struct{}
+	slots   task.Semaphore // limits the entries in progress, including those of a recheck
+	zips    task.Semaphore // limits the zips in progress
 	root    *os.Root
 
-	failures int           // consecutive failed entries; owned by the goroutine of follow
-	maxOwed  int           // limit of state.Owed
-	minPause time.Duration // between periodic rechecks
+	failures   int           // consecutive failed entries; owned by the goroutine of follow
+	maxRetries int           // limit of the retry list
+	minPause   time.Duration // shortest pause between two periodic rechecks
 
 	saving sync.Mutex // held while the state is written; follow and retry both save it
 
@@ -99,8 +100,8 @@ type Follower struct {
 	status        Status
 	recheck       recheckState
 	shrunkAt      time.Time // since when the feed has ended before the cursor; zero if it does not
-	loggedAt      time.Time // of the last progress line
-	loggedEntries int       // status.Entries at that line
+	loggedAt      time.Time // when the progress was last logged
+	loggedEntries int       // the value of status.Entries at loggedAt
 }
 
 // New returns a follower. It starts nothing.
@@ -118,7 +119,15 @@ func New(c Config) (*Follower, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
-	f := &Follower{config: c, log: c.Log, slots: make(chan struct{}, c.Parallel), zips: make(chan struct{}, c.Zips), maxOwed: maxOwed, minPause: minRecheckPause}
+
+	f := &Follower{
+		config:     c,
+		log:        c.Log,
+		slots:      make(task.Semaphore, c.Parallel),
+		zips:       make(task.Semaphore, c.Zips),
+		maxRetries: maxRetries,
+		minPause:   minRecheckPause,
+	}
 	f.status = Status{Source: c.Source.String(), State: StateWaiting, Behind: -1}
 	f.metrics = newMetrics(c.Metrics, f)
 	return f, nil
@@ -151,21 +160,27 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 	return nil
 }
 
-// lead follows until this node loses the lead. With Once, done reports the end of the feed.
+// lead follows the feed for as long as this node should do so for its cluster. With Once, done
+// reports the end of the feed.
 func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
 	if err != nil {
 		f.log.Warn("the saved cursor is unusable; the feed is read from the beginning", "file", StateName, "err", err)
 	}
-	heard := s.adopt(f.config.Cluster.Claims())
+	adopted := s.adopt(f.config.Cluster.Claims())
 	policy := f.config.Cluster.PolicyVersion(ctx)
 
 	f.mu.Lock()
-	f.state, f.dirty, f.leading = s, heard, true
+	f.state = s
+	f.dirty = adopted
+	f.leading = true
 	f.recheck = recheckState{urgent: s.Feed != "" && !s.Since.IsZero(), targetPolicy: policy, ended: time.Now()}
 	f.status.FeedID, f.status.Through, f.status.Changed = s.Feed, s.Through, s.Changed
 	f.mu.Unlock()
-	f.log.Info("following a feed", "source", f.config.Source.String(), "feed", s.Feed, "since", FormatSet(s.Since), "owed", len(s.Owed))
+
+	f.log.Info("following a feed",
+		"source", f.config.Source.String(), "feed", s.Feed, "since", FormatSet(s.Since), "owed", len(s.Retries))
+
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
 	background.Go(func() {
@@ -181,7 +196,10 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	background.Wait()
 
 	f.save(true)
-	f.update(func(*Status) { f.leading, f.failing, f.recheck = false, false, recheckState{} })
+	f.update(func(*Status) {
+		f.leading, f.failing = false, false
+		f.recheck = recheckState{}
+	})
 	return done, err
 }
 
@@ -189,12 +207,14 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 	failures, idle := 0, false
 	for ctx.Err() == nil {
-		if !f.canOwe() {
+		if !f.canAddRetry() {
 			if f.config.Once && f.triedAll() {
 				return f.finishOnce(ctx)
 			}
 			f.update(func(s *Status) {
-				s.State, f.failing = fmt.Sprintf("waiting: %d versions could not be fetched, and the retry list is full", f.maxOwed), true
+				s.State = fmt.Sprintf("waiting: %d versions could not be fetched, and the retry list is full",
+					f.maxRetries)
+				f.failing = true
 			})
 			artifact.Sleep(ctx, saveEvery)
 			continue
@@ -213,7 +233,8 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		}
 
 		if err != nil {
-			if failures++; f.config.Once && failures >= onceFailures {
+			failures++
+			if f.config.Once && failures >= onceFailures {
 				return false, fmt.Errorf("follow %s: %w", f.config.Source, err)
 			}
 			f.update(func(s *Status) { s.State, s.Error, f.failing = StateFailing, err.Error(), true })
@@ -231,7 +252,8 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		if idle && f.config.Once {
 			return f.finishOnce(ctx)
 		}
-		if idle && (p.id == "" || len(p.entries) == 0 && took < pollEvery) { // the source did not wait, so poll
+		sourceDidNotWait := p.id == "" || len(p.entries) == 0 && took < pollEvery
+		if idle && sourceDidNotWait {
 			artifact.Sleep(ctx, pollEvery)
 		}
 	}
@@ -253,9 +275,12 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 	if err != nil {
 		return p, err
 	}
-	if changed, err := f.rewind(p); err != nil {
+
+	changed, err := f.rewind(p)
+	if err != nil {
 		return p, err
-	} else if changed {
+	}
+	if changed {
 		return f.next(ctx, false)
 	}
 
@@ -279,7 +304,8 @@ func (f *Follower) rewind(p page) (bool, error) {
 	case p.id == "" && s.Feed != "":
 		return false, malformed("the source no longer sends a cluster id; before, it was %s", s.Feed)
 	case p.id != s.Feed:
-		s.Changed = fmt.Sprintf("since %s it is cluster %s, and was %s: it was restored, recovered or replaced", FormatSet(time.Now()), p.id, s.Feed)
+		s.Changed = fmt.Sprintf("since %s it is cluster %s, and was %s: it was restored, recovered or replaced",
+			FormatSet(time.Now()), p.id, s.Feed)
 		s.Feed, s.Since, s.Through = p.id, time.Time{}, time.Time{}
 	case p.through.IsZero() || s.Since.IsZero() || !p.through.Before(s.Since.Add(-time.Microsecond)):
 		f.shrunkAt = time.Time{}
@@ -291,7 +317,8 @@ func (f *Follower) rewind(p page) (bool, error) {
 	case time.Since(f.shrunkAt) < shrinkGrace:
 		return false, nil
 	default:
-		s.Changed = fmt.Sprintf("since %s it ends at %s, and was read up to %s: it has lost entries", FormatSet(f.shrunkAt), FormatSet(p.through), FormatSet(s.Since))
+		s.Changed = fmt.Sprintf("since %s it ends at %s, and was read up to %s: it has lost entries",
+			FormatSet(f.shrunkAt), FormatSet(p.through), FormatSet(s.Since))
 		s.Since, s.Through = p.through.Add(time.Microsecond), p.through
 	}
 
@@ -310,7 +337,8 @@ func backoff(failures int) time.Duration {
 func (f *Follower) countFailure(err error, failures int) {
 	f.metrics.failures.Inc()
 	if failures == 1 || failures%10 == 0 {
-		f.log.Warn("the feed cannot be followed for now", "source", f.config.Source.String(), "tries", failures, "err", err)
+		f.log.Warn("the feed cannot be followed for now",
+			"source", f.config.Source.String(), "tries", failures, "err", err)
 	}
 }
 
@@ -327,23 +355,24 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 
 	f.logProgress(true)
 	if st := f.Status(); st.Refused+st.Failed > 0 {
-		return true, fmt.Errorf("%d versions were refused, and %d could not be fetched: %w", st.Refused, st.Failed, ErrIncomplete)
+		return true, fmt.Errorf("%d versions were refused, and %d could not be fetched: %w",
+			st.Refused, st.Failed, ErrIncomplete)
 	}
 	return true, nil
 }
 
-// save writes a changed state. Unless now is set, it does so at most once per saveEvery.
-func (f *Follower) save(now bool) {
+// save writes a changed state. Unless force is set, it does so at most once per saveEvery.
+func (f *Follower) save(force bool) {
 	f.saving.Lock()
 	defer f.saving.Unlock()
 
 	f.mu.Lock()
-	if !f.dirty || !now && time.Since(f.saved) < saveEvery {
+	if !f.dirty || !force && time.Since(f.saved) < saveEvery {
 		f.mu.Unlock()
 		return
 	}
 	s := f.state
-	s.Owed = slices.Clone(s.Owed)
+	s.Retries = slices.Clone(s.Retries)
 	f.dirty, f.saved = false, time.Now()
 	f.mu.Unlock()
 

@@ -157,7 +157,7 @@ func (p *place) checkCursor() {
 	s := p.saved()
 	missing := 0
 	for _, e := range p.entries {
-		if s.Feed != p.id || p.broken[e.Module().String()] == artifact.ErrPolicy || !e.Timestamp.Before(s.Since) || slices.ContainsFunc(s.Owed, func(o Owed) bool { return o.Path == e.Path }) {
+		if s.Feed != p.id || p.broken[e.Module().String()] == artifact.ErrPolicy || !e.Timestamp.Before(s.Since) || slices.ContainsFunc(s.Retries, func(o FailedEntry) bool { return o.Path == e.Path }) {
 			continue
 		}
 		if what := p.missing(e); what != "" {
@@ -318,8 +318,8 @@ func TestRefusedIsOwed(t *testing.T) {
 		stop = p.run(f)
 		p.await("right zip", func() bool { return p.has("example.com/m4@v1.0.0 zip") && f.Status().Refused == 0 })
 		stop()
-		if s := p.saved(); len(s.Owed) != 0 {
-			t.Errorf("still owed: %+v", s.Owed)
+		if s := p.saved(); len(s.Retries) != 0 {
+			t.Errorf("still owed: %+v", s.Retries)
 		}
 	})
 }
@@ -335,17 +335,17 @@ func TestOwedGrows(t *testing.T) {
 		func() { f.record(old, nil) },
 		func() { f.recordRetry(grown, context.Canceled, true) },
 	} {
-		f.state.Owed = nil
+		f.state.Retries = nil
 		f.record(old, artifact.ErrUnavailable)
-		f.state.Owed[0].trying = true
+		f.state.Retries[0].trying = true
 		f.record(grown, artifact.ErrUnavailable)
 		end()
-		if owed := f.state.Owed; len(owed) != 1 || len(owed[0].Parts) != 2 || owed[0].Refused || owed[0].trying {
+		if owed := f.state.Retries; len(owed) != 1 || len(owed[0].Parts) != 2 || owed[0].Refused || owed[0].trying {
 			t.Errorf("owed: %+v", owed)
 		}
 	}
-	if f.record(grown, nil); len(f.state.Owed) > 0 {
-		t.Errorf("still owed: %+v", f.state.Owed)
+	if f.record(grown, nil); len(f.state.Retries) > 0 {
+		t.Errorf("still owed: %+v", f.state.Retries)
 	}
 }
 
@@ -522,7 +522,7 @@ func TestGoesOnFromAClaim(t *testing.T) {
 		time.Sleep(time.Minute)
 		claim := first.Claim()
 		stop()
-		if claim == nil || claim.Since.Before(p.now()) || len(claim.Owed) != 1 || first.Claim() != nil {
+		if claim == nil || claim.Since.Before(p.now()) || len(claim.Retries) != 1 || first.Claim() != nil {
 			t.Fatalf("claim %+v, and then %+v", claim, first.Claim())
 		}
 		other := newPlace(t, t.TempDir()) // another node of the cluster, with the same catalog
@@ -540,7 +540,7 @@ func TestGoesOnFromAClaim(t *testing.T) {
 		stop = other.run(other.follower(config))
 		time.Sleep(time.Minute)
 		stop()
-		if s := other.saved(); !s.Since.Equal(claim.Since) || len(s.Owed) != 1 {
+		if s := other.saved(); !s.Since.Equal(claim.Since) || len(s.Retries) != 1 {
 			t.Fatalf("kept: %+v, want %+v", s, claim)
 		}
 		heard, leads = nil, true
@@ -562,11 +562,11 @@ func TestClaimIsBounded(t *testing.T) {
 		f.record(Entry{Path: fmt.Sprintf("example.com/m%d", i), Version: "v1.0.0", Timestamp: time.UnixMicro(int64(900 - i))}, artifact.ErrUnavailable)
 	}
 	c := f.Claim()
-	if len(c.Owed) != maxClaimed || !c.Since.Equal(time.UnixMicro(900-4)) {
-		t.Errorf("%d are owed, since %v", len(c.Owed), c.Since.UnixMicro())
+	if len(c.Retries) != maxClaimed || !c.Since.Equal(time.UnixMicro(900-4)) {
+		t.Errorf("%d are owed, since %v", len(c.Retries), c.Since.UnixMicro())
 	}
-	for _, o := range f.state.Owed {
-		said := slices.ContainsFunc(c.Owed, func(have Owed) bool { return have.Path == o.Path })
+	for _, o := range f.state.Retries {
+		said := slices.ContainsFunc(c.Retries, func(have FailedEntry) bool { return have.Path == o.Path })
 		if said == !o.At.Before(c.Since) {
 			t.Errorf("%s of %v: said %v, since %v", o.Path, o.At.UnixMicro(), said, c.Since.UnixMicro())
 		}
@@ -596,7 +596,7 @@ func TestHopelessGiveWay(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPlace(t, t.TempDir())
 			f := p.follower(nil)
-			f.maxOwed, f.minPause = 3, 10*time.Minute
+			f.maxRetries, f.minPause = 3, 10*time.Minute
 			for i := range 5 {
 				name := fmt.Sprintf("example.com/bad%d", i)
 				p.broken[name+"@v1.0.0 zip"] = broken
@@ -623,9 +623,9 @@ func TestOnceWithoutRoom(t *testing.T) {
 		f := p.follower(func(c *Config) { c.Once = true })
 		p.broken[""] = artifact.ErrRefused
 		s := state{Format: stateFormat, Source: p.String(), Feed: p.id, Cluster: "D1", Since: p.now().Add(-time.Microsecond)}
-		f.maxOwed = 3
-		for i := range f.maxOwed {
-			s.Owed = append(s.Owed, Owed{Path: fmt.Sprintf("example.com/owed%d", i), Version: "v1.0.0", At: s.Since.Add(-time.Hour), Parts: []string{"zip"}})
+		f.maxRetries = 3
+		for i := range f.maxRetries {
+			s.Retries = append(s.Retries, FailedEntry{Path: fmt.Sprintf("example.com/owed%d", i), Version: "v1.0.0", At: s.Since.Add(-time.Hour), Parts: []string{"zip"}})
 		}
 		root, err := os.OpenRoot(p.dir)
 		if err != nil {
@@ -656,7 +656,7 @@ func TestSavesDoNotMix(t *testing.T) {
 	for range 50 {
 		f.update(func(*Status) {
 			f.dirty = true
-			f.state.Owed = append(f.state.Owed, Owed{Path: strings.Repeat("a", len(f.state.Owed))})
+			f.state.Retries = append(f.state.Retries, FailedEntry{Path: strings.Repeat("a", len(f.state.Retries))})
 		})
 		var both sync.WaitGroup
 		for range 4 {
@@ -669,8 +669,8 @@ func TestSavesDoNotMix(t *testing.T) {
 		if f.dirty {
 			t.Fatal("a save failed")
 		}
-		if s, err := loadState(root, p.String(), "D1"); err != nil || len(s.Owed) != len(f.state.Owed) {
-			t.Fatalf("%d are owed in the file, want %d: %v", len(s.Owed), len(f.state.Owed), err)
+		if s, err := loadState(root, p.String(), "D1"); err != nil || len(s.Retries) != len(f.state.Retries) {
+			t.Fatalf("%d are owed in the file, want %d: %v", len(s.Retries), len(f.state.Retries), err)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Catalog is this node's view of the published changes. Their times ascend with their seqs.
@@ -42,19 +43,20 @@ type Pages struct {
 	catalog  Catalog
 	private  func(modulePath string) bool
 	closing  <-chan struct{}
-	building chan struct{} // a slot for each page that is being built
-	waiting  chan struct{} // a slot for each waiting client
+	building task.Semaphore // limits the pages that are being built
+	waiting  task.Semaphore // limits the waiting clients
 }
 
 // NewPages returns the Pages of c. private identifies the modules that only some clients may see.
 // Closing the channel closing ends all waits.
 func NewPages(c Catalog, private func(modulePath string) bool, closing <-chan struct{}) *Pages {
-	return &Pages{catalog: c, private: private, closing: closing, building: make(chan struct{}, maxPages), waiting: make(chan struct{}, MaxWaiting)}
+	return &Pages{catalog: c, private: private, closing: closing,
+		building: make(task.Semaphore, maxPages), waiting: make(task.Semaphore, MaxWaiting)}
 }
 
 // Page is the answer to a query.
 type Page struct {
-	Lines   []byte // one entry each
+	Lines   []byte // the body, with one entry on each line
 	entries int
 	through time.Time // the page is complete up to this time
 	behind  int64     // changes after the page
@@ -72,7 +74,7 @@ func (p *Page) SetHeader(h http.Header) {
 	}
 }
 
-// Page returns the page for q. It includes a private module only if the function may allows it. If
+// Page returns the page for q. It includes a private module only if may returns true for it. If
 // the page is empty, Page waits up to q.Wait for an entry. A new policy ends the wait, so that a
 // follower learns of the change.
 func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) bool) (Page, error) {
@@ -80,20 +82,23 @@ func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) b
 	for {
 		wake := s.catalog.Wake()
 		p, err := s.build(ctx, q, may)
-		if err != nil || p.entries > 0 || p.policy != policy || !time.Now().Before(end) || !s.await(ctx, wake, end) {
+		if err != nil || p.entries > 0 || p.policy != policy {
 			return p, err
+		}
+
+		if !time.Now().Before(end) || !s.await(ctx, wake, end) {
+			return p, nil
 		}
 	}
 }
 
 // await reports whether the catalog has changed before the client had to stop waiting.
 func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) bool {
-	select {
-	case s.waiting <- struct{}{}:
-		defer func() { <-s.waiting }()
-	default:
+	if !s.waiting.TryAcquire() {
 		return false
 	}
+	defer s.waiting.Release()
+
 	select {
 	case <-wake:
 		return true
@@ -107,12 +112,11 @@ func (s *Pages) await(ctx context.Context, wake <-chan struct{}, end time.Time) 
 // build returns the current page for q. It reads the clock first, so the page is complete up to
 // that time despite concurrent publications.
 func (s *Pages) build(ctx context.Context, q Query, may func(modulePath string) bool) (p Page, err error) {
-	select {
-	case s.building <- struct{}{}:
-		defer func() { <-s.building }()
-	case <-ctx.Done():
+	if !s.building.Acquire(ctx) {
 		return p, context.Cause(ctx)
 	}
+	defer s.building.Release()
+
 	if p.through, err = s.catalog.Clock(ctx); err != nil {
 		return p, err
 	}

@@ -24,8 +24,9 @@ type Query struct {
 	Wait  time.Duration // how long to wait if there is no entry
 	Parts bool          // list the parts of each entry
 
-	// Private adds the private modules that the client may read. Only a follower that obeys
-	// sets it. Any other would reveal their names to its upstream and its checksum database.
+	// Private adds the private modules that the client may read. Only a follower that adopts the
+	// source's rules sets it. Any other would reveal their names to its upstream and its checksum
+	// database.
 	Private bool
 }
 
@@ -35,10 +36,12 @@ func ParseQuery(raw string) (q Query, err error) {
 	if err != nil {
 		return q, malformed("the query is not properly encoded")
 	}
-	for name, set := range map[string]func(string) error{
+
+	setters := map[string]func(string) error{
 		"since": q.setSince, "limit": q.setLimit, "wait": q.setWait,
 		"parts": flag("parts", &q.Parts), "private": flag("private", &q.Private),
-	} {
+	}
+	for name, set := range setters {
 		switch all := values[name]; {
 		case len(all) > 1:
 			return Query{}, malformed("%s is given %d times", name, len(all))
@@ -52,7 +55,8 @@ func ParseQuery(raw string) (q Query, err error) {
 }
 
 func (q *Query) setSince(s string) (err error) {
-	if q.Since, err = time.Parse(time.RFC3339Nano, s); err != nil || q.Since.IsZero() {
+	q.Since, err = time.Parse(time.RFC3339Nano, s)
+	if err != nil || q.Since.IsZero() {
 		return malformed("since is %.100q; want a time as in RFC 3339, such as 2019-04-10T19:08:52.997264Z", s)
 	}
 	q.Since = q.Since.UTC()

@@ -34,9 +34,9 @@ type recheckState struct {
 	running      bool // an urgent recheck has begun and not succeeded yet
 	sourcePolicy string
 	targetPolicy int64
-	ended        time.Time // of the last recheck, or when this node began to follow
+	ended        time.Time // when the last recheck ended, or when this node began to follow
 	entries      int       // number of entries that the last recheck read
-	err          error     // of the last request, if it failed
+	err          error     // the error of the last request
 	failures     int       // consecutive failures
 }
 
@@ -47,7 +47,8 @@ func (f *Follower) sawPolicy(p page) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if r := &f.recheck; p.policy != "" && p.policy != r.sourcePolicy {
-		r.sourcePolicy, r.urgent = p.policy, r.urgent || !f.state.Since.IsZero()
+		r.sourcePolicy = p.policy
+		r.urgent = r.urgent || !f.state.Since.IsZero()
 	}
 }
 
@@ -124,10 +125,13 @@ func (f *Follower) reread(ctx context.Context) {
 	defer f.mu.Unlock()
 
 	r := &f.recheck
-	r.running, r.ended, r.entries = false, time.Now(), entries
+	r.running = false
+	r.ended = time.Now()
+	r.entries = entries
 	f.status.Rechecked = r.ended
 	if unlisted != givenUp { // the versions that were given up have just been tried again
-		f.state.GivenUp, f.dirty = f.state.GivenUp-givenUp+unlisted, true
+		f.state.GivenUp += unlisted - givenUp
+		f.dirty = true
 	}
 }
 
@@ -135,7 +139,8 @@ func (f *Follower) reread(ctx context.Context) {
 func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error) {
 	for failures := 1; ; failures++ {
 		asking, cancel := context.WithTimeout(ctx, time.Minute)
-		p, err := readPage(asking, f.config.Source, Query{Since: since, Limit: MaxLimit, Parts: true, Private: f.config.Private})
+		p, err := readPage(asking, f.config.Source,
+			Query{Since: since, Limit: MaxLimit, Parts: true, Private: f.config.Private})
 		cancel()
 		if err == nil {
 			f.update(func(*Status) { f.recheck.err, f.recheck.failures = nil, 0 })
@@ -157,13 +162,13 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error
 // fit into the retry list.
 func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted int) {
 	var all sync.WaitGroup
-	for _, e := range f.withoutOwed(entries) {
-		if !f.takeSlot(ctx) {
+	for _, e := range f.withoutRetries(entries) {
+		if !f.slots.Acquire(ctx) {
 			break
 		}
 
 		all.Go(func() {
-			defer f.freeSlot()
+			defer f.slots.Release()
 			err := f.acquire(ctx, e)
 			if err == nil || ctx.Err() != nil || errors.Is(err, artifact.ErrPolicy) {
 				return
@@ -173,7 +178,7 @@ func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted 
 			defer f.mu.Unlock()
 			f.metrics.entries.WithLabelValues(outcomeOf(isRefusal(err))).Inc()
 			// A full retry list stops the feed, so half of the list is reserved for new entries.
-			if len(f.state.Owed) > f.maxOwed/2 || !f.addOwed(e, err, isRefusal(err), time.Now()) {
+			if len(f.state.Retries) > f.maxRetries/2 || !f.addRetry(e, err, isRefusal(err), time.Now()) {
 				unlisted++
 			}
 		})
@@ -183,21 +188,24 @@ func (f *Follower) acquireAgain(ctx context.Context, entries []Entry) (unlisted 
 	return unlisted
 }
 
-// withoutOwed removes the entries that are in the retry list, which has its own schedule. Their
+// withoutRetries removes the entries that are in the retry list, which has its own schedule. Their
 // next retry asks for the parts that the source offers now.
-func (f *Follower) withoutOwed(entries []Entry) []Entry {
+func (f *Follower) withoutRetries(entries []Entry) []Entry {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	owed := make(map[module.Version]*Owed, len(f.state.Owed))
-	for i := range f.state.Owed {
-		o := &f.state.Owed[i]
-		owed[o.module()] = o
+
+	retries := make(map[module.Version]*FailedEntry, len(f.state.Retries))
+	for i := range f.state.Retries {
+		o := &f.state.Retries[i]
+		retries[o.module()] = o
 	}
 
 	return slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool {
-		o := owed[e.Module()]
+		o := retries[e.Module()]
 		if o != nil && o.At.Equal(e.Timestamp) && !slices.Equal(o.Parts, e.Parts) {
-			o.Parts, o.next, f.dirty = e.Parts, time.Time{}, true
+			o.Parts = e.Parts
+			o.next = time.Time{}
+			f.dirty = true
 		}
 		return o != nil
 	})

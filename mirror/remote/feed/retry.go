@@ -9,6 +9,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/retry"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Limits of retries. A refused version is likely to be refused again, so its interval grows
@@ -23,20 +25,22 @@ const (
 	hopelessTries  = 20 // attempts, about two hours, after which a failed version may be given up
 )
 
-// addOwed records a failure of e, and schedules a retry. It reports false if the list is full. The
+// addRetry records a failure of e, and schedules a retry. It reports false if the list is full. The
 // caller holds mu.
-func (f *Follower) addOwed(e Entry, err error, refused bool, now time.Time) bool {
-	i := f.state.indexOwed(e.Module())
+func (f *Follower) addRetry(e Entry, err error, refused bool, now time.Time) bool {
+	i := f.state.retryIndex(e.Module())
 	if i < 0 {
-		if len(f.state.Owed) >= f.maxOwed && !f.giveUp() {
+		if len(f.state.Retries) >= f.maxRetries && !f.giveUp() {
 			return false
 		}
-		f.state.Owed = append(f.state.Owed, Owed{Path: e.Path, Version: e.Version, First: now})
-		i = len(f.state.Owed) - 1
+		f.state.Retries = append(f.state.Retries, FailedEntry{Path: e.Path, Version: e.Version, First: now})
+		i = len(f.state.Retries) - 1
 		f.log.Warn("a version of the feed could not be fetched; it is retried later",
-			"module", e.Path, "version", e.Version, "refused", refused, "err", artifact.Truncate(err.Error(), maxReason))
+			"module", e.Path, "version", e.Version, "refused", refused, "err", artifact.Truncate(err.Error(),
+				maxReason))
 	}
-	o := &f.state.Owed[i]
+
+	o := &f.state.Retries[i]
 	if !o.At.After(e.Timestamp) {
 		o.At, o.Parts = e.Timestamp, e.Parts
 	}
@@ -44,11 +48,12 @@ func (f *Follower) addOwed(e Entry, err error, refused bool, now time.Time) bool
 	o.Tries++
 	o.processTries++
 	o.trying = false
-	last := maxRetryWait
+
+	maxWait := maxRetryWait
 	if refused {
-		last = maxRefusedWait
+		maxWait = maxRefusedWait
 	}
-	wait := min(firstRetry<<min(o.Tries-1, 20), last)
+	wait := min(firstRetry<<min(o.Tries-1, 20), maxWait)
 	if f.config.Once {
 		wait = min(wait, firstRetry)
 		o.mayPass = f.mayPass(o, err, now)
@@ -58,8 +63,8 @@ func (f *Follower) addOwed(e Entry, err error, refused bool, now time.Time) bool
 	return true
 }
 
-// mayPass reports whether err is a passing fault that has lasted for less than Config.RetryFor.
-func (f *Follower) mayPass(o *Owed, err error, now time.Time) bool {
+// mayPass reports whether err is a temporary fault that has lasted for less than Config.RetryFor.
+func (f *Follower) mayPass(o *FailedEntry, err error, now time.Time) bool {
 	if o.processTries == 1 {
 		o.failingSince = now
 	}
@@ -71,74 +76,82 @@ func (f *Follower) mayPass(o *Owed, err error, now time.Time) bool {
 	return fault != nil && now.Sub(o.failingSince) < f.config.RetryFor
 }
 
-// clearOwed removes an entry that is copied or excluded. A newer entry of the same version stays
-// owed, because it may have more parts. The caller holds mu.
-func (f *Follower) clearOwed(e Entry) {
-	before := len(f.state.Owed)
-	f.state.Owed = slices.DeleteFunc(f.state.Owed, func(o Owed) bool { return o.module() == e.Module() && !o.At.After(e.Timestamp) })
-	f.dirty = f.dirty || len(f.state.Owed) < before
+// removeRetry removes a copied or excluded entry from the retry list. A newer entry of the same
+// version stays, because it may have more parts. The caller holds mu.
+func (f *Follower) removeRetry(e Entry) {
+	before := len(f.state.Retries)
+	f.state.Retries = slices.DeleteFunc(f.state.Retries, func(o FailedEntry) bool {
+		return o.module() == e.Module() && !o.At.After(e.Timestamp)
+	})
+	f.dirty = f.dirty || len(f.state.Retries) < before
 }
 
-func (f *Follower) canOwe() bool {
+func (f *Follower) canAddRetry() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.state.Owed) < f.maxOwed || slices.ContainsFunc(f.state.Owed, Owed.isHopeless)
+	return len(f.state.Retries) < f.maxRetries || slices.ContainsFunc(f.state.Retries, FailedEntry.isHopeless)
 }
 
-func (o Owed) isHopeless() bool { return o.Refused || o.Tries >= hopelessTries }
+func (o FailedEntry) isHopeless() bool { return o.Refused || o.Tries >= hopelessTries }
 
 // giveUp drops the oldest hopeless version, if any, so that a full list cannot block the feed
 // permanently. A client's request still fetches that version. The caller holds mu.
 func (f *Follower) giveUp() bool {
-	i := slices.IndexFunc(f.state.Owed, Owed.isHopeless)
+	i := slices.IndexFunc(f.state.Retries, FailedEntry.isHopeless)
 	if i < 0 {
 		return false
 	}
-	o := f.state.Owed[i]
-	f.state.Owed = slices.Delete(f.state.Owed, i, i+1)
+
+	o := f.state.Retries[i]
+	f.state.Retries = slices.Delete(f.state.Retries, i, i+1)
 	f.state.GivenUp++
-	f.log.Warn("too many versions of the feed could not be fetched; the oldest is not tried any more", "module", o.Path, "version", o.Version, "tries", o.Tries, "err", o.Reason)
+	f.log.Warn("too many versions of the feed could not be fetched; the oldest is not tried any more",
+		"module", o.Path, "version", o.Version, "tries", o.Tries, "err", o.Reason)
 	return true
 }
 
-// triedAll reports whether this process has tried each owed version onceTries times, and
-// waits for no passing fault.
+// triedAll reports whether this process has tried each failed version onceTries times, and is not
+// waiting for a temporary fault to end.
 func (f *Follower) triedAll() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return !slices.ContainsFunc(f.state.Owed, func(o Owed) bool { return o.trying || o.mayPass || o.processTries < onceTries })
+	return !slices.ContainsFunc(f.state.Retries, func(o FailedEntry) bool {
+		return o.trying || o.mayPass || o.processTries < onceTries
+	})
 }
 
-// retry retries the owed versions, a few at a time, until ctx ends.
+// retry retries the failed versions, a few at a time, until ctx ends.
 func (f *Follower) retry(ctx context.Context) {
-	slots := make(chan struct{}, retryAtATime)
+	var g errgroup.Group
+	g.SetLimit(retryAtATime)
+
 	for artifact.Sleep(ctx, retryEvery) {
 		for ctx.Err() == nil { // a canceled retry is due again at once, so this loop must check ctx
 			e, ok := f.due()
 			if !ok {
 				break
 			}
-			slots <- struct{}{}
-			go func() {
-				defer func() { <-slots }()
-				f.recordRetry(e, f.acquire(ctx, e), ctx.Err() != nil)
-			}()
+
+			g.Go(func() error {
+				err := f.acquire(ctx, e)
+				f.recordRetry(e, err, ctx.Err() != nil)
+				return nil
+			})
 		}
 		f.save(false)
 	}
-	for range retryAtATime {
-		slots <- struct{}{}
-	}
+
+	_ = g.Wait() // recordRetry has handled the errors
 }
 
-// due returns an owed entry whose retry is due, and marks it as running.
+// due returns a failed entry whose retry is due, and marks it as running.
 func (f *Follower) due() (Entry, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	now := time.Now()
-	for i := range f.state.Owed {
-		if o := &f.state.Owed[i]; !o.trying && !now.Before(o.next) {
+	for i := range f.state.Retries {
+		if o := &f.state.Retries[i]; !o.trying && !now.Before(o.next) {
 			o.trying = true
 			return o.entry(), true
 		}
@@ -146,22 +159,23 @@ func (f *Follower) due() (Entry, bool) {
 	return Entry{}, false
 }
 
-// recordRetry records the result of a retry. cut means that it was canceled.
-func (f *Follower) recordRetry(e Entry, err error, cut bool) {
+// recordRetry records the result of a retry.
+func (f *Follower) recordRetry(e Entry, err error, canceled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	i := f.state.indexOwed(e.Module())
+
+	i := f.state.retryIndex(e.Module())
 	switch {
 	case i < 0: // a newer entry has cleared it meanwhile
-	case cut && err != nil, !f.state.Owed[i].At.Equal(e.Timestamp): // canceled, or replaced by a newer entry
-		f.state.Owed[i].trying = false
+	case canceled && err != nil, !f.state.Retries[i].At.Equal(e.Timestamp): // canceled, or replaced by a newer entry
+		f.state.Retries[i].trying = false
 	case err == nil:
-		f.clearOwed(e)
+		f.removeRetry(e)
 		f.metrics.entries.WithLabelValues(outcomeDone).Inc()
 		f.log.Info("a version of the feed was fetched on a retry", "module", e.Path, "version", e.Version)
 	case errors.Is(err, artifact.ErrPolicy): // such as after modmirror remove
 		f.skip(e)
 	default:
-		f.addOwed(e, err, isRefusal(err), time.Now())
+		f.addRetry(e, err, isRefusal(err), time.Now())
 	}
 }

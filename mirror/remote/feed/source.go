@@ -38,7 +38,10 @@ func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
 	if p.entries, err = parsePage(bytes.NewReader(body), q); err != nil {
 		return p, err
 	}
-	p.id, p.behind, p.full = h.Get(HeaderID), -1, len(p.entries) == q.limit()
+
+	p.full = len(p.entries) == q.limit()
+	p.id = h.Get(HeaderID)
+	p.behind = -1
 	p.policy = h.Get(HeaderPolicy)
 	if len(p.id) > maxID {
 		return p, malformed("the header %s is too long: %.100q", HeaderID, p.id)
@@ -50,7 +53,8 @@ func readPage(ctx context.Context, src Source, q Query) (p page, err error) {
 		}
 	}
 	if s := h.Get(HeaderBehind); s != "" {
-		if p.behind, err = strconv.ParseInt(s, 10, 64); err != nil || p.behind < 0 {
+		p.behind, err = strconv.ParseInt(s, 10, 64)
+		if err != nil || p.behind < 0 {
 			return p, malformed("the header %s is not a count: %.100q", HeaderBehind, s)
 		}
 	}

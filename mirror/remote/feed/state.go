@@ -27,23 +27,23 @@ const (
 //
 //	{"format":1,"source":"https://mirror.example","feed":"C…","cluster":"D…","since":"2026-01-02T03:04:05.000006Z","owed":[…]}
 //
-// Every entry before Since is copied, owed or given up. That stays true for the two named
-// clusters, so any node of the target can resume from the file, even from an old copy. Reading
-// entries again costs only a check that they are stored.
+// Every entry before Since is copied, in the retry list, or given up. That stays true for the two
+// named clusters, so any node of the target can resume from the file, even from an old copy.
+// Reading entries again costs only a check that they are stored.
 type state struct {
-	Format  int       `json:"format"`
-	Source  string    `json:"source"`            // the URL of the source
-	Feed    string    `json:"feed"`              // the source's cluster id; "" if it sends none
-	Cluster string    `json:"cluster"`           // the target's cluster id
-	Since   time.Time `json:"since,omitzero"`    // the cursor
-	Owed    []Owed    `json:"owed,omitempty"`    // failed entries that are retried
-	GivenUp int       `json:"givenUp,omitempty"` // owed versions that are no longer retried
-	Through time.Time `json:"through,omitzero"`  // the copy is complete up to here, except for Owed
-	Changed string    `json:"changed,omitempty"` // why the cursor was last moved back
+	Format  int           `json:"format"`
+	Source  string        `json:"source"`            // the URL of the source
+	Feed    string        `json:"feed"`              // the source's cluster id; "" if it sends none
+	Cluster string        `json:"cluster"`           // the target's cluster id
+	Since   time.Time     `json:"since,omitzero"`    // the cursor
+	Retries []FailedEntry `json:"owed,omitempty"`    // failed entries that are retried
+	GivenUp int           `json:"givenUp,omitempty"` // failed versions that are no longer retried
+	Through time.Time     `json:"through,omitzero"`  // the copy is complete up to here, except for Retries
+	Changed string        `json:"changed,omitempty"` // why the cursor was last moved back
 }
 
-// Owed is an entry that could not be copied. The cursor may pass it, and it is retried.
-type Owed struct {
+// FailedEntry is an entry that could not be copied. The cursor may pass it, and it is retried.
+type FailedEntry struct {
 	Path    string    `json:"path"`
 	Version string    `json:"version"`
 	At      time.Time `json:"at"` // the timestamp of the entry
@@ -58,22 +58,24 @@ type Owed struct {
 	processTries int // attempts by this process
 
 	// Only with Config.Once:
-	failingSince time.Time // of the version or its host, in this process
+	failingSince time.Time // when this process first saw the version or its host fail
 	mayPass      bool      // see Follower.mayPass
 }
 
-func (o *Owed) entry() Entry {
+func (o *FailedEntry) entry() Entry {
 	return Entry{Path: o.Path, Version: o.Version, Timestamp: o.At, Parts: o.Parts}
 }
 
-func (o *Owed) module() module.Version { return module.Version{Path: o.Path, Version: o.Version} }
-
-// indexOwed returns the index of mv in s.Owed, or -1.
-func (s *state) indexOwed(mv module.Version) int {
-	return slices.IndexFunc(s.Owed, func(o Owed) bool { return o.module() == mv })
+func (o *FailedEntry) module() module.Version {
+	return module.Version{Path: o.Path, Version: o.Version}
 }
 
-// loadState reads the saved state. If it is missing or unusable, load returns an empty one.
+// retryIndex returns the index of mv in the retry list, or -1.
+func (s *state) retryIndex(mv module.Version) int {
+	return slices.IndexFunc(s.Retries, func(o FailedEntry) bool { return o.module() == mv })
+}
+
+// loadState reads the saved state. If that is missing or unusable, it returns an empty one.
 func loadState(root *os.Root, source, cluster string) (s state, err error) {
 	none := state{Format: stateFormat, Source: source, Cluster: cluster}
 	f, err := root.Open(StateName)

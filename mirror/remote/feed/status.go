@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // States of a follower.
@@ -19,19 +20,19 @@ const (
 
 // Status is the progress of a follower. Entries and Skipped count from the start of the process.
 type Status struct {
-	Source   string    `json:"source"`
-	FeedID   string    `json:"feed"`              // the source's cluster id; "" if it sends none
-	State    string    `json:"state"`             // one of the State constants, or the reason for a wait
-	Error    string    `json:"error,omitempty"`   // why it is failing
-	Through  time.Time `json:"through,omitzero"`  // the copy is complete up to here, except for owed versions
-	Behind   int64     `json:"behind"`            // changes of the source after Through; -1 if unknown
-	LastRead time.Time `json:"lastRead,omitzero"` // when the source last answered
-	Entries  int       `json:"entries"`           // processed entries
-	Skipped  int       `json:"skipped"`           // entries that the target's rules exclude
-	Refused  int       `json:"refused"`           // versions that failed a check, or were given up
-	Failed   int       `json:"failed"`            // versions that could not be fetched
-	Owed     []Owed    `json:"owed,omitempty"`    // up to maxShown versions, the refused ones first
-	Changed  string    `json:"changed,omitempty"` // why the cursor was last moved back
+	Source   string        `json:"source"`
+	FeedID   string        `json:"feed"`              // the source's cluster id; "" if it sends none
+	State    string        `json:"state"`             // one of the State constants, or the reason for a wait
+	Error    string        `json:"error,omitempty"`   // why it is failing
+	Through  time.Time     `json:"through,omitzero"`  // the copy is complete up to here, except for failed versions
+	Behind   int64         `json:"behind"`            // changes of the source after Through; -1 if unknown
+	LastRead time.Time     `json:"lastRead,omitzero"` // when the source last answered
+	Entries  int           `json:"entries"`           // processed entries
+	Skipped  int           `json:"skipped"`           // entries that the target's rules exclude
+	Refused  int           `json:"refused"`           // versions that failed a check, or were given up
+	Failed   int           `json:"failed"`            // versions that could not be fetched
+	Owed     []FailedEntry `json:"owed,omitempty"`    // up to maxShown versions, the refused ones first
+	Changed  string        `json:"changed,omitempty"` // why the cursor was last moved back
 
 	// Rechecking means that versions before Through may be missing, because the rules may have
 	// changed. Behind is at least 1 then.
@@ -47,7 +48,8 @@ func (f *Follower) Status() Status {
 	defer f.mu.Unlock()
 
 	s := f.status
-	if s.Rechecking = f.recheck.pending(); s.Rechecking {
+	s.Rechecking = f.recheck.pending()
+	if s.Rechecking {
 		s.Behind = max(s.Behind, 1)
 	}
 	if err := f.recheck.err; err != nil && s.State == StateFollowing {
@@ -55,15 +57,16 @@ func (f *Follower) Status() Status {
 	}
 
 	s.Refused = f.state.GivenUp
-	for _, o := range f.state.Owed {
+	for _, o := range f.state.Retries {
 		if o.Refused {
 			s.Refused++
 		} else {
 			s.Failed++
 		}
 	}
-	s.Owed = slices.Clone(f.state.Owed)
-	slices.SortStableFunc(s.Owed, func(a, b Owed) int { return cmp.Compare(b2i(b.Refused), b2i(a.Refused)) })
+
+	s.Owed = slices.Clone(f.state.Retries)
+	slices.SortStableFunc(s.Owed, func(a, b FailedEntry) int { return cmp.Compare(boolToInt(b.Refused), boolToInt(a.Refused)) })
 	s.Owed = s.Owed[:min(len(s.Owed), maxShown)]
 	s.Error = artifact.Truncate(s.Error, maxReason)
 	return s
@@ -75,19 +78,19 @@ func (f *Follower) isFailing() bool {
 	return f.failing || f.recheck.err != nil
 }
 
-func b2i(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// logProgress logs the status. Unless now is set, it needs new entries and an interval of
-// logEvery.
-func (f *Follower) logProgress(now bool) {
+// logProgress logs the status. Unless force is set, it does so only after new entries, and at most
+// once per logEvery.
+func (f *Follower) logProgress(force bool) {
 	f.mu.Lock()
 	entries := f.status.Entries
-	if !now && (entries == f.loggedEntries || time.Since(f.loggedAt) < logEvery) {
+	if !force && (entries == f.loggedEntries || time.Since(f.loggedAt) < logEvery) {
 		f.mu.Unlock()
 		return
 	}
@@ -95,7 +98,8 @@ func (f *Follower) logProgress(now bool) {
 	f.mu.Unlock()
 
 	s := f.Status()
-	f.log.Info("followed a feed", "source", s.Source, "through", FormatSet(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
+	f.log.Info("followed a feed",
+		"source", s.Source, "through", FormatSet(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
 }
 
 // Values of the label "outcome".
@@ -119,33 +123,37 @@ type metrics struct {
 }
 
 func newMetrics(r prometheus.Registerer, f *Follower) *metrics {
-	const ns, sub = "modmirror", "feed"
+	var set metric.Set
 	m := &metrics{
-		entries: prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "entries_total",
-			Help: "Entries of the followed feed, by outcome. Retries count too."}, []string{"outcome"}),
-		failures: prometheus.NewCounter(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "failures_total",
-			Help: "Attempts in which the feed was unreadable or all its versions failed."}),
+		entries: set.CounterVec("modmirror_feed_entries_total",
+			"Entries of the followed feed, by outcome. Retries count too.", "outcome"),
+		failures: set.Counter("modmirror_feed_failures_total",
+			"Attempts in which the feed was unreadable or all its versions failed."),
 	}
 	for _, o := range []string{outcomeDone, outcomeSkipped, outcomeRefused, outcomeFailed} {
 		m.entries.WithLabelValues(o)
 	}
-	if r == nil {
-		return m
-	}
-	gauge := func(name, help string, value func(Status) float64) {
-		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: ns, Subsystem: sub, Name: name, Help: help}, func() float64 { return value(f.Status()) }))
-	}
-	r.MustRegister(m.entries, m.failures)
-	gauge("behind", "Changes of the source that this node has not copied; -1 if unknown.", func(s Status) float64 { return float64(s.Behind) })
-	gauge("through_timestamp_seconds", "Time up to which the source is copied, except refused and failed versions; 0 if unknown.", func(s Status) float64 {
-		if s.Through.IsZero() {
-			return 0
-		}
-		return float64(s.Through.UnixMicro()) / 1e6
-	})
-	gauge("leading", "1 if this node follows the feed for its cluster.", func(s Status) float64 { return float64(b2i(s.State != StateWaiting)) })
-	gauge("failing", "1 if this node's last attempt to follow the feed failed.", func(Status) float64 { return float64(b2i(f.isFailing())) })
-	gauge("refused", "Versions of the feed that failed verification and will be retried.", func(s Status) float64 { return float64(s.Refused) })
-	gauge("failed", "Versions of the feed that could not be fetched, and are tried again.", func(s Status) float64 { return float64(s.Failed) })
+
+	status := metric.OnScrape(&set, func() (Status, bool) { return f.Status(), true })
+	status.Gauge("modmirror_feed_behind", "Changes of the source that this node has not copied; -1 if unknown.",
+		func(s Status) float64 { return float64(s.Behind) })
+	status.Gauge("modmirror_feed_through_timestamp_seconds",
+		"Time up to which the source is copied, except refused and failed versions; 0 if unknown.",
+		func(s Status) float64 {
+			if s.Through.IsZero() {
+				return 0
+			}
+			return float64(s.Through.UnixMicro()) / 1e6
+		})
+	status.Flag("modmirror_feed_leading", "1 if this node follows the feed for its cluster.",
+		func(s Status) bool { return s.State != StateWaiting })
+	status.Flag("modmirror_feed_failing", "1 if this node's last attempt to follow the feed failed.",
+		func(Status) bool { return f.isFailing() })
+	status.Gauge("modmirror_feed_refused", "Versions of the feed that failed verification and will be retried.",
+		func(s Status) float64 { return float64(s.Refused) })
+	status.Gauge("modmirror_feed_failed", "Versions of the feed that could not be fetched, and are tried again.",
+		func(s Status) float64 { return float64(s.Failed) })
+
+	set.MustRegister(r)
 	return m
 }

@@ -22,7 +22,7 @@ const MaxBody = 16 << 20
 // Version 2 adds briefings, OIDC issuers and the events of refusals.
 const Protocol = 2
 
-// Rules are the decisions of a centre, as one reader may know them.
+// Rules are the decisions of a centre, limited to those that one reader may see.
 type Rules struct {
 	// Needs is the lowest [Protocol] of a site that can enforce these rules. A release that adds a
 	// kind of refusal must set it while the rules have one, because Decode skips unknown fields.
@@ -37,7 +37,8 @@ type Rules struct {
 	Blocks   []Refusal  `json:"blocks,omitempty"` // the upstream's malware blocks
 	Shadowed []Decision `json:"shadowed,omitempty"`
 
-	// Private has the entries that clients may know. Its type is not a part of the format; see entry.
+	// Private has the private entries that clients may see. They are encoded as the type entry, so
+	// that a change of [private.Entry] does not change the format.
 	Private      []private.Entry `json:"-"`
 	RequireLogin bool            `json:"requireLogin,omitzero"`
 
@@ -66,7 +67,7 @@ func (r *Rules) CheckProtocol() error {
 
 // Policy is the centre's rule file, without holds and comments. It is zero if there is none.
 type Policy struct {
-	Version int64  `json:"version"` // its number at the centre
+	Version int64  `json:"version"` // the version of the policy at the centre
 	Text    string `json:"text"`
 }
 

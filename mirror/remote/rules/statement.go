@@ -60,7 +60,7 @@ type Statement struct {
 	Kind    string
 	Cluster string    // the id of the signing cluster
 	Index   uint64    // the body reflects the cluster's log up to this entry
-	Issued  time.Time // by the clock of the signing node
+	Issued  time.Time // the time of signing, by the clock of the signing node
 	For     string    // the nonce of a request, or [ForBundle]; 1 to 256 visible ASCII characters
 	Digest  [sha256.Size]byte
 }
@@ -120,7 +120,8 @@ func Open(signed []byte, v note.Verifier, kind string) (Statement, error) {
 	if errors.As(err, new(*note.UnverifiedNoteError)) {
 		return Statement{}, fmt.Errorf("%w: the statement is not signed with the key %s+%08x; "+
 			"compare it with modmirror signing-key at the centre", ErrUnverified, v.Name(), v.KeyHash())
-	} else if err != nil {
+	}
+	if err != nil {
 		return Statement{}, fmt.Errorf("%w: %v", ErrUnverified, err)
 	}
 	if len(n.UnverifiedSigs) > 0 {

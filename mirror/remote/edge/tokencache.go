@@ -2,9 +2,6 @@ package edge
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -15,52 +12,56 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 const (
-	maxRemembered = 50_000
-	memoryFormat  = 1
+	maxRemembered   = 50_000
+	tokenFileFormat = 1
 
-	// minOffline is the least time for which tokens outlast a poll. It covers the next two.
+	// minOffline is the minimum time for which tokens stay valid after a poll. It is long enough for
+	// two more polls.
 	minOffline = 20 * time.Second
 	// jwtMemory is how long the centre's answer about a JWT is used while the link works. The
-	// centre caches its own verdicts as long.
+	// centre caches its own verdicts for the same time.
 	jwtMemory = 5 * time.Minute
 )
 
 // remembered is a credential that the centre has accepted.
 type remembered struct {
 	Reader
-	Prefix string `json:"prefix,omitempty"` // "": a JWT
+	Prefix string `json:"prefix,omitempty"` // see [Credential]; empty for a JWT
 
 	Asked time.Time `json:"asked"` // when the centre was first asked
-	used  bool      // since the centre was last asked
+	used  bool      // a client has sent it since the centre was last asked
 }
 
-// standing is the centre's last word about this edge.
-type standing struct {
+// identity is the name and the rights of this edge, as the centre last reported them.
+type identity struct {
 	Name      string    `json:"name"`
 	Read      []string  `json:"read"`
 	Revoked   bool      `json:"revoked"`
-	Confirmed time.Time `json:"confirmed"` // all remembered tokens were valid then
+	Confirmed time.Time `json:"confirmed"` // when all remembered tokens were last known to be valid
 }
 
-// memoryFile is the file tokens.json. It has no secrets.
-type memoryFile struct {
+// tokenFile is the content of tokens.json. It has no secrets.
+type tokenFile struct {
 	Format int    `json:"format"`
-	Key    string `json:"key"` // of the centre that gave the answers
-	standing
+	Key    string `json:"key"` // the verifier key of the centre that gave the answers
+	identity
 	Tokens  map[string]*remembered `json:"tokens"` // by SHA-256 of the credential
 	Issuers Issuers                `json:"issuers,omitzero"`
 }
 
-// memory has the centre's answers about credentials.
-type memory struct {
+// tokenCache remembers the credentials that the centre has accepted, so that clients can still log
+// in during an outage. Each successful poll extends their validity by the offline time. After a
+// revocation at the centre, the edge first asks about all of them again; see confirmTokens.
+type tokenCache struct {
 	path    string
 	offline time.Duration
 	loaded  time.Time
 	log     *slog.Logger
-	dirty   chan struct{}
+	dirty   task.Signal // wakes keepSaved
 
 	// Each request of a client reads these.
 	epoch   atomic.Uint64 // rises when a credential loses a right
@@ -68,58 +69,62 @@ type memory struct {
 	revoked atomic.Bool
 
 	mu        sync.Mutex
-	file      memoryFile // guarded by mu
-	mark      Mark       // guarded by mu; answers from before it are not remembered
-	checked   Mark       // guarded by mu; at which all tokens were asked about
-	checkedAt time.Time  // guarded by mu
+	file      tokenFile // guarded by mu
+	mark      Mark      // guarded by mu; the mark of the last poll; older answers are not remembered
+	checked   Mark      // guarded by mu; the mark at the last recheck of all tokens
+	checkedAt time.Time // guarded by mu
 }
 
-// loadMemory reads the file. If it cannot, clients need the centre once more.
-func loadMemory(c Config, key string) *memory {
-	m := &memory{path: filepath.Join(c.Dir, "tokens.json"), offline: max(c.OfflineTokens, minOffline),
-		loaded: time.Now(), log: c.Log, dirty: make(chan struct{}, 1)}
-	b, err := os.ReadFile(m.path)
-	if err == nil {
-		err = json.Unmarshal(b, &m.file)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+// loadTokenCache reads tokens.json. If the file is unusable, the cache starts empty.
+func loadTokenCache(c Config, key string) *tokenCache {
+	m := &tokenCache{path: filepath.Join(c.Dir, "tokens.json"), offline: max(c.OfflineTokens, minOffline),
+		loaded: time.Now(), log: c.Log, dirty: task.NewSignal()}
+
+	_, err := disk.ReadJSON(m.path, &m.file)
+	if err != nil {
 		c.Log.Warn("cannot read the remembered tokens", "err", err)
 	}
-	if err != nil || m.file.Format != memoryFormat || m.file.Key != key || m.file.Tokens == nil {
-		m.file = memoryFile{Format: memoryFormat, Key: key, Tokens: map[string]*remembered{}}
+
+	usable := m.file.Format == tokenFileFormat && m.file.Key == key && m.file.Tokens != nil
+	if err != nil || !usable {
+		m.file = tokenFile{Format: tokenFileFormat, Key: key, Tokens: map[string]*remembered{}}
 	}
 	for hash, t := range m.file.Tokens {
 		if t == nil {
 			delete(m.file.Tokens, hash)
 		}
 	}
-	if at := m.file.Confirmed; !at.IsZero() && !at.After(m.loaded) { // a clock that went back prolongs nothing
+
+	// A time in the future means that the clock went back. That must not extend the validity.
+	if at := m.file.Confirmed; !at.IsZero() && !at.After(m.loaded) {
 		m.until.Store(at.Add(m.offline).UnixNano())
 	}
 	m.revoked.Store(m.file.Revoked)
 	return m
 }
 
-func (m *memory) lapsed(now time.Time) bool { return now.UnixNano() >= m.until.Load() }
+func (m *tokenCache) lapsed(now time.Time) bool { return now.UnixNano() >= m.until.Load() }
 
-// changes returns a value that changes each second once the tokens have lapsed.
-func (m *memory) changes() uint64 {
+// changes returns a value that changes when a credential loses a right. Once the tokens have lapsed,
+// it also changes each second, so that callers cache no result for longer.
+func (m *tokenCache) changes() uint64 {
 	if now := time.Now(); m.lapsed(now) {
 		return 1<<63 | m.epoch.Load()<<32 | uint64(uint32(now.Unix()))
 	}
 	return m.epoch.Load()
 }
 
-func (m *memory) standing() standing {
+func (m *tokenCache) identity() identity {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.file.standing
+	return m.file.identity
 }
 
 // use returns the reader of a remembered credential.
-func (m *memory) use(hash string) (_ Reader, ok bool) {
+func (m *tokenCache) use(hash string) (_ Reader, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	t := m.file.Tokens[hash]
 	if t == nil || m.lapsed(time.Now()) {
 		return Reader{}, false
@@ -128,10 +133,12 @@ func (m *memory) use(hash string) (_ Reader, ok bool) {
 	return t.Reader, true
 }
 
-// learn records an answer. It returns false if a revocation has overtaken it.
-func (m *memory) learn(at Mark, q Credential, r Reader) bool {
+// learn records the centre's answer r about q. It returns false, and records nothing, if the answer
+// may be older than a known revocation.
+func (m *tokenCache) learn(at Mark, q Credential, r Reader) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if at.Cluster != m.mark.Cluster || at.Before(m.mark) {
 		return false
 	}
@@ -139,47 +146,53 @@ func (m *memory) learn(at Mark, q Credential, r Reader) bool {
 		m.forget(q.Hash)
 		return true
 	}
+
 	if len(m.file.Tokens) >= maxRemembered {
 		m.makeRoom()
 	}
 	m.file.Tokens[q.Hash] = &remembered{Reader: r, Prefix: q.Prefix, Asked: time.Now()}
-	m.changed()
+	m.dirty.Notify()
 	return true
 }
 
 // makeRoom drops the oldest of a few credentials, a JWT if there is one. The caller holds mu.
-func (m *memory) makeRoom() {
+func (m *tokenCache) makeRoom() {
 	var victim string
 	sampled := 0
 	for hash, t := range m.file.Tokens {
 		if worst := m.file.Tokens[victim]; worst == nil || t.Prefix == "" || t.Asked.Before(worst.Asked) {
 			victim = hash
 		}
-		if sampled++; t.Prefix == "" || sampled == 32 {
+
+		sampled++
+		if t.Prefix == "" || sampled == 32 {
 			break
 		}
 	}
 	m.forget(victim)
 }
 
-// forget ends the use of a credential, also in the caches above. The caller holds mu.
-func (m *memory) forget(hash string) {
+// forget removes a credential. The new epoch also invalidates the caches of the callers of Verify.
+// The caller holds mu.
+func (m *tokenCache) forget(hash string) {
 	if m.file.Tokens[hash] != nil {
 		delete(m.file.Tokens, hash)
 		m.epoch.Add(1)
-		m.changed()
+		m.dirty.Notify()
 	}
 }
 
-// due takes note of the centre's mark, and returns the tokens to ask about, if it is time. The
-// centre cannot be asked about the hash of a JWT, so an old JWT is forgotten.
-func (m *memory) due(mark Mark) (list []Credential, recheck bool) {
+// due records the centre's mark. If the mark has changed or recheckEvery has passed, it returns all
+// tokens for a recheck. The centre cannot check the hash of a JWT, so old JWTs are forgotten.
+func (m *tokenCache) due(mark Mark) (list []Credential, recheck bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.mark = mark
 	if mark == m.checked && time.Since(m.checkedAt) < recheckEvery {
 		return nil, false
 	}
+
 	for hash, t := range m.file.Tokens {
 		if t.Prefix != "" {
 			list = append(list, Credential{Prefix: t.Prefix, Hash: hash, Used: t.used})
@@ -192,9 +205,10 @@ func (m *memory) due(mark Mark) (list []Credential, recheck bool) {
 }
 
 // revise records the answers about remembered tokens.
-func (m *memory) revise(list []Credential, readers []Reader) {
+func (m *tokenCache) revise(list []Credential, readers []Reader) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	for i, r := range readers {
 		switch t := m.file.Tokens[list[i].Hash]; {
 		case t == nil:
@@ -203,74 +217,73 @@ func (m *memory) revise(list []Credential, readers []Reader) {
 		case r.Name != t.Name || !slices.Equal(r.Read, t.Read) || !r.Expires.Equal(t.Expires):
 			t.Reader = r
 			m.epoch.Add(1)
-			m.changed()
+			m.dirty.Notify()
 		}
 	}
 }
 
 // confirm records that all remembered tokens are valid now. The file gets that time only after a
-// recheck, so a crash can shorten the offline time by recheckEvery. key has signed the news.
-func (m *memory) confirm(news News, key string, rechecked bool) {
+// recheck, so a crash can shorten the offline time by recheckEvery. key is the centre's verifier key.
+func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	now := time.Now()
 	if rechecked {
 		m.checked, m.checkedAt = news.Mark, now
 	}
-	if rechecked || m.file.Revoked || m.file.Key != key || m.file.Name != news.Name || !slices.Equal(m.file.Read, news.Read) {
-		m.changed()
+
+	rightsChanged := m.file.Revoked || m.file.Name != news.Name || !slices.Equal(m.file.Read, news.Read)
+	if rechecked || rightsChanged || m.file.Key != key {
+		m.dirty.Notify()
 	}
 	if news.Issuers != nil {
 		m.setIssuers(*news.Issuers)
 	}
 
 	m.file.Key = key
-	m.file.standing = standing{Name: news.Name, Read: news.Read, Confirmed: now}
+	m.file.identity = identity{Name: news.Name, Read: news.Read, Confirmed: now}
 	m.until.Store(now.Add(m.offline).UnixNano())
 	m.revoked.Store(false)
 }
 
 // suspend stops all credentials until the next confirm. It forgets none, because the centre's
 // refusal is not signed.
-func (m *memory) suspend() {
+func (m *tokenCache) suspend() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.revoked.Swap(true) {
 		m.file.Revoked = true
 		m.epoch.Add(1)
-		m.changed()
-	}
-}
-
-func (m *memory) changed() {
-	select {
-	case m.dirty <- struct{}{}:
-	default:
+		m.dirty.Notify()
 	}
 }
 
 // keepSaved writes the file after each change, at most once a second, until ctx ends.
-func (m *memory) keepSaved(ctx context.Context) {
-	for failing := false; ; {
+func (m *tokenCache) keepSaved(ctx context.Context) {
+	failing := false
+	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.dirty:
 		}
+
 		err := m.save()
 		if err != nil {
 			if !failing {
 				m.log.Warn("cannot save the remembered tokens; after a restart, clients need the centre", "err", err)
 			}
-			m.changed()
+			m.dirty.Notify()
 		}
 		failing = err != nil
+
 		artifact.Sleep(ctx, time.Second)
 	}
 }
 
 // save writes the file. If it cannot, it removes the old one, which may have a revoked token.
-func (m *memory) save() error {
+func (m *tokenCache) save() error {
 	m.mu.Lock()
 	file := m.file
 	file.Tokens = make(map[string]*remembered, len(m.file.Tokens))
@@ -278,9 +291,10 @@ func (m *memory) save() error {
 		file.Tokens[hash] = new(*t)
 	}
 	m.mu.Unlock()
+
 	err := disk.ReplaceJSON(m.path, file)
 	if err != nil {
-		_ = os.Remove(m.path) // a failed disk allows nothing more
+		_ = os.Remove(m.path) // if this fails too, nothing else can be done
 	}
 	return err
 }
