@@ -55,6 +55,11 @@ func (im *Importer) Stored(ctx context.Context, mv module.Version) (man artifact
 	if err := im.checkName(mv); err != nil {
 		return man, err
 	}
+	return im.unlessRemoved(ctx, mv)
+}
+
+// unlessRemoved returns the manifest of mv, or the error of its removal.
+func (im *Importer) unlessRemoved(ctx context.Context, mv module.Version) (man artifact.Manifest, _ error) {
 	if err := im.f.config.Guard.CheckRemoved(ctx, mv, false); err != nil {
 		return man, err
 	}
@@ -118,45 +123,84 @@ func (im *Importer) privateSuffix(path string) string {
 
 // Prepare looks up the record, which is the slow part of Import that needs no files.
 func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
-	return im.run(ctx, mv, func(ctx context.Context, have artifact.Manifest) error {
-		_, err := im.f.gate.ImportRecord(ctx, have)
+	return im.inFlight(ctx, func(ctx context.Context) error {
+		have, err := im.admit(ctx, Upload{Offer: gate.Offer{Module: mv}})
+		if err == nil {
+			_, err = im.f.gate.ImportRecord(ctx, have)
+		}
 		return err
 	})
 }
 
-// Import takes a version through [gate.Gate.Import], and returns nil once it is committed.
+// Upload is a version that an operator sends.
+type Upload struct {
+	gate.Offer
+
+	// Prove is set for a public version that comes with its record, so that it can be imported
+	// offline. It returns that record, verified against a committed tree head.
+	Prove func(context.Context) (artifact.Record, error)
+}
+
+// Import is [Importer.ImportOne] for a version that comes without its record.
 func (im *Importer) Import(ctx context.Context, o gate.Offer) error {
+	return im.ImportOne(ctx, Upload{Offer: o})
+}
+
+// ImportOne takes a version through [gate.Gate.Import], and returns nil once it is committed.
+func (im *Importer) ImportOne(ctx context.Context, u Upload) error {
 	defer im.yield(ctx)
-	return im.run(ctx, o.Module, func(ctx context.Context, have artifact.Manifest) error {
-		if err := im.restore(ctx, have, o); err != nil {
+	return im.inFlight(ctx, func(ctx context.Context) error {
+		have, err := im.begin(ctx, u)
+		if err != nil {
 			return err
 		}
-		if err := im.f.gate.Import(ctx, have, o); err != nil {
+		if err := im.f.gate.Import(ctx, have, u.Offer); err != nil {
 			return err
 		}
-		im.f.published(ctx, o.Module)
+
+		im.f.published(ctx, u.Module)
 		return nil
 	})
 }
 
-// run calls work in a flight with the manifest of mv, if the node can store that version.
-func (im *Importer) run(caller context.Context, mv module.Version,
-	work func(context.Context, artifact.Manifest) error) error {
-	c := &im.f.config
-	return im.inFlight(caller, func(ctx context.Context) error {
-		have, err := im.Stored(ctx, mv)
-		if err := cmp.Or(err, c.Store.Err(), c.CheckSpace(0)); err != nil {
-			return err
-		}
-		if c.Upstream == nil && have.Record.IsZero() && !im.IsPrivate(mv.Path) {
-			return fmt.Errorf("a mirror with --offline cannot verify a new public version; "+
-				"start it without that flag, or import a file from modmirror export: %w", artifact.ErrPolicy)
-		}
-		if err := c.Guard.MayStore(ctx, have, artifact.Zip); err != nil {
-			return err
-		}
-		return work(ctx, have)
-	})
+// begin does the work before the gate, and returns the manifest to which the gate adds u.
+func (im *Importer) begin(ctx context.Context, u Upload) (artifact.Manifest, error) {
+	have, err := im.admit(ctx, u)
+	if err != nil {
+		return have, err
+	}
+	if u.Prove == nil || !have.Record.IsZero() {
+		return have, im.restore(ctx, have, u.Offer)
+	}
+
+	r, err := u.Prove(ctx)
+	if err != nil {
+		return have, err
+	}
+	return artifact.NewManifest(u.Module, r)
+}
+
+// admit returns the manifest of u, if the rules and the disk allow the node to store u.
+func (im *Importer) admit(ctx context.Context, u Upload) (artifact.Manifest, error) {
+	c, mv := &im.f.config, u.Module
+	switch err := cmp.Or(im.checkName(mv), c.Store.Err(), c.CheckSpace(0)); {
+	case err != nil:
+		return artifact.Manifest{}, err
+	case u.ZipSum != "":
+		return im.admitGoMod(ctx, u.Offer)
+	case u.Prove != nil:
+		return im.admitProven(ctx, u.Offer)
+	}
+
+	have, err := im.unlessRemoved(ctx, mv)
+	if err != nil {
+		return have, err
+	}
+	if c.Upstream == nil && have.Record.IsZero() && !im.IsPrivate(mv.Path) {
+		return have, fmt.Errorf("a mirror with --offline cannot verify a new public version; "+
+			"start it without that flag, or import a file from modmirror export: %w", artifact.ErrPolicy)
+	}
+	return have, c.Guard.MayStore(ctx, have, artifact.Zip)
 }
 
 // inFlight calls work with one of the slots, until the caller leaves or the disk fails.
@@ -168,6 +212,11 @@ func (im *Importer) inFlight(caller context.Context, work func(context.Context) 
 		defer context.AfterFunc(caller, cancel)()
 		return work(ctx)
 	})
+	return importFailure(err)
+}
+
+// importFailure gives err the class that the command acts on.
+func importFailure(err error) error {
 	if disk.IsFull(err) {
 		return fmt.Errorf("%v: %w", err, artifact.ErrNoSpace)
 	}

@@ -1,7 +1,6 @@
 package fetch
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,76 +13,40 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// ImportProven is [Importer.Import] for a public version that comes with its record, so it also
-// works offline. The function prove returns that record, verified against a committed tree head.
-//
-// The go.mod of a refused version can be imported, because builds of other versions need it.
-func (im *Importer) ImportProven(ctx context.Context, o gate.Offer, prove func(context.Context) (artifact.Record, error)) error {
-	defer im.yield(ctx)
-	c, mv := &im.f.config, o.Module
-	return im.inFlight(ctx, func(ctx context.Context) error {
-		if err := cmp.Or(im.checkName(mv), c.Store.Err(), c.CheckSpace(0)); err != nil {
-			return err
+// admitProven is admit for a public version that comes with its record. The go.mod of a refused
+// version can be imported, because builds of other versions need it.
+func (im *Importer) admitProven(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
+	if im.IsPrivate(o.Module.Path) {
+		return man, fmt.Errorf("it is private in this mirror, and public in the source: %w", artifact.ErrPolicy)
+	}
+	if o.Zip != nil {
+		if err := im.checkAllowed(ctx, o.Module); err != nil {
+			return man, err
 		}
-		if im.IsPrivate(mv.Path) {
-			return fmt.Errorf("it is private in this mirror, and public in the source: %w", artifact.ErrPolicy)
-		}
-		if o.Zip != nil {
-			if err := im.checkAllowed(ctx, mv); err != nil {
-				return err
-			}
-		}
-		have, err := im.f.catalog.Manifest(ctx, mv)
-		if err == nil && have.Record.IsZero() {
-			var r artifact.Record
-			if r, err = prove(ctx); err == nil {
-				have, err = artifact.NewManifest(mv, r)
-			}
-		}
-		if err == nil {
-			err = im.f.gate.Import(ctx, have, o)
-		}
-		if err == nil {
-			im.f.published(ctx, mv)
-		}
-		return err
-	})
+	}
+	return im.f.catalog.Manifest(ctx, o.Module)
 }
 
-// ImportGoMod imports the go.mod and the info of a private version, which may be refused or removed.
-// Its record gets the hash in o.ZipSum, so the zip can follow later.
-func (im *Importer) ImportGoMod(ctx context.Context, o gate.Offer) error {
-	c, mv := &im.f.config, o.Module
+// admitGoMod is admit for the go.mod and the info of a private version, which may be refused or
+// removed. Its record gets the hash in o.ZipSum, so the zip can follow later.
+func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.Manifest, _ error) {
+	mv := o.Module
 	if o.Mod == nil || o.Zip != nil {
-		return artifact.BadRequest("want a go.mod, and no zip")
+		return man, artifact.BadRequest("want a go.mod, and no zip")
+	}
+	if !im.IsPrivate(mv.Path) {
+		return man, fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
 	}
 
-	return im.inFlight(ctx, func(ctx context.Context) error {
-		if err := cmp.Or(im.checkName(mv), c.Store.Err(), c.CheckSpace(0)); err != nil {
-			return err
-		}
-		if !im.IsPrivate(mv.Path) {
-			return fmt.Errorf("it is private in the source; give it a `match` entry under `private`: %w", artifact.ErrPolicy)
-		}
-
-		man, err := artifact.NewManifest(mv, artifact.NewOwnRecord(mv, o.ZipSum, artifact.ModSum(o.Mod)))
-		if err != nil {
-			return err
-		}
-		have, err := im.f.catalog.Manifest(ctx, mv)
-		if err == nil && !have.Record.IsZero() {
-			man, err = have.Merge(man)
-		}
-		if err != nil {
-			return err
-		}
-
-		if err := im.f.gate.Import(ctx, man, o); err != nil {
-			return err
-		}
-		im.f.published(ctx, mv)
-		return nil
-	})
+	man, err := artifact.NewManifest(mv, artifact.NewOwnRecord(mv, o.ZipSum, artifact.ModSum(o.Mod)))
+	if err != nil {
+		return man, err
+	}
+	have, err := im.f.catalog.Manifest(ctx, mv)
+	if err != nil || have.Record.IsZero() {
+		return man, err
+	}
+	return have.Merge(man)
 }
 
 // checkAllowed returns an error if the rules refuse the zip of mv. A version of unknown age passes:

@@ -160,7 +160,7 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 		return err
 	}
 	defer conn.Close()
-	c.Target = importer.Remote{Conn: conn}
+	c.Target = importer.NewRemote(conn, c.Jobs)
 	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !backup.IsDir(from) {
 		c.Source, err = source.OpenDir(cmd.Context(), from)
 	} else {

@@ -12,9 +12,21 @@
 // With "database=NAME&record=400", the body begins with the answer to the version's lookup, which
 // the node proves with its stored tiles. That is how the versions of a bundle arrive.
 //
+// # Batches
+//
+// Concurrent requests of the first kind travel together, and so do the uploads of small versions:
+//
+//	POST /v1/import/states
+//	POST /v1/import/batch?jobs=16
+//
+// The body has a line with the query of each request, followed by that request's body. The answer
+// has an element for each: [{},{"class":"refused","error":"…"}]. After a fault that may pass, or if
+// the node lacks these routes, each request is sent alone.
+//
 // # Promises
 //
 //   - The node verifies each file in its gate, and commits the files of a version atomically.
+//   - A version in a batch passes the same checks, and fails alone.
 //   - A stored version never changes. A private version with other content in the source is reported.
 //   - The first content of a private version is permanent. So the version is not imported if it is
 //     incomplete, or matches none of its go.sum lines.
@@ -42,6 +54,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/warm/modlist"
 )
@@ -69,7 +82,7 @@ type Config struct {
 	Target   Target
 	Sums     *modlist.List
 	NoLookup string // GONOSUMDB patterns of modules that must not be looked up
-	Jobs     int    // versions at a time
+	Jobs     int    // versions at a time, apart from those that wait in a batch
 	DryRun   bool
 	Problem  func(Problem)
 	Progress func(done int)
@@ -83,6 +96,7 @@ var errNoNode = errors.New("the mirror does not answer")
 
 type run struct {
 	Config
+	open sync.Map // by module.Version, a channel that is closed at the end of its import
 
 	mu      sync.Mutex // guards all below
 	report  Report
@@ -103,23 +117,62 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	return r.report, err
 }
 
+// maxOpen returns how many versions may have begun and not ended. Most of them wait in a batch,
+// and hold no job meanwhile.
+func (r *run) maxOpen() int {
+	if r.Jobs == 1 {
+		return 1
+	}
+	return maxSending * maxBatch
+}
+
 func (r *run) importAll(parent context.Context) error {
 	g, ctx := errgroup.WithContext(parent)
-	g.SetLimit(r.Jobs)
+	g.SetLimit(r.maxOpen())
+	jobs := make(fairshare.Semaphore, r.Jobs)
+
 	var listErr error
 	for v, err := range r.Source.Versions(ctx) {
 		if listErr = err; err != nil || ctx.Err() != nil {
 			break
 		}
+
+		end := r.begin(v.Module)
 		g.Go(func() error {
+			defer end()
+			ctx, job, err := fairshare.Hold(ctx, jobs)
+			if err != nil {
+				return err
+			}
+
 			out, err := r.importVersion(ctx, v)
 			if err != nil && ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			return r.count(v.Module, out, err)
+			if err := r.count(v.Module, out, err); err != nil {
+				return err // with its job, so that no further version begins
+			}
+
+			job.Leave()
+			return nil
 		})
 	}
 	return cmp.Or(g.Wait(), listErr, context.Cause(parent))
+}
+
+// begin waits for an open import of mv. A source may have a version twice, and the second copy
+// must be compared with the stored one.
+func (r *run) begin(mv module.Version) (end func()) {
+	if earlier, ok := r.open.Load(mv); ok {
+		<-earlier.(chan struct{})
+	}
+
+	ended := make(chan struct{})
+	r.open.Store(mv, ended)
+	return func() {
+		r.open.Delete(mv)
+		close(ended)
+	}
 }
 
 // count adds the outcome of a version to the report. It returns an error if the import must stop.

@@ -69,7 +69,7 @@ func TestOutages(t *testing.T) {
 			const jobs = 4
 			f := &fake{err: c.err, until: time.Now().Add(c.lasts), host: outlast.Config{Window: retry.DefaultWindow}.Host("", nil)}
 			report, err := Run(t.Context(), Config{Source: f, Target: f, Sums: &modlist.List{}, Jobs: jobs, Problem: func(Problem) {}, Progress: func(done int) {
-				if ahead := int(f.listed.Load()) - done; !c.stops && ahead > jobs {
+				if ahead := int(f.listed.Load()) - done; !c.stops && ahead > maxSending*maxBatch {
 					t.Errorf("%s: %d versions wait in memory", name, ahead)
 				}
 			}})

@@ -80,8 +80,8 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
 }
 
-// smallUpload is the most bytes that may wait in the connection while the node looks up a record.
-const smallUpload = 32 << 10
+// SmallVersion is the most bytes of a version that travels in a batch.
+const SmallVersion = 128 << 10
 
 // openPublic opens the files of v. It asks for the record before a download or a large upload,
 // which would be wasted on an unknown version.
@@ -93,7 +93,7 @@ func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error 
 		return f.open(ctx, v)
 	}
 
-	if err := f.open(ctx, v); err != nil || f.size() <= smallUpload {
+	if err := f.open(ctx, v); err != nil || f.size() <= SmallVersion {
 		return err
 	}
 	return r.Target.Prepare(ctx, v.Module)
@@ -167,7 +167,7 @@ func (f *files) close() {
 	}
 }
 
-func (f *files) size() int64 { return int64(len(f.Info)+len(f.Mod)) + f.ZipSize }
+func (f *files) size() int64 { return sizeOf(f.Offer) }
 
 // sums returns the go.sum hashes of a private version, or an error if it is incomplete.
 func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {

@@ -28,8 +28,8 @@ func (m *emptyMirror) Prepare(_ context.Context, mv module.Version) error {
 func TestSmallVersionNeedsNoPrepare(t *testing.T) {
 	dir := t.TempDir()
 	err := os.CopyFS(dir, fstest.MapFS{
-		"a.example/small/@v/v1.0.0.zip": {Data: make([]byte, smallUpload)},
-		"a.example/large/@v/v1.0.0.zip": {Data: make([]byte, smallUpload+1)},
+		"a.example/small/@v/v1.0.0.zip": {Data: make([]byte, SmallVersion)},
+		"a.example/large/@v/v1.0.0.zip": {Data: make([]byte, SmallVersion+1)},
 	})
 	if err != nil {
 		t.Fatal(err)

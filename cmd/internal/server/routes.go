@@ -164,6 +164,8 @@ func (n *Node) routes() []Route {
 		{"GET /v1/import", InternalPort, clusterToken, operatorAPI(imports.State)},
 		{"POST /v1/import/prepare", InternalPort, clusterToken, operatorAPI(imports.Prepare)},
 		{"POST /v1/import", InternalPort, clusterToken, operatorAPI(imports.Import)},
+		{"POST /v1/import/states", InternalPort, clusterToken, operatorAPI(imports.States)},
+		{"POST /v1/import/batch", InternalPort, clusterToken, operatorAPI(imports.ImportBatch)},
 		{"GET /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.State)},
 		{"POST /v1/import/bundles", InternalPort, clusterToken, operatorAPI(bundles.Record)},
 		{"POST /v1/import/tiles", InternalPort, clusterToken, operatorAPI(bundles.Tiles)},

@@ -53,62 +53,52 @@ func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifa
 	return man, err
 }
 
-// Import takes those files of o that are missing from the manifest have through all steps, and
-// publishes them in one command. A failed check causes no alarm or quarantine: the operator gets
-// the error, and has the file.
+// Import is [Gate.Stage] and [Gate.PublishStaged] for one version.
 func (g *Gate) Import(ctx context.Context, have artifact.Manifest, o Offer) error {
-	start := time.Now()
-	man, err := g.ImportRecord(ctx, have)
+	s, err := g.Stage(ctx, have, o)
 	if err != nil {
 		return err
 	}
-	if man.Record.IsZero() && (o.Mod == nil || o.Zip == nil) {
-		return fmt.Errorf("a private version needs its go.mod and its zip: %w", artifact.ErrBadRequest)
+	defer s.Release()
+
+	g.PublishStaged(ctx, []*Staged{s})
+	return s.Err
+}
+
+// Stage checks those files of o that are missing from the manifest have, and puts their blobs into
+// the store. The caller must release the result. A failed check causes no alarm or quarantine: the
+// operator gets the error, and has the file.
+func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Staged, error) {
+	s := &Staged{start: time.Now()}
+	man, err := g.ImportRecord(ctx, have)
+	if err != nil {
+		return nil, err
 	}
-	var parts []*intake
+	if man.Record.IsZero() && (o.Mod == nil || o.Zip == nil) {
+		return nil, fmt.Errorf("a private version needs its go.mod and its zip: %w", artifact.ErrBadRequest)
+	}
+
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		body, size := o.body(k)
 		if body == nil || !have.Ref(k).IsZero() {
 			continue
 		}
-		in := &intake{g: g, kind: k, man: man, id: importSource, mute: true, local: true}
+
+		in := &intake{g: g, kind: k, man: man, id: importSource, mute: true, local: true, staged: true}
 		in.modSum = func(context.Context) (string, error) { return artifact.ModSum(o.Mod), nil }
-		defer in.unreserve()
-		defer in.endSpread()
-		err := in.accept(ctx, body, size, importSource)
-		if m, ok := errors.AsType[*mismatch](err); ok {
-			return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.by, m.want, artifact.ErrRefused)
+		s.parts = append(s.parts, in)
+		if err := in.accept(ctx, body, size, importSource); err != nil {
+			s.Release()
+			return nil, importError(k, err)
 		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", k, err)
-		}
-		parts = append(parts, in)
 	}
-	if len(parts) == 0 {
-		return nil
-	}
-	return g.publishImport(ctx, parts, start)
+	return s, nil
 }
 
-// publishImport is steps 5 and 6 for the files of a version. The last file carries the record.
-func (g *Gate) publishImport(ctx context.Context, parts []*intake, start time.Time) error {
-	last := parts[len(parts)-1]
-	last.with = parts[:len(parts)-1]
-	for _, in := range parts {
-		in.man = last.man
-		if in.kind.IsBlob(in.ref.Size) {
-			if err := in.spreadStored(ctx); err != nil {
-				return artifact.NotAbsent(err)
-			}
-		}
+// importError words the failure of a file for an operator, who has no upstream to blame.
+func importError(k artifact.Kind, err error) error {
+	if m, ok := errors.AsType[*mismatch](err); ok {
+		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.by, m.want, artifact.ErrRefused)
 	}
-	won, err := last.publish(ctx)
-	if err == nil && won.Ref(last.kind) == last.ref {
-		last.stored(start)
-	}
-	// No client waits for these blobs, so an entry for each would only make the node grow.
-	for _, in := range parts {
-		g.config.Store.Doubt(in.ref.Digest)
-	}
-	return err
+	return fmt.Errorf("%s: %w", k, err)
 }

@@ -31,6 +31,8 @@ type intake struct {
 	mute  bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
 	local bool              // accept must not spread, because peers would raise an alarm about bad bytes
 
+	staged bool // accept leaves the fsync of the directory to [Gate.PublishStaged]
+
 	modSum func(ctx context.Context) (string, error) // waits for the go.mod's sum; see private.go
 	with   []*intake                                 // other artifacts of the version to publish with this one
 
@@ -186,15 +188,27 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 		if err := in.reserve(ref.Digest); err != nil {
 			return err
 		}
-		if _, err := d.Commit(); err != nil { // replaces an existing file only if that is damaged
+		if err := in.keep(d); err != nil {
 			return err
 		}
-		in.g.config.Stored(ref.Digest, true)
 	}
 	in.ref, in.source = ref, source
 	in.g.reached("store")
 	in.g.stages.done(stageStore, start)
 	return nil
+}
+
+// keep is step 4. It replaces an existing file only if that is damaged.
+func (in *intake) keep(d *store.Draft) error {
+	if in.staged {
+		return d.Place()
+	}
+
+	ref, err := d.Commit()
+	if err == nil {
+		in.g.config.Stored(ref.Digest, true)
+	}
+	return err
 }
 
 // reserve keeps a blob from being collected until unreserve.

@@ -62,22 +62,42 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 // publish is the end of step 5, and step 6.
 func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	start := time.Now()
+	p, err := in.publication(ctx)
+	if err != nil {
+		return in.withoutAcks(ctx, err)
+	}
+	return in.commit(ctx, p, start)
+}
+
+// publication is the end of step 5. It waits for the acks of all parts.
+func (in *intake) publication(ctx context.Context) (artifact.Publication, error) {
 	p := artifact.Publication{Manifest: in.man}
 	for _, part := range append([]*intake{in}, in.with...) {
 		part.addTo(&p)
 		acks, err := part.awaitAcks(ctx)
 		if err != nil {
-			if won, ok := in.publishedByPeer(ctx); ok {
-				return won, nil
-			}
-			if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) { // peers applied the winning commit first
-				in.conflict(err)
-			}
-			return artifact.Manifest{}, err
+			return p, err
 		}
 		p.Acks = append(p.Acks, acks...)
 	}
+
 	fault.Point(fault.AcksCounted)
+	return p, nil
+}
+
+// withoutAcks returns the result of an ingest whose step 5 has failed with err.
+func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest, error) {
+	if won, ok := in.publishedByPeer(ctx); ok {
+		return won, nil
+	}
+	if in.man.Record.IsOwn() && errors.Is(err, artifact.ErrConflict) { // peers applied the winning commit first
+		in.conflict(err)
+	}
+	return artifact.Manifest{}, err
+}
+
+// commit is step 6. The wait for the acks of p began at start.
+func (in *intake) commit(ctx context.Context, p artifact.Publication, start time.Time) (artifact.Manifest, error) {
 	won, err := in.g.config.Catalog.Publish(ctx, p)
 	if err != nil {
 		err = fmt.Errorf("publish: %w", err)

@@ -175,11 +175,11 @@ func (p *part) readTiles(database string, tiles []tlog.Tile) (offer tileOffer, b
 	return offer, bad
 }
 
-func (n *node) target(p *part) importer.Target { return target{importer.Remote{Conn: n.conn}, p} }
+func (n *node) target(p *part) importer.Target { return target{importer.NewRemote(n.conn, p.Jobs), p} }
 
 // target sends the record of a public version with its files.
 type target struct {
-	importer.Remote
+	*importer.Remote
 	part *part
 }
 

@@ -1,0 +1,119 @@
+package importer
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"modmirror/cmd/internal/api"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/fetch"
+	"modmirror/replicate/cluster"
+)
+
+// Limits of batches.
+const (
+	maxBatch      = 256 // requests in one
+	maxBatchBytes = 4 << 20
+	maxBatches    = 4 // with files, in the memory of a node
+)
+
+// reply is the answer to one request of a batch.
+type reply struct {
+	Body  json.RawMessage `json:"body,omitempty"`
+	Class string          `json:"class,omitempty"` // see [artifact.ErrorClass]; "": success
+	Error string          `json:"error,omitempty"`
+}
+
+func replyOf(err error) (r reply) {
+	if err != nil {
+		r.Class, r.Error = artifact.ErrorClass(err)
+	}
+	return r
+}
+
+func (r reply) err() error {
+	if r.Class == "" {
+		return nil
+	}
+	return artifact.ClassError(r.Class, r.Error)
+}
+
+// States is [Server.State] for a batch.
+func (s *Server) States(r api.Request) (any, error) {
+	var replies []reply
+	err := readBatch(r.Request, func(q url.Values, _ *bytes.Buffer) error {
+		state, err := s.state(r.Context(), moduleOf(q))
+		answer := replyOf(err)
+		answer.Body, err = json.Marshal(state)
+		replies = append(replies, answer)
+		return err
+	})
+	return replies, err
+}
+
+// ImportBatch is [Server.Import] for a batch.
+func (s *Server) ImportBatch(r api.Request) (any, error) {
+	select {
+	case s.batches <- struct{}{}:
+		defer func() { <-s.batches }()
+	default: // an unread body would hold up the other requests of its connection
+		return nil, fmt.Errorf("%d batches are already running; send it again: %w", maxBatches, artifact.ErrUnavailable)
+	}
+
+	var uploads []fetch.Upload
+	err := readBatch(r.Request, func(q url.Values, rest *bytes.Buffer) error {
+		u, err := s.readUpload(r.Context(), q, rest)
+		switch {
+		case err != nil:
+			return err
+		case u.ZipSize > int64(rest.Len()):
+			return errors.New("its zip is cut short")
+		case u.Zip != nil:
+			u.Zip = bytes.NewReader(rest.Next(int(u.ZipSize)))
+		}
+		uploads = append(uploads, u)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	jobs, _ := strconv.Atoi(r.URL.Query().Get("jobs")) // 0 counts as 1
+	replies := make([]reply, len(uploads))
+	for i, err := range s.mirror.ImportBatch(r.Context(), uploads, jobs) {
+		replies[i] = replyOf(err)
+	}
+	return replies, nil
+}
+
+// readBatch calls f with the query of each request in r. f must take that request's body from rest.
+func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) error {
+	body, err := cluster.ReadBody(r, maxBatchBytes)
+	if err != nil {
+		return err
+	}
+
+	rest := bytes.NewBuffer(body)
+	for n := 1; rest.Len() > 0; n++ {
+		if n > maxBatch {
+			return artifact.BadRequest("a batch has at most %d versions", maxBatch)
+		}
+
+		line, errLine := rest.ReadString('\n')
+		q, err := url.ParseQuery(strings.TrimSuffix(line, "\n"))
+		if err = cmp.Or(errLine, err); err == nil {
+			err = f(q, rest)
+		}
+		if err != nil {
+			return artifact.BadRequest("version %d of the batch: %v", n, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package importer
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/cmd/internal/client"
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/store/gate"
+	"modmirror/replicate/peer"
+)
+
+// Remote is a node that is reached at its internal port. It implements [Target].
+type Remote struct {
+	conn            *client.Conn
+	states, imports *batcher
+}
+
+// NewRemote returns a Remote. The node checks jobs versions of a batch at a time.
+func NewRemote(conn *client.Conn, jobs int) *Remote {
+	n := &Remote{conn: conn}
+	n.states = n.newBatcher(statesPath)
+	n.imports = n.newBatcher(batchPath + "?jobs=" + strconv.Itoa(jobs))
+	return n
+}
+
+func (n *Remote) newBatcher(path string) *batcher {
+	return &batcher{send: func(ctx context.Context, body []byte) ([]byte, error) {
+		return n.callOnce(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
+	}}
+}
+
+// request is a request about one version.
+type request struct {
+	method, path string
+	query        url.Values
+	body         func() io.Reader // nil: none
+	size         int64            // of the body
+	batcher      *batcher         // nil: the request travels alone
+}
+
+// errOldNode ends an import.
+var errOldNode = errors.New("the node runs a version of modmirror without imports; upgrade it")
+
+// callTimeout is longer than the default time limit of a node for one zip.
+const callTimeout = 15 * time.Minute
+
+// State implements [Target].
+func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err error) {
+	b, err := n.call(ctx, request{method: http.MethodGet, path: importPath, query: queryOf(mv), batcher: n.states})
+	if err == nil {
+		err = json.Unmarshal(b, &s)
+	}
+	return s, err
+}
+
+// Prepare implements [Target].
+func (n *Remote) Prepare(ctx context.Context, mv module.Version) error {
+	_, err := n.call(ctx, request{method: http.MethodPost, path: preparePath, query: queryOf(mv)})
+	return err
+}
+
+// Import implements [Target].
+func (n *Remote) Import(ctx context.Context, o gate.Offer) error {
+	return n.ImportProven(ctx, o, "", nil)
+}
+
+// ImportProven is Import with the answer of a checksum database to the version's lookup. The zip
+// must be an [io.ReaderAt], so that it can be sent again.
+func (n *Remote) ImportProven(ctx context.Context, o gate.Offer, database string, lookup []byte) error {
+	q := queryOf(o.Module)
+	if database != "" {
+		q.Set("database", database)
+		q.Set("record", strconv.Itoa(len(lookup)))
+	}
+	if o.ZipSum != "" {
+		q.Set("zipsum", o.ZipSum)
+	}
+	if o.Info != nil {
+		q.Set("info", strconv.Itoa(len(o.Info)))
+	}
+	if o.Mod != nil {
+		q.Set("mod", strconv.Itoa(len(o.Mod)))
+	}
+	if o.Zip != nil {
+		q.Set("zip", strconv.FormatInt(o.ZipSize, 10))
+	}
+
+	r := request{method: http.MethodPost, path: importPath, query: q, size: int64(len(lookup)) + sizeOf(o)}
+	if sizeOf(o) <= SmallVersion {
+		r.batcher = n.imports
+	}
+	r.body = func() io.Reader {
+		body := []io.Reader{bytes.NewReader(lookup), bytes.NewReader(o.Info), bytes.NewReader(o.Mod)}
+		if o.Zip != nil {
+			body = append(body, io.NewSectionReader(o.Zip.(io.ReaderAt), 0, o.ZipSize))
+		}
+		return io.MultiReader(body...)
+	}
+
+	_, err := n.call(ctx, r)
+	return err
+}
+
+func sizeOf(o gate.Offer) int64 { return int64(len(o.Info)+len(o.Mod)) + o.ZipSize }
+
+func queryOf(mv module.Version) url.Values {
+	return url.Values{"module": {mv.Path}, "version": {mv.Version}}
+}
+
+// call sends a request until a passing fault is over.
+func (n *Remote) call(ctx context.Context, q request) (b []byte, err error) {
+	if q.batcher != nil {
+		if answer, ok := q.batcher.ask(ctx, q); ok {
+			return answer.Body, answer.err()
+		}
+	}
+
+	r := peer.Request{Method: q.method, Path: q.path + "?" + q.query.Encode()}
+	err = n.conn.Host.Do(ctx, r.Path, func(ctx context.Context) error {
+		if q.body != nil {
+			r.Body = q.body()
+		}
+		b, err = n.callOnce(ctx, r)
+		return err
+	})
+	return b, err
+}
+
+func (n *Remote) callOnce(ctx context.Context, r peer.Request) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+
+	resp, err := n.conn.Send(ctx, r)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w: %w", errNoNode, err, artifact.ErrUnavailable)
+	}
+
+	b, err := client.ReadAnswer(resp)
+	if resp.StatusCode == http.StatusNotFound {
+		return nil, errOldNode
+	}
+	return b, err
+}

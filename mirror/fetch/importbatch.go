@@ -1,0 +1,110 @@
+package fetch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/store/gate"
+)
+
+// batchTime is how long a batch begins further versions. Slow lookups, or the pauses for clients,
+// would otherwise keep its first versions uncommitted for minutes.
+const batchTime = 5 * time.Second
+
+var (
+	errBatchOver      = fmt.Errorf("its batch has run out of time; send it again: %w", artifact.ErrUnavailable)
+	errPrivacyChanged = fmt.Errorf("the entries under `private` have changed; send it again: %w", artifact.ErrUnavailable)
+)
+
+// batched is the state of one version of a batch.
+type batched struct {
+	Upload
+	private bool         // when its checks began
+	staged  *gate.Staged // nil if it has failed them
+	err     error
+}
+
+// ImportBatch is [Importer.ImportOne] for versions that share their commits. It checks jobs of them
+// at a time. It returns an error for each, which is nil once that version is committed.
+func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int) []error {
+	open, cancel := context.WithTimeout(ctx, batchTime)
+	defer cancel()
+
+	batch := make([]batched, len(uploads))
+	fairshare.Each(len(batch), min(max(jobs, 1), MaxImports), func(i int) {
+		b := &batch[i]
+		b.Upload, b.err = uploads[i], errBatchOver
+
+		im.yield(open)
+		if open.Err() == nil {
+			b.err = im.inFlight(ctx, func(ctx context.Context) error { return im.stage(ctx, b) })
+		}
+	})
+
+	err := im.inFlight(ctx, func(ctx context.Context) error {
+		im.publishBatch(ctx, batch)
+		return nil
+	})
+
+	errs := make([]error, len(batch))
+	for i, b := range batch {
+		errs[i] = cmp.Or(b.err, err)
+		if b.staged != nil {
+			b.staged.Release()
+		}
+	}
+	return errs
+}
+
+func (im *Importer) stage(ctx context.Context, b *batched) error {
+	b.private = im.IsPrivate(b.Module.Path)
+	have, err := im.begin(ctx, b.Upload)
+	if err == nil {
+		b.staged, err = im.f.gate.Stage(ctx, have, b.Offer)
+	}
+	return err
+}
+
+// publishBatch publishes the staged versions, and sets their errors.
+func (im *Importer) publishBatch(ctx context.Context, batch []batched) {
+	var staged []*gate.Staged
+	for i := range batch {
+		b := &batch[i]
+		if b.err == nil {
+			b.err = im.readmit(ctx, b)
+		}
+		if b.err == nil {
+			staged = append(staged, b.staged)
+		}
+	}
+
+	im.f.gate.PublishStaged(ctx, staged)
+
+	for i := range batch {
+		b := &batch[i]
+		if b.err == nil {
+			b.err = importFailure(b.staged.Err)
+		}
+		if errors.Is(b.err, context.Canceled) { // a caller that is still there sends it again
+			b.err = flight.ErrClosing
+		}
+		if b.err == nil {
+			im.f.published(ctx, b.Module)
+		}
+	}
+}
+
+// readmit applies the rules again, because they may have changed while b waited for its batch.
+func (im *Importer) readmit(ctx context.Context, b *batched) error {
+	if im.IsPrivate(b.Module.Path) != b.private {
+		return errPrivacyChanged
+	}
+	_, err := im.admit(ctx, b.Upload)
+	return importFailure(err)
+}

@@ -1,0 +1,129 @@
+package gate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
+)
+
+// Staged is an imported version that has passed its checks. Its blobs are in the store, but their
+// names may not be durable yet.
+type Staged struct {
+	Err error // set by [Gate.PublishStaged]; nil if the version is committed
+
+	start time.Time
+	parts []*intake             // the last one carries the record
+	acked *artifact.Publication // nil if there is nothing to commit
+}
+
+// Limits of one call of PublishStaged, in versions at a time.
+const (
+	maxSyncs   = 32  // the file system covers them with one journal commit
+	maxSpreads = 16  // leaves most admissions of a peer to the fetches of clients
+	maxCommits = 128 // about one entry of the Raft log
+)
+
+// PublishStaged ends step 4, and takes the versions through steps 5 and 6. They begin each step
+// together, so they share the fsyncs of directories and the entries of the Raft log. Each version
+// is a command of its own, and fails alone.
+func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
+	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
+
+	start := time.Now()
+	eachStaged(ctx, all, maxSpreads, (*Staged).spread)
+	eachStaged(ctx, all, maxCommits, func(s *Staged, ctx context.Context) error { return s.commit(ctx, start) })
+}
+
+// eachStaged runs a step for the versions that have not failed. If one finds no quorum, the others
+// get its error, because each would wait as long.
+func eachStaged(ctx context.Context, all []*Staged, limit int, step func(*Staged, context.Context) error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+
+	fairshare.Each(len(all), limit, func(i int) {
+		s := all[i]
+		if s.Err != nil || len(s.parts) == 0 {
+			return
+		}
+
+		if s.Err = context.Cause(ctx); s.Err == nil {
+			s.Err = step(s, ctx)
+		}
+		if errors.Is(s.Err, context.Canceled) {
+			s.Err = cmp.Or(context.Cause(ctx), s.Err)
+		}
+		if errors.Is(s.Err, artifact.ErrNoQuorum) {
+			cancel(s.Err)
+		}
+	})
+}
+
+func (s *Staged) last() *intake { return s.parts[len(s.parts)-1] }
+
+func (s *Staged) blobs() (blobs []*intake) {
+	for _, in := range s.parts {
+		if in.kind.IsBlob(in.ref.Size) {
+			blobs = append(blobs, in)
+		}
+	}
+	return blobs
+}
+
+// sync is the end of step 4. The store skips a directory that another version has fsynced.
+func (s *Staged) sync(context.Context) error {
+	for _, in := range s.blobs() {
+		if err := in.g.config.Store.Durable(in.ref); err != nil {
+			return artifact.NotAbsent(err)
+		}
+		in.g.config.Stored(in.ref.Digest, true)
+	}
+	return nil
+}
+
+// spread is step 5.
+func (s *Staged) spread(ctx context.Context) error {
+	last := s.last()
+	last.with = s.parts[:len(s.parts)-1]
+	for _, in := range s.blobs() {
+		in.man = last.man
+		defer in.endSpread()
+		if err := in.spreadStored(ctx); err != nil {
+			return artifact.NotAbsent(err)
+		}
+	}
+
+	p, err := last.publication(ctx)
+	if err != nil {
+		_, err = last.withoutAcks(ctx, err)
+		return err
+	}
+	s.acked = &p
+	return nil
+}
+
+// commit is step 6.
+func (s *Staged) commit(ctx context.Context, start time.Time) error {
+	if s.acked == nil {
+		return nil
+	}
+
+	last := s.last()
+	won, err := last.commit(ctx, *s.acked, start)
+	if err == nil && won.Ref(last.kind) == last.ref {
+		last.stored(s.start)
+	}
+	return err
+}
+
+// Release lets the collector take the blobs, unless they are published.
+func (s *Staged) Release() {
+	for _, in := range s.parts {
+		in.unreserve()
+		// No client waits for these blobs, so an entry for each would only make the node grow.
+		in.g.config.Store.Doubt(in.ref.Digest)
+	}
+}
