@@ -89,12 +89,13 @@ func (g airGap) alter(from, to string, relist bool, change func(name string, dat
 		check(err)
 		names, files[h.Name] = append(names, h.Name), change(h.Name, data)
 	}
-	if c, err := bundle.ParseContents(files[bundle.ContentsName]); relist {
-		check(err)
-		for i, f := range c.Files {
-			c.Files[i].Ref = artifact.RefOf(files[f.Name])
+	if relist {
+		header, _, _ := strings.Cut(string(files[bundle.ContentsName]), "\n\n")
+		text := []byte(header + "\n\n")
+		for _, name := range names[2:] { // after the list and its signature
+			text = append(text, bundle.File{Name: name, Ref: artifact.RefOf(files[name])}.Line()...)
 		}
-		files[bundle.ContentsName] = c.Text()
+		files[bundle.ContentsName] = text
 	}
 	var out bytes.Buffer
 	w := tar.NewWriter(&out)

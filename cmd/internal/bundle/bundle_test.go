@@ -5,6 +5,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"iter"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -32,19 +34,46 @@ func bodyOf(name string) []byte {
 	return []byte(name)
 }
 
-func sampleContents() Contents {
+// sampleContents lists the sample's files, and more.
+func sampleContents(more ...File) (text []byte, files []Entry) {
+	for _, name := range sampleNames {
+		files = append(files, Entry{File: File{name, artifact.RefOf(bodyOf(name))}})
+	}
+	for _, f := range more {
+		files = append(files, Entry{File: f})
+	}
+
 	c := Contents{ID: NewID(time.Unix(1e9, 0)), Created: time.Unix(1e9, 0).UTC(), Part: 1, Parts: 2, Since: NewID(time.Unix(1e8, 0)),
 		Databases: []Database{{"sum.example.com/db", 7}}}
-	for _, name := range sampleNames {
-		c.Files = append(c.Files, File{name, artifact.RefOf(bodyOf(name))})
+	return textOf(c, slices.Values(files)), files
+}
+
+func textOf(c Contents, files iter.Seq[Entry]) []byte {
+	text := c.Text()
+	for f := range files {
+		text = append(text, f.Line()...)
 	}
-	return c
+	return text
+}
+
+func signedSample() Signed {
+	text, files := sampleContents()
+	return Signed{time.Unix(1e9, 0), io.NewSectionReader(bytes.NewReader(text), 0, int64(len(text))),
+		[]byte("signature"), slices.Values(files)}
+}
+
+// readBack parses a list of contents, and formats it again.
+func readBack(text []byte) ([]byte, error) {
+	index := NewIndex("")
+	defer index.Close()
+	c, err := parseContents(bytes.NewReader(text), index)
+	return textOf(c, index.Entries(0, index.End())), err
 }
 
 func sample(t testing.TB) []byte {
 	var out bytes.Buffer
-	open := func(f File) (io.Reader, error) { return bytes.NewReader(bodyOf(f.Name)), nil }
-	if err := Write(&out, sampleContents(), []byte("signature"), open); err != nil {
+	open := func(f Entry) (io.Reader, error) { return bytes.NewReader(bodyOf(f.Name)), nil }
+	if err := Write(&out, signedSample(), open); err != nil {
 		t.Fatal(err)
 	}
 	return out.Bytes()
@@ -52,14 +81,16 @@ func sample(t testing.TB) []byte {
 
 // readAll returns how many files of an archive can be read. Each must have its listed bytes.
 func readAll(t testing.TB, archive []byte) (complete int, err error) {
-	b, err := Read(t.Context(), bytes.NewReader(archive), int64(len(archive)))
+	index := NewIndex("")
+	defer index.Close()
+	b, err := Read(t.Context(), bytes.NewReader(archive), int64(len(archive)), index)
 	if err != nil {
 		return 0, err
 	}
-	i := 0
+	files, i := slices.Collect(index.Entries(0, b.listEnd)), 0
 	for p := range b.Places {
 		data, err := b.ReadFile(p)
-		switch f := b.Files[i]; {
+		switch f := files[i]; {
 		case err == nil && (p.Name() != f.Name || artifact.RefOf(data) != f.Ref):
 			t.Errorf("%s reads as %s with %q", f.Name, p.Name(), data)
 		case err == nil:
@@ -95,7 +126,7 @@ func TestAlteredFileCannotBeRead(t *testing.T) {
 	if complete, err := readAll(t, archive); err != nil || complete != len(sampleNames)-1 {
 		t.Errorf("%d files can be read, %v", complete, err)
 	}
-	err := Write(io.Discard, sampleContents(), nil, func(File) (io.Reader, error) { return bytes.NewReader(archive), nil })
+	err := Write(io.Discard, signedSample(), func(Entry) (io.Reader, error) { return bytes.NewReader(archive), nil })
 	if !errors.Is(err, ErrAltered) {
 		t.Errorf("Write of other bytes = %v", err)
 	}
@@ -135,22 +166,22 @@ func TestContentsRefusesForeignFiles(t *testing.T) {
 		{Name: "rules/other"}, {Name: ContentsName}, {Name: ""}, {Name: sampleNames[0]},
 		{"example.com/n/@v/v1.0.0.zip", artifact.Ref{Size: artifact.MaxZip + 1}}, {"example.com/n/@v/list", artifact.Ref{Size: -1}},
 	} {
-		c := sampleContents()
-		c.Files = append(c.Files, f)
-		if _, err := ParseContents(c.Text()); err == nil {
+		text, _ := sampleContents(f)
+		if _, err := readBack(text); err == nil {
 			t.Errorf("%q with %d bytes is accepted", f.Name, f.Size)
 		}
 	}
-	if _, err := ParseContents([]byte(magic + "2\n")); err == nil || !strings.Contains(err.Error(), "upgrade") {
+	if _, err := readBack([]byte(magic + "2\n")); err == nil || !strings.Contains(err.Error(), "upgrade") {
 		t.Errorf("a later format: %v", err)
 	}
 }
 
 func FuzzContents(f *testing.F) {
-	f.Add(sampleContents().Text())
+	text, _ := sampleContents()
+	f.Add(text)
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if c, err := ParseContents(text); err == nil && !bytes.Equal(c.Text(), text) {
-			t.Errorf("%q reads back as %q", text, c.Text())
+		if again, err := readBack(text); err == nil && !bytes.Equal(again, text) {
+			t.Errorf("%q reads back as %q", text, again)
 		}
 	})
 }

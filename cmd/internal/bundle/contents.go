@@ -34,10 +34,12 @@
 package bundle
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strconv"
 	"strings"
@@ -46,7 +48,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Names of the files that [Contents] does not list.
+// Names of the files that the list of contents does not list.
 const (
 	ContentsName  = "CONTENTS"
 	SignatureName = "CONTENTS.sig"
@@ -58,16 +60,18 @@ const (
 	MaxParts    = 9999
 )
 
+// maxHeader bounds the header of CONTENTS, and each later line, in bytes.
+const maxHeader = 8 << 10
+
 const magic = "modmirror bundle "
 
-// Contents is the list of contents of one part.
+// Contents is the header of the list of contents of one part.
 type Contents struct {
 	ID          ID
 	Created     time.Time // UTC, whole seconds
 	Part, Parts int       // from 1 on
 	Since       ID        // the bundle that this one continues; "": none
 	Databases   []Database
-	Files       []File
 }
 
 // Database is a checksum database whose head is in the bundle.
@@ -76,7 +80,7 @@ type Database struct {
 	Size int64 // of the head's tree, for people and later exports; an import reads the head
 }
 
-// File is a line of [Contents].
+// File is a line of the list of contents.
 type File struct {
 	Name string
 	artifact.Ref
@@ -105,7 +109,7 @@ func (id ID) Through() (time.Time, error) {
 	return time.Parse(idTime, string(id[:len(idTime)]))
 }
 
-// Text returns the file CONTENTS.
+// Text returns the start of the file CONTENTS. The line of each file follows it.
 func (c Contents) Text() []byte {
 	b := fmt.Appendf(nil, "%s1\nid %s\ncreated %s\npart %d of %d\n", magic, c.ID, c.Created.UTC().Format(time.RFC3339), c.Part, c.Parts)
 	if c.Since != "" {
@@ -114,43 +118,50 @@ func (c Contents) Text() []byte {
 	for _, db := range c.Databases {
 		b = fmt.Appendf(b, "database %s %d\n", db.Name, db.Size)
 	}
-	b = append(b, '\n')
-	for _, f := range c.Files {
-		b = fmt.Appendf(b, "%s %d %s\n", f.Digest, f.Size, f.Name)
-	}
-	return b
+	return append(b, '\n')
 }
+
+// Line returns the line of f in CONTENTS.
+func (f File) Line() []byte { return fmt.Appendf(nil, "%s %d %s\n", f.Digest, f.Size, f.Name) }
 
 var header = regexp.MustCompile(`^` + magic + `1\nid (\S+)\ncreated (\S+)\npart ([0-9]{1,4}) of ([0-9]{1,4})\n` +
 	`(?:since (\S+)\n)?((?:database [!-~]+ [0-9]{1,18}\n)*)\n`)
 
-// ParseContents parses the result of [Contents.Text], and nothing else.
-func ParseContents(text []byte) (c Contents, err error) {
-	if !bytes.HasPrefix(text, []byte(magic+"1\n")) {
+// parseContents parses the results of [Contents.Text] and [File.Line], and nothing else. It adds
+// the files to an index.
+func parseContents(text io.Reader, files Index) (c Contents, err error) {
+	in := bufio.NewReaderSize(text, maxHeader)
+	start, _ := in.Peek(maxHeader) // the next read repeats an error
+	if !bytes.HasPrefix(start, []byte(magic+"1\n")) {
 		return c, errors.New("its format is unknown to this version of modmirror; upgrade it")
 	}
-	lines, err := c.parseHeader(text)
+	rest, err := c.parseHeader(start)
 	if err != nil {
 		return c, err
 	}
-	seen := map[string]bool{}
-	for line := range bytes.Lines(lines) {
-		f, err := c.parseFile(line)
-		if err == nil && seen[f.Name] {
+	_, _ = in.Discard(len(start) - len(rest)) // these bytes are in the buffer
+
+	for {
+		line, err := in.ReadSlice('\n')
+		if err == io.EOF && len(line) == 0 {
+			return c, files.Err()
+		}
+
+		f, err := c.parseFile(line) // after an error, the line has no end
+		if _, seen := files.Find(f.Name); err == nil && seen {
 			err = errors.New("it is listed twice")
 		}
 		if err != nil {
 			return c, fmt.Errorf("%s has the line %.200q: %v", ContentsName, line, err)
 		}
-		seen[f.Name], c.Files = true, append(c.Files, f)
+		files.Add(Entry{File: f})
 	}
-	return c, nil
 }
 
 // parseHeader returns the lines after the header.
 func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	malformed := fmt.Errorf("the header of %s is malformed", ContentsName)
-	m := header.FindStringSubmatch(string(text[:min(len(text), 8<<10)]))
+	m := header.FindStringSubmatch(string(text))
 	if m == nil {
 		return nil, malformed
 	}

@@ -66,14 +66,19 @@ func ReadHeader(name string, keys []age.Identity) (c Contents, err error) {
 	if err != nil {
 		return c, err
 	}
-	text, err := readEntry(tar.NewReader(in), ContentsName, MaxContents)
-	if err == nil {
-		_, err = c.parseHeader(text)
-	}
+
+	t := tar.NewReader(in)
+	err = readEntry(t, ContentsName, MaxContents, func() error {
+		start, err := io.ReadAll(io.LimitReader(t, maxHeader))
+		if err == nil {
+			_, err = c.parseHeader(start)
+		}
+		return err
+	})
 	return c, err
 }
 
-// OpenFile opens a bundle. It decrypts an encrypted one into a temporary file in the directory work.
+// OpenFile opens a bundle. The directory work gets its index, and the plaintext of an encrypted one.
 func OpenFile(ctx context.Context, name string, keys []age.Identity, work string) (_ *Bundle, close func(), err error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -90,10 +95,14 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 		close = func() { _, _ = data.Close(), os.Remove(data.Name()) } // work is removed, too
 		cut, err = decrypt(ctx, data, in)
 	}
+
+	index, closeData := NewIndex(work), close
+	close = func() { index.Close(); closeData() }
+
 	var b *Bundle
 	if size, errSize := data.Seek(0, io.SeekEnd); err == nil {
 		if err = errSize; err == nil {
-			b, err = Read(ctx, data, size)
+			b, err = Read(ctx, data, size, index)
 		}
 	}
 	if err != nil {

@@ -3,6 +3,7 @@ package bundle
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -23,12 +24,8 @@ type Bundle struct {
 	data      io.ReaderAt
 	digest    [sha256.Size]byte // of CONTENTS
 	signature []byte
-	entries   map[string]entry // by name; has each listed file
-}
-
-type entry struct {
-	file   int   // index in Files
-	offset int64 // 0: the archive lacks the file
+	entries   Index // has each listed file; its offset is 0 if the archive lacks it
+	listEnd   int64 // the entries up to this position are the lines of CONTENTS
 }
 
 // ErrMissing means that a file is listed, but not in the archive.
@@ -40,69 +37,83 @@ func begins(head []byte) bool {
 		bytes.HasPrefix(head[block:], []byte(magic))
 }
 
-// Read locates the entries of the archive in data.
-func Read(ctx context.Context, data io.ReaderAt, size int64) (*Bundle, error) {
+// Read locates the entries of the archive in data, and notes them in an empty index.
+func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bundle, error) {
 	at := io.NewSectionReader(data, 0, size)
-	t, b := tar.NewReader(at), &Bundle{data: data, entries: map[string]entry{}}
-	text, err := readEntry(t, ContentsName, MaxContents)
-	if err != nil {
+	t, b := tar.NewReader(at), &Bundle{data: data, entries: index}
+	if err := b.readContents(t); err != nil {
 		return nil, err
 	}
-	if b.Contents, err = ParseContents(text); err != nil {
-		return nil, err
-	}
-	if b.signature, err = readEntry(t, SignatureName, rules.MaxSigned); err != nil {
-		return nil, err
-	}
-	b.digest = sha256.Sum256(text)
-	for i, f := range b.Files {
-		b.entries[f.Name] = entry{file: i}
-	}
+
 	for ctx.Err() == nil {
 		h, err := t.Next()
 		if err == io.EOF {
-			return b, nil
+			return b, b.Err()
 		}
 		if err != nil {
 			b.Cut = err
-			return b, nil
+			return b, b.Err()
 		}
 		offset, _ := at.Seek(0, io.SeekCurrent) // cannot fail
 		if err := b.locate(h, offset, size); err != nil {
-			return nil, fmt.Errorf("the entry %.200q %v, so modmirror export did not write this file", h.Name, err)
+			err = fmt.Errorf("the entry %.200q %v, so modmirror export did not write this file", h.Name, err)
+			return nil, cmp.Or(b.Err(), err)
 		}
 	}
 	return nil, context.Cause(ctx)
 }
 
-// readEntry reads the next entry, which must have this name.
-func readEntry(t *tar.Reader, name string, limit int64) (text []byte, err error) {
+// readContents reads the list of contents and its signature. It hashes the same bytes that it
+// parses, so the medium cannot change them in between.
+func (b *Bundle) readContents(t *tar.Reader) error {
+	sum := sha256.New()
+	err := readEntry(t, ContentsName, MaxContents, func() (err error) {
+		b.Contents, err = parseContents(io.TeeReader(t, sum), b.entries)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	b.digest, b.listEnd = [sha256.Size]byte(sum.Sum(nil)), b.entries.End()
+
+	return readEntry(t, SignatureName, rules.MaxSigned, func() (err error) {
+		b.signature, err = io.ReadAll(t)
+		return err
+	})
+}
+
+// readEntry calls read for the next entry, which must have this name. If the entry is damaged, that
+// error replaces the one of read.
+func readEntry(t *tar.Reader, name string, limit int64, read func() error) error {
 	h, err := t.Next()
 	if err == nil && (h.Name != name || h.Typeflag != tar.TypeReg || h.Size > limit) {
-		return nil, fmt.Errorf("it has the entry %.200q of %d bytes in place of %s", h.Name, h.Size, name)
+		return fmt.Errorf("it has the entry %.200q of %d bytes in place of %s", h.Name, h.Size, name)
 	}
+
+	var errRead error
 	if err == nil {
-		text, err = io.ReadAll(t)
+		errRead = read()
+		_, err = io.Copy(io.Discard, t) // t repeats its first error
 	}
 	if err != nil {
-		return nil, fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
+		return fmt.Errorf("it is cut short or damaged in %s (%v); copy it again", name, err)
 	}
-	return text, nil
+	return errRead
 }
 
 func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
-	e, listed := b.entries[h.Name]
+	e, listed := b.entries.Find(h.Name)
 	switch {
 	case h.Typeflag != tar.TypeReg:
 		return errors.New("is no regular file")
 	case !listed:
 		return errors.New("is not listed in " + ContentsName)
-	case e.offset != 0:
+	case e.Offset != 0:
 		return errors.New("is in the archive twice")
-	case h.Size != b.Files[e.file].Size:
-		return fmt.Errorf("has %d bytes in place of %d", h.Size, b.Files[e.file].Size)
+	case h.Size != e.Size:
+		return fmt.Errorf("has %d bytes in place of %d", h.Size, e.Size)
 	case offset+h.Size <= end:
-		b.entries[b.Files[e.file].Name] = entry{e.file, offset}
+		b.entries.Add(Entry{e.File, offset})
 	}
 	return nil
 }
@@ -118,27 +129,35 @@ func (b *Bundle) Verify(key note.Verifier) error {
 
 // Lists reports whether the list of contents has a file.
 func (b *Bundle) Lists(p Place) bool {
-	_, listed := b.entries[p.Name()]
+	_, listed := b.entries.Find(p.Name())
 	return listed
 }
 
 // Has reports whether the archive has a file.
-func (b *Bundle) Has(p Place) bool { return b.entries[p.Name()].offset != 0 }
+func (b *Bundle) Has(p Place) bool {
+	e, _ := b.entries.Find(p.Name())
+	return e.Offset != 0
+}
+
+// Err returns a fault of the index. Files may then seem to be unlisted, and none can be opened.
+func (b *Bundle) Err() error { return b.entries.Err() }
 
 // Open returns the bytes of a file. Errors match [ErrMissing] or [ErrAltered], or are those of the
 // medium.
-func (b *Bundle) Open(p Place) (io.Reader, error) {
-	e := b.entries[p.Name()]
-	if e.offset == 0 {
-		return nil, ErrMissing
+func (b *Bundle) Open(p Place) (_ io.Reader, size int64, _ error) {
+	e, _ := b.entries.Find(p.Name())
+	if err := b.Err(); err != nil {
+		return nil, 0, err
 	}
-	f := b.Files[e.file]
-	return f.verify(io.NewSectionReader(b.data, e.offset, f.Size)), nil
+	if e.Offset == 0 {
+		return nil, 0, ErrMissing
+	}
+	return e.verify(io.NewSectionReader(b.data, e.Offset, e.Size)), e.Size, nil
 }
 
 // ReadFile is Open for a small file. Its errors name the file.
 func (b *Bundle) ReadFile(p Place) (data []byte, err error) {
-	r, err := b.Open(p)
+	r, _, err := b.Open(p)
 	if err == nil {
 		data, err = io.ReadAll(r)
 	}
@@ -150,8 +169,8 @@ func (b *Bundle) ReadFile(p Place) (data []byte, err error) {
 
 // Places yields the place of each listed file, in the order of the list.
 func (b *Bundle) Places(yield func(Place) bool) {
-	for _, f := range b.Files {
-		if p, err := ParseName(f.Name, b.Databases); err == nil && !yield(p) { // ParseContents has checked it
+	for f := range b.entries.Entries(0, b.listEnd) {
+		if p, err := ParseName(f.Name, b.Databases); err == nil && !yield(p) { // parseContents has checked it
 			return
 		}
 	}

@@ -8,13 +8,23 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"iter"
+	"time"
 
 	"modmirror/mirror/artifact"
 )
 
+// Signed is a signed list of contents.
+type Signed struct {
+	Created   time.Time
+	Text      *io.SectionReader // the file CONTENTS
+	Signature []byte
+	Files     iter.Seq[Entry] // those that Text lists
+}
+
 // Write writes a bundle. It calls open for each file of c in order, and reads the file's size from
 // the result.
-func Write(w io.Writer, c Contents, signature []byte, open func(File) (io.Reader, error)) error {
+func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	out := &counter{w: w}
 	t, buffer := tar.NewWriter(out), make([]byte, 256<<10)
 	add := func(name string, size int64, r io.Reader) error {
@@ -24,14 +34,14 @@ func Write(w io.Writer, c Contents, signature []byte, open func(File) (io.Reader
 		}
 		return err
 	}
-	text := c.Text()
-	if err := add(ContentsName, int64(len(text)), bytes.NewReader(text)); err != nil {
+
+	if err := add(ContentsName, c.Text.Size(), c.Text); err != nil {
 		return err
 	}
-	if err := add(SignatureName, int64(len(signature)), bytes.NewReader(signature)); err != nil {
+	if err := add(SignatureName, int64(len(c.Signature)), bytes.NewReader(c.Signature)); err != nil {
 		return err
 	}
-	for _, f := range c.Files {
+	for f := range c.Files {
 		r, err := open(f)
 		if err == nil {
 			err = add(f.Name, f.Size, f.verify(r))

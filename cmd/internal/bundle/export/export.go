@@ -74,14 +74,14 @@ type Report struct {
 	Problems   []warm.Problem `json:"problems"`
 }
 
-func (r *Report) count(v *version) {
+func (r *Report) count(v version) {
 	r.Versions++
-	if v.database == "" {
+	if v.Database == "" {
 		r.Private++
 	}
-	if v.files[len(v.files)-1].zip == nil {
+	if v.Files[len(v.Files)-1].Offset != onNode {
 		r.NoZip++
-	} else if name, ok := strings.CutPrefix(v.String(), toolchain+"@v0.0.1-"); ok {
+	} else if name, ok := strings.CutPrefix(v.Module.String(), toolchain+"@v0.0.1-"); ok {
 		r.Toolchains = append(r.Toolchains, name)
 	}
 }
@@ -110,12 +110,12 @@ func (r Report) Print(w io.Writer) error {
 
 type run struct {
 	Config
-	node     node
-	spool    *spool
-	report   Report
-	versions map[module.Version]*version
-	asked    map[module.Version]want
-	lists    map[string][]file // by module path
+	node      node
+	spool     *spool
+	report    Report
+	selection *selection
+	proofs    map[string]*proofs // by checksum database
+	tiles     bundle.Index       // of all databases
 }
 
 // Run writes a bundle. After an error, it has written nothing.
@@ -127,9 +127,13 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
+
 	r := &run{Config: c, node: node{c.Conn}, spool: &spool{file: f},
-		versions: map[module.Version]*version{}, asked: map[module.Version]want{}, lists: map[string][]file{},
+		selection: newSelection(c.TempDir), proofs: map[string]*proofs{}, tiles: bundle.NewIndex(c.TempDir),
 		report: Report{Toolchains: []string{}, Problems: []warm.Problem{}}}
+	defer r.selection.Close()
+	defer r.tiles.Close()
+
 	err = r.export(ctx)
 	slices.SortStableFunc(r.report.Problems, func(a, b warm.Problem) int {
 		return cmp.Or(strings.Compare(a.Module, b.Module), strings.Compare(a.Version, b.Version))
@@ -156,12 +160,14 @@ func (r *run) export(ctx context.Context) error {
 	if err := r.addLists(ctx); err != nil {
 		return err
 	}
-	if len(r.versions) == 0 && len(r.report.Problems) > 0 {
+	if len(r.selection.modules) == 0 && len(r.report.Problems) > 0 {
 		p := r.report.Problems[0]
 		return fmt.Errorf("there is nothing to export: %s@%s: %s", p.Module, p.Version, p.Reason)
 	}
-	l, err := r.layOut(ctx, st.Earlier)
-	if err != nil {
+
+	l := newLayout(r.Split, r.TempDir)
+	defer l.files.Close()
+	if err := r.layOut(ctx, l, st.Earlier); err != nil {
 		return err
 	}
 	return r.write(ctx, l)

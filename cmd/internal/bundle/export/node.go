@@ -34,12 +34,12 @@ var errOldNode = errors.New("the node runs a version of modmirror without export
 
 // do sends a request. The answer may take days, as long as bytes arrive. It is no bulk request,
 // because one of those fails after 30 silent seconds, and the fetch of a toolchain can take longer.
-func (n node) do(ctx context.Context, method, path string, body []byte) (*http.Response, error) {
+func (n node) do(ctx context.Context, method, path string, body io.Reader) (*http.Response, error) {
 	ctx, release := context.WithTimeout(ctx, longest)
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(silence, func() { cancel(fmt.Errorf("the node has sent nothing for %v", silence)) })
 	end := func() { timer.Stop(); cancel(nil); release() }
-	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: "/v1/export" + path, Body: bytes.NewReader(body)})
+	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: "/v1/export" + path, Body: body})
 	if err != nil {
 		end()
 		return nil, fmt.Errorf("the mirror does not answer: %w", err)
@@ -77,7 +77,7 @@ func (b *watchedBody) Close() error {
 }
 
 // stream returns the body of a successful answer. The caller closes it.
-func (n node) stream(ctx context.Context, method, path string, body []byte) (io.ReadCloser, error) {
+func (n node) stream(ctx context.Context, method, path string, body io.Reader) (io.ReadCloser, error) {
 	resp, err := n.do(ctx, method, path, body)
 	if err != nil {
 		return nil, err
@@ -108,6 +108,19 @@ func (n node) ask(ctx context.Context, method, path string, request, response an
 }
 
 func (n node) callOnce(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	return n.exchange(ctx, method, path, bytes.NewReader(body))
+}
+
+// sign returns the node's signature of a list of contents.
+func (n node) sign(ctx context.Context, text *io.SectionReader) (signature []byte, err error) {
+	err = n.conn.Host.Do(ctx, "/sign", func(ctx context.Context) error {
+		signature, err = n.exchange(ctx, http.MethodPost, "/sign", io.NewSectionReader(text, 0, text.Size()))
+		return err
+	})
+	return signature, err
+}
+
+func (n node) exchange(ctx context.Context, method, path string, body io.Reader) ([]byte, error) {
 	r, err := n.stream(ctx, method, path, body)
 	if err != nil {
 		return nil, err
@@ -196,7 +209,7 @@ func (d *description) askOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r, err := d.node.stream(ctx, http.MethodPost, "/versions", body)
+	r, err := d.node.stream(ctx, http.MethodPost, "/versions", bytes.NewReader(body))
 	if err != nil {
 		return err
 	}

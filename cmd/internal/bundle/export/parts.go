@@ -1,14 +1,13 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"slices"
-	"strings"
-
-	"golang.org/x/mod/semver"
 
 	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror/base/disk"
@@ -20,107 +19,131 @@ type layout struct {
 	common    []file
 	limit     int64 // bytes of a part
 
-	parts        [][]file
-	has          map[string]bool // the names in the last part
-	size, listed int64           // bytes of the last part, and of its list of contents
+	files        bundle.Index // of all parts, in order; Find knows those of the last part
+	parts        []int64      // the position in files at which each begins
+	size, listed int64        // bytes of the last part, and of its list of contents
 }
 
 // headroom is for the headers of CONTENTS and of age, the signature, and the end of the archive.
 const headroom = 32 << 10
 
+func newLayout(split int64, tempDir string) *layout {
+	l := &layout{limit: math.MaxInt64, files: bundle.NewIndex(tempDir)}
+	if split > 0 {
+		l.limit = split - split>>11 - headroom // age adds 16 bytes to each 64 KiB
+	}
+	return l
+}
+
 // layOut gets the proofs and the rules, and divides all files.
-func (r *run) layOut(ctx context.Context, earlier bundle.Trees) (*layout, error) {
-	versions := slices.SortedFunc(maps.Values(r.versions), func(a, b *version) int {
-		if a.Path != b.Path {
-			return strings.Compare(a.Path, b.Path)
-		}
-		return semver.Compare(a.Version.Version, b.Version.Version)
-	})
-	l := &layout{limit: math.MaxInt64}
-	if r.Split > 0 {
-		l.limit = r.Split - r.Split>>11 - headroom // age adds 16 bytes to each 64 KiB
-	}
-	databases := map[string]*proofs{}
-	for _, v := range versions {
-		if v.database == "" || databases[v.database] != nil {
-			continue
-		}
-		p, err := r.addProofs(ctx, v.database, earlier[v.database])
+func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error {
+	for _, database := range slices.Sorted(maps.Keys(r.proofs)) {
+		p, err := r.addProofs(ctx, database, earlier[database])
 		if err != nil {
-			return nil, fmt.Errorf("proofs of %s: %w", v.database, err)
+			return fmt.Errorf("proofs of %s: %w", database, err)
 		}
-		databases[v.database], l.common = p, append(l.common, p.common...)
-		l.databases = append(l.databases, bundle.Database{Name: v.database, Size: p.size})
+		l.common = append(l.common, p.common...)
+		l.databases = append(l.databases, bundle.Database{Name: database, Size: p.size})
 	}
+
 	rules, feeds, err := r.addRules(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("rules: %w", err)
+		return fmt.Errorf("rules: %w", err)
 	}
 	l.common = append(l.common, rules...)
+
 	l.startPart()
 	if err := l.place("the proofs and rules of each part", nil); err != nil {
-		return nil, err
+		return err
 	}
 	for _, f := range feeds {
 		if err := l.place("an advisory feed", []file{f}); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	for _, v := range versions {
+	for _, path := range r.selection.paths() {
+		if err := cmp.Or(r.placeModule(l, path), context.Cause(ctx)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(r.selection.Err(), r.tiles.Err(), l.files.Err())
+}
+
+// placeModule places each version of a module, with its proof and the module's list.
+func (r *run) placeModule(l *layout, path string) (err error) {
+	list := r.selection.listOf(path)
+	for _, v := range r.selection.versionsOf(path) {
 		r.report.count(v)
+
 		var proof []file
-		if v.database != "" {
-			if proof, err = databases[v.database].prove(r.spool, v); err != nil {
-				return nil, err
+		if v.Database != "" {
+			if proof, err = r.proofs[v.Database].prove(r.spool, v); err != nil {
+				return err
 			}
 		}
-		if err := l.place(v.String(), slices.Concat(proof, v.files, r.lists[v.Path])); err != nil {
-			return nil, err
+		if err := l.place(v.Module.String(), slices.Concat(proof, v.Files, list)); err != nil {
+			return err
 		}
 	}
-	r.versions, r.asked = nil, nil
-	return l, nil
+	return nil
 }
 
 func (l *layout) startPart() {
-	l.parts, l.has, l.size, l.listed = append(l.parts, nil), map[string]bool{}, 0, 0
-	l.add(l.common)
+	l.files.Forget()
+	l.parts, l.size, l.listed = append(l.parts, l.files.End()), 0, 0
+	l.add(l.lacking(l.common))
+}
+
+// filesOf yields the files of the part with index i.
+func (l *layout) filesOf(i int) iter.Seq[file] {
+	if i+1 < len(l.parts) {
+		return l.files.Entries(l.parts[i], l.parts[i+1])
+	}
+	return l.files.Entries(l.parts[i], l.files.End())
+}
+
+// lacking returns the files of a group that are not in the last part, each once.
+func (l *layout) lacking(group []file) (files []file) {
+	for _, f := range group {
+		if _, has := l.files.Find(f.Name); !has && !slices.Contains(files, f) {
+			files = append(files, f)
+		}
+	}
+	return files
 }
 
 // place adds a group of files to the last part, or to a new one.
 func (l *layout) place(what string, group []file) error {
-	if _, fits := l.fits(group); !fits {
+	files := l.lacking(group)
+	if _, fits := l.fits(files); !fits {
 		l.startPart()
+		files = l.lacking(group)
 	}
-	if size, fits := l.fits(group); !fits {
+
+	if size, fits := l.fits(files); !fits {
 		return fmt.Errorf("a part with %s needs %s; raise --split", what, disk.Size(size+size>>10+2*headroom))
 	}
 	if len(l.parts) > bundle.MaxParts {
 		return fmt.Errorf("the bundle needs more than %d parts; raise --split", bundle.MaxParts)
 	}
-	l.add(group)
+	l.add(files)
 	return nil
 }
 
-// fits returns the size of the last part with a group, and whether that is within the limits.
-func (l *layout) fits(group []file) (size int64, ok bool) {
+// fits returns the size of the last part with more files, and whether that is within the limits.
+func (l *layout) fits(files []file) (size int64, ok bool) {
 	size, listed := l.size, l.listed
-	for _, f := range group {
-		if !l.has[f.Name] {
-			total, line := f.Cost()
-			size, listed = size+total, listed+line
-		}
+	for _, f := range files {
+		total, line := f.Cost()
+		size, listed = size+total, listed+line
 	}
 	return size, size <= l.limit && listed <= bundle.MaxContents-headroom
 }
 
-func (l *layout) add(group []file) {
-	last := &l.parts[len(l.parts)-1]
-	for _, f := range group {
-		if !l.has[f.Name] {
-			total, line := f.Cost()
-			l.has[f.Name], l.size, l.listed = true, l.size+total, l.listed+line
-			*last = append(*last, f)
-		}
+func (l *layout) add(files []file) {
+	for _, f := range files {
+		total, line := f.Cost()
+		l.size, l.listed = l.size+total, l.listed+line
+		l.files.Add(f)
 	}
 }

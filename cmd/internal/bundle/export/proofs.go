@@ -3,6 +3,7 @@ package export
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -23,14 +24,40 @@ type proofs struct {
 	head   []byte
 	size   int64
 	common []file // for every part
-	tiles  map[tlog.Tile]file
+	tiles  bundle.Index
+
+	database string
+	leaves   map[int64]bool // the numbers of the lowest tiles that have a record of the bundle
+	newest   version        // has the highest record
+}
+
+// leafRecords is how many records a tile of the lowest level has.
+const leafRecords = 256
+
+func (r *run) proofsOf(database string) *proofs {
+	if r.proofs[database] == nil {
+		r.proofs[database] = &proofs{database: database, tiles: r.tiles, leaves: map[int64]bool{}}
+	}
+	return r.proofs[database]
+}
+
+// need notes that the bundle must prove v.
+func (p *proofs) need(v version) {
+	p.leaves[v.ID/leafRecords] = true
+	if v.ID >= p.newest.ID {
+		p.newest = v
+	}
+}
+
+func (p *proofs) placeOf(t tlog.Tile) bundle.Place {
+	return bundle.Place{Role: bundle.Tile, Database: p.database, Tile: t}
 }
 
 // addProofs gets the newest head of a database, and the tiles of its records. An inner mirror moves
 // its head only with the right edge of its own tree, in the shape of the new one. So the tiles also
 // lead to the end of each earlier tree.
 func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (*proofs, error) {
-	p := &proofs{tiles: map[tlog.Tile]file{}}
+	p := r.proofs[database]
 	place := bundle.Place{Role: bundle.Head, Database: database}
 	var err error
 	if p.head, err = r.node.call(ctx, http.MethodGet, filePath("/"+place.Name()), nil); err != nil {
@@ -43,23 +70,18 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	p.size = tree.N
 	p.common = r.spool.add(nil, bundle.Place{Role: bundle.Supported, Database: database}, []byte{})
 	p.common = r.spool.add(p.common, place, p.head)
-	needed := sumdb.EdgeTiles(p.size)
-	common := slices.Clone(needed)
-	for _, v := range r.versions {
-		if v.database != database {
-			continue
-		}
-		if v.id >= p.size {
-			return nil, fmt.Errorf("the node does not have the tiles for %s yet; try again", v.Version)
-		}
-		needed = append(needed, sumdb.PathTiles(p.size, v.id)...)
-	}
-	if err := r.addTiles(ctx, database, p, needed); err != nil {
+
+	common := sumdb.EdgeTiles(p.size)
+	if err := r.addRecordTiles(ctx, p); err != nil {
 		return nil, err
 	}
+	if err := r.addTiles(ctx, p, common); err != nil {
+		return nil, err
+	}
+
 	for _, size := range slices.Concat(earlier[max(0, len(earlier)-maxEarlier):], r.InnerTrees) {
 		path := sumdb.PathTiles(p.size, size-1)
-		if err := r.addTiles(ctx, database, p, path); err != nil {
+		if err := r.addTiles(ctx, p, path); err != nil {
 			r.problem(module.Version{Path: database}, fmt.Sprintf("the tiles for a mirror whose tree has %d records: %v", size, err))
 			continue
 		}
@@ -69,11 +91,29 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	return p, r.spool.err
 }
 
+// addRecordTiles gets the tiles from each record to the root. The records of a leaf share them.
+func (r *run) addRecordTiles(ctx context.Context, p *proofs) error {
+	if p.newest.ID >= p.size {
+		return fmt.Errorf("the node does not have the tiles for %s yet; try again", p.newest.Module)
+	}
+
+	for leaves := range slices.Chunk(slices.Sorted(maps.Keys(p.leaves)), questionSize) {
+		var tiles []tlog.Tile
+		for _, n := range leaves {
+			tiles = append(tiles, sumdb.PathTiles(p.size, n*leafRecords)...)
+		}
+		if err := r.addTiles(ctx, p, tiles); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // addTiles gets those tiles that p lacks.
-func (r *run) addTiles(ctx context.Context, database string, p *proofs, tiles []tlog.Tile) error {
+func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error {
 	missing := map[tlog.Tile]bool{}
 	for _, t := range tiles {
-		if _, ok := p.tiles[t]; !ok {
+		if _, ok := p.tiles.Find(p.placeOf(t).Name()); !ok {
 			missing[t] = true
 		}
 	}
@@ -82,14 +122,14 @@ func (r *run) addTiles(ctx context.Context, database string, p *proofs, tiles []
 	var mu sync.Mutex // guards the spool and p.tiles
 	for t := range missing {
 		g.Go(func() error {
-			place := bundle.Place{Role: bundle.Tile, Database: database, Tile: t}
+			place := p.placeOf(t)
 			data, err := r.node.call(ctx, http.MethodGet, filePath("/"+place.Name()), nil)
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.Path(), err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			p.tiles[t] = r.spool.add(nil, place, data)[0]
+			p.tiles.Add(r.spool.add(nil, place, data)[0])
 			return r.spool.err
 		})
 	}
@@ -98,17 +138,18 @@ func (r *run) addTiles(ctx context.Context, database string, p *proofs, tiles []
 
 func (p *proofs) filesOf(tiles []tlog.Tile) (files []file) {
 	for _, t := range tiles {
-		files = append(files, p.tiles[t])
+		f, _ := p.tiles.Find(p.placeOf(t).Name()) // addTiles has added it
+		files = append(files, f)
 	}
 	return files
 }
 
 // prove returns the tiles and the lookup of v.
-func (p *proofs) prove(s *spool, v *version) ([]file, error) {
-	lookup, err := tlog.FormatRecord(v.id, v.record)
+func (p *proofs) prove(s *spool, v version) ([]file, error) {
+	lookup, err := tlog.FormatRecord(v.ID, v.Record)
 	if err != nil {
-		return nil, fmt.Errorf("the record of %s: %w", v.Version, err)
+		return nil, fmt.Errorf("the record of %s: %w", v.Module, err)
 	}
-	place := bundle.Place{Role: bundle.Lookup, Database: v.database, Module: v.Version}
-	return s.add(p.filesOf(sumdb.PathTiles(p.size, v.id)), place, append(lookup, p.head...)), s.err
+	place := bundle.Place{Role: bundle.Lookup, Database: v.Database, Module: v.Module}
+	return s.add(p.filesOf(sumdb.PathTiles(p.size, v.ID)), place, append(lookup, p.head...)), s.err
 }

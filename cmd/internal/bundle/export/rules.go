@@ -103,7 +103,7 @@ func (r *run) addFeed(ctx context.Context, digest artifact.Digest) (f file, err 
 		}
 		defer body.Close()
 
-		f.offset = r.spool.size
+		f.Offset = r.spool.size
 		f.Size, err = io.Copy(r.spool, body)
 		return err
 	})

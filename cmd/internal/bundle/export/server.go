@@ -3,6 +3,7 @@ package export
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -20,7 +21,6 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
 	"modmirror/mirror/base/retry"
-	"modmirror/mirror/remote/rules"
 	"modmirror/replicate/catalog"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/sites"
@@ -151,11 +151,14 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 
 // Sign signs the list of contents in the body.
 func (s *Server) Sign(r api.Request) (any, error) {
-	text, err := cluster.ReadBody(r.Request, bundle.MaxContents)
-	if err != nil {
-		return nil, err
+	sum := sha256.New()
+	switch n, err := io.Copy(sum, io.LimitReader(r.Body, bundle.MaxContents+1)); {
+	case err != nil:
+		return nil, fmt.Errorf("read the request: %w: %w", err, artifact.ErrUnavailable)
+	case n > bundle.MaxContents:
+		return nil, fmt.Errorf("more than %d bytes: %w", bundle.MaxContents, artifact.ErrMalformed)
 	}
-	return s.Centre.Sign(r.Context(), rules.KindBundle, rules.ForBundle, text)
+	return s.Centre.SignBundle(r.Context(), [sha256.Size]byte(sum.Sum(nil)))
 }
 
 // Record adds the export in the body to the audit.

@@ -1,22 +1,21 @@
 package export
 
 import (
+	"bufio"
 	"fmt"
 	"io"
+	"iter"
 	"os"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror/artifact"
 )
 
-// file is a file of the bundle, and where its bytes are.
-type file struct {
-	bundle.File
-	offset int64           // in the spool
-	zip    *module.Version // if set, the node has the bytes instead
-}
+// file is a file of the bundle, with its offset in the spool.
+type file = bundle.Entry
+
+// onNode is the offset of a zip. The node has its bytes.
+const onNode = -1
 
 // spool keeps the small files on disk until their list of contents is signed.
 type spool struct {
@@ -30,9 +29,22 @@ func (s *spool) add(files []file, p bundle.Place, data []byte) []file {
 	if data == nil {
 		return files
 	}
-	files = append(files, file{File: bundle.File{Name: p.Name(), Ref: artifact.RefOf(data)}, offset: s.size})
+	files = append(files, file{File: bundle.File{Name: p.Name(), Ref: artifact.RefOf(data)}, Offset: s.size})
 	_, _ = s.Write(data) // s.err has the error
 	return files
+}
+
+// addContents stores a list of contents.
+func (s *spool) addContents(c bundle.Contents, files iter.Seq[file]) (file, error) {
+	text, w := file{Offset: s.size}, bufio.NewWriter(s)
+	_, _ = w.Write(c.Text()) // Flush returns the error
+	for f := range files {
+		_, _ = w.Write(f.Line())
+	}
+
+	err := w.Flush()
+	text.Size = s.size - text.Offset
+	return text, err
 }
 
 func (s *spool) Write(p []byte) (int, error) {
@@ -43,4 +55,4 @@ func (s *spool) Write(p []byte) (int, error) {
 	return n, s.err
 }
 
-func (s *spool) open(f file) io.Reader { return io.NewSectionReader(s.file, f.offset, f.Size) }
+func (s *spool) open(f file) *io.SectionReader { return io.NewSectionReader(s.file, f.Offset, f.Size) }

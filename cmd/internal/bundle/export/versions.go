@@ -2,10 +2,12 @@ package export
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,15 +21,6 @@ import (
 )
 
 const toolchain = "golang.org/toolchain"
-
-// version is a version of the bundle.
-type version struct {
-	module.Version
-	files    []file // a zip is the last one
-	database string // "": it is private
-	id       int64
-	record   []byte
-}
 
 // request is a want, with the reason for it.
 type request struct {
@@ -67,7 +60,7 @@ func (r *run) addChanges(ctx context.Context) error {
 		}
 		var requests []request
 		for _, w := range page.Wants {
-			if known, asked := r.asked[w.Module]; !asked || w.Zip && !known.Zip {
+			if known, asked := r.selection.wantOf(w.Module); !asked || w.Zip && !known.Zip {
 				w.Fresh = known.Fresh
 				requests = append(requests, request{want: w})
 			}
@@ -90,14 +83,14 @@ func (r *run) describe(ctx context.Context, requests []request, f func(request, 
 }
 
 func (r *run) addVersions(ctx context.Context, requests []request) error {
-	total := len(r.asked) + len(requests)
+	total := r.selection.asked + len(requests)
 	return r.describe(ctx, requests, func(req request, a answer) error {
-		r.asked[req.Module] = req.want
-		r.Progress(len(r.asked), total)
+		r.selection.noteAsked(req.want)
+		r.Progress(r.selection.asked, total)
 		if !r.accept(req, a) {
 			return nil
 		}
-		return r.add(req.Module, a)
+		return r.add(req.want, a)
 	})
 }
 
@@ -124,39 +117,55 @@ func (r *run) accept(req request, a answer) bool {
 	return usable
 }
 
-func (r *run) add(mv module.Version, a answer) error {
-	v := &version{Version: mv, database: a.Database, id: a.ID, record: a.Record}
+func (r *run) add(w want, a answer) error {
+	mv := w.Module
+	v := version{Module: mv, Database: a.Database, ID: a.ID, Record: a.Record}
 	place := func(k artifact.Kind) bundle.Place { return bundle.Place{Role: bundle.Artifact, Module: mv, Kind: k} }
-	v.files = r.spool.add(v.files, place(artifact.Info), a.Info)
-	v.files = r.spool.add(v.files, place(artifact.Mod), a.Mod)
+	v.Files = r.spool.add(v.Files, place(artifact.Info), a.Info)
+	v.Files = r.spool.add(v.Files, place(artifact.Mod), a.Mod)
 	if !a.Zip.IsZero() {
-		v.files = append(v.files, file{File: bundle.File{Name: place(artifact.Zip).Name(), Ref: a.Zip}, zip: &mv})
+		v.Files = append(v.Files, file{File: bundle.File{Name: place(artifact.Zip).Name(), Ref: a.Zip}, Offset: onNode})
 	}
-	r.versions[mv] = v
-	return r.spool.err
+
+	r.selection.add(v, w.Fresh)
+	if v.Database != "" {
+		r.proofsOf(v.Database).need(v)
+	}
+	return cmp.Or(r.spool.err, r.selection.Err())
 }
 
 // addLists adds the list and @latest of each module. It also adds the go.mod of the newest version,
 // because the go command reads retractions and deprecations there.
 func (r *run) addLists(ctx context.Context) error {
-	fresh := map[string]bool{}
-	for mv := range r.versions {
-		fresh[mv.Path] = fresh[mv.Path] || r.asked[mv].Fresh
+	for paths := range slices.Chunk(r.selection.paths(), questionSize) {
+		if err := r.addListsOf(ctx, paths); err != nil {
+			return err
+		}
 	}
-	delete(fresh, toolchain)
+	return nil
+}
+
+func (r *run) addListsOf(ctx context.Context, paths []string) error {
 	var lists, newest []request
-	for path, fresh := range fresh {
-		lists = append(lists, request{want: want{Module: module.Version{Path: path}, Fresh: fresh}})
+	for _, path := range paths {
+		if path != toolchain {
+			w := want{Module: module.Version{Path: path}, Fresh: r.selection.modules[path].fresh}
+			lists = append(lists, request{want: w})
+		}
 	}
+
 	err := r.describe(ctx, lists, func(req request, a answer) error {
 		path := req.Module.Path
 		if a.Status >= http.StatusInternalServerError {
 			r.problem(req.Module, "its list: "+a.Reason)
 		}
 		files := r.spool.add(nil, bundle.Place{Role: bundle.List, Module: req.Module}, a.List)
-		r.lists[path] = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
+		files = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
+		r.selection.setList(path, files)
+
 		if listed := artifact.ParseList(a.List, path); len(listed) > 0 {
-			if mv := resolve.Newest(path, listed); r.asked[mv].Module != mv {
+			mv := resolve.Newest(path, listed)
+			if _, asked := r.selection.wantOf(mv); !asked {
 				newest = append(newest, request{want: want{Module: mv, Info: req.Fresh, NoZip: true}})
 			}
 		}
@@ -172,6 +181,6 @@ func (r *run) addLists(ctx context.Context) error {
 		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) { // as little as possible leaves
 			return nil
 		}
-		return r.add(req.Module, a)
+		return r.add(req.want, a)
 	})
 }

@@ -7,14 +7,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
-
-	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/bundle"
 	"modmirror/cmd/internal/client"
@@ -62,9 +61,9 @@ func (r *run) write(ctx context.Context, l *layout) error {
 		}
 		defer os.Remove(f.Name())
 		c.Part, temporary[i] = i+1, f.Name()
-		err = r.writePart(ctx, f, c, l.parts[i])
+		err = r.writePart(ctx, f, c, l.filesOf(i))
 		size, _ := f.Seek(0, io.SeekCurrent) // only for the report
-		if err := errors.Join(err, f.Close()); err != nil {
+		if err := errors.Join(err, l.files.Err(), f.Close()); err != nil {
 			return fmt.Errorf("write %s: %w", name, err)
 		}
 		r.report.Bytes += size
@@ -81,25 +80,25 @@ func (r *run) write(ctx context.Context, l *layout) error {
 	return disk.SyncDir(filepath.Dir(r.File))
 }
 
-func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, files []file) error {
-	var versions []module.Version
-	c.Files = make([]bundle.File, len(files))
-	for i, f := range files {
-		if c.Files[i] = f.File; f.zip != nil {
-			versions = append(versions, *f.zip)
-		}
+func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, files iter.Seq[file]) error {
+	text, err := r.spool.addContents(c, files)
+	if err != nil {
+		return err
 	}
-	signature, err := r.node.call(ctx, http.MethodPost, "/sign", c.Text())
+	signature, err := r.node.sign(ctx, r.spool.open(text))
 	if err != nil {
 		return fmt.Errorf("sign the list of contents: %w", err)
 	}
 
-	zips := &zipStream{ctx: ctx, node: r.node, versions: versions}
+	more, stop := iter.Pull(zipGroups(files))
+	defer stop()
+	zips := &zipStream{ctx: ctx, node: r.node, more: more}
 	defer zips.close()
+
+	signed := bundle.Signed{Created: c.Created, Text: r.spool.open(text), Signature: signature, Files: files}
 	return r.writeDurably(f, func(w io.Writer) error {
-		return bundle.Write(w, c, signature, func(bundle.File) (io.Reader, error) {
-			next := files[0]
-			if files = files[1:]; next.zip != nil {
+		return bundle.Write(w, signed, func(next file) (io.Reader, error) {
+			if next.Offset == onNode {
 				return zips.next(), nil
 			}
 			return r.spool.open(next), context.Cause(ctx)

@@ -7,10 +7,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 
 	"golang.org/x/mod/module"
 
+	"modmirror/cmd/internal/bundle"
 	"modmirror/mirror/artifact"
 )
 
@@ -19,13 +21,36 @@ import (
 type zipStream struct {
 	ctx      context.Context
 	node     node
-	versions []module.Version // the current zip, and those after it
-	begun    bool             // next was called
-	offset   int64            // bytes of the current zip that were read
+	versions []module.Version                // the current zip, and those after it in its group
+	more     func() ([]module.Version, bool) // returns the next group
+	begun    bool                            // next was called
+	offset   int64                           // bytes of the current zip that were read
 
 	body   io.Closer // nil: no answer is open
 	in     *bufio.Reader
 	inside bool // in is at offset, and not at the line before the zip
+}
+
+// zipGroups yields the versions of the zips among files, in groups for one request.
+func zipGroups(files iter.Seq[file]) iter.Seq[[]module.Version] {
+	return func(yield func([]module.Version) bool) {
+		var group []module.Version
+		for f := range files {
+			if f.Offset != onNode {
+				continue
+			}
+
+			place, _ := bundle.ParseName(f.Name, nil) // the name was made from a place
+			group = append(group, place.Module)
+			if len(group) == questionSize {
+				if !yield(group) {
+					return
+				}
+				group = nil
+			}
+		}
+		yield(group)
+	}
 }
 
 // next returns the stream at the start of the next zip. The caller reads no further than its end.
@@ -33,6 +58,11 @@ func (z *zipStream) next() io.Reader {
 	if z.begun {
 		z.versions = z.versions[1:]
 	}
+	if len(z.versions) == 0 {
+		z.close()
+		z.versions, _ = z.more() // without a group, Read fails
+	}
+
 	z.begun, z.offset, z.inside = true, 0, false
 	return z
 }
@@ -73,7 +103,7 @@ func (z *zipStream) open() error {
 		return err
 	}
 
-	body, err := z.node.stream(z.ctx, http.MethodPost, "/zips", question)
+	body, err := z.node.stream(z.ctx, http.MethodPost, "/zips", bytes.NewReader(question))
 	if err != nil {
 		return err
 	}

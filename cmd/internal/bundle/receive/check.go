@@ -39,7 +39,7 @@ func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string
 		return "", err
 	}
 	for _, feed := range p.feeds {
-		r, err := p.bundle.Open(feed)
+		r, _, err := p.bundle.Open(feed)
 		if err == nil {
 			_, err = io.Copy(io.Discard, r)
 		}
@@ -59,7 +59,7 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 	if err != nil {
 		return err
 	}
-	for batch := range slices.Chunk(p.tiles(database), tileBatch) {
+	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
 		_, bad := p.readTiles(database, batch)
 		for _, err := range bad {
 			p.problem(kindOf(err), database, err.Error())
@@ -98,15 +98,15 @@ func (c checkedPart) State(_ context.Context, mv module.Version) (importer.State
 }
 
 func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
-	mv := o.Module
-	if c.part.isPrivate(mv) {
-		return nil
+	mv, database := o.Module, c.part.database(o.Module)
+	if database == "" {
+		return c.part.err()
 	}
-	lookup, err := c.part.lookup(mv)
+	lookup, err := c.part.lookup(database, mv)
 	if err != nil {
 		return err
 	}
-	r, err := c.heads[c.part.proofs[mv]].Record(mv, lookup)
+	r, err := c.heads[database].Record(mv, lookup)
 	if err != nil {
 		return withKind(err)
 	}

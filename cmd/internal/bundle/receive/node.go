@@ -1,7 +1,6 @@
 package receive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -82,7 +81,7 @@ func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string,
 func (n *node) takeFeed(ctx context.Context, b *bundle.Bundle, feed bundle.Place) error {
 	path := "/v1/import/feed?digest=" + feed.Digest.String()
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
-		body, err := b.Open(feed)
+		body, _, err := b.Open(feed)
 		if err != nil {
 			return err
 		}
@@ -125,7 +124,7 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 		p.problem(Gap, database, fmt.Sprintf("the bundle does not connect to this mirror's tree; export it again with --inner-tree %d", inner))
 	}
 	others := n.others(ctx)
-	for batch := range slices.Chunk(p.tiles(database), tileBatch) {
+	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
 		offer, bad := p.readTiles(database, batch)
 		for _, err := range bad {
 			p.problem(kindOf(err), database, err.Error())
@@ -148,17 +147,6 @@ func (n *node) others(ctx context.Context) (all []*node) {
 			all = append(all, &node{&client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}})
 		}
 	}
-	return all
-}
-
-// tiles returns the listed tiles of a database, each after its parent.
-func (p *part) tiles(database string) (all []tlog.Tile) {
-	for place := range p.bundle.Places {
-		if place.Role == bundle.Tile && place.Database == database {
-			all = append(all, place.Tile)
-		}
-	}
-	slices.SortFunc(all, func(a, b tlog.Tile) int { return cmp.Or(b.L-a.L, cmp.Compare(a.N, b.N)) })
 	return all
 }
 
@@ -200,14 +188,19 @@ func (t target) State(ctx context.Context, mv module.Version) (importer.State, e
 }
 
 func (t target) Import(ctx context.Context, o gate.Offer) error {
-	if t.part.isPrivate(o.Module) {
+	database := t.part.database(o.Module)
+	if err := t.part.err(); err != nil {
+		return err
+	}
+	if database == "" {
 		return t.Remote.Import(ctx, o)
 	}
-	lookup, err := t.part.lookup(o.Module)
+
+	lookup, err := t.part.lookup(database, o.Module)
 	if err != nil {
 		return err
 	}
-	database := t.part.proofs[o.Module]
+
 	err = t.ImportProven(ctx, o, database, lookup)
 	if errors.Is(err, artifact.ErrPolicy) && o.Zip != nil && o.Mod != nil {
 		_ = t.ImportProven(ctx, gate.Offer{Module: o.Module, Mod: o.Mod}, database, lookup) // err is the one to report

@@ -1,13 +1,16 @@
 package receive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/sumdb/tlog"
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/cmd/internal/bundle"
@@ -23,37 +26,71 @@ type part struct {
 	bundle *bundle.Bundle
 	signed bool // the operator's key has signed the list of contents
 
-	versions []module.Version
-	proofs   map[module.Version]string // the checksum database of each public version
-	lists    []string                  // module paths
-	feeds    []bundle.Place
-	infos    int
+	tiles map[string][]tlog.Tile // by checksum database; each comes after its parent
+	feeds []bundle.Place
+
+	// The keys of names are the path of each list, and PATH@VERSION of each version. The value of a
+	// public version is its checksum database.
+	names                  *bundle.Table
+	versions, lists, infos int // how many the bundle has
 }
 
-func newPart(r *run, file string, b *bundle.Bundle) *part {
-	p := &part{run: r, file: file, bundle: b, signed: r.key != nil, proofs: map[module.Version]string{}}
-	seen := map[module.Version]bool{} // a list has no version
+// newPart notes the versions and lists of b in an empty table.
+func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
+	p := &part{run: r, file: file, bundle: b, signed: r.key != nil, tiles: map[string][]tlog.Tile{}, names: names}
 	for place := range b.Places {
-		switch mv := place.Module; place.Role {
-		case bundle.Lookup:
-			p.proofs[mv] = place.Database
+		switch place.Role {
+		case bundle.Tile:
+			p.tiles[place.Database] = append(p.tiles[place.Database], place.Tile)
 		case bundle.Feed:
 			p.feeds = append(p.feeds, place)
-		case bundle.List, bundle.Latest:
-			if !seen[mv] {
-				seen[mv], p.lists = true, append(p.lists, mv.Path)
-			}
-		case bundle.Artifact:
-			if !seen[mv] {
-				seen[mv], p.versions = true, append(p.versions, mv)
-			}
-			if place.Kind == artifact.Info {
-				p.infos++
-			}
+		case bundle.List, bundle.Latest, bundle.Artifact:
+			p.note(place.Module)
 		}
+		if place.Role == bundle.Artifact && place.Kind == artifact.Info {
+			p.infos++
+		}
+	}
+
+	for _, tiles := range p.tiles {
+		slices.SortFunc(tiles, func(a, b tlog.Tile) int { return cmp.Or(b.L-a.L, cmp.Compare(a.N, b.N)) })
 	}
 	return p
 }
+
+// note adds a version to p.names, or without a version, a list.
+func (p *part) note(mv module.Version) {
+	if _, seen := p.names.Get(mv.String()); seen {
+		return
+	}
+	if mv.Version == "" {
+		p.names.Put(mv.Path, nil)
+		p.lists++
+		return
+	}
+
+	var database string
+	for _, db := range p.bundle.Databases {
+		if p.bundle.Lists(bundle.Place{Role: bundle.Lookup, Database: db.Name, Module: mv}) {
+			database = db.Name
+		}
+	}
+	p.names.Put(mv.String(), []byte(database))
+	p.versions++
+}
+
+// noted yields the versions, and the lists, which have no version.
+func (p *part) noted(yield func(module.Version) bool) {
+	for name := range p.names.Range(0, p.names.End()) {
+		path, version, _ := strings.Cut(name, "@")
+		if !yield(module.Version{Path: path, Version: version}) {
+			return
+		}
+	}
+}
+
+// err returns a fault of the temporary files. A public version may then seem to be private.
+func (p *part) err() error { return cmp.Or(p.bundle.Err(), p.names.Err()) }
 
 func (p *part) importAll(ctx context.Context) error {
 	if cut := p.bundle.Cut; cut != nil {
@@ -73,7 +110,7 @@ func (p *part) importAll(ctx context.Context) error {
 		Problem: p.count, Progress: func(done int) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.Progress(done, len(p.versions))
+			p.Progress(done, p.versions)
 		}})
 	if p.report.add(report); err != nil || !p.signed {
 		return err
@@ -87,7 +124,7 @@ func (p *part) reportUnsigned() {
 	for _, c := range []struct {
 		n    int
 		noun string
-	}{{p.infos, ".info file"}, {len(p.lists), "version list"}, {len(p.feeds), "advisory feed"}} {
+	}{{p.infos, ".info file"}, {p.lists, "version list"}, {len(p.feeds), "advisory feed"}} {
 		if c.n > 0 {
 			all = append(all, artifact.Count(c.n, c.noun))
 		}
@@ -124,16 +161,20 @@ func (p *part) importLists(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(p.Jobs)
 	var done atomic.Int32
-	for _, path := range p.lists {
+	for mv := range p.noted {
+		if mv.Version != "" {
+			continue
+		}
+
 		g.Go(func() error {
-			err := p.importList(ctx, path)
+			err := p.importList(ctx, mv.Path)
 			switch {
 			case err == nil:
 				done.Add(1)
 			case ctx.Err() != nil, errors.Is(err, artifact.ErrUnavailable):
 				return err
 			default:
-				p.problem(kindOf(err), path, err.Error())
+				p.problem(kindOf(err), mv.Path, err.Error())
 			}
 			return nil
 		})

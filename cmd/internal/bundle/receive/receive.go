@@ -138,8 +138,11 @@ func (r *run) importFile(ctx context.Context, file string) error {
 	r.Begin(file, b.Contents)
 	id := bundle.Part{ID: b.ID, Number: b.Part, Of: b.Parts, Unsigned: r.key == nil}
 	r.report.Bundles = append(r.report.Bundles, id)
-	before := r.losses()
-	if err := newPart(r, file, b).importAll(ctx); err != nil || r.losses() > before {
+
+	names := bundle.NewTable(r.Work)
+	defer names.Close()
+	p, before := newPart(r, file, b, names), r.losses()
+	if err := cmp.Or(p.importAll(ctx), p.err()); err != nil || r.losses() > before {
 		return err
 	}
 	return r.to.record(ctx, id)

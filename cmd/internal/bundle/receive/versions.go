@@ -19,13 +19,13 @@ import (
 // versions is a part as a [source.Source].
 type versions struct{ *part }
 
-func (s versions) Describe() (string, int) { return "a bundle", len(s.versions) }
+func (s versions) Describe() (string, int) { return "a bundle", s.versions }
 func (s versions) Close() error            { return nil }
 
 func (s versions) Versions(context.Context) iter.Seq2[source.Version, error] {
 	return func(yield func(source.Version, error) bool) {
-		for _, mv := range s.versions {
-			if !yield(s.version(mv), nil) {
+		for mv := range s.noted {
+			if mv.Version != "" && !yield(s.version(mv), s.err()) {
 				return
 			}
 		}
@@ -48,7 +48,13 @@ func (s versions) version(mv module.Version) source.Version {
 	return v
 }
 
-func (p *part) isPrivate(mv module.Version) bool { return p.proofs[mv] == "" }
+func (p *part) isPrivate(mv module.Version) bool { return p.database(mv) == "" }
+
+// database returns the checksum database of a public version, or "".
+func (p *part) database(mv module.Version) string {
+	name, _ := p.names.Get(mv.String())
+	return string(name)
+}
 
 // hasInfo reports whether the import uses an info of mv.
 func (p *part) hasInfo(mv module.Version) bool {
@@ -56,16 +62,16 @@ func (p *part) hasInfo(mv module.Version) bool {
 }
 
 // lookup returns the answer of the checksum database for a public version.
-func (p *part) lookup(mv module.Version) ([]byte, error) {
-	b, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Lookup, Database: p.proofs[mv], Module: mv})
+func (p *part) lookup(database string, mv module.Version) ([]byte, error) {
+	b, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Lookup, Database: database, Module: mv})
 	return b, withKind(err)
 }
 
 // pins returns the operator's go.sum lines for the versions of p. Others may be in another part.
 func (p *part) pins() *modlist.List {
 	l := &modlist.List{Versions: map[module.Version]*modlist.Entry{}}
-	for _, mv := range p.versions {
-		if e := p.Sums.Versions[mv]; e != nil {
+	for mv, e := range p.Sums.Versions {
+		if _, listed := p.names.Get(mv.String()); listed {
 			l.Versions[mv] = e
 		}
 	}
@@ -90,11 +96,18 @@ func (f files) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	return b, withKind(err)
 }
 
+// maxHeldZip is the largest zip, in bytes, whose copy is in memory. Hundreds may wait in batches.
+const maxHeldZip = 32 << 10
+
 // OpenZip makes a copy, so that the medium cannot change the bytes after they are verified.
 func (f files) OpenZip(context.Context) (z *source.Zip, err error) {
 	place := artifactAt(f.mv, artifact.Zip)
-	r, err := f.bundle.Open(place)
-	if err == nil {
+	r, size, err := f.bundle.Open(place)
+	switch {
+	case err != nil:
+	case size <= maxHeldZip && f.Conn != nil && !f.isPrivate(f.mv): // only the node checks it
+		z, err = source.HoldZip(r, size)
+	default:
 		z, err = source.CopyZip(f.Work, r)
 	}
 	if errors.Is(err, bundle.ErrMissing) || errors.Is(err, bundle.ErrAltered) {

@@ -14,6 +14,7 @@
 package source
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -59,9 +60,30 @@ var ErrLogin = errors.New("give a valid credential with --from-token-file, or --
 
 // Zip is an open zip file.
 type Zip struct {
-	*os.File
+	File
 	Size      int64
 	temporary bool
+}
+
+// File has the bytes of a [Zip].
+type File interface {
+	artifact.ZipFile
+	io.ReadCloser
+}
+
+// heldFile is a File in memory.
+type heldFile struct{ *bytes.Reader }
+
+func (heldFile) Name() string { return "" }
+func (heldFile) Close() error { return nil }
+
+// HoldZip returns the size bytes of r in memory. The zip lacks the name that [artifact.CheckZip] needs.
+func HoldZip(r io.Reader, size int64) (*Zip, error) {
+	held := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	if _, err := held.ReadFrom(r); err != nil {
+		return nil, err
+	}
+	return &Zip{File: heldFile{bytes.NewReader(held.Bytes())}, Size: size}, nil
 }
 
 // Close closes the file, and removes it if it was downloaded.

@@ -1,0 +1,106 @@
+package export
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
+
+	"modmirror/cmd/internal/bundle"
+)
+
+// version is a version of the bundle.
+type version struct {
+	Module   module.Version
+	Files    []file // a zip is the last one
+	Database string // "": it is private
+	ID       int64
+	Record   []byte
+}
+
+// selection has the versions and lists of an export. Only the module paths stay in memory. The
+// rest is JSON in a table, with these keys:
+//
+//	asked PATH@VERSION    the last want for which the node has answered
+//	version PATH NUMBER   a version; a later one with the same name replaces it
+//	list PATH             the files of the list and @latest
+type selection struct {
+	*bundle.Table
+	modules map[string]selected // by path
+	asked   int                 // how many wants were answered
+	err     error               // of the first row that JSON has refused
+}
+
+// selected describes the versions of one module.
+type selected struct {
+	rows  int32
+	fresh bool // one of them was asked for with [want.Fresh]
+}
+
+func newSelection(tempDir string) *selection {
+	return &selection{Table: bundle.NewTable(tempDir), modules: map[string]selected{}}
+}
+
+// Err returns the first fault. Rows may then seem to be missing.
+func (s *selection) Err() error { return cmp.Or(s.Table.Err(), s.err) }
+
+func (s *selection) put(key string, v any) {
+	value, err := json.Marshal(v)
+	s.err = cmp.Or(s.err, err)
+	s.Put(key, value)
+}
+
+func (s *selection) get(key string, v any) bool {
+	value, ok := s.Get(key)
+	if ok {
+		s.err = cmp.Or(s.err, json.Unmarshal(value, v))
+	}
+	return ok
+}
+
+func (s *selection) noteAsked(w want) {
+	s.asked++
+	s.put("asked "+w.Module.String(), w)
+}
+
+func (s *selection) wantOf(mv module.Version) (w want, asked bool) {
+	asked = s.get("asked "+mv.String(), &w)
+	return w, asked
+}
+
+func (s *selection) setList(path string, files []file) { s.put("list "+path, files) }
+
+func (s *selection) listOf(path string) (files []file) {
+	s.get("list "+path, &files)
+	return files
+}
+
+func versionKey(path string, row int32) string { return fmt.Sprintf("version %s %d", path, row) }
+
+func (s *selection) add(v version, fresh bool) {
+	path := v.Module.Path
+	m := s.modules[path]
+	s.put(versionKey(path, m.rows), v)
+	s.modules[path] = selected{m.rows + 1, m.fresh || fresh}
+}
+
+// paths returns the module paths, sorted.
+func (s *selection) paths() []string { return slices.Sorted(maps.Keys(s.modules)) }
+
+// versionsOf returns the versions of a module, sorted.
+func (s *selection) versionsOf(path string) []version {
+	byName := map[string]version{}
+	for row := range s.modules[path].rows {
+		var v version
+		if s.get(versionKey(path, row), &v) {
+			byName[v.Module.Version] = v
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b version) int {
+		return semver.Compare(a.Module.Version, b.Module.Version)
+	})
+}

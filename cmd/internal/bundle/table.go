@@ -1,0 +1,174 @@
+package bundle
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/maphash"
+	"io"
+	"iter"
+	"os"
+	"sync/atomic"
+)
+
+const (
+	buckets   = 1 << 18 // a chain has 4 rows for each million
+	rowHeader = 32
+	maxTail   = 256 << 10 // bytes; a smaller table needs no file
+)
+
+// link is the place of a row in the log. The zero link ends a chain.
+type link struct{ offset, size int64 }
+
+// Table is a map in a temporary file. A command keeps its facts about each version there, so that
+// its memory does not grow with a bundle. Concurrent calls may read it while no call changes it.
+//
+// The file is a log of rows. Rows whose keys share a hash bucket form a chain, from the newest to
+// the oldest. Only the start of each chain and the end of the log are in memory. A row is:
+//
+//	offset and size of the next row in the chain, size of the key, size of the value   4 x uint64
+//	key, value
+//
+// After a fault of the disk, rows seem to be missing. The caller must check [Table.Err] before it
+// acts on the results.
+type Table struct {
+	dir    string
+	seed   maphash.Seed
+	chains []link
+
+	file    *os.File // nil until the tail is full
+	written int64
+	tail    []byte // the log after the written bytes
+	err     atomic.Pointer[error]
+}
+
+// NewTable returns an empty Table whose file will be in dir. The caller must call Close.
+func NewTable(dir string) *Table {
+	return &Table{dir: dir, seed: maphash.MakeSeed(), chains: make([]link, buckets)}
+}
+
+// Close removes the file.
+func (t *Table) Close() {
+	if t.file != nil {
+		_, _ = t.file.Close(), os.Remove(t.file.Name()) // its bytes are no longer needed
+	}
+}
+
+// Err returns the first fault of the disk.
+func (t *Table) Err() error {
+	if err := t.err.Load(); err != nil {
+		return fmt.Errorf("%v; if the disk is full, name another directory with --temp-dir", *err)
+	}
+	return nil
+}
+
+func (t *Table) fail(err error) { t.err.CompareAndSwap(nil, &err) }
+
+func (t *Table) chain(key string) *link { return &t.chains[maphash.String(t.seed, key)%buckets] }
+
+// Put appends a row. For Get, it replaces earlier rows with that key.
+func (t *Table) Put(key string, value []byte) {
+	if t.err.Load() != nil {
+		return
+	}
+
+	chain, start := t.chain(key), t.End()
+	for _, n := range []int64{chain.offset, chain.size, int64(len(key)), int64(len(value))} {
+		t.tail = binary.BigEndian.AppendUint64(t.tail, uint64(n))
+	}
+	t.tail = append(append(t.tail, key...), value...)
+	*chain = link{start, t.End() - start}
+
+	if len(t.tail) >= maxTail {
+		if err := t.flush(); err != nil {
+			t.fail(err)
+		}
+	}
+}
+
+func (t *Table) flush() (err error) {
+	if t.file == nil {
+		if t.file, err = os.CreateTemp(t.dir, "modmirror-table-"); err != nil {
+			return err
+		}
+	}
+	if _, err := t.file.Write(t.tail); err != nil {
+		return err
+	}
+
+	t.written, t.tail = t.End(), t.tail[:0]
+	return nil
+}
+
+// Get returns the newest value of a key.
+func (t *Table) Get(key string) (value []byte, ok bool) {
+	for at := *t.chain(key); at.size > 0; {
+		row := make([]byte, at.size)
+		if _, err := t.ReadAt(row, at.offset); err != nil {
+			t.fail(err)
+			break
+		}
+
+		next, keySize, _ := parseRowHeader(row)
+		row = row[rowHeader:]
+		if string(row[:keySize]) == key {
+			return row[keySize:], true
+		}
+		at = next
+	}
+	return nil, false
+}
+
+// Forget hides all present rows from Get. Range still yields them.
+func (t *Table) Forget() { clear(t.chains) }
+
+// End returns the position after the last row.
+func (t *Table) End() int64 { return t.written + int64(len(t.tail)) }
+
+// Range yields the rows between two positions in the order of Put, also the replaced ones.
+func (t *Table) Range(from, to int64) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		in := bufio.NewReader(io.NewSectionReader(t, from, to-from))
+		for at := from; at < to; {
+			key, value, err := readRow(in)
+			if err != nil {
+				t.fail(err)
+			}
+			if err != nil || !yield(key, value) {
+				return
+			}
+			at += int64(rowHeader + len(key) + len(value))
+		}
+	}
+}
+
+// ReadAt reads the log.
+func (t *Table) ReadAt(p []byte, offset int64) (n int, err error) {
+	if offset < t.written {
+		n, err = t.file.ReadAt(p[:min(int64(len(p)), t.written-offset)], offset)
+	}
+	if err != nil || n == len(p) {
+		return n, err
+	}
+
+	more, err := bytes.NewReader(t.tail).ReadAt(p[n:], offset+int64(n)-t.written)
+	return n + more, err
+}
+
+func readRow(in *bufio.Reader) (key string, value []byte, err error) {
+	header, err := in.Peek(rowHeader)
+	if err != nil {
+		return "", nil, err
+	}
+
+	_, keySize, valueSize := parseRowHeader(header)
+	row := make([]byte, rowHeader+keySize+valueSize)
+	_, err = io.ReadFull(in, row)
+	return string(row[rowHeader:][:keySize]), row[rowHeader+keySize:], err
+}
+
+func parseRowHeader(row []byte) (next link, keySize, valueSize int64) {
+	field := func(i int) int64 { return int64(binary.BigEndian.Uint64(row[8*i:])) }
+	return link{field(0), field(1)}, field(2), field(3)
+}
