@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -14,7 +15,6 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/fetch"
-	"modmirror/replicate/cluster"
 )
 
 // Limits of batches.
@@ -95,9 +95,12 @@ func (s *Server) ImportBatch(r api.Request) (any, error) {
 
 // readBatch calls f with the query of each request in r. f must take that request's body from rest.
 func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) error {
-	body, err := cluster.ReadBody(r, maxBatchBytes)
-	if err != nil {
-		return err
+	if r.ContentLength < 0 || r.ContentLength > maxBatchBytes {
+		return artifact.BadRequest("a batch needs a Content-Length of at most %d bytes", maxBatchBytes)
+	}
+	body := make([]byte, r.ContentLength)
+	if _, err := io.ReadFull(r.Body, body); err != nil {
+		return fmt.Errorf("receive the batch: %v: %w", err, artifact.ErrUnavailable)
 	}
 
 	rest := bytes.NewBuffer(body)

@@ -39,18 +39,17 @@ type batch struct {
 	replies []reply       // nil if the batch as a whole has failed
 }
 
-// ask sends a request in a batch. If ok is false, the caller must send it alone. Only single
-// requests are repeated, so they also take over after a fault that may pass.
+// ask sends a request in a batch, and leaves the job of ctx to other versions. If ok is false, the
+// caller must send the request alone. Only single requests are repeated, so they also take over
+// after a fault that may pass.
 func (b *batcher) ask(ctx context.Context, r request) (_ reply, ok bool) {
 	if b.unknown.Load() {
 		return reply{}, false
 	}
 
-	job := fairshare.Held(ctx)
 	in, i := b.add(ctx, r)
-	job.Leave()
+	fairshare.Held(ctx).Leave()
 	<-in.done
-	_ = job.Take(ctx) // if ctx has ended, the caller's next request fails
 
 	if in.replies == nil {
 		return reply{}, false

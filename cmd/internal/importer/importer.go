@@ -150,7 +150,7 @@ func (r *run) importAll(parent context.Context) error {
 				return context.Cause(ctx)
 			}
 			if err := r.count(v.Module, out, err); err != nil {
-				return err // with its job, so that no further version begins
+				return err // a free job would let a further version begin
 			}
 
 			job.Leave()

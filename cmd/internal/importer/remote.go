@@ -2,6 +2,7 @@ package importer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,6 +17,7 @@ import (
 
 	"modmirror/cmd/internal/client"
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/store/gate"
 	"modmirror/replicate/peer"
 )
@@ -61,7 +63,7 @@ func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err err
 	if err == nil {
 		err = json.Unmarshal(b, &s)
 	}
-	return s, err
+	return s, cmp.Or(fairshare.Held(ctx).Take(ctx), err) // the caller needs its job to read the source
 }
 
 // Prepare implements [Target].
@@ -124,6 +126,10 @@ func (n *Remote) call(ctx context.Context, q request) (b []byte, err error) {
 		if answer, ok := q.batcher.ask(ctx, q); ok {
 			return answer.Body, answer.err()
 		}
+	}
+
+	if err := fairshare.Held(ctx).Take(ctx); err != nil {
+		return nil, err
 	}
 
 	r := peer.Request{Method: q.method, Path: q.path + "?" + q.query.Encode()}
