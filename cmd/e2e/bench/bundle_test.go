@@ -4,67 +4,80 @@ package bench
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"modmirror/cmd/e2e/harness"
 )
 
-// bundle measures BUNDLE (10,000) tiny versions, where the cost of each commit counts, and a
-// twentieth as many large ones.
+// bundle measures BUNDLE (10,000) small versions, where the cost of each commit counts, and a
+// twentieth as many large ones. The rows about memory compare each bundle with a tenth of it.
 func (b *bench) bundle(t *testing.T) {
 	count := numberOf(t, "BUNDLE", 10_000)
-	b.bundleOf(t, count, 4)
-	b.bundleOf(t, max(count/20, 1), 300)
+	t.Run("small", func(t *testing.T) {
+		s := b.newBulk(t, "bundle", count, numberOf(t, "IMPORT_FILES", 4))
+		args := s.bundleRows(ratioAtMost(2.5))
+		s.downloadsDuring(s.startOffline("tenth"), args...)
+	})
+	t.Run("large", func(t *testing.T) {
+		b.newBulk(t, "bundle", max(count/20, 1), 300).bundleRows(ratioAtMost(2))
+	})
 }
 
-// bundleOf exports public versions, checks the file without a mirror, and imports it into an offline
-// node.
-func (b *bench) bundleOf(t *testing.T, count, sources int) {
-	site := harness.NewSite(t)
-	site.Bin, site.Dir = b.bin, filepath.Join(b.work, fmt.Sprint("bundle", sources))
-	site.Data = filepath.Join(site.Dir, "outer")
-	s, file := harness.MoveSiteOf(site), "bundle.tar"
-	stockSized(s, count, sources)
-	outer := s.Start()
-	s.Prints(s.Importing("store"), 0)
-	keyFlag := "--exporter-key=" + strings.TrimSpace(s.Does("signing-key", "--data-dir", s.Data))
-
-	name := fmt.Sprintf("bundle of %d versions of %d KB, ", count, 3*sources)
-	measure := func(step string, p *harness.Process, cmd *exec.Cmd) (perSecond harness.Samples) {
-		before, err := harness.CPUOf([]int{p.Cmd.Process.Pid})
-		report(t, err)
-		start := time.Now()
-		node, command := watchImport(t, p, cmd)
-		perSecond = harness.Samples{float64(count) / time.Since(start).Seconds()}
-		after, err := harness.CPUOf([]int{p.Cmd.Process.Pid})
-		report(t, err)
-		cpu := after - before + cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
-		b.add(harness.Row{What: name + step + ", processor time for each, ms", Mirror: harness.Samples{cpu.Seconds() * 1e3 / float64(count)}})
-		for i, mb := range []harness.Samples{command, node} {
-			if who := []string{"command", "node"}[i]; who == "command" || step != "dry run" {
-				b.add(harness.Row{What: name + step + ", peak RssAnon of the " + who + ", MB (peer: in the first half)",
-					Peer: harness.Samples{most(mb[:len(mb)/2+1])}, Mirror: harness.Samples{most(mb)}})
-			}
-		}
-		return perSecond
+// bundleRows returns the arguments that import the whole bundle.
+func (s *bulk) bundleRows(aim harness.Aim) (args []string) {
+	var tenth, all transfer
+	s.fillOuter(0, s.tenth())
+	s.carry("tenth", &tenth)
+	s.fillOuter(s.tenth(), s.count)
+	for round := range s.bench.rounds {
+		args = s.carry(fmt.Sprint("inner", round), &all)
 	}
-	exported := measure("export", outer, s.Program(s.Bin, "export", "--data-dir", s.Data, "--all", file))
-	checked := measure("dry run", outer, s.Importing(file, keyFlag, "--dry-run", "--sumdb", s.DB.Key()))
+
+	s.row("export, s (peer: import --dry-run)", all.checked.seconds, all.exported.seconds, ratioAtMost(2))
+	s.row("import, s (peer: import --dry-run)", all.checked.seconds, all.imported.seconds, aim)
+	s.row("export, processor time for each, ms (peer: import --dry-run)", all.checked.cpu, all.exported.cpu, harness.Aim{})
+	s.row("import, processor time for each, ms (peer: import --dry-run)", all.checked.cpu, all.imported.cpu, harness.Aim{})
+	s.memoryRows("export, ", tenth.exported, all.exported)
+	s.memoryRows("import, ", tenth.imported, all.imported)
+	return args
+}
+
+// transfer has the costs of the steps over an air gap.
+type transfer struct{ exported, checked, imported costs }
+
+func (s *bulk) fillOuter(first, end int) {
+	stockRange(s.MoveSite, first, end, s.sources)
+	outer := s.startIn("outer")
+	s.Prints(s.Importing("store"), 0)
+	s.End(outer)
+}
+
+// carry exports all versions, checks the bundle without a mirror, and imports it into a new offline
+// node with this name. It returns the arguments of the import.
+func (s *bulk) carry(name string, into *transfer) []string {
+	outer := s.startIn("outer")
+	into.exported.add(s.measure(outer, s.Program(s.Bin, "export", "--data-dir", s.Data, "--all", name+"-bundle.tar")))
+	args, err := filepath.Glob(filepath.Join(s.Dir, name+"-bundle*.tar")) // a long list of contents needs parts
+	report(s.T, err)
+	args = append(args, "--exporter-key="+strings.TrimSpace(s.Does("signing-key", "--data-dir", s.Data)))
 	s.End(outer)
 
-	s.Data = filepath.Join(s.Dir, "inner")
-	inner, err := harness.StartProcess(s.Bin, s.Dir, filepath.Join(s.Dir, "inner.log"), s.Env(),
+	inner := s.startOffline(name)
+	into.checked.add(s.measure(inner, s.Importing(append(args, "--dry-run", "--sumdb", s.DB.Key())...)))
+	into.imported.add(s.measure(inner, s.Importing(args...)))
+	s.End(inner)
+	return args
+}
+
+func (s *bulk) startOffline(data string) *harness.Process {
+	s.Data = filepath.Join(s.Dir, data)
+	p, err := harness.StartProcess(s.Bin, s.Dir, s.Data+".log", s.Env(),
 		[]string{"--offline", "--data-dir", s.Data, "--drain-delay", "0s", "--sumdb", s.DB.Key()})
 	if err != nil {
-		t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	t.Cleanup(inner.Kill)
-	imported := measure("import", inner, s.Importing(file, keyFlag))
-	b.add(harness.Row{What: name + "export, versions/s (peer: import --dry-run)", Peer: checked, Mirror: exported, Aim: ratioAtLeast(0.5)})
-	b.add(harness.Row{What: name + "import, versions/s (peer: import --dry-run)", Peer: checked, Mirror: imported, Aim: ratioAtLeast(0.5)})
-	s.End(inner)
+	s.T.Cleanup(p.Kill)
+	return p
 }
