@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"testing"
 
@@ -62,4 +63,39 @@ func TestFetchTagForgetsAbsence(t *testing.T) {
 		t.Fatal(err)
 	}
 	g.want(artifact.CachedOnlyPrefix+secretPath+"v1.0.0.zip", 200, "")
+}
+
+func TestBadVersionOfBatchFailsAlone(t *testing.T) {
+	t.Parallel()
+	c := newPrivateCluster(t)
+	good := []module.Version{helloV, secretV}
+	uploads := []fetch.Upload{{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}}
+	for _, mv := range good {
+		uploads = append(uploads, fetch.Upload{Offer: offerOf(c.up, mv, c.up.Artifact(mv, artifact.Zip))})
+	}
+
+	errs := fetch.NewImporter(c.nodes[0].fetcher).ImportBatch(t.Context(), uploads, 2)
+	if !errors.Is(errs[0], artifact.ErrRefused) || errors.Join(errs[1:]...) != nil {
+		t.Fatalf("ImportBatch = %v, want a refusal of the first version only", errs)
+	}
+	for _, mv := range good {
+		if ref := artifact.RefOf(c.up.Artifact(mv, artifact.Zip)); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {
+			t.Errorf("%s is not on a quorum", mv)
+		}
+		c.nodes[2].want(artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip, CachedOnly: true}.Path(), 200, "")
+	}
+}
+
+func TestNewRuleHoldsForVersionThatWaitsInBatch(t *testing.T) {
+	g := newRuled(t)
+	first := fetch.Upload{Offer: offerOf(g.up, helloV, g.up.Artifact(helloV, artifact.Zip))}
+	second := fetch.Upload{Offer: gate.Offer{Module: helloV}, Prove: func(context.Context) (artifact.Record, error) {
+		g.apply("rules: [{deny: example.com}]")
+		return artifact.Record{}, artifact.ErrUnrecorded
+	}}
+
+	errs := fetch.NewImporter(g.fetcher).ImportBatch(t.Context(), []fetch.Upload{first, second}, 1)
+	if !errors.As(errs[0], new(*artifact.RefusedError)) {
+		t.Errorf("ImportBatch = %v, want a refusal by the rule", errs)
+	}
 }

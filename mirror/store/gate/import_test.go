@@ -5,11 +5,15 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/disk"
 	"modmirror/mirror/mirrortest"
+	"modmirror/mirror/store"
 )
 
 // The store needs memory for each blob that it knows as verified. It must not know an imported one,
@@ -39,5 +43,39 @@ func TestImportLeavesNoMarkInMemory(t *testing.T) {
 	}
 	if !errors.Is(err, artifact.ErrDamaged) {
 		t.Errorf("OpenContext = %v, want ErrDamaged", err)
+	}
+}
+
+// forgetfulDisk cannot make the name of a blob durable.
+type forgetfulDisk struct{ disk.Disk }
+
+func (d forgetfulDisk) SyncDir(name string) error {
+	if strings.HasPrefix(name, "blobs/sha256/") {
+		return syscall.EIO
+	}
+	return d.Disk.SyncDir(name)
+}
+
+func TestStagedBlobIsDurableBeforeItsCommit(t *testing.T) {
+	zip := mirrortest.HonestZip(hello)
+	w := &world{record: artifact.NewOwnRecord(hello, mirrortest.ZipSum(zip), artifact.ModSum(nil))}
+	s, err := store.OpenOn(t.TempDir(), func(root *os.Root) disk.Disk { return forgetfulDisk{disk.New(root)} })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	g, _ := w.open(t)
+	g.config.Store = s
+
+	offer := Offer{Module: hello, Zip: bytes.NewReader(zip), ZipSize: int64(len(zip))}
+	staged, err := g.Stage(t.Context(), artifact.Manifest{Module: hello}, offer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer staged.Release()
+
+	g.PublishStaged(t.Context(), []*Staged{staged})
+	if !errors.Is(staged.Err, artifact.ErrUnavailable) || len(w.published) > 0 {
+		t.Errorf("%d publications, %v; want none, and the fault of the disk", len(w.published), staged.Err)
 	}
 }
