@@ -42,9 +42,14 @@ func (s *bulk) row(what string, peer, mirror harness.Samples, aim harness.Aim) {
 }
 
 func (s *bulk) memoryRows(step string, tenth, all costs) {
+	var aim harness.Aim
+	if s.tenth() >= 2000 { // fewer versions do not fill the batches and buffers
+		aim = ratioAtMost(1.5)
+	}
+
 	peer := fmt.Sprintf(", MB (peer: %d versions)", s.tenth())
-	s.row(step+"peak RssAnon of the command"+peer, tenth.command, all.command, ratioAtMost(1.5))
-	s.row(step+"peak RssAnon of the node"+peer, tenth.node, all.node, ratioAtMost(1.5))
+	s.row(step+"peak RssAnon of the command"+peer, tenth.command, all.command, aim)
+	s.row(step+"peak RssAnon of the node"+peer, tenth.node, all.node, aim)
 }
 
 // costs has a sample for each run of a command.
