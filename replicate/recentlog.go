@@ -61,7 +61,8 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 		s.recent, s.bytes = nil, 0
 	}
 	for _, l := range ls {
-		s.recent = append(s.recent, l)
+		entry := *l // on the leader, l would keep its future in memory, with all results
+		s.recent = append(s.recent, &entry)
 		s.bytes += len(l.Data)
 		s.waiting = append(s.waiting, entrySize{l.Index, len(l.Data)})
 	}
