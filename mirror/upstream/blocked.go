@@ -32,6 +32,7 @@ func (b *blockage) note(q request, err error) {
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if err == nil || !b.served {
 		escaped, _, _ := strings.Cut(q.path, "/@")
 		b.list, b.served = request{kind: "list", module: q.module, path: escaped + "/@v/list"}, err == nil
@@ -70,6 +71,7 @@ func (l *List) checkBlock(ctx context.Context) {
 	if l.explain == nil { // a public list has checkRefusals
 		return
 	}
+
 	source := l.entries[0].src
 	q, due := source.blockage.nextCheck()
 	if !due {

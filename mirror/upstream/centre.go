@@ -33,13 +33,16 @@ func OpenCentre(rawURL string, bearer func() string, modules *private.List, c Co
 	case strings.ContainsAny(rawURL, ",|"):
 		return nil, nil, errors.New("want one URL, with a name that leads to all nodes of the centre")
 	}
+
 	l, err := Parse(u.String(), c)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	s := l.entries[0].src.source.(*httpSource)
 	s.private, s.centre = true, true
 	s.login = func() credential.Login { return credential.Bearer(bearer()) }
+
 	r := NewRouter(l, modules)
 	r.centre = true
 	return l, r, nil
@@ -58,6 +61,7 @@ var errNotCentre = errors.New("this answer is not from a modmirror; the centre m
 func centreError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
 	e := statusError(source, url, resp, bytes.NewReader(b), login)
+
 	text, _, hasID := strings.Cut(string(b), "\n"+requestIDLine)
 	isMirror := hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
 	switch class := classOf(e.Status); {
@@ -75,6 +79,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 		e.class, e.verbatim = artifact.ErrWithheld, strings.Join(lines, "\n")
 		e.Reason = artifact.Truncate(strings.Join(lines, "; "), artifact.MaxReason)
 	}
+
 	return e
 }
 

@@ -31,16 +31,19 @@ func (l *List) addDirect(c Config) error {
 	if err != nil {
 		return err
 	}
+
 	var network git.Network = &publicNetwork{l.network, egress.Proxy, net.DefaultResolver.LookupNetIP}
 	var hosts *checkedHosts
 	if len(l.entries) > 0 {
 		hosts = newCheckedHosts(network)
 		network = hosts
 	}
+
 	source, err := clones.Public(network)
 	if err != nil {
 		return err
 	}
+
 	l.clones, l.hosts = clones, hosts
 	d := &direct{repositories: repositories{git: source, name: "direct"}, alone: hosts == nil,
 		retry: retry.Loop{Window: c.RetryFor}, modules: map[string]bool{}}
@@ -65,6 +68,7 @@ var errSkipped = &Error{Source: "direct", URL: "direct", Status: http.StatusNotF
 // isModule records whether q was served, and reports whether its module path has ever been.
 func (d *direct) isModule(q request, served bool) bool {
 	path, _, _ := strings.Cut(q.path, "/@")
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if served && !d.modules[path] {
@@ -99,8 +103,10 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 	if q.kind == "sumdb" || q.kind == "probe" {
 		return nil, absent("git repositories have modules only")
 	}
+
 	body, size, err := d.search(ctx, q)
 	known := d.isModule(q, err == nil)
+
 	var refused *git.Refused
 	var dns *net.DNSError
 	switch {
@@ -143,10 +149,12 @@ func (n *publicNetwork) Route(ctx context.Context, u *url.URL) (*url.URL, []neti
 	if via, err := n.proxy(&http.Request{URL: u}); via != nil || err != nil {
 		return via, nil, err
 	}
+
 	addrs, err := n.lookup(ctx, "ip", u.Hostname())
 	if err != nil {
 		return nil, nil, err
 	}
+
 	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return reachOf(a) != public })
 	if len(addrs) == 0 {
 		return nil, nil, errInnerAddress

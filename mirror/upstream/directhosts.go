@@ -91,6 +91,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 		case <-ctx.Done():
 		case <-time.After(time.Until(h.began.Add(c.wait))):
 		}
+
 		select {
 		case <-h.done:
 			h.err = c.state(host).err
@@ -101,6 +102,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 			}
 		}
 	}
+
 	if h.err != nil {
 		return fmt.Errorf("connect to %s: %w", host, h.err)
 	}
@@ -111,6 +113,7 @@ func (c *checkedHosts) check(ctx context.Context, host string) error {
 func (c *checkedHosts) state(host string) hostState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	h := c.hosts[host]
 	if h == nil {
 		if len(c.hosts) >= maxDirectNames {
@@ -119,13 +122,16 @@ func (c *checkedHosts) state(host string) hostState {
 		h = &hostState{err: errConnecting}
 		c.hosts[host] = h
 	}
+
 	if time.Since(h.began) < connectEvery || c.running.Err() != nil {
 		return *h
 	}
+
 	done := make(chan struct{})
 	attempt := func() error {
 		defer close(done)
 		err := c.connect(host)
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if h.err = err; err == nil {
@@ -136,6 +142,7 @@ func (c *checkedHosts) state(host string) hostState {
 		}
 		return nil
 	}
+
 	if c.attempts.TryGo(attempt) {
 		h.began, h.done = time.Now(), done
 	}
@@ -147,15 +154,18 @@ func (c *checkedHosts) state(host string) hostState {
 func (c *checkedHosts) connect(host string) error {
 	ctx, cancel := context.WithTimeout(c.running, connectTimeout)
 	defer cancel()
+
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) {
 		connected.Store(true)
 		cancel()
 	}})
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodHead, "https://"+host+"/", nil)
 	if err != nil {
 		return err
 	}
+
 	if resp, err := c.Network.RoundTrip(req); err == nil {
 		resp.Body.Close()
 	} else if !connected.Load() {

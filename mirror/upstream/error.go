@@ -145,6 +145,7 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 	if why := malwareReason(resp.StatusCode, b); why != "" {
 		reason, e.malware = why, true
 	}
+
 	if login.In(reason) {
 		return e // the upstream has echoed the credential
 	}
@@ -162,11 +163,13 @@ func plainReason(contentType string, body []byte) string {
 	if err != nil || t != "text/plain" || charset != "" && charset != "utf-8" && charset != "us-ascii" {
 		return ""
 	}
+
 	line, rest, _ := strings.Cut(strings.TrimSpace(string(body)), "\n")
 	if line = strings.TrimSpace(line); strings.HasSuffix(line, ":") {
 		cause, _, _ := strings.Cut(rest, "\n")
 		line += " " + strings.TrimSpace(cause)
 	}
+
 	const maxReason = 600
 	if len(line) > maxReason {
 		line = line[:maxReason]
@@ -175,6 +178,7 @@ func plainReason(contentType string, body []byte) string {
 		}
 		line = line[:max(0, len(line)-1)]
 	}
+
 	for _, r := range line {
 		if r == utf8.RuneError || !unicode.IsGraphic(r) && r != '\t' {
 			return ""

@@ -47,6 +47,7 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	u, err := url.Parse(rule.URL())
 	switch {
 	case err != nil:
@@ -75,6 +76,7 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		app, err := credential.OpenApp(r.App.ID, r.App.Key, &at, owner, c.Transport)
 		if err != nil {
 			return nil, err
@@ -103,6 +105,7 @@ func ownerOf(u *url.URL, isWhole bool) (string, error) {
 	if isWhole && len(elems) > 2 {
 		owner = elems[len(elems)-2]
 	}
+
 	if owner == "" || strings.ContainsAny(owner, `*?[\`) {
 		return "", fmt.Errorf("a GitHub App gets a token for one organisation: write `match: %s/ORGANISATION`, "+
 			"or name the organisation in git, with an entry for each", u.Hostname())
@@ -130,6 +133,7 @@ func (r *repositories) open(ctx context.Context, q request) (*response, error) {
 		}
 		return &response{url: r.name, body: http.NoBody}, nil
 	}
+
 	body, size, err := r.read(ctx, q)
 	if err != nil {
 		return nil, r.convertError(ctx, err)
@@ -144,6 +148,7 @@ func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int6
 	if err != nil || !ok {
 		return nil, 0, fmt.Errorf("%s: %w", q.path, artifact.ErrMalformed)
 	}
+
 	var b []byte
 	file = strings.TrimPrefix(file, "v/")
 	switch q.kind {
@@ -156,6 +161,7 @@ func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int6
 		if mv.Version, err = module.UnescapeVersion(file[:strings.LastIndexByte(file, '.')]); err != nil {
 			return nil, 0, fmt.Errorf("%s: %w", q.path, artifact.ErrMalformed)
 		}
+
 		switch q.kind {
 		case "query":
 			b, err = r.git.Query(ctx, mv.Path, mv.Version)
@@ -169,6 +175,7 @@ func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int6
 			return nil, 0, fmt.Errorf("%s: git repositories have no %s: %w", q.path, q.kind, artifact.ErrMalformed)
 		}
 	}
+
 	return io.NopCloser(bytes.NewReader(b)), int64(len(b)), err
 }
 
@@ -177,6 +184,7 @@ func (r *repositories) zip(ctx context.Context, mv module.Version) (io.ReadClose
 	if err != nil {
 		return nil, 0, err
 	}
+
 	info, err := f.Stat()
 	if err != nil {
 		f.Close()
@@ -196,6 +204,7 @@ func (r *repositories) convertError(ctx context.Context, err error) *Error {
 	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, artifact.ErrUnavailable):
 		return &Error{Source: r.name, URL: r.name, Status: http.StatusNotFound, Reason: err.Error()}
 	}
+
 	e := transportError(ctx, r.name, r.name, err)
 	if git.Answered(err) && !errors.Is(ctx.Err(), context.Canceled) {
 		e.Status = http.StatusOK // one bad repository does not make the entry silent

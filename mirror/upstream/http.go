@@ -35,6 +35,7 @@ func newHTTPSource(u *url.URL, c Config, n *network) *httpSource {
 	base.User = nil
 	s := &httpSource{base: &base, c: c, network: n, slots: n.slotsOf(origin(u), c.MaxPerHost)}
 	s.modules, s.checksums = retry.NewHost(c.RetryFor, s.probe), retry.NewHost(c.RetryFor, s.probe)
+
 	if u.User != nil {
 		password, _ := u.User.Password()
 		login := credential.Basic(u.User.Username(), password)
@@ -95,6 +96,7 @@ func (s *httpSource) url(q request) *url.URL {
 	if q.kind == "sumdb" {
 		escaped = strings.ReplaceAll(escaped, "%21", "!")
 	}
+
 	u := *s.base
 	u.Path = strings.TrimSuffix(s.base.Path, "/") + q.path
 	u.RawPath = strings.TrimSuffix(s.base.EscapedPath(), "/") + escaped
@@ -185,10 +187,12 @@ func (e *Error) refusesLogin() bool {
 func (s *httpSource) acquireSlot(ctx context.Context, q request) (leave func(), err error) {
 	wait, cancel := context.WithTimeout(ctx, s.slotTimeout(ctx, q))
 	defer cancel()
+
 	leave, busy := s.slots.acquire(wait, q.kind == "zip")
 	if busy == nil {
 		return leave, nil
 	}
+
 	e := transportError(ctx, s.String(), s.url(q).String(), wait.Err())
 	if !errors.Is(e.Err, context.Canceled) {
 		e.Err = fmt.Errorf("%w: %w", busy, e.Err)
@@ -252,6 +256,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		}
 		return nil, retry.MarkStatus(e, resp.StatusCode, resp.Header)
 	}
+
 	if enc := resp.Header.Get("Content-Encoding"); enc != "" && enc != "identity" {
 		b.Close()
 		return nil, portalError(s.String(), asked, "the answer is encoded as %.20q, which was not asked for", enc)
@@ -320,6 +325,7 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 		if s.centre && strings.HasSuffix(asked, "/@latest") {
 			req.Header.Set(taggedHeader, "true")
 		}
+
 		var resp *http.Response
 		var err error
 		if away {
@@ -336,6 +342,7 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 		if err != nil || !isRedirect(resp.StatusCode) {
 			return resp, err
 		}
+
 		resp.Body.Close()
 		status = resp.StatusCode
 		next, err := redirectTarget(target, resp.Header.Get("Location"))
@@ -373,6 +380,7 @@ func redirectTarget(from *url.URL, location string) (*url.URL, error) {
 	case to.Scheme == "http" && origin(to) != origin(from):
 		return nil, fmt.Errorf("a redirect from %s to http://%s: unencrypted redirects must stay on the upstream's host and port", from.Scheme, to.Host)
 	}
+
 	to.User = nil
 	to.Fragment = ""
 	return to, nil

@@ -50,6 +50,7 @@ type Entry struct {
 func Parse(goproxy string, c Config) (*List, error) {
 	c = c.withDefaults()
 	l := &List{log: c.Log, metrics: newMetrics(c.Metrics), network: newNetwork(c, nil)}
+
 	direct := false
 	for i, rest := 1, goproxy; rest != "" && !direct && !l.off; i++ {
 		var raw string
@@ -69,6 +70,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 			direct = true
 			continue
 		}
+
 		src, err := newSource(withScheme(raw), c, l.network)
 		if err != nil {
 			return nil, fmt.Errorf("entry %d of the upstream list %w", i, err)
@@ -76,6 +78,7 @@ func Parse(goproxy string, c Config) (*List, error) {
 		e.src = &watched{source: src}
 		l.entries = append(l.entries, e)
 	}
+
 	switch alone := len(l.entries) == 0; {
 	case direct && c.Direct:
 		if err := l.addDirect(c); err != nil && alone {
@@ -127,6 +130,7 @@ func (l *List) String() string {
 			b.WriteByte(map[bool]byte{false: ',', true: '|'}[e.fallback])
 		}
 	}
+
 	if l.off {
 		b.WriteString("off")
 	}
@@ -149,6 +153,7 @@ func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, acc
 	if err != nil {
 		return err
 	}
+
 	q := request{kind: k.String(), path: path, limit: k.Limit(), text: k == artifact.Info, module: m}
 	return l.walk(ctx, q, true, func(e *Entry, body io.Reader, size int64) error { return accept(body, size, e.String()) })
 }
@@ -192,6 +197,7 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, fs.ErrNotExist)
 	}
+
 	q := request{kind: kind, path: "/" + p + file, limit: limit, text: true, module: module.Version{Path: path}}
 	err = l.walk(ctx, q, false, func(_ *Entry, body io.Reader, _ int64) (err error) {
 		b, err = fairshare.ReadAll(ctx, body)
@@ -235,6 +241,7 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 			q.until = time.Now().Add(q.share)
 		}
 		q.notFoundBefore = best != nil && bestRank == absent
+
 		err := ask(ctx, e.src, l.metrics, q, func(body io.Reader, size int64) error { return use(e, body, size) })
 		if err == nil {
 			return nil
@@ -257,11 +264,13 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 		if rank > bestRank || best == nil || rank == bestRank && rank <= failed && !artifact.SearchFailed(best) {
 			best, bestRank = unwrapUse(err), rank
 		}
+
 		goOn := rank == absent || e.fallback || rank >= invalid && verified
 		if !goOn || ctx.Err() != nil {
 			return best
 		}
 	}
+
 	if best == nil {
 		return errOff // the list is only "off"
 	}

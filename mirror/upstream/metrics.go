@@ -45,6 +45,7 @@ func (m *metrics) start(kind string) (done func(bytes int64, err error)) {
 	if m == nil {
 		return func(int64, error) {}
 	}
+
 	begin := time.Now()
 	m.inFlight.Inc()
 	return func(bytes int64, err error) {

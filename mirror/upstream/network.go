@@ -66,6 +66,7 @@ func reachOf(a netip.Addr) reach {
 			return reachOf(netip.AddrFrom4([4]byte(b[2:6])))
 		}
 	}
+
 	switch {
 	case a.IsLoopback():
 		return loopback
@@ -83,6 +84,7 @@ func hostReach(host string) reach {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return reachOf(a)
 	}
+
 	switch {
 	case artifact.IsNumeric(host):
 		return never // a form such as 127.1, which hides an address that resolvers accept
@@ -117,6 +119,7 @@ func newNetwork(c Config, control dialControl) *network {
 		n.open, n.custom = c.Transport, true
 		return n
 	}
+
 	n.open = newTransport(c, egress.Proxy, control)
 	for ceiling := public; ceiling < never; ceiling++ {
 		n.below[ceiling] = newTransport(c, nil, within(ceiling))
@@ -196,6 +199,7 @@ func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
 			}
 		}}))
 	}
+
 	resp, err := egress.Checked(n.open).RoundTrip(req)
 	mu.Lock()
 	defer mu.Unlock()
@@ -209,6 +213,7 @@ func (n *network) roundTripBelow(req *http.Request, ceiling reach) (*http.Respon
 	if hostReach(req.URL.Hostname()) > ceiling {
 		return nil, errInnerAddress
 	}
+
 	if n.custom {
 		return egress.Checked(n.open).RoundTrip(req)
 	}
@@ -233,6 +238,7 @@ type slots struct{ all, large *fairshare.Pool }
 func (n *network) slotsOf(origin string, most int) *slots {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	s := n.slots[origin]
 	if s == nil {
 		s = &slots{all: fairshare.New(most), large: fairshare.New(max(1, most/2))}
@@ -250,6 +256,7 @@ func (s *slots) acquire(ctx context.Context, large bool) (leave func(), err erro
 			return nil, fmt.Errorf("%w: %d zips from this host are under way already", errBusy, s.large.Held())
 		}
 	}
+
 	free, err := s.all.Take(ctx)
 	if err != nil {
 		unlarge()
@@ -275,6 +282,7 @@ func sameHost(host, listen string) bool {
 	if host == listen {
 		return true
 	}
+
 	h, err := netip.ParseAddr(host)
 	l, lerr := netip.ParseAddr(listen)
 	if err == nil && lerr == nil && h.Unmap() == l.Unmap() {
@@ -297,6 +305,7 @@ func isThisMachine(host string, a netip.Addr) bool {
 	if name, err := os.Hostname(); err == nil && strings.EqualFold(name, host) {
 		return true
 	}
+
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return false

@@ -32,6 +32,7 @@ func (p *Private) AddOldProxy(rawURL string, login credential.Files, c Config) e
 	if err != nil {
 		return fmt.Errorf("old-proxy: %w", err)
 	}
+
 	old.entry = "the old-proxy of " + old.entry
 	p.old, p.spec = old, p.spec+old.spec
 	return nil
@@ -51,6 +52,7 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 	if p.old == nil {
 		return p.List.Fetch(ctx, m, k, accept)
 	}
+
 	from, err := artifact.Pinned(ctx, func() (choice, error) { return p.choose(ctx, m) })
 	if err != nil {
 		return err
@@ -85,6 +87,7 @@ func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) 
 	if !isClearAbsence(err) {
 		return choice{p.old.List, pin}, oldProxyError(err)
 	}
+
 	fromGit := choice{p.List, pin}
 	oldMod, err := p.old.goMod(ctx, m)
 	if isClearAbsence(err) {
@@ -93,6 +96,7 @@ func (p *Private) choose(ctx context.Context, m module.Version) (choice, error) 
 	if err != nil {
 		return choice{}, oldProxyError(err)
 	}
+
 	mod, err := p.goMod(pinnedContext{ctx, pin}, m)
 	if artifact.IsAbsent(err) || err == nil && !bytes.Equal(mod, oldMod) {
 		err = fmt.Errorf("the old proxy has the go.mod of this version but no zip, and git does not have the same go.mod; "+
@@ -124,14 +128,17 @@ func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 	if p.old == nil {
 		return p.List.Versions(ctx, path)
 	}
+
 	old, oldErr := p.old.Versions(ctx, path)
 	if oldErr != nil && !isClearAbsence(oldErr) {
 		return nil, oldProxyError(oldErr)
 	}
+
 	tags, err := p.List.Versions(ctx, path)
 	if err != nil && (oldErr != nil || !isMissingInGit(err)) {
 		return nil, err
 	}
+
 	lines := strings.FieldsFunc(string(old)+"\n"+string(tags), func(r rune) bool { return r == '\n' || r == '\r' })
 	slices.Sort(lines)
 	return []byte(strings.Join(append(slices.Compact(lines), ""), "\n")), nil
@@ -159,6 +166,7 @@ func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	if p.old == nil || !isMissingInGit(err) {
 		return b, err
 	}
+
 	b, oldErr := ask(p.old.List)
 	if isClearAbsence(oldErr) {
 		return nil, err

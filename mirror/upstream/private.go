@@ -78,6 +78,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	c = c.withDefaults()
 	c.Log = c.Log.With("private", match)
 	p := &Private{match: match, file: login.Name(), spec: fmt.Sprintf("%q", []any{match, rawURL, login})}
+
 	u, err := url.Parse(withScheme(rawURL))
 	if err != nil {
 		return nil, errors.New("the upstream is not a URL")
@@ -96,6 +97,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 		}
 		control = refusePublic
 	}
+
 	n := newNetwork(c, control)
 	src, err := newSource(u.String(), c, n)
 	if err != nil {
@@ -107,6 +109,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	case *dirSource:
 		s.needsFiles = true
 	}
+
 	if p.file != "" {
 		file, err := credential.Open(login, u.String(), c.Log)
 		if err != nil {
@@ -114,6 +117,7 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 		}
 		src.(*httpSource).login = file.Login
 	}
+
 	p.open(src, c, n)
 	return p, nil
 }
@@ -146,6 +150,7 @@ func (p *Private) explainRefusal(err error) error {
 	if !errors.As(err, &e) || !e.refusesLogin() {
 		return err
 	}
+
 	answer := fmt.Sprintf("%d %s", e.Status, http.StatusText(e.Status))
 	if e.Status == http.StatusForbidden && egress.IsProxied(p.String()) {
 		answer += ", unless that is a block page of the HTTP proxy"

@@ -54,6 +54,7 @@ func (r *refusals) noteRefusal(q request, err error) {
 
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
+
 	switch status := refusalStatus(err); {
 	case err == nil:
 		r.served, r.modules, r.confirmed = &q, nil, false
@@ -86,6 +87,7 @@ func (r *refusals) refusing() int {
 func (r *refusals) nextCheck() (q request, due bool) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
+
 	suspect := r.served != nil && len(r.modules) > 0 || len(r.modules) == refusingAfter
 	if !suspect || time.Since(r.checked) < refusalCheckEvery {
 		return q, false
@@ -102,6 +104,7 @@ func (r *refusals) nextCheck() (q request, due bool) {
 func (r *refusals) noteCheck(err error) {
 	r.refusalMu.Lock()
 	defer r.refusalMu.Unlock()
+
 	switch status := refusalStatus(err); {
 	case status != 0:
 		r.status, r.confirmed = status, r.served != nil && len(r.modules) > 0

@@ -35,6 +35,7 @@ func (r *Router) setSources(all []*Private) {
 func (r *Router) Clones(c git.Config) (*git.Clones, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.clones == nil {
 		clones, err := git.Open(c)
 		if err != nil {
@@ -56,9 +57,11 @@ func (r *Router) Replace(entries *private.List, sources ...*Private) {
 			p.Discard()
 		}
 	}
+
 	r.setSources(slices.Concat(next, old)) // so that both the old and the new entries have a source
 	r.modules.Replace(entries)
 	r.setSources(next)
+
 	for _, p := range old {
 		if !slices.Contains(next, p) {
 			p.unregister()
@@ -86,12 +89,14 @@ func (s *sourceSet) watch(ctx context.Context) {
 	defer g.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	for _, p := range s.all {
 		for ; p != nil; p = p.old {
 			list := p.List
 			g.Go(func() { list.Watch(ctx) })
 		}
 	}
+
 	select {
 	case <-s.replaced:
 	case <-ctx.Done():
@@ -113,6 +118,7 @@ func (r *Router) Erasers(dir string) (private *Eraser, direct *git.Eraser) {
 	if r != nil {
 		ofDirect = r.public.clones
 	}
+
 	private = &Eraser{router: r, dir: dir, eraser: git.NewEraser(dir, nil)}
 	return private, git.NewEraser(filepath.Join(dir, directDir), ofDirect)
 }
@@ -126,5 +132,6 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 			e.eraser = git.NewEraser(e.dir, e.clones)
 		}
 	}
+
 	return e.eraser.Erase(ctx, removed)
 }

@@ -59,6 +59,7 @@ func (r *Router) of(path string) (moduleSource, error) {
 	if r.centre && r.modules.IsServed(path) {
 		return r.public, nil
 	}
+
 	if e := r.modules.Of(path); e != nil {
 		if p := r.entry(e.Match); p != nil {
 			return p, nil
@@ -139,6 +140,7 @@ func (r *Router) Private() map[string]bool {
 	if len(r.sources()) == 0 {
 		return nil
 	}
+
 	silent := map[string]bool{}
 	for _, p := range r.sources() {
 		silent[p.match] = p.Silent() != nil
@@ -152,6 +154,7 @@ func (r *Router) Close() {
 	for _, p := range r.sources() {
 		p.Discard()
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.clones != nil {

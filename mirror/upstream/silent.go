@@ -59,6 +59,7 @@ func (w *watched) record(begin time.Time, err error) {
 	if !answered && (late || errors.Is(err, context.Canceled) || errors.Is(err, errBusy)) {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if answered {
@@ -91,10 +92,12 @@ func (l *List) Silent() (err error) {
 	if l == nil {
 		return nil
 	}
+
 	for _, e := range l.entries {
 		if e.direct { // "direct" has many hosts, which clients choose
 			break
 		}
+
 		why := e.src.silent()
 		if why == nil {
 			return nil
@@ -106,6 +109,7 @@ func (l *List) Silent() (err error) {
 			break
 		}
 	}
+
 	return err
 }
 
@@ -126,6 +130,7 @@ func (l *List) Probe(ctx context.Context) {
 func (l *List) Watch(ctx context.Context) {
 	tick := time.NewTicker(silentCheckEvery)
 	defer tick.Stop()
+
 	var was error
 	var next time.Time
 	for {
@@ -134,6 +139,7 @@ func (l *List) Watch(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
+
 		l.checkRefusals(ctx)
 		l.checkBlock(ctx)
 

@@ -79,6 +79,7 @@ func ask(ctx context.Context, src source, m *metrics, q request, use func(body i
 		return err
 	}
 	defer a.body.Close()
+
 	from := io.Reader(a.body)
 	if t, _, _ := mime.ParseMediaType(a.contentType); q.text && t == "text/html" {
 		r := bufio.NewReaderSize(a.body, headLen)
@@ -90,6 +91,7 @@ func ask(ctx context.Context, src source, m *metrics, q request, use func(body i
 	if a.size > q.limit {
 		return malformedError(src.String(), a.url, "the answer has %d bytes, more than %d", a.size, q.limit)
 	}
+
 	if q.header != nil {
 		*q.header = a.header
 	}
@@ -146,8 +148,10 @@ func (b *body) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
+
 	n, err := b.src.Read(p)
 	b.n += int64(n)
+
 	switch {
 	case b.n > b.limit:
 		b.err = malformedError(b.source, b.url, "the answer has more than %d bytes", b.limit)
@@ -169,6 +173,7 @@ func newSource(raw string, c Config, n *network) (source, error) {
 	if err != nil {
 		return nil, errors.New("is not a URL")
 	}
+
 	switch {
 	case u.Scheme == "file":
 		if *u != (url.URL{Scheme: u.Scheme, Path: u.Path, RawPath: u.RawPath}) || u.Path == "" {
@@ -184,6 +189,7 @@ func newSource(raw string, c Config, n *network) (source, error) {
 	case u.User != nil && u.Scheme == "http" && !isLoopbackHost(u.Hostname()):
 		return nil, fmt.Errorf("has credentials for http://%s, which would send them unencrypted: use https", u.Host)
 	}
+
 	if addr, ok := isSelf(u, c.Self); ok {
 		return nil, fmt.Errorf("is this mirror itself, which listens at %s", addr)
 	}
@@ -207,11 +213,13 @@ func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 	if ctx.Err() != nil {
 		return nil, transportError(ctx, f.name, name, ctx.Err())
 	}
+
 	root, err := os.OpenRoot(f.dir)
 	if err != nil {
 		return nil, transportError(ctx, f.name, name, err) // a missing directory does not prove that a module is missing
 	}
 	defer root.Close()
+
 	rel := filepath.FromSlash(strings.TrimPrefix(q.path, "/"))
 	info, err := root.Stat(rel)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG) {
@@ -226,6 +234,7 @@ func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 	if !info.Mode().IsRegular() {
 		return nil, malformedError(f.name, name, "is not a regular file")
 	}
+
 	file, err := root.Open(rel)
 	if err != nil {
 		return nil, transportError(ctx, f.name, name, err)
@@ -242,6 +251,7 @@ func isEmpty(root *os.Root) bool {
 	if err != nil {
 		return false
 	}
+
 	defer d.Close()
 	_, err = d.Readdirnames(1)
 	return err == io.EOF
@@ -278,6 +288,7 @@ func (b *idleBody) checkRate(n int, took time.Duration) error {
 	if b.waited < rateTime {
 		return nil
 	}
+
 	if float64(b.n) < minRate*b.waited.Seconds() {
 		return fmt.Errorf("too slow: %d bytes in %v: %w", b.n, b.waited.Round(time.Second), context.DeadlineExceeded)
 	}

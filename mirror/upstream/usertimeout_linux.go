@@ -22,6 +22,7 @@ func withUserTimeout(control dialControl) dialControl {
 				return err
 			}
 		}
+
 		// Ignore the error: without the option, a dead connection is only noticed later.
 		return c.Control(func(fd uintptr) {
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(tcpUserTimeout.Milliseconds()))
