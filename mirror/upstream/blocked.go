@@ -13,15 +13,16 @@ import (
 	"modmirror/mirror/base/egress"
 )
 
-// blockage tracks whether the requests of a source end at an HTTP proxy. A block page may concern one
-// repository, so it counts for the whole source only if a module that was served gets it too.
+// blockage tracks whether an HTTP proxy blocks the requests to a source. A block page may concern
+// only one repository. So it counts for the whole source only if the reference module gets it too.
+// The reference module is the last one that was served or, if none was, the last one requested.
 type blockage struct {
 	mu     sync.Mutex    // guards the fields below
-	answer *egress.Error // nil: the host has answered since
+	answer *egress.Error // the HTTP proxy's last answer; nil if the host itself has answered since
 	whole  bool          // answer concerns all modules
-	list   request       // for the versions of the last served module, or else of the last asked one
+	list   request       // asks for the version list of the reference module
 	served bool          // a module has been served
-	at     time.Time     // of the last result for that module
+	at     time.Time     // when the last result for the reference module arrived
 }
 
 // note records the result of a request for a module.
@@ -35,18 +36,20 @@ func (b *blockage) note(q request, err error) {
 
 	if err == nil || !b.served {
 		escaped, _, _ := strings.Cut(q.path, "/@")
-		b.list, b.served = request{kind: "list", module: q.module, path: escaped + "/@v/list"}, err == nil
+		b.list = request{kind: "list", module: q.module, path: escaped + "/@v/list"}
+		b.served = err == nil
 	}
 
-	decides := q.module.Path == b.list.module.Path
-	if decides {
+	isReference := q.module.Path == b.list.module.Path
+	if isReference {
 		b.at = time.Now()
 	}
 
 	failure, _ := errors.AsType[*Error](err)
 	switch answer := egress.Of(err); {
 	case answer != nil:
-		b.answer, b.whole = answer, b.whole || decides || !answer.Page
+		b.answer = answer
+		b.whole = b.whole || isReference || !answer.Page
 	case err == nil, failure != nil && failure.Status != 0:
 		b.answer, b.whole = nil, false
 	}
@@ -68,7 +71,7 @@ func (b *blockage) nextCheck() (q request, due bool) {
 // checkBlock asks the source of a private entry again while the HTTP proxy refuses it, so that the
 // problem ends without a client's request.
 func (l *List) checkBlock(ctx context.Context) {
-	if l.explain == nil { // a public list has checkRefusals
+	if l.explain == nil { // a public list, which checkRefusals covers
 		return
 	}
 
@@ -123,6 +126,7 @@ func (p *Private) CheckProxy(ctx context.Context) error {
 		return nil
 	}
 
+	// Ask for the part of the path before the first wildcard.
 	fixed := &url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path[:strings.IndexAny(u.Path+"*", "*?[")]}
 	req := &http.Request{Method: http.MethodGet, URL: fixed, Header: http.Header{}}
 	resp, _, err := p.network.roundTrip(req.WithContext(ctx))

@@ -65,7 +65,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	text, _, hasID := strings.Cut(string(b), "\n"+requestIDLine)
 	isMirror := hasID || resp.Header.Get("X-Request-Id") != "" && e.Reason != ""
 	switch class := classOf(e.Status); {
-	case class == artifact.ErrUnavailable:
+	case class == artifact.ErrUnavailable: // an outage, no matter which server reports it
 	case !isMirror:
 		e.class, e.Err = artifact.ErrUnavailable, errNotCentre
 	case e.Status == http.StatusUnauthorized:
@@ -76,12 +76,13 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 		for line := range strings.Lines(text) {
 			lines = append(lines, artifact.PlainText(strings.TrimSpace(line)))
 		}
-		e.class, e.verbatim = artifact.ErrWithheld, strings.Join(lines, "\n")
+		e.class = artifact.ErrWithheld
+		e.verbatim = strings.Join(lines, "\n")
 		e.Reason = artifact.Truncate(strings.Join(lines, "; "), artifact.MaxReason)
 	}
 
 	return e
 }
 
-// Verbatim returns the lines with which a centre has refused a content, or "".
+// Verbatim returns the whole text of a centre's refusal, or "" for any other error.
 func (e *Error) Verbatim() string { return e.verbatim }

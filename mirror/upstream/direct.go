@@ -45,8 +45,12 @@ func (l *List) addDirect(c Config) error {
 	}
 
 	l.clones, l.hosts = clones, hosts
-	d := &direct{repositories: repositories{git: source, name: "direct"}, alone: hosts == nil,
-		retry: retry.Loop{Window: c.RetryFor}, modules: map[string]bool{}}
+	d := &direct{
+		repositories: repositories{git: source, name: "direct"},
+		alone:        hosts == nil,
+		retry:        retry.Loop{Window: c.RetryFor},
+		modules:      map[string]bool{},
+	}
 	l.entries = append(l.entries, &Entry{src: &watched{source: d}, direct: true, metrics: l.metrics})
 	return nil
 }
@@ -80,8 +84,8 @@ func (d *direct) isModule(q request, served bool) bool {
 	return d.modules[path]
 }
 
-// search is read. A failed search can end as the 404 of the proxy, which no client repeats. So
-// search gets past single failures itself, unless they have taken long.
+// search calls read, and tries again if the search for the repository fails quickly. Such a failure
+// may reach the client as the 404 of the proxy, and no client repeats a request after a 404.
 func (d *direct) search(ctx context.Context, q request) (body io.ReadCloser, size int64, err error) {
 	const quick = 3 * time.Second
 	start := time.Now()
@@ -109,15 +113,17 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 
 	var refused *git.Refused
 	var dns *net.DNSError
+	wantsContent := q.kind == "mod" || q.kind == "zip"
 	switch {
 	case err == nil:
 		return &response{url: d.name, size: size, body: body}, nil
-	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized: // GitHub's answer for a missing repository
+	case errors.As(err, &refused) && refused.Status == http.StatusUnauthorized:
+		// This is GitHub's answer for a missing repository.
 		return nil, absent(refused.Repository + " has no public repository")
 	case known: // the module exists, so a failure must not become a 404
-	case !d.alone && (errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress) || egress.IsRefusal(err)):
+	case !d.alone && isOutOfReach(err):
 		return nil, errSkipped
-	case q.notFoundBefore && q.kind != "mod" && q.kind != "zip" && git.Unlocated(err):
+	case q.notFoundBefore && !wantsContent && git.Unlocated(err):
 		// go get asks for every prefix of a package path, and fails on a single 5xx. So return the
 		// proxy's 404. The text matches artifact.SearchFailed, so the mirror does not cache it.
 		return nil, absent("no proxy has it, and the search for its repository failed (bad upstream): " + err.Error())
@@ -128,6 +134,11 @@ func (d *direct) open(ctx context.Context, q request) (*response, error) {
 		return nil, absent("there is no host " + dns.Name)
 	}
 	return nil, d.convertError(ctx, err)
+}
+
+// isOutOfReach reports whether err says that this node cannot or may not connect to a host.
+func isOutOfReach(err error) bool {
+	return errors.Is(err, errNeverReached) || errors.Is(err, errInnerAddress) || egress.IsRefusal(err)
 }
 
 // publicNetwork is a [git.Network] that reaches public addresses only. An HTTP proxy resolves

@@ -35,8 +35,8 @@ var (
 // proxy by a timeout.
 type checkedHosts struct {
 	git.Network
-	wait     time.Duration
-	running  context.Context
+	wait     time.Duration   // connectWait, except in tests
+	running  context.Context // ends with close
 	end      context.CancelFunc
 	attempts errgroup.Group
 	reached  atomic.Bool // some host has accepted a connection
@@ -46,10 +46,11 @@ type checkedHosts struct {
 	hosts map[string]*hostState // guarded by mu, with their fields
 }
 
+// hostState describes the attempts to connect to one host.
 type hostState struct {
-	began   time.Time     // of the last attempt
+	began   time.Time     // when the last attempt began
 	done    chan struct{} // closed when the last attempt has ended
-	err     error         // of the last attempt that has ended
+	err     error         // the result of the last attempt that has ended
 	reached bool          // some attempt has succeeded
 }
 
@@ -84,6 +85,8 @@ func (c *checkedHosts) Route(ctx context.Context, u *url.URL) (*url.URL, []netip
 // check returns nil if the last attempt to connect to host succeeded.
 func (c *checkedHosts) check(ctx context.Context, host string) error {
 	h := c.state(host)
+
+	// If a firewall seems to block this host or all hosts, do not wait for the attempt.
 	blocked := errors.Is(h.err, errNeverReached) || c.waited.Load() && !c.reached.Load()
 	if h.done != nil && !blocked {
 		select {
@@ -134,7 +137,8 @@ func (c *checkedHosts) state(host string) hostState {
 
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if h.err = err; err == nil {
+		h.err = err
+		if err == nil {
 			h.reached = true
 			c.reached.Store(true)
 		} else if !h.reached {

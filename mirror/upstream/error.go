@@ -34,13 +34,13 @@ var errOff = fmt.Errorf("module lookup disabled by GOPROXY=off: %w", fs.ErrNotEx
 // If the caller has canceled the request, it matches only [context.Canceled].
 type Error struct {
 	Source     string        // the entry's URL, without credentials
-	URL        string        // of the request, without credentials and query
+	URL        string        // the requested URL, without credentials and query
 	Status     int           // 0 if there was no response
 	Reason     string        // first line of a plain-text body, or the sentence that reports malware
 	RetryAfter time.Duration // from the Retry-After header; 0 if there is none
 	Err        error         // the cause, if the status does not explain the error
 
-	class     error
+	class     error     // the error that e matches; if nil, Status decides
 	verbatim  string    // see [Error.Verbatim]
 	malware   bool      // the upstream refuses the module as malware
 	portal    bool      // the response looks like that of a captive portal
@@ -90,14 +90,18 @@ func (e *Error) Unwrap() []error {
 
 // classOf returns the sentinel error for a status.
 func classOf(status int) error {
-	switch {
-	case status == 0 || status == http.StatusOK:
+	switch status {
+	case 0, http.StatusOK:
 		return nil
-	case status == http.StatusNotFound || status == http.StatusGone:
+	case http.StatusNotFound, http.StatusGone:
 		return fs.ErrNotExist
-	case status == http.StatusUnauthorized || status == http.StatusForbidden || status == http.StatusUnavailableForLegalReasons:
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusUnavailableForLegalReasons:
 		return artifact.ErrPolicy
-	case status == http.StatusProxyAuthRequired || status == http.StatusRequestTimeout || status == http.StatusTooManyRequests || status >= 500:
+	case http.StatusProxyAuthRequired, http.StatusRequestTimeout, http.StatusTooManyRequests:
+		return artifact.ErrUnavailable
+	}
+
+	if status >= 500 {
 		return artifact.ErrUnavailable
 	}
 	return artifact.ErrMalformed
@@ -112,7 +116,8 @@ func portalError(source, url, format string, args ...any) *Error {
 
 // malformedError returns the error for an invalid response.
 func malformedError(source, url, format string, args ...any) *Error {
-	return &Error{Source: source, URL: url, Status: http.StatusOK, Err: fmt.Errorf(format, args...), class: artifact.ErrMalformed}
+	err := fmt.Errorf(format, args...)
+	return &Error{Source: source, URL: url, Status: http.StatusOK, Err: err, class: artifact.ErrMalformed}
 }
 
 // transportError returns the error for a request that got no complete response. ctx is the
@@ -139,7 +144,9 @@ func isTimeout(err error) bool {
 
 // statusError returns the error for a status other than 200. It reads the start of the body.
 func statusError(source, url string, resp *http.Response, body io.Reader, login credential.Login) *Error {
-	e := &Error{Source: source, URL: url, Status: resp.StatusCode, RetryAfter: retry.ParseRetryAfter(resp.Header.Get("Retry-After"), time.Now())}
+	retryAfter := retry.ParseRetryAfter(resp.Header.Get("Retry-After"), time.Now())
+	e := &Error{Source: source, URL: url, Status: resp.StatusCode, RetryAfter: retryAfter}
+
 	b, _ := io.ReadAll(io.LimitReader(body, 4<<10)) // a truncated reason is still useful
 	reason := plainReason(resp.Header.Get("Content-Type"), b)
 	if why := malwareReason(resp.StatusCode, b); why != "" {
@@ -160,18 +167,21 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 func plainReason(contentType string, body []byte) string {
 	t, params, err := mime.ParseMediaType(contentType)
 	charset := strings.ToLower(params["charset"])
-	if err != nil || t != "text/plain" || charset != "" && charset != "utf-8" && charset != "us-ascii" {
+	isUTF8 := charset == "" || charset == "utf-8" || charset == "us-ascii"
+	if err != nil || t != "text/plain" || !isUTF8 {
 		return ""
 	}
 
 	line, rest, _ := strings.Cut(strings.TrimSpace(string(body)), "\n")
-	if line = strings.TrimSpace(line); strings.HasSuffix(line, ":") {
+	line = strings.TrimSpace(line)
+	if strings.HasSuffix(line, ":") {
 		cause, _, _ := strings.Cut(rest, "\n")
 		line += " " + strings.TrimSpace(cause)
 	}
 
 	const maxReason = 600
 	if len(line) > maxReason {
+		// Drop the last character too, because the cut may have split it.
 		line = line[:maxReason]
 		for len(line) > 0 && !utf8.RuneStart(line[len(line)-1]) {
 			line = line[:len(line)-1]

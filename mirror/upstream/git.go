@@ -39,8 +39,8 @@ type Repositories struct {
 func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 	c = c.withDefaults()
 	c.Log = c.Log.With("private", r.Match)
-	match, template, files, ssh := r.Match, r.URL, r.Login, r.SSH
-	rule, err := git.ParseRule(match, template)
+
+	rule, err := git.ParseRule(r.Match, r.URL)
 	if err == nil {
 		rule, err = rule.In(r.Dir)
 	}
@@ -49,30 +49,60 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 	}
 
 	u, err := url.Parse(rule.URL())
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, errors.New("git is not a URL")
-	case u.Scheme == "http" && refusePublicHost(u.Hostname()) != nil:
-		return nil, errPlainHTTP
-	case u.Scheme == "http" && !isLoopbackHost(u.Hostname()) && !r.PlainHTTP:
-		return nil, fmt.Errorf("git would send names of private modules to http://%s unencrypted: use https, or add `plain-http: true` for an internal server", u.Host)
-	case files.Name()+r.App.Key != "" && u.Scheme != "https" && u.Scheme != "http":
-		return nil, fmt.Errorf("repositories with %s:// take no such credential: leave it out", u.Scheme)
-	case u.Scheme == "ssh" && ssh.Key == "":
-		return nil, errors.New("repositories with ssh:// need a key: add ssh-key-file")
-	case u.Scheme != "ssh" && ssh != git.SSH{}:
-		return nil, fmt.Errorf("repositories with %s:// take no ssh key: leave out ssh-key-file and known-hosts-file", u.Scheme)
 	}
-	if err := ssh.Check(); err != nil {
+	if err := r.check(u); err != nil {
 		return nil, err
 	}
-	p := &Private{match: match, file: cmp.Or(files.Name(), r.App.Key, ssh.Key), spec: fmt.Sprintf("%#v", r)}
-	var login git.Login
+
+	login, err := r.openLogin(u, c)
+	if err != nil {
+		return nil, err
+	}
+
+	p := &Private{
+		match:  r.Match,
+		file:   cmp.Or(r.Login.Name(), r.App.Key, r.SSH.Key),
+		spec:   fmt.Sprintf("%#v", r),
+		git:    clones.Source(r.Match, rule, login, r.SSH),
+		clones: clones,
+	}
+	p.open(&repositories{git: p.git, name: rule.URL()}, c, newNetwork(c, nil))
+	return p, nil
+}
+
+// check returns an error if the URL u is unsafe, or if the credential does not fit its scheme.
+func (r Repositories) check(u *url.URL) error {
+	hasLogin := r.Login.Name() != "" || r.App.Key != ""
+
+	switch {
+	case u.Scheme == "http" && refusePublicHost(u.Hostname()) != nil:
+		return errPlainHTTP
+	case u.Scheme == "http" && !isLoopbackHost(u.Hostname()) && !r.PlainHTTP:
+		return fmt.Errorf("git would send names of private modules to http://%s unencrypted: "+
+			"use https, or add `plain-http: true` for an internal server", u.Host)
+	case hasLogin && u.Scheme != "https" && u.Scheme != "http":
+		return fmt.Errorf("repositories with %s:// take no such credential: leave it out", u.Scheme)
+	case u.Scheme == "ssh" && r.SSH.Key == "":
+		return errors.New("repositories with ssh:// need a key: add ssh-key-file")
+	case u.Scheme != "ssh" && r.SSH != git.SSH{}:
+		return fmt.Errorf("repositories with %s:// take no ssh key: leave out ssh-key-file and known-hosts-file",
+			u.Scheme)
+	}
+
+	return r.SSH.Check()
+}
+
+// openLogin opens the HTTP credential for the repositories at u. It returns nil if r has none.
+func (r Repositories) openLogin(u *url.URL, c Config) (git.Login, error) {
 	at := *u // the URL, with the entry's patterns in place of {path}
-	_, below, _ := strings.Cut(match, "/")
+	_, below, _ := strings.Cut(r.Match, "/")
 	at.Path = strings.ReplaceAll(u.Path, "{path}", below)
+
+	var login git.Login
 	if r.App.Key != "" {
-		owner, err := ownerOf(&at, template != "")
+		owner, err := ownerOf(&at, r.URL != "")
 		if err != nil {
 			return nil, err
 		}
@@ -84,17 +114,16 @@ func OpenGit(r Repositories, clones *git.Clones, c Config) (*Private, error) {
 		app.Health = retry.NewHost(c.RetryFor, nil)
 		login = app.Login
 	}
-	if files.Name() != "" {
-		file, err := credential.Open(files, at.String(), c.Log)
+
+	if r.Login.Name() != "" {
+		file, err := credential.Open(r.Login, at.String(), c.Log)
 		if err != nil {
 			return nil, err
 		}
 		login = func(context.Context) (credential.Login, error) { return file.Login(), nil }
 	}
-	source := clones.Source(match, rule, login, ssh)
-	p.git, p.clones = source, clones
-	p.open(&repositories{git: source, name: rule.URL()}, c, newNetwork(c, nil))
-	return p, nil
+
+	return login, nil
 }
 
 // ownerOf returns the GitHub organisation or user that owns the repositories at u. If isWhole is
@@ -158,7 +187,8 @@ func (r *repositories) read(ctx context.Context, q request) (io.ReadCloser, int6
 		b, err = r.git.Latest(ctx, path)
 	default:
 		mv := module.Version{Path: path}
-		if mv.Version, err = module.UnescapeVersion(file[:strings.LastIndexByte(file, '.')]); err != nil {
+		mv.Version, err = module.UnescapeVersion(file[:strings.LastIndexByte(file, '.')])
+		if err != nil {
 			return nil, 0, fmt.Errorf("%s: %w", q.path, artifact.ErrMalformed)
 		}
 
@@ -193,9 +223,9 @@ func (r *repositories) zip(ctx context.Context, mv module.Version) (io.ReadClose
 	return f, info.Size(), nil
 }
 
-// convertError converts an error of package git.
+// convertError returns the [Error] that corresponds to an error of package git.
 func (r *repositories) convertError(ctx context.Context, err error) *Error {
-	refused := (*git.Refused)(nil)
+	var refused *git.Refused
 	switch {
 	case errors.As(err, &refused):
 		return &Error{Source: r.name, URL: r.name, Status: refused.Status}

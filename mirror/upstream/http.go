@@ -26,7 +26,7 @@ type httpSource struct {
 	network *network
 	slots   *slots
 
-	// A proxy can fail for its checksum database alone, so each has its own health.
+	// A proxy can fail for its checksum database alone, so the health of the two is tracked apart.
 	modules, checksums *retry.Host
 }
 
@@ -52,8 +52,8 @@ func (s *httpSource) close() {
 	s.network.close()
 }
 
-// hostFor implements source. A feed's answer may take long on purpose, and the other two kinds are
-// background work with a pace of its own.
+// hostFor implements source. Three kinds of request do not count for the host's health: an answer
+// of /index may take long on purpose, and probes and rechecks follow their own schedules.
 func (s *httpSource) hostFor(q request) *retry.Host {
 	switch q.kind {
 	case "index", "probe", "recheck":
@@ -70,8 +70,11 @@ func (s *httpSource) silentSince() time.Time { return s.modules.Silent() }
 // probe asks for the base URL, which costs a server next to nothing. Any status is an answer. It
 // takes no slot, because unanswered requests may hold them all.
 func (s *httpSource) probe(ctx context.Context) error {
-	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: http.Header{"User-Agent": {s.c.UserAgent}}}
-	if login := s.credential(); !login.IsZero() { // a balancer may refuse others without asking its backend
+	header := http.Header{"User-Agent": {s.c.UserAgent}}
+	req := &http.Request{Method: http.MethodGet, URL: s.url(request{path: "/"}), Header: header}
+
+	// A balancer may refuse a request without a credential before it asks its backend.
+	if login := s.credential(); !login.IsZero() {
 		req.Header.Set("Authorization", login.Authorization())
 	}
 
@@ -104,7 +107,8 @@ func (s *httpSource) url(q request) *url.URL {
 	return &u
 }
 
-// open sends the request, unless its host is spared. A copy of a stalled request shares its slot.
+// open sends the request, unless [retry.Host] holds it back to spare a failing host. If the request
+// stalls and is sent a second time, both attempts share one slot.
 func (s *httpSource) open(ctx context.Context, q request) (*response, error) {
 	host := s.hostFor(q)
 	if err := host.Admit(ctx, q.path); err != nil {
@@ -140,7 +144,8 @@ func (s *httpSource) spared(q request, err error) error {
 	return sparedError{err}
 }
 
-// sparedError says nothing new about the host.
+// sparedError is the error of a request that [retry.Host] has held back or ended. It is no evidence
+// about the host's health.
 type sparedError struct{ error }
 
 func (e sparedError) Unwrap() error { return e.error }
@@ -214,9 +219,10 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 	target := s.url(q)
 	asked := target.String()
 	reqCtx, cancel := context.WithCancelCause(ctx)
-	most := s.headerTimeout(ctx, q)
-	timer := time.AfterFunc(most, func() {
-		cancel(fmt.Errorf("no answer for %v: %w", most.Round(time.Millisecond), context.DeadlineExceeded))
+
+	timeout := s.headerTimeout(ctx, q)
+	timer := time.AfterFunc(timeout, func() {
+		cancel(fmt.Errorf("no answer for %v: %w", timeout.Round(time.Millisecond), context.DeadlineExceeded))
 	})
 	resp, err := s.follow(reqCtx, target, login)
 	timer.Stop()
@@ -225,16 +231,7 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 			err = cause
 		}
 		cancel(nil)
-		if r := (*redirectError)(nil); errors.As(err, &r) {
-			return nil, &Error{Source: s.String(), URL: asked, Status: r.status, Err: r.err}
-		}
-		if s.isFiltered(err) {
-			return nil, &Error{Source: s.String(), URL: asked, Status: http.StatusForbidden, Err: err}
-		}
-		if err == io.EOF {
-			err = fmt.Errorf("closed the connection without an answer: %w", err)
-		}
-		return nil, markTransport(transportError(ctx, s.String(), asked, err))
+		return nil, s.requestError(ctx, asked, err)
 	}
 
 	idle := s.idleTimeout(q)
@@ -261,7 +258,29 @@ func (s *httpSource) try(ctx context.Context, q request, login credential.Login)
 		b.Close()
 		return nil, portalError(s.String(), asked, "the answer is encoded as %.20q, which was not asked for", enc)
 	}
-	return &response{url: asked, contentType: resp.Header.Get("Content-Type"), header: resp.Header, size: resp.ContentLength, body: b}, nil
+
+	return &response{
+		url:         asked,
+		contentType: resp.Header.Get("Content-Type"),
+		header:      resp.Header,
+		size:        resp.ContentLength,
+		body:        b,
+	}, nil
+}
+
+// requestError classifies the error of a request for the URL asked that got no final response.
+func (s *httpSource) requestError(ctx context.Context, asked string, err error) error {
+	if r, ok := errors.AsType[*redirectError](err); ok {
+		return &Error{Source: s.String(), URL: asked, Status: r.status, Err: r.err}
+	}
+	if s.isFiltered(err) {
+		return &Error{Source: s.String(), URL: asked, Status: http.StatusForbidden, Err: err}
+	}
+
+	if err == io.EOF {
+		err = fmt.Errorf("closed the connection without an answer: %w", err)
+	}
+	return markTransport(transportError(ctx, s.String(), asked, err))
 }
 
 // isFiltered reports whether an HTTP proxy has refused a public file. A company's filter refuses
@@ -271,7 +290,7 @@ func (s *httpSource) isFiltered(err error) bool {
 	return !s.private && answer != nil && answer.Page && answer.Status == http.StatusForbidden
 }
 
-// markTransport marks e as a passing fault, unless the mirror's own settings have caused it.
+// markTransport marks e as a temporary fault, unless the mirror's own settings have caused it.
 func markTransport(e *Error) error {
 	if errors.Is(e, errPlainHTTP) {
 		return e
@@ -282,7 +301,7 @@ func markTransport(e *Error) error {
 // idleTimeout returns how long to wait for the next byte.
 func (s *httpSource) idleTimeout(q request) time.Duration {
 	idle := s.c.IdleTimeout
-	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) { // the next attempt has more patience
+	if host := s.hostFor(q); host != nil && !host.HasFailed(q.path) { // a second attempt waits the full time
 		idle /= 2
 	}
 
@@ -316,7 +335,10 @@ func (e *redirectError) Error() string { return e.err.Error() }
 // leads back.
 func (s *httpSource) follow(ctx context.Context, target *url.URL, login credential.Login) (*http.Response, error) {
 	asked := strings.TrimPrefix(target.Path, strings.TrimSuffix(s.base.Path, "/"))
-	ceiling, away, status := public, false, 0
+	ceiling := public // the highest reach that a redirect may have
+	away := false     // a redirect has left the upstream's origin
+	status := 0       // the status of the last redirect
+
 	for hop := 0; ; hop++ {
 		away = away || origin(target) != origin(s.base)
 		req := &http.Request{Method: http.MethodGet, URL: target, Header: make(http.Header)}
@@ -337,7 +359,8 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 			resp, ceiling, err = s.network.roundTrip(req.WithContext(ctx))
 		}
 		if errors.Is(err, errInnerAddress) {
-			return nil, &redirectError{status, fmt.Errorf("a redirect to %s://%s %w", target.Scheme, target.Host, errInnerAddress)}
+			err = fmt.Errorf("a redirect to %s://%s %w", target.Scheme, target.Host, errInnerAddress)
+			return nil, &redirectError{status, err}
 		}
 		if err != nil || !isRedirect(resp.StatusCode) {
 			return resp, err
@@ -349,8 +372,9 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 		if err == nil && hop == maxRedirects {
 			err = fmt.Errorf("more than %d redirects", maxRedirects)
 		}
-		if err == nil && s.private && origin(next) != origin(s.base) && strings.HasSuffix(next.Path, asked) {
-			err = fmt.Errorf("a redirect to %s, another module proxy, which would learn the name of a private module", next.Host)
+		if err == nil && s.leaksName(next, asked) {
+			err = fmt.Errorf("a redirect to %s, another module proxy, which would learn the name of a private module",
+				next.Host)
 		}
 		if err != nil {
 			return nil, &redirectError{status, err}
@@ -359,9 +383,15 @@ func (s *httpSource) follow(ctx context.Context, target *url.URL, login credenti
 	}
 }
 
+// leaksName reports whether a redirect to next would ask another proxy for a private path.
+func (s *httpSource) leaksName(next *url.URL, path string) bool {
+	return s.private && origin(next) != origin(s.base) && strings.HasSuffix(next.Path, path)
+}
+
 func isRedirect(status int) bool {
 	switch status {
-	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
+	case http.StatusMovedPermanently, http.StatusFound, http.StatusSeeOther,
+		http.StatusTemporaryRedirect, http.StatusPermanentRedirect:
 		return true
 	}
 	return false
@@ -378,7 +408,8 @@ func redirectTarget(from *url.URL, location string) (*url.URL, error) {
 	case to.Scheme != "https" && to.Scheme != "http" || to.Hostname() == "":
 		return nil, errors.New("a redirect to a URL that is not https or http")
 	case to.Scheme == "http" && origin(to) != origin(from):
-		return nil, fmt.Errorf("a redirect from %s to http://%s: unencrypted redirects must stay on the upstream's host and port", from.Scheme, to.Host)
+		return nil, fmt.Errorf("a redirect from %s to http://%s: "+
+			"unencrypted redirects must stay on the upstream's host and port", from.Scheme, to.Host)
 	}
 
 	to.User = nil

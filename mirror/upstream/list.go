@@ -30,8 +30,8 @@ type List struct {
 	log     *slog.Logger
 	metrics *metrics
 	network *network
-	clones  *git.Clones   // of "direct"; nil if the list has none
-	hosts   *checkedHosts // of a "direct" that follows a proxy; nil otherwise
+	clones  *git.Clones   // the clones of "direct"; nil if the list has no such entry
+	hosts   *checkedHosts // the network of a "direct" that follows a proxy; nil otherwise
 
 	onMalware func(artifact.Block) // see [List.HeedMalware]; nil: malware is an ordinary refusal
 	explain   func(error) error    // rewrites the errors of a private entry; nil for other lists
@@ -56,11 +56,14 @@ func Parse(goproxy string, c Config) (*List, error) {
 		var raw string
 		e := &Entry{metrics: l.metrics}
 		if at := strings.IndexAny(rest, ",|"); at >= 0 {
-			raw, e.fallback, rest = rest[:at], rest[at] == '|', rest[at+1:]
+			e.fallback = rest[at] == '|'
+			raw, rest = rest[:at], rest[at+1:]
 		} else {
 			raw, rest = rest, ""
 		}
-		switch raw = strings.TrimSpace(raw); raw {
+
+		raw = strings.TrimSpace(raw)
+		switch raw {
 		case "":
 			continue
 		case "off":
@@ -87,11 +90,13 @@ func Parse(goproxy string, c Config) (*List, error) {
 			c.Log.Warn(`"direct" in the upstream list is skipped`, "upstream", l.String(), "err", err)
 		}
 	case direct && alone:
-		return nil, errors.New(`the upstream list has nothing in front of "direct": set --upstream to a module proxy, or to "direct" to fetch from git repositories`)
+		return nil, errors.New(`the upstream list has nothing in front of "direct": ` +
+			`set --upstream to a module proxy, or to "direct" to fetch from git repositories`)
 	case direct:
 		c.Log.Info(`"direct" in the upstream list is skipped: it counts only in --upstream`, "upstream", l.String())
 	case alone && !l.off:
-		return nil, errors.New("the upstream list is empty: name a module proxy as in GOPROXY, such as https://proxy.example.com, or run offline")
+		return nil, errors.New("the upstream list is empty: " +
+			"name a module proxy as in GOPROXY, such as https://proxy.example.com, or run offline")
 	}
 
 	var set metric.Set
@@ -104,7 +109,8 @@ func Parse(goproxy string, c Config) (*List, error) {
 
 // withScheme adds the https:// that a bare host lacks, as the go command does.
 func withScheme(raw string) string {
-	if strings.ContainsAny(raw, ".:/") && !strings.Contains(raw, ":/") && !filepath.IsAbs(raw) && !pathpkg.IsAbs(raw) {
+	isPath := filepath.IsAbs(raw) || pathpkg.IsAbs(raw)
+	if strings.ContainsAny(raw, ".:/") && !strings.Contains(raw, ":/") && !isPath {
 		return "https://" + raw
 	}
 	return raw
@@ -127,7 +133,11 @@ func (l *List) String() string {
 	for i, e := range l.entries {
 		b.WriteString(e.String())
 		if i+1 < len(l.entries) || l.off {
-			b.WriteByte(map[bool]byte{false: ',', true: '|'}[e.fallback])
+			separator := ","
+			if e.fallback {
+				separator = "|"
+			}
+			b.WriteString(separator)
 		}
 	}
 
@@ -148,14 +158,17 @@ func (l *List) Entries() []*Entry { return slices.Clone(l.entries) }
 //   - with [artifact.ErrRefused] or [artifact.ErrMalformed], the entry has wrong bytes. The next one
 //     is asked, even after ",". If none has the right bytes, Fetch returns that error;
 //   - with any other error, Fetch returns it at once.
-func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(body io.Reader, size int64, source string) error) error {
+func (l *List) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+	accept func(body io.Reader, size int64, source string) error) error {
 	path, err := escape(m.Path, m.Version, "."+k.String())
 	if err != nil {
 		return err
 	}
 
 	q := request{kind: k.String(), path: path, limit: k.Limit(), text: k == artifact.Info, module: m}
-	return l.walk(ctx, q, true, func(e *Entry, body io.Reader, size int64) error { return accept(body, size, e.String()) })
+	return l.walk(ctx, q, true, func(e *Entry, body io.Reader, size int64) error {
+		return accept(body, size, e.String())
+	})
 }
 
 // Versions returns the body of path's /@v/list.
@@ -210,20 +223,23 @@ func (l *List) read(ctx context.Context, kind, path, file string, limit int64) (
 // as in the go command. Two exceptions keep the first: wrong bytes, and an
 // [artifact.SearchFailed].
 const (
-	absent = iota
-	failed
-	invalid
-	refused
+	absent  = iota // the entry has no such file
+	failed         // the entry has failed, or has refused the request
+	invalid        // the answer is malformed
+	refused        // the caller has refused the bytes
 )
 
 // walk asks the entries in order. verified means that the callback use checks the bytes. Wrong
 // bytes then lead to the next entry even after ",". That is safe, because the next entry's bytes
 // are checked too.
-func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *Entry, body io.Reader, size int64) error) (err error) {
+func (l *List) walk(ctx context.Context, q request, verified bool,
+	use func(e *Entry, body io.Reader, size int64) error) (err error) {
 	if l.explain != nil {
 		defer func() { err = l.explain(err) }()
 	}
-	best, bestRank := error(nil), absent
+
+	var best error // the error with the highest rank so far
+	bestRank := absent
 	var all []error
 	defer func() {
 		if err == best && bestRank == failed {
@@ -236,7 +252,8 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 		if !e.direct && l.hosts != nil && !l.hosts.reached.Load() {
 			left-- // a firewall may block "direct", so keep waiting for a slow proxy
 		}
-		if q.lastResort = !e.fallback || left == 1; !q.lastResort {
+		q.lastResort = !e.fallback || left == 1
+		if !q.lastResort {
 			q.share = min(shareOf(ctx, left), q.maxHeaderWait())
 			q.until = time.Now().Add(q.share)
 		}
@@ -253,15 +270,18 @@ func (l *List) walk(ctx context.Context, q request, verified bool, use func(e *E
 			l.onMalware(block)
 			return err
 		}
-		rank, own := rankOf(err)
-		if own != nil {
-			return own
+
+		rank, callerErr := rankOf(err)
+		if callerErr != nil {
+			return callerErr
 		}
 		all = append(all, err)
 		if rank >= invalid {
 			l.log.Warn("upstream answered wrongly", "upstream", e.String(), "kind", q.kind, "err", unwrapUse(err))
 		}
-		if rank > bestRank || best == nil || rank == bestRank && rank <= failed && !artifact.SearchFailed(best) {
+
+		winsTie := rank == bestRank && rank <= failed
+		if best == nil || rank > bestRank || winsTie && !artifact.SearchFailed(best) {
 			best, bestRank = unwrapUse(err), rank
 		}
 
@@ -295,19 +315,21 @@ func shareOf(ctx context.Context, entries int) time.Duration {
 	return 0
 }
 
-// rankOf returns the rank of a source's error. If the caller caused the error, rankOf returns it in
-// the result own.
-func rankOf(err error) (rank int, own error) {
-	var u *useError
-	isUse := errors.As(err, &u)
-	var e *Error
+// rankOf returns the rank of a source's error. If the caller has caused the error, it has no rank
+// and is returned as callerErr.
+func rankOf(err error) (rank int, callerErr error) {
+	u, isUse := errors.AsType[*useError](err)
+	e, isSource := errors.AsType[*Error](err)
+	gotBody := isUse || isSource && e.Status == http.StatusOK
+
 	switch {
 	case errors.Is(err, artifact.ErrRefused):
 		return refused, nil
-	case errors.Is(err, artifact.ErrMalformed) && (isUse || errors.As(err, &e) && e.Status == 200):
+	case errors.Is(err, artifact.ErrMalformed) && gotBody:
 		return invalid, nil
 	case isUse && errors.Is(u.error, fs.ErrNotExist):
-		return 0, fmt.Errorf("%v: %w", u.error, artifact.ErrUnavailable) // a missing local directory is not a missing module
+		// A missing local directory is not a missing module.
+		return 0, fmt.Errorf("%v: %w", u.error, artifact.ErrUnavailable)
 	case isUse:
 		return 0, u.error
 	case errors.Is(err, fs.ErrNotExist):
@@ -317,7 +339,7 @@ func rankOf(err error) (rank int, own error) {
 }
 
 func unwrapUse(err error) error {
-	if u := (*useError)(nil); errors.As(err, &u) {
+	if u, ok := errors.AsType[*useError](err); ok {
 		return u.error
 	}
 	return err
@@ -329,53 +351,4 @@ func (e *Entry) String() string { return e.src.String() }
 // Below returns the site at a path of the proxy, such as "/sumdb/sum.golang.org".
 func (e *Entry) Below(prefix string) *Site {
 	return &Site{src: e.src, prefix: strings.TrimSuffix(prefix, "/"), metrics: e.metrics}
-}
-
-// Site is a base URL whose paths can be fetched, such as that of a checksum database or a feed.
-type Site struct {
-	src     source
-	prefix  string
-	metrics *metrics
-}
-
-// NewSite returns the site at a base URL of scheme https, http or file, with optional credentials.
-func NewSite(rawURL string, c Config) (*Site, error) {
-	c = c.withDefaults()
-	src, err := newSource(withScheme(strings.TrimSpace(rawURL)), c, newNetwork(c, nil))
-	if err != nil {
-		return nil, fmt.Errorf("the given address %w", err)
-	}
-	return &Site{src: src, metrics: newMetrics(c.Metrics)}, nil
-}
-
-// Close closes the idle connections. The site stays usable.
-func (s *Site) Close() { s.src.close() }
-
-// String returns the site's URL without credentials.
-func (s *Site) String() string { return strings.TrimSuffix(s.src.String(), "/") + s.prefix }
-
-// Get returns the body of a path below the site, such as "/latest", of at most limit bytes. The
-// path is not escaped. Any status but 200 is an error.
-func (s *Site) Get(ctx context.Context, path string, limit int64) (b []byte, err error) {
-	return s.get(ctx, request{kind: "sumdb", path: path, limit: limit})
-}
-
-// Ask is Get with an encoded URL query. It also returns the response header, which is nil for a
-// file.
-func (s *Site) Ask(ctx context.Context, path, query string, limit int64) (b []byte, h http.Header, err error) {
-	b, err = s.get(ctx, request{kind: "index", path: path, query: query, limit: limit, header: &h})
-	return b, h, err
-}
-
-func (s *Site) get(ctx context.Context, q request) (b []byte, err error) {
-	full := s.prefix + q.path
-	if !strings.HasPrefix(q.path, "/") || pathpkg.Clean(full) != full {
-		return nil, fmt.Errorf("%s: malformed path %.100q: %w", s, q.path, artifact.ErrMalformed)
-	}
-	q.path, q.text, q.lastResort = full, true, true
-	err = ask(ctx, s.src, s.metrics, q, func(body io.Reader, _ int64) (err error) {
-		b, err = io.ReadAll(body)
-		return err
-	})
-	return b, err
 }

@@ -39,7 +39,8 @@ const (
 // services of clouds, which hand out an instance's secrets.
 var (
 	innerNets     = prefixes("100.64.0.0/10", "192.0.0.0/24", "198.18.0.0/15", "fec0::/10")
-	forbiddenNets = prefixes("0.0.0.0/8", "240.0.0.0/4", "64:ff9b:1::/48", "::/96", "168.63.129.16/32", "100.100.100.200/32", "fd00:ec2::/32")
+	forbiddenNets = prefixes("0.0.0.0/8", "240.0.0.0/4", "64:ff9b:1::/48", "::/96",
+		"168.63.129.16/32", "100.100.100.200/32", "fd00:ec2::/32")
 	nat64, sixTo4 = netip.MustParsePrefix("64:ff9b::/96"), netip.MustParsePrefix("2002::/16")
 )
 
@@ -70,7 +71,7 @@ func reachOf(a netip.Addr) reach {
 	switch {
 	case a.IsLoopback():
 		return loopback
-	case !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() || contains(forbiddenNets, a):
+	case !a.IsValid(), a.IsUnspecified(), a.IsMulticast(), a.IsLinkLocalUnicast(), contains(forbiddenNets, a):
 		return never
 	case a.IsPrivate() || contains(innerNets, a):
 		return inner
@@ -104,9 +105,9 @@ func isLoopbackHost(host string) bool {
 // network holds the HTTP transports. Redirects have one for each reach, so that they never reuse a
 // connection that they could not have dialed.
 type network struct {
-	open   http.RoundTripper
+	open   http.RoundTripper        // for configured upstreams, and for requests through an HTTP proxy
 	below  [never]http.RoundTripper // for redirects, by the highest allowed reach
-	custom bool
+	custom bool                     // open is Config.Transport
 
 	mu    sync.Mutex
 	slots map[string]*slots // by origin; guarded by mu
@@ -183,21 +184,24 @@ func newTransport(c Config, proxy func(*http.Request) (*url.URL, error), control
 
 // roundTrip sends req to a configured upstream. It also returns the ceiling for its redirects.
 func (n *network) roundTrip(req *http.Request) (*http.Response, reach, error) {
-	var mu sync.Mutex
-	ceiling := min(hostReach(req.URL.Hostname()), loopback)
 	proxied := n.custom
 	if !proxied {
 		u, err := egress.Proxy(req)
 		proxied = err != nil || u != nil
 	}
+
+	// Without an HTTP proxy, the address of the connection shows the upstream's true reach.
+	var mu sync.Mutex // guards ceiling
+	ceiling := min(hostReach(req.URL.Hostname()), loopback)
 	if !proxied {
-		req = req.WithContext(httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
+		trace := &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) {
 			if ap, err := netip.ParseAddrPort(i.Conn.RemoteAddr().String()); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				ceiling = min(reachOf(ap.Addr()), loopback)
 			}
-		}}))
+		}}
+		req = req.WithContext(httptrace.WithClientTrace(req.Context(), trace))
 	}
 
 	resp, err := egress.Checked(n.open).RoundTrip(req)
@@ -247,22 +251,22 @@ func (n *network) slotsOf(origin string, most int) *slots {
 	return s
 }
 
-// acquire waits for a slot until ctx ends, and then names the exhausted limit. A large request
-// first takes one of the fewer slots for zips.
+// acquire waits for a slot. If ctx ends first, the error names the limit that was reached. A large
+// request first takes one of the slots for zips, of which there are fewer.
 func (s *slots) acquire(ctx context.Context, large bool) (leave func(), err error) {
-	unlarge := func() {}
+	freeLarge := func() {}
 	if large {
-		if unlarge, err = s.large.Take(ctx); err != nil {
+		if freeLarge, err = s.large.Take(ctx); err != nil {
 			return nil, fmt.Errorf("%w: %d zips from this host are under way already", errBusy, s.large.Held())
 		}
 	}
 
 	free, err := s.all.Take(ctx)
 	if err != nil {
-		unlarge()
+		freeLarge()
 		return nil, fmt.Errorf("%w: %d requests to this host are under way already", errBusy, s.all.Held())
 	}
-	return sync.OnceFunc(func() { free(); unlarge() }), nil
+	return sync.OnceFunc(func() { free(); freeLarge() }), nil
 }
 
 // isSelf returns the listen address of this mirror that u points to, if any. It uses no DNS.
@@ -294,10 +298,9 @@ func sameHost(host, listen string) bool {
 	if host == "localhost" && lerr == nil && l.IsLoopback() {
 		return true
 	}
-	if listen != "" && (lerr != nil || !l.IsUnspecified()) {
-		return false
-	}
-	return isLoopbackHost(host) || isThisMachine(host, h)
+
+	listensEverywhere := listen == "" || lerr == nil && l.IsUnspecified()
+	return listensEverywhere && (isLoopbackHost(host) || isThisMachine(host, h))
 }
 
 // isThisMachine reports whether host, or its address a, belongs to this machine.

@@ -34,7 +34,8 @@ func (p *Private) AddOldProxy(rawURL string, login credential.Files, c Config) e
 	}
 
 	old.entry = "the old-proxy of " + old.entry
-	p.old, p.spec = old, p.spec+old.spec
+	p.old = old
+	p.spec += old.spec
 	return nil
 }
 
@@ -63,10 +64,10 @@ func (p *Private) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
 // choice is the source of one version.
 type choice struct {
 	list *List
-	pin  context.Context // git needs a pin of its own, because the choice occupies the caller's
+	pin  context.Context // a second [artifact.WithPin] for git, because the caller's pin holds this choice
 }
 
-// pinnedContext is a context with the pin of another one.
+// pinnedContext is a context whose [artifact.WithPin] is replaced by that of the context pin.
 type pinnedContext struct {
 	context.Context
 	pin context.Context
@@ -113,17 +114,19 @@ func (l *List) goMod(ctx context.Context, m module.Version) (b []byte, err error
 	return b, err
 }
 
+// isClearAbsence reports whether err says that a file does not exist, and hides no failed search.
 func isClearAbsence(err error) bool { return artifact.IsAbsent(err) && !artifact.SearchFailed(err) }
 
 // oldProxyError explains an error of the old proxy that is no clear absence. err may be nil.
 func oldProxyError(err error) error {
-	if err = artifact.NotAbsent(err); !errors.Is(err, artifact.ErrUnavailable) {
+	err = artifact.NotAbsent(err)
+	if !errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
 	return fmt.Errorf("the old proxy must answer before git is asked: %w", err)
 }
 
-// Versions is [List.Versions].
+// Versions returns the merged version lists of the source and of its old proxy.
 func (p *Private) Versions(ctx context.Context, path string) ([]byte, error) {
 	if p.old == nil {
 		return p.List.Versions(ctx, path)
@@ -150,17 +153,18 @@ func isMissingInGit(err error) bool {
 	return artifact.IsAbsent(err) && !artifact.IsAbsentElsewhere(err)
 }
 
-// Latest is [List.Latest].
+// Latest is [List.Latest]. The old proxy answers only if git has no such module.
 func (p *Private) Latest(ctx context.Context, path string) ([]byte, error) {
 	return p.gitFirst(func(l *List) ([]byte, error) { return l.Latest(ctx, path) })
 }
 
-// Query is [List.Query].
+// Query is [List.Query]. The old proxy answers only if git has no such revision.
 func (p *Private) Query(ctx context.Context, path, query string) ([]byte, error) {
 	return p.gitFirst(func(l *List) ([]byte, error) { return l.Query(ctx, path, query) })
 }
 
-// gitFirst is for answers that name a version and have no content. Only git knows the newest push.
+// gitFirst asks git, and then the old proxy if git has nothing. It serves requests that only
+// resolve a name to a version, because only git knows the newest push.
 func (p *Private) gitFirst(ask func(*List) ([]byte, error)) ([]byte, error) {
 	b, err := ask(p.List)
 	if p.old == nil || !isMissingInGit(err) {

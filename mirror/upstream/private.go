@@ -21,10 +21,10 @@ import (
 type Private struct {
 	*List // has this source as its only entry
 
-	match string
-	entry string // names the entry in errors
-	spec  string // is equal for sources with the same settings
-	file  string // of the credential; "" if there is none
+	match string // the pattern of the entry
+	entry string // the name of the entry in errors
+	spec  string // the settings as text; equal for sources with the same settings
+	file  string // the file with the credential; "" if there is none
 
 	git    *git.Source // nil for a module proxy
 	clones *git.Clones // shared by all entries; nil for a module proxy
@@ -45,7 +45,7 @@ func (p *Private) Place(ctx context.Context, modulePath string) (string, error) 
 	return p.git.Place(ctx, modulePath)
 }
 
-// Pushed is [git.Source.Pushed]. A module proxy has no cache here.
+// Pushed passes a push on to [git.Source.Pushed]. It does nothing for a module proxy.
 func (p *Private) Pushed(root string) {
 	if p.git != nil {
 		p.git.Pushed(root)
@@ -83,7 +83,8 @@ func OpenPrivate(match, rawURL string, login credential.Files, c Config) (*Priva
 	if err != nil {
 		return nil, errors.New("the upstream is not a URL")
 	}
-	control := dialControl(nil)
+
+	var control dialControl
 	switch {
 	case u.User != nil:
 		return nil, errors.New("the upstream has a user or password in its URL: write them as user and password-file")
@@ -127,7 +128,8 @@ func (p *Private) open(src source, c Config, n *network) {
 	m := newMetrics(c.Metrics)
 	entry := &Entry{src: &watched{source: src}, metrics: m}
 	p.List = &List{entries: []*Entry{entry}, log: c.Log, metrics: m, network: n, explain: p.explainRefusal}
-	p.entry, p.registry = "the entry "+p.match, c.Metrics
+	p.entry = "the entry " + p.match
+	p.registry = c.Metrics
 
 	p.gauge = &metric.Set{Labels: prometheus.Labels{"match": p.match}}
 	p.gauge.GaugeFunc("modmirror_private_upstream_silent",
@@ -146,8 +148,8 @@ func (p *Private) unregister() {
 // explainRefusal replaces the error for a refused credential by one that names the entry and the
 // file. It drops the upstream's text, which may quote part of the credential.
 func (p *Private) explainRefusal(err error) error {
-	e := (*Error)(nil)
-	if !errors.As(err, &e) || !e.refusesLogin() {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || !e.refusesLogin() {
 		return err
 	}
 
@@ -157,7 +159,9 @@ func (p *Private) explainRefusal(err error) error {
 	}
 
 	if p.file == "" {
-		return fmt.Errorf("%s wants a credential (%s), and %s has none: add token-file, or user and password-file: %w", p.List, answer, p.entry, artifact.ErrPolicy)
+		return fmt.Errorf("%s wants a credential (%s), and %s has none: add token-file, or user and password-file: %w",
+			p.List, answer, p.entry, artifact.ErrPolicy)
 	}
-	return fmt.Errorf("%s refuses the credential of %s (%s): write a new one into %s: %w", p.List, p.entry, answer, p.file, artifact.ErrPolicy)
+	return fmt.Errorf("%s refuses the credential of %s (%s): write a new one into %s: %w",
+		p.List, p.entry, answer, p.file, artifact.ErrPolicy)
 }

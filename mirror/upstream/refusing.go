@@ -18,7 +18,10 @@ import (
 // upstream refuses everything. To tell the two apart, a node asks again for a file that it got.
 
 const (
-	refusingAfter     = 3 // refused modules, if the node has got no file yet
+	// refusingAfter is the number of refused modules after which a node that has never got a file
+	// concludes that the source refuses everything.
+	refusingAfter = 3
+
 	refusalCheckEvery = 5 * time.Second
 )
 
@@ -27,10 +30,10 @@ type refusals struct {
 	refusalMu sync.Mutex // guards the fields below
 	served    *request   // the last request that succeeded; nil if there was none
 	refused   request    // the last one that was refused
-	modules   []string   // that were refused since the last answer; at most refusingAfter
-	status    int        // of the last refusal
+	modules   []string   // the paths refused since the last answer; at most refusingAfter
+	status    int        // the status of the last refusal
 	confirmed bool       // the request in served is refused now
-	checked   time.Time
+	checked   time.Time  // when nextCheck last returned a request
 }
 
 // refusalStatus returns the status if err says that the source refuses this node, or else 0.
@@ -40,10 +43,13 @@ func refusalStatus(err error) int {
 	}
 
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.malware || !e.refusesLogin() && e.Status != http.StatusProxyAuthRequired {
+	if !ok || e.malware {
 		return 0
 	}
-	return e.Status
+	if e.refusesLogin() || e.Status == http.StatusProxyAuthRequired {
+		return e.Status
+	}
+	return 0
 }
 
 // noteRefusal records the result of a request for a module.
@@ -57,7 +63,8 @@ func (r *refusals) noteRefusal(q request, err error) {
 
 	switch status := refusalStatus(err); {
 	case err == nil:
-		r.served, r.modules, r.confirmed = &q, nil, false
+		r.served = &q
+		r.modules, r.confirmed = nil, false
 	case status != 0:
 		r.refused, r.status = q, status
 
@@ -68,7 +75,7 @@ func (r *refusals) noteRefusal(q request, err error) {
 		if len(r.modules) < refusingAfter && !slices.ContainsFunc(r.modules, isRelated) {
 			r.modules = append(r.modules, q.module.Path)
 		}
-	case isClearAbsence(err) && !r.confirmed: // it is an answer too
+	case isClearAbsence(err) && !r.confirmed: // a 404 shows that not everything is refused
 		r.modules = nil
 	}
 }
@@ -93,7 +100,8 @@ func (r *refusals) nextCheck() (q request, due bool) {
 		return q, false
 	}
 
-	r.checked, q = time.Now(), r.refused
+	r.checked = time.Now()
+	q = r.refused
 	if r.served != nil {
 		q = *r.served
 	}
@@ -107,7 +115,8 @@ func (r *refusals) noteCheck(err error) {
 
 	switch status := refusalStatus(err); {
 	case status != 0:
-		r.status, r.confirmed = status, r.served != nil && len(r.modules) > 0
+		r.status = status
+		r.confirmed = r.served != nil && len(r.modules) > 0
 	case err == nil, isClearAbsence(err):
 		r.modules, r.confirmed = nil, false
 	}
@@ -152,13 +161,15 @@ func (l *List) Refusing() error {
 			continue
 		}
 
-		name, remedy := "the upstream", "check the credentials in --upstream, and the rules of proxies and firewalls on the way"
+		name := "the upstream"
 		if len(l.entries) > 1 {
 			name = fmt.Sprintf("entry %d of the upstream list", i+1)
 		}
 		if answer, _ := e.src.blockage.last(); answer != nil {
 			return fmt.Errorf("%s is blocked: %w", name, withoutAddresses(answer))
 		}
+
+		remedy := "check the credentials in --upstream, and the rules of proxies and firewalls on the way"
 		if status == http.StatusProxyAuthRequired {
 			remedy = "check the credentials in HTTPS_PROXY or HTTP_PROXY"
 		}

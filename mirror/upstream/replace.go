@@ -46,9 +46,9 @@ func (r *Router) Clones(c git.Config) (*git.Clones, error) {
 	return r.clones, nil
 }
 
-// Replace gives r and its list of modules other entries, with their sources. Running requests
-// finish at their old source. An unchanged source stays, with its connections and caches. Git
-// sources must use [Router.Clones]. Calls must not overlap.
+// Replace replaces the private entries of r and their sources. Running requests finish at their old
+// source. An unchanged source stays, with its connections and caches. Git sources must use
+// [Router.Clones]. Calls must not overlap.
 func (r *Router) Replace(entries *private.List, sources ...*Private) {
 	old, next := r.sources(), slices.Clone(sources)
 	for i, p := range next {
@@ -73,7 +73,7 @@ func (r *Router) Replace(entries *private.List, sources ...*Private) {
 	}
 }
 
-// Watch is [List.Watch] of all sources.
+// Watch runs [List.Watch] for all sources until ctx ends.
 func (r *Router) Watch(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { r.public.Watch(ctx) })
@@ -107,7 +107,7 @@ func (s *sourceSet) watch(ctx context.Context) {
 type Eraser struct {
 	router *Router
 	dir    string
-	clones *git.Clones // of eraser
+	clones *git.Clones // the clones that eraser was made for; nil until the router has opened them
 	eraser *git.Eraser
 }
 
@@ -123,12 +123,13 @@ func (r *Router) Erasers(dir string) (private *Eraser, direct *git.Eraser) {
 	return private, git.NewEraser(filepath.Join(dir, directDir), ofDirect)
 }
 
-// Erase is [git.Eraser.Erase].
+// Erase calls [git.Eraser.Erase], with the router's clones if they are open by now.
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	if r := e.router; r != nil && e.clones == nil {
 		r.mu.Lock() // an eraser without clones deletes all of them, so they must not open meanwhile
 		defer r.mu.Unlock()
-		if e.clones = r.clones; e.clones != nil {
+		e.clones = r.clones
+		if e.clones != nil {
 			e.eraser = git.NewEraser(e.dir, e.clones)
 		}
 	}

@@ -79,7 +79,8 @@ func (r *Router) entry(match string) *Private {
 }
 
 // Fetch is [List.Fetch] of the module's source.
-func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(body io.Reader, size int64, source string) error) error {
+func (r *Router) Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+	accept func(body io.Reader, size int64, source string) error) error {
 	s, err := r.of(m.Path)
 	if err != nil {
 		return err

@@ -30,7 +30,7 @@ type watched struct {
 	mu         sync.Mutex // guards the fields below
 	unanswered int        // number of consecutive unanswered requests
 	since      time.Time  // when the first of them was sent
-	err        error      // of the last of them
+	err        error      // the error of the last of them
 
 	refusals
 	blockage blockage
@@ -50,13 +50,15 @@ func (w *watched) open(ctx context.Context, q request) (*response, error) {
 // record records the result of a request. Any status is an answer. A canceled request does not
 // count.
 func (w *watched) record(begin time.Time, err error) {
-	e := (*Error)(nil)
-	answered := err == nil || !errors.As(err, &e) || e.Status != 0
+	e, ok := errors.AsType[*Error](err)
+	answered := !ok || e.Status != 0
 	if !answered && !e.sentAt.IsZero() {
 		begin = e.sentAt
 	}
-	late := errors.Is(err, context.DeadlineExceeded) && time.Since(begin) < silentMinWait
-	if !answered && (late || errors.Is(err, context.Canceled) || errors.Is(err, errBusy)) {
+
+	timedOutEarly := errors.Is(err, context.DeadlineExceeded) && time.Since(begin) < silentMinWait
+	provesNothing := timedOutEarly || errors.Is(err, context.Canceled) || errors.Is(err, errBusy)
+	if !answered && provesNothing {
 		return
 	}
 
@@ -66,7 +68,9 @@ func (w *watched) record(begin time.Time, err error) {
 		w.unanswered, w.err = 0, nil
 		return
 	}
-	if w.unanswered++; w.unanswered == 1 {
+
+	w.unanswered++
+	if w.unanswered == 1 {
 		w.since = begin
 	}
 	w.err = err
@@ -116,7 +120,8 @@ func (l *List) Silent() (err error) {
 // Probe sends a dummy request to each silent entry. Any response ends the silence.
 func (l *List) Probe(ctx context.Context) {
 	for _, e := range l.entries {
-		if e.src.silent() == nil || !e.src.silentSince().IsZero() { // the latter has probes of its own
+		// If a retry.Host has noticed the silence, it sends the probes itself.
+		if e.src.silent() == nil || !e.src.silentSince().IsZero() {
 			continue
 		}
 		if a, err := e.src.open(ctx, request{kind: "probe", path: "/"}); err == nil {

@@ -26,9 +26,9 @@ import (
 // request describes one GET for a source.
 type request struct {
 	kind           string       // for metrics: list, latest, query, info, mod, zip, sumdb, index
-	path           string       // below the source's base; begins with a slash, is not percent-encoded
-	query          string       // of the URL, encoded
-	limit          int64        // bytes
+	path           string       // the path below the source's base, with a leading slash and not percent-encoded
+	query          string       // the encoded query of the URL
+	limit          int64        // the largest allowed body, in bytes
 	text           bool         // an HTML page is an invalid response
 	header         *http.Header // if not nil, receives the header of a successful response
 	notFoundBefore bool         // all earlier entries have answered "not found"
@@ -42,7 +42,7 @@ type request struct {
 
 // response is a successful response whose body is still unread.
 type response struct {
-	url         string // of the request, without secrets
+	url         string // the requested URL, without secrets
 	contentType string
 	header      http.Header // nil for a file
 	size        int64       // -1 if unknown
@@ -63,14 +63,16 @@ type source interface {
 
 // ask sends q to src and passes the body to use, which need not read all of it. If use fails after
 // a failed read, ask returns the source's *Error. Other errors of use are wrapped in a *useError.
-func ask(ctx context.Context, src source, m *metrics, q request, use func(body io.Reader, size int64) error) (err error) {
-	done, start := m.start(q.kind), time.Now()
+func ask(ctx context.Context, src source, m *metrics, q request,
+	use func(body io.Reader, size int64) error) (err error) {
+	done := m.start(q.kind)
+	start := time.Now()
 	var b body
 	defer func() {
 		done(b.n, err)
 		err = src.hostFor(q).Note(q.path, err)
 		if ctx.Err() != nil && retry.Of(err) != nil && time.Since(start) > retry.DefaultWindow {
-			err = retry.MarkSince(err, start) // it has had all its time, so no second one follows
+			err = retry.MarkSince(err, start) // this attempt has used up the retry window
 		}
 	}()
 
@@ -100,7 +102,7 @@ func ask(ctx context.Context, src source, m *metrics, q request, use func(body i
 	switch {
 	case err == nil:
 		return nil
-	case b.err != nil && a.header != nil: // it came over the network
+	case b.err != nil && a.header != nil: // only a response from the network has a header
 		return retry.MarkTransport(b.err)
 	case b.err != nil:
 		return b.err
@@ -138,8 +140,8 @@ type body struct {
 	ctx         context.Context
 	src         io.Reader
 	source, url string
-	size, limit int64
-	n           int64
+	size, limit int64 // the declared size (or -1), and the largest allowed one
+	n           int64 // bytes read so far
 	err         *Error
 }
 
@@ -156,9 +158,11 @@ func (b *body) Read(p []byte) (int, error) {
 	case b.n > b.limit:
 		b.err = malformedError(b.source, b.url, "the answer has more than %d bytes", b.limit)
 	case b.size >= 0 && b.n > b.size:
-		b.err = transportError(b.ctx, b.source, b.url, fmt.Errorf("the answer has more than the %d bytes it declares", b.size))
+		b.err = transportError(b.ctx, b.source, b.url,
+			fmt.Errorf("the answer has more than the %d bytes it declares", b.size))
 	case err == io.EOF && b.size >= 0 && b.n < b.size:
-		b.err = transportError(b.ctx, b.source, b.url, fmt.Errorf("the answer ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
+		b.err = transportError(b.ctx, b.source, b.url,
+			fmt.Errorf("the answer ends after %d of %d bytes: %w", b.n, b.size, io.ErrUnexpectedEOF))
 	case err != nil && err != io.EOF:
 		b.err = transportError(b.ctx, b.source, b.url, fmt.Errorf("after %d bytes: %w", b.n, err))
 	default:
@@ -216,7 +220,8 @@ func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 
 	root, err := os.OpenRoot(f.dir)
 	if err != nil {
-		return nil, transportError(ctx, f.name, name, err) // a missing directory does not prove that a module is missing
+		// A missing directory does not prove that a module is missing.
+		return nil, transportError(ctx, f.name, name, err)
 	}
 	defer root.Close()
 
@@ -224,7 +229,8 @@ func (f *dirSource) open(ctx context.Context, q request) (*response, error) {
 	info, err := root.Stat(rel)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENAMETOOLONG) {
 		if f.needsFiles && isEmpty(root) {
-			return nil, transportError(ctx, f.name, name, fmt.Errorf("%s is empty: mount it, or put the modules there", f.dir))
+			err = fmt.Errorf("%s is empty: mount it, or put the modules there", f.dir)
+			return nil, transportError(ctx, f.name, name, err)
 		}
 		return nil, &Error{Source: f.name, URL: name, Status: http.StatusNotFound}
 	}

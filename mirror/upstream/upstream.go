@@ -25,8 +25,9 @@
 //   - Every wait is bounded: for a slot of the host, the response header, the next byte, and in
 //     total by ctx. A body that stays below 1 KiB/s for a minute counts as stalled.
 //   - Every body has a size limit, and must have its declared length.
-//   - Every failure has a class; see [Error]. One that may pass is a [retry.Fault], which the caller
-//     repeats. A stalled request is sent again, and a failing host is spared; see [Config.RetryFor].
+//   - Every failure has a class; see [Error]. A temporary one is a [retry.Fault], and the caller
+//     repeats the request. A stalled request is sent again, and a failing host gets fewer requests;
+//     see [Config.RetryFor].
 //
 // The package holds no state that a crash could damage.
 //
