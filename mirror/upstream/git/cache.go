@@ -46,6 +46,7 @@ func (s *Clones) trim() {
 		return
 	}
 	s.grown.Store(0)
+
 	var repos []*repo
 	used := map[*repo]time.Time{}
 	for _, r := range s.repos {

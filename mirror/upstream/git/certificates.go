@@ -15,6 +15,7 @@ var systemRoots = []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/c
 // it is built with GnuTLS. Instead, git gets a file with all certificates that a Go program trusts.
 func joinRoots(env []string, file string) ([]string, error) {
 	const dirVariable, fileVariable = "GIT_SSL_CAPATH=", "GIT_SSL_CAINFO="
+
 	var dirs []string
 	bundles := systemRoots
 	rest := slices.DeleteFunc(slices.Clone(env), func(v string) bool {
@@ -45,11 +46,13 @@ func joinRoots(env []string, file string) ([]string, error) {
 			}
 		}
 	}
+
 	for _, name := range bundles {
 		if add(name) {
 			break
 		}
 	}
+
 	for _, dir := range dirs {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {

@@ -45,6 +45,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 			return v.commitAt(ctx, ref, hash)
 		}
 	}
+
 	if len(rev) < minHash || len(rev) > v.refs.digits() || !isHex(rev) {
 		return nil, unknownRevision(rev)
 	}
@@ -66,6 +67,7 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 	if err := v.repo.ensureHistory(ctx, v.refs); err != nil {
 		return nil, err
 	}
+
 	// Commits of pull requests are not fetched, so they do not count as versions of the module.
 	out, err := v.repo.read(ctx, "rev-parse", "--disambiguate="+rev)
 	if err != nil {
@@ -84,11 +86,13 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 		} else if !ok {
 			continue
 		}
+
 		if hash != "" {
 			return nil, absent("ambiguous revision %s", rev)
 		}
 		hash = object
 	}
+
 	if hash == "" {
 		return nil, unknownRevision(rev)
 	}
@@ -100,6 +104,7 @@ func (v view) commitAt(ctx context.Context, ref, hash string) (*commit, error) {
 	if err := v.repo.ensureCommit(ctx, v.refs, ref, hash); err != nil {
 		return nil, err
 	}
+
 	c, err := v.commit(ctx, hash)
 	if err == nil && ref != "HEAD" {
 		c.ref = ref
@@ -113,6 +118,7 @@ func (v view) commit(ctx context.Context, hash string) (*commit, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &commit{hash: hash, time: at}
 	for name, h := range v.refs.commits {
 		if tag, ok := strings.CutPrefix(name, "refs/tags/"); ok && h == c.hash {
@@ -131,20 +137,24 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 	if ok {
 		return at, nil
 	}
+
 	out, err := r.read(ctx, "-c", "log.showSignature=false", "log", "--no-decorate", "--no-walk",
 		"--format=format:%H %ct", "--end-of-options", hash, "--")
 	if err != nil {
 		return at, err
 	}
+
 	said, seconds, _ := strings.Cut(strings.TrimSpace(string(out)), " ")
 	n, err := strconv.ParseInt(seconds, 10, 64)
 	if said != hash || err != nil {
 		return at, fmt.Errorf("git log says %.100q of commit %s: %w", out, hash, errDamaged)
 	}
+
 	at = time.Unix(n, 0).UTC()
 	if at.Year() < 0 || at.Year() > 9999 {
 		return at, absent("commit %s has a date that no version can have", hash)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.generation == made { // otherwise the clone was removed meanwhile
@@ -173,6 +183,7 @@ func (v view) reaches(ctx context.Context, hash string) (bool, error) {
 	if err != nil || outside.Len() == 0 {
 		return err == nil, err
 	}
+
 	// The quick walk stops early, and can miss a commit if dates are out of order.
 	all := &visitor{commits: map[string]bool{hash: false}}
 	err = v.repo.feed(ctx, all, tips.String(), walk...)
@@ -235,6 +246,7 @@ func (v *visitor) Write(p []byte) (int, error) {
 		if !whole {
 			return len(p), nil
 		}
+
 		if _, ok := v.commits[string(v.line)]; ok {
 			v.commits[string(v.line)] = true
 		}

@@ -24,6 +24,7 @@ func (r *repo) conceal(text string) string {
 	r.mu.Lock()
 	at := r.at
 	r.mu.Unlock()
+
 	if r.source.public != nil {
 		return strings.ReplaceAll(strings.ReplaceAll(text, at, r.name), r.url, r.name)
 	}
@@ -35,6 +36,7 @@ func (r *repo) conceal(text string) string {
 	isName := func(e string) bool {
 		return slices.Contains(own, elems(e)[0]) || strings.HasSuffix(e, gitSuffix)
 	}
+
 	words := strings.Fields(text)
 	for i, word := range words {
 		file := strings.Trim(word, `'":,.`)
@@ -54,6 +56,7 @@ func (m *mod) concealDetour(err error) error {
 	if m.readAs == "" || !artifact.IsAbsent(err) {
 		return err
 	}
+
 	m.repo.clones.config.Log.Debug("a path leads to another repository", "module", m.path, "to", m.readAs, "err", err)
 	concealed := fmt.Errorf("%s: %w", m.path, artifact.ErrAbsentElsewhere)
 	if artifact.IsNoZip(err) {

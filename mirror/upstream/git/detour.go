@@ -31,6 +31,7 @@ func (m *mod) findDetour() detour {
 	if root == "" {
 		return detour{}
 	}
+
 	readAs := path.Join(root, m.dir)
 	if strings.HasPrefix(m.major, "/") && !(m.isTop && strings.HasSuffix(readAs, m.major)) {
 		readAs += m.major
@@ -75,6 +76,7 @@ func (r *repo) rootAt(rawURL string) string {
 	if own.hasPages() && names.WithoutRoute(at) == names.Canonical(r.name) || !own.hasPages() && at == names.OfURL(r.url) {
 		return r.name
 	}
+
 	r.clones.mu.Lock()
 	rules := []Rule{own}
 	for _, s := range r.clones.sources {
@@ -82,12 +84,14 @@ func (r *repo) rootAt(rawURL string) string {
 	}
 	r.clones.mu.Unlock()
 	rules[0].match = r.name // the pattern may have a glob for the host
+
 	root, longest := at, 0
 	for _, rule := range rules {
 		before, after, hasPath := strings.Cut(names.OfURL(rule.URL()), inTemplate)
 		host, _, _ := strings.Cut(rule.match, "/")
 		middle, begins := strings.CutPrefix(at, before)
 		middle, ends := strings.CutSuffix(middle, after)
+
 		switch {
 		case !begins || !ends || len(before) <= longest || strings.ContainsAny(host, "*?["):
 		case hasPath:

@@ -23,6 +23,7 @@ type Refused struct {
 func (e *Refused) Error() string {
 	return fmt.Sprintf("%s: %d %s", e.Repository, e.Status, http.StatusText(e.Status))
 }
+
 func (e *Refused) Unwrap() error { return artifact.ErrPolicy }
 
 // answeredError means that a repository cannot be read, although its host answers.
@@ -52,6 +53,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	if !errors.Is(why, artifact.ErrUnavailable) {
 		failed = fmt.Errorf("%s: %w: %w", r.name, why, artifact.ErrUnavailable)
 	}
+
 	switch r.scheme {
 	case "file":
 		return "", r.diagnoseFile(failed)
@@ -59,6 +61,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	default:
 		return "", r.diagnoseSSH(failed)
 	}
+
 	r.mu.Lock()
 	at := r.at
 	r.mu.Unlock()
@@ -66,6 +69,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	if err != nil {
 		return "", err
 	}
+
 	resp, login, err := r.source.login.probe(ctx, r.source.pages.client.Transport, at, login)
 	if answer := egress.Of(err); answer != nil {
 		failed = fmt.Errorf("%s: %w: %w", r.name, answer, artifact.ErrUnavailable)
@@ -78,6 +82,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 			err = answeredError{err}
 		}
 	}()
+
 	switch status := retry.StatusOf(resp); {
 	case status == http.StatusNotFound || status == http.StatusGone:
 		return "", r.noSuchRepository()
@@ -90,6 +95,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 		if err != nil {
 			return "", failed
 		}
+
 		base, isGit := strings.CutSuffix(to.String(), askRefs)
 		if originOf(to) != r.origin || to.User != nil || !isGit {
 			return "", fmt.Errorf("%s redirects to %s://%s, which is no git repository on the same host: %w",

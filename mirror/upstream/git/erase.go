@@ -60,6 +60,7 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 			e.handled[r] = true
 		}
 	}
+
 	if e.clones != nil && len(removed) > 0 {
 		e.watch(removed)
 	}
@@ -79,6 +80,7 @@ func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("list the clones: %w", err)
 	}
+
 	var commits []string
 	for _, r := range removed {
 		if e.clones != nil {
@@ -86,6 +88,7 @@ func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 		}
 	}
 	commits = slices.DeleteFunc(commits, func(commit string) bool { return commit == "" })
+
 	for _, entry := range entries {
 		if name := entry.Name(); isHex(name) && (e.clones == nil || e.concerns(ctx, name, removed, commits)) {
 			e.doomed[name] = true
@@ -102,6 +105,7 @@ func (e *Eraser) concerns(ctx context.Context, name string, removed []artifact.R
 	if err != nil || len(roots) >= maxLabels || len(removalsBelow(removed, roots)) > 0 {
 		return true
 	}
+
 	reader := &repo{cloneDir: &cloneDir{dir: dir}, clones: e.clones, source: &Source{}}
 	held, err := reader.presentCommits(ctx, commits)
 	return ctx.Err() == nil && (err != nil || len(held) > 0)
@@ -112,24 +116,29 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 	if e.clones == nil {
 		return os.RemoveAll(filepath.Join(e.dir, name))
 	}
+
 	r, err := e.clones.useOrDelete(name)
 	if r == nil {
 		return err
 	}
 	defer r.release()
+
 	r.stopFill()
 	if len(r.changing) > 0 {
 		return errors.New("a clone is being fetched")
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, eraseWait)
 	defer cancel()
 	if err := r.hold(ctx, exclusive); err != nil {
 		return err
 	}
 	defer r.clone.Release(exclusive)
+
 	if err := r.remove(); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.erased, r.hasRemoved, r.purged = time.Now(), false, false
@@ -146,6 +155,7 @@ func (s *Clones) useOrDelete(name string) (*repo, error) {
 			return r, nil
 		}
 	}
+
 	if err := os.RemoveAll(filepath.Join(s.config.Dir, name)); err != nil {
 		return nil, err
 	}
@@ -160,6 +170,7 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 	s.mu.Lock()
 	repos := slices.Collect(maps.Values(s.repos))
 	s.mu.Unlock()
+
 	for _, r := range repos {
 		r.mu.Lock()
 		if r.purged {
@@ -174,6 +185,7 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 		if !due {
 			continue
 		}
+
 		if own := removalsBelow(removed, r.roots(v.refs)); len(own) > 0 {
 			r.mu.Lock()
 			r.watching = true
@@ -187,10 +199,12 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
 	defer cancel()
+
 	var commits []string
 	for _, removal := range removed {
 		commits = append(commits, v.commitsOf(ctx, removal.Module)...)
 	}
+
 	purged := false
 	held, err := v.repo.presentCommits(ctx, commits)
 	if len(held) > 0 {
@@ -199,6 +213,7 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	if err != nil {
 		v.repo.clones.config.Log.Debug("a clone cannot be checked for removed commits", "repository", v.repo.name, "err", err)
 	}
+
 	v.repo.mu.Lock()
 	defer v.repo.mu.Unlock()
 	v.repo.watching, v.repo.hasRemoved, v.repo.purged = false, len(held) > 0, purged
@@ -210,6 +225,7 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 	if err != nil {
 		return artifact.IsAbsent(err) || errors.As(err, new(*Refused)), err // the repository may be deleted
 	}
+
 	tips := slices.Collect(maps.Values(refs.commits))
 	for _, commit := range commits {
 		if slices.Contains(tips, commit) {
@@ -218,6 +234,7 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 		if r.isShallow() || len(tips) == 0 { // a new clone costs less than the history
 			return true, nil
 		}
+
 		if err := r.ensureHistory(ctx, refs); err != nil {
 			return false, err
 		}
@@ -262,6 +279,7 @@ func (r *repo) label(refs *refs) error {
 			b = fmt.Appendln(b, root)
 		}
 	}
+
 	if len(b) == size {
 		return nil
 	}

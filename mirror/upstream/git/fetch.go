@@ -24,6 +24,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	if ok, err := r.has(ctx, commit); ok || err != nil {
 		return err
 	}
+
 	r.stopFill()
 	err := r.change(ctx, refs, func(ctx context.Context) error { return r.fetchCommit(ctx, want) })
 	if err == nil {
@@ -48,6 +49,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	case !want.shallow:
 		return answeredError{err}
 	}
+
 	// Like the go command, ask for the commit with its history: servers refuse --depth in many ways.
 	r.mu.Lock()
 	r.noShallow = lacksShallow(err)
@@ -56,6 +58,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	if err := r.change(ctx, refs, func(ctx context.Context) error { return r.fetchCommit(ctx, want) }); err != nil {
 		return answeredError{err}
 	}
+
 	if ok, err := r.has(ctx, commit); ok || err != nil {
 		return err
 	}
@@ -85,6 +88,7 @@ func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
 			return err
 		}
 	}
+
 	packs, _ := os.ReadDir(r.packDir())
 	cuttable := len(packs) == 0 || r.isShallow() // --depth would truncate an existing history
 	r.mu.Lock()
@@ -93,6 +97,7 @@ func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
 	if w.arrived = r.quickFetch(ctx, w.commit, w.shallow); w.arrived {
 		return nil
 	}
+
 	var args []string
 	if w.shallow {
 		args = append(args, "--depth=1")
@@ -119,10 +124,12 @@ func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) erro
 	if r.hasHistory(refs) { // fetched while the caller waited
 		return nil
 	}
+
 	begin := time.Now()
 	if err := r.fetchHistory(ctx, refs, l); err != nil {
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.whole, r.fetched = refs, begin
@@ -144,12 +151,14 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 		}
 		return r.fetch(ctx, l, args, refspecs...)
 	}
+
 	if len(refs.commits) <= len(refs.tags)+1 { // there may be no branch
 		return fetch(branches, tags)
 	}
 	if err := fetch(branches); err != nil {
 		return err
 	}
+
 	missing, err := r.missingTags(ctx, refs)
 	switch {
 	case err != nil:
@@ -161,6 +170,7 @@ func (r *repo) fetchHistory(ctx context.Context, refs *refs, l lane) error {
 	case len(missing) == 0:
 		return nil
 	}
+
 	err = fetch(missing...)
 	if gitFailed(err) { // one of the tags may have been deleted
 		return fetch(tags)
@@ -183,6 +193,7 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 			commits.WriteString(commit + "\n")
 		}
 	}
+
 	out, err := r.run(ctx, call{stdin: commits.String()}, "cat-file", "--buffer", "--batch-check=found")
 	for line := range strings.Lines(string(out)) {
 		if commit, ok := strings.CutSuffix(line, " missing\n"); ok {
@@ -211,6 +222,7 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 
 		watched, stop := r.watch(ctx, limits)
 		defer stop()
+
 		start := time.Now()
 		c.stdin = strings.Join(refspecs, "\n") + "\n"
 		args := append([]string{"fetch", "--quiet", "--force", "--no-tags", "--no-auto-gc",
@@ -255,6 +267,7 @@ func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Contex
 	if !r.changing.Acquire(ctx) {
 		return late()
 	}
+
 	done := make(chan error, 1)
 	err := r.clones.start(func(ctx context.Context) {
 		defer r.changing.Release()
@@ -270,6 +283,7 @@ func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Contex
 		r.changing.Release()
 		return err
 	}
+
 	select {
 	case err := <-done:
 		return err
@@ -284,6 +298,7 @@ func (r *repo) changeNow(ctx context.Context, refs *refs, f func(ctx context.Con
 	if err := r.clones.makeSpace(r); err != nil {
 		return err
 	}
+
 	try := func() error {
 		if err := r.create(ctx, refs); err != nil {
 			return err
@@ -292,11 +307,13 @@ func (r *repo) changeNow(ctx context.Context, refs *refs, f func(ctx context.Con
 			return err
 		}
 		defer r.clone.Release(1)
+
 		if err := r.label(refs); err != nil {
 			return err
 		}
 		return f(ctx)
 	}
+
 	err := try()
 	for more := 2; more > 0 && r.repair(ctx, err); more-- { // once for a stale lock, once for damage
 		err = try()

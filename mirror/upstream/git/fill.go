@@ -30,6 +30,7 @@ func (r *repo) planFill(refs *refs) {
 	if s.config.FillAfter == 0 || r.source.public != nil || !r.isShallow() {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(s.running)
 	r.mu.Lock()
 	if r.cancelFill != nil {
@@ -37,12 +38,15 @@ func (r *repo) planFill(refs *refs) {
 	}
 	r.cancelFill = cancel
 	r.mu.Unlock()
+
 	s.mu.Lock()
 	r.users++
 	s.mu.Unlock()
+
 	_ = s.start(func(context.Context) { // it fails only after Close
 		defer r.release()
 		defer cancel()
+
 		if !artifact.Sleep(ctx, s.config.FillAfter) {
 			return
 		}
@@ -65,6 +69,7 @@ func (r *repo) fill(ctx context.Context, refs *refs) {
 	if removed, err := r.removals(ctx, refs); err != nil || len(removed) > 0 { // the history may contain the content of removed versions
 		return
 	}
+
 	r.fills++
 	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
 	defer cancel()

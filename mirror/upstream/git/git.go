@@ -189,6 +189,7 @@ func Open(c Config) (*Clones, error) {
 	if c.Removals == nil {
 		c.Removals = func(context.Context) ([]artifact.Removal, error) { return nil, nil }
 	}
+
 	program, err := exec.LookPath("git")
 	if err != nil {
 		return nil, ErrNoGit
@@ -196,6 +197,7 @@ func Open(c Config) (*Clones, error) {
 	if err := checkVersion(program, 31); err != nil { // an older git ignores the variables that carry the credential
 		return nil, err
 	}
+
 	if c.Dir == "" {
 		return nil, errors.New("there is no directory for clones of git repositories: make one for temporary files, and name it in TMPDIR")
 	}
@@ -214,11 +216,13 @@ func Open(c Config) (*Clones, error) {
 			return nil, err
 		}
 	}
+
 	for _, d := range []string{s.tmp(), s.home(), s.tags()} {
 		if err := os.MkdirAll(d, 0o700); err != nil {
 			return nil, err
 		}
 	}
+
 	dirs, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -229,6 +233,7 @@ func Open(c Config) (*Clones, error) {
 			s.found[d.Name()] = sizeOf(path)
 		}
 	}
+
 	if s.config.Env, err = joinRoots(c.Env, filepath.Join(s.home(), "roots.pem")); err != nil {
 		return nil, err
 	}
@@ -247,6 +252,7 @@ func (s *Clones) Close() {
 func (s *Clones) start(fetch func(ctx context.Context)) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.running.Err() != nil {
 		return fmt.Errorf("this mirror is stopping: %w", artifact.ErrUnavailable)
 	}

@@ -106,6 +106,7 @@ func (s *Source) markTransport(err, cause error) error {
 	if errors.As(cause, new(NoRoute)) || s.public != nil && isDNS && dns.IsNotFound {
 		return err
 	}
+
 	if !errors.As(retry.MarkTransport(cause), new(*retry.Fault)) {
 		return err
 	}

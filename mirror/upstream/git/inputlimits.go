@@ -59,6 +59,7 @@ func (m *meter) add(n int) error {
 	if m.n <= m.small || m.held {
 		return nil
 	}
+
 	if !m.large.Acquire(m.ctx) {
 		return fmt.Errorf("wait for other large inputs to leave the memory: %w", context.Cause(m.ctx))
 	}

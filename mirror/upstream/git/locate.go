@@ -19,6 +19,7 @@ func (s *Source) places(ctx context.Context, modulePath string, since time.Time)
 	if !rule.hasPages() {
 		return rule.places(modulePath)
 	}
+
 	p, err := s.pages.place(ctx, modulePath, &s.login, since)
 	return []Place{p}, err
 }
@@ -30,6 +31,7 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 	if err != nil {
 		return nil, Place{}, err
 	}
+
 	for i, p := range places {
 		r := s.clones.repo(s, p)
 		_, _, unread := r.refsSince(ctx, since)
@@ -55,6 +57,7 @@ func (s *Source) Place(ctx context.Context, modulePath string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if len(places) > 1 {
 		if r, p, err := s.locate(ctx, modulePath, since); err == nil {
 			r.release()
@@ -68,6 +71,7 @@ func (s *Source) Place(ctx context.Context, modulePath string) (string, error) {
 func (s *Source) Pushed(root string) {
 	root = names.Canonical(root)
 	s.pages.forgetBelow(root)
+
 	s.clones.mu.Lock()
 	defer s.clones.mu.Unlock()
 	for _, r := range s.clones.repos {

@@ -36,6 +36,7 @@ func (a *auth) get(ctx context.Context) (credential.Login, error) {
 	if a.read == nil {
 		return credential.Login{}, nil
 	}
+
 	login, err := a.read(ctx)
 	if err != nil {
 		return login, fmt.Errorf("%w: %w", err, artifact.ErrUnavailable)
@@ -56,6 +57,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 		}
 		return client.Do(req)
 	}
+
 	other := login.Swapped(!login.IsSwapped())
 	first, err := do(login)
 	if err != nil || first.StatusCode != http.StatusUnauthorized || other == login {
@@ -63,10 +65,12 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 	}
 	first.Body.Close()
 	first.Body = http.NoBody
+
 	second, err := do(other)
 	if err != nil { // some servers drop the connection for a form that they do not know
 		return first, login, nil
 	}
+
 	if status := second.StatusCode; status < http.StatusBadRequest || status == http.StatusNotFound {
 		anonymous, err := do(credential.Login{})
 		if err != nil {
@@ -74,6 +78,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 			return nil, login, err
 		}
 		anonymous.Body.Close()
+
 		if anonymous.StatusCode != status && !isOutage(anonymous.StatusCode) {
 			a.swapped.Store(other.IsSwapped())
 			return second, other, nil
@@ -83,6 +88,7 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 			return second, login, nil
 		}
 	}
+
 	second.Body.Close()
 	return first, login, nil
 }
@@ -104,6 +110,7 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string, log
 	}
 	req.Header.Set("User-Agent", "git/modmirror") // some servers send other clients their web pages
 	req.Header.Set("Git-Protocol", "version=2")   // the server need not list the refs
+
 	client := &http.Client{Transport: via, Timeout: 30 * time.Second,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	resp, login, err := a.send(client, req, login, false)
@@ -121,10 +128,12 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	if login.IsZero() || !strings.Contains(modulePath, "/") { // HOST.git would be another host
 		return nil
 	}
+
 	url := "https://" + modulePath + gitSuffix
 	if last := a.accepted.Load(); last != nil && last.login == login {
 		url = last.url
 	}
+
 	resp, _, err := a.probe(ctx, via, url, login)
 	switch {
 	case egress.Of(err) != nil:

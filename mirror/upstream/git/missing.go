@@ -59,6 +59,7 @@ func (r *repo) missingUnlessLost(failed error) error {
 	if r.listedAt.IsZero() && noTags != nil {
 		return r.noSuchRepository()
 	}
+
 	if r.lost.IsZero() {
 		r.lost = time.Now()
 	}

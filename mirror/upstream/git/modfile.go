@@ -28,6 +28,7 @@ func (r *repo) findBlob(ctx context.Context, commit, name string) (b blob, ok bo
 	if err != nil || len(f) != 4 || f[1] != "blob" {
 		return b, false, err
 	}
+
 	size, err := strconv.ParseInt(f[3], 10, 64)
 	if err != nil { // git prints a word if it cannot read the file
 		return b, false, fmt.Errorf("%s: a file has no size: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
@@ -40,6 +41,7 @@ func (r *repo) readBlob(ctx context.Context, b blob) ([]byte, error) {
 	if err := fairshare.Reserve(ctx, b.size); err != nil {
 		return nil, answeredError{fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)}
 	}
+
 	out := bytes.NewBuffer(make([]byte, 0, b.size))
 	err := r.readTo(ctx, &limited{w: out, left: b.size}, "cat-file", "blob", b.hash)
 	return out.Bytes(), err
@@ -84,6 +86,7 @@ func (r *repo) modFile(ctx context.Context, commit, name string) (*modFile, erro
 	if seen {
 		return f, nil
 	}
+
 	b, ok, err := r.findBlob(ctx, commit, name)
 	if ok {
 		f, err = r.readModFile(ctx, b)
@@ -91,6 +94,7 @@ func (r *repo) modFile(ctx context.Context, commit, name string) (*modFile, erro
 	if err != nil {
 		return nil, err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.clones.grown.Add(int64(r.addFile(commit, name, f)))
@@ -102,6 +106,7 @@ func (r *repo) readModFile(ctx context.Context, b blob) (*modFile, error) {
 	if f.tooLarge() {
 		return f, nil
 	}
+
 	data, err := r.readBlob(ctx, b)
 	if err != nil {
 		return nil, err
@@ -112,6 +117,7 @@ func (r *repo) readModFile(ctx context.Context, b blob) (*modFile, error) {
 	if declared := modfile.ModulePath(data); len(declared) <= maxDeclared {
 		f.declared = declared
 	}
+
 	// The go command reads a malformed file like one without directives.
 	switch parsed, err := gomod.Parse(data); {
 	case err == nil:

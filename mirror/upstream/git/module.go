@@ -59,6 +59,7 @@ func (v view) module(modulePath string, p Place) (*mod, error) {
 	if !ok || modulePath != root && prefix != root && !strings.HasPrefix(prefix, root+"/") {
 		return nil, absent("%s cannot be the path of a module in the repository of %s", modulePath, root)
 	}
+
 	m := &mod{view: v, path: modulePath, major: major, root: root, isTop: modulePath == root}
 	if !m.isTop {
 		m.dir = strings.Trim(strings.TrimPrefix(prefix, root), "/")
@@ -103,6 +104,7 @@ func (m *mod) versions(ctx context.Context) ([]string, error) {
 	}
 	semver.Sort(list)
 	semver.Sort(incompatible)
+
 	if len(incompatible) == 0 {
 		return list, nil
 	}
@@ -112,6 +114,7 @@ func (m *mod) versions(ctx context.Context) ([]string, error) {
 			return list, err
 		}
 	}
+
 	// The last version of each major version decides whether that major version is listed.
 	for len(incompatible) > 0 {
 		major := semver.Major(incompatible[0])
@@ -119,6 +122,7 @@ func (m *mod) versions(ctx context.Context) ([]string, error) {
 		if n < 0 {
 			n = len(incompatible)
 		}
+
 		has, err := m.hasGoMod(ctx, incompatible[n-1])
 		if err != nil {
 			return nil, err
@@ -180,6 +184,7 @@ func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	o := &origin{VCS: "git", URL: m.repo.url, Subdir: m.dir, Hash: c.hash, Ref: c.ref}
 	if module.IsPseudoVersion(version) && (version != asked || !strings.HasPrefix(version, "v0.0.0-")) {
 		o.TagPrefix = m.tagPrefix()
@@ -188,6 +193,7 @@ func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) 
 		}
 		o.TagSum = m.tagSum(o.TagPrefix)
 	}
+
 	_, f, err := m.locate(ctx, c, version)
 	if err != nil {
 		return nil, err
@@ -231,10 +237,12 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 			}
 		}
 	}
+
 	retracted, err := m.retracted(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	highest, base := "", ""
 	for _, tag := range c.tags {
 		v, canonical := m.ofTag(tag)
@@ -244,6 +252,7 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 			}
 			base = v // v1.0.0+a and v1.0.0+b can be different commits, so neither is v1.0.0
 		}
+
 		if canonical && semver.Compare(highest, v) < 0 && !retracted(v) {
 			ok, err := m.canHave(ctx, c, v, asked)
 			if err != nil {
@@ -254,9 +263,11 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 			}
 		}
 	}
+
 	if highest != "" {
 		return m.checkVersion(ctx, c, highest, asked)
 	}
+
 	if base == "" {
 		if base, err = m.base(ctx, c, asked, retracted); err != nil {
 			return "", err
@@ -273,6 +284,7 @@ func (m *mod) base(ctx context.Context, c *commit, asked string, retracted func(
 		if v == "" || retracted(v) {
 			continue
 		}
+
 		ok, err := m.canHave(ctx, c, v, asked)
 		if err != nil {
 			return "", err
@@ -281,6 +293,7 @@ func (m *mod) base(ctx context.Context, c *commit, asked string, retracted func(
 			tags = append(tags, tag)
 		}
 	}
+
 	tags, err := m.ancestorTags(ctx, c.hash, tags)
 	highest := ""
 	for _, tag := range tags {
@@ -297,6 +310,7 @@ func (m *mod) ofTag(tag string) (v string, canonical bool) {
 	if !ok || module.IsPseudoVersion(tag) {
 		return "", false
 	}
+
 	v = semver.Canonical(name)
 	if v == "" || !strings.HasPrefix(name, v) { // v1, v1.2
 		return "", false
@@ -318,10 +332,12 @@ func (m *mod) canBeIncompatible(ctx context.Context, c *commit, v, asked string)
 	if m.dir != "" || m.major != "" {
 		return false, nil
 	}
+
 	files := []string{"go.mod"}
 	if !strings.HasSuffix(asked, "+incompatible") { // such versions were accepted once (go.dev/issue/51324)
 		files = append(files, path.Join(semver.Major(v), "go.mod"))
 	}
+
 	for _, name := range files {
 		if f, err := m.repo.modFile(ctx, c.hash, name); f != nil || err != nil {
 			return false, err
@@ -336,6 +352,7 @@ func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (str
 	if _, _, err := m.locate(ctx, c, v); err != nil {
 		return "", err
 	}
+
 	plain := strings.TrimSuffix(asked, "+incompatible")
 	if v == plain {
 		v = asked
@@ -358,6 +375,7 @@ func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (str
 	case strings.HasSuffix(v, "+incompatible"):
 		wrong = m.invalidVersion(v, "+incompatible suffix not allowed: major version %s is compatible", semver.Major(v))
 	}
+
 	if asked != "" && asked == module.CanonicalVersion(asked) && plain != base {
 		return "", m.invalidVersion(asked, "resolves to version %s (%s is not a tag)", v, plain)
 	}
@@ -380,6 +398,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 		}
 		return m.invalidVersion(v, "invalid pseudo-version: does not match short name of revision (expected %s)", short)
 	}
+
 	t, err := module.PseudoVersionTime(v)
 	if err != nil {
 		return m.invalidVersion(v, "%v", err)
@@ -387,6 +406,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 	if !t.Equal(c.time) {
 		return m.invalidVersion(v, "invalid pseudo-version: does not match version-control timestamp (expected %s)", c.time.Format(module.PseudoVersionTimestampFormat))
 	}
+
 	base, err := module.PseudoVersionBase(strings.TrimSuffix(v, "+incompatible"))
 	if err != nil {
 		return m.invalidVersion(v, "%v", err)
@@ -397,6 +417,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 		}
 		return nil
 	}
+
 	var tags []string
 	for _, tag := range m.tags(m.tagPrefix() + base) {
 		if semver.Compare(tag[len(m.tagPrefix()):], base) == 0 {
@@ -409,6 +430,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 	case len(tags) == 0:
 		return m.invalidVersion(v, "invalid pseudo-version: preceding tag (%s) not found", base)
 	}
+
 	found, err := m.ancestorTags(ctx, c.hash, tags)
 	if err == nil && len(found) == 0 {
 		return m.invalidVersion(v, "invalid pseudo-version: revision %s is not a descendent of preceding tag (%s)", rev, tags[len(tags)-1])
@@ -424,6 +446,7 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 	no := func(format string, args ...any) (string, *modFile, error) {
 		return "", nil, m.invalidVersion(version, "%s at revision %s", fmt.Sprintf(format, args...), rev)
 	}
+
 	name := path.Join(m.dir, "go.mod")
 	gomod, err = m.repo.modFile(ctx, c.hash, name)
 	if err != nil {
@@ -439,6 +462,7 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 		if err != nil {
 			return "", nil, err
 		}
+
 		ok, theirs := below != nil, below.path()
 		switch {
 		case ok && isMajor(theirs, m.major) && fits:
@@ -453,6 +477,7 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 			return no("%s/%s/go.mod has non-...%s module path %q", m.root, dir, m.major, theirs)
 		}
 	}
+
 	switch {
 	case fits:
 		return m.dir, gomod, nil
@@ -478,6 +503,7 @@ func isMajor(declared, major string) bool {
 	if declared == "" || !ok {
 		return false
 	}
+
 	if major == "" {
 		v := module.PathMajorPrefix(theirs)
 		return v == "" || v == "v0" || v == "v1"
@@ -492,10 +518,12 @@ func (m *mod) retracted(ctx context.Context) (func(string) bool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	newest := newestOf(versions, func(v string) bool { return strings.HasSuffix(v, "+incompatible") })
 	if newest == "" {
 		return none, nil
 	}
+
 	var gomod *modFile
 	c, err := m.find(ctx, m.rev(newest))
 	if err == nil {
@@ -537,6 +565,7 @@ func (m *mod) resolve(ctx context.Context, version string) (*revision, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s@%s: invalid version: %w", m.path, version, err)
 	}
+
 	rev := &revision{commit: c}
 	if rev.info, err = m.info(ctx, c, version); err != nil {
 		return nil, err
@@ -545,9 +574,11 @@ func (m *mod) resolve(ctx context.Context, version string) (*revision, error) {
 		rev.noFiles = m.invalidVersion(version, "resolves to version %s", rev.info.Version)
 		return rev, nil
 	}
+
 	if rev.dir, rev.file, err = m.locate(ctx, c, version); err != nil {
 		return nil, err
 	}
+
 	if m.repo.source.public == nil { // for a public version, the checksum database decides
 		if err := m.checkRemoved(ctx, c, version); err != nil {
 			return nil, err
@@ -556,6 +587,7 @@ func (m *mod) resolve(ctx context.Context, version string) (*revision, error) {
 			return nil, err
 		}
 	}
+
 	switch {
 	case rev.file == nil:
 		rev.gomod = fmt.Appendf(nil, "module %s\n", modfile.AutoQuote(m.path))

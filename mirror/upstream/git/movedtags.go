@@ -29,11 +29,13 @@ func (r *repo) reportMoved(last, now *refs) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		config.Log.Warn("the saved tags of a repository cannot be read; a moved tag may raise no alarm", "repository", r.name, "err", err)
 	}
+
 	saved := parseRefs(string(b))
 	seen := maps.Clone(saved)
 	if last != nil { // the file is outdated if the disk was full
 		maps.Insert(seen, last.versionTags)
 	}
+
 	for ref, commit := range now.versionTags {
 		old := seen[ref]
 		if old == "" && config.Stored != nil {
@@ -48,12 +50,14 @@ func (r *repo) reportMoved(last, now *refs) {
 		}
 		seen[ref] = commit
 	}
+
 	if len(seen) > len(now.commits)+maxDeleted || len(b) > maxRefsBytes {
 		seen = maps.Collect(now.versionTags)
 	}
 	if maps.Equal(saved, seen) {
 		return
 	}
+
 	b = b[:0]
 	for ref, commit := range seen {
 		b = fmt.Appendf(b, "%s %s\n", commit, ref)

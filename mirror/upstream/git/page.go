@@ -65,6 +65,7 @@ func (p *pages) place(ctx context.Context, modulePath string, a *auth, since tim
 	p.mu.Lock()
 	known := p.known[modulePath]
 	p.mu.Unlock()
+
 	if known.at.After(since) && (errLogin != nil || known.login == login) {
 		return known.Place, known.err
 	}
@@ -140,12 +141,14 @@ func (p *pages) isAbove(modulePath string, status int, login credential.Login) b
 	const recent = 10 * time.Second
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if status == http.StatusNotFound || p.known[modulePath].URL != "" {
 		return false
 	}
 	if !p.public && !strings.Contains(modulePath, "/") && status != http.StatusUnauthorized {
 		return true
 	}
+
 	for _, below := range p.known {
 		if below.login == login && strings.HasPrefix(below.Root, modulePath+"/") && time.Since(below.at) < recent {
 			return true
@@ -166,6 +169,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 			return Place{URL: "https://" + at, Root: root}, nil
 		}
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+modulePath+"?go-get=1", nil)
 	if err != nil {
 		return Place{}, absent("%s leads to no repository", modulePath)
@@ -178,6 +182,7 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 		return Place{}, p.source.markTransport(fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable), err)
 	}
 	defer resp.Body.Close()
+
 	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
 	defer body.done()
 	found, tagged, err := readPage(body, modulePath, p.public)
@@ -218,6 +223,7 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 	d := xml.NewDecoder(r)
 	d.Strict, d.AutoClose, d.Entity = false, xml.HTMLAutoClose, xml.HTMLEntity
 	d.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil } // the tags have ASCII only
+
 	for {
 		t, err := d.RawToken()
 		if err != nil { // the end, or malformed HTML; earlier tags count
@@ -240,6 +246,7 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 		if len(f) != 3 && len(f) != 4 || f[1] != "git" || modulePath != f[0] && !strings.HasPrefix(modulePath, f[0]+"/") {
 			continue
 		}
+
 		if len(content) > maxTag {
 			return Place{}, tagged, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w", modulePath, maxTag, artifact.ErrUnavailable)
 		}
@@ -267,6 +274,7 @@ func placeOf(f []string, public bool) (Place, error) {
 	case !public && !isPlain(u):
 		return Place{}, fmt.Errorf("the page of %s names a repository by a URL with a query, dot elements or unusual characters: add `git:` with its URL to the entry: %w", f[0], artifact.ErrUnavailable)
 	}
+
 	u.User = nil
 	p := Place{URL: u.String(), Root: f[0]}
 	if len(f) == 4 {

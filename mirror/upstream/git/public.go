@@ -40,6 +40,7 @@ func (c *call) route(ctx context.Context, n Network) error {
 	if err != nil {
 		return err
 	}
+
 	proxy, addrs, err := n.Route(ctx, u)
 	if err != nil {
 		return err
@@ -48,6 +49,7 @@ func (c *call) route(ctx context.Context, n Network) error {
 		c.proxy = proxy
 		return nil
 	}
+
 	var list []string
 	for _, a := range addrs {
 		if a = a.Unmap(); a.Is6() {

@@ -40,25 +40,30 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 	if !recent || !r.clones.config.QuickFetch || r.source.public != nil || !strings.HasPrefix(r.scheme, "http") {
 		return false
 	}
+
 	shallowFile := filepath.Join(r.dir, "shallow")
 	shallow, _ := os.ReadFile(shallowFile) // a clone with full history has no such file
 	haves := r.haves(ctx, strings.Fields(string(shallow)), alone)
 	if len(haves) == 0 {
 		return false
 	}
+
 	err := r.contactHost(ctx, commitLane, func(c call) error {
 		silence := r.allowedSilence()
 		ctx, stop := r.watch(ctx, watchLimits{r.clones.config.MaxClone, silence, silence})
 		defer stop()
+
 		body, err := r.requestPack(ctx, c, fetchRequest(commit, haves, alone))
 		if err != nil {
 			return err
 		}
 		defer body.Close()
+
 		pack := &packReader{lines: bufio.NewReaderSize(body, 64<<10)}
 		if err := pack.skipToPack(); err != nil {
 			return err
 		}
+
 		if alone { // written first, so a crash leaves no commit whose parents seem lost
 			if err := replaceFile(shallowFile, fmt.Appendln(shallow, commit)); err != nil {
 				return err
@@ -75,6 +80,7 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 			_ = replaceFile(shallowFile, shallow) // an extra line is harmless
 		}
 		clean(r.dir)
+
 		r.clones.config.Log.Debug("a commit was not fetched with one request", "repository", r.name, "err", err)
 		r.mu.Lock()
 		r.noQuick = errors.Is(err, errNoPack)
@@ -103,6 +109,7 @@ func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []s
 		}
 		commits = append(commits, whole.commits[name])
 	}
+
 	// A forced push can have replaced one of them before the history was fetched.
 	out, _ := r.run(ctx, call{stdin: strings.Join(commits, "\n") + "\n"}, "cat-file", "--batch-check=%(objectname)")
 	return slices.DeleteFunc(commits, func(commit string) bool { return !bytes.Contains(out, []byte(commit+"\n")) })
@@ -119,6 +126,7 @@ func fetchRequest(want string, haves []string, alone bool) []byte {
 	if add("command=fetch"); len(want) == 64 {
 		add("object-format=sha256")
 	}
+
 	b = append(b, "0001"...)
 	add("thin-pack", "ofs-delta", "no-progress", "want "+want)
 	for _, have := range haves {
@@ -129,6 +137,7 @@ func fetchRequest(want string, haves []string, alone bool) []byte {
 	if alone {
 		add("deepen 1")
 	}
+
 	add("done")
 	return append(b, "0000"...)
 }
@@ -147,12 +156,14 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 	if header := c.login.ForGit(); header != "" {
 		req.Header.Set("Authorization", header)
 	}
+
 	client := &http.Client{Transport: r.clones.config.Transport,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		resp.Body.Close()
 		if isOutage(resp.StatusCode) {
@@ -174,6 +185,7 @@ func (p *packReader) next() ([]byte, error) {
 	if err != nil {
 		return nil, io.ErrUnexpectedEOF
 	}
+
 	n, err := strconv.ParseUint(string(head), 16, 16)
 	if err != nil {
 		return nil, errNoPack
@@ -182,6 +194,7 @@ func (p *packReader) next() ([]byte, error) {
 		_, _ = p.lines.Peek(5) // after the end of the body, the connection can be used again
 		return nil, io.EOF
 	}
+
 	line, err := p.lines.Peek(max(int(n), 4)) // the lengths 1 to 3 are separators
 	if err != nil {
 		return nil, io.ErrUnexpectedEOF
@@ -217,6 +230,7 @@ func (p *packReader) Read(b []byte) (int, error) {
 			return 0, errors.New("the server reports an error in the pack")
 		}
 	}
+
 	n := copy(b, p.rest)
 	p.rest = p.rest[n:]
 	return n, nil

@@ -45,6 +45,7 @@ func addRef(commits map[string]string, line string) {
 	if len(f) != 2 || !isHex(f[0]) {
 		return
 	}
+
 	name, peeled := strings.CutSuffix(f[1], "^{}")
 	if name != "HEAD" && !strings.HasPrefix(name, "refs/heads/") && !strings.HasPrefix(name, "refs/tags/") {
 		return
@@ -52,6 +53,7 @@ func addRef(commits map[string]string, line string) {
 	if strings.ContainsAny(name, ":*^") { // invalid, and would change the meaning of a refspec
 		return
 	}
+
 	if commits[name] == "" || peeled {
 		commits[name] = f[0]
 	}
@@ -74,6 +76,7 @@ func (w *refsWriter) Write(p []byte) (int, error) {
 		if !whole {
 			return len(p), nil
 		}
+
 		before := len(w.commits)
 		if addRef(w.commits, string(w.line)); len(w.commits) > before {
 			if err := w.add(len(w.line) + perRef); err != nil {

@@ -51,6 +51,7 @@ func (s *Clones) knownCommit(ctx context.Context, mv module.Version) string {
 	if s.config.Stored != nil && json.Unmarshal(s.config.Stored(ctx, mv), &i) == nil && i.Origin != nil && i.Origin.Hash != "" {
 		commit = i.Origin.Hash
 	}
+
 	if len(commit) < minHash || !isHex(commit) {
 		return ""
 	}
@@ -63,6 +64,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 	if commit := v.repo.clones.knownCommit(ctx, mv); commit != "" {
 		commits = append(commits, commit)
 	}
+
 	b, _ := os.ReadFile(v.repo.tagsFile()) // public repositories have no such file
 	key, tags := names.Key(mv), []map[string]string{v.refs.commits, parseRefs(string(b))}
 	prefix, _, _ := module.SplitPathVersion(key.Path)
@@ -76,6 +78,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 		if i == 0 { // the other root is that of the whole repository
 			dir = path.Join(dir, v.repo.subdir)
 		}
+
 		want := path.Join("refs/tags", dir, key.Version)
 		for _, m := range tags {
 			for ref, commit := range m {
@@ -85,6 +88,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 			}
 		}
 	}
+
 	slices.Sort(commits)
 	return slices.Compact(commits)
 }
@@ -94,6 +98,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 func (m *mod) checkRemoved(ctx context.Context, c *commit, version string) error {
 	removals, err := m.repo.removals(ctx, m.refs)
 	isCommit := func(start string) bool { return strings.HasPrefix(c.hash, start) }
+
 	for _, removal := range removals {
 		key := names.Key(removal.Module)
 		if key.Path != names.Canonical(m.path) && key.Path != names.Canonical(m.readAs) {

@@ -102,6 +102,7 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 	key := from.entry + "\n" + strconv.Itoa(from.serial) + "\n" + p.URL + "\n" + p.Root
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	r := s.repos[key]
 	if r == nil {
 		s.forgetOldest()
@@ -113,6 +114,7 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 		r.sharers++
 		s.repos[key] = r
 	}
+
 	r.users++
 	return r
 }
@@ -131,6 +133,7 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 		d.size = size
 		delete(s.found, exact)
 	}
+
 	s.dirs[name] = d
 	return d
 }
@@ -161,6 +164,7 @@ func (r *repo) feed(ctx context.Context, w io.Writer, stdin string, args ...stri
 		return err
 	}
 	defer r.clone.Release(1)
+
 	err := r.runTo(ctx, w, call{stdin: stdin}, args...)
 	switch e := (*runError)(nil); {
 	case !errors.As(err, &e):
@@ -203,6 +207,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	if refs, at, err := remembered(); !at.IsZero() {
 		return refs, at, err
 	}
+
 	if !r.listing.Acquire(ctx) { // concurrent callers share one listing
 		return nil, time.Time{}, fmt.Errorf("%s: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)
 	}
@@ -211,6 +216,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	if refs, at, err := remembered(); !at.IsZero() {
 		return refs, at, err
 	}
+
 	begin := time.Now()
 	out, err := r.askForRefs(ctx)
 	if err != nil {
@@ -230,6 +236,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 		movedTo = r.at
 	}
 	r.mu.Unlock()
+
 	// If another spelling has seen the same tags, they are compared and saved already.
 	if now == nil || now.movedTo != movedTo || !maps.Equal(now.commits, out.commits) {
 		now = newRefs(out.commits, movedTo)
@@ -238,6 +245,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 			r.reportMoved(last, now)
 		}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.refs, r.newest, r.listedAt, r.absence, r.lost = now, now, begin, nil, time.Time{}
@@ -262,6 +270,7 @@ func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 	r.mu.Lock()
 	old := r.at != r.url // an earlier listing was redirected
 	r.mu.Unlock()
+
 	for range 5 {
 		var used acceptance
 		err = r.contactHost(ctx, refsLane, func(c call) error {
@@ -304,6 +313,7 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 		return err
 	}
 	defer leave()
+
 	r.mu.Lock()
 	c := call{url: r.at}
 	r.mu.Unlock()
@@ -330,6 +340,7 @@ func (r *repo) has(ctx context.Context, commit string) (bool, error) {
 	if ok {
 		return true, nil
 	}
+
 	if err := r.hold(ctx, 1); err != nil {
 		return false, err
 	}
@@ -343,6 +354,7 @@ func (r *repo) contains(ctx context.Context, commit string) (bool, error) {
 	if _, err := os.Stat(filepath.Join(r.dir, "objects")); err != nil {
 		return false, nil
 	}
+
 	kind, err := r.run(ctx, call{}, "cat-file", "-t", commit)
 	if e := (*runError)(nil); errors.As(err, &e) {
 		if gitFailed(err) {
@@ -362,22 +374,26 @@ func (r *repo) repair(ctx context.Context, err error) bool {
 	if err == nil {
 		return false
 	}
+
 	locked := clean(r.dir)
 	if errors.Is(err, errTooLarge) && sizeOf(r.dir) > r.clones.config.MaxClone/2 && r.hold(ctx, exclusive) == nil {
 		defer r.clone.Release(exclusive)
 		_ = r.remove() // old fetches fill the clone; the next request starts a new one
 		return false
 	}
+
 	if !gitFailed(err) || ctx.Err() != nil {
 		return false
 	}
 	if locked {
 		return true
 	}
+
 	if !r.isDamaged(ctx) || r.hold(ctx, exclusive) != nil {
 		return false
 	}
 	defer r.clone.Release(exclusive)
+
 	r.clones.config.Log.Warn("a clone cannot be used and is made again", "repository", r.name, "err", err)
 	return r.remove() == nil
 }
@@ -413,6 +429,7 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 	if r.checkAttributes() == nil { // the attributes are written last
 		return nil
 	}
+
 	if err := r.hold(ctx, exclusive); err != nil {
 		return err
 	}
@@ -420,6 +437,7 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 	if err := r.remove(); err != nil { // the clone is unfinished
 		return err
 	}
+
 	format := "--object-format=sha1" // the default depends on the version of git
 	if refs.digits() == 64 {
 		format = "--object-format=sha256"
@@ -427,6 +445,7 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 	if _, err := r.run(ctx, call{}, "init", "--quiet", "--bare", "--template=", format); err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Join(r.dir, "info"), 0o700); err != nil {
 		return err
 	}
@@ -439,6 +458,7 @@ func (r *repo) remove() error {
 	r.whole, r.size, r.commitCache = nil, 0, commitCache{}
 	r.generation++
 	r.mu.Unlock()
+
 	if err := os.RemoveAll(r.dir); err != nil {
 		return fmt.Errorf("remove the clone of %s: %w: %w", r.name, err, artifact.ErrUnavailable)
 	}
@@ -450,6 +470,7 @@ func (r *repo) retry(ctx context.Context, f func() error) error {
 	r.mu.Lock()
 	made := r.generation
 	r.mu.Unlock()
+
 	err := f()
 	if !errors.Is(err, errDamaged) || ctx.Err() != nil {
 		return err

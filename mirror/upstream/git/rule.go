@@ -59,6 +59,7 @@ func ParseRule(match, template string) (Rule, error) {
 	case !strings.Contains(template, inTemplate) && strings.ContainsAny(match, "*?["):
 		return Rule{}, errors.New("all modules of the pattern would come from one repository: add {path} to git")
 	}
+
 	return Rule{match: match, elems: len(elems), template: template}, nil
 }
 
@@ -112,6 +113,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	if len(elems) < n {
 		return nil, absent("%s is above repositories, and no module", modulePath)
 	}
+
 	if r.template == "" {
 		if slices.ContainsFunc(elems[1:], func(elem string) bool { return !knownElem.MatchString(elem) }) {
 			return nil, absent("%s leads to no repository", modulePath)
@@ -119,6 +121,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 		root := strings.Join(elems[:n], "/")
 		return []Place{{URL: "https://" + root, Root: root}}, nil
 	}
+
 	hostOnly := r.elems == 1
 	if r.isSingle() || !hostOnly && strings.HasPrefix(r.template, "http") {
 		return r.placesAt(elems[:n]), nil
@@ -130,6 +133,7 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 			return r.placesAt(elems[:deepest]), nil
 		}
 	}
+
 	var deeper []Place
 	for depth := deepest; depth > n; depth-- {
 		deeper = append(deeper, r.placesAt(elems[:depth])...)
@@ -158,6 +162,7 @@ func (r Rule) placesAt(root []string) []Place {
 	at := func(path string) Place {
 		return Place{URL: strings.ReplaceAll(r.template, inTemplate, path), Root: strings.Join(root, "/"), Dir: r.dir}
 	}
+
 	path := strings.Join(root[1:], "/")
 	if plain, ok := strings.CutSuffix(path, gitSuffix); ok && !r.isSingle() {
 		return []Place{at(plain), at(path)}
@@ -173,6 +178,7 @@ func (r Rule) Repository(modulePath string) string {
 		elems := strings.SplitN(modulePath, "/", 3)
 		return strings.Join(elems[:min(2, len(elems))], "/")
 	}
+
 	elems := strings.Split(modulePath, "/")
 	return strings.Join(elems[:min(r.rootElems(), len(elems))], "/")
 }

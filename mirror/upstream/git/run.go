@@ -93,6 +93,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 		go reapOrphans(cmd.Process.Pid)
 	}
 	runtime.UnlockOSThread()
+
 	switch {
 	case err == nil:
 		return nil
@@ -125,6 +126,7 @@ func (r *repo) env(c call) []string {
 	if ssh := r.source.ssh.command(); ssh != "" {
 		env = append(env, "GIT_SSH_COMMAND="+ssh, "GIT_SSH_VARIANT=ssh")
 	}
+
 	n := 0
 	set := func(key, value string) {
 		env = append(env, fmt.Sprintf("GIT_CONFIG_KEY_%d=%s", n, key), fmt.Sprintf("GIT_CONFIG_VALUE_%d=%s", n, value))

@@ -36,6 +36,7 @@ type Source struct {
 func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.serial++
 	source := &Source{clones: s, entry: entry, serial: s.serial, rule: rule, login: auth{read: login}, ssh: ssh}
 	source.pages = source.newPages(egress.Checked(s.config.Transport))
@@ -80,11 +81,13 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 			s.pages.forget(modulePath)
 		}
 	}()
+
 	r, p, err := s.locate(ctx, modulePath, since)
 	if err != nil {
 		return unlocatedError{err}
 	}
 	defer r.release()
+
 	for range 3 {
 		err = r.retry(ctx, func() error {
 			refs, at, err := r.refsSince(ctx, since)
@@ -92,6 +95,7 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 				return unlocatedError{err}
 			}
 			artifact.NoteAge(ctx, at)
+
 			m, err := view{r, refs}.module(modulePath, p)
 			if err != nil {
 				return err
@@ -105,6 +109,7 @@ func (s *Source) withModuleSince(ctx context.Context, modulePath string, since t
 			break
 		}
 	}
+
 	s.noteFailure(r, err)
 	return err
 }
@@ -145,6 +150,7 @@ func (s *Source) Query(ctx context.Context, modulePath, query string) (b []byte,
 	if query == "latest" {
 		return s.Latest(ctx, modulePath)
 	}
+
 	err = s.withModule(ctx, modulePath, artifact.SourceLag, func(m *mod) error {
 		i, err := m.stat(ctx, query)
 		if err == nil {
@@ -173,6 +179,7 @@ func (s *Source) Zip(ctx context.Context, mv module.Version) (f *os.File, err er
 	if rev.noFiles != nil {
 		return nil, rev.noFiles
 	}
+
 	err = s.withModuleSince(ctx, mv.Path, rev.since, func(m *mod) error {
 		f, err = m.zip(ctx, rev)
 		return err
@@ -188,6 +195,7 @@ func (s *Source) Versions(ctx context.Context, modulePath string) (b []byte, err
 		if err != nil {
 			return err
 		}
+
 		if len(list) == 0 {
 			_, err = m.latest(ctx)
 		} else if m.readAs != "" { // a list cannot name its repository, so the mirror needs @latest for that
@@ -240,6 +248,7 @@ func (m *mod) newest(ctx context.Context) (*info, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if best := newestOf(list, retracted); best != "" {
 		return m.stat(ctx, best)
 	}

@@ -80,9 +80,11 @@ func (s *Clones) shrink(keep *repo) {
 			}
 		}
 		s.mu.Unlock()
+
 		if oldest == nil || !tooMuch(total) {
 			return
 		}
+
 		tried[oldest.cloneDir] = true
 		if oldest.clone.TryAcquire(exclusive) {
 			if err := oldest.remove(); err != nil {
@@ -102,6 +104,7 @@ func (s *Clones) forgetOldest() {
 	if len(s.repos) < maxRepos {
 		return
 	}
+
 	oldest, since := "", time.Time{}
 	for key, r := range s.repos {
 		if idle, used := r.idleSince(); idle && (oldest == "" || used.Before(since)) {
@@ -131,6 +134,7 @@ func (s *Clones) forget(key string) {
 		name := filepath.Base(r.dir)
 		delete(s.repos, key)
 		delete(s.dirs, name)
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.size > 0 {
@@ -153,6 +157,7 @@ func (r *repo) repack(ctx context.Context) {
 	if len(packs) < maxPacks || r.clones.makeSpace(r) != nil {
 		return
 	}
+
 	// Most tags have no ref in the clone, so commits that look unreachable must stay.
 	args := []string{"repack", "-a", "-d", "-n", "-q", "--keep-unreachable"}
 	total := sizeOf(r.packDir())
@@ -164,6 +169,7 @@ func (r *repo) repack(ctx context.Context) {
 	config := &r.clones.config
 	ctx, stop := r.watch(ctx, watchLimits{2 * config.MaxClone, config.MaxStall, config.MaxStall}) // the old packs stay until the new one is complete
 	defer stop()
+
 	_, err := r.read(ctx, args...)
 	if err == nil {
 		_, err = r.read(ctx, "pack-refs", "--all")
@@ -172,6 +178,7 @@ func (r *repo) repack(ctx context.Context) {
 		clean(r.dir)
 		r.clones.config.Log.Warn("a clone cannot be repacked", "repository", r.name, "err", err)
 	}
+
 	r.measure()
 }
 
@@ -195,6 +202,7 @@ func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context
 			if now := sizeOf(objects); now != size {
 				size, changed, allowed = now, time.Now(), limits.stall
 			}
+
 			switch err := r.clones.makeSpace(r); {
 			case err != nil:
 				cancel(err)

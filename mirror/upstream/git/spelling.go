@@ -59,6 +59,7 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 	if root == m.root {
 		return nil
 	}
+
 	var recorded []string
 	if f := m.repo.clones.config.Recorded; f != nil {
 		var err error
@@ -66,6 +67,7 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 			return answeredError{fmt.Errorf("%s: %w: %w", m.path, err, artifact.ErrUnavailable)}
 		}
 	}
+
 	switch right := m.respelled(declared); {
 	case slices.Contains(recorded, version):
 		return nil
@@ -97,6 +99,7 @@ func (m *mod) claimSpelling(version string) error {
 	if root == strings.ToLower(root) || root == m.repo.source.rule.match {
 		return nil
 	}
+
 	name := filepath.Join(m.repo.clones.tags(), m.repo.source.fileName(strings.ToLower(root))+".spellings")
 	m.repo.mu.Lock()
 	defer m.repo.mu.Unlock()

@@ -26,6 +26,7 @@ func (s SSH) Check() error {
 		if !plainName.MatchString(name) {
 			return fmt.Errorf("%s: this name cannot be passed to ssh: rename the file, without blanks and quotes", name)
 		}
+
 		f, err := os.Open(name)
 		if err != nil {
 			return errors.New(strings.TrimPrefix(err.Error(), "open "))
@@ -41,6 +42,7 @@ func (s SSH) command() string {
 	if s.Key == "" {
 		return ""
 	}
+
 	c := "ssh -F /dev/null -o BatchMode=yes -o StrictHostKeyChecking=yes -o IdentitiesOnly=yes" +
 		" -o IdentityAgent=none -o ConnectTimeout=30 -o ServerAliveInterval=10 -i " + s.Key
 	if s.KnownHosts != "" {

@@ -38,6 +38,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}
+
 	if err := m.repo.clones.makeSpace(m.repo); err != nil {
 		return nil, err
 	}
@@ -49,6 +50,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err := m.archive(ctx, archive, c, dir); err != nil {
 		return nil, err
 	}
+
 	directory := m.repo.clones.inputs.archives.meter(ctx)
 	defer directory.done()
 	files, err := filesIn(archive, dir, directory)
@@ -58,6 +60,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
 	}
+
 	if dir != "" && !files.has("LICENSE") { // the module inherits the repository's LICENSE
 		b, ok, err := m.repo.findBlob(ctx, c.hash, "LICENSE")
 		if err != nil {
@@ -74,6 +77,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 			files = append(files, licence(text))
 		}
 	}
+
 	if err := module.Check(m.path, version); err != nil {
 		return nil, absent("%s@%s: create zip: %v", m.path, version, err)
 	}
@@ -84,6 +88,7 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err != nil { // names or sizes that no zip of a module can have
 		return nil, m.noZip(version, "%v", err)
 	}
+
 	out, err := m.repo.clones.temporary()
 	if err != nil {
 		return nil, err
@@ -123,6 +128,7 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 		deflate.Reset(w)
 		return deflate, nil
 	})
+
 	byName := map[string]modzip.File{}
 	for _, f := range l {
 		byName[f.Path()] = f
@@ -141,6 +147,7 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 			return err
 		}
 	}
+
 	return cmp.Or(z.Close(), buffered.Flush())
 }
 
@@ -154,6 +161,7 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	if err := m.repo.checkAttributes(); err != nil {
 		return err
 	}
+
 	// git loads all paths of the commit before it writes a byte, and nine small nested trees can
 	// expand to a billion paths. A second process counts the paths meanwhile, so that usual commits
 	// do not wait.
@@ -241,12 +249,14 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 	if err != nil {
 		return nil, err
 	}
+
 	metered := &meteredFile{archive, directory}
 	z, err := zip.NewReader(metered, size)
 	metered.meter = nil // the files are not kept in memory
 	if err != nil {
 		return nil, err
 	}
+
 	prefix := "prefix/"
 	if dir != "" {
 		prefix += dir + "/"

@@ -61,6 +61,7 @@ func New(t testing.TB) *Host {
 	}
 	h.Mux.Handle("/", h.handler(&cgi.Handler{Path: program, Args: []string{"http-backend"}, Stderr: io.Discard,
 		Env: append(h.env(), "GIT_PROJECT_ROOT="+h.Dir, "GIT_HTTP_EXPORT_ALL=1")}))
+
 	server := httptest.NewUnstartedServer(h.Mux)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{h.certificate()}}
 	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
@@ -70,6 +71,7 @@ func New(t testing.TB) *Host {
 	}
 	server.StartTLS()
 	h.Addr = server.Listener.Addr().String()
+
 	proxy := httptest.NewServer(http.HandlerFunc(h.tunnel))
 	h.Proxy, h.stops = proxy.URL, []func(){proxy.Close, server.CloseClientConnections, server.Close}
 	t.Cleanup(h.Stop)
@@ -104,10 +106,12 @@ func (h *Host) handler(backend http.Handler) http.HandlerFunc {
 			http.Error(w, "log in", http.StatusUnauthorized)
 			return
 		}
+
 		if r.URL.RawQuery != "go-get=1" {
 			backend.ServeHTTP(w, r)
 			return
 		}
+
 		for root := r.URL.Path; root != ""; root = root[:strings.LastIndex(root, "/")] {
 			if _, err := os.Stat(filepath.Join(h.Dir, root, "HEAD")); err == nil {
 				fmt.Fprintf(w, `<meta name="go-import" content="%s git https://%[1]s">`, r.Host+root)
@@ -125,11 +129,13 @@ func (h *Host) tunnel(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	defer server.Close()
+
 	client, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		return
 	}
 	defer client.Close()
+
 	fmt.Fprint(client, "HTTP/1.1 200 OK\r\n\r\n")
 	go func() {
 		_, _ = io.Copy(server, client)
@@ -146,6 +152,7 @@ func (h *Host) certificate() tls.Certificate {
 	c.Subject.CommonName = "gittest"
 	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	h.check(err)
+
 	text := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	h.check(os.WriteFile(h.CAFile, text, 0o600))
 	h.roots.AppendCertsFromPEM(text)
@@ -186,6 +193,7 @@ type Commit struct {
 func (h *Host) Create(repo string, commits ...Commit) {
 	h.t.Helper()
 	h.Git("", nil, "init", "--quiet", "--bare", "--template=", "--initial-branch=main", repo)
+
 	var stream bytes.Buffer
 	for i, c := range commits {
 		fmt.Fprintf(&stream, "commit refs/heads/main\ncommitter a <a@example.com> %d +0000\ndata 0\n", 1_700_000_000+i)

@@ -32,8 +32,10 @@ func (h *Host) ServeSSH() SSH {
 	if _, err := exec.LookPath("ssh"); err != nil {
 		h.t.Fatal("ssh is not installed; on Debian: apt-get install openssh-client")
 	}
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	h.check(err)
+
 	dir := h.t.TempDir()
 	s := SSH{URL: "ssh://git@" + l.Addr().String(), Key: filepath.Join(dir, "key"), KnownHosts: filepath.Join(dir, "known_hosts")}
 	host, user := h.newKey(filepath.Join(dir, "host")), h.newKey(s.Key)
@@ -45,6 +47,7 @@ func (h *Host) ServeSSH() SSH {
 		return nil, nil
 	}}
 	config.AddHostKey(host)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var g sync.WaitGroup
 	g.Go(func() {
@@ -56,6 +59,7 @@ func (h *Host) ServeSSH() SSH {
 			g.Go(func() { h.serveSSH(ctx, conn, config) })
 		}
 	})
+
 	h.stops = append(h.stops, func() { l.Close() }, cancel, g.Wait)
 	return s
 }
@@ -74,22 +78,26 @@ func (h *Host) newKey(file string) ssh.Signer {
 func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerConfig) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
 	_, sessions, global, err := ssh.NewServerConn(conn, config)
 	if err != nil {
 		return
 	}
 	go ssh.DiscardRequests(global)
+
 	for session := range sessions {
 		channel, requests, err := session.Accept()
 		if err != nil {
 			return
 		}
+
 		for r := range requests {
 			var run struct{ Command string }
 			ok := r.Type == "exec" && ssh.Unmarshal(r.Payload, &run) == nil
 			if r.Reply(ok, nil) != nil || !ok {
 				continue
 			}
+
 			var exit struct{ Status uint32 }
 			if h.uploadPack(ctx, channel, strings.Trim(strings.TrimPrefix(run.Command, "git-upload-pack "), "'")) != nil {
 				exit.Status = 128
@@ -107,6 +115,7 @@ func (h *Host) uploadPack(ctx context.Context, channel ssh.Channel, repo string)
 	if err != nil {
 		return err
 	}
+
 	go func() {
 		_, _ = io.Copy(stdin, channel)
 		stdin.Close()
