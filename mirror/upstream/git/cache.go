@@ -14,15 +14,16 @@ type commitCache struct {
 }
 
 const (
-	maxMemory     = 4 << 20  // bytes for each clone
-	maxRemembered = 48 << 20 // bytes of the cached commits and refs of all repositories
-	perFact       = 200      // bytes that an entry takes besides its text
+	maxCloneCache = 4 << 20  // the limit of one clone's cache, in bytes
+	maxAllCaches  = 48 << 20 // the limit of the cached commits and refs of all repositories, in bytes
+	entryOverhead = 200      // bytes that an entry takes besides its text
 )
 
 // reserve counts an entry of n bytes. It empties a full cache.
 func (m *commitCache) reserve(n int) {
-	if m.bytes += n + perFact; m.bytes > maxMemory || m.times == nil {
-		*m = commitCache{times: map[string]time.Time{}, files: map[string]*modFile{}, bytes: n + perFact}
+	m.bytes += n + entryOverhead
+	if m.bytes > maxCloneCache || m.times == nil {
+		*m = commitCache{times: map[string]time.Time{}, files: map[string]*modFile{}, bytes: n + entryOverhead}
 	}
 }
 
@@ -31,18 +32,18 @@ func (m *commitCache) addTime(commit string, t time.Time) {
 	m.times[commit] = t
 }
 
-// addFile returns the number of bytes that the entry takes.
+// addFile caches a go.mod, and returns the number of bytes that the entry takes.
 func (m *commitCache) addFile(commit, name string, f *modFile) int {
 	n := len(commit) + len(name) + f.bytes()
 	m.reserve(n)
 	m.files[commit+":"+name] = f
-	return n + perFact
+	return n + entryOverhead
 }
 
 // trim drops the cached refs and commits of the least recently used repositories, until all fit
-// into maxRemembered. The caller holds s.mu.
+// into maxAllCaches. The caller holds s.mu.
 func (s *Clones) trim() {
-	if s.grown.Load() < maxRemembered/16 {
+	if s.grown.Load() < maxAllCaches/16 {
 		return
 	}
 	s.grown.Store(0)
@@ -51,23 +52,33 @@ func (s *Clones) trim() {
 	used := map[*repo]time.Time{}
 	for _, r := range s.repos {
 		r.mu.Lock()
-		repos, used[r] = append(repos, r), r.used
+		repos = append(repos, r)
+		used[r] = r.used
 		r.mu.Unlock()
 	}
 	slices.SortFunc(repos, func(a, b *repo) int { return used[b].Compare(used[a]) })
-	total, keptDirs, keptRefs := int64(0), map[*cloneDir]bool{}, map[*refs]bool{nil: true}
+
+	// Repositories can share a clone and refs, so count each of those once.
+	var total int64
+	keptDirs := map[*cloneDir]bool{}
+	keptRefs := map[*refs]bool{nil: true}
 	for _, r := range repos {
 		r.mu.Lock()
-		if total > maxRemembered && r.users == 0 {
-			if r.refs = nil; !keptDirs[r.cloneDir] {
-				r.newest, r.whole, r.commitCache = nil, nil, commitCache{}
+		if total > maxAllCaches && r.users == 0 {
+			r.refs = nil
+			if !keptDirs[r.cloneDir] {
+				r.newest, r.historyOf = nil, nil
+				r.commitCache = commitCache{}
 			}
 		} else if !keptDirs[r.cloneDir] {
-			total, keptDirs[r.cloneDir] = total+int64(r.commitCache.bytes), true
+			total += int64(r.commitCache.bytes)
+			keptDirs[r.cloneDir] = true
 		}
-		for _, refs := range []*refs{r.refs, r.newest, r.whole} {
+
+		for _, refs := range []*refs{r.refs, r.newest, r.historyOf} {
 			if !keptRefs[refs] {
-				total, keptRefs[refs] = total+refs.bytes, true
+				total += refs.bytes
+				keptRefs[refs] = true
 			}
 		}
 		r.mu.Unlock()

@@ -9,10 +9,16 @@ import (
 )
 
 // systemRoots are the usual files with the root certificates of a system.
-var systemRoots = []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"}
+var systemRoots = []string{
+	"/etc/ssl/certs/ca-certificates.crt",
+	"/etc/pki/tls/certs/ca-bundle.crt",
+	"/etc/ssl/ca-bundle.pem",
+	"/etc/ssl/cert.pem",
+}
 
-// joinRoots returns env without a list of certificate directories, which git reads as one name if
-// it is built with GnuTLS. Instead, git gets a file with all certificates that a Go program trusts.
+// joinRoots replaces a list of certificate directories in env by one file, to which it writes all
+// certificates that a Go program trusts. A git that is built with GnuTLS would read the list as the
+// name of a single directory.
 func joinRoots(env []string, file string) ([]string, error) {
 	const dirVariable, fileVariable = "GIT_SSL_CAPATH=", "GIT_SSL_CAINFO="
 
@@ -31,8 +37,14 @@ func joinRoots(env []string, file string) ([]string, error) {
 	if len(dirs) < 2 {
 		return env, nil
 	}
+
+	return append(rest, fileVariable+file), writeIfChanged(file, readRoots(bundles, dirs))
+}
+
+// readRoots returns the certificates of the first readable bundle and of all files in dirs, as PEM.
+func readRoots(bundles, dirs []string) []byte {
 	var all []byte
-	add := func(name string) bool {
+	add := func(name string) (readable bool) {
 		b, err := os.ReadFile(name) // like Go, skip files that cannot be read
 		for {
 			const begin, end = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
@@ -41,7 +53,7 @@ func joinRoots(env []string, file string) ([]string, error) {
 			if !whole {
 				return err == nil
 			}
-			if !bytes.Contains(all, text) { // each git process parses the whole file
+			if !bytes.Contains(all, text) { // skip duplicates, because each git process parses the whole file
 				all = slices.Concat(all, []byte(begin), text, []byte(end+"\n"))
 			}
 		}
@@ -59,11 +71,11 @@ func joinRoots(env []string, file string) ([]string, error) {
 			add(filepath.Join(dir, e.Name()))
 		}
 	}
-	return append(rest, fileVariable+file), keepFile(file, all)
+	return all
 }
 
-// keepFile writes a file unless it has the content already, so a restart needs no free space.
-func keepFile(name string, content []byte) error {
+// writeIfChanged writes a file unless it has the content already, so a restart needs no free space.
+func writeIfChanged(name string, content []byte) error {
 	if b, err := os.ReadFile(name); err == nil && bytes.Equal(b, content) {
 		return nil
 	}

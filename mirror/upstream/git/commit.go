@@ -16,6 +16,7 @@ import (
 	"golang.org/x/mod/semver"
 )
 
+// commit is a commit that a request has named.
 type commit struct {
 	hash string
 	time time.Time
@@ -49,6 +50,8 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 	if len(rev) < minHash || len(rev) > v.refs.digits() || !isHex(rev) {
 		return nil, unknownRevision(rev)
 	}
+
+	// rev is the start of a hash. If a ref points to the commit, no history is needed.
 	ref, hash := "", ""
 	for name, h := range v.refs.commits {
 		if !strings.HasPrefix(h, rev) {
@@ -64,6 +67,12 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 	if hash != "" {
 		return v.commitAt(ctx, ref, hash)
 	}
+
+	return v.findInHistory(ctx, rev)
+}
+
+// findInHistory returns the only commit whose hash begins with rev and that a branch or tag reaches.
+func (v view) findInHistory(ctx context.Context, rev string) (*commit, error) {
 	if err := v.repo.ensureHistory(ctx, v.refs); err != nil {
 		return nil, err
 	}
@@ -73,6 +82,8 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	hash := ""
 	for object := range strings.FieldsSeq(string(out)) {
 		kind, err := v.repo.read(ctx, "cat-file", "-t", object)
 		if err != nil {
@@ -81,9 +92,12 @@ func (v view) find(ctx context.Context, rev string) (*commit, error) {
 		if string(bytes.TrimSpace(kind)) != "commit" {
 			continue
 		}
-		if ok, err := v.reaches(ctx, object); err != nil {
+
+		reached, err := v.reaches(ctx, object)
+		if err != nil {
 			return nil, err
-		} else if !ok {
+		}
+		if !reached {
 			continue
 		}
 
@@ -129,10 +143,11 @@ func (v view) commit(ctx context.Context, hash string) (*commit, error) {
 	return c, nil
 }
 
+// timeOf returns the committer date of a commit that the clone has.
 func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 	r.mu.Lock()
 	at, ok := r.times[hash]
-	made := r.generation
+	generation := r.generation
 	r.mu.Unlock()
 	if ok {
 		return at, nil
@@ -157,9 +172,9 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.generation == made { // otherwise the clone was removed meanwhile
+	if r.generation == generation { // otherwise the clone was removed meanwhile
 		r.addTime(hash, at)
-		r.clones.grown.Add(perFact)
+		r.clones.grown.Add(entryOverhead)
 	}
 	return at, nil
 }
@@ -167,26 +182,31 @@ func (r *repo) timeOf(ctx context.Context, hash string) (time.Time, error) {
 // reaches reports whether a branch or tag leads to a commit. The clone must have the history of
 // v.refs. It may also have commits that the repository has dropped, perhaps to purge a secret.
 func (v view) reaches(ctx context.Context, hash string) (bool, error) {
-	var tips, others strings.Builder
+	var tips, notTips strings.Builder
 	for _, tip := range slices.Compact(slices.Sorted(maps.Values(v.refs.commits))) {
 		fmt.Fprintln(&tips, tip)
-		fmt.Fprintln(&others, "^"+tip)
+		fmt.Fprintln(&notTips, "^"+tip)
 	}
-	walk, quick := []string{"rev-list", "--ignore-missing", "--stdin"}, []string{"--max-count=1", hash}
+
+	full := []string{"rev-list", "--ignore-missing", "--stdin"}
+	quick := slices.Concat(full, []string{"--max-count=1", hash})
 	v.repo.mu.Lock()
 	if v.repo.fetched.After(v.repo.listedAt) { // the branches of the clone are newer than v.refs
-		walk, quick = append(walk, "--branches"), append(quick, "--not", "--branches")
+		full = append(full, "--branches")
+		quick = append(quick, "--not", "--branches")
 	}
 	v.repo.mu.Unlock()
+
+	// The quick walk prints the commit unless it finds a tip that leads there.
 	var outside bytes.Buffer
-	err := v.repo.feed(ctx, &outside, others.String(), slices.Concat(walk[:3], quick)...)
+	err := v.repo.readWithInput(ctx, &outside, notTips.String(), quick...)
 	if err != nil || outside.Len() == 0 {
 		return err == nil, err
 	}
 
 	// The quick walk stops early, and can miss a commit if dates are out of order.
 	all := &visitor{commits: map[string]bool{hash: false}}
-	err = v.repo.feed(ctx, all, tips.String(), walk...)
+	err = v.repo.readWithInput(ctx, all, tips.String(), full...)
 	return all.commits[hash], err
 }
 
@@ -207,7 +227,8 @@ func (v view) tagSum(prefix string) string {
 	h := sha256.New()
 	for _, tag := range v.tags(prefix) {
 		version := strings.TrimPrefix(tag, dir)
-		if c := semver.Canonical(version); c != "" && strings.HasPrefix(version, c) && !module.IsPseudoVersion(version) {
+		canonical := semver.Canonical(version)
+		if canonical != "" && strings.HasPrefix(version, canonical) && !module.IsPseudoVersion(version) {
 			fmt.Fprintf(h, "%q %s\n", tag, v.refs.commits["refs/tags/"+tag])
 		}
 	}
@@ -222,14 +243,17 @@ func (v view) ancestorTags(ctx context.Context, hash string, tags []string) ([]s
 	if err := v.repo.ensureHistory(ctx, v.refs); err != nil {
 		return nil, err
 	}
-	named := map[string]bool{}
+
+	reached := map[string]bool{}
 	for _, tag := range tags {
-		named[v.refs.commits["refs/tags/"+tag]] = false
+		reached[v.refs.commits["refs/tags/"+tag]] = false
 	}
-	if err := v.repo.readTo(ctx, &visitor{commits: named}, "rev-list", "--end-of-options", hash, "--"); err != nil {
+	if err := v.repo.readTo(ctx, &visitor{commits: reached}, "rev-list", "--end-of-options", hash, "--"); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(tags), func(tag string) bool { return !named[v.refs.commits["refs/tags/"+tag]] }), nil
+
+	isElsewhere := func(tag string) bool { return !reached[v.refs.commits["refs/tags/"+tag]] }
+	return slices.DeleteFunc(slices.Clone(tags), isElsewhere), nil
 }
 
 // visitor marks those of its commits that appear as lines in its input. It streams, because a
@@ -250,6 +274,7 @@ func (v *visitor) Write(p []byte) (int, error) {
 		if _, ok := v.commits[string(v.line)]; ok {
 			v.commits[string(v.line)] = true
 		}
-		v.line, rest = v.line[:0], more
+		v.line = v.line[:0]
+		rest = more
 	}
 }

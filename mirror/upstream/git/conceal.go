@@ -22,7 +22,7 @@ var element = regexp.MustCompile(`[\w~+-]+(\.[\w~+-]+)*`)
 // replaced. The debug log gets the whole text.
 func (r *repo) conceal(text string) string {
 	r.mu.Lock()
-	at := r.at
+	at := r.currentURL
 	r.mu.Unlock()
 
 	if r.source.public != nil {
@@ -31,6 +31,8 @@ func (r *repo) conceal(text string) string {
 	if text != "" {
 		r.clones.config.Log.Debug("git has failed", "repository", r.name, "output", text)
 	}
+
+	// A word without a slash can still be an element of the repository's name.
 	elems := func(p string) []string { return strings.Split(names.Canonical("/"+p), "/")[1:] }
 	own := slices.Concat(elems(r.name)[1:], elems(path.Base(r.url)), elems(path.Base(at)))
 	isName := func(e string) bool {
@@ -41,7 +43,7 @@ func (r *repo) conceal(text string) string {
 	for i, word := range words {
 		file := strings.Trim(word, `'":,.`)
 		switch ssh := r.source.ssh; {
-		case file == ssh.Key, file == ssh.KnownHosts, harmless.MatchString(word):
+		case file == ssh.Key, file == ssh.KnownHosts, harmless.MatchString(word): // keep it
 		case strings.Contains(word, "/"), strings.Contains(strings.ToLower(word), "%2f"),
 			slices.ContainsFunc(element.FindAllString(word, -1), isName):
 			words[i] = "(name)"

@@ -26,6 +26,7 @@ type detour struct {
 	redirected bool   // the host has redirected to another repository
 }
 
+// findDetour returns the detour of m, which is zero if the path names the repository that is read.
 func (m *mod) findDetour() detour {
 	root := m.repo.realRoot(m.refs)
 	if root == "" {
@@ -39,7 +40,9 @@ func (m *mod) findDetour() detour {
 	if names.Canonical(readAs) == names.Canonical(m.path) {
 		return detour{}
 	}
-	return detour{readAs, m.refs.movedTo != "" && names.Canonical(root) != names.Canonical(m.repo.rootAt(m.repo.url))}
+
+	redirected := m.refs.movedTo != "" && names.Canonical(root) != names.Canonical(m.repo.rootAt(m.repo.url))
+	return detour{readAs, redirected}
 }
 
 // isVanity reports whether the path is an intended name of the repository. That is so if a
@@ -72,8 +75,12 @@ func (r *repo) realRoot(refs *refs) string {
 // rootAt returns the module path that names the repository at a URL. The entry with the longest
 // matching `git:` decides. Without such an entry, the path is the host and path of the URL.
 func (r *repo) rootAt(rawURL string) string {
-	at, own := names.OfURL(rawURL), r.source.rule
-	if own.hasPages() && names.WithoutRoute(at) == names.Canonical(r.name) || !own.hasPages() && at == names.OfURL(r.url) {
+	at := names.OfURL(rawURL)
+	own := r.source.rule
+	if own.hasPages() && names.WithoutRoute(at) == names.Canonical(r.name) {
+		return r.name
+	}
+	if !own.hasPages() && at == names.OfURL(r.url) {
 		return r.name
 	}
 
@@ -87,13 +94,15 @@ func (r *repo) rootAt(rawURL string) string {
 
 	root, longest := at, 0
 	for _, rule := range rules {
-		before, after, hasPath := strings.Cut(names.OfURL(rule.URL()), inTemplate)
+		before, after, hasPath := strings.Cut(names.OfURL(rule.URL()), pathPlaceholder)
 		host, _, _ := strings.Cut(rule.match, "/")
 		middle, begins := strings.CutPrefix(at, before)
 		middle, ends := strings.CutSuffix(middle, after)
 
 		switch {
-		case !begins || !ends || len(before) <= longest || strings.ContainsAny(host, "*?["):
+		case !begins || !ends: // the rule is for other URLs
+		case len(before) <= longest: // an earlier rule matches at least as well
+		case strings.ContainsAny(host, "*?["): // the rule does not tell the module's host
 		case hasPath:
 			root, longest = host+"/"+middle, len(before)
 		case middle == "":

@@ -17,7 +17,7 @@ import (
 // Refused means that a repository denies this mirror access. It matches [artifact.ErrPolicy].
 type Refused struct {
 	Repository string // the module path of its root
-	Status     int    // of HTTP: 401 or 403
+	Status     int    // the HTTP status: 401 or 403
 }
 
 func (e *Refused) Error() string {
@@ -42,6 +42,7 @@ func (e unlocatedError) Unwrap() error { return e.error }
 // Unlocated reports whether err leaves it unknown whether the path has a repository.
 func Unlocated(err error) bool { return errors.As(err, &unlocatedError{}) && !artifact.IsAbsent(err) }
 
+// redirects is the set of HTTP statuses that redirect.
 var redirects = map[int]bool{301: true, 302: true, 303: true, 307: true, 308: true}
 
 // diagnose finds out why ls-remote failed. The messages of git change between versions, so it
@@ -63,7 +64,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	}
 
 	r.mu.Lock()
-	at := r.at
+	at := r.currentURL
 	r.mu.Unlock()
 	login, err := r.source.login.get(ctx)
 	if err != nil {
@@ -77,6 +78,8 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	if err != nil {
 		return "", r.source.markTransport(failed, err)
 	}
+
+	// From here on, the host has answered.
 	defer func() {
 		if err != nil {
 			err = answeredError{err}
@@ -102,7 +105,8 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 				r.name, to.Scheme, to.Host, artifact.ErrUnavailable)
 		}
 		if u, err := url.Parse(base); err != nil || len(base) > maxTag || !isPlain(u) {
-			return "", fmt.Errorf("%s redirects to a URL that is too long or has unusual characters: %w", r.name, artifact.ErrUnavailable)
+			return "", fmt.Errorf("%s redirects to a URL that is too long or has unusual characters: %w",
+				r.name, artifact.ErrUnavailable)
 		}
 		return base, nil
 	case status != http.StatusOK:
@@ -111,7 +115,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 	case login != used:
 		return at, nil
 	}
-	return "", retry.Mark(failed) // the host answers now
+	return "", retry.Mark(failed) // the host answers now, so the failure was temporary
 }
 
 func originOf(u *url.URL) string {

@@ -23,10 +23,10 @@ import (
 // bring it back. So the Eraser watches such a clone, and deletes it again once no branch or tag
 // reaches the commit.
 type Eraser struct {
-	dir     string
-	clones  *Clones // nil: this process does not use the directory
-	handled map[artifact.Removal]bool
-	doomed  map[string]bool // names of the clones to delete
+	dir      string
+	clones   *Clones                   // nil: this process does not use the directory
+	handled  map[artifact.Removal]bool // the removals whose clones have been chosen
+	toDelete map[string]bool           // the names of the clones to delete
 }
 
 // erasure is the state of a clone that an Eraser needs.
@@ -44,16 +44,16 @@ const eraseWait = 2 * time.Second
 // NewEraser returns the Eraser of a [Config.Dir]. clones is nil if the directory is not open. Then
 // any removal deletes all clones in it.
 func NewEraser(dir string, clones *Clones) *Eraser {
-	return &Eraser{dir: dir, clones: clones, doomed: map[string]bool{}}
+	return &Eraser{dir: dir, clones: clones, toDelete: map[string]bool{}}
 }
 
-// Erase deletes clones, and returns how many it must delete later. removed are all removals. The
-// caller repeats the call about once a second, from one goroutine.
+// Erase deletes clones, and returns how many it must delete later. removed lists all removals, not
+// only new ones. The caller repeats the call about once a second, from one goroutine.
 func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left int, err error) {
 	fresh := slices.DeleteFunc(slices.Clone(removed), func(r artifact.Removal) bool { return e.handled[r] })
 	if len(fresh) > 0 {
 		if err := e.choose(ctx, fresh); err != nil {
-			return len(e.doomed) + 1, err
+			return len(e.toDelete) + 1, err
 		}
 		e.handled = map[artifact.Removal]bool{}
 		for _, r := range removed {
@@ -64,17 +64,18 @@ func (e *Eraser) Erase(ctx context.Context, removed []artifact.Removal) (left in
 	if e.clones != nil && len(removed) > 0 {
 		e.watch(removed)
 	}
-	for name := range e.doomed {
+
+	for name := range e.toDelete {
 		if failed := e.delete(ctx, name); failed != nil {
 			err = failed
 		} else {
-			delete(e.doomed, name)
+			delete(e.toDelete, name)
 		}
 	}
-	return len(e.doomed), err
+	return len(e.toDelete), err
 }
 
-// choose adds the clones that concern new removals to e.doomed.
+// choose adds the clones that concern new removals to e.toDelete.
 func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 	entries, err := os.ReadDir(e.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +92,7 @@ func (e *Eraser) choose(ctx context.Context, removed []artifact.Removal) error {
 
 	for _, entry := range entries {
 		if name := entry.Name(); isHex(name) && (e.clones == nil || e.concerns(ctx, name, removed, commits)) {
-			e.doomed[name] = true
+			e.toDelete[name] = true
 		}
 	}
 	return ctx.Err()
@@ -124,7 +125,7 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 	defer r.release()
 
 	r.stopFill()
-	if len(r.changing) > 0 {
+	if len(r.fetching) > 0 {
 		return errors.New("a clone is being fetched")
 	}
 
@@ -141,11 +142,13 @@ func (e *Eraser) delete(ctx context.Context, name string) error {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.erased, r.hasRemoved, r.purged = time.Now(), false, false
+	r.erased = time.Now()
+	r.hasRemoved, r.purged = false, false
 	return nil
 }
 
-// useOrDelete returns a repo that has the clone, for the caller to release, or else deletes it.
+// useOrDelete returns a repo that uses the clone with this name, and the caller releases it. If no
+// repo uses the clone, useOrDelete deletes it and returns nil.
 func (s *Clones) useOrDelete(name string) (*repo, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -159,7 +162,7 @@ func (s *Clones) useOrDelete(name string) (*repo, error) {
 	if err := os.RemoveAll(filepath.Join(s.config.Dir, name)); err != nil {
 		return nil, err
 	}
-	delete(s.found, name)
+	delete(s.unusedSizes, name)
 	return nil, nil
 }
 
@@ -174,7 +177,7 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 	for _, r := range repos {
 		r.mu.Lock()
 		if r.purged {
-			e.doomed[filepath.Base(r.dir)] = true
+			e.toDelete[filepath.Base(r.dir)] = true
 		}
 		v := view{r, cmp.Or(r.refs, &refs{})} // the refs may have been dropped to save memory
 		due := r.size > 0 && !r.watching && !r.purged && time.Since(r.watched) >= s.config.RefsTTL
@@ -195,7 +198,8 @@ func (e *Eraser) watch(removed []artifact.Removal) {
 	}
 }
 
-// checkPurge sets hasRemoved and purged. removed are the removals of the repository.
+// checkPurge finds out whether the clone has removed commits, and whether the repository has dropped
+// one of them. removed lists the removals of this repository.
 func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
 	defer cancel()
@@ -211,12 +215,15 @@ func (v view) checkPurge(ctx context.Context, removed []artifact.Removal) {
 		purged, err = v.repo.isPurged(ctx, held)
 	}
 	if err != nil {
-		v.repo.clones.config.Log.Debug("a clone cannot be checked for removed commits", "repository", v.repo.name, "err", err)
+		v.repo.clones.config.Log.Debug("a clone cannot be checked for removed commits",
+			"repository", v.repo.name, "err", err)
 	}
 
 	v.repo.mu.Lock()
 	defer v.repo.mu.Unlock()
-	v.repo.watching, v.repo.hasRemoved, v.repo.purged = false, len(held) > 0, purged
+	v.repo.watching = false
+	v.repo.hasRemoved = len(held) > 0
+	v.repo.purged = purged
 }
 
 // isPurged reports whether the repository may have dropped one of these commits of the clone.
@@ -231,7 +238,7 @@ func (r *repo) isPurged(ctx context.Context, commits []string) (bool, error) {
 		if slices.Contains(tips, commit) {
 			continue
 		}
-		if r.isShallow() || len(tips) == 0 { // a new clone costs less than the history
+		if r.isShallow() || len(tips) == 0 { // cloning again is cheaper than fetching the history to find out
 			return true, nil
 		}
 
@@ -250,7 +257,9 @@ func (r *repo) presentCommits(ctx context.Context, commits []string) (held []str
 	if len(commits) == 0 {
 		return nil, nil
 	}
-	out, err := r.run(ctx, call{stdin: strings.Join(commits, "\n") + "\n"}, "cat-file", "--batch-check=%(objectname) %(objecttype)")
+
+	c := call{stdin: strings.Join(commits, "\n") + "\n"}
+	out, err := r.run(ctx, c, "cat-file", "--batch-check=%(objectname) %(objecttype)")
 	for line := range strings.Lines(string(out)) {
 		if commit, ok := strings.CutSuffix(line, " commit\n"); ok {
 			held = append(held, commit)
@@ -266,14 +275,16 @@ const labelFile = "modmirror-roots"
 // maxLabels bounds the lines of that file. A clone that reaches it is erased after any removal.
 const maxLabels = 64
 
-// label adds the roots of r to the labelFile. The caller holds r.changing.
+// label adds the roots of r to the labelFile. The caller holds r.fetching.
 func (r *repo) label(refs *refs) error {
 	name := filepath.Join(r.dir, labelFile)
 	b, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	labels, size := strings.Split(string(b), "\n"), len(b)
+
+	size := len(b)
+	labels := strings.Split(string(b), "\n")
 	for _, root := range r.roots(refs) {
 		if len(labels) <= maxLabels && !slices.Contains(labels, root) {
 			b = fmt.Appendln(b, root)

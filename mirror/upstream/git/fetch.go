@@ -20,15 +20,17 @@ var errMoved = fmt.Errorf("a branch or tag was moved meanwhile: %w", artifact.Er
 // ensureCommit fetches the commit that ref points to, unless the clone has it. If ref has moved,
 // it refreshes the refs and returns errMoved.
 func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string) error {
-	want := &wanted{ref: ref, commit: commit, lackedAt: r.changes.Load()}
+	want := &wanted{ref: ref, commit: commit, lackedAt: r.fetchCount.Load()}
 	if ok, err := r.has(ctx, commit); ok || err != nil {
 		return err
 	}
 
 	r.stopFill()
-	err := r.change(ctx, refs, func(ctx context.Context) error { return r.fetchCommit(ctx, want) })
+	fetch := func(ctx context.Context) error { return r.fetchCommit(ctx, want) }
+	err := r.runFetch(ctx, refs, fetch)
 	if err == nil {
-		if r.planFill(refs); want.arrived {
+		r.planFill(refs)
+		if want.arrived {
 			return nil
 		}
 		if ok, err := r.has(ctx, commit); ok || err != nil {
@@ -38,10 +40,12 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	if err != nil && !gitFailed(err) {
 		return err
 	}
-	now, unanswered := r.cachedRefs(ctx, 0)
+
+	// The commit has not arrived. Fresh refs show why.
+	now, listErr := r.cachedRefs(ctx, 0)
 	switch {
-	case unanswered != nil:
-		return unanswered // this error has the cause: an outage or a refusal
+	case listErr != nil:
+		return listErr // this error has the cause: an outage or a refusal
 	case err == nil || now.commits[ref] != commit:
 		return fmt.Errorf("%s: %s: %w", r.name, ref, errMoved)
 	case lacksShallow(err) && r.isShallow(): // the server supported shallow fetches before
@@ -55,7 +59,7 @@ func (r *repo) ensureCommit(ctx context.Context, refs *refs, ref, commit string)
 	r.noShallow = lacksShallow(err)
 	r.mu.Unlock()
 	want.deep = true
-	if err := r.change(ctx, refs, func(ctx context.Context) error { return r.fetchCommit(ctx, want) }); err != nil {
+	if err := r.runFetch(ctx, refs, fetch); err != nil {
 		return answeredError{err}
 	}
 
@@ -71,30 +75,34 @@ func lacksShallow(err error) bool {
 	return ok && strings.Contains(e.raw, "does not support shallow")
 }
 
-// wanted is a commit that the clone lacks. It belongs to the fetch until that has ended.
+// wanted is a commit that the clone lacks. Only the goroutine of the fetch may use it until the
+// fetch has ended.
 type wanted struct {
 	ref, commit string
-	lackedAt    int64 // repo.changes, before the commit was found missing
+	lackedAt    int64 // the value of repo.fetchCount before the commit was found missing
 	deep        bool  // fetch it with its history
 
 	shallow bool // the fetch was without history
 	arrived bool // the clone is known to have it
 }
 
-// fetchCommit fetches a commit. The caller holds r.changing.
+// fetchCommit fetches a commit. The caller holds r.fetching.
 func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
-	if r.changes.Load() != w.lackedAt { // another fetch may have brought it meanwhile
-		if w.arrived, err = r.contains(ctx, w.commit); w.arrived || err != nil {
+	if r.fetchCount.Load() != w.lackedAt { // another fetch may have brought it meanwhile
+		w.arrived, err = r.hasLocked(ctx, w.commit)
+		if w.arrived || err != nil {
 			return err
 		}
 	}
 
 	packs, _ := os.ReadDir(r.packDir())
-	cuttable := len(packs) == 0 || r.isShallow() // --depth would truncate an existing history
+	noHistory := len(packs) == 0 || r.isShallow() // --depth would truncate an existing history
 	r.mu.Lock()
-	w.shallow = cuttable && !w.deep && !r.noShallow && r.whole == nil
+	w.shallow = noHistory && !w.deep && !r.noShallow && r.historyOf == nil
 	r.mu.Unlock()
-	if w.arrived = r.quickFetch(ctx, w.commit, w.shallow); w.arrived {
+
+	w.arrived = r.quickFetch(ctx, w.commit, w.shallow)
+	if w.arrived {
 		return nil
 	}
 
@@ -108,7 +116,7 @@ func (r *repo) fetchCommit(ctx context.Context, w *wanted) (err error) {
 func (r *repo) hasHistory(refs *refs) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.whole == refs
+	return r.historyOf == refs
 }
 
 // ensureHistory fetches the full history of refs, unless the clone has it.
@@ -116,10 +124,10 @@ func (r *repo) ensureHistory(ctx context.Context, refs *refs) error {
 	if r.hasHistory(refs) {
 		return nil
 	}
-	return r.change(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) })
+	return r.runFetch(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, historyLane) })
 }
 
-// ensureHistoryLocked is ensureHistory for a caller that holds r.changing.
+// ensureHistoryLocked is ensureHistory for a caller that holds r.fetching.
 func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) error {
 	if r.hasHistory(refs) { // fetched while the caller waited
 		return nil
@@ -132,7 +140,7 @@ func (r *repo) ensureHistoryLocked(ctx context.Context, refs *refs, l lane) erro
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.whole, r.fetched = refs, begin
+	r.historyOf, r.fetched = refs, begin
 	return nil
 }
 
@@ -203,7 +211,7 @@ func (r *repo) missingTags(ctx context.Context, refs *refs) (refspecs []string, 
 	return refspecs, err
 }
 
-// fetch runs git fetch. The caller holds r.changing.
+// fetch runs git fetch. The caller holds r.fetching.
 func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...string) error {
 	return r.contactHost(ctx, l, func(c call) error {
 		config := &r.clones.config
@@ -215,7 +223,8 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 		// Over http, git sees each byte, also those that a server sends while it packs. Over ssh,
 		// only the growth of the clone shows that the server works.
 		silence := r.allowedSilence()
-		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1", fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, silence.Seconds())))
+		c.env = append(c.env, "GIT_HTTP_LOW_SPEED_LIMIT=1",
+			fmt.Sprintf("GIT_HTTP_LOW_SPEED_TIME=%.0f", max(1, silence.Seconds())))
 		if r.scheme == "ssh" {
 			limits.firstByte = min(2*silence, config.MaxStall)
 		}
@@ -246,41 +255,45 @@ func (r *repo) fetch(ctx context.Context, l lane, options []string, refspecs ...
 const firstSilence = 20 * time.Second
 
 // allowedSilence returns how long the next fetch waits for the server. A server can be quiet for
-// minutes while it packs a large repository, so the time grows with each fetch that it has ended.
-// The caller holds r.changing.
+// minutes while it packs a large repository, so the time grows fourfold with each stalled fetch.
+// The caller holds r.fetching.
 func (r *repo) allowedSilence() time.Duration {
 	config := &r.clones.config
 	if config.RetryFor <= 0 {
 		return config.MaxStall
 	}
-	return min(cmp.Or(config.firstSilence, firstSilence)<<(2*min(r.stalls, 4)), config.MaxStall)
+
+	first := cmp.Or(config.firstSilence, firstSilence)
+	return min(first<<(2*min(r.stalls, 4)), config.MaxStall)
 }
 
 // maxFetch bounds a fetch. It exceeds any request's deadline, so that a large history can arrive.
 const maxFetch = time.Hour
 
-// change runs the fetch f and waits for it. If ctx ends first, f continues for later requests.
-func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
-	late := func() error {
-		return answeredError{fmt.Errorf("%s: its repository is still being fetched: %w: %w", r.name, context.Cause(ctx), artifact.ErrUnavailable)}
+// runFetch runs the fetch f and waits for it. If ctx ends first, f continues for later requests.
+func (r *repo) runFetch(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
+	stillFetching := func() error {
+		return answeredError{fmt.Errorf("%s: its repository is still being fetched: %w: %w",
+			r.name, context.Cause(ctx), artifact.ErrUnavailable)}
 	}
-	if !r.changing.Acquire(ctx) {
-		return late()
+	if !r.fetching.Acquire(ctx) {
+		return stillFetching()
 	}
 
 	done := make(chan error, 1)
 	err := r.clones.start(func(ctx context.Context) {
-		defer r.changing.Release()
+		defer r.fetching.Release()
 		ctx, cancel := context.WithTimeoutCause(ctx, maxFetch, fmt.Errorf("it was not fetched within %v", maxFetch))
 		defer cancel()
-		err := r.changeNow(ctx, refs, f)
+
+		err := r.runFetchLocked(ctx, refs, f)
 		done <- err
 		if err == nil {
 			r.repack(ctx)
 		}
 	})
 	if err != nil {
-		r.changing.Release()
+		r.fetching.Release()
 		return err
 	}
 
@@ -288,13 +301,13 @@ func (r *repo) change(ctx context.Context, refs *refs, f func(ctx context.Contex
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return late()
+		return stillFetching()
 	}
 }
 
-// changeNow runs f. If f fails because of the clone, it repairs the clone and runs f again. A
-// failure of the server never discards earlier fetches. The caller holds r.changing.
-func (r *repo) changeNow(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
+// runFetchLocked runs f. If f fails because of the clone, it repairs the clone and runs f again. A
+// failure of the server never discards earlier fetches. The caller holds r.fetching.
+func (r *repo) runFetchLocked(ctx context.Context, refs *refs, f func(ctx context.Context) error) error {
 	if err := r.clones.makeSpace(r); err != nil {
 		return err
 	}
@@ -321,7 +334,8 @@ func (r *repo) changeNow(ctx context.Context, refs *refs, f func(ctx context.Con
 	if err != nil && !errors.Is(err, artifact.ErrUnavailable) && !artifact.IsAbsent(err) {
 		err = fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)
 	}
-	r.changes.Add(1)
+
+	r.fetchCount.Add(1)
 	r.measure()
 	return err
 }

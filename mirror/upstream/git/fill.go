@@ -58,22 +58,23 @@ func (r *repo) planFill(refs *refs) {
 }
 
 func (r *repo) fill(ctx context.Context, refs *refs) {
-	if !r.changing.Acquire(ctx) {
+	if !r.fetching.Acquire(ctx) {
 		return
 	}
-	defer r.changing.Release()
+	defer r.fetching.Release()
 
 	if r.fills >= maxFills || !r.isShallow() {
 		return
 	}
-	if removed, err := r.removals(ctx, refs); err != nil || len(removed) > 0 { // the history may contain the content of removed versions
+	// The history may contain the content of removed versions.
+	if removed, err := r.removals(ctx, refs); err != nil || len(removed) > 0 {
 		return
 	}
 
 	r.fills++
 	ctx, cancel := context.WithTimeout(ctx, maxFillTime)
 	defer cancel()
-	err := r.changeNow(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, fillLane) })
+	err := r.runFetchLocked(ctx, refs, func(ctx context.Context) error { return r.ensureHistoryLocked(ctx, refs, fillLane) })
 	if err != nil {
 		r.clones.config.Log.Debug("the history of a repository was not fetched ahead", "repository", r.name, "err", err)
 	}

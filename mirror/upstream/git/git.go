@@ -54,7 +54,7 @@ import (
 
 // Config configures the clones. Dir is required.
 type Config struct {
-	Dir string       // for clones and temporary files; belongs to this package alone
+	Dir string       // the directory for clones and temporary files; only this package may use it
 	Log *slog.Logger // nil discards
 
 	// Env has the "name=value" variables that git needs: PATH, proxies and root certificates.
@@ -62,8 +62,8 @@ type Config struct {
 
 	RefsTTL  time.Duration // how long branches and tags are cached. Default: 1 minute
 	PerHost  int           // git processes for one host at a time, in each lane. Default: 8
-	MaxBytes int64         // of all clones; the one in use may exceed it. Default: 20 GiB
-	MaxClone int64         // bytes of one clone at which its fetch is stopped. Default: 10 GiB
+	MaxBytes int64         // the size limit of all clones; the one in use may exceed it. Default: 20 GiB
+	MaxClone int64         // the size of one clone at which its fetch is stopped. Default: 10 GiB
 	MaxStall time.Duration // how long a fetch may receive nothing. Default: 10 minutes
 
 	// RetryFor is the window of the [retry.Host] of each host. With 0, each request is sent once,
@@ -73,8 +73,8 @@ type Config struct {
 	// FillAfter is the delay before the history is fetched ahead (fill.go). 0: never.
 	FillAfter time.Duration
 
-	// QuickFetch lets this package send the request for a further commit itself (quickfetch.go). The
-	// process must reach the hosts as git does with Env.
+	// QuickFetch lets this package fetch single commits without git fetch (quickfetch.go). This
+	// process must reach the hosts in the same way as git does with Env.
 	QuickFetch bool
 
 	// Transport replaces the network for the requests that this package sends itself, for tests.
@@ -106,27 +106,28 @@ type Config struct {
 // Clones keeps the clones of repositories in a directory.
 type Clones struct {
 	config  Config
-	program string // git
+	program string // the path of git
 
 	running context.Context // ends with Close
 	end     context.CancelFunc
-	fetches sync.WaitGroup // added to with mu held, and only before running ends
+	fetches sync.WaitGroup // a fetch starts with mu held, and only before running ends
 	filling task.Semaphore // one fill runs at a time
 
 	inputs inputs
 	grown  atomic.Int64 // bytes added to the caches of refs and commits since the last trim
 
-	mu      sync.Mutex
-	repos   map[string]*repo          // guarded by mu; by source, URL and root
-	dirs    map[string]*cloneDir      // guarded by mu; those of repos, by name
-	found   map[string]int64          // guarded by mu; sizes of the clones that have no repo
-	hosts   map[string]task.Semaphore // guarded by mu; semaphores for processes, by host and lane
-	sources []*Source                 // guarded by mu; of all entries
-	serial  int                       // guarded by mu; counts the sources that were made
+	mu          sync.Mutex                // guards the fields below
+	repos       map[string]*repo          // the repositories in memory, by source, URL and root
+	dirs        map[string]*cloneDir      // the clones of those repositories, by name
+	unusedSizes map[string]int64          // the sizes of the other clones on the disk, by name
+	hosts       map[string]task.Semaphore // the slots for git processes, by host and lane
+	sources     []*Source                 // the sources of all private entries
+	serial      int                       // the number of sources that were made
 }
 
 // ErrNoGit means that the program git is not installed.
-var ErrNoGit = errors.New("the program git is not installed, and modules from git repositories need it: install git 2.31 or newer, or use the container image that has it")
+var ErrNoGit = errors.New("the program git is not installed, and modules from git repositories need it: " +
+	"install git 2.31 or newer, or use the container image that has it")
 
 // checkVersion returns an error if git is older than 2.least.
 func checkVersion(program string, least int) error {
@@ -134,10 +135,13 @@ func checkVersion(program string, least int) error {
 	if err != nil {
 		return fmt.Errorf("%s version: %w", program, err)
 	}
-	major, minor := 0, 0
-	if _, err := fmt.Sscanf(string(out), "git version %d.%d", &major, &minor); err != nil || major < 2 || major == 2 && minor < least {
-		return fmt.Errorf("%s says that it is %.100q, and modules from git repositories need git 2.%d or newer: install that, or use the container image that has it",
-			program, bytes.TrimSpace(out), least)
+
+	var major, minor int
+	_, err = fmt.Sscanf(string(out), "git version %d.%d", &major, &minor)
+	tooOld := major < 2 || major == 2 && minor < least
+	if err != nil || tooOld {
+		return fmt.Errorf("%s says that it is %.100q, and modules from git repositories need git 2.%d or newer: "+
+			"install that, or use the container image that has it", program, bytes.TrimSpace(out), least)
 	}
 	return nil
 }
@@ -199,16 +203,27 @@ func Open(c Config) (*Clones, error) {
 	}
 
 	if c.Dir == "" {
-		return nil, errors.New("there is no directory for clones of git repositories: make one for temporary files, and name it in TMPDIR")
+		return nil, errors.New("there is no directory for clones of git repositories: " +
+			"make one for temporary files, and name it in TMPDIR")
 	}
 	dir, err := filepath.Abs(c.Dir)
 	if err != nil {
 		return nil, err
 	}
 	c.Dir = dir
-	running, end := context.WithCancel(context.Background())
-	s := &Clones{config: c, program: program, running: running, end: end, filling: make(task.Semaphore, 1), inputs: newInputs(),
-		repos: map[string]*repo{}, dirs: map[string]*cloneDir{}, found: map[string]int64{}, hosts: map[string]task.Semaphore{}}
+
+	s := &Clones{
+		config:      c,
+		program:     program,
+		filling:     make(task.Semaphore, 1),
+		inputs:      newInputs(),
+		repos:       map[string]*repo{},
+		dirs:        map[string]*cloneDir{},
+		unusedSizes: map[string]int64{},
+		hosts:       map[string]task.Semaphore{},
+	}
+	s.running, s.end = context.WithCancel(context.Background())
+
 	// A restart needs no free space: a node with a full disk must still serve its stored modules.
 	left, _ := os.ReadDir(s.tmp())
 	for _, f := range left {
@@ -228,16 +243,17 @@ func Open(c Config) (*Clones, error) {
 		return nil, err
 	}
 	for _, d := range dirs {
-		if path := filepath.Join(dir, d.Name()); isHex(d.Name()) {
+		if isHex(d.Name()) {
+			path := filepath.Join(dir, d.Name())
 			clean(path)
-			s.found[d.Name()] = sizeOf(path)
+			s.unusedSizes[d.Name()] = sizeOf(path)
 		}
 	}
 
 	if s.config.Env, err = joinRoots(c.Env, filepath.Join(s.home(), "roots.pem")); err != nil {
 		return nil, err
 	}
-	return s, keepFile(filepath.Join(s.home(), ".gitconfig"), []byte(settings))
+	return s, writeIfChanged(filepath.Join(s.home(), ".gitconfig"), []byte(settings))
 }
 
 // Close ends all fetches and waits for them. Nothing is fetched afterwards.
@@ -275,18 +291,20 @@ const (
 	fillLane    lane = "fetch ahead"
 )
 
-// enter waits for a slot in a lane of a host. The caller calls leave.
-func (s *Clones) enter(ctx context.Context, host string, l lane) (leave func(), err error) {
+// acquireSlot waits for a slot in a lane of a host. The caller calls leave.
+func (s *Clones) acquireSlot(ctx context.Context, host string, l lane) (leave func(), err error) {
 	key := host + " " + string(l)
 	s.mu.Lock()
-	places := s.hosts[key]
-	if places == nil {
-		places = make(task.Semaphore, s.config.PerHost)
-		s.hosts[key] = places
+	slots := s.hosts[key]
+	if slots == nil {
+		slots = make(task.Semaphore, s.config.PerHost)
+		s.hosts[key] = slots
 	}
 	s.mu.Unlock()
-	if !places.Acquire(ctx) {
-		return nil, fmt.Errorf("wait for one of %d git processes that %s of %s: %w: %w", cap(places), l, host, context.Cause(ctx), artifact.ErrUnavailable)
+
+	if !slots.Acquire(ctx) {
+		return nil, fmt.Errorf("wait for one of %d git processes that %s of %s: %w: %w",
+			cap(slots), l, host, context.Cause(ctx), artifact.ErrUnavailable)
 	}
-	return places.Release, nil
+	return slots.Release, nil
 }

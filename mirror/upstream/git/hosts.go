@@ -38,7 +38,7 @@ func (s *Source) host(origin string) *retry.Host {
 	}
 
 	var probe func(context.Context) error
-	if s.public == nil { // a host that a client has named gets no requests of the mirror's own
+	if s.public == nil { // the mirror does not probe public hosts, because clients choose them
 		probe = func(ctx context.Context) error { return s.probe(ctx, origin) }
 	}
 	h := retry.NewHost(s.clones.config.RetryFor, probe)
@@ -55,10 +55,12 @@ func (h *hosts) all() (list []*retry.Host) {
 	return list
 }
 
-// Silent is [retry.Host.Silent] if it holds for all hosts that s has asked.
+// Silent returns [retry.Host.Silent] of one of the hosts that s has asked, if all are silent.
+// Otherwise it returns the zero time.
 func (s *Source) Silent() (since time.Time) {
 	for _, h := range s.hosts.all() {
-		if since = h.Silent(); since.IsZero() {
+		since = h.Silent()
+		if since.IsZero() {
 			break
 		}
 	}
@@ -94,16 +96,17 @@ func (s *Source) probe(ctx context.Context, origin string) error {
 	return err
 }
 
-// NoRoute is an error with which a [Network] refuses a host. It does not pass.
+// NoRoute is an error with which a [Network] refuses a host. The request is not repeated.
 type NoRoute string
 
 func (e NoRoute) Error() string { return string(e) }
 
-// markTransport marks err as a passing fault if cause, the error of a request, may pass. Clients
-// ask for public hosts that do not exist, so for those a missing name does not.
+// markTransport marks err as a temporary fault if cause, the error of a request, is one. An unknown
+// name of a public host is not temporary, because clients ask for hosts that do not exist.
 func (s *Source) markTransport(err, cause error) error {
 	dns, isDNS := errors.AsType[*net.DNSError](cause)
-	if errors.As(cause, new(NoRoute)) || s.public != nil && isDNS && dns.IsNotFound {
+	noSuchHost := s.public != nil && isDNS && dns.IsNotFound
+	if noSuchHost || errors.As(cause, new(NoRoute)) {
 		return err
 	}
 

@@ -36,8 +36,9 @@ func newInputs() inputs {
 
 // input bounds the memory for one kind of input. Small inputs never wait, and large ones queue.
 type input struct {
-	small, most int            // bytes
-	large       task.Semaphore // for inputs of more than small bytes
+	small int            // an input of up to this many bytes needs no slot
+	most  int            // the size limit of an input, in bytes
+	large task.Semaphore // the slots for inputs that are not small
 }
 
 // meter returns a meter for one input. The caller calls done when the input has left the memory.
@@ -47,13 +48,14 @@ func (in input) meter(ctx context.Context) *meter { return &meter{input: in, ctx
 type meter struct {
 	input
 	ctx  context.Context
-	n    int
-	held bool // it has a slot of large
+	n    int  // bytes counted so far
+	held bool // the meter holds a slot of input.large
 }
 
 // add counts n more bytes. Above the limit, it returns errOutputLimit.
 func (m *meter) add(n int) error {
-	if m.n += n; m.n > m.most {
+	m.n += n
+	if m.n > m.most {
 		return errOutputLimit
 	}
 	if m.n <= m.small || m.held {

@@ -134,7 +134,7 @@ func TestRememberedRefsAreBounded(t *testing.T) {
 	var last *repo
 	for i := range 10 {
 		last = s.clones.repo(s, Place{URL: fmt.Sprint("file:///", i)})
-		last.refs = &refs{bytes: maxRemembered/2 + 1}
+		last.refs = &refs{bytes: maxAllCaches/2 + 1}
 		s.clones.grown.Add(last.refs.bytes)
 		last.release()
 	}

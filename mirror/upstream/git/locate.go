@@ -34,16 +34,20 @@ func (s *Source) locate(ctx context.Context, modulePath string, since time.Time)
 
 	for i, p := range places {
 		r := s.clones.repo(s, p)
-		_, _, unread := r.refsSince(ctx, since)
-		if unread == nil {
+		_, _, listErr := r.refsSince(ctx, since)
+		if listErr == nil {
 			return r, p, nil
 		}
-		s.noteFailure(r, unread)
+		s.noteFailure(r, listErr)
 		r.release()
-		if err == nil || artifact.IsAbsent(err) && !artifact.IsAbsent(unread) {
-			err = unread
+
+		// Keep the first error, but prefer a failure to "not found".
+		if err == nil || artifact.IsAbsent(err) && !artifact.IsAbsent(listErr) {
+			err = listErr
 		}
-		if otherSpelling := i+1 < len(places) && places[i+1].Root == p.Root; !artifact.IsAbsent(err) && !otherSpelling {
+
+		hasOtherSpelling := i+1 < len(places) && places[i+1].Root == p.Root
+		if !artifact.IsAbsent(err) && !hasOtherSpelling {
 			break
 		}
 	}

@@ -21,8 +21,8 @@ type Login func(ctx context.Context) (credential.Login, error)
 // only as a password, and Bitbucket Data Center takes some only as a bearer token.
 type auth struct {
 	read     Login
-	swapped  atomic.Bool                // the host wants tokens in their other form; outlasts a renewal
-	accepted atomic.Pointer[acceptance] // the last one; nil: none yet
+	swapped  atomic.Bool                // the host wants tokens in their other form, also after a renewal
+	accepted atomic.Pointer[acceptance] // the last credential that was accepted; nil: none yet
 }
 
 // acceptance records that the repository at a URL has accepted a credential.
@@ -49,7 +49,8 @@ func (a *auth) get(ctx context.Context) (credential.Login, error) {
 // gets another status: a host that ignores the header must not hide an expired token. With
 // anonymousOK, the 401 gets the body of the anonymous page, because a public page still names a
 // repository.
-func (a *auth) send(client *http.Client, req *http.Request, login credential.Login, anonymousOK bool) (*http.Response, credential.Login, error) {
+func (a *auth) send(client *http.Client, req *http.Request, login credential.Login,
+	anonymousOK bool) (*http.Response, credential.Login, error) {
 	do := func(l credential.Login) (*http.Response, error) {
 		req := req.Clone(req.Context())
 		if header := l.ForGit(); header != "" {
@@ -95,7 +96,8 @@ func (a *auth) send(client *http.Client, req *http.Request, login credential.Log
 
 // isOutage reports whether a status says that the host cannot answer now.
 func isOutage(status int) bool {
-	return status == http.StatusTooManyRequests || status >= http.StatusInternalServerError && status != http.StatusNotImplemented
+	return status == http.StatusTooManyRequests ||
+		status >= http.StatusInternalServerError && status != http.StatusNotImplemented
 }
 
 // askRefs is the request that git begins with (git-scm.com/docs/http-protocol).
@@ -103,7 +105,8 @@ const askRefs = "/info/refs?service=git-upload-pack"
 
 // probe sends the first request of git to a repository, and follows no redirect. The body of the
 // response is closed.
-func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string, login credential.Login) (*http.Response, credential.Login, error) {
+func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string,
+	login credential.Login) (*http.Response, credential.Login, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+askRefs, nil)
 	if err != nil {
 		return nil, login, err
@@ -124,7 +127,8 @@ func (a *auth) probe(ctx context.Context, via http.RoundTripper, url string, log
 // answers an expired token with 404 for a page, but with 401 for git. A repository that has
 // accepted this credential is the best one to ask, because some hosts answer 401 for a missing
 // repository.
-func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, modulePath string, login credential.Login) error {
+func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, modulePath string,
+	login credential.Login) error {
 	if login.IsZero() || !strings.Contains(modulePath, "/") { // HOST.git would be another host
 		return nil
 	}
@@ -138,9 +142,9 @@ func (a *auth) checkAfterNotFound(ctx context.Context, via http.RoundTripper, mo
 	switch {
 	case egress.Of(err) != nil:
 		return retry.MarkTransport(fmt.Errorf("%s: %w: %w", modulePath, egress.Of(err), artifact.ErrUnavailable))
-	case err != nil || isOutage(resp.StatusCode): // the cause could name another private repository
-		return retry.Mark(fmt.Errorf("the page of %s is 404, and the host does not answer whether the credential is valid: %w",
-			modulePath, artifact.ErrUnavailable))
+	case err != nil || isOutage(resp.StatusCode): // omit err, which could name another private repository
+		return retry.Mark(fmt.Errorf("the page of %s is 404, "+
+			"and the host does not answer whether the credential is valid: %w", modulePath, artifact.ErrUnavailable))
 	case resp.StatusCode == http.StatusUnauthorized:
 		return &Refused{modulePath, resp.StatusCode}
 	}

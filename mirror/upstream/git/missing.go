@@ -33,7 +33,7 @@ var (
 	sshRefuses = regexp.MustCompile(`(?i)permission denied|access denied|host key verification|load key|too many authentication|unable to negotiate|ssh: not found`)
 )
 
-// diagnoseSSH is diagnose for ssh.
+// diagnoseSSH classifies a failure of ls-remote over ssh by its text.
 func (r *repo) diagnoseSSH(failed error) error {
 	e, ok := errors.AsType[*runError](failed)
 	switch {
@@ -53,10 +53,12 @@ func (r *repo) diagnoseSSH(failed error) error {
 // If this node has read the repository before, it counts as missing only after another repository
 // of the entry has answered.
 func (r *repo) missingUnlessLost(failed error) error {
-	_, noTags := os.Stat(r.tagsFile())
+	_, err := os.Stat(r.tagsFile())
+	hasSavedTags := err == nil
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.listedAt.IsZero() && noTags != nil {
+	if r.listedAt.IsZero() && !hasSavedTags {
 		return r.noSuchRepository()
 	}
 
@@ -72,24 +74,30 @@ func (r *repo) missingUnlessLost(failed error) error {
 // diagnoseFile is diagnose for a directory. If the entry's directory is missing, or one on the way
 // is empty, the disk may not be mounted. That is an outage.
 func (r *repo) diagnoseFile(failed error) error {
-	fixed, _, hasPath := strings.Cut(r.source.rule.template, inTemplate)
+	fixed, _, hasPath := strings.Cut(r.source.rule.template, pathPlaceholder)
 	u, err := url.Parse(r.url)
 	base, errBase := url.Parse(fixed)
 	if err != nil || errBase != nil {
 		return failed
 	}
-	repository, top := filepath.Clean(filepath.FromSlash(u.Path)), filepath.Dir(filepath.FromSlash(base.Path))
+
+	repository := filepath.Clean(filepath.FromSlash(u.Path))
+	top := filepath.Dir(filepath.FromSlash(base.Path)) // the directory of the entry
 	if !hasPath {
 		top = repository
 	}
 	if isPartOfRepository(repository, top) {
 		return r.noSuchRepository()
 	}
-	for _, mark := range []string{repository + gitSuffix, filepath.Join(repository, gitSuffix), filepath.Join(repository, "objects")} {
+
+	marks := []string{repository + gitSuffix, filepath.Join(repository, gitSuffix), filepath.Join(repository, "objects")}
+	for _, mark := range marks {
 		if _, err := os.Stat(mark); !errors.Is(err, fs.ErrNotExist) { // the repository exists, but git cannot read it
 			return failed
 		}
 	}
+
+	// The nearest directory that exists shows whether the disk is mounted.
 	for dir := repository; ; dir = filepath.Dir(dir) {
 		entries, err := os.ReadDir(dir)
 		switch {

@@ -15,6 +15,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 )
 
+// blob identifies the content of a file in git.
 type blob struct {
 	hash string
 	size int64
@@ -43,7 +44,7 @@ func (r *repo) readBlob(ctx context.Context, b blob) ([]byte, error) {
 	}
 
 	out := bytes.NewBuffer(make([]byte, 0, b.size))
-	err := r.readTo(ctx, &limited{w: out, left: b.size}, "cat-file", "blob", b.hash)
+	err := r.readTo(ctx, &limitedWriter{w: out, left: b.size}, "cat-file", "blob", b.hash)
 	return out.Bytes(), err
 }
 
@@ -54,7 +55,7 @@ type modFile struct {
 	declared  string // the module path
 	goVersion string
 	retract   gomod.Retractions
-	overLimit error // why goVersion and retract are not known
+	overLimit error // set if the file exceeds a limit of the parser; goVersion and retract are then unknown
 }
 
 // maxDeclared bounds the module path in a go.mod, in bytes. A longer one counts as missing.
@@ -75,7 +76,7 @@ func (f *modFile) bytes() int {
 	if f == nil {
 		return 0
 	}
-	return perFact + len(f.data) + len(f.declared) + len(f.goVersion) + int(f.retract.Size())
+	return entryOverhead + len(f.data) + len(f.declared) + len(f.goVersion) + int(f.retract.Size())
 }
 
 // modFile returns a go.mod of a commit that the clone has, or nil if there is none.

@@ -45,10 +45,10 @@ type info struct {
 type mod struct {
 	view
 	path  string
-	dir   string // below the root; "" for the root. The module may also be in its subdirectory v2, v3, …
+	dir   string // its directory, or "" for the root; the module may also be in the subdirectory v2, v3, …
 	major string // the end of the path that names a major version: "/v2", or ".v2" as at gopkg.in
-	root  string // the path of the root
-	isTop bool   // path is root
+	root  string // the module path of the repository's root
+	isTop bool   // path equals root
 	detour
 }
 
@@ -56,7 +56,8 @@ type mod struct {
 func (v view) module(modulePath string, p Place) (*mod, error) {
 	root := p.Root
 	prefix, major, ok := module.SplitPathVersion(modulePath)
-	if !ok || modulePath != root && prefix != root && !strings.HasPrefix(prefix, root+"/") {
+	inRepository := modulePath == root || isWithin(prefix, root)
+	if !ok || !inRepository {
 		return nil, absent("%s cannot be the path of a module in the repository of %s", modulePath, root)
 	}
 
@@ -198,7 +199,10 @@ func (m *mod) info(ctx context.Context, c *commit, asked string) (*info, error) 
 	if err != nil {
 		return nil, err
 	}
-	o.ReadAs, o.Vanity, o.Spelling = m.readAs, m.isVanity(f.path()), m.respelled(f.path())
+
+	o.ReadAs = m.readAs
+	o.Vanity = m.isVanity(f.path())
+	o.Spelling = m.respelled(f.path())
 	return &info{version, c.time, o}, nil
 }
 
@@ -221,6 +225,8 @@ func (i *info) JSON() []byte {
 	return b
 }
 
+// version returns the version of a commit: the one that was asked for, or else its highest tag, or
+// else a pseudo-version. asked is the query that led to the commit, or "" for @latest.
 func (m *mod) version(ctx context.Context, c *commit, asked string) (string, error) {
 	if module.IsPseudoVersion(asked) {
 		v, err := m.checkVersion(ctx, c, asked, asked)
@@ -229,6 +235,8 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 		}
 		return v, err
 	}
+
+	// If the query names a version tag, the retractions need not be read.
 	if tag, ok := strings.CutPrefix(c.ref, "refs/tags/"); ok && tag == m.rev(asked) {
 		if v, canonical := m.ofTag(tag); canonical {
 			v, err := m.checkVersion(ctx, c, v, asked)
@@ -273,7 +281,8 @@ func (m *mod) version(ctx context.Context, c *commit, asked string) (string, err
 			return "", err
 		}
 	}
-	return m.checkVersion(ctx, c, module.PseudoVersion(module.PathMajorPrefix(m.major), base, c.time, c.short()), asked)
+	pseudo := module.PseudoVersion(module.PathMajorPrefix(m.major), base, c.time, c.short())
+	return m.checkVersion(ctx, c, pseudo, asked)
 }
 
 // base returns the highest version among a commit's ancestors, or "", for its pseudo-version.
@@ -312,7 +321,7 @@ func (m *mod) ofTag(tag string) (v string, canonical bool) {
 	}
 
 	v = semver.Canonical(name)
-	if v == "" || !strings.HasPrefix(name, v) { // v1, v1.2
+	if v == "" || !strings.HasPrefix(name, v) { // incomplete versions, such as v1 and v1.2, do not count
 		return "", false
 	}
 	return v, v == name
@@ -334,7 +343,8 @@ func (m *mod) canBeIncompatible(ctx context.Context, c *commit, v, asked string)
 	}
 
 	files := []string{"go.mod"}
-	if !strings.HasSuffix(asked, "+incompatible") { // such versions were accepted once (go.dev/issue/51324)
+	// The go command accepts an explicit +incompatible in spite of v2/go.mod (go.dev/issue/51324).
+	if !strings.HasSuffix(asked, "+incompatible") {
 		files = append(files, path.Join(semver.Major(v), "go.mod"))
 	}
 
@@ -358,7 +368,8 @@ func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (str
 		v = asked
 	}
 	base := strings.TrimSuffix(v, "+incompatible")
-	wrong := error(nil)
+
+	var wrong error
 	switch {
 	case !module.MatchPathMajor(base, m.major):
 		ok, err := m.canBeIncompatible(ctx, c, base, asked)
@@ -370,7 +381,8 @@ func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (str
 		case m.major != "":
 			wrong = m.invalidVersion(v, "module path includes a major version suffix, so major version must match")
 		default:
-			wrong = m.invalidVersion(v, "module contains a go.mod file, so module path must match major version (%q)", path.Join(m.path, semver.Major(v)))
+			wrong = m.invalidVersion(v, "module contains a go.mod file, so module path must match major version (%q)",
+				path.Join(m.path, semver.Major(v)))
 		}
 	case strings.HasSuffix(v, "+incompatible"):
 		wrong = m.invalidVersion(v, "+incompatible suffix not allowed: major version %s is compatible", semver.Major(v))
@@ -385,6 +397,10 @@ func (m *mod) checkVersion(ctx context.Context, c *commit, v, asked string) (str
 // checkPseudo checks that a pseudo-version matches its commit, and that its base tag is an
 // ancestor. Otherwise a client could invent a version that is higher than all others.
 func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
+	invalid := func(format string, args ...any) error {
+		return m.invalidVersion(v, "invalid pseudo-version: "+format, args...)
+	}
+
 	rev, err := module.PseudoVersionRev(v)
 	if err != nil {
 		return m.invalidVersion(v, "%v", err)
@@ -392,11 +408,11 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 	if short := c.short(); rev != short {
 		switch {
 		case strings.HasPrefix(rev, short):
-			return m.invalidVersion(v, "invalid pseudo-version: revision is longer than canonical (expected %s)", short)
+			return invalid("revision is longer than canonical (expected %s)", short)
 		case strings.HasPrefix(short, rev):
-			return m.invalidVersion(v, "invalid pseudo-version: revision is shorter than canonical (expected %s)", short)
+			return invalid("revision is shorter than canonical (expected %s)", short)
 		}
-		return m.invalidVersion(v, "invalid pseudo-version: does not match short name of revision (expected %s)", short)
+		return invalid("does not match short name of revision (expected %s)", short)
 	}
 
 	t, err := module.PseudoVersionTime(v)
@@ -404,7 +420,8 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 		return m.invalidVersion(v, "%v", err)
 	}
 	if !t.Equal(c.time) {
-		return m.invalidVersion(v, "invalid pseudo-version: does not match version-control timestamp (expected %s)", c.time.Format(module.PseudoVersionTimestampFormat))
+		return invalid("does not match version-control timestamp (expected %s)",
+			c.time.Format(module.PseudoVersionTimestampFormat))
 	}
 
 	base, err := module.PseudoVersionBase(strings.TrimSuffix(v, "+incompatible"))
@@ -413,7 +430,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 	}
 	if base == "" {
 		if m.major == "" && semver.Major(v) == "v1" {
-			return m.invalidVersion(v, "invalid pseudo-version: major version without preceding tag must be v0, not v1")
+			return invalid("major version without preceding tag must be v0, not v1")
 		}
 		return nil
 	}
@@ -426,14 +443,15 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 	}
 	switch {
 	case slices.Contains(c.tags, m.tagPrefix()+base):
-		return m.invalidVersion(v, "invalid pseudo-version: tag (%s) found on revision %s is already canonical, so should not be replaced with a pseudo-version derived from that tag", m.tagPrefix()+base, rev)
+		return invalid("tag (%s) found on revision %s is already canonical, "+
+			"so should not be replaced with a pseudo-version derived from that tag", m.tagPrefix()+base, rev)
 	case len(tags) == 0:
-		return m.invalidVersion(v, "invalid pseudo-version: preceding tag (%s) not found", base)
+		return invalid("preceding tag (%s) not found", base)
 	}
 
 	found, err := m.ancestorTags(ctx, c.hash, tags)
 	if err == nil && len(found) == 0 {
-		return m.invalidVersion(v, "invalid pseudo-version: revision %s is not a descendent of preceding tag (%s)", rev, tags[len(tags)-1])
+		return invalid("revision %s is not a descendent of preceding tag (%s)", rev, tags[len(tags)-1])
 	}
 	return err
 }
@@ -443,7 +461,7 @@ func (m *mod) checkPseudo(ctx context.Context, c *commit, v string) error {
 // with replace keeps the original path.
 func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string, gomod *modFile, err error) {
 	rev := m.rev(version)
-	no := func(format string, args ...any) (string, *modFile, error) {
+	invalid := func(format string, args ...any) (string, *modFile, error) {
 		return "", nil, m.invalidVersion(version, "%s at revision %s", fmt.Sprintf(format, args...), rev)
 	}
 
@@ -453,7 +471,10 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 		return "", nil, err
 	}
 	has, declared := gomod != nil, gomod.path()
-	fits := has && (isMajor(declared, m.major) || m.major == "" && strings.HasPrefix(declared, "gopkg.in/")) // go.dev/issue/34254
+	forksGopkgIn := m.major == "" && strings.HasPrefix(declared, "gopkg.in/") // go.dev/issue/34254
+	fits := has && (isMajor(declared, m.major) || forksGopkgIn)
+
+	// A module whose path ends with /v2 can also be in the subdirectory v2.
 	inMajor := m.major != "" && !m.isTop && m.major[0] == '/'
 	here := strings.TrimSuffix(m.path, m.major)
 	if inMajor {
@@ -466,15 +487,15 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 		ok, theirs := below != nil, below.path()
 		switch {
 		case ok && isMajor(theirs, m.major) && fits:
-			return no("%s/%s and ...%s/go.mod both have ...%s module paths", here, name, m.major, m.major)
+			return invalid("%s/%s and ...%s/go.mod both have ...%s module paths", here, name, m.major, m.major)
 		case ok && isMajor(theirs, m.major):
 			return dir, below, nil
 		case ok && below.tooLarge():
-			return no("%s/%s/go.mod is larger than %d MiB", m.root, dir, artifact.MaxMod>>20)
+			return invalid("%s/%s/go.mod is larger than %d MiB", m.root, dir, artifact.MaxMod>>20)
 		case ok && theirs == "":
-			return no("%s/%s/go.mod is missing module path", m.root, dir)
+			return invalid("%s/%s/go.mod is missing module path", m.root, dir)
 		case ok:
-			return no("%s/%s/go.mod has non-...%s module path %q", m.root, dir, m.major, theirs)
+			return invalid("%s/%s/go.mod has non-...%s module path %q", m.root, dir, m.major, theirs)
 		}
 	}
 
@@ -482,19 +503,20 @@ func (m *mod) locate(ctx context.Context, c *commit, version string) (dir string
 	case fits:
 		return m.dir, gomod, nil
 	case has && gomod.tooLarge():
-		return no("%s is larger than %d MiB", name, artifact.MaxMod>>20)
+		return invalid("%s is larger than %d MiB", name, artifact.MaxMod>>20)
 	case has && declared == "":
-		return no("%s is missing module path", name)
+		return invalid("%s is missing module path", name)
 	case has && m.major != "":
-		return no("%s has non-...%s module path %q", name, m.major, declared)
+		return invalid("%s has non-...%s module path %q", name, m.major, declared)
 	case has:
-		return no("%s has post-%s module path %q", name, semver.Major(version), declared)
-	case m.dir == "" && !strings.HasPrefix(m.major, "/"): // a repository named v2 is a major version, too
+		return invalid("%s has post-%s module path %q", name, semver.Major(version), declared)
+	case m.dir == "" && !strings.HasPrefix(m.major, "/"):
+		// The root needs no go.mod, unless the path ends with /v2, even as the repository's name.
 		return "", nil, nil
 	case inMajor:
-		return no("missing %s/go.mod and ...%s/go.mod", here, m.major)
+		return invalid("missing %s/go.mod and ...%s/go.mod", here, m.major)
 	}
-	return no("missing %s/go.mod", m.path)
+	return invalid("missing %s/go.mod", m.path)
 }
 
 // isMajor reports whether a go.mod with this module path fits a module path that ends with major.
@@ -511,7 +533,8 @@ func isMajor(declared, major string) bool {
 	return theirs != "" && theirs[1:] == major[1:]
 }
 
-// retracted returns a test for the retractions in the newest version that can have a go.mod.
+// retracted returns a function that reports whether a version is retracted. It uses the newest
+// version that can have a go.mod.
 func (m *mod) retracted(ctx context.Context) (func(string) bool, error) {
 	none := func(string) bool { return false }
 	versions, err := m.versions(ctx)
@@ -541,7 +564,8 @@ func (m *mod) retracted(ctx context.Context) (func(string) bool, error) {
 // newestOf returns the highest release in a sorted list, or else the highest prerelease, or "".
 func newestOf(versions []string, skip func(string) bool) (newest string) {
 	for _, v := range versions {
-		if !skip(v) && (semver.Prerelease(v) == "" || newest == "" || semver.Prerelease(newest) != "") {
+		hasRelease := newest != "" && semver.Prerelease(newest) == ""
+		if !skip(v) && (semver.Prerelease(v) == "" || !hasRelease) {
 			newest = v
 		}
 	}
@@ -552,7 +576,7 @@ func newestOf(versions []string, skip func(string) bool) (newest string) {
 type revision struct {
 	info    *info
 	commit  *commit
-	dir     string    // of the module in the commit
+	dir     string    // the module's directory in the commit
 	since   time.Time // the branches and tags were read after this time
 	gomod   []byte
 	file    *modFile // gomod, parsed; nil if the repository has no go.mod

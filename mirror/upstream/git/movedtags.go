@@ -1,6 +1,7 @@
 package git
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,7 +28,8 @@ func (r *repo) reportMoved(last, now *refs) {
 	name := r.tagsFile()
 	b, err := os.ReadFile(name)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		config.Log.Warn("the saved tags of a repository cannot be read; a moved tag may raise no alarm", "repository", r.name, "err", err)
+		config.Log.Warn("the saved tags of a repository cannot be read; a moved tag may raise no alarm",
+			"repository", r.name, "err", err)
 	}
 
 	saved := parseRefs(string(b))
@@ -43,7 +45,8 @@ func (r *repo) reportMoved(last, now *refs) {
 		}
 		if old != "" && old != commit {
 			tag := strings.TrimPrefix(ref, "refs/tags/")
-			config.Log.Error("a tag was moved; versions that were served keep their content", "repository", r.name, "tag", path.Base(tag), "old", old, "new", commit)
+			config.Log.Error("a tag was moved; versions that were served keep their content",
+				"repository", r.name, "tag", path.Base(tag), "old", old, "new", commit)
 			if config.Moved != nil {
 				config.Moved(r.name, tag, old, commit)
 			}
@@ -63,7 +66,8 @@ func (r *repo) reportMoved(last, now *refs) {
 		b = fmt.Appendf(b, "%s %s\n", commit, ref)
 	}
 	if err := replaceFile(name, b); err != nil {
-		config.Log.Warn("the tags of a repository cannot be saved; a moved tag may raise no alarm", "repository", r.name, "err", err)
+		config.Log.Warn("the tags of a repository cannot be saved; a moved tag may raise no alarm",
+			"repository", r.name, "err", err)
 	}
 }
 
@@ -73,16 +77,30 @@ func (r *repo) tagsFile() string { return filepath.Join(r.clones.tags(), r.sourc
 func (r *repo) storedCommit(ref string) string {
 	dir, v := path.Split(strings.TrimPrefix(ref, "refs/tags/"))
 	base := path.Join(r.name, strings.TrimSuffix(dir, r.subdir+"/"))
-	for _, mv := range []module.Version{{Path: base, Version: v}, {Path: base + "/" + semver.Major(v), Version: v}, {Path: base, Version: v + "+incompatible"}} {
+	candidates := []module.Version{
+		{Path: base, Version: v},
+		{Path: base + "/" + semver.Major(v), Version: v},
+		{Path: base, Version: v + "+incompatible"},
+	}
+
+	for _, mv := range candidates {
 		if module.Check(mv.Path, mv.Version) != nil {
 			continue
 		}
-		var i info
-		if json.Unmarshal(r.clones.config.Stored(r.clones.running, mv), &i) == nil && i.Origin != nil && i.Origin.Ref == ref && isHex(i.Origin.Hash) {
-			return i.Origin.Hash
+		if o := r.clones.storedOrigin(r.clones.running, mv); o != nil && o.Ref == ref && isHex(o.Hash) {
+			return o.Hash
 		}
 	}
 	return ""
+}
+
+// storedOrigin returns the Origin in the stored info of a version, or nil if there is none.
+func (s *Clones) storedOrigin(ctx context.Context, mv module.Version) *origin {
+	var i info
+	if s.config.Stored == nil || json.Unmarshal(s.config.Stored(ctx, mv), &i) != nil {
+		return nil
+	}
+	return i.Origin
 }
 
 // versionTags yields the tags that end in a full version, with their commits. It skips v1 and
@@ -90,7 +108,8 @@ func (r *repo) storedCommit(ref string) string {
 func (r *refs) versionTags(yield func(ref, commit string) bool) {
 	for ref, commit := range r.commits {
 		v := ref[strings.LastIndex(ref, "/")+1:]
-		if strings.HasPrefix(ref, "refs/tags/") && v != "" && semver.Canonical(v) == v && !yield(ref, commit) {
+		isVersion := strings.HasPrefix(ref, "refs/tags/") && v != "" && semver.Canonical(v) == v
+		if isVersion && !yield(ref, commit) {
 			return
 		}
 	}

@@ -38,23 +38,27 @@ type pages struct {
 	known map[string]page // guarded by mu; by module path
 }
 
+// page is the cached result of reading the page of a module path.
 type page struct {
 	Place
-	err   error // an absentError
-	at    time.Time
-	login credential.Login // used to read the page; without access, GitLab names only the group
+	err   error            // set if the page names no repository
+	at    time.Time        // when the request for it began
+	login credential.Login // the credential that read it; without access, GitLab names only the group
 }
 
 const maxPages = 10_000
 
 func (s *Source) newPages(transport http.RoundTripper) *pages {
 	public := s.public != nil
-	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: func(next *http.Request, before []*http.Request) error {
-		if len(before) > 5 || next.URL.Scheme != "https" || !public && originOf(next.URL) != originOf(before[0].URL) {
+	checkRedirect := func(next *http.Request, before []*http.Request) error {
+		allowedHost := public || originOf(next.URL) == originOf(before[0].URL)
+		if len(before) > 5 || next.URL.Scheme != "https" || !allowedHost {
 			return http.ErrUseLastResponse
 		}
 		return nil
-	}}
+	}
+
+	client := &http.Client{Transport: transport, Timeout: 30 * time.Second, CheckRedirect: checkRedirect}
 	return &pages{source: s, client: client, input: s.clones.inputs.pages, public: public, known: map[string]page{}}
 }
 
@@ -105,13 +109,14 @@ func (p *pages) checkLost(ctx context.Context, modulePath string, wasNamed bool,
 	}
 
 	if recorded := p.source.clones.config.Recorded; !wasNamed && recorded != nil {
-		versions, _ := recorded(ctx, modulePath) // an unreadable catalog knows no module
+		versions, _ := recorded(ctx, modulePath) // after an error, the module counts as unknown
 		wasNamed = len(versions) > 0
 	}
 	if !wasNamed {
 		return err
 	}
-	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w", modulePath, now, artifact.ErrUnavailable))
+	return retry.Mark(fmt.Errorf("the page of %s named a repository, and %s: %w",
+		modulePath, now, artifact.ErrUnavailable))
 }
 
 // noTagError is the absence of a module whose page has status 200, and no go-import tag at all.
@@ -131,7 +136,9 @@ func (p *pages) forget(modulePath string) {
 func (p *pages) forgetBelow(root string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	maps.DeleteFunc(p.known, func(modulePath string, _ page) bool { return isWithin(names.Canonical(modulePath), root) })
+	maps.DeleteFunc(p.known, func(modulePath string, _ page) bool {
+		return isWithin(names.Canonical(modulePath), root)
+	})
 }
 
 // isAbove reports whether a page that refuses or redirects is only the start page of the host, or
@@ -161,6 +168,7 @@ func (p *pages) isAbove(modulePath string, status int, login credential.Login) b
 // those too.
 var errBadPath = absent("the host answers 400 Bad Request for its page")
 
+// fetch requests the page of a module path, and returns the location that it names.
 func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login credential.Login) (Place, error) {
 	elems := strings.Split(modulePath, "/")
 	for i := 1; i < len(elems); i++ { // git.example.com/team/app.git/sub names its repository
@@ -176,34 +184,40 @@ func (p *pages) fetch(ctx context.Context, modulePath string, a *auth, login cre
 	}
 	resp, login, err := a.send(p.client, req, login, true)
 	if err != nil {
-		if e := (*url.Error)(nil); errors.As(err, &e) {
+		if e, ok := errors.AsType[*url.Error](err); ok {
 			err = e.Err // without the URL
 		}
-		return Place{}, p.source.markTransport(fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable), err)
+		failed := fmt.Errorf("the page of %s: %w: %w", modulePath, err, artifact.ErrUnavailable)
+		return Place{}, p.source.markTransport(failed, err)
 	}
 	defer resp.Body.Close()
 
 	body := &meteredReader{r: io.LimitReader(resp.Body, maxPage), meter: p.input.meter(ctx)}
 	defer body.done()
 	found, tagged, err := readPage(body, modulePath, p.public)
-	cut := body.err
-	switch status := retry.StatusOf(resp); {
+
+	status := retry.StatusOf(resp)
+	turnedAway := status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed
+	switch {
 	case found.URL != "" || err != nil:
 		return found, err
-	case status >= http.StatusMultipleChoices && status <= http.StatusMethodNotAllowed && p.isAbove(modulePath, status, login):
+	case turnedAway && p.isAbove(modulePath, status, login):
 		return Place{}, absent("%s is above repositories, and no module", modulePath)
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return Place{}, &Refused{modulePath, status}
 	case redirects[status]:
-		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: add a credential to the entry, or `git:` with the URL of its repositories: %w",
+		return Place{}, fmt.Errorf("the page of %s redirects to another host, perhaps to log in: "+
+			"add a credential to the entry, or `git:` with the URL of its repositories: %w",
 			modulePath, artifact.ErrUnavailable)
 	case status == http.StatusBadRequest:
 		return Place{}, fmt.Errorf("%s leads to no repository: %w", modulePath, errBadPath)
 	case status != http.StatusOK && status != http.StatusNotFound && status != http.StatusGone:
-		err := fmt.Errorf("the page of %s: %d %s: %w", modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
+		err := fmt.Errorf("the page of %s: %d %s: %w",
+			modulePath, status, http.StatusText(status), artifact.ErrUnavailable)
 		return Place{}, retry.MarkStatus(err, status, resp.Header)
-	case cut != nil:
-		return Place{}, retry.MarkTransport(fmt.Errorf("the page of %s: %w: %w", modulePath, cut, artifact.ErrUnavailable))
+	case body.err != nil:
+		err := fmt.Errorf("the page of %s: %w: %w", modulePath, body.err, artifact.ErrUnavailable)
+		return Place{}, retry.MarkTransport(err)
 	case status == http.StatusNotFound:
 		if err := a.checkAfterNotFound(ctx, p.client.Transport, modulePath, login); err != nil {
 			return Place{}, err
@@ -242,16 +256,19 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 
 		tagged = true
 		content := attribute(tag, "content")
-		f := strings.Fields(content)
-		if len(f) != 3 && len(f) != 4 || f[1] != "git" || modulePath != f[0] && !strings.HasPrefix(modulePath, f[0]+"/") {
+		f := strings.Fields(content) // root, "git", URL, and perhaps a directory
+		isGit := (len(f) == 3 || len(f) == 4) && f[1] == "git"
+		if !isGit || !isWithin(modulePath, f[0]) {
 			continue
 		}
 
 		if len(content) > maxTag {
-			return Place{}, tagged, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w", modulePath, maxTag, artifact.ErrUnavailable)
+			return Place{}, tagged, fmt.Errorf("the page of %s has a go-import tag of more than %d bytes: %w",
+				modulePath, maxTag, artifact.ErrUnavailable)
 		}
 		if found.URL != "" {
-			return Place{}, tagged, fmt.Errorf("the page of %s has two go-import tags for it: %w", modulePath, artifact.ErrUnavailable)
+			return Place{}, tagged, fmt.Errorf("the page of %s has two go-import tags for it: %w",
+				modulePath, artifact.ErrUnavailable)
 		}
 		if found, err = placeOf(f, public); err != nil {
 			return Place{}, tagged, err
@@ -261,28 +278,45 @@ func readPage(r io.Reader, modulePath string, public bool) (found Place, tagged 
 
 // placeOf returns the Place for the fields of a go-import tag.
 func placeOf(f []string, public bool) (Place, error) {
-	host, _, _ := strings.Cut(f[0], "/")
-	u, err := url.Parse(f[2])
-	switch secure := err == nil && u.Scheme == "https"; {
-	case public && (!secure || !knownElem.MatchString(u.Hostname()) || strings.HasSuffix(u.Hostname(), ".") || u.RawQuery+u.Fragment != ""):
-		// git must read the same host from the URL as the Network does.
-		return Place{}, fmt.Errorf("the page of %s names the repository %.100q, and this mirror fetches from plain https URLs only: %w", f[0], f[2], artifact.ErrUnavailable)
-	case !public && len(f) == 4 && (!secure || !strings.EqualFold(u.Hostname(), host) || u.Port() != ""):
-		return Place{}, fmt.Errorf("the page of %s names a directory in a repository that is not on this host with https: add `git:` with its URL and `directory:` to the entry: %w", f[0], artifact.ErrUnavailable)
-	case !public && (!secure || !strings.EqualFold(u.Hostname(), host) || u.Port() != ""):
-		return Place{}, fmt.Errorf("the page of %s names a repository that is not on this host with https: add `git:` with its URL to the entry: %w", f[0], artifact.ErrUnavailable)
+	root, rawURL := f[0], f[2]
+	hasDir := len(f) == 4
+	host, _, _ := strings.Cut(root, "/")
+
+	u, err := url.Parse(rawURL)
+	secure := err == nil && u.Scheme == "https"
+	onThisHost := secure && strings.EqualFold(u.Hostname(), host) && u.Port() == ""
+
+	switch {
+	case public && (!secure || !hasClearHost(u)):
+		return Place{}, fmt.Errorf("the page of %s names the repository %.100q, "+
+			"and this mirror fetches from plain https URLs only: %w", root, rawURL, artifact.ErrUnavailable)
+	case !public && !onThisHost && hasDir:
+		return Place{}, fmt.Errorf("the page of %s names a directory in a repository that is not on this host "+
+			"with https: add `git:` with its URL and `directory:` to the entry: %w", root, artifact.ErrUnavailable)
+	case !public && !onThisHost:
+		return Place{}, fmt.Errorf("the page of %s names a repository that is not on this host with https: "+
+			"add `git:` with its URL to the entry: %w", root, artifact.ErrUnavailable)
 	case !public && !isPlain(u):
-		return Place{}, fmt.Errorf("the page of %s names a repository by a URL with a query, dot elements or unusual characters: add `git:` with its URL to the entry: %w", f[0], artifact.ErrUnavailable)
+		return Place{}, fmt.Errorf("the page of %s names a repository by a URL with a query, dot elements "+
+			"or unusual characters: add `git:` with its URL to the entry: %w", root, artifact.ErrUnavailable)
 	}
 
 	u.User = nil
-	p := Place{URL: u.String(), Root: f[0]}
-	if len(f) == 4 {
-		if p.Dir = f[3]; !isDirectory(p.Dir) || !public && !plainPath.MatchString(p.Dir) {
-			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which cannot be one: %w", f[0], f[3], artifact.ErrUnavailable)
+	p := Place{URL: u.String(), Root: root}
+	if hasDir {
+		p.Dir = f[3]
+		if !isDirectory(p.Dir) || !public && !plainPath.MatchString(p.Dir) {
+			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which cannot be one: %w",
+				root, p.Dir, artifact.ErrUnavailable)
 		}
 	}
 	return p, nil
+}
+
+// hasClearHost reports whether git is sure to read the same host from u as the [Network] does.
+func hasClearHost(u *url.URL) bool {
+	host := u.Hostname()
+	return knownElem.MatchString(host) && !strings.HasSuffix(host, ".") && u.RawQuery+u.Fragment == ""
 }
 
 // isDirectory reports whether dir can name a directory in a repository.

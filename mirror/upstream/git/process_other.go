@@ -4,8 +4,8 @@ package git
 
 import "os/exec"
 
-// endWithAll has no effect here: git's child processes end when git does.
-func endWithAll(*exec.Cmd) {}
+// endWithChildren has no effect here: git's child processes end when git does.
+func endWithChildren(*exec.Cmd) {}
 
 // limitMemory has no effect: only Linux can limit another process.
 func limitMemory(int, uint64) {}

@@ -8,9 +8,9 @@ import (
 	"syscall"
 )
 
-// endWithAll makes the command's context end its child processes too. SIGTERM lets them remove
+// endWithChildren makes the command's context end its child processes too. SIGTERM lets them remove
 // their temporary files.
-func endWithAll(cmd *exec.Cmd) {
+func endWithChildren(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	endWithParent(cmd.SysProcAttr)
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }

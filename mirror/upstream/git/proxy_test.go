@@ -40,7 +40,7 @@ func TestGitObeysProxyRules(t *testing.T) {
 		}
 		defer clones.Close()
 
-		r := &repo{clones: clones, source: &Source{}, cloneDir: &cloneDir{}, scheme: "http", at: "http://" + host + "/app"}
+		r := &repo{clones: clones, source: &Source{}, cloneDir: &cloneDir{}, scheme: "http", currentURL: "http://" + host + "/app"}
 		err = r.contactHost(t.Context(), refsLane, func(c call) error {
 			c.config = map[string]string{"http.curloptResolve": host + ":127.0.0.1"}
 			_, err := r.run(t.Context(), c, "ls-remote", c.url)

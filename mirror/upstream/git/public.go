@@ -52,13 +52,16 @@ func (c *call) route(ctx context.Context, n Network) error {
 
 	var list []string
 	for _, a := range addrs {
-		if a = a.Unmap(); a.Is6() {
+		a = a.Unmap()
+		if a.Is6() {
 			list = append(list, "["+a.String()+"]")
 		} else {
 			list = append(list, a.String())
 		}
 	}
-	c.config = map[string]string{"http.curloptResolve": u.Hostname() + ":" + cmp.Or(u.Port(), "443") + ":" + strings.Join(list, ",")}
+
+	resolve := u.Hostname() + ":" + cmp.Or(u.Port(), "443") + ":" + strings.Join(list, ",")
+	c.config = map[string]string{"http.curloptResolve": resolve}
 	return nil
 }
 

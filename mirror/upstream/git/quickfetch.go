@@ -31,13 +31,17 @@ import (
 // maxHaves limits the commits that a request lists as present. The server omits their files.
 const maxHaves = 200
 
-// quickFetch tries to fetch a commit with one request, and reports whether it succeeded. With
-// alone, it fetches no history. The caller holds r.changing and the clone.
+// quickFetch tries to fetch a commit with one request, and reports whether it succeeded. If alone
+// is set, it fetches the commit without its history. The caller holds r.fetching and the clone.
 func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
+	possible := r.clones.config.QuickFetch && r.source.public == nil && strings.HasPrefix(r.scheme, "http")
+
+	// The refs must be recent. Otherwise the ref may have moved away from the commit.
 	r.mu.Lock()
-	recent := !r.noQuick && time.Since(r.listedAt) < artifact.SourceLag && r.listedAt.After(r.pushed) // with older refs, the ref may have moved
+	recent := time.Since(r.listedAt) < artifact.SourceLag && r.listedAt.After(r.pushed)
+	supported := !r.noQuick
 	r.mu.Unlock()
-	if !recent || !r.clones.config.QuickFetch || r.source.public != nil || !strings.HasPrefix(r.scheme, "http") {
+	if !possible || !recent || !supported {
 		return false
 	}
 
@@ -72,7 +76,9 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 		if _, err := r.run(ctx, call{input: pack}, "index-pack", "--stdin", "--fix-thin"); err != nil {
 			return err
 		}
-		_, err = r.run(ctx, call{}, "update-ref", "refs/modmirror/"+commit, commit+"^{commit}") // fails if the commit has not arrived
+
+		// This fails if the commit has not arrived.
+		_, err = r.run(ctx, call{}, "update-ref", "refs/modmirror/"+commit, commit+"^{commit}")
 		return err
 	})
 	if err != nil {
@@ -93,7 +99,7 @@ func (r *repo) quickFetch(ctx context.Context, commit string, alone bool) bool {
 // clone lacks.
 func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []string) {
 	r.mu.Lock()
-	whole := r.whole
+	whole := r.historyOf
 	for _, commit := range cut {
 		if _, ok := r.times[commit]; ok && alone && len(commits) < maxHaves {
 			commits = append(commits, commit)
@@ -103,7 +109,8 @@ func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []s
 	if alone || len(cut) > 0 || whole == nil {
 		return commits
 	}
-	for _, name := range slices.Sorted(maps.Keys(whole.commits)) { // HEAD, branches, tags
+
+	for _, name := range slices.Sorted(maps.Keys(whole.commits)) { // the order is HEAD, branches, tags
 		if len(commits) == maxHaves || strings.HasPrefix(name, "refs/tags/") {
 			break
 		}
@@ -115,7 +122,8 @@ func (r *repo) haves(ctx context.Context, cut []string, alone bool) (commits []s
 	return slices.DeleteFunc(commits, func(commit string) bool { return !bytes.Contains(out, []byte(commit+"\n")) })
 }
 
-// fetchRequest returns the body of the request. With alone, the clone lacks the parents of haves.
+// fetchRequest returns the body of the request. If alone is set, it asks for no history, and tells
+// the server that the clone lacks the parents of haves.
 func fetchRequest(want string, haves []string, alone bool) []byte {
 	var b []byte
 	add := func(lines ...string) {
@@ -123,14 +131,17 @@ func fetchRequest(want string, haves []string, alone bool) []byte {
 			b = fmt.Appendf(b, "%04x%s\n", len(line)+5, line)
 		}
 	}
-	if add("command=fetch"); len(want) == 64 {
+
+	add("command=fetch")
+	if len(want) == 64 {
 		add("object-format=sha256")
 	}
 
 	b = append(b, "0001"...)
 	add("thin-pack", "ofs-delta", "no-progress", "want "+want)
 	for _, have := range haves {
-		if add("have " + have); alone {
+		add("have " + have)
+		if alone {
 			add("shallow " + have)
 		}
 	}
@@ -147,12 +158,17 @@ var errNoPack = errors.New("the answer has no pack")
 
 // requestPack sends the request, and follows no redirect. The caller closes the answer.
 func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(c.url, "/")+"/git-upload-pack", bytes.NewReader(body))
+	url := strings.TrimSuffix(c.url, "/") + "/git-upload-pack"
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	req.Header = http.Header{"User-Agent": {"git/modmirror"}, "Git-Protocol": {"version=2"},
-		"Content-Type": {"application/x-git-upload-pack-request"}, "Accept": {"application/x-git-upload-pack-result"}}
+	req.Header = http.Header{
+		"User-Agent":   {"git/modmirror"},
+		"Git-Protocol": {"version=2"},
+		"Content-Type": {"application/x-git-upload-pack-request"},
+		"Accept":       {"application/x-git-upload-pack-result"},
+	}
 	if header := c.login.ForGit(); header != "" {
 		req.Header.Set("Authorization", header)
 	}
@@ -174,12 +190,14 @@ func (r *repo) requestPack(ctx context.Context, c call, body []byte) (io.ReadClo
 	return resp.Body, nil
 }
 
+// packReader reads the pack from the lines of the server's answer.
 type packReader struct {
 	lines *bufio.Reader
-	rest  []byte // of the last line
+	rest  []byte // the unread part of the last line
 }
 
-// next returns the next line, which is valid until the next call. The last line is io.EOF.
+// next returns the next line, which is valid until the next call. At the closing 0000, it returns
+// io.EOF.
 func (p *packReader) next() ([]byte, error) {
 	head, err := p.lines.Peek(4)
 	if err != nil {
@@ -191,7 +209,7 @@ func (p *packReader) next() ([]byte, error) {
 		return nil, errNoPack
 	}
 	if n == 0 {
-		_, _ = p.lines.Peek(5) // after the end of the body, the connection can be used again
+		_, _ = p.lines.Peek(5) // read to the end of the body, so that the connection can be used again
 		return nil, io.EOF
 	}
 

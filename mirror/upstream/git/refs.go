@@ -8,10 +8,10 @@ import (
 
 // refs is an immutable snapshot of the branches and tags of a repository.
 type refs struct {
-	commits map[string]string // by HEAD, refs/heads/… and refs/tags/…
-	tags    []string          // without refs/tags/, sorted
+	commits map[string]string // commit hashes by ref: HEAD, refs/heads/… and refs/tags/…
+	tags    []string          // the sorted names of the tags, without refs/tags/
 	movedTo string            // the URL that has answered, if the host redirects; else ""
-	bytes   int64             // of memory, roughly
+	bytes   int64             // the approximate size in memory
 }
 
 // perRef is the number of bytes that a ref takes besides its text.
@@ -70,7 +70,8 @@ type refsWriter struct {
 func (w *refsWriter) Write(p []byte) (int, error) {
 	for rest := p; ; {
 		line, more, whole := bytes.Cut(rest, []byte("\n"))
-		if w.line = append(w.line, line...); len(w.line) > maxRefLine {
+		w.line = append(w.line, line...)
+		if len(w.line) > maxRefLine {
 			return 0, errOutputLimit
 		}
 		if !whole {
@@ -78,12 +79,15 @@ func (w *refsWriter) Write(p []byte) (int, error) {
 		}
 
 		before := len(w.commits)
-		if addRef(w.commits, string(w.line)); len(w.commits) > before {
+		addRef(w.commits, string(w.line))
+		if len(w.commits) > before {
 			if err := w.add(len(w.line) + perRef); err != nil {
 				return 0, err
 			}
 		}
-		w.line, rest = w.line[:0], more
+
+		w.line = w.line[:0]
+		rest = more
 	}
 }
 

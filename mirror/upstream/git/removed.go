@@ -2,7 +2,6 @@ package git
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"os"
 	"path"
@@ -47,9 +46,8 @@ func (r *repo) removals(ctx context.Context, refs *refs) ([]artifact.Removal, er
 // its stored info. It returns "" if neither has one.
 func (s *Clones) knownCommit(ctx context.Context, mv module.Version) string {
 	commit, _ := module.PseudoVersionRev(mv.Version) // other versions have none
-	var i info
-	if s.config.Stored != nil && json.Unmarshal(s.config.Stored(ctx, mv), &i) == nil && i.Origin != nil && i.Origin.Hash != "" {
-		commit = i.Origin.Hash
+	if o := s.storedOrigin(ctx, mv); o != nil && o.Hash != "" {
+		commit = o.Hash
 	}
 
 	if len(commit) < minHash || !isHex(commit) {
@@ -66,7 +64,9 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 	}
 
 	b, _ := os.ReadFile(v.repo.tagsFile()) // public repositories have no such file
-	key, tags := names.Key(mv), []map[string]string{v.refs.commits, parseRefs(string(b))}
+	tags := []map[string]string{v.refs.commits, parseRefs(string(b))}
+
+	key := names.Key(mv)
 	prefix, _, _ := module.SplitPathVersion(key.Path)
 	for i, root := range v.repo.roots(v.refs) {
 		dir, ok := strings.CutPrefix(prefix+"/", root+"/")
@@ -75,7 +75,7 @@ func (v view) commitsOf(ctx context.Context, mv module.Version) (commits []strin
 		} else if !ok {
 			continue
 		}
-		if i == 0 { // the other root is that of the whole repository
+		if i == 0 { // only the first root can stand for a subdirectory; the second names the whole repository
 			dir = path.Join(dir, v.repo.subdir)
 		}
 

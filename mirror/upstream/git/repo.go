@@ -36,9 +36,9 @@ type repo struct {
 	*cloneDir
 	clones *Clones
 	name   string // the module path of its root; logs hide it if it is private
-	subdir string // where modules begin; see Place
-	url    string // as the module's Origin has it; without secrets
-	scheme string // of url
+	subdir string // the directory in which modules begin; see Place
+	url    string // the URL for the module's Origin, without secrets
+	scheme string // the scheme of url
 	origin string // scheme, host and port of url; "" for a file
 	source *Source
 	users  int // running requests; guarded by clones.mu
@@ -46,15 +46,15 @@ type repo struct {
 	listing task.Semaphore // lock; held while the refs are listed
 
 	// Guarded by mu:
-	at       string    // the URL in use: url, or the target of its redirect
-	refs     *refs     // nil before the first listing
-	listedAt time.Time // when refs were listed
-	used     time.Time
+	currentURL string    // the URL in use: url, or the target of its redirect
+	refs       *refs     // nil before the first listing
+	listedAt   time.Time // when refs were listed
+	used       time.Time // when a request last needed the refs
 
 	pushed    time.Time // when the host last announced a push
 	absence   error     // set if the last answer was that the repository does not exist
 	absentAt  time.Time // when that request began
-	lost      time.Time // see missingUnlessLost
+	lost      time.Time // since when a repository that was read before seems missing; see missingUnlessLost
 	noShallow bool      // the server cannot send a commit without its history
 	noQuick   bool      // the server does not understand quickFetch
 }
@@ -70,21 +70,21 @@ type cloneDir struct {
 	// the weight exclusive.
 	clone *semaphore.Weighted
 
-	changing task.Semaphore // lock; held during a fetch, which does not block readers
-	changes  atomic.Int64   // fetches that have ended
-	fills    int            // attempts so far; guarded by changing
-	stalls   int            // long fetches that have failed since the last quick one; guarded by changing
+	fetching   task.Semaphore // lock; held during a fetch, which does not block readers
+	fetchCount atomic.Int64   // fetches that have ended
+	fills      int            // attempts to fetch the history ahead; guarded by fetching
+	stalls     int            // long fetches that have failed since the last quick one; guarded by fetching
 
 	mu         sync.Mutex // guards what follows
 	newest     *refs      // the latest refs of any of its repos
 	generation int        // counts the removals of the clone
-	whole      *refs      // the refs whose full history the clone has, or nil
+	historyOf  *refs      // the refs whose full history the clone has, or nil
 	fetched    time.Time  // when the fetch of that history began
 	size       int64      // bytes on the disk
 	commitCache
 	erasure
 
-	cancelFill context.CancelFunc // nil: none was planned
+	cancelFill context.CancelFunc // ends the planned or running fill (fill.go); nil if there was none
 }
 
 // exclusive is the whole weight of cloneDir.clone.
@@ -106,8 +106,17 @@ func (s *Clones) repo(from *Source, p Place) *repo {
 	r := s.repos[key]
 	if r == nil {
 		s.forgetOldest()
-		r = &repo{cloneDir: s.dirOf(from, p.URL), clones: s, name: p.Root, subdir: p.Dir, url: p.URL, at: p.URL,
-			source: from, listing: make(task.Semaphore, 1), used: time.Now()}
+		r = &repo{
+			cloneDir:   s.dirOf(from, p.URL),
+			clones:     s,
+			name:       p.Root,
+			subdir:     p.Dir,
+			url:        p.URL,
+			currentURL: p.URL,
+			source:     from,
+			listing:    make(task.Semaphore, 1),
+			used:       time.Now(),
+		}
 		if u, err := url.Parse(p.URL); err == nil {
 			r.scheme, r.origin = u.Scheme, originOf(u)
 		}
@@ -125,13 +134,16 @@ func (s *Clones) dirOf(from *Source, url string) *cloneDir {
 	if d := s.dirs[name]; d != nil {
 		return d
 	}
-	d := &cloneDir{dir: filepath.Join(s.config.Dir, name), size: s.found[name],
-		clone: semaphore.NewWeighted(exclusive), changing: make(task.Semaphore, 1)}
-	delete(s.found, name)
-	exact := from.fileName(url) // as older releases name a clone
-	if size, ok := s.found[exact]; ok && os.Rename(filepath.Join(s.config.Dir, exact), d.dir) == nil {
+
+	d := &cloneDir{dir: filepath.Join(s.config.Dir, name), size: s.unusedSizes[name],
+		clone: semaphore.NewWeighted(exclusive), fetching: make(task.Semaphore, 1)}
+	delete(s.unusedSizes, name)
+
+	// Older releases name a clone after the exact URL. Take such a clone over.
+	exact := from.fileName(url)
+	if size, ok := s.unusedSizes[exact]; ok && os.Rename(filepath.Join(s.config.Dir, exact), d.dir) == nil {
 		d.size = size
-		delete(s.found, exact)
+		delete(s.unusedSizes, exact)
 	}
 
 	s.dirs[name] = d
@@ -148,26 +160,26 @@ func (r *repo) release() {
 // read is readTo, and returns the output.
 func (r *repo) read(ctx context.Context, args ...string) ([]byte, error) {
 	var out bytes.Buffer
-	err := r.readTo(ctx, &limited{w: &out, left: maxOutput}, args...)
+	err := r.readTo(ctx, &limitedWriter{w: &out, left: maxOutput}, args...)
 	return out.Bytes(), err
 }
 
 // readTo runs a git command that reads the clone, and writes its output to w. Callers ask only for
 // objects that the clone should have, so a failure of git is an errDamaged.
 func (r *repo) readTo(ctx context.Context, w io.Writer, args ...string) error {
-	return r.feed(ctx, w, "", args...)
+	return r.readWithInput(ctx, w, "", args...)
 }
 
-// feed is readTo with standard input.
-func (r *repo) feed(ctx context.Context, w io.Writer, stdin string, args ...string) error {
+// readWithInput is readTo with standard input.
+func (r *repo) readWithInput(ctx context.Context, w io.Writer, stdin string, args ...string) error {
 	if err := r.hold(ctx, 1); err != nil {
 		return err
 	}
 	defer r.clone.Release(1)
 
 	err := r.runTo(ctx, w, call{stdin: stdin}, args...)
-	switch e := (*runError)(nil); {
-	case !errors.As(err, &e):
+	switch {
+	case !errors.As(err, new(*runError)):
 		return err
 	case gitFailed(err):
 		return fmt.Errorf("%s: %w: %w: %w", r.name, err, errDamaged, artifact.ErrUnavailable)
@@ -191,7 +203,7 @@ func (r *repo) cachedRefs(ctx context.Context, maxAge time.Duration) (*refs, err
 
 // refsSince returns branches and tags that were listed after since, and the time of that listing.
 func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time, error) {
-	remembered := func() (*refs, time.Time, error) {
+	cached := func() (*refs, time.Time, error) { // the time is zero if nothing fresh is cached
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.used = time.Now()
@@ -204,7 +216,8 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 		}
 		return nil, time.Time{}, nil
 	}
-	if refs, at, err := remembered(); !at.IsZero() {
+
+	if refs, at, err := cached(); !at.IsZero() {
 		return refs, at, err
 	}
 
@@ -213,7 +226,7 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 	}
 	defer r.listing.Release()
 
-	if refs, at, err := remembered(); !at.IsZero() {
+	if refs, at, err := cached(); !at.IsZero() {
 		return refs, at, err
 	}
 
@@ -231,9 +244,10 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 
 	r.source.answered.Store(&begin)
 	r.mu.Lock()
-	last, now, movedTo := r.refs, r.newest, ""
-	if r.at != r.url {
-		movedTo = r.at
+	last, now := r.refs, r.newest
+	movedTo := ""
+	if r.currentURL != r.url {
+		movedTo = r.currentURL
 	}
 	r.mu.Unlock()
 
@@ -248,7 +262,9 @@ func (r *repo) refsSince(ctx context.Context, since time.Time) (*refs, time.Time
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.refs, r.newest, r.listedAt, r.absence, r.lost = now, now, begin, nil, time.Time{}
+	r.refs, r.newest = now, now
+	r.listedAt = begin
+	r.absence, r.lost = nil, time.Time{}
 	return now, begin, nil
 }
 
@@ -268,35 +284,39 @@ func (r *repo) askForRefs(ctx context.Context) (*refsWriter, error) {
 // new URL until that fails.
 func (r *repo) listRefs(ctx context.Context, out *refsWriter) (err error) {
 	r.mu.Lock()
-	old := r.at != r.url // an earlier listing was redirected
+	wasRedirected := r.currentURL != r.url // by an earlier listing
 	r.mu.Unlock()
 
 	for range 5 {
 		var used acceptance
 		err = r.contactHost(ctx, refsLane, func(c call) error {
 			used = acceptance{c.url, c.login}
-			out.commits, c.memory = map[string]string{}, maxRefsProcess
+			out.commits = map[string]string{}
+			c.memory = maxRefsProcess
 			return r.runTo(ctx, out, c, "ls-remote", "-q", "--end-of-options", c.url)
 		})
 		if err == nil {
 			r.source.login.accepted.Store(&used)
 		}
 		if errors.Is(err, errOutputLimit) {
-			return answeredError{fmt.Errorf("%s: its branches and tags exceed the limit of %d MiB, about 250,000; delete some: %w",
-				r.name, maxRefsBytes>>20, artifact.ErrUnavailable)}
+			return answeredError{fmt.Errorf("%s: its branches and tags exceed the limit of %d MiB, about 250,000; "+
+				"delete some: %w", r.name, maxRefsBytes>>20, artifact.ErrUnavailable)}
 		}
-		if e := (*runError)(nil); !errors.As(err, &e) {
+		if !errors.As(err, new(*runError)) {
 			return err
 		}
+
+		// If the target of an earlier redirect has failed, begin again at the original URL.
 		moved := r.url
-		if !old {
+		if !wasRedirected {
 			if moved, err = r.diagnose(ctx, used.login, err); err != nil {
 				return err
 			}
 		}
-		old = false
+		wasRedirected = false
+
 		r.mu.Lock()
-		r.at = moved
+		r.currentURL = moved
 		r.mu.Unlock()
 	}
 	return fmt.Errorf("%s: too many redirects: %w", r.name, artifact.ErrUnavailable)
@@ -308,16 +328,18 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 	if public != nil {
 		host = hostGroup(host)
 	}
-	leave, err := r.clones.enter(ctx, host, l)
+	leave, err := r.clones.acquireSlot(ctx, host, l)
 	if err != nil {
 		return err
 	}
 	defer leave()
 
 	r.mu.Lock()
-	c := call{url: r.at}
+	c := call{url: r.currentURL}
 	r.mu.Unlock()
-	if c.login, err = r.source.login.get(ctx); err != nil { // after the wait, in which a token could expire
+
+	// Get the credential only now, because a token could expire during the wait.
+	if c.login, err = r.source.login.get(ctx); err != nil {
 		return err
 	}
 
@@ -327,7 +349,8 @@ func (r *repo) contactHost(ctx context.Context, l lane, f func(c call) error) er
 		err = r.clones.chooseProxy(&c)
 	}
 	if err != nil {
-		return r.source.markTransport(fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable), err)
+		failed := fmt.Errorf("the repository of %s: %w: %w", r.name, err, artifact.ErrUnavailable)
+		return r.source.markTransport(failed, err)
 	}
 	return f(c)
 }
@@ -345,18 +368,18 @@ func (r *repo) has(ctx context.Context, commit string) (bool, error) {
 		return false, err
 	}
 	defer r.clone.Release(1)
-	return r.contains(ctx, commit)
+	return r.hasLocked(ctx, commit)
 }
 
-// contains is has for a caller that holds the clone. If the object is not a commit, the error is
-// [fs.ErrNotExist].
-func (r *repo) contains(ctx context.Context, commit string) (bool, error) {
+// hasLocked reports whether the clone has a commit. The caller holds the clone. If the object is not
+// a commit, the error is [fs.ErrNotExist].
+func (r *repo) hasLocked(ctx context.Context, commit string) (bool, error) {
 	if _, err := os.Stat(filepath.Join(r.dir, "objects")); err != nil {
 		return false, nil
 	}
 
 	kind, err := r.run(ctx, call{}, "cat-file", "-t", commit)
-	if e := (*runError)(nil); errors.As(err, &e) {
+	if errors.As(err, new(*runError)) {
 		if gitFailed(err) {
 			return false, nil
 		}
@@ -407,12 +430,17 @@ func clean(dir string) (locked bool) {
 		case err != nil || d.IsDir():
 		case strings.HasSuffix(name, ".lock"): // no branch or tag has such a name
 			locked = os.Remove(name) == nil || locked
-		case (strings.HasPrefix(d.Name(), "tmp_") || strings.HasPrefix(d.Name(), ".tmp-") || strings.HasSuffix(name, ".keep")) && strings.HasPrefix(name, objects):
+		case strings.HasPrefix(name, objects) && isLeftover(d.Name()):
 			_ = os.Remove(name)
 		}
 		return nil
 	})
 	return locked
+}
+
+// isLeftover reports whether git needs a file in the directory objects only while it writes a pack.
+func isLeftover(name string) bool {
+	return strings.HasPrefix(name, "tmp_") || strings.HasPrefix(name, ".tmp-") || strings.HasSuffix(name, ".keep")
 }
 
 // isDamaged reports whether the clone lacks objects that its refs need. It contacts no server.
@@ -424,7 +452,7 @@ func (r *repo) isDamaged(ctx context.Context) bool {
 // attributes keep git archive from omitting files or expanding placeholders, as in the go command.
 const attributes = "* -export-subst -export-ignore\n"
 
-// create makes an empty clone, unless there is one. The caller holds r.changing.
+// create makes an empty clone, unless there is one. The caller holds r.fetching.
 func (r *repo) create(ctx context.Context, refs *refs) error {
 	if r.checkAttributes() == nil { // the attributes are written last
 		return nil
@@ -455,7 +483,9 @@ func (r *repo) create(ctx context.Context, refs *refs) error {
 // remove removes the clone. The caller holds it exclusively.
 func (r *repo) remove() error {
 	r.mu.Lock()
-	r.whole, r.size, r.commitCache = nil, 0, commitCache{}
+	r.historyOf = nil
+	r.size = 0
+	r.commitCache = commitCache{}
 	r.generation++
 	r.mu.Unlock()
 
@@ -468,28 +498,34 @@ func (r *repo) remove() error {
 // retry calls f. If f finds the clone damaged, retry removes the clone and calls f again.
 func (r *repo) retry(ctx context.Context, f func() error) error {
 	r.mu.Lock()
-	made := r.generation
+	generation := r.generation
 	r.mu.Unlock()
 
 	err := f()
 	if !errors.Is(err, errDamaged) || ctx.Err() != nil {
 		return err
 	}
-	if err := r.hold(ctx, exclusive); err != nil {
-		return err
-	}
-	r.mu.Lock()
-	removed := r.generation != made // by another request
-	r.mu.Unlock()
-	if !removed {
-		r.clones.config.Log.Warn("a clone is damaged and is made again", "repository", r.name, "err", err)
-		err = r.remove()
-	} else {
-		err = nil
-	}
-	r.clone.Release(exclusive)
-	if err != nil {
+
+	if err := r.removeDamaged(ctx, generation, err); err != nil {
 		return err
 	}
 	return f()
+}
+
+// removeDamaged removes the clone of the given generation, unless another request has done so.
+func (r *repo) removeDamaged(ctx context.Context, generation int, cause error) error {
+	if err := r.hold(ctx, exclusive); err != nil {
+		return err
+	}
+	defer r.clone.Release(exclusive)
+
+	r.mu.Lock()
+	removed := r.generation != generation
+	r.mu.Unlock()
+	if removed {
+		return nil
+	}
+
+	r.clones.config.Log.Warn("a clone is damaged and is made again", "repository", r.name, "err", cause)
+	return r.remove()
 }

@@ -13,9 +13,9 @@ import (
 
 // Place is the location of a module: a repository, and the module path of its root.
 type Place struct {
-	URL  string // of the repository, without secrets
+	URL  string // the repository's URL, without secrets
 	Root string // the module path of its root directory, or of Dir
-	Dir  string // where modules begin; "": at the root
+	Dir  string // the directory in which modules begin; "" for the root
 }
 
 // Rule finds the repositories of the modules of one entry.
@@ -24,11 +24,11 @@ type Rule struct {
 	elems    int    // number of path elements in the pattern
 	template string // the URL with {path}; "" if there is none
 	host     string // set if there is no template
-	dir      string // see In
+	dir      string // the directory in which modules begin; see [Rule.In]
 }
 
-// inTemplate is the placeholder for the root's path without the host.
-const inTemplate = "{path}"
+// pathPlaceholder stands in a URL template for the root's path without the host.
+const pathPlaceholder = "{path}"
 
 // ParseRule returns the rule for the modules that match a pattern. template is the URL of their
 // repositories, with the scheme https, http, ssh or file. {path} stands for the matched part of
@@ -38,25 +38,29 @@ func ParseRule(match, template string) (Rule, error) {
 	elems := strings.Split(match, "/")
 	if template == "" {
 		if strings.ContainsAny(elems[0], "*?[") {
-			return Rule{}, fmt.Errorf("which host has the repositories of %s is not known: add `git:` with their URL, or `upstream:` with that of a module proxy; to have the modules refused, write the pattern alone", elems[0])
+			return Rule{}, fmt.Errorf("which host has the repositories of %s is not known: "+
+				"add `git:` with their URL, or `upstream:` with that of a module proxy; "+
+				"to have the modules refused, write the pattern alone", elems[0])
 		}
 		return Rule{match: match, host: elems[0]}, nil
 	}
-	u, err := url.Parse(strings.ReplaceAll(template, inTemplate, "path"))
+
+	u, err := url.Parse(strings.ReplaceAll(template, pathPlaceholder, "path"))
 	switch {
 	case err != nil:
 		return Rule{}, errors.New("git is not a URL: write it as ssh://git@host/path.git, not as git@host:path.git")
-	case u.Scheme != "https" && u.Scheme != "http" && u.Scheme != "ssh" && u.Scheme != "file":
+	case !slices.Contains([]string{"https", "http", "ssh", "file"}, u.Scheme):
 		return Rule{}, errors.New("git has not the scheme https, ssh or file")
 	case (u.Scheme == "file") != (u.Host == "") || u.Path == "":
-		return Rule{}, errors.New("git needs a host and a path, such as https://git.example.com/{path}.git, or a directory, such as file:///srv/git/{path}.git")
+		return Rule{}, errors.New("git needs a host and a path, such as https://git.example.com/{path}.git, " +
+			"or a directory, such as file:///srv/git/{path}.git")
 	case strings.HasPrefix(u.Host, "-") || strings.Contains(u.Host, "path") && !strings.Contains(template, u.Host):
 		return Rule{}, errors.New("git has {path} in its host: write that as text")
 	case u.RawQuery != "" || u.Fragment != "":
 		return Rule{}, errors.New("git has a query or a fragment: leave it out")
-	case u.User != nil && (u.Scheme != "ssh" || isPassword(u.User)):
+	case u.User != nil && (u.Scheme != "ssh" || hasPassword(u.User)):
 		return Rule{}, errors.New("git has a user or password in its URL: write them as user and password-file")
-	case !strings.Contains(template, inTemplate) && strings.ContainsAny(match, "*?["):
+	case !strings.Contains(template, pathPlaceholder) && strings.ContainsAny(match, "*?["):
 		return Rule{}, errors.New("all modules of the pattern would come from one repository: add {path} to git")
 	}
 
@@ -78,18 +82,24 @@ func (r Rule) In(dir string) (Rule, error) {
 // URL returns the URL of the repositories, with {path} for the part that varies.
 func (r Rule) URL() string {
 	if r.template == "" {
-		return "https://" + r.host + "/" + inTemplate
+		return "https://" + r.host + "/" + pathPlaceholder
 	}
 	return r.template
 }
 
-func isPassword(u *url.Userinfo) bool {
+func hasPassword(u *url.Userinfo) bool {
 	_, ok := u.Password()
 	return ok
 }
 
 // knownHosts are the git hosts that the go command knows, with the number of elements in a root.
-var knownHosts = map[string]int{"github.com": 3, "bitbucket.org": 3, "git.openstack.org": 3, "git.apache.org": 2, "hub.jazz.net": 4}
+var knownHosts = map[string]int{
+	"github.com":        3,
+	"bitbucket.org":     3,
+	"git.openstack.org": 3,
+	"git.apache.org":    2,
+	"hub.jazz.net":      4,
+}
 
 // knownElem matches a valid path element on such a host.
 var knownElem = regexp.MustCompile(`^[\w.\-]+$`)
@@ -104,6 +114,7 @@ const maxDepth = 10
 // that exists counts. A path without a candidate is [fs.ErrNotExist]. For host/a/b/c, the roots
 // are:
 //
+//	pattern  protocol      roots
 //	host/*   over https    host/a
 //	host/*   otherwise     host/a, host/a/b/c, host/a/b
 //	host                   host/a/b/c, host/a/b, host/a
@@ -126,10 +137,13 @@ func (r Rule) places(modulePath string) ([]Place, error) {
 	if r.isSingle() || !hostOnly && strings.HasPrefix(r.template, "http") {
 		return r.placesAt(elems[:n]), nil
 	}
+
+	// A root cannot go on after an element that ends with ".git".
 	deepest := min(len(elems), n+maxDepth)
 	isEnd := func(elem string) bool { return strings.HasSuffix(elem, gitSuffix) }
 	if i := slices.IndexFunc(elems[n-1:deepest], isEnd); i >= 0 {
-		if deepest = n + i; hostOnly {
+		deepest = n + i
+		if hostOnly {
 			return r.placesAt(elems[:deepest]), nil
 		}
 	}
@@ -160,7 +174,7 @@ func (r Rule) rootElems() int {
 // choice.
 func (r Rule) placesAt(root []string) []Place {
 	at := func(path string) Place {
-		return Place{URL: strings.ReplaceAll(r.template, inTemplate, path), Root: strings.Join(root, "/"), Dir: r.dir}
+		return Place{URL: strings.ReplaceAll(r.template, pathPlaceholder, path), Root: strings.Join(root, "/"), Dir: r.dir}
 	}
 
 	path := strings.Join(root[1:], "/")
@@ -184,4 +198,6 @@ func (r Rule) Repository(modulePath string) string {
 }
 
 // isSingle reports whether all modules come from the one repository that the entry names.
-func (r Rule) isSingle() bool { return r.template != "" && !strings.Contains(r.template, inTemplate) }
+func (r Rule) isSingle() bool {
+	return r.template != "" && !strings.Contains(r.template, pathPlaceholder)
+}

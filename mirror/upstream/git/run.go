@@ -52,8 +52,8 @@ func gitFailed(err error) bool {
 type call struct {
 	stdin  string
 	input  io.Reader // an alternative to stdin
-	url    string    // of the repository
-	proxy  *url.URL  // for that URL; nil: none
+	url    string    // the repository's URL
+	proxy  *url.URL  // the HTTP proxy for that URL; nil: none
 	login  credential.Login
 	config map[string]string // passed in the environment, which other users cannot read
 	env    []string
@@ -63,7 +63,7 @@ type call struct {
 // run runs git and returns what it prints. The error is a *runError, or that of ctx.
 func (r *repo) run(ctx context.Context, c call, args ...string) ([]byte, error) {
 	var out bytes.Buffer
-	err := r.runTo(ctx, &limited{w: &out, left: maxOutput}, c, args...)
+	err := r.runTo(ctx, &limitedWriter{w: &out, left: maxOutput}, c, args...)
 	return out.Bytes(), err
 }
 
@@ -72,17 +72,20 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	cmd := exec.CommandContext(ctx, r.clones.program, args...)
 	cmd.Dir = r.clones.tmp()
 	cmd.Env = r.env(c)
-	if cmd.Stdin = c.input; c.stdin != "" {
+	cmd.Stdin = c.input
+	if c.stdin != "" {
 		cmd.Stdin = strings.NewReader(c.stdin)
 	}
 	if args[0] == "ls-remote" { // needs only the server, so a damaged clone must not make it fail
 		cmd.Env = append(cmd.Env, "GIT_DIR="+r.clones.home())
 	}
 	cmd.WaitDelay = waitDelay
-	endWithAll(cmd)
-	complaints := &tail{max: maxError}
-	out := &watched{w: w}
-	cmd.Stdout, cmd.Stderr = out, complaints
+	endWithChildren(cmd)
+
+	stderr := &tailWriter{max: maxError}
+	out := &watchedWriter{w: w}
+	cmd.Stdout, cmd.Stderr = out, stderr
+
 	runtime.LockOSThread() // endWithParent treats this thread as the parent
 	err := cmd.Start()
 	if err == nil {
@@ -102,13 +105,14 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	case out.err != nil:
 		return &runError{command: args[0], err: out.err, wrote: out.err}
 	}
-	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(complaints.b), "?")), " ")
+
+	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
 	if c.login.In(text) {
 		text = "" // the server has echoed the credential
 	}
 
 	command := args[0]
-	if c.proxy != nil { // the words of git do not say who has answered
+	if c.proxy != nil { // git's message does not say whether the proxy or the host has answered
 		command += " through the HTTP proxy"
 	}
 	return &runError{command: command, text: r.conceal(text), raw: text, err: err}
@@ -119,10 +123,10 @@ func (r *repo) env(c call) []string {
 	s := r.clones
 	env := append([]string{
 		"HOME=" + s.home(), "XDG_CONFIG_HOME=" + s.home(), "TMPDIR=" + s.tmp(), "LC_ALL=C", "GIT_DIR=" + r.dir,
-		"GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0", "GIT_NO_REPLACE_OBJECTS=1", "GIT_LITERAL_PATHSPECS=1",
-		"GIT_ALLOW_PROTOCOL=" + r.scheme, "GIT_ALLOC_LIMIT=2g",
+		"GIT_CONFIG_NOSYSTEM=1", "GIT_ATTR_NOSYSTEM=1", "GIT_TERMINAL_PROMPT=0", "GIT_NO_REPLACE_OBJECTS=1",
+		"GIT_LITERAL_PATHSPECS=1", "GIT_ALLOW_PROTOCOL=" + r.scheme, "GIT_ALLOC_LIMIT=2g",
 	}, s.config.Env...)
-	env = append(env, "NO_PROXY=", "no_proxy=") // c.proxy is the decision
+	env = append(env, "NO_PROXY=", "no_proxy=") // only c.proxy decides whether git uses a proxy
 	if ssh := r.source.ssh.command(); ssh != "" {
 		env = append(env, "GIT_SSH_COMMAND="+ssh, "GIT_SSH_VARIANT=ssh")
 	}
@@ -141,41 +145,46 @@ func (r *repo) env(c call) []string {
 	for key, value := range c.config {
 		set(key, value)
 	}
-	return append(append(env, c.env...), fmt.Sprint("GIT_CONFIG_COUNT=", n))
+
+	env = append(env, c.env...)
+	return append(env, fmt.Sprint("GIT_CONFIG_COUNT=", n))
 }
 
 // errOutputLimit means that a git process printed more than it may.
 var errOutputLimit = errors.New("the output is too large")
 
-type limited struct {
+// limitedWriter fails with errOutputLimit if it gets more than left bytes.
+type limitedWriter struct {
 	w    io.Writer
 	left int64
 }
 
-func (l *limited) Write(p []byte) (int, error) {
-	if l.left -= int64(len(p)); l.left < 0 {
+func (l *limitedWriter) Write(p []byte) (int, error) {
+	l.left -= int64(len(p))
+	if l.left < 0 {
 		return 0, errOutputLimit
 	}
 	return l.w.Write(p)
 }
 
-// watched remembers the error of w.
-type watched struct {
+// watchedWriter remembers the error of the last write to w.
+type watchedWriter struct {
 	w   io.Writer
 	err error
 }
 
-func (w *watched) Write(p []byte) (n int, err error) {
+func (w *watchedWriter) Write(p []byte) (n int, err error) {
 	n, w.err = w.w.Write(p)
 	return n, w.err
 }
 
-type tail struct {
+// tailWriter keeps the last max bytes that are written to it.
+type tailWriter struct {
 	b   []byte
 	max int
 }
 
-func (t *tail) Write(p []byte) (int, error) {
+func (t *tailWriter) Write(p []byte) (int, error) {
 	t.b = append(t.b, p...)
 	if over := len(t.b) - t.max; over > 0 {
 		t.b = append(t.b[:0], t.b[over:]...)

@@ -20,11 +20,11 @@ import (
 type Source struct {
 	clones *Clones
 	entry  string
-	serial int // tells the source from an earlier one of its entry
+	serial int // distinguishes this source from earlier ones of the same entry
 	rule   Rule
 	login  auth
 	ssh    SSH
-	pages  *pages               // of the host, unless the rule says where repositories are
+	pages  *pages               // the go-import pages; unused if the rule says where repositories are
 	public Network              // nil: the modules are private
 	failed atomic.Pointer[repo] // the last repository with an outage, or nil
 
@@ -32,7 +32,7 @@ type Source struct {
 	answered atomic.Pointer[time.Time] // when a repository last listed its refs
 }
 
-// Source returns the Source of an entry. Sources with the same name entry share their clones.
+// Source returns the Source of an entry. Sources with the same value of entry share their clones.
 func (s *Clones) Source(entry string, rule Rule, login Login, ssh SSH) *Source {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +66,9 @@ func (s *Source) Close() {
 // something missing, withModule calls f again with recent refs, because it may have been pushed
 // meanwhile.
 func (s *Source) withModule(ctx context.Context, modulePath string, maxAge time.Duration, f func(m *mod) error) error {
-	start, maxAge := time.Now(), min(maxAge, s.clones.config.RefsTTL)
+	start := time.Now()
+	maxAge = min(maxAge, s.clones.config.RefsTTL)
+
 	err := s.withModuleSince(ctx, modulePath, start.Add(-maxAge), f)
 	if artifact.IsAbsent(err) && maxAge > artifact.SourceLag {
 		err = s.withModuleSince(ctx, modulePath, start.Add(-artifact.SourceLag), f)
@@ -75,9 +77,10 @@ func (s *Source) withModule(ctx context.Context, modulePath string, maxAge time.
 }
 
 // withModuleSince calls f with the module of a path, and refs that were listed after since.
-func (s *Source) withModuleSince(ctx context.Context, modulePath string, since time.Time, f func(m *mod) error) (err error) {
+func (s *Source) withModuleSince(ctx context.Context, modulePath string, since time.Time,
+	f func(m *mod) error) (err error) {
 	defer func() {
-		if refused := (*Refused)(nil); errors.As(err, &refused) {
+		if errors.As(err, new(*Refused)) {
 			s.pages.forget(modulePath)
 		}
 	}()

@@ -50,33 +50,15 @@ func (s *Clones) makeSpace(keep *repo) error {
 // Clones that this process has not used go first, and then the least recently used.
 func (s *Clones) shrink(keep *repo) {
 	tooMuch := func(total int64) bool { return total > s.config.MaxBytes || s.config.CheckSpace() != nil }
-	for tried := map[*cloneDir]bool{keep.cloneDir: true}; ; {
-		total, oldest, since := int64(0), (*repo)(nil), time.Time{}
+	tried := map[*cloneDir]bool{keep.cloneDir: true}
+
+	for {
 		s.mu.Lock()
-		for _, size := range s.found {
-			total += size
-		}
-		users := map[*cloneDir]*repo{} // the last repo of each clone
-		used := map[*cloneDir]time.Time{}
-		for _, r := range s.repos {
-			r.mu.Lock()
-			if users[r.cloneDir] == nil {
-				total += r.size
-			}
-			if r.size > 0 && !r.used.Before(used[r.cloneDir]) {
-				users[r.cloneDir], used[r.cloneDir] = r, r.used
-			}
-			r.mu.Unlock()
-		}
-		for d, r := range users {
-			if !tried[d] && (oldest == nil || used[d].Before(since)) {
-				oldest, since = r, used[d]
-			}
-		}
-		for name, size := range s.found {
+		total, oldest := s.usage(tried)
+		for name, size := range s.unusedSizes {
 			if tooMuch(total) && os.RemoveAll(filepath.Join(s.config.Dir, name)) == nil {
 				total -= size
-				delete(s.found, name)
+				delete(s.unusedSizes, name)
 			}
 		}
 		s.mu.Unlock()
@@ -93,6 +75,35 @@ func (s *Clones) shrink(keep *repo) {
 			oldest.clone.Release(exclusive)
 		}
 	}
+}
+
+// usage returns the size of all clones, and a repo of the least recently used clone that is not in
+// skip, or nil. The caller holds s.mu.
+func (s *Clones) usage(skip map[*cloneDir]bool) (total int64, oldest *repo) {
+	for _, size := range s.unusedSizes {
+		total += size
+	}
+
+	users := map[*cloneDir]*repo{} // the repo that has used each clone last
+	used := map[*cloneDir]time.Time{}
+	for _, r := range s.repos {
+		r.mu.Lock()
+		if users[r.cloneDir] == nil {
+			total += r.size
+		}
+		if r.size > 0 && !r.used.Before(used[r.cloneDir]) {
+			users[r.cloneDir], used[r.cloneDir] = r, r.used
+		}
+		r.mu.Unlock()
+	}
+
+	var since time.Time
+	for d, r := range users {
+		if !skip[d] && (oldest == nil || used[d].Before(since)) {
+			oldest, since = r, used[d]
+		}
+	}
+	return total, oldest
 }
 
 // maxRepos is how many idle repositories stay in memory. Clients can name any number of them.
@@ -119,7 +130,9 @@ func (s *Clones) forgetOldest() {
 func (r *repo) idleSince() (idle bool, used time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.users == 0 && len(r.changing) == 0 && (!r.hasRemoved || r.sharers > 1), r.used
+
+	neededByEraser := r.hasRemoved && r.sharers <= 1 // the Eraser watches the clone through r
+	return r.users == 0 && len(r.fetching) == 0 && !neededByEraser, r.used
 }
 
 // forget drops an idle repository from s.repos. The caller holds s.mu.
@@ -130,7 +143,8 @@ func (s *Clones) forget(key string) {
 	case r.sharers > 1:
 		r.sharers--
 		delete(s.repos, key)
-	case r.clone.TryAcquire(exclusive): // never released, so shrink cannot remove the directory from a later repo
+	case r.clone.TryAcquire(exclusive):
+		// The lock is never released, so shrink cannot use r to remove the clone of a later repo.
 		name := filepath.Base(r.dir)
 		delete(s.repos, key)
 		delete(s.dirs, name)
@@ -138,7 +152,7 @@ func (s *Clones) forget(key string) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.size > 0 {
-			s.found[name] = r.size
+			s.unusedSizes[name] = r.size
 		}
 	}
 }
@@ -150,7 +164,7 @@ func (r *repo) packDir() string { return filepath.Join(r.dir, "objects", "pack")
 const maxPacks = 50
 
 // repack joins the packs of a clone that has too many. It does not block readers. The caller holds
-// r.changing.
+// r.fetching.
 func (r *repo) repack(ctx context.Context) {
 	entries, _ := os.ReadDir(r.packDir()) // a removed clone has no packs
 	packs := slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) != ".pack" })
@@ -166,8 +180,10 @@ func (r *repo) repack(ctx context.Context) {
 			args = append(args, "--keep-pack="+p.Name())
 		}
 	}
+
+	// The old packs stay until the new one is complete, so allow twice the size.
 	config := &r.clones.config
-	ctx, stop := r.watch(ctx, watchLimits{2 * config.MaxClone, config.MaxStall, config.MaxStall}) // the old packs stay until the new one is complete
+	ctx, stop := r.watch(ctx, watchLimits{2 * config.MaxClone, config.MaxStall, config.MaxStall})
 	defer stop()
 
 	_, err := r.read(ctx, args...)
@@ -184,9 +200,9 @@ func (r *repo) repack(ctx context.Context) {
 
 // watchLimits are the limits of a git process that writes to the clone.
 type watchLimits struct {
-	size      int64         // bytes of the clone
-	firstByte time.Duration // until the clone first grows
-	stall     time.Duration // without growth afterwards
+	size      int64         // the largest size of the clone, in bytes
+	firstByte time.Duration // the longest wait until the clone first grows
+	stall     time.Duration // the longest time without growth afterwards
 }
 
 // watch returns a context for a git process that writes to the clone. It ends if the disk is full,
@@ -194,13 +210,15 @@ type watchLimits struct {
 func (r *repo) watch(ctx context.Context, limits watchLimits) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	objects := filepath.Join(r.dir, "objects")
-	size, changed, allowed := sizeOf(objects), time.Now(), limits.firstByte
+	size, changed := sizeOf(objects), time.Now()
+	allowed := limits.firstByte
 
 	var g sync.WaitGroup
 	g.Go(func() {
 		for artifact.Sleep(ctx, time.Second) {
 			if now := sizeOf(objects); now != size {
-				size, changed, allowed = now, time.Now(), limits.stall
+				size, changed = now, time.Now()
+				allowed = limits.stall
 			}
 
 			switch err := r.clones.makeSpace(r); {

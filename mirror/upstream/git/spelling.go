@@ -46,7 +46,8 @@ func (m *mod) declaredRoot(declared string) string {
 // respelled returns the path of a private module with the capitals of its go.mod, if they differ.
 func (m *mod) respelled(declared string) string {
 	root := m.declaredRoot(declared)
-	if m.repo.source.public != nil || root == "" || strings.TrimSuffix(root, gitSuffix) == strings.TrimSuffix(m.root, gitSuffix) {
+	same := strings.TrimSuffix(root, gitSuffix) == strings.TrimSuffix(m.root, gitSuffix)
+	if m.repo.source.public != nil || root == "" || same {
 		return ""
 	}
 	return root + strings.TrimPrefix(m.path, m.root)
@@ -63,7 +64,8 @@ func (m *mod) checkSpelling(ctx context.Context, declared, version string) error
 	var recorded []string
 	if f := m.repo.clones.config.Recorded; f != nil {
 		var err error
-		if recorded, err = f(ctx, m.path); err != nil && !artifact.IsAbsent(err) {
+		recorded, err = f(ctx, m.path)
+		if err != nil && !artifact.IsAbsent(err) {
 			return answeredError{fmt.Errorf("%s: %w: %w", m.path, err, artifact.ErrUnavailable)}
 		}
 	}
@@ -103,18 +105,26 @@ func (m *mod) claimSpelling(version string) error {
 	name := filepath.Join(m.repo.clones.tags(), m.repo.source.fileName(strings.ToLower(root))+".spellings")
 	m.repo.mu.Lock()
 	defer m.repo.mu.Unlock()
+
+	failed := func(err error) error {
+		return answeredError{fmt.Errorf("the spellings of %s: %v: %w", m.root, err, artifact.ErrUnavailable)}
+	}
 	b, err := os.ReadFile(name)
-	switch taken := strings.Fields(string(b)); {
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-	case slices.Contains(taken, root):
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return failed(err)
+	}
+
+	taken := strings.Fields(string(b))
+	if slices.Contains(taken, root) {
 		return nil
-	case len(taken) >= maxSpellings:
+	}
+	if len(taken) >= maxSpellings {
 		return m.invalidVersion(version, "this repository is in use as %s; use one of these spellings, or lower case",
 			strings.Join(taken, " and "))
-	default:
-		if err = replaceFile(name, fmt.Appendln(b, root)); err == nil {
-			return nil
-		}
 	}
-	return answeredError{fmt.Errorf("the spellings of %s: %v: %w", m.root, err, artifact.ErrUnavailable)}
+
+	if err := replaceFile(name, fmt.Appendln(b, root)); err != nil {
+		return failed(err)
+	}
+	return nil
 }

@@ -55,7 +55,8 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	defer directory.done()
 	files, err := filesIn(archive, dir, directory)
 	if errors.Is(err, errOutputLimit) {
-		return nil, m.aboveLimit("the names of its files exceed the limit of %d MiB, about 100,000 files", maxDirectory>>20)
+		return nil, m.aboveLimit("the names of its files exceed the limit of %d MiB, about 100,000 files",
+			maxDirectory>>20)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: the archive of %s: %w: %w", m.repo.name, c.hash, err, artifact.ErrUnavailable)
@@ -93,7 +94,8 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = files.write(ctx, out, m.path+"@"+version+"/", checked.Valid); err == nil {
+	err = files.write(ctx, out, m.path+"@"+version+"/", checked.Valid)
+	if err == nil {
 		_, err = out.Seek(0, io.SeekStart)
 	}
 	if err != nil {
@@ -105,7 +107,8 @@ func (m *mod) zip(ctx context.Context, rev *revision) (*os.File, error) {
 
 // noZip is the error of a version whose files cannot be zipped.
 func (m *mod) noZip(version, format string, args ...any) error {
-	return fmt.Errorf("%w; use another version: %s@%s: create zip: %s", artifact.ErrNoZip, m.path, version, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w; use another version: %s@%s: create zip: %s",
+		artifact.ErrNoZip, m.path, version, fmt.Sprintf(format, args...))
 }
 
 // aboveLimit is the error of a version that exceeds a limit of this mirror. The go command may make
@@ -122,7 +125,7 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 	if err != nil {
 		return err
 	}
-	buffered, chunk := bufio.NewWriterSize(w, 64<<10), make([]byte, 64<<10)
+	buffered := bufio.NewWriterSize(w, 64<<10)
 	z := zip.NewWriter(buffered)
 	z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) {
 		deflate.Reset(w)
@@ -133,6 +136,8 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 	for _, f := range l {
 		byName[f.Path()] = f
 	}
+
+	chunk := make([]byte, 64<<10)
 	for _, name := range names {
 		to, err := z.Create(prefix + name)
 		if err != nil {
@@ -154,7 +159,8 @@ func (l files) write(ctx context.Context, w io.Writer, prefix string, names []st
 // archive writes the files below a directory of a commit to f. It uses the go command's options,
 // so that line endings are the same.
 func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) error {
-	args := []string{"-c", "core.autocrlf=input", "-c", "core.eol=lf", "archive", "--format=zip", "-0", "--prefix=prefix/", "--end-of-options", c.hash}
+	args := []string{"-c", "core.autocrlf=input", "-c", "core.eol=lf",
+		"archive", "--format=zip", "-0", "--prefix=prefix/", "--end-of-options", c.hash}
 	if dir != "" {
 		args = append(args, dir)
 	}
@@ -168,23 +174,29 @@ func (m *mod) archive(ctx context.Context, f *os.File, c *commit, dir string) er
 	g, ctx := errgroup.WithContext(ctx)
 	tree := &treeCounter{m.repo.clones.inputs.tree}
 	g.Go(func() error { return m.repo.readTo(ctx, tree, "ls-tree", "-r", "-t", "-z", "--name-only", c.hash) })
-	g.Go(func() error { return m.repo.readTo(ctx, &limited{w: f, left: maxArchive}, args...) })
+	g.Go(func() error { return m.repo.readTo(ctx, &limitedWriter{w: f, left: maxArchive}, args...) })
+
 	err := g.Wait()
 	if tree.left < 0 {
-		return m.aboveLimit("the paths of commit %s exceed the limit of %d MiB, about a million files", c.hash, maxTree>>20)
+		return m.aboveLimit("the paths of commit %s exceed the limit of %d MiB, about a million files",
+			c.hash, maxTree>>20)
 	}
 	if errors.Is(err, errOutputLimit) {
-		return fmt.Errorf("%w: %s: the files of %s have more than %d bytes", artifact.ErrNoZip, m.repo.name, c.hash, int64(maxArchive))
+		return fmt.Errorf("%w: %s: the files of %s have more than %d bytes",
+			artifact.ErrNoZip, m.repo.name, c.hash, int64(maxArchive))
 	}
 	return artifact.NotAbsent(err)
 }
 
 // treeCounter counts the zero-terminated paths of a commit, and fails if there are too many.
-type treeCounter struct{ left int } // bytes
+type treeCounter struct {
+	left int // bytes until the limit is reached
+}
 
 func (c *treeCounter) Write(p []byte) (int, error) {
 	const perEntry = 80 // bytes that git needs for an entry besides its path
-	if c.left -= len(p) + perEntry*bytes.Count(p, []byte{0}); c.left < 0 {
+	c.left -= len(p) + perEntry*bytes.Count(p, []byte{0})
+	if c.left < 0 {
 		return 0, errOutputLimit
 	}
 	return len(p), nil
@@ -236,7 +248,7 @@ func (l files) check(file *modFile) (modzip.CheckedFiles, error) {
 // goLine is a go.mod of which only the go line can be read.
 type goLine struct {
 	modzip.File
-	version string // "" if there is no go line; that reads like a malformed line
+	version string // "" if there is no go line; modzip treats the malformed result like a missing line
 }
 
 func (f goLine) Open() (io.ReadCloser, error) {
@@ -269,6 +281,7 @@ func filesIn(archive *os.File, dir string, directory *meter) (list files, err er
 	return list, nil
 }
 
+// archived is a file in an archive of git, as a [modzip.File].
 type archived struct {
 	name string
 	file *zip.File

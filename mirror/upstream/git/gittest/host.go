@@ -31,14 +31,14 @@ import (
 // git.example.test/team/app is Dir/team/app. Each path below a repository has a go-import page.
 type Host struct {
 	Dir    string
-	Addr   string // of the TLS server
-	Proxy  string // URL of a proxy that connects to Addr, whichever host it is asked for
-	CAFile string // has the server's certificate
+	Addr   string // the address of the TLS server
+	Proxy  string // the URL of a proxy that connects to Addr, whichever host it is asked for
+	CAFile string // the file with the server's certificate
 
 	// Mux can take further handlers, such as one for "vanity.example.test/".
 	Mux *http.ServeMux
 
-	Connections atomic.Int32 // accepted by the TLS server
+	Connections atomic.Int32 // counts the connections that the TLS server has accepted
 
 	t     testing.TB
 	roots *x509.CertPool
@@ -54,7 +54,14 @@ const NoFsync = "GIT_TEST_FSYNC=0"
 // New starts a Host. The end of the test stops it.
 func New(t testing.TB) *Host {
 	t.Helper()
-	h := &Host{Dir: t.TempDir(), CAFile: filepath.Join(t.TempDir(), "ca.pem"), Mux: http.NewServeMux(), t: t, roots: x509.NewCertPool()}
+	h := &Host{
+		Dir:    t.TempDir(),
+		CAFile: filepath.Join(t.TempDir(), "ca.pem"),
+		Mux:    http.NewServeMux(),
+		t:      t,
+		roots:  x509.NewCertPool(),
+	}
+
 	program, err := exec.LookPath("git")
 	if err != nil {
 		t.Fatal("git is not installed; on Debian: apt-get install git")
@@ -73,7 +80,9 @@ func New(t testing.TB) *Host {
 	h.Addr = server.Listener.Addr().String()
 
 	proxy := httptest.NewServer(http.HandlerFunc(h.tunnel))
-	h.Proxy, h.stops = proxy.URL, []func(){proxy.Close, server.CloseClientConnections, server.Close}
+	h.Proxy = proxy.URL
+
+	h.stops = []func(){proxy.Close, server.CloseClientConnections, server.Close}
 	t.Cleanup(h.Stop)
 	return h
 }
@@ -147,8 +156,15 @@ func (h *Host) tunnel(w http.ResponseWriter, _ *http.Request) {
 func (h *Host) certificate() tls.Certificate {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	h.check(err)
-	c := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"*.example.test"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour)}
+
+	c := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		DNSNames:              []string{"*.example.test"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(24 * time.Hour),
+	}
 	c.Subject.CommonName = "gittest"
 	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
 	h.check(err)
@@ -175,7 +191,10 @@ func (h *Host) env() []string {
 func (h *Host) Git(repo string, stdin io.Reader, args ...string) string {
 	h.t.Helper()
 	cmd := exec.CommandContext(h.t.Context(), "git", args...)
-	cmd.Dir, cmd.Env, cmd.Stdin = filepath.Join(h.Dir, repo), h.env(), stdin
+	cmd.Dir = filepath.Join(h.Dir, repo)
+	cmd.Env = h.env()
+	cmd.Stdin = stdin
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		h.t.Fatalf("git %q: %v\n%s", args, err, out)
@@ -202,11 +221,13 @@ func (h *Host) Create(repo string, commits ...Commit) {
 		}
 	}
 	h.Git(repo, &stream, "fast-import", "--quiet")
-	var tags []byte // one file: git would write one for each tag
+
+	// Write all tags into one file, because git would write a file for each.
+	tags := []byte("# pack-refs with: peeled fully-peeled \n")
 	for i, hash := range strings.Fields(h.Git(repo, nil, "rev-list", "--reverse", "main")) {
 		for _, tag := range commits[i].Tags {
 			tags = fmt.Appendf(tags, "%s refs/tags/%s\n", hash, tag)
 		}
 	}
-	h.check(os.WriteFile(filepath.Join(h.Dir, repo, "packed-refs"), append([]byte("# pack-refs with: peeled fully-peeled \n"), tags...), 0o600))
+	h.check(os.WriteFile(filepath.Join(h.Dir, repo, "packed-refs"), tags, 0o600))
 }

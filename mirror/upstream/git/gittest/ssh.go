@@ -37,9 +37,15 @@ func (h *Host) ServeSSH() SSH {
 	h.check(err)
 
 	dir := h.t.TempDir()
-	s := SSH{URL: "ssh://git@" + l.Addr().String(), Key: filepath.Join(dir, "key"), KnownHosts: filepath.Join(dir, "known_hosts")}
+	s := SSH{
+		URL:        "ssh://git@" + l.Addr().String(),
+		Key:        filepath.Join(dir, "key"),
+		KnownHosts: filepath.Join(dir, "known_hosts"),
+	}
 	host, user := h.newKey(filepath.Join(dir, "host")), h.newKey(s.Key)
-	h.check(os.WriteFile(s.KnownHosts, []byte(knownhosts.Line([]string{l.Addr().String()}, host.PublicKey())+"\n"), 0o600))
+	line := knownhosts.Line([]string{l.Addr().String()}, host.PublicKey())
+	h.check(os.WriteFile(s.KnownHosts, []byte(line+"\n"), 0o600))
+
 	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 		if !bytes.Equal(key.Marshal(), user.PublicKey().Marshal()) {
 			return nil, errors.New("unknown key")
@@ -99,7 +105,8 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 			}
 
 			var exit struct{ Status uint32 }
-			if h.uploadPack(ctx, channel, strings.Trim(strings.TrimPrefix(run.Command, "git-upload-pack "), "'")) != nil {
+			repo := strings.Trim(strings.TrimPrefix(run.Command, "git-upload-pack "), "'")
+			if h.uploadPack(ctx, channel, repo) != nil {
 				exit.Status = 128
 			}
 			_, _ = channel.SendRequest("exit-status", false, ssh.Marshal(exit)) // the client may be gone
@@ -110,7 +117,8 @@ func (h *Host) serveSSH(ctx context.Context, conn net.Conn, config *ssh.ServerCo
 
 func (h *Host) uploadPack(ctx context.Context, channel ssh.Channel, repo string) error {
 	cmd := exec.CommandContext(ctx, "git", "upload-pack", filepath.Join(h.Dir, repo))
-	cmd.Env, cmd.Stdout, cmd.Stderr = h.env(), channel, channel.Stderr()
+	cmd.Env = h.env()
+	cmd.Stdout, cmd.Stderr = channel, channel.Stderr()
 	stdin, err := cmd.StdinPipe() // with cmd.Stdin, Run would wait for the client to close its side
 	if err != nil {
 		return err
