@@ -30,6 +30,7 @@ func walkZip(r *io.SectionReader, visit func(name string, m member) error) error
 	if err != nil {
 		return err
 	}
+
 	dir := bufio.NewReader(io.NewSectionReader(r, start, length))
 	h, rest := make([]byte, 46), make([]byte, 3*math.MaxUint16)
 	for {
@@ -74,6 +75,7 @@ func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 		}
 		length, start = int64(le.Uint64(b[40:])), int64(le.Uint64(b[48:]))
 	}
+
 	if start < 0 || length < 0 || start != stop-length { // a shorter directory would hide files
 		return 0, 0, zip.ErrFormat
 	}
@@ -85,6 +87,7 @@ func (m *member) widen(extra []byte) {
 	for len(extra) >= 4 {
 		tag, field := le.Uint16(extra), extra[4:min(4+int(le.Uint16(extra[2:])), len(extra))]
 		extra = extra[4+len(field):]
+
 		for _, n := range []*int64{&m.size, &m.packed, &m.offset} {
 			if tag == 1 && *n == math.MaxUint32 && len(field) >= 8 {
 				*n, field = int64(le.Uint64(field)), field[8:]
@@ -119,11 +122,13 @@ func (u *unpacker) open(archive io.ReaderAt, m member) error {
 	if err != nil {
 		return err
 	}
+
 	u.buffer.Reset(raw)
 	u.member, u.from, u.sum = m, &u.buffer, crc32.NewIEEE()
 	if m.method == zip.Store {
 		return nil
 	}
+
 	if u.inflater == nil {
 		u.inflater = flate.NewReader(&u.buffer)
 	}

@@ -33,6 +33,7 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 	if x == nil {
 		return nil
 	}
+
 	add := func(p *packed, format string, args ...any) {
 		doubts = append(doubts, Doubt{p.unpack(), p.unpack().ID + " " + fmt.Sprintf(format, args...)})
 	}
@@ -41,6 +42,7 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 			add(u.advisory, "has versions of %s that cannot be compared, so it may miss affected ones", m)
 		}
 	}
+
 	if x.vulndb == nil { // the authors of a Go vulnerability database check each path
 		for name, spans := range x.spans {
 			if m := moduleOf(name, used); m != "" && m != name {
@@ -49,6 +51,7 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 				}
 			}
 		}
+
 		for m, versions := range used {
 			if base, major, _ := module.SplitPathVersion(m); major != "" {
 				for _, p := range x.missed(boundedIn(x.spans[base], major[1:]), m, versions) {
@@ -57,6 +60,7 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 			}
 		}
 	}
+
 	slices.SortFunc(doubts, func(a, b Doubt) int { return strings.Compare(a.Text, b.Text) })
 	return slices.Compact(doubts)
 }
@@ -96,6 +100,7 @@ func (x *Index) Unreadable() (ids []string) {
 	if x == nil {
 		return nil
 	}
+
 	for _, u := range x.unreadable {
 		ids = append(ids, u.advisory.unpack().ID)
 	}

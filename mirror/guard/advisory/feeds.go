@@ -80,11 +80,13 @@ func Open(c Config) *Feeds {
 	s := &Feeds{config: c, known: map[string]*feed{}, wake: task.NewSignal(), parsing: make(task.Semaphore, 1)}
 	s.wanted.Store(&map[string]*feed{})
 	s.pins.Store(&Pins{})
+
 	_ = disk.Sweep(c.Dir) // leftovers only take space
 	files, err := os.ReadDir(c.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.Log.Error("cannot read the saved advisory feeds", "err", err)
 	}
+
 	for _, file := range files {
 		if key, ok := strings.CutSuffix(file.Name(), ".osv"); ok {
 			f := newFeed(key)
@@ -97,6 +99,7 @@ func Open(c Config) *Feeds {
 			s.known[key] = f
 		}
 	}
+
 	s.Set(nil)
 	return s
 }
@@ -125,6 +128,7 @@ func (s *Feeds) update() {
 	if maps.Equal(old, wanted) {
 		return
 	}
+
 	for _, f := range old {
 		f.dropped = time.Now()
 	}
@@ -156,6 +160,7 @@ func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
 	for _, source := range s.sources() {
 		all = append(all, s.Match(source, path, version)...)
 	}
+
 	slices.SortStableFunc(all, func(a, b *Advisory) int { return strings.Compare(a.ID, b.ID) })
 	return slices.CompactFunc(all, func(a, b *Advisory) bool { return a.ID == b.ID })
 }
@@ -167,6 +172,7 @@ func (s *Feeds) Status() (all []Status) {
 		st.Source, st.Advisories = Name(source), f.index.Load().Len()
 		all = append(all, st)
 	}
+
 	slices.SortFunc(all, func(a, b Status) int { return strings.Compare(a.Source, b.Source) })
 	return all
 }
@@ -177,8 +183,10 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 	if x != nil {
 		return x, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	body, _, err := s.config.open(ctx, source, "")
 	if err == nil {
 		defer body.Close()
@@ -194,6 +202,7 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 func (s *Feeds) Run(ctx context.Context) {
 	done := make(chan struct{})
 	go func() { defer close(done); s.supervise(ctx) }()
+
 	<-ctx.Done()
 	select {
 	case <-done:
@@ -218,6 +227,7 @@ func (s *Feeds) supervise(ctx context.Context) {
 		if over {
 			return
 		}
+
 		for source, f := range wanted {
 			if running[source] == nil {
 				ctx, cancel := context.WithCancel(ctx)
@@ -226,6 +236,7 @@ func (s *Feeds) supervise(ctx context.Context) {
 				running[source] = func() { cancel(); g.Wait() }
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-s.wake:
@@ -240,6 +251,7 @@ func (s *Feeds) supervise(ctx context.Context) {
 func (s *Feeds) forgetUnwanted() (gone []*feed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	wanted := slices.Collect(maps.Values(*s.wanted.Load()))
 	for key, f := range s.known {
 		if !slices.Contains(wanted, f) && time.Since(f.dropped) >= keepUnwanted {

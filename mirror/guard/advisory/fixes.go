@@ -27,6 +27,7 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 		if s.to.version == "" || !s.contains(p) {
 			continue
 		}
+
 		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
 		switch {
 		case s.closed || s.custom:

@@ -147,6 +147,7 @@ func (x *Index) Match(path, version string) []*Advisory {
 	if x == nil {
 		return nil
 	}
+
 	found := x.match(nil, names.Canonical(path), version)
 	if release := goRelease(path, version); release != "" {
 		found = x.match(found, stdlib, release)
@@ -162,6 +163,7 @@ func goRelease(path, version string) string {
 	if path != "golang.org/toolchain" {
 		return ""
 	}
+
 	m := toolchainVersion.FindStringSubmatch(version)
 	if m == nil {
 		return ""

@@ -18,6 +18,7 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 		if x == nil {
 			continue
 		}
+
 		for _, p := range x.all {
 			if p.has(id) {
 				found, partial = append(found, p.unpack()), partial || p.unreadable

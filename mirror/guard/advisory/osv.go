@@ -77,6 +77,7 @@ func (x *Index) add(e *entry) error {
 			return err
 		}
 	}
+
 	e.Affected = slices.DeleteFunc(e.Affected, affected.isForeign)
 	if len(e.Affected) == 0 {
 		return nil
@@ -93,6 +94,7 @@ func (x *Index) add(e *entry) error {
 	if e.Withdrawn != "" {
 		return nil
 	}
+
 	adv := e.advisory()
 	small := pack(adv)
 	x.all = append(x.all, small)
@@ -103,6 +105,7 @@ func (x *Index) add(e *entry) error {
 			small.unreadable = true
 			x.unreadable, x.size = append(x.unreadable, unreadable{path, small}), x.size+48+len(path)
 		}
+
 		for _, s := range spans {
 			s.advisory, s.from, s.to = small, x.intern(s.from), x.intern(s.to)
 			x.spans[path] = append(x.spans[path], s)
@@ -111,6 +114,7 @@ func (x *Index) add(e *entry) error {
 			}
 		}
 	}
+
 	return x.grow(200 + len(adv.Summary) + 80*len(adv.Aliases))
 }
 
@@ -119,6 +123,7 @@ func (e *entry) advisory() *Advisory {
 	for _, alias := range e.Aliases[:min(len(e.Aliases), 8)] {
 		a.Aliases = append(a.Aliases, oneLine(alias, 64))
 	}
+
 	isMalware := func(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
 	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) || bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
 	return a
@@ -166,6 +171,7 @@ func pathOf(name string) string {
 	if end := strings.IndexAny(name, "@#?"); end > 0 {
 		name = name[:end]
 	}
+
 	path := strings.TrimPrefix(names.Canonical(strings.TrimRight(name, "/.")), "pkg.go.dev/")
 	if path == "toolchain" {
 		return stdlib

@@ -17,6 +17,7 @@ func (a *affected) spans() (spans []span, ok bool) {
 	if len(a.Versions) == 0 && len(a.Ranges) == 0 { // all versions, as for govulncheck
 		return withCustom([]span{{from: &point{}}}, custom), true
 	}
+
 	spans, ok = spansOfRanges(a.Ranges)
 	for _, v := range a.Versions {
 		p, valid := parsePoint(v)
@@ -24,6 +25,7 @@ func (a *affected) spans() (spans []span, ok bool) {
 			spans = append(spans, span{from: &p, to: &p, closed: true})
 		}
 	}
+
 	spans = withCustom(spans, custom)
 	return spans, ok && len(spans) > 0
 }
@@ -37,11 +39,13 @@ func (a *affected) customSpans() []span {
 	if len(a.Specific) == 0 || json.Unmarshal(a.Specific, &specific) != nil {
 		return nil
 	}
+
 	spans, ok := spansOfRanges(specific.Ranges)
 	isDescribed := func(s span) bool { return s.to != nil && described.MatchString(s.to.version) }
 	if !ok || slices.ContainsFunc(spans, isDescribed) {
 		return nil
 	}
+
 	for i := range spans {
 		spans[i].custom = true
 	}
@@ -69,6 +73,7 @@ func withCustom(spans, custom []span) []span {
 			spans = append(spans, custom[first+1:]...)
 		}
 	}
+
 	for _, c := range custom {
 		if c.from.version != "" && c.to != nil && !slices.Contains(spans, c) {
 			spans = append(spans, c)
@@ -116,6 +121,7 @@ func spansOf(events []event) (spans []span, exact bool) {
 			}
 		}
 	}
+
 	slices.SortFunc(steps, func(a, b step) int { return cmp.Or(a.at.compare(b.at), a.kind-b.kind) })
 	open := false
 	for i, s := range steps {
@@ -149,6 +155,7 @@ func parsePoint(s string) (point, bool) {
 	if s == "" || len(s) > maxName {
 		return point{}, false
 	}
+
 	v := "v" + strings.TrimLeft(strings.TrimPrefix(strings.TrimSpace(s), "go"), "vV")
 	if !semver.IsValid(v) {
 		v = leadingZeros.ReplaceAllString(v, "$1$2")

@@ -41,11 +41,13 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	hash := sha256.New()
 	size, err := io.Copy(hash, f)
 	if err != nil {
 		return nil, err
 	}
+
 	x := newIndex()
 	x.digest = hex.EncodeToString(hash.Sum(nil))
 	all, magic := io.NewSectionReader(f, 0, size), make([]byte, 2)
@@ -62,6 +64,7 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 	case x.entries == 0:
 		return nil, errors.New("the feed has no advisories about Go modules")
 	}
+
 	x.points = nil
 	return x, nil
 }
@@ -74,6 +77,7 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 		if dir, ok := strings.CutSuffix(cleanName(name), "/index/modules.json"); ok && (!isVulnDB || len(dir) < len(root)) {
 			isVulnDB, root = true, dir
 		}
+
 		// Count the compressed size too: files can share their bytes, and a long stream can have no
 		// output.
 		if unpacked += min(max(m.size, m.packed), maxUnpacked); unpacked >= maxUnpacked {
@@ -82,6 +86,7 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 		if !isJSON(name) {
 			return ctx.Err()
 		}
+
 		err := u.open(r, m)
 		if err == nil {
 			buffer.Reset(&u)
@@ -95,6 +100,7 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 	if err != nil || !isVulnDB || r.Size() > maxVulnDB {
 		return err
 	}
+
 	return x.keepVulnDB(r, root)
 }
 
@@ -114,6 +120,7 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 	switch mark, _ := r.Peek(3); {
 	case string(mark) == "\xef\xbb\xbf":
 		_, _ = r.Discard(3)
+
 	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
 		b, err := bounded.ReadAll(r, maxUTF16)
 		if bounded.IsTooLarge(err) {
@@ -122,6 +129,7 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 		if err != nil {
 			return errors.Join(err, errPartialUTF16)
 		}
+
 		text, err := textfile.Decode(b)
 		if err != nil {
 			return err
@@ -143,6 +151,7 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 		} else if _, err = dec.Token(); err == nil {
 			depth = 1 - depth
 		}
+
 		switch {
 		case limited.N == 0:
 			return fmt.Errorf("entry %d is larger than %d MiB: %w", n, maxEntry>>20, errTooLarge)

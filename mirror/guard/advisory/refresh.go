@@ -50,6 +50,7 @@ func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
 			}
 		}
 		f.status.Store(&st)
+
 		select {
 		case <-time.After(wait):
 		case <-f.due:
@@ -75,6 +76,7 @@ func (s *Feeds) alarm(source string, f *feed, err error) {
 	if f.index.Load() == nil {
 		effect = "there is no copy, so it refuses nothing"
 	}
+
 	s.config.Log.Error("cannot refresh an advisory feed; "+effect, "feed", Name(source), "err", err)
 	if s.config.Alarm != nil {
 		s.config.Alarm("cannot refresh an advisory feed; %s: %s", effect, artifact.PublicText(err, 300))
@@ -92,6 +94,7 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 		f.direct.Store(err == nil)
 		return err
 	}
+
 	err := s.fromSource(ctx, source, f)
 	f.direct.Store(err == nil)
 	if err == nil || s.config.Peers == nil {
@@ -126,6 +129,7 @@ func (f *feed) digest() string { return cmp.Or(f.index.Load(), &Index{}).digest 
 func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	body, tag, err := s.config.open(ctx, source, f.tag)
 	if body == nil {
 		return err
@@ -148,12 +152,14 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 		case x.vulndb == nil && source == s.config.VulnDB:
 			return fmt.Errorf("not a Go vulnerability database: want a zip of at most %d MiB with index/modules.json", maxVulnDB>>20)
 		}
+
 		if err := disk.Install(tmp, s.file(f)); err != nil {
 			return err
 		}
 		f.tag = ""
 		f.index.Store(x)
 		s.changes.Add(1)
+
 		s.config.Log.Info("advisory feed updated", "feed", Name(source), "advisories", x.entries)
 		if ids := x.Unreadable(); len(ids) > 0 {
 			s.config.Log.Warn("an advisory feed has names or versions that cannot be read", "feed", Name(source),
@@ -173,11 +179,13 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	if err := disk.MakeDir(s.config.Dir, disk.SyncDir); err != nil {
 		return err
 	}
+
 	tmp, err := os.CreateTemp(s.config.Dir, "feed"+disk.TempMark)
 	if err != nil {
 		return err
 	}
 	defer os.Remove(tmp.Name())
+
 	hash := sha256.New()
 	size, err := io.Copy(io.MultiWriter(tmp, hash), io.LimitReader(body, maxFeed+1))
 	if err = errors.Join(err, tmp.Close()); err != nil || hex.EncodeToString(hash.Sum(nil)) == have {
@@ -186,6 +194,7 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	if size > maxFeed {
 		return fmt.Errorf("the feed is larger than %d MiB", maxFeed>>20)
 	}
+
 	if !s.parsing.Acquire(ctx) {
 		return fmt.Errorf("wait until another feed is parsed: %w", ctx.Err())
 	}

@@ -43,6 +43,7 @@ type Pins struct {
 func (s *Feeds) Pin(p Pins) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.pins.Store(&p)
 	s.update()
 	s.refreshSigned()
@@ -95,8 +96,10 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 	if digest != "" && digest == f.digest() {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+
 	install := func(body io.ReadCloser, err error) error {
 		if err != nil {
 			return err
@@ -104,11 +107,13 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 		defer body.Close()
 		return s.installSigned(ctx, source, f, body)
 	}
+
 	failure := errNotSent
 	if digest != "" {
 		if install(s.OpenDigest(digest)) == nil { // the centre has changed the URL of the feed
 			return nil
 		}
+
 		if pins.Open != nil {
 			err := install(pins.Open(ctx, digest))
 			if err == nil {
@@ -116,6 +121,7 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 			}
 			failure = fmt.Errorf("%w: %v", errNotSent, err)
 		}
+
 		if s.config.Peers != nil {
 			for body := range s.config.Peers(ctx, f.key, f.digest()) {
 				if install(body, nil) == nil {
@@ -124,6 +130,7 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 			}
 		}
 	}
+
 	if pins.Open == nil && f.digest() == "" && !s.isInPolicy(source) {
 		return nil // a bundle need not bring the centre's vulnerability database
 	}
@@ -143,18 +150,21 @@ func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body 
 	err := s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
 		f.installing.Lock()
 		defer f.installing.Unlock()
+
 		if x.digest != s.pins.Load().Digests[source] {
 			return errOther
 		}
 		if err := disk.Install(tmp, s.file(f)); err != nil {
 			return err
 		}
+
 		f.index.Store(x)
 		f.direct.Store(true)
 		s.changes.Add(1)
 		s.config.Log.Info("advisory feed updated", "feed", source, "advisories", x.entries)
 		return nil
 	})
+
 	// The callback does not run if body equals the installed copy, so the digest is checked here too.
 	if err == nil && f.digest() != s.pins.Load().Digests[source] {
 		return errOther

@@ -44,6 +44,7 @@ func Name(source string) string {
 	if !strings.Contains(source, "://") {
 		return source
 	}
+
 	u, err := url.Parse(source)
 	if err != nil {
 		return "(malformed URL)"
@@ -71,6 +72,7 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	if c.NoUpstream {
 		return nil, "", errNoUpstream
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, source, nil)
 	if err != nil {
 		return nil, "", errors.New("malformed URL")
@@ -86,6 +88,7 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, resp.Header.Get("Etag"), nil
 	}
+
 	resp.Body.Close()
 	if resp.StatusCode == http.StatusNotModified && known != "" {
 		return nil, known, nil
@@ -113,10 +116,12 @@ func openFile(name, known string) (io.ReadCloser, string, error) {
 	if !info.Mode().IsRegular() {
 		return nil, "", errors.New("not a regular file; put a directory into a zip")
 	}
+
 	tag := fmt.Sprint(info.Size(), info.ModTime().UnixNano())
 	if tag == known {
 		return nil, tag, nil
 	}
+
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, "", err

@@ -23,8 +23,10 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 	if _, err := r.ReadAt(b, 0); err != nil {
 		return err
 	}
+
 	x.vulndb = &vulnDB{archive: bytes.NewReader(b), files: map[string]member{}}
 	x.vulndb.contents = sync.OnceValues(x.vulndb.readContents)
+
 	return walkZip(r, func(name string, m member) error {
 		name, inside := strings.CutPrefix(cleanName(name), root+"/")
 		if !inside || !isJSON(name) {
@@ -87,6 +89,7 @@ func (s *Feeds) vulnDB() (db *vulnDB, source string, pending bool) {
 	if chosen != "" {
 		sources = []string{chosen}
 	}
+
 	for _, source := range sources {
 		x := s.Index(source)
 		if x != nil && x.vulndb != nil {

@@ -89,10 +89,12 @@ func (f *Finder) Refused(ctx context.Context, path string) (map[string]*Error, e
 	if f == nil || !f.covers(path) || f.isClear(ctx, path) {
 		return nil, nil
 	}
+
 	all, decidable, err := f.catalog.PublicVersions(ctx, path)
 	if err != nil || !decidable {
 		return nil, err
 	}
+
 	refused := map[string]*Error{}
 	for version, o := range all {
 		if o != artifact.Adopted {
@@ -116,6 +118,7 @@ func (f *Finder) isClear(ctx context.Context, path string) bool {
 	if !f.isScanned() {
 		return false
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.update(ctx) == nil && !f.paths[path]
@@ -131,6 +134,7 @@ func (f *Finder) update(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if f.changed != nil {
 		select {
 		case <-f.changed:
@@ -138,6 +142,7 @@ func (f *Finder) update(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	changed := f.catalog.Wake()
 	for c, err := range f.catalog.Changes(ctx, f.next) {
 		if err != nil {
@@ -156,6 +161,7 @@ func (f *Finder) update(ctx context.Context) error {
 func (f *Finder) scan(ctx context.Context) error {
 	epoch := f.private.Epoch()
 	next, _ := f.catalog.Root()
+
 	paths := map[string]bool{}
 	for after := ""; ; {
 		page, err := f.catalog.Modules(ctx, "", after, 0)
@@ -167,6 +173,7 @@ func (f *Finder) scan(ctx context.Context) error {
 			f.scanned.Store(epoch + 1)
 			return nil
 		}
+
 		after = page[len(page)-1]
 		for _, path := range page {
 			if !f.covers(path) {
@@ -191,6 +198,7 @@ func (f *Finder) All(ctx context.Context) (found []Version, err error) {
 	if f == nil || len(f.private.Served()) == 0 {
 		return nil, nil
 	}
+
 	f.mu.Lock()
 	err = f.update(ctx)
 	paths := slices.Sorted(maps.Keys(f.paths))
@@ -198,11 +206,13 @@ func (f *Finder) All(ctx context.Context) (found []Version, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, path := range paths {
 		all, _, err := f.catalog.PublicVersions(ctx, path)
 		if err != nil {
 			return nil, err
 		}
+
 		versions := slices.Collect(maps.Keys(all))
 		artifact.SortVersions(versions)
 		for _, v := range versions {

@@ -25,6 +25,7 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 	if f == nil {
 		return
 	}
+
 	for {
 		replaced, changed, start := f.private.Changed(), f.catalog.Wake(), time.Now()
 		if len(f.private.Served()) == 0 {
@@ -34,6 +35,7 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 			log.Error("public versions are stored under a private entry, and may be a stranger's code; see modmirror private shadowed",
 				"versions", f.Undecided())
 		}
+
 		if !artifact.Sleep(ctx, max(watchRest, 20*time.Since(start))) {
 			return
 		}
@@ -51,12 +53,15 @@ func (f *Finder) Count(ctx context.Context) error {
 	if f == nil {
 		return nil
 	}
+
 	f.counting.Lock()
 	defer f.counting.Unlock()
+
 	all, err := f.All(ctx)
 	if err != nil {
 		return err
 	}
+
 	var n int64
 	for _, v := range all {
 		if v.Ownership == artifact.Undecided {
