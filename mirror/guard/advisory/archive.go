@@ -13,15 +13,36 @@ import (
 )
 
 // Package archive/zip keeps about 300 bytes for each file of an archive, and a feed may have
-// millions. So this file reads the directory as a stream (APPNOTE.TXT of PKWARE, 4.3.7 to 4.5.3).
+// millions. So this file reads the directory as a stream. The offsets of the fields are those of
+// PKWARE's APPNOTE.TXT, sections 4.3.7 to 4.5.3.
+
+// The signatures with which the records of a zip begin.
+const (
+	localHeaderMagic = "PK\x03\x04"
+	dirHeaderMagic   = "PK\x01\x02"
+	endMagic         = "PK\x05\x06"
+	locator64Magic   = "PK\x06\x07"
+	end64Magic       = "PK\x06\x06"
+)
+
+// The lengths of these records, without names, extra fields and comments.
+const (
+	localHeaderLen = 30
+	dirHeaderLen   = 46
+	endLen         = 22
+	locator64Len   = 20
+	end64Len       = 56
+)
 
 var le = binary.LittleEndian
 
 // member is a file in a zip.
 type member struct {
-	offset, packed, size int64 // offset is that of the local header
-	crc                  uint32
-	method               uint16
+	offset int64 // where its local header begins
+	packed int64 // the compressed size
+	size   int64 // the uncompressed size
+	crc    uint32
+	method uint16
 }
 
 // walkZip calls visit for each file of a zip, until visit returns an error.
@@ -32,23 +53,33 @@ func walkZip(r *io.SectionReader, visit func(name string, m member) error) error
 	}
 
 	dir := bufio.NewReader(io.NewSectionReader(r, start, length))
-	h, rest := make([]byte, 46), make([]byte, 3*math.MaxUint16)
+	h := make([]byte, dirHeaderLen)
+	rest := make([]byte, 3*math.MaxUint16) // for the name, the extra field and the comment
 	for {
 		if _, err := io.ReadFull(dir, h); err == io.EOF {
 			return nil
-		} else if err != nil || string(h[:4]) != "PK\x01\x02" {
+		} else if err != nil || string(h[:4]) != dirHeaderMagic {
 			return zip.ErrFormat
 		}
-		name, extra, comment := int(le.Uint16(h[28:])), int(le.Uint16(h[30:])), int(le.Uint16(h[32:]))
-		if _, err := io.ReadFull(dir, rest[:name+extra+comment]); err != nil {
+
+		nameLen, extraLen, commentLen := int(le.Uint16(h[28:])), int(le.Uint16(h[30:])), int(le.Uint16(h[32:]))
+		if _, err := io.ReadFull(dir, rest[:nameLen+extraLen+commentLen]); err != nil {
 			return zip.ErrFormat
 		}
-		m := member{method: le.Uint16(h[10:]), crc: le.Uint32(h[16:]),
-			packed: int64(le.Uint32(h[20:])), size: int64(le.Uint32(h[24:])), offset: int64(le.Uint32(h[42:]))}
-		if m.widen(rest[name : name+extra]); min(m.offset, m.packed, m.size) < 0 || max(m.offset, m.packed) > r.Size() {
+
+		m := member{
+			method: le.Uint16(h[10:]),
+			crc:    le.Uint32(h[16:]),
+			packed: int64(le.Uint32(h[20:])),
+			size:   int64(le.Uint32(h[24:])),
+			offset: int64(le.Uint32(h[42:])),
+		}
+		m.widen(rest[nameLen : nameLen+extraLen])
+		if min(m.offset, m.packed, m.size) < 0 || max(m.offset, m.packed) > r.Size() {
 			return zip.ErrFormat
 		}
-		if err := visit(string(rest[:name]), m); err != nil {
+
+		if err := visit(string(rest[:nameLen]), m); err != nil {
 			return err
 		}
 	}
@@ -56,21 +87,24 @@ func walkZip(r *io.SectionReader, visit func(name string, m member) error) error
 
 // findDirectory returns where the central directory is.
 func findDirectory(r *io.SectionReader) (start, length int64, err error) {
-	const end, locator, end64 = 22, 20, 56 // lengths of the records
-	tail := make([]byte, min(r.Size(), locator+end+math.MaxUint16))
+	// Only a comment of up to 64 KiB can follow the end record.
+	tail := make([]byte, min(r.Size(), locator64Len+endLen+math.MaxUint16))
 	if _, err := r.ReadAt(tail, r.Size()-int64(len(tail))); err != nil {
 		return 0, 0, err
 	}
-	at := bytes.LastIndex(tail[:max(len(tail)-end+4, 0)], []byte("PK\x05\x06"))
+
+	at := bytes.LastIndex(tail[:max(len(tail)-endLen+4, 0)], []byte(endMagic))
 	if at < 0 {
 		return 0, 0, zip.ErrFormat
 	}
 	length, start = int64(le.Uint32(tail[at+12:])), int64(le.Uint32(tail[at+16:]))
-	stop := r.Size() - int64(len(tail)-at)
-	if at >= locator && string(tail[at-locator:][:4]) == "PK\x06\x07" {
-		b := make([]byte, end64)
-		stop = int64(le.Uint64(tail[at-locator+8:]))
-		if _, err := r.ReadAt(b, stop); err != nil || string(b[:4]) != "PK\x06\x06" {
+	stop := r.Size() - int64(len(tail)-at) // where the directory must end
+
+	// In a zip64, a locator points to a second end record, which has the true numbers.
+	if at >= locator64Len && string(tail[at-locator64Len:][:4]) == locator64Magic {
+		b := make([]byte, end64Len)
+		stop = int64(le.Uint64(tail[at-locator64Len+8:]))
+		if _, err := r.ReadAt(b, stop); err != nil || string(b[:4]) != end64Magic {
 			return 0, 0, zip.ErrFormat
 		}
 		length, start = int64(le.Uint64(b[40:])), int64(le.Uint64(b[48:]))
@@ -84,13 +118,16 @@ func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 
 // widen takes the numbers that did not fit into 32 bits from the zip64 extra field.
 func (m *member) widen(extra []byte) {
+	const zip64Tag = 1
 	for len(extra) >= 4 {
-		tag, field := le.Uint16(extra), extra[4:min(4+int(le.Uint16(extra[2:])), len(extra))]
+		tag, length := le.Uint16(extra), int(le.Uint16(extra[2:]))
+		field := extra[4:min(4+length, len(extra))]
 		extra = extra[4+len(field):]
 
 		for _, n := range []*int64{&m.size, &m.packed, &m.offset} {
-			if tag == 1 && *n == math.MaxUint32 && len(field) >= 8 {
-				*n, field = int64(le.Uint64(field)), field[8:]
+			if tag == zip64Tag && *n == math.MaxUint32 && len(field) >= 8 {
+				*n = int64(le.Uint64(field))
+				field = field[8:]
 			}
 		}
 	}
@@ -98,19 +135,21 @@ func (m *member) widen(extra []byte) {
 
 // raw returns the bytes of m as the zip has them.
 func (m member) raw(archive io.ReaderAt) (*io.SectionReader, error) {
-	h := make([]byte, 30)
-	if _, err := archive.ReadAt(h, m.offset); err != nil || string(h[:4]) != "PK\x03\x04" {
+	h := make([]byte, localHeaderLen)
+	if _, err := archive.ReadAt(h, m.offset); err != nil || string(h[:4]) != localHeaderMagic {
 		return nil, zip.ErrFormat
 	}
 	if m.method != zip.Store && m.method != zip.Deflate {
 		return nil, zip.ErrAlgorithm
 	}
-	return io.NewSectionReader(archive, m.offset+30+int64(le.Uint16(h[26:]))+int64(le.Uint16(h[28:])), m.packed), nil
+
+	nameLen, extraLen := int64(le.Uint16(h[26:])), int64(le.Uint16(h[28:]))
+	return io.NewSectionReader(archive, m.offset+localHeaderLen+nameLen+extraLen, m.packed), nil
 }
 
 // unpacker reads one member after the other with the same buffers, and checks size and CRC.
 type unpacker struct {
-	member
+	member   // its size counts down to 0 while it is read
 	from     io.Reader
 	buffer   bufio.Reader
 	inflater io.Reader
@@ -124,7 +163,9 @@ func (u *unpacker) open(archive io.ReaderAt, m member) error {
 	}
 
 	u.buffer.Reset(raw)
-	u.member, u.from, u.sum = m, &u.buffer, crc32.NewIEEE()
+	u.member = m
+	u.from = &u.buffer
+	u.sum = crc32.NewIEEE()
 	if m.method == zip.Store {
 		return nil
 	}
@@ -139,7 +180,10 @@ func (u *unpacker) open(archive io.ReaderAt, m member) error {
 func (u *unpacker) Read(p []byte) (int, error) {
 	n, err := u.from.Read(p)
 	u.sum.Write(p[:n])
-	if u.size -= int64(n); u.size < 0 || err == io.EOF && (u.size > 0 || u.sum.Sum32() != u.crc) {
+	u.size -= int64(n)
+
+	endsWrong := err == io.EOF && (u.size > 0 || u.sum.Sum32() != u.crc)
+	if u.size < 0 || endsWrong {
 		return 0, zip.ErrChecksum
 	}
 	return n, err
@@ -152,17 +196,22 @@ func (m member) writeGzip(w io.Writer, archive io.ReaderAt) error {
 	if err != nil {
 		return err
 	}
-	parts := []io.Reader{bytes.NewReader([]byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff})}
+
+	header := []byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff}
+	parts := []io.Reader{bytes.NewReader(header)}
 	if m.method == zip.Deflate {
 		parts = append(parts, raw)
 	} else {
 		for left := m.packed; left > 0; left -= math.MaxUint16 { // stored blocks of RFC 1951, 3.2.4
 			n := uint16(min(left, math.MaxUint16))
-			parts = append(parts, bytes.NewReader(le.AppendUint16(le.AppendUint16([]byte{0}, n), ^n)), io.LimitReader(raw, int64(n)))
+			blockHeader := le.AppendUint16(le.AppendUint16([]byte{0}, n), ^n)
+			parts = append(parts, bytes.NewReader(blockHeader), io.LimitReader(raw, int64(n)))
 		}
-		parts = append(parts, bytes.NewReader([]byte{1, 0, 0, 0xff, 0xff}))
+		parts = append(parts, bytes.NewReader([]byte{1, 0, 0, 0xff, 0xff})) // an empty final block
 	}
-	parts = append(parts, bytes.NewReader(le.AppendUint32(le.AppendUint32(nil, m.crc), uint32(m.size))))
+
+	trailer := le.AppendUint32(le.AppendUint32(nil, m.crc), uint32(m.size))
+	parts = append(parts, bytes.NewReader(trailer))
 	_, err = io.Copy(w, io.MultiReader(parts...))
 	return err
 }

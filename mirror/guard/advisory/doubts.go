@@ -79,9 +79,10 @@ func moduleOf(name string, used map[string][]string) string {
 // report them for the module.
 func (x *Index) missed(spans []span, modulePath string, versions []string) (missed []*packed) {
 	for _, s := range spans {
-		if slices.ContainsFunc(versions, func(v string) bool {
+		isMissed := func(v string) bool {
 			return s.contains(pointOf(v)) && !slices.Contains(x.Match(modulePath, v), s.advisory.unpack())
-		}) {
+		}
+		if slices.ContainsFunc(versions, isMissed) {
 			missed = append(missed, s.advisory)
 		}
 	}

@@ -25,22 +25,23 @@ import (
 
 // Config configures Feeds. Only Dir is required.
 type Config struct {
-	Dir        string                 // for the last good copies; created when needed
-	VulnDB     string                 // a source that is kept besides those given to Set, and preferred for /vulndb
+	Dir        string                 // the directory for the last good copies; created when needed
+	VulnDB     string                 // the source to serve at /vulndb; it is kept besides those given to Set
 	NoUpstream bool                   // URLs are not fetched
 	Transport  http.RoundTripper      // nil: the default
 	CheckSpace func(need int64) error // returns an error if the disk must not be written
 	Alarm      func(format string, args ...any)
 	Log        *slog.Logger
 
-	// Peers yields the result of [Feeds.Copy] on each other node where it succeeds. The consumer closes it.
+	// Peers yields the result of [Feeds.Copy] on each other node where it succeeds. The consumer
+	// closes it.
 	Peers func(ctx context.Context, key, have string) iter.Seq[io.ReadCloser]
 }
 
 // Feeds are the feeds of one node.
 type Feeds struct {
 	config  Config
-	wanted  atomic.Pointer[map[string]*feed] // by source; replaced under mu
+	wanted  atomic.Pointer[map[string]*feed] // the feeds in use, by source; replaced under mu
 	pins    atomic.Pointer[Pins]             // replaced under mu
 	changes atomic.Uint64
 	wake    task.Signal
@@ -51,14 +52,15 @@ type Feeds struct {
 	inPolicy []string         // guarded by mu; the sources that were given to Set
 }
 
+// feed is this node's copy of one source.
 type feed struct {
-	key    string
-	index  atomic.Pointer[Index]
+	key    string                 // see keyOf
+	index  atomic.Pointer[Index]  // the copy in force; nil if there is none
 	status atomic.Pointer[Status] // nil before the first attempt
 	direct atomic.Bool            // the last attempt read the source itself
-	tag    string                 // the source's tag for index; owned by the feed's goroutine
+	tag    string                 // the ETag, or file size and time, of the copy; owned by the feed's goroutine
 
-	dropped time.Time // guarded by Feeds.mu; when it was last wanted
+	dropped time.Time // guarded by Feeds.mu; when the feed was last wanted
 
 	due        task.Signal // ends the pause before the next refresh
 	installing sync.Mutex  // held while a signed copy is put in force
@@ -74,7 +76,8 @@ type Status struct {
 	Error      string    `json:"error,omitempty"`  // why the last refresh failed
 }
 
-// Open loads the saved copies, so that they are in force as soon as Set names their sources. A damaged copy is logged and fetched again.
+// Open loads the saved copies, so that they are in force as soon as Set names their sources. A
+// damaged copy is logged and fetched again.
 func Open(c Config) *Feeds {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	s := &Feeds{config: c, known: map[string]*feed{}, wake: task.NewSignal(), parsing: make(task.Semaphore, 1)}
@@ -116,11 +119,15 @@ func (s *Feeds) Set(sources []string) {
 
 // update computes the wanted feeds. The caller holds s.mu.
 func (s *Feeds) update() {
-	old, wanted := *s.wanted.Load(), map[string]*feed{}
+	// Only signed sources can be pinned, because a centre must not name a file or URL.
 	pinned := slices.Collect(maps.Keys(s.pins.Load().Digests))
-	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) }) // a centre must not name a file or URL
+	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) })
+
+	old := *s.wanted.Load()
+	wanted := map[string]*feed{}
 	for _, source := range slices.Concat([]string{s.config.VulnDB}, s.inPolicy, pinned) {
-		if key := keyOf(source); source != "" {
+		if source != "" {
+			key := keyOf(source)
 			s.known[key] = cmp.Or(s.known[key], newFeed(key))
 			wanted[source] = s.known[key]
 		}
@@ -150,7 +157,8 @@ func (s *Feeds) Index(source string) *Index {
 
 func (s *Feeds) sources() []string { return slices.Sorted(maps.Keys(*s.wanted.Load())) }
 
-// Match returns the advisories of one source that affect a version. A feed that has no copy yet matches nothing.
+// Match returns the advisories of one source that affect a version. A feed that has no copy yet
+// matches nothing.
 func (s *Feeds) Match(source, path, version string) []*Advisory {
 	return s.Index(source).Match(path, version)
 }
@@ -169,7 +177,8 @@ func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
 func (s *Feeds) Status() (all []Status) {
 	for source, f := range *s.wanted.Load() {
 		st := *cmp.Or(f.status.Load(), &Status{})
-		st.Source, st.Advisories = Name(source), f.index.Load().Len()
+		st.Source = Name(source)
+		st.Advisories = f.index.Load().Len()
 		all = append(all, st)
 	}
 
@@ -177,7 +186,8 @@ func (s *Feeds) Status() (all []Status) {
 	return all
 }
 
-// Load returns the copy of source that is in force. If there is none, it reads the source once and keeps nothing.
+// Load returns the copy of source that is in force. If there is none, it reads the source once and
+// keeps nothing.
 func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 	x := s.Index(source)
 	if x != nil {
@@ -210,21 +220,23 @@ func (s *Feeds) Run(ctx context.Context) {
 	}
 }
 
-// keepUnwanted is how long the copy of a removed feed stays, for a policy that is rolled back or not loaded yet.
+// keepUnwanted is how long the copy of a removed feed stays, for a policy that is rolled back or
+// not loaded yet.
 const keepUnwanted = 24 * time.Hour
 
 // supervise runs one goroutine for each wanted feed, so that a slow feed delays no other.
 func (s *Feeds) supervise(ctx context.Context) {
 	running := map[string]func(){} // by source; each stops its goroutine and waits for it
 	for {
-		wanted, over := *s.wanted.Load(), ctx.Err() != nil
+		wanted := *s.wanted.Load()
+		stopping := ctx.Err() != nil
 		for source, stop := range running {
-			if wanted[source] == nil || over {
+			if wanted[source] == nil || stopping {
 				stop()
 				delete(running, source)
 			}
 		}
-		if over {
+		if stopping {
 			return
 		}
 

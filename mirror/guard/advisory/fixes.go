@@ -30,7 +30,7 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 
 		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
 		switch {
-		case s.closed || s.custom:
+		case s.closed || s.custom: // the entry names no fixed version that a proxy has
 		case goRelease(path, version) != "" && semver.Prerelease(fix.From) == "":
 			fix.Unlisted = "v0.0.1-go" + fix.From[1:] + version[strings.LastIndexByte(version, '.'):]
 		case module.IsPseudoVersion(fix.From) && module.Check(path, fix.From) == nil:
@@ -44,7 +44,9 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 // IsFix reports whether an advisory names exactly this version as fixed.
 func (x *Index) IsFix(path, version string) bool {
 	spans, p := x.spansFor(path, version)
-	return slices.ContainsFunc(spans, func(s span) bool { return !s.closed && s.to.version != "" && p.compare(*s.to) == 0 })
+	return slices.ContainsFunc(spans, func(s span) bool {
+		return !s.closed && s.to.version != "" && p.compare(*s.to) == 0
+	})
 }
 
 func (x *Index) spansFor(path, version string) ([]span, point) {

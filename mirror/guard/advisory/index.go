@@ -1,15 +1,18 @@
-// Package advisory keeps feeds of security advisories up to date, and says which advisories affect a module version.
+// Package advisory keeps feeds of security advisories up to date, and says which advisories affect
+// a module version.
 //
-// A feed is a URL or a file with entries in the OSV format (ossf.github.io/osv-schema): a zip of JSON files, a JSON array, or a
-// sequence of JSON objects. Entries of other ecosystems are ignored.
+// A feed is a URL or a file with entries in the OSV format (ossf.github.io/osv-schema): a zip of
+// JSON files, a JSON array, or a sequence of JSON objects. Entries of other ecosystems are ignored.
 //
 //	{"id": "MAL-2026-1", "affected": [{"package": {"ecosystem": "Go", "name": "example.com/m"}, "versions": ["1.4.1"]}]}
 //
 // Promises:
 //
 //   - Only configured feeds are fetched.
-//   - A copy is in force whole or not at all, and is durable before that. After a crash the old or the new copy is in force.
-//   - If a feed is down, malformed or empty, or has lost 40 % of its entries, the last good copy stays in force, with an alarm.
+//   - A copy is in force whole or not at all, and is durable before that. After a crash the old or
+//     the new copy is in force.
+//   - If a feed is down, malformed or empty, or has lost 40 % of its entries, the last good copy
+//     stays in force, with an alarm.
 //   - A node that cannot read a feed takes the copy of another node. No clocks are compared.
 //   - [Feeds.Match] never waits for a lock, the disk or the network.
 package advisory
@@ -41,19 +44,19 @@ type Index struct {
 	spans      map[string][]span // by canonical module path; the spans of one advisory are adjacent
 	points     map[point]*point  // shared by the spans; nil after the feed is read
 	all        []*packed         // the advisories that are not withdrawn
-	entries    int
-	size       int // estimated bytes of memory
+	entries    int               // see [Index.Len]
+	size       int               // estimated bytes of memory
 	unreadable []unreadable
-	modified   time.Time // of the newest entry
+	modified   time.Time // when the newest entry was modified
 	digest     string    // SHA-256 of the feed
 	vulndb     *vulnDB   // nil unless the feed is a Go vulnerability database
 }
 
 // span is an interval of affected versions.
 type span struct {
-	from, to *point // zero: unbounded
-	closed   bool   // to is affected
-	custom   bool   // from custom_ranges; its versions may be in no module proxy
+	from, to *point // the bounds; the zero point means no bound
+	closed   bool   // the upper bound itself is affected too
+	custom   bool   // the span is from custom_ranges, so its versions may be in no module proxy
 	advisory *packed
 }
 
@@ -67,14 +70,24 @@ type packed struct {
 }
 
 func pack(a *Advisory) *packed {
-	return &packed{text: strings.Join(append([]string{a.ID, a.Summary}, a.Aliases...), "\n"), published: a.Published.Unix(), malicious: a.Malicious}
+	return &packed{
+		text:      strings.Join(append([]string{a.ID, a.Summary}, a.Aliases...), "\n"),
+		published: a.Published.Unix(),
+		malicious: a.Malicious,
+	}
 }
 
-// unpack always returns the same pointer.
+// unpack returns the Advisory. All calls return the same pointer, so callers can compare pointers.
 func (p *packed) unpack() *Advisory {
 	if p.unpacked.Load() == nil {
 		lines := strings.Split(p.text, "\n")
-		p.unpacked.CompareAndSwap(nil, &Advisory{ID: lines[0], Summary: lines[1], Aliases: lines[2:], Published: time.Unix(p.published, 0).UTC(), Malicious: p.malicious})
+		p.unpacked.CompareAndSwap(nil, &Advisory{
+			ID:        lines[0],
+			Summary:   lines[1],
+			Aliases:   lines[2:],
+			Published: time.Unix(p.published, 0).UTC(),
+			Malicious: p.malicious,
+		})
 	}
 	return p.unpacked.Load()
 }
@@ -98,19 +111,26 @@ type point struct {
 	version string
 }
 
+// pointOf returns the point of a canonical version. Each of the three numbers gets 20 bits of the
+// rank. If one is too large, it and the later ones get the largest value, so that the text decides.
 func pointOf(version string) point {
 	const bits, most = 20, 1<<20 - 1
-	p, i, overflow := point{version: version}, 1, false
+	p := point{version: version}
+	i := len("v")
+	overflow := false
+
 	for range 3 {
 		n := uint64(0)
 		for ; i < len(version) && '0' <= version[i] && version[i] <= '9'; i++ {
 			n = min(n*10+uint64(version[i]-'0'), most)
 		}
-		if overflow = overflow || n == most; overflow {
+
+		overflow = overflow || n == most
+		if overflow {
 			n = most
 		}
 		p.rank = p.rank<<bits | n
-		i++
+		i++ // skip the dot
 	}
 	return p
 }
@@ -141,8 +161,8 @@ func (x *Index) Len() int {
 
 var toolchainVersion = regexp.MustCompile(`^v0\.0\.1-go(\d+\.\d+)(\.\d+)?(?:(rc|beta)(\d+))?\.`)
 
-// Match returns the advisories that affect a canonical version. Those about "stdlib" and "toolchain" affect golang.org/toolchain.
-// All spellings of a path match alike; see package names.
+// Match returns the advisories that affect a canonical version. Those about "stdlib" and
+// "toolchain" affect golang.org/toolchain. All spellings of a path match alike; see package names.
 func (x *Index) Match(path, version string) []*Advisory {
 	if x == nil {
 		return nil
@@ -174,7 +194,8 @@ func goRelease(path, version string) string {
 func (x *Index) match(found []*Advisory, path, version string) []*Advisory {
 	spans, p := x.spans[path], pointOf(version)
 	for i := range spans {
-		if s := &spans[i]; s.contains(p) && (len(found) == 0 || found[len(found)-1] != s.advisory.unpack()) {
+		s := &spans[i]
+		if s.contains(p) && (len(found) == 0 || found[len(found)-1] != s.advisory.unpack()) {
 			found = append(found, s.advisory.unpack())
 		}
 	}

@@ -3,14 +3,17 @@ package advisory
 import (
 	"slices"
 	"strings"
+
+	"modmirror/mirror/artifact/names"
 )
 
-// Has reports whether id is the id or an alias of a, in any case.
+// Has reports whether id is the id or an alias of a. It ignores upper and lower case.
 func (a *Advisory) Has(id string) bool {
-	return strings.EqualFold(a.ID, id) || slices.ContainsFunc(a.Aliases, func(alias string) bool { return strings.EqualFold(alias, id) })
+	isID := func(s string) bool { return strings.EqualFold(s, id) }
+	return isID(a.ID) || slices.ContainsFunc(a.Aliases, isID)
 }
 
-// Lookup returns the advisories of all feeds that have an id or alias.
+// Lookup returns the advisories of all feeds that have the given id or alias.
 // If partial is true, a feed gives versions for the id that cannot be compared.
 func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 	for _, source := range s.sources() {
@@ -21,7 +24,8 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 
 		for _, p := range x.all {
 			if p.has(id) {
-				found, partial = append(found, p.unpack()), partial || p.unreadable
+				found = append(found, p.unpack())
+				partial = partial || p.unreadable
 			}
 		}
 	}
@@ -32,7 +36,8 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 func (p *packed) has(id string) bool {
 	line := 0
 	for text := range strings.SplitSeq(p.text, "\n") {
-		if line++; line != 2 && strings.EqualFold(text, id) { // the second line is the summary
+		line++
+		if line != 2 && strings.EqualFold(text, id) { // the second line is the summary
 			return true
 		}
 	}
@@ -45,4 +50,12 @@ func (s *Feeds) MarksMalware() bool {
 		x := s.Index(source)
 		return x != nil && slices.ContainsFunc(x.all, func(p *packed) bool { return p.malicious })
 	})
+}
+
+// Names reports whether a feed has an advisory about any version of a module.
+func (s *Feeds) Names(source, path string) bool { return s.Index(source).Names(path) }
+
+// Names reports whether x has an advisory about any version of a module.
+func (x *Index) Names(path string) bool {
+	return x != nil && len(x.spans[names.Canonical(path)]) > 0
 }

@@ -43,9 +43,11 @@ type versionRange struct {
 	Events []event
 }
 
-// isForeign reports whether a is not about a Go module. A handwritten entry without an ecosystem counts as Go.
+// isForeign reports whether a is not about a Go module. A handwritten entry without an ecosystem
+// counts as Go.
 func (a affected) isForeign() bool {
-	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(cmp.Or(strings.TrimSpace(a.Package.Ecosystem), "Go"), "Go")
+	ecosystem := cmp.Or(strings.TrimSpace(a.Package.Ecosystem), "Go")
+	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(ecosystem, "Go")
 }
 
 type event struct {
@@ -56,18 +58,20 @@ type event struct {
 // maxIndex bounds the estimated memory of one Index, in bytes.
 const maxIndex = 96 << 20
 
-// grow counts memory that x has taken.
+// grow counts n more bytes of memory, and returns an error if x exceeds maxIndex.
 func (x *Index) grow(n int) error {
-	if x.size += n; x.size > maxIndex {
+	x.size += n
+	if x.size > maxIndex {
 		return fmt.Errorf("the advisories need more than %d MiB of memory: %w", maxIndex>>20, errTooLarge)
 	}
 	return nil
 }
 
-// collectEvery is the number of entries between garbage collections. During a refresh two copies are in memory, and the runtime
-// would let the parser's garbage grow as large as both.
+// collectEvery is the number of entries between garbage collections. During a refresh two copies
+// are in memory, and the runtime would let the parser's garbage grow as large as both.
 const collectEvery = 4000
 
+// add adds the parts of an entry that are about Go modules.
 func (x *Index) add(e *entry) error {
 	if e == nil {
 		return nil
@@ -85,7 +89,9 @@ func (x *Index) add(e *entry) error {
 	if e.ID == "" {
 		return errors.New("an entry has no id")
 	}
-	if x.entries++; x.entries%collectEvery == 0 {
+
+	x.entries++
+	if x.entries%collectEvery == 0 {
 		runtime.GC()
 	}
 	if t := timeOf(e.Modified); t.After(x.modified) {
@@ -103,11 +109,13 @@ func (x *Index) add(e *entry) error {
 		spans, ok := a.spans()
 		if !ok || path != stdlib && module.CheckPath(path) != nil {
 			small.unreadable = true
-			x.unreadable, x.size = append(x.unreadable, unreadable{path, small}), x.size+48+len(path)
+			x.unreadable = append(x.unreadable, unreadable{path, small})
+			x.size += 48 + len(path)
 		}
 
 		for _, s := range spans {
-			s.advisory, s.from, s.to = small, x.intern(s.from), x.intern(s.to)
+			s.advisory = small
+			s.from, s.to = x.intern(s.from), x.intern(s.to)
 			x.spans[path] = append(x.spans[path], s)
 			if err := x.grow(100 + len(path) + len(s.from.version) + len(s.to.version)); err != nil {
 				return err
@@ -119,23 +127,29 @@ func (x *Index) add(e *entry) error {
 }
 
 func (e *entry) advisory() *Advisory {
-	a := &Advisory{ID: oneLine(e.ID, 64), Summary: oneLine(cmp.Or(e.Summary, e.Details), 200), Published: timeOf(cmp.Or(e.Published, e.Modified))}
+	a := &Advisory{
+		ID:        oneLine(e.ID, 64),
+		Summary:   oneLine(cmp.Or(e.Summary, e.Details), 200),
+		Published: timeOf(cmp.Or(e.Published, e.Modified)),
+	}
 	for _, alias := range e.Aliases[:min(len(e.Aliases), 8)] {
 		a.Aliases = append(a.Aliases, oneLine(alias, 64))
 	}
 
 	isMalware := func(id string) bool { return strings.HasPrefix(strings.ToUpper(id), "MAL-") }
-	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) || bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
+	a.Malicious = isMalware(a.ID) || slices.ContainsFunc(e.Aliases, isMalware) ||
+		bytes.Contains(e.Specific.CWEs, []byte(`"CWE-506"`))
 	return a
 }
 
 func oneLine(s string, limit int) string {
 	s = strings.TrimSpace(s)
-	s = s[:min(len(s), 16*limit)] // a list of all words would take eight times the text
+	s = s[:min(len(s), 16*limit)] // cut first, because strings.Fields can need eight times the size of s
 	return strings.Clone(artifact.Truncate(artifact.PlainText(strings.Join(strings.Fields(s), " ")), limit))
 }
 
-// timeOf returns the zero time for a malformed one, which is no reason to ignore an advisory.
+// timeOf parses a time or a date. If s is malformed, it returns the zero time, and the advisory
+// still counts.
 func timeOf(s string) time.Time {
 	t, err := time.Parse(time.RFC3339, s)
 	if err != nil {

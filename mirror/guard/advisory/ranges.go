@@ -21,7 +21,8 @@ func (a *affected) spans() (spans []span, ok bool) {
 	spans, ok = spansOfRanges(a.Ranges)
 	for _, v := range a.Versions {
 		p, valid := parsePoint(v)
-		if ok = ok && valid; valid {
+		ok = ok && valid
+		if valid {
 			spans = append(spans, span{from: &p, to: &p, closed: true})
 		}
 	}
@@ -58,9 +59,10 @@ var described = regexp.MustCompile(`-\d+-g[0-9a-f]{7,}$`)
 
 // withCustom combines the intervals of an entry with its custom ones, which are sorted.
 //
-// If the database cannot name a fix in Go's terms, its range has no end. The custom intervals then
-// take over from their first end on. They may count in other numbers than the module does (17.0.7
-// for v0.17.7), so they clear no lower version, and add an interval only if it has both bounds.
+// If the database cannot name a fix as a Go version, the range has no end. It then gets the first
+// custom end above its start, and the later custom intervals are added. Custom intervals may use
+// other numbers than the module does (17.0.7 for v0.17.7). So they never make a lower version
+// unaffected, and any other custom interval is added only if it has both bounds.
 func withCustom(spans, custom []span) []span {
 	for i, s := range spans {
 		if s.to != nil {
@@ -87,53 +89,83 @@ func spansOfRanges(ranges []versionRange) (spans []span, ok bool) {
 	for _, r := range ranges {
 		if !strings.EqualFold(r.Type, "GIT") {
 			more, exact := spansOf(r.Events)
-			spans, ok = append(spans, more...), ok && exact && len(more) > 0
+			spans = append(spans, more...)
+			ok = ok && exact && len(more) > 0
 		}
 	}
 	return spans, ok
 }
 
-// spansOf evaluates the events of one range, which may be in any order. If a version is odd, exact
-// is false, and the spans have only versions that are certainly affected.
-func spansOf(events []event) (spans []span, exact bool) {
-	const fixed, introduced, last = 0, 1, 2 // their order at one version
-	type step struct {
-		at   point
-		kind int
-	}
-	var steps []step
+// step is a parsed event of a range.
+type step struct {
+	at   point
+	kind int
+}
+
+// The kinds of step, in the order in which they apply at one version.
+const (
+	stepFixed = iota
+	stepIntroduced
+	stepLastAffected
+)
+
+// stepsOf parses and sorts events. If a version is odd, exact is false, and its step is moved so
+// that the interval gets smaller. If a version cannot be read at all, there are no steps.
+func stepsOf(events []event) (steps []step, exact bool) {
 	exact = true
 	for _, e := range events {
-		for kind, v := range [...]string{fixed: e.Fixed, introduced: e.Introduced, last: e.Last} {
+		for kind, v := range [...]string{stepFixed: e.Fixed, stepIntroduced: e.Introduced, stepLastAffected: e.Last} {
 			if v == "" {
 				continue
 			}
-			if v == "0" && kind == introduced { // before v0.0.0 and its pseudo-versions
+			if v == "0" && kind == stepIntroduced { // before v0.0.0 and its pseudo-versions
 				steps = append(steps, step{kind: kind})
-			} else if p, ok := parsePoint(v); ok {
+				continue
+			}
+			if p, ok := parsePoint(v); ok {
 				steps = append(steps, step{p, kind})
-			} else if release, ok := parsePoint(numbers.FindString(v)); !ok {
+				continue
+			}
+
+			release, ok := parsePoint(numbers.FindString(v))
+			if !ok {
 				return nil, false
-			} else if exact = false; kind == introduced {
-				steps = append(steps, step{pointOf(nextPatch(release.version) + "-0"), introduced})
+			}
+
+			exact = false
+			if kind == stepIntroduced {
+				steps = append(steps, step{pointOf(nextPatch(release.version) + "-0"), stepIntroduced})
 			} else {
-				steps = append(steps, step{pointOf(release.version + "-0"), fixed})
+				steps = append(steps, step{pointOf(release.version + "-0"), stepFixed})
 			}
 		}
 	}
 
 	slices.SortFunc(steps, func(a, b step) int { return cmp.Or(a.at.compare(b.at), a.kind-b.kind) })
-	open := false
+	return steps, exact
+}
+
+// spansOf evaluates the events of one range, which may be in any order. If a version is odd, exact
+// is false, and the spans have only versions that are certainly affected.
+func spansOf(events []event) (spans []span, exact bool) {
+	steps, exact := stepsOf(events)
+
+	open := false // the last span has no end yet
 	for i, s := range steps {
+		fixesNothing := s.kind == stepFixed && !open
 		switch {
-		case s.kind == fixed && !open && !exact: // the guessed start of the interval lies behind its end
+		case fixesNothing && !exact: // the guessed start of the interval lies after its end
 			return nil, false
-		case s.kind == fixed && !open && i+1 < len(steps) && steps[i+1] == step{s.at, introduced}:
-			steps[i+1].kind = fixed // an empty interval
-		case s.kind == introduced && !open:
-			spans, open = append(spans, span{from: new(s.at)}), true
-		case s.kind != introduced && open:
-			spans[len(spans)-1].to, spans[len(spans)-1].closed, open = new(s.at), s.kind == last, false
+		case fixesNothing && i+1 < len(steps) && steps[i+1] == step{s.at, stepIntroduced}:
+			steps[i+1].kind = stepFixed // introduced and fixed in one version, so the interval is empty
+		case s.kind == stepIntroduced && !open:
+			spans = append(spans, span{from: new(s.at)})
+			open = true
+		case s.kind != stepIntroduced && open:
+			last := &spans[len(spans)-1]
+			last.to = new(s.at)
+			last.closed = s.kind == stepLastAffected
+			open = false
 		}
 	}
 	return spans, exact

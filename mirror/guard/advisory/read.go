@@ -50,8 +50,11 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 
 	x := newIndex()
 	x.digest = hex.EncodeToString(hash.Sum(nil))
-	all, magic := io.NewSectionReader(f, 0, size), make([]byte, 2)
-	if _, err = f.ReadAt(magic, 0); err == nil && string(magic) == "PK" {
+
+	all := io.NewSectionReader(f, 0, size)
+	magic := make([]byte, 2)
+	_, err = f.ReadAt(magic, 0)
+	if err == nil && string(magic) == "PK" {
 		err = x.readZip(ctx, all)
 	} else {
 		err = x.readJSON(ctx, bufio.NewReader(all), "")
@@ -69,18 +72,28 @@ func readFile(ctx context.Context, name string) (*Index, error) {
 	return x, nil
 }
 
+// readZip adds the entries of all JSON files in a zip. If the zip is a Go vulnerability database, x
+// also keeps a copy of it.
 func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
-	var u unpacker
-	unpacked, isVulnDB, root, buffer := int64(0), false, "", bufio.NewReader(nil)
+	var (
+		u        unpacker
+		buffer   = bufio.NewReader(nil)
+		unpacked int64
+		isVulnDB bool
+		root     string // the directory of the database in the zip
+	)
+
 	err := walkZip(r, func(name string, m member) error {
-		// A zip of the database's directory has that directory at its top.
-		if dir, ok := strings.CutSuffix(cleanName(name), "/index/modules.json"); ok && (!isVulnDB || len(dir) < len(root)) {
+		// The database may be in a directory of the zip. The outermost one counts.
+		dir, isIndex := strings.CutSuffix(cleanName(name), "/index/modules.json")
+		if isIndex && (!isVulnDB || len(dir) < len(root)) {
 			isVulnDB, root = true, dir
 		}
 
 		// Count the compressed size too: files can share their bytes, and a long stream can have no
 		// output.
-		if unpacked += min(max(m.size, m.packed), maxUnpacked); unpacked >= maxUnpacked {
+		unpacked += min(max(m.size, m.packed), maxUnpacked)
+		if unpacked >= maxUnpacked {
 			return fmt.Errorf("more than %d GiB unpacked: %w", maxUnpacked>>30, errTooLarge)
 		}
 		if !isJSON(name) {
@@ -113,10 +126,8 @@ func isJSON(name string) bool {
 
 var errPartialUTF16 = errors.New("cannot read all of this UTF-16 file; save it as UTF-8")
 
-// readJSON reads entries and arrays of entries, with one entry in memory at a time. An entry without an id gets name:
-// the OpenSSF publishes new reports of malicious packages as MAL-0000-*.json, and numbers them later.
-func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) error {
-	limited := &io.LimitedReader{R: r, N: maxEntry}
+// asUTF8 returns the text of r without a byte order mark. It converts UTF-16.
+func asUTF8(r *bufio.Reader) (io.Reader, error) {
 	switch mark, _ := r.Peek(3); {
 	case string(mark) == "\xef\xbb\xbf":
 		_, _ = r.Discard(3)
@@ -124,38 +135,51 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 	case bytes.HasPrefix(mark, []byte("\xff\xfe")), bytes.HasPrefix(mark, []byte("\xfe\xff")):
 		b, err := bounded.ReadAll(r, maxUTF16)
 		if bounded.IsTooLarge(err) {
-			return errPartialUTF16
+			return nil, errPartialUTF16
 		}
 		if err != nil {
-			return errors.Join(err, errPartialUTF16)
+			return nil, errors.Join(err, errPartialUTF16)
 		}
 
 		text, err := textfile.Decode(b)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		limited.R = strings.NewReader(text)
+		return strings.NewReader(text), nil
 	}
-	dec, depth := json.NewDecoder(limited), 0
+	return r, nil
+}
+
+// readJSON reads entries and arrays of entries, with one entry in memory at a time. If an entry has
+// no id, name becomes its id. The OpenSSF publishes new reports of malicious packages as
+// MAL-0000-*.json, and numbers them later.
+func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) error {
+	text, err := asUTF8(r)
+	if err != nil {
+		return err
+	}
+
+	limited := &io.LimitedReader{R: text}
+	dec := json.NewDecoder(limited)
+	inArray := false
 	for n := 1; ctx.Err() == nil; {
 		limited.N = maxEntry
-		var err error
-		if more := dec.More(); more && (depth > 0 || !atArray(dec)) {
-			var e boundedEntry
-			if err = dec.Decode(&e); err == nil {
-				e.ID = cmp.Or(e.ID, name)
-				if err = x.add(&e.entry); err == nil {
-					n++
-				}
+		if dec.More() && (inArray || !atArray(dec)) {
+			err = x.readEntry(dec, name)
+			if err == nil {
+				n++
 			}
-		} else if _, err = dec.Token(); err == nil {
-			depth = 1 - depth
+		} else {
+			_, err = dec.Token() // the bracket that opens or closes an array
+			if err == nil {
+				inArray = !inArray
+			}
 		}
 
 		switch {
 		case limited.N == 0:
 			return fmt.Errorf("entry %d is larger than %d MiB: %w", n, maxEntry>>20, errTooLarge)
-		case err == io.EOF && depth == 0:
+		case err == io.EOF && !inArray:
 			return nil
 		case err != nil:
 			return fmt.Errorf("entry %d: %w", n, err)
@@ -164,7 +188,18 @@ func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) erro
 	return ctx.Err()
 }
 
-// atArray reports whether the next value is an array. The caller has called More, which skips white space.
+func (x *Index) readEntry(dec *json.Decoder, defaultID string) error {
+	var e boundedEntry
+	if err := dec.Decode(&e); err != nil {
+		return err
+	}
+
+	e.ID = cmp.Or(e.ID, defaultID)
+	return x.add(&e.entry)
+}
+
+// atArray reports whether the next value is an array. The caller has called More, which skips white
+// space.
 func atArray(dec *json.Decoder) bool {
 	var next [1]byte
 	_, _ = dec.Buffered().Read(next[:])
@@ -189,14 +224,17 @@ func (e *boundedEntry) UnmarshalJSON(b []byte) error {
 
 // countValues returns about how many values a valid JSON text has.
 func countValues(b []byte) (n int) {
-	for i, quoted := 0, false; i < len(b); i++ {
-		switch c := b[i]; {
-		case c == '\\':
+	quoted := false
+	for i := 0; i < len(b); i++ {
+		switch b[i] {
+		case '\\':
 			i++
-		case c == '"':
+		case '"':
 			quoted = !quoted
-		case !quoted && (c == ',' || c == '[' || c == '{'):
-			n++
+		case ',', '[', '{':
+			if !quoted {
+				n++
+			}
 		}
 	}
 	return n

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	urlEvery     = 15 * time.Minute
-	localEvery   = 10 * time.Second // files and other nodes
+	urlEvery     = 15 * time.Minute // how often a URL is fetched
+	localEvery   = 10 * time.Second // how often a file or another node is checked
 	earlyAfter   = time.Minute      // the least time between a refresh and an early one
 	fetchTimeout = 10 * time.Minute
 	peerGrace    = 30 * time.Second // time for a peer to fetch a new feed before this node raises an alarm
@@ -28,22 +28,29 @@ const (
 
 // follow refreshes one feed until ctx ends.
 func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
-	every, slowest := urlEvery, urlEvery
+	every, maxBackoff := urlEvery, urlEvery
 	if fileOf(source) != "" || s.config.NoUpstream || isSigned(source) {
-		every, slowest = localEvery, time.Minute
+		every, maxBackoff = localEvery, time.Minute
 	}
-	began, retry, alarmed := time.Now(), time.Second, false
+
+	began := time.Now()
+	backoff := time.Second
+	alarmed := false
 	for {
 		err := s.refresh(ctx, source, f)
 		if ctx.Err() != nil {
 			return
 		}
-		st, wait := Status{Checked: time.Now().UTC()}, every
+
+		st := Status{Checked: time.Now().UTC()}
+		wait := every
 		if err == nil {
-			retry, alarmed = time.Second, false
+			backoff = time.Second
+			alarmed = false
 		} else {
 			st = Status{Checked: cmp.Or(f.status.Load(), &Status{}).Checked, Error: artifact.Truncate(err.Error(), 400)}
-			wait, retry = retry, min(2*retry, slowest)
+			wait = backoff
+			backoff = min(2*backoff, maxBackoff)
 			if !alarmed && (!isElsewhere(err) || time.Since(began) >= peerGrace) {
 				s.alarm(source, f, err)
 				alarmed = true
@@ -88,6 +95,8 @@ func isElsewhere(err error) bool {
 	return errors.Is(err, errNoUpstream) || errors.Is(err, errNotSent) || errors.Is(err, fs.ErrNotExist)
 }
 
+// refresh updates a feed from its source, or else from another node. A fault of the source is
+// returned even if another node has a copy.
 func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 	if isSigned(source) {
 		err := s.fetchSigned(ctx, source, f)
@@ -100,21 +109,8 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 	if err == nil || s.config.Peers == nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
-	peerErr := errors.New("no other node has a current copy")
-	for body := range s.config.Peers(ctx, f.key, f.digest()) {
-		r := bufio.NewReader(body)
-		if _, peerErr = r.Peek(1); peerErr == io.EOF && f.digest() != "" {
-			peerErr = nil
-		} else if peerErr == nil {
-			peerErr = s.install(ctx, source, f, r, true)
-		}
-		body.Close()
-		if peerErr == nil {
-			break
-		}
-	}
+
+	peerErr := s.fromPeers(ctx, source, f)
 	switch {
 	case !isElsewhere(err):
 		return err
@@ -122,6 +118,30 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 		return fmt.Errorf("%w; %v", err, peerErr)
 	}
 	return nil
+}
+
+// fromPeers installs the first usable copy of another node.
+func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+
+	err := errors.New("no other node has a current copy")
+	for body := range s.config.Peers(ctx, f.key, f.digest()) {
+		r := bufio.NewReader(body)
+		_, err = r.Peek(1)
+		switch {
+		case err == io.EOF && f.digest() != "": // an empty answer confirms this node's copy
+			err = nil
+		case err == nil:
+			err = s.install(ctx, source, f, r, true)
+		}
+		body.Close()
+
+		if err == nil {
+			break
+		}
+	}
+	return err
 }
 
 func (f *feed) digest() string { return cmp.Or(f.index.Load(), &Index{}).digest }
@@ -135,22 +155,26 @@ func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
 		return err
 	}
 	defer body.Close()
-	if err = s.install(ctx, source, f, body, false); err == nil {
-		f.tag = tag
+
+	if err := s.install(ctx, source, f, body, false); err != nil {
+		return err
 	}
-	return err
+	f.tag = tag
+	return nil
 }
 
 // install checks a new copy, saves it and puts it in force.
 func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Reader, fromPeer bool) error {
 	return s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
 		switch old := cmp.Or(f.index.Load(), &Index{}); {
-		case x.entries*10 <= old.entries*6:
-			return fmt.Errorf("the feed shrank from %d to %d advisories; to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
+		case x.entries*10 <= old.entries*6: // it has lost 40 % or more
+			return fmt.Errorf("the feed shrank from %d to %d advisories; "+
+				"to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
 		case fromPeer && x.modified.Before(old.modified):
 			return errors.New("the copy of another node is older")
 		case x.vulndb == nil && source == s.config.VulnDB:
-			return fmt.Errorf("not a Go vulnerability database: want a zip of at most %d MiB with index/modules.json", maxVulnDB>>20)
+			return fmt.Errorf("not a Go vulnerability database: want a zip of at most %d MiB with index/modules.json",
+				maxVulnDB>>20)
 		}
 
 		if err := disk.Install(tmp, s.file(f)); err != nil {
@@ -169,7 +193,8 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 	})
 }
 
-// receive writes body to a temporary file. Unless its digest is have, it parses the file and calls use.
+// receive writes body to a temporary file, parses it and calls use. have is the digest of the
+// current copy. If body has the same digest, receive returns nil without parsing it.
 func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use func(x *Index, tmp string) error) error {
 	if s.config.CheckSpace != nil {
 		if err := s.config.CheckSpace(0); err != nil {
@@ -188,8 +213,11 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 
 	hash := sha256.New()
 	size, err := io.Copy(io.MultiWriter(tmp, hash), io.LimitReader(body, maxFeed+1))
-	if err = errors.Join(err, tmp.Close()); err != nil || hex.EncodeToString(hash.Sum(nil)) == have {
+	if err := errors.Join(err, tmp.Close()); err != nil {
 		return err
+	}
+	if hex.EncodeToString(hash.Sum(nil)) == have {
+		return nil
 	}
 	if size > maxFeed {
 		return fmt.Errorf("the feed is larger than %d MiB", maxFeed>>20)
@@ -206,7 +234,8 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	return use(x, tmp.Name())
 }
 
-// Copy returns the saved copy of a feed for another node, or no bytes if its digest is have. A node that has a copy gets an answer only
+// Copy returns the saved copy of a feed for another node. have is the digest of that node's copy,
+// or "". If the copies are equal, the result is empty. A node that has a copy gets an answer only
 // from nodes that read the source themselves: otherwise two stale nodes would confirm each other.
 func (s *Feeds) Copy(key, have string) (io.ReadCloser, error) {
 	for _, f := range *s.wanted.Load() {

@@ -110,7 +110,8 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 
 	failure := errNotSent
 	if digest != "" {
-		if install(s.OpenDigest(digest)) == nil { // the centre has changed the URL of the feed
+		// If the centre has only changed the URL, this node has the copy under the old source.
+		if install(s.OpenDigest(digest)) == nil {
 			return nil
 		}
 

@@ -19,10 +19,13 @@ import (
 // CheckSource returns an error unless source is an http or https URL, an absolute path, a file URL,
 // or a [SignedSource].
 func CheckSource(source string) error {
-	if isSigned(source) {
+	if isSigned(source) || fileOf(source) != "" {
 		return nil
 	}
-	if u, err := url.Parse(source); fileOf(source) != "" || err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" {
+
+	u, err := url.Parse(source)
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if isHTTP && u.Host != "" {
 		return nil
 	}
 	return fmt.Errorf("%.200q is neither an http(s) URL nor the absolute path of a file", Name(source))
@@ -61,7 +64,8 @@ func keyOf(source string) string {
 
 var errNoUpstream = errors.New("this node has no upstream access")
 
-// open returns the content of a source and a tag that identifies it. If the tag equals known, body is nil.
+// open returns the content of a source and a tag that identifies it. If the tag equals known, body
+// is nil.
 func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCloser, tag string, err error) {
 	if file := fileOf(source); file != "" {
 		return openFile(file, known)
@@ -81,7 +85,9 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	if known != "" {
 		req.Header.Set("If-None-Match", known)
 	}
-	resp, err := (&http.Client{Transport: egress.Checked(c.Transport), CheckRedirect: checkRedirect}).Do(req)
+
+	client := &http.Client{Transport: egress.Checked(c.Transport), CheckRedirect: checkRedirect}
+	resp, err := client.Do(req)
 	if err != nil {
 		return nil, "", errors.Unwrap(err) // the outer error quotes the query
 	}
@@ -96,7 +102,8 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	return nil, "", fmt.Errorf("the server answers %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 }
 
-// checkRedirect keeps a feed's server from sending this node to plain HTTP services of the internal network.
+// checkRedirect keeps a feed's server from sending this node to plain HTTP services of the internal
+// network.
 func checkRedirect(req *http.Request, via []*http.Request) error {
 	req.Header.Del("Referer") // it contains the query of the URL
 	if len(via) > 5 {

@@ -37,16 +37,17 @@ func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 	})
 }
 
-// ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database (go.dev/security/vuln/database#api),
-// such as index/modules.json.gz or ID/GO-2026-0001.json. The client gets only the advisories
-// that its rights allow. The name vulndb.zip has all of these.
+// ServeVulnDB answers a GET or HEAD request for a file of the Go vulnerability database
+// (go.dev/security/vuln/database#api), such as index/modules.json.gz or ID/GO-2026-0001.json. The
+// client gets only the advisories that its rights allow. The file vulndb.zip contains all of them.
 func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string, rights Rights) {
 	db, _, pending := s.vulnDB()
 	w.Header().Set("Cache-Control", "private, no-cache")
 	switch {
 	case pending:
 		w.Header().Set("Retry-After", "10")
-		http.Error(w, "this node has no copy of the vulnerability database yet; its log has the reason", http.StatusServiceUnavailable)
+		http.Error(w, "this node has no copy of the vulnerability database yet; its log has the reason",
+			http.StatusServiceUnavailable)
 		return
 	case db == nil:
 		http.Error(w, "this mirror serves no vulnerability database; its operator can set --vulndb", http.StatusNotFound)
@@ -85,7 +86,8 @@ func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {
 // vulnDB returns the database that the operator or the centre has chosen, or else the first feed
 // that is one. If there is none, pending reports whether a feed has no copy yet.
 func (s *Feeds) vulnDB() (db *vulnDB, source string, pending bool) {
-	sources, chosen := s.sources(), cmp.Or(s.config.VulnDB, s.pins.Load().VulnDB)
+	sources := s.sources()
+	chosen := cmp.Or(s.config.VulnDB, s.pins.Load().VulnDB)
 	if chosen != "" {
 		sources = []string{chosen}
 	}

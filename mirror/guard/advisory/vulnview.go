@@ -52,7 +52,8 @@ type vulnRow struct {
 func (r vulnRow) file() string { return "ID/" + r.ID + ".json" }
 
 func (db *vulnDB) readContents() (*contents, error) {
-	c, u := &contents{about: map[string][]string{}, foreign: map[string]bool{}}, new(unpacker)
+	c := &contents{about: map[string][]string{}, foreign: map[string]bool{}}
+	u := new(unpacker)
 	if err := cmp.Or(db.decode(u, modulesIndex, &c.modules), db.decode(u, vulnsIndex, &c.vulns)); err != nil {
 		return nil, err
 	}
@@ -108,7 +109,7 @@ type vulnView struct {
 	*vulnDB
 	all    *contents
 	rights Rights
-	hidden map[string]bool // the answers of rights.Hides, which may read the catalog
+	hidden map[string]bool // caches the answers of rights.Hides, which may read the catalog
 }
 
 // has reports whether the client gets a file. A file that is neither an index nor an advisory could
@@ -138,7 +139,8 @@ func (v vulnView) visible(rows []vulnRow) []vulnRow {
 	return slices.DeleteFunc(slices.Clone(rows), func(r vulnRow) bool { return v.hides(r.file()) })
 }
 
-// shortened returns an index without the hidden advisories. ok is false if the stored file will do.
+// shortened returns an index without the hidden advisories. If ok is false, the stored file can be
+// sent unchanged.
 func (v vulnView) shortened(file string) (index any, ok bool) {
 	switch file {
 	case vulnsIndex:
@@ -183,9 +185,11 @@ func (v vulnView) writeGzip(w io.Writer, file string) error {
 	return cmp.Or(json.NewEncoder(z).Encode(index), z.Close())
 }
 
-// writeZip does not compress, because clients without a login can ask for it.
+// writeZip writes all visible files as a zip. It spends no CPU time on compression, because clients
+// without a login can ask for it.
 func (v vulnView) writeZip(w io.Writer) error {
-	z, u := zip.NewWriter(w), new(unpacker)
+	z := zip.NewWriter(w)
+	u := new(unpacker)
 	for _, file := range slices.Sorted(maps.Keys(v.files)) {
 		if !v.has(file) {
 			continue

@@ -30,8 +30,8 @@ type Catalog interface {
 	// PublicVersions returns the stored versions of path for which a public checksum database
 	// vouches, and whether the cluster's feature level allows decisions about them.
 	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
-	// Modules returns a page of the module paths that begin with prefix and sort after the path in
-	// after.
+	// Modules returns a page of the sorted module paths that begin with prefix. after is the last
+	// path of the previous page.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
 	// Root returns the number of changes so far, and Changes iterates over those from a number on.
 	Root() (int64, tlog.Hash)
@@ -65,12 +65,13 @@ type Finder struct {
 
 	counting  sync.Mutex // keeps an earlier count from replacing a later one
 	undecided atomic.Int64
-	scanned   atomic.Uint64 // 1 + the epoch of the entries for which paths is right; 0: none
+	scanned   atomic.Uint64 // the epoch of the private entries at the last scan, plus 1; 0 before the first
 
-	// paths saves the read of the catalog for most private modules, which have no public version.
-	mu      sync.Mutex
-	paths   map[string]bool // guarded by mu, as are the following
-	next    int64           // the first change that paths does not reflect
+	// Most private modules have no public version. With paths, their requests need not read the
+	// catalog.
+	mu      sync.Mutex      // guards the fields below
+	paths   map[string]bool // the private paths that may have a public version
+	next    int64           // the first change of the catalog that paths does not reflect
 	changed <-chan struct{} // closed if there may be such a change
 }
 
@@ -79,6 +80,7 @@ func NewFinder(catalog Catalog, entries *private.List) *Finder {
 	return &Finder{catalog: catalog, private: entries}
 }
 
+// covers reports whether a private entry serves path.
 func (f *Finder) covers(path string) bool {
 	e := f.private.Of(path)
 	return e != nil && e.Served && !e.Public
@@ -169,9 +171,7 @@ func (f *Finder) scan(ctx context.Context) error {
 			return err
 		}
 		if len(page) == 0 {
-			f.paths, f.next, f.changed = paths, next, nil
-			f.scanned.Store(epoch + 1)
-			return nil
+			break
 		}
 
 		after = page[len(page)-1]
@@ -185,6 +185,11 @@ func (f *Finder) scan(ctx context.Context) error {
 			}
 		}
 	}
+
+	f.paths = paths
+	f.next, f.changed = next, nil
+	f.scanned.Store(epoch + 1)
+	return nil
 }
 
 // Version is a public version under a private entry.
@@ -193,7 +198,8 @@ type Version struct {
 	Ownership artifact.Ownership
 }
 
-// All returns the public versions under private entries, sorted. The first call reads the whole catalog.
+// All returns the public versions under private entries, sorted. The first call reads the whole
+// catalog.
 func (f *Finder) All(ctx context.Context) (found []Version, err error) {
 	if f == nil || len(f.private.Served()) == 0 {
 		return nil, nil

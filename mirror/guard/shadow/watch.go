@@ -27,13 +27,16 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 	}
 
 	for {
-		replaced, changed, start := f.private.Changed(), f.catalog.Wake(), time.Now()
+		replaced, changed := f.private.Changed(), f.catalog.Wake()
+		start := time.Now()
 		if len(f.private.Served()) == 0 {
 			changed = nil // no change of the catalog matters
 		}
-		if before := f.Undecided(); f.Count(ctx) == nil && f.Undecided() > before {
-			log.Error("public versions are stored under a private entry, and may be a stranger's code; see modmirror private shadowed",
-				"versions", f.Undecided())
+
+		before := f.Undecided()
+		if f.Count(ctx) == nil && f.Undecided() > before {
+			log.Error("public versions are stored under a private entry, and may be a stranger's code; "+
+				"see modmirror private shadowed", "versions", f.Undecided())
 		}
 
 		if !artifact.Sleep(ctx, max(watchRest, 20*time.Since(start))) {
