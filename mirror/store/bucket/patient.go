@@ -102,6 +102,7 @@ func (p Patient) Put(ctx context.Context, name string, r io.Reader, size int64) 
 	if !ok {
 		return p.Store.Put(ctx, name, r, size)
 	}
+
 	start, err := seeker.Seek(0, io.SeekCurrent)
 	if err != nil { // a pipe has the method, too
 		return p.Store.Put(ctx, name, r, size)
@@ -131,6 +132,7 @@ func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 					if more = retry.Of(err) != nil && last != from; more { // each fault has a window of its own
 						return nil
 					}
+
 					if err != nil || !yield(o, nil) {
 						return err
 					}

@@ -50,6 +50,7 @@ func (c conformance) has(name, want string) {
 	if data, err := io.ReadAll(body); err != nil || string(data) != want {
 		c.Errorf("Get(%q) = %.40q, %v, want %.40q", name, data, err, want)
 	}
+
 	stat, err := c.store.Stat(c.Context(), name)
 	for _, o := range []bucket.Object{got, stat} {
 		if err != nil || o.Name != name || o.Size != int64(len(want)) || o.Written.IsZero() {
@@ -67,6 +68,7 @@ func (c conformance) lacks(name string) {
 			c.Errorf("%q: %v, want only ErrNotExist", name, err)
 		}
 	}
+
 	if n, err := c.store.Versions(c.Context(), name); n != 0 || err != nil {
 		c.Errorf("Versions(%q) = %d, %v, want 0", name, n, err)
 	}
@@ -81,6 +83,7 @@ func (c conformance) lists(prefix, after string, want ...string) {
 		}
 		got = append(got, o.Name)
 	}
+
 	if !slices.Equal(got, want) {
 		c.Errorf("List(%q, %q) = %q, want %q", prefix, after, got, want)
 	}
@@ -93,11 +96,13 @@ func (c conformance) objects() {
 		c.put(name, "old")
 		c.put(name, data)
 		c.has(name, data)
+
 		// A stream cannot be rewound, and Put must not read beyond size.
 		if err := c.store.Put(c.Context(), name+".stream", bytes.NewBufferString(data+"rest"), int64(len(data))); err != nil {
 			c.Fatal(err)
 		}
 		c.has(name+".stream", data)
+
 		if n, err := c.store.Versions(c.Context(), name); n != 1 || err != nil {
 			c.Errorf("Versions(%q) = %d, %v, want 1", name, n, err)
 		}
@@ -112,6 +117,7 @@ func (c conformance) missing() {
 			c.Error(err)
 		}
 	}
+
 	for _, name := range []string{"dir/a", "dir", "never"} {
 		c.lacks(name)
 	}
@@ -138,6 +144,7 @@ func (c conformance) create() {
 		wg.Go(func() { errs[i] = c.store.Create(c.Context(), "log/1", fmt.Append(nil, i)) })
 	}
 	wg.Wait()
+
 	winner := slices.Index(errs, nil)
 	for i, err := range errs {
 		if i != winner && !errors.Is(err, bucket.ErrExists) {
@@ -145,6 +152,7 @@ func (c conformance) create() {
 		}
 	}
 	c.has("log/1", fmt.Sprint(winner))
+
 	if err := c.store.Create(c.Context(), "log/1", fmt.Append(nil, winner)); !errors.Is(err, bucket.ErrExists) {
 		c.Errorf("Create with the same bytes: %v, want ErrExists", err)
 	}
@@ -159,6 +167,7 @@ func (c conformance) list() {
 	for _, name := range names {
 		c.put(name, "x")
 	}
+
 	c.lists("", "", names...)
 	c.lists("a", "", names[1:6]...)
 	c.lists("a/", "", "a/b", "a/c/d")
@@ -171,6 +180,7 @@ func (c conformance) list() {
 	for range c.store.List(c.Context(), "", "") {
 		break
 	}
+
 	ctx, cancel := context.WithCancel(c.Context())
 	cancel()
 	var last error

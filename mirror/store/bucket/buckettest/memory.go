@@ -157,6 +157,7 @@ func (m *Memory) begin(ctx context.Context, op Op, name string) error {
 	m.requests[op]++
 	fault := m.fault
 	m.mu.Unlock()
+
 	if fault == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -172,6 +173,7 @@ func (m *Memory) change(ctx context.Context, op Op, name string, apply func() er
 	if fault != nil && fault != ErrAnswerLost {
 		return fault
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := apply(); fault == nil {
@@ -186,10 +188,12 @@ func (m *Memory) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Ob
 	if fault != nil && fault != ErrOtherBytes {
 		return nil, bucket.Object{}, fault
 	}
+
 	o, err := m.find(name)
 	if err != nil {
 		return nil, bucket.Object{}, err
 	}
+
 	if fault == ErrOtherBytes && len(o.data) > 0 {
 		o.data = bytes.Clone(o.data)
 		o.data[len(o.data)-1] ^= 1
@@ -238,6 +242,7 @@ func (m *Memory) List(ctx context.Context, prefix, after string) iter.Seq2[bucke
 			yield(bucket.Object{}, err)
 			return
 		}
+
 		for _, name := range m.Names(prefix) {
 			if o, err := m.find(name); name > after && err == nil && !yield(o.describe(name), nil) {
 				return
@@ -251,6 +256,7 @@ func (m *Memory) Versions(ctx context.Context, name string) (int, error) {
 	if err := m.begin(ctx, Versions, name); err != nil {
 		return 0, err
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.Versioned {

@@ -65,6 +65,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		err = h.get(w, r, name)
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		WriteError(w, http.StatusNotFound, "NoSuchKey", err.Error())
@@ -88,10 +89,12 @@ func (h *Handler) put(r *http.Request, name string) error {
 	if r.Header.Get("If-None-Match") != "*" {
 		return h.Memory.Put(r.Context(), name, r.Body, r.ContentLength)
 	}
+
 	data, err := io.ReadAll(r.Body)
 	if err != nil {
 		return err
 	}
+
 	_, errBefore := h.Memory.find(name)
 	if err = h.Memory.Create(r.Context(), name, data); err == nil || err == ErrAnswerLost && errBefore != nil {
 		h.writers.Store(name, r.Header.Get(writerHeader))
@@ -115,6 +118,7 @@ func (h *Handler) get(w http.ResponseWriter, r *http.Request, name string) error
 	if err != nil {
 		return err
 	}
+
 	if writer, ok := h.writers.Load(name); ok {
 		w.Header().Set(writerHeader, writer.(string))
 	}
@@ -134,6 +138,7 @@ func (h *Handler) list(w io.Writer, r *http.Request) error {
 		IsTruncated           bool
 		NextContinuationToken string
 	}
+
 	var page ListBucketResult
 	q := r.URL.Query()
 	for o, err := range h.Memory.List(r.Context(), q.Get("prefix"), max(q.Get("start-after"), q.Get("continuation-token"))) {
@@ -157,6 +162,7 @@ func (h *Handler) versions(w io.Writer, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+
 	for range n {
 		page.Version = append(page.Version, entry{Key: name})
 	}

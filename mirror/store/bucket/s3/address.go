@@ -25,6 +25,7 @@ func ParseAddress(s string) (Address, error) {
 	if !ok {
 		return Address{}, errors.New("want s3://NAME or s3://NAME/PREFIX")
 	}
+
 	name, prefix, _ := strings.Cut(strings.TrimRight(rest, "/"), "/")
 	switch {
 	case strings.ContainsAny(rest, "@?#") || strings.Contains(name, ":"):

@@ -43,12 +43,14 @@ func (c *Config) server(p profile) (*url.URL, string, error) {
 	region := cmp.Or(c.Region, c.Env["AWS_REGION"], c.Env["AWS_DEFAULT_REGION"], p.settings["region"])
 	endpoint := cmp.Or(c.Endpoint, c.Env["AWS_ENDPOINT_URL_S3"], c.Env["AWS_ENDPOINT_URL"], p.settings["endpoint_url"],
 		amazonURL("s3", cmp.Or(region, defaultRegion)))
+
 	u, err := url.Parse(endpoint)
 	// The error does not quote the URL, which may have a password.
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil ||
 		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
 		return nil, "", errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], without keys or the bucket's name")
 	}
+
 	u.Path = ""
 	return u, cmp.Or(c.Region, s3utils.GetRegionFromURL(*u), region, defaultRegion), nil
 }
@@ -68,10 +70,12 @@ func (c *Config) roots(p profile) (*x509.CertPool, error) {
 	if file == "" {
 		return nil, nil
 	}
+
 	pem, err := os.ReadFile(file)
 	if err != nil {
 		return nil, fmt.Errorf("CA file: %v", err)
 	}
+
 	pool, err := x509.SystemCertPool()
 	if err != nil {
 		pool = x509.NewCertPool()

@@ -64,6 +64,7 @@ func (s *Store) fail(ctx context.Context, operation, name string, err error, cla
 		}
 		text = artifact.Truncate(artifact.PlainText(text), 400) + s.advice(operation, answer, err)
 	}
+
 	return &failure{fmt.Sprintf("%s %s/%s: %s", operation, s, name, text), classes, answer}
 }
 

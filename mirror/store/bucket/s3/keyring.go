@@ -59,6 +59,7 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	if _, ok := r.valid(); r.source.cheap || !time.Now().Before(r.renewAt) || !ok && r.err == nil {
 		r.renew(ctx)
 	}
+
 	if k, ok := r.valid(); ok {
 		return k, nil
 	}
@@ -71,6 +72,7 @@ func (r *keyring) renew(ctx context.Context) {
 	defer cancel()
 	k, err := r.source.fetch(limited)
 	now := time.Now()
+
 	// A Kubernetes secret often ends with a newline.
 	k.AccessKeyID, k.SecretAccessKey = strings.TrimSpace(k.AccessKeyID), strings.TrimSpace(k.SecretAccessKey)
 	k.SessionToken, k.SignerType = strings.TrimSpace(k.SessionToken), credentials.SignatureV4

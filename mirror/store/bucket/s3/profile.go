@@ -39,6 +39,7 @@ func (c *Config) readProfile() (profile, error) {
 		} else if file == "" && c.Home != "" {
 			file = filepath.Join(c.Home, ".aws", f.name)
 		}
+
 		data, err := os.ReadFile(file)
 		if err != nil && c.Env[f.variable] != "" && !os.IsNotExist(err) {
 			return p, fmt.Errorf("%s: %v", f.variable, err)
@@ -77,6 +78,7 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 	for i, raw := range strings.Split(text, "\n") {
 		line := strings.TrimSpace(raw)
 		indent := len(raw) - len(strings.TrimLeft(raw, " \t"))
+
 		switch separator := strings.IndexAny(line, "=:"); {
 		case line == "" || line[0] == '#' || line[0] == ';':
 		case keyIndent >= 0 && indent > keyIndent: // a nested setting, such as one of "s3 ="
@@ -159,6 +161,7 @@ func runProcess(ctx context.Context, args []string) (keys, error) {
 	if len(args) == 0 {
 		return keys{}, errors.New("credential_process is empty")
 	}
+
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()

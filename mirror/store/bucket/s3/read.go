@@ -109,6 +109,7 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 	if after != "" {
 		options.StartAfter = s.address.Prefix + after
 	}
+
 	previous := ""
 	for info := range s.client.ListObjectsIter(ctx, s.address.Bucket, options) {
 		if info.Err != nil {
@@ -117,6 +118,7 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 		if strings.HasSuffix(info.Key, "/") {
 			continue
 		}
+
 		if info.Key <= previous || !strings.HasPrefix(info.Key, options.Prefix) {
 			return final{errors.New("the server lists objects out of order, or outside the prefix")}
 		}
@@ -157,6 +159,7 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 	if answerOf(err).StatusCode != http.StatusNotImplemented {
 		return n, err
 	}
+
 	// The server has no versioning.
 	if _, err = s.Stat(ctx, name); err == nil {
 		return 1, nil

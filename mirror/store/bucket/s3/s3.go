@@ -59,6 +59,7 @@ func Open(address Address, c Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	roots, errRoots := c.roots(profile)
 	lookup, errLookup := c.lookup()
 	encryption, errEncryption := c.encryption()
@@ -82,6 +83,7 @@ func Open(address Address, c Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %v", endpoint, err)
 	}
+
 	s.client.SetAppInfo("modmirror", c.Version)
 	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack.")) // private DNS of a VPC often lacks those names
 	return s, nil

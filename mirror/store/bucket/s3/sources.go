@@ -47,30 +47,36 @@ func (c *Config) source(p profile, region string, client *http.Client) (source, 
 		s := keyFiles(c.AccessKeyFile, c.SecretKeyFile)
 		_, err := s.fetch(context.Background())
 		return s, err
+
 	case (env["AWS_ACCESS_KEY_ID"] == "") != (env["AWS_SECRET_ACCESS_KEY"] == ""):
 		return source{}, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together")
 	case env["AWS_ACCESS_KEY_ID"] != "":
 		k := keys{AccessKeyID: env["AWS_ACCESS_KEY_ID"], SecretAccessKey: env["AWS_SECRET_ACCESS_KEY"], SessionToken: env["AWS_SESSION_TOKEN"]}
 		return source{name: "AWS_ACCESS_KEY_ID", fetch: func(context.Context) (keys, error) { return k, nil }}, nil
+
 	case env["AWS_WEB_IDENTITY_TOKEN_FILE"] != "":
 		return c.webIdentity(client, region, env["AWS_WEB_IDENTITY_TOKEN_FILE"], env["AWS_ROLE_ARN"])
 	case p.settings["web_identity_token_file"] != "":
 		return c.webIdentity(client, region, p.settings["web_identity_token_file"], p.settings["role_arn"])
+
 	case p.settings["role_arn"] != "":
 		return source{}, fmt.Errorf("the profile %s assumes a role, which needs another program: use a profile with "+
 			"credential_process = aws configure export-credentials --profile %[1]s", p.name)
 	case p.keysIn != "":
 		return c.profileSource(p, client), nil
+
 	case env["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"] != "" && c.CloudMetadata:
 		return c.containerRole("http://" + ecsHost + env["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"])
 	case env["AWS_CONTAINER_CREDENTIALS_FULL_URI"] != "":
 		return c.containerRole(env["AWS_CONTAINER_CREDENTIALS_FULL_URI"])
+
 	case strings.EqualFold(env["AWS_EC2_METADATA_DISABLED"], "true"):
 	case env["AWS_EC2_METADATA_SERVICE_ENDPOINT"] != "":
 		return instanceRole(strings.TrimSuffix(env["AWS_EC2_METADATA_SERVICE_ENDPOINT"], "/")), nil
 	case c.CloudMetadata:
 		return instanceRole("http://" + instanceHost), nil
 	}
+
 	return source{}, errors.New("no credentials: " + credentialsAdvice)
 }
 
@@ -82,6 +88,7 @@ func readSecret(file string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	text, err := textfile.Decode(data)
 	if text = strings.TrimSpace(text); err != nil || text == "" || strings.Contains(text, "\n") {
 		return "", fmt.Errorf("%s must have one line, with the key or token only", file)
@@ -137,6 +144,7 @@ func (c *Config) containerRole(address string) (source, error) {
 	if !isProtected(u) && !(c.CloudMetadata && slices.Contains(containerHosts, u.Hostname())) {
 		return source{}, errors.New("AWS_CONTAINER_CREDENTIALS_FULL_URI must use https, a loopback address, or the agent of ECS or EKS")
 	}
+
 	fixed, file := c.Env["AWS_CONTAINER_AUTHORIZATION_TOKEN"], c.Env["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]
 	return source{name: "the container's role at " + u.Host, fetch: func(ctx context.Context) (_ keys, err error) {
 		token := fixed
@@ -157,10 +165,12 @@ func instanceRole(base string) source {
 		if err != nil {
 			return keys{}, fmt.Errorf("%v; a container on EC2 needs a hop limit of 2; elsewhere, %s", err, credentialsAdvice)
 		}
+
 		role, err := askAgent(ctx, http.MethodGet, base+roles, header, token)
 		if err != nil {
 			return keys{}, fmt.Errorf("%v; attach a role to the instance", err)
 		}
+
 		return parseRoleKeys(askAgent(ctx, http.MethodGet, base+roles+url.PathEscape(role), header, token))
 	}}
 }
@@ -180,11 +190,13 @@ func askAgent(ctx context.Context, method, address, header, value string) (strin
 	if value != "" {
 		req.Header.Set(header, value)
 	}
+
 	resp, err := agentClient.Do(req)
 	if err != nil {
 		return "", withoutURL(err)
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("the answer is %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
@@ -196,6 +208,7 @@ func parseRoleKeys(body string, err error) (keys, error) {
 	if err != nil {
 		return keys{}, err
 	}
+
 	var v struct {
 		AccessKeyID, SecretAccessKey, Token string
 		Expiration                          time.Time

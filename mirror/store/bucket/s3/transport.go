@@ -71,6 +71,7 @@ func resultOf(resp *http.Response) string {
 	if resp == nil {
 		return "failed"
 	}
+
 	switch status := resp.StatusCode; {
 	case status/100 == 2, status == http.StatusRequestedRangeNotSatisfiable:
 		return "ok"
@@ -115,6 +116,7 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	if resp.StatusCode != http.StatusNotFound || req.Method == http.MethodHead {
 		return resp, nil
 	}
+
 	// minio-go takes any 404 for a missing object, also that of a proxy without a route.
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)

@@ -39,6 +39,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 	if size > maxSingle || !seekable && size > partSize {
 		return s.putParts(ctx, name, r, size)
 	}
+
 	if !seekable {
 		data := make([]byte, size)
 		if _, err := io.ReadFull(r, data); err != nil {
@@ -46,6 +47,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 		}
 		source = bytes.NewReader(data)
 	}
+
 	return s.send(ctx, "put", name, source, size, func(ctx context.Context, body io.Reader, sum string) error {
 		_, err := s.client.PutObject(ctx, s.address.Bucket, s.address.Prefix+name, body, size, sum, "", s.putOptions())
 		return err
@@ -106,6 +108,7 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 	if err != nil {
 		return err
 	}
+
 	defer func() {
 		if err != nil { // the parts cost money until they are removed
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
@@ -113,6 +116,7 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 			_ = s.do(ctx, "delete", name, func(ctx context.Context) error { return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, id) })
 		}
 	}()
+
 	var parts []minio.CompletePart
 	buffer := make([]byte, max(partSize, size/maxParts+1))
 	for size > 0 {
@@ -120,6 +124,7 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 		if _, err := io.ReadFull(r, data); err != nil {
 			return readError(name, err)
 		}
+
 		var part minio.ObjectPart
 		n := int64(len(data))
 		err := s.send(ctx, "put", name, bytes.NewReader(data), n, func(ctx context.Context, body io.Reader, sum string) (err error) {
@@ -132,6 +137,7 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 		}
 		parts, size = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: part.ETag}), size-n
 	}
+
 	return s.do(ctx, "put", name, func(ctx context.Context) error {
 		_, err := s.client.CompleteMultipartUpload(ctx, s.address.Bucket, key, id, parts, minio.PutObjectOptions{})
 		return err
@@ -151,10 +157,12 @@ func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeke
 	if errRead != nil {
 		return readError(name, errRead)
 	}
+
 	err := s.do(ctx, operation, name, func(ctx context.Context) error {
 		if _, errRead = r.Seek(start, io.SeekStart); errRead != nil {
 			return final{errRead}
 		}
+
 		body := &requestBody{r: r, left: size}
 		err := request(ctx, body, base64.StdEncoding.EncodeToString(hash.Sum(nil)))
 		if errRead = body.release(); errRead != nil {
@@ -188,11 +196,13 @@ type requestBody struct {
 func (b *requestBody) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.left == 0 {
 		return 0, io.EOF
 	} else if b.r == nil {
 		return 0, errors.New("the request has ended")
 	}
+
 	n, err := b.r.Read(p[:min(int64(len(p)), b.left)])
 	b.left -= int64(n)
 	if err == io.EOF && b.left > 0 {
