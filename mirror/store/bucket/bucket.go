@@ -17,7 +17,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Store is the objects below one prefix of a bucket. Names are relative to the prefix, and have
+// Store holds the objects below one prefix of a bucket. Names are relative to the prefix, and have
 // slashes. The methods are safe for concurrent use, and none waits without a limit.
 //
 // An error matches [io/fs.ErrNotExist] only if the server says that the object does not exist. A
@@ -37,8 +37,8 @@ type Store interface {
 	Create(ctx context.Context, name string, data []byte) error
 	// Delete deletes an object. A missing object is no error.
 	Delete(ctx context.Context, name string) error
-	// List yields the objects whose names begin with prefix and sort after the name in after, in
-	// the order of their bytes.
+	// List yields the objects whose names begin with prefix, sorted by the bytes of their names. It
+	// skips all names up to and including after.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Object, error]
 	// Versions returns the number of versions of an object that the server keeps, without delete
 	// markers. It is 0 for a deleted object in a bucket without versioning. The error matches

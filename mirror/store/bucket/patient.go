@@ -38,7 +38,7 @@ type patientBody struct {
 	name   string
 	object Object
 	body   io.ReadCloser // nil after a fault
-	read   int64
+	read   int64         // bytes that the caller has got
 }
 
 func (b *patientBody) Read(p []byte) (n int, err error) {
@@ -55,7 +55,7 @@ func (b *patientBody) Read(p []byte) (n int, err error) {
 		}
 
 		_ = b.Close()
-		if n > 0 { // the next call continues
+		if n > 0 { // return these bytes; the next Read opens the object again
 			return nil
 		}
 		return err
@@ -83,16 +83,21 @@ func (b *patientBody) reopen() error {
 }
 
 func (b *patientBody) Close() error {
-	body := b.body
-	if b.body = nil; body == nil {
+	if b.body == nil {
 		return nil
 	}
+
+	body := b.body
+	b.body = nil
 	return body.Close()
 }
 
 // Stat implements [Store].
 func (p Patient) Stat(ctx context.Context, name string) (o Object, err error) {
-	err = p.Loop.Do(ctx, func(ctx context.Context) (err error) { o, err = p.Store.Stat(ctx, name); return err })
+	err = p.Loop.Do(ctx, func(ctx context.Context) (err error) {
+		o, err = p.Store.Stat(ctx, name)
+		return err
+	})
 	return o, err
 }
 
@@ -104,7 +109,7 @@ func (p Patient) Put(ctx context.Context, name string, r io.Reader, size int64) 
 	}
 
 	start, err := seeker.Seek(0, io.SeekCurrent)
-	if err != nil { // a pipe has the method, too
+	if err != nil { // a pipe is an io.Seeker too, but cannot seek
 		return p.Store.Put(ctx, name, r, size)
 	}
 
@@ -124,12 +129,15 @@ func (p Patient) Delete(ctx context.Context, name string) error {
 // List implements [Store].
 func (p Patient) List(ctx context.Context, prefix, after string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		for last, more := after, true; more; {
+		last := after
+		for more := true; more; {
 			more = false
 			err := p.Loop.Do(ctx, func(ctx context.Context) error {
 				from := last
 				for o, err := range p.Store.List(ctx, prefix, from) {
-					if more = retry.Of(err) != nil && last != from; more { // each fault has a window of its own
+					// After progress, begin a new loop, so that each fault gets a whole retry window.
+					if retry.Of(err) != nil && last != from {
+						more = true
 						return nil
 					}
 

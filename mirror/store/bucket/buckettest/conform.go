@@ -20,10 +20,15 @@ import (
 // Conform tests the promises of [bucket.Store] on a healthy server without versioning. open returns
 // an empty store.
 func Conform(t *testing.T, open func(*testing.T) bucket.Store) {
-	for name, test := range map[string]func(conformance){
-		"objects": conformance.objects, "missing": conformance.missing, "bad source": conformance.badSource,
-		"create": conformance.create, "list": conformance.list, "long list": conformance.longList,
-	} {
+	tests := map[string]func(conformance){
+		"objects":    conformance.objects,
+		"missing":    conformance.missing,
+		"bad source": conformance.badSource,
+		"create":     conformance.create,
+		"list":       conformance.list,
+		"long list":  conformance.longList,
+	}
+	for name, test := range tests {
 		t.Run(name, func(t *testing.T) { test(conformance{t, open(t)}) })
 	}
 }
@@ -53,7 +58,8 @@ func (c conformance) has(name, want string) {
 
 	stat, err := c.store.Stat(c.Context(), name)
 	for _, o := range []bucket.Object{got, stat} {
-		if err != nil || o.Name != name || o.Size != int64(len(want)) || o.Written.IsZero() {
+		isRight := o.Name == name && o.Size == int64(len(want)) && !o.Written.IsZero()
+		if err != nil || !isRight {
 			c.Errorf("%q is described as %+v, %v, want %d bytes and a time", name, o, err, len(want))
 		}
 	}
@@ -92,13 +98,15 @@ func (c conformance) lists(prefix, after string, want ...string) {
 func large() string { return strings.Repeat("0123456789abcdef", 1<<16) }
 
 func (c conformance) objects() {
-	for name, data := range map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large()} {
+	objects := map[string]string{"empty": "", "a/b": "x", "!a/@v/v2.0.0+incompatible %2F ä.zip": "yz", "large": large()}
+	for name, data := range objects {
 		c.put(name, "old")
 		c.put(name, data)
 		c.has(name, data)
 
 		// A stream cannot be rewound, and Put must not read beyond size.
-		if err := c.store.Put(c.Context(), name+".stream", bytes.NewBufferString(data+"rest"), int64(len(data))); err != nil {
+		stream := bytes.NewBufferString(data + "rest")
+		if err := c.store.Put(c.Context(), name+".stream", stream, int64(len(data))); err != nil {
 			c.Fatal(err)
 		}
 		c.has(name+".stream", data)
@@ -127,7 +135,8 @@ func (c conformance) badSource() {
 	broken := errors.New("broken disk")
 	c.put("kept", "old")
 	for _, data := range []string{"short", large()} {
-		for want, end := range map[error]io.Reader{broken: iotest.ErrReader(broken), io.ErrUnexpectedEOF: strings.NewReader("")} {
+		ends := map[error]io.Reader{broken: iotest.ErrReader(broken), io.ErrUnexpectedEOF: strings.NewReader("")}
+		for want, end := range ends {
 			err := c.store.Put(c.Context(), "kept", io.MultiReader(strings.NewReader(data), end), int64(len(data)+1))
 			if !errors.Is(err, want) || errors.Is(err, artifact.ErrUnavailable) {
 				c.Errorf("Put of %d bytes and then %q: %v", len(data), want, err)
@@ -163,7 +172,9 @@ func (c conformance) create() {
 
 func (c conformance) list() {
 	c.lists("", "")
-	names := []string{"!m/@v/v1+x", "a-b", "a.b/c", "a/b", "a/c/d", "a0", "b"} // in the order of bytes, not of a directory walk
+
+	// The names are sorted by their bytes. A directory walk would give another order.
+	names := []string{"!m/@v/v1+x", "a-b", "a.b/c", "a/b", "a/c/d", "a0", "b"}
 	for _, name := range names {
 		c.put(name, "x")
 	}
@@ -177,6 +188,8 @@ func (c conformance) list() {
 	for i, name := range names {
 		c.lists("", name, names[i+1:]...)
 	}
+
+	// An iterator that goes on after a break panics.
 	for range c.store.List(c.Context(), "", "") {
 		break
 	}
@@ -184,7 +197,8 @@ func (c conformance) list() {
 	ctx, cancel := context.WithCancel(c.Context())
 	cancel()
 	var last error
-	for _, last = range c.store.List(ctx, "", "") {
+	for _, err := range c.store.List(ctx, "", "") {
+		last = err
 	}
 	if !errors.Is(last, context.Canceled) {
 		c.Errorf("a cancelled List ends with %v", last)

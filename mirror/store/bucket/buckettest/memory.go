@@ -109,7 +109,8 @@ func (m *Memory) Requests(ops ...Op) (n int) {
 func (m *Memory) Names(prefix string) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.objects)), func(name string) bool { return !strings.HasPrefix(name, prefix) })
+	isOutside := func(name string) bool { return !strings.HasPrefix(name, prefix) }
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(m.objects)), isOutside)
 }
 
 // Bytes returns a copy of an object, or nil, without a request.
@@ -129,7 +130,7 @@ func (m *Memory) Set(name string, data []byte) {
 	m.store(name, data)
 }
 
-// store needs mu.
+// store saves a copy of data as a new version of an object. The caller holds m.mu.
 func (m *Memory) store(name string, data []byte) {
 	if m.objects == nil {
 		m.objects, m.versions = map[string]object{}, map[string]int{}
@@ -176,10 +177,8 @@ func (m *Memory) change(ctx context.Context, op Op, name string, apply func() er
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := apply(); fault == nil {
-		return err
-	}
-	return fault
+	err := apply()
+	return cmp.Or(fault, err)
 }
 
 // Get implements [bucket.Store].

@@ -59,7 +59,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPut:
 		err = h.put(r, name)
 	case r.Method == http.MethodDelete:
-		if err = h.Memory.Delete(r.Context(), name); err == nil {
+		err = h.Memory.Delete(r.Context(), name)
+		if err == nil {
 			w.WriteHeader(http.StatusNoContent)
 		}
 	default:
@@ -96,25 +97,31 @@ func (h *Handler) put(r *http.Request, name string) error {
 	}
 
 	_, errBefore := h.Memory.find(name)
-	if err = h.Memory.Create(r.Context(), name, data); err == nil || err == ErrAnswerLost && errBefore != nil {
+	err = h.Memory.Create(r.Context(), name, data)
+	created := err == nil || err == ErrAnswerLost && errBefore != nil
+	if created {
 		h.writers.Store(name, r.Header.Get(writerHeader))
 	}
 	return err
 }
 
-func (h *Handler) get(w http.ResponseWriter, r *http.Request, name string) error {
-	var data []byte
-	var o bucket.Object
-	var err error
+// read returns an object. A request for the header or a range counts as a Stat, any other as a Get.
+func (h *Handler) read(r *http.Request, name string) ([]byte, bucket.Object, error) {
 	if r.Method == http.MethodHead || r.Header.Get("Range") != "" {
-		o, err = h.Memory.Stat(r.Context(), name)
-		data = h.Memory.Bytes(name)
-	} else if body, object, errGet := h.Memory.Get(r.Context(), name); errGet != nil {
-		err = errGet
-	} else {
-		o = object
-		data, err = io.ReadAll(body)
+		o, err := h.Memory.Stat(r.Context(), name)
+		return h.Memory.Bytes(name), o, err
 	}
+
+	body, o, err := h.Memory.Get(r.Context(), name)
+	if err != nil {
+		return nil, o, err
+	}
+	data, err := io.ReadAll(body)
+	return data, o, err
+}
+
+func (h *Handler) get(w http.ResponseWriter, r *http.Request, name string) error {
+	data, o, err := h.read(r, name)
 	if err != nil {
 		return err
 	}
@@ -141,12 +148,14 @@ func (h *Handler) list(w io.Writer, r *http.Request) error {
 
 	var page ListBucketResult
 	q := r.URL.Query()
-	for o, err := range h.Memory.List(r.Context(), q.Get("prefix"), max(q.Get("start-after"), q.Get("continuation-token"))) {
+	after := max(q.Get("start-after"), q.Get("continuation-token"))
+	for o, err := range h.Memory.List(r.Context(), q.Get("prefix"), after) {
 		if err != nil {
 			return err
 		}
 		if len(page.Contents) == pageSize {
-			page.IsTruncated, page.NextContinuationToken = true, page.Contents[pageSize-1].Key
+			page.IsTruncated = true
+			page.NextContinuationToken = page.Contents[pageSize-1].Key
 			break
 		}
 		page.Contents = append(page.Contents, entry{o.Name, o.Size, o.Written.UTC()})

@@ -29,7 +29,8 @@ func ParseAddress(s string) (Address, error) {
 	name, prefix, _ := strings.Cut(strings.TrimRight(rest, "/"), "/")
 	switch {
 	case strings.ContainsAny(rest, "@?#") || strings.Contains(name, ":"):
-		return Address{}, errors.New("want s3://NAME/PREFIX without keys, port or options; they have flags of their own, such as --bucket-endpoint")
+		return Address{}, errors.New("want s3://NAME/PREFIX without keys, port or options; " +
+			"they have flags of their own, such as --bucket-endpoint")
 	case !bucketName.MatchString(name):
 		return Address{}, errors.New("the name of a bucket has 3 to 63 letters, digits, dots and hyphens")
 	case prefix == "":

@@ -19,13 +19,13 @@ import (
 // profile.
 type Config struct {
 	Endpoint   string // URL of the server; "": Amazon S3
-	Region     string // "": that of the endpoint's name, or us-east-1
-	CAFile     string // PEM; trusted in addition to the CAs of the system
+	Region     string // "": the region in the endpoint's name, or us-east-1
+	CAFile     string // a PEM file with CAs to trust in addition to those of the system
 	Addressing string // "path" or "host"; "" or "auto": host for the clouds that prefer it
-	Encryption string // "sse-s3" or "sse-kms"; "": as the bucket says
-	KMSKey     string // for "sse-kms"; "": the default key
+	Encryption string // "sse-s3" or "sse-kms"; "": the bucket's default
+	KMSKey     string // the key for "sse-kms"; "": the default key
 
-	AccessKeyFile, SecretKeyFile string // both or none
+	AccessKeyFile, SecretKeyFile string // set both or neither
 
 	Env  map[string]string // the AWS_ variables
 	Home string            // the directory above .aws; "": none
@@ -34,7 +34,7 @@ type Config struct {
 	// the client asks only the addresses that Env names in full.
 	CloudMetadata bool
 
-	Version string        // of the program, for User-Agent
+	Version string        // the program's version, for User-Agent
 	Stall   time.Duration // a request fails after this time without progress; 0: 30s
 }
 
@@ -45,14 +45,21 @@ func (c *Config) server(p profile) (*url.URL, string, error) {
 		amazonURL("s3", cmp.Or(region, defaultRegion)))
 
 	u, err := url.Parse(endpoint)
-	// The error does not quote the URL, which may have a password.
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil ||
-		strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, "", errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], without keys or the bucket's name")
+	if err != nil || !isEndpoint(u) {
+		// The error does not quote the URL, which may have a password.
+		return nil, "", errors.New("the endpoint must be https://HOST[:PORT] or http://HOST[:PORT], " +
+			"without keys or the bucket's name")
 	}
 
 	u.Path = ""
 	return u, cmp.Or(c.Region, s3utils.GetRegionFromURL(*u), region, defaultRegion), nil
+}
+
+// isEndpoint reports whether u names an HTTP server, without a user, a path or a query.
+func isEndpoint(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasMore := u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != ""
+	return isHTTP && u.Host != "" && !hasMore
 }
 
 const defaultRegion = "us-east-1"

@@ -43,12 +43,16 @@ func answerOf(err error) minio.ErrorResponse {
 
 // fail describes the error of a request, and gives it the classes that [bucket.Store] promises.
 func (s *Store) fail(ctx context.Context, operation, name string, err error, classes ...error) error {
-	answer, text := answerOf(err), withoutURL(err).Error()
+	answer := answerOf(err)
+	text := withoutURL(err).Error()
+
 	switch {
 	case ctx.Err() != nil:
-		text, classes = ctx.Err().Error(), []error{ctx.Err(), artifact.ErrUnavailable}
-	case answer.StatusCode == http.StatusNotFound && answer.Code == minio.NoSuchKey && (operation == "get" || operation == "stat"):
-		text, classes = "no such object", []error{fs.ErrNotExist}
+		text = ctx.Err().Error()
+		classes = []error{ctx.Err(), artifact.ErrUnavailable}
+	case answer.StatusCode == http.StatusNotFound && answer.Code == minio.NoSuchKey && readsObject(operation):
+		text = "no such object"
+		classes = []error{fs.ErrNotExist}
 	case egress.Of(err) != nil:
 		classes = append(classes, egress.Of(err), artifact.ErrUnavailable)
 	case isRefusal(answer):
@@ -68,6 +72,14 @@ func (s *Store) fail(ctx context.Context, operation, name string, err error, cla
 	return &failure{fmt.Sprintf("%s %s/%s: %s", operation, s, name, text), classes, answer}
 }
 
+func readsObject(operation string) bool { return operation == "get" || operation == "stat" }
+
+// isMisconfigured reports whether err comes from a wrong endpoint, CA or HTTP proxy rule. Only the
+// operator can mend those.
+func isMisconfigured(err error) bool {
+	return errors.Is(err, errNotS3) || isUntrusted(err) || egress.IsRefusal(err)
+}
+
 // isRefusal reports whether the server refuses the credentials or the request.
 func isRefusal(answer minio.ErrorResponse) bool {
 	switch answer.Code {
@@ -78,13 +90,13 @@ func isRefusal(answer minio.ErrorResponse) bool {
 }
 
 // isTemporary reports whether the same request may succeed within seconds. A request that has
-// timed out is not repeated, so that the caller gets to its other sources.
+// timed out is not repeated, so that the caller has time to try its other sources.
 func isTemporary(err error) bool {
 	switch answer := answerOf(err); answer.StatusCode {
 	case 0:
 		network, ok := errors.AsType[net.Error](err)
-		return !(ok && network.Timeout()) && !errors.Is(err, errStalled) && !errors.Is(err, errNotS3) && !isUntrusted(err) &&
-			!egress.IsRefusal(err)
+		timedOut := ok && network.Timeout() || errors.Is(err, errStalled)
+		return !timedOut && !isMisconfigured(err)
 	case http.StatusConflict, // another conditional write of the name is under way
 		http.StatusRequestTimeout, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
@@ -94,11 +106,12 @@ func isTemporary(err error) bool {
 	}
 }
 
-// markPassing marks failed, the error for cause, if a [retry.Loop] should outlast it.
-func markPassing(ctx context.Context, cause, failed error) error {
+// markRetryable returns failed, marked as a fault if a [retry.Loop] should repeat the request. cause
+// is the request's original error.
+func markRetryable(ctx context.Context, cause, failed error) error {
 	answer := answerOf(cause)
 	switch {
-	case ctx.Err() != nil || errors.Is(cause, errNotS3) || isUntrusted(cause) || egress.IsRefusal(cause):
+	case ctx.Err() != nil || isMisconfigured(cause):
 		return failed
 	case answer.StatusCode == 0 || isTemporary(cause):
 		return retry.Mark(failed)
@@ -123,18 +136,19 @@ func isUntrusted(err error) bool {
 	return ok
 }
 
-// advice returns the end of an error's text.
+// advice returns a remedy to append to the text of an error, or "".
 func (s *Store) advice(operation string, answer minio.ErrorResponse, err error) string {
 	switch {
 	case isUntrusted(err):
 		return "; for a private CA, set --bucket-ca-file"
 	case answer.Region != "" && answer.Region != s.region && answer.StatusCode < 500:
-		return fmt.Sprintf("; the server expects --bucket-region %s, not %s", artifact.Truncate(artifact.PlainText(answer.Region), 40), s.region)
+		expected := artifact.Truncate(artifact.PlainText(answer.Region), 40)
+		return fmt.Sprintf("; the server expects --bucket-region %s, not %s", expected, s.region)
 	case answer.Code == minio.NoSuchBucket:
 		return "; create the bucket, or check the endpoint"
 	case answer.Code == "RequestTimeTooSkewed":
 		return "; check the clock of this machine"
-	case answer.Code == minio.AccessDenied && (operation == "get" || operation == "stat"):
+	case answer.Code == minio.AccessDenied && readsObject(operation):
 		return "; the keys are from " + s.keys.source.name + "; without s3:ListBucket, a missing object has this answer, too"
 	case isRefusal(answer):
 		return "; the keys are from " + s.keys.source.name

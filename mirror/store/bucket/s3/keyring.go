@@ -16,9 +16,9 @@ import (
 type keys = credentials.Value
 
 const (
-	renewBefore  = 5 * time.Minute  // before their expiry, keys are replaced
-	rereadEvery  = time.Minute      // for keys that do not expire
-	fetchPause   = 10 * time.Second // between two questions to a source that fails, or whose keys are refused
+	renewBefore  = 5 * time.Minute  // how long before their expiry keys are replaced
+	rereadEvery  = time.Minute      // how often keys without an expiry are read again
+	fetchPause   = 10 * time.Second // the least time between two fetches after a failure or a refusal
 	fetchTimeout = 15 * time.Second
 )
 
@@ -28,10 +28,10 @@ type keyring struct {
 	source  source
 	current atomic.Pointer[keys] // nil: none yet
 
-	turn    task.Semaphore // lock; guards the fields below, and is held while the source is asked
-	renewAt time.Time
-	refused time.Time // when a refusal last caused a renewal
-	err     error     // of the last fetch
+	lock    task.Semaphore // guards the fields below, and is held while the source is asked
+	renewAt time.Time      // when the source is asked next
+	refused time.Time      // when a refusal last caused a renewal
+	err     error          // the result of the last fetch
 }
 
 // valid returns the current keys if they have not expired.
@@ -45,18 +45,23 @@ func (r *keyring) valid() (keys, bool) {
 
 // get returns keys that have not expired. If afterRefusal is set, it asks the source early.
 func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
-	if k, ok := r.valid(); ok && !afterRefusal && len(r.turn) > 0 {
-		return k, nil // a slow renewal delays only one request
+	if k, ok := r.valid(); ok && !afterRefusal && len(r.lock) > 0 {
+		return k, nil // another request is renewing the keys, so do not wait for it
 	}
-	if !r.turn.Acquire(ctx) {
+
+	if !r.lock.Acquire(ctx) {
 		return keys{}, ctx.Err()
 	}
-	defer r.turn.Release()
+	defer r.lock.Release()
 
 	if afterRefusal && time.Since(r.refused) >= fetchPause {
-		r.refused, r.renewAt = time.Now(), time.Time{}
+		r.refused = time.Now()
+		r.renewAt = time.Time{}
 	}
-	if _, ok := r.valid(); r.source.cheap || !time.Now().Before(r.renewAt) || !ok && r.err == nil {
+
+	_, ok := r.valid()
+	lacksKeys := !ok && r.err == nil // after a failed fetch, renewAt decides
+	if r.source.cheap || !time.Now().Before(r.renewAt) || lacksKeys {
 		r.renew(ctx)
 	}
 
@@ -66,7 +71,7 @@ func (r *keyring) get(ctx context.Context, afterRefusal bool) (keys, error) {
 	return keys{}, fmt.Errorf("no credentials from %s: %v", r.source.name, errors.Join(r.err, ctx.Err()))
 }
 
-// renew needs turn.
+// renew asks the source for keys, and plans the next renewal. The caller holds r.lock.
 func (r *keyring) renew(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -74,8 +79,11 @@ func (r *keyring) renew(ctx context.Context) {
 	now := time.Now()
 
 	// A Kubernetes secret often ends with a newline.
-	k.AccessKeyID, k.SecretAccessKey = strings.TrimSpace(k.AccessKeyID), strings.TrimSpace(k.SecretAccessKey)
-	k.SessionToken, k.SignerType = strings.TrimSpace(k.SessionToken), credentials.SignatureV4
+	k.AccessKeyID = strings.TrimSpace(k.AccessKeyID)
+	k.SecretAccessKey = strings.TrimSpace(k.SecretAccessKey)
+	k.SessionToken = strings.TrimSpace(k.SessionToken)
+	k.SignerType = credentials.SignatureV4
+
 	switch {
 	case err != nil && ctx.Err() != nil: // the caller gave up, which says nothing about the source
 		return
@@ -89,7 +97,9 @@ func (r *keyring) renew(ctx context.Context) {
 	default:
 		r.renewAt = k.Expiration.Add(-min(renewBefore, k.Expiration.Sub(now)/2))
 	}
-	if r.err = err; err != nil {
+
+	r.err = err
+	if err != nil {
 		r.renewAt = now.Add(fetchPause)
 		return
 	}

@@ -24,15 +24,20 @@ import (
 type profile struct {
 	name     string
 	settings map[string]string
-	keysIn   string // the file that says where keys come from; "": none does
+	keysIn   string // the file that has the keys or names their source; "" if there is none
 }
 
 // readProfile reads the profile that AWS_PROFILE names, or the default one if it exists.
 func (c *Config) readProfile() (profile, error) {
 	name := cmp.Or(c.Env["AWS_PROFILE"], c.Env["AWS_DEFAULT_PROFILE"], "default")
-	p, found := profile{name: name, settings: map[string]string{}}, false
+	p := profile{name: name, settings: map[string]string{}}
+	found := false
 
-	for _, f := range []struct{ variable, name string }{{"AWS_CONFIG_FILE", "config"}, {"AWS_SHARED_CREDENTIALS_FILE", "credentials"}} {
+	files := []struct{ variable, name string }{
+		{"AWS_CONFIG_FILE", "config"},
+		{"AWS_SHARED_CREDENTIALS_FILE", "credentials"},
+	}
+	for _, f := range files {
 		file := c.Env[f.variable]
 		if rest, ok := strings.CutPrefix(file, "~/"); ok && c.Home != "" {
 			file = filepath.Join(c.Home, rest)
@@ -53,8 +58,10 @@ func (c *Config) readProfile() (profile, error) {
 		}
 		found = found || section != nil
 		maps.Copy(p.settings, section)
-		if section["aws_access_key_id"] != "" || p.settings["aws_access_key_id"] == "" &&
-			(section["credential_process"] != "" || section["sso_role_name"] != "") {
+
+		// Fixed keys take precedence over a program and over single sign-on.
+		namesSource := section["credential_process"] != "" || section["sso_role_name"] != ""
+		if section["aws_access_key_id"] != "" || namesSource && p.settings["aws_access_key_id"] == "" {
 			p.keysIn = file
 		}
 	}
@@ -74,7 +81,8 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 		return nil, errors.New("it is not text")
 	}
 
-	inSection, wanted, keyIndent := false, false, -1
+	inSection, wanted := false, false
+	keyIndent := -1 // the indentation of the section's last setting; -1 before the first
 	for i, raw := range strings.Split(text, "\n") {
 		line := strings.TrimSpace(raw)
 		indent := len(raw) - len(strings.TrimLeft(raw, " \t"))
@@ -85,7 +93,8 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 		case line[0] == '[' && strings.Contains(line, "]"):
 			header := line[1:strings.LastIndex(line, "]")]
 			words := splitWords(header)
-			inSection, keyIndent = true, -1
+			inSection = true
+			keyIndent = -1
 			wanted = header == name || len(words) == 2 && words[0] == "profile" && words[1] == name
 			if wanted && settings == nil {
 				settings = map[string]string{}
@@ -93,7 +102,8 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 		case separator <= 0 || !inSection:
 			return nil, fmt.Errorf("line %d is neither a [section] nor a setting in one", i+1)
 		default:
-			if keyIndent = indent; wanted {
+			keyIndent = indent
+			if wanted {
 				settings[strings.ToLower(strings.TrimSpace(line[:separator]))] = strings.TrimSpace(line[separator+1:])
 			}
 		}
@@ -105,11 +115,14 @@ func parseSection(data []byte, name string) (settings map[string]string, err err
 // a space.
 func splitWords(text string) (words []string) {
 	var word strings.Builder
-	var quote rune
-	begun, runes := false, []rune(text)
+	var quote rune // the open quote, or 0
+	begun := false // a word has begun; with quotes, it can still be empty
+
+	runes := []rune(text)
 	for i := 0; i < len(runes); i++ {
+		canEscapeNext := i+1 < len(runes) && strings.ContainsRune(`"' `, runes[i+1])
 		switch r := runes[i]; {
-		case r == '\\' && quote != '\'' && i+1 < len(runes) && strings.ContainsRune(`"' `, runes[i+1]):
+		case r == '\\' && quote != '\'' && canEscapeNext:
 			i++
 			word.WriteRune(runes[i])
 		case r == quote:
@@ -138,7 +151,7 @@ func splitWords(text string) (words []string) {
 // profileSource returns the keys of a profile: fixed ones, those of single sign-on, or those of a
 // program. It reads the files again for each renewal.
 func (c *Config) profileSource(first profile, client *http.Client) source {
-	return source{name: fmt.Sprintf("the profile %s in %s", first.name, first.keysIn), fetch: func(ctx context.Context) (keys, error) {
+	fetch := func(ctx context.Context) (keys, error) {
 		p, err := c.readProfile()
 		switch s := p.settings; {
 		case err != nil:
@@ -153,7 +166,9 @@ func (c *Config) profileSource(first profile, client *http.Client) source {
 			return file.RetrieveWithCredContext(&credentials.CredContext{Client: client, Context: ctx})
 		}
 		return runProcess(ctx, splitWords(p.settings["credential_process"]))
-	}}
+	}
+
+	return source{name: fmt.Sprintf("the profile %s in %s", first.name, first.keysIn), fetch: fetch}
 }
 
 // runProcess returns the keys that a credential_process prints.
@@ -176,5 +191,6 @@ func runProcess(ctx context.Context, args []string) (keys, error) {
 	if json.Unmarshal(out, &v) != nil {
 		return keys{}, errors.New("credential_process does not print the JSON of keys")
 	}
-	return keys{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.SessionToken, Expiration: v.Expiration}, nil
+	return keys{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey,
+		SessionToken: v.SessionToken, Expiration: v.Expiration}, nil
 }

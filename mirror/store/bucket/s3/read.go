@@ -24,21 +24,23 @@ func (s *Store) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 		body, info, _, err = s.client.GetObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.GetObjectOptions{})
 		if err == nil && info.Size < 0 {
 			body.Close()
-			return final{errors.New("the answer has no Content-Length; a proxy must pass objects unchanged")}
+			return finalError{errors.New("the answer has no Content-Length; a proxy must pass objects unchanged")}
 		}
 		return err
 	})
 	if err != nil {
 		return nil, bucket.Object{}, err
 	}
-	return &objectBody{body, func(err error) error { return markPassing(ctx, err, s.fail(ctx, "get", name, err)) }}, describe(name, info), nil
+
+	fail := func(err error) error { return markRetryable(ctx, err, s.fail(ctx, "get", name, err)) }
+	return &objectBody{body, fail}, describe(name, info), nil
 }
 
 func describe(name string, info minio.ObjectInfo) bucket.Object {
 	return bucket.Object{Name: name, Size: info.Size, Written: info.LastModified}
 }
 
-// objectBody gives the errors of a body their classes.
+// objectBody converts read errors to those that [bucket.Store] promises.
 type objectBody struct {
 	io.ReadCloser
 	fail func(error) error
@@ -52,9 +54,9 @@ func (b *objectBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Stat implements [bucket.Store]. It asks for the first byte, at the price of a HEAD. The answer to
-// a HEAD has no body, so it cannot tell a missing bucket from a missing object, and it does not
-// show that an object is archived.
+// Stat implements [bucket.Store]. It asks for the first byte, which costs as much as a HEAD request.
+// The answer to a HEAD has no body, so it cannot tell a missing bucket from a missing object. Nor
+// does it show that an object is archived.
 func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	var info minio.ObjectInfo
 	err := s.do(ctx, "stat", name, func(ctx context.Context) error {
@@ -68,7 +70,8 @@ func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 			return err
 		}
 		defer body.Close()
-		_, _ = io.CopyN(io.Discard, body, 2) // reaching the end keeps the connection
+		_, _ = io.CopyN(io.Discard, body, 2) // read to the end, so that the connection can be used again
+
 		info = part
 		if _, size, ok := strings.Cut(header.Get("Content-Range"), "/"); ok {
 			info.Size, err = strconv.ParseInt(size, 10, 64)
@@ -81,16 +84,22 @@ func (s *Store) Stat(ctx context.Context, name string) (bucket.Object, error) {
 	return describe(name, info), nil
 }
 
-// List implements [bucket.Store]. It omits the folders that consoles create.
+// List implements [bucket.Store]. It omits the empty objects that web consoles create as folders.
 func (s *Store) List(ctx context.Context, prefix, after string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
-		last, more := after, true
-		for more {
+		last := after
+		for more := true; more; {
 			more = false
 			err := s.do(ctx, "list", prefix, func(ctx context.Context) error {
 				from := last
-				err := s.listAfter(ctx, prefix, from, func(o bucket.Object) bool { last = o.Name; return yield(o, nil) })
-				if _, isFinal := err.(final); err != nil && !isFinal && last != from && isTemporary(err) {
+				err := s.listAfter(ctx, prefix, from, func(o bucket.Object) bool {
+					last = o.Name
+					return yield(o, nil)
+				})
+
+				_, isFinal := err.(finalError)
+				canRepeat := err != nil && !isFinal && isTemporary(err)
+				if canRepeat && last != from {
 					more = true // each page of a long list gets attempts of its own
 					return nil
 				}
@@ -120,15 +129,16 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 		}
 
 		if info.Key <= previous || !strings.HasPrefix(info.Key, options.Prefix) {
-			return final{errors.New("the server lists objects out of order, or outside the prefix")}
+			return finalError{errors.New("the server lists objects out of order, or outside the prefix")}
 		}
 		previous = info.Key
 		if name := info.Key[len(s.address.Prefix):]; name > after && !yield(describe(name, info)) {
 			return nil
 		}
-		if _, ok := s.keys.valid(); !ok { // the caller has taken long
+
+		if _, ok := s.keys.valid(); !ok { // the keys have expired during the listing
 			if _, err := s.keys.get(ctx, false); err != nil {
-				return final{err}
+				return finalError{err}
 			}
 		}
 	}
@@ -137,11 +147,15 @@ func (s *Store) listAfter(ctx context.Context, prefix, after string, yield func(
 
 // Versions implements [bucket.Store].
 func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
-	key, unknown := s.address.Prefix+name, false
+	key := s.address.Prefix + name
+	options := minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}
+
+	unknown := false
 	err = s.do(ctx, "versions", name, func(ctx context.Context) error {
 		n = 0
-		for info := range s.client.ListObjectsIter(ctx, s.address.Bucket, minio.ListObjectsOptions{Prefix: key, Recursive: true, WithVersions: true}) {
-			if unknown = isOtherDialect(info.Err) && ctx.Err() == nil; unknown {
+		for info := range s.client.ListObjectsIter(ctx, s.address.Bucket, options) {
+			if isOtherDialect(info.Err) && ctx.Err() == nil {
+				unknown = true
 				return nil
 			}
 			if info.Err != nil {
@@ -161,9 +175,11 @@ func (s *Store) Versions(ctx context.Context, name string) (n int, err error) {
 	}
 
 	// The server has no versioning.
-	if _, err = s.Stat(ctx, name); err == nil {
+	_, err = s.Stat(ctx, name)
+	switch {
+	case err == nil:
 		return 1, nil
-	} else if errors.Is(err, fs.ErrNotExist) {
+	case errors.Is(err, fs.ErrNotExist):
 		return 0, nil
 	}
 	return 0, err

@@ -7,8 +7,8 @@
 //
 // A request is sent up to three times if the server throttles or fails, or if the connection
 // breaks. It fails after 30 s below about 1 KiB/s. After a refusal, the client asks its source of
-// keys again, and repeats the request if there are new ones. Errors contain no secret. Those
-// that may pass have the mark of package retry.
+// keys again, and repeats the request if there are new ones. Errors contain no secret. A temporary
+// error is a [retry.Fault].
 //
 // The package reads no AWS_ variable itself, and asks a metadata address only if
 // [Config.CloudMetadata] is set.
@@ -36,7 +36,7 @@ import (
 	"modmirror/mirror/store/bucket"
 )
 
-// Store is the objects below an address. It is also a [prometheus.Collector].
+// Store holds the objects below an address. It is also a [prometheus.Collector].
 type Store struct {
 	prometheus.Collector
 
@@ -44,7 +44,7 @@ type Store struct {
 	region     string
 	client     *minio.Core
 	keys       *keyring
-	encryption encrypt.ServerSide // nil: as the bucket says
+	encryption encrypt.ServerSide // nil: the bucket's default
 }
 
 var _ bucket.Store = (*Store)(nil)
@@ -74,25 +74,29 @@ func Open(address Address, c Config) (*Store, error) {
 		"Requests to the bucket, with repeated ones.", "operation", "result")
 
 	s := &Store{Collector: metrics, address: address, region: region, encryption: encryption,
-		keys: &keyring{source: source, turn: make(task.Semaphore, 1)}}
+		keys: &keyring{source: source, lock: make(task.Semaphore, 1)}}
 	s.client, err = minio.NewCore(endpoint.Host, &minio.Options{
-		Creds: credentials.New(signer{s.keys}), Secure: endpoint.Scheme == "https", Region: region, BucketLookup: lookup,
-		Transport:  &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},
-		MaxRetries: 1, // Create must know that it has been repeated
+		Creds:        credentials.New(signer{s.keys}),
+		Secure:       endpoint.Scheme == "https",
+		Region:       region,
+		BucketLookup: lookup,
+		Transport:    &transport{network, cmp.Or(c.Stall, 30*time.Second), requests},
+		MaxRetries:   1, // minio-go must not repeat requests, because Create counts its attempts
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %v", endpoint, err)
 	}
 
 	s.client.SetAppInfo("modmirror", c.Version)
-	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack.")) // private DNS of a VPC often lacks those names
+	// Use dual-stack names only if the endpoint is one: the private DNS of a VPC often lacks them.
+	s.client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
 	return s, nil
 }
 
 // String implements [bucket.Store].
 func (s *Store) String() string { return s.address.String() }
 
-// Server returns the endpoint and the region, for people.
+// Server returns the endpoint and the region, for display.
 func (s *Store) Server() string {
 	return fmt.Sprintf("%s, region %s", s.client.EndpointURL(), s.region)
 }
@@ -100,7 +104,8 @@ func (s *Store) Server() string {
 // Warning describes a risk of the endpoint, or is "".
 func (s *Store) Warning() string {
 	if u := s.client.EndpointURL(); !isProtected(u) {
-		return fmt.Sprintf("the bucket's endpoint %s has no TLS, so the network can read private modules and change the backup; use https", u)
+		return fmt.Sprintf("the bucket's endpoint %s has no TLS, "+
+			"so the network can read private modules and change the backup; use https", u)
 	}
 	return ""
 }
@@ -111,7 +116,9 @@ func (s *Store) Credential(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := fmt.Sprintf("the access key ending in %s from %s", k.AccessKeyID[max(len(k.AccessKeyID)-4, 0):], s.keys.source.name)
+
+	ending := k.AccessKeyID[max(len(k.AccessKeyID)-4, 0):]
+	text := fmt.Sprintf("the access key ending in %s from %s", ending, s.keys.source.name)
 	if !k.Expiration.IsZero() {
 		text += ", valid until " + k.Expiration.UTC().Format(time.RFC3339)
 	}
@@ -122,8 +129,8 @@ func (s *Store) Credential(ctx context.Context) (string, error) {
 // random.
 var pauses = []time.Duration{100 * time.Millisecond, 800 * time.Millisecond}
 
-// final is the error of an attempt that cannot be repeated.
-type final struct{ error }
+// finalError is the error of an attempt that cannot be repeated.
+type finalError struct{ error }
 
 // do runs attempt, and repeats it after a temporary failure or with new keys.
 func (s *Store) do(ctx context.Context, operation, name string, attempt func(context.Context) error) error {
@@ -135,17 +142,19 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 		}
 
 		var retryAfter string
-		if err = attempt(context.WithValue(ctx, retryAfterKey{}, &retryAfter)); err == nil {
+		err = attempt(context.WithValue(ctx, retryAfterKey{}, &retryAfter))
+		if err == nil {
 			return nil
 		}
-
-		again := i < len(pauses)
-		if f, ok := err.(final); ok {
+		if f, ok := err.(finalError); ok {
 			return s.fail(ctx, operation, name, f.error)
 		}
 
+		// Leave a long wait to the caller, which may have other sources.
+		again := i < len(pauses)
 		wait := retry.ParseRetryAfter(retryAfter, time.Now())
-		if isTemporary(err) && (wait > time.Second || wait > 0 && !again) { // the caller may have other sources
+		callerWaits := wait > time.Second || wait > 0 && !again
+		if isTemporary(err) && callerWaits {
 			return &retry.Fault{Err: s.fail(ctx, operation, name, err), NotBefore: time.Now().Add(wait)}
 		}
 
@@ -156,7 +165,7 @@ func (s *Store) do(ctx context.Context, operation, name string, attempt func(con
 			again = again && isTemporary(err) && artifact.Sleep(ctx, max(wait, pauses[i]))
 		}
 		if !again {
-			return markPassing(ctx, err, s.fail(ctx, operation, name, err))
+			return markRetryable(ctx, err, s.fail(ctx, operation, name, err))
 		}
 	}
 }

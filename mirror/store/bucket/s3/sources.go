@@ -20,12 +20,12 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// A source has keys. The roles are not those of minio-go, which reads the environment itself and
-// ignores AWS_EC2_METADATA_DISABLED.
+// A source supplies keys. This file does not use minio-go for the roles of instances and containers,
+// because that reads the environment itself and ignores AWS_EC2_METADATA_DISABLED.
 type source struct {
-	name  string // for people; it has no secret
+	name  string // describes the source in messages, without a secret
 	fetch func(context.Context) (keys, error)
-	cheap bool // fetch runs before each request
+	cheap bool // fetch costs so little that it runs before each request
 }
 
 // The addresses at which Amazon offers the keys of roles.
@@ -51,7 +51,8 @@ func (c *Config) source(p profile, region string, client *http.Client) (source, 
 	case (env["AWS_ACCESS_KEY_ID"] == "") != (env["AWS_SECRET_ACCESS_KEY"] == ""):
 		return source{}, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set together")
 	case env["AWS_ACCESS_KEY_ID"] != "":
-		k := keys{AccessKeyID: env["AWS_ACCESS_KEY_ID"], SecretAccessKey: env["AWS_SECRET_ACCESS_KEY"], SessionToken: env["AWS_SESSION_TOKEN"]}
+		k := keys{AccessKeyID: env["AWS_ACCESS_KEY_ID"], SecretAccessKey: env["AWS_SECRET_ACCESS_KEY"],
+			SessionToken: env["AWS_SESSION_TOKEN"]}
 		return source{name: "AWS_ACCESS_KEY_ID", fetch: func(context.Context) (keys, error) { return k, nil }}, nil
 
 	case env["AWS_WEB_IDENTITY_TOKEN_FILE"] != "":
@@ -80,9 +81,10 @@ func (c *Config) source(p profile, region string, client *http.Client) (source, 
 	return source{}, errors.New("no credentials: " + credentialsAdvice)
 }
 
-const credentialsAdvice = "set --bucket-access-key-file and --bucket-secret-key-file, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the node a role"
+const credentialsAdvice = "set --bucket-access-key-file and --bucket-secret-key-file, " +
+	"or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the node a role"
 
-// readSecret returns the one word in a file. Errors do not quote it.
+// readSecret returns the only line of a file. Errors do not quote it.
 func readSecret(file string) (string, error) {
 	data, err := os.ReadFile(file)
 	if err != nil {
@@ -90,7 +92,8 @@ func readSecret(file string) (string, error) {
 	}
 
 	text, err := textfile.Decode(data)
-	if text = strings.TrimSpace(text); err != nil || text == "" || strings.Contains(text, "\n") {
+	text = strings.TrimSpace(text)
+	if err != nil || text == "" || strings.Contains(text, "\n") {
 		return "", fmt.Errorf("%s must have one line, with the key or token only", file)
 	}
 	return text, nil
@@ -98,7 +101,8 @@ func readSecret(file string) (string, error) {
 
 func keyFiles(access, secret string) source {
 	return source{name: "the file " + access, cheap: true, fetch: func(context.Context) (k keys, err error) {
-		if k.AccessKeyID, err = readSecret(access); err == nil {
+		k.AccessKeyID, err = readSecret(access)
+		if err == nil {
 			k.SecretAccessKey, err = readSecret(secret)
 		}
 		return k, err
@@ -114,13 +118,22 @@ func (c *Config) webIdentity(client *http.Client, region, file, role string) (so
 		return source{}, errors.New("the token of the web identity would go to AWS_ENDPOINT_URL without https: " +
 			"use https, or name the token service in AWS_ENDPOINT_URL_STS")
 	}
-	return source{name: strings.TrimSuffix("the web identity in "+file+" as "+role, " as "), fetch: func(ctx context.Context) (keys, error) {
+
+	name := strings.TrimSuffix("the web identity in "+file+" as "+role, " as ")
+	return source{name: name, fetch: func(ctx context.Context) (keys, error) {
 		token, err := readSecret(file)
 		if err != nil {
 			return keys{}, err
 		}
-		exchange := credentials.STSWebIdentity{Client: client, STSEndpoint: sts, RoleARN: role,
-			GetWebIDTokenExpiry: func() (*credentials.WebIdentityToken, error) { return &credentials.WebIdentityToken{Token: token}, nil }}
+
+		exchange := credentials.STSWebIdentity{
+			Client:      client,
+			STSEndpoint: sts,
+			RoleARN:     role,
+			GetWebIDTokenExpiry: func() (*credentials.WebIdentityToken, error) {
+				return &credentials.WebIdentityToken{Token: token}, nil
+			},
+		}
 		k, err := exchange.RetrieveWithCredContext(&credentials.CredContext{Context: ctx})
 		if err != nil {
 			return keys{}, errors.New(redact(err.Error(), token))
@@ -141,8 +154,10 @@ func (c *Config) containerRole(address string) (source, error) {
 	if err != nil {
 		return source{}, errors.New("the address of the container's credentials is not a URL")
 	}
-	if !isProtected(u) && !(c.CloudMetadata && slices.Contains(containerHosts, u.Hostname())) {
-		return source{}, errors.New("AWS_CONTAINER_CREDENTIALS_FULL_URI must use https, a loopback address, or the agent of ECS or EKS")
+	isAgent := c.CloudMetadata && slices.Contains(containerHosts, u.Hostname())
+	if !isProtected(u) && !isAgent {
+		return source{}, errors.New("AWS_CONTAINER_CREDENTIALS_FULL_URI must use https, " +
+			"a loopback address, or the agent of ECS or EKS")
 	}
 
 	fixed, file := c.Env["AWS_CONTAINER_AUTHORIZATION_TOKEN"], c.Env["AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"]
@@ -176,7 +191,11 @@ func instanceRole(base string) source {
 }
 
 // agentClient uses no proxy, which would see the keys, or answer with those of its own machine.
-var agentClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second, CheckRedirect: noRedirect}
+var agentClient = &http.Client{
+	Transport:     &http.Transport{DisableKeepAlives: true},
+	Timeout:       5 * time.Second,
+	CheckRedirect: noRedirect,
+}
 
 func noRedirect(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 
@@ -216,5 +235,6 @@ func parseRoleKeys(body string, err error) (keys, error) {
 	if json.Unmarshal([]byte(body), &v) != nil {
 		return keys{}, errors.New("the answer is not the JSON of a role's keys")
 	}
-	return keys{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.Token, Expiration: v.Expiration}, nil
+	return keys{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey,
+		SessionToken: v.Token, Expiration: v.Expiration}, nil
 }

@@ -24,8 +24,8 @@ var (
 )
 
 const (
-	minProgress = 32 << 10 // bytes in each period of Config.Stall
-	maxDocument = 16 << 20 // bytes of an answer that is not an object
+	minProgress = 32 << 10 // the bytes that must move within each Config.Stall
+	maxDocument = 16 << 20 // the size limit of an answer that is not an object
 )
 
 func newHTTPTransport(roots *x509.CertPool) *http.Transport {
@@ -105,10 +105,12 @@ func (t *transport) send(req *http.Request) (*http.Response, error) {
 	}
 
 	resp.Body = &download{resp.Body, ctx, cancel, bounded.NewWatchdog(t.stall, minProgress, onStall)}
-	if req.Method != http.MethodGet || req.URL.RawQuery != "" || resp.StatusCode/100 != 2 {
+	isObject := req.Method == http.MethodGet && req.URL.RawQuery == "" && resp.StatusCode/100 == 2
+	if !isObject {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxDocument)
 	}
-	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // S3 refuses in XML
+
+	isPage := strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") // an S3 server would send XML
 	if resp.StatusCode == http.StatusForbidden && isPage && egress.IsProxied(req.URL.String()) {
 		resp.Body.Close()
 		return nil, &egress.Error{Host: req.URL.Host, Status: resp.StatusCode, Page: true}
@@ -137,7 +139,8 @@ func causeOf(ctx context.Context, err error) error {
 	return err
 }
 
-// upload is the body of a request. The server has the turn between two reads.
+// upload is the body of a request. The watchdog runs between two reads, while the server takes the
+// bytes.
 type upload struct {
 	io.ReadCloser
 	watch *bounded.Watchdog
@@ -149,7 +152,7 @@ func (u *upload) Read(p []byte) (int, error) {
 	return u.ReadCloser.Read(p)
 }
 
-// download is the body of an answer. The server has the turn during a read.
+// download is the body of an answer. The watchdog runs during a read, while the server must send.
 type download struct {
 	body   io.ReadCloser
 	ctx    context.Context

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	maxSingle = 1 << 30 // bytes of one request; twice the largest zip
-	partSize  = 8 << 20 // bytes in memory for one upload, up to an object of 80 GB
+	maxSingle = 1 << 30 // the largest object that is sent in one request; twice the largest zip
+	partSize  = 8 << 20 // the size of a part, which is kept in memory; objects above 80 GB get larger ones
 	maxParts  = 10000
 )
 
@@ -34,7 +34,7 @@ func (s *Store) Put(ctx context.Context, name string, r io.Reader, size int64) e
 	source, seekable := r.(io.ReadSeeker)
 	if seekable {
 		_, err := source.Seek(0, io.SeekCurrent)
-		seekable = err == nil // a pipe has the method, too
+		seekable = err == nil // a pipe is an io.Seeker too, but cannot seek
 	}
 	if size > maxSingle || !seekable && size > partSize {
 		return s.putParts(ctx, name, r, size)
@@ -59,22 +59,32 @@ const writerKey = "Modmirror-Write"
 
 // Create implements [bucket.Store].
 func (s *Store) Create(ctx context.Context, name string, data []byte) error {
-	key, id, size, attempts := s.address.Prefix+name, rand.Text(), int64(len(data)), 0
+	key := s.address.Prefix + name
+	size := int64(len(data))
+	id := rand.Text()
 	options := s.putOptions()
 	options.UserMetadata = map[string]string{writerKey: id}
 	options.SetMatchETagExcept("*")
-	err := s.send(ctx, "create", name, bytes.NewReader(data), size, func(ctx context.Context, body io.Reader, sum string) error {
+
+	attempts := 0
+	put := func(ctx context.Context, body io.Reader, sum string) error {
 		attempts++
 		_, err := s.client.PutObject(ctx, s.address.Bucket, key, body, size, sum, "", options)
 		return err
-	})
-	if status := answerOf(err).StatusCode; status == http.StatusNotImplemented {
-		// This server is one of those without the condition, as CheckConditional will find.
+	}
+	err := s.send(ctx, "create", name, bytes.NewReader(data), size, put)
+
+	status := answerOf(err).StatusCode
+	if status == http.StatusNotImplemented {
+		// The server has no conditional writes. CheckConditional reports that.
 		return s.Put(ctx, name, bytes.NewReader(data), size)
-	} else if status != http.StatusPreconditionFailed {
+	}
+	if status != http.StatusPreconditionFailed {
 		return err
 	}
-	if attempts > 1 { // the answer to an earlier attempt may have been lost
+
+	// The name is taken. An earlier attempt, whose answer was lost, may have written the object.
+	if attempts > 1 {
 		var info minio.ObjectInfo
 		err := s.do(ctx, "create", name, func(ctx context.Context) (err error) {
 			info, err = s.client.StatObject(ctx, s.address.Bucket, key, minio.StatObjectOptions{})
@@ -91,7 +101,7 @@ func (s *Store) Create(ctx context.Context, name string, data []byte) error {
 func (s *Store) Delete(ctx context.Context, name string) error {
 	return s.do(ctx, "delete", name, func(ctx context.Context) error {
 		err := s.client.RemoveObject(ctx, s.address.Bucket, s.address.Prefix+name, minio.RemoveObjectOptions{})
-		if answerOf(err).Code == minio.NoSuchKey { // Google's answer
+		if answerOf(err).Code == minio.NoSuchKey { // Google Cloud Storage reports a missing object
 			return nil
 		}
 		return err
@@ -100,7 +110,8 @@ func (s *Store) Delete(ctx context.Context, name string) error {
 
 // putParts writes a long stream, or an object that may be too large for one request.
 func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int64) (err error) {
-	key, id := s.address.Prefix+name, ""
+	key := s.address.Prefix + name
+	var id string
 	err = s.do(ctx, "put", name, func(ctx context.Context) (err error) {
 		id, err = s.client.NewMultipartUpload(ctx, s.address.Bucket, key, s.putOptions())
 		return err
@@ -113,7 +124,9 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 		if err != nil { // the parts cost money until they are removed
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 			defer cancel()
-			_ = s.do(ctx, "delete", name, func(ctx context.Context) error { return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, id) })
+			_ = s.do(ctx, "delete", name, func(ctx context.Context) error {
+				return s.client.AbortMultipartUpload(ctx, s.address.Bucket, key, id)
+			})
 		}
 	}()
 
@@ -127,15 +140,17 @@ func (s *Store) putParts(ctx context.Context, name string, r io.Reader, size int
 
 		var part minio.ObjectPart
 		n := int64(len(data))
-		err := s.send(ctx, "put", name, bytes.NewReader(data), n, func(ctx context.Context, body io.Reader, sum string) (err error) {
+		putPart := func(ctx context.Context, body io.Reader, sum string) (err error) {
 			part, err = s.client.PutObjectPart(ctx, s.address.Bucket, key, id, len(parts)+1, body, n,
 				minio.PutObjectPartOptions{Md5Base64: sum, DisableContentSha256: true})
 			return err
-		})
-		if err != nil {
+		}
+		if err := s.send(ctx, "put", name, bytes.NewReader(data), n, putPart); err != nil {
 			return err
 		}
-		parts, size = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: part.ETag}), size-n
+
+		parts = append(parts, minio.CompletePart{PartNumber: len(parts) + 1, ETag: part.ETag})
+		size -= n
 	}
 
 	return s.do(ctx, "put", name, func(ctx context.Context) error {
@@ -159,14 +174,16 @@ func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeke
 	}
 
 	err := s.do(ctx, operation, name, func(ctx context.Context) error {
-		if _, errRead = r.Seek(start, io.SeekStart); errRead != nil {
-			return final{errRead}
+		_, errRead = r.Seek(start, io.SeekStart)
+		if errRead != nil {
+			return finalError{errRead}
 		}
 
 		body := &requestBody{r: r, left: size}
 		err := request(ctx, body, base64.StdEncoding.EncodeToString(hash.Sum(nil)))
-		if errRead = body.release(); errRead != nil {
-			return final{errRead}
+		errRead = body.release()
+		if errRead != nil {
+			return finalError{errRead}
 		}
 		return err
 	})
@@ -176,7 +193,7 @@ func (s *Store) send(ctx context.Context, operation, name string, r io.ReadSeeke
 	return err
 }
 
-// readError is the caller's fault, not that of the bucket.
+// readError describes a failure of the caller's reader. It does not count as an outage of the bucket.
 func readError(name string, err error) error {
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
@@ -187,10 +204,10 @@ func readError(name string, err error) error {
 // requestBody lends the caller's reader to package http, which may go on reading after an early
 // answer.
 type requestBody struct {
-	mu   sync.Mutex
-	r    io.Reader // nil after release; guarded by mu
-	left int64     // guarded by mu
-	err  error     // of r; guarded by mu
+	mu   sync.Mutex // guards the fields below
+	r    io.Reader  // nil after release
+	left int64      // bytes that are still to be sent
+	err  error      // set if r has failed
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -210,7 +227,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	}
 	if err != nil && err != io.EOF {
 		b.err = err
-		return 0, err // without these bytes, the server stores nothing
+		return 0, err // keep the body incomplete, so that the server stores nothing
 	}
 	return n, nil
 }
