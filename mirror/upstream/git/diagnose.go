@@ -101,7 +101,7 @@ func (r *repo) diagnose(ctx context.Context, used credential.Login, why error) (
 
 		base, isGit := strings.CutSuffix(to.String(), askRefs)
 		if originOf(to) != r.origin || to.User != nil || !isGit {
-			return "", fmt.Errorf("%s redirects to %s://%s, which is no git repository on the same host: %w",
+			return "", fmt.Errorf("%s redirects to %s://%s, which is not a git repository on the same host: %w",
 				r.name, to.Scheme, to.Host, artifact.ErrUnavailable)
 		}
 		if u, err := url.Parse(base); err != nil || len(base) > maxTag || !isPlain(u) {

@@ -306,7 +306,7 @@ func placeOf(f []string, public bool) (Place, error) {
 	if hasDir {
 		p.Dir = f[3]
 		if !isDirectory(p.Dir) || !public && !plainPath.MatchString(p.Dir) {
-			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which cannot be one: %w",
+			return Place{}, fmt.Errorf("the page of %s names the directory %.100q, which is not a valid path: %w",
 				root, p.Dir, artifact.ErrUnavailable)
 		}
 	}

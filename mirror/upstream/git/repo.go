@@ -386,7 +386,7 @@ func (r *repo) hasLocked(ctx context.Context, commit string) (bool, error) {
 		err = fmt.Errorf("%s: %w: %w", r.name, err, artifact.ErrUnavailable)
 	}
 	if err == nil && string(bytes.TrimSpace(kind)) != "commit" {
-		err = absent("%s is no commit", commit)
+		err = absent("%s is not a commit", commit)
 	}
 	return err == nil, err
 }

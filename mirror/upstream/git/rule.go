@@ -50,12 +50,12 @@ func ParseRule(match, template string) (Rule, error) {
 	case err != nil:
 		return Rule{}, errors.New("git is not a URL: write it as ssh://git@host/path.git, not as git@host:path.git")
 	case !slices.Contains([]string{"https", "http", "ssh", "file"}, u.Scheme):
-		return Rule{}, errors.New("git has not the scheme https, ssh or file")
+		return Rule{}, errors.New("git must have the scheme https, ssh or file")
 	case (u.Scheme == "file") != (u.Host == "") || u.Path == "":
 		return Rule{}, errors.New("git needs a host and a path, such as https://git.example.com/{path}.git, " +
 			"or a directory, such as file:///srv/git/{path}.git")
 	case strings.HasPrefix(u.Host, "-") || strings.Contains(u.Host, "path") && !strings.Contains(template, u.Host):
-		return Rule{}, errors.New("git has {path} in its host: write that as text")
+		return Rule{}, errors.New("git has {path} in its host: write out the name of the host")
 	case u.RawQuery != "" || u.Fragment != "":
 		return Rule{}, errors.New("git has a query or a fragment: leave it out")
 	case u.User != nil && (u.Scheme != "ssh" || hasPassword(u.User)):

@@ -206,7 +206,7 @@ func (c *treeCounter) Write(p []byte) (int, error) {
 func (r *repo) checkAttributes() error {
 	b, err := os.ReadFile(filepath.Join(r.dir, "info", "attributes"))
 	if err != nil || string(b) != attributes {
-		return fmt.Errorf("%s: info/attributes is not as it was written: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
+		return fmt.Errorf("%s: info/attributes is missing or has changed: %w: %w", r.name, errDamaged, artifact.ErrUnavailable)
 	}
 	return nil
 }
