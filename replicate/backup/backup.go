@@ -113,6 +113,7 @@ func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 	if o.Limit > 0 {
 		m.limit = rate.NewLimiter(rate.Limit(o.Limit), bufferSize)
 	}
+
 	began := time.Now()
 	m.report.Destination = o.To
 	var err error
@@ -132,6 +133,7 @@ func Make(ctx context.Context, from *Source, o Options) (Report, error) {
 	if err != nil {
 		return Report{}, fmt.Errorf("backup from %s: %w", from.name, err)
 	}
+
 	m.report.NewBlobs, m.report.NewBytes, m.report.Healed = m.newBlobs, m.newBytes, m.healed
 	if o.Bucket != nil {
 		m.report.Warning = sharedBucket(o.Bucket.String(), m.liveBucket)
@@ -156,6 +158,7 @@ func (m *maker) withCatalog(ctx context.Context, work string, write func(*checke
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
+
 	m.progress.Stage("catalog", -1)
 	path := filepath.Join(work, catalog.Name)
 	if err := m.source.catalog(ctx, path); err != nil {
@@ -166,15 +169,18 @@ func (m *maker) withCatalog(ctx context.Context, work string, write func(*checke
 		return fmt.Errorf("%w; if there are other nodes, make the backup from another one", err)
 	}
 	defer func() { err = errors.Join(err, c.Close()) }()
+
 	c.manifest.Made = time.Now().UTC().Truncate(time.Millisecond)
 	c.manifest.Version, c.manifest.Node = m.version, m.source.node
 	m.report.Manifest = c.manifest
+
 	if m.liveBucket, err = c.BucketAddress(ctx); err != nil {
 		return err
 	}
 	if m.liveBucket != "" && m.source.bucket != nil {
 		m.from = append(slices.Clip(m.from), m.source.bucket)
 	}
+
 	return write(c)
 }
 
@@ -210,6 +216,7 @@ func (r Report) Print(w io.Writer) error {
 		fmt.Fprintf(w, "! this backup may be stale, and lack versions, token revocations, removals and policies: %s\n",
 			r.Stale)
 	}
+
 	what := "is complete"
 	switch {
 	case r.Stale != "" && r.Unchanged:
@@ -223,6 +230,7 @@ func (r Report) Print(w io.Writer) error {
 	if r.Generation != "" {
 		name = strings.TrimRight(name, `/\`) + "/" + generationsDir + "/" + r.Generation
 	}
+
 	fmt.Fprintf(w, "backup %s %s: cluster %s at entry %d\n", name, what, m.Point.Cluster, m.Point.Index)
 	fmt.Fprintf(w, "%s, root %d:%s\n",
 		artifact.Count(int(m.Point.Manifests), "module version"), m.Point.Seq, m.Point.Root)
@@ -232,6 +240,7 @@ func (r Report) Print(w io.Writer) error {
 	for _, d := range m.Databases {
 		fmt.Fprintf(w, "%s at %d records\n", d.Name, d.Size)
 	}
+
 	if len(r.Removed) > 0 {
 		fmt.Fprintf(w, "older generations that were removed: %s\n", strings.Join(r.Removed, ", "))
 	}

@@ -125,6 +125,7 @@ func (d bucketDir) create(ctx context.Context, name string, write func(io.Writer
 	if err := errors.Join(write(f), f.Close()); err != nil {
 		return Sum{}, err
 	}
+
 	sum, err := sumOf(ctx, f.Name())
 	if err != nil {
 		return Sum{}, err
@@ -173,6 +174,7 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 	if err := s.Delete(ctx, name); err != nil {
 		return err
 	}
+
 	_, err := s.Stat(ctx, name)
 	if err == nil {
 		return fmt.Errorf("%s reports that it deleted %s, and still has it: check the bucket's retention rules", s, name)

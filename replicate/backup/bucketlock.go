@@ -41,9 +41,11 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 		return err
 	}
 	defer func() { err = errors.Join(err, l.release(ctx)) }()
+
 	if err := l.checkOthers(ctx); err != nil {
 		return err
 	}
+
 	held, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
 	go func() {
@@ -53,6 +55,7 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 	if err = work(held, l); err != nil && held.Err() != nil {
 		err = context.Cause(held)
 	}
+
 	cancel(nil)
 	<-ended
 	return err
@@ -69,6 +72,7 @@ func (l *bucketLock) checkOthers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for o, err := range (bucketDir{store: l.store}).below(ctx, locksDir) {
 		if err != nil {
 			return err
@@ -103,6 +107,7 @@ func (l *bucketLock) check(ctx context.Context) error {
 func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
 	giveUp := time.AfterFunc(lockGiveUp, func() { lost(errLockLost) })
 	defer giveUp.Stop()
+
 	for artifact.Sleep(ctx, lockRenew) {
 		switch err := l.check(ctx); {
 		case errors.Is(err, errLockLost):

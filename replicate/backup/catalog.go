@@ -41,6 +41,7 @@ func HasCatalog(dir string) error {
 	} else if err != nil {
 		return fmt.Errorf("--data-dir: %w", err)
 	}
+
 	_, err := os.Stat(filepath.Join(dir, catalog.Name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("--data-dir %s: %w", dir, ErrNoCatalog)
@@ -67,6 +68,7 @@ func openChecked(ctx context.Context, path string, progress *progress.Bar) (*che
 	if err != nil {
 		return nil, err
 	}
+
 	cat, err := replicate.OpenCatalogFile(path)
 	if err != nil {
 		return nil, err
@@ -115,12 +117,14 @@ func databasesOf(ctx context.Context, c *replicate.Catalog) ([]Database, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	all := []Database{}
 	for _, name := range st.Databases {
 		d := Database{Name: name}
 		if d.Key, err = c.DatabaseKey(ctx, name); err != nil {
 			return nil, err
 		}
+
 		head, err := headOf(ctx, c, name, math.MaxInt64)
 		if err == nil {
 			d.Size, d.Root = head.N, head.Hash.String()
@@ -138,6 +142,7 @@ func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64)
 	if err != nil {
 		return tlog.Tree{}, err
 	}
+
 	key, err := c.DatabaseKey(ctx, name)
 	if err != nil {
 		return tlog.Tree{}, err
@@ -146,6 +151,7 @@ func headOf(ctx context.Context, c *replicate.Catalog, name string, below int64)
 	if err != nil {
 		return tlog.Tree{}, err
 	}
+
 	return artifact.OpenTreeHead(verifier, msg)
 }
 
@@ -167,6 +173,7 @@ func sumOf(ctx context.Context, path string) (s Sum, err error) {
 		return s, err
 	}
 	defer f.Close()
+
 	h := sha256.New()
 	s.Files = 1
 	s.Bytes, err = io.Copy(h, &limitedReader{ctx: ctx, r: f})

@@ -46,6 +46,7 @@ func (c *Contents) open(ctx context.Context, path, work string, ids Identities) 
 		return err
 	}
 	c.opened = append(c.opened, src)
+
 	file := filepath.Join(work, catalog.Name)
 	if err := src.catalog(ctx, file); err != nil {
 		return err
@@ -57,10 +58,12 @@ func (c *Contents) open(ctx context.Context, path, work string, ids Identities) 
 	if err := src.matches(c.catalog.manifest); err != nil {
 		return err
 	}
+
 	if dir, ok := src.(*dirSource); ok {
 		c.blobs = dir.store
 		return nil
 	}
+
 	if c.blobs, err = store.Open(work); err != nil {
 		return err
 	}
@@ -79,6 +82,7 @@ func (c *Contents) Read(ctx context.Context, ref artifact.Ref) ([]byte, error) {
 	if ref.Size <= artifact.MaxInline {
 		return c.catalog.Inline(ctx, ref.Digest)
 	}
+
 	f, err := c.Open(ctx, ref)
 	if err != nil {
 		return nil, err

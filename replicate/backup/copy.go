@@ -47,6 +47,7 @@ func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*s
 			}
 			return d, nil
 		}
+
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
@@ -56,6 +57,7 @@ func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*s
 		expected = expected && artifact.IsAbsent(err)
 		errs = append(errs, fmt.Errorf("%s: %w", from, err))
 	}
+
 	if expected {
 		errs = append(errs, fmt.Errorf("with --cache-size, or after a restore, a zip may be only in %s: "+
 			"start the node with --bucket, and back up the running node", c.liveBucket))
@@ -78,6 +80,7 @@ func newDraft(store *store.Store, ref artifact.Ref, r io.Reader, damaged error) 
 	if err != nil {
 		return nil, err
 	}
+
 	_, err = d.ReadFrom(r)
 	if got := d.Ref(); err == nil && got != ref {
 		err = fmt.Errorf("it is damaged: it has %d bytes with the SHA-256 %s: %w", got.Size, got.Digest, damaged)

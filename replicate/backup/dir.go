@@ -42,6 +42,7 @@ func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return d, nil, err
 	}
+
 	lock, err = replicate.Lock(path)
 	if errors.Is(err, replicate.ErrLocked) {
 		return d, nil, fmt.Errorf("another backup or restore uses %s: %w", path, err)
@@ -49,6 +50,7 @@ func openBackupDir(ctx context.Context, path, mark string) (d backupDir, lock io
 	if err != nil {
 		return d, nil, err
 	}
+
 	if err := d.prepare(ctx); err != nil {
 		return d, nil, errors.Join(err, lock.Close())
 	}
@@ -72,6 +74,7 @@ func (d backupDir) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(removeMatches(filepath.Join(d.generations(), makingPrefix+"*")),
 		removeMatches(filepath.Join(d.path, oldTempPrefix+"*")), disk.Sweep(d.path), disk.SyncDir(d.path))
 }
@@ -104,6 +107,7 @@ func openRegular(dir, name string) (*os.File, error) {
 		return nil, err
 	}
 	defer root.Close()
+
 	parts := strings.Split(filepath.ToSlash(name), "/")
 	for i := range parts {
 		at := filepath.Join(parts[:i+1]...)
@@ -116,6 +120,7 @@ func openRegular(dir, name string) (*os.File, error) {
 				at, fi.Mode().Type(), artifact.ErrRefused)
 		}
 	}
+
 	return root.Open(name)
 }
 
@@ -130,6 +135,7 @@ func listGenerations(ctx context.Context, d files) (all []generation, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range names {
 		g, err := readGeneration(ctx, d, name)
 		if err != nil {
@@ -137,6 +143,7 @@ func listGenerations(ctx context.Context, d files) (all []generation, err error)
 		}
 		all = append(all, g)
 	}
+
 	slices.SortFunc(all, func(a, b generation) int {
 		return cmp.Or(cmp.Compare(a.manifest.Point.Index, b.manifest.Point.Index), cmp.Compare(a.name, b.name))
 	})
@@ -182,6 +189,7 @@ func (m *maker) toDir(ctx context.Context, path string, keep int) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	making := filepath.Join(d.generations(), makingPrefix+rand.Text())
 	return m.withCatalog(ctx, making, func(c *checkedCatalog) error { return m.writeDir(ctx, d, making, c, keep) })
 }
@@ -228,6 +236,7 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *chec
 		}
 		all = append(all, generation{m.report.Generation, c.manifest})
 	}
+
 	m.report.Removed, err = prune(ctx, d, all, keep)
 	return err
 }
@@ -272,6 +281,7 @@ func (d backupDir) publish(_ context.Context, making string, m Manifest) (string
 	if err := disk.Replace(filepath.Join(making, manifestName), text); err != nil {
 		return "", err
 	}
+
 	name := m.Made.Format(nameTimeFormat)
 	if err := os.Rename(making, filepath.Join(d.generations(), name)); err != nil {
 		return "", err
@@ -293,6 +303,7 @@ func prune(ctx context.Context, d plainDir, all []generation, keep int) (removed
 	if keep == 0 {
 		return nil, nil
 	}
+
 	for _, g := range all[:max(0, len(all)-keep)] {
 		if err := d.removeGeneration(ctx, g.name); err != nil {
 			return removed, err

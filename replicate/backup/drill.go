@@ -34,6 +34,7 @@ func Drill(ctx context.Context, o RestoreOptions, temp string, start Start) (Dri
 	d := drill{restore: newRestore(o)}
 	d.restore.isDrill = true
 	defer d.restore.copier.progress.Done()
+
 	src, err := o.openSource(ctx)
 	if err != nil {
 		return d.report, fmt.Errorf("restore from %s: %w", o.From, err)
@@ -88,6 +89,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	d.restore.Dir = filepath.Join(dir, "data")
 	if err := d.restore.run(ctx, src); err != nil {
 		return err
@@ -107,6 +109,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 			return err
 		}
 	}
+
 	began := time.Now()
 	var stop func() error
 	if d.url, stop, err = start(ctx, d.restore.Dir); err == nil {
@@ -120,6 +123,7 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 	}
 	d.report.Ready = time.Since(began).Seconds()
 	d.report.Seconds = d.report.Restore.Seconds + d.report.Ready
+
 	asked := time.Now()
 	err = d.ask(ctx, some)
 	d.report.Ask = time.Since(asked).Seconds()
@@ -137,6 +141,7 @@ func (d *drill) get(ctx context.Context, path string, limit int64) ([]byte, erro
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err == nil && (resp.StatusCode != http.StatusOK || int64(len(b)) > limit) {
 		err = fmt.Errorf("%s: %s: %.300s", path, resp.Status, b)
@@ -155,11 +160,13 @@ func (d *drill) ask(ctx context.Context, ms []artifact.Manifest) error {
 		c.client = gosumdb.NewClient(c)
 		clients[db.Name] = c
 	}
+
 	for _, man := range ms {
 		if err := d.askArtifacts(ctx, man); err != nil {
 			return fmt.Errorf("ask the restored mirror for %s: %w", man.Module, err)
 		}
 		d.report.Asked++
+
 		if man.Record.IsOwn() { // needs no lookup; the own log was checked with the catalog
 			continue
 		}
@@ -196,11 +203,13 @@ func (d *drill) askArtifacts(ctx context.Context, man artifact.Manifest) error {
 	if err := errors.Join(errPath, errVersion); err != nil {
 		return err
 	}
+
 	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		ref := man.Ref(kind)
 		if ref.IsZero() {
 			continue
 		}
+
 		b, err := d.get(ctx, "/"+path+"/@v/"+version+"."+kind.String(), ref.Size)
 		if err != nil {
 			return err
@@ -209,6 +218,7 @@ func (d *drill) askArtifacts(ctx context.Context, man artifact.Manifest) error {
 			return fmt.Errorf("the %s has %d bytes with the SHA-256 %s, but the catalog says %d with %s",
 				kind, got.Size, got.Digest, ref.Size, ref.Digest)
 		}
+
 		d.report.Artifacts++
 		d.report.Bytes += ref.Size
 	}
@@ -231,6 +241,7 @@ func (c *drillClient) check(man artifact.Manifest) error {
 		if want.sum == "" {
 			continue
 		}
+
 		lines, err := c.client.Lookup(man.Module.Path, want.version)
 		if c.security != "" {
 			err = errors.Join(errors.New(c.security), err)
@@ -238,6 +249,7 @@ func (c *drillClient) check(man artifact.Manifest) error {
 		if err != nil {
 			return err
 		}
+
 		if line := man.Module.Path + " " + want.version + " " + want.sum; !slices.Contains(lines, line) {
 			return fmt.Errorf("%s says %q, but the catalog says %q", c.name, lines, line)
 		}

@@ -40,6 +40,7 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 		if look == drillLooks {
 			return fmt.Errorf("the backup is incomplete: %s; see modmirror status on the leader: %w", why, artifact.ErrRefused)
 		}
+
 		if !artifact.Sleep(ctx, drillPause) {
 			return context.Cause(ctx)
 		}
@@ -80,6 +81,7 @@ func (d *drill) fetchSample(ctx context.Context, s *continuousSource, sample []a
 	if len(f.report.Problems) > 0 {
 		return fmt.Errorf("%s: %w", f.report.Problems[0], artifact.ErrRefused)
 	}
+
 	checked := &d.report.Restore.Checked
 	checked.Blobs, checked.Bytes = f.report.Blobs, f.report.Bytes
 	return nil

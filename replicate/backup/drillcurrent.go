@@ -38,6 +38,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 	if !o.At.IsZero() || o.Generation != "" {
 		return nil
 	}
+
 	s, isContinuous := src.(*continuousSource)
 	if isContinuous {
 		if other, err := continuous.Displaced(ctx, s.store); err != nil {
@@ -60,6 +61,7 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 		}
 		return nil
 	}
+
 	for _, r := range all {
 		if isContinuous && r.Bucket == s.String() {
 			return notCurrent(cluster, r.Cluster, "see modmirror status")

@@ -84,12 +84,14 @@ func (s *encryptedDir) prepare(ctx context.Context) (err error) {
 			return fmt.Errorf("%s/%s is missing, so the files there cannot be identified: "+
 				"name another directory", s, indexName)
 		}
+
 		s.index = encryptedIndex{Format: manifestFormat, Recipients: s.to.sum}
 		err = s.save(ctx) // before any other file, or a leftover would look like a lost index
 	}
 	if err != nil {
 		return err
 	}
+
 	if s.index.Recipients != s.to.sum {
 		return usageError("the backups in %s are for other recipients, and a new backup would depend on their files: "+
 			"name another directory", s)
@@ -122,6 +124,7 @@ func (s *encryptedDir) sweep(ctx context.Context) error {
 	for _, g := range s.index.Generations {
 		known[g.file()] = true
 	}
+
 	all, err := s.archives(ctx)
 	if err != nil {
 		return err
@@ -145,6 +148,7 @@ func readIndex(ctx context.Context, d files) (x encryptedIndex, err error) {
 	if err != nil {
 		return x, err
 	}
+
 	if err := json.Unmarshal(b, &x); err != nil {
 		return x, fmt.Errorf("%s is damaged: %w: %w", indexName, err, artifact.ErrRefused)
 	}
@@ -189,10 +193,12 @@ func (m *maker) toEncryptedDir(ctx context.Context, path string, keep int, to *R
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	packs := filepath.Join(path, packsDir)
 	if err := cmp.Or(os.MkdirAll(packs, 0o700), disk.Sweep(packs), disk.Sweep(d.generations())); err != nil {
 		return err
 	}
+
 	work := workPath(os.TempDir())
 	return m.writeEncrypted(ctx, d, work, keep, to)
 }
@@ -204,12 +210,14 @@ func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep i
 	if err := s.prepare(ctx); err != nil {
 		return err
 	}
+
 	return m.withCatalog(ctx, work, func(c *checkedCatalog) (err error) {
 		if s.index.Point != (catalog.Point{}) {
 			if err := checkOrder(s.index.Point, c.manifest.Point); err != nil {
 				return err
 			}
 		}
+
 		if err := m.addPacks(ctx, s, work, c); err != nil {
 			return err
 		}
@@ -219,6 +227,7 @@ func (m *maker) writeEncrypted(ctx context.Context, d files, work string, keep i
 		if err := m.addGeneration(ctx, s, work, c); err != nil {
 			return err
 		}
+
 		m.report.Removed, err = s.prune(ctx, keep)
 		return err
 	})
@@ -240,9 +249,11 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		if damage != nil { // the file may be intact, so keep it
 			m.reportDamage("generation %s cannot be read: %v", g.Name, damage)
 		}
+
 		all = append(all, g)
 		m.report.Generation, m.report.Unchanged = g.Name, damage == nil && g.Point == c.manifest.Point
 	}
+
 	if !m.report.Unchanged {
 		g, err := m.makeGeneration(ctx, s, work, c)
 		if err != nil {
@@ -252,6 +263,7 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 	} else if len(all) == len(s.index.Generations) {
 		return nil
 	}
+
 	s.index.Generations, s.index.Point = all, c.manifest.Point
 	return s.saveAndSweep(ctx)
 }
@@ -284,6 +296,7 @@ func (r *Recipients) encrypt(to io.Writer, fill func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
+
 	if err := fill(encrypted); err != nil {
 		return err // no Close: without the final chunk, readers see that the file is incomplete
 	}
@@ -295,6 +308,7 @@ func (s *encryptedDir) prune(ctx context.Context, keep int) (removed []string, e
 	if keep == 0 || len(s.index.Generations) <= keep {
 		return nil, nil
 	}
+
 	for _, g := range s.index.Generations[:len(s.index.Generations)-keep] {
 		removed = append(removed, g.Name)
 	}

@@ -50,6 +50,7 @@ func (c *copier) checkSum(ctx context.Context, d files, name string, want Sum) e
 		return err
 	}
 	defer f.Close()
+
 	h := sha256.New()
 	n, err := io.Copy(h, &limitedReader{ctx, io.LimitReader(f, want.Bytes+1), c.limit})
 	if got := hexOf(h); err == nil && (n != want.Bytes || got != want.SHA256) {
@@ -68,6 +69,7 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 	if damage == nil && c.verify && c.checkSum(ctx, d, name, want) != nil {
 		damage = c.checkSum(ctx, d, name, want) // one bad read must not cost a generation
 	}
+
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)

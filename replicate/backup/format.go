@@ -82,11 +82,13 @@ func parseManifest(b []byte) (m Manifest, err error) {
 	if !ok {
 		return m, fmt.Errorf("%s is cut short: it does not end in its checksum: %w", manifestName, artifact.ErrRefused)
 	}
+
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&m); err != nil {
 		return m, fmt.Errorf("%s is damaged: %v: %w", manifestName, err, artifact.ErrRefused)
 	}
+
 	if m.Format != manifestFormat {
 		return m, fmt.Errorf("%s has format %d, this version of modmirror reads %d: %w",
 			manifestName, m.Format, manifestFormat, artifact.ErrRefused)

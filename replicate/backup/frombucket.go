@@ -21,6 +21,7 @@ func (d bucketDir) markOf(ctx context.Context) (string, error) {
 	if live, err := continuous.Is(ctx, d.store); err != nil || live {
 		return "", err
 	}
+
 	switch err := checkMark(ctx, d, backupMarkText); {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", errors.New("there is no backup below this prefix: " +
@@ -47,10 +48,12 @@ func openBucketSource(ctx context.Context, o RestoreOptions) (restoreSource, err
 	case mark == encryptedMarkText:
 		return openEncryptedSource(ctx, d, o.Generation, o.Identities)
 	}
+
 	g, err := chooseGeneration(ctx, d, o.Generation)
 	if err != nil || o.Generation != "" {
 		return &bucketSource{d, g}, err
 	}
+
 	unfinished, err := d.unfinished(ctx)
 	for _, name := range unfinished {
 		if name > g.name {
@@ -105,6 +108,7 @@ func (s *bucketTiles) Get(ctx context.Context, path string, _ int64) ([]byte, er
 	if err, known := s.bad.Load(path); known {
 		return nil, err.(error)
 	}
+
 	b, err := s.read(ctx, path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged) {
 		s.bad.Store(path, err)
@@ -118,6 +122,7 @@ func (s *bucketTiles) read(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	name := tlog.Tile{H: t.H, L: t.L, N: t.N, W: 1 << t.H}.Path()
 	file, err := readAll(ctx, s.dir, tilePrefix(s.database)+name, sumdb.MaxTileFile)
 	if err != nil {
@@ -127,6 +132,7 @@ func (s *bucketTiles) read(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if stored.W < t.W {
 		return nil, fmt.Errorf("it has only %d hashes: %w", stored.W, fs.ErrNotExist)
 	}

@@ -56,6 +56,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	if s.moment, err = continuous.WriteCatalog(ctx, s.store, s.at, path); err != nil || s.at.IsZero() {
 		return err
 	}
+
 	// Only the last catalog tells which revocations and removals the restore undoes.
 	path = filepath.Join(filepath.Dir(path), "last-"+catalog.Name)
 	last, err := continuous.WriteCatalog(ctx, s.store, time.Time{}, path)
@@ -124,6 +125,7 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 		rep.Unread = s.unread.Error()
 	}
 	r.report.Continuous = rep
+
 	r.copier.progress.Stage("tiles", -1)
 	for _, db := range c.manifest.Databases {
 		if db.Size == 0 {
@@ -137,6 +139,7 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 			rep.NoHead = append(rep.NoHead, db.Name)
 		}
 	}
+
 	// The proofs were checked with the catalog. This finds the records that lack tiles.
 	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
 	defer f.close()
@@ -145,6 +148,7 @@ func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store
 	}
 	rep.Untiled, f.report.Problems = len(f.report.Problems), nil
 	r.report.Checked = f.report
+
 	return s.findBlobs(ctx, c, rep, func(use blobUse) bool { return r.rescue(ctx, f, use) })
 }
 
@@ -187,6 +191,7 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 	if err != nil {
 		return err
 	}
+
 	for change, err := range c.Changes(ctx, 0) {
 		if err != nil {
 			return err
@@ -248,6 +253,7 @@ func (r *ContinuousReport) printGaps(w io.Writer, blobs Sum) {
 	if r.Rescued > 0 {
 		fmt.Fprintf(w, "copied from the old data: %s that the bucket lacks\n", artifact.Count(r.Rescued, "blob"))
 	}
+
 	printSome(w, "! not in the bucket, so it must come from its upstream again", r.Missing)
 	printSome(w, "! erased after this moment, so it must come from its upstream again", r.Erased)
 	if r.Untiled > 0 || len(r.NoHead) > 0 {

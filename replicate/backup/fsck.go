@@ -41,6 +41,7 @@ func (r FsckReport) Print(w io.Writer) error {
 	if r.InBucket > 0 {
 		fmt.Fprintf(w, "not checked, because of --cache-size: %s in the bucket only\n", artifact.Count(r.InBucket, "zip"))
 	}
+
 	verdict := "all is well"
 	if n := len(r.Problems); n > 0 {
 		verdict = artifact.Count(n, "problem")
@@ -64,12 +65,14 @@ func Fsck(ctx context.Context, dir string, log io.Writer) (FsckReport, error) {
 		return FsckReport{}, err
 	}
 	defer store.Close()
+
 	f := newChecker(dir, c, store, progress.New(log))
 	defer f.close()
 	defer f.progress.Done()
 	if f.placed, err = PlacedIn(ctx, c.Reader, store); err != nil {
 		f.problem("catalog: %v", err)
 	}
+
 	err = f.run(ctx)
 	return f.report, err
 }
@@ -115,15 +118,18 @@ func (f *checker) problem(format string, args ...any) {
 
 func (f *checker) run(ctx context.Context) error {
 	f.report.Problems = append([]string{}, f.report.Problems...) // in JSON, at least an empty list
+
 	f.progress.Stage("catalog", -1)
 	for err := range f.catalog.Check(ctx, func(done, _ int) { f.progress.Set(done) }) {
 		f.problem("catalog: %v", err)
 	}
+
 	st, err := f.catalog.Status(ctx)
 	if err != nil {
 		return err
 	}
 	f.checkForks(ctx, st.Frozen)
+
 	if err := f.checkManifests(ctx); err != nil {
 		return err
 	}
@@ -146,6 +152,7 @@ func (f *checker) checkTiles(ctx context.Context, databases []string) error {
 			f.problem("checksum database %s: %v", name, err)
 			continue
 		}
+
 		for err := range db.tiles.Check(ctx) {
 			f.problem("tiles of %s: %v", name, err)
 		}
@@ -332,11 +339,13 @@ func (f *checker) checkRecord(ctx context.Context, m artifact.Manifest) {
 		f.report.Records++
 		return
 	}
+
 	db, err := f.database(ctx, m.Record.Database)
 	if err != nil {
 		f.problem("%s: checksum database %s: %v", m.Module, m.Record.Database, err)
 		return
 	}
+
 	f.report.Records++
 	if err := sumdb.CheckOffline(db.tiles, db.head, m.Record); err != nil {
 		f.problem("%s: record %d of %s: %v", m.Module, m.Record.ID, m.Record.Database, err)
@@ -350,6 +359,7 @@ func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, err
 		}
 		return db, nil
 	}
+
 	f.databases[name] = nil
 	head, err := headOf(ctx, f.catalog, name, math.MaxInt64)
 	if err != nil {
@@ -359,6 +369,7 @@ func (f *checker) database(ctx context.Context, name string) (*fsckDatabase, err
 	if err != nil {
 		return nil, err
 	}
+
 	f.databases[name] = &fsckDatabase{tiles, head}
 	return f.databases[name], nil
 }
@@ -375,6 +386,7 @@ func (f *checker) checkOtherBlobs(ctx context.Context) error {
 			f.problem("store: %v", err)
 			continue
 		}
+
 		if f.blobs[ref.Digest] {
 			continue
 		}

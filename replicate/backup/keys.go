@@ -34,6 +34,7 @@ func ParseRecipients(values []string) (*Recipients, error) {
 			lines = append(lines, key)
 			continue
 		}
+
 		b, err := os.ReadFile(v)
 		if err != nil {
 			return nil, usageError("%q is neither a key (age1… or ssh-…) nor a readable file of keys: %v", v, err)
@@ -44,6 +45,7 @@ func ParseRecipients(values []string) (*Recipients, error) {
 			}
 		}
 	}
+
 	slices.Sort(lines)
 	lines = slices.Compact(lines)
 	r := &Recipients{sum: fmt.Sprintf("%x", sha256.Sum256([]byte(strings.Join(lines, "\n"))))}
@@ -54,6 +56,7 @@ func ParseRecipients(values []string) (*Recipients, error) {
 		}
 		r.keys = append(r.keys, key)
 	}
+
 	if _, err := age.Encrypt(io.Discard, r.keys...); err != nil { // no keys, or key types that cannot be mixed
 		return nil, usageError("recipients: %v", err)
 	}
@@ -97,6 +100,7 @@ func parseIdentities(b []byte) ([]age.Identity, error) {
 	if !bytes.HasPrefix(b, []byte("-----BEGIN")) {
 		return age.ParseIdentities(bytes.NewReader(b))
 	}
+
 	key, err := agessh.ParseIdentity(b)
 	if locked := new(ssh.PassphraseMissingError); errors.As(err, &locked) {
 		return nil, errors.New("it has a passphrase, which modmirror cannot ask for: " +
@@ -121,6 +125,7 @@ func (ids Identities) decrypt(r io.Reader) (io.Reader, error) {
 	if len(ids) == 0 {
 		return nil, usageError("the backup is encrypted: pass the private key with --identity FILE")
 	}
+
 	plain, err := age.Decrypt(r, ids...)
 	if other := new(age.NoIdentityMatchError); errors.As(err, &other) {
 		return nil, usageError("the backup is encrypted for other keys than those that --identity names")

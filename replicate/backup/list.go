@@ -47,6 +47,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 	} else if !IsDir(o.From) {
 		return usageError("--list needs a backup directory or an s3:// address; a tar is one generation")
 	}
+
 	if checkMark(ctx, d, encryptedMarkText) == nil {
 		index, err := readIndex(ctx, d)
 		for _, g := range index.Generations {
@@ -54,6 +55,7 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		}
 		return err
 	}
+
 	if err := checkMark(ctx, d, backupMarkText); err != nil {
 		return err
 	}
@@ -71,6 +73,7 @@ func (l Listing) Print(w io.Writer) error {
 			formatMoment(l.Span.First), formatMoment(l.Span.Last))
 		return err
 	}
+
 	for _, g := range l.Generations {
 		fmt.Fprintf(w, "%s  cluster %s at entry %d, %s\n", artifact.PlainText(g.Name),
 			artifact.PlainText(g.Point.Cluster), g.Point.Index, artifact.Count(int(g.Point.Manifests), "module version"))

@@ -50,6 +50,7 @@ func (all Inherited) Print(w io.Writer) {
 				n.Name)
 		}
 	}
+
 	if mayEnd {
 		fmt.Fprint(w, `  if --own-sumdb-bucket was turned on after the time of this data, start with that option, and the name continues
   if a name ends: create a key with a new name (modmirror sumdb key NAME FILE), and put it in --own-sumdb-key-file

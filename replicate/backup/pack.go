@@ -22,6 +22,7 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 		if from == c.manifest.Point.Seq && !slices.ContainsFunc(c.manifest.Databases, grown) {
 			return nil
 		}
+
 		p, err := m.makePack(ctx, s, work, c, from, c.manifest.Point.Seq, trees)
 		if err != nil {
 			return err
@@ -47,6 +48,7 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 			if err := m.warnOfDrops(ctx, s, c, p); err != nil {
 				return err
 			}
+
 			again, err := m.makePack(ctx, s, work, c, p.From, p.Through, trees)
 			if err != nil {
 				return err
@@ -88,6 +90,7 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 		return p, err
 	}
 	defer os.RemoveAll(dir)
+
 	pick := func(database string) func(artifact.Record) bool {
 		edge := partialTiles{size: trees[database]}
 		return func(r artifact.Record) bool { return edge.needs(r.ID) || records[database][r.ID] }
@@ -95,6 +98,7 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	if err := m.collectTiles(ctx, dir, c, pick); err != nil {
 		return p, err
 	}
+
 	p.File, err = s.createTar(ctx, p.file(), c.manifest, func(t tarWriter) error {
 		if err := m.tarBlobs(ctx, t, dir, blobs); err != nil {
 			return err

@@ -17,12 +17,14 @@ func (r *restore) listRemovals(ctx context.Context, c *checkedCatalog, later *re
 	if last, _ := later.Policies().Policy(ctx, 0); last.Text != restored.Text {
 		r.report.Policy = last.Version
 	}
+
 	all, _ := later.Retention().Removals(ctx)
 	for _, removal := range all {
 		if c.Retention().CheckRemoved(ctx, removal.Module) == nil {
 			r.report.Allowed = append(r.report.Allowed, removal.Module.String())
 		}
 	}
+
 	kept, _ := c.Blocks().All(ctx)
 	blocks, _ := later.Blocks().All(ctx)
 	for _, b := range blocks {
@@ -55,6 +57,7 @@ func (m *maker) warnOfDrops(ctx context.Context, s *encryptedDir, c *checkedCata
 		}
 		last = max(last, z.Seq)
 	}
+
 	for _, g := range s.index.Generations {
 		if p.From < g.Point.Seq && g.Point.Seq <= last {
 			m.reportDamage("generation %s may need dropped or removed zips from that pack: "+

@@ -47,6 +47,7 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 		}
 		return note, nil
 	}
+
 	empty, err := isEmptyDir(r.Dir, func(name string) bool { // ignore files that a crash leaves
 		return isKept(name) || strings.HasPrefix(name, replicate.RestoringName+".")
 	})
@@ -57,6 +58,7 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 		return note, usageError("--data-dir %s is not empty: name another directory, "+
 			"or pass --replace to move its files aside", r.Dir)
 	}
+
 	inside, err := r.isMovedAside()
 	if err != nil {
 		return note, err
@@ -65,6 +67,7 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 		return note, usageError("--data-dir %s holds the backup %s, which would be moved aside while it is read: "+
 			"move the backup elsewhere first", r.Dir, r.From)
 	}
+
 	note.Aside = asidePrefix + time.Now().UTC().Format(nameTimeFormat)
 	note.Heads, note.Forks, err = headsIn(ctx, r.Dir)
 	if errors.Is(err, replicate.ErrLocked) {
@@ -82,6 +85,7 @@ func (r *restore) isMovedAside() (bool, error) {
 	if path == "-" || r.Bucket != nil {
 		return false, nil
 	}
+
 	for _, p := range []*string{&path, &dir} {
 		real, err := filepath.EvalSymlinks(*p)
 		if err == nil {
@@ -92,6 +96,7 @@ func (r *restore) isMovedAside() (bool, error) {
 		}
 		*p = real
 	}
+
 	rel, err := filepath.Rel(dir, path)
 	if err != nil || !filepath.IsLocal(rel) {
 		return false, nil // on another volume, or outside
@@ -148,11 +153,13 @@ func (r *restore) moveAside(note restoreNote) error {
 	if note.Aside == "" {
 		return nil
 	}
+
 	aside := filepath.Join(r.Dir, note.Aside)
 	r.report.Replaced = aside
 	if note.Moved {
 		return nil
 	}
+
 	if err := os.MkdirAll(aside, 0o700); err != nil {
 		return err
 	}
@@ -171,6 +178,7 @@ func (r *restore) moveAside(note restoreNote) error {
 	if err := errors.Join(disk.SyncDir(aside), disk.SyncDir(r.Dir)); err != nil {
 		return err
 	}
+
 	note.Moved = true
 	return replicate.NoteRestore(r.Dir, note)
 }

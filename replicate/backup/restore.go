@@ -48,6 +48,7 @@ type RestoreOptions struct {
 func Restore(ctx context.Context, o RestoreOptions) (RestoreReport, error) {
 	r := newRestore(o)
 	defer r.copier.progress.Done()
+
 	src, err := o.openSource(ctx)
 	if err == nil {
 		err = errors.Join(r.run(ctx, src), src.Close())
@@ -116,6 +117,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 	if r.Replaced != "" {
 		fmt.Fprintf(w, "the old data is now in %s; delete it when you no longer need it\n", r.Replaced)
 	}
+
 	flags := "--data-dir " + r.Dir
 	if r.Continuous != nil {
 		flags += " --bucket " + r.Continuous.Bucket
@@ -126,6 +128,7 @@ func (r RestoreReport) Print(w io.Writer) error {
 			"and then takes the bucket over, unless the old cluster still runs")
 		fmt.Fprintln(w, "for a trial, add --bucket-read-only")
 	}
+
 	_, err := fmt.Fprintf(w, "restored in %s (copied in %s, checked in %s): node %s of the new cluster %s\n"+
 		"start it with modmirror serve %s, and the others with empty directories\n",
 		seconds(r.Seconds), seconds(r.Copy), seconds(r.Verify), r.Node[:min(8, len(r.Node))], r.Cluster, flags)
@@ -151,6 +154,7 @@ func (r RestoreReport) printChecked(w io.Writer) {
 		fmt.Fprintf(w, "backup of cluster %s at entry %d, made %s\n",
 			m.Point.Cluster, m.Point.Index, m.Made.Format(time.RFC3339))
 	}
+
 	fmt.Fprintf(w, "checked: catalog of %s, root %d:%s; %s, %s",
 		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
 		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
@@ -158,6 +162,7 @@ func (r RestoreReport) printChecked(w io.Writer) {
 		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash", artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
 	}
 	fmt.Fprintln(w)
+
 	for _, d := range m.Databases {
 		if r.Continuous != nil && slices.Contains(r.Continuous.NoHead, d.Name) {
 			fmt.Fprintf(w, "checked: %s, signed tree head of %d records\n", d.Name, d.Size)
@@ -184,6 +189,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	note, err := r.loadNote(ctx)
 	if err != nil {
 		return err
@@ -191,6 +197,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if err := r.markDir(note); err != nil {
 		return err
 	}
+
 	work, err := r.workDir()
 	if err != nil {
 		return err
@@ -199,18 +206,21 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if s, ok := src.(*continuousSource); ok {
 		defer s.closeLast() // its file is below work
 	}
+
 	path := filepath.Join(work, catalog.Name)
 	c, err := r.open(ctx, src, path, note)
 	if err != nil {
 		return errors.Join(err, r.unmarkDir())
 	}
 	defer c.Close()
+
 	if err := r.moveAside(note); err != nil {
 		return err
 	}
 	if err := r.fill(ctx, src, work, c, began); err != nil {
 		return fmt.Errorf("%w; the partial restore is in %s, and no mirror starts on it", err, r.Dir)
 	}
+
 	if r.report.OwnSumDB, err = InheritedFrom(ctx, c.Own()); err != nil {
 		return err
 	}
@@ -222,6 +232,7 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	if err := errors.Join(r.listLostChanges(ctx, src, c, note), c.Close()); err != nil {
 		return err
 	}
+
 	id, err := replicate.Refound(r.Dir, path, r.report.audit...)
 	r.report.Dir, r.report.Node, r.report.Cluster, r.report.Seconds = r.Dir, id.Node, id.Cluster, time.Since(began).Seconds()
 	return err
@@ -234,6 +245,7 @@ func (r *restore) open(ctx context.Context, src restoreSource, path string, note
 	if err := src.catalog(ctx, path); err != nil {
 		return nil, err
 	}
+
 	c, err := openChecked(ctx, path, r.copier.progress)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", catalog.Name, err)
@@ -249,12 +261,14 @@ func (r *restore) accept(ctx context.Context, src restoreSource, c *checkedCatal
 	if err := cmp.Or(r.checkKeys(c), src.matches(c.manifest)); err != nil {
 		return err
 	}
+
 	p := c.manifest.Point
 	r.report.audit = []catalog.Audit{r.Audit("restore", fmt.Sprintf("from a backup of cluster %s at entry %d, "+
 		"root %d:%s", p.Cluster, p.Index, p.Seq, p.Root))}
 	if err := r.refuseRollback(ctx, c, note); err != nil {
 		return err
 	}
+
 	if _, ok := src.(*continuousSource); ok { // its blobs stay in the bucket
 		return nil
 	}
@@ -307,6 +321,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 		}
 		return err
 	}
+
 	for _, db := range c.manifest.Databases {
 		if db.Size == 0 {
 			continue
@@ -316,6 +331,7 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 		}
 	}
 	r.report.Copy = time.Since(began).Seconds()
+
 	err = r.verify(ctx, f, c)
 	r.report.Verify = time.Since(began).Seconds() - r.report.Copy
 	return err
@@ -326,6 +342,7 @@ func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string,
 	collect := func(from sumdb.Source) error {
 		return collectDatabase(ctx, r.Dir, c.Catalog, database, everyRecord, []sumdb.Source{from}, 0)
 	}
+
 	root := work
 	switch s := src.(type) {
 	case *bucketSource:
@@ -333,6 +350,7 @@ func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string,
 	case *dirSource:
 		root = s.path
 	}
+
 	tiles, err := sumdb.OpenTilesReadOnly(sumdb.TilesDir(root, database))
 	if err != nil {
 		return err

@@ -31,12 +31,14 @@ func openEncryptedSource(ctx context.Context, d files, name string, ids Identiti
 		return nil, err
 	}
 	s.packs = index.Packs
+
 	found := false
 	for _, g := range index.Generations { // oldest first
 		if name == "" || g.Name == name {
 			s.generation, found = g, true
 		}
 	}
+
 	if !found && name != "" {
 		return nil, usageError("--generation %s: no such generation", name)
 	}
@@ -69,9 +71,11 @@ func (s *encryptedSource) catalog(ctx context.Context, path string) (err error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, t.Close()) }()
+
 	if err := t.catalog(ctx, path); err != nil {
 		return fmt.Errorf("%s: %w", t, err)
 	}
+
 	h, err := t.next()
 	if err != nil || h.Name != manifestName {
 		return fmt.Errorf("%s: want %s after the catalog: %w", t, manifestName, errors.Join(err, artifact.ErrRefused))
@@ -107,6 +111,7 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, t.Close()) }()
+
 	t.tar = tar.NewReader(&limitedReader{ctx: in.ctx, r: t.in})
 	in.tarSource, in.last = t, ""
 	if err := in.files(); err != nil {
@@ -128,6 +133,7 @@ func (in *packUnpacker) files() error {
 		if h, err = plainFile(h, err); err != nil {
 			return err
 		}
+
 		switch {
 		case in.ctx.Err() != nil:
 			return context.Cause(in.ctx)

@@ -42,6 +42,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	if path == "-" {
 		return openTarSource("the standard input", io.NopCloser(in), ids)
 	}
+
 	fi, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -52,6 +53,7 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	if fi.IsDir() {
 		return openDirSource(ctx, path, name)
 	}
+
 	if name != "" {
 		return nil, usageError("--generation: a tar is one generation")
 	}
@@ -82,12 +84,14 @@ func openDirSource(ctx context.Context, path, name string) (s *dirSource, err er
 	if err := s.checkEntries("", []string{backupMark, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}); err != nil {
 		return nil, err
 	}
+
 	if s.generation, err = chooseGeneration(ctx, s, name); err != nil {
 		return nil, err
 	}
 	if err := s.checkEntries(filepath.Join(generationsDir, s.name), []string{catalog.Name, manifestName}); err != nil {
 		return nil, err
 	}
+
 	s.store, err = store.OpenReadOnly(path)
 	return s, err
 }
@@ -100,6 +104,7 @@ func chooseGeneration(ctx context.Context, d files, name string) (generation, er
 		}
 		return readGeneration(ctx, d, name)
 	}
+
 	all, err := listGenerations(ctx, d)
 	if err != nil {
 		return generation{}, fmt.Errorf("%w; --generation takes another one", err)
@@ -140,6 +145,7 @@ func (g generation) copyCatalog(ctx context.Context, d files, path string) error
 		return err
 	}
 	defer f.Close()
+
 	h, want := sha256.New(), g.manifest.Catalog
 	n, err := writeCatalog(path, want.Bytes, io.TeeReader(&limitedReader{ctx: ctx, r: f}, h))
 	if err != nil {
@@ -159,6 +165,7 @@ func writeCatalog(path string, size int64, r io.Reader) (int64, error) {
 		return 0, fmt.Errorf("%s free for %s, and the catalog of the backup has %s: %w",
 			disk.Size(int64(space.Free)), path, disk.Size(size), artifact.ErrNoSpace)
 	}
+
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return 0, err
@@ -177,6 +184,7 @@ func (m Manifest) checkAgainst(found Manifest) error {
 	if err := errors.Join(errA, errB); err != nil {
 		return err
 	}
+
 	// The manifest of a tar comes last, so this is the first check of its catalog's checksum.
 	if got, want := found.Catalog, m.Catalog; got != want && found.Point == m.Point && found.Blobs == m.Blobs {
 		return fmt.Errorf("%s is damaged: it has %d bytes with the SHA-256 %s, and %s says %d with %s: %w",

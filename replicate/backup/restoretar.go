@@ -58,6 +58,7 @@ func plainFile(h *tar.Header, err error) (*tar.Header, error) {
 	if err != nil {
 		return nil, fmt.Errorf("it is damaged or cut short: %w: %w", err, artifact.ErrRefused)
 	}
+
 	if h.Typeflag != tar.TypeReg || h.Linkname != "" {
 		return nil, fmt.Errorf("%q is not a regular file (type %q): %w", h.Name, h.Typeflag, artifact.ErrRefused)
 	}
@@ -85,6 +86,7 @@ func (s *tarSource) catalog(ctx context.Context, path string) error {
 	if h.Name != catalog.Name {
 		return fmt.Errorf("it begins with %q, a backup with %s: %w", h.Name, catalog.Name, artifact.ErrRefused)
 	}
+
 	if _, err := writeCatalog(path, h.Size, s.tar); err != nil {
 		return s.readError(h.Name, err)
 	}
@@ -154,6 +156,7 @@ func (in *tarUnpacker) files() (m Manifest, err error) {
 		if err != nil {
 			return m, err
 		}
+
 		switch {
 		case in.ctx.Err() != nil:
 			return m, context.Cause(in.ctx)
@@ -223,6 +226,7 @@ func (in *tarUnpacker) tile(h *tar.Header) error {
 	if i == 0 || store == nil || h.Name <= in.last && strings.HasPrefix(in.last, h.Name[:i]) {
 		return fmt.Errorf("%q does not belong in this backup, or is out of order: %w", h.Name, artifact.ErrRefused)
 	}
+
 	b, err := io.ReadAll(io.LimitReader(in.tar, sumdb.MaxTileFile+1))
 	if err != nil {
 		return in.readError(h.Name, err)

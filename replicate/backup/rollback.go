@@ -29,11 +29,13 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 			older = append(older, why)
 		}
 	}
+
 	forgotten, err := c.unknownForks(ctx, note.Forks)
 	if err != nil {
 		return err
 	}
 	older = append(older, forgotten...)
+
 	if len(older) == 0 {
 		return nil
 	}
@@ -41,6 +43,7 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 		return fmt.Errorf("the backup is older than this mirror: a tree head would go back (%s). Use a newer backup, "+
 			"or override with --force-older-head --reason TEXT: %w", strings.Join(older, "; "), artifact.ErrRefused)
 	}
+
 	r.report.Older = older
 	r.report.audit = append(r.report.audit, r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(older, "; ")+")"))
 	return nil
@@ -53,6 +56,7 @@ func (c *checkedCatalog) whyBehind(ctx context.Context, old Database) (why strin
 	if old.Size == 0 {
 		return "", nil
 	}
+
 	now, err := headOf(ctx, c.Catalog, old.Name, math.MaxInt64)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Sprintf("%s from %d records to none", old.Name, old.Size), nil
@@ -63,6 +67,7 @@ func (c *checkedCatalog) whyBehind(ctx context.Context, old Database) (why strin
 	if now.N < old.Size {
 		return fmt.Sprintf("%s from %d records to %d", old.Name, old.Size, now.N), nil
 	}
+
 	same, err := headOf(ctx, c.Catalog, old.Name, old.Size+1)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) || err == nil && same.N != old.Size:
@@ -89,6 +94,7 @@ func (c *checkedCatalog) unknownForks(ctx context.Context, forks []artifact.Fork
 		}
 		known = append(known, some...)
 	}
+
 	for _, f := range forks {
 		same := func(k artifact.Fork) bool {
 			return k.Database == f.Database && bytes.Equal(k.A, f.A) && bytes.Equal(k.B, f.B)

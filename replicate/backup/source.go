@@ -69,6 +69,7 @@ func FromStopped(ctx context.Context, dir string, cat *replicate.Catalog) (*Sour
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Source{name: "the stopped node in " + dir, node: st.ID}
 	s.catalog = func(ctx context.Context, path string) error {
 		r, w := io.Pipe()
@@ -86,6 +87,7 @@ func FromStopped(ctx context.Context, dir string, cat *replicate.Catalog) (*Sour
 func FromRunning(id string, nodes []Node, dir string) (*Source, error) {
 	s := &Source{name: nodes[0].String(), node: id}
 	s.catalog = func(ctx context.Context, path string) error { return receiveFrom(ctx, nodes[0], path) }
+
 	if dir != "" {
 		if err := s.localBlobs(dir); err != nil {
 			return nil, err
@@ -95,6 +97,7 @@ func FromRunning(id string, nodes []Node, dir string) (*Source, error) {
 		s.blobs = append(s.blobs, n)
 	}
 	s.bucket = nodeBucket{nodes[0]}
+
 	s.tiles = func(database string) (all []sumdb.Source, err error) {
 		if dir != "" {
 			if all, err = s.localTiles(dir, database); err != nil {

@@ -32,6 +32,7 @@ func (m *maker) toFile(ctx context.Context, path string, to *Recipients) (err er
 		return err
 	}
 	defer os.Remove(f.Name()) // fails harmlessly after the rename
+
 	if to != nil {
 		dir = "" // keep plain text away from the destination
 	}
@@ -50,10 +51,12 @@ func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipien
 	if to != nil {
 		return to.encrypt(w, func(w io.Writer) error { return m.toTar(ctx, w, dir, nil) })
 	}
+
 	work := workPath(cmp.Or(dir, os.TempDir()))
 	return m.withCatalog(ctx, work, func(c *checkedCatalog) error {
 		out := bufio.NewWriterSize(w, 1<<20)
 		t := tarWriter{tar.NewWriter(out), c.manifest.Made}
+
 		if err := t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)); err != nil {
 			return err
 		}
@@ -66,6 +69,7 @@ func (m *maker) toTar(ctx context.Context, w io.Writer, dir string, to *Recipien
 		if err := t.tiles(ctx, work, c.manifest.Databases); err != nil {
 			return err
 		}
+
 		return errors.Join(t.manifest(c.manifest), t.Close(), out.Flush())
 	})
 }
@@ -130,6 +134,7 @@ func (t tarWriter) file(ctx context.Context, name, path string) error {
 		return err
 	}
 	defer f.Close()
+
 	fi, err := f.Stat()
 	if err != nil {
 		return err

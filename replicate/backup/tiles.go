@@ -21,6 +21,7 @@ func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
 		if db.Size == 0 {
 			continue
 		}
+
 		from, err := m.source.tiles(db.Name)
 		if err != nil {
 			return err
@@ -29,6 +30,7 @@ func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
 		if pick != nil {
 			wanted = pick(db.Name)
 		}
+
 		if err := collectDatabase(ctx, dir, c.Catalog, db.Name, wanted, from, tileTimeout); err != nil {
 			return fmt.Errorf("tiles of %s: %w", db.Name, err)
 		}
@@ -56,6 +58,7 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	col := &sumdb.Collector{Head: head, Store: store, From: from}
 	deadline := time.Now().Add(timeout)
 	collect := func(batch []artifact.Record) error {
@@ -69,6 +72,7 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 			}
 		}
 	}
+
 	var batch []artifact.Record
 	for m, err := range c.Manifests(ctx) {
 		if err != nil {
@@ -87,6 +91,7 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 	if err := collect(batch); err != nil {
 		return err
 	}
+
 	return collectEdges(ctx, c, name, col)
 }
 
@@ -96,6 +101,7 @@ func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *s
 	if err := col.Edge(ctx, col.Head); err != nil {
 		return err
 	}
+
 	for a, err := range anchorHeads(ctx, c, name, col.Head) {
 		if err == nil {
 			err = col.Edge(ctx, a)
@@ -116,15 +122,18 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 	isFinal := func(err error) bool { // all other errors concern a missing or damaged tile
 		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused)
 	}
+
 	from := []sumdb.Source{source}
 	if err := collectDatabase(ctx, dir, c, name, everyRecord, from, 0); err == nil || isFinal(err) {
 		return true, err
 	}
+
 	store, err := sumdb.OpenTiles(sumdb.TilesDir(dir, name))
 	if err != nil {
 		return false, err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	col := &sumdb.Collector{Store: store, From: from}
 	col.Head.N = math.MaxInt64
 	for older := 0; ; older++ {
@@ -142,6 +151,7 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 			break
 		}
 	}
+
 	for m, err := range c.Manifests(ctx) {
 		if err != nil {
 			return false, err
@@ -153,6 +163,7 @@ func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, nam
 			return false, err
 		}
 	}
+
 	if err := collectEdges(ctx, c, name, col); isFinal(err) {
 		return false, err
 	}

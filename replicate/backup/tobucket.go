@@ -30,6 +30,7 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 	if _, err := d.checkPrefix(ctx, mark); err != nil { // not even a lock may go into a foreign prefix
 		return err
 	}
+
 	return withLock(ctx, s, func(ctx context.Context, lock *bucketLock) error {
 		d.lock = lock
 		empty, err := d.checkPrefix(ctx, mark) // another backup may have ended meanwhile
@@ -39,6 +40,7 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 		if err != nil {
 			return err
 		}
+
 		if to != nil {
 			return m.writeEncrypted(ctx, d, d.temp, keep, to)
 		}
@@ -74,9 +76,11 @@ func (d bucketDir) checkPrefix(ctx context.Context, mark string) (empty bool, er
 		return false, usageError("%s is the continuous backup of a cluster (serve --bucket), "+
 			"and a copy there would be lost with it: name another bucket", d)
 	}
+
 	if err := checkMark(ctx, d, mark); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
+
 	for o, err := range d.store.List(ctx, "", "") {
 		if err != nil {
 			return false, err
@@ -177,6 +181,7 @@ func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) erro
 		}
 		sizes["tile/"+o.Name] = o.Size
 	}
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(maxCopies)
 	err := fs.WalkDir(os.DirFS(dir), "tile", func(name string, e fs.DirEntry, err error) error {
@@ -202,6 +207,7 @@ func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, siz
 		}
 		m.reportDamage("%s was damaged in the backup, and is replaced: %v", name, damage)
 	}
+
 	if err := d.lock.check(ctx); err != nil { // another backup may have written a wider tile
 		return err
 	}
@@ -213,6 +219,7 @@ func (d bucketDir) publish(ctx context.Context, making string, m Manifest) (stri
 	if err != nil {
 		return "", err
 	}
+
 	name := m.Made.Format(nameTimeFormat)
 	err = d.putFile(ctx, generationFile(name, catalog.Name), filepath.Join(making, catalog.Name), m.Catalog)
 	if err != nil {

@@ -31,6 +31,7 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 	if isContinuous {
 		later, known = s.last, s.unread == nil
 	}
+
 	if note.Aside != "" {
 		// An unreadable catalog is no error: its damage may be the reason for the restore.
 		if replaced, err := OpenCatalog(r.report.Replaced); err == nil {
@@ -42,12 +43,14 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 			known = known && same // a restored or recovered cluster may never have written to the bucket
 		}
 	}
+
 	var valid map[[sha256.Size]byte]bool // tokens of the later catalog; nil: unknown
 	if later != nil {
 		r.listRemovals(ctx, c, later)
 		valid = tokenHashes(ctx, later)
 		known = known && valid != nil
 	}
+
 	return c.EachToken(ctx, func(t catalog.Token) {
 		if revoked := valid != nil && !valid[t.Hash]; !t.Expired(time.Now()) && (revoked || !known) {
 			r.report.Tokens = append(r.report.Tokens, RestoredToken{Name: cmp.Or(t.Name, t.Owner), ID: t.ID(),
@@ -85,6 +88,7 @@ func (r RestoreReport) printTokens(w io.Writer) {
 			if t.Revoked != revoked || printed == maxPrinted || !revoked && !isCI {
 				continue
 			}
+
 			printed++
 			state, what := "valid again", "token "+t.Name
 			if revoked {
@@ -96,6 +100,7 @@ func (r RestoreReport) printTokens(w io.Writer) {
 			fmt.Fprintf(w, "%s: %s (%s), %s\n", state, what, t.ID, artifact.Truncate(t.Rights, 1200))
 		}
 	}
+
 	if more := len(r.Tokens) - printed; more > 0 {
 		fmt.Fprintf(w, "valid again: %d more tokens and sessions, see modmirror token list --kind all\n", more)
 	}
