@@ -27,7 +27,7 @@
 // to a local temporary directory, never to the destination.
 //
 // A prefix in a bucket is a directory of either kind, with an object for each file. It also has
-// locks/<random> while a backup runs. A generation counts once it has its manifest.json.
+// locks/<random> while a backup runs. A generation is complete once it has its manifest.json.
 //
 // # Promises
 //
@@ -67,8 +67,10 @@
 // there. The next restore completes an interrupted one, and reuses its blobs. An existing mirror
 // is untouched until the catalog of the backup is checked. Then its files move to a subdirectory.
 //
-// Below it, package continuous writes and reads the continuous backup in a bucket. Package tend
-// scrubs that bucket, and erases removed and dropped zips in it.
+// # Packages below this one
+//
+// Package continuous writes and reads the continuous backup in a bucket. Package tend scrubs that
+// bucket, and erases removed and dropped zips in it.
 package backup
 
 import (
@@ -99,7 +101,7 @@ type Options struct {
 	Keep    int          // number of generations to keep in a directory; 0: all
 	Verify  bool         // read the files of earlier backups again, and replace damaged ones
 	Limit   int64        // bytes per second; 0: no limit
-	Version string       // of this program, for the manifest
+	Version string       // the version of this program, for the manifest
 	Log     io.Writer    // shows progress, if it is a terminal
 
 	Recipients *Recipients // nil: do not encrypt

@@ -53,7 +53,7 @@ type listedBlob struct {
 type blobList struct {
 	file *os.File // nil after Close
 	out  *bufio.Writer
-	size int64 // of the file
+	size int64 // the length of the file
 	keys []lineKey
 	sum  Sum // set by finish
 }
@@ -129,7 +129,7 @@ func (l *blobList) finish() error {
 	return nil
 }
 
-// indexes returns the length of a slice that has an element for the index of each blob.
+// indexes returns an upper bound for listedBlob.index, so that a slice can hold a value per blob.
 func (l *blobList) indexes() int { return len(l.keys) }
 
 // all yields the blobs in the order of their digests. It stops after an error.
@@ -164,7 +164,7 @@ func (l *blobList) find(d artifact.Digest) (b listedBlob, found bool, err error)
 	return listedBlob{}, false, err
 }
 
-// of is find for an artifact that was added to the list.
+// of returns the blob of an artifact. It fails if the artifact was not added to the list.
 func (l *blobList) of(use blobUse) (listedBlob, error) {
 	b, found, err := l.find(use.ref.Digest)
 	if err == nil && !found {

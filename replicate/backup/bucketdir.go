@@ -19,12 +19,12 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// bucketDir is a backup directory below a prefix of a bucket. It reads each write and each delete
-// back, because a server may report success without the effect.
+// bucketDir is a backup directory below a prefix of a bucket. It checks the result of each write
+// and each delete, because a faulty server may report success and do nothing.
 type bucketDir struct {
 	store bucket.Store
 
-	// Only a writer has these.
+	// These fields are set only while a backup is written.
 	lock *bucketLock
 	temp string // local directory for a file on its way to the bucket
 }
@@ -50,7 +50,10 @@ func (d bucketDir) below(ctx context.Context, dir string) iter.Seq2[bucket.Objec
 		for o, err := range d.store.List(ctx, dir+"/", "") {
 			var inside bool
 			o.Name, inside = strings.CutPrefix(o.Name, dir+"/")
-			if (err != nil || inside && isPlainName(o.Name)) && !yield(o, err) {
+			if err == nil && (!inside || !isPlainName(o.Name)) {
+				continue
+			}
+			if !yield(o, err) {
 				return
 			}
 		}
@@ -188,7 +191,8 @@ func deleteObject(ctx context.Context, s bucket.Store, name string) error {
 // noObject is the size of a blob that a bucket lacks.
 const noObject = -1
 
-// blobSizes lists blobsDir or trashDir, and returns the size there of each of blobs, by its index.
+// blobSizes lists dir, which is blobsDir or trashDir. It returns the size of each blob's object, or
+// noObject, at the index of the blob.
 func (d bucketDir) blobSizes(ctx context.Context, dir string, blobs *blobList) ([]int64, error) {
 	sizes := slices.Repeat([]int64{noObject}, blobs.indexes())
 	for o, err := range d.below(ctx, dir) {

@@ -22,7 +22,7 @@ const (
 	lockGiveUp = 3 * time.Minute // a backup stops if it cannot renew its lock for this long
 )
 
-// lockName matches the locks of backups, which end in a [rand.Text]. Other objects are foreign.
+// lockName matches the names of locks, which end in a [rand.Text]. A backup ignores other objects.
 var lockName = regexp.MustCompile("^" + locksDir + "/[A-Z2-7]{26,}$")
 
 // bucketLock keeps other backups out of a prefix. Each backup writes an object of its own, and then
@@ -52,7 +52,9 @@ func withLock(ctx context.Context, s bucket.Store, work func(context.Context, *b
 		defer close(ended)
 		l.renew(held, cancel)
 	}()
-	if err = work(held, l); err != nil && held.Err() != nil {
+
+	err = work(held, l)
+	if err != nil && held.Err() != nil {
 		err = context.Cause(held)
 	}
 
@@ -77,7 +79,10 @@ func (l *bucketLock) checkOthers(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		switch name, age := path.Join(locksDir, o.Name), own.Written.Sub(o.Written); {
+
+		name := path.Join(locksDir, o.Name)
+		age := own.Written.Sub(o.Written)
+		switch {
 		case name == l.name || !lockName.MatchString(name):
 		case age < lockExpiry:
 			return fmt.Errorf("another backup uses %s: if it was killed, try again in %v, or delete the object %s",
@@ -103,7 +108,7 @@ func (l *bucketLock) check(ctx context.Context) error {
 	return err
 }
 
-// renew renews the lock until ctx ends, or calls lost.
+// renew renews the lock until ctx ends. It calls lost if the lock is gone or cannot be renewed.
 func (l *bucketLock) renew(ctx context.Context, lost context.CancelCauseFunc) {
 	giveUp := time.AfterFunc(lockGiveUp, func() { lost(errLockLost) })
 	defer giveUp.Stop()

@@ -38,7 +38,7 @@ type copier struct {
 // draft.
 func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*store.Draft, error) {
 	var errs []error
-	expected := c.liveBucket != "" // the errors so far are no damage
+	expected := c.liveBucket != "" // so far, each source only lacks a blob that may be in the bucket
 	for _, from := range c.from {
 		d, err := c.fetchFrom(ctx, store, use.ref, from)
 		if err == nil {

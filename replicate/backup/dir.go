@@ -115,7 +115,10 @@ func openRegular(dir, name string) (*os.File, error) {
 		if err != nil {
 			return nil, err
 		}
-		if last := i == len(parts)-1; last && !fi.Mode().IsRegular() || !last && !fi.IsDir() {
+
+		isLast := i == len(parts)-1
+		hasRightType := isLast && fi.Mode().IsRegular() || !isLast && fi.IsDir()
+		if !hasRightType {
 			return nil, fmt.Errorf("%q has the type %v, which a backup cannot have there: %w",
 				at, fi.Mode().Type(), artifact.ErrRefused)
 		}
@@ -228,8 +231,12 @@ func (m *maker) writeDir(ctx context.Context, d plainDir, making string, c *chec
 	if err != nil {
 		return err
 	}
-	if last := len(all) - 1; last >= 0 && all[last].manifest.Point == c.manifest.Point && !damaged[all[last].name] {
-		m.report.Generation, m.report.Manifest, m.report.Unchanged = all[last].name, all[last].manifest, true
+
+	last := len(all) - 1
+	if last >= 0 && all[last].manifest.Point == c.manifest.Point && !damaged[all[last].name] {
+		m.report.Generation = all[last].name
+		m.report.Manifest = all[last].manifest
+		m.report.Unchanged = true
 	} else {
 		if m.report.Generation, err = d.publish(ctx, making, c.manifest); err != nil {
 			return err

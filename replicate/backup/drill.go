@@ -48,7 +48,7 @@ func Drill(ctx context.Context, o RestoreOptions, temp string, start Start) (Dri
 type drill struct {
 	restore *restore
 	report  DrillReport
-	url     string // of the mirror on the restored directory
+	url     string // the URL of the mirror that runs on the restored directory
 	client  *http.Client
 }
 
@@ -104,7 +104,8 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 		return err
 	}
 	if s, ok := src.(*continuousSource); ok {
-		some = slices.DeleteFunc(some, func(m artifact.Manifest) bool { return d.report.Restore.Continuous.absent[m.Zip.Digest] })
+		absent := d.report.Restore.Continuous.absent
+		some = slices.DeleteFunc(some, func(m artifact.Manifest) bool { return absent[m.Zip.Digest] })
 		if err := d.fetchSample(ctx, s, some); err != nil {
 			return err
 		}
@@ -112,7 +113,8 @@ func (d *drill) run(ctx context.Context, src restoreSource, temp string, start S
 
 	began := time.Now()
 	var stop func() error
-	if d.url, stop, err = start(ctx, d.restore.Dir); err == nil {
+	d.url, stop, err = start(ctx, d.restore.Dir)
+	if err == nil {
 		defer func() { err = errors.Join(err, stop()) }()
 		d.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: nil}}
 		defer d.client.CloseIdleConnections()
@@ -185,14 +187,17 @@ func sampleManifests(ctx context.Context, dir string, total int) (ms []artifact.
 		return nil, err
 	}
 	defer c.Close()
-	step, i := max(1, total/drillSample), 0
+
+	step := max(1, total/drillSample)
+	i := 0
 	for m, err := range c.Manifests(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		if i++; (i-1)%step == 0 && len(ms) < drillSample {
+		if i%step == 0 && len(ms) < drillSample {
 			ms = append(ms, m)
 		}
+		i++
 	}
 	return ms, nil
 }
@@ -232,12 +237,17 @@ type drillClient struct {
 	name     string
 	key      string
 	client   *gosumdb.Client
-	security string // the first security error
+	security string // the last security error that client has reported
 }
 
 // check compares the sums in man with those in the mirror's answer to a lookup.
 func (c *drillClient) check(man artifact.Manifest) error {
-	for _, want := range []struct{ version, sum string }{{man.Module.Version + "/go.mod", man.ModSum}, {man.Module.Version, man.ZipSum}} {
+	wanted := []struct{ version, sum string }{
+		{man.Module.Version + "/go.mod", man.ModSum},
+		{man.Module.Version, man.ZipSum},
+	}
+
+	for _, want := range wanted {
 		if want.sum == "" {
 			continue
 		}

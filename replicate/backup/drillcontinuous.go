@@ -14,15 +14,15 @@ import (
 	"modmirror/mirror/store"
 )
 
-// Blobs and tiles follow the catalog with a delay. So a drill looks again before it calls a
-// continuous backup incomplete.
+// Blobs and tiles reach the bucket later than the catalog. So a drill checks several times before
+// it reports a continuous backup as incomplete.
 const (
-	drillLooks = 4
-	drillPause = 15 * time.Second
+	drillAttempts = 4
+	drillPause    = 15 * time.Second
 )
 
-// maxSilence is the age of the last moment at which a drill calls a continuous backup stopped. Even
-// an idle cluster writes a copy of its catalog daily.
+// maxSilence is how long a continuous backup may stay unchanged before a drill reports it as
+// stopped. Even an idle cluster writes a copy of its catalog daily.
 const maxSilence = 48 * time.Hour
 
 // awaitComplete returns an error unless the bucket is still written to, and has or soon gets every
@@ -32,12 +32,13 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 		return fmt.Errorf("the backup has stopped: its last moment is %s; see modmirror status on the leader, "+
 			"or check that moment with --at: %w", formatMoment(s.span.Last), artifact.ErrRefused)
 	}
-	for look := 1; ; look++ {
+
+	for attempt := 1; ; attempt++ {
 		why := r.report.Continuous.incomplete()
 		if why == "" {
 			return nil
 		}
-		if look == drillLooks {
+		if attempt == drillAttempts {
 			return fmt.Errorf("the backup is incomplete: %s; see modmirror status on the leader: %w", why, artifact.ErrRefused)
 		}
 

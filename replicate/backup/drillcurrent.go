@@ -20,9 +20,9 @@ import (
 type Running struct {
 	Cluster  string
 	Bucket   string          // the address of its continuous backup; "": none
-	Fenced   bool            // it writes nothing there
-	Problems []string        // of that backup
-	Audit    []catalog.Audit // a restore or recovery names the earlier cluster there
+	Fenced   bool            // the cluster has stopped writing to Bucket
+	Problems []string        // the problems of its continuous backup
+	Audit    []catalog.Audit // the cluster's audit, where a restore or recovery names the earlier cluster
 }
 
 func (r Running) descendsFrom(cluster string) bool {
@@ -31,8 +31,8 @@ func (r Running) descendsFrom(cluster string) bool {
 	})
 }
 
-// checkCurrent returns an error if the backup is intact, but a cluster that runs is not in it. A
-// drill of a chosen moment or generation makes no such claim.
+// checkCurrent returns an error if the backup is intact, but does not cover the running cluster. It
+// checks nothing if the operator has chosen a moment or a generation.
 func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 	o, cluster := d.restore.RestoreOptions, d.report.Restore.Manifest.Point.Cluster
 	if !o.At.IsZero() || o.Generation != "" {
@@ -53,7 +53,8 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 
 	all := o.Running(ctx)
 	if i := slices.IndexFunc(all, func(r Running) bool { return r.Cluster == cluster }); i >= 0 {
-		if d.report.Current = true; isContinuous && all[i].Bucket == s.String() {
+		d.report.Current = true
+		if isContinuous && all[i].Bucket == s.String() {
 			d.report.Warnings = append(d.report.Warnings, all[i].Problems...)
 		}
 		if isContinuous && (all[i].Fenced || all[i].Bucket != s.String()) {
@@ -81,7 +82,8 @@ func notCurrent(backed, running, advice string) error {
 		backed, running, advice, artifact.ErrRefused)
 }
 
-// checkOwnSumDB returns an error if a name that relies on a bucket could not continue from it.
+// checkOwnSumDB returns an error if the own checksum database keeps its records in a bucket, and a
+// restored cluster could not continue the log from there.
 func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog.Reader) error {
 	names, errNames := c.Own().Names(ctx)
 	log, err := c.Own().State(ctx)
@@ -106,12 +108,14 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 		if err == nil {
 			err = own.CheckChain(ctx, continuous.OwnBucket{Store: store}, n, log.Size, c.Own().Hashes(ctx))
 		}
+
+		isSourceBucket := d.restore.Bucket != nil && d.restore.Bucket.String() == n.Bucket
 		switch {
 		case err == nil:
 			d.report.Continues = append(d.report.Continues, n.Name)
 		case errors.Is(err, own.ErrCannotContinue):
 			return fmt.Errorf("%w; see modmirror status on the leader", err)
-		case d.restore.Bucket != nil && d.restore.Bucket.String() == n.Bucket || ctx.Err() != nil:
+		case isSourceBucket || ctx.Err() != nil:
 			return err
 		default: // a second backup is often checked where the cluster's bucket is out of reach
 			d.warn("not checked: the records of the own checksum database %s, which a restore needs: %v", n.Name, err)
@@ -138,7 +142,7 @@ func (d *drill) warn(format string, args ...any) {
 type Rules struct {
 	Tokens   int   `json:"tokens"`
 	Removals int   `json:"removals"`
-	Policy   int64 `json:"policy"` // its version; 0: none
+	Policy   int64 `json:"policy"` // the version of the policy; 0: none
 }
 
 // checkRules returns an error if a restored node could not load its rules, and so would refuse versions.

@@ -39,7 +39,7 @@ var packSize int64 = 1 << 30
 type encryptedIndex struct {
 	Format      int                   `json:"format"`
 	Recipients  string                `json:"recipients"` // SHA-256 of the list of keys
-	Point       catalog.Point         `json:"point"`      // of the newest catalog that any file was made from
+	Point       catalog.Point         `json:"point"`      // the state of the newest catalog that any file was made from
 	Packs       []pack                `json:"packs"`
 	Generations []encryptedGeneration `json:"generations"`
 }
@@ -50,7 +50,7 @@ type pack struct {
 	From    int64            `json:"from"`
 	Through int64            `json:"through"`
 	Trees   map[string]int64 `json:"trees"` // for each checksum database, the tree size that the tiles cover
-	File    Sum              `json:"file"`  // of the encrypted file
+	File    Sum              `json:"file"`  // the size and checksum of the encrypted file
 }
 
 func (p pack) file() string { return path.Join(packsDir, p.Name+encryptedSuffix) }
@@ -251,7 +251,8 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		}
 
 		all = append(all, g)
-		m.report.Generation, m.report.Unchanged = g.Name, damage == nil && g.Point == c.manifest.Point
+		m.report.Generation = g.Name
+		m.report.Unchanged = damage == nil && g.Point == c.manifest.Point
 	}
 
 	if !m.report.Unchanged {
@@ -259,7 +260,8 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 		if err != nil {
 			return err
 		}
-		all, m.report.Generation = append(all, g), g.Name
+		all = append(all, g)
+		m.report.Generation = g.Name
 	} else if len(all) == len(s.index.Generations) {
 		return nil
 	}

@@ -67,7 +67,7 @@ func (c *copier) checkFile(ctx context.Context, d files, name string, want Sum) 
 		damage = fmt.Errorf("it has %d bytes, want %d: %w", size, want.Bytes, artifact.ErrDamaged)
 	}
 	if damage == nil && c.verify && c.checkSum(ctx, d, name, want) != nil {
-		damage = c.checkSum(ctx, d, name, want) // one bad read must not cost a generation
+		damage = c.checkSum(ctx, d, name, want) // read again, because a damaged generation gets removed
 	}
 
 	switch {

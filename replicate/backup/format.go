@@ -38,7 +38,7 @@ const (
 type Manifest struct {
 	Format    int           `json:"format"`
 	Made      time.Time     `json:"made"`
-	Version   string        `json:"version"` // of the program that made it
+	Version   string        `json:"version"` // the version of the program that made the backup
 	Node      string        `json:"node"`    // id of the node that was backed up
 	Point     catalog.Point `json:"point"`
 	Catalog   Sum           `json:"catalog"`

@@ -116,7 +116,8 @@ func (s *bucketTiles) Get(ctx context.Context, path string, _ int64) ([]byte, er
 	return b, err
 }
 
-// read returns the start of the tile's object, which has the widest form of the tile.
+// read returns the hashes of a tile. The object has the widest known form of the tile, so a
+// narrower tile is a prefix of it.
 func (s *bucketTiles) read(ctx context.Context, path string) ([]byte, error) {
 	t, err := tlog.ParseTilePath(strings.TrimPrefix(path, "/"))
 	if err != nil {

@@ -21,10 +21,10 @@ type continuousSource struct {
 	bucketDir
 	at time.Time // zero: the last moment
 
-	span   continuous.Span
-	moment continuous.Moment
-	last   *replicate.Catalog // of the last moment, if that is readable and not the chosen one
-	unread error              // why the last moment is not readable
+	span    continuous.Span
+	moment  continuous.Moment
+	last    *replicate.Catalog // the catalog at the last moment; nil if that is unreadable, or the chosen one
+	lastErr error              // why the last moment is not readable
 }
 
 func (s *continuousSource) Close() error { return nil }
@@ -53,7 +53,9 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 		return usageError("--at %s is too early for this backup: its first moment is %s, and its last %s",
 			formatMoment(s.at), formatMoment(s.span.First), formatMoment(s.span.Last))
 	}
-	if s.moment, err = continuous.WriteCatalog(ctx, s.store, s.at, path); err != nil || s.at.IsZero() {
+
+	s.moment, err = continuous.WriteCatalog(ctx, s.store, s.at, path)
+	if err != nil || s.at.IsZero() {
 		return err
 	}
 
@@ -66,7 +68,7 @@ func (s *continuousSource) catalog(ctx context.Context, path string) (err error)
 	if ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
-	s.unread = err // this damage may be the reason for --at
+	s.lastErr = err // this damage may be the reason for --at
 	return nil
 }
 
@@ -78,7 +80,7 @@ func (s *continuousSource) matches(m Manifest) error {
 	return nil
 }
 
-// fill copies no blob.
+// fill copies no blob, because the restored node reads them from the bucket.
 func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
 	m := c.manifest
 	m.Made = s.moment.Time.UTC()
@@ -120,9 +122,9 @@ func (r *ContinuousReport) incomplete() string {
 // to refuse the restore: they follow the catalog with a delay, and the upstream may have them.
 func (r *restore) fillContinuous(ctx context.Context, s *continuousSource, store *store.Store, c *checkedCatalog) error {
 	rep := &ContinuousReport{Bucket: s.String(), Moment: s.moment.Time, Span: s.span,
-		Earlier: s.last != nil || s.unread != nil, absent: map[artifact.Digest]bool{}}
-	if s.unread != nil {
-		rep.Unread = s.unread.Error()
+		Earlier: s.last != nil || s.lastErr != nil, absent: map[artifact.Digest]bool{}}
+	if s.lastErr != nil {
+		rep.Unread = s.lastErr.Error()
 	}
 	r.report.Continuous = rep
 
@@ -210,18 +212,20 @@ func (s *continuousSource) findBlobs(ctx context.Context, c *checkedCatalog, rep
 			case trashed[b.index] == ref.Size:
 				rep.Trashed++
 			case s.wasErased(ctx, use):
-				rep.Erased, rep.absent[ref.Digest] = append(rep.Erased, use.String()), true
+				rep.Erased = append(rep.Erased, use.String())
+				rep.absent[ref.Digest] = true
 			case rescue(use):
 				rep.Rescued++
 			default:
-				rep.Missing, rep.absent[ref.Digest] = append(rep.Missing, use.String()), true
+				rep.Missing = append(rep.Missing, use.String())
+				rep.absent[ref.Digest] = true
 			}
 		}
 	}
 	return nil
 }
 
-// wasErased reports whether the cluster gave up an artifact after the chosen moment.
+// wasErased reports whether the cluster removed or dropped an artifact after the chosen moment.
 func (s *continuousSource) wasErased(ctx context.Context, use blobUse) bool {
 	if s.last == nil {
 		return false

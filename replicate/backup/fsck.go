@@ -181,7 +181,7 @@ func (f *checker) checkForks(ctx context.Context, frozen []string) {
 	}
 }
 
-// checkBatch is the number of versions whose blobs are checked side by side.
+// checkBatch is the number of versions whose blobs are checked concurrently.
 const checkBatch = 1024
 
 func (f *checker) checkManifests(ctx context.Context) error {

@@ -40,7 +40,8 @@ func ParseRecipients(values []string) (*Recipients, error) {
 			return nil, usageError("%q is neither a key (age1… or ssh-…) nor a readable file of keys: %v", v, err)
 		}
 		for line := range strings.Lines(string(b)) {
-			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			line = strings.TrimSpace(line)
+			if line != "" && !strings.HasPrefix(line, "#") {
 				lines = append(lines, line)
 			}
 		}

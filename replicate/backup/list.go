@@ -12,7 +12,7 @@ import (
 
 // Listing is the result of [List].
 type Listing struct {
-	Span        *continuous.Span   `json:"span,omitempty"` // of a continuous backup
+	Span        *continuous.Span   `json:"span,omitempty"` // set only for a continuous backup
 	Generations []ListedGeneration `json:"generations,omitempty"`
 }
 
@@ -39,11 +39,12 @@ func (l *Listing) read(ctx context.Context, o RestoreOptions) error {
 		if err != nil {
 			return err
 		}
-		if d = b; mark == "" {
+		if mark == "" {
 			span, err := continuous.Moments(ctx, o.Bucket)
 			l.Span = &span
 			return err
 		}
+		d = b
 	} else if !IsDir(o.From) {
 		return usageError("--list needs a backup directory or an s3:// address; a tar is one generation")
 	}

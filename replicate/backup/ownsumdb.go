@@ -18,7 +18,7 @@ type InheritedName struct {
 	Bucket    string `json:"bucket,omitempty"` // the address of the bucket that has its records
 }
 
-// Inherited lists all such names.
+// Inherited lists the names of the own checksum database that a new cluster has inherited.
 type Inherited []InheritedName
 
 // InheritedFrom returns the names in log that are not retired.
@@ -42,7 +42,9 @@ func (all Inherited) Print(w io.Writer) {
 				"modmirror status then shows the name as active, or the reason\n", n.Name, n.Bucket)
 			continue
 		}
-		if mayEnd = true; n.Witnessed {
+
+		mayEnd = true
+		if n.Witnessed {
 			fmt.Fprintf(w, "! the own checksum database %s continues only if its witnesses know no newer head; "+
 				"see modmirror status after the start\n", n.Name)
 		} else {

@@ -27,7 +27,9 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 		if err != nil {
 			return err
 		}
-		s.index.Packs, s.index.Point = append(s.index.Packs, p), c.manifest.Point
+
+		s.index.Packs = append(s.index.Packs, p)
+		s.index.Point = c.manifest.Point
 		if err := s.save(ctx); err != nil {
 			return err
 		}
@@ -37,7 +39,7 @@ func (m *maker) addPacks(ctx context.Context, s *encryptedDir, work string, c *c
 // repairPacks rebuilds missing or damaged packs. It must run after addPacks. A rebuilt pack omits
 // the versions that changed since, and older generations then need them from a newer pack.
 func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) error {
-	var trees map[string]int64 // of the previous pack
+	var trees map[string]int64 // the tree sizes of the previous pack
 	for i, p := range s.index.Packs {
 		damage, err := m.checkFile(ctx, s, p.file(), p.File)
 		if err != nil {
@@ -54,7 +56,8 @@ func (m *maker) repairPacks(ctx context.Context, s *encryptedDir, work string, c
 				return err
 			}
 			again.Trees = p.Trees // the next pack builds on these sizes
-			s.index.Packs[i], s.index.Point = again, c.manifest.Point
+			s.index.Packs[i] = again
+			s.index.Point = c.manifest.Point
 			if err := s.saveAndSweep(ctx); err != nil {
 				return err
 			}
@@ -78,7 +81,7 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 		return p, err
 	}
 	defer blobs.Close() // if its file stays, it is removed with work
-	records, err := c.packed(ctx, &p, blobs)
+	records, err := c.selectForPack(ctx, &p, blobs)
 	if err != nil {
 		return p, err
 	}
@@ -108,9 +111,9 @@ func (m *maker) makePack(ctx context.Context, s *encryptedDir, work string, c *c
 	return p, err
 }
 
-// packed fills blobs with the blobs for p, and returns its records by database and ID. It lowers
+// selectForPack fills blobs with the blobs for p, and returns its records by database and ID. It lowers
 // p.Through if the blobs reach packSize.
-func (c *checkedCatalog) packed(ctx context.Context, p *pack, blobs *blobList) (map[string]map[int64]bool, error) {
+func (c *checkedCatalog) selectForPack(ctx context.Context, p *pack, blobs *blobList) (map[string]map[int64]bool, error) {
 	records := map[string]map[int64]bool{}
 	counted := make([]bool, c.blobs.indexes()) // a shared blob takes its space once
 	var size int64
@@ -166,7 +169,8 @@ func (e *partialTiles) needs(id int64) (needs bool) {
 	for level := range tileLevels {
 		shift := tileBits * (level + 1)
 		if id < e.size && !e.seen[level] && id>>shift == e.size>>shift {
-			e.seen[level], needs = true, true
+			e.seen[level] = true
+			needs = true
 		}
 	}
 	return needs

@@ -38,8 +38,9 @@ func (r *restore) loadNote(ctx context.Context) (note restoreNote, err error) {
 	}
 	if earlier != nil {
 		err := json.Unmarshal(earlier, &note)
-		if a := note.Aside; err == nil && a != "" && (!strings.HasPrefix(a, asidePrefix) || filepath.Base(a) != a) {
-			err = fmt.Errorf("%q", a)
+		isValid := strings.HasPrefix(note.Aside, asidePrefix) && filepath.Base(note.Aside) == note.Aside
+		if err == nil && note.Aside != "" && !isValid {
+			err = fmt.Errorf("%q", note.Aside)
 		}
 		if err != nil {
 			return note, fmt.Errorf("%s has an unfinished restore whose progress file is damaged: %w; "+

@@ -27,7 +27,7 @@ type RestoreOptions struct {
 	From       string       // a directory, a tar file, or - for a tar that is read from In
 	In         io.Reader    // only for -
 	Bucket     bucket.Store // if set, the backup is there, and From only names it
-	Generation string       // of a directory; "": the newest
+	Generation string       // the generation to take from a directory; "": the newest
 	At         time.Time    // the moment of a continuous backup; zero: the last
 	Dir        string       // the data directory to create
 	Databases  []sumdb.Spec // the checksum databases that the operator trusts
@@ -135,8 +135,8 @@ func (r RestoreReport) Print(w io.Writer) error {
 	return err
 }
 
-// PrintLiveBucket tells an operator who goes on from other data that a continuous backup exists. An
-// empty address means that there is none.
+// PrintLiveBucket warns that a continuous backup exists at address, after a restore or recovery
+// from other data. If address is empty, it prints nothing.
 func PrintLiveBucket(w io.Writer, address string) {
 	if address != "" {
 		fmt.Fprintf(w, "! the continuous backup in %s may be newer, or older: start the node with that --bucket, and read modmirror status\n"+
@@ -234,7 +234,9 @@ func (r *restore) run(ctx context.Context, src restoreSource) (err error) {
 	}
 
 	id, err := replicate.Refound(r.Dir, path, r.report.audit...)
-	r.report.Dir, r.report.Node, r.report.Cluster, r.report.Seconds = r.Dir, id.Node, id.Cluster, time.Since(began).Seconds()
+	r.report.Dir = r.Dir
+	r.report.Node, r.report.Cluster = id.Node, id.Cluster
+	r.report.Seconds = time.Since(began).Seconds()
 	return err
 }
 
@@ -290,9 +292,13 @@ func (r *restore) checkKeys(c *checkedCatalog) error {
 // checkSpace returns an error if the backup does not fit on the disk. It accepts a resumed restore,
 // which may have copied most blobs already.
 func (r *restore) checkSpace(c *checkedCatalog) error {
+	if isResumed := !r.marked && r.hasNote(); isResumed {
+		return nil
+	}
+
 	space, ok := disk.ReadUsage(r.Dir)
 	need := c.manifest.Blobs.Bytes + c.manifest.Catalog.Bytes
-	if ok && uint64(need) > space.Free && (r.marked || !r.hasNote()) {
+	if ok && uint64(need) > space.Free {
 		return fmt.Errorf("%s free on the disk of %s, and the backup has %s",
 			disk.Size(int64(space.Free)), r.Dir, disk.Size(need))
 	}

@@ -113,7 +113,8 @@ func (s *encryptedSource) read(p pack, in *packUnpacker) (err error) {
 	defer func() { err = errors.Join(err, t.Close()) }()
 
 	t.tar = tar.NewReader(&limitedReader{ctx: in.ctx, r: t.in})
-	in.tarSource, in.last = t, ""
+	in.tarSource = t
+	in.last = ""
 	if err := in.files(); err != nil {
 		return fmt.Errorf("%s: %w", t, err)
 	}
@@ -139,7 +140,7 @@ func (in *packUnpacker) files() error {
 			return context.Cause(in.ctx)
 		case strings.HasPrefix(h.Name, "blobs/"):
 			err = in.blob(h)
-		case in.stores[h.Name[:strings.Index(h.Name, "/tile/")+1]] != nil:
+		case in.stores[tilePrefixOf(h.Name)] != nil:
 			err = in.tile(h)
 		}
 		if err != nil {

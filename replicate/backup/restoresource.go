@@ -47,10 +47,10 @@ func openRestoreSource(ctx context.Context, path, name string, in io.Reader, ids
 	if err != nil {
 		return nil, err
 	}
-	if mark, err := readFile(path, backupMark, maxManifest); fi.IsDir() && err == nil && string(mark) == encryptedMarkText {
-		return openEncryptedSource(ctx, backupDir{path, encryptedMarkText}, name, ids)
-	}
 	if fi.IsDir() {
+		if mark, err := readFile(path, backupMark, maxManifest); err == nil && string(mark) == encryptedMarkText {
+			return openEncryptedSource(ctx, backupDir{path, encryptedMarkText}, name, ids)
+		}
 		return openDirSource(ctx, path, name)
 	}
 
@@ -81,7 +81,8 @@ func openDirSource(ctx context.Context, path, name string) (s *dirSource, err er
 	} else if err != nil {
 		return nil, err
 	}
-	if err := s.checkEntries("", []string{backupMark, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}); err != nil {
+	known := []string{backupMark, "blobs", "sumdb", generationsDir, "tmp", "quarantine", "trash", locksDir, "lost+found"}
+	if err := s.checkEntries("", known); err != nil {
 		return nil, err
 	}
 
@@ -176,7 +177,8 @@ func writeCatalog(path string, size int64, r io.Reader) (int64, error) {
 
 func (s *dirSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
-// checkAgainst returns an error if m, from a backup, differs from found, computed from its catalog.
+// checkAgainst returns an error if the manifest m of a backup differs from found, which the caller
+// has computed from the backup's catalog.
 func (m Manifest) checkAgainst(found Manifest) error {
 	found.Made, found.Version, found.Node = m.Made, m.Version, m.Node
 	a, errA := m.encode()

@@ -52,7 +52,7 @@ func (s *tarSource) next() (*tar.Header, error) {
 
 // plainFile passes on the result of [tar.Reader.Next] if it is an ordinary file.
 func plainFile(h *tar.Header, err error) (*tar.Header, error) {
-	if errors.Is(err, artifact.ErrUnavailable) { // a bucket's outage is no damage
+	if errors.Is(err, artifact.ErrUnavailable) { // the bucket is down, and the tar may be intact
 		return nil, err
 	}
 	if err != nil {
@@ -118,7 +118,7 @@ type tarUnpacker struct {
 	c       *checkedCatalog
 	commits *errgroup.Group             // stores and checks blobs while the next ones are read
 	blobs   int                         // number of blobs so far
-	taken   []bool                      // by the index of a blob; it has been read
+	taken   []bool                      // whether each blob has been read, by its index
 	due     int                         // index of the blob that must come next
 	stores  map[string]*sumdb.TileStore // by the directory of the tiles in the backup
 	last    string                      // name of the previous file
@@ -219,11 +219,15 @@ func (in *tarUnpacker) commit(h *tar.Header, b listedBlob) error {
 	return nil
 }
 
+// tilePrefixOf returns the [tilePrefix] in the name of a tile, and "" for other names.
+func tilePrefixOf(name string) string { return name[:strings.Index(name, "/tile/")+1] }
+
 // tile copies a tile. The tiles of a database must come in the order of their names.
 func (in *tarUnpacker) tile(h *tar.Header) error {
-	i := strings.Index(h.Name, "/tile/") + 1
-	store := in.stores[h.Name[:i]]
-	if i == 0 || store == nil || h.Name <= in.last && strings.HasPrefix(in.last, h.Name[:i]) {
+	prefix := tilePrefixOf(h.Name)
+	store := in.stores[prefix]
+	isOutOfOrder := h.Name <= in.last && strings.HasPrefix(in.last, prefix)
+	if prefix == "" || store == nil || isOutOfOrder {
 		return fmt.Errorf("%q does not belong in this backup, or is out of order: %w", h.Name, artifact.ErrRefused)
 	}
 
@@ -231,7 +235,7 @@ func (in *tarUnpacker) tile(h *tar.Header) error {
 	if err != nil {
 		return in.readError(h.Name, err)
 	}
-	t, data, err := sumdb.ParseTileFile(h.Name[i:], b)
+	t, data, err := sumdb.ParseTileFile(h.Name[len(prefix):], b)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h.Name, err)
 	}

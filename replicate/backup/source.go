@@ -22,7 +22,7 @@ type Source struct {
 	Stale    string // why the catalog may lack committed changes; "": it has them all
 	Fallback string // why the catalog is not from the chosen node; "": it is
 
-	name    string                                       // in messages
+	name    string                                       // describes the source in messages
 	node    string                                       // id of the node
 	catalog func(ctx context.Context, path string) error // receives the catalog as a file at path
 	blobs   []blobSource                                 // in order of preference

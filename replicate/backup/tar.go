@@ -110,7 +110,8 @@ type tarWriter struct {
 }
 
 func (t tarWriter) add(name string, size int64, r io.Reader) error {
-	if err := t.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: t.made.Truncate(time.Second)}); err != nil {
+	h := &tar.Header{Typeflag: tar.TypeReg, Name: name, Size: size, Mode: 0o600, ModTime: t.made.Truncate(time.Second)}
+	if err := t.WriteHeader(h); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	if _, err := io.Copy(t.Writer, r); err != nil {

@@ -81,7 +81,9 @@ func collectDatabase(ctx context.Context, dir string, c *replicate.Catalog, name
 		if m.Record.Database != name || !wanted(m.Record) {
 			continue
 		}
-		if batch = append(batch, m.Record); len(batch) == tileBatch {
+
+		batch = append(batch, m.Record)
+		if len(batch) == tileBatch {
 			if err := collect(batch); err != nil {
 				return err
 			}
@@ -106,7 +108,8 @@ func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *s
 		if err == nil {
 			err = col.Edge(ctx, a)
 		}
-		if err != nil && (ctx.Err() != nil || errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrDamaged)) {
+		isFinal := ctx.Err() != nil || errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrDamaged)
+		if err != nil && isFinal {
 			return err
 		}
 	}
@@ -116,8 +119,9 @@ func collectEdges(ctx context.Context, c *replicate.Catalog, name string, col *s
 // maxOlderHeads bounds the search for a tree head whose tiles a continuous backup has.
 const maxOlderHeads = 100
 
-// collectAvailable is collectDatabase for a source that may lack tiles. It copies those that lead
-// to the newest head for which the source has tiles, and reports whether that is the newest of all.
+// collectAvailable is collectDatabase for a source that may lack tiles. It goes back to the last
+// tree head whose tiles the source has, and copies the tiles of that tree. It reports whether this
+// head is the newest one in the catalog.
 func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string, source sumdb.Source) (newest bool, err error) {
 	isFinal := func(err error) bool { // all other errors concern a missing or damaged tile
 		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused)

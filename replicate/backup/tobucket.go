@@ -27,7 +27,7 @@ func (m *maker) toBucket(ctx context.Context, s bucket.Store, keep int, to *Reci
 		mark = encryptedMarkText
 	}
 	d := bucketDir{store: s, temp: workPath(os.TempDir())}
-	if _, err := d.checkPrefix(ctx, mark); err != nil { // not even a lock may go into a foreign prefix
+	if _, err := d.checkPrefix(ctx, mark); err != nil { // before the lock is written among unrelated objects
 		return err
 	}
 
@@ -194,7 +194,7 @@ func (d bucketDir) putTiles(ctx context.Context, m *maker, database string) erro
 	return errors.Join(err, g.Wait())
 }
 
-// putTile uploads a file, unless the object of this size has its content already.
+// putTile uploads a file, unless the bucket has it already. size is that of the existing object.
 func (d bucketDir) putTile(ctx context.Context, m *maker, name, file string, size int64) error {
 	sum, err := sumOf(ctx, file)
 	if err != nil || size == sum.Bytes && !m.verify {

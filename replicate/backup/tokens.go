@@ -29,7 +29,7 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 	known := false // the bucket has all later changes, so the other tokens need no review
 	s, isContinuous := src.(*continuousSource)
 	if isContinuous {
-		later, known = s.last, s.unread == nil
+		later, known = s.last, s.lastErr == nil
 	}
 
 	if note.Aside != "" {
@@ -52,7 +52,8 @@ func (r *restore) listLostChanges(ctx context.Context, src restoreSource, c *che
 	}
 
 	return c.EachToken(ctx, func(t catalog.Token) {
-		if revoked := valid != nil && !valid[t.Hash]; !t.Expired(time.Now()) && (revoked || !known) {
+		revoked := valid != nil && !valid[t.Hash]
+		if !t.Expired(time.Now()) && (revoked || !known) {
 			r.report.Tokens = append(r.report.Tokens, RestoredToken{Name: cmp.Or(t.Name, t.Owner), ID: t.ID(),
 				Kind: t.Kind.String(), Rights: t.Rights(), Revoked: revoked})
 		}
@@ -68,7 +69,7 @@ func compareStates(ctx context.Context, a, b *replicate.Catalog) (ahead, same bo
 	return same && pa.Index > pb.Index, same
 }
 
-// tokenHashes returns nil if the tokens cannot be read.
+// tokenHashes returns the hashes of all tokens in c, or nil if they cannot be read.
 func tokenHashes(ctx context.Context, c *replicate.Catalog) map[[sha256.Size]byte]bool {
 	hashes := map[[sha256.Size]byte]bool{}
 	if err := c.EachToken(ctx, func(t catalog.Token) { hashes[t.Hash] = true }); err != nil {
@@ -85,7 +86,8 @@ func (r RestoreReport) printTokens(w io.Writer) {
 	for _, revoked := range []bool{true, false} {
 		for _, t := range r.Tokens {
 			isCI := t.Kind == catalog.CI.String()
-			if t.Revoked != revoked || printed == maxPrinted || !revoked && !isCI {
+			isOnlyCounted := !revoked && !isCI
+			if t.Revoked != revoked || printed == maxPrinted || isOnlyCounted {
 				continue
 			}
 

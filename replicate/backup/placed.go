@@ -15,26 +15,29 @@ type Placed struct {
 	placement upkeep.Placement
 }
 
-// PlacedIn returns the placement of the node that has last used a catalog and its store.
+// PlacedIn returns the placement of the stopped node that owns c and s.
 func PlacedIn(ctx context.Context, c *catalog.Reader, s *store.Store) (Placed, error) {
 	origin := upkeep.OriginOf(s)
 	if origin == "" {
 		return Placed{}, nil
 	}
+
 	p, err := c.BucketProgress(ctx, origin)
 	return Placed{c, upkeep.Placement{Elsewhere: p.Seq, Except: p.Missing}}, err
 }
 
-// MayLack reports whether the node ran with --cache-size, and the blob of kind k of m is a zip that
-// is confirmed in its bucket.
+// MayLack reports whether the node need not store the artifact k of m. That is so for a zip that is
+// confirmed in the bucket, if the node ran with --cache-size.
 func (p Placed) MayLack(ctx context.Context, m artifact.Manifest, k artifact.Kind) bool {
 	if p.catalog == nil {
 		return false
 	}
+
 	have, err := p.catalog.Manifest(ctx, m.Module) // m may come from the log, ahead of the catalog
 	if err != nil || have.Ref(k) != m.Ref(k) {
 		return false
 	}
+
 	seq, err := p.catalog.SeqOf(ctx, m.Module)
 	return err == nil && !p.placement.Wants(seq, k)
 }
