@@ -81,6 +81,7 @@ func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known boo
 	if m == nil || m.Number == 0 {
 		return m != nil, m != nil, nil
 	}
+
 	all, err := c.Audits(ctx)
 	if i := slices.IndexFunc(all, func(a catalog.Audit) bool { return a.Number == m.Number }); i >= 0 {
 		return *markOf(all[i]) == *m, true, err

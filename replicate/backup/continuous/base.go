@@ -46,6 +46,7 @@ func (s *shipper) beginUpload(ctx context.Context) {
 	ctx, u.cancel = context.WithCancel(ctx)
 	after := s.tip.number
 	s.w.rebase.Store(false)
+
 	go func() {
 		defer close(u.done)
 		u.base, u.err = s.w.writeBase(ctx, after)
@@ -82,6 +83,7 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 		s.dropUpload()
 		return b, false
 	}
+
 	select {
 	case <-u.done:
 	default:
@@ -106,6 +108,7 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	if b, ok := s.finishedBase(); ok && b.After == s.tip.number {
 		return b, nil
 	}
+
 	s.dropUpload()
 	s.beginUpload(ctx)
 	u, begin := s.upload, time.Now()
@@ -114,6 +117,7 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 		s.rest = min(4*time.Since(begin), baseRetry) // the copy of a large catalog is costly
 		return base{}, u.err
 	}
+
 	s.w.health.report(jobBase, nil)
 	return u.base, nil
 }
@@ -129,6 +133,7 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	if err != nil {
 		return b, fmt.Errorf("copy the catalog: %w", err)
 	}
+
 	f, err := os.CreateTemp(filepath.Join(dir, "tmp"), "base-")
 	if err != nil {
 		return b, err
@@ -144,6 +149,7 @@ func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error)
 	if err := errors.Join(err, zip.Close()); err != nil {
 		return b, fmt.Errorf("copy the catalog: %w", err)
 	}
+
 	b.Size, b.Time = plain.n, time.Now().UTC()
 	ref := artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: packed.n}
 	if err := upload(ctx, store, b.Name, ref, io.NewSectionReader(f, 0, ref.Size)); err != nil {

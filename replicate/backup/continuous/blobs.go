@@ -65,6 +65,7 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	c := catalog.BucketCommand{Address: address, Begin: p.Address == "", From: p.Seq, To: p.Seq}
 	seqs := u.due(p.Missing)
 	retried := len(seqs)
+
 	// Without room for another exception the progress cannot move, but new blobs still need a copy.
 	from, full := p.Seq, len(p.Missing) == catalog.MaxBucketMissing
 	if full {
@@ -74,6 +75,7 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 	for seq := from; seq < min(end, from+blobBatch); seq++ {
 		seqs = append(seqs, seq)
 	}
+
 	results, fault := u.uploadAll(ctx, seqs, retried)
 	if ctx.Err() != nil {
 		return 0, ctx.Err()
@@ -93,11 +95,13 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 			}
 		}
 	}
+
 	if c.Begin || c.To > c.From || len(c.Found) > 0 {
 		if err := replica.Bucket.Commit(ctx, c); err != nil && !errors.Is(err, artifact.ErrStale) {
 			return 0, err
 		}
 	}
+
 	if len(results) < len(seqs) || from+blobBatch < end {
 		return 0, fault
 	}
@@ -120,6 +124,7 @@ func (u *blobUploader) due(missing []int64) (seqs []int64) {
 			oldest = r
 		}
 	}
+
 	u.retries = retries
 	u.w.health.stuck(oldest)
 	return seqs
@@ -188,6 +193,7 @@ func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 	if errors.Is(err, artifact.ErrDamaged) { // its text can name a private module
 		return fmt.Errorf("%w of change %d", errNotHere, seq)
 	}
+
 	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		if ref := change.Manifest.Ref(kind); err == nil && current && !ref.IsZero() && kind.IsBlob(ref.Size) {
 			err = u.uploadBlob(ctx, change.Manifest, kind)
@@ -202,6 +208,7 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 	if err := Verify(ctx, c.Bucket, ref); err == nil || !isLost(err) && !Answers(ctx, c.Bucket) {
 		return err
 	}
+
 	f, err := c.Blobs.OpenContext(ctx, ref)
 	if errors.Is(err, artifact.ErrDamaged) {
 		c.Damaged(ctx, m, kind, err)

@@ -36,6 +36,7 @@ func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, er
 	} else if err != nil {
 		return 0, m, err
 	}
+
 	last = m.Segment
 	for n, err := range numbers(ctx, store, last) {
 		if err != nil {

@@ -68,6 +68,7 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 			return d, fmt.Errorf("compare the catalog with that in the bucket: %w", err)
 		}
 	}
+
 	dir, err := os.MkdirTemp(filepath.Join(c.Blobs.Dir(), "tmp"), "compare-")
 	if err != nil {
 		return d, err
@@ -185,12 +186,14 @@ func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Read
 			d.removed, d.Removed = append(d.removed, r), append(d.Removed, r.Module.String())
 		}
 	}
+
 	for _, b := range blocks {
 		if !slices.ContainsFunc(kept, func(k artifact.Block) bool { return k.Module == b.Module }) {
 			b.Stored = false
 			d.blocked, d.Blocked = append(d.blocked, b), append(d.Blocked, b.Module.String())
 		}
 	}
+
 	if later.Text != current.Text && later.Time.After(current.Time) {
 		d.policy, d.Policy = later, later.Version
 	}
@@ -237,16 +240,19 @@ func (w *Writer) takeRestrictions(ctx context.Context, d Difference) error {
 			return err
 		}
 	}
+
 	for _, r := range d.removed {
 		if _, err := replica.Retention.Remove(ctx, r); err != nil {
 			return err
 		}
 	}
+
 	for _, b := range d.blocked {
 		if err := replica.Blocks.Block(ctx, b); err != nil {
 			return err
 		}
 	}
+
 	if err := w.takePolicy(ctx, d.policy); err != nil {
 		return err
 	}

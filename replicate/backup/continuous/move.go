@@ -104,6 +104,7 @@ func (w *Writer) noteMove(ctx context.Context) error {
 	if err != nil || t.owner != c.Replica.Cluster() {
 		return nil
 	}
+
 	inUse, err := InUse(ctx, old)
 	if err == nil && !inUse {
 		err = writeNote(ctx, old, movedName(t.number), c.Bucket.String())

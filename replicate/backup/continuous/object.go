@@ -41,6 +41,7 @@ func verify(ctx context.Context, store bucket.Store, name string, ref artifact.R
 		return err
 	}
 	defer r.Close()
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, io.LimitReader(r, ref.Size+1)); err != nil {
 		return err

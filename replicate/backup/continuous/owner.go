@@ -70,6 +70,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		}
 		return t, err
 	}
+
 	t = tip{number: last, marked: m.Segment, owner: m.Cluster}
 	if t.intact, err = newestIntact(ctx, store, 1, last); err != nil {
 		return t, err
@@ -77,6 +78,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 	if t.intact != nil && t.intact.Number >= m.Segment {
 		t.owner = t.intact.Cluster
 	}
+
 	switch t.owner {
 	case "":
 		return t, damaged(store, logPrefix, "no segment can be read, so the owner is unknown; "+
@@ -84,6 +86,7 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 	case c.Replica.Cluster():
 		return t, checkHistory(ctx, store, c, t.intact)
 	}
+
 	if ok, err := c.Replica.Catalog.Succeeds(ctx, t.owner); err != nil || ok {
 		return t, err
 	}
@@ -98,6 +101,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	if s == nil || s.Cluster != c.Replica.Cluster() {
 		return nil
 	}
+
 	p, err := c.Replica.Catalog.Point(ctx)
 	if err == nil && p.Index < s.Last { // this node may only be behind its cluster
 		if err = c.Sync(ctx); err == nil {
@@ -107,6 +111,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 	if err != nil {
 		return err
 	}
+
 	e, err := c.Replica.Bucket.Entry(s.Last)
 	reached := p.Index >= s.Last || err == nil && len(e.Data) == 0 // a catalog may not count an empty entry
 	sameEntry := err != nil || s.LastSum == "" || entrySum(e) == s.LastSum
@@ -118,6 +123,7 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 		}
 		sameRoot = root == s.Point.Root
 	}
+
 	hasRules, rulesKnown, err := s.Audit.isIn(ctx, c.Replica.Catalog.Reader)
 	if err != nil {
 		return err

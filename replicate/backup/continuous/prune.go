@@ -25,6 +25,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	if err != nil || t.intact == nil || t.owner != c.Replica.Cluster() {
 		return firstPrune, err
 	}
+
 	mark, err := c.Bucket.Stat(ctx, markName)
 	if err == nil {
 		err = w.checkPresent(ctx, t.intact)
@@ -42,6 +43,7 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return firstPrune, err
 	}
+
 	oldest, err := segmentAt(ctx, c.Bucket, first, t.number, cutoff)
 	if err == nil && oldest != nil {
 		err = w.deleteBefore(ctx, oldest.Base.After)
@@ -64,6 +66,7 @@ func (w *Writer) checkPresent(ctx context.Context, s *segment) error {
 		}
 		want++
 	}
+
 	if want <= s.Number {
 		return fmt.Errorf("%s/%s: %w", store, segmentName(want), fs.ErrNotExist)
 	}
@@ -89,11 +92,13 @@ func (w *Writer) deleteBefore(ctx context.Context, after int64) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
+
 	if first, err := firstNumber(ctx, store); err != nil {
 		return err
 	} else if first <= after {
 		return fmt.Errorf("%s/%s is still there after its deletion: %w", store, segmentName(first), artifact.ErrUnavailable)
 	}
+
 	for o, err := range store.List(ctx, basePrefix, "") {
 		if n, ok := parseBaseName(o.Name); err == nil && ok && n < after {
 			err = store.Delete(ctx, o.Name)

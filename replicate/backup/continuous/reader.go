@@ -38,6 +38,7 @@ func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 	if err != nil {
 		return Span{}, err
 	}
+
 	// The segments that were written during the upload of a base outlive the base that they name.
 	for n := c.first; n < c.newest.Number; n++ {
 		s, err := readSegment(ctx, store, n)
@@ -69,6 +70,7 @@ func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
 	if c.last == 0 {
 		return c, fmt.Errorf("%s has no continuous backup: %w", store, fs.ErrNotExist)
 	}
+
 	if c.first, err = firstNumber(ctx, store); err != nil {
 		return c, err
 	}
@@ -95,6 +97,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 	if err != nil {
 		return Moment{}, err
 	}
+
 	target := c.newest
 	if !at.IsZero() {
 		if target, err = segmentAt(ctx, store, c.first, c.last, at); err != nil {
@@ -109,6 +112,7 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 		return Moment{}, fmt.Errorf("%s has no catalog of %s: its first moment is %s: %w",
 			store, formatTime(at), formatTime(span.First), artifact.ErrRefused)
 	}
+
 	if err := receiveBase(ctx, store, target.Base, path); err != nil {
 		return Moment{}, c.explain(ctx, lostBase{err}, target.Base, target.Number)
 	}
@@ -146,11 +150,13 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		return m, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
+
 	r := replayer{store: c.store, db: db, cluster: target.Cluster}
 	if n, err := r.applyUpTo(ctx, target); err != nil {
 		return m, c.explain(ctx, err, target.Base, n)
 	}
 	m.Time = target.Time
+
 	// A later segment can have entries from before at, for example after an outage of the bucket.
 	for s := target; s.Number < c.last; {
 		next, err := readSegment(ctx, c.store, s.Number+1)
@@ -166,6 +172,7 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		if next.Cluster != s.Cluster || next.Prev != s.Last {
 			break
 		}
+
 		entries := next.entries
 		if i := slices.IndexFunc(entries, func(e catalog.Entry) bool { return e.At.After(at) }); i >= 0 {
 			entries = entries[:i]
@@ -181,6 +188,7 @@ func (c chain) replay(ctx context.Context, path string, target *segment, at time
 		}
 		s = next
 	}
+
 	if m.Point, err = db.Point(ctx); err != nil {
 		return m, err
 	}
@@ -199,6 +207,7 @@ func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error
 	if !isLost(lost) {
 		return lost
 	}
+
 	advice := "no earlier moment is left"
 	_, isBase := errors.AsType[lostBase](lost)
 	for n := bad - 1; n >= c.first; n-- {

@@ -26,6 +26,7 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 	if p, err := r.db.Point(ctx); err != nil || p.Cluster != r.cluster || p.Index != index {
 		return target.Number, lostBase{damaged(r.store, target.Base.Name, "it is not the catalog that its segment names")}
 	}
+
 	for first := target.Base.After + 1; first <= target.Number; first += readAhead {
 		count := min(readAhead, target.Number-first+1)
 		segments, errs := make([]*segment, count), make([]error, count)
@@ -34,6 +35,7 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 			g.Go(func() { segments[i], errs[i] = readSegment(ctx, r.store, first+i) })
 		}
 		g.Wait()
+
 		var entries []catalog.Entry
 		for i, s := range segments {
 			if errs[i] != nil {
@@ -45,10 +47,12 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 			}
 			entries, index = append(entries, s.entries...), max(index, s.Last)
 		}
+
 		if err := r.db.Replay(entries); err != nil {
 			return first, fmt.Errorf("apply the segments from %s/%s on: %w", r.store, segmentName(first), err)
 		}
 	}
+
 	p, err := r.db.Point(ctx)
 	if err == nil && target.Point != nil && p.Root != target.Point.Root {
 		err = damaged(r.store, segmentName(target.Number), "its entries do not lead to the catalog that the cluster had")

@@ -98,10 +98,12 @@ func readSealed(ctx context.Context, store bucket.Store, name string, header any
 	if err != nil {
 		return nil, err
 	}
+
 	end := len(b) - sha256.Size
 	if end < 0 || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
 		return nil, damaged(store, name, "its checksum does not match")
 	}
+
 	first, rest, _ := bytes.Cut(b[:end], []byte("\n"))
 	if string(first) != magic+format {
 		return nil, fmt.Errorf("%s/%s has the format %.40q: %w", store, name, first, catalog.ErrNewer)

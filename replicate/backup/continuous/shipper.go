@@ -93,6 +93,7 @@ func (s *shipper) ship(ctx context.Context) error {
 	if err := c.Replica.Bucket.Supported(); err != nil {
 		return err
 	}
+
 	if s.tip == nil {
 		t, err := findTip(ctx, c.Bucket, c.Cluster)
 		if err := s.w.admit(ctx, t, err); err != nil {
@@ -154,6 +155,7 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 		if next.Base.Index > next.Last { // the base must wait for a later segment
 			next.Base, next.Weight = prev.Base, prev.Weight
 		}
+
 		if err == nil && len(next.entries) == 0 && next.Base.Name == prev.Base.Name {
 			return nil, nil
 		}
@@ -161,6 +163,7 @@ func (s *shipper) next(ctx context.Context) (*segment, error) {
 			return next, err
 		}
 	}
+
 	// The chain is empty, of a predecessor or damaged at its end, or the log lacks the next entry.
 	return s.begin(ctx)
 }
@@ -171,6 +174,7 @@ func (s *shipper) begin(ctx context.Context) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	next := &segment{Prev: b.Index, Base: b, Time: b.Time}
 	if err := s.fill(ctx, next); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -198,6 +202,7 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 		}
 		next.entries, next.Time, size = append(next.entries, e), e.At, size+len(e.Data)
 	}
+
 	if next.Last >= p.Index {
 		next.Point, next.Audit, next.Time = &p, audit, now
 	}
@@ -220,6 +225,7 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	if err != nil {
 		return err
 	}
+
 	// The condition of Create is not enough: a server may ignore it, and pruning frees old numbers.
 	if err := s.checkTip(ctx); err != nil {
 		return err
@@ -233,6 +239,7 @@ func (s *shipper) append(ctx context.Context, next *segment) error {
 	if err := verify(ctx, c.Bucket, name, artifact.RefOf(data)); err != nil {
 		return err
 	}
+
 	if s.tip.owner != next.Cluster {
 		c.Log.Info("this cluster now writes its backup to the bucket", "bucket", c.Bucket.String(), "before", s.tip.owner)
 		s.marked = time.Time{}
@@ -290,6 +297,7 @@ func (s *shipper) writeMark(ctx context.Context) error {
 	if s.tip.marked == s.tip.number || !s.last && time.Since(s.marked) < checkEvery {
 		return nil
 	}
+
 	data, err := seal(mark{s.tip.owner, s.tip.number}, nil)
 	if err == nil {
 		err = uploadBytes(ctx, s.w.config.Bucket, markName, data)
@@ -307,6 +315,7 @@ func (s *shipper) forgetProgress(ctx context.Context) error {
 	if first, err := firstNumber(ctx, c.Bucket); err != nil || first > 0 {
 		return err
 	}
+
 	s.w.relist.Store(true)
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil || p.Address == "" {

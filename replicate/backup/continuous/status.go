@@ -86,6 +86,7 @@ func (h *health) report(j job, err error) {
 			f.since = time.Now()
 		}
 	})
+
 	switch {
 	case err != nil && (before == nil || errors.Is(err, ErrForeign) != errors.Is(before, ErrForeign)):
 		h.log.Warn(jobFaults[j], "err", err)
@@ -138,6 +139,7 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	if time.Since(s.current) >= catalogLimit {
 		add("bucket-behind", "the catalog in the bucket is more than a minute behind; check the bucket and the network")
 	}
+
 	replica := w.config.Replica
 	p, err := replica.Bucket.Progress(ctx, w.config.Bucket.String())
 	if err != nil {

@@ -158,6 +158,7 @@ func (w *Writer) succeed(ctx context.Context, t tip) error {
 		w.config.Log.Info("this cluster takes the bucket over, unless its owner answers", "bucket", store.String(),
 			"owner", t.owner, "wait", ClaimWait)
 	}
+
 	if missed := h.missed.summary(); missed != "" {
 		return w.olderError(missed)
 	}
@@ -167,6 +168,7 @@ func (w *Writer) succeed(ctx context.Context, t tip) error {
 		return fmt.Errorf("the backup in %s has moved to %.300s, so %w; restore that one, "+
 			"or run modmirror bucket take-over to go on without its changes", store, next, ErrForeign)
 	}
+
 	if time.Since(h.claimed) < ClaimWait {
 		return errClaiming
 	}
@@ -231,6 +233,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 	if w.isNew(ctx) && t.owner != c.Replica.Cluster() {
 		return foreign
 	}
+
 	if err := w.learn(ctx, t, false, false); err != nil {
 		return err
 	}
@@ -245,6 +248,7 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		writeNote(ctx, c.Bucket, displacedNote+c.Replica.Cluster(), "this cluster runs, and has no backup") == nil {
 		h.noted = time.Now()
 	}
+
 	if t.owner == c.Replica.Cluster() && h.wrote { // a process that has not stopped has lost no commits
 		return fmt.Errorf("%s has commits from a copy of this cluster's data directory, so %w; if that copy is a trial, "+
 			"stop it and run modmirror bucket take-over; if this machine was reset to a snapshot, stop all nodes and run "+
@@ -298,6 +302,7 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 		} else if err != nil {
 			return d, err
 		}
+
 		row.Reason = fmt.Sprintf("%.1000s after segment %d of cluster %.64q, without %d revocations, %d removals and %d versions",
 			c.Bucket, t.number, t.owner, len(d.Revoked), len(d.Removed), d.Versions)
 		return d, c.Replica.Proposer.Audit(ctx, row) // this also wakes the leader's shipper

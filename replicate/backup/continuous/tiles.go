@@ -40,6 +40,7 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	if u.w.relist.Swap(false) {
 		u.applied, u.listed = 0, time.Time{}
 	}
@@ -49,11 +50,13 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 	if u.walked.Sub(u.changed) > tilesFollow && time.Since(u.walked) < tilesIdle {
 		return tilesEvery, nil
 	}
+
 	if time.Since(u.listed) > tilesRelist || u.isOneLost(ctx) {
 		if err := u.list(ctx); err != nil {
 			return 0, err
 		}
 	}
+
 	begin, dir := time.Now(), os.DirFS(u.w.config.Blobs.Dir())
 	names, err := u.search(ctx, dir)
 	wait := max(tilesEvery, 50*time.Since(begin)) // a large directory gets 2 % of a processor
@@ -140,6 +143,7 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 			return err
 		})
 	}
+
 	err := g.Wait()
 	for i, name := range names {
 		u.sizes[name] = max(u.sizes[name], sizes[i])

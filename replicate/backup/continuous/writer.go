@@ -121,6 +121,7 @@ func (w *Writer) repeat(ctx context.Context, j job, run round) {
 		if wait = officeEvery; j != jobCatalog && !w.owned.Load() {
 			continue
 		}
+
 		var err error
 		if wait, err = run(ctx); ctx.Err() != nil {
 			return
@@ -153,6 +154,7 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	if _, err := shipper.round(ctx); err != nil || !w.owned.Load() {
 		return err
 	}
+
 	// The second round of the shipper carries the progress of the blobs.
 	for _, run := range []round{newBlobUploader(w).round, shipper.round, (&tileUploader{w: w}).round} {
 		_, failed := run(ctx)

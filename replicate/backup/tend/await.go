@@ -38,6 +38,7 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 	if err := t.config.Sync(ctx); err != nil {
 		return nil, fmt.Errorf("cannot check the erasure in the bucket; repeat this command: %w", err)
 	}
+
 	var zips []artifact.Digest
 	e := &Erasure{Bucket: t.config.Bucket.String()}
 	for z, err := range t.config.Replica.Retention.Dropped(ctx) {
@@ -51,6 +52,7 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 	if len(zips) == 0 {
 		return nil, nil
 	}
+
 	for _, name := range e.Objects {
 		if err := t.awaitGone(ctx, name); err != nil {
 			return e, fmt.Errorf("the zip is not erased in %s yet (%v); the leader keeps trying: "+
@@ -58,6 +60,7 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 		}
 	}
 	e.Erased = true
+
 	for _, d := range zips {
 		if err := t.findRemains(ctx, d, e); err != nil {
 			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w", e.Bucket, err)
@@ -88,6 +91,7 @@ func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure)
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
+
 	for _, name := range []string{bucket.BlobName(d), trashName(d)} {
 		n, err := t.config.Bucket.Versions(ctx, name)
 		if errors.Is(err, errors.ErrUnsupported) {
@@ -98,6 +102,7 @@ func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure)
 		}
 		versions += n
 	}
+
 	e.Versions += max(versions, 0)
 	return nil
 }

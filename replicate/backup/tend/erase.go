@@ -39,6 +39,7 @@ func (e *eraser) lead(ctx context.Context) {
 	defer e.report(jobSweep, nil)
 	for ok := true; ok && e.config.Replica.InOffice(); ok = artifact.Sleep(ctx, tick) {
 		e.watchLosses(ctx)
+
 		epoch := e.config.Replica.Retention.Epoch()
 		if epoch != e.epoch || e.leftover.Load() != nil || e.erasure.isDue() {
 			e.epoch = epoch
@@ -46,6 +47,7 @@ func (e *eraser) lead(ctx context.Context) {
 			e.erasure.next(e.nextLook(), err)
 			e.report(jobErase, err)
 		}
+
 		if e.sweep.isDue() {
 			err := e.sweepTrash(ctx)
 			e.sweep.next(sweepEvery, err)
@@ -93,6 +95,7 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 	if leftover != nil {
 		e.looked = min(e.looked, *leftover)
 	}
+
 	// The walk goes by module, and may miss a drop that is committed meanwhile.
 	end, _ := c.Replica.Catalog.Root()
 	next, err := e.eraseRange(ctx, e.looked, math.MaxInt64)
@@ -100,6 +103,7 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 		return err
 	}
 	e.looked = min(next, end)
+
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err == nil && !e.againAt.IsZero() && !time.Now().Before(e.againAt) && p.Seq >= e.again {
 		if _, err := e.eraseRange(ctx, e.state.Erased, e.again); err != nil {
@@ -108,6 +112,7 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 		e.state.Erased, e.againAt = e.again, time.Time{}
 		err = e.save(ctx, eraseState, *e.state)
 	}
+
 	if e.againAt.IsZero() && e.looked > e.state.Erased {
 		e.again, e.againAt = e.looked, time.Now().Add(lateUpload)
 	}
@@ -148,6 +153,7 @@ func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, fa
 		} else if found {
 			batch = append(batch, z)
 		}
+
 		if len(batch) == batchSize {
 			failed, batch = cmp.Or(failed, e.eraseBatch(ctx, batch)), nil
 		}
@@ -159,6 +165,7 @@ func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (k
 	if len(batch) == 0 {
 		return nil
 	}
+
 	refs := e.newReferences()
 	for _, z := range batch {
 		refs.live[z.Ref.Digest] = false
@@ -166,6 +173,7 @@ func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (k
 	if err := refs.read(ctx); err != nil {
 		return err
 	}
+
 	for _, z := range batch {
 		switch err := e.erase(ctx, z, refs); {
 		case err != nil && e.isLocal(ctx, err):
@@ -186,12 +194,14 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 	if err := e.checkOwner(ctx); err != nil {
 		return err
 	}
+
 	if err := e.copy(ctx, bucket.BlobName(d), trashName(d), d); err != nil {
 		return err
 	}
 	if expires := time.Now().Add(e.config.TrashKeep); expires.Before(e.sweep.at) {
 		e.sweep.at = expires
 	}
+
 	if free, err := refs.isFree(ctx, z); !free { // the copy may have taken minutes
 		return err
 	}
@@ -199,6 +209,7 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 	if free, _ := refs.isFree(ctx, z); !free { // even a failed delete may have had its effect
 		e.sweep.at, e.thorough = time.Time{}, true
 	}
+
 	if err == nil {
 		e.metrics.erased.Inc()
 		e.config.Log.Debug("a zip has moved to the trash of the bucket", "digest", d)

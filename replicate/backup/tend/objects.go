@@ -51,6 +51,7 @@ func (t *Tender) read(ctx context.Context, name string, w io.Writer) (artifact.R
 		return artifact.Ref{}, err
 	}
 	defer r.Close()
+
 	sum := sha256.New()
 	size, err := io.Copy(io.MultiWriter(sum, w), io.LimitReader(r, artifact.MaxZip+1))
 	return artifact.Ref{Digest: artifact.Digest(sum.Sum(nil)), Size: size}, err
@@ -78,6 +79,7 @@ func (t *Tender) copy(ctx context.Context, from, to string, d artifact.Digest) e
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
+
 	got, err := t.read(ctx, from, f)
 	if err == nil && got.Digest != d {
 		err = t.verify(ctx, from, got.Digest)
@@ -85,6 +87,7 @@ func (t *Tender) copy(ctx context.Context, from, to string, d artifact.Digest) e
 	if err != nil {
 		return err
 	}
+
 	if err := t.config.Bucket.Put(ctx, to, io.NewSectionReader(f, 0, got.Size), got.Size); err != nil {
 		return err
 	}
@@ -102,6 +105,7 @@ func (t *Tender) delete(ctx context.Context, name string) error {
 	if err := t.config.Bucket.Delete(ctx, name); err != nil {
 		return err
 	}
+
 	found, err := t.exists(ctx, name)
 	if found {
 		return fmt.Errorf("%s/%s: %w; check its retention and permissions", t.config.Bucket, name, errKept)
@@ -127,6 +131,7 @@ func (t *Tender) load(ctx context.Context, name string) (s state, err error) {
 		return s, err
 	}
 	defer r.Close()
+
 	data, err := io.ReadAll(io.LimitReader(r, maxState))
 	if err != nil || json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != t.config.Replica.Cluster() {
 		return state{}, err
@@ -140,6 +145,7 @@ func (t *Tender) save(ctx context.Context, name string, s state) error {
 	if err != nil {
 		return err
 	}
+
 	if err := t.checkOwner(ctx); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ func (r *references) read(ctx context.Context) error {
 	if err := r.checkOwner(ctx); err != nil {
 		return err
 	}
+
 	r.next, _ = r.config.Replica.Catalog.Root() // first, so that catchUp covers changes during the walk
 	count := 0
 	for man, err := range r.config.Replica.Catalog.Manifests(ctx) {
@@ -37,6 +38,7 @@ func (r *references) read(ctx context.Context) error {
 			artifact.Sleep(ctx, time.Millisecond) // clients go first
 		}
 	}
+
 	return r.catchUp(ctx)
 }
 
@@ -48,6 +50,7 @@ func (r *references) catchUp(ctx context.Context) error {
 	if err := r.config.Settle(ctx); err != nil {
 		return err
 	}
+
 	for c, err := range r.config.Replica.Catalog.Changes(ctx, r.next) {
 		if err != nil {
 			return err

@@ -115,6 +115,7 @@ func (s *scrub) run(ctx context.Context) (err error) {
 		s.update(func(st *Status) { st.Done = s.state.Done })
 		return nil
 	}
+
 	s.update(func(st *Status) { *st = Status{Done: s.state.Done} })
 	if s.asked || s.early {
 		s.state.Listed = ""
@@ -122,9 +123,11 @@ func (s *scrub) run(ctx context.Context) (err error) {
 		changes, _ := s.config.Replica.Catalog.Root()
 		s.pause = min(maxPause, s.config.ScrubEvery/time.Duration(2*(changes/namesInPage+sampleBlobs)))
 	}
+
 	if err := s.checkOwner(ctx); err != nil {
 		return err
 	}
+
 	s.seed = maphash.MakeSeed()
 	for {
 		if err := s.comparePart(ctx); err != nil {
@@ -140,6 +143,7 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if err := s.readSample(ctx); err != nil || s.unread != nil {
 		return cmp.Or(err, s.unread)
 	}
+
 	s.state.Done = time.Now().UTC()
 	if err := s.save(ctx, scrubState, s.state); err != nil {
 		return err
@@ -174,6 +178,7 @@ func (s *scrub) comparePart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var lost []int64
 	for change, err := range c.Replica.Catalog.Changes(ctx, 0) {
 		if err != nil {
@@ -195,6 +200,7 @@ func (s *scrub) comparePart(ctx context.Context) error {
 			s.leftover.Store(&z.Seq)
 		}
 	}
+
 	s.state.Listed = l.last
 	return nil
 }
@@ -242,6 +248,7 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 			}
 		}
 	}
+
 	slices.Sort(l.hashes)
 	return l, nil
 }
@@ -253,6 +260,7 @@ func (s *scrub) readSample(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	blobs, bytes := 0, int64(0)
 	for _, seqs := range [][2]int64{{s.state.Sample, progress.Seq}, {0, s.state.Sample}} {
 		for change, err := range c.Replica.Catalog.Changes(ctx, seqs[0]) {
@@ -265,6 +273,7 @@ func (s *scrub) readSample(ctx context.Context) error {
 			if !progress.Confirmed(change.Seq) {
 				continue
 			}
+
 			for _, ref := range blobsOf(change.Manifest) {
 				if err := s.readBlob(ctx, change.Seq, ref); err != nil {
 					return err
@@ -281,6 +290,7 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 	if err := s.wait(ctx); err != nil {
 		return err
 	}
+
 	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
 	if err != nil && !isLost(err) && !continuous.IsUnreadable(ctx, s.config.Bucket, err) {
 		if !s.isLocal(ctx, err) {
@@ -294,6 +304,7 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 	if err == nil {
 		return nil
 	}
+
 	if _, current, err := s.config.Replica.Catalog.Change(ctx, seq); err != nil || !current {
 		return err // the zip may be erased by now
 	}

@@ -30,6 +30,7 @@ func (t *Tender) Status(ctx context.Context) *Status {
 	st, lostTo := t.scrubbed, t.lostTo
 	st.Asked = t.asked.Load()
 	t.mu.Unlock()
+
 	p, _ := t.config.Replica.Bucket.Progress(ctx, t.config.Bucket.String()) // the catalog reports its own damage
 	st.Unrepaired = int64(len(p.Missing)) + max(lostTo-p.Seq, 0)            // many losses move p.Seq back
 	return &st

@@ -96,6 +96,7 @@ func (t *Tender) Run(ctx context.Context) {
 	defer g.Wait()
 	g.Go(func() { t.commitReports(ctx) })
 	g.Go(func() { t.runScrubs(ctx) })
+
 	for artifact.Sleep(ctx, tick) {
 		if t.config.Replica.InOffice() {
 			(&eraser{Tender: t, thorough: true}).lead(ctx)
@@ -136,16 +137,19 @@ func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	seqs = slices.Compact(slices.Sorted(slices.Values(seqs)))
 	if seqs = slices.DeleteFunc(seqs, func(seq int64) bool { return !p.Confirmed(seq) }); len(seqs) == 0 {
 		return 0, nil
 	}
+
 	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
 		return 0, err
 	}
 	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
 		"err", c.NoteLoss(ctx, "objects in blobs/"))
 	t.metrics.lost.Add(float64(len(seqs)))
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lostTo = max(t.lostTo, slices.Max(seqs)+1)

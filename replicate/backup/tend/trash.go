@@ -15,6 +15,7 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 	if err != nil {
 		return err
 	}
+
 	all := e.thorough || len(p.Missing) > 0 // the trash may have a missing zip
 	batch := map[artifact.Digest]time.Time{}
 	for o, err := range e.config.Bucket.List(ctx, trashPrefix, "") {
@@ -55,6 +56,7 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 			drops[z.Ref.Digest] = z
 		}
 	}
+
 	now, err := e.serverTime(ctx)
 	if err != nil {
 		return err
@@ -70,6 +72,7 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 		default:
 			continue
 		}
+
 		if needless && expired {
 			err = e.delete(ctx, trashName(d))
 		}
@@ -102,6 +105,7 @@ func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (
 	} else if err := e.verify(ctx, bucket.BlobName(d), d); !isLost(err) {
 		return err == nil, err
 	}
+
 	if err := e.verify(ctx, trashName(d), d); isLost(err) {
 		return false, nil // the scrub finds that the zip is lost
 	} else if err != nil {
