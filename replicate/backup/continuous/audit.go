@@ -11,7 +11,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// Events of the bucket are rows of the audit. So they outlast a restart and a change of the leader.
+// Events of the bucket are stored in the audit, so that they survive restarts and elections.
 const (
 	actionTakeOver = "bucket take-over"
 	actionMove     = "bucket move"  // the reason is the address that the cluster has left
@@ -19,7 +19,7 @@ const (
 	actionCheck    = "bucket check" // ends the report of a loss
 )
 
-// lossShownFor is how long a loss is a problem, unless an operator ends the report.
+// lossShownFor is how long the status reports a loss, unless an operator scrubs the bucket earlier.
 const lossShownFor = 24 * time.Hour
 
 func (c Cluster) audit(ctx context.Context, action, reason string) error {
@@ -38,8 +38,8 @@ func (c Cluster) openLoss(ctx context.Context) (loss catalog.Audit, ok bool) {
 	return loss, false
 }
 
-// NoteLoss makes the loss of objects a problem in the status, even if the leader writes them again
-// at once: the cause may strike again. what must name no module.
+// NoteLoss makes the status report a loss of objects. It does so even if the leader writes them
+// again at once, because the cause may remain. The text in what must name no module.
 func (c Cluster) NoteLoss(ctx context.Context, what string) error {
 	if _, open := c.openLoss(ctx); open {
 		return nil
@@ -78,8 +78,11 @@ func lastAudit(ctx context.Context, c *catalog.Reader) (*auditMark, error) {
 // isIn reports whether the audit of c has the row. known is false if m is nil, or c has deleted the
 // row with that number.
 func (m *auditMark) isIn(ctx context.Context, c *catalog.Reader) (has, known bool, err error) {
-	if m == nil || m.Number == 0 {
-		return m != nil, m != nil, nil
+	if m == nil {
+		return false, false, nil
+	}
+	if m.Number == 0 {
+		return true, true, nil
 	}
 
 	all, err := c.Audits(ctx)

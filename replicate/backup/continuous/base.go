@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// A base is renewed after --bucket-keep within these limits, so that old segments can go.
+	// A base is renewed after --bucket-keep, within these limits, so that old segments can be pruned.
 	minBaseAge = time.Hour
 	maxBaseAge = 24 * time.Hour
 
-	baseRetry = 10 * time.Minute // between two attempts at a base that can wait
+	baseRetry = 10 * time.Minute // the pause after a failed upload, while the old base still works
 )
 
 // A baseUpload writes a base in the background. That can take minutes, and segments go on meanwhile.
@@ -66,9 +66,10 @@ func (s *shipper) dropUpload() {
 // planBase begins the upload of a base if one is due.
 func (s *shipper) planBase(ctx context.Context) {
 	t := s.tip.intact
-	due := t.Weight > max(t.Base.Size, minBaseWeight) || s.w.rebase.Load() ||
-		time.Since(t.Base.Time) > min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
-	if due && s.upload == nil && !s.last && time.Now().After(s.nextUpload) {
+	maxAge := min(max(s.w.config.Keep, minBaseAge), maxBaseAge)
+	isDue := t.Weight > max(t.Base.Size, minBaseWeight) || s.w.rebase.Load() || time.Since(t.Base.Time) > maxAge
+	mayBegin := s.upload == nil && !s.stopping && time.Now().After(s.nextUpload)
+	if isDue && mayBegin {
 		s.beginUpload(ctx)
 	}
 }
@@ -79,7 +80,7 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	if u == nil {
 		return b, false
 	}
-	if u.replaces != s.chainBase().Name { // a segment names this base, or another one
+	if u.replaces != s.chainBase().Name { // the chain has got a new base since the upload began
 		s.dropUpload()
 		return b, false
 	}
@@ -89,7 +90,9 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	default:
 		return b, false
 	}
-	if s.w.health.report(jobBase, u.err); u.err != nil {
+
+	s.w.health.report(jobBase, u.err)
+	if u.err != nil {
 		s.dropUpload()
 		s.w.rebase.Store(true)
 		s.nextUpload = time.Now().Add(baseRetry)
@@ -97,8 +100,8 @@ func (s *shipper) finishedBase() (b base, ok bool) {
 	return u.base, u.err == nil
 }
 
-// awaitBase returns a base from which the chain can begin again. If the last attempt failed at the
-// segment, its base is used again.
+// awaitBase returns a base from which the chain can begin again. If an earlier attempt uploaded a
+// base and then failed to write the segment, awaitBase returns that base.
 func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	if s.tip.intact == nil {
 		if err := s.forgetProgress(ctx); err != nil {
@@ -112,9 +115,10 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	s.dropUpload()
 	s.beginUpload(ctx)
 	u, begin := s.upload, time.Now()
-	if <-u.done; u.err != nil {
+	<-u.done
+	if u.err != nil {
 		s.dropUpload()
-		s.rest = min(4*time.Since(begin), baseRetry) // the copy of a large catalog is costly
+		s.minWait = min(4*time.Since(begin), baseRetry) // the copy of a large catalog is costly
 		return base{}, u.err
 	}
 
@@ -122,8 +126,8 @@ func (s *shipper) awaitBase(ctx context.Context) (base, error) {
 	return u.base, nil
 }
 
-// writeBase uploads a copy of the catalog, and reads it back. The copy goes to a file first: while
-// it is made, the catalog reuses no page, and that must not last as long as a slow bucket takes.
+// writeBase uploads a copy of the catalog, and reads it back. The copy goes to a local file first,
+// because the catalog cannot reuse free pages while it is copied, and the bucket may be slow.
 func (w *Writer) writeBase(ctx context.Context, after int64) (b base, err error) {
 	dir, store := w.config.Blobs.Dir(), w.config.Bucket
 	info, err := os.Stat(catalog.Path(dir))

@@ -19,33 +19,35 @@ import (
 const (
 	parallelRequests = 4
 	parallelUploads  = 48
-	uploadingBytes   = 8 << 20 // of all running uploads; a blob counts with a quarter of that at most
+	uploadingBytes   = 8 << 20 // the limit for all running uploads; one blob counts as a quarter at most
 )
 
 const (
 	blobsEvery     = 2 * time.Second
-	blobBatch      = 1024             // changes of one round, at most
-	batchTime      = 10 * time.Second // after which a round begins no further upload
+	blobBatch      = 1024             // the largest number of changes in one round
+	batchTime      = 10 * time.Second // a round begins no upload after this time
 	firstBlobRetry = 5 * time.Second
 	lastBlobRetry  = 10 * time.Minute
 )
 
-// errNotHere means that a blob is neither in the bucket nor intact on this node. The node's keeper
+// errNoLocalCopy means that a blob is neither in the bucket nor intact on this node. The node's keeper
 // pulls it, if any source has it.
-var errNotHere = errors.New("the leader has no intact copy")
+var errNoLocalCopy = errors.New("the leader has no intact copy")
 
-// A blobUploader uploads the blobs of all changes in order, and commits its progress. A change that
-// fails becomes an exception, and is tried again later. One goroutine uses it.
+// A blobUploader uploads the blobs of all changes in order, and commits its progress: a seq up to
+// which all changes are uploaded, and a list of exceptions. A change whose upload fails becomes an
+// exception, and is tried again later. One goroutine uses it.
 type blobUploader struct {
 	w       *Writer
-	retries map[int64]retry // of the exceptions, by seq
-	ahead   int64           // next change to upload while the exceptions are full
+	retries map[int64]retry // the state of each exception, by seq
+	ahead   int64           // the next change to upload while the list of exceptions is full
 	failing bool            // the bucket failed in the last round, so it gets few requests at a time
 }
 
 type retry struct {
-	since, at time.Time
-	why       error
+	since time.Time // the first failure
+	at    time.Time // the next attempt
+	why   error
 }
 
 func newBlobUploader(w *Writer) *blobUploader { return &blobUploader{w: w} }
@@ -89,7 +91,8 @@ func (u *blobUploader) round(ctx context.Context) (time.Duration, error) {
 		case full:
 			u.ahead = seq + 1
 		default:
-			if c.To = seq + 1; err != nil {
+			c.To = seq + 1
+			if err != nil {
 				c.Missing = append(c.Missing, seq)
 				u.postpone(seq, err)
 			}
@@ -117,7 +120,9 @@ func (u *blobUploader) due(missing []int64) (seqs []int64) {
 		if !known {
 			r = retry{since: now, at: now}
 		}
-		if retries[seq] = r; !r.at.After(now) && len(seqs) < blobBatch {
+		retries[seq] = r
+
+		if !r.at.After(now) && len(seqs) < blobBatch {
 			seqs = append(seqs, seq)
 		}
 		if r.why != nil && (oldest.why == nil || r.since.Before(oldest.since)) {
@@ -130,19 +135,21 @@ func (u *blobUploader) due(missing []int64) (seqs []int64) {
 	return seqs
 }
 
-// postpone doubles the wait of an exception.
+// postpone schedules the next attempt for an exception. The wait doubles with each failure.
 func (u *blobUploader) postpone(seq int64, why error) {
 	r, known := u.retries[seq]
 	if !known {
 		r.since = time.Now()
 	}
-	r.at, r.why = time.Now().Add(min(max(time.Since(r.since), firstBlobRetry), lastBlobRetry)), why
+
+	r.at = time.Now().Add(min(max(time.Since(r.since), firstBlobRetry), lastBlobRetry))
+	r.why = why
 	u.retries[seq] = r
 }
 
-// uploadAll returns a result for each of the first changes in seqs. It stops early after batchTime,
-// and after a fault of the bucket. The first retried changes have failed before: their fault may be
-// that of one object, and must not hold the others back.
+// uploadAll uploads the changes in seqs, and returns a result for each one that it has begun. It
+// stops early after batchTime, or when the bucket fails. The changes in seqs[:retried] have failed
+// before. Their errors may concern one object only, so they must not stop the other uploads.
 func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int) (results []error, fault error) {
 	var g errgroup.Group
 	var failed atomic.Bool
@@ -160,7 +167,8 @@ func (u *blobUploader) uploadAll(ctx context.Context, seqs []int64, retried int)
 		g.Go(func() error {
 			defer link.Release(weight)
 
-			if *result = u.uploadChange(ctx, seq); *result == nil || errors.Is(*result, errNotHere) {
+			*result = u.uploadChange(ctx, seq)
+			if *result == nil || errors.Is(*result, errNoLocalCopy) {
 				return nil
 			}
 			if !isRetry || !Answers(ctx, u.w.config.Bucket) {
@@ -186,20 +194,26 @@ func (u *blobUploader) weightOf(ctx context.Context, seq int64) int64 {
 	return min(max(change.Manifest.Zip.Size, least), most)
 }
 
-// uploadChange confirms the blobs of a change. A change that a later one supersedes has none: its
-// zip may be dropped or removed.
+// uploadChange makes sure that the bucket has the blobs of a change. It skips a change that a later
+// one supersedes, because its zip may be dropped or removed.
 func (u *blobUploader) uploadChange(ctx context.Context, seq int64) error {
 	change, current, err := u.w.config.Replica.Catalog.Change(ctx, seq)
 	if errors.Is(err, artifact.ErrDamaged) { // its text can name a private module
-		return fmt.Errorf("%w of change %d", errNotHere, seq)
+		return fmt.Errorf("%w of change %d", errNoLocalCopy, seq)
+	}
+	if err != nil || !current {
+		return err
 	}
 
 	for _, kind := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
-		if ref := change.Manifest.Ref(kind); err == nil && current && !ref.IsZero() && kind.IsBlob(ref.Size) {
-			err = u.uploadBlob(ctx, change.Manifest, kind)
+		if ref := change.Manifest.Ref(kind); ref.IsZero() || !kind.IsBlob(ref.Size) {
+			continue
+		}
+		if err := u.uploadBlob(ctx, change.Manifest, kind); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind artifact.Kind) error {
@@ -214,10 +228,12 @@ func (u *blobUploader) uploadBlob(ctx context.Context, m artifact.Manifest, kind
 		c.Damaged(ctx, m, kind, err)
 	}
 	if err != nil {
-		return fmt.Errorf("%w of blob %s", errNotHere, ref.Digest)
+		return fmt.Errorf("%w of blob %s", errNoLocalCopy, ref.Digest)
 	}
 	defer f.Close()
-	if err = Upload(ctx, c.Bucket, ref, f); errors.Is(err, artifact.ErrDamaged) {
+
+	err = Upload(ctx, c.Bucket, ref, f)
+	if errors.Is(err, artifact.ErrDamaged) {
 		c.Blobs.Doubt(ref.Digest) // the disk may be at fault
 	}
 	return err

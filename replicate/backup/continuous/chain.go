@@ -47,7 +47,7 @@ func lastNumber(ctx context.Context, store bucket.Store) (last int64, m mark, er
 	return last, m, nil
 }
 
-// maxSkipped bounds the lost segments that a search passes in a row.
+// maxSkipped is the number of consecutive lost segments after which a search gives up.
 const maxSkipped = 100
 
 // newestIntact returns the newest intact segment with a number from first to last, or nil.

@@ -22,7 +22,7 @@ import (
 type Difference struct {
 	Bucket  string    `json:"bucket"`
 	Owner   string    `json:"owner"`             // id of the cluster that wrote last
-	Moment  time.Time `json:"moment,omitzero"`   // of its last change
+	Moment  time.Time `json:"moment,omitzero"`   // the time of the last change in the bucket
 	Unknown string    `json:"unknown,omitempty"` // why the catalog cannot be read; the lists are then empty
 
 	Revoked  []string `json:"revoked,omitempty"` // tokens, by name or owner
@@ -32,9 +32,9 @@ type Difference struct {
 	Tokens   []string `json:"tokens,omitempty"` // new CI tokens
 	Versions int      `json:"versions"`         // new module versions
 	Some     []string `json:"some,omitempty"`   // the first of these versions
-	Forked   bool     `json:"forked,omitempty"` // its own checksum database has other records in the same places
+	Forked   bool     `json:"forked,omitempty"` // the two own logs have different records at the same positions
 
-	related bool // both clusters descend from one
+	related bool // the two clusters have a common ancestor
 	younger bool // they are related, and this cluster was restored or recovered after the owner began
 	revoked []catalog.Token
 	removed []artifact.Removal
@@ -44,7 +44,8 @@ type Difference struct {
 
 const maxListed = 20
 
-// summary counts the changes other than restrictions, and names no module. It is "" if there are none.
+// summary counts the changes other than restrictions, which are revocations, removals, blocks and
+// the policy. It names no module, and is "" if there are no such changes.
 func (d Difference) summary() string {
 	var parts []string
 	if d.Unknown != "" {
@@ -91,7 +92,11 @@ func (w *Writer) compare(ctx context.Context, t tip) (Difference, error) {
 
 	d.Moment = moment.Time
 	ours := c.Replica.Catalog.Reader
-	err = errors.Join(d.addRules(ctx, ours, theirs.Reader), d.addVersions(ctx, ours, theirs.Reader), d.addFork(ctx, ours, theirs.Reader))
+	err = errors.Join(
+		d.addRules(ctx, ours, theirs.Reader),
+		d.addVersions(ctx, ours, theirs.Reader),
+		d.addFork(ctx, ours, theirs.Reader),
+	)
 	return d, err
 }
 
@@ -126,15 +131,16 @@ func (d *Difference) addRules(ctx context.Context, ours, theirs *catalog.Reader)
 		return err
 	}
 
-	d.related, d.younger = related, related && we.Refounded.After(they.Refounded)
+	d.related = related
+	d.younger = related && we.Refounded.After(they.Refounded)
 	if has, _, err := last.isIn(ctx, ours); has || err != nil { // each change of a rule has a row in the audit
 		return err
 	}
 
 	// The other catalog cannot know a token that was created after the two histories parted.
 	parted := d.Moment
-	if began := slices.MaxFunc([]time.Time{we.Refounded, they.Refounded}, time.Time.Compare); we.Cluster != they.Cluster &&
-		!began.IsZero() && began.Before(parted) {
+	began := slices.MaxFunc([]time.Time{we.Refounded, they.Refounded}, time.Time.Compare)
+	if we.Cluster != they.Cluster && !began.IsZero() && began.Before(parted) {
 		parted = began
 	}
 	return errors.Join(d.addTokens(ctx, ours, theirs, parted), d.addRefusals(ctx, ours, theirs))
@@ -149,7 +155,8 @@ func (d *Difference) addTokens(ctx context.Context, ours, theirs *catalog.Reader
 	err := ours.EachToken(ctx, func(t catalog.Token) {
 		there, known := unmatched[string(t.Hash[:])]
 		if ended := !known || isCurtailed(t, there); ended && !t.Expired(now) && !t.Created.After(parted) {
-			d.revoked, d.Revoked = append(d.revoked, t), append(d.Revoked, cmp.Or(t.Name, t.Owner))
+			d.revoked = append(d.revoked, t)
+			d.Revoked = append(d.Revoked, cmp.Or(t.Name, t.Owner))
 		}
 		delete(unmatched, string(t.Hash[:]))
 	})
@@ -183,14 +190,16 @@ func (d *Difference) addRefusals(ctx context.Context, ours, theirs *catalog.Read
 
 	for _, r := range removals {
 		if ours.Retention().CheckRemoved(ctx, r.Module) == nil {
-			d.removed, d.Removed = append(d.removed, r), append(d.Removed, r.Module.String())
+			d.removed = append(d.removed, r)
+			d.Removed = append(d.Removed, r.Module.String())
 		}
 	}
 
 	for _, b := range blocks {
 		if !slices.ContainsFunc(kept, func(k artifact.Block) bool { return k.Module == b.Module }) {
 			b.Stored = false
-			d.blocked, d.Blocked = append(d.blocked, b), append(d.Blocked, b.Module.String())
+			d.blocked = append(d.blocked, b)
+			d.Blocked = append(d.Blocked, b.Module.String())
 		}
 	}
 
@@ -219,7 +228,8 @@ func (d *Difference) addVersions(ctx context.Context, ours, theirs *catalog.Read
 			continue
 		}
 
-		if d.Versions++; len(d.Some) < maxListed {
+		d.Versions++
+		if len(d.Some) < maxListed {
 			d.Some = append(d.Some, m.Module.String())
 		}
 	}
@@ -236,7 +246,7 @@ func (w *Writer) takeRestrictions(ctx context.Context, d Difference) error {
 		} else {
 			err = replica.Tokens.RevokeOwned(ctx, t.Owner, t.ID(), by)
 		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a token ends with its parent
+		if err != nil && !errors.Is(err, fs.ErrNotExist) { // revoking its parent may have revoked it already
 			return err
 		}
 	}

@@ -6,14 +6,14 @@
 //	modmirror-continuous   the mark: a cluster id, and the number of a recent segment
 //	log/<number>           a segment: committed entries of the Raft log (segment.go)
 //	log/<word>-<id>        a note from one cluster to another (notes.go)
-//	catalog/<number>-<id>  a base: a whole catalog, sealed and compressed with gzip
+//	catalog/<number>-<id>  a base: a whole catalog with a checksum, compressed with gzip
 //	blobs/sha256/ab/<hex>  a blob, as in a data directory
 //	sumdb/<name>/tile/8/…  a tile, as in a data directory
 //
 // The segments form one chain, numbered from 1 without a gap, for all clusters that have used the
 // prefix. A segment is written once, by a conditional write. It names a base, and the segment
 // after which a replay on that base begins. So each segment is a moment that can be restored, and a
-// base counts only when a segment names it.
+// base is part of the backup only when a segment names it.
 //
 // # Promises
 //
@@ -23,7 +23,7 @@
 //     [Writer.TakeOver]. The old owner then stops.
 //   - A cluster that starts from older data commits the revocations, removals, blocks and policy of
 //     the bucket again, unless the operator has restored an earlier moment of that bucket.
-//   - A loss of objects is a problem in the status, also after its repair.
+//   - The status reports a loss of objects, even after they were written again.
 //   - The writer reads every object back before it relies on it.
 //   - A missing or damaged object is an error. The reader never returns an older catalog instead.
 //     Only the segments that are newer than the mark, those of the last minute, can vanish

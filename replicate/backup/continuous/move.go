@@ -45,7 +45,8 @@ func (m Moving) Get(ctx context.Context, name string) (io.ReadCloser, bucket.Obj
 // earlier returns the addresses that the cluster used before the current one, the newest first.
 func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 	add := func(address string) {
-		if address != "" && address != current && len(all) < maxEarlier && !slices.Contains(all, address) {
+		isOther := address != "" && address != current
+		if isOther && len(all) < maxEarlier && !slices.Contains(all, address) {
 			all = append(all, address)
 		}
 	}
@@ -63,7 +64,7 @@ func (c Cluster) earlier(ctx context.Context, current string) (all []string) {
 
 // learnFromLastPrefix is learnFromChain for the prefix before a change of --bucket. Without it, old
 // data and an empty prefix would together undo revocations.
-func (w *Writer) learnFromLastPrefix(ctx context.Context, patience time.Duration) error {
+func (w *Writer) learnFromLastPrefix(ctx context.Context, timeout time.Duration) error {
 	c := w.config
 	last, err := c.Replica.Catalog.BucketAddress(ctx)
 	if err != nil || last == "" || last == c.Bucket.String() {
@@ -74,7 +75,7 @@ func (w *Writer) learnFromLastPrefix(ctx context.Context, patience time.Duration
 	if err != nil {
 		return err
 	}
-	return NewWriter(c).learnFromChain(ctx, patience)
+	return NewWriter(c).learnFromChain(ctx, timeout)
 }
 
 // noteMove records the address that the cluster used last, before the catalog forgets it.
@@ -85,7 +86,7 @@ func (w *Writer) noteMove(ctx context.Context) error {
 		return err
 	}
 
-	if err := w.learnFromLastPrefix(ctx, lastRetry); err != nil { // the old bucket may be gone for good
+	if err := w.learnFromLastPrefix(ctx, maxRetryWait); err != nil { // the old bucket may be gone for good
 		c.Log.Warn("the old prefix cannot be read: if this cluster started from older data, "+
 			"repeat the later revocations and removals", "old", last, "err", err)
 	}
@@ -95,7 +96,8 @@ func (w *Writer) noteMove(ctx context.Context) error {
 	c.Log.Warn("the backup has a new address: keep the old prefix until modmirror status shows no unconfirmed changes, "+
 		"because nodes read missing zips from there", "old", last, "bucket", c.Bucket.String())
 
-	// The note keeps an operator from restoring the old prefix by mistake. A trial leaves none.
+	// A note in the old prefix keeps an operator from restoring it by mistake. A trial must leave no
+	// such note, because the original cluster still writes there.
 	old, err := c.Open(last)
 	if err != nil {
 		return nil

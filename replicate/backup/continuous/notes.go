@@ -17,13 +17,17 @@ import (
 // Clusters tell each other about a prefix through small objects, the notes. Their names sort after
 // all segments, so the owner finds them in the listing with which it checks the end of its chain.
 const (
-	claimNote     = logPrefix + "claim-"     // + cluster: it takes the prefix over, unless the owner answers
-	refusedNote   = logPrefix + "refused-"   // + cluster: the owner has answered, so only an operator can give it the prefix
-	displacedNote = logPrefix + "displaced-" // + cluster: it has lost the prefix, and still runs
-	movedNote     = logPrefix + "moved-"     // + number of the last segment: it has the address of the owner's next prefix
+	// claimNote + cluster id: this cluster takes the prefix over, unless the owner answers.
+	claimNote = logPrefix + "claim-"
+	// refusedNote + cluster id: the owner has answered, so only an operator can hand the prefix over.
+	refusedNote = logPrefix + "refused-"
+	// displacedNote + cluster id: this cluster has lost the prefix, and still runs.
+	displacedNote = logPrefix + "displaced-"
+	// movedNote + number of the last segment: the backup continues at the address in the note.
+	movedNote = logPrefix + "moved-"
 )
 
-// A displaced cluster renews its note. An older note is that of a cluster that has stopped.
+// A displaced cluster renews its note. A note older than displacedFor means that it has stopped.
 const (
 	displacedEvery = 5 * time.Minute
 	displacedFor   = 3 * displacedEvery
@@ -57,8 +61,8 @@ func refuse(ctx context.Context, store bucket.Store, cluster string) error {
 	return store.Delete(ctx, claimNote+cluster)
 }
 
-// answerClaims refuses claims while the shipper pauses after a failure, until ctx ends. Such a pause
-// is longer than a claim waits.
+// answerClaims refuses claims while the shipper pauses after a failure, until ctx ends. Such a
+// pause can be longer than [ClaimWait].
 func (w *Writer) answerClaims(ctx context.Context) {
 	for artifact.Sleep(ctx, lookAfter) {
 		if !w.holds.Load() || w.owned.Load() {
@@ -78,8 +82,8 @@ func (w *Writer) answerClaims(ctx context.Context) {
 	}
 }
 
-// InUse reports whether a running cluster owns the prefix. It takes [ClaimWait]. A copy of a data
-// directory has the id of its original, so only this tells it from the owner.
+// InUse reports whether a running cluster owns the prefix. It blocks for [ClaimWait]. A copy of a
+// data directory has the cluster id of the original, so the id alone cannot answer this.
 func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 	asker := "question-" + rand.Text()
 	if err := writeNote(ctx, store, claimNote+asker, "a cluster with another --bucket asks whether this prefix is in use"); err != nil {
@@ -90,7 +94,8 @@ func InUse(ctx context.Context, store bucket.Store) (bool, error) {
 	}
 
 	answer, err := readNote(ctx, store, refusedNote+asker)
-	_, _ = store.Delete(ctx, claimNote+asker), store.Delete(ctx, refusedNote+asker) // a note that stays does no harm
+	_ = store.Delete(ctx, claimNote+asker) // a note that stays does no harm
+	_ = store.Delete(ctx, refusedNote+asker)
 	return answer != "", err
 }
 

@@ -23,8 +23,8 @@ func Upload(ctx context.Context, store bucket.Store, ref artifact.Ref, r io.Read
 	return upload(ctx, store, bucket.BlobName(ref.Digest), ref, r)
 }
 
-// Answers reports whether the bucket delivers its mark, or says that it has none. After a failed
-// request, that tells the fault of one object from an outage.
+// Answers reports whether the bucket answers a request for its mark. After a failed request, a
+// caller uses it to distinguish a fault of one object from an outage.
 func Answers(ctx context.Context, store bucket.Store) bool {
 	_, err := store.Stat(ctx, markName)
 	return err == nil || errors.Is(err, fs.ErrNotExist)

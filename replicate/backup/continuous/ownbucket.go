@@ -25,7 +25,8 @@ func (b OwnBucket) Read(ctx context.Context, name string, limit int64) ([]byte, 
 
 // Create implements own.Bucket.
 func (b OwnBucket) Create(ctx context.Context, name string, data []byte) (created bool, err error) {
-	if err = b.Store.Create(ctx, name, data); errors.Is(err, bucket.ErrExists) {
+	err = b.Store.Create(ctx, name, data)
+	if errors.Is(err, bucket.ErrExists) {
 		return false, nil
 	}
 	return err == nil, err
@@ -49,7 +50,8 @@ func (b OwnBucket) List(ctx context.Context, prefix, after string) iter.Seq2[str
 
 // IsConditional implements own.Bucket.
 func (b OwnBucket) IsConditional(ctx context.Context) (ok bool, err error) {
-	if err = bucket.CheckConditional(ctx, b.Store); errors.Is(err, bucket.ErrUnconditional) {
+	err = bucket.CheckConditional(ctx, b.Store)
+	if errors.Is(err, bucket.ErrUnconditional) {
 		return false, nil
 	}
 	return err == nil, err

@@ -50,8 +50,8 @@ func WrittenBy(ctx context.Context, store bucket.Store, c Cluster) bool {
 // A tip is the end of a chain.
 type tip struct {
 	number int64    // 0: the chain is empty
-	owner  string   // id of a cluster
-	marked int64    // the number in the mark
+	owner  string   // the id of the cluster that wrote last
+	marked int64    // the segment number that the mark has
 	intact *segment // the newest segment that can be read; may be nil
 }
 
@@ -63,7 +63,8 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 		return t, err
 	}
 	if last == 0 {
-		if _, err = store.Stat(ctx, backupMark); err == nil {
+		_, err = store.Stat(ctx, backupMark)
+		if err == nil {
 			return t, fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
 		} else if errors.Is(err, fs.ErrNotExist) {
 			err = nil
@@ -104,7 +105,8 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 
 	p, err := c.Replica.Catalog.Point(ctx)
 	if err == nil && p.Index < s.Last { // this node may only be behind its cluster
-		if err = c.Sync(ctx); err == nil {
+		err = c.Sync(ctx)
+		if err == nil {
 			p, err = c.Replica.Catalog.Point(ctx)
 		}
 	}
@@ -129,7 +131,8 @@ func checkHistory(ctx context.Context, store bucket.Store, c Cluster, s *segment
 		return err
 	}
 
-	if reached && sameEntry && sameRoot && (hasRules || !rulesKnown) {
+	sameEntries := reached && sameEntry && sameRoot
+	if sameEntries && (hasRules || !rulesKnown) {
 		return nil
 	}
 	return fmt.Errorf("%s has commits that this cluster lacks, so %w; the data directory is an old copy: "+

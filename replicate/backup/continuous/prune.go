@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	firstPrune = 10 * time.Minute // after a node takes office
+	firstPrune = 10 * time.Minute // the delay after a node becomes the leader
 	pruneEvery = time.Hour
 )
 
@@ -37,7 +37,9 @@ func (w *Writer) prune(ctx context.Context) (time.Duration, error) {
 		}
 		return firstPrune, err
 	}
-	// The server's clock is a second opinion: a leader with a wrong clock must not erase the history.
+
+	// Count from the mark's time on the server if that is earlier. A leader whose clock is ahead must
+	// not erase the history.
 	cutoff := time.Now().Add(-max(time.Since(mark.Written), 0) - c.Keep)
 	first, err := firstNumber(ctx, c.Bucket)
 	if err != nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"slices"
@@ -56,8 +55,8 @@ func Moments(ctx context.Context, store bucket.Store) (Span, error) {
 type chain struct {
 	store       bucket.Store
 	first, last int64
-	marked      string   // the owner according to the mark
-	newest      *segment // the newest intact one
+	marked      string   // the id of the owner, according to the mark
+	newest      *segment // the newest intact segment
 }
 
 func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
@@ -74,7 +73,8 @@ func openChain(ctx context.Context, store bucket.Store) (c chain, err error) {
 	if c.first, err = firstNumber(ctx, store); err != nil {
 		return c, err
 	}
-	if c.newest, err = newestIntact(ctx, store, c.first, c.last); err == nil && c.newest == nil {
+	c.newest, err = newestIntact(ctx, store, c.first, c.last)
+	if err == nil && c.newest == nil {
 		err = damaged(store, logPrefix, "no segment can be read")
 	}
 	return c, err
@@ -104,7 +104,8 @@ func WriteCatalog(ctx context.Context, store bucket.Store, at time.Time, path st
 			return Moment{}, err
 		}
 	}
-	if !at.IsZero() && (target == nil || target.Base.After+1 < c.first && c.first > 1) {
+	isTooEarly := target == nil || target.Base.After+1 < c.first && c.first > 1
+	if !at.IsZero() && isTooEarly {
 		span, err := Moments(ctx, store)
 		if err != nil {
 			return Moment{}, err
@@ -132,12 +133,15 @@ func receiveBase(ctx context.Context, store bucket.Store, b base, path string) e
 		return err
 	}
 	defer r.Close()
-	var in io.Reader
-	if in, err = gzip.NewReader(r); err == nil {
+
+	in, err := gzip.NewReader(r)
+	if err == nil {
 		err = catalog.Receive(path, in, b.Size)
 	}
-	if _, local := errors.AsType[*fs.PathError](err); err == nil || local || ctx.Err() != nil ||
-		errors.Is(err, artifact.ErrUnavailable) {
+
+	_, isDiskFault := errors.AsType[*fs.PathError](err)
+	mayBeIntact := isDiskFault || ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable)
+	if err == nil || mayBeIntact {
 		return err
 	}
 	return damaged(store, b.Name, err)
@@ -212,10 +216,13 @@ func (c chain) explain(ctx context.Context, lost error, b base, bad int64) error
 	_, isBase := errors.AsType[lostBase](lost)
 	for n := bad - 1; n >= c.first; n-- {
 		s, err := readSegment(ctx, c.store, n)
-		if err != nil && !isLost(err) {
+		if isLost(err) {
+			continue
+		}
+		if err != nil {
 			return errors.Join(lost, err)
 		}
-		if err == nil && s.Base.After+1 >= c.first && (!isBase || s.Base.Name != b.Name) {
+		if s.Base.After+1 >= c.first && (!isBase || s.Base.Name != b.Name) {
 			advice = "the last moment before the damage is " + formatTime(s.Time) + ": restore that one"
 			break
 		}

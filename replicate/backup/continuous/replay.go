@@ -45,7 +45,8 @@ func (r replayer) applyUpTo(ctx context.Context, target *segment) (bad int64, er
 			if s.Cluster != r.cluster || s.Prev > index && s.Number > target.Base.After+1 {
 				return s.Number, damaged(r.store, segmentName(s.Number), "it does not continue the segment before it")
 			}
-			entries, index = append(entries, s.entries...), max(index, s.Last)
+			entries = append(entries, s.entries...)
+			index = max(index, s.Last)
 		}
 
 		if err := r.db.Replay(entries); err != nil {

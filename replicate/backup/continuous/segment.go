@@ -25,13 +25,13 @@ const (
 	basePrefix  = "catalog/"
 	numberWidth = 20
 
-	// magic and the format begin a segment and the mark. A line of JSON, a body and the SHA-256 of
+	// A segment and the mark begin with magic and format. A line of JSON, a body and the SHA-256 of
 	// all earlier bytes follow.
 	magic  = "modmirror continuous backup "
 	format = "1"
 
-	segmentBytes = 4 << 20  // of entries, above which a segment ends
-	maxSegment   = 32 << 20 // bytes that a reader accepts
+	segmentBytes = 4 << 20  // a segment ends once its entries have this size
+	maxSegment   = 32 << 20 // the size of the largest segment that a reader accepts
 )
 
 // A segment has the entries Prev+1 to Last. In its body, each is a uvarint term, a byte type, a
@@ -46,7 +46,7 @@ type segment struct {
 	Point   *catalog.Point `json:"point,omitempty"`   // the catalog at Last; nil: unknown
 	Audit   *auditMark     `json:"audit,omitempty"`   // its newest row of the audit; nil: unknown
 	Base    base           `json:"base"`
-	Weight  int64          `json:"weight"` // of the segments since the base was named, see weigh
+	Weight  int64          `json:"weight"` // the total size of the segments since Base; see minWeight
 
 	entries []catalog.Entry
 }
@@ -55,12 +55,13 @@ type segment struct {
 type base struct {
 	Name  string    `json:"name"`
 	Time  time.Time `json:"time"`
-	Size  int64     `json:"size"`  // before compression
-	Index uint64    `json:"index"` // of its last entry
+	Size  int64     `json:"size"`  // the size before compression
+	Index uint64    `json:"index"` // the Raft index of its last entry
 	After int64     `json:"after"` // the later entries are in the segments after this one
 }
 
-// A mark saves a listing of the whole chain, and shows the loss of its end.
+// A mark names a recent segment. So a reader need not list the whole chain, and notices if its last
+// segments are lost.
 type mark struct {
 	Cluster string `json:"cluster"`
 	Segment int64  `json:"segment"`
@@ -74,9 +75,10 @@ func parseNumber(digits string) (n int64, ok bool) {
 	return int64(u), err == nil && len(digits) == numberWidth
 }
 
-// entrySum tells two histories of one cluster apart.
+// entrySum returns a fingerprint of an entry, which distinguishes two histories of one cluster.
 func entrySum(e catalog.Entry) string { return fmt.Sprintf("%d-%.16x", e.Term, sha256.Sum256(e.Data)) }
 
+// seal returns the bytes of a segment or of the mark, with their checksum.
 func seal(header any, body []byte) ([]byte, error) {
 	line, err := json.Marshal(header)
 	if err != nil {
@@ -127,8 +129,10 @@ func isLost(err error) bool {
 func (s *segment) encode() ([]byte, error) {
 	var body []byte
 	for _, e := range s.entries {
-		body = append(binary.AppendUvarint(body, e.Term), e.Type)
-		body = catalog.AppendString(binary.AppendUvarint(body, uint64(max(e.At.UnixMicro(), 0))), e.Data)
+		body = binary.AppendUvarint(body, e.Term)
+		body = append(body, e.Type)
+		body = binary.AppendUvarint(body, uint64(max(e.At.UnixMicro(), 0)))
+		body = artifact.AppendString(body, e.Data)
 	}
 	return seal(s, body)
 }
@@ -139,14 +143,20 @@ func readSegment(ctx context.Context, store bucket.Store, number int64) (*segmen
 	if err != nil {
 		return nil, err
 	}
-	d, index := catalog.Decoder{Rest: body}, s.Prev
+
+	d := artifact.Decoder{Rest: body}
+	index := s.Prev
 	for len(d.Rest) > 0 && d.Err == nil {
 		index++
 		s.entries = append(s.entries, catalog.Entry{Index: index, Term: uint64(d.Int()), Type: d.Byte(),
 			At: time.UnixMicro(d.Int()).UTC(), Data: d.Bytes()})
 	}
-	if d.Err != nil || index != s.Last || s.Number != number || s.Cluster == "" ||
-		s.Base.After < 0 || s.Base.After >= number || s.Base.Index > s.Last || !strings.HasPrefix(s.Base.Name, basePrefix) {
+
+	validBody := d.Err == nil && index == s.Last
+	validHeader := s.Number == number && s.Cluster != ""
+	validBase := 0 <= s.Base.After && s.Base.After < number &&
+		s.Base.Index <= s.Last && strings.HasPrefix(s.Base.Name, basePrefix)
+	if !validBody || !validHeader || !validBase {
 		return nil, damaged(store, name, "it is not a valid segment of this number")
 	}
 	return s, nil

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	shipEvery  = 4 * time.Second  // between two segments
-	lookAfter  = 6 * time.Second  // an idle cluster looks at the end of the chain in the next round
-	checkEvery = 30 * time.Second // between two marks, and two looks at the prefix of another cluster
-	probeEvery = time.Minute      // between two looks at the base
+	shipEvery  = 4 * time.Second  // the time between two segments
+	lookAfter  = 6 * time.Second  // after this time without a write, the next round checks the end of the chain
+	checkEvery = 30 * time.Second // how often the mark is written, or another cluster's prefix is checked
+	probeEvery = time.Minute      // how often the leader checks that the base and a random tile exist
 
 	// A new base is due when the segments since the last one outweigh it. A small segment counts as
 	// minWeight, because it costs a restore one request.
@@ -30,23 +30,24 @@ var errMoved = fmt.Errorf("the chain of segments has changed meanwhile: %w", art
 
 // A shipper appends the committed entries to the chain. One goroutine uses it.
 type shipper struct {
-	w    *Writer
-	last bool // the node is about to stop
+	w        *Writer
+	stopping bool // the node is about to stop
 
-	tip             *tip // nil: unknown, as after any error
-	checked, marked time.Time
-	probed          time.Time
-	upload          *baseUpload   // a base that no segment names yet; may be nil
-	nextUpload      time.Time     // of a base that can wait
-	rest            time.Duration // least wait after the failure of this round
+	tip        *tip          // nil: unknown, as after any error
+	checked    time.Time     // when the end of the chain was last checked
+	marked     time.Time     // when the mark was last written
+	probed     time.Time     // when probeBase last ran
+	upload     *baseUpload   // a base that no segment names yet; may be nil
+	nextUpload time.Time     // planBase begins no upload before this time
+	minWait    time.Duration // the shortest wait if this round fails
 
-	foreign error // why the prefix was not this cluster's at the last look
-	audited int64 // number of the newest row of the audit that has caused a look
+	foreign error // why the prefix was not this cluster's at the last check
+	audited int64 // the number of the newest audit row that has caused a check
 }
 
 func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
-	s.rest = 0
+	s.minWait = 0
 	if s.foreign != nil && s.stillForeign(ctx) != nil {
 		return shipEvery, s.foreign
 	}
@@ -56,29 +57,31 @@ func (s *shipper) round(ctx context.Context) (time.Duration, error) {
 		s.tip = nil
 		err = s.ship(ctx)
 	}
-	if s.w.owned.Store(err == nil); err != nil {
+
+	s.w.owned.Store(err == nil)
+	if err != nil {
 		s.tip = nil // a write that failed may have had its effect
 		switch {
 		case errors.Is(err, errClaiming):
-			return min(shipEvery, ClaimWait-time.Since(s.w.heir.claimed)), nil
+			return min(shipEvery, ClaimWait-time.Since(s.w.succession.claimed)), nil
 		case errors.Is(err, ErrForeign):
 			s.w.holds.Store(false)
 			s.dropUpload()
 			s.foreign, s.checked = err, time.Now()
 			return shipEvery, err
 		}
-		return s.rest, err
+		return s.minWait, err
 	}
 
 	s.w.holds.Store(true)
 	s.w.endDisplacement(ctx)
-	s.w.heir = succession{wrote: true}
+	s.w.succession = succession{wrote: true}
 	s.w.health.shipped(begin)
 	return shipEvery - time.Since(begin), nil
 }
 
-// stillForeign returns the last refusal, unless it is time for another look. An operator's takeover
-// on any node adds a row to the audit, and so ends the wait.
+// stillForeign returns s.foreign, or nil if it is time to check the prefix again. An operator's
+// takeover on any node adds a row to the audit, and so ends the wait.
 func (s *shipper) stillForeign(ctx context.Context) error {
 	last, _ := lastAudit(ctx, s.w.config.Replica.Catalog.Reader) // the catalog reports its own damage
 	if last.Number != s.audited || time.Since(s.checked) >= checkEvery {
@@ -106,10 +109,14 @@ func (s *shipper) ship(ctx context.Context) error {
 	}
 
 	goal, err := c.Replica.Catalog.Applied(ctx)
-	for more := true; more && err == nil; more = s.tip.intact == nil || s.tip.intact.Last < goal {
+	for err == nil {
 		var next *segment
-		if next, err = s.next(ctx); next != nil && err == nil {
+		next, err = s.next(ctx)
+		if next != nil && err == nil {
 			err = s.append(ctx, next)
+		}
+		if s.tip.intact != nil && s.tip.intact.Last >= goal {
+			break
 		}
 	}
 	if err == nil && time.Since(s.checked) >= lookAfter {
@@ -126,7 +133,7 @@ func (s *shipper) ship(ctx context.Context) error {
 
 // probeBase asks for a new base if the bucket has lost the current one.
 func (s *shipper) probeBase(ctx context.Context) {
-	if s.last || time.Since(s.probed) < probeEvery {
+	if s.stopping || time.Since(s.probed) < probeEvery {
 		return
 	}
 
@@ -195,12 +202,16 @@ func (s *shipper) fill(ctx context.Context, next *segment) error {
 	}
 
 	now, size := time.Now(), 0
-	for next.Last = next.Prev; next.Last < p.Index && size < segmentBytes; next.Last++ {
+	next.Last = next.Prev
+	for next.Last < p.Index && size < segmentBytes {
 		e, err := replica.Bucket.Entry(next.Last + 1)
 		if err != nil {
 			return err
 		}
-		next.entries, next.Time, size = append(next.entries, e), e.At, size+len(e.Data)
+		next.entries = append(next.entries, e)
+		next.Time = e.At
+		next.Last++
+		size += len(e.Data)
 	}
 
 	if next.Last >= p.Index {
@@ -259,9 +270,10 @@ func (s *shipper) checkTip(ctx context.Context) error {
 			return err
 		}
 		if n, ok := parseNumber(strings.TrimPrefix(o.Name, logPrefix)); ok {
-			if found = n == t.number; !found {
+			if n != t.number {
 				return errMoved
 			}
+			found = true
 		} else if cluster, ok := strings.CutPrefix(o.Name, claimNote); ok {
 			claims = append(claims, cluster)
 		}
@@ -281,7 +293,7 @@ func (s *shipper) checkTip(ctx context.Context) error {
 	return nil
 }
 
-// answer refuses the claims of other clusters. After a failure, the next look finds a claim again.
+// answer refuses the claims of other clusters. If that fails, the next checkTip finds them again.
 func (s *shipper) answer(ctx context.Context, claims []string) {
 	c := s.w.config
 	for _, cluster := range claims {
@@ -294,7 +306,7 @@ func (s *shipper) answer(ctx context.Context, claims []string) {
 }
 
 func (s *shipper) writeMark(ctx context.Context) error {
-	if s.tip.marked == s.tip.number || !s.last && time.Since(s.marked) < checkEvery {
+	if s.tip.marked == s.tip.number || !s.stopping && time.Since(s.marked) < checkEvery {
 		return nil
 	}
 
@@ -321,7 +333,9 @@ func (s *shipper) forgetProgress(ctx context.Context) error {
 	if err != nil || p.Address == "" {
 		return err
 	}
-	if s.w.noteLoss(ctx, "commits in log/, or the whole prefix"); p.Seq == 0 {
+
+	s.w.noteLoss(ctx, "commits in log/, or the whole prefix")
+	if p.Seq == 0 {
 		return nil
 	}
 	return c.Replica.Bucket.Commit(ctx, catalog.BucketCommand{Address: p.Address, Begin: true})

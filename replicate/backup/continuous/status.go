@@ -10,9 +10,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
-// A job is one kind of work of a term of office.
+// A job is one kind of the leader's work.
 type job int
 
 const (
@@ -40,7 +41,7 @@ const (
 	backlogLimit = 30 * time.Minute
 )
 
-// health collects the results of the jobs of one term of office.
+// health collects the results of the jobs since this node became the leader.
 type health struct {
 	log *slog.Logger
 
@@ -52,7 +53,7 @@ type termState struct {
 	began    time.Time // zero: this node does not lead
 	current  time.Time // the bucket has all commits before this time; initially equal to began
 	failures [len(jobFaults)]failure
-	oldest   retry // of the exceptions
+	oldest   retry // the upload that has been failing for the longest time
 }
 
 type failure struct {
@@ -60,14 +61,17 @@ type failure struct {
 	since time.Time
 }
 
-func (h *health) update(f func(*termState)) termState {
+func (h *health) update(f func(*termState)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f(&h.state)
-	return h.state
 }
 
-func (h *health) read() termState { return h.update(func(*termState) {}) }
+func (h *health) read() termState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.state
+}
 
 func (h *health) begin() {
 	h.update(func(s *termState) { *s = termState{began: time.Now(), current: time.Now()} })
@@ -77,12 +81,14 @@ func (h *health) end()                 { h.update(func(s *termState) { *s = term
 func (h *health) shipped(at time.Time) { h.update(func(s *termState) { s.current = at }) }
 func (h *health) stuck(oldest retry)   { h.update(func(s *termState) { s.oldest = oldest }) }
 
-// report records the result of a round. It logs only the begin and the end of a failure.
+// report records the result of a round. It logs only the start and the end of a failure.
 func (h *health) report(j job, err error) {
 	var before error
 	h.update(func(s *termState) {
 		f := &s.failures[j]
-		if before, f.err = f.err, err; before == nil {
+		before = f.err
+		f.err = err
+		if before == nil {
 			f.since = time.Now()
 		}
 	})
@@ -154,25 +160,27 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 	}
 }
 
-var (
-	descUnconfirmed = prometheus.NewDesc("modmirror_bucket_unconfirmed_changes",
-		"Changes of the catalog whose blobs are not confirmed in the bucket.", nil, nil)
-	descLag = prometheus.NewDesc("modmirror_bucket_catalog_lag_seconds",
-		"On the leader, the time since the bucket last had all commits; otherwise 0.", nil, nil)
-)
+// Metrics returns the metrics of the backup.
+func (w *Writer) Metrics() *metric.Set {
+	var set metric.Set
+	set.GaugeFunc("modmirror_bucket_unconfirmed_changes",
+		"Changes of the catalog whose blobs are not confirmed in the bucket.",
+		func() float64 { return float64(w.Status(context.Background()).Unconfirmed) })
+	set.GaugeFunc("modmirror_bucket_catalog_lag_seconds",
+		"On the leader, the time since the bucket last had all commits; otherwise 0.", w.lagSeconds)
+	return &set
+}
+
+func (w *Writer) lagSeconds() float64 {
+	s := w.health.read()
+	if s.began.IsZero() {
+		return 0
+	}
+	return time.Since(s.current).Seconds()
+}
 
 // Describe implements [prometheus.Collector].
-func (w *Writer) Describe(to chan<- *prometheus.Desc) {
-	to <- descUnconfirmed
-	to <- descLag
-}
+func (w *Writer) Describe(to chan<- *prometheus.Desc) { w.Metrics().Describe(to) }
 
 // Collect implements [prometheus.Collector].
-func (w *Writer) Collect(to chan<- prometheus.Metric) {
-	lag := 0.0
-	if s := w.health.read(); !s.began.IsZero() {
-		lag = time.Since(s.current).Seconds()
-	}
-	to <- prometheus.MustNewConstMetric(descLag, prometheus.GaugeValue, lag)
-	to <- prometheus.MustNewConstMetric(descUnconfirmed, prometheus.GaugeValue, float64(w.Status(context.Background()).Unconfirmed))
-}
+func (w *Writer) Collect(to chan<- prometheus.Metric) { w.Metrics().Collect(to) }

@@ -10,14 +10,24 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// This file decides what a cluster does if another cluster wrote the newest segment. For example,
+// cluster B is restored from an older backup of cluster A, and starts with A's bucket:
+//
+//  1. B compares its catalog with the one in the bucket. It commits the restrictions that it lacks:
+//     revocations, removals, blocks and the policy.
+//  2. B writes a claim, and waits for ClaimWait. If A still runs, it refuses the claim.
+//  3. If there is no refusal, and B lacks no versions or tokens, B appends to the chain.
+//
+// A trial is a copy of a cluster that runs beside the original, for a test.
+
 const (
 	// ClaimWait is how long a restored or recovered cluster waits for the owner of its prefix to
-	// answer. The owner looks every second round of its shipper.
+	// answer. The owner looks for claims in every second round of its shipper.
 	ClaimWait = 3 * shipEvery
 
-	// These bound the delay of a node's start: for a silent bucket, and for a large catalog.
-	startLook    = 3 * time.Second
-	startCatchUp = 30 * time.Second
+	// These timeouts limit how long CatchUp delays the start of a node.
+	startTipTimeout     = 3 * time.Second  // for finding the end of the chain
+	startCompareTimeout = 30 * time.Second // for comparing the catalogs
 
 	takeOverTries = 3
 )
@@ -28,10 +38,10 @@ var errClaiming = errors.New("the owner of the prefix may still answer")
 // A succession is what a writer knows about the other cluster that owns its prefix. It belongs to
 // the goroutine that holds Writer.running.
 type succession struct {
-	owner   string     // "": there was no comparison yet
-	number  int64      // of the newest segment at the comparison
+	owner   string     // the id of that cluster; "": there was no comparison yet
+	number  int64      // the number of the newest segment at the comparison
 	missed  Difference // its restrictions are in force here, unless the owner has displaced this cluster
-	claimed time.Time  // since when the owner can see the claim; zero: there is none
+	claimed time.Time  // when this cluster wrote its claim; zero: there is none
 	noted   time.Time  // when this cluster last wrote that it is displaced
 	wrote   bool       // this process has owned the prefix
 }
@@ -45,15 +55,15 @@ func (w *Writer) CatchUp(ctx context.Context) {
 		return
 	}
 
-	looking, cancel := context.WithTimeout(ctx, startLook)
+	looking, cancel := context.WithTimeout(ctx, startTipTimeout)
 	defer cancel()
 	t, err := findTip(looking, c.Bucket, c.Cluster)
 
-	ctx, cancel = context.WithTimeout(ctx, startCatchUp)
+	ctx, cancel = context.WithTimeout(ctx, startCompareTimeout)
 	defer cancel()
 	_ = w.admit(ctx, t, err)
 	if err == nil {
-		_ = w.learnFromLastPrefix(ctx, startLook)
+		_ = w.learnFromLastPrefix(ctx, startTipTimeout)
 	}
 }
 
@@ -65,20 +75,20 @@ func (w *Writer) RunReadOnly(ctx context.Context) {
 			continue
 		}
 
-		err := w.learnFromChain(ctx, lastRetry)
+		err := w.learnFromChain(ctx, maxRetryWait)
 		if err == nil || ctx.Err() != nil {
 			return
 		}
 		w.config.Log.Warn("this trial lacks the bucket's later revocations and removals, and asks again", "err", err)
-		wait = min(2*wait, lastRetry)
+		wait = min(2*wait, maxRetryWait)
 	}
 }
 
-// learnFromChain takes the restrictions that the cluster has missed, and writes nothing to the
-// bucket. patience bounds the first requests.
-func (w *Writer) learnFromChain(ctx context.Context, patience time.Duration) error {
+// learnFromChain commits the restrictions that the cluster has missed, and writes nothing to the
+// bucket. The timeout applies only to finding the end of the chain.
+func (w *Writer) learnFromChain(ctx context.Context, timeout time.Duration) error {
 	c := w.config
-	looking, cancel := context.WithTimeout(ctx, patience)
+	looking, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	t, err := findTip(looking, c.Bucket, c.Cluster)
 
@@ -111,7 +121,7 @@ func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 	case t.number == 0 || found == nil && own:
 		return found
 	case found == nil:
-		err = w.succeed(ctx, t)
+		err = w.inherit(ctx, t)
 	case errors.Is(found, ErrForeign):
 		err = w.explainForeign(ctx, t, found)
 	default:
@@ -119,15 +129,16 @@ func (w *Writer) admit(ctx context.Context, t tip, found error) (err error) {
 	}
 
 	if err != nil && !errors.Is(err, errClaiming) && !errors.Is(err, ErrForeign) {
-		w.heir.claimed = time.Time{} // the owner may not have reached the bucket either
+		w.succession.claimed = time.Time{} // the owner may not have reached the bucket either
 	}
 	return err
 }
 
-// succeed returns nil if the cluster may take the prefix over from its predecessor without an operator.
-func (w *Writer) succeed(ctx context.Context, t tip) error {
-	store, cluster, h := w.config.Bucket, w.config.Replica.Cluster(), &w.heir
-	// A restore from this very chain has shown the operator what it leaves out.
+// inherit returns nil if the cluster may take over its predecessor's prefix without an operator.
+func (w *Writer) inherit(ctx context.Context, t tip) error {
+	store, cluster, h := w.config.Bucket, w.config.Replica.Cluster(), &w.succession
+
+	// If the cluster was restored from this very chain, the operator has seen and accepted the losses.
 	chosen, err := w.config.Replica.Catalog.Succeeds(ctx, chainEnd(t.owner, t.number))
 	if err == nil {
 		err = w.learn(ctx, t, true, chosen)
@@ -175,7 +186,7 @@ func (w *Writer) succeed(ctx context.Context, t tip) error {
 	return nil
 }
 
-// chainEnd names the end of a chain among the predecessors of a cluster.
+// chainEnd returns the name under which a restore records the end of its chain as a predecessor.
 func chainEnd(owner string, number int64) string { return fmt.Sprint(owner, "/", number) }
 
 func (w *Writer) olderError(missed string) error {
@@ -189,7 +200,7 @@ func (w *Writer) olderError(missed string) error {
 // has missed. It takes none from a cluster that began later, which may be a trial. If complete is set,
 // the cluster is known to miss nothing.
 func (w *Writer) learn(ctx context.Context, t tip, isHeir, complete bool) (err error) {
-	h := &w.heir
+	h := &w.succession
 	if h.owner == t.owner {
 		return nil
 	}
@@ -205,19 +216,29 @@ func (w *Writer) learn(ctx context.Context, t tip, isHeir, complete bool) (err e
 			return err
 		}
 	}
-	if rolledBack := t.owner == w.config.Replica.Cluster(); (isHeir || rolledBack || d.younger) && !h.wrote {
+
+	rolledBack := t.owner == w.config.Replica.Cluster()
+	beganLater := isHeir || rolledBack || d.younger
+	if beganLater && !h.wrote {
 		if err := w.takeRestrictions(ctx, d); err != nil {
 			return err
 		}
 	}
-	h.owner, h.number, h.missed, h.claimed = t.owner, t.number, d, time.Time{}
+
+	h.owner, h.number = t.owner, t.number
+	h.missed = d
+	h.claimed = time.Time{}
 	return nil
 }
 
 // contains reports whether the newest segment proves that the cluster has all its versions and rules.
 func (w *Writer) contains(ctx context.Context, t tip) (bool, error) {
 	s, ours := t.intact, w.config.Replica.Catalog
-	if seq, _ := ours.Root(); s == nil || s.Number != t.number || s.Point == nil || s.Point.Seq > seq {
+	if s == nil || s.Number != t.number || s.Point == nil {
+		return false, nil
+	}
+
+	if seq, _ := ours.Root(); s.Point.Seq > seq {
 		return false, nil
 	}
 	if has, _, err := s.Audit.isIn(ctx, ours.Reader); !has || err != nil {
@@ -229,7 +250,7 @@ func (w *Writer) contains(ctx context.Context, t tip) (bool, error) {
 
 // explainForeign returns the error for a cluster that cannot take the prefix over by itself.
 func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error {
-	c, h := w.config, &w.heir
+	c, h := w.config, &w.succession
 	if w.isNew(ctx) && t.owner != c.Replica.Cluster() {
 		return foreign
 	}
@@ -244,9 +265,11 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 		return w.olderError("those of cluster " + artifact.Truncate(t.owner, 64))
 	}
 
-	if time.Since(h.noted) >= displacedEvery &&
-		writeNote(ctx, c.Bucket, displacedNote+c.Replica.Cluster(), "this cluster runs, and has no backup") == nil {
-		h.noted = time.Now()
+	if time.Since(h.noted) >= displacedEvery {
+		err := writeNote(ctx, c.Bucket, displacedNote+c.Replica.Cluster(), "this cluster runs, and has no backup")
+		if err == nil {
+			h.noted = time.Now()
+		}
 	}
 
 	if t.owner == c.Replica.Cluster() && h.wrote { // a process that has not stopped has lost no commits
@@ -263,8 +286,8 @@ func (w *Writer) explainForeign(ctx context.Context, t tip, foreign error) error
 
 // endDisplacement deletes the cluster's note that it has no backup.
 func (w *Writer) endDisplacement(ctx context.Context) {
-	if !w.heir.noted.IsZero() {
-		w.heir.noted = time.Time{}
+	if !w.succession.noted.IsZero() {
+		w.succession.noted = time.Time{}
 		_ = w.config.Bucket.Delete(ctx, displacedNote+w.config.Replica.Cluster()) // otherwise it expires
 	}
 }
@@ -272,8 +295,8 @@ func (w *Writer) endDisplacement(ctx context.Context) {
 // ErrOwned means that there is nothing to take over.
 var ErrOwned = errors.New("no other history is in the way of this cluster's backup")
 
-// TakeOver makes the prefix this cluster's, whichever cluster has written it. It returns the changes
-// that the backup then no longer ends with; earlier moments stay restorable. It works on any node.
+// TakeOver makes this cluster the owner of the prefix. It returns the changes of the old owner that
+// the last moment of the backup then lacks. Earlier moments stay restorable. It works on any node.
 // by names the operator. With dryRun, it writes nothing.
 func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Difference, err error) {
 	c := w.config
@@ -287,13 +310,16 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 
 	for range takeOverTries {
 		t, err := findTip(ctx, c.Bucket, c.Cluster)
+		isBlocked := errors.Is(err, ErrForeign) || isLost(err)
 		switch {
 		case err == nil && (t.number == 0 || t.owner == c.Replica.Cluster()):
 			return d, ErrOwned
-		case err != nil && (t.number == 0 || !errors.Is(err, ErrForeign) && !isLost(err)):
+		case err != nil && (t.number == 0 || !isBlocked):
 			return d, err
 		}
-		if d, err = w.compare(ctx, t); err != nil || dryRun {
+
+		d, err = w.compare(ctx, t)
+		if err != nil || dryRun {
 			return d, err
 		}
 
@@ -319,7 +345,7 @@ func (w *Writer) beginAfter(ctx context.Context, t tip) error {
 		}
 	}
 
-	s := &shipper{w: w, tip: &t, last: true}
+	s := &shipper{w: w, tip: &t, stopping: true}
 	defer s.dropUpload()
 	first, err := s.begin(ctx)
 	if err == nil {

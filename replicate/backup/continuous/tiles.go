@@ -18,21 +18,23 @@ import (
 const (
 	tilePrefix  = "sumdb/"
 	tilesEvery  = 4 * time.Second
-	tilesFollow = time.Minute      // after a commit, during which the node may still fetch its tiles
-	tilesIdle   = 10 * time.Minute // between two searches without a commit
-	tilesRelist = 24 * time.Hour   // between two listings of the bucket, which find lost tiles
+	tilesFollow = time.Minute      // how long after a commit the node may still fetch its tiles
+	tilesIdle   = 10 * time.Minute // how often the directory is searched while there are no commits
+	tilesRelist = 24 * time.Hour   // how often the bucket is listed, to find lost tiles
 
-	maxTileFailures = 8 // after which a round ends
+	maxTileFailures = 8 // a round ends after this many failed uploads
 )
 
 // A tileUploader uploads the tiles of the data directory that the bucket lacks. A tile only grows,
 // so its size tells whether it has changed. One goroutine uses it.
 type tileUploader struct {
-	w                       *Writer
-	sizes                   map[string]int64 // of the tiles in the bucket, by name
-	applied                 uint64
-	listed, changed, walked time.Time
-	probed                  time.Time
+	w       *Writer
+	sizes   map[string]int64 // the size of each tile in the bucket, by name
+	applied uint64           // the catalog's Raft index in the last round
+	changed time.Time        // when applied last changed
+	listed  time.Time        // when the bucket was last listed
+	walked  time.Time        // when the last successful search of the directory began
+	probed  time.Time        // when isOneLost last asked the bucket
 }
 
 func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
@@ -59,7 +61,7 @@ func (u *tileUploader) round(ctx context.Context) (time.Duration, error) {
 
 	begin, dir := time.Now(), os.DirFS(u.w.config.Blobs.Dir())
 	names, err := u.search(ctx, dir)
-	wait := max(tilesEvery, 50*time.Since(begin)) // a large directory gets 2 % of a processor
+	wait := max(tilesEvery, 50*time.Since(begin)) // searching takes at most 2 % of a processor
 	if err == nil {
 		err = u.uploadAll(ctx, dir, names)
 	}
@@ -107,7 +109,8 @@ func (u *tileUploader) search(ctx context.Context, dir fs.FS) (names []string, e
 	err = fs.WalkDir(dir, strings.TrimSuffix(tilePrefix, "/"), func(name string, d fs.DirEntry, err error) error {
 		if err == nil && !d.IsDir() && strings.Contains(name, "/tile/") {
 			var info fs.FileInfo
-			if info, err = d.Info(); err == nil && info.Size() > u.sizes[name] && info.Size() <= sumdb.MaxTileFile {
+			info, err = d.Info()
+			if err == nil && info.Size() > u.sizes[name] && info.Size() <= sumdb.MaxTileFile {
 				names = append(names, name)
 			}
 		}
@@ -123,7 +126,10 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 	var g errgroup.Group
 	var failures atomic.Int32
 	g.SetLimit(parallelUploads)
-	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] }) // the same tiles must not end every round
+
+	// With a fixed order, a few failing tiles would end every round before the others are uploaded.
+	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+
 	sizes := make([]int64, len(names))
 	for i := 0; i < len(names) && ctx.Err() == nil && failures.Load() < maxTileFailures; i++ {
 		g.Go(func() error {
@@ -135,12 +141,13 @@ func (u *tileUploader) uploadAll(ctx context.Context, dir fs.FS, names []string)
 			if err != nil {
 				return nil // the scrub of this node repairs and reports the file
 			}
-			if err = uploadBytes(ctx, u.w.config.Bucket, name, data); err == nil {
-				sizes[i] = int64(len(data))
-			} else {
+
+			if err := uploadBytes(ctx, u.w.config.Bucket, name, data); err != nil {
 				failures.Add(1)
+				return err
 			}
-			return err
+			sizes[i] = int64(len(data))
+			return nil
 		})
 	}
 

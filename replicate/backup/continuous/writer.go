@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 )
@@ -21,7 +22,7 @@ type Config struct {
 	Keep       time.Duration // how far back a restore can go
 	Blobs      *store.Store  // its directory also has the tiles and the temporary copy of a base
 	CheckSpace func(need int64) error
-	// Damaged has the node repair its copy of a blob.
+	// Damaged tells the node to repair its copy of a blob.
 	Damaged func(ctx context.Context, m artifact.Manifest, k artifact.Kind, why error)
 	Log     *slog.Logger
 }
@@ -29,48 +30,51 @@ type Config struct {
 // A Writer writes the continuous backup while its node leads. It keeps no state on disk: the bucket
 // and the catalog tell the next leader where to continue.
 type Writer struct {
-	config Config
-	health health
-	heir   succession
-	owned  atomic.Bool // the last look at the chain found this cluster's segment at its end
-	holds  atomic.Bool // like owned, but a failed look does not change it
-	rebase atomic.Bool // an object that the last moment needs is lost
-	relist atomic.Bool // the bucket may have lost its tiles
+	config     Config
+	health     health
+	succession succession
+	owned      atomic.Bool // the last check found this cluster's segment at the end of the chain
+	holds      atomic.Bool // like owned, but it keeps its value when a check fails
+	rebase     atomic.Bool // an object that the last moment needs is lost
+	relist     atomic.Bool // the bucket may have lost its tiles
 
 	stopOnce sync.Once
-	stop     chan struct{} // closed by Flush
-	running  chan struct{} // lock; held during a term of office
+	stop     chan struct{}  // closed by Flush
+	running  task.Semaphore // lock; held by lead and by Flush
 }
 
 // NewWriter returns a Writer. It makes no request.
 func NewWriter(c Config) *Writer {
-	w := &Writer{config: c, stop: make(chan struct{}), running: make(chan struct{}, 1)}
+	w := &Writer{config: c, stop: make(chan struct{}), running: make(task.Semaphore, 1)}
 	w.health.log = c.Log
 	return w
 }
 
 const (
-	officeEvery = time.Second // between two looks at the leadership
-	firstRetry  = time.Second
-	lastRetry   = 30 * time.Second
-	flushLimit  = 5 * time.Second
+	leaderCheckEvery = time.Second
+	firstRetry       = time.Second
+	maxRetryWait     = 30 * time.Second
+	flushLimit       = 5 * time.Second
 )
 
 // Run writes the backup whenever this node leads, until ctx ends or [Writer.Flush] is called.
 func (w *Writer) Run(ctx context.Context) {
 	replica, start := w.config.Replica, time.Now()
-	for ok := true; ok; ok = w.pause(ctx) {
+	for {
 		// A new cluster raises its feature level within seconds. Only a longer wait is a fault.
 		if replica.InOffice() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
 			w.lead(ctx)
 		}
+		if !w.pause(ctx) {
+			return
+		}
 	}
 }
 
-// pause waits for the next look at the leadership, and reports whether the writer goes on.
+// pause waits until the next check of the leadership. It returns false if the writer must stop.
 func (w *Writer) pause(ctx context.Context) bool {
 	select {
-	case <-time.After(officeEvery):
+	case <-time.After(leaderCheckEvery):
 		return true
 	case <-ctx.Done():
 	case <-w.stop:
@@ -78,15 +82,14 @@ func (w *Writer) pause(ctx context.Context) bool {
 	return false
 }
 
-// lead runs the jobs of one term of office. Each has its own goroutine, so that a backlog of blobs
-// does not delay the catalog.
+// lead runs the jobs until this node no longer leads. Each has its own goroutine, so that a backlog
+// of blobs does not delay the catalog.
 func (w *Writer) lead(ctx context.Context) {
-	select {
-	case w.running <- struct{}{}:
-		defer func() { <-w.running }()
-	default: // Flush has the lock
+	if !w.running.TryAcquire() { // Flush has the lock
 		return
 	}
+	defer w.running.Release()
+
 	w.health.begin()
 	defer w.health.end()
 	defer w.owned.Store(false)
@@ -95,7 +98,10 @@ func (w *Writer) lead(ctx context.Context) {
 	term, cancel := context.WithCancel(ctx)
 	shipper := &shipper{w: w}
 	var g sync.WaitGroup
-	g.Go(func() { w.repeat(term, jobCatalog, shipper.round); shipper.dropUpload() })
+	g.Go(func() {
+		w.repeat(term, jobCatalog, shipper.round)
+		shipper.dropUpload()
+	})
 	g.Go(func() { w.answerClaims(term) })
 	g.Go(func() { w.repeat(term, jobBlobs, newBlobUploader(w).round) })
 	g.Go(func() { w.repeat(term, jobTiles, (&tileUploader{w: w}).round) })
@@ -104,7 +110,11 @@ func (w *Writer) lead(ctx context.Context) {
 			w.repeat(term, jobPrune, w.prune)
 		}
 	})
-	for w.pause(ctx) && w.config.Replica.InOffice() {
+
+	for w.pause(ctx) {
+		if !w.config.Replica.InOffice() {
+			break
+		}
 	}
 	cancel()
 	g.Wait()
@@ -118,18 +128,23 @@ type round func(context.Context) (time.Duration, error)
 func (w *Writer) repeat(ctx context.Context, j job, run round) {
 	retry := firstRetry
 	for wait := time.Duration(0); ctx.Err() == nil && artifact.Sleep(ctx, wait); {
-		if wait = officeEvery; j != jobCatalog && !w.owned.Load() {
+		if j != jobCatalog && !w.owned.Load() {
+			wait = leaderCheckEvery
 			continue
 		}
 
 		var err error
-		if wait, err = run(ctx); ctx.Err() != nil {
+		wait, err = run(ctx)
+		if ctx.Err() != nil {
 			return
 		}
-		if w.health.report(j, err); err == nil || j == jobCatalog && errors.Is(err, ErrForeign) {
+		w.health.report(j, err)
+
+		if err == nil || j == jobCatalog && errors.Is(err, ErrForeign) {
 			retry = firstRetry
 		} else {
-			wait, retry = max(wait, retry), min(2*retry, lastRetry)
+			wait = max(wait, retry)
+			retry = min(2*retry, maxRetryWait)
 		}
 	}
 }
@@ -139,18 +154,17 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, flushLimit)
 	defer cancel()
 	w.stopOnce.Do(func() { close(w.stop) })
-	select {
-	case w.running <- struct{}{}:
-		defer func() { <-w.running }()
-	case <-ctx.Done():
+	if !w.running.Acquire(ctx) {
 		return ctx.Err()
 	}
+	defer w.running.Release()
+
 	if !w.config.Replica.InOffice() {
 		return nil
 	}
 	defer w.endDisplacement(ctx)
 
-	shipper := &shipper{w: w, last: true}
+	shipper := &shipper{w: w, stopping: true}
 	if _, err := shipper.round(ctx); err != nil || !w.owned.Load() {
 		return err
 	}

@@ -46,7 +46,8 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 			return nil, err
 		}
 		if slices.Contains(removed, z.Module) {
-			zips, e.Objects = append(zips, z.Ref.Digest), append(e.Objects, bucket.BlobName(z.Ref.Digest))
+			zips = append(zips, z.Ref.Digest)
+			e.Objects = append(e.Objects, bucket.BlobName(z.Ref.Digest))
 		}
 	}
 	if len(zips) == 0 {
@@ -87,7 +88,8 @@ func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure)
 	switch o, err := t.config.Bucket.Stat(ctx, trashName(d)); {
 	case err == nil:
 		versions-- // the current object is not an old version
-		e.Trash, e.Until = append(e.Trash, o.Name), o.Written.Add(t.config.TrashKeep).UTC()
+		e.Trash = append(e.Trash, o.Name)
+		e.Until = o.Written.Add(t.config.TrashKeep).UTC()
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}

@@ -13,31 +13,35 @@ import (
 )
 
 const (
-	batchSize  = 1 << 14     // zips for one pass over all manifests
+	batchSize  = 1 << 14     // the number of zips that share one pass over all manifests
 	lateUpload = time.Minute // an earlier leader has ended its uploads after this time
 	sweepEvery = time.Hour
-	lossSweep  = 30 * time.Second // after a loss; the leader has usually uploaded its own copy by then
+	lossSweep  = 30 * time.Second // the delay of a sweep after a loss; the leader has usually uploaded its copy by then
 )
 
-// An eraser erases zips and sweeps the trash during one term of office. One goroutine uses it.
+// An eraser erases zips and sweeps the trash while its node leads. One goroutine uses it.
+//
+// A drop is the catalog's note that a zip was dropped or removed. The eraser handles each drop
+// twice: at once, and again when no upload of the zip can still be running.
 type eraser struct {
 	*Tender
 	erasure, sweep schedule
 	thorough       bool // the next sweep also looks at the zips that have not expired
-	missing        int  // exceptions of the bucket's progress, at the last look
+	missing        int  // the number of changes with missing blobs, when watchLosses last ran
 
 	state   *state    // nil until the catalog has a drop
-	epoch   uint64    // of the catalog's drops, at the last look
-	looked  int64     // the drops before this seq had their first look
-	again   int64     // the drops before this seq get their second look after againAt
-	againAt time.Time // zero: no drop waits for its second look
+	epoch   uint64    // the last seen value of Retention.Epoch
+	looked  int64     // the drops before this seq have had their first pass
+	again   int64     // the drops before this seq get their second pass at againAt
+	againAt time.Time // zero: no drop waits for its second pass
 }
 
-// lead returns when this node no longer leads.
+// lead erases and sweeps until this node no longer leads.
 func (e *eraser) lead(ctx context.Context) {
 	defer e.report(jobErase, nil)
 	defer e.report(jobSweep, nil)
-	for ok := true; ok && e.config.Replica.InOffice(); ok = artifact.Sleep(ctx, tick) {
+
+	for e.config.Replica.InOffice() {
 		e.watchLosses(ctx)
 
 		epoch := e.config.Replica.Retention.Epoch()
@@ -53,6 +57,10 @@ func (e *eraser) lead(ctx context.Context) {
 			e.sweep.next(sweepEvery, err)
 			e.report(jobSweep, err)
 		}
+
+		if !artifact.Sleep(ctx, tick) {
+			return
+		}
 	}
 }
 
@@ -65,9 +73,9 @@ func (e *eraser) watchLosses(ctx context.Context) {
 	e.missing = len(p.Missing)
 }
 
-// isLocal reports whether a request has failed because of its object, such as a locked or archived
-// one. That must not stop the work on the others.
-func (t *Tender) isLocal(ctx context.Context, err error) bool {
+// isObjectFault reports whether a request has failed because of its object, such as a locked or
+// archived one. That must not stop the work on the others.
+func (t *Tender) isObjectFault(ctx context.Context, err error) bool {
 	if errors.Is(err, errInterrupted) || isNotOwner(err) {
 		return false
 	}
@@ -81,7 +89,7 @@ func (e *eraser) nextLook() time.Duration {
 	return lateUpload
 }
 
-// eraseDue looks at new drops, and a second time at those that no upload can race with any more.
+// eraseDue makes the first pass over new drops, and the second pass over older ones if it is due.
 // It makes no request while the catalog has no drops.
 func (e *eraser) eraseDue(ctx context.Context) error {
 	c := e.config
@@ -105,7 +113,8 @@ func (e *eraser) eraseDue(ctx context.Context) error {
 	e.looked = min(next, end)
 
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
-	if err == nil && !e.againAt.IsZero() && !time.Now().Before(e.againAt) && p.Seq >= e.again {
+	isSecondPassDue := !e.againAt.IsZero() && !time.Now().Before(e.againAt) && p.Seq >= e.again
+	if err == nil && isSecondPassDue {
 		if _, err := e.eraseRange(ctx, e.state.Erased, e.again); err != nil {
 			return err
 		}
@@ -146,7 +155,8 @@ func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, fa
 			continue
 		}
 		next = max(next, z.Seq+1)
-		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil && e.isLocal(ctx, err) {
+
+		if found, err := e.exists(ctx, bucket.BlobName(z.Ref.Digest)); err != nil && e.isObjectFault(ctx, err) {
 			failed = err
 		} else if err != nil {
 			return from, err
@@ -155,7 +165,8 @@ func (e *eraser) eraseRange(ctx context.Context, from, to int64) (next int64, fa
 		}
 
 		if len(batch) == batchSize {
-			failed, batch = cmp.Or(failed, e.eraseBatch(ctx, batch)), nil
+			failed = cmp.Or(failed, e.eraseBatch(ctx, batch))
+			batch = nil
 		}
 	}
 	return next, cmp.Or(failed, e.eraseBatch(ctx, batch))
@@ -176,7 +187,7 @@ func (e *eraser) eraseBatch(ctx context.Context, batch []artifact.DroppedZip) (k
 
 	for _, z := range batch {
 		switch err := e.erase(ctx, z, refs); {
-		case err != nil && e.isLocal(ctx, err):
+		case err != nil && e.isObjectFault(ctx, err):
 			kept = err
 		case err != nil:
 			return err
@@ -207,7 +218,8 @@ func (e *eraser) erase(ctx context.Context, z artifact.DroppedZip, refs *referen
 	}
 	err := e.delete(ctx, bucket.BlobName(d))
 	if free, _ := refs.isFree(ctx, z); !free { // even a failed delete may have had its effect
-		e.sweep.at, e.thorough = time.Time{}, true
+		e.sweep.at = time.Time{} // the sweep copies the zip back
+		e.thorough = true
 	}
 
 	if err == nil {

@@ -123,7 +123,7 @@ func TestErasureOutlastsFaults(t *testing.T) {
 						s.restart()
 					}
 					s.bucket.SetFault(nil)
-					pass(lastRetry)
+					pass(maxRetryWait)
 					if s.want(z, "trash"); s.problems() != "" {
 						s.Errorf("problems = %q", s.problems())
 					}

@@ -29,7 +29,7 @@ func trashName(d artifact.Digest) string {
 	return trashPrefix + strings.TrimPrefix(bucket.BlobName(d), bucket.Blobs)
 }
 
-// digestOf is the inverse of nameOf. ok is false for the name of a foreign object.
+// digestOf returns the digest for which nameOf returns name. ok is false if there is none.
 func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Digest, ok bool) {
 	d, err := artifact.ParseDigest(path.Base(name))
 	return d, err == nil && nameOf(d) == name
@@ -133,8 +133,11 @@ func (t *Tender) load(ctx context.Context, name string) (s state, err error) {
 	defer r.Close()
 
 	data, err := io.ReadAll(io.LimitReader(r, maxState))
-	if err != nil || json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != t.config.Replica.Cluster() {
+	if err != nil {
 		return state{}, err
+	}
+	if json.Unmarshal(data, &s) != nil || s.Format != 1 || s.Cluster != t.config.Replica.Cluster() {
+		return state{}, nil
 	}
 	return s, nil
 }

@@ -10,10 +10,10 @@ import (
 // pauseForEach is the number of manifests between two pauses of a pass.
 const pauseForEach = 4096
 
-// references says which of some blobs the manifests reference.
+// references tracks which blobs of a batch are still in use by a manifest.
 type references struct {
 	*Tender
-	live map[artifact.Digest]bool // has a key for each of the blobs
+	live map[artifact.Digest]bool // whether each blob of the batch is in use
 	next int64                    // live covers the changes before this seq
 }
 
@@ -34,8 +34,10 @@ func (r *references) read(ctx context.Context) error {
 			return err
 		}
 		r.add(man)
-		if count++; count%pauseForEach == 0 {
-			artifact.Sleep(ctx, time.Millisecond) // clients go first
+
+		count++
+		if count%pauseForEach == 0 {
+			artifact.Sleep(ctx, time.Millisecond) // leave the processor to client requests
 		}
 	}
 

@@ -13,16 +13,24 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
+// A scrub has two steps. It lists blobs/, and compares names and sizes with the catalog. Then it
+// reads a sample of the blobs in full. A large bucket is listed in parts, and the position is saved
+// after each part, so that another leader can continue.
+//
+// A scheduled scrub pauses between its requests. A scrub runs at full speed if an operator asks for
+// it, or if a probe has found a lost blob.
+
 const (
-	firstScrub  = 10 * time.Minute // of an office, before the leader looks whether a scrub is due
-	namesInPage = 1000             // of one request of a listing
-	sampleBlobs = 1000             // that a scrub reads in full, at most
-	sampleBytes = 1 << 30          // after which the sample ends
+	firstScrub  = 10 * time.Minute // a new leader waits this long before a scheduled scrub
+	namesInPage = 1000             // the number of names that one list request returns
+	sampleBlobs = 1000             // the sample ends after this many blobs
+	sampleBytes = 1 << 30          // or after this many bytes
 	probeEvery  = time.Minute
-	maxPause    = 20 * time.Second // between two requests of a background scrub
+	maxPause    = 20 * time.Second // the longest pause between two requests of a scheduled scrub
 )
 
-// namesInPart is how many names a scrub compares with one pass over the catalog, at 8 bytes each.
+// namesInPart is how many names a scrub compares in one pass over the catalog. Each takes 8 bytes
+// of memory.
 const namesInPart = 1 << 18
 
 // AskScrub starts a scrub at full speed on this node, unless one runs already. If start is false, it
@@ -30,7 +38,8 @@ const namesInPart = 1 << 18
 func (t *Tender) AskScrub(start bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if running := t.asked.Swap(start); start && !running {
+	wasRunning := t.asked.Swap(start)
+	if start && !wasRunning {
 		t.scrubbed = Status{Done: t.scrubbed.Done}
 	}
 }
@@ -38,25 +47,21 @@ func (t *Tender) AskScrub(start bool) {
 // runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
 func (t *Tender) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
-	probe, early := schedule{at: time.Now().Add(probeEvery)}, false
+	probe := schedule{at: time.Now().Add(probeEvery)}
+	early := false // a probe has found a loss, and no scrub has succeeded since
+
 	for artifact.Sleep(ctx, tick) {
 		if probe.isDue() && t.config.ScrubEvery > 0 && t.config.Replica.InOffice() {
 			probe.next(probeEvery, nil)
 			if t.probe(ctx) && !early {
-				due, early = schedule{}, true
+				due = schedule{} // now
+				early = true
 			}
 		}
 
 		switch {
 		case t.asked.Load():
-			err := (&scrub{Tender: t, asked: true, part: namesInPart, sample: sampleBlobs}).run(ctx)
-			if err == nil {
-				err = t.config.NoteCheck(ctx)
-			}
-			if err != nil {
-				t.update(func(s *Status) { s.Error = err.Error() })
-			}
-			t.asked.Store(false)
+			t.runAskedScrub(ctx)
 		case t.config.ScrubEvery == 0 || !t.config.Replica.InOffice():
 			due = schedule{at: time.Now().Add(firstScrub)}
 			t.report(jobScrub, nil)
@@ -70,8 +75,22 @@ func (t *Tender) runScrubs(ctx context.Context) {
 	}
 }
 
-// probe reports whether the bucket has lost a confirmed blob that it picks at random. A rule or a
-// person that deletes objects rarely deletes only a few.
+// runAskedScrub runs the scrub that an operator has asked for.
+func (t *Tender) runAskedScrub(ctx context.Context) {
+	s := &scrub{Tender: t, asked: true, part: namesInPart, sample: sampleBlobs}
+	err := s.run(ctx)
+	if err == nil {
+		err = t.config.NoteCheck(ctx)
+	}
+
+	if err != nil {
+		t.update(func(st *Status) { st.Error = err.Error() })
+	}
+	t.asked.Store(false)
+}
+
+// probe picks a confirmed blob at random, and reports whether the bucket has lost it. One blob is
+// enough, because a wrong lifecycle rule or command usually deletes many.
 func (t *Tender) probe(ctx context.Context) (lost bool) {
 	c := t.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
@@ -94,16 +113,16 @@ func (t *Tender) probe(ctx context.Context) (lost bool) {
 // A scrub is one comparison of the bucket with the catalog.
 type scrub struct {
 	*Tender
-	asked  bool // by an operator
+	asked  bool // an operator has asked for this scrub
 	early  bool // a probe has found a loss
-	part   int  // names for one pass over the catalog
-	sample int  // blobs to read in full
+	part   int  // the number of names for one pass over the catalog
+	sample int  // the number of blobs to read in full
 
 	state state
-	pause time.Duration
+	pause time.Duration // the pause between two requests
 	seed  maphash.Seed
 
-	unread error // why one blob could not be read; the scrub goes on, and fails at its end
+	readErr error // why one blob could not be read; the scrub goes on, and fails at its end
 }
 
 // run scrubs the bucket, if an operator asked for it or the period is over.
@@ -111,7 +130,10 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if s.state, err = s.load(ctx, scrubState); err != nil {
 		return err
 	}
-	if age := time.Since(s.state.Done); !s.asked && !s.early && age >= 0 && age < s.config.ScrubEvery {
+
+	age := time.Since(s.state.Done)
+	isRecent := age >= 0 && age < s.config.ScrubEvery
+	if isRecent && !s.asked && !s.early {
 		s.update(func(st *Status) { st.Done = s.state.Done })
 		return nil
 	}
@@ -120,8 +142,10 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	if s.asked || s.early {
 		s.state.Listed = ""
 	} else {
+		// Spread the requests over half of the period.
 		changes, _ := s.config.Replica.Catalog.Root()
-		s.pause = min(maxPause, s.config.ScrubEvery/time.Duration(2*(changes/namesInPage+sampleBlobs)))
+		requests := changes/namesInPage + sampleBlobs
+		s.pause = min(maxPause, s.config.ScrubEvery/time.Duration(2*requests))
 	}
 
 	if err := s.checkOwner(ctx); err != nil {
@@ -140,8 +164,9 @@ func (s *scrub) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if err := s.readSample(ctx); err != nil || s.unread != nil {
-		return cmp.Or(err, s.unread)
+
+	if err := s.readSample(ctx); err != nil || s.readErr != nil {
+		return cmp.Or(err, s.readErr)
 	}
 
 	s.state.Done = time.Now().UTC()
@@ -152,10 +177,12 @@ func (s *scrub) run(ctx context.Context) (err error) {
 	return nil
 }
 
-// wait spaces the requests of a background scrub. It fails if the scrub must end.
+// wait pauses between two requests. It fails if the scrub must end.
 func (s *scrub) wait(ctx context.Context) error {
 	for left := s.pause; ; left -= tick {
-		if s.asked != s.Tender.asked.Load() || !s.asked && !s.config.Replica.InOffice() || ctx.Err() != nil {
+		isOverruled := s.asked != s.Tender.asked.Load() // an operator has stopped this scrub, or wants a fast one
+		lostLeadership := !s.asked && !s.config.Replica.InOffice()
+		if isOverruled || lostLeadership || ctx.Err() != nil {
 			return errInterrupted
 		}
 		if left <= 0 {
@@ -165,8 +192,8 @@ func (s *scrub) wait(ctx context.Context) error {
 	}
 }
 
-// comparePart compares the next names of the listing with the catalog, and moves s.state.Listed. At
-// the end of the listing, that is "".
+// comparePart lists the next part of the bucket, and compares it with the catalog. It sets
+// s.state.Listed to the last name of the part, or to "" after the last part.
 func (s *scrub) comparePart(ctx context.Context) error {
 	c := s.config
 	// Only a blob that was confirmed before the listing must be in it.
@@ -189,9 +216,11 @@ func (s *scrub) comparePart(ctx context.Context) error {
 			lost = append(lost, change.Seq)
 		}
 	}
-	if err := s.found(ctx, lost...); err != nil {
+	if err := s.reportLost(ctx, lost...); err != nil {
 		return err
 	}
+
+	// Tell the eraser about dropped zips that are still in the bucket.
 	for z, err := range c.Replica.Retention.Dropped(ctx) {
 		if err != nil {
 			return err
@@ -205,15 +234,16 @@ func (s *scrub) comparePart(ctx context.Context) error {
 	return nil
 }
 
-func (s *scrub) found(ctx context.Context, seqs ...int64) error {
+// reportLost marks the blobs of these changes as lost, so that the leader uploads them again.
+func (s *scrub) reportLost(ctx context.Context, seqs ...int64) error {
 	n, err := s.markLost(ctx, seqs)
 	s.update(func(st *Status) { st.Found += n })
 	return err
 }
 
-// A listing is the blobs in a range of names, as hashes of digest and size.
+// A listing is one part of the bucket's blobs. To save memory, it keeps a hash of each blob's ref.
 type listing struct {
-	after, last string // last is "" at the end of the bucket
+	after, last string // it covers after < name <= last; last is "" in the last part
 	seed        maphash.Seed
 	hashes      []uint64 // sorted
 }
@@ -229,7 +259,8 @@ func (l *listing) has(ref artifact.Ref) bool {
 }
 
 func (s *scrub) list(ctx context.Context) (*listing, error) {
-	l, names := &listing{after: s.state.Listed, seed: s.seed}, 0
+	l := &listing{after: s.state.Listed, seed: s.seed}
+	names := 0
 	for o, err := range s.config.Bucket.List(ctx, bucket.Blobs, l.after) {
 		if err != nil {
 			return nil, err
@@ -238,7 +269,9 @@ func (s *scrub) list(ctx context.Context) (*listing, error) {
 			l.hashes = append(l.hashes, maphash.Comparable(l.seed, artifact.Ref{Digest: d, Size: o.Size}))
 			s.update(func(st *Status) { st.Listed++ })
 		}
-		if names++; names == s.part {
+
+		names++
+		if names == s.part {
 			l.last = o.Name
 			break
 		}
@@ -262,12 +295,13 @@ func (s *scrub) readSample(ctx context.Context) error {
 	}
 
 	blobs, bytes := 0, int64(0)
-	for _, seqs := range [][2]int64{{s.state.Sample, progress.Seq}, {0, s.state.Sample}} {
-		for change, err := range c.Replica.Catalog.Changes(ctx, seqs[0]) {
+	ranges := []struct{ from, to int64 }{{s.state.Sample, progress.Seq}, {0, s.state.Sample}}
+	for _, seqs := range ranges {
+		for change, err := range c.Replica.Catalog.Changes(ctx, seqs.from) {
 			if err != nil || blobs >= s.sample || bytes >= sampleBytes {
 				return err
 			}
-			if change.Seq >= seqs[1] {
+			if change.Seq >= seqs.to {
 				break
 			}
 			if !progress.Confirmed(change.Seq) {
@@ -278,7 +312,8 @@ func (s *scrub) readSample(ctx context.Context) error {
 				if err := s.readBlob(ctx, change.Seq, ref); err != nil {
 					return err
 				}
-				blobs, bytes = blobs+1, bytes+ref.Size
+				blobs++
+				bytes += ref.Size
 			}
 			s.state.Sample = change.Seq + 1
 		}
@@ -293,10 +328,10 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 
 	err := s.verify(ctx, bucket.BlobName(ref.Digest), ref.Digest)
 	if err != nil && !isLost(err) && !continuous.IsUnreadable(ctx, s.config.Bucket, err) {
-		if !s.isLocal(ctx, err) {
+		if !s.isObjectFault(ctx, err) {
 			return err
 		}
-		s.unread = err
+		s.readErr = err
 		return nil
 	}
 
@@ -308,5 +343,5 @@ func (s *scrub) readBlob(ctx context.Context, seq int64, ref artifact.Ref) error
 	if _, current, err := s.config.Replica.Catalog.Change(ctx, seq); err != nil || !current {
 		return err // the zip may be erased by now
 	}
-	return s.found(ctx, seq)
+	return s.reportLost(ctx, seq)
 }

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/replicate/backup/continuous"
 )
 
@@ -17,10 +17,10 @@ type Status struct {
 	Asked      bool      `json:"asked"`          // the scrub that an operator started still runs
 	Complete   bool      `json:"complete"`       // the counts are those of a whole scrub
 	Done       time.Time `json:"done,omitzero"`  // the end of the last scrub that this node knows of
-	Listed     int       `json:"listed"`         // blobs
+	Listed     int       `json:"listed"`         // blobs that were listed
 	Read       int       `json:"read"`           // blobs that were read in full
 	Found      int       `json:"found"`          // versions with a lost or damaged blob
-	Unrepaired int64     `json:"unrepaired"`     // changes that wait for another upload, whatever found them
+	Unrepaired int64     `json:"unrepaired"`     // all changes that wait for another upload, not only those in Found
 	Error      string    `json:"error,omitzero"` // why the scrub of an operator ended early
 }
 
@@ -68,7 +68,7 @@ type failure struct {
 	since time.Time
 }
 
-// report records the result of a job, and logs the begin of a failure.
+// report records the result of a job, and logs the start of a failure.
 func (t *Tender) report(j job, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,13 +110,16 @@ type metrics struct {
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
-	with := promauto.With(r)
-	return metrics{
-		lost: with.NewCounter(prometheus.CounterOpts{Name: "modmirror_bucket_lost_versions_total",
-			Help: "Versions with a confirmed blob that this node found lost or damaged in the bucket."}),
-		erased: with.NewCounter(prometheus.CounterOpts{Name: "modmirror_bucket_erased_zips_total",
-			Help: "Removed and dropped zips that this node has moved to the trash of the bucket."}),
-		scrubbed: with.NewGauge(prometheus.GaugeOpts{Name: "modmirror_bucket_scrub_timestamp_seconds",
-			Help: "End of the last scrub of the bucket that this node knows of, or 0."}),
+	var set metric.Set
+	m := metrics{
+		lost: set.Counter("modmirror_bucket_lost_versions_total",
+			"Versions with a confirmed blob that this node found lost or damaged in the bucket."),
+		erased: set.Counter("modmirror_bucket_erased_zips_total",
+			"Removed and dropped zips that this node has moved to the trash of the bucket."),
+		scrubbed: set.Gauge("modmirror_bucket_scrub_timestamp_seconds",
+			"End of the last scrub of the bucket that this node knows of, or 0."),
 	}
+
+	set.MustRegister(r)
+	return m
 }

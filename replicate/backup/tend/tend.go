@@ -5,7 +5,7 @@
 //	upkeep/erase.json      {"format":1,"cluster":"c1","erased":1200}
 //	upkeep/scrub.json      {"format":1,"cluster":"c1","done":"2026-01-02T03:04:05Z","sample":1000}
 //
-// The two states only save work. One that is unreadable or of another cluster counts as absent.
+// The two JSON files only save work. A file that is unreadable, or from another cluster, is ignored.
 //
 // # Scrub
 //
@@ -53,17 +53,17 @@ import (
 // Config configures a [Tender]. All fields but Metrics are required.
 type Config struct {
 	continuous.Cluster
-	// Settle returns nil once the catalog has all commits, unless it cannot be trusted.
+	// Settle waits until the catalog has all commits. It fails if the catalog cannot be trusted.
 	Settle     func(context.Context) error
 	Bucket     bucket.Store
-	TempDir    string        // for one zip at a time; the node empties it when it starts
+	TempDir    string        // holds one zip at a time; the node empties it when it starts
 	ScrubEvery time.Duration // 0: only on request
 	TrashKeep  time.Duration
 	Log        *slog.Logger
 	Metrics    prometheus.Registerer
 }
 
-// A Tender is one node's part in the scrub and the erasure. It is safe for concurrent use.
+// A Tender scrubs the bucket and erases zips in it. Each node has one. It is safe for concurrent use.
 type Tender struct {
 	config   Config
 	metrics  metrics
@@ -78,9 +78,9 @@ type Tender struct {
 }
 
 const (
-	tick       = time.Second
-	lastRetry  = 5 * time.Minute
-	maxReports = 1024 // waiting; the next scrub or reader finds further ones
+	tick         = time.Second
+	maxRetryWait = 5 * time.Minute
+	maxReports   = 1024 // further reports are dropped; the next scrub or reader finds those losses again
 )
 
 // New returns a Tender. It makes no request.
@@ -139,15 +139,17 @@ func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
 	}
 
 	seqs = slices.Compact(slices.Sorted(slices.Values(seqs)))
-	if seqs = slices.DeleteFunc(seqs, func(seq int64) bool { return !p.Confirmed(seq) }); len(seqs) == 0 {
+	seqs = slices.DeleteFunc(seqs, func(seq int64) bool { return !p.Confirmed(seq) })
+	if len(seqs) == 0 {
 		return 0, nil
 	}
 
 	if err := c.Replica.Bucket.Lost(ctx, c.Bucket.String(), seqs...); err != nil {
 		return 0, err
 	}
+	errNote := c.NoteLoss(ctx, "objects in blobs/")
 	c.Log.Warn("the bucket has lost or damaged blobs, and the leader uploads them again", "versions", len(seqs),
-		"err", c.NoteLoss(ctx, "objects in blobs/"))
+		"err", errNote)
 	t.metrics.lost.Add(float64(len(seqs)))
 
 	t.mu.Lock()
@@ -174,11 +176,11 @@ func (s *schedule) next(wait time.Duration, err error) {
 	if err == nil {
 		s.retry = 0
 	} else {
-		s.retry = min(max(2*s.retry, tick), lastRetry)
+		s.retry = min(max(2*s.retry, tick), maxRetryWait)
 		wait = s.retry
 	}
 	s.at = time.Now().Add(wait)
 }
 
-// errInterrupted ends a job that is no longer this node's, or no longer wanted.
+// errInterrupted ends a job when the node no longer leads, or the job is canceled.
 var errInterrupted = errors.New("it was interrupted")

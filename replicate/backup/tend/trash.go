@@ -30,24 +30,29 @@ func (e *eraser) sweepTrash(ctx context.Context) (failed error) {
 			clear(batch)
 		}
 	}
-	if failed = cmp.Or(failed, e.sweepBatch(ctx, batch)); failed == nil {
+
+	failed = cmp.Or(failed, e.sweepBatch(ctx, batch))
+	if failed == nil {
 		e.thorough = false
 	}
 	return failed
 }
 
-// sweepBatch handles some zips. written has the time at which each came to the trash.
+// sweepBatch sweeps the zips in written, which has the time at which each came to the trash.
 func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]time.Time) (kept error) {
 	if len(written) == 0 {
 		return nil
 	}
-	refs, drops := e.newReferences(), map[artifact.Digest]artifact.DroppedZip{}
+
+	refs := e.newReferences()
 	for d := range written {
 		refs.live[d] = false
 	}
 	if err := refs.read(ctx); err != nil {
 		return err
 	}
+
+	drops := map[artifact.Digest]artifact.DroppedZip{}
 	for z, err := range e.config.Replica.Retention.Dropped(ctx) {
 		if err != nil {
 			return err
@@ -63,7 +68,8 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 	}
 	for d, at := range written {
 		z, dropped := drops[d]
-		expired, needless := now.Sub(at) >= e.config.TrashKeep, false
+		expired := now.Sub(at) >= e.config.TrashKeep
+		needless := false
 		switch {
 		case refs.live[d]:
 			needless, err = e.copyBack(ctx, d, expired)
@@ -76,7 +82,7 @@ func (e *eraser) sweepBatch(ctx context.Context, written map[artifact.Digest]tim
 		if needless && expired {
 			err = e.delete(ctx, trashName(d))
 		}
-		if err != nil && e.isLocal(ctx, err) {
+		if err != nil && e.isObjectFault(ctx, err) {
 			kept = err
 		} else if err != nil {
 			return err
@@ -114,7 +120,9 @@ func (e *eraser) copyBack(ctx context.Context, d artifact.Digest, verify bool) (
 	if err := e.checkOwner(ctx); err != nil {
 		return false, err
 	}
-	if err = e.copy(ctx, trashName(d), bucket.BlobName(d), d); err == nil {
+
+	err = e.copy(ctx, trashName(d), bucket.BlobName(d), d)
+	if err == nil {
 		e.config.Log.Info("a zip is in use again, and was copied back from the trash of the bucket", "digest", d)
 	}
 	return false, err
