@@ -44,6 +44,7 @@ func openDirectory(s Settings) *directory {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.unread = err
 	}
+
 	var found []fs.FileInfo
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
@@ -51,6 +52,7 @@ func openDirectory(s Settings) *directory {
 		}
 	}
 	slices.SortFunc(found, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+
 	for _, info := range found {
 		d.bytes.Add(info.Size())
 		if name, ok := parseFileName(info.Name()); ok && !d.has(name.original) {
@@ -59,6 +61,7 @@ func openDirectory(s Settings) *directory {
 			d.unlink(info.Name(), info.Size())
 		}
 	}
+
 	d.shrink(s.Limit)
 	return d
 }
@@ -95,6 +98,7 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 	if f == nil {
 		return Zip{}, errNoRoom
 	}
+
 	opened, err := os.OpenFile(d.path(f.String()), os.O_RDONLY|disk.NoPoll, 0)
 	if err == nil {
 		if err = f.check(opened); err == nil {
@@ -102,6 +106,7 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 		}
 		_ = opened.Close() // it was only read
 	}
+
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	d.drop(f)
@@ -113,6 +118,7 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 	if err := d.reserve(size); err != nil {
 		return err
 	}
+
 	var tmp *os.File
 	if err = os.MkdirAll(d.Dir, disk.DirPerm); err == nil {
 		tmp, err = os.CreateTemp(d.Dir, "zip"+disk.TempMark)
@@ -121,6 +127,7 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 		d.bytes.Add(-size)
 		return err
 	}
+
 	name.sum, err = write(tmp)
 	info, statErr := tmp.Stat()
 	if err = errors.Join(err, statErr, tmp.Close()); err == nil && info.Size() != size {
@@ -139,6 +146,7 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 		d.unlink(filepath.Base(tmp.Name()), size)
 		return err
 	}
+
 	d.insert(&file{fileName: name, size: size, checked: time.Now(), modified: info.ModTime()})
 	return nil
 }
@@ -149,6 +157,7 @@ func (d *directory) reserve(size int64) error {
 	if size > limit/2 || d.unread != nil { // one zip must not push out all others
 		return errNoRoom
 	}
+
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	if !d.shrink(limit - size) {
@@ -219,6 +228,7 @@ func (d *directory) unlink(name string, size int64) bool {
 func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
+
 	if !slices.Equal(removals, d.removals) {
 		d.removals, d.removed = removals, map[uint64]bool{}
 		for _, r := range removals {
@@ -230,6 +240,7 @@ func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
 			}
 		}
 	}
+
 	for name, size := range d.undeletable {
 		if d.unlink(name, size) {
 			continue

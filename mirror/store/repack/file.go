@@ -71,16 +71,19 @@ func (f *file) check(opened *os.File) error {
 	if err != nil {
 		return err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if info.Size() == f.size && info.ModTime().Equal(f.modified) && time.Since(f.checked) < recheckAfter {
 		return nil
 	}
+
 	sum := crc32.New(castagnoli)
 	n, err := io.Copy(sum, io.NewSectionReader(opened, 0, f.size+1))
 	if err != nil || n != f.size || sum.Sum32() != f.sum {
 		return errors.Join(errRotten, err)
 	}
+
 	f.checked, f.modified = time.Now(), info.ModTime()
 	return nil
 }

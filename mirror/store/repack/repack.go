@@ -89,6 +89,7 @@ func New(c Config) *Cache {
 	if c.Writable == nil {
 		c.Writable = func() error { return nil }
 	}
+
 	cache := &Cache{config: c, files: openDirectory(c.Settings),
 		flights: flight.NewGroup(flight.Limits{ClientWait: clientWait, MaxQueue: maxFlights}),
 		slots:   fairshare.New(max(2, runtime.GOMAXPROCS(0)/2)), ahead: make(chan module.Version, maxAhead),
@@ -152,11 +153,13 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 	if c.config.Limit == 0 {
 		return errNoRoom
 	}
+
 	job := c.flights.Job(original.String(), budget, slots)
 	_, _, err := flight.Do(ctx, job, func(ctx context.Context) (any, error) {
 		if c.files.has(original) { // an earlier flight has just ended
 			return nil, nil
 		}
+
 		err := c.repack(ctx, mv, original)
 		switch {
 		case err == nil:
@@ -175,6 +178,7 @@ func (c *Cache) repackOnce(ctx context.Context, mv module.Version, original arti
 func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact.Digest) error {
 	c.running.Add(1)
 	defer c.running.Add(-1)
+
 	if err := c.config.Writable(); err != nil {
 		return fmt.Errorf("%w: %v", errNoRoom, err)
 	}
@@ -185,6 +189,7 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 	if man.Zip.Digest != original {
 		return errors.New("the zip was dropped meanwhile")
 	}
+
 	f, err := c.config.OpenZip(ctx, man)
 	if f == nil || err != nil {
 		return cmp.Or(err, errNoRoom)
@@ -195,6 +200,7 @@ func (c *Cache) repack(ctx context.Context, mv module.Version, original artifact
 		return cmp.Or(context.Cause(ctx), damaged(err))
 	}
 	defer release()
+
 	p, err := newPlan(f, man.Zip.Size)
 	if err != nil {
 		return err

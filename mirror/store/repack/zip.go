@@ -51,11 +51,13 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 	if err != nil {
 		return nil, damaged(err)
 	}
+
 	p := &plan{original: z, files: slices.Clone(z.File), size: endLen}
 	slices.SortFunc(p.files, func(a, b *zip.File) int { return strings.Compare(a.Name, b.Name) })
 	if len(p.files) >= math.MaxUint16 {
 		p.size += end64Len
 	}
+
 	var all, compressed int64 // unpacked bytes
 	for _, f := range p.files {
 		n := int64(min(f.UncompressedSize64, artifact.MaxZip))
@@ -65,6 +67,7 @@ func newPlan(r io.ReaderAt, size int64) (*plan, error) {
 		}
 		p.size += headersLen + 2*int64(len(f.Name)) + n
 	}
+
 	if compressed <= all/20 || p.size > artifact.MaxZip || p.size > max(largeZip, maxGrowth*size) {
 		return nil, ErrUnchanged
 	}
@@ -98,6 +101,7 @@ func (p *plan) write(ctx context.Context, w io.Writer) (h1 string, err error) {
 	defer bufferPool.Put(b)
 	b.out.Reset(w)
 	p.original.RegisterDecompressor(zip.Deflate, b.inflater)
+
 	z, lines, file := zip.NewWriter(b.out), sha256.New(), sha256.New()
 	for _, f := range p.files {
 		entry, err := z.CreateRaw(storedHeader(f))
@@ -110,6 +114,7 @@ func (p *plan) write(ctx context.Context, w io.Writer) (h1 string, err error) {
 		}
 		fmt.Fprintf(lines, "%x  %s\n", file.Sum(nil), f.Name)
 	}
+
 	if err := errors.Join(z.Close(), b.out.Flush()); err != nil {
 		return "", err
 	}
@@ -123,6 +128,7 @@ func storedHeader(f *zip.File) *zip.FileHeader {
 		isUTF8     = 0x800
 		january1st = 1<<5 | 1 // of 1980, the earliest date of a zip
 	)
+
 	h := &zip.FileHeader{Name: f.Name, Method: zip.Store, CreatorVersion: version, ReaderVersion: version,
 		CRC32: f.CRC32, CompressedSize64: f.UncompressedSize64, UncompressedSize64: f.UncompressedSize64}
 	h.ModifiedDate = january1st //lint:ignore SA1019 CreateRaw does not read Modified
@@ -136,11 +142,13 @@ func (b *buffers) copyEntry(ctx context.Context, w io.Writer, f *zip.File) error
 	if f.UncompressedSize64 == 0 { // some programs write no deflate stream for an empty file
 		return nil
 	}
+
 	r, err := f.Open() // the reader checks the size and the CRC
 	if err != nil {
 		return damaged(err)
 	}
 	defer r.Close()
+
 	for ctx.Err() == nil {
 		n, readErr := r.Read(b.chunk[:])
 		if _, err := w.Write(b.chunk[:n]); err != nil {

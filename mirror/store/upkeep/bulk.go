@@ -34,6 +34,7 @@ func (p *puller) startBulk(ctx context.Context) {
 	if p.keeper.config.PullZips == nil || now.Before(p.bulkAt) {
 		return
 	}
+
 	for p.bulks < bulkPulls {
 		batch := p.gather(now)
 		if batch == nil {
@@ -125,6 +126,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 			errs = slices.Repeat([]error{fmt.Errorf("panic: %v", v)}, len(batch))
 		}
 	}()
+
 	errs = make([]error, len(batch))
 	var mans []artifact.Manifest // the zips to request
 	var of []int                 // their indexes in batch
@@ -133,6 +135,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 			errs[i] = errNotNeeded
 			continue
 		}
+
 		man, err := p.keeper.config.Manifest(ctx, b.module)
 		switch {
 		case err != nil:
@@ -146,6 +149,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 			mans, of = append(mans, man), append(of, i)
 		}
 	}
+
 	if len(mans) > 0 {
 		for n, err := range p.keeper.config.PullZips(ctx, mans) {
 			errs[of[n]] = err

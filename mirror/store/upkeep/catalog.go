@@ -63,6 +63,7 @@ func readRefFilter(ctx context.Context, names Names, pause func(context.Context)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &refFilter{names: names, seed: maphash.MakeSeed(), next: next,
 		bits: make([]uint64, min(max(next*namedBits/64, minNamed), maxNamed))}
 	count := 0

@@ -92,6 +92,7 @@ func NewCollector(config CollectorConfig) (*Collector, error) {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
+
 	c := &Collector{config: config, pause: collectPause}
 	if err := c.metrics.register(config.Metrics); err != nil {
 		return nil, err
@@ -115,17 +116,20 @@ func (c *Collector) Run(ctx context.Context) error {
 	next, tried := time.Now().Add(min(firstCollect, c.config.Every)), time.Time{}
 	tick := time.NewTicker(min(diskLowEvery, c.config.Every))
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
+
 		now := time.Now()
 		pressed := now.Sub(tried) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
 		if now.Before(next) && !pressed {
 			continue
 		}
+
 		next, tried = now.Add(c.config.Every), now
 		if _, err := c.Collect(ctx, false); err != nil && ctx.Err() == nil {
 			c.config.Log.Info("garbage collection failed, and will be retried", "err", err)
@@ -157,11 +161,13 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 		return Garbage{}, fmt.Errorf("another pass is under way: %w", ErrNoPass)
 	}
 	defer c.pass.Unlock()
+
 	p := &pass{c: c, found: Garbage{Time: time.Now().UTC(), DryRun: dryRun}}
 	err := p.run(ctx)
 	if dryRun {
 		return p.found, err
 	}
+
 	c.mu.Lock()
 	c.err = err
 	if err == nil {
@@ -170,6 +176,7 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 		c.failed = time.Now()
 	}
 	c.mu.Unlock()
+
 	c.metrics.count(p.found, err)
 	if g := p.found; g.Collected.Blobs+g.Removed.Blobs > 0 {
 		c.config.Log.Info("garbage collected", "blobs", g.Collected.Blobs, "bytes", g.Collected.Bytes, "removed", g.Removed.Blobs, "removedBytes", g.Removed.Bytes, "early", g.Early)
@@ -193,10 +200,12 @@ func (p *pass) run(ctx context.Context) error {
 	if err := p.settle(ctx); err != nil { // fail before the expensive part
 		return err
 	}
+
 	var err error
 	if p.referenced, err = readRefFilter(ctx, p.c.config.Names, p.pause); err != nil {
 		return fmt.Errorf("%w: read the catalog: %w", ErrNoPass, artifact.NotAbsent(err))
 	}
+
 	var bad error
 	for shard := range store.Shards {
 		start := time.Now()
@@ -205,11 +214,13 @@ func (p *pass) run(ctx context.Context) error {
 			return err
 		}
 		bad = cmp.Or(bad, err) // go on: emptying the trash of later shards may free the missing space
+
 		// An operator waits for modmirror gc, so an empty shard gets only a short pause.
 		if !artifact.Sleep(ctx, min(time.Since(start), p.c.pause)) {
 			return context.Cause(ctx)
 		}
 	}
+
 	if p.found.DryRun {
 		return bad
 	}
@@ -242,6 +253,7 @@ func (p *pass) shard(ctx context.Context, shard byte) error {
 		return err
 	}
 	p.found.Blobs += int64(len(all))
+
 	unnamed := p.free(all)
 	if len(unnamed)+len(trash) > 0 { // settle after the listing, not before
 		if err := p.settle(ctx); err != nil {
@@ -300,10 +312,12 @@ func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 		p.found.Oldest = max(p.found.Oldest, int64(age/time.Second))
 		return nil
 	}
+
 	if p.found.DryRun {
 		p.found.Collected.add(size)
 		return nil
 	}
+
 	moved, err := p.c.config.Store.Trash.Add(d, func() bool { return due() && p.stillFree(ctx, d) })
 	if err != nil || !moved {
 		return err
@@ -322,6 +336,7 @@ func (p *pass) remove(ctx context.Context, d artifact.Digest) error {
 	if p.referenced.has(d) && s.BlobSize(d) == 0 && !p.found.DryRun && s.Durable(artifact.Ref{Digest: d, Size: size}) == nil {
 		return nil
 	}
+
 	_, age := p.c.leftovers.age(d)
 	due := age >= p.c.config.TrashKeep
 	early := !due && p.c.config.DiskLow()
@@ -329,10 +344,12 @@ func (p *pass) remove(ctx context.Context, d artifact.Digest) error {
 		p.found.Trash.add(size)
 		return nil
 	}
+
 	if p.found.DryRun {
 		p.found.Removed.add(size)
 		return nil
 	}
+
 	removed, err := s.Trash.Drop(d, func() bool { return p.stillFree(ctx, d) || s.BlobSize(d) > 0 })
 	if err != nil || !removed {
 		p.found.Trash.add(size)

@@ -71,6 +71,7 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 		}
 		c.epoch, c.removed = epoch, removed
 	}
+
 	if !time.Now().Before(c.due) {
 		c.strays, err = c.eraseStrays(ctx, s, drops)
 		if !c.swept && len(c.removed) > 0 && c.collector != nil {
@@ -83,6 +84,7 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 			c.due = time.Now().Add(strayRetry)
 		}
 	}
+
 	left := c.strays
 	for _, cache := range c.Caches {
 		n, failed := cache.Erase(ctx, c.removed)
@@ -96,6 +98,7 @@ func (c *Copies) eraseStrays(ctx context.Context, s *store.Store, drops Drops) (
 	if len(c.removed) == 0 {
 		return 0, nil
 	}
+
 	versions, digests := map[module.Version]bool{}, map[artifact.Digest]bool{}
 	for _, r := range c.removed {
 		versions[names.Key(r.Module)] = true
@@ -108,6 +111,7 @@ func (c *Copies) eraseStrays(ctx context.Context, s *store.Store, drops Drops) (
 			digests[z.Ref.Digest] = true
 		}
 	}
+
 	return s.EraseStrays(ctx, func(d artifact.Digest, mv module.Version) bool {
 		return digests[d] || versions[names.Key(mv)]
 	}, func() bool { return drops.Epoch() == c.epoch })

@@ -55,6 +55,7 @@ func (p *puller) load() {
 			p.keeper.log.Warn("cannot use the cursor of the blob follower; checking all blobs again", "file", cursorFile, "err", err)
 		}
 	}
+
 	if c.Databases != p.keeper.config.Databases {
 		c.Next = 0
 	}
@@ -77,6 +78,7 @@ func (p *puller) save(now bool) {
 		return
 	}
 	p.saveAt = time.Now().Add(saveCursor)
+
 	w := p.watermark()
 	b, err := json.Marshal(cursor{Next: w, Node: p.keeper.config.Node, Doubt: p.rehash, Databases: p.keeper.config.Databases,
 		Origin: p.keeper.config.Origin})
@@ -88,6 +90,7 @@ func (p *puller) save(now bool) {
 		p.keeper.log.Warn("cannot save the cursor of the blob follower", "err", err)
 		return
 	}
+
 	fault.Point(fault.CursorSaved)
 	p.saved = w
 }

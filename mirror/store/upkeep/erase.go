@@ -70,6 +70,7 @@ func (e *Eraser) Run(ctx context.Context) {
 		defer g.Wait()
 		g.Go(func() { e.copies.run(ctx, e.collector.config, e.drops) })
 	}
+
 	var (
 		epoch     uint64
 		from      int64
@@ -83,6 +84,7 @@ func (e *Eraser) Run(ctx context.Context) {
 		} else if start.Before(due) {
 			continue
 		}
+
 		if !start.Before(full) {
 			from, full = 0, start.Add(eraseAll)
 		}
@@ -91,6 +93,7 @@ func (e *Eraser) Run(ctx context.Context) {
 			wait = min(max(2*wait, eraseTick), eraseRetry)
 			due = start.Add(wait)
 		}
+
 		if err != nil && ctx.Err() == nil {
 			e.collector.config.Log.Info("dropped zips cannot be erased now", "retry", wait, "err", err)
 		}
@@ -113,6 +116,7 @@ func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, 
 		if z.Seq < from || !e.has(z) {
 			continue
 		}
+
 		if err == nil && (z.Removed || z.Seq < e.backupNeeds()) {
 			err = e.eraseOne(ctx, p, z)
 		}
@@ -122,6 +126,7 @@ func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, 
 			e.erased.Add(float64(z.Ref.Size))
 		}
 	}
+
 	e.zipsLeft.Store(int64(left))
 	return next, left == 0, err
 }
@@ -142,6 +147,7 @@ func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (
 			return err
 		}
 	}
+
 	still := func() bool {
 		_, erase, err := e.drops.LastDrop(ctx, z.Module)
 		return err == nil && erase && p.stillFree(ctx, z.Ref.Digest)

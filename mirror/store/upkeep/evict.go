@@ -97,6 +97,7 @@ func (l *Evictor) Requested(m module.Version) {
 	if l.config.MaxSize == 0 {
 		return
 	}
+
 	l.mu.RLock()
 	skip := l.requested[m] || len(l.requested) >= maxRequested
 	l.mu.RUnlock()
@@ -114,6 +115,7 @@ func (l *Evictor) Run(ctx context.Context) {
 	if l.config.MaxSize == 0 {
 		return
 	}
+
 	var commits sync.WaitGroup
 	defer commits.Wait()
 	commits.Go(func() { // a pass can take hours
@@ -123,6 +125,7 @@ func (l *Evictor) Run(ctx context.Context) {
 			}
 		}
 	})
+
 	for wait := l.every; artifact.Sleep(ctx, wait); {
 		scan, err := l.pass(ctx)
 		if err != nil && !l.IsOver() && ctx.Err() == nil {
@@ -142,10 +145,12 @@ func (l *Evictor) commitRequests(ctx context.Context) error {
 	modules := slices.Collect(maps.Keys(l.requested))
 	clear(l.requested)
 	l.mu.Unlock()
+
 	modules = slices.DeleteFunc(modules, func(m module.Version) bool {
 		used, stored, err := l.config.Catalog.Used(ctx, m)
 		return err == nil && (!stored || time.Since(used) < l.grain)
 	})
+
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	err := l.config.Catalog.Requested(ctx, modules)
@@ -171,11 +176,13 @@ func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 	if total <= l.config.MaxSize || !l.config.IsOwner() {
 		return scan, nil
 	}
+
 	settling, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	if err := l.config.Settle(settling); err != nil {
 		return scan, err
 	}
+
 	for _, z := range oldest {
 		gone, err := l.drop(ctx, z)
 		if err != nil {
@@ -189,6 +196,7 @@ func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 			return scan, nil
 		}
 	}
+
 	if len(oldest) == maxCandidates {
 		return scan, nil
 	}
@@ -208,12 +216,14 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 		slices.SortFunc(oldest, func(a, b artifact.StoredZip) int { return rank(a).Compare(rank(b)) })
 		oldest = oldest[:min(len(oldest), maxCandidates)]
 	}
+
 	recent := time.Now().Add(-l.config.KeepRecent - l.grain)
 	for z, err := range l.config.Catalog.Stored(ctx) {
 		if err != nil {
 			return 0, nil, err
 		}
 		total += z.Ref.Size
+
 		if z.Private || l.config.Private(z.Module.Path) {
 			continue
 		}
@@ -239,6 +249,7 @@ func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 		l.noteFailure(z, false, err)
 		return false, err
 	}
+
 	if err := l.commitRequests(ctx); err != nil { // the catalog refuses the drop only for requests that it knows
 		return false, err
 	}
@@ -251,6 +262,7 @@ func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 	case err != nil:
 		return false, err
 	}
+
 	l.drops.Inc()
 	l.config.Log.Info("dropped a zip to stay below --max-size", "module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
 	return true, nil
@@ -277,6 +289,7 @@ func (l *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 		if source == "direct" {
 			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w", artifact.ErrRefused)
 		}
+
 		h := sha256.New()
 		if _, err := io.Copy(h, io.LimitReader(body, z.Ref.Size+1)); err != nil {
 			return err

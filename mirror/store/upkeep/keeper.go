@@ -76,11 +76,13 @@ func (kp *Keeper) Run(ctx context.Context) error {
 	if kp.config.Catalog == nil {
 		return errors.New("pull missing blobs: there is no catalog")
 	}
+
 	p := &kp.puller
 	p.ended = make(chan pulled, Pulls+bulkPulls)
 	p.load()
 	p.save(true) // a changed origin, before the first zip is skipped or dropped
 	kp.resume()
+
 	var others sync.WaitGroup
 	others.Go(func() { kp.locate(ctx) })
 	others.Go(func() { kp.unproven.Run(ctx) }) // may take minutes, and must not delay Progress

@@ -62,6 +62,7 @@ func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *le
 			log.Warn("cannot read the ages of unreferenced blobs, so they are kept for another day", "file", leftoverFile, "err", err)
 		}
 	}
+
 	// An older release kept the ages here. They are not updated, so it must not find them again.
 	_ = os.RemoveAll(filepath.Join(s.Dir(), "leftovers"))
 	return l
@@ -77,6 +78,7 @@ func (l *leftovers) observe(unnamed, trash []artifact.Digest) error {
 	if err := l.store.RemoveFile(leftoverFile); err != nil {
 		return err
 	}
+
 	now := l.clock()
 	passed := now.Sub(l.seen)
 	l.known, l.seen = leftoverAges{1, older(l.known.Unnamed, unnamed, passed), older(l.known.Trash, trash, passed)}, now
@@ -96,6 +98,7 @@ func older(ages map[string]time.Duration, present []artifact.Digest, passed time
 			next[d.String()] = age + passed
 		}
 	}
+
 	for _, d := range present {
 		if _, ok := next[d.String()]; !ok && len(next) < maxLeftovers {
 			next[d.String()] = 0
@@ -123,11 +126,13 @@ func (l *leftovers) forget(d artifact.Digest) error {
 	if l == nil {
 		return nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if _, ok := l.known.Unnamed[d.String()]; !ok {
 		return nil
 	}
+
 	if err := l.store.RemoveFile(leftoverFile); err != nil {
 		return err
 	}

@@ -162,6 +162,7 @@ func (kp *Keeper) Health() Health {
 	ls := kp.losses
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
+
 	h := Health{List: []Unhealed{}}
 	for _, by := range ls.bad {
 		for _, n := range by {
@@ -171,6 +172,7 @@ func (kp *Keeper) Health() Health {
 	for _, n := range ls.healed {
 		h.Healed += n
 	}
+
 	for d, l := range ls.open {
 		h.Unhealed++
 		if l.tries == 0 {
@@ -185,6 +187,7 @@ func (kp *Keeper) Health() Health {
 		}
 		h.List = append(h.List, u)
 	}
+
 	slices.SortFunc(h.List, func(a, b Unhealed) int { return cmp.Or(a.Found.Compare(b.Found), cmp.Compare(a.Digest, b.Digest)) })
 	h.List = h.List[:min(len(h.List), maxUnhealed)]
 	return h

@@ -49,6 +49,7 @@ func (p *puller) place(ctx context.Context) bool {
 	if p.keeper.config.Placement == nil {
 		return true
 	}
+
 	now, err := p.keeper.config.Placement(ctx)
 	if err == nil {
 		err = p.moveTo(ctx, now)
@@ -65,9 +66,11 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 		p.next = min(p.next, now.Elsewhere)
 	}
 	p.checked.Elsewhere = now.Elsewhere
+
 	p.mu.Lock()
 	p.placed, p.isPlaced, p.progress.Looked = now, true, p.next
 	p.mu.Unlock()
+
 	for _, seq := range now.Except {
 		if seq >= p.next || p.checked.Wants(seq, artifact.Zip) {
 			continue
@@ -83,6 +86,7 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 			break
 		}
 	}
+
 	p.checked = now
 	return nil
 }

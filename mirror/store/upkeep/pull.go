@@ -114,6 +114,7 @@ func (p *puller) take(b *missing) {
 	if known {
 		return
 	}
+
 	if b.seq >= p.next || p.queue.count >= maxMissing { // a later scan or scrub finds it
 		return
 	}
@@ -147,6 +148,7 @@ func (p *puller) run(ctx context.Context) {
 		p.start(ctx)
 		p.report()
 		p.save(false)
+
 		timer := time.NewTimer(p.idle())
 		select {
 		case <-ctx.Done():
@@ -159,6 +161,7 @@ func (p *puller) run(ctx context.Context) {
 		}
 		timer.Stop()
 	}
+
 	for p.active > 0 {
 		p.finish(<-p.ended)
 	}
@@ -171,6 +174,7 @@ func (p *puller) scan(ctx context.Context) {
 	if time.Now().Before(p.scanAt) || !p.place(ctx) || p.queue.count >= maxMissing {
 		return
 	}
+
 	for c, err := range p.keeper.config.Catalog.Changes(ctx, p.next) {
 		if err == nil && c.Seq < p.next {
 			err = fmt.Errorf("change %d instead of %d: %w", c.Seq, p.next, artifact.ErrDamaged)
@@ -185,6 +189,7 @@ func (p *puller) scan(ctx context.Context) {
 			}
 			return
 		}
+
 		p.next = c.Seq + 1
 		if p.queue.count >= maxMissing {
 			return
@@ -199,6 +204,7 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 		if queued || !p.keeper.Placement().Wants(c.Seq, k) {
 			continue
 		}
+
 		err := p.checkStored(ctx, c.Manifest, k)
 		switch {
 		case err == nil:
@@ -213,6 +219,7 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 			return err
 		}
 	}
+
 	p.keeper.config.Read(ctx, c.Manifest.Module)
 	return nil
 }
@@ -234,6 +241,7 @@ func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artif
 // start starts the pulls that are due, up to [Pulls] at a time.
 func (p *puller) start(ctx context.Context) {
 	p.startBulk(ctx)
+
 	now := time.Now()
 	var left []*missing // kept for the next bulk pull
 	for p.active-p.bulks < Pulls && len(left) < Pulls {
@@ -245,10 +253,12 @@ func (p *puller) start(ctx context.Context) {
 			left = append(left, b)
 			continue
 		}
+
 		p.active++
 		lost := b.lost // the loop may change b.lost during the pull
 		go func() { p.ended <- pulled{what: []*missing{b}, errs: []error{p.pull(ctx, b, lost)}} }()
 	}
+
 	for _, b := range left {
 		p.queue.putBack(b)
 	}
@@ -261,6 +271,7 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 			err = fmt.Errorf("panic: %v", v)
 		}
 	}()
+
 	if !p.needs(b, lost) {
 		return errNotNeeded
 	}
@@ -271,6 +282,7 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 	if man.Ref(b.kind) != b.ref {
 		return nil // the zip was dropped meanwhile
 	}
+
 	if p.keeper.config.Store.DurableIntact(ctx, b.ref) == nil { // a client's request has stored it meanwhile
 		if err := p.keeper.config.Gate.Genuine(ctx, man, b.kind); err != nil {
 			return err
@@ -280,6 +292,7 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 		}
 		return nil
 	}
+
 	if err := p.keeper.config.Pull(ctx, man, b.kind, lost); err != nil {
 		return err
 	}
@@ -354,6 +367,7 @@ func (p *puller) failed(b *missing, err error) {
 	if tries > 0 {
 		lasts = b.wait == last
 	}
+
 	switch {
 	case !first && !lasts || !p.keeper.losses.tries.Allow():
 	case tries > 0:
@@ -394,6 +408,7 @@ func (p *puller) report() {
 		now.Failing = b.wait > 0
 		now.Since = b.since // blobs are queued in the order of their seqs
 	}
+
 	p.mu.Lock()
 	p.progress = now
 	p.mu.Unlock()

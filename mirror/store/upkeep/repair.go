@@ -48,6 +48,7 @@ func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
 		if err == nil {
 			err = kp.config.Gate.Genuine(ctx, c.Manifest, k)
 		}
+
 		switch {
 		case err == nil:
 			continue
@@ -132,6 +133,7 @@ func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 	case damage == store.WrongBytes || damage == store.Unreadable:
 		kp.lost(d, &loss{damage: damage, by: by, reason: why.Error()})
 	}
+
 	if err != nil {
 		kp.log.Error("a damaged blob cannot be moved into quarantine", "digest", d, "err", err)
 	}
@@ -155,6 +157,7 @@ func (kp *Keeper) overflowed() map[artifact.Digest]bool {
 	if !kp.losses.more {
 		return wanted
 	}
+
 	kp.losses.more = false
 	for d := range kp.losses.open {
 		if !kp.puller.lacking(d) {
@@ -171,11 +174,13 @@ func (kp *Keeper) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind
 			return context.Cause(ctx)
 		}
 	}
+
 	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
 	l := &loss{damage: store.Missing, by: by, reason: why, module: c.Manifest.Module, kind: k}
 	if kp.losses.add(ref.Digest, l) {
 		kp.alarmLoss(ref.Digest, l)
 	}
+
 	kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
 	return nil
 }
@@ -186,6 +191,7 @@ func (kp *Keeper) alarmLoss(d artifact.Digest, l *loss) {
 	if l.by == ByScrub {
 		kp.scrub.Found()
 	}
+
 	kp.losses.mu.Lock()
 	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind} // both may still be unknown
 	kp.losses.mu.Unlock()
@@ -214,6 +220,7 @@ func (kp *Keeper) Stored(d artifact.Digest, up bool) {
 	if up {
 		from = fromUpstream
 	}
+
 	ls := kp.losses
 	ls.mu.Lock()
 	l := ls.open[d]
@@ -224,6 +231,7 @@ func (kp *Keeper) Stored(d artifact.Digest, up bool) {
 	delete(ls.open, d)
 	ls.healed[from]++
 	ls.mu.Unlock()
+
 	kp.config.Reporter.Happened(gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}, nil)
 	kp.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version, "kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
 }
@@ -234,6 +242,7 @@ func (kp *Keeper) resume() {
 	if err != nil {
 		kp.log.Warn("cannot read the list of damaged blobs", "err", err)
 	}
+
 	for _, about := range list {
 		d, err := artifact.ParseDigest(about.Digest)
 		if err != nil || about.Replaced || about.Unnamed {
@@ -262,6 +271,7 @@ func (kp *Keeper) locate(ctx context.Context) {
 				return
 			}
 		}
+
 		for range cap(kp.losses.ask) {
 			select {
 			case d := <-kp.losses.ask:
@@ -269,6 +279,7 @@ func (kp *Keeper) locate(ctx context.Context) {
 			default:
 			}
 		}
+
 		begin := time.Now()
 		kp.locateAll(ctx, wanted)
 		if !artifact.Sleep(ctx, min(9*time.Since(begin), locateRest)) {
@@ -284,6 +295,7 @@ func (kp *Keeper) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 			whole = false
 			continue
 		}
+
 		for k, ref := range blobsOf(c.Manifest) {
 			if !wanted[ref.Digest] || kp.config.Gate.IsKnownForgery(c.Manifest, k) {
 				continue
@@ -297,12 +309,14 @@ func (kp *Keeper) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 			return
 		}
 	}
+
 	if !whole || ctx.Err() != nil {
 		for d := range wanted { // an unreadable row may reference it
 			kp.losses.tried(d, time.Time{}, fmt.Errorf("cannot find its version, because a part of the catalog is unreadable: %w", artifact.ErrUnavailable))
 		}
 		return
 	}
+
 	for d := range wanted {
 		kp.forgetLoss(d)
 	}

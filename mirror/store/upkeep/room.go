@@ -129,6 +129,7 @@ func (r *Room) capacity() int64 { return r.config.Limit - r.excess.Load() - r.as
 func (r *Room) SetAside(size int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.aside.Load() > 0 {
 		return nil
 	}
@@ -146,6 +147,7 @@ var errRoomBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache
 func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
 	b := &roomBody{room: r, body: body}
 	defer b.release()
+
 	if size < 0 {
 		size = r.step()
 	}
@@ -210,11 +212,13 @@ func (r *Room) makeDiskSpace(ctx context.Context) {
 	r.mu.Lock()
 	pending := r.pending
 	r.mu.Unlock()
+
 	_, stored := r.zips.total()
 	need := pending + min(roomMargin, stored/cacheSlack)
 	if stored == 0 || r.config.CheckSpace(need) == nil {
 		return
 	}
+
 	r.mu.Lock()
 	r.shrink(stored - need)
 	r.mu.Unlock()
@@ -228,6 +232,7 @@ func (r *Room) shrink(goal int64) bool {
 		if _, bytes := r.zips.total(); bytes <= goal {
 			return true
 		}
+
 		if len(r.oldest) == 0 && !sorted {
 			r.oldest, sorted = r.zips.all(), true
 			slices.SortFunc(r.oldest, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
@@ -235,6 +240,7 @@ func (r *Room) shrink(goal int64) bool {
 		if len(r.oldest) == 0 {
 			return false
 		}
+
 		z := r.oldest[0]
 		r.oldest = r.oldest[1:]
 		if z.used.Load() == z.at && r.zips.has(z.cachedZip) {
@@ -253,6 +259,7 @@ func (r *Room) drop(z *cachedZip) (dropped bool) {
 	if !dropped || err != nil { // the store reports a fault of the disk
 		return false
 	}
+
 	r.zips.remove(z)
 	r.dropped.Inc()
 	_ = r.config.Store.Unnamed(z.ref.Digest) // forgets a damaged copy, which most zips do not have
@@ -300,12 +307,14 @@ func (r *Room) Run(ctx context.Context) {
 	if r == nil {
 		return
 	}
+
 	r.relist(ctx, r.zips.load())
 	if ctx.Err() != nil {
 		return // saving a part of the list would lose the rest
 	}
 	close(r.listed)
 	defer r.zips.save()
+
 	r.measureOther(ctx)
 	epoch, clean := r.config.Epoch(), r.sweep()
 	for listed := time.Now(); artifact.Sleep(ctx, cachePass); {
@@ -358,6 +367,7 @@ func (r *Room) measureOther(ctx context.Context) {
 		}
 		return ctx.Err()
 	})
+
 	_, zipsAfter := r.zips.total()
 	r.excess.Store(max(0, all-max(zips, zipsAfter)-r.config.Other))
 }

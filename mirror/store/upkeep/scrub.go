@@ -101,6 +101,7 @@ func (s *Scrubber) Run(ctx context.Context) error {
 	if s.config.Changes == nil {
 		return errors.New("scrub: there is no catalog to read")
 	}
+
 	s.load(time.Now())
 	for ctx.Err() == nil {
 		r, part, wait := s.next(time.Now())
@@ -109,11 +110,13 @@ func (s *Scrubber) Run(ctx context.Context) error {
 			s.sleep(ctx, wait)
 			continue
 		}
+
 		err := s.scrubPart(ctx, r, part)
 		if ctx.Err() == nil && err != errRoundChanged && s.end(r, part, err, time.Now()) {
 			s.config.Log.Warn("a part of the scrub failed; the scrub continues, and retries that part later", "part", part, "err", err)
 		}
 	}
+
 	s.save(true)
 	return nil
 }
@@ -164,12 +167,14 @@ func (s *Scrubber) scrubPart(ctx context.Context, r *scrubRound, part string) (e
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
+
 	s.mu.Lock()
 	after := ""
 	if part == r.Part {
 		after = r.After
 	}
 	s.mu.Unlock()
+
 	switch i := slices.Index(s.parts, part); {
 	case part == scrubNames:
 		return s.walkCatalog(ctx, r, after)
@@ -195,6 +200,7 @@ func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte
 			rest = append(rest, ref)
 		}
 	}
+
 	for _, ref := range rest {
 		if err := s.await(ctx, r, part, positionOf(ref.Digest)); err != nil {
 			return err
@@ -204,6 +210,7 @@ func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte
 		} else if err != nil {
 			bad = err
 		}
+
 		s.reached(r, part, ref.Digest.String(), ref)
 		s.save(false)
 	}
@@ -231,11 +238,13 @@ func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at flo
 			s.limit = rate.NewLimiter(speed, scrubPiece)
 			s.limit.AllowN(now, scrubPiece) // no burst in the first second
 		}
+
 		if wait > 0 {
 			s.sleep(ctx, min(wait, scrubNap))
 			s.save(false)
 			continue
 		}
+
 		opened := s.limit.ReserveN(now, scrubSeek)
 		if d := opened.Delay(); d <= 0 || s.sleep(ctx, d) {
 			return nil
@@ -261,14 +270,17 @@ func (s *Scrubber) blob(ctx context.Context, ref artifact.Ref) error {
 func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	s.mu.Lock()
 	s.since = time.Now()
 	speed := s.speedLimit()
 	s.mu.Unlock()
+
 	ended := make(chan error, 1)
 	go func() { ended <- s.read(ctx, ref, scrubPiece, s.pace) }()
 	stuck := time.NewTimer(scrubStuck + 2*time.Duration(float64(ref.Size)/speed*float64(time.Second)) + time.Duration(ref.Size/scrubPiece)*scrubYield)
 	defer stuck.Stop()
+
 	for {
 		select {
 		case err := <-ended:
@@ -317,6 +329,7 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 			begin = time.Now()
 		}
 	}
+
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

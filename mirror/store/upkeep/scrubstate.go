@@ -83,6 +83,7 @@ func (s *Scrubber) load(now time.Time) {
 		st = scrubState{Format: scrubFormat, Node: s.config.Node, Began: now, Round: scrubRound{Due: now}}
 	}
 	st.Round.Span = s.span()
+
 	s.mu.Lock()
 	if asked := s.state.Request; asked != nil { // Start was called before load
 		st.Request = asked
@@ -113,6 +114,7 @@ func (s *Scrubber) save(now bool) {
 	s.hurry = false
 	b, err := json.Marshal(s.state)
 	s.mu.Unlock()
+
 	s.saveAt = t.Add(scrubSave)
 	if err == nil && bytes.Equal(b, s.saved) {
 		return
@@ -139,6 +141,7 @@ func (s *Scrubber) round() *scrubRound {
 func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	r = s.round()
 	if s.state.Request == nil {
 		switch left := r.Due.Sub(now); {
@@ -150,9 +153,11 @@ func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Du
 			return r, "", min(left, time.Hour)
 		}
 	}
+
 	if r.Part == "" && len(r.Again) == 0 {
 		r.Began, r.Part = now, s.parts[0]
 	}
+
 	wait = time.Hour
 	for _, part := range r.Again {
 		left := s.failed[part].until.Sub(now)
@@ -174,6 +179,7 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 	if r != s.round() { // Start or Stop has changed the round
 		return false
 	}
+
 	was := s.failed[part].err
 	r.Again = slices.DeleteFunc(r.Again, func(p string) bool { return p == part })
 	if delete(s.failed, part); err != nil {
@@ -181,6 +187,7 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 		s.failed[part] = failedPart{now.Add(max(scrubRetry, r.Span/store.Shards)), err}
 		fresh = was == nil || was.Error() != err.Error()
 	}
+
 	if part == r.Part {
 		r.Part, r.After = "", ""
 		if i := slices.Index(s.parts, part) + 1; i < len(s.parts) {
@@ -197,6 +204,7 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 		st.Round = scrubRound{Due: q.Began, Span: s.span()}
 		return false
 	}
+
 	due := r.Due.Add(s.span())
 	if late := now.Add(-s.span()); due.Before(late) { // far behind: make all blobs due at once
 		due = late
@@ -210,6 +218,7 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 func (s *Scrubber) reached(r *scrubRound, part, after string, ref artifact.Ref) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n := int64(1)
 	if ref.IsZero() {
 		n = 0
@@ -271,6 +280,7 @@ func (s *Scrubber) Status() ScrubStatus {
 	now := time.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	st, r := &s.state, s.round()
 	at, regular := s.position(r), s.position(&st.Round)
 	out := ScrubStatus{Every: s.config.Every, Limit: s.config.Limit, Done: st.Done, Found: st.Found, Part: r.Part, Ended: st.Ended,
@@ -286,6 +296,7 @@ func (s *Scrubber) Status() ScrubStatus {
 	if s.stuck {
 		out.Stuck = s.since
 	}
+
 	if !st.Last.Began.IsZero() { // no blob was read before it was due
 		out.Oldest = st.Last.Began
 		if due := st.Last.due(regular); due.After(out.Oldest) {
@@ -297,6 +308,7 @@ func (s *Scrubber) Status() ScrubStatus {
 	if r.Began.IsZero() {
 		return out
 	}
+
 	if out.Blobs == 0 && at > 0 { // the first round: extrapolate
 		out.Blobs, out.Bytes = int64(math.Ceil(float64(r.Blobs)/at)), int64(float64(r.Bytes)/at)
 	}

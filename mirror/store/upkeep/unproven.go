@@ -59,6 +59,7 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 	if len(files) == 0 {
 		return true, err
 	}
+
 	named := map[artifact.Digest]artifact.Want{}
 	for _, f := range files {
 		for ref := range f.Blobs {
@@ -75,6 +76,7 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 			}
 		}
 	}
+
 	done = true
 	for _, f := range files {
 		useless, ferr := u.admit(ctx, f, named, settled)
@@ -101,6 +103,7 @@ func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[ar
 		if u.config.Store.DurableIntact(ctx, ref) == nil { // stored by an earlier pass or by the puller
 			continue
 		}
+
 		man, err := u.config.Manifest(ctx, w.Module)
 		if err == nil {
 			err = f.Read(ctx, ref, func(body io.Reader) error { return u.config.Gate.Admit(ctx, man, w.Kind, ref, body, "unproven/", nil) })

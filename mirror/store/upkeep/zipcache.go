@@ -116,11 +116,13 @@ func (c *ZipCache) Run(ctx context.Context) {
 	if c == nil {
 		return
 	}
+
 	c.zips.list(ctx, c.zips.load())
 	if ctx.Err() != nil {
 		return // saving a part of the list would lose the rest
 	}
 	defer c.zips.save()
+
 	for listed, wait := time.Now(), cachePass; artifact.Sleep(ctx, wait); {
 		if time.Since(listed) >= cacheRelist { // other parts of the node remove blobs too
 			c.zips.list(ctx, nil)
@@ -138,9 +140,11 @@ func (c *ZipCache) pass(ctx context.Context) (wait time.Duration) {
 		c.over.Store(nil)
 		return cachePass
 	}
+
 	start := time.Now()
 	victims, pinned := c.choose(ctx)
 	wait = max(cachePass, scanRest*time.Since(start))
+
 	kept, err := c.dropAll(ctx, victims)
 	switch {
 	case ctx.Err() != nil:
@@ -168,6 +172,7 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 	limit := c.config.Limit
 	all := c.zips.all()
 	slices.SortFunc(all, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
+
 	var fitting int64 // a zip that is larger than the cache must not push out all others
 	for _, z := range all {
 		if z.ref.Size <= limit {
@@ -178,6 +183,7 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 	if fitting > limit {
 		goal -= limit / cacheSlack
 	}
+
 	now, largePinned := time.Now(), 0
 	for _, z := range all {
 		large := z.ref.Size > limit
@@ -193,6 +199,7 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 			pinned++
 		}
 	}
+
 	if fitting <= limit {
 		pinned = 0
 	}
@@ -207,6 +214,7 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 	if err := c.config.Origin.Ready(ctx); err != nil {
 		return 0, err
 	}
+
 	var mu sync.Mutex // guards kept
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(cacheDrops)
@@ -228,6 +236,7 @@ func (c *ZipCache) dropAll(ctx context.Context, victims []usedZip) (kept int, er
 			return err
 		})
 	}
+
 	err = g.Wait()
 	return kept, err
 }
@@ -241,6 +250,7 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 	if err := c.config.Origin.Verify(ctx, z.module, z.ref); err != nil {
 		return err
 	}
+
 	z.recheck = time.Now().Add(cacheRecheck) // if it is reserved, the next pass takes another zip
 	dropped := false
 	err := c.config.Store.Erase(z.ref.Digest, func() bool {
@@ -252,6 +262,7 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 		dropped = true
 		return true
 	})
+
 	if dropped && err == nil {
 		// Otherwise a damaged copy from earlier counts as unrepaired again. Most zips have none.
 		_ = c.config.Store.Unnamed(z.ref.Digest)

@@ -90,11 +90,13 @@ func (l *zipList) add(d artifact.Digest, used int64) {
 	if mv.Version == "" {
 		return
 	}
+
 	if used == 0 {
 		used = written.UnixNano()
 	}
 	z := &cachedZip{module: mv, ref: artifact.Ref{Digest: d, Size: size}}
 	z.used.Store(used)
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if old := l.byDigest[d]; old != nil {
@@ -119,6 +121,7 @@ func (l *zipList) addArrived() {
 	arrived := l.arrived
 	l.arrived = map[artifact.Digest]bool{}
 	l.mu.Unlock()
+
 	for d := range arrived {
 		l.add(d, time.Now().UnixNano())
 	}
@@ -130,6 +133,7 @@ func (l *zipList) list(ctx context.Context, used map[uint64]int64) {
 	for _, z := range l.all() {
 		unseen[z.ref.Digest] = z.cachedZip
 	}
+
 	for shard := range store.Shards {
 		digests, err := l.store.ShardDigests(byte(shard))
 		if err != nil {
@@ -145,6 +149,7 @@ func (l *zipList) list(ctx context.Context, used map[uint64]int64) {
 			delete(unseen, d)
 		}
 	}
+
 	for _, z := range unseen {
 		l.remove(z)
 	}
@@ -178,6 +183,7 @@ func (l *zipList) save() {
 	if sum == l.saved {
 		return
 	}
+
 	if err := l.store.WriteFile(recencyFile, b); err != nil {
 		l.log.Warn("cannot save which zips are in recent use", "err", err)
 		return
