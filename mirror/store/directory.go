@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -148,6 +149,16 @@ func (d *directory) ReadFile(name string, limit int64) ([]byte, error) {
 		err = fmt.Errorf("%s: more than %d bytes", name, limit)
 	}
 	return b, err
+}
+
+// ReadJSON decodes a small file of at most limit bytes into v. If the file is missing, the error
+// matches [fs.ErrNotExist].
+func (d *directory) ReadJSON(name string, limit int64, v any) error {
+	b, err := d.ReadFile(name, limit)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, v)
 }
 
 // WriteFile replaces a small file, durably.

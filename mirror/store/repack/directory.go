@@ -22,8 +22,8 @@ var errNoRoom = errors.New("the cache has no room for the zip")
 // directory keeps files within a size limit, and drops the least recently used ones.
 type directory struct {
 	Settings
-	unread error        // why Dir could not be listed; then nothing is added
-	bytes  atomic.Int64 // of all files and reservations; rises only under changing
+	listErr error        // why Dir could not be listed; then nothing is added
+	bytes   atomic.Int64 // the size of all files and reservations; it rises only while changing is held
 
 	// changing is held while files are named or deleted. Readers do not take it, so a disk that
 	// hangs in a write does not stop them.
@@ -33,8 +33,8 @@ type directory struct {
 	undeletable map[string]int64   // guarded by changing; sizes by name, retried by erase
 
 	mu       sync.Mutex                        // guards the fields below
-	byDigest map[artifact.Digest]*list.Element // by original
-	recent   list.List                         // of *file; the front was used last
+	byDigest map[artifact.Digest]*list.Element // the key is the digest of the original zip
+	recent   list.List                         // holds each *file; the front was used last
 }
 
 // openDirectory reads the files of earlier runs, and deletes unfinished and unknown ones.
@@ -42,7 +42,7 @@ func openDirectory(s Settings) *directory {
 	d := &directory{Settings: s, byDigest: map[artifact.Digest]*list.Element{}, undeletable: map[string]int64{}}
 	entries, err := os.ReadDir(s.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		d.unread = err
+		d.listErr = err
 	}
 
 	var found []fs.FileInfo
@@ -101,7 +101,8 @@ func (d *directory) open(original artifact.Digest) (Zip, error) {
 
 	opened, err := os.OpenFile(d.path(f.String()), os.O_RDONLY|disk.NoPoll, 0)
 	if err == nil {
-		if err = f.check(opened); err == nil {
+		err = f.check(opened)
+		if err == nil {
 			return Zip{File: opened, Size: f.size, ETag: f.etag()}, nil
 		}
 		_ = opened.Close() // it was only read
@@ -120,7 +121,8 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 	}
 
 	var tmp *os.File
-	if err = os.MkdirAll(d.Dir, disk.DirPerm); err == nil {
+	err = os.MkdirAll(d.Dir, disk.DirPerm)
+	if err == nil {
 		tmp, err = os.CreateTemp(d.Dir, "zip"+disk.TempMark)
 	}
 	if err != nil {
@@ -130,7 +132,8 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 
 	name.sum, err = write(tmp)
 	info, statErr := tmp.Stat()
-	if err = errors.Join(err, statErr, tmp.Close()); err == nil && info.Size() != size {
+	err = errors.Join(err, statErr, tmp.Close())
+	if err == nil && info.Size() != size {
 		err = fmt.Errorf("the repacked zip has %d bytes instead of %d", info.Size(), size)
 	}
 
@@ -154,7 +157,7 @@ func (d *directory) add(name fileName, size int64, write func(io.Writer) (uint32
 // reserve makes room for size more bytes, and counts them.
 func (d *directory) reserve(size int64) error {
 	limit := d.currentLimit()
-	if size > limit/2 || d.unread != nil { // one zip must not push out all others
+	if size > limit/2 || d.listErr != nil { // one zip must not push out all others
 		return errNoRoom
 	}
 
@@ -212,7 +215,7 @@ func (d *directory) drop(f *file) bool {
 	return !listed || d.unlink(f.String(), f.size)
 }
 
-// unlink deletes a file, or keeps counting its bytes. The caller holds changing.
+// unlink deletes a file. If that fails, its bytes stay counted. The caller holds changing.
 func (d *directory) unlink(name string, size int64) bool {
 	if err := os.Remove(d.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		d.undeletable[name] = size
@@ -246,11 +249,13 @@ func (d *directory) erase(removals []artifact.Removal) (left int, err error) {
 			continue
 		}
 		if n, known := parseFileName(name); d.removed[n.version] || !known && len(removals) > 0 {
-			left, err = left+1, fmt.Errorf("%s cannot be deleted", d.path(name))
+			left++
+			err = fmt.Errorf("%s cannot be deleted", d.path(name))
 		}
 	}
-	if d.unread != nil && len(removals) > 0 {
-		return left + 1, d.unread
+
+	if d.listErr != nil && len(removals) > 0 {
+		return left + 1, d.listErr
 	}
 	return left, err
 }

@@ -21,8 +21,8 @@ import (
 const recheckAfter = time.Minute
 
 var (
-	castagnoli = crc32.MakeTable(crc32.Castagnoli)
-	errRotten  = errors.New("the file does not have the checksum in its name")
+	castagnoli     = crc32.MakeTable(crc32.Castagnoli)
+	errBadChecksum = errors.New("the file does not have the checksum in its name")
 )
 
 // fileName has all that the cache must know about a file, so there is no index on disk. Files are
@@ -58,14 +58,14 @@ type file struct {
 	size int64
 
 	mu       sync.Mutex // guards the fields below; held during a check, which other requests await
-	checked  time.Time  // zero: never in this process
-	modified time.Time  // of the file at that check
+	checked  time.Time  // the time of the last check; zero: none in this process
+	modified time.Time  // the file's modification time at that check
 }
 
-// etag has the checksum, so that it changes if a later release writes other bytes.
+// etag returns the ETag. It includes the checksum, in case a later release writes other bytes.
 func (f *file) etag() string { return fmt.Sprintf(`"uncompressed:%s-%08x"`, f.original, f.sum) }
 
-// check returns errRotten unless opened has the bytes of f. It keeps the offset of opened.
+// check returns errBadChecksum unless opened has the bytes of f. It keeps the offset of opened.
 func (f *file) check(opened *os.File) error {
 	info, err := opened.Stat()
 	if err != nil {
@@ -81,7 +81,7 @@ func (f *file) check(opened *os.File) error {
 	sum := crc32.New(castagnoli)
 	n, err := io.Copy(sum, io.NewSectionReader(opened, 0, f.size+1))
 	if err != nil || n != f.size || sum.Sum32() != f.sum {
-		return errors.Join(errRotten, err)
+		return errors.Join(errBadChecksum, err)
 	}
 
 	f.checked, f.modified = time.Now(), info.ModTime()

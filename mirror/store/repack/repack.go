@@ -36,17 +36,18 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/progress/metric"
 )
 
 const (
-	clientWait = 10 * time.Second // after this time, the original is the faster answer
-	budget     = 2 * time.Minute  // for one repacking, with its wait for a slot
+	clientWait = 10 * time.Second // after this wait, a client gets the original zip
+	budget     = 2 * time.Minute  // the timeout of one repacking, including its wait for a slot
 	maxFlights = 256              // repackings that run or wait
 	maxAhead   = 1024             // versions that wait to be repacked ahead; more are dropped
-	retryAfter = time.Minute      // after a repacking has failed
+	retryAfter = time.Minute      // the wait after a repacking has failed
 	trimEvery  = 2 * time.Second
 )
 
@@ -66,10 +67,12 @@ type Settings struct {
 type Config struct {
 	Settings
 	Manifest func(context.Context, module.Version) (artifact.Manifest, error)
-	OpenZip  func(context.Context, artifact.Manifest) (*os.File, error) // verified; nil: no space for it
-	IsLocal  func(artifact.Ref) bool                                    // the blob is on this node's disk
-	Log      *slog.Logger
-	Metrics  prometheus.Registerer // may be nil
+	// OpenZip opens the verified original. It returns a nil file if the disk has no space for it.
+	OpenZip func(context.Context, artifact.Manifest) (*os.File, error)
+	// IsLocal reports whether a blob is on this node's disk.
+	IsLocal func(artifact.Ref) bool
+	Log     *slog.Logger
+	Metrics prometheus.Registerer // may be nil
 }
 
 // Cache has the repacked zips of one node. It is safe for concurrent use.
@@ -77,9 +80,9 @@ type Cache struct {
 	config   Config
 	files    *directory
 	flights  *flight.Group
-	slots    *fairshare.Pool                    // for clients; work ahead has one more
-	ahead    chan module.Version                // read by Run
-	failures *lru.Cache[artifact.Digest, error] // by original; ErrUnchanged does not expire
+	slots    *fairshare.Pool                    // limits the repackings for clients; Run has a slot of its own
+	ahead    chan module.Version                // the versions passed to Expect; read by Run
+	failures *lru.Cache[artifact.Digest, error] // by the original's digest; ErrUnchanged does not expire
 	results  *prometheus.CounterVec
 	running  atomic.Int32 // repackings that may still add a file
 }
@@ -94,7 +97,7 @@ func New(c Config) *Cache {
 		flights: flight.NewGroup(flight.Limits{ClientWait: clientWait, MaxQueue: maxFlights}),
 		slots:   fairshare.New(max(2, runtime.GOMAXPROCS(0)/2)), ahead: make(chan module.Version, maxAhead),
 		failures: lru.New[artifact.Digest, error](1 << 20)}
-	if err := cache.files.unread; err != nil {
+	if err := cache.files.listErr; err != nil {
 		c.Log.Warn("/uncompressed sends the original zips, because its cache cannot be read", "err", err)
 	}
 
@@ -127,11 +130,13 @@ func (c *Cache) Open(ctx context.Context, mv module.Version, original artifact.D
 		c.count("cached")
 		return z, nil
 	}
-	if errors.Is(err, errRotten) {
+	if errors.Is(err, errBadChecksum) {
 		c.count("damaged")
 		c.config.Log.Warn("a repacked zip was damaged on disk, and is made again", "digest", original, "err", err)
 	}
-	if err = c.repackOnce(ctx, mv, original, c.slots); err == nil {
+
+	err = c.repackOnce(ctx, mv, original, c.slots)
+	if err == nil {
 		z, err = c.files.open(original)
 	}
 	if errors.Is(err, ErrUnchanged) {
@@ -232,14 +237,16 @@ func (c *Cache) Run(ctx context.Context) {
 			c.files.trim()
 		}
 	})
-	slot := make(fairshare.Semaphore, 1)
+
+	slot := make(task.Semaphore, 1)
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case mv := <-c.ahead:
 			man, err := c.config.Manifest(ctx, mv)
-			if err == nil && !man.Zip.IsZero() && !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
+			hasZip := err == nil && !man.Zip.IsZero()
+			if hasZip && !c.files.has(man.Zip.Digest) && c.config.IsLocal(man.Zip) {
 				_ = c.repackOnce(ctx, mv, man.Zip.Digest, slot) // the client's request reports a failure
 			}
 		}

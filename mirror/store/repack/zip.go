@@ -42,7 +42,7 @@ const (
 type plan struct {
 	original *zip.Reader
 	files    []*zip.File // sorted by name, which is also the order of the h1
-	size     int64       // of the repacked zip
+	size     int64       // the size of the repacked zip
 }
 
 // newPlan reads the directory of a zip that has passed [artifact.CheckZip].

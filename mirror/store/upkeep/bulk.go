@@ -22,7 +22,7 @@ const (
 	bulkBlobs = 256              // the most blobs in a batch
 	bulkBytes = 32 << 20         // a batch ends once it has this size
 	bulkAhead = 16 * bulkBlobs   // a batch is chosen among this many blobs
-	bulkTries = 2                // per blob, before it is pulled singly
+	bulkTries = 2                // after this many attempts in bulk, a blob is pulled singly
 	bulkRetry = 10 * time.Second // the wait if no peer could be asked
 )
 
@@ -102,7 +102,8 @@ func sortByShard(blobs []*missing) {
 	})
 }
 
-// mayComeInBulk excludes repairs, and blobs whose single pull has failed.
+// mayComeInBulk reports whether b may join a batch. Only zips may, and not for a repair or after
+// a single pull has failed.
 func (b *missing) mayComeInBulk() bool {
 	return !b.lost && b.wait == 0 && b.bulk < bulkTries && b.kind == artifact.Zip
 }
@@ -129,7 +130,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 
 	errs = make([]error, len(batch))
 	var mans []artifact.Manifest // the zips to request
-	var of []int                 // their indexes in batch
+	var indexes []int            // their positions in batch
 	for i, b := range batch {
 		if !p.needs(b, false) {
 			errs[i] = errNotNeeded
@@ -146,13 +147,14 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 				errs[i] = err
 				continue
 			}
-			mans, of = append(mans, man), append(of, i)
+			mans = append(mans, man)
+			indexes = append(indexes, i)
 		}
 	}
 
 	if len(mans) > 0 {
 		for n, err := range p.keeper.config.PullZips(ctx, mans) {
-			errs[of[n]] = err
+			errs[indexes[n]] = err
 		}
 	}
 	return errs

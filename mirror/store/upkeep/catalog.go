@@ -40,8 +40,8 @@ type Names interface {
 }
 
 // refFilter is the set of referenced blobs. It is a Bloom filter, to save memory for millions of
-// versions. Less than one in some hundreds of unreferenced blobs is a false positive, and stays
-// until a pass with another seed.
+// versions. Well under 1 % of the unreferenced blobs are false positives. They stay until a pass
+// with another seed.
 type refFilter struct {
 	names Names
 	seed  maphash.Seed
@@ -50,11 +50,11 @@ type refFilter struct {
 }
 
 const (
-	namedBits    = 32      // bits per change; a change references at most two blobs
-	minNamed     = 1 << 10 // words
-	maxNamed     = 8 << 20 // words: 64 MiB
-	namedProbes  = 6       // bits that are set for a digest
-	namedPerStep = 1024    // manifests that are read between two pauses
+	filterBitsPerChange = 32      // bits per change; a change references at most two blobs
+	minFilterWords      = 1 << 10 // the smallest filter, in 64-bit words
+	maxFilterWords      = 8 << 20 // the largest filter: 64 MiB
+	filterProbes        = 6       // bits that are set for a digest
+	manifestsPerPause   = 1024    // manifests that are read between two pauses
 )
 
 // readRefFilter reads the whole catalog, with a pause now and then.
@@ -65,14 +65,16 @@ func readRefFilter(ctx context.Context, names Names, pause func(context.Context)
 	}
 
 	s := &refFilter{names: names, seed: maphash.MakeSeed(), next: next,
-		bits: make([]uint64, min(max(next*namedBits/64, minNamed), maxNamed))}
+		bits: make([]uint64, min(max(next*filterBitsPerChange/64, minFilterWords), maxFilterWords))}
 	count := 0
 	for man, err := range names.Manifests(ctx) {
 		if err != nil {
 			return nil, err
 		}
 		s.add(man)
-		if count++; count%namedPerStep == 0 {
+
+		count++
+		if count%manifestsPerPause == 0 {
 			if err := pause(ctx); err != nil {
 				return nil, err
 			}
@@ -111,7 +113,7 @@ func (s *refFilter) has(d artifact.Digest) bool {
 func (s *refFilter) each(d artifact.Digest, f func(word *uint64, bit uint64) bool) bool {
 	h := maphash.Bytes(s.seed, d[:])
 	step := h>>32 | 1
-	for range namedProbes {
+	for range filterProbes {
 		at := h % uint64(len(s.bits)*64)
 		if !f(&s.bits[at/64], 1<<(at%64)) {
 			return false

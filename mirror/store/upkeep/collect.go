@@ -20,9 +20,9 @@ import (
 const Leftover = 24 * time.Hour
 
 const (
-	firstCollect  = 10 * time.Minute      // after the start, for nodes that restart often
-	retryCollect  = 10 * time.Minute      // after a pass that failed, or freed too little space
-	collectPause  = 25 * time.Millisecond // after each moved or deleted blob; at most this after a shard
+	firstCollect  = 10 * time.Minute      // the first pass comes early, because a node may restart often
+	retryCollect  = 10 * time.Minute      // the wait after a pass that failed, or freed too little space
+	collectPause  = 25 * time.Millisecond // the pause after a moved or deleted blob, and the longest after a shard
 	diskLowEvery  = time.Minute
 	settleTimeout = 30 * time.Second
 )
@@ -31,7 +31,7 @@ const (
 type Garbage struct {
 	Time      time.Time `json:"time"`
 	DryRun    bool      `json:"dryRun,omitempty"`
-	Blobs     int64     `json:"blobs"`     // under blobs/
+	Blobs     int64     `json:"blobs"`     // the number of all blobs under blobs/
 	Leftovers Amount    `json:"leftovers"` // unreferenced, and too young to collect
 	Collected Amount    `json:"collected"` // moved to the trash
 	Trash     Amount    `json:"trash"`     // in the trash after the pass
@@ -46,7 +46,10 @@ type Amount struct {
 	Bytes int64 `json:"bytes"`
 }
 
-func (a *Amount) add(bytes int64) { a.Blobs++; a.Bytes += bytes }
+func (a *Amount) add(bytes int64) {
+	a.Blobs++
+	a.Bytes += bytes
+}
 
 // CollectorConfig configures a [Collector]. Only Store is required.
 type CollectorConfig struct {
@@ -66,7 +69,7 @@ type Collector struct {
 	config    CollectorConfig
 	leftovers *leftovers // nil: no garbage is collected
 	metrics   garbageMetrics
-	pause     time.Duration // after each part of the work
+	pause     time.Duration // see collectPause
 
 	removals func(context.Context) ([]artifact.Removal, error) // set by NewEraser; may be nil
 
@@ -113,7 +116,9 @@ func (c *Collector) Run(ctx context.Context) error {
 		<-ctx.Done()
 		return nil
 	}
-	next, tried := time.Now().Add(min(firstCollect, c.config.Every)), time.Time{}
+
+	next := time.Now().Add(min(firstCollect, c.config.Every))
+	var tried time.Time
 	tick := time.NewTicker(min(diskLowEvery, c.config.Every))
 	defer tick.Stop()
 
@@ -125,8 +130,8 @@ func (c *Collector) Run(ctx context.Context) error {
 		}
 
 		now := time.Now()
-		pressed := now.Sub(tried) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
-		if now.Before(next) && !pressed {
+		needsSpace := now.Sub(tried) >= retryCollect && c.Last().Trash.Blobs > 0 && c.config.DiskLow()
+		if now.Before(next) && !needsSpace {
 			continue
 		}
 
@@ -179,7 +184,8 @@ func (c *Collector) Collect(ctx context.Context, dryRun bool) (Garbage, error) {
 
 	c.metrics.count(p.found, err)
 	if g := p.found; g.Collected.Blobs+g.Removed.Blobs > 0 {
-		c.config.Log.Info("garbage collected", "blobs", g.Collected.Blobs, "bytes", g.Collected.Bytes, "removed", g.Removed.Blobs, "removedBytes", g.Removed.Bytes, "early", g.Early)
+		c.config.Log.Info("garbage collected", "blobs", g.Collected.Blobs, "bytes", g.Collected.Bytes,
+			"removed", g.Removed.Blobs, "removedBytes", g.Removed.Bytes, "early", g.Early)
 	}
 	return p.found, err
 }
@@ -210,7 +216,8 @@ func (p *pass) run(ctx context.Context) error {
 	for shard := range store.Shards {
 		start := time.Now()
 		err := p.shard(ctx, byte(shard))
-		if err != nil && (errors.Is(err, ErrNoPass) || ctx.Err() != nil || p.c.config.Store.Err() != nil) {
+		isFinal := errors.Is(err, ErrNoPass) || ctx.Err() != nil || p.c.config.Store.Err() != nil
+		if err != nil && isFinal {
 			return err
 		}
 		bad = cmp.Or(bad, err) // go on: emptying the trash of later shards may free the missing space
@@ -264,7 +271,9 @@ func (p *pass) shard(ctx context.Context, shard byte) error {
 		}
 		unnamed = p.free(unnamed)
 	}
-	p.unnamed, p.trash = append(p.unnamed, unnamed...), append(p.trash, trash...)
+	p.unnamed = append(p.unnamed, unnamed...)
+	p.trash = append(p.trash, trash...)
+
 	for _, d := range trash { // first, because it frees space
 		if err := p.remove(ctx, d); err != nil {
 			return err
@@ -333,7 +342,8 @@ func (p *pass) collect(ctx context.Context, d artifact.Digest) error {
 func (p *pass) remove(ctx context.Context, d artifact.Digest) error {
 	s := p.c.config.Store
 	size := s.Trash.Size(d)
-	if p.referenced.has(d) && s.BlobSize(d) == 0 && !p.found.DryRun && s.Durable(artifact.Ref{Digest: d, Size: size}) == nil {
+	isNeeded := p.referenced.has(d) && s.BlobSize(d) == 0
+	if isNeeded && !p.found.DryRun && s.Durable(artifact.Ref{Digest: d, Size: size}) == nil {
 		return nil
 	}
 

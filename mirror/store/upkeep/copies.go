@@ -23,8 +23,8 @@ type Cache interface {
 }
 
 // Copies deletes the unreferenced copies of removed versions: in caches, and in every directory of
-// the store. It reads all removals after each start, so a node that
-// was down misses none. An [Eraser] runs it.
+// the store. It reads all removals after each start, so a node that was down misses none. An
+// [Eraser] runs it.
 type Copies struct {
 	Removals func(ctx context.Context) ([]artifact.Removal, error)
 	Caches   []Cache
@@ -53,7 +53,8 @@ func (c *Copies) pending() int64 {
 func (c *Copies) run(ctx context.Context, config CollectorConfig, drops Drops) {
 	var logged time.Time
 	for artifact.Sleep(ctx, eraseTick) {
-		if err := c.erase(ctx, config.Store, drops); err != nil && ctx.Err() == nil && time.Since(logged) >= eraseRetry {
+		err := c.erase(ctx, config.Store, drops)
+		if err != nil && ctx.Err() == nil && time.Since(logged) >= eraseRetry {
 			logged = time.Now()
 			config.Log.Warn("a copy of a removed version cannot be erased now", "err", err)
 		}
@@ -77,10 +78,12 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 		if !c.swept && len(c.removed) > 0 && c.collector != nil {
 			left, failed := c.collector.eraseUncommitted(ctx, drops)
 			c.swept = left == 0 && failed == nil
-			c.strays, err = c.strays+left, errors.Join(err, failed)
+			c.strays += left
+			err = errors.Join(err, failed)
 		}
 
-		if c.due = time.Now().Add(eraseAll); c.strays > 0 || err != nil {
+		c.due = time.Now().Add(eraseAll)
+		if c.strays > 0 || err != nil {
 			c.due = time.Now().Add(strayRetry)
 		}
 	}
@@ -88,7 +91,8 @@ func (c *Copies) erase(ctx context.Context, s *store.Store, drops Drops) (err er
 	left := c.strays
 	for _, cache := range c.Caches {
 		n, failed := cache.Erase(ctx, c.removed)
-		left, err = left+n, errors.Join(err, failed)
+		left += n
+		err = errors.Join(err, failed)
 	}
 	c.left.Store(int64(left))
 	return err

@@ -16,29 +16,29 @@ import (
 type cursor struct {
 	Format int    `json:"format,omitempty"` // absent: 1
 	Next   int64  `json:"next"`
-	Node   string `json:"node,omitempty"` // the node that wrote it
-	Doubt  bool   `json:"doubt,omitempty"`
+	Node   string `json:"node,omitempty"`  // the node that wrote it
+	Doubt  bool   `json:"doubt,omitempty"` // another node has stored the blobs, so the puller hashes them
 
-	Databases string `json:"databases,omitempty"` // with other checksum databases, skipped changes may become visible
-	Origin    string `json:"origin,omitempty"`    // where the zips are that the node has skipped or dropped
+	// Databases is [KeeperConfig.Databases]. If it changes, skipped changes may become visible.
+	Databases string `json:"databases,omitempty"`
+	// Origin is the place that has the zips which the node has skipped or dropped.
+	Origin string `json:"origin,omitempty"`
 }
 
 // OriginOf returns the [KeeperConfig.Origin] of the last process that used a store. It is empty if
 // that process stored all zips.
 func OriginOf(s *store.Store) string {
 	var c cursor
-	if b, err := s.ReadFile(cursorFile, maxCursor); err != nil || json.Unmarshal(b, &c) != nil || c.Format > 1 {
+	if err := s.ReadJSON(cursorFile, maxCursor, &c); err != nil || c.Format > 1 {
 		return ""
 	}
 	return c.Origin
 }
 
+// load reads follow.json. If it is not valid for this node and configuration, the puller starts at 0.
 func (p *puller) load() {
-	b, err := p.keeper.config.Store.ReadFile(cursorFile, maxCursor)
 	var c cursor
-	if err == nil {
-		err = json.Unmarshal(b, &c)
-	}
+	err := p.keeper.config.Store.ReadJSON(cursorFile, maxCursor, &c)
 	if err == nil && c.Format > 1 {
 		err = fmt.Errorf("it has format %d, and this version knows format 1", c.Format)
 	}
@@ -63,10 +63,12 @@ func (p *puller) load() {
 	if moved && c.Origin != "" {
 		c.Next = 0
 	}
-	p.next, p.saved, p.rehash = c.Next, c.Next, c.Doubt
+
+	p.next, p.saved = c.Next, c.Next
+	p.rehash = c.Doubt
 	p.checked = Placement{Elsewhere: c.Next} // the last process may have dropped any earlier zip
 	if moved {
-		p.saved = -1
+		p.saved = -1 // so that save writes the new origin
 	}
 	p.report()
 }

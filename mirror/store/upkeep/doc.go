@@ -5,6 +5,7 @@
 //	Collector  removes blobs that no manifest references
 //	Evictor    drops zips from the catalog to stay below a size limit
 //	ZipCache   drops zips from this disk only, to stay below a size limit
+//	Room       does the same for an edge, before each download
 //	Eraser     deletes dropped and removed zips from the disk
 //
 // # Missing blobs

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 )
 
 // Drops is the part of the catalog that an [Eraser] reads.
@@ -41,23 +42,25 @@ type Eraser struct {
 const (
 	eraseTick   = time.Second
 	eraseRetry  = 10 * time.Minute // the longest wait after a pass that left a zip
-	eraseAll    = time.Hour        // between full passes, for zips that a pull stored after their drop
+	eraseAll    = time.Hour        // the time between full passes, which find zips that a pull stored after their drop
 	backupQuiet = 10 * time.Minute // a backup without a request for this time has ended
 )
 
 // NewEraser returns an Eraser for the store of c, which needs Names. copies may be nil.
 func NewEraser(c *Collector, drops Drops, copies *Copies) (*Eraser, error) {
-	e := &Eraser{collector: c, drops: drops, copies: copies,
-		erased: prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_erased_bytes_total", Help: "Bytes of dropped and removed zips that this node has deleted."}),
-	}
+	e := &Eraser{collector: c, drops: drops, copies: copies}
 	if copies != nil {
-		c.removals, copies.collector = copies.Removals, c
+		c.removals = copies.Removals
+		copies.collector = c
 	}
 
-	left := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_room_unerased_zips",
-		Help: "Dropped and removed zips, and other copies of removed versions, that this node could not delete yet."},
+	var set metric.Set
+	e.erased = set.Counter("modmirror_room_erased_bytes_total",
+		"Bytes of dropped and removed zips that this node has deleted.")
+	set.GaugeFunc("modmirror_room_unerased_zips",
+		"Dropped and removed zips, and other copies of removed versions, that this node could not delete yet.",
 		func() float64 { return float64(e.Left()) })
-	return e, registerAll(c.config.Metrics, e.erased, left)
+	return e, set.Register(c.config.Metrics)
 }
 
 // Left returns how many zips, and other copies of removed versions, could not be deleted yet.
@@ -72,15 +75,17 @@ func (e *Eraser) Run(ctx context.Context) {
 	}
 
 	var (
-		epoch     uint64
-		from      int64
-		due, full time.Time
-		wait      time.Duration
+		epoch uint64
+		from  int64     // the seq at which the next pass begins
+		due   time.Time // the time of the next pass, unless there is a new drop
+		full  time.Time // the time of the next pass from seq 0
+		wait  time.Duration
 	)
 	for artifact.Sleep(ctx, eraseTick) {
-		start, now := time.Now(), e.drops.Epoch()
-		if now != epoch {
-			epoch, wait = now, 0
+		start := time.Now()
+		if current := e.drops.Epoch(); current != epoch {
+			epoch = current
+			wait = 0
 		} else if start.Before(due) {
 			continue
 		}
@@ -89,7 +94,9 @@ func (e *Eraser) Run(ctx context.Context) {
 			from, full = 0, start.Add(eraseAll)
 		}
 		next, done, err := e.erase(ctx, from)
-		if from, due = next, full; !done {
+		from = next
+		due = full
+		if !done {
 			wait = min(max(2*wait, eraseTick), eraseRetry)
 			due = start.Add(wait)
 		}
@@ -108,7 +115,9 @@ func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, 
 	if next, err = c.Names.Next(ctx); err != nil {
 		return from, false, err
 	}
-	p, left := &pass{c: e.collector}, 0
+
+	p := &pass{c: e.collector}
+	left := 0
 	for z, readErr := range e.drops.Dropped(ctx) {
 		if readErr != nil {
 			return from, false, readErr
@@ -121,7 +130,8 @@ func (e *Eraser) erase(ctx context.Context, from int64) (next int64, done bool, 
 			err = e.eraseOne(ctx, p, z)
 		}
 		if e.has(z) {
-			left, next = left+1, min(next, z.Seq)
+			left++
+			next = min(next, z.Seq)
 		} else {
 			e.erased.Add(float64(z.Ref.Size))
 		}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/store/gate"
 )
 
@@ -30,7 +31,8 @@ type Zips interface {
 	Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error)
 	// Requested commits that clients have just requested the zips of modules.
 	Requested(ctx context.Context, modules []module.Version) error
-	// Drop commits that z is dropped. The error matches [artifact.ErrStale] if z was used or dropped since it was read.
+	// Drop commits that z is dropped. The error matches [artifact.ErrStale] if z was used or dropped
+	// since it was read.
 	Drop(ctx context.Context, z artifact.StoredZip) error
 }
 
@@ -52,14 +54,14 @@ type EvictorConfig struct {
 // Evictor keeps the cluster's zips below a total size. See the package doc.
 type Evictor struct {
 	config EvictorConfig
-	every  time.Duration // between two passes
+	every  time.Duration // the time between two passes
 	grain  time.Duration // a request is committed only if the recorded one is older than this
 
 	failed map[module.Version]failure // owned by the goroutine that calls pass
 	over   atomic.Bool                // the last pass could not reach the limit
 
-	size          prometheus.Gauge
-	drops, unsafe prometheus.Counter
+	size        prometheus.Gauge
+	drops, kept prometheus.Counter
 
 	mu        sync.RWMutex
 	requested map[module.Version]bool // guarded by mu; zips requested since the last commit
@@ -74,22 +76,23 @@ type failure struct {
 const (
 	maxCandidates = 4096            // zips that one pass may drop
 	maxRequested  = 1 << 18         // versions that wait for a commit
-	recheckGone   = 24 * time.Hour  // until a zip that the upstream lacks is probed again
-	commitEvery   = 5 * time.Second // until a request is committed, another node can drop its zip
+	recheckGone   = 24 * time.Hour  // the wait before a zip that the upstream lacks is probed again
+	commitEvery   = 5 * time.Second // short, because another node can drop a zip until its request is committed
 	scanRest      = 20              // the pause after a scan of the catalog, as a multiple of its time
 )
 
 // NewEvictor returns an Evictor. It starts nothing.
 func NewEvictor(c EvictorConfig) (*Evictor, error) {
-	limit := prometheus.NewGauge(prometheus.GaugeOpts{Name: "modmirror_room_limit_bytes", Help: "The value of --max-size."})
-	limit.Set(float64(c.MaxSize))
 	l := &Evictor{config: c, every: min(c.KeepRecent/10, time.Minute), grain: c.KeepRecent / 4,
-		failed: map[module.Version]failure{}, requested: map[module.Version]bool{},
-		size:   prometheus.NewGauge(prometheus.GaugeOpts{Name: "modmirror_room_zip_bytes", Help: "Bytes of all zips that the catalog names; 0 without --max-size."}),
-		drops:  prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_dropped_total", Help: "Zips that this node has dropped for the cluster."}),
-		unsafe: prometheus.NewCounter(prometheus.CounterOpts{Name: "modmirror_room_kept_total", Help: "Drops that were not made because the upstream did not deliver the same zip."}),
-	}
-	return l, registerAll(c.Metrics, limit, l.size, l.drops, l.unsafe)
+		failed: map[module.Version]failure{}, requested: map[module.Version]bool{}}
+
+	var set metric.Set
+	set.Gauge("modmirror_room_limit_bytes", "The value of --max-size.").Set(float64(c.MaxSize))
+	l.size = set.Gauge("modmirror_room_zip_bytes", "Bytes of all zips that the catalog names; 0 without --max-size.")
+	l.drops = set.Counter("modmirror_room_dropped_total", "Zips that this node has dropped for the cluster.")
+	l.kept = set.Counter("modmirror_room_kept_total",
+		"Drops that were not made because the upstream did not deliver the same zip.")
+	return l, set.Register(c.Metrics)
 }
 
 // Requested notes in memory that a client gets the zip of m.
@@ -104,7 +107,9 @@ func (l *Evictor) Requested(m module.Version) {
 	if skip {
 		return
 	}
-	m = module.Version{Path: strings.Clone(m.Path), Version: strings.Clone(m.Version)} // copy them: they may point into a long request line
+
+	// Copy the strings, because they may point into a long request line.
+	m = module.Version{Path: strings.Clone(m.Path), Version: strings.Clone(m.Version)}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.requested[m] = true
@@ -169,7 +174,8 @@ var errNoCandidates = errors.New("the remaining zips are private, were requested
 func (l *Evictor) pass(ctx context.Context) (scan time.Duration, err error) {
 	start := time.Now()
 	total, oldest, err := l.candidates(ctx)
-	if scan = time.Since(start); err != nil {
+	scan = time.Since(start)
+	if err != nil {
 		return scan, err
 	}
 	l.size.Set(float64(total))
@@ -230,7 +236,9 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 		if z.Used.After(recent) || l.failed[z.Module].gone {
 			continue
 		}
-		if oldest = append(oldest, z); len(oldest) == 2*maxCandidates {
+
+		oldest = append(oldest, z)
+		if len(oldest) == 2*maxCandidates {
 			trim()
 		}
 	}
@@ -238,7 +246,8 @@ func (l *Evictor) candidates(ctx context.Context) (total int64, oldest []artifac
 	return total, oldest, nil
 }
 
-// drop drops z if the upstream delivers it now, and reports whether z has left the catalog. An error is an outage.
+// drop drops z if the upstream delivers it now, and reports whether z has left the catalog. An
+// error means an outage.
 func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, err error) {
 	err = l.probe(ctx, z)
 	if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrRefused) || isMalware(err) {
@@ -276,12 +285,13 @@ func isMalware(err error) bool {
 
 func (l *Evictor) noteFailure(z artifact.StoredZip, gone bool, why error) {
 	l.failed[z.Module] = failure{time.Now(), gone}
-	l.unsafe.Inc()
+	l.kept.Inc()
 	l.config.Log.Debug("a zip is not dropped", "module", z.Module.Path, "version", z.Module.Version, "err", why)
 }
 
-// probe returns nil if the upstream delivers exactly the bytes of z. A list or an info would not prove that: proxies keep them after they
-// have lost the zip. It writes nothing, so it works on a full disk.
+// probe returns nil if the upstream delivers exactly the bytes of z. A list or an info would not
+// prove that: proxies keep them after they have lost the zip. It writes nothing, so it works on a
+// full disk.
 func (l *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 	ctx, cancel := context.WithTimeout(ctx, l.config.Budget)
 	defer cancel()

@@ -35,7 +35,7 @@ type KeeperConfig struct {
 	// Read is called for each change that the Keeper has read.
 	Read func(ctx context.Context, mv module.Version)
 
-	// Placement returns the blobs that this node must store now. If it is nil, they are all.
+	// Placement returns the blobs that this node must store now. If it is nil, the node stores all.
 	Placement func(ctx context.Context) (Placement, error)
 	// Origin names the place of the other zips, for [OriginOf]. It is required with Placement.
 	Origin string
@@ -60,15 +60,20 @@ type Keeper struct {
 // NewKeeper returns a Keeper. It starts nothing.
 func NewKeeper(c KeeperConfig) (*Keeper, error) {
 	kp := &Keeper{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
-	kp.puller.keeper, kp.puller.found = kp, make(chan *missing)
+	kp.puller.keeper = kp
+	kp.puller.found = make(chan *missing)
+
 	s := c.Scrub
-	s.Store, s.Node, s.Changes, s.Log, s.Metrics = c.Store, c.Node, c.Catalog, c.Log, c.Metrics
-	s.Named, s.Damaged = kp.findNamed, kp.foundByScrub
+	s.Store, s.Changes = c.Store, c.Catalog
+	s.Node = c.Node
+	s.Log, s.Metrics = c.Log, c.Metrics
+	s.Named, s.Damaged = kp.checkChange, kp.foundByScrub
 	var err error
 	if kp.scrub, err = NewScrubber(s); err != nil {
 		return nil, err
 	}
-	return kp, registerAll(c.Metrics, kp.losses)
+
+	return kp, kp.losses.metrics().Register(c.Metrics)
 }
 
 // Run pulls and repairs blobs until ctx ends. Call it once.
@@ -80,7 +85,7 @@ func (kp *Keeper) Run(ctx context.Context) error {
 	p := &kp.puller
 	p.ended = make(chan pulled, Pulls+bulkPulls)
 	p.load()
-	p.save(true) // a changed origin, before the first zip is skipped or dropped
+	p.save(true) // a changed origin must be on disk before the first zip is skipped or dropped
 	kp.resume()
 
 	var others sync.WaitGroup

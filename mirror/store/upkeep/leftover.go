@@ -49,10 +49,7 @@ const (
 
 func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *leftovers {
 	l := &leftovers{store: s, clock: clock, seen: clock()}
-	b, err := l.store.ReadFile(leftoverFile, maxLeftFile)
-	if err == nil {
-		err = json.Unmarshal(b, &l.known)
-	}
+	err := s.ReadJSON(leftoverFile, maxLeftFile, &l.known)
 	if err == nil && l.known.Format != 1 {
 		err = fmt.Errorf("it has format %d, and this version knows format 1", l.known.Format)
 	}
@@ -81,7 +78,13 @@ func (l *leftovers) observe(unnamed, trash []artifact.Digest) error {
 
 	now := l.clock()
 	passed := now.Sub(l.seen)
-	l.known, l.seen = leftoverAges{1, older(l.known.Unnamed, unnamed, passed), older(l.known.Trash, trash, passed)}, now
+	l.known = leftoverAges{
+		Format:  1,
+		Unnamed: older(l.known.Unnamed, unnamed, passed),
+		Trash:   older(l.known.Trash, trash, passed),
+	}
+	l.seen = now
+
 	b, err := json.Marshal(l.known)
 	if err != nil {
 		return err

@@ -2,15 +2,16 @@ package upkeep
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/store"
 )
 
@@ -38,21 +39,20 @@ type Unhealed struct {
 	Found   time.Time    `json:"found"`
 	Tries   int          `json:"tries"`
 	Next    time.Time    `json:"next,omitzero"`   // the time of the next try
-	Error   string       `json:"error,omitempty"` // of the last try
+	Error   string       `json:"error,omitempty"` // the error of the last try
 }
 
 // losses tracks the blobs that were stored and are now damaged or missing.
-// It is a [prometheus.Collector].
 type losses struct {
 	mu     sync.Mutex // guards the maps and the field more
 	open   map[artifact.Digest]*loss
 	bad    [numFinder]map[store.Damage]int64
-	healed map[string]int64 // by the source of the repair
+	healed map[string]int64 // the number of repairs, by their source
 
-	ask   chan artifact.Digest // blobs for locate
-	more  bool                 // ask overflowed, so locate must search the map open
-	lines *rate.Limiter        // limits log lines about losses
-	tries *rate.Limiter        // limits log lines about failed pulls, repairs or not
+	ask     chan artifact.Digest // blobs for locate
+	more    bool                 // ask overflowed, so locate must search the map open
+	lossLog *rate.Limiter        // limits log lines about losses
+	pullLog *rate.Limiter        // limits log lines about failed pulls, repairs or not
 }
 
 type loss struct {
@@ -80,8 +80,13 @@ const (
 )
 
 func newLosses() *losses {
-	l := &losses{open: map[artifact.Digest]*loss{}, healed: map[string]int64{fromNode: 0, fromUpstream: 0}, ask: make(chan artifact.Digest, 1024),
-		lines: rate.NewLimiter(1, lossLines), tries: rate.NewLimiter(1, lossLines)}
+	l := &losses{
+		open:    map[artifact.Digest]*loss{},
+		healed:  map[string]int64{fromNode: 0, fromUpstream: 0},
+		ask:     make(chan artifact.Digest, 1024),
+		lossLog: rate.NewLimiter(1, lossLines),
+		pullLog: rate.NewLimiter(1, lossLines),
+	}
 	for by := range numFinder {
 		l.bad[by] = map[store.Damage]int64{store.Missing: 0, store.WrongBytes: 0, store.Unreadable: 0}
 	}
@@ -99,7 +104,7 @@ func (ls *losses) seek(d artifact.Digest) {
 	}
 }
 
-// add reports whether l is new.
+// add records the loss of d. It returns false if the loss is known, or the map is full.
 func (ls *losses) add(d artifact.Digest, l *loss) bool {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -178,12 +183,15 @@ func (kp *Keeper) Health() Health {
 		if l.tries == 0 {
 			h.Untried++
 		}
-		u := Unhealed{Digest: d.String(), Damage: l.damage, Found: l.found.UTC().Truncate(time.Second), Tries: l.tries, Module: l.module.Path, Version: l.module.Version}
+
+		u := Unhealed{Digest: d.String(), Damage: l.damage, Found: l.found.UTC().Truncate(time.Second),
+			Tries: l.tries, Module: l.module.Path, Version: l.module.Version}
 		if l.kind != 0 {
 			u.Kind = l.kind.String()
 		}
 		if l.err != nil {
-			u.Error, u.Next = artifact.Truncate(l.err.Error(), maxWhy), l.next.UTC().Truncate(time.Second)
+			u.Error = artifact.Truncate(l.err.Error(), maxWhy)
+			u.Next = l.next.UTC().Truncate(time.Second)
 		}
 		h.List = append(h.List, u)
 	}
@@ -193,24 +201,46 @@ func (kp *Keeper) Health() Health {
 	return h
 }
 
-var (
-	descBad      = prometheus.NewDesc("modmirror_mirror_bad_blobs_total", "Damaged stored blobs, by kind of damage and how it was found. Check the disk.", []string{"damage", "by"}, nil)
-	descHealed   = prometheus.NewDesc("modmirror_mirror_healed_blobs_total", "Repaired blobs, by source of the good copy.", []string{"from"}, nil)
-	descUnhealed = prometheus.NewDesc("modmirror_mirror_unhealed_blobs", "Damaged blobs that are not repaired yet.", nil, nil)
-)
+// lossCounts is a copy of the counters in [losses].
+type lossCounts struct {
+	bad      [numFinder]map[store.Damage]int64
+	healed   map[string]int64
+	unhealed int
+}
 
-func (ls *losses) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(ls, to) }
-
-func (ls *losses) Collect(to chan<- prometheus.Metric) {
+func (ls *losses) counts() lossCounts {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	for by, counts := range ls.bad {
-		for damage, n := range counts {
-			to <- prometheus.MustNewConstMetric(descBad, prometheus.CounterValue, float64(n), string(damage), finderNames[by])
-		}
+
+	c := lossCounts{healed: maps.Clone(ls.healed), unhealed: len(ls.open)}
+	for by := range numFinder {
+		c.bad[by] = maps.Clone(ls.bad[by])
 	}
-	for from, n := range ls.healed {
-		to <- prometheus.MustNewConstMetric(descHealed, prometheus.CounterValue, float64(n), from)
-	}
-	to <- prometheus.MustNewConstMetric(descUnhealed, prometheus.GaugeValue, float64(len(ls.open)))
+	return c
+}
+
+func (ls *losses) metrics() *metric.Set {
+	var set metric.Set
+	counts := metric.OnScrape(&set, func() (lossCounts, bool) { return ls.counts(), true })
+
+	counts.Counters("modmirror_mirror_bad_blobs_total",
+		"Damaged stored blobs, by kind of damage and how it was found. Check the disk.",
+		[]string{"damage", "by"}, func(c lossCounts, emit metric.Emit) {
+			for by := range numFinder {
+				for damage, n := range c.bad[by] {
+					emit(float64(n), string(damage), finderNames[by])
+				}
+			}
+		})
+
+	counts.Counters("modmirror_mirror_healed_blobs_total", "Repaired blobs, by source of the good copy.",
+		[]string{"from"}, func(c lossCounts, emit metric.Emit) {
+			for from, n := range c.healed {
+				emit(float64(n), from)
+			}
+		})
+
+	counts.Gauge("modmirror_mirror_unhealed_blobs", "Damaged blobs that are not repaired yet.",
+		func(c lossCounts) float64 { return float64(c.unhealed) })
+	return &set
 }

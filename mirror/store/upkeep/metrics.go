@@ -1,76 +1,99 @@
 package upkeep
 
 import (
-	"errors"
+	"modmirror/mirror/base/progress/metric"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// registerAll registers all collectors, unless r is nil.
-func registerAll(r prometheus.Registerer, all ...prometheus.Collector) (err error) {
-	if r == nil {
-		return nil
-	}
-	for _, c := range all {
-		err = errors.Join(err, r.Register(c))
-	}
-	return err
-}
-
 // garbageMetrics are the metrics of a Collector.
 type garbageMetrics struct {
-	passes    [2]prometheus.Counter // failed, done
-	collected [2]prometheus.Counter // this pair and the next three: blobs, bytes
-	removed   [2]prometheus.Counter
-	leftovers [2]prometheus.Gauge
-	trash     [2]prometheus.Gauge
-	last      prometheus.Gauge
+	failed, done              prometheus.Counter
+	collected, collectedBytes prometheus.Counter
+	removed, removedBytes     prometheus.Counter
+	leftovers, leftoverBytes  prometheus.Gauge
+	trash, trashBytes         prometheus.Gauge
+	last                      prometheus.Gauge
 }
 
 func (g *garbageMetrics) register(reg prometheus.Registerer) error {
-	const ns, sub = "modmirror", "mirror"
-	var all []prometheus.Collector
-	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: name, Help: help})
-		all = append(all, c)
-		return c
-	}
-	gauge := func(name, help string) prometheus.Gauge {
-		c := prometheus.NewGauge(prometheus.GaugeOpts{Namespace: ns, Subsystem: sub, Name: name, Help: help})
-		all = append(all, c)
-		return c
-	}
-	g.collected = [2]prometheus.Counter{
-		counter("garbage_collected_total", "Unreferenced blobs moved to the trash."),
-		counter("garbage_collected_bytes_total", "Bytes of the blobs moved to the trash.")}
-	g.removed = [2]prometheus.Counter{
-		counter("garbage_removed_total", "Blobs deleted from the trash."),
-		counter("garbage_removed_bytes_total", "Bytes of the blobs deleted from the trash.")}
-	g.leftovers = [2]prometheus.Gauge{
-		gauge("garbage_leftovers", "Unreferenced blobs that are not in the trash yet, as of the last pass."),
-		gauge("garbage_leftover_bytes", "Bytes of the unreferenced blobs that are not in the trash yet.")}
-	g.trash = [2]prometheus.Gauge{
-		gauge("garbage_trash_blobs", "Blobs in the trash, as of the last pass."),
-		gauge("garbage_trash_bytes", "Bytes of the blobs in the trash.")}
-	g.last = gauge("garbage_last_pass_timestamp_seconds", "Time of the last garbage collection; 0 if there was none since the start.")
-	passes := prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "garbage_passes_total",
-		Help: "Garbage collections, by outcome. They need a leader."}, []string{"outcome"})
-	g.passes = [2]prometheus.Counter{passes.WithLabelValues("failed"), passes.WithLabelValues("done")}
-	return registerAll(reg, append(all, passes)...)
+	var set metric.Set
+	g.collected = set.Counter("modmirror_mirror_garbage_collected_total", "Unreferenced blobs moved to the trash.")
+	g.collectedBytes = set.Counter("modmirror_mirror_garbage_collected_bytes_total",
+		"Bytes of the blobs moved to the trash.")
+	g.removed = set.Counter("modmirror_mirror_garbage_removed_total", "Blobs deleted from the trash.")
+	g.removedBytes = set.Counter("modmirror_mirror_garbage_removed_bytes_total",
+		"Bytes of the blobs deleted from the trash.")
+
+	g.leftovers = set.Gauge("modmirror_mirror_garbage_leftovers",
+		"Unreferenced blobs that are not in the trash yet, as of the last pass.")
+	g.leftoverBytes = set.Gauge("modmirror_mirror_garbage_leftover_bytes",
+		"Bytes of the unreferenced blobs that are not in the trash yet.")
+	g.trash = set.Gauge("modmirror_mirror_garbage_trash_blobs", "Blobs in the trash, as of the last pass.")
+	g.trashBytes = set.Gauge("modmirror_mirror_garbage_trash_bytes", "Bytes of the blobs in the trash.")
+
+	g.last = set.Gauge("modmirror_mirror_garbage_last_pass_timestamp_seconds",
+		"Time of the last garbage collection; 0 if there was none since the start.")
+	passes := set.CounterVec("modmirror_mirror_garbage_passes_total",
+		"Garbage collections, by outcome. They need a leader.", "outcome")
+	g.failed, g.done = passes.WithLabelValues("failed"), passes.WithLabelValues("done")
+
+	return set.Register(reg)
 }
 
 // count counts a pass. A pass that failed may have moved and removed some blobs.
 func (g *garbageMetrics) count(found Garbage, err error) {
-	add := func(c [2]prometheus.Counter, a Amount) { c[0].Add(float64(a.Blobs)); c[1].Add(float64(a.Bytes)) }
-	set := func(c [2]prometheus.Gauge, a Amount) { c[0].Set(float64(a.Blobs)); c[1].Set(float64(a.Bytes)) }
-	add(g.collected, found.Collected)
-	add(g.removed, found.Removed)
+	g.collected.Add(float64(found.Collected.Blobs))
+	g.collectedBytes.Add(float64(found.Collected.Bytes))
+	g.removed.Add(float64(found.Removed.Blobs))
+	g.removedBytes.Add(float64(found.Removed.Bytes))
+
 	if err != nil {
-		g.passes[0].Inc()
+		g.failed.Inc()
 		return
 	}
-	g.passes[1].Inc()
+
+	g.done.Inc()
 	g.last.Set(float64(found.Time.Unix()))
-	set(g.leftovers, found.Leftovers)
-	set(g.trash, found.Trash)
+	g.leftovers.Set(float64(found.Leftovers.Blobs))
+	g.leftoverBytes.Set(float64(found.Leftovers.Bytes))
+	g.trash.Set(float64(found.Trash.Blobs))
+	g.trashBytes.Set(float64(found.Trash.Bytes))
+}
+
+// metrics returns the metrics of a Scrubber, which are read from its status at each scrape.
+func (s *Scrubber) metrics() *metric.Set {
+	var set metric.Set
+	status := metric.OnScrape(&set, func() (ScrubStatus, bool) { return s.Status(), true })
+
+	status.Counter("modmirror_mirror_scrub_blobs_total", "Blobs read again by the scrub.",
+		func(st ScrubStatus) float64 { return float64(st.Read) })
+	status.Counter("modmirror_mirror_scrub_bytes_total", "Bytes of the blobs read by the scrub.",
+		func(st ScrubStatus) float64 { return float64(st.ReadBytes) })
+
+	status.Gauge("modmirror_mirror_scrub_left_bytes", "Bytes that the scrub has still to read in this round.",
+		func(st ScrubStatus) float64 { return float64(st.LeftFor) })
+	status.Gauge("modmirror_mirror_scrub_oldest_seconds",
+		"Longest time since a blob was scrubbed. Unread blobs count from the start of the first scrub.",
+		s.oldestSeconds)
+	status.Gauge("modmirror_mirror_scrub_period_seconds", "The value of --scrub-every; 0: only on request.",
+		func(st ScrubStatus) float64 { return st.Every.Seconds() })
+
+	status.Flag("modmirror_mirror_scrub_late", "1 if the limit on the scrub is too low for the period.",
+		func(st ScrubStatus) bool { return st.Late })
+	status.Flag("modmirror_mirror_scrub_stuck", "1 if the scrub cannot continue, for example because the disk hangs.",
+		func(st ScrubStatus) bool { return !st.Stuck.IsZero() || st.Broken != "" })
+	return &set
+}
+
+func (s *Scrubber) oldestSeconds(st ScrubStatus) float64 {
+	oldest := st.Oldest
+	if oldest.IsZero() {
+		oldest = s.began()
+	}
+	if oldest.IsZero() {
+		return 0
+	}
+	return time.Since(oldest).Seconds()
 }

@@ -14,7 +14,7 @@ import (
 // with a [ZipCache] may lack the zips that are safe in another place.
 type Placement struct {
 	Elsewhere int64   // the zips of the changes below this seq are in the other place
-	Except    []int64 // but not those of these changes, in ascending order
+	Except    []int64 // the seqs below Elsewhere whose zips the other place lacks, in ascending order
 }
 
 // Wants reports whether the node must store the blob of kind k of the change at seq.
@@ -23,8 +23,8 @@ func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 	return k != artifact.Zip || seq >= p.Elsewhere || excepted
 }
 
-// Placement returns the placement that the Keeper works with. If a later one wants more zips, the
-// Keeper first returns that one here, and then looks for the zips.
+// Placement returns the Keeper's current placement. When a new placement wants more zips, this
+// method returns it before the Keeper looks for those zips.
 func (kp *Keeper) Placement() Placement {
 	kp.puller.mu.Lock()
 	defer kp.puller.mu.Unlock()
@@ -61,6 +61,7 @@ func (p *puller) place(ctx context.Context) bool {
 	return err == nil
 }
 
+// moveTo switches to the placement now, and queues the zips that the old one did not want.
 func (p *puller) moveTo(ctx context.Context, now Placement) error {
 	if now.Elsewhere < p.checked.Elsewhere {
 		p.next = min(p.next, now.Elsewhere)
@@ -68,7 +69,8 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 	p.checked.Elsewhere = now.Elsewhere
 
 	p.mu.Lock()
-	p.placed, p.isPlaced, p.progress.Looked = now, true, p.next
+	p.placed, p.isPlaced = now, true
+	p.progress.Looked = p.next
 	p.mu.Unlock()
 
 	for _, seq := range now.Except {

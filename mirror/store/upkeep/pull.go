@@ -28,13 +28,13 @@ const (
 	cursorFile = "follow.json"
 	maxCursor  = 4 << 10 // bytes
 
-	maxMissing  = 1 << 16         // in memory; at this limit, the puller stops reading changes
-	saveCursor  = 5 * time.Second // between two writes of cursorFile
-	rescan      = 10 * time.Second
-	firstRepull = time.Second
-	lastRepull  = time.Minute
-	lastReheal  = time.Hour      // replaces lastRepull for repairs, which may be large downloads
-	forgedRetry = 24 * time.Hour // the catalog may reference another blob by then
+	maxMissing    = 1 << 16         // with this many blobs in its queue, the puller stops reading changes
+	saveCursor    = 5 * time.Second // the shortest time between two writes of cursorFile
+	rescan        = 10 * time.Second
+	firstPullWait = time.Second
+	maxPullWait   = time.Minute
+	maxRepairWait = time.Hour      // replaces maxPullWait for repairs, which may be large downloads
+	forgedRetry   = 24 * time.Hour // the catalog may reference another blob by then
 )
 
 // Pulls is the number of concurrent single pulls of a [Keeper].
@@ -46,12 +46,12 @@ type puller struct {
 
 	next    int64     // the seq of the first unread change
 	rehash  bool      // hash each stored blob, because another node wrote it; only load sets this
-	checked Placement // its wanted blobs below next are stored or queued
+	checked Placement // the blobs below next that this placement wants are stored or queued
 	queue   missingQueue
 	active  int           // running pulls
 	bulks   int           // the bulk pulls among them
 	ended   chan pulled   // results of finished pulls
-	found   chan *missing // lost blobs, from want
+	found   chan *missing // receives the lost blobs that are passed to want
 	saved   int64         // the watermark in follow.json
 	saveAt  time.Time     // the earliest next save
 	scanAt  time.Time     // the earliest next scan, after an error
@@ -124,18 +124,20 @@ func (p *puller) take(b *missing) {
 func (p *puller) add(b *missing) {
 	p.queue.add(b)
 	if !b.forged {
-		p.lack(b.ref.Digest, 1)
+		p.countMissing(b.ref.Digest, 1)
 	}
 }
 
-// lack changes the count of d in p.lacks by more, which may be negative.
-func (p *puller) lack(d artifact.Digest, more int) {
+// countMissing changes the count of d in p.lacks by more, which may be negative.
+func (p *puller) countMissing(d artifact.Digest, more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.lacks == nil {
 		p.lacks = map[artifact.Digest]int{}
 	}
-	if p.lacks[d] += more; p.lacks[d] <= 0 {
+
+	p.lacks[d] += more
+	if p.lacks[d] <= 0 {
 		delete(p.lacks, d)
 	}
 }
@@ -288,7 +290,7 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 			return err
 		}
 		if lost && p.keeper.losses.has(b.ref.Digest) {
-			return errJustBack
+			return errStoredAgain
 		}
 		return nil
 	}
@@ -302,8 +304,8 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 // errNotNeeded means that the placement has changed since a blob was queued.
 var errNotNeeded = errors.New("this node need not store it")
 
-// errJustBack means that a lost blob is stored again, but [Keeper.Stored] has not been called yet.
-var errJustBack = errors.New("it is here again")
+// errStoredAgain means that a lost blob is stored again, but [Keeper.Stored] has not been called yet.
+var errStoredAgain = errors.New("it is here again")
 
 func (p *puller) finish(r pulled) {
 	p.active--
@@ -317,23 +319,23 @@ func (p *puller) finish(r pulled) {
 
 func (p *puller) finishOne(b *missing, err error, bulk bool) {
 	switch {
-	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost): // it has changed back
+	case errors.Is(err, errNotNeeded) && p.needs(b, b.lost): // the placement has changed back
 		p.queue.putBack(b)
-	case errors.Is(err, errJustBack) && b.wait == 0: // Stored is about to be called
-		b.wait = firstRepull
+	case errors.Is(err, errStoredAgain) && b.wait == 0: // Stored is about to be called
+		b.wait = firstPullWait
 		b.at = time.Now().Add(b.wait)
 		p.queue.putBack(b)
-	case err == nil || errors.Is(err, errJustBack) || errors.Is(err, errNotNeeded):
+	case err == nil || errors.Is(err, errStoredAgain) || errors.Is(err, errNotNeeded):
 		p.queue.done(b)
 		if !b.forged {
-			p.lack(b.ref.Digest, -1)
+			p.countMissing(b.ref.Digest, -1)
 		}
 		if !errors.Is(err, errNotNeeded) {
 			p.keeper.Stored(b.ref.Digest, false) // no effect if Stored was called for it already
 		}
 	case gate.IsForged(err):
 		if !b.forged {
-			p.lack(b.ref.Digest, -1)
+			p.countMissing(b.ref.Digest, -1)
 		}
 		b.forged = true
 		b.putOff()
@@ -355,21 +357,24 @@ func (b *missing) putOff() {
 
 // failed sets the time of the next try after a failed pull, and logs the failure.
 func (p *puller) failed(b *missing, err error) {
-	before, last := b.wait, lastRepull
+	before := b.wait
+	longest := maxPullWait
 	if b.lost {
-		last = lastReheal
+		longest = maxRepairWait
 	}
-	b.wait = min(max(2*b.wait, firstRepull), last)
+	b.wait = min(max(2*b.wait, firstPullWait), longest)
 	b.at = time.Now().Add(b.wait/2 + rand.N(b.wait/2+1))
-	// Log the first failure, and those after which the wait has reached its maximum.
-	first, lasts := before == 0, b.wait == lastRepull && before < lastRepull
 	tries := p.keeper.losses.tried(b.ref.Digest, b.at, err)
+
+	// Log the first failure, and those after which the wait has reached its maximum.
+	isFirst := before == 0
+	isLasting := b.wait == maxPullWait && before < maxPullWait
 	if tries > 0 {
-		lasts = b.wait == last
+		isLasting = b.wait == longest
 	}
 
 	switch {
-	case !first && !lasts || !p.keeper.losses.tries.Allow():
+	case !isFirst && !isLasting || !p.keeper.losses.pullLog.Allow():
 	case tries > 0:
 		p.keeper.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
 			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "tries", tries, "retry", b.wait, "err", err)
@@ -389,7 +394,9 @@ func (p *puller) watermark() int64 {
 // idle returns how long the loop may sleep if no event wakes it.
 func (p *puller) idle() time.Duration {
 	now, wait := time.Now(), time.Hour
-	if at, ok := p.queue.due(); ok && p.active-p.bulks < Pulls && !(p.waiting && !at.After(now)) {
+	at, isQueued := p.queue.due()
+	waitsForBulk := p.waiting && !at.After(now)
+	if isQueued && p.active-p.bulks < Pulls && !waitsForBulk {
 		wait = min(wait, at.Sub(now))
 	}
 	if p.watermark() != p.saved {
@@ -401,7 +408,7 @@ func (p *puller) idle() time.Duration {
 	return max(wait, time.Millisecond)
 }
 
-// report updates what Progress returns.
+// report updates the value that [Keeper.Progress] returns.
 func (p *puller) report() {
 	now := Progress{Watermark: p.watermark(), Looked: p.next, Missing: p.queue.count, Bytes: p.queue.bytes}
 	if b := p.queue.first(); b != nil {

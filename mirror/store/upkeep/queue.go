@@ -12,7 +12,7 @@ import (
 
 // missing is a blob that the puller must get. Only the puller's loop touches it.
 type missing struct {
-	seq     int64 // of the change that references it
+	seq     int64 // the seq of the change that references the blob
 	module  module.Version
 	kind    artifact.Kind
 	ref     artifact.Ref
@@ -25,8 +25,8 @@ type missing struct {
 	forged  bool // see gate.IsForged
 }
 
-// missingQueue is the queue of missing blobs. It keeps two heaps, because with 65,000 unavailable blobs,
-// a linear search for each arriving blob would take a whole processor.
+// missingQueue is the queue of missing blobs. It keeps two heaps, because with 65,000 unavailable
+// blobs, a linear search for each arriving blob would take a whole processor.
 type missingQueue struct {
 	bySeq  seqHeap                     // all blobs; the first gives the watermark
 	byTime timeHeap                    // the blobs that are not being pulled

@@ -41,8 +41,8 @@ func (kp *Keeper) foundByScrub(ctx context.Context, d artifact.Digest, why error
 	return err
 }
 
-// findNamed checks that the blobs of one change are stored, and records those that are lost.
-func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
+// checkChange checks that the blobs of one change are stored, and records those that are lost.
+func (kp *Keeper) checkChange(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
 		err := kp.config.Store.Named(ref)
 		if err == nil {
@@ -68,7 +68,7 @@ func (kp *Keeper) findNamed(ctx context.Context, c artifact.Change) error {
 	return nil
 }
 
-// spotEvery is the time between two looks at a random blob.
+// spotEvery is the time between two checks of a random blob.
 const spotEvery = 30 * time.Second
 
 // spotCheck starts the scrub early if a random blob is gone, until ctx ends. A clean-up in the wrong
@@ -76,13 +76,16 @@ const spotEvery = 30 * time.Second
 func (kp *Keeper) spotCheck(ctx context.Context) {
 	for kp.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
 		stored := kp.Progress().Watermark
-		if stored > 0 && kp.config.Store.Err() == nil && kp.isNextZipGone(ctx, stored) && kp.scrub.Status().Asked.IsZero() {
+		if stored <= 0 || kp.config.Store.Err() != nil {
+			continue
+		}
+		if kp.isNextZipGone(ctx, stored) && kp.scrub.Status().Asked.IsZero() {
 			kp.scrub.Start(kp.config.Scrub.Limit)
 		}
 	}
 }
 
-// isNextZipGone looks at the first zip after a random change below the seq end.
+// isNextZipGone picks a random change below the seq end, and reports whether the next zip is lost.
 func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
 	for c, err := range kp.config.Catalog.Changes(ctx, rand.N(end)) {
 		if err != nil || c.Seq >= end {
@@ -98,9 +101,7 @@ func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
 // isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at
 // the store last, because one of them may have just ended.
 func (kp *Keeper) isNewLoss(ref artifact.Ref) bool {
-	kp.losses.mu.Lock()
-	known := kp.losses.open[ref.Digest] != nil
-	kp.losses.mu.Unlock()
+	known := kp.losses.has(ref.Digest)
 	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.Named(ref), fs.ErrNotExist)
 }
 
@@ -117,11 +118,12 @@ func (kp *Keeper) wasHere(ctx context.Context, mv module.Version, k artifact.Kin
 		return false
 	}
 	seq, err := kp.config.Catalog.SeqOf(ctx, mv)
-	// The cache may have dropped a zip before it became an exception.
+	// Ignore Placement.Except: the cache may have dropped the zip before it was listed there.
 	return err == nil && seq < before && Placement{Elsewhere: kp.Placement().Elsewhere}.Wants(seq, k)
 }
 
-// Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that the blob is still in its place.
+// Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that
+// the blob is still in its place.
 func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
 	damage, err := kp.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
 	switch {
@@ -143,7 +145,7 @@ func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 // lost records a loss, and asks locate to find the blob's version.
 func (kp *Keeper) lost(d artifact.Digest, l *loss) {
 	if kp.losses.add(d, l) {
-		kp.alarmLoss(d, l)
+		kp.reportLoss(d, l)
 	}
 	kp.losses.seek(d)
 }
@@ -178,15 +180,15 @@ func (kp *Keeper) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind
 	why := fmt.Sprintf("%s %s is published, but its blob is missing on this node", c.Manifest.Module, k)
 	l := &loss{damage: store.Missing, by: by, reason: why, module: c.Manifest.Module, kind: k}
 	if kp.losses.add(ref.Digest, l) {
-		kp.alarmLoss(ref.Digest, l)
+		kp.reportLoss(ref.Digest, l)
 	}
 
 	kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
 	return nil
 }
 
-// alarmLoss counts and logs a loss.
-func (kp *Keeper) alarmLoss(d artifact.Digest, l *loss) {
+// reportLoss counts and logs a loss.
+func (kp *Keeper) reportLoss(d artifact.Digest, l *loss) {
 	kp.losses.count(l)
 	if l.by == ByScrub {
 		kp.scrub.Found()
@@ -196,7 +198,8 @@ func (kp *Keeper) alarmLoss(d artifact.Digest, l *loss) {
 	e := gate.Event{What: gate.Damaged, Module: l.module, Kind: l.kind} // both may still be unknown
 	kp.losses.mu.Unlock()
 	kp.config.Reporter.Happened(e, errors.New(l.reason))
-	if !kp.losses.lines.Allow() {
+
+	if !kp.losses.lossLog.Allow() {
 		return
 	}
 	kp.log.Error("a stored blob is damaged: look at the disk; the right bytes are fetched from another node or the upstream",
@@ -248,7 +251,8 @@ func (kp *Keeper) resume() {
 		if err != nil || about.Replaced || about.Unnamed {
 			continue
 		}
-		if kp.losses.lines.Allow() {
+
+		if kp.losses.lossLog.Allow() {
 			kp.log.Warn("a blob that was found damaged before is not repaired yet", "digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
 		}
 		kp.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
@@ -259,7 +263,8 @@ func (kp *Keeper) resume() {
 // locateRest caps the pause after a walk of the catalog, which is nine times as long as the walk.
 const locateRest = time.Minute
 
-// locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until ctx ends.
+// locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until
+// ctx ends.
 func (kp *Keeper) locate(ctx context.Context) {
 	for {
 		wanted := kp.overflowed()

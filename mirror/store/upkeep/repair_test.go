@@ -188,7 +188,7 @@ func TestScrubDuringRepair(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // a loss would wait for the stopped puller
 	defer cancel()
-	if err := h.findNamed(ctx, artifact.Change{Manifest: man}); err != nil || h.Health().Unhealed != 0 {
+	if err := h.checkChange(ctx, artifact.Change{Manifest: man}); err != nil || h.Health().Unhealed != 0 {
 		t.Errorf("%v, %+v; want no loss", err, h.Health())
 	}
 }

@@ -18,15 +18,16 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/store"
 )
 
 // RoomConfig configures a [Room]. All fields but Apart and Metrics are required.
 type RoomConfig struct {
 	Store *store.Store
-	Limit int64  // bytes of the stored zips and of those that are being downloaded
-	Other int64  // bytes that all other files of the data directory may have before they count too
-	Apart string // a directory of the store that SetAside covers
+	Limit int64  // the limit in bytes for stored zips and running downloads
+	Other int64  // other files of the data directory count toward Limit only above this size
+	Apart string // a subdirectory that is not measured, because it gets its bytes from SetAside
 
 	// CheckSpace returns an error if the disk has no space for need more bytes.
 	CheckSpace func(need int64) error
@@ -39,20 +40,24 @@ type RoomConfig struct {
 	Metrics prometheus.Registerer
 }
 
-// Room keeps the zips of an edge below a size at every moment. A download gets its room before its
-// first byte is written, and the least recently used zips are deleted for it. Unlike a [ZipCache],
-// a Room asks no other host before a drop. The methods of a nil Room do nothing.
+// Room keeps the zips of an edge below a size limit at every moment. A download reserves its size
+// before it writes a byte, and the least recently used zips are deleted to make it fit. Unlike a
+// [ZipCache], it asks no other host before it deletes a zip. The methods of a nil Room do nothing.
+//
+// For example, the limit is 100 MB, 90 MB are stored, and a running download has reserved 5 MB. A
+// new download of 20 MB first deletes 15 MB of old zips. If other downloads or pinned zips leave too
+// little space, it waits.
 type Room struct {
 	config  RoomConfig
 	zips    *zipList
 	dropped prometheus.Counter
-	excess  atomic.Int64  // bytes by which the other files exceed RoomConfig.Other
-	aside   atomic.Int64  // bytes that SetAside has taken
-	listed  chan struct{} // closed when zips has all stored zips
-	turn    chan struct{} // downloads wait here in order, so that small ones cannot starve a large one
+	excess  atomic.Int64   // bytes by which the other files exceed RoomConfig.Other
+	aside   atomic.Int64   // bytes that SetAside has taken
+	listed  chan struct{}  // closed when zips has all stored zips
+	queue   task.Semaphore // downloads wait here in order, so that small ones cannot starve a large one
 
 	mu      sync.Mutex // guards the fields below, and every addition to zips or removal from it
-	pending int64      // bytes that running downloads may write
+	pending int64      // the bytes that running downloads have reserved
 	oldest  []usedZip  // the next candidates for a drop
 
 	pinMu  sync.Mutex
@@ -60,16 +65,16 @@ type Room struct {
 }
 
 const (
-	roomPoll   = 10 * time.Millisecond  // between two tries of a download that waits for room
-	roomStep   = 1 << 20                // the most bytes that a download without a length takes at once
-	roomMargin = 100 << 20              // the most disk space that zips leave to the catalog's growth
-	spaceLag   = 150 * time.Millisecond // until RoomConfig.CheckSpace sees a deletion
+	roomPoll   = 10 * time.Millisecond  // how often a waiting download tries to reserve its size
+	roomStep   = 1 << 20                // a download of unknown size reserves in steps of at most this size
+	roomMargin = 100 << 20              // at most this much disk space is kept free for the catalog
+	spaceLag   = 150 * time.Millisecond // the time until RoomConfig.CheckSpace sees a deletion
 )
 
 // NewRoom returns a Room. Downloads wait until the caller has started Run.
 func NewRoom(config RoomConfig) (*Room, error) {
 	r := &Room{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
-		turn: make(chan struct{}, 1), pinned: map[module.Version]int{}}
+		queue: make(task.Semaphore, 1), pinned: map[module.Version]int{}}
 	var err error
 	r.dropped, err = registerCache(config.Metrics, r.Status)
 	return r, err
@@ -92,15 +97,20 @@ func (r *Room) Pin(mv module.Version) (unpin func()) {
 	return func() { r.addPins(mv, -1) }
 }
 
-// addPins returns the new number of pins of mv.
-func (r *Room) addPins(mv module.Version, more int) int {
+func (r *Room) addPins(mv module.Version, more int) {
 	r.pinMu.Lock()
 	defer r.pinMu.Unlock()
-	n := r.pinned[mv] + more
-	if r.pinned[mv] = n; n == 0 {
+
+	r.pinned[mv] += more
+	if r.pinned[mv] == 0 {
 		delete(r.pinned, mv)
 	}
-	return n
+}
+
+func (r *Room) isPinned(mv module.Version) bool {
+	r.pinMu.Lock()
+	defer r.pinMu.Unlock()
+	return r.pinned[mv] != 0
 }
 
 // Status returns the state of the cache, or nil.
@@ -113,7 +123,7 @@ func (r *Room) Status() *CacheStatus {
 	return s
 }
 
-// Err returns an [artifact.ErrNoSpace] if the other files have used up all room.
+// Err returns an [artifact.ErrNoSpace] if files other than zips have used up the whole limit.
 func (r *Room) Err() error {
 	if r == nil || r.capacity() > 0 {
 		return nil
@@ -122,6 +132,7 @@ func (r *Room) Err() error {
 		"its operator must raise that, or delete its data directory", artifact.ErrNoSpace)
 }
 
+// capacity returns the part of the limit that zips and downloads may use.
 func (r *Room) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
 
 // SetAside gives size bytes of the limit to RoomConfig.Apart for the life of the Room. After a
@@ -142,8 +153,8 @@ func (r *Room) SetAside(size int64) error {
 
 var errRoomBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache-size", artifact.ErrNoSpace)
 
-// Download calls write with a body that takes its room before it is read. size is -1 if it is
-// unknown. When write returns, it must have stored or discarded the bytes.
+// Download reserves size bytes, and calls write with the body. If the size is unknown, it is -1,
+// and the reservation grows as write reads. write must store or discard the bytes before it returns.
 func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
 	b := &roomBody{room: r, body: body}
 	defer b.release()
@@ -154,7 +165,8 @@ func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write f
 	if err := r.await(ctx, size); err != nil {
 		return err
 	}
-	b.taken = size
+	b.reserved = size
+
 	r.makeDiskSpace(ctx)
 	if err := write(b); err != nil {
 		return cmp.Or(b.err, err)
@@ -164,24 +176,24 @@ func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write f
 
 func (r *Room) step() int64 { return min(roomStep, r.config.Limit/cacheSlack+1) }
 
-// await blocks until it has taken size bytes.
+// await blocks until it has reserved size bytes.
 func (r *Room) await(ctx context.Context, size int64) error {
 	select {
 	case <-r.listed:
 	case <-ctx.Done():
 		return fmt.Errorf("this edge still lists its cache: %w", artifact.ErrUnavailable)
 	}
-	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
-	case <-ctx.Done():
+
+	if !r.queue.Acquire(ctx) {
 		return errRoomBusy
 	}
+	defer r.queue.Release()
+
 	for {
 		if size > r.capacity() {
 			return cmp.Or(r.Err(), r.tooLarge())
 		}
-		if r.take(size) {
+		if r.reserve(size) {
 			return nil
 		}
 		if !artifact.Sleep(ctx, roomPoll) {
@@ -195,8 +207,8 @@ func (r *Room) tooLarge() error {
 		artifact.ErrNoSpace, disk.Size(r.config.Limit))
 }
 
-// take drops zips until size more bytes fit, and reports whether it has taken them.
-func (r *Room) take(size int64) bool {
+// reserve drops zips until size more bytes fit, and reports whether it has reserved them.
+func (r *Room) reserve(size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	left := r.capacity() - r.pending - size
@@ -228,14 +240,16 @@ func (r *Room) makeDiskSpace(ctx context.Context) {
 // shrink drops the least recently used zips, and reports whether the rest has at most goal bytes.
 // The caller holds mu.
 func (r *Room) shrink(goal int64) bool {
-	for sorted := false; ; {
+	sorted := false // the candidates are listed again at most once
+	for {
 		if _, bytes := r.zips.total(); bytes <= goal {
 			return true
 		}
 
 		if len(r.oldest) == 0 && !sorted {
-			r.oldest, sorted = r.zips.all(), true
+			r.oldest = r.zips.all()
 			slices.SortFunc(r.oldest, func(a, b usedZip) int { return cmp.Compare(a.at, b.at) })
+			sorted = true
 		}
 		if len(r.oldest) == 0 {
 			return false
@@ -243,7 +257,8 @@ func (r *Room) shrink(goal int64) bool {
 
 		z := r.oldest[0]
 		r.oldest = r.oldest[1:]
-		if z.used.Load() == z.at && r.zips.has(z.cachedZip) {
+		isStillUnused := z.used.Load() == z.at
+		if isStillUnused && r.zips.has(z.cachedZip) {
 			r.drop(z.cachedZip)
 		}
 	}
@@ -253,7 +268,7 @@ func (r *Room) shrink(goal int64) bool {
 // mu.
 func (r *Room) drop(z *cachedZip) (dropped bool) {
 	err := r.config.Store.Erase(z.ref.Digest, func() bool {
-		dropped = r.addPins(z.module, 0) == 0
+		dropped = !r.isPinned(z.module)
 		return dropped
 	})
 	if !dropped || err != nil { // the store reports a fault of the disk
@@ -266,27 +281,21 @@ func (r *Room) drop(z *cachedZip) (dropped bool) {
 	return true
 }
 
-// roomBody is the body of a download. It takes more room if it is longer than expected.
+// roomBody is the body of a download. It reserves more bytes if it is longer than expected.
 type roomBody struct {
-	room        *Room
-	body        io.Reader
-	read, taken int64
-	err         error // why there is no more room
+	room           *Room
+	body           io.Reader
+	read, reserved int64
+	err            error // why no more bytes could be reserved
 }
 
-// Read does not wait for room, because two growing downloads could wait for each other.
+// Read fails instead of waiting for space, because two growing downloads could wait for each other.
 func (b *roomBody) Read(p []byte) (int, error) {
 	n, err := b.body.Read(p)
 	b.read += int64(n)
-	missing := b.read - b.taken
-	switch more := min(max(missing, b.room.step()), b.room.capacity()-b.taken); {
-	case missing <= 0:
-	case more < missing:
-		b.err = b.room.tooLarge()
-	case b.room.take(more):
-		b.taken += more
-	default:
-		b.err = errRoomBusy
+
+	if missing := b.read - b.reserved; missing > 0 {
+		b.grow(missing)
 	}
 	if b.err != nil {
 		return 0, b.err
@@ -294,12 +303,27 @@ func (b *roomBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// release counts the stored zip in place of its download.
+// grow reserves at least missing more bytes, or sets b.err.
+func (b *roomBody) grow(missing int64) {
+	more := max(missing, b.room.step())
+	more = min(more, b.room.capacity()-b.reserved)
+
+	switch {
+	case more < missing:
+		b.err = b.room.tooLarge()
+	case b.room.reserve(more):
+		b.reserved += more
+	default:
+		b.err = errRoomBusy
+	}
+}
+
+// release ends the reservation, and counts the stored zip instead.
 func (b *roomBody) release() {
 	b.room.mu.Lock()
 	defer b.room.mu.Unlock()
 	b.room.zips.addArrived()
-	b.room.pending -= b.taken
+	b.room.pending -= b.reserved
 }
 
 // Run lists the stored zips, and drops those that may not stay, until ctx ends. Call it once.
@@ -316,16 +340,20 @@ func (r *Room) Run(ctx context.Context) {
 	defer r.zips.save()
 
 	r.measureOther(ctx)
-	epoch, clean := r.config.Epoch(), r.sweep()
+	epoch := r.config.Epoch()
+	clean := r.sweep()
+
 	for listed := time.Now(); artifact.Sleep(ctx, cachePass); {
 		if time.Since(listed) >= cacheRelist { // other parts of the node remove blobs too
 			r.relist(ctx, nil)
 			r.zips.save()
 			r.measureOther(ctx)
-			listed, clean = time.Now(), false
+			listed = time.Now()
+			clean = false
 		}
 		if now := r.config.Epoch(); now != epoch || !clean {
-			epoch, clean = now, r.sweep()
+			epoch = now
+			clean = r.sweep()
 		}
 	}
 }
@@ -341,7 +369,8 @@ func (r *Room) relist(ctx context.Context, used map[uint64]int64) {
 func (r *Room) sweep() (clean bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	clean = r.pending == 0 // a running download may be of such a zip
+
+	clean = r.pending == 0 // a running download may add a zip that may not stay
 	for _, z := range r.zips.all() {
 		if !r.config.MayHold(z.module) && !r.drop(z.cachedZip) {
 			clean = false
@@ -350,7 +379,7 @@ func (r *Room) sweep() (clean bool) {
 	return r.shrink(max(0, r.capacity()-r.pending)) && clean
 }
 
-// measureOther adds up the files that are neither zips nor downloads.
+// measureOther adds up the files that are neither zips nor downloads, and sets r.excess.
 func (r *Room) measureOther(ctx context.Context) {
 	dir := r.config.Store.Dir()
 	_, zips := r.zips.total()

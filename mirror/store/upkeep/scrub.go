@@ -16,6 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/store"
 )
 
@@ -60,22 +61,22 @@ type Scrubber struct {
 	read func(ctx context.Context, ref artifact.Ref, piece int, pace func(context.Context, int) error) error
 	list func(shard byte) iter.Seq2[artifact.Ref, error]
 
-	wake   chan struct{} // signaled by Start and Stop
+	wake   task.Signal // notified by Start and Stop
 	parts  []string
 	first  int // the index of the first directory in parts
 	limit  *rate.Limiter
 	saveAt time.Time
 	saved  []byte // the contents of scrub.json
 
-	mu     sync.Mutex // guards the fields below
-	state  scrubState
-	hurry  bool  // save state at the next chance
-	blobs  int64 // read since the process started
-	bytes  int64
-	since  time.Time // when the running read began, or zero
-	stuck  bool      // the running read is overdue
-	failed map[string]failedPart
-	strays int64
+	mu       sync.Mutex // guards the fields below
+	state    scrubState
+	saveSoon bool  // save state at the next chance
+	blobs    int64 // the number of blobs read since the process started
+	bytes    int64
+	since    time.Time // when the running read began, or zero
+	stuck    bool      // the running read is overdue
+	failed   map[string]failedPart
+	strays   int64
 }
 
 const (
@@ -90,13 +91,13 @@ const (
 	scrubNap   = 10 * time.Minute // the longest wait without saving
 	scrubSeek  = 64 << 10         // opening a file counts as this many bytes
 
-	scrubFormat = 2 // of scrub.json
+	scrubFormat = 2 // the format of scrub.json
 )
 
 // errRoundChanged interrupts a part because Start or Stop has changed the current round.
 var errRoundChanged = errors.New("another scrub goes first")
 
-// Run scrubs until ctx ends. It is called once, and returns soon after ctx also while the disk hangs.
+// Run scrubs until ctx ends. Call it once. It returns soon after ctx ends, even if the disk hangs.
 func (s *Scrubber) Run(ctx context.Context) error {
 	if s.config.Changes == nil {
 		return errors.New("scrub: there is no catalog to read")
@@ -112,7 +113,10 @@ func (s *Scrubber) Run(ctx context.Context) error {
 		}
 
 		err := s.scrubPart(ctx, r, part)
-		if ctx.Err() == nil && err != errRoundChanged && s.end(r, part, err, time.Now()) {
+		if ctx.Err() != nil || err == errRoundChanged {
+			continue
+		}
+		if isNewError := s.end(r, part, err, time.Now()); isNewError {
 			s.config.Log.Warn("a part of the scrub failed; the scrub continues, and retries that part later", "part", part, "err", err)
 		}
 	}
@@ -129,7 +133,10 @@ func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 	if config.Log == nil {
 		config.Log = slog.New(slog.DiscardHandler)
 	}
-	s := &Scrubber{config: config, read: config.Store.Rehash, list: config.Store.Shard, wake: make(chan struct{}, 1), limit: rate.NewLimiter(rate.Inf, scrubPiece)}
+
+	s := &Scrubber{config: config, read: config.Store.Rehash, list: config.Store.Shard,
+		wake: task.NewSignal(), limit: rate.NewLimiter(rate.Inf, scrubPiece), failed: map[string]failedPart{}}
+
 	s.parts = append(s.parts, scrubNames)
 	for _, c := range config.Checks {
 		s.parts = append(s.parts, c.Name)
@@ -138,8 +145,8 @@ func NewScrubber(config ScrubberConfig) (*Scrubber, error) {
 	for i := range store.Shards {
 		s.parts = append(s.parts, fmt.Sprintf("%02x", i))
 	}
-	s.failed = map[string]failedPart{}
-	return s, registerAll(config.Metrics, scrubMetrics{s})
+
+	return s, s.metrics().Register(config.Metrics)
 }
 
 // failedPart is a failed part that waits for its retry.
@@ -217,21 +224,24 @@ func (s *Scrubber) shard(ctx context.Context, r *scrubRound, part string, i byte
 	return bad
 }
 
-// await waits until the position at is due and the limit allows opening a file. It returns errRoundChanged
-// if r is no longer the current round.
+// await waits until the position at is due and the limit allows opening a file. It returns
+// errRoundChanged if r is no longer the current round.
 func (s *Scrubber) await(ctx context.Context, r *scrubRound, part string, at float64) error {
 	for ctx.Err() == nil {
 		now := time.Now()
 		s.mu.Lock()
-		turn, wait := r == s.round(), time.Duration(0)
+		isCurrent := r == s.round()
+		var wait time.Duration
 		if part == r.Part && s.state.Request == nil {
-			if wait = r.due(at).Sub(now); wait > r.Span { // the clock was wrong
+			wait = r.due(at).Sub(now)
+			if wait > r.Span { // the clock was wrong
 				r.Due = now
 			}
 		}
 		speed := rate.Limit(s.speedLimit())
 		s.mu.Unlock()
-		if !turn {
+
+		if !isCurrent {
 			return errRoundChanged
 		}
 		if s.limit.Limit() != speed {
@@ -266,7 +276,7 @@ func (s *Scrubber) blob(ctx context.Context, ref artifact.Ref) error {
 	return s.config.Damaged(ctx, ref.Digest, err)
 }
 
-// rehash reads a blob on a goroutine of its own: a disk that hangs must not keep the process from ending.
+// rehash reads a blob on another goroutine, so that the process can end while the disk hangs.
 func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -278,7 +288,10 @@ func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 
 	ended := make(chan error, 1)
 	go func() { ended <- s.read(ctx, ref, scrubPiece, s.pace) }()
-	stuck := time.NewTimer(scrubStuck + 2*time.Duration(float64(ref.Size)/speed*float64(time.Second)) + time.Duration(ref.Size/scrubPiece)*scrubYield)
+
+	reading := time.Duration(float64(ref.Size) / speed * float64(time.Second))
+	yielding := time.Duration(ref.Size/scrubPiece) * scrubYield
+	stuck := time.NewTimer(scrubStuck + 2*reading + yielding)
 	defer stuck.Stop()
 
 	for {
@@ -320,7 +333,9 @@ func (s *Scrubber) walkCatalog(ctx context.Context, r *scrubRound, after string)
 		if err := s.config.Named(ctx, c); err != nil {
 			return err
 		}
-		if n++; n%512 == 0 {
+
+		n++
+		if n%512 == 0 {
 			s.reached(r, scrubNames, strconv.FormatInt(c.Seq+1, 10), artifact.Ref{})
 			s.save(false)
 			if !artifact.Sleep(ctx, 3*time.Since(begin)) { // use at most a quarter of a processor

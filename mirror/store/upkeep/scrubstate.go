@@ -66,14 +66,12 @@ func positionOf(d artifact.Digest) float64 {
 
 func (s *Scrubber) load(now time.Time) {
 	var st scrubState
-	b, err := s.config.Store.ReadFile(scrubFile, maxScrub)
-	if err == nil {
-		err = json.Unmarshal(b, &st)
-	}
+	err := s.config.Store.ReadJSON(scrubFile, maxScrub, &st)
 	if err == nil && st.Node != s.config.Node {
 		err = fmt.Errorf("it belongs to node %q", artifact.Truncate(st.Node, 100))
 	}
-	if err == nil && (st.Began.After(now) || !s.valid(&st.Round, now) || st.Request != nil && !s.valid(st.Request, now)) {
+	validRounds := s.valid(&st.Round, now) && (st.Request == nil || s.valid(st.Request, now))
+	if err == nil && (st.Began.After(now) || !validRounds) {
 		err = errors.New("its times or parts are invalid")
 	}
 	if err != nil || st.Format != scrubFormat {
@@ -95,23 +93,24 @@ func (s *Scrubber) load(now time.Time) {
 
 // valid reports whether the scrub can go on with a round that was read from scrub.json.
 func (s *Scrubber) valid(r *scrubRound, now time.Time) bool {
-	known := func(part string) bool { return slices.Contains(s.parts, part) }
-	return !r.Began.After(now) && (r.Part == "" || known(r.Part)) && !slices.ContainsFunc(r.Again, func(part string) bool { return !known(part) })
+	isUnknown := func(part string) bool { return !slices.Contains(s.parts, part) }
+	hasUnknownPart := r.Part != "" && isUnknown(r.Part) || slices.ContainsFunc(r.Again, isUnknown)
+	return !r.Began.After(now) && !hasUnknownPart
 }
 
 // span returns the length of a periodic round. The last tenth of the period absorbs interruptions.
 func (s *Scrubber) span() time.Duration { return s.config.Every / 10 * 9 }
 
-// save writes a changed state to scrub.json. Unless now or s.hurry is set, it does so only every
+// save writes a changed state to scrub.json. Unless now or s.saveSoon is set, it does so only every
 // scrubSave.
 func (s *Scrubber) save(now bool) {
 	t := time.Now()
 	s.mu.Lock()
-	if !now && !s.hurry && t.Before(s.saveAt) {
+	if !now && !s.saveSoon && t.Before(s.saveAt) {
 		s.mu.Unlock()
 		return
 	}
-	s.hurry = false
+	s.saveSoon = false
 	b, err := json.Marshal(s.state)
 	s.mu.Unlock()
 
@@ -172,7 +171,8 @@ func (s *Scrubber) next(now time.Time) (r *scrubRound, part string, wait time.Du
 	return r, "", wait
 }
 
-// end notes the outcome of a part, and ends the round after its last part. It reports whether err is new.
+// end notes the outcome of a part, and ends the round after its last part. It reports whether err
+// differs from the previous error of the part.
 func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fresh bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,7 +182,8 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 
 	was := s.failed[part].err
 	r.Again = slices.DeleteFunc(r.Again, func(p string) bool { return p == part })
-	if delete(s.failed, part); err != nil {
+	delete(s.failed, part)
+	if err != nil {
 		r.Again = append(r.Again, part)
 		s.failed[part] = failedPart{now.Add(max(scrubRetry, r.Span/store.Shards)), err}
 		fresh = was == nil || was.Error() != err.Error()
@@ -197,12 +198,22 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 	if r.Part != "" || len(r.Again) > 0 {
 		return fresh
 	}
+
+	s.endRound(r, now)
+	return false
+}
+
+// endRound records that r is complete, and schedules the next periodic round. The caller holds mu.
+func (s *Scrubber) endRound(r *scrubRound, now time.Time) {
 	st := &s.state
-	st.Last, st.Ended, s.hurry = *r, now, true
+	st.Last, st.Ended = *r, now
+	s.saveSoon = true
+
 	if q := st.Request; q != nil {
-		st.Done, st.Found, st.Request = q.Began, q.Bad, nil
+		st.Done, st.Found = q.Began, q.Bad
+		st.Request = nil
 		st.Round = scrubRound{Due: q.Began, Span: s.span()}
-		return false
+		return
 	}
 
 	due := r.Due.Add(s.span())
@@ -210,7 +221,6 @@ func (s *Scrubber) end(r *scrubRound, part string, err error, now time.Time) (fr
 		due = late
 	}
 	st.Round = scrubRound{Due: due, Span: s.span()}
-	return false
 }
 
 // reached records the position in a part, and counts ref unless it is zero. Blobs of a retried part
@@ -253,26 +263,26 @@ func (s *Scrubber) began() time.Time {
 
 // ScrubStatus is the state of the scrub.
 type ScrubStatus struct {
-	Every   time.Duration `json:"every"`            // 0: only on request
-	Limit   int64         `json:"limit"`            // bytes a second; 0: none
-	Asked   time.Time     `json:"asked,omitzero"`   // the start of the running requested round
-	Done    time.Time     `json:"done,omitzero"`    // Asked of the last complete requested round
-	Found   int64         `json:"found"`            // number of damaged blobs that this requested round found
-	Part    string        `json:"part,omitempty"`   // the current part
-	Oldest  time.Time     `json:"oldest,omitzero"`  // every blob was read since then; zero: no round is complete
-	Ended   time.Time     `json:"ended,omitzero"`   // the end of the last round
-	Blobs   int64         `json:"blobs"`            // stored blobs, as far as the scrub knows
-	Bytes   int64         `json:"bytes"`            // their size
-	Left    int64         `json:"left"`             // blobs left in this round
-	LeftFor int64         `json:"leftBytes"`        // their size
-	Read    int64         `json:"read"`             // blobs read since the process started
-	ReadFor int64         `json:"readBytes"`        // their size
-	Speed   int64         `json:"speed"`            // this round's average, in bytes a second
-	ETA     time.Time     `json:"eta,omitzero"`     // when this round ends at that speed
-	Late    bool          `json:"late"`             // behind schedule: the limit is too low, or the node was down
-	Strays  int64         `json:"strays"`           // files found that are not blobs, since the process started
-	Stuck   time.Time     `json:"stuck,omitzero"`   // since when a read hangs
-	Broken  string        `json:"broken,omitempty"` // a failed part, and its error
+	Every     time.Duration `json:"every"`            // 0: only on request
+	Limit     int64         `json:"limit"`            // bytes a second; 0: none
+	Asked     time.Time     `json:"asked,omitzero"`   // the start of the running requested round
+	Done      time.Time     `json:"done,omitzero"`    // Asked of the last complete requested round
+	Found     int64         `json:"found"`            // number of damaged blobs that this requested round found
+	Part      string        `json:"part,omitempty"`   // the current part
+	Oldest    time.Time     `json:"oldest,omitzero"`  // every blob was read since then; zero: no round is complete
+	Ended     time.Time     `json:"ended,omitzero"`   // the end of the last round
+	Blobs     int64         `json:"blobs"`            // stored blobs, as far as the scrub knows
+	Bytes     int64         `json:"bytes"`            // their size
+	Left      int64         `json:"left"`             // blobs left in this round
+	LeftFor   int64         `json:"leftBytes"`        // the size of those blobs
+	Read      int64         `json:"read"`             // blobs read since the process started
+	ReadBytes int64         `json:"readBytes"`        // their size
+	Speed     int64         `json:"speed"`            // this round's average, in bytes a second
+	ETA       time.Time     `json:"eta,omitzero"`     // when this round ends at that speed
+	Late      bool          `json:"late"`             // behind schedule: the limit is too low, or the node was down
+	Strays    int64         `json:"strays"`           // files found that are not blobs, since the process started
+	Stuck     time.Time     `json:"stuck,omitzero"`   // since when a read hangs
+	Broken    string        `json:"broken,omitempty"` // a failed part, and its error
 }
 
 // Status returns the state of the scrub.
@@ -284,7 +294,7 @@ func (s *Scrubber) Status() ScrubStatus {
 	st, r := &s.state, s.round()
 	at, regular := s.position(r), s.position(&st.Round)
 	out := ScrubStatus{Every: s.config.Every, Limit: s.config.Limit, Done: st.Done, Found: st.Found, Part: r.Part, Ended: st.Ended,
-		Read: s.blobs, ReadFor: s.bytes, Strays: s.strays, Blobs: st.Last.Blobs, Bytes: st.Last.Bytes}
+		Read: s.blobs, ReadBytes: s.bytes, Strays: s.strays, Blobs: st.Last.Blobs, Bytes: st.Last.Bytes}
 	if st.Request != nil {
 		out.Asked = r.Began
 	}
@@ -312,7 +322,9 @@ func (s *Scrubber) Status() ScrubStatus {
 	if out.Blobs == 0 && at > 0 { // the first round: extrapolate
 		out.Blobs, out.Bytes = int64(math.Ceil(float64(r.Blobs)/at)), int64(float64(r.Bytes)/at)
 	}
-	out.Left, out.LeftFor = int64(math.Ceil(float64(out.Blobs)*(1-at))), int64(float64(out.Bytes)*(1-at))
+	out.Left = int64(math.Ceil(float64(out.Blobs) * (1 - at)))
+	out.LeftFor = int64(float64(out.Bytes) * (1 - at))
+
 	took := now.Sub(r.Began).Seconds()
 	out.Speed = int64(float64(r.Bytes) / max(took, 0.001))
 	if whole := took / at; whole < (100 * 365 * 24 * time.Hour).Seconds() { // not finite if at is 0
@@ -330,24 +342,20 @@ func (s *Scrubber) Start(speed int64) time.Time {
 		s.state.Request = &scrubRound{Began: time.Now(), Part: s.parts[0]}
 	}
 	s.state.Request.Speed = speed
-	s.hurry = true
+	s.saveSoon = true
 	asked := s.state.Request.Began
 	s.mu.Unlock()
-	s.poke()
+
+	s.wake.Notify()
 	return asked
 }
 
 // Stop ends the round that Start began. The periodic round resumes.
 func (s *Scrubber) Stop() {
 	s.mu.Lock()
-	s.state.Request, s.hurry = nil, true
+	s.state.Request = nil
+	s.saveSoon = true
 	s.mu.Unlock()
-	s.poke()
-}
 
-func (s *Scrubber) poke() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.wake.Notify()
 }

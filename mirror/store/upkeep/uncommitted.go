@@ -46,7 +46,8 @@ func (c *Collector) eraseUncommitted(ctx context.Context, drops Drops) (left int
 
 			gone, failed := p.eraseRemoved(ctx, d)
 			if !gone {
-				left, err = left+1, errors.Join(err, failed)
+				left++
+				err = errors.Join(err, failed)
 			}
 		}
 	}

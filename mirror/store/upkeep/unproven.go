@@ -22,7 +22,7 @@ const (
 // Blobs that the catalog references go through the gate. The rest is removed.
 type Unproven struct{ config KeeperConfig }
 
-// Run repeats Check until nothing is left, or ctx ends. A disk that is full or hangs may work again later.
+// Run repeats Check until nothing is left, or ctx ends. A disk that is full or hangs may recover.
 func (u *Unproven) Run(ctx context.Context) {
 	if u.Check(ctx, false) { // without Settle, to get ahead of the puller
 		return
@@ -83,10 +83,13 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 		if useless && ferr == nil {
 			ferr = f.Remove()
 		}
-		if ferr != nil && (ctx.Err() != nil || u.config.Store.Err() != nil || errors.Is(ferr, artifact.ErrNoSpace)) {
+
+		affectsAll := ctx.Err() != nil || u.config.Store.Err() != nil || errors.Is(ferr, artifact.ErrNoSpace)
+		if ferr != nil && affectsAll {
 			return false, ferr
 		}
-		done, err = done && useless, cmp.Or(err, ferr)
+		done = done && useless
+		err = cmp.Or(err, ferr)
 	}
 	return done, err
 }
@@ -106,7 +109,9 @@ func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[ar
 
 		man, err := u.config.Manifest(ctx, w.Module)
 		if err == nil {
-			err = f.Read(ctx, ref, func(body io.Reader) error { return u.config.Gate.Admit(ctx, man, w.Kind, ref, body, "unproven/", nil) })
+			err = f.Read(ctx, ref, func(body io.Reader) error {
+				return u.config.Gate.Admit(ctx, man, w.Kind, ref, body, "unproven/", nil)
+			})
 		}
 		if err != nil && !artifact.IsRefusal(err) && !errors.Is(err, artifact.ErrDamaged) {
 			return false, err

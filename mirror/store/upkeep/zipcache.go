@@ -16,11 +16,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/store"
 )
 
-// Origin is the place from which a node gets a dropped zip again. It decides whether a zip may be
-// dropped; a [ZipCache] decides only whether and when it should be.
+// Origin is the place from which a node gets a dropped zip again. A [ZipCache] chooses the zips to
+// drop, and the Origin says whether that is safe.
 type Origin interface {
 	// Has reports whether ref is the published zip of mv, and the origin is known to have it. It
 	// must make no request, and must not reserve a blob.
@@ -60,12 +61,12 @@ type CacheStatus struct {
 }
 
 const (
-	cachePass    = 2 * time.Second  // between two passes
-	cacheRetry   = 20 * time.Second // after a pass that met an outage
-	cacheRecheck = time.Minute      // until a zip that the origin did not deliver is tried again
-	cacheRelist  = 10 * time.Minute // between two listings of the store, and two saves
+	cachePass    = 2 * time.Second  // the time between two passes
+	cacheRetry   = 20 * time.Second // the wait after a pass that met an outage
+	cacheRecheck = time.Minute      // the wait before a zip that the origin did not deliver is tried again
+	cacheRelist  = 10 * time.Minute // how often the store is listed, and the times of use are saved
 	cacheGrace   = 10 * time.Second // a zip stays this long after its arrival or use
-	cacheSlack   = 20               // a pass frees this part of the limit in addition
+	cacheSlack   = 20               // a pass goes below the limit by limit/cacheSlack
 	cacheDrops   = 8                // concurrent calls of Verify
 )
 
@@ -79,16 +80,18 @@ func NewZipCache(config ZipCacheConfig) (*ZipCache, error) {
 
 // registerCache registers the metrics of a cache, and returns the counter of its drops.
 func registerCache(metrics prometheus.Registerer, status func() *CacheStatus) (prometheus.Counter, error) {
-	dropped := prometheus.NewCounter(
-		prometheus.CounterOpts{Name: "modmirror_cache_dropped_total", Help: "Zips that this node has dropped from its cache."})
-	gauge := func(name, help string, value func(*CacheStatus) int64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
-			func() float64 { return float64(value(status())) })
-	}
-	return dropped, registerAll(metrics, dropped,
-		gauge("modmirror_cache_limit_bytes", "The value of --cache-size.", func(s *CacheStatus) int64 { return s.Limit }),
-		gauge("modmirror_cache_bytes", "Bytes of the zips on this node.", func(s *CacheStatus) int64 { return s.Bytes }),
-		gauge("modmirror_cache_zips", "Zips on this node.", func(s *CacheStatus) int64 { return int64(s.Zips) }))
+	var set metric.Set
+	dropped := set.Counter("modmirror_cache_dropped_total", "Zips that this node has dropped from its cache.")
+
+	state := metric.OnScrape(&set, func() (*CacheStatus, bool) { return status(), true })
+	state.Gauge("modmirror_cache_limit_bytes", "The value of --cache-size.",
+		func(s *CacheStatus) float64 { return float64(s.Limit) })
+	state.Gauge("modmirror_cache_bytes", "Bytes of the zips on this node.",
+		func(s *CacheStatus) float64 { return float64(s.Bytes) })
+	state.Gauge("modmirror_cache_zips", "Zips on this node.",
+		func(s *CacheStatus) float64 { return float64(s.Zips) })
+
+	return dropped, set.Register(metrics)
 }
 
 // Requested notes that a client gets the zip of mv.
@@ -187,10 +190,12 @@ func (c *ZipCache) choose(ctx context.Context) (victims []usedZip, pinned int) {
 	now, largePinned := time.Now(), 0
 	for _, z := range all {
 		large := z.ref.Size > limit
+		isRecent := now.Sub(time.Unix(0, z.at)).Abs() < cacheGrace
 		switch {
-		case !large && fitting <= goal, now.Sub(time.Unix(0, z.at)).Abs() < cacheGrace:
+		case isRecent || !large && fitting <= goal: // the zip stays
 		case !now.Before(z.recheck) && c.config.Origin.Has(ctx, z.module, z.ref):
-			if victims = append(victims, z); !large {
+			victims = append(victims, z)
+			if !large {
 				fitting -= z.ref.Size
 			}
 		case large:

@@ -84,7 +84,7 @@ func (l *zipList) all() []usedZip {
 	return all
 }
 
-// add adds the blob d if it is a zip. If used is 0, the time of its file counts.
+// add adds the blob d if it is a zip. If used is 0, add takes the modification time of the file.
 func (l *zipList) add(d artifact.Digest, used int64) {
 	mv, size, written := l.store.DescribeZip(d)
 	if mv.Version == "" {
@@ -111,7 +111,7 @@ func (l *zipList) remove(z *cachedZip) {
 	defer l.mu.Unlock()
 	delete(l.byDigest, z.ref.Digest)
 	l.bytes -= z.ref.Size
-	if l.byVersion[z.module] == z { // the loser of a race for a version has the same name
+	if l.byVersion[z.module] == z { // after a race, two zips can be stored for one version
 		delete(l.byVersion, z.module)
 	}
 }
@@ -168,17 +168,23 @@ func (l *zipList) load() map[uint64]int64 {
 	used := map[uint64]int64{}
 	b, _ := l.store.ReadFile(recencyFile, maxRecency)
 	b, ok := bytes.CutPrefix(b, []byte(recencyMagic))
-	for now := time.Now().UnixNano(); ok && len(b) >= 16; b = b[16:] {
-		used[binary.BigEndian.Uint64(b)] = min(int64(binary.BigEndian.Uint64(b[8:])), now)
+
+	now := time.Now().UnixNano()
+	for ; ok && len(b) >= 16; b = b[16:] {
+		prefix, at := binary.BigEndian.Uint64(b), int64(binary.BigEndian.Uint64(b[8:]))
+		used[prefix] = min(at, now)
 	}
 	return used
 }
 
 // save writes recencyFile, unless no zip has come, gone or been used since the last time.
 func (l *zipList) save() {
-	b, sum := []byte(recencyMagic), int64(0)
+	b := []byte(recencyMagic)
+	var sum int64
 	for _, z := range l.all() {
-		b, sum = binary.BigEndian.AppendUint64(append(b, z.ref.Digest[:8]...), uint64(z.at)), sum+z.at
+		b = append(b, z.ref.Digest[:8]...)
+		b = binary.BigEndian.AppendUint64(b, uint64(z.at))
+		sum += z.at
 	}
 	if sum == l.saved {
 		return
