@@ -63,6 +63,7 @@ func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (
 	if err != nil || damage == Intact || damage == Missing {
 		return damage, err
 	}
+
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
 	about := Damaged{Time: time.Now().UTC(), Damage: damage, Reason: artifact.Clip(reason, maxReason), Digest: d.String(), Size: id.size}
@@ -87,6 +88,7 @@ func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, 
 	case !fi.Mode().IsRegular():
 		return WrongBytes, fileIDOf(fi), nil
 	}
+
 	f, err := s.open(artifact.Ref{Digest: d, Size: fi.Size()})
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -97,6 +99,7 @@ func (q *damagedShelf) inspect(ctx context.Context, d artifact.Digest) (Damage, 
 		return Intact, fileID{}, err
 	}
 	defer f.Close()
+
 	got, err := digestAll(ctx, s.content(f, fi.Size()))
 	switch {
 	case ctx.Err() != nil:
@@ -125,6 +128,7 @@ func (s *Store) Unnamed(d artifact.Digest) error {
 	if err != nil || about.Unnamed {
 		return err
 	}
+
 	about.Unnamed = true
 	if err := s.damaged.describe(about.Digest, about); err != nil {
 		return err
@@ -146,6 +150,7 @@ func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage,
 	if err := q.describe(about.Digest, about); err != nil {
 		return about.Damage, err
 	}
+
 	q.s.renaming.Lock()
 	defer q.s.renaming.Unlock()
 	name := blobName(d)
@@ -156,6 +161,7 @@ func (q *damagedShelf) add(d artifact.Digest, id fileID, about Damaged) (Damage,
 	case err == nil && fileIDOf(fi) != id:
 		return Intact, nil // it was replaced by a verified file
 	}
+
 	q.s.verified.forget(d)
 	if err := q.s.disk.Rename(name, q.file(about.Digest)); err != nil {
 		return about.Damage, q.s.writeError("move a damaged blob out of the way", err)
@@ -169,6 +175,7 @@ func (q *damagedShelf) list() ([]Damaged, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var held []Damaged
 	for _, d := range digests {
 		about, _ := readDescription[Damaged](&q.shelf, d.String())
@@ -177,6 +184,7 @@ func (q *damagedShelf) list() ([]Damaged, error) {
 		about.Replaced = err == nil
 		held = append(held, about)
 	}
+
 	slices.SortStableFunc(held, func(a, b Damaged) int {
 		return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Digest, b.Digest))
 	})
@@ -189,6 +197,7 @@ func (q *damagedShelf) trim() error {
 	if err != nil {
 		return fmt.Errorf("list damaged blobs: %v: %w", err, artifact.ErrUnavailable)
 	}
+
 	held = slices.DeleteFunc(held, func(d Damaged) bool { return !d.Replaced && !d.Unnamed })
 	size := int64(0)
 	for _, d := range held {

@@ -95,6 +95,7 @@ func (d *directory) makeDirs(names ...string) error {
 	if _, err := d.root.Lstat(names[len(names)-1]); err == nil {
 		return nil
 	}
+
 	for _, name := range names {
 		if err := d.disk.Mkdir(name); err != nil && !errors.Is(err, fs.ErrExist) {
 			return d.writeError("make the directory "+name, err)
@@ -182,6 +183,7 @@ func (d *directory) change(what string, f func() error) error {
 	if err := d.Err(); err != nil {
 		return err
 	}
+
 	err := d.Watch(what, f)
 	switch {
 	case err == nil:

@@ -57,6 +57,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 		d.err = fmt.Errorf("more than the limit of %d bytes: %w", d.limit, artifact.ErrRefused)
 		return 0, d.err
 	}
+
 	if d.size+int64(len(p)) > artifact.MaxInline {
 		if d.err = d.spill(); d.err != nil {
 			return 0, d.err
@@ -65,6 +66,7 @@ func (d *Draft) Write(p []byte) (int, error) {
 	if d.err = d.awaitFlush(); d.err != nil { // that fsync does not cover p
 		return 0, d.err
 	}
+
 	n, err := d.f.Write(p)
 	d.hash.Write(p[:n])
 	d.size += int64(n)
@@ -90,6 +92,7 @@ func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
 			n, err = r.Read(buf[filled:])
 			filled += n
 		}
+
 		if _, werr := d.Write(buf[:filled]); werr != nil || err == io.EOF {
 			return d.size - start, werr
 		}
@@ -122,6 +125,7 @@ func (d *Draft) spill() error {
 	if !ok {
 		return nil
 	}
+
 	name, f, err := d.s.create()
 	if err != nil {
 		return err
@@ -148,6 +152,7 @@ func (d *Draft) Flush() {
 	default:
 		return
 	}
+
 	f, size, flush := d.f, d.size, make(chan error, 1)
 	d.flush = flush
 	go func() {
@@ -236,6 +241,7 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 		defer d.Discard()
 		defer s.Reserve(d.Ref().Digest)() // keep an existing blob out of the trash meanwhile
 	}
+
 	inParallel(len(drafts), func(i int) { errs[i] = drafts[i].install() })
 	var named []byte // shards whose directory may need an fsync
 	for i, d := range drafts {
@@ -261,6 +267,7 @@ func inParallel(n int, f func(i int)) {
 			f(i - 1)
 		}
 	}
+
 	var wg sync.WaitGroup
 	for range min(n, maxSyncs) - 1 {
 		wg.Go(work)
@@ -280,6 +287,7 @@ func (d *Draft) install() error {
 	if err := d.s.Err(); err != nil {
 		return err
 	}
+
 	if err := d.spill(); err != nil {
 		return err
 	}
@@ -287,6 +295,7 @@ func (d *Draft) install() error {
 	if err := d.s.shard(ref.Digest).create(); err != nil {
 		return err
 	}
+
 	if d.s.intact(ref, true) {
 		return nil
 	}
@@ -300,11 +309,13 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 	if err := d.readBack(); err != nil {
 		return err
 	}
+
 	d.s.renaming.Lock()
 	defer d.s.renaming.Unlock()
 	if d.s.intact(ref, false) { // another commit was faster
 		return nil
 	}
+
 	err := d.s.Watch("rename a file", func() error {
 		if err := fault.Error(fault.BlobRename); err != nil {
 			return err
@@ -314,6 +325,7 @@ func (d *Draft) syncAndRename(ref artifact.Ref) error {
 	if err != nil {
 		return d.s.writeError("rename a draft", err)
 	}
+
 	d.name = ""
 	if fi, err := d.s.stat(ref.Digest); err == nil {
 		d.s.verified.add(ref.Digest, fileIDOf(fi)) // it was read back
@@ -339,6 +351,7 @@ func (d *Draft) Discard() {
 	if d.f == nil {
 		return
 	}
+
 	_ = d.awaitFlush() // the store has recorded a failure already
 	_ = d.f.Close()    // a committed file was fsynced before
 	d.f = nil

@@ -25,6 +25,7 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 			left, err = left+1, errors.Join(err, failed)
 		}
 	}
+
 	for _, q := range []*shelf{&s.quarantine.shelf, &s.damaged.shelf} {
 		digests, failed := q.digests()
 		if failed != nil {
@@ -37,6 +38,7 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 			}
 		}
 	}
+
 	for shard := 0; shard < Shards && ctx.Err() == nil; shard++ {
 		digests, failed := s.Trash.Digests(byte(shard))
 		if failed != nil {
@@ -48,6 +50,7 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 			}
 		}
 	}
+
 	files, failed := s.Unproven()
 	if failed != nil {
 		count(false, failed)
@@ -63,12 +66,14 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 			}
 		}
 	}
+
 	return left, errors.Join(err, ctx.Err())
 }
 
 func (q *shelf) erase(digest string) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if err := q.s.Err(); err != nil {
 		return err
 	}
@@ -90,10 +95,12 @@ func (s *Store) versionAt(file string, offset int64) module.Version {
 		return module.Version{}
 	}
 	defer f.Close()
+
 	b, _ := io.ReadAll(io.NewSectionReader(f, offset, headerSize+maxName)) // a part may be enough
 	if len(b) < headerSize || !strings.HasPrefix(string(b), magic) {
 		return module.Version{}
 	}
+
 	path, rest, _ := strings.Cut(string(b[headerSize:]), "@")
 	version, _, _ := strings.Cut(rest, "/")
 	return module.Version{Path: path, Version: version}
@@ -122,6 +129,7 @@ func (s *Store) Erase(d artifact.Digest, still func() bool) error {
 	if !still() {
 		return nil
 	}
+
 	s.verified.forget(d)
 	if err := s.unlink(blobName(d), trashName(d)); err != nil {
 		return fmt.Errorf("erase sha256:%s: %v: %w", d, err, artifact.ErrUnavailable)

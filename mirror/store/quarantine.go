@@ -45,6 +45,7 @@ func (d *Draft) Quarantine(reason string) error {
 	if err := d.s.Err(); err != nil {
 		return err
 	}
+
 	if err := d.spill(); err != nil {
 		return err
 	}
@@ -72,6 +73,7 @@ func (q *quarantineShelf) add(d *Draft, reason string) error {
 	if ref.Size > q.maxBytes {
 		return fmt.Errorf("quarantine %v: more than the limit of %d bytes: %w", ref, q.maxBytes, artifact.ErrUnavailable)
 	}
+
 	held, err := q.list()
 	if err != nil {
 		return fmt.Errorf("list quarantine: %v: %w", err, artifact.ErrUnavailable)
@@ -86,6 +88,7 @@ func (q *quarantineShelf) add(d *Draft, reason string) error {
 		}
 		size -= held[0].Size
 	}
+
 	if err := q.describe(about.Digest, about); err != nil {
 		return err
 	}
@@ -105,6 +108,7 @@ func (q *quarantineShelf) list() ([]Quarantined, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var held []Quarantined
 	for _, d := range digests {
 		fi, err := q.s.root.Lstat(q.file(d.String()))
@@ -115,6 +119,7 @@ func (q *quarantineShelf) list() ([]Quarantined, error) {
 		about.Digest, about.Size = d.String(), fi.Size()
 		held = append(held, about)
 	}
+
 	slices.SortStableFunc(held, func(a, b Quarantined) int {
 		return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Digest, b.Digest))
 	})

@@ -31,11 +31,13 @@ func (s *Store) Reserve(d artifact.Digest) (release func()) {
 			r = &reservation{}
 			all.of[d] = r
 		}
+
 		if r.busy == nil {
 			r.holders++
 			all.mu.Unlock()
 			return sync.OnceFunc(func() { all.release(d, r) })
 		}
+
 		wait := r.busy
 		all.mu.Unlock()
 		<-wait
@@ -57,6 +59,7 @@ func (all *reservations) exclusive(d artifact.Digest) (done func(), ok bool) {
 	if all.of[d] != nil {
 		return nil, false
 	}
+
 	r := &reservation{busy: make(chan struct{})}
 	all.of[d] = r
 	return func() {

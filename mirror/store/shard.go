@@ -39,6 +39,7 @@ func (sh *shard) create() error {
 	if sh.made {
 		return nil
 	}
+
 	if err := sh.parent.disk.Mkdir(sh.name); err != nil && !errors.Is(err, fs.ErrExist) {
 		return sh.parent.writeError("make a directory of blobs", err)
 	}
@@ -55,6 +56,7 @@ func (sh *shard) open() *os.Root {
 	if dir := sh.root.Load(); dir != nil {
 		return dir
 	}
+
 	dir, err := sh.parent.root.OpenRoot(sh.name)
 	if err != nil {
 		return nil
@@ -77,6 +79,7 @@ func (sh *shard) add(file string, d artifact.Digest) error {
 		n.adding--
 		n.added++
 	}()
+
 	err := sh.parent.disk.Rename(file, blobName(d))
 	if f := sh.parent.onAdd.Load(); f != nil && err == nil {
 		(*f)(d)
@@ -91,6 +94,7 @@ func (sh *shard) sync() error {
 	if durable {
 		return nil
 	}
+
 	err := sh.parent.Watch("fsync a directory", func() error {
 		if err := fault.Error(fault.BlobDirSync); err != nil {
 			return err
@@ -101,6 +105,7 @@ func (sh *shard) sync() error {
 		// Even a full disk is a fault here: the next fsync may succeed without saving the name.
 		return sh.parent.Fault("fsync the directory of a blob", err)
 	}
+
 	sh.names.synced(seen)
 	fault.Point(fault.BlobDurable)
 	return nil

@@ -29,6 +29,7 @@ func (q *shelf) digests() (all []artifact.Digest, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+
 	for _, name := range names {
 		if d, err := artifact.ParseDigest(name); err == nil {
 			all = append(all, d)
@@ -43,6 +44,7 @@ func (q *shelf) describe(digest string, about any) error {
 	if err != nil {
 		return err
 	}
+
 	d, err := q.s.Create(int64(len(b)))
 	if err != nil {
 		return err
@@ -54,6 +56,7 @@ func (q *shelf) describe(digest string, about any) error {
 	if err := d.sync(); err != nil {
 		return err
 	}
+
 	if err := q.s.disk.Rename(d.name, q.file(digest)+".json"); err != nil {
 		return q.s.writeError("rename a description", err)
 	}
@@ -83,6 +86,7 @@ func (q *shelf) sweep() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	for _, name := range names {
 		if digest, ok := strings.CutSuffix(name, ".json"); ok && !slices.Contains(names, digest) {
 			if err := q.drop(digest); err != nil {

@@ -99,6 +99,7 @@ func OpenOn(dir string, on func(root *os.Root) disk.Disk) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
+
 	s := newStore(dir, root, on(root))
 	if err := s.prepare(); err != nil {
 		root.Close()
@@ -118,6 +119,7 @@ func OpenReadOnly(dir string) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open store: %w", err)
 	}
+
 	s := newStore(dir, root, disk.New(root))
 	_ = s.latched.Fail(fmt.Errorf("the store %s is %w: %w", dir, errReadOnly, artifact.ErrUnavailable))
 	return s, nil
@@ -129,9 +131,11 @@ func newStore(dir string, root *os.Root, d disk.Disk) *Store {
 	s.reserved.of = map[artifact.Digest]*reservation{}
 	s.flushes = make(chan struct{}, maxSyncs)
 	s.verified = verified{blobs: map[artifact.Digest]fileID{}, reads: map[artifact.Digest]*reading{}, max: maxVerified}
+
 	s.quarantine.shelf = shelf{s: s, dir: quarantineDir, maxFiles: QuarantineFiles, maxBytes: QuarantineBytes}
 	s.damaged.shelf = shelf{s: s, dir: damagedDir, maxFiles: DamagedFiles, maxBytes: DamagedBytes}
 	s.Trash.s = s
+
 	for i := range s.shards {
 		s.shards[i].parent, s.shards[i].name = &s.directory, shardName(byte(i))
 	}
@@ -146,6 +150,7 @@ func (s *Store) prepare() error {
 			return err
 		}
 	}
+
 	names, err := s.names(blobDir)
 	if err != nil {
 		return err
@@ -160,6 +165,7 @@ func (s *Store) prepare() error {
 			s.shards[b[0]].made = true
 		}
 	}
+
 	_ = s.disk.Remove(unprovenDir) // an earlier release leaves it empty; this fails if it has files
 	return s.Sweep()
 }
@@ -169,6 +175,7 @@ func (s *Store) Sweep() error {
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	names, err := s.names(tmpDir)
 	if err != nil {
 		return err
@@ -180,6 +187,7 @@ func (s *Store) Sweep() error {
 			}
 		}
 	}
+
 	return errors.Join(s.quarantine.sweep(), s.damaged.sweep())
 }
 
@@ -233,6 +241,7 @@ func (s *Store) create() (name string, f disk.File, err error) {
 		// Nothing is lost, so the store keeps writing. An example is "too many open files".
 		return "", nil, fmt.Errorf("create a draft: %v: %w", err, artifact.ErrUnavailable)
 	}
+
 	fault.Point(fault.DraftCreated)
 	return name, f, nil
 }
@@ -308,12 +317,14 @@ func openIn(dir *os.Root, name string, r artifact.Ref) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %v: %v: %w", r, err, artifact.ErrUnavailable)
 	}
+
 	if !fi.Mode().IsRegular() {
 		return nil, fmt.Errorf("open %v: %v in its place: %w", r, fi.Mode().Type(), artifact.ErrDamaged)
 	}
 	if fi.Size() != r.Size {
 		return nil, fmt.Errorf("open %v: the file has %d bytes: %w", r, fi.Size(), artifact.ErrDamaged)
 	}
+
 	f, err := dir.OpenFile(name, os.O_RDONLY|disk.NoPoll, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open %v: %w", r, err)
@@ -346,6 +357,7 @@ func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int, pace func
 		return err
 	}
 	defer f.Close()
+
 	forgetPages(f)
 	in := s.content(f, r.Size)
 	slow := readerFunc(func(p []byte) (int, error) {
@@ -357,6 +369,7 @@ func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int, pace func
 		}
 		return n, err
 	})
+
 	return s.verifyFrom(ctx, f, bufio.NewReaderSize(slow, int(min(int64(piece), r.Size+1))), r)
 }
 
@@ -378,6 +391,7 @@ func digestAll(ctx context.Context, r io.Reader) (artifact.Ref, error) {
 	h := sha256.New()
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
+
 	n, err := io.CopyBuffer(h, readerFunc(func(p []byte) (int, error) {
 		if err := ctx.Err(); err != nil {
 			return 0, err
@@ -396,6 +410,7 @@ func (s *Store) Remove(d artifact.Digest) error {
 	if err := s.Err(); err != nil {
 		return err
 	}
+
 	s.verified.forget(d)
 	name := blobName(d)
 	if err := s.disk.Remove(name); errors.Is(err, fs.ErrNotExist) {
@@ -405,6 +420,7 @@ func (s *Store) Remove(d artifact.Digest) error {
 	} else if err != nil {
 		return fmt.Errorf("remove sha256:%s: %v: %w", d, err, artifact.ErrUnavailable)
 	}
+
 	if err := s.disk.SyncDir(path.Dir(name)); err != nil {
 		return s.Fault("fsync the directory of a removed blob", err)
 	}

@@ -50,6 +50,7 @@ func (t *Trash) Add(d artifact.Digest, still func() bool) (moved bool, err error
 	if fi, err := s.root.Lstat(blobName(d)); err != nil || !fi.Mode().IsRegular() || !still() {
 		return false, nil
 	}
+
 	from, to := blobName(d), trashName(d)
 	if err := s.makeDirs(trashDir, path.Dir(to)); err != nil {
 		return false, err
@@ -78,6 +79,7 @@ func (t *Trash) Drop(d artifact.Digest, still func() bool) (removed bool, err er
 	if fi, err := s.root.Lstat(trashName(d)); err != nil || !fi.Mode().IsRegular() || !still() {
 		return false, nil
 	}
+
 	if err := s.disk.Remove(trashName(d)); errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {
@@ -98,12 +100,14 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 		return err
 	}
 	defer f.Close()
+
 	switch got, err := digestAll(ctx, s.content(f, r.Size)); {
 	case ctx.Err() != nil:
 		return fmt.Errorf("open %v: %w", r, context.Cause(ctx))
 	case err != nil || got != r:
 		return fmt.Errorf("open %v: the copy in the trash is %v: %v: %w", r, got, err, fs.ErrNotExist)
 	}
+
 	if err := s.Err(); err != nil {
 		return err
 	}
@@ -111,6 +115,7 @@ func (t *Trash) restore(ctx context.Context, r artifact.Ref) error {
 	if err := sh.create(); err != nil {
 		return err
 	}
+
 	s.renaming.Lock()
 	defer s.renaming.Unlock()
 	if fi, err := s.root.Lstat(blobName(r.Digest)); err == nil && fi.Size() == r.Size {
@@ -133,10 +138,12 @@ func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, err
 	if _, err := s.root.Lstat(trashDir); errors.Is(err, fs.ErrNotExist) {
 		return nil, missing // nothing was ever collected
 	}
+
 	defer s.Reserve(r.Digest)()
 	if f, err := s.open(r); !errors.Is(err, fs.ErrNotExist) { // another caller was faster
 		return f, err
 	}
+
 	err := s.Trash.restore(ctx, r)
 	switch {
 	case err == nil:

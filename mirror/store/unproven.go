@@ -45,6 +45,7 @@ func (s *Store) Unproven() (files []UnprovenFile, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list unproven blobs: %v: %w", err, artifact.ErrUnavailable)
 	}
+
 	for _, e := range entries {
 		if !e.Type().IsRegular() {
 			continue
@@ -79,6 +80,7 @@ func (u UnprovenFile) readPack(end int64) error {
 		return err
 	}
 	defer f.Close()
+
 	var head [len(artifact.Digest{}) + 8]byte
 	for off := int64(0); ; {
 		if _, err := u.s.disk.Blob(f).ReadAt(head[:], off); err == io.EOF {
@@ -86,6 +88,7 @@ func (u UnprovenFile) readPack(end int64) error {
 		} else if err != nil {
 			return err
 		}
+
 		off += int64(len(head))
 		size := binary.BigEndian.Uint64(head[len(artifact.Digest{}):])
 		if size > maxPacked || int64(size) > end-off {
@@ -104,6 +107,7 @@ func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Read
 		return fmt.Errorf("open unproven %v: %v: %w", r, err, artifact.ErrUnavailable)
 	}
 	defer f.Close()
+
 	got, err := digestAll(ctx, io.NewSectionReader(u.s.disk.Blob(f), u.Blobs[r], r.Size))
 	switch {
 	case ctx.Err() != nil:
@@ -113,6 +117,7 @@ func (u UnprovenFile) Read(ctx context.Context, r artifact.Ref, use func(io.Read
 	case got != r:
 		return fmt.Errorf("unproven %v is %v: %w", r, got, artifact.ErrDamaged)
 	}
+
 	return use(io.NewSectionReader(f, u.Blobs[r], r.Size))
 }
 

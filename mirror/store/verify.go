@@ -64,6 +64,7 @@ func (v *verified) forget(d artifact.Digest) {
 func (v *verified) begin(d artifact.Digest, id fileID) (now *reading, mine bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if have, ok := v.blobs[d]; ok && have == id {
 		return nil, false
 	}
@@ -90,6 +91,7 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 	if err != nil {
 		return fmt.Errorf("open %v: %v: %w", r, err, artifact.ErrUnavailable)
 	}
+
 	for {
 		now, mine := s.verified.begin(r.Digest, fileIDOf(fi))
 		switch {
@@ -99,6 +101,7 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 			defer func() { s.verified.end(r.Digest, now, err) }()
 			return s.verify(context.Background(), f, r)
 		}
+
 		select {
 		case <-now.done:
 		case <-ctx.Done():
@@ -126,6 +129,7 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 	if err != nil {
 		return fmt.Errorf("verify %v: %v: %w", r, err, artifact.ErrUnavailable)
 	}
+
 	got, err := digestAll(ctx, in)
 	if ctx.Err() != nil {
 		return fmt.Errorf("verify %v: %w", r, context.Cause(ctx))
@@ -134,6 +138,7 @@ func (s *Store) verifyFrom(ctx context.Context, f *os.File, in io.Reader, r arti
 		s.verified.add(r.Digest, fileIDOf(fi))
 		return nil
 	}
+
 	s.verified.forget(r.Digest)
 	if err != nil {
 		return fmt.Errorf("verify %v: %v: %w", r, err, artifact.ErrDamaged)
@@ -152,6 +157,7 @@ func (s *Store) intact(r artifact.Ref, again bool) bool {
 		return false
 	}
 	defer f.Close()
+
 	if again {
 		return s.verify(context.Background(), f, r) == nil
 	}
@@ -168,17 +174,20 @@ func (s *Store) CheckOf(ctx context.Context, man artifact.Manifest, k artifact.K
 	if k != artifact.Zip {
 		return artifact.CheckOf(ctx, nil, man, k)
 	}
+
 	f, err := s.open(man.Zip)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	head := make([]byte, min(artifact.HeadLen, man.Zip.Size))
 	if n, err := s.disk.Blob(f).ReadAt(head, 0); err != nil && err != io.EOF {
 		return fmt.Errorf("read the first bytes of %v: %v: %w", man.Zip, err, artifact.ErrDamaged)
 	} else if said, err := artifact.CheckZipHead(head[:n], man); said && err == nil {
 		return nil
 	}
+
 	if err := s.verify(ctx, f, man.Zip); err != nil {
 		return err
 	}
