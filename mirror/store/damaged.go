@@ -40,9 +40,9 @@ type Damaged struct {
 	Time    time.Time `json:"time"`
 	Damage  Damage    `json:"damage"`
 	Reason  string    `json:"reason"`
-	Digest  string    `json:"digest"` // of the original bytes; also the name of the damaged file
-	Size    int64     `json:"size"`   // of the file; -1 if unknown
-	Unnamed bool      `json:"unnamed,omitempty"`
+	Digest  string    `json:"digest"`            // the digest of the original bytes; also the name of the damaged file
+	Size    int64     `json:"size"`              // the size of the damaged file; -1 if unknown
+	Unnamed bool      `json:"unnamed,omitempty"` // the blob needs no repair; see [Store.Unnamed]
 
 	Replaced bool `json:"-"` // the store has the right bytes again
 }
@@ -66,7 +66,9 @@ func (s *Store) Condemn(ctx context.Context, d artifact.Digest, reason string) (
 
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
-	about := Damaged{Time: time.Now().UTC(), Damage: damage, Reason: artifact.Clip(reason, maxReason), Digest: d.String(), Size: id.size}
+
+	about := Damaged{Time: time.Now().UTC(), Damage: damage, Reason: artifact.Clip(reason, maxReason),
+		Digest: d.String(), Size: id.size}
 	now, err := s.damaged.add(d, id, about)
 	if err != nil || now != damage {
 		return now, err
@@ -203,11 +205,13 @@ func (q *damagedShelf) trim() error {
 	for _, d := range held {
 		size += max(d.Size, 0)
 	}
-	for ; len(held) > q.maxFiles || len(held) > 0 && size > q.maxBytes; held = held[1:] {
-		size -= max(held[0].Size, 0)
+
+	for len(held) > q.maxFiles || len(held) > 0 && size > q.maxBytes {
 		if err := q.drop(held[0].Digest); err != nil {
 			return fmt.Errorf("remove an old damaged blob: %v: %w", err, artifact.ErrUnavailable)
 		}
+		size -= max(held[0].Size, 0)
+		held = held[1:]
 	}
 	return nil
 }

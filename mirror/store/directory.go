@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -15,6 +14,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
+	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // directory is the data directory of a [Store]. It knows whether the disk may be written to.
@@ -54,8 +54,8 @@ func (d *directory) Fault(what string, err error) error {
 // the result of Err. A caller uses it to stop waiting for bytes that could not be stored.
 func (d *directory) Writing() context.Context { return d.latched.Writing() }
 
-// Full returns when a write last failed for lack of space, or zero. Only this reveals an exhausted
-// quota.
+// Full returns when a write last failed for lack of space, or zero. An exhausted quota shows only
+// here, not in the free space of the disk.
 func (d *directory) Full() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -145,9 +145,10 @@ func (d *directory) ReadFile(name string, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, limit+1))
-	if err == nil && int64(len(b)) > limit {
-		err = fmt.Errorf("%s: more than %d bytes", name, limit)
+
+	b, err := bounded.ReadAll(f, limit)
+	if bounded.IsTooLarge(err) {
+		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return b, err
 }

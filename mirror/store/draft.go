@@ -35,7 +35,7 @@ import (
 //	ref, err := d.Commit()
 type Draft struct {
 	s     *Store
-	name  string    // of the temporary file; "" if there is none to remove
+	name  string    // the name of the temporary file; "" if there is none to remove
 	f     disk.File // a *memory until a file is needed; nil once the draft has ended
 	hash  hash.Hash
 	size  int64
@@ -59,11 +59,13 @@ func (d *Draft) Write(p []byte) (int, error) {
 	}
 
 	if d.size+int64(len(p)) > artifact.MaxInline {
-		if d.err = d.spill(); d.err != nil {
+		d.err = d.spill()
+		if d.err != nil {
 			return 0, d.err
 		}
 	}
-	if d.err = d.awaitFlush(); d.err != nil { // that fsync does not cover p
+	d.err = d.awaitFlush() // that fsync does not cover p
+	if d.err != nil {
 		return 0, d.err
 	}
 
@@ -84,7 +86,9 @@ func (d *Draft) Write(p []byte) (int, error) {
 func (d *Draft) ReadFrom(r io.Reader) (int64, error) {
 	buf := buffers.Get().(*buffer)
 	defer buffers.Put(buf)
-	for start := d.size; ; {
+
+	start := d.size
+	for {
 		var err error
 		filled := 0
 		for err == nil && filled < len(buf) && int64(filled) <= d.limit-d.size {
@@ -147,16 +151,14 @@ func (d *Draft) Flush() {
 	if _, ok := d.f.(*memory); ok {
 		return
 	}
-	select {
-	case d.s.flushes <- struct{}{}:
-	default:
+	if !d.s.flushes.TryAcquire() {
 		return
 	}
 
 	f, size, flush := d.f, d.size, make(chan error, 1)
 	d.flush = flush
 	go func() {
-		defer func() { <-d.s.flushes }()
+		defer d.s.flushes.Release()
 		err := d.s.fsync(f)
 		if err != nil { // report it now, so that other drafts stop trusting this disk
 			err = d.s.writeError(fmt.Sprintf("fsync %d bytes", size), err)
@@ -243,17 +245,19 @@ func (s *Store) CommitAll(drafts []*Draft) []error {
 	}
 
 	inParallel(len(drafts), func(i int) { errs[i] = drafts[i].install() })
-	var named []byte // shards whose directory may need an fsync
+
+	var touched []byte // shards whose directory may need an fsync
 	for i, d := range drafts {
-		if shard := d.Ref().Digest[0]; errs[i] == nil && !slices.Contains(named, shard) {
-			named = append(named, shard)
+		if shard := d.Ref().Digest[0]; errs[i] == nil && !slices.Contains(touched, shard) {
+			touched = append(touched, shard)
 		}
 	}
-	synced := make([]error, len(named))
-	inParallel(len(named), func(i int) { synced[i] = s.shards[named[i]].sync() })
+
+	synced := make([]error, len(touched))
+	inParallel(len(touched), func(i int) { synced[i] = s.shards[touched[i]].sync() })
 	for i, d := range drafts {
 		if errs[i] == nil {
-			errs[i] = synced[slices.Index(named, d.Ref().Digest[0])]
+			errs[i] = synced[slices.Index(touched, d.Ref().Digest[0])]
 		}
 	}
 	return errs

@@ -12,17 +12,17 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Doomed reports whether a file must be erased. d is the digest in its name. mv is the version
+// EraseFilter reports whether a file must be erased. d is the digest in its name. mv is the version
 // whose zip it claims to be, or zero.
-type Doomed func(d artifact.Digest, mv module.Version) bool
+type EraseFilter func(d artifact.Digest, mv module.Version) bool
 
-// EraseStrays deletes the doomed files in the quarantine, the trash and unproven/, and returns how
-// many remain. A blob can be restored from the trash, so the callback still is used as in
-// [Trash.Drop].
-func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() bool) (left int, err error) {
+// EraseStrays deletes the selected files in the quarantine, the trash and unproven/, and returns how
+// many remain. A blob can be restored from the trash, so EraseStrays passes confirm to [Trash.Drop].
+func (s *Store) EraseStrays(ctx context.Context, mustErase EraseFilter, confirm func() bool) (left int, err error) {
 	count := func(gone bool, failed error) {
 		if !gone || failed != nil {
-			left, err = left+1, errors.Join(err, failed)
+			left++
+			err = errors.Join(err, failed)
 		}
 	}
 
@@ -33,7 +33,7 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 		}
 		for _, d := range digests {
 			name := d.String()
-			if doomed(d, s.versionAt(q.file(name), 0)) || doomed(d, s.quarantine.versionOf(name)) {
+			if mustErase(d, s.versionAt(q.file(name), 0)) || mustErase(d, s.quarantine.versionOf(name)) {
 				count(true, q.erase(name))
 			}
 		}
@@ -45,8 +45,8 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 			count(false, failed)
 		}
 		for _, d := range digests {
-			if doomed(d, s.versionAt(trashName(d), 0)) {
-				count(s.Trash.Drop(d, still))
+			if mustErase(d, s.versionAt(trashName(d), 0)) {
+				count(s.Trash.Drop(d, confirm))
 			}
 		}
 	}
@@ -58,8 +58,8 @@ func (s *Store) EraseStrays(ctx context.Context, doomed Doomed, still func() boo
 	for _, f := range files {
 		for ref, offset := range f.Blobs {
 			switch {
-			case !doomed(ref.Digest, s.versionAt(f.name, offset)):
-			case len(f.Blobs) > 1: // the file may hold another blob's last copy; removed after that check
+			case !mustErase(ref.Digest, s.versionAt(f.name, offset)):
+			case len(f.Blobs) > 1: // it may hold another blob's last copy; the check of unproven/ removes it
 				left++
 			default:
 				count(true, f.Remove())
@@ -117,16 +117,13 @@ func (q *quarantineShelf) versionOf(digest string) module.Version {
 
 // Erase deletes d from the store and the trash, under the conditions of [Trash.Add]. It needs no
 // free space. A power failure can undo it, so the caller must check again after a restart.
-func (s *Store) Erase(d artifact.Digest, still func() bool) error {
-	if err := s.Err(); err != nil {
+func (s *Store) Erase(d artifact.Digest, confirm func() bool) error {
+	done, ok, err := s.beginRemoval(d)
+	if !ok {
 		return err
 	}
-	done, ok := s.reserved.exclusive(d)
-	if !ok {
-		return nil
-	}
 	defer done()
-	if !still() {
+	if !confirm() {
 		return nil
 	}
 

@@ -19,14 +19,15 @@ const (
 // LimitQuarantine lowers the limits of the quarantine and of its damaged blobs to bytes each. Call
 // it before the first use of the store.
 func (s *Store) LimitQuarantine(bytes int64) {
-	s.quarantine.maxBytes, s.damaged.maxBytes = min(bytes, QuarantineBytes), min(bytes, DamagedBytes)
+	s.quarantine.maxBytes = min(bytes, QuarantineBytes)
+	s.damaged.maxBytes = min(bytes, DamagedBytes)
 }
 
 // Quarantined describes a file in the quarantine. It is stored next to it, in <digest>.json.
 type Quarantined struct {
-	Time   time.Time `json:"time"` // of the first failed check
+	Time   time.Time `json:"time"` // the time of the first failed check
 	Reason string    `json:"reason"`
-	Digest string    `json:"digest"` // of the bytes; also the name of their file
+	Digest string    `json:"digest"` // the digest of the bytes; also the name of their file
 	Size   int64     `json:"size"`
 }
 
@@ -78,15 +79,19 @@ func (q *quarantineShelf) add(d *Draft, reason string) error {
 	if err != nil {
 		return fmt.Errorf("list quarantine: %v: %w", err, artifact.ErrUnavailable)
 	}
-	about := Quarantined{Time: time.Now().UTC(), Reason: artifact.Clip(reason, maxReason), Digest: ref.Digest.String(), Size: ref.Size}
+	about := Quarantined{Time: time.Now().UTC(), Reason: artifact.Clip(reason, maxReason),
+		Digest: ref.Digest.String(), Size: ref.Size}
 	if slices.ContainsFunc(held, func(h Quarantined) bool { return h.Digest == about.Digest }) {
 		return nil
 	}
-	for size := total(held); len(held) > 0 && (len(held) >= q.maxFiles || size+ref.Size > q.maxBytes); held = held[1:] {
+
+	size := total(held)
+	for len(held) > 0 && (len(held) >= q.maxFiles || size+ref.Size > q.maxBytes) {
 		if err := q.drop(held[0].Digest); err != nil {
 			return fmt.Errorf("remove an old file from the quarantine: %v: %w", err, artifact.ErrUnavailable)
 		}
 		size -= held[0].Size
+		held = held[1:]
 	}
 
 	if err := q.describe(about.Digest, about); err != nil {

@@ -47,9 +47,22 @@ func (s *Store) Reserve(d artifact.Digest) (release func()) {
 func (all *reservations) release(d artifact.Digest, r *reservation) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if r.holders--; r.holders == 0 {
+
+	r.holders--
+	if r.holders == 0 {
 		delete(all.of, d)
 	}
+}
+
+// beginRemoval takes exclusive access to d until done is called. ok is false if d is reserved, and
+// also, with an error, if the store has stopped writing.
+func (s *Store) beginRemoval(d artifact.Digest) (done func(), ok bool, err error) {
+	if err := s.Err(); err != nil {
+		return nil, false, err
+	}
+
+	done, ok = s.reserved.exclusive(d)
+	return done, ok, nil
 }
 
 // exclusive blocks all reservations of d until done is called. It fails if d is reserved.

@@ -67,11 +67,7 @@ func (q *shelf) describe(digest string, about any) error {
 // readDescription returns the description of a file, or the zero value and an error.
 func readDescription[T any](q *shelf, digest string) (T, error) {
 	var about, zero T
-	b, err := q.s.ReadFile(q.file(digest)+".json", 8*maxReason)
-	if err != nil {
-		return zero, err
-	}
-	if err := json.Unmarshal(b, &about); err != nil {
+	if err := q.s.ReadJSON(q.file(digest)+".json", 8*maxReason, &about); err != nil {
 		return zero, err
 	}
 	return about, nil

@@ -43,7 +43,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
 	"os"
 	"path"
 	"path/filepath"
@@ -53,6 +52,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Store holds the blobs of one data directory. It is safe for concurrent use by one process, so
@@ -66,7 +66,7 @@ type Store struct {
 	shards   [Shards]shard
 	verified verified
 	reserved reservations
-	flushes  chan struct{} // slots of Flush
+	flushes  task.Semaphore // limits the fsyncs that [Draft.Flush] starts
 
 	quarantine quarantineShelf
 	damaged    damagedShelf
@@ -129,7 +129,7 @@ func newStore(dir string, root *os.Root, d disk.Disk) *Store {
 	s := &Store{directory: directory{dir: dir, root: root, latched: disk.NewLatch(disk.HungLimit())}}
 	s.disk = s.latched.On(d)
 	s.reserved.of = map[artifact.Digest]*reservation{}
-	s.flushes = make(chan struct{}, maxSyncs)
+	s.flushes = make(task.Semaphore, maxSyncs)
 	s.verified = verified{blobs: map[artifact.Digest]fileID{}, reads: map[artifact.Digest]*reading{}, max: maxVerified}
 
 	s.quarantine.shelf = shelf{s: s, dir: quarantineDir, maxFiles: QuarantineFiles, maxBytes: QuarantineBytes}
@@ -137,7 +137,8 @@ func newStore(dir string, root *os.Root, d disk.Disk) *Store {
 	s.Trash.s = s
 
 	for i := range s.shards {
-		s.shards[i].parent, s.shards[i].name = &s.directory, shardName(byte(i))
+		s.shards[i].parent = &s.directory
+		s.shards[i].name = shardName(byte(i))
 	}
 	return s
 }
@@ -181,8 +182,8 @@ func (s *Store) Sweep() error {
 		return err
 	}
 	for _, name := range names {
-		if name = tmpDir + "/" + name; strings.HasPrefix(name, draftPrefix) {
-			if err := s.unlink(name); err != nil {
+		if file := tmpDir + "/" + name; strings.HasPrefix(file, draftPrefix) {
+			if err := s.unlink(file); err != nil {
 				return err
 			}
 		}
@@ -425,69 +426,4 @@ func (s *Store) Remove(d artifact.Digest) error {
 		return s.Fault("fsync the directory of a removed blob", err)
 	}
 	return nil
-}
-
-// All yields every blob in the order of digests, with the size of its file. It yields an error for
-// an unreadable directory, and continues. Any other file under blobs/ yields an error that matches
-// [artifact.ErrDamaged], because only the store writes there.
-func (s *Store) All() iter.Seq2[artifact.Ref, error] {
-	return func(yield func(artifact.Ref, error) bool) {
-		names, err := s.names(blobDir)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)) {
-			return
-		}
-		for _, dir := range names {
-			if b, err := hex.DecodeString(dir); err != nil || len(b) != 1 || hex.EncodeToString(b) != dir {
-				if !yield(artifact.Ref{}, stray(blobDir+"/"+dir, "not a directory of blobs")) {
-					return
-				}
-			} else if !s.allIn(dir, yield) {
-				return
-			}
-		}
-	}
-}
-
-// Shard is All for the blobs whose digest begins with b.
-func (s *Store) Shard(b byte) iter.Seq2[artifact.Ref, error] {
-	return func(yield func(artifact.Ref, error) bool) { s.allIn(hex.EncodeToString([]byte{b}), yield) }
-}
-
-// allIn yields the blobs in one directory, and reports whether to continue.
-func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
-	names, err := s.names(blobDir + "/" + dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)) {
-		return false
-	}
-	for _, name := range names {
-		file := blobDir + "/" + dir + "/" + name
-		d, err := artifact.ParseDigest(name)
-		if err != nil || name[:2] != dir {
-			if !yield(artifact.Ref{}, stray(file, "not the name of a blob in this directory")) {
-				return false
-			}
-			continue
-		}
-		fi, err := s.stat(d)
-		switch {
-		case errors.Is(err, fs.ErrNotExist):
-			continue // removed meanwhile
-		case err != nil:
-			err = fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)
-		case !fi.Mode().IsRegular():
-			err = stray(file, fmt.Sprintf("not a regular file, but %v", fi.Mode().Type()))
-		}
-		ref := artifact.Ref{}
-		if err == nil {
-			ref = artifact.Ref{Digest: d, Size: fi.Size()}
-		}
-		if !yield(ref, err) {
-			return false
-		}
-	}
-	return true
-}
-
-func stray(name, why string) error {
-	return fmt.Errorf("stray %q: %s: %w", name, why, artifact.ErrDamaged)
 }

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -35,19 +34,15 @@ func trashName(d artifact.Digest) string {
 }
 
 // Add moves the blob d to the trash, durably. It does nothing if d is reserved or missing, or if
-// the callback still returns false. That callback runs last, with exclusive access, and must not
-// reserve a blob.
-func (t *Trash) Add(d artifact.Digest, still func() bool) (moved bool, err error) {
+// confirm returns false. confirm runs last, with exclusive access, and must not reserve a blob.
+func (t *Trash) Add(d artifact.Digest, confirm func() bool) (moved bool, err error) {
 	s := t.s
-	if err := s.Err(); err != nil {
+	done, ok, err := s.beginRemoval(d)
+	if !ok {
 		return false, err
 	}
-	done, ok := s.reserved.exclusive(d)
-	if !ok {
-		return false, nil
-	}
 	defer done()
-	if fi, err := s.root.Lstat(blobName(d)); err != nil || !fi.Mode().IsRegular() || !still() {
+	if fi, err := s.root.Lstat(blobName(d)); err != nil || !fi.Mode().IsRegular() || !confirm() {
 		return false, nil
 	}
 
@@ -66,17 +61,14 @@ func (t *Trash) Add(d artifact.Digest, still func() bool) (moved bool, err error
 
 // Drop deletes d from the trash, under the conditions of Add. A power failure can undo it, which
 // is harmless.
-func (t *Trash) Drop(d artifact.Digest, still func() bool) (removed bool, err error) {
+func (t *Trash) Drop(d artifact.Digest, confirm func() bool) (removed bool, err error) {
 	s := t.s
-	if err := s.Err(); err != nil {
+	done, ok, err := s.beginRemoval(d)
+	if !ok {
 		return false, err
 	}
-	done, ok := s.reserved.exclusive(d)
-	if !ok {
-		return false, nil
-	}
 	defer done()
-	if fi, err := s.root.Lstat(trashName(d)); err != nil || !fi.Mode().IsRegular() || !still() {
+	if fi, err := s.root.Lstat(trashName(d)); err != nil || !fi.Mode().IsRegular() || !confirm() {
 		return false, nil
 	}
 
@@ -158,41 +150,3 @@ func (s *Store) openRestored(ctx context.Context, r artifact.Ref) (*os.File, err
 
 // Restored returns how many blobs were restored from the trash since the store was opened.
 func (s *Store) Restored() int64 { return s.Trash.restored.Load() }
-
-// ShardDigests returns the digests of the blobs that begin with the byte shard. It reads only the
-// directory, and skips other names, which All reports.
-func (s *Store) ShardDigests(shard byte) ([]artifact.Digest, error) { return s.digests(blobDir, shard) }
-
-// Digests is [Store.ShardDigests] for the trash.
-func (t *Trash) Digests(shard byte) ([]artifact.Digest, error) { return t.s.digests(trashDir, shard) }
-
-func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
-	names, err := s.names(dir + "/" + hex.EncodeToString([]byte{shard}))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)
-	}
-	all := make([]artifact.Digest, 0, len(names))
-	for _, name := range names {
-		if d, err := artifact.ParseDigest(name); err == nil && d[0] == shard {
-			all = append(all, d)
-		}
-	}
-	return all, nil
-}
-
-// BlobSize returns the size of the file of d, 0 if there is none.
-func (s *Store) BlobSize(d artifact.Digest) int64 { return s.sizeOf(blobName(d)) }
-
-// Size returns the size of the file of d in the trash, 0 if there is none.
-func (t *Trash) Size(d artifact.Digest) int64 { return t.s.sizeOf(trashName(d)) }
-
-func (d *directory) sizeOf(name string) int64 {
-	fi, err := d.root.Lstat(name)
-	if err != nil {
-		return 0
-	}
-	return fi.Size()
-}

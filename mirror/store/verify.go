@@ -61,26 +61,27 @@ func (v *verified) forget(d artifact.Digest) {
 
 // begin returns the check in progress, or nil if the file is verified. If mine is true, the caller
 // must run the check and call end.
-func (v *verified) begin(d artifact.Digest, id fileID) (now *reading, mine bool) {
+func (v *verified) begin(d artifact.Digest, id fileID) (check *reading, mine bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
 	if have, ok := v.blobs[d]; ok && have == id {
 		return nil, false
 	}
-	if now, ok := v.reads[d]; ok {
-		return now, false
+	if check, ok := v.reads[d]; ok {
+		return check, false
 	}
-	now = &reading{file: id, done: make(chan struct{})}
-	v.reads[d] = now
-	return now, true
+
+	check = &reading{file: id, done: make(chan struct{})}
+	v.reads[d] = check
+	return check, true
 }
 
-func (v *verified) end(d artifact.Digest, now *reading, err error) {
+func (v *verified) end(d artifact.Digest, check *reading, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	now.err = err
-	close(now.done)
+	check.err = err
+	close(check.done)
 	delete(v.reads, d)
 }
 
@@ -93,22 +94,22 @@ func (s *Store) verifyOnce(ctx context.Context, f *os.File, r artifact.Ref) (err
 	}
 
 	for {
-		now, mine := s.verified.begin(r.Digest, fileIDOf(fi))
+		check, mine := s.verified.begin(r.Digest, fileIDOf(fi))
 		switch {
-		case now == nil:
+		case check == nil:
 			return nil
 		case mine:
-			defer func() { s.verified.end(r.Digest, now, err) }()
+			defer func() { s.verified.end(r.Digest, check, err) }()
 			return s.verify(context.Background(), f, r)
 		}
 
 		select {
-		case <-now.done:
+		case <-check.done:
 		case <-ctx.Done():
 			return fmt.Errorf("open %v: %w", r, context.Cause(ctx))
 		}
-		if now.file == fileIDOf(fi) { // otherwise the result is about a replaced file
-			return now.err
+		if check.file == fileIDOf(fi) { // otherwise the result is about a replaced file
+			return check.err
 		}
 	}
 }

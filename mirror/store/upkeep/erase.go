@@ -158,11 +158,11 @@ func (e *Eraser) eraseOne(ctx context.Context, p *pass, z artifact.DroppedZip) (
 		}
 	}
 
-	still := func() bool {
+	confirm := func() bool {
 		_, erase, err := e.drops.LastDrop(ctx, z.Module)
 		return err == nil && erase && p.stillFree(ctx, z.Ref.Digest)
 	}
-	return c.Store.Erase(z.Ref.Digest, still)
+	return c.Store.Erase(z.Ref.Digest, confirm)
 }
 
 // BackupStarts records that a backup reads this node's catalog up to seq. Zips that are dropped

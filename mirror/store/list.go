@@ -1,0 +1,142 @@
+package store
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"strings"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+)
+
+// All yields every blob in the order of digests, with the size of its file. It yields an error for
+// an unreadable directory, and continues. Any other file under blobs/ yields an error that matches
+// [artifact.ErrDamaged], because only the store writes there.
+func (s *Store) All() iter.Seq2[artifact.Ref, error] {
+	return func(yield func(artifact.Ref, error) bool) {
+		names, err := s.names(blobDir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, listError(err)) {
+			return
+		}
+
+		for _, dir := range names {
+			if b, err := hex.DecodeString(dir); err != nil || len(b) != 1 || hex.EncodeToString(b) != dir {
+				if !yield(artifact.Ref{}, stray(blobDir+"/"+dir, "not a directory of blobs")) {
+					return
+				}
+			} else if !s.allIn(dir, yield) {
+				return
+			}
+		}
+	}
+}
+
+// Shard is All for the blobs whose digest begins with b.
+func (s *Store) Shard(b byte) iter.Seq2[artifact.Ref, error] {
+	return func(yield func(artifact.Ref, error) bool) { s.allIn(hex.EncodeToString([]byte{b}), yield) }
+}
+
+// allIn yields the blobs in one directory, and reports whether to continue.
+func (s *Store) allIn(dir string, yield func(artifact.Ref, error) bool) bool {
+	names, err := s.names(blobDir + "/" + dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !yield(artifact.Ref{}, listError(err)) {
+		return false
+	}
+
+	for _, name := range names {
+		file := blobDir + "/" + dir + "/" + name
+		d, err := artifact.ParseDigest(name)
+		if err != nil || name[:2] != dir {
+			if !yield(artifact.Ref{}, stray(file, "not the name of a blob in this directory")) {
+				return false
+			}
+			continue
+		}
+
+		fi, err := s.stat(d)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			continue // removed meanwhile
+		case err != nil:
+			err = listError(err)
+		case !fi.Mode().IsRegular():
+			err = stray(file, fmt.Sprintf("not a regular file, but %v", fi.Mode().Type()))
+		}
+
+		ref := artifact.Ref{}
+		if err == nil {
+			ref = artifact.Ref{Digest: d, Size: fi.Size()}
+		}
+		if !yield(ref, err) {
+			return false
+		}
+	}
+	return true
+}
+
+func listError(err error) error {
+	return fmt.Errorf("list blobs: %v: %w", err, artifact.ErrUnavailable)
+}
+
+func stray(name, why string) error {
+	return fmt.Errorf("stray %q: %s: %w", name, why, artifact.ErrDamaged)
+}
+
+// ShardDigests returns the digests of the blobs that begin with the byte shard. It reads only the
+// directory, and skips other names, which All reports.
+func (s *Store) ShardDigests(shard byte) ([]artifact.Digest, error) { return s.digests(blobDir, shard) }
+
+// Digests is [Store.ShardDigests] for the trash.
+func (t *Trash) Digests(shard byte) ([]artifact.Digest, error) { return t.s.digests(trashDir, shard) }
+
+func (s *Store) digests(dir string, shard byte) ([]artifact.Digest, error) {
+	names, err := s.names(dir + "/" + hex.EncodeToString([]byte{shard}))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, listError(err)
+	}
+
+	all := make([]artifact.Digest, 0, len(names))
+	for _, name := range names {
+		if d, err := artifact.ParseDigest(name); err == nil && d[0] == shard {
+			all = append(all, d)
+		}
+	}
+	return all, nil
+}
+
+// BlobSize returns the size of the file of d, 0 if there is none.
+func (s *Store) BlobSize(d artifact.Digest) int64 { return s.sizeOf(blobName(d)) }
+
+// Size returns the size of the file of d in the trash, 0 if there is none.
+func (t *Trash) Size(d artifact.Digest) int64 { return t.s.sizeOf(trashName(d)) }
+
+func (d *directory) sizeOf(name string) int64 {
+	fi, err := d.root.Lstat(name)
+	if err != nil {
+		return 0
+	}
+	return fi.Size()
+}
+
+// OnAdd makes the store call f for each blob that it adds from now on. f must not block, and must
+// not use the store.
+func (s *Store) OnAdd(f func(artifact.Digest)) { s.onAdd.Store(&f) }
+
+// DescribeZip returns the version that the zip d claims to be, and the size and time of its file.
+// The version is zero if d is missing, or is no zip.
+func (s *Store) DescribeZip(d artifact.Digest) (mv module.Version, size int64, written time.Time) {
+	fi, err := s.root.Lstat(blobName(d))
+	if err != nil || !fi.Mode().IsRegular() {
+		return mv, 0, written
+	}
+	mv = s.versionAt(blobName(d), 0) // points into a large buffer
+	return module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}, fi.Size(), fi.ModTime()
+}
