@@ -87,8 +87,8 @@ type checker struct {
 	report   FsckReport
 	mu       sync.Mutex // guards report while checkCopied runs
 
-	blobs     map[artifact.Digest]bool // checked blobs, which versions may share
-	databases map[string]*fsckDatabase // nil value: it could not be opened
+	blobs     map[artifact.Digest]blobState // checked blobs, which versions may share
+	databases map[string]*fsckDatabase      // nil value: it could not be opened
 }
 
 type fsckDatabase struct {
@@ -98,7 +98,7 @@ type fsckDatabase struct {
 
 func newChecker(dir string, c *replicate.Catalog, store *store.Store, progress *progress.Bar) *checker {
 	f := &checker{dir: dir, catalog: c, store: store, progress: progress,
-		blobs: map[artifact.Digest]bool{}, databases: map[string]*fsckDatabase{}}
+		blobs: map[artifact.Digest]blobState{}, databases: map[string]*fsckDatabase{}}
 	seq, root := c.Root()
 	f.report.Root = fmt.Sprintf("%d:%s", seq, root)
 	return f
@@ -244,34 +244,41 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 	_ = g.Wait() // each check has its own error
 
 	for _, c := range checks {
-		f.reportBlob(c, f.blobs[c.ref.Digest])
-		f.blobs[c.ref.Digest] = true
+		f.blobs[c.ref.Digest] = f.reportBlob(c, f.blobs[c.ref.Digest])
 	}
 }
 
 // checkCopied checks a blob for a [copier]. It is safe for concurrent use.
 func (f *checker) checkCopied(ctx context.Context, b listedBlob) {
-	for i, use := range b.uses {
+	var state blobState
+	for _, use := range b.uses {
 		err := f.checkSum(ctx, use)
 
 		f.mu.Lock()
-		f.reportBlob(&blobCheck{use, err}, i > 0)
+		state = f.reportBlob(&blobCheck{use, err}, state)
 		f.mu.Unlock()
 	}
 }
 
+// blobState says how a blob appears in the report so far.
+type blobState struct {
+	counted bool
+	lost    bool // a problem says that it is missing or damaged
+}
+
 // reportBlob adds a check to the report. If versions share a blob, it counts once, and so does its
 // damage. But it must match each of them.
-func (f *checker) reportBlob(c *blobCheck, isShared bool) {
-	if !isShared {
+func (f *checker) reportBlob(c *blobCheck, before blobState) blobState {
+	if !before.counted {
 		f.report.Blobs++
 		f.report.Bytes += c.ref.Size
 	}
 
 	isLost := errors.Is(c.err, artifact.ErrDamaged) || errors.Is(c.err, fs.ErrNotExist)
-	if c.err != nil && !(isShared && isLost) {
+	if c.err != nil && !(before.lost && isLost) {
 		f.problem("%s %s: %v", c.module, c.kind, c.err)
 	}
+	return blobState{counted: true, lost: before.lost || isLost}
 }
 
 // checkBlob checks the digest and the go.sum hash of a blob. It is safe for concurrent use.
@@ -387,7 +394,7 @@ func (f *checker) checkOtherBlobs(ctx context.Context) error {
 			continue
 		}
 
-		if f.blobs[ref.Digest] {
+		if f.blobs[ref.Digest].counted {
 			continue
 		}
 		if err := f.store.Verify(ctx, ref); err != nil && !errors.Is(err, fs.ErrNotExist) {
