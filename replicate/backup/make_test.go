@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -325,7 +326,7 @@ func TestMakeFromNodes(t *testing.T) {
 }
 
 // A restore can be killed after it has stored a zip, and before it has checked it. So the next one
-// checks the zips that it finds, too.
+// checks the zips that it finds, too. It replaces one that was damaged meanwhile.
 func TestResumedRestoreChecksStoredZips(t *testing.T) {
 	s := newStopped(t, 3, "package right\n", "package wrong\n")
 	public, file := keys(t)
@@ -349,9 +350,19 @@ func TestResumedRestoreChecksStoredZips(t *testing.T) {
 			if _, err := Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), "3 problems") {
 				t.Errorf("attempt %d from %s: %v, want a refusal of 3 zips", attempt, from, err)
 			}
-			if zips, _ := filepath.Glob(filepath.Join(o.Dir, "blobs/sha256/*/*")); len(zips) != 3 {
+			zips, _ := filepath.Glob(filepath.Join(o.Dir, "blobs/sha256/*/*"))
+			if len(zips) != 3 {
 				t.Fatalf("attempt %d from %s leaves %d zips, want 3", attempt, from, len(zips))
 			}
+
+			zip, err := os.ReadFile(zips[0])
+			must(t, err)
+			if artifact.RefOf(zip).Digest.String() != filepath.Base(zips[0]) {
+				t.Errorf("attempt %d from %s leaves a damaged zip", attempt, from)
+			}
+			zip[0]++
+			must(t, os.Remove(zips[0]))
+			must(t, os.WriteFile(zips[0], zip, 0o600))
 		}
 	}
 }

@@ -315,7 +315,8 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 
 	f := newChecker(r.Dir, c.Catalog, store, r.copier.progress)
 	defer f.close()
-	if r.report.Manifest, err = src.fill(ctx, &copier{progress: f.progress, checker: f}, store, work, c); err != nil {
+	to := &copier{verify: true, progress: f.progress, checker: f}
+	if r.report.Manifest, err = src.fill(ctx, to, store, work, c); err != nil {
 		return err
 	}
 

@@ -155,7 +155,10 @@ func (in *packUnpacker) blob(h *tar.Header) error {
 	if err != nil || !found {
 		return err
 	}
-	if in.taken[b.index] || in.store.Has(b.ref) {
+	if in.taken[b.index] {
+		return nil
+	}
+	if in.store.Has(b.ref) && in.store.Verify(in.ctx, b.ref) == nil { // from an interrupted restore
 		return nil
 	}
 	return in.commit(h, b)
