@@ -352,7 +352,8 @@ func (s *Store) Verify(ctx context.Context, r artifact.Ref) error {
 
 // Rehash is Verify that bypasses the page cache if it can, and does not block Open. It reads at
 // most piece bytes at a time, and calls pace with the size of each read.
-func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int, pace func(ctx context.Context, n int) error) error {
+func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int,
+	pace func(ctx context.Context, n int) error) error {
 	f, err := s.open(r)
 	if err != nil {
 		return err

@@ -65,7 +65,8 @@ func (c *copier) fetch(ctx context.Context, store *store.Store, use blobUse) (*s
 	return nil, fmt.Errorf("%s, sha256:%s, is not available: %w", use, use.ref.Digest, errors.Join(errs...))
 }
 
-func (c *copier) fetchFrom(ctx context.Context, store *store.Store, ref artifact.Ref, from blobSource) (*store.Draft, error) {
+func (c *copier) fetchFrom(ctx context.Context, store *store.Store, ref artifact.Ref,
+	from blobSource) (*store.Draft, error) {
 	body, err := from.Blob(ctx, ref)
 	if err != nil {
 		return nil, err

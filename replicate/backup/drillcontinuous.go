@@ -39,7 +39,8 @@ func (r *restore) awaitComplete(ctx context.Context, s *continuousSource, store 
 			return nil
 		}
 		if attempt == drillAttempts {
-			return fmt.Errorf("the backup is incomplete: %s; see modmirror status on the leader: %w", why, artifact.ErrRefused)
+			return fmt.Errorf("the backup is incomplete: %s; see modmirror status on the leader: %w",
+				why, artifact.ErrRefused)
 		}
 
 		if !artifact.Sleep(ctx, drillPause) {

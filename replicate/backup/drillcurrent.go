@@ -58,7 +58,8 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 			d.report.Warnings = append(d.report.Warnings, all[i].Problems...)
 		}
 		if isContinuous && (all[i].Fenced || all[i].Bucket != s.String()) {
-			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w", cluster, artifact.ErrRefused)
+			return fmt.Errorf("cluster %s runs, but no longer writes this backup; see modmirror status: %w",
+				cluster, artifact.ErrRefused)
 		}
 		return nil
 	}
@@ -68,11 +69,13 @@ func (d *drill) checkCurrent(ctx context.Context, src restoreSource) error {
 			return notCurrent(cluster, r.Cluster, "see modmirror status")
 		}
 		if !isContinuous && r.descendsFrom(cluster) {
-			return notCurrent(cluster, r.Cluster, "back it up to a new directory or prefix, or check an old backup with --generation")
+			return notCurrent(cluster, r.Cluster,
+				"back it up to a new directory or prefix, or check an old backup with --generation")
 		}
 	}
 	if len(all) > 0 { // no error, because one machine may check the backups of several mirrors
-		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster, all[0].Cluster)
+		d.warn("it is the backup of cluster %s, and this machine runs cluster %s, which is not in it", cluster,
+			all[0].Cluster)
 	}
 	return nil
 }
@@ -96,11 +99,13 @@ func (d *drill) checkOwnSumDB(ctx context.Context, src restoreSource, c *catalog
 			continue
 		}
 		if n.Bucket == "" && len(n.Witnesses) > 0 {
-			d.warn("after a restore, the own checksum database %s continues only if its witnesses know no newer head", n.Name)
+			d.warn("after a restore, the own checksum database %s continues only if its witnesses know no newer head",
+				n.Name)
 			continue
 		}
 		if n.Bucket == "" {
-			d.warn("a restore ends the own checksum database %s, and every client must change GOSUMDB; set --own-sumdb-bucket", n.Name)
+			d.warn("a restore ends the own checksum database %s, and every client must change GOSUMDB; set --own-sumdb-bucket",
+				n.Name)
 			continue
 		}
 
@@ -183,15 +188,18 @@ func (d DrillReport) printCatalog(w io.Writer) {
 	if d.Rules.Policy > 0 {
 		policy = fmt.Sprint("policy ", d.Rules.Policy)
 	}
-	fmt.Fprintf(w, "checked: %s, %s, %s\n", artifact.Count(d.Rules.Tokens, "token"), artifact.Count(d.Rules.Removals, "removal"), policy)
+	fmt.Fprintf(w, "checked: %s, %s, %s\n",
+		artifact.Count(d.Rules.Tokens, "token"), artifact.Count(d.Rules.Removals, "removal"), policy)
 
 	for _, name := range d.Continues {
-		fmt.Fprintf(w, "checked: the own checksum database %s can continue from its bucket, if you have its key file\n", name)
+		fmt.Fprintf(w, "checked: the own checksum database %s can continue from its bucket, if you have its key file\n",
+			name)
 	}
 	if d.Current {
 		fmt.Fprintln(w, "checked: it is the backup of the cluster that runs on this machine")
 	} else {
-		fmt.Fprintln(w, "not checked: whether the backup is that of a running cluster; for that, check the newest backup on one of its nodes")
+		fmt.Fprintln(w,
+			"not checked: whether the backup is that of a running cluster; for that, check the newest backup on one of its nodes")
 	}
 	for _, warning := range d.Warnings {
 		fmt.Fprintf(w, "! %s\n", warning)

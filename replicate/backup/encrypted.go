@@ -270,7 +270,8 @@ func (m *maker) addGeneration(ctx context.Context, s *encryptedDir, work string,
 	return s.saveAndSweep(ctx)
 }
 
-func (m *maker) makeGeneration(ctx context.Context, s *encryptedDir, work string, c *checkedCatalog) (g encryptedGeneration, err error) {
+func (m *maker) makeGeneration(ctx context.Context, s *encryptedDir, work string,
+	c *checkedCatalog) (g encryptedGeneration, err error) {
 	g = encryptedGeneration{Name: c.manifest.Made.Format(nameTimeFormat), Point: c.manifest.Point}
 	g.File, err = s.createTar(ctx, g.file(), c.manifest, func(t tarWriter) error {
 		return errors.Join(t.file(ctx, catalog.Name, filepath.Join(work, catalog.Name)), t.manifest(c.manifest))

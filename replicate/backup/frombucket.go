@@ -81,7 +81,8 @@ func (s *bucketSource) catalog(ctx context.Context, path string) error {
 
 func (s *bucketSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
-func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+func (s *bucketSource) fill(ctx context.Context, to *copier, store *store.Store, _ string,
+	c *checkedCatalog) (Manifest, error) {
 	sizes, err := s.blobSizes(ctx, blobsDir, c.blobs)
 	if err != nil {
 		return s.manifest, err

@@ -81,7 +81,8 @@ func (s *continuousSource) matches(m Manifest) error {
 }
 
 // fill copies no blob, because the restored node reads them from the bucket.
-func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+func (s *continuousSource) fill(_ context.Context, _ *copier, _ *store.Store, _ string,
+	c *checkedCatalog) (Manifest, error) {
 	m := c.manifest
 	m.Made = s.moment.Time.UTC()
 	return m, nil
@@ -243,7 +244,8 @@ func (r *ContinuousReport) printMoment(w io.Writer, p catalog.Point) {
 		fmt.Fprintf(w, "; the changes up to %s are left out\n", formatMoment(r.Span.Last))
 	} else {
 		fmt.Fprintln(w, ", its last moment, with revocations, removals and policy")
-		fmt.Fprintln(w, "if the cluster ran on without its bucket, make its later revocations, removals and policy changes again")
+		fmt.Fprintln(w,
+			"if the cluster ran on without its bucket, make its later revocations, removals and policy changes again")
 	}
 }
 

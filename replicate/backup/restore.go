@@ -159,7 +159,8 @@ func (r RestoreReport) printChecked(w io.Writer) {
 		disk.Size(m.Catalog.Bytes), m.Point.Seq, m.Point.Root,
 		artifact.Count(r.Checked.Manifests, "module version"), artifact.Count(r.Checked.Records, "proven record"))
 	if r.Continuous == nil || r.Checked.Blobs > 0 {
-		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash", artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
+		fmt.Fprintf(w, "; %s of %s by SHA-256 and go.sum hash",
+			artifact.Count(r.Checked.Blobs, "blob"), disk.Size(r.Checked.Bytes))
 	}
 	fmt.Fprintln(w)
 
@@ -306,7 +307,8 @@ func (r *restore) checkSpace(c *checkedCatalog) error {
 }
 
 // fill copies the blobs and tiles, and checks them as fsck does.
-func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *checkedCatalog, began time.Time) (err error) {
+func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *checkedCatalog,
+	began time.Time) (err error) {
 	store, err := store.OpenToFill(r.Dir)
 	if err != nil {
 		return err
@@ -345,7 +347,8 @@ func (r *restore) fill(ctx context.Context, src restoreSource, work string, c *c
 }
 
 // copyTiles authenticates and copies the tiles of a database. Packed tiles are below work by now.
-func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string, c *checkedCatalog, database string) error {
+func (r *restore) copyTiles(ctx context.Context, src restoreSource, work string, c *checkedCatalog,
+	database string) error {
 	collect := func(from sumdb.Source) error {
 		return collectDatabase(ctx, r.Dir, c.Catalog, database, everyRecord, []sumdb.Source{from}, 0)
 	}

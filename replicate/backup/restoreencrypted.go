@@ -90,7 +90,8 @@ func (s *encryptedSource) catalog(ctx context.Context, path string) (err error) 
 func (s *encryptedSource) matches(m Manifest) error { return s.manifest.checkAgainst(m) }
 
 // fill reads all packs, and skips the blobs that only other generations need.
-func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (m Manifest, err error) {
+func (s *encryptedSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
+	c *checkedCatalog) (m Manifest, err error) {
 	in := packUnpacker{tarUnpacker{to: to, store: store, c: c}}
 	return s.manifest, in.run(ctx, work, func() error {
 		for _, p := range s.packs {

@@ -201,7 +201,8 @@ func (m Manifest) checkAgainst(found Manifest) error {
 	return nil
 }
 
-func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ string, c *checkedCatalog) (Manifest, error) {
+func (s *dirSource) fill(ctx context.Context, to *copier, store *store.Store, _ string,
+	c *checkedCatalog) (Manifest, error) {
 	isAvailable := func(b listedBlob) bool { return s.store.Has(b.ref) || store.Has(b.ref) }
 	if err := c.requireBlobs(isAvailable); err != nil {
 		return s.manifest, err

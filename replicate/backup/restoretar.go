@@ -97,7 +97,8 @@ func (s *tarSource) catalog(ctx context.Context, path string) error {
 // later.
 func (s *tarSource) matches(Manifest) error { return nil }
 
-func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string, c *checkedCatalog) (m Manifest, err error) {
+func (s *tarSource) fill(ctx context.Context, to *copier, store *store.Store, work string,
+	c *checkedCatalog) (m Manifest, err error) {
 	in := &tarUnpacker{tarSource: s, to: to, store: store, c: c}
 	err = in.run(ctx, work, func() (err error) {
 		m, err = in.files()

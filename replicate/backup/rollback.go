@@ -45,7 +45,8 @@ func (r *restore) refuseRollback(ctx context.Context, c *checkedCatalog, note re
 	}
 
 	r.report.Older = older
-	r.report.audit = append(r.report.audit, r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(older, "; ")+")"))
+	r.report.audit = append(r.report.audit,
+		r.Audit("restore an older tree head", r.Reason+" ("+strings.Join(older, "; ")+")"))
 	return nil
 }
 

@@ -15,7 +15,8 @@ import (
 
 // collectTiles copies the tiles that verify the records of c to directories below dir. pick
 // returns a filter for the records of a database. A nil pick selects all records.
-func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog, pick func(database string) func(artifact.Record) bool) error {
+func (m *maker) collectTiles(ctx context.Context, dir string, c *checkedCatalog,
+	pick func(database string) func(artifact.Record) bool) error {
 	m.progress.Stage("tiles", -1)
 	for _, db := range c.manifest.Databases {
 		if db.Size == 0 {
@@ -122,7 +123,8 @@ const maxOlderHeads = 100
 // collectAvailable is collectDatabase for a source that may lack tiles. It goes back to the last
 // tree head whose tiles the source has, and copies the tiles of that tree. It reports whether this
 // head is the newest one in the catalog.
-func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string, source sumdb.Source) (newest bool, err error) {
+func collectAvailable(ctx context.Context, dir string, c *replicate.Catalog, name string,
+	source sumdb.Source) (newest bool, err error) {
 	isFinal := func(err error) bool { // all other errors concern a missing or damaged tile
 		return ctx.Err() != nil || errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, artifact.ErrRefused)
 	}

@@ -52,7 +52,8 @@ func (p *puller) load() {
 		c.Next = 0
 		c.Doubt = c.Doubt || c.Node != "" && c.Node != p.keeper.config.Node
 		if !errors.Is(err, fs.ErrNotExist) {
-			p.keeper.log.Warn("cannot use the cursor of the blob follower; checking all blobs again", "file", cursorFile, "err", err)
+			p.keeper.log.Warn("cannot use the cursor of the blob follower; checking all blobs again",
+				"file", cursorFile, "err", err)
 		}
 	}
 

@@ -273,7 +273,8 @@ func (l *Evictor) drop(ctx context.Context, z artifact.StoredZip) (gone bool, er
 	}
 
 	l.drops.Inc()
-	l.config.Log.Info("dropped a zip to stay below --max-size", "module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
+	l.config.Log.Info("dropped a zip to stay below --max-size",
+		"module", z.Module.Path, "version", z.Module.Version, "bytes", z.Ref.Size, "used", z.Used)
 	return true, nil
 }
 
@@ -297,7 +298,8 @@ func (l *Evictor) probe(ctx context.Context, z artifact.StoredZip) error {
 	defer cancel()
 	return l.config.Upstream.Fetch(ctx, z.Module, artifact.Zip, func(body io.Reader, _ int64, source string) error {
 		if source == "direct" {
-			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w", artifact.ErrRefused)
+			return fmt.Errorf("it was built from this node's clone, which may have commits that the repository has lost: %w",
+				artifact.ErrRefused)
 		}
 
 		h := sha256.New()

@@ -56,7 +56,8 @@ func openLeftovers(s *store.Store, clock func() time.Time, log *slog.Logger) *le
 	if err != nil {
 		l.known = leftoverAges{}
 		if !errors.Is(err, fs.ErrNotExist) {
-			log.Warn("cannot read the ages of unreferenced blobs, so they are kept for another day", "file", leftoverFile, "err", err)
+			log.Warn("cannot read the ages of unreferenced blobs, so they are kept for another day",
+				"file", leftoverFile, "err", err)
 		}
 	}
 

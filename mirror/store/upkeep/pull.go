@@ -211,7 +211,8 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 		switch {
 		case err == nil:
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged):
-			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: p.keeper.losses.has(ref.Digest)}
+			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(),
+				lost: p.keeper.losses.has(ref.Digest)}
 			p.add(b)
 		case gate.IsForged(err):
 			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), forged: true}
@@ -379,7 +380,8 @@ func (p *puller) failed(b *missing, err error) {
 		p.keeper.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
 			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "tries", tries, "retry", b.wait, "err", err)
 	default:
-		p.keeper.log.Info("a blob is missing here and could not be pulled", "module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "retry", b.wait, "err", err)
+		p.keeper.log.Info("a blob is missing here and could not be pulled",
+			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "retry", b.wait, "err", err)
 	}
 }
 

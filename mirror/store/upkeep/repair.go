@@ -92,7 +92,8 @@ func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
 			break
 		}
 		if zip := c.Manifest.Zip; !zip.IsZero() {
-			return kp.Placement().Wants(c.Seq, artifact.Zip) && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
+			return kp.Placement().Wants(c.Seq,
+				artifact.Zip) && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
 		}
 	}
 	return false
@@ -235,8 +236,10 @@ func (kp *Keeper) Stored(d artifact.Digest, up bool) {
 	ls.healed[from]++
 	ls.mu.Unlock()
 
-	kp.config.Reporter.Happened(gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}, nil)
-	kp.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version, "kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
+	kp.config.Reporter.Happened(gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from},
+		nil)
+	kp.log.Info("a damaged blob is healed",
+		"module", l.module.Path, "version", l.module.Version, "kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
 }
 
 // resume takes over the damaged blobs that earlier processes found and did not heal.
@@ -253,7 +256,8 @@ func (kp *Keeper) resume() {
 		}
 
 		if kp.losses.lossLog.Allow() {
-			kp.log.Warn("a blob that was found damaged before is not repaired yet", "digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
+			kp.log.Warn("a blob that was found damaged before is not repaired yet",
+				"digest", d, "damage", about.Damage, "since", about.Time, "err", about.Reason)
 		}
 		kp.losses.add(d, &loss{damage: about.Damage, by: ByStart, reason: about.Reason})
 		kp.losses.seek(d)
@@ -307,7 +311,8 @@ func (kp *Keeper) locateAll(ctx context.Context, wanted map[artifact.Digest]bool
 			}
 			delete(wanted, ref.Digest)
 			if kp.losses.located(ref.Digest, c.Manifest.Module, k) {
-				kp.puller.want(ctx, &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
+				kp.puller.want(ctx,
+					&missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), lost: true})
 			}
 		}
 		if len(wanted) == 0 {

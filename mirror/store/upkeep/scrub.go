@@ -117,7 +117,8 @@ func (s *Scrubber) Run(ctx context.Context) error {
 			continue
 		}
 		if isNewError := s.end(r, part, err, time.Now()); isNewError {
-			s.config.Log.Warn("a part of the scrub failed; the scrub continues, and retries that part later", "part", part, "err", err)
+			s.config.Log.Warn("a part of the scrub failed; the scrub continues, and retries that part later",
+				"part", part, "err", err)
 		}
 	}
 
@@ -305,7 +306,8 @@ func (s *Scrubber) rehash(ctx context.Context, ref artifact.Ref) error {
 			s.mu.Lock()
 			s.stuck = true
 			s.mu.Unlock()
-			s.config.Log.Error("the disk does not answer: the scrub is paused until the read of a blob returns", "digest", ref.Digest, "bytes", ref.Size)
+			s.config.Log.Error("the disk does not answer: the scrub is paused until the read of a blob returns",
+				"digest", ref.Digest, "bytes", ref.Size)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}

@@ -95,7 +95,8 @@ func (u *Unproven) pass(ctx context.Context, settled bool) (done bool, err error
 }
 
 // admit sends the blobs of f through the gate, and reports whether f can be removed.
-func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[artifact.Digest]artifact.Want, settled bool) (useless bool, err error) {
+func (u *Unproven) admit(ctx context.Context, f store.UnprovenFile, named map[artifact.Digest]artifact.Want,
+	settled bool) (useless bool, err error) {
 	useless = true
 	for ref := range f.Blobs {
 		w := named[ref.Digest]

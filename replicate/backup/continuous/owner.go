@@ -65,7 +65,8 @@ func findTip(ctx context.Context, store bucket.Store, c Cluster) (t tip, err err
 	if last == 0 {
 		_, err = store.Stat(ctx, backupMark)
 		if err == nil {
-			return t, fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix", store, ErrForeign)
+			return t, fmt.Errorf("%s holds a backup of modmirror backup, so %w; give --bucket another prefix",
+				store, ErrForeign)
 		} else if errors.Is(err, fs.ErrNotExist) {
 			err = nil
 		}

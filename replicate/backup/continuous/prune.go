@@ -98,7 +98,8 @@ func (w *Writer) deleteBefore(ctx context.Context, after int64) error {
 	if first, err := firstNumber(ctx, store); err != nil {
 		return err
 	} else if first <= after {
-		return fmt.Errorf("%s/%s is still there after its deletion: %w", store, segmentName(first), artifact.ErrUnavailable)
+		return fmt.Errorf("%s/%s is still there after its deletion: %w",
+			store, segmentName(first), artifact.ErrUnavailable)
 	}
 
 	for o, err := range store.List(ctx, basePrefix, "") {

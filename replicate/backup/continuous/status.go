@@ -156,7 +156,8 @@ func (w *Writer) Problems(ctx context.Context, add func(kind, format string, arg
 			"run modmirror import with a backup", artifact.Count(len(p.Missing), "version"), s.oldest.why)
 	}
 	if next, _, err := replica.Catalog.Change(ctx, p.Seq); err == nil && time.Since(next.At) >= backlogLimit {
-		add("bucket-behind", "blobs have waited for their upload to the bucket for more than 30 minutes; modmirror status shows the progress")
+		add("bucket-behind",
+			"blobs have waited for their upload to the bucket for more than 30 minutes; modmirror status shows the progress")
 	}
 }
 

@@ -333,7 +333,8 @@ func (w *Writer) TakeOver(ctx context.Context, by string, dryRun bool) (d Differ
 			c.Bucket, t.number, t.owner, len(d.Revoked), len(d.Removed), d.Versions)
 		return d, c.Replica.Proposer.Audit(ctx, row) // this also wakes the leader's shipper
 	}
-	return d, fmt.Errorf("cluster %.64q keeps writing to %s: stop it first: %w", d.Owner, c.Bucket, artifact.ErrUnavailable)
+	return d, fmt.Errorf("cluster %.64q keeps writing to %s: stop it first: %w",
+		d.Owner, c.Bucket, artifact.ErrUnavailable)
 }
 
 // beginAfter appends a first segment of this cluster to the chain that ends with t.

@@ -64,7 +64,8 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 
 	for _, d := range zips {
 		if err := t.findRemains(ctx, d, e); err != nil {
-			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w", e.Bucket, err)
+			return e, fmt.Errorf("cannot tell whether %s keeps other copies or object versions of the zip: %w",
+				e.Bucket, err)
 		}
 	}
 	return e, nil
