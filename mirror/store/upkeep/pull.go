@@ -378,10 +378,12 @@ func (p *puller) failed(b *missing, err error) {
 	case !isFirst && !isLasting || !p.keeper.losses.pullLog.Allow():
 	case tries > 0:
 		p.keeper.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
-			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "tries", tries, "retry", b.wait, "err", err)
+			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
+			"tries", tries, "retry", b.wait, "err", err)
 	default:
 		p.keeper.log.Info("a blob is missing here and could not be pulled",
-			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest, "retry", b.wait, "err", err)
+			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
+			"retry", b.wait, "err", err)
 	}
 }
 

@@ -92,8 +92,8 @@ func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
 			break
 		}
 		if zip := c.Manifest.Zip; !zip.IsZero() {
-			return kp.Placement().Wants(c.Seq,
-				artifact.Zip) && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
+			isWanted := kp.Placement().Wants(c.Seq, artifact.Zip)
+			return isWanted && kp.isNewLoss(zip) && !kp.isDropped(ctx, c.Manifest, artifact.Zip)
 		}
 	}
 	return false
@@ -236,10 +236,10 @@ func (kp *Keeper) Stored(d artifact.Digest, up bool) {
 	ls.healed[from]++
 	ls.mu.Unlock()
 
-	kp.config.Reporter.Happened(gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from},
-		nil)
-	kp.log.Info("a damaged blob is healed",
-		"module", l.module.Path, "version", l.module.Version, "kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
+	e := gate.Event{What: gate.Healed, Module: l.module, Kind: l.kind, Took: time.Since(l.found), Source: from}
+	kp.config.Reporter.Happened(e, nil)
+	kp.log.Info("a damaged blob is healed", "module", l.module.Path, "version", l.module.Version,
+		"kind", l.kind, "digest", d, "from", from, "after", time.Since(l.found))
 }
 
 // resume takes over the damaged blobs that earlier processes found and did not heal.

@@ -294,8 +294,8 @@ func (s *Scrubber) Status() ScrubStatus {
 	st, r := &s.state, s.round()
 	at, regular := s.position(r), s.position(&st.Round)
 	out := ScrubStatus{Every: s.config.Every, Limit: s.config.Limit, Done: st.Done, Found: st.Found, Part: r.Part,
-		Ended: st.Ended,
-		Read:  s.blobs, ReadBytes: s.bytes, Strays: s.strays, Blobs: st.Last.Blobs, Bytes: st.Last.Bytes}
+		Ended: st.Ended, Read: s.blobs, ReadBytes: s.bytes, Strays: s.strays,
+		Blobs: st.Last.Blobs, Bytes: st.Last.Bytes}
 	if st.Request != nil {
 		out.Asked = r.Began
 	}
