@@ -26,6 +26,7 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) { // the other mirror and old peers may treat the module as public
 		return fmt.Errorf("%s is private, and fetched when a client asks for it: %w", mv, artifact.ErrPolicy)
 	}
+
 	man, err := f.catalog.Manifest(ctx, mv)
 	switch {
 	case err != nil || !man.Ref(k).IsZero():
@@ -35,14 +36,17 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	case f.pending.get(k, mv) != nil:
 		return fmt.Errorf("%s %s is verified, and not committed yet: %w", mv, k, artifact.ErrNoQuorum)
 	}
+
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
+
 	key, budget := flight.Key(k, mv), f.config.Flights.Budget(k)
 	if f.acquireLimit != nil && k == artifact.Zip {
 		budget += time.Duration(artifact.MaxZip/MinAcquireLimit) * time.Second
 	}
 	job := f.config.Flights.Job(key, budget, f.config.Flights.Slots(k))
 	job.Wait = budget
+
 	got, _, err := flight.Do(ctx, job, func(ctx context.Context) (fetched, error) {
 		if f.acquireLimit == nil {
 			return f.ingest(ctx, mv, k, "follow", nil)
@@ -84,8 +88,10 @@ func newPriorities() *priorities {
 func (p *priorities) wait(key string) (done func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.waiting[key]++
 	p.paced[key].Hurry()
+
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -98,12 +104,14 @@ func (p *priorities) wait(key string) (done func()) {
 // begin notes that a flight has a rate limit, until end is called.
 func (p *priorities) begin(key string) (b *artifact.Background, end func()) {
 	b = artifact.NewBackground()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.paced[key] = b
 	if p.waiting[key] > 0 {
 		b.Hurry()
 	}
+
 	return b, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()

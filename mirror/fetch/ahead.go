@@ -26,6 +26,7 @@ func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error
 	mv, k, flights := a.Module, a.Kind, f.config.Flights
 	ctx, cancel := context.WithTimeout(flights.Context(), flights.Budget(k))
 	defer cancel()
+
 	man, err := f.catalog.Manifest(ctx, mv)
 	if err != nil || k != artifact.Mod && !man.Ref(k).IsZero() {
 		return nil, artifact.OutcomeHit, err
@@ -35,10 +36,12 @@ func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error
 		stored.Close()
 		return stored.Bytes, artifact.OutcomeHit, nil
 	}
+
 	job := flights.Job(flight.Key(k, mv), flights.Budget(k), a.Slots)
 	if f.config.Peers != nil {
 		job = f.askJob(mv, k, a.Slots)
 	}
+
 	got, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (got fetched, err error) {
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -47,6 +50,7 @@ func (f *Fetcher) FetchAhead(a Ahead) (goMod []byte, _ artifact.Outcome, _ error
 				cancel(flight.ErrClosing)
 			}
 		})()
+
 		if f.config.Peers != nil {
 			got, err = f.askOwnerOrUpstream(ctx, mv, k, "look-ahead")
 		} else {

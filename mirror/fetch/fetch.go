@@ -144,9 +144,11 @@ func New(c Config) (_ *Fetcher, err error) {
 		Events: c.Events, Log: c.Log, Metrics: c.Metrics, Step: c.Step})
 	damaged := func(d artifact.Digest, why error) { f.reportDamage(d, upkeep.ByPeer, why) }
 	f.Blobs = transfer.NewServer(f.puller, damaged, c.Load.Busy)
+
 	if f.Keeper, err = upkeep.NewKeeper(f.keeperConfig()); err != nil {
 		return nil, err
 	}
+
 	removePendingFiles(c.Store, c.Log)
 	return f, nil
 }
@@ -201,6 +203,7 @@ func (f *Fetcher) keeperConfig() upkeep.KeeperConfig {
 		Metrics:   c.Metrics,
 		Step:      c.Step,
 	}
+
 	k.Scrub.Busy = c.Load.Busy
 	if c.Garbage.Names != nil {
 		k.Settle = c.Garbage.Names.Settle

@@ -38,9 +38,11 @@ func (a *Artifact) Load(limit int64) error {
 	if a.File == nil || a.Ref.Size > limit {
 		return nil
 	}
+
 	file, b := a.File, make([]byte, a.Ref.Size)
 	a.File = nil
 	defer file.Close()
+
 	if _, err := io.ReadFull(file, b); err != nil {
 		return fmt.Errorf("read the stored file: %v: %w", err, artifact.ErrDamaged)
 	}
@@ -71,6 +73,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	if k == artifact.Zip {
 		defer f.config.Room.Pin(mv)() // until it is open
 	}
+
 	a, missing := f.openPublished(ctx, man, k)
 	isNew, isLost := artifact.IsAbsent(missing), errors.Is(missing, artifact.ErrDamaged)
 	switch {
@@ -79,6 +82,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 	case !isNew && !isLost, f.config.Upstream == nil, req.CachedOnly:
 		return a, missing
 	}
+
 	if v := f.pending.get(k, mv); v != nil {
 		return f.openUncommitted(v)
 	}
@@ -87,6 +91,7 @@ func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Ma
 			return a, err
 		}
 	}
+
 	a, err := f.fetchMissing(ctx, man, k, id)
 	if isLost && (artifact.IsAbsent(err) || artifact.IsRefusal(err)) {
 		// The artifact exists, so a "not found" is an outage. So are different bytes with the same
@@ -115,13 +120,16 @@ func (f *Fetcher) Ensure(ctx context.Context, req artifact.Request, id string) e
 func (f *Fetcher) Record(ctx context.Context, mv module.Version, cachedOnly bool, id string) (artifact.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, f.config.Flights.ClientWait)
 	defer cancel()
+
 	if !cachedOnly && !f.config.Private.IsServed(mv.Path) {
 		return f.config.Checksums.Record(ctx, mv)
 	}
+
 	visible := f.config.Resolver.Index
 	if man, err := visible.Manifest(ctx, mv); err == nil || cachedOnly {
 		return man.Record, err
 	}
+
 	if err := f.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Mod}, id); err != nil {
 		return artifact.Record{}, err
 	}
@@ -156,6 +164,7 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 		with = k
 		got, outcome, err = f.fetchOnce(ctx, have, k, id)
 	}
+
 	if u, ok := errors.AsType[*gate.UncommittedError](err); ok {
 		return f.openUncommitted(u.Verified)
 	}
@@ -167,6 +176,7 @@ func (f *Fetcher) fetchMissing(ctx context.Context, have artifact.Manifest, k ar
 	case with == k && got.bytes != nil:
 		return Artifact{Ref: got.man.Ref(k), Bytes: got.bytes, Outcome: outcome}, nil
 	}
+
 	a, err := f.openPublished(ctx, got.man, k)
 	a.Outcome = outcome
 	return a, artifact.NotAbsent(err)
@@ -189,6 +199,7 @@ func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artif
 	default:
 		got, outcome, err = f.fetchUpstream(ctx, mv, k, id)
 	}
+
 	f.config.Resolver.NoteAnswer(err)
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w", mv, k, err)
@@ -218,6 +229,7 @@ func (f *Fetcher) fetchUpstream(ctx context.Context, mv module.Version, k artifa
 func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind, id string,
 	pace gate.Pacer) (_ fetched, err error) {
 	defer func() { err = f.config.Resolver.NoteAbsent(flight.Key(k, mv), mv.Path, err) }()
+
 	have, err := f.catalog.Manifest(ctx, mv)
 	if err != nil {
 		return fetched{}, err
@@ -225,6 +237,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	if err := f.config.Guard.MayStore(ctx, have, k); err != nil {
 		return fetched{}, err
 	}
+
 	if a, err := f.openStored(ctx, have, k); err == nil || gate.IsForged(err) { // no fetch repairs a forgery
 		a.Close()
 		return fetched{have, a.Bytes}, err
@@ -233,6 +246,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 		return fetched{}, fmt.Errorf("%s %s: it is private, and no entry of this node's configuration says "+
 			"where it comes from; give all nodes the same entries: %w", mv, k, artifact.ErrUnavailable)
 	}
+
 	man, b, err := f.ingestOrReplace(ctx, have, k, id, pace)
 	if errors.Is(err, artifact.ErrConflict) && have.Record.IsZero() && f.config.Private.IsServed(mv.Path) {
 		return f.awaitCommit(ctx, mv, k) // a peer committed first, so its artifact is served
@@ -240,6 +254,7 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 	if err != nil {
 		return fetched{}, f.keepUncommitted(err)
 	}
+
 	if have.Ref(k).IsZero() {
 		f.published(ctx, mv)
 	}

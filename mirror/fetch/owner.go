@@ -27,10 +27,12 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 	if err := f.checkRequest(mv, k); err != nil {
 		return artifact.Manifest{}, err
 	}
+
 	have, err := f.catalog.Manifest(ctx, mv)
 	if err != nil || !have.Ref(k).IsZero() {
 		return have, err
 	}
+
 	if f.config.Upstream == nil {
 		return have, fmt.Errorf("%s %s: %w", mv, k, artifact.ErrOffline)
 	}
@@ -40,8 +42,10 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 	if err := cmp.Or(f.config.Store.Err(), f.config.CheckSpace(0)); err != nil {
 		return have, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
+
 	writing, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
+
 	with := f.kindToFetch(have, k)
 	got, _, err := f.fetchUpstream(writing, mv, with, "peer")
 	if with != k && artifact.IsNoZip(err) { // the other artifacts were committed
@@ -51,6 +55,7 @@ func (f *Fetcher) FetchForPeer(ctx context.Context, mv module.Version, k artifac
 	if err != nil {
 		return have, fmt.Errorf("%s %s: %w", mv, k, err)
 	}
+
 	if with != k && got.man.Ref(k).IsZero() { // the version came without its info
 		return f.FetchForPeer(ctx, mv, k)
 	}
@@ -91,11 +96,13 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 		got, err = f.awaitCommit(ctx, mv, k)
 		return got, true, err
 	}
+
 	budget := f.config.Flights.Budget(k)
 	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	man, ok, err := f.config.Peers.Resolve(asking, mv, k)
 	err = artifact.InTime(asking, f.config.Log, "another node", err)
 	cancel()
+
 	switch {
 	case !ok:
 		return got, false, err
@@ -107,6 +114,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	default:
 		got, err = f.awaitCommit(ctx, mv, k)
 	}
+
 	if errors.Is(err, artifact.ErrNoQuorum) && f.ServesUncommitted(mv.Path) {
 		return fetched{}, false, nil
 	}
@@ -129,12 +137,14 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 	budget := f.config.Flights.Budget(k) + catalogWait
 	ctx, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: catalogWait})
 	defer cancel()
+
 	timeout := time.After(catalogWait)
 	for {
 		var changed <-chan struct{}
 		if f.config.Changes != nil {
 			changed = f.config.Changes.Wake()
 		}
+
 		have, err := f.catalog.Manifest(ctx, mv)
 		if err != nil {
 			return fetched{}, err
@@ -148,6 +158,7 @@ func (f *Fetcher) awaitCommit(ctx context.Context, mv module.Version, k artifact
 			a.Close() // each client opens it again
 			return fetched{have, a.Bytes}, artifact.NotAbsent(err)
 		}
+
 		if err := f.config.Starved(); err != nil {
 			return fetched{}, err
 		}

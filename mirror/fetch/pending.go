@@ -61,6 +61,7 @@ func (p *pending) add(v *gate.Verified) {
 		p.bytes += cost(v)
 	}
 	p.mu.Unlock()
+
 	switch {
 	case known:
 	case full:
@@ -145,6 +146,7 @@ func (f *Fetcher) openUncommitted(v *gate.Verified) (a Artifact, err error) {
 	if v.Small != nil {
 		return a, nil
 	}
+
 	if a.File, err = f.config.Store.Open(v.Ref); err != nil {
 		if artifact.IsAbsent(err) || errors.Is(err, artifact.ErrDamaged) {
 			f.pending.drop(v) // the next request fetches it again
@@ -171,6 +173,7 @@ func (f *Fetcher) CommitPending(ctx context.Context) {
 		} else {
 			again, wait = time.After(wait), min(2*wait, lastCommitRetry)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-f.pending.wake:
@@ -195,6 +198,7 @@ func (f *Fetcher) CommitOnce(ctx context.Context) bool {
 			f.pending.drop(v)
 			continue
 		}
+
 		left = true
 		if errors.Is(err, artifact.ErrNoQuorum) || ctx.Err() != nil {
 			break

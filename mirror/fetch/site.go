@@ -67,6 +67,7 @@ func (f *Fetcher) Cached(ctx context.Context, path string, held []string) (cache
 	if f.config.Room == nil {
 		return held
 	}
+
 	for _, v := range held {
 		man, err := f.catalog.Manifest(ctx, module.Version{Path: path, Version: v})
 		if err == nil && f.config.Store.Has(man.Zip) {

@@ -78,6 +78,7 @@ func (s *Sources) followEntries() {
 		return
 	}
 	s.followed = epoch
+
 	served := s.private.Served()
 	maps.DeleteFunc(s.refused, func(match string, _ refusal) bool { return !slices.Contains(served, match) })
 	for _, match := range served {
@@ -91,12 +92,14 @@ func (s *Sources) followEntries() {
 func (s *Sources) Refusing() (patterns []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.followEntries()
 	for match, r := range s.refused {
 		if time.Since(r.at) < refusalTTL {
 			patterns = append(patterns, match)
 		}
 	}
+
 	slices.Sort(patterns)
 	return patterns
 }
@@ -146,6 +149,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	if e == nil || e.Public || errors.Is(err, artifact.ErrWithheld) && !artifact.IsAbsent(err) {
 		return err
 	}
+
 	answered, refused := err == nil || artifact.IsAbsent(err), errors.Is(err, artifact.ErrPolicy)
 	s.mu.Lock()
 	if refused {
@@ -154,6 +158,7 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 		delete(s.refused, e.Match)
 	}
 	s.mu.Unlock()
+
 	switch {
 	case answered || errors.Is(ctx.Err(), context.Canceled):
 	case s.Repeated && retry.IsSingle(err):
@@ -169,12 +174,14 @@ func (s *Sources) observe(ctx context.Context, path string, err error) error {
 // alarm counts a failure and tells the operator. It hides the module name, which err may have.
 func (s *Sources) alarm(match, reason, problem string, err error) {
 	s.failures.WithLabelValues(reason, match).Inc()
+
 	s.mu.Lock()
 	due := time.Since(s.alarmed[match]) >= alarmInterval
 	if due {
 		s.alarmed[match] = time.Now()
 	}
 	s.mu.Unlock()
+
 	if due {
 		s.events.Log.Error("the source of private modules "+problem,
 			"private", match, "err", s.private.Hide(err.Error()))

@@ -21,10 +21,12 @@ func (f *Fetcher) openPublished(ctx context.Context, man artifact.Manifest, k ar
 	if !errors.Is(err, artifact.ErrDamaged) || !k.IsBlob(man.Ref(k).Size) {
 		return a, err
 	}
+
 	f.setAside(ctx, man, k, err)
 	if a, err := f.openStored(ctx, man, k); err == nil { // a transient fault, or repaired meanwhile
 		return a, nil
 	}
+
 	if f.config.Peers == nil && f.config.Bucket == nil || f.config.Room != nil { // an edge has no peers
 		return a, err
 	}
@@ -42,6 +44,7 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 		a.Bytes, err = f.catalog.Inline(ctx, man, k)
 		return a, err
 	}
+
 	a.File, err = f.gate.Open(ctx, man, k)
 	if errors.Is(err, fs.ErrNotExist) && f.config.Placement != nil && k == artifact.Zip {
 		err = notCached{}
@@ -67,6 +70,7 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	if f.config.Placement != nil {
 		defer f.config.Store.Reserve(man.Ref(k).Digest)() // the cache must not drop it before it is open
 	}
+
 	unstored, err := f.puller.Pull(ctx, man, k)
 	switch {
 	case unstored != nil:
@@ -76,6 +80,7 @@ func (f *Fetcher) fetchFromPeer(ctx context.Context, man artifact.Manifest, k ar
 	case gate.IsForged(err) || flight.IsWaitError(err) || ctx.Err() != nil:
 		return Artifact{}, fmt.Errorf("%s %s: %w", man.Module, k, err)
 	}
+
 	f.config.Log.Info("no other node has the bytes that are missing here",
 		"module", man.Module.Path, "version", man.Module.Version, "kind", k, "digest", man.Ref(k).Digest, "err", err)
 	return Artifact{}, retry.Either(fmt.Errorf("%w; other nodes: %v", lost, err), err)
@@ -93,6 +98,7 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
 	ctx, cancel := f.puller.RefillContext(ctx, man.Ref(k).Size)
 	defer cancel()
+
 	err := fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
 	if f.config.Peers != nil || f.config.Bucket != nil {
 		err = f.puller.Refill(ctx, man, k)
@@ -100,6 +106,7 @@ func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.
 	if err == nil || f.config.Upstream == nil || ctx.Err() != nil || !lost && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if _, _, uerr := f.fetchUpstream(ctx, man.Module, k, "heal"); uerr != nil {
 		return fmt.Errorf("other nodes: %v; upstream: %w", err, uerr)
 	}

@@ -20,16 +20,19 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	if hold.For() == 0 || c.Private.IsHidden(m.path) {
 		return nil
 	}
+
 	// A zip is stored only while the rules allow it, so a stored zip predates the hold or has
 	// passed it.
 	man, err := c.Catalog.Manifest(ctx, mv)
 	if err != nil || !man.Zip.IsZero() || man.Record.IsOwn() {
 		return err
 	}
+
 	entered, err := m.guard.enteredAt(ctx, man, q.LookUp)
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
+
 	refusal := hold.Refusal(mv, entered, c.Policy.Now())
 	if refusal == nil {
 		return nil
@@ -37,6 +40,7 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 { // the zip was stored, and evicted
 		return err
 	}
+
 	m.survey.noteHold(refusal)
 	return refusal
 }
@@ -48,6 +52,7 @@ func (g *Guard) enteredAt(ctx context.Context, man artifact.Manifest, lookUp boo
 	if at, ok := g.entered.Get(man.Module); ok {
 		return at, nil
 	}
+
 	record := man.Record
 	if record.IsZero() {
 		if !lookUp || g.config.Source == nil {

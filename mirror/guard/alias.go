@@ -57,6 +57,7 @@ func aliasByURL(modulePath string, info artifact.RevInfo) Alias {
 	if !strings.HasPrefix(url, "https://") || !strings.HasPrefix(root, host+"/") { // it was imported
 		return Alias{}
 	}
+
 	own := names.Canonical(modulePath)
 	prefix, major, _ := module.SplitPathVersion(own)
 	for _, r := range []string{root, names.WithoutRoute(root)} {
@@ -64,5 +65,6 @@ func aliasByURL(modulePath string, info artifact.RevInfo) Alias {
 			return Alias{}
 		}
 	}
+
 	return Alias{Path: path.Join(root, subdir) + major, vanity: true}
 }

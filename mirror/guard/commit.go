@@ -74,6 +74,7 @@ func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err 
 		m.survey.notePartial(!c.until.IsZero())
 		return c.until.IsZero(), nil
 	}
+
 	s, err := m.searchCommit(ctx, q)
 	m.survey.notePartial(s.partial && err == nil)
 	if err == nil && ownName && s.stored && !s.waived {
@@ -127,6 +128,7 @@ func (m Module) searchCommit(ctx context.Context, q Question) (*search, error) {
 			defer cancel()
 		}
 	}
+
 	err := s.run(ctx)
 	if err == nil && s.outage != nil && (!s.stored || ctx.Err() != nil) {
 		err = fmt.Errorf("the rules need the commit of %s: %w", m.At(q.Version), s.outage)
@@ -139,10 +141,12 @@ func (s *search) run(ctx context.Context) error {
 	if commit == "" {
 		return err
 	}
+
 	s.commit = commit
 	if err := s.compare(ctx, commit, s.named()); err != nil || !s.mayInherit(s.Version) {
 		return err
 	}
+
 	if info, ok := s.resolve(commit); ok && s.outranks(info.Version) {
 		s.noteTag(info.Version, commit, s.guard.config.Private.Epoch())
 		if err := s.inherit(ctx, info.Version); err != nil {
@@ -299,6 +303,7 @@ func (s *search) inherit(ctx context.Context, other string) error {
 	if s.waived = s.waived || r.mayChange(); r.Refusal == nil {
 		r.Refusal = s.checkFlaws(ctx, Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored}, r.flaws)
 	}
+
 	if e, ok := r.Refusal.(*artifact.RefusedError); ok {
 		e.Module, e.Reason = s.At(s.Version), "same commit as "+other+": "+e.Reason
 	}
@@ -322,14 +327,17 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 			return o.commit, err
 		}
 	}
+
 	if hint != "" {
 		s.noteTag(mv.Version, hint, s.guard.config.Private.Epoch())
 		return hint, nil
 	}
+
 	entries := s.guard.config.Private.Epoch()
 	if o, ok := s.guard.tagged.Get(own); ok && o.entries == entries {
 		return o.commit, nil
 	}
+
 	if s.lookups == maxTagLookups {
 		return "", nil
 	}
@@ -359,6 +367,7 @@ func (s *search) resolve(query string) (info artifact.RevInfo, ok bool) {
 	if !s.mayAsk() {
 		return info, false
 	}
+
 	body, err := s.guard.config.Source.Resolve(s.asking, s.At(query))
 	if err == nil {
 		info, err = artifact.ParseInfo(body)

@@ -62,14 +62,17 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 		c.Policy.Now().Before(last.until) {
 		return nil
 	}
+
 	known, err := m.versions(ctx)
 	if err != nil {
 		return err
 	}
+
 	s := &fixSearch{Module: m, version: q.Version, flaws: flaws}
 	if err := s.find(ctx, known); err != nil || !q.LookUp {
 		return err
 	}
+
 	man, err := c.Catalog.Manifest(ctx, mv)
 	if err != nil {
 		return err
@@ -86,6 +89,7 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 			return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, s.outage))
 		}
 	}
+
 	if useMemo {
 		until := c.Policy.Now().Add(wait)
 		m.guard.unfixed.put(mv, clearance{epoch: m.epoch, until: until, zip: q.Zip || s.outage == nil})
@@ -115,10 +119,12 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 		s.asking, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()
 	}
+
 	tags, err := c.Source.Tags(s.asking, s.path)
 	if isOutage(err) {
 		s.outage = err
 	}
+
 	if stored && s.guard.isEdge() {
 		return s.askCentre(tags)
 	}
@@ -139,6 +145,7 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 		if flaw.Unlisted != "" {
 			candidates = append([]string{flaw.Unlisted}, candidates...)
 		}
+
 		for _, v := range candidates {
 			if tried[v] || !flaw.IsFixedBy(named, v, facts) {
 				continue
@@ -181,9 +188,11 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		}
 		return err == nil, err
 	}
+
 	if s.asking == nil || s.outage != nil || s.lookups == maxFixLookups {
 		return false, nil
 	}
+
 	s.lookups++
 	if err = s.checkAge(s.asking, Question{Version: version, LookUp: true}, r.hold); isOutage(err) {
 		s.outage = err

@@ -46,12 +46,14 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	if m.removed, err = g.removalsOf(ctx, m.name); err != nil {
 		return m, err
 	}
+
 	if m.blocked, err = g.blocksOf(ctx, m.name); err != nil {
 		return m, err
 	}
 	if len(m.blocked) > 0 && g.config.Private.IsPrivate(m.name) { // the block concerns a public module with the same path
 		m.blocked = nil
 	}
+
 	if m.shadowed, err = g.config.Shadowed.Refused(ctx, path); err != nil {
 		return m, err
 	}
@@ -126,6 +128,7 @@ func (m Module) rule(version, asked string) (r Ruling) {
 			return Ruling{Refusal: m.blockRefusal(b, asked), Named: true}
 		}
 	}
+
 	if m.rules == nil {
 		return r
 	}
@@ -170,6 +173,7 @@ func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error)
 	if r.Refusal != nil {
 		return false, r.Refusal
 	}
+
 	if err := m.checkVerdict(q.Version); err != nil {
 		return false, err
 	}
@@ -179,6 +183,7 @@ func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error)
 	if err := m.checkFlaws(ctx, q, r.flaws); err != nil {
 		return false, err
 	}
+
 	lasting, err = m.checkCommit(ctx, q)
 	return lasting && !r.mayChange(), err
 }
@@ -192,6 +197,7 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 		IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {
 		return true
 	}
+
 	_, err := m.checkCommit(ctx, Question{Version: version}) // a request for the version reports a failure
 	return err != nil && IsRefusal(err)
 }
@@ -206,6 +212,7 @@ func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool
 	if err = m.Rule(mv.Version).Refusal; err == nil {
 		_, err = m.searchCommit(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
 	}
+
 	if removed, ok := err.(*artifact.RemovedError); ok && g.config.Catalog.IsUnlisted(removed.Module.Path) {
 		return fmt.Errorf("%s: not found: %w", mv, fs.ErrNotExist) // the client must not learn that it exists
 	}
@@ -219,10 +226,12 @@ func (g *Guard) MayStore(ctx context.Context, have artifact.Manifest, k artifact
 	if k == artifact.Mod {
 		return nil
 	}
+
 	mv, isNew := have.Module, k == artifact.Zip && have.Zip.IsZero()
 	if err := g.CheckRemoved(ctx, mv, isNew); err != nil || !isNew || g.config.Private.IsPrivate(mv.Path) {
 		return err
 	}
+
 	m, err := g.Module(ctx, mv.Path)
 	if err == nil {
 		_, err = m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: true})
@@ -237,6 +246,7 @@ func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) 
 	if err == nil {
 		_, err = m.Check(ctx, Question{Version: mv.Version})
 	}
+
 	if IsRefusal(err) {
 		return artifact.PlainText(err.Error()), nil
 	}

@@ -27,6 +27,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 	if err != nil {
 		return nil, err
 	}
+
 	var undated error
 	var opened []string
 	for _, name := range slices.Compact([]string{mv.Path, cmp.Or(alias.Path, mv.Path)}) {
@@ -34,12 +35,14 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 		if err != nil {
 			return nil, err
 		}
+
 		if g.config.Catalog.IsUnlisted(name) { // the client must not learn that it exists
 			m.removed = nil
 		}
 		for _, key := range opened {
 			m = m.waiving(key, mv)
 		}
+
 		for len(all) < maxRefusals {
 			_, err := m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
 			refusal, ok := errors.AsType[*artifact.RefusedError](err)
@@ -56,6 +59,7 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 			m = m.waiving(opened[len(opened)-1], mv)
 		}
 	}
+
 	return all, undated
 }
 

@@ -67,6 +67,7 @@ func (b *byPath[V]) at(epoch uint64, path, kind string, fill func(*pathTable[V])
 		}
 		b.known.Store(t)
 	}
+
 	if len(t.rows) == 0 {
 		return nil, nil
 	}
@@ -79,6 +80,7 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 	if list == nil {
 		return nil, nil
 	}
+
 	epoch := list.Epoch() + g.config.Private.Epoch()
 	return g.removed.at(epoch, path, "removed", func(t *pathTable[*artifact.RemovedError]) error {
 		all, err := list.Removals(ctx)
@@ -120,6 +122,7 @@ func (g *Guard) blocksOf(ctx context.Context, path string) (map[string]*Block, e
 	if list == nil {
 		return nil, nil
 	}
+
 	return g.blocked.at(list.Epoch(), path, "blocked", func(t *pathTable[*Block]) error {
 		all, err := list.Blocks(ctx)
 		for _, b := range all {

@@ -110,6 +110,7 @@ func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (logi
 	case !alias.vanity:
 		login, err = true, g.LoggedIn(r, alias.Path)
 	}
+
 	switch {
 	case err == nil:
 		return login, nil
@@ -133,9 +134,11 @@ func (g *Guard) Shows(ctx context.Context, mv module.Version, hasRight func(modu
 	if refused != nil || err != nil {
 		return false
 	}
+
 	if g.config.Private.Of(alias.Path) == nil {
 		return alias.Path == "" || alias.vanity || hasRight(alias.Path)
 	}
+
 	audience, refused := g.AudienceOf(alias.Path)
 	return alias.Path == "" || refused == nil && (audience != Readers || hasRight(alias.Path))
 }

@@ -30,6 +30,7 @@ func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string
 			err = t.check(ctx, mv, name, lookUp)
 		}
 	}
+
 	if refusal, ok := err.(*artifact.RefusedError); ok {
 		return refusal.Rule, nil
 	}
@@ -41,6 +42,7 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	if err != nil {
 		return err
 	}
+
 	onlyRules := m // other refusals are not reported, but they do rule out a fix
 	onlyRules.removed, onlyRules.blocked, onlyRules.shadowed = nil, nil, nil
 	r := onlyRules.Rule(mv.Version)
@@ -64,6 +66,7 @@ func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bo
 	if err != nil {
 		return false, err
 	}
+
 	c, asking := &t.guard.config, ctx
 	if lookUp = lookUp && c.Source != nil; lookUp {
 		var cancel context.CancelFunc
@@ -72,6 +75,7 @@ func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bo
 		tags, _ := c.Source.Tags(asking, path) // after an error, only the catalog's list is used
 		known = ascending(slices.Concat(known, tags))
 	}
+
 	return slices.ContainsFunc(known, func(version string) bool {
 		r := m.Rule(version)
 		return r.Refusal == nil && !IsRefusal(m.checkAge(asking, Question{Version: version, LookUp: lookUp}, r.hold))

@@ -50,14 +50,17 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 	if w.list != nil {
 		return
 	}
+
 	l := &g.watches
 	w.list, w.ctx, w.login, w.stopper = l, r.Context(), r.Header["Authorization"], stopper
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w.open, w.next, l.first = true, l.first, w
 	if w.next != nil {
 		w.next.prev = w
 	}
+
 	if !l.ticking {
 		l.ticking = true
 		time.AfterFunc(watchEvery, l.check)
@@ -74,6 +77,7 @@ func (w *Watch) End() {
 	if l == nil {
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if w.prev != nil {
@@ -101,6 +105,7 @@ func (w *Watch) Check() error {
 	if w.list == nil || w.Err() != nil || w.expired.Load() {
 		return w.Err()
 	}
+
 	r := &http.Request{Header: http.Header{"Authorization": w.login}}
 	switch err := w.list.guard.LoggedIn(r.WithContext(w.ctx), ""); {
 	case err == nil:
@@ -122,6 +127,7 @@ func (l *watches) check() {
 		open = append(open, w)
 	}
 	l.mu.Unlock()
+
 	for _, w := range open {
 		if w.Check() != nil {
 			l.mu.Lock()
@@ -131,6 +137,7 @@ func (l *watches) check() {
 			l.mu.Unlock()
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ticking = l.first != nil; l.ticking {

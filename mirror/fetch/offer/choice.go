@@ -258,11 +258,13 @@ func (c *choice) choose(ctx context.Context, versions []string) ([]string, error
 	if len(kept) == 0 || len(mayHold) == 0 && len(kept) == len(versions) {
 		return kept, nil
 	}
+
 	slices.SortFunc(mayHold, func(a, b string) int { return c.compare(b, a) })
 	c.lookUp(ctx, mayHold[:min(len(mayHold), alwaysDated)])
 	retracted := c.hiddenRetractions(ctx, versions).Contains
 	young := c.young(ctx, slices.DeleteFunc(mayHold, retracted))
 	kept = slices.DeleteFunc(kept, func(v string) bool { return young[v] || retracted(v) })
+
 	if c.fault != nil && (len(c.stored) == 0 || ctx.Err() != nil) {
 		return nil, artifact.NotAbsent(c.fault)
 	}
@@ -287,6 +289,7 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 	for _, v := range c.stored {
 		used[semver.MajorMinor(c.release(v))] = true
 	}
+
 	var last, highest string // the previous release, and the highest allowed one
 	var releases int
 	var hidden bool
@@ -299,12 +302,14 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 			} else { // a failed lookup of an older tag must not fail the list
 				hidden = recent && guard.IsRefusal(c.verdict(ctx, v, false))
 			}
+
 			if !hidden {
 				settled[major], settled[minor] = true, true
 				highest = slices.MaxFunc([]string{highest, release}, semver.Compare)
 			}
 			last, releases = release, releases+1
 		}
+
 		if hidden {
 			young[v] = true
 		}
@@ -324,6 +329,7 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 	if len(withGoMod) == 0 {
 		return nil
 	}
+
 	newest := resolve.Newest(c.path, withGoMod).Version
 	if c.CentreRetracts(newest) {
 		return nil
@@ -331,6 +337,7 @@ func (c *choice) hiddenRetractions(ctx context.Context, versions []string) gomod
 	if c.datedVerdict(ctx, newest) == nil {
 		return nil
 	}
+
 	found, err := c.retractionsOf(ctx, c.At(newest), true)
 	if err != nil && !c.cachedOnly && c.fault == nil {
 		found, err = retry.Briefly(c.asking, c.config.Retry, func(ctx context.Context) (gomod.Retractions, error) {
@@ -352,10 +359,12 @@ func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnl
 	if err := f.config.Guard.CheckShadowed(ctx, mv); err != nil {
 		return nil, err
 	}
+
 	key, req := mv.String(), goModOf(mv, cachedOnly)
 	if known, ok := f.retracted.Get(key); ok {
 		return known, nil
 	}
+
 	man, err := f.config.Fetcher.Lookup(ctx, req)
 	if err != nil {
 		return nil, err
@@ -365,15 +374,18 @@ func (f *Filter) retractionsOf(ctx context.Context, mv module.Version, cachedOnl
 		return nil, err
 	}
 	defer func() { goMod.Close() }() // Load changes goMod
+
 	leave, err := f.parsing.Take(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
+
 	known, ok := f.retracted.Get(key)
 	if ok {
 		return known, nil
 	}
+
 	if err := goMod.Load(gomod.MaxRead); err != nil {
 		return nil, err
 	}

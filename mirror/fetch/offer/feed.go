@@ -62,6 +62,7 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 			return false, err
 		}
 	}
+
 	if guard.IsRefusal(f.config.Guard.CheckShadowed(ctx, man.Module)) {
 		return false, nil
 	}
@@ -73,6 +74,7 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 	if err != nil && guard.IsRefusal(err) {
 		c.Refused, man.Info, man.Zip, err = true, artifact.Ref{}, artifact.Ref{}, nil
 	}
+
 	empty := man.Info.IsZero() && man.Mod.IsZero() && man.Zip.IsZero()
 	return !empty && !resolve.IsUnlisted(f.config.Private, *man), err
 }

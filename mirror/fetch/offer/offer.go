@@ -129,6 +129,7 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 	if req.Kind == artifact.Mod {
 		return true, nil
 	}
+
 	mv := req.Module
 	r, err := f.rulesOf(ctx, mv.Path, alias)
 	if err != nil || r.AllowsAll() || req.Kind == artifact.Info && !r.Rule(mv.Version).Named {
@@ -141,10 +142,12 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 			lasting, err = r.Check(ctx, q)
 		}
 	}
+
 	if err == nil && !lasting && !req.CachedOnly {
 		q.LookUp = true
 		lasting, err = r.Check(ctx, q)
 	}
+
 	if err != nil {
 		return false, r.explain(ctx, err, req.CachedOnly)
 	}
@@ -158,6 +161,7 @@ func (f *Filter) CheckInfo(ctx context.Context, req artifact.Request, alias guar
 	if err != nil || r.AllowsAll() {
 		return true, err
 	}
+
 	info, err := artifact.ParseInfo(body)
 	if err != nil {
 		return false, err
@@ -206,10 +210,12 @@ func (r rules) explain(ctx context.Context, err error, cachedOnly bool) error {
 	if removed, ok := errors.AsType[*artifact.RemovedError](err); ok && isUnlisted(removed.Module.Path) {
 		return artifact.NotExist("%s: not found", r.path)
 	}
+
 	refusal, ok := errors.AsType[*artifact.RefusedError](err)
 	if !ok || isUnlisted(r.path) {
 		return err
 	}
+
 	ctx, stop := context.WithTimeout(ctx, r.LookupWait())
 	defer stop()
 	if c, cancel, err := r.newChoice(ctx, cachedOnly); err == nil {

@@ -64,10 +64,12 @@ func (f *Filter) Deliverable(ctx context.Context,
 	if err != nil || req.CachedOnly || resolver.IsOffline() {
 		return a, outcome, false, err
 	}
+
 	stale := outcome == artifact.OutcomeStale
 	if req.Op == artifact.OpLatest && !stale && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
 		a = f.newestCommit(ctx, req.Module.Path, a)
 	}
+
 	if offered, usable := f.usable(ctx, req, a, stale, start); len(usable) > 0 {
 		if less := f.reduce(ctx, req, a, offered, usable); !bytes.Equal(less.Body, a.Body) {
 			return less, artifact.OutcomeStale, true, nil
@@ -86,6 +88,7 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 		ctx, cancel = context.WithTimeout(ctx, f.staleWait)
 		defer cancel()
 	}
+
 	head, _, err := f.config.Resolver.Query(ctx, module.Version{Path: path, Version: "HEAD"}, false)
 	if err != nil {
 		return tagged
@@ -132,6 +135,7 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	if !onlyHeld {
 		versions = slices.Concat(offered, held)
 	}
+
 	switch {
 	case onlySigned || own && !f.signs(ctx, resolve.Newest(path, versions)):
 		return offered, only(versions, isSigned)
@@ -187,6 +191,7 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	if newest := resolve.Newest(path, offered); !slices.Contains(usable, newest.Version) { // its retractions must still apply
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
+
 	// Newer usable versions can be refused or excluded, so the go command must reach the oldest
 	// one.
 	oldest := slices.MinFunc(usable, resolve.CompareLatest)
@@ -260,6 +265,7 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 		f.remember(failedFetch{last.req, time.Now(), ctx.Err() != nil && last.single})
 		return true
 	}
+
 	f.failed.Delete(path)
 	return false
 }

@@ -42,8 +42,10 @@ func keyOf(f File) string { return flight.Key(f.Kind, f.Module) }
 func (d *demand) noteRequest(f File) (useful bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.lastRequest = time.Now()
 	d.expire(d.lastRequest)
+
 	key := keyOf(f)
 	d.requested.Put(key, true, 0, usefulFor)
 	if useful = d.unasked[key]; useful {
@@ -67,10 +69,12 @@ func (d *demand) isIdle() bool {
 func (d *demand) notePrefetched(f File) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.wasRequested(f) { // a client asked during the fetch
 		d.useful.Inc()
 		return
 	}
+
 	now, key := time.Now(), keyOf(f)
 	d.unasked[key] = true
 	d.order = append(d.order, prefetched{key, now})

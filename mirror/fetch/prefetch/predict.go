@@ -82,10 +82,12 @@ func (s *kinds) add(k artifact.Kind)     { *s |= 1 << k }
 func (r *Run) Asked(f File) []File {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	v := r.version(f.Module)
 	if v == nil || v.asked.has(f.Kind) {
 		return nil
 	}
+
 	v.asked.add(f.Kind)
 	switch f.Kind {
 	case artifact.Mod:
@@ -114,10 +116,12 @@ func (r *Run) afterInfo(v *runVersion) []File {
 	if v.asked.has(artifact.Zip) {
 		return ahead(r.zips, v, artifact.Info)
 	}
+
 	r.infos = append(r.infos, v)
 	if r.listsAll = r.listsAll || v.selected && !v.loaded; r.listsAll {
 		return ahead(r.build, v, artifact.Info)
 	}
+
 	roots := slices.DeleteFunc(slices.Clone(r.graph), func(v *runVersion) bool { return v.transitive || !v.selected })
 	return ahead(roots, v, artifact.Info)
 }
@@ -126,6 +130,7 @@ func (r *Run) afterZip(v *runVersion) []File {
 	if v.asked.has(artifact.Info) {
 		return ahead(r.infos, v, artifact.Zip)
 	}
+
 	r.zips = append(r.zips, v)
 	if r.modsAfterZip < evidence {
 		return nil
@@ -139,10 +144,12 @@ func (r *Run) afterZip(v *runVersion) []File {
 func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	by := r.versions[mv]
 	if by == nil || !by.loaded {
 		return by == nil || !(r.listsAll && by.selected) && r.modsAfterZip < evidence
 	}
+
 	for _, required := range list {
 		if v := r.version(required); v != nil {
 			v.transitive = v.transitive || by.transitive || !pruned
@@ -158,6 +165,7 @@ func (r *Run) version(mv module.Version) *runVersion {
 	if v := r.versions[mv]; v != nil || r.bytes+cost > maxRunBytes {
 		return v
 	}
+
 	if r.versions == nil {
 		r.versions = make(map[module.Version]*runVersion)
 	}
@@ -195,6 +203,7 @@ func ahead(list []*runVersion, v *runVersion, k artifact.Kind) []File {
 	if asked < evidence || 4*asked < 3*position {
 		return nil
 	}
+
 	rest := list[position:]
 	return missing(rest[:min(len(rest), growth*asked, window)], k)
 }

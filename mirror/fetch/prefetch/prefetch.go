@@ -109,17 +109,20 @@ func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 	if p.config.Off {
 		return nil
 	}
+
 	useful := p.demand.noteRequest(f)
 	run := p.runOf(fairshare.Client(ctx), useful || !published)
 	if run == nil {
 		return nil
 	}
+
 	var files []queued
 	for _, next := range run.Asked(f) {
 		if p.isNew(next) {
 			files = append(files, queued{File: next})
 		}
 	}
+
 	p.enqueue(files)
 	p.dispatch()
 	return run
@@ -129,6 +132,7 @@ func (p *Prefetcher) Asked(ctx context.Context, f File, published bool) *Run {
 func (p *Prefetcher) runOf(client string, renew bool) *Run {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	run, ok := p.runs.Get(client)
 	if renew {
 		if !ok {
@@ -158,6 +162,7 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	if run == nil || !p.mayFetch(mv) {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.open.Err() != nil {
@@ -181,12 +186,14 @@ func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte
 	if len(goMod) > gomod.MaxRead {
 		return
 	}
+
 	p.parsing.Lock()
 	defer p.parsing.Unlock()
 	f, err := gomod.Parse(goMod)
 	if err != nil || run != nil && !run.Requires(mv, f.Require, f.Pruned()) || f.Pruned() {
 		return
 	}
+
 	var files []queued
 	for i, r := range f.Require {
 		if len(files) == maxQueued {
@@ -205,11 +212,13 @@ func (p *Prefetcher) countDropped(n int) { p.results.WithLabelValues("dropped").
 func (p *Prefetcher) enqueue(files []queued) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	n := min(len(files), maxQueued-len(p.queue))
 	if p.open.Err() != nil {
 		n = 0
 	}
 	p.countDropped(len(files) - n)
+
 	for _, f := range files[:n] {
 		p.seen.Put(keyOf(f.File), true, 0, usefulFor)
 	}
@@ -220,14 +229,17 @@ func (p *Prefetcher) enqueue(files []queued) {
 func (p *Prefetcher) dispatch() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.demand.isIdle() {
 		p.countDropped(len(p.queue))
 		p.queue = nil
 	}
+
 	for p.open.Err() == nil && len(p.queue) > 0 && p.active < maxFetches && !p.clientsAreBusy() {
 		f := p.queue[0]
 		p.queue = p.queue[1:]
 		p.active++
+
 		p.running.Go(func() {
 			p.fetch(f)
 			p.mu.Lock()
@@ -248,6 +260,7 @@ func (p *Prefetcher) clientsAreBusy() bool {
 func (p *Prefetcher) fetch(f queued) {
 	goMod, outcome, err := p.config.Fetch(fetch.Ahead{Module: f.Module, Kind: f.Kind, Slots: p.slots,
 		Stop: p.open, Wanted: func() bool { return p.demand.wasRequested(f.File) }})
+
 	switch {
 	case err != nil:
 		p.results.WithLabelValues("failed").Inc()
@@ -258,6 +271,7 @@ func (p *Prefetcher) fetch(f queued) {
 	default: // the file was already published, or a client fetched it first
 		p.results.WithLabelValues("held").Inc()
 	}
+
 	if goMod != nil && f.inGraph {
 		p.queueRequirements(nil, f.Module, goMod)
 	}

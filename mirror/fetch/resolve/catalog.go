@@ -74,6 +74,7 @@ func (c Catalog) InfoOf(ctx context.Context, mv module.Version) *Answer {
 	if info, _ := c.Info(ctx, mv); info != nil {
 		return NewAnswer(info)
 	}
+
 	info := artifact.RevInfo{Version: mv.Version}
 	if module.IsPseudoVersion(mv.Version) {
 		info.Time, _ = module.PseudoVersionTime(mv.Version) // zero for an invalid date
@@ -122,6 +123,7 @@ func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held 
 	if err != nil || offered || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {
 		return held
 	}
+
 	data, err := c.Inline(ctx, man, artifact.Mod)
 	if err != nil {
 		return held
@@ -130,6 +132,7 @@ func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held 
 	if err != nil {
 		return held
 	}
+
 	if f.Retract.Contains(newest.Version) {
 		return append(held, newest.Version)
 	}
@@ -149,6 +152,7 @@ func (c Catalog) resolveLocally(ctx context.Context, mv module.Version) module.V
 	if mv.Version != "" && !artifact.IsCanonical(mv) && artifact.IsCanonical(incompatible) {
 		return incompatible
 	}
+
 	if !commitHash.MatchString(mv.Version) {
 		return mv
 	}
@@ -174,6 +178,7 @@ func (c Catalog) heldManifest(ctx context.Context, mv module.Version) (artifact.
 		}
 		mv = Newest(mv.Path, held)
 	}
+
 	man, err := c.Manifest(ctx, mv)
 	return man, err == nil && man.IsHeld()
 }

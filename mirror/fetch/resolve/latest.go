@@ -21,6 +21,7 @@ func (r latestSource) ask(ctx context.Context, path string) (*entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	info, err := parseResolved(body, path)
 	if err != nil {
 		return nil, err
@@ -47,6 +48,7 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 	if err != nil {
 		return nil, err
 	}
+
 	all := append(artifact.ParseList(body, path), held...)
 	if v := artifact.NewestPseudoVersion(body, path); v != "" {
 		all = append(all, v)
@@ -54,6 +56,7 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 	if len(all) == 0 {
 		return nil, absent
 	}
+
 	mv := Newest(path, all)
 	info, _ := r.Info(ctx, mv)
 	if info == nil {
@@ -61,6 +64,7 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 			info, err = artifact.CanonicalInfo(info, mv)
 		}
 	}
+
 	switch {
 	case err == nil:
 		return r.publish(ctx, path, info, len(held), time.Now()), nil
@@ -79,12 +83,14 @@ func (r latestSource) last(ctx context.Context, path string) (*entry, error) {
 	if len(l.Latest) > 0 {
 		return &entry{answer: NewAnswer(l.Latest), counted: upstreamOnly, at: notAfterNow(l.Latested)}, nil
 	}
+
 	if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 		return e, err
 	}
 	if isNoModule(l) {
 		return &entry{absent: wasNoModule(path, "latest"), at: notAfterNow(l.Latested)}, nil
 	}
+
 	published, err := r.Index.Versions(ctx, path)
 	if err != nil || len(published) == 0 {
 		return nil, cmp.Or(err, artifact.NotExist("%s: no version is stored here", path))

@@ -23,6 +23,7 @@ func (r listSource) ask(ctx context.Context, path string) (*entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	versions, at := artifact.ParseList(body, path), validAt()
 	l := artifact.Listing{Path: path, Versions: forCatalog(versions), Listed: at.UTC().Truncate(time.Second)}
 	r.publishListing(ctx, l, len(versions)-len(l.Versions), func(known artifact.Listing) bool {
@@ -74,15 +75,18 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 			return
 		}
 	}
+
 	known, err := r.Index.Listing(ctx, l.Path)
 	if err == nil && same(known) {
 		return
 	}
+
 	if omitted > 0 {
 		r.config.Log.Warn("a list is too long for the catalog: "+
 			"offline and after a restart, its oldest versions are missing unless they are held",
 			"module", l.Path, "kept", len(l.Versions), "missing", omitted)
 	}
+
 	if err == nil || artifact.IsAbsent(err) {
 		err = r.Index.PublishListing(ctx, l)
 	}
@@ -98,16 +102,19 @@ func (r listSource) last(ctx context.Context, path string) (*entry, error) {
 	if err != nil && !artifact.IsAbsent(err) {
 		return nil, err
 	}
+
 	if l.Listed.IsZero() {
 		if e, err := r.fromHeld(ctx, path); !artifact.IsAbsent(err) {
 			return e, err
 		}
+
 		published, err := r.Index.Versions(ctx, path)
 		if err != nil || len(published) == 0 {
 			return nil, cmp.Or(err, artifact.NotExist("%s: no version list is stored here", path))
 		}
 		return &entry{versions: slices.DeleteFunc(slices.Clone(published), module.IsPseudoVersion)}, nil
 	}
+
 	e := &entry{versions: l.Versions, at: notAfterNow(l.Listed)}
 	if isNoModule(l) {
 		e.absent = wasNoModule(path, "list")
@@ -147,6 +154,7 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 	if err != nil {
 		return nil, false, err
 	}
+
 	merged := *e
 	merged.counted, merged.outdated = len(held), false
 	if e.absent != nil {
@@ -155,10 +163,12 @@ func (r listSource) merge(ctx context.Context, path string, e *entry) (*entry, b
 		}
 		merged.absent, merged.versions = nil, []string{} // a version was published meanwhile
 	}
+
 	held = slices.DeleteFunc(held, module.IsPseudoVersion)
 	if r.IsOffline() {
 		held = r.Unretracted(ctx, path, held)
 	}
+
 	all := append(held, merged.versions...)
 	artifact.SortVersions(all)
 	merged.answer = NewAnswer(artifact.FormatList(slices.Compact(all)))

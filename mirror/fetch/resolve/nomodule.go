@@ -69,12 +69,14 @@ func wasNoModule(path, name string) error {
 func (n *noModules) add(mv module.Version) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for old := range n.heard {
 		if len(n.heard) < maxHeard {
 			break
 		}
 		delete(n.heard, old)
 	}
+
 	n.heard[mv] = true
 	n.queue(mv)
 }
@@ -94,6 +96,7 @@ func (n *noModules) drop(mv module.Version) {
 // published examines the missing paths above and below mv again, after an artifact was published.
 func (n *noModules) published(mv module.Version) {
 	n.dirs.forget(mv)
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for near := range n.heard {
@@ -113,6 +116,7 @@ func (n *noModules) queue(mv module.Version) {
 	if len(n.todo) == maxTodo {
 		return
 	}
+
 	n.todo[mv.Path] = mv
 	if n.workers < maxWorkers {
 		n.workers++
@@ -154,6 +158,7 @@ func (n *noModules) confirm(ctx context.Context, mv module.Version) bool {
 	if err != nil && !artifact.IsAbsent(err) || !n.dirs.isAskedAbout(ctx, mv) {
 		return false
 	}
+
 	if _, _, err := n.lists.get(ctx, mv.Path, false); !isCertain(err) { // the 404 may be for one version only
 		return false
 	}
@@ -167,6 +172,7 @@ func (n *noModules) publish(ctx context.Context, path string, list bool) error {
 	if list {
 		l.Listed = l.Latested
 	}
+
 	err := n.config.Index.PublishListing(ctx, l)
 	if err != nil { // this node still remembers the absence until it restarts
 		n.config.Log.Info("cannot store in the catalog that there is no such module", "module", path, "err", err)

@@ -61,6 +61,7 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 		if err == nil || ctx.Err() != nil {
 			return out, nil, err
 		}
+
 		fallback, ownErr := r.fallback(ctx, mv, err)
 		again := errors.Is(err, timeout) && wait == first
 		if fallback != nil || artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err) && !(again && r.hasAnswered(start)) {
@@ -69,10 +70,12 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 			}
 			return out, fallback, ownErr
 		}
+
 		if !again {
 			break
 		}
 	}
+
 	if isCertain(err) && !req.CachedOnly && !r.IsOffline() {
 		r.noModules.add(mv)
 	}
@@ -103,6 +106,7 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 	if exists && (man.Info.IsZero() || man.Module != mv) { // no other info may replace a damaged one
 		return r.InfoOf(ctx, man.Module), nil
 	}
+
 	// An upstream that refuses requests counts as down: the mirror's credentials may have expired.
 	if (down || errors.Is(err, artifact.ErrPolicy)) && r.isKnownAbsent(ctx, mv) {
 		return nil, &CacheableError{artifact.NotExist("%s: the upstream had no such version when it was last asked", mv)}
@@ -118,10 +122,12 @@ func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 	if err != nil || !man.Info.IsZero() || !man.Mod.IsZero() || !man.Zip.IsZero() {
 		return false
 	}
+
 	l, err := r.Index.Listing(ctx, mv.Path)
 	if err != nil && !artifact.IsAbsent(err) || slices.Contains(l.Versions, mv.Version) {
 		return false
 	}
+
 	heard := r.noModules.has(mv) || r.noModules.has(module.Version{Path: mv.Path})
 	return (heard || isNoModule(l)) && r.noModules.dirs.isAskedAbout(ctx, mv)
 }

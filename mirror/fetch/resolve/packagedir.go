@@ -72,20 +72,24 @@ func (d *directories) read(ctx context.Context, man artifact.Manifest) map[strin
 		return nil
 	}
 	defer f.Close()
+
 	done, err := d.config.Flights.Checks.Take(ctx) // a large zip takes a processor for milliseconds
 	if err != nil {
 		return nil
 	}
 	defer done()
+
 	release, err := artifact.ReserveZip(ctx, f, man.Zip.Size)
 	if err != nil {
 		return nil
 	}
 	defer release()
+
 	z, err := zip.NewReader(f, man.Zip.Size)
 	if err != nil {
 		return nil
 	}
+
 	// A result that is too large for the cache would be read again for each request.
 	dirs, root, left := make(map[string]bool), man.Module.String()+"/", dirsBytes/2
 	for _, file := range z.File {

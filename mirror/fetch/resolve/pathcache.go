@@ -143,9 +143,11 @@ func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Ans
 	} else if err := p.Absent(p.key(path)); err != nil {
 		return nil, 0, err
 	}
+
 	if !cachedOnly {
 		return p.awaitRefresh(ctx, path, e)
 	}
+
 	e, err := p.fromCatalog(ctx, path)
 	if err != nil {
 		return nil, 0, err
@@ -319,10 +321,12 @@ func (p *pathCache) orAbsent(ctx context.Context, path string,
 // e was requested.
 func (p *pathCache) install(ctx context.Context, path string, e *entry, epoch, entries uint64) (*entry, error) {
 	defer p.lock(path)()
+
 	merged, cacheable, err := p.source.merge(ctx, path, e)
 	if err != nil {
 		return nil, err
 	}
+
 	merged.epoch = epoch
 	switch {
 	case entries != p.config.Private.Epoch(): // e may be from another source than the path has now
@@ -346,6 +350,7 @@ func (p *pathCache) put(path string, e *entry) {
 		p.putAbsent(p.key(path), e.absent, ttl)
 		return
 	}
+
 	p.absent.Delete(p.key(path))
 	p.noModules.drop(module.Version{Path: path})
 	p.memory.Put(path, e, e.cost(), 0) // an outage needs the answer at any age
@@ -355,6 +360,7 @@ func (p *pathCache) put(path string, e *entry) {
 func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	path := mv.Path
 	defer p.lock(path)()
+
 	p.absent.Delete(p.key(path))
 	e, ok := p.memory.Get(path)
 	if !ok || e.counted == upstreamOnly || e.outdated {
@@ -441,23 +447,28 @@ func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Ans
 // the later one in the log counts, whatever the clocks say.
 func (p *pathCache) catchUp(ctx context.Context, path string) *entry {
 	defer p.lock(path)()
+
 	e, ok := p.memory.Get(path)
 	epoch := p.epoch(path).Load()
 	if !ok || e.epoch == epoch {
 		return e
 	}
+
 	stored, err := p.stored(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {
 		return e
 	}
+
 	newer := *e
 	if err == nil && !stored.at.IsZero() && !p.isSame(e, stored) {
 		newer = *stored
 	}
+
 	merged, cacheable, err := p.source.merge(ctx, path, &newer)
 	if err != nil || !cacheable {
 		return e
 	}
+
 	merged.epoch = epoch
 	p.put(path, merged)
 	if merged.absent != nil { // a peer got a "not found", which put has cached

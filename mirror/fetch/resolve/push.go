@@ -43,6 +43,7 @@ func (r *Resolver) Pushed(ctx context.Context, root string) {
 	if !r.config.Private.IsFromGit(root) {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, r.config.StaleWait)
 	defer cancel()
 	if r.config.Peers != nil {
@@ -58,18 +59,21 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 	if cached, ok := r.config.Upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
 	}
+
 	root = names.Canonical(root)
 	isAffected := func(key string) bool { // a path, or "KIND PATH", or "KIND PATH@VERSION"
 		path, _, _ := strings.Cut(key[strings.IndexByte(key, ' ')+1:], "@")
 		return len(path) >= len(root) && strings.EqualFold(path[:len(root)], root) &&
 			strings.HasPrefix(names.Canonical(path)+"/", root+"/")
 	}
+
 	for _, key := range r.absent.Keys(isAffected) {
 		r.absent.Delete(key)
 	}
 	for _, key := range r.queries.Keys(isAffected) {
 		r.queries.Delete(key)
 	}
+
 	var refreshes []func() error
 	for _, p := range []*pathCache{r.list, r.latest} {
 		for _, path := range p.memory.Keys(isAffected) {
@@ -81,6 +85,7 @@ func (r *Resolver) forgetRepository(ctx context.Context, root string) {
 			}
 		}
 	}
+
 	var g errgroup.Group
 	g.SetLimit(8)
 	for _, refresh := range refreshes {
@@ -99,6 +104,7 @@ func (p *pathCache) expire(path string) bool {
 	if !ok || time.Since(e.at) >= p.config.ListTTL {
 		return false
 	}
+
 	old := *e
 	old.at = time.Now().Add(-p.config.ListTTL)
 	p.memory.Put(path, &old, old.cost(), 0)

@@ -26,6 +26,7 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 	if q, ok := r.queries.Get(key); ok {
 		return q.Answer, artifact.OutcomeHit, nil
 	}
+
 	if cachedOnly {
 		return nil, 0, artifact.NotExist("%s@%s: not stored", mv.Path, mv.Version)
 	}
@@ -35,6 +36,7 @@ func (r *Resolver) Query(ctx context.Context, mv module.Version, cachedOnly bool
 	if err := r.Absent(key); err != nil {
 		return nil, 0, err
 	}
+
 	job := r.config.Flights.Job(key, r.config.Flights.FetchBudget, r.refreshSlots())
 	q, outcome, err := flight.Do(ctx, job, func(ctx context.Context) (*resolvedQuery, error) {
 		return r.queryOwner(ctx, mv)
@@ -71,6 +73,7 @@ func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQ
 	if err := r.Absent(key); err != nil {
 		return nil, err
 	}
+
 	job := r.config.Flights.Job("upstream "+key, r.config.Flights.FetchBudget, r.config.Flights.Small)
 	q, _, err := flight.Do(ctx, job, func(ctx context.Context) (*resolvedQuery, error) {
 		return r.queryUpstream(ctx, mv)
@@ -87,6 +90,7 @@ func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resol
 	if err != nil {
 		return nil, r.NoteAbsent(queryKey(mv), mv.Path, fmt.Errorf("%s@%s: %w", mv.Path, mv.Version, err))
 	}
+
 	q := &resolvedQuery{NewAnswer(body), time.Now()}
 	if entries == r.config.Private.Epoch() { // otherwise the module may have another source now
 		r.putQuery(mv, q)

@@ -222,6 +222,7 @@ func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.V
 	if isPush {
 		req.Module.Version = ""
 	}
+
 	switch err := cmp.Or(req.Validate(), mayRead(mv.Path)); {
 	case err != nil:
 		return artifact.Answer{}, err
@@ -233,6 +234,7 @@ func (r *Resolver) QueryForPeer(ctx context.Context, op artifact.Op, mv module.V
 	case op == artifact.OpList || op == artifact.OpLatest:
 		return r.cacheOf(op).answerPeer(ctx, mv.Path)
 	}
+
 	q, err := r.queryHere(ctx, mv)
 	if err != nil {
 		return artifact.Answer{}, err
@@ -263,6 +265,7 @@ func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module
 	case err != nil:
 		return nil, err
 	}
+
 	v, err := parse(mv, a.Body, time.Now().Add(-max(a.Age, 0)))
 	if err != nil {
 		err = fmt.Errorf("from peer %s: %w", a.From, err)

@@ -27,11 +27,13 @@ func IsPrivate(l *private.List, published interface {
 	if modulePath == "" || l.Of(modulePath) != nil {
 		return l.IsPrivate(modulePath)
 	}
+
 	ctx := context.Background() // the answer must not depend on a client's timeout
 	first, err := published.FirstVersion(ctx, modulePath)
 	if err != nil || first == "" {
 		return false
 	}
+
 	man, err := published.Manifest(ctx, module.Version{Path: modulePath, Version: first})
 	return err != nil || IsUnlisted(l, man) // a row that cannot be read may be of a private module
 }
@@ -100,6 +102,7 @@ func (x visibleIndex) filter(ctx context.Context, path string, versions []string
 	if err != nil {
 		return nil, err
 	}
+
 	refused, err := x.shadowed.Refused(ctx, path)
 	if len(refused) == 0 {
 		return versions, err
@@ -122,6 +125,7 @@ func (x visibleIndex) hidesListing(ctx context.Context, path string, l artifact.
 		first, err := x.Index.FirstVersion(ctx, path)
 		return err == nil && first != "" && x.hides(ctx, module.Version{Path: path, Version: first})
 	}
+
 	if !x.private.IsPrivate(path) || isNoModule(l) {
 		return false
 	}

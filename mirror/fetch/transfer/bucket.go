@@ -92,6 +92,7 @@ func (b *Bucket) IsFailing() bool {
 func (b *Bucket) note(answered bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	switch now := time.Now(); {
 	case answered:
 		b.firstFail, b.lastFail = time.Time{}, time.Time{}
@@ -138,6 +139,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	case artifact.IsAbsent(err):
 		outcome = "absent"
 	}
+
 	b.reads.WithLabelValues(outcome).Inc()
 	faulty := outcome == "lost" || outcome == "damaged"
 	if faulty {
@@ -146,6 +148,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 	if (faulty || outcome == "failed") && b.lines.Allow() {
 		b.config.Log.Warn("the bucket did not deliver a blob", "digest", w.Ref.Digest, "outcome", outcome, "err", err)
 	}
+
 	if err != nil { // clients read this text, and need not know the bucket's address
 		err = &bucketError{outcome, err}
 	}
@@ -175,6 +178,7 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, acce
 	if at := b.hung.Load(); at != nil && time.Since(*at) < bucketHungFor {
 		wait = bucketShortWait
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	timer := time.AfterFunc(wait, cancel)
@@ -183,6 +187,7 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, acce
 		defer body.Close()
 		defer cancel() // before Close, which may wait for a read that hangs
 	}
+
 	if !timer.Stop() {
 		if wait == bucketWait && b.hangs.Add(1) > 1 {
 			b.hung.Store(new(time.Now()))
@@ -197,6 +202,7 @@ func (b *Bucket) get(ctx context.Context, confirmed bool, ref artifact.Ref, acce
 	} else if ctx.Err() == nil {
 		b.note(false)
 	}
+
 	switch {
 	case err != nil:
 		return err

@@ -36,6 +36,7 @@ func slowedBy(pace gate.Pacer, body io.Reader) gate.Pacer {
 	case pace == nil:
 		return s.Pace
 	}
+
 	pace = UntilHurried(s.Background(), pace) // otherwise a bulk pull would yield to the client that waits for it
 	return func(ctx context.Context, n int) error {
 		if err := s.Pace(ctx, n); err != nil {

@@ -102,8 +102,10 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	if err := p.config.Store.Err(); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := p.config.Gate.WhileWriting(ctx)
 	defer cancel()
+
 	w := artifact.Want{Module: man.Module, Kind: k, Ref: man.Ref(k)}
 	job := p.config.Flights.Job("pull "+w.Ref.Digest.String(), p.config.Flights.ZipBudget, p.slots)
 	unstored, _, err = flight.Do(ctx, job, func(ctx context.Context) ([]byte, error) {
@@ -111,6 +113,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 			_ = f.Close()
 			return nil, nil
 		}
+
 		p.urgent.Add(1)
 		defer p.urgent.Add(-1)
 		err := p.pull(ctx, man, w, nil)
@@ -127,6 +130,7 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
 		return err
 	}
+
 	if pace != nil {
 		pace = UntilHurried(w.Background, pace)
 	}
@@ -146,6 +150,7 @@ func (p *Puller) pullUnstored(ctx context.Context, man artifact.Manifest, w arti
 		return nil, err
 	}
 	defer leave()
+
 	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) (err error) {
 		b, err = p.config.Gate.Check(ctx, man, w.Kind, w.Ref, body, source)
 		return err
@@ -165,22 +170,27 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	if p.config.Bucket == nil {
 		return p.fromPeers(ctx, w, accept)
 	}
+
 	final := func(err error) bool {
 		return err == nil || ctx.Err() != nil || gate.IsForged(err) || errors.Is(err, artifact.ErrNoSpace)
 	}
+
 	w.Reach = artifact.ZonePeers
 	accepted, near := p.fromPeers(ctx, w, accept)
 	if final(near) {
 		return accepted, near
 	}
+
 	inBucket := p.config.Bucket.fetch(ctx, w, accept)
 	if final(inBucket) {
 		return inBucket == nil, inBucket
 	}
+
 	w.Reach = artifact.FarPeers
 	if accepted, err = p.fromPeers(ctx, w, accept); final(err) {
 		return accepted, err
 	}
+
 	if errors.Is(err, fs.ErrNotExist) { // a node of this zone that failed may have the blob
 		err = near
 	}
@@ -193,11 +203,13 @@ func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
 	if p.config.Peers == nil {
 		return false, fmt.Errorf("there is no other node: %w", fs.ErrNotExist)
 	}
+
 	err = p.config.Peers.Fetch(ctx, w, func(body io.Reader, size int64, source string) error {
 		if size >= 0 && size != w.Ref.Size {
 			return fmt.Errorf("from peer %s: it has %d of %d bytes: %w",
 				source, size, w.Ref.Size, artifact.ErrUnavailable)
 		}
+
 		err := accept(body, source)
 		accepted = err == nil
 		return err

@@ -74,6 +74,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 	for i, man := range mans {
 		refs[i], size = man.Zip, size+man.Zip.Size
 	}
+
 	err := p.config.CheckSpace(size)
 	if err == nil {
 		ctx, cancel := p.RefillContext(ctx, size)
@@ -83,6 +84,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 		}
 		err = p.config.Peers.(BulkPeers).FetchBulk(ctx, refs, take)
 	}
+
 	errs := slices.Repeat([]error{cmp.Or(err, errNotSent)}, len(mans))
 	for i, err := range b.results {
 		errs[i] = err
@@ -113,8 +115,10 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	for i, n := range asked {
 		refs[i], size = b.mans[n].Zip, size+b.mans[n].Zip.Size
 	}
+
 	timed := gate.NewTimedBody(ctx, answer, size)
 	defer timed.Close()
+
 	batch := b.config.Gate.NewBatch(source)
 	var added []int // index in mans of each blob of batch
 	paced := gate.Paced(ctx, timed, slowedBy(b.paceRefill, answer))
@@ -128,6 +132,7 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 			added = append(added, asked[i])
 			return nil
 		}
+
 		b.finish(asked[i], err)
 		if ctx.Err() != nil || b.config.Store.Err() != nil || errors.Is(err, artifact.ErrNoSpace) {
 			return err // nothing more can be received
@@ -138,6 +143,7 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 		log.Error("invalid response from a node to a bulk pull", "source", source, "err", err)
 		b.config.Events.Failures.WithLabelValues(gate.FailPeer).Inc()
 	}
+
 	b.config.Step("received")
 	for i, err := range batch.Commit() { // a zip counts as stored only after this
 		if b.count(err) == nil {
@@ -145,6 +151,7 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 		}
 		b.finish(added[i], err)
 	}
+
 	log.Debug("blobs pulled in bulk", "source", source, "blobs", t.Came)
 	if err != nil {
 		log.Info("a bulk pull was interrupted; retrying the rest",

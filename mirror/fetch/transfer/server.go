@@ -69,6 +69,7 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 		return t, err
 	}
 	defer leave()
+
 	err = c.Bucket.get(ctx, false, ref, func(body io.Reader, _ string) (err error) {
 		t, err = c.Gate.Temporary(ctx, ref, body)
 		return err
@@ -90,6 +91,7 @@ func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer)
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+
 	out := bufio.NewWriterSize(&yieldingWriter{ctx, s.busy, w}, bulkBuffer)
 	for _, ref := range refs {
 		if err := s.writeBlob(ctx, ref, out); err != nil {
@@ -112,6 +114,7 @@ func (s *Server) writeBlob(ctx context.Context, ref artifact.Ref, out *bufio.Wri
 	case err != nil:
 		return out.WriteByte(artifact.BulkLater)
 	}
+
 	if _, err := out.Write(artifact.AppendPart(nil, ref)); err != nil {
 		return err
 	}
@@ -154,6 +157,7 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 		return fmt.Errorf("%s %s: this node's catalog does not name %v: %w",
 			w.Module, w.Kind, w.Ref, artifact.ErrUnavailable)
 	}
+
 	if c.Store.DurableIntact(ctx, w.Ref) == nil {
 		return nil
 	}
@@ -163,12 +167,14 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 	if err := c.Store.Err(); err != nil {
 		return err
 	}
+
 	w.Relayed = true
 	key, budget, slots := "relay ", c.Flights.ZipBudget, s.relays
 	if w.Background != nil {
 		key, slots = "relay in the background ", s.backgroundRelays
 		budget = relayBudget + time.Duration(w.Ref.Size/refillSlowest)*time.Second
 	}
+
 	ctx, cancel := c.Gate.WhileWriting(ctx)
 	defer cancel()
 	job := c.Flights.Job(key+w.Ref.Digest.String(), budget, slots)
@@ -180,6 +186,7 @@ func (s *Server) Relay(ctx context.Context, w artifact.Want) error {
 		case w.Background != nil:
 			return nil, p.pull(ctx, man, w, p.paceBackground)
 		}
+
 		p.urgent.Add(1)
 		defer p.urgent.Add(-1)
 		return nil, p.pull(ctx, man, w, nil)

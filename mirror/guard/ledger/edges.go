@@ -41,6 +41,7 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 	if !IsInstance(instance) {
 		return artifact.BadRequest("%.40q is not the id of an edge", instance)
 	}
+
 	to := l.edgeLedger(edge)
 	if to == nil {
 		return fmt.Errorf("the ledger is closed: %w", artifact.ErrUnavailable)
@@ -48,6 +49,7 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 	if err := to.awaitLoaded(ctx); err != nil { // the counts of the file are added to those in memory
 		return err
 	}
+
 	for _, r := range rows {
 		if r.Count > 0 && r.Module != "" { // a line without a module has another meaning
 			total := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(r.Count, 1<<32-1))}
@@ -73,6 +75,7 @@ func (l *Ledger) edgeLedger(name string) *Ledger {
 	e := &l.edges
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.byName[name] == nil && !e.closed {
 		c := l.config
 		c.Dir, c.Size = filepath.Join(c.Dir, edgeDir+hex.EncodeToString([]byte(name))), c.Size/edgeShare
@@ -89,10 +92,12 @@ func (l *Ledger) openEdges() error {
 	if l.edge != "" {
 		return nil
 	}
+
 	entries, err := os.ReadDir(l.config.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, entry := range entries {
 		digits, isEdge := strings.CutPrefix(entry.Name(), edgeDir)
 		if name, err := hex.DecodeString(digits); isEdge && err == nil && len(name) > 0 {

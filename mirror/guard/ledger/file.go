@@ -42,6 +42,7 @@ func (w *writer) run(ctx context.Context) {
 		w.failing.Store(true)
 	}
 	close(w.loaded)
+
 	expiry := time.NewTicker(expireEvery)
 	defer expiry.Stop()
 	for {
@@ -56,11 +57,13 @@ func (w *writer) run(ctx context.Context) {
 			}
 			return
 		}
+
 		wait := saveAfter
 		if w.failing.Load() {
 			wait = retryAfter
 		}
 		artifact.Sleep(ctx, wait)
+
 		select {
 		case <-w.changed: // the following save includes these rows
 		default:
@@ -98,6 +101,7 @@ func (w *writer) save(ctx context.Context) {
 	if was := w.failing.Swap(err != nil || w.loadErr != nil); err != nil && !was {
 		w.config.Log.Warn("cannot save the ledger; it stays in memory", "err", err)
 	}
+
 	if err != nil && ctx.Err() == nil {
 		w.signal()
 	}
@@ -110,6 +114,7 @@ func (w *writer) append() error {
 	if err := os.Mkdir(w.config.Dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	lines, err := w.write(w.path(), os.O_APPEND)
 	if err == nil && w.lines == 0 { // after the write, so that a slow fsync at a shutdown loses no rows
 		err = errors.Join(disk.SyncDir(w.config.Dir), disk.SyncDir(filepath.Dir(w.config.Dir)))
@@ -122,12 +127,14 @@ func (w *writer) rewrite(rows int64) error {
 	if err := w.config.CheckSpace(rows * lineSize); err != nil {
 		return err
 	}
+
 	tmp := w.path() + disk.TempMark + "new"
 	defer os.Remove(tmp)
 	lines, err := w.write(tmp, os.O_TRUNC)
 	if err == nil {
 		err = disk.Install(tmp, w.path())
 	}
+
 	if err == nil {
 		w.lines = lines
 	}
@@ -141,6 +148,7 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
 	_ = out.WriteByte('\n')               // ends a line that a crash has cut
 	for _, t := range w.tables() {
@@ -163,6 +171,7 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 			lines++
 		}
 	}
+
 	return lines, errors.Join(out.Flush(), f.Sync(), f.Close())
 }
 
@@ -175,6 +184,7 @@ func (e entry) appendLine(b []byte) []byte {
 	for _, s := range [...]string{e.client, e.mod.Path, e.mod.Version, e.refused} {
 		b = append(append(b, '\t'), s...)
 	}
+
 	copy(b, fmt.Sprintf("%08x", crc32.ChecksumIEEE(b[8:])))
 	return append(b, '\n')
 }
@@ -185,6 +195,7 @@ func parseLine(line []byte) (e entry, ok bool) {
 	if sum, err := strconv.ParseUint(f[0], 16, 32); err != nil || len(f) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(f[0]):]) {
 		return entry{}, false
 	}
+
 	for i, to := range [...]*uint32{&e.first, &e.last, &e.count} {
 		n, err := strconv.ParseUint(f[1+i], 10, 32)
 		if err != nil {
@@ -206,6 +217,7 @@ func (w *writer) load(ctx context.Context) error {
 		return err
 	}
 	defer f.Close()
+
 	damaged := 0
 	for r := bufio.NewReaderSize(f, 64<<10); ctx.Err() == nil; {
 		line, err := r.ReadSlice('\n')
@@ -215,6 +227,7 @@ func (w *writer) load(ctx context.Context) error {
 		} else if err != nil && err != bufio.ErrBufferFull {
 			return err
 		}
+
 		w.lines++
 		switch e, ok := parseLine(line[:len(line)-1]); {
 		case len(line) == 1:

@@ -79,6 +79,7 @@ func start(c Config, edge string) *Ledger {
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	l := &Ledger{config: c, fetched: newTable(Fetched, c.Size-c.Size/8), refused: newTable(Refused, c.Size/8),
 		changed: make(chan struct{}, 1), loaded: make(chan struct{}), done: make(chan struct{}), stop: stop, edge: edge}
@@ -91,10 +92,12 @@ func (l *Ledger) Close() {
 	l.edges.mu.Lock()
 	l.edges.closed = true
 	l.edges.mu.Unlock()
+
 	all, late := l.all(), time.After(2*time.Second)
 	for _, part := range all {
 		part.stop()
 	}
+
 	for _, part := range all {
 		select {
 		case <-part.done:
@@ -142,6 +145,7 @@ func (l *Ledger) Stats() Stats {
 		of := edge.Stats()
 		s.Dropped, s.Failing = s.Dropped+of.Dropped, s.Failing || of.Failing
 	}
+
 	for _, t := range l.tables() {
 		t.mu.Lock()
 		s.Rows, s.Bytes, s.Dropped = s.Rows+int64(len(t.index)), s.Bytes+t.size(), s.Dropped+t.dropped

@@ -26,6 +26,7 @@ func (q Query) Selector() (names.Selector, error) {
 	if len(q.Match) > 1000 {
 		return names.Selector{}, errors.New("want a pattern of at most 1000 bytes")
 	}
+
 	s, err := names.ParseSelector(q.Match)
 	switch {
 	case commitAsVersion.MatchString(q.Match):
@@ -49,10 +50,12 @@ func corrected(text string) string {
 	for _, prefix := range []string{"https://", "http://", "ssh://", "git://", "pkg:golang/", "git@"} {
 		text = strings.TrimPrefix(text, prefix)
 	}
+
 	path, versions := text, ""
 	if i := strings.IndexAny(text, "@ <>="); i >= 0 {
 		path, versions = text[:i], "@"+strings.TrimPrefix(strings.TrimLeft(text[i:], "@ "), "go")
 	}
+
 	path = strings.NewReplacer(":", "/", `\`, "/", "**", "*").Replace(strings.Trim(path, "/"))
 	switch host, _, nested := strings.Cut(path, "/"); {
 	case path == "stdlib" || path == "std" || path == "toolchain" || path == "go":
@@ -63,6 +66,7 @@ func corrected(text string) string {
 	default:
 		path = "*/" + path + ",*/*/" + path
 	}
+
 	if _, err := names.ParseSelector(path + versions); err != nil {
 		return ""
 	}
@@ -75,6 +79,7 @@ func ParseClient(text string) (string, error) {
 	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		return a.Unmap().WithZone("").String(), nil
 	}
+
 	if a, err := netip.ParseAddrPort(text); err == nil {
 		return "", fmt.Errorf("the ledger has no ports; try the client %s", a.Addr())
 	}

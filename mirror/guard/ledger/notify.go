@@ -72,6 +72,7 @@ func NewNotifier(target string) (*Notifier, error) {
 	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" && syslogPorts[u.Scheme] == "" {
 		return nil, errors.New("want a URL that begins with https://, http://, syslog://, syslog+tcp:// or syslog+tls://") // target may have a secret
 	}
+
 	if port := syslogPorts[u.Scheme]; port != "" && u.Port() == "" {
 		u.Host = net.JoinHostPort(u.Hostname(), port)
 	}
@@ -82,6 +83,7 @@ func NewNotifier(target string) (*Notifier, error) {
 // refusals.
 func (n *Notifier) Notify(r Refusal) {
 	r = r.Cleaned()
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.queue.push(laneNames(&r), &r); n.queue.size > maxQueued {
@@ -120,6 +122,7 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 			}
 			continue
 		}
+
 		key := [5]string{r.Client, r.Module, r.Version, r.Rule, r.Event + r.Request + r.Edge}
 		if time.Since(sent[key]) < repeatAfter {
 			continue
@@ -127,6 +130,7 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 		if len(sent) >= maxQueued {
 			clear(sent)
 		}
+
 		err := n.deliver(ctx, client, *r)
 		if err == nil {
 			sent[key] = time.Now()
@@ -146,10 +150,12 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 	if r.Event != "" {
 		r.Text = fmt.Sprintf("modmirror: %s: %s for %s (request %s)", r.Event, version, r.Client, r.Request)
 	}
+
 	body, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
+
 	for attempt := 1; ; attempt++ {
 		one, cancel := context.WithTimeout(ctx, sendTimeout)
 		if syslogPorts[n.to.Scheme] != "" {
@@ -158,6 +164,7 @@ func (n *Notifier) deliver(ctx context.Context, client *http.Client, r Refusal) 
 			err = n.post(one, client, body)
 		}
 		cancel()
+
 		if err == nil || attempt == attempts {
 			return err
 		}
@@ -173,11 +180,13 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 		return errors.New("malformed URL")
 	}
 	req.Header.Set("Content-Type", "application/json")
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return errors.Unwrap(err) // the outer error quotes the URL
 	}
 	resp.Body.Close()
+
 	if resp.StatusCode/100 != 2 {
 		return fmt.Errorf("the webhook answers %d", resp.StatusCode)
 	}
@@ -195,12 +204,14 @@ func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error 
 	case "syslog+tcp":
 		network, message = "tcp", fmt.Sprintf("%d %s", len(message), message)
 	}
+
 	conn, err := dial(ctx, network, n.to.Host)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
 	_, err = conn.Write([]byte(message))
 	if secure, ok := conn.(*tls.Conn); ok && err == nil {
 		return awaitClose(secure)

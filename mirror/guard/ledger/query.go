@@ -86,6 +86,7 @@ func (a Answer) fit() Answer {
 	for _, r := range a.Rows {
 		sizes[r.Edge] += r.size()
 	}
+
 	left, sources := maxAnswer, len(sizes)
 	for _, size := range slices.Sorted(maps.Values(sizes)) {
 		if size > left/sources {
@@ -96,6 +97,7 @@ func (a Answer) fit() Answer {
 	if sources == 0 {
 		return a
 	}
+
 	clear(sizes)
 	a.Rows = slices.DeleteFunc(a.Rows, func(r Row) bool {
 		sizes[r.Edge] += r.size()
@@ -117,6 +119,7 @@ func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bo
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
+
 	verdicts := map[module.Version]bool{}
 	wanted := func(m module.Version) bool {
 		ok, known := verdicts[m]
@@ -126,6 +129,7 @@ func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bo
 		}
 		return ok
 	}
+
 	if err := l.awaitLoaded(ctx); err != nil { // only then are the ledgers of the edges open
 		return nil, err
 	}
@@ -157,11 +161,13 @@ func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(R
 	if l.loadErr != nil {
 		warnings = append(warnings, "the ledger file cannot be read, so rows from before the last start are missing")
 	}
+
 	since := max(seconds(q.Since), seconds(time.Now().Add(-l.config.Keep)))
 	for _, t := range l.tables() {
 		if q.Kind != "" && q.Kind != t.kind {
 			continue
 		}
+
 		for e := range t.scan(func(s *slot) bool { return s.last >= since }) {
 			instance := ""
 			if l.edge != "" {
@@ -193,12 +199,14 @@ func Merge(answers ...Answer) Answer {
 	for _, a := range answers {
 		all, sum.Warnings = append(all, a.Rows...), append(sum.Warnings, a.Warnings...)
 	}
+
 	slices.SortFunc(all, func(a, b Row) int {
 		if c := compareRows(a, b); c != 0 {
 			return c
 		}
 		return cmp.Or(strings.Compare(a.Instance, b.Instance), cmp.Compare(b.Count, a.Count))
 	})
+
 	for i, r := range all {
 		r.Instance = ""
 		if i > 0 && compareRows(all[i-1], r) == 0 {

@@ -35,6 +35,7 @@ func (l *lane) push(names []string, r *Refusal) (added bool) {
 	} else if added = l.refusal == nil; added {
 		l.refusal = r
 	}
+
 	if added {
 		l.size++
 	}
@@ -46,6 +47,7 @@ func (l *lane) pop() *Refusal {
 	if l.size--; l.refusal != nil {
 		return l.refusal
 	}
+
 	first := l.lanes[0]
 	r := first.pop()
 	if l.lanes = slices.Delete(l.lanes, 0, 1); first.size > 0 {
@@ -60,6 +62,7 @@ func (l *lane) shed() {
 	if l.size--; l.refusal != nil {
 		return
 	}
+
 	longest := 0
 	for i, below := range l.lanes {
 		if below.size >= l.lanes[longest].size {

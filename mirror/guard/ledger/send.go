@@ -45,6 +45,7 @@ func (l *Ledger) Unsent() (n int) {
 func (t *table) takeUnsent(limit int) (keys []key, rows []Row) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for k := range t.unsent {
 		if len(keys) == limit {
 			break

@@ -87,6 +87,7 @@ func (t *table) add(client string, s subject, u usage) { t.put(client, s, u, (*u
 func (t *table) put(client string, s subject, u usage, combine func(*usage, usage)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	var k key
 	var ok bool
 	if k.client, ok = t.clients.ids[client]; !ok {
@@ -97,6 +98,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 		s = subject{module.Version{Path: clean(s.mod.Path), Version: clean(s.mod.Version)}, clean(s.refused)}
 		k.subject = t.subjects.intern(s, s.size())
 	}
+
 	if t.unsent != nil {
 		t.unsent[k] = true
 	}
@@ -104,6 +106,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 		combine(&t.slot(i).usage, u)
 		return
 	}
+
 	if len(t.free) == 0 {
 		t.pages = append(t.pages, new([pageSlots]slot))
 		for i := range pageSlots {
@@ -113,6 +116,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	added := t.free[len(t.free)-1]
 	t.free, t.index[k], *t.slot(added) = t.free[:len(t.free)-1], added, slot{k, u}
 	t.charge(k, 1)
+
 	for t.size() > t.limit { // ends at the latest when the added row itself is dropped
 		victim := t.victim(t.slot(added))
 		t.lost, t.dropped = max(t.lost, victim.last), t.dropped+1
@@ -171,6 +175,7 @@ func (t *table) scan(pick func(*slot) bool) iter.Seq[entry] {
 func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []entry, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if page >= len(t.pages) {
 		return nil, false
 	}
@@ -209,6 +214,7 @@ func (n *nameTable[T]) intern(v T, textSize int) uint32 {
 	if ok {
 		return id
 	}
+
 	if last := len(n.free) - 1; last >= 0 {
 		id, n.free = n.free[last], n.free[:last]
 	} else {

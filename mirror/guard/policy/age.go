@@ -65,6 +65,7 @@ func (h Hold) Refusal(mv module.Version, entered, now time.Time) *artifact.Refus
 	if !entered.IsZero() && !now.Before(until) {
 		return nil
 	}
+
 	wait := h.For().String()
 	if h.For()%day == 0 {
 		wait = fmt.Sprintf("%dd", h.For()/day)

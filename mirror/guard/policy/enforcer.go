@@ -69,19 +69,23 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 	if e.trial != nil {
 		return e.trial, nil
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	epoch := e.Catalog.Epoch()
 	stored, err := e.Catalog.Policy(ctx, 0)
 	if err != nil {
 		return nil, artifact.NotAbsent(fmt.Errorf("read the policy: %w", err))
 	}
+
 	l := &loaded{epoch: epoch, version: stored.Version, text: stored.Text}
 	if last := e.known.Load(); last != nil && last.version == l.version && last.text == l.text {
 		l.policy, l.err = last.policy, last.err
 	} else if l.version > 0 {
 		l.policy, l.err = e.load(stored)
 	}
+
 	e.known.Store(l)
 	return l.policy, l.err
 }
@@ -91,10 +95,12 @@ func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	if err != nil || len(p.rules) != len(stored.Rules) { // the text of err may name a private module
 		return nil, fmt.Errorf("this node cannot parse policy %d; upgrade it, or apply another policy: %w", stored.Version, artifact.ErrUnavailable)
 	}
+
 	p.version = stored.Version
 	for i, r := range p.rules {
 		r.since = stored.Rules[i].Since
 	}
+
 	e.SetFeeds(p.Feeds())
 	if len(p.rules) == 0 && len(p.waivers) == 0 { // even without rules, a waiver can override an upstream block
 		return nil, nil
@@ -123,6 +129,7 @@ func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 	for {
 		changed := wake()
 		_, _ = e.Current(ctx) // each request reports the error
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -41,10 +41,12 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 	if semver.Compare(release, f.From) < 0 {
 		return false
 	}
+
 	// A module that went from v11.0.0+incompatible back to v0.20.0 has old code in its high versions.
 	if semver.Build(other) != "" && semver.Build(mv.Version) == "" && semver.Major(other) != semver.Major(f.From) {
 		return false
 	}
+
 	return !slices.ContainsFunc(facts.Match(f.rule.source, f.path, other), func(a *advisory.Advisory) bool {
 		return a.ID == f.Advisory.ID
 	})

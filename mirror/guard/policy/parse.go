@@ -44,10 +44,12 @@ func parse(data []byte, stored bool) (*Policy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("line %w", err)
 	}
+
 	doc, err := document(text)
 	if err != nil {
 		return nil, err
 	}
+
 	p := parser{Policy: &Policy{Text: text, byPath: index{}, byVersion: index{}}, values: values{stored: stored}}
 	if p.file(doc.Content[0]); p.err == nil && p.rewritten {
 		p.err = p.encode(doc)
@@ -55,6 +57,7 @@ func parse(data []byte, stored bool) (*Policy, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
+
 	p.Doubts = p.doubts
 	return p.Policy, nil
 }
@@ -90,6 +93,7 @@ func (p *parser) file(root *yaml.Node) {
 	top := p.mapping(root, []string{"rules", "waivers", kindDefault, "contact"})
 	p.require(root, top, "rules")
 	p.contact = p.text(top["contact"], maxContact)
+
 	if p.oneOf(top[kindDefault], kindAllow, kindDeny) == kindDeny {
 		p.unlisted = &rule{kind: kindDefault, key: kindDefault}
 		p.rules = append(p.rules, p.unlisted)
@@ -100,6 +104,7 @@ func (p *parser) file(root *yaml.Node) {
 	for _, n := range p.list(top["waivers"]) {
 		p.waivers = append(p.waivers, p.rule(n, kindWaiver))
 	}
+
 	if p.needsFeed != nil && len(p.Feeds()) == 0 {
 		p.fail(p.needsFeed, `only a feed can name fixes; add an advisories rule, if need be with "refuse: none"`)
 	}
@@ -134,6 +139,7 @@ func (p *parser) rule(n *yaml.Node, kind string) *rule {
 		if p.unlisted == nil {
 			p.fail(n, `an allow rule needs "default: deny" at the top of the file; to open another rule, use except or a waiver`)
 		}
+
 	case kindHold:
 		p.require(n, f, "for")
 		r.wait = p.wait(f["for"])
@@ -144,12 +150,14 @@ func (p *parser) rule(n *yaml.Node, kind string) *rule {
 		if r.exemptsFixes {
 			p.needsFeed = f["fixes"]
 		}
+
 	case kindAdvisories:
 		r.source = parsed(&p.values, f[kind], func(s string) (string, error) { return s, advisory.CheckSource(s) })
 		r.refuse = p.oneOf(f["refuse"], "all", refuseFixable, "malicious", "none")
 		if r.refuse == refuseFixable {
 			p.newForm, p.fixable = "refuse: "+refuseFixable, true
 		}
+
 	case kindWaiver:
 		p.require(n, f, kindWaiver, "owner", "reason", "until")
 		p.text(f["owner"], maxContact)
@@ -200,6 +208,7 @@ func ParseEnd(text string) (time.Time, error) {
 	if t, err := time.Parse(time.DateOnly, text); err == nil {
 		return t.Add(day), nil
 	}
+
 	t, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "T", 1))
 	if err != nil {
 		return t, fmt.Errorf("%.40q is not a date such as 2030-01-31, or a time such as 2030-01-31T18:00:00Z", text)

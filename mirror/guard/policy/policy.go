@@ -170,6 +170,7 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 		d.Waived = d.Waived || ok
 		return ok
 	}
+
 	listed := p.unlisted == nil
 	for _, e := range matches {
 		switch {
@@ -184,6 +185,7 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 			if refusal.Waiver = exactKey(name, e.reason); !waived(refusal.Waiver, nil) {
 				return Decision{Refusal: refusal, Named: names.Canonical(e.pattern) == names.Canonical(mv.Path)}
 			}
+
 		case e.kind == kindAdvisories && e.refuse != "none":
 			found := facts.Match(e.source, mv.Path, mv.Version)
 			for _, a := range found {
@@ -200,6 +202,7 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 			}
 		}
 	}
+
 	if !listed && !waived(kindDefault, nil) {
 		return Decision{Refusal: p.refusal(mv, p.unlisted, "default deny", "no allow rule names this version"), Unlisted: true}
 	}

@@ -25,6 +25,7 @@ func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	root := bareCopy(doc.Content[0])
 	for _, key := range []string{"rules", "waivers"} {
 		if list := valueOf(root, key); list != nil {
@@ -65,6 +66,7 @@ func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
 	if valueOf(rule, kindHold) != nil {
 		return false
 	}
+
 	if except := valueOf(rule, "except"); except != nil {
 		keepPatterns(except, mayKnow)
 	}
@@ -72,6 +74,7 @@ func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
 		*feed = scalar(advisory.SignedSource(new(values).text(feed, maxValue)))
 		return true
 	}
+
 	for _, kind := range []string{kindDeny, kindAllow, kindWaiver} {
 		if patterns := valueOf(rule, kind); patterns != nil {
 			return keepPatterns(patterns, mayKnow) > 0
@@ -90,6 +93,7 @@ func keepPatterns(n *yaml.Node, keep func(names.Pattern) bool) int {
 			list.Content = append(list.Content, &item)
 		}
 	}
+
 	if len(list.Content) < len(all) {
 		*n = list
 	}

@@ -44,6 +44,7 @@ func (p *parser) encode(doc *yaml.Node) (err error) {
 	if p.Text, err = format(doc); err != nil {
 		return err
 	}
+
 	stored, err := ParseStored(p.Text)
 	if err == nil && !slices.Equal(stored.Keys(), p.Keys()) {
 		err = errors.New("its rules differ")
@@ -73,6 +74,7 @@ func (v *values) wait(n *yaml.Node) time.Duration {
 		if v.stored { // in a stored policy, M has always meant minutes
 			s = strings.ToLower(strings.ReplaceAll(s, " ", ""))
 		}
+
 		d, err := units.ParseDuration(s)
 		switch {
 		case err != nil:
@@ -93,6 +95,7 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 	if v.stored {
 		return parsed(v, n, names.StoredRange)
 	}
+
 	if n != nil && n.Kind == yaml.SequenceNode {
 		var texts []string
 		for _, item := range v.list(n) {
@@ -100,6 +103,7 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 				v.fail(item, `"*" is every version; leave out the key versions`)
 			}
 		}
+
 		if len(texts) == 0 {
 			v.fail(n, "the list of versions is empty; for every version, leave out the key")
 		}
@@ -108,8 +112,10 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 				v.fail(n, "the items of a list are alternatives, so these two contain every version; write %q", texts[0]+" "+texts[1])
 			}
 		}
+
 		v.rewrite(n, strings.Join(texts, " || "))
 	}
+
 	r := parsed(v, n, names.ParseRange)
 	v.doubt(n, r.Doubt())
 	return r
@@ -129,6 +135,7 @@ func (v *values) patterns(n *yaml.Node) (all []names.Pattern) {
 	if n == nil || n.Kind == yaml.SequenceNode {
 		items = v.list(n)
 	}
+
 	for _, item := range items {
 		list := v.text(item, maxValue)
 		var texts []string
@@ -136,6 +143,7 @@ func (v *values) patterns(n *yaml.Node) (all []names.Pattern) {
 			pattern := v.pattern(item, strings.TrimSpace(text))
 			all, texts = append(all, pattern), append(texts, pattern.String())
 		}
+
 		if !v.stored && !storedPattern.MatchString(list) {
 			v.rewrite(item, strings.Join(texts, ", "))
 		}
@@ -150,6 +158,7 @@ func (v *values) pattern(n *yaml.Node, text string) names.Pattern {
 	if v.stored {
 		return names.StoredPattern(text)
 	}
+
 	p, err := names.ParsePattern(text)
 	host, _, _ := strings.Cut(text, "/")
 	switch {
@@ -171,9 +180,11 @@ func (p *parser) review(n *yaml.Node, r *rule, patterns, except []names.Pattern)
 	if p.stored || p.err != nil {
 		return
 	}
+
 	if len(patterns) == 0 {
 		p.doubt(n, "the list of patterns is empty, so the rule has no effect")
 	}
+
 	if (!advisoryID.MatchString(r.opens) || strings.Contains(r.opens, ",")) && !exactForm.MatchString(r.opens) {
 		p.fail(n, "%q is not the name of one rule or the id of one advisory, such as hold or GO-2024-2687", r.opens)
 	}
@@ -181,15 +192,18 @@ func (p *parser) review(n *yaml.Node, r *rule, patterns, except []names.Pattern)
 	if (keysOf[kind] != nil || kind == kindDefault) && !slices.ContainsFunc(p.rules, func(r *rule) bool { return r.kind == kind }) {
 		p.doubt(n, fmt.Sprintf("the waiver has no effect, because there is no %s rule", kind))
 	}
+
 	for _, pattern := range patterns {
 		if !pattern.IsGlob() && r.except.has(names.Fold(pattern.String())) {
 			p.doubt(n, fmt.Sprintf("except covers all of %s, so the rule has no effect on it", pattern))
 		}
+
 		_, suffix, _ := module.SplitPathVersion(pattern.String())
 		if major := module.PathMajorPrefix(suffix); suffix != "" && major != "v1" && !r.versions.HasMajor(major) {
 			p.doubt(n, fmt.Sprintf("the versions of %s begin with %s, and %s has none of them", pattern, major, r.versions))
 		}
 	}
+
 	for _, e := range except {
 		if !e.IsGlob() && len(patterns) == 1 && !patterns[0].Match(e.String()) && !patterns[0].IsBelow(names.Fold(e.String())) {
 			p.doubt(n, fmt.Sprintf("except %s has no effect, because %s does not match it", e, patterns[0]))

@@ -84,6 +84,7 @@ func (v *values) text(n *yaml.Node, limit int) string {
 	if !v.is(n, yaml.ScalarNode, "one value") {
 		return ""
 	}
+
 	s := strings.TrimSpace(strings.ReplaceAll(n.Value, "\n", " "))
 	switch v.read += len(n.Value); {
 	case !strings.HasPrefix(n.Tag, "!!"): // YAML takes the first word of "!=v1.0.0 <v2" for a tag
@@ -103,6 +104,7 @@ func (v *values) oneOf(n *yaml.Node, choices ...string) string {
 	if n == nil {
 		return choices[0]
 	}
+
 	s := strings.ToLower(v.text(n, maxValue))
 	if !slices.Contains(choices, s) {
 		v.fail(n, "%.40q is not one of %s", s, strings.Join(choices, ", "))

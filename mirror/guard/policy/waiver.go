@@ -53,6 +53,7 @@ func (p *Policy) Waiving(key string) *Policy {
 		c = *p
 		c.byPath = maps.Clone(p.byPath)
 	}
+
 	c.byPath[everything.Prefix()] = slices.Clip(c.byPath[everything.Prefix()])
 	c.byPath.add(everything, &rule{kind: kindWaiver, opens: key, until: time.Unix(1<<40, 0)})
 	return &c
@@ -63,6 +64,7 @@ func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
 	if p == nil {
 		return false
 	}
+
 	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), "")
 	return !slices.ContainsFunc(keys, func(key string) bool {
 		return !slices.ContainsFunc(matches, func(w entry) bool {
@@ -95,10 +97,12 @@ func (a Approval) Lines() (lines []string) {
 	if a.Alias != "" && !names.StoredPattern(except).Match(a.Alias) && !names.StoredPattern(a.Alias).Match(paths) {
 		paths, except = paths+", "+a.Alias, except+", "+a.Alias+"/*"
 	}
+
 	until := a.Until.UTC().Format(time.RFC3339)
 	if a.Until.Equal(a.Until.Truncate(day)) {
 		until = a.Until.UTC().Add(-day).Format(time.DateOnly)
 	}
+
 	const form = "{module: %q, versions: %q, rule: %q, until: %s, owner: %s, reason: %s, except: %q} # request %s"
 	for _, key := range a.Rules { // YAML reads all escapes that Go writes for valid UTF-8
 		lines = append(lines, fmt.Sprintf(form, paths, names.Release(a.Module), key, until,
@@ -125,10 +129,12 @@ func Approve(text string, a Approval, now time.Time) (*Policy, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	lines := a.Lines()
 	if _, err := Parse([]byte("rules: []\nwaivers:\n" + asList(lines, 0, "\n"))); err != nil {
 		return nil, fmt.Errorf("a waiver cannot name %s: %w", a.Module, err)
 	}
+
 	for _, insert := range []func(string, []string) string{insertLines, insertNodes} {
 		var p *Policy
 		if p, err = ParseStored(insert(text, lines)); err != nil {
@@ -167,10 +173,12 @@ func insertLines(text string, items []string) string {
 	if !strings.HasSuffix(text, "\n") {
 		text += newline
 	}
+
 	_, key, list := waiversOf(text)
 	if key == nil {
 		return text + "waivers:" + newline + asList(items, 2, newline)
 	}
+
 	lines, indent := strings.SplitAfter(text, "\n"), key.Column+1
 	at := min(key.Line, len(lines))
 	if len(list.Content) > 0 {
@@ -185,6 +193,7 @@ func insertLines(text string, items []string) string {
 func insertNodes(text string, items []string) string {
 	doc, key, list := waiversOf(text)
 	_, newKey, added := waiversOf("waivers:\n" + asList(items, 0, "\n"))
+
 	root := doc.Content[0]
 	if root.Style = 0; key == nil {
 		root.Content = append(root.Content, newKey, added)
@@ -193,6 +202,7 @@ func insertNodes(text string, items []string) string {
 		added.Content = append(added.Content, resolved(list).Content...)
 		*list = *added
 	}
+
 	text, _ = format(doc) // after an error, the text is empty and does not parse
 	return text
 }
@@ -205,6 +215,7 @@ func (p *Policy) withoutEnded(now time.Time) *Policy {
 			lines[n-1], left = "", left-1
 		}
 	}
+
 	if shorter, err := ParseStored(strings.Join(lines, "")); err == nil && len(shorter.waivers) == left {
 		return shorter
 	}
