@@ -23,7 +23,9 @@ func (f *Fetcher) Acquire(ctx context.Context, mv module.Version, k artifact.Kin
 	if err := f.checkRequest(mv, k); err != nil {
 		return err
 	}
-	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) { // the other mirror and old peers may treat the module as public
+
+	// The other mirror and old peers may treat a private module as public.
+	if f.config.Sums == nil && f.config.Private.IsServed(mv.Path) {
 		return fmt.Errorf("%s is private, and fetched when a client asks for it: %w", mv, artifact.ErrPolicy)
 	}
 
@@ -95,7 +97,8 @@ func (p *priorities) wait(key string) (done func()) {
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.waiting[key]--; p.waiting[key] == 0 {
+		p.waiting[key]--
+		if p.waiting[key] == 0 {
 			delete(p.waiting, key)
 		}
 	}

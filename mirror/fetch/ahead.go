@@ -15,7 +15,7 @@ import (
 type Ahead struct {
 	Module module.Version
 	Kind   artifact.Kind
-	Slots  fairshare.Taker // for its flight, in place of the clients' slots
+	Slots  fairshare.Taker // the flight takes one of these, and none of the clients' slots
 	Stop   context.Context // when it ends, the fetch is cancelled, unless Wanted reports true
 	Wanted func() bool
 }

@@ -38,7 +38,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/fetch/transfer"
@@ -63,7 +63,7 @@ type Upkeep struct {
 	Changes      upkeep.Catalog         // read by the Keeper
 	Node         string                 // id of this node; a seq of Changes is valid only here
 	Databases    string                 // this node's checksum databases; Changes omits all others
-	Scrub        upkeep.ScrubberConfig  // only Every, Limit and Checks
+	Scrub        upkeep.ScrubberConfig  // the caller sets only Every, Limit and Checks
 	Garbage      upkeep.CollectorConfig // New sets Store, Waits, Log and Metrics
 	Bucket       *transfer.Bucket       // one more source of published blobs
 	PullLimit    int64                  // bytes a second of background pulls; 0: no limit
@@ -123,25 +123,46 @@ type Fetcher struct {
 	pending      *pending
 	reviews      reviews
 	priorities   *priorities
-	acquireLimit *rate.Limiter       // nil: none
-	inspections  fairshare.Semaphore // of blobs that seem damaged
+	acquireLimit *rate.Limiter  // nil: none
+	inspections  task.Semaphore // limits the checks of blobs that seem damaged
 }
 
 // New returns a Fetcher with its gate, keeper and garbage collector. It starts nothing.
 func New(c Config) (_ *Fetcher, err error) {
-	f := &Fetcher{config: c, catalog: resolve.Catalog{Index: c.Index}, pending: newPending(c.Log),
-		priorities: newPriorities(), acquireLimit: transfer.NewLimiter(c.AcquireLimit),
-		inspections: make(fairshare.Semaphore, 4)}
-	c.Garbage.Store, c.Garbage.Waits, c.Garbage.Log, c.Garbage.Metrics = c.Store, f.pending.hasBlob, c.Log, c.Metrics
+	f := &Fetcher{
+		config:       c,
+		catalog:      resolve.Catalog{Index: c.Index},
+		pending:      newPending(c.Log),
+		priorities:   newPriorities(),
+		acquireLimit: transfer.NewLimiter(c.AcquireLimit),
+		inspections:  make(task.Semaphore, 4),
+	}
+
+	c.Garbage.Store = c.Store
+	c.Garbage.Waits = f.pending.hasBlob
+	c.Garbage.Log, c.Garbage.Metrics = c.Log, c.Metrics
 	if f.Garbage, err = upkeep.NewCollector(c.Garbage); err != nil {
 		return nil, err
 	}
 	if f.gate, err = gate.New(f.gateConfig()); err != nil {
 		return nil, err
 	}
-	f.puller = transfer.NewPuller(transfer.Config{Peers: c.Peers, Manifest: f.catalog.Manifest, Store: c.Store,
-		Gate: f.gate, Flights: c.Flights, CheckSpace: c.CheckSpace, Limit: c.PullLimit, Bucket: c.Bucket, RetryFor: c.RetryFor,
-		Events: c.Events, Log: c.Log, Metrics: c.Metrics, Step: c.Step})
+
+	f.puller = transfer.NewPuller(transfer.Config{
+		Peers:      c.Peers,
+		Bucket:     c.Bucket,
+		Manifest:   f.catalog.Manifest,
+		Store:      c.Store,
+		Gate:       f.gate,
+		Flights:    c.Flights,
+		CheckSpace: c.CheckSpace,
+		RetryFor:   c.RetryFor,
+		Limit:      c.PullLimit,
+		Events:     c.Events,
+		Log:        c.Log,
+		Metrics:    c.Metrics,
+		Step:       c.Step,
+	})
 	damaged := func(d artifact.Digest, why error) { f.reportDamage(d, upkeep.ByPeer, why) }
 	f.Blobs = transfer.NewServer(f.puller, damaged, c.Load.Busy)
 
@@ -153,7 +174,8 @@ func New(c Config) (_ *Fetcher, err error) {
 	return f, nil
 }
 
-// gateConfig reaches the keeper through closures, because the keeper needs the gate, too.
+// gateConfig configures the gate. It calls the keeper through closures, because the keeper needs
+// the gate and is made after it.
 func (f *Fetcher) gateConfig() gate.Config {
 	c := &f.config
 	return gate.Config{

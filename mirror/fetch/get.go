@@ -71,7 +71,7 @@ func (f *Fetcher) Lookup(ctx context.Context, req artifact.Request) (artifact.Ma
 func (f *Fetcher) Get(ctx context.Context, req artifact.Request, man artifact.Manifest, id string) (Artifact, error) {
 	mv, k := req.Module, req.Kind
 	if k == artifact.Zip {
-		defer f.config.Room.Pin(mv)() // until it is open
+		defer f.config.Room.Pin(mv)() // an edge must not drop the zip before it is open
 	}
 
 	a, missing := f.openPublished(ctx, man, k)
@@ -189,7 +189,9 @@ func (f *Fetcher) fetchOnce(ctx context.Context, have artifact.Manifest, k artif
 	mv := have.Module
 	ctx, cancel := f.gate.WhileWriting(ctx)
 	defer cancel()
-	switch err = f.config.Store.Err(); {
+
+	err = f.config.Store.Err()
+	switch {
 	case err != nil: // the bytes could not be stored
 	case f.config.Peers != nil && have.Ref(k).IsZero():
 		job := f.askJob(mv, k, f.config.Flights.Asks)
@@ -264,5 +266,5 @@ func (f *Fetcher) ingest(ctx context.Context, mv module.Version, k artifact.Kind
 // published is called after an artifact of mv has reached this node's catalog.
 func (f *Fetcher) published(ctx context.Context, mv module.Version) {
 	f.config.Resolver.Published(ctx, mv)
-	f.pending.retry() // there is a quorum
+	f.pending.wake.Notify() // the commit shows that there is a quorum
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )
@@ -31,14 +32,14 @@ const (
 // Until then its blob has no manifest, and may be collected.
 type pending struct {
 	log  *slog.Logger
-	wake chan struct{} // capacity 1
+	wake task.Signal // makes CommitPending try again now
 
 	mu    sync.Mutex       // guards the fields below
 	items []*gate.Verified // oldest first
 	bytes int64
 }
 
-func newPending(log *slog.Logger) *pending { return &pending{log: log, wake: make(chan struct{}, 1)} }
+func newPending(log *slog.Logger) *pending { return &pending{log: log, wake: task.NewSignal()} }
 
 // removePendingFiles removes the files in which earlier releases kept the pending artifacts.
 func removePendingFiles(s *store.Store, log *slog.Logger) {
@@ -55,7 +56,8 @@ func cost(v *gate.Verified) int64 { return int64(len(v.Small)+len(v.Manifest.Rec
 func (p *pending) add(v *gate.Verified) {
 	mv := v.Manifest.Module
 	p.mu.Lock()
-	known, full := p.find(v.Kind, mv) != nil, len(p.items) >= maxPending || p.bytes+cost(v) > maxPendingBytes
+	known := p.find(v.Kind, mv) != nil
+	full := len(p.items) >= maxPending || p.bytes+cost(v) > maxPendingBytes
 	if !known && !full {
 		p.items = append(p.items, v)
 		p.bytes += cost(v)
@@ -67,7 +69,7 @@ func (p *pending) add(v *gate.Verified) {
 	case full:
 		p.logOf(v).Warn("served uncommitted and not kept: too many files are waiting for a quorum")
 	default:
-		p.retry()
+		p.wake.Notify()
 		p.logOf(v).Info("served uncommitted, and kept until there is a quorum", "digest", v.Ref.Digest)
 	}
 }
@@ -112,14 +114,6 @@ func (p *pending) drop(v *gate.Verified) {
 	if i := slices.Index(p.items, v); i >= 0 {
 		p.items = slices.Delete(p.items, i, i+1)
 		p.bytes -= cost(v)
-	}
-}
-
-// retry makes CommitPending try again now.
-func (p *pending) retry() {
-	select {
-	case p.wake <- struct{}{}:
-	default:
 	}
 }
 
@@ -171,7 +165,8 @@ func (f *Fetcher) CommitPending(ctx context.Context) {
 		if f.CommitOnce(ctx) {
 			wait = firstCommitRetry
 		} else {
-			again, wait = time.After(wait), min(2*wait, lastCommitRetry)
+			again = time.After(wait)
+			wait = min(2*wait, lastCommitRetry)
 		}
 
 		select {
@@ -194,7 +189,9 @@ func (f *Fetcher) CommitOnce(ctx context.Context) bool {
 			f.pending.logOf(v).Info("committed a file that was served uncommitted", "first", man.Ref(v.Kind) == v.Ref)
 			f.config.Resolver.UpdateLists(ctx, v.Manifest.Module.Path)
 		}
-		if err == nil || artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost) {
+
+		isHopeless := artifact.IsRefusal(err) || errors.Is(err, artifact.ErrPolicy) || errors.Is(err, gate.ErrLost)
+		if err == nil || isHopeless {
 			f.pending.drop(v)
 			continue
 		}

@@ -15,7 +15,7 @@ import (
 // Site configures a node whose only upstream is a centre that it obeys. The zero value is for all
 // other nodes.
 type Site struct {
-	Sums gate.Sums    // of private versions
+	Sums gate.Sums    // the centre's sums of private versions
 	Room *upkeep.Room // nil: the node keeps all zips
 
 	// ForgetZip takes the zip out of a manifest. If it is nil, the bytes of a zip never change.
@@ -38,7 +38,8 @@ func (f *Fetcher) ingestOrReplace(ctx context.Context, have artifact.Manifest, k
 	return f.gate.Ingest(ctx, have, k, id, pace)
 }
 
-// gateUpstream returns the upstream for the gate. On an edge, each zip takes its room first.
+// gateUpstream returns the upstream for the gate. On an edge, it reserves disk space for each zip
+// before the download.
 func (c *Config) gateUpstream() gate.Upstream {
 	if c.Room == nil || c.Upstream == nil {
 		return c.Upstream

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/store/gate"
@@ -31,7 +31,7 @@ type Upstream interface {
 // concerns the mirror's credentials, not the client's. So the client gets a 502, which is not
 // cached, and the operator gets an alarm.
 type Sources struct {
-	// Repeated says that requests are repeated after a fault, so a single one needs no operator.
+	// Repeated says that failed requests are repeated. A single failure then raises no alarm.
 	// Set it before the first use.
 	Repeated bool
 
@@ -60,10 +60,12 @@ const (
 
 // NewSources wraps up. If up is nil, only Refusing may be called. metrics may be nil.
 func NewSources(up Upstream, l *private.List, events *gate.Reporter, metrics prometheus.Registerer) *Sources {
-	failures := promauto.With(metrics).NewCounterVec(prometheus.CounterOpts{
-		Name: "modmirror_mirror_private_source_failures_total",
-		Help: "Failed or refused requests to sources of private modules, by reason and pattern of the entry.",
-	}, []string{"reason", "match"})
+	var set metric.Set
+	failures := set.CounterVec("modmirror_mirror_private_source_failures_total",
+		"Failed or refused requests to sources of private modules, by reason and pattern of the entry.",
+		"reason", "match")
+	set.MustRegister(metrics)
+
 	s := &Sources{upstream: up, private: l, events: events, failures: failures,
 		alarmed: map[string]time.Time{}, refused: map[string]refusal{}}
 	s.followEntries()
@@ -146,7 +148,10 @@ func (s *Sources) Pushed(root string) {
 // observe notes the result of a request to a source, and returns the error for the client.
 func (s *Sources) observe(ctx context.Context, path string, err error) error {
 	e := s.private.Of(path)
-	if e == nil || e.Public || errors.Is(err, artifact.ErrWithheld) && !artifact.IsAbsent(err) {
+	if e == nil || e.Public {
+		return err
+	}
+	if errors.Is(err, artifact.ErrWithheld) && !artifact.IsAbsent(err) {
 		return err
 	}
 

@@ -57,7 +57,8 @@ func (f *Fetcher) openStored(ctx context.Context, man artifact.Manifest, k artif
 	return a, nil
 }
 
-// notCached is a missing zip on a node that keeps only some. It takes the way of a lost zip.
+// notCached is the error for a missing zip on a node that keeps only some. The zip is then fetched
+// like a lost one.
 type notCached struct{}
 
 func (notCached) Error() string { return "published, but not in this node's cache" }
@@ -103,7 +104,8 @@ func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.
 	if f.config.Peers != nil || f.config.Bucket != nil {
 		err = f.puller.Refill(ctx, man, k)
 	}
-	if err == nil || f.config.Upstream == nil || ctx.Err() != nil || !lost && !errors.Is(err, fs.ErrNotExist) {
+	mayAskUpstream := f.config.Upstream != nil && (lost || errors.Is(err, fs.ErrNotExist))
+	if err == nil || ctx.Err() != nil || !mayAskUpstream {
 		return err
 	}
 
@@ -136,7 +138,8 @@ func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
 }
 
-// reportForged keeps this node's watermark behind a change whose blob is forged.
+// reportForged tells the keeper about a forged blob, so that this node does not count its change as
+// stored. It does not wait.
 func (f *Fetcher) reportForged(man artifact.Manifest, k artifact.Kind) {
 	job := f.config.Flights.Job("forged "+flight.Key(k, man.Module), f.config.Flights.FetchBudget, f.inspections)
 	flight.Start(job, func(ctx context.Context) (any, error) { return nil, f.Keeper.Forged(ctx, man, k) })

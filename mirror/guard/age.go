@@ -10,7 +10,7 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// ErrUndated is for a version whose age only the checksum database knows.
+// ErrUndated means that a check needs the age of a version, and only the checksum database knows it.
 var ErrUndated = fmt.Errorf("the policy needs the age of the version, and its record is not stored: %w",
 	artifact.ErrUnavailable)
 
@@ -37,7 +37,9 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	if refusal == nil {
 		return nil
 	}
-	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 { // the zip was stored, and evicted
+
+	// A zip that was stored and then evicted has passed the hold too.
+	if dropped, _, err := c.Policy.Catalog.LastDrop(ctx, mv); err != nil || dropped > 0 {
 		return err
 	}
 
@@ -66,7 +68,9 @@ func (g *Guard) enteredAt(ctx context.Context, man artifact.Manifest, lookUp boo
 			return at, fmt.Errorf("the policy needs the age of %s: %w", man.Module, err)
 		}
 	}
-	if at, err = g.config.Policy.Entered(ctx, record); err == nil && !at.IsZero() {
+
+	at, err = g.config.Policy.Entered(ctx, record)
+	if err == nil && !at.IsZero() {
 		g.entered.put(man.Module, at)
 	}
 	return at, err

@@ -26,7 +26,7 @@ import (
 // commit.
 
 const (
-	maxTagLookups = 32          // tags that one check asks the source about
+	maxTagLookups = 32          // one check asks the source about at most this many tags
 	retryAfter    = time.Minute // how long a stored artifact is served without asking a failing source again
 )
 
@@ -59,8 +59,16 @@ func (g *Guard) originOf(ctx context.Context, mv module.Version) (origin, error)
 // clearance records that no refused version had the commit of a stored version.
 type clearance struct {
 	epoch uint64
-	until time.Time // zero: the search was complete
+	until time.Time // when an incomplete search must be repeated; zero: it was complete
 	zip   bool      // the zip is stored
+}
+
+// covers reports whether c makes another search for q unnecessary in its epoch.
+func (c clearance) covers(q Question) bool {
+	if c.until.IsZero() {
+		return true
+	}
+	return (c.zip || !q.Zip) && time.Now().Before(c.until)
 }
 
 // checkCommit returns the refusal that a version inherits from another version of its commit.
@@ -68,23 +76,27 @@ func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err 
 	if len(m.removed)+len(m.blocked) == 0 && len(m.pinned) == 0 && !m.mayInherit(q.Version) {
 		return true, nil
 	}
-	cleared, key, ownName := m.guard.cleared, m.At(q.Version), m.name == m.path
-	if c, ok := cleared.Get(key); ok && ownName && c.epoch == m.epoch &&
-		(c.until.IsZero() || (c.zip || !q.Zip) && time.Now().Before(c.until)) {
+
+	key, ownName := m.At(q.Version), m.name == m.path
+	if c, ok := m.guard.cleared.Get(key); ok && ownName && c.epoch == m.epoch && c.covers(q) {
 		m.survey.notePartial(!c.until.IsZero())
 		return c.until.IsZero(), nil
 	}
 
 	s, err := m.searchCommit(ctx, q)
 	m.survey.notePartial(s.partial && err == nil)
-	if err == nil && ownName && s.stored && !s.waived {
+	if err != nil {
+		return false, err
+	}
+
+	if ownName && s.stored && !s.waived {
 		c := clearance{epoch: m.epoch, zip: q.Zip}
 		if s.partial {
 			c.until = time.Now().Add(retryAfter)
 		}
-		cleared.put(key, c)
+		m.guard.cleared.put(key, c)
 	}
-	return err == nil && !s.partial && !s.waived, err
+	return !s.partial && !s.waived, nil
 }
 
 // mayInherit reports whether a version can inherit the refusal of a range or an advisory.
@@ -104,10 +116,10 @@ type search struct {
 	Module
 	Question
 	asking  context.Context // for requests to the source; the catalog is still read after it ends
-	lookups int
-	commit  string // of the version in question
+	lookups int             // the number of tags that the source was asked about
+	commit  string          // the commit of the version in question
 
-	stored  bool  // the artifact is stored, and so survives an outage; only with LookUp
+	stored  bool  // the artifact is stored, and so is served in an outage; set only with LookUp
 	partial bool  // the source was not asked about a commit, or did not answer
 	waived  bool  // another version of the commit may become refused later
 	outage  error // the first temporary failure of the source
@@ -117,12 +129,16 @@ type search struct {
 func (m Module) searchCommit(ctx context.Context, q Question) (*search, error) {
 	c := &m.guard.config
 	s := &search{Module: m, Question: q, asking: ctx}
-	if s.LookUp = q.LookUp && c.Source != nil; s.LookUp {
+	s.LookUp = q.LookUp && c.Source != nil
+
+	if s.LookUp {
 		man, err := c.Catalog.Manifest(ctx, m.At(q.Version))
 		if err != nil {
 			return s, err
 		}
-		if s.stored = !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero(); s.stored {
+
+		s.stored = q.isStoredIn(man)
+		if s.stored {
 			var cancel context.CancelFunc
 			s.asking, cancel = context.WithTimeout(ctx, c.Wait)
 			defer cancel()
@@ -130,7 +146,8 @@ func (m Module) searchCommit(ctx context.Context, q Question) (*search, error) {
 	}
 
 	err := s.run(ctx)
-	if err == nil && s.outage != nil && (!s.stored || ctx.Err() != nil) {
+	needsSource := !s.stored || ctx.Err() != nil
+	if err == nil && s.outage != nil && needsSource {
 		err = fmt.Errorf("the rules need the commit of %s: %w", m.At(q.Version), s.outage)
 	}
 	return s, err
@@ -203,10 +220,10 @@ func (s *search) candidates(ctx context.Context) (all []string, err error) {
 	return all, nil
 }
 
-// commitIndex has the stored versions of a module path.
+// commitIndex groups the stored versions of a module path by their commits.
 type commitIndex struct {
-	versions   map[string][]string // by commit; "": only the source knows it
-	unreadable []string            // tags with a damaged info; only a refused one fails a search
+	versions   map[string][]string // the key "" has the tags whose commit only the source knows
+	unreadable []string            // tags with a damaged info; a search fails only if one of them is refused
 }
 
 func (m Module) storedCommits(ctx context.Context, path string) (commitIndex, error) {
@@ -300,7 +317,8 @@ func (s *search) inherit(ctx context.Context, other string) error {
 		s.survey.noteCommit(s.commit, s.Version, other)
 	}
 
-	if s.waived = s.waived || r.mayChange(); r.Refusal == nil {
+	s.waived = s.waived || r.mayChange()
+	if r.Refusal == nil {
 		r.Refusal = s.checkFlaws(ctx, Question{Version: other, Zip: s.Zip, LookUp: s.LookUp && !s.stored}, r.flaws)
 	}
 
@@ -349,7 +367,8 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 	return info.Commit(), nil
 }
 
-// noteTag records the commit that the source has named for a tag, in an epoch of the private entries.
+// noteTag records the commit that the source has named for a tag. entries is the epoch of the
+// private entries when the source was asked.
 func (s *search) noteTag(tag, commit string, entries uint64) {
 	s.guard.hasTag.put(s.At(commit), struct{}{})
 	s.guard.tagged.put(s.At(tag), origin{commit: commit, entries: entries})

@@ -76,25 +76,26 @@ func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre
 
 // findings returns the centre's findings about the module. They are zero on other nodes.
 func (m Module) findings() Findings {
-	if m.told == nil {
+	if m.fromCentre == nil {
 		return Findings{}
 	}
-	return *m.told
+	return *m.fromCentre
 }
 
 // IsRetracted reports whether the centre leaves an allowed version out of its list.
 func (m Module) IsRetracted(version string) bool {
-	return m.told != nil && slices.Contains(m.told.Retracted, version)
+	return m.fromCentre != nil && slices.Contains(m.fromCentre.Retracted, version)
 }
 
-// CentreRetracts reports whether IsRetracted replaces the retractions of the newest version here.
-// That version need not be the newest one at the centre.
+// CentreRetracts reports whether the caller must use IsRetracted, and not the go.mod of this node's
+// newest version. The centre may have a newer version, with other retractions.
 func (m Module) CentreRetracts(newest string) bool {
 	centre, removed := m.guard.config.Centre, m.removed[names.VersionKey(newest)]
 	return centre != nil && centre.Briefs() && (removed == nil || removed.By == ByCentre)
 }
 
-// CheckLatest returns the centre's refusal of @latest. A site would fall back on an older answer.
+// CheckLatest returns the centre's refusal of @latest. Without this check, a site would answer with
+// an older @latest.
 func (m Module) CheckLatest() error { return m.checkVerdict(Latest) }
 
 // checkVerdict returns the centre's refusal of a version, if it is still in force.
@@ -136,6 +137,6 @@ func (s *fixSearch) askCentre(listed []string) error {
 // MayHaveFindings reports whether the survey of a module can find anything but holds.
 func (g *Guard) MayHaveFindings(ctx context.Context, path string) bool {
 	m, err := g.Module(ctx, path)
-	return err != nil || m.told != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||
+	return err != nil || m.fromCentre != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||
 		g.config.Private.IsPrivate(path)
 }

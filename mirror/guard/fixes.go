@@ -25,7 +25,7 @@ import (
 //     there is a still higher fix. So this mode never refuses the last version of a module.
 
 const (
-	maxFixLookups = 8               // fixes whose age one check asks the checksum database about
+	maxFixLookups = 8               // one check looks up the age of at most this many fixes
 	unfixedFor    = 5 * time.Second // how long a version is served without looking for a fix again
 )
 
@@ -57,9 +57,10 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	if len(flaws) == 0 {
 		return nil
 	}
-	c, mv, useMemo := &m.guard.config, m.At(q.Version), m.name == m.path && m.survey == nil
-	if last, ok := m.guard.unfixed.Get(mv); ok && useMemo && last.epoch == m.epoch && (last.zip || !q.Zip) &&
-		c.Policy.Now().Before(last.until) {
+
+	c, mv := &m.guard.config, m.At(q.Version)
+	useMemo := m.name == m.path && m.survey == nil
+	if useMemo && m.isKnownUnfixed(q) {
 		return nil
 	}
 
@@ -77,7 +78,7 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	if err != nil {
 		return err
 	}
-	stored := !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero()
+	stored := q.isStoredIn(man)
 	if err := s.findRemotely(ctx, known, stored); err != nil {
 		return err
 	}
@@ -85,9 +86,10 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 
 	wait := unfixedFor
 	if s.outage != nil {
-		if wait = retryAfter; !stored || ctx.Err() != nil {
+		if !stored || ctx.Err() != nil {
 			return artifact.NotAbsent(fmt.Errorf("the rules need to know whether %s has a fix: %w", mv, s.outage))
 		}
+		wait = retryAfter
 	}
 
 	if useMemo {
@@ -97,15 +99,24 @@ func (m Module) checkFlaws(ctx context.Context, q Question, flaws []policy.Flaw)
 	return nil
 }
 
+// isKnownUnfixed reports whether a recent search under the same rules has found no allowed fix.
+func (m Module) isKnownUnfixed(q Question) bool {
+	last, ok := m.guard.unfixed.Get(m.At(q.Version))
+	if !ok || last.epoch != m.epoch {
+		return false
+	}
+	return (last.zip || !q.Zip) && m.guard.config.Policy.Now().Before(last.until)
+}
+
 // fixSearch looks for an allowed version that fixes a flaw of one version.
 type fixSearch struct {
 	Module
 	version string
 	flaws   []policy.Flaw
 
-	asking  context.Context // for other hosts; nil: they are not asked
-	lookups int
-	outage  error // the first temporary failure of another host
+	asking  context.Context // for requests to other hosts; nil: they are not asked
+	lookups int             // the number of ages that were looked up
+	outage  error           // the first temporary failure of another host
 }
 
 // findRemotely is like find, but it also asks other hosts for tags and ages.
@@ -114,7 +125,9 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	if c.Source == nil {
 		return nil
 	}
-	if s.asking = ctx; stored {
+
+	s.asking = ctx
+	if stored {
 		var cancel context.CancelFunc
 		s.asking, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()
@@ -172,7 +185,9 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		s.survey.noteFix(version, nil)
 		return true, nil
 	}
-	if c.Source == nil || s.guard.isEdge() { // these know no ages, and a stored zip has passed the holds
+
+	// An offline node or an edge knows no ages. It counts a stored zip, which has passed the holds.
+	if c.Source == nil || s.guard.isEdge() {
 		man, err := c.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {
 			s.survey.noteFix(version, nil)
@@ -194,7 +209,8 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 	}
 
 	s.lookups++
-	if err = s.checkAge(s.asking, Question{Version: version, LookUp: true}, r.hold); isOutage(err) {
+	err = s.checkAge(s.asking, Question{Version: version, LookUp: true}, r.hold)
+	if isOutage(err) {
 		s.outage = err
 	}
 	s.survey.noteFix(version, err)

@@ -97,7 +97,7 @@ type Guard struct {
 	blocked byPath[*Block]
 
 	entered memo[time.Time] // when a version's record entered the checksum database
-	origins memo[origin]    // of stored infos
+	origins memo[origin]    // the commits and aliases in stored infos
 	tagged  memo[origin]    // the commits of tags, as the source named them
 	hasTag  memo[struct{}]  // the commits in tagged, as path@commit
 	cleared memo[clearance] // versions that share no commit with a refused one
@@ -112,9 +112,17 @@ type Guard struct {
 
 // New returns a Guard.
 func New(c Config) *Guard {
-	g := &Guard{config: c, entered: newMemo[time.Time](), origins: newMemo[origin](), tagged: newMemo[origin](),
-		hasTag: newMemo[struct{}](), cleared: newMemo[clearance](), unfixed: newMemo[clearance](),
-		commits: newModuleMemo[commitIndex](), known: newModuleMemo[[]string]()}
+	g := &Guard{
+		config:  c,
+		entered: newMemo[time.Time](),
+		origins: newMemo[origin](),
+		tagged:  newMemo[origin](),
+		hasTag:  newMemo[struct{}](),
+		cleared: newMemo[clearance](),
+		unfixed: newMemo[clearance](),
+		commits: newModuleMemo[commitIndex](),
+		known:   newModuleMemo[[]string](),
+	}
 	g.watches.guard = g
 	return g
 }

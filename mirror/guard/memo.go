@@ -15,7 +15,8 @@ type memo[V any] struct{ *lru.Cache[module.Version, V] }
 func newMemo[V any]() memo[V] { return memo[V]{lru.New[module.Version, V](4 << 20)} }
 
 func (m memo[V]) put(mv module.Version, v V) {
-	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version) // the strings are parts of a request line
+	// The strings are parts of a request line, and would keep all of it in memory.
+	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version)
 	m.Put(mv, v, int64(len(mv.Path)+len(mv.Version)), 0)
 }
 
@@ -35,8 +36,8 @@ func newModuleMemo[V any]() moduleMemo[V] {
 	return moduleMemo[V]{lru.New[string, moduleValue[V]](32 << 20)}
 }
 
-// get returns the value for a spelling of m. It calls read unless it has one that is as new as m,
-// so a running import does not make one request read the versions again and again.
+// get returns the value for path, which is one spelling of m. It calls read unless the cached value
+// is at least as new as m. So during an import, one request still reads the versions only once.
 func (c moduleMemo[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
 	const versionCost = 128 // approximate bytes
 

@@ -17,21 +17,21 @@ import (
 
 // Module has the removals, blocks and rules for one module path, at one moment.
 type Module struct {
-	guard    *Guard
-	epoch    uint64
-	path     string   // as the client spelled it
-	name     string   // for the rules: path, or its alias
-	twins    []string // other paths of name, whose deny rules and advisories count too
-	removed  map[string]*artifact.RemovedError
-	blocked  map[string]*Block
-	shadowed map[string]*shadow.Error // by exact version
-	rules    *policy.Policy           // nil: none
-	facts    *policy.Facts            // for rules
-	pinned   []string                 // the versions that deny rules name exactly
-	told     *Findings                // of the centre; nil: none
-	survey   *Survey                  // gets the facts that checks find; nil for a client's request
+	guard      *Guard
+	epoch      uint64
+	path       string   // as the client spelled it
+	name       string   // the path that the rules are matched against: path, or its alias
+	twins      []string // other paths of name, whose deny rules and advisories count too
+	removed    map[string]*artifact.RemovedError
+	blocked    map[string]*Block
+	shadowed   map[string]*shadow.Error // by exact version
+	rules      *policy.Policy           // nil: none
+	facts      *policy.Facts            // the clock and the advisories that the rules use
+	pinned     []string                 // the versions that deny rules name exactly
+	fromCentre *Findings                // the centre's findings; nil: none
+	survey     *Survey                  // gets the facts that checks find; nil for a client's request
 
-	moduleEpoch uint64 // of path in the catalog; only with rules
+	moduleEpoch uint64 // the catalog's epoch of path; set only if there are rules
 }
 
 // Module returns the removals, blocks and rules for a module path.
@@ -58,11 +58,13 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 		return m, err
 	}
 	if g.config.Centre != nil {
-		if m.told, err = g.config.Centre.Findings(path); err != nil {
+		if m.fromCentre, err = g.config.Centre.Findings(path); err != nil {
 			return m, err
 		}
 	}
-	if m.rules, err = g.config.Policy.Current(ctx); m.rules != nil {
+
+	m.rules, err = g.config.Policy.Current(ctx)
+	if m.rules != nil {
 		m.facts, m.pinned = &g.config.Policy.Facts, m.rules.Pinned(m.name)
 		m.twins = g.config.Private.Twins(m.name)
 		for _, twin := range m.twins {
@@ -78,10 +80,10 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 
 // AllowsAll reports whether all versions are allowed.
 func (m Module) AllowsAll() bool {
-	return m.rules == nil && m.told == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
+	return m.rules == nil && m.fromCentre == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
 }
 
-// NextWaiverEnd returns when the next waiver ends, or zero. That raises no epoch.
+// NextWaiverEnd returns when the next waiver ends, or zero. The end of a waiver raises no epoch.
 func (m Module) NextWaiverEnd() time.Time {
 	if m.rules == nil {
 		return time.Time{}
@@ -124,7 +126,8 @@ func (m Module) rule(version, asked string) (r Ruling) {
 		return Ruling{Refusal: e}
 	}
 	if b := cmp.Or(m.blocked[key], m.blocked[""]); b != nil {
-		if r.waived = m.rules != nil && m.rules.WaivesBlock(named, asked, m.facts.Now()); !r.waived {
+		r.waived = m.rules != nil && m.rules.WaivesBlock(named, asked, m.facts.Now())
+		if !r.waived {
 			return Ruling{Refusal: m.blockRefusal(b, asked), Named: true}
 		}
 	}
@@ -166,6 +169,11 @@ type Question struct {
 	LookUp  bool             // the check may ask other hosts
 }
 
+// isStoredIn reports whether a manifest has enough to answer q without the source.
+func (q Question) isStoredIn(man artifact.Manifest) bool {
+	return !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero()
+}
+
 // Check returns nil if clients may have a version. Without LookUp, the error can be [ErrUndated].
 // If lasting is false, the decision can change within the epoch, so no cache may keep the answer.
 func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error) {
@@ -193,8 +201,12 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 	if m.checkVerdict(version) != nil {
 		return true
 	}
-	if r := m.Rule(version); r.Refusal != nil || len(r.flaws) > 0 &&
-		IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {
+
+	r := m.Rule(version)
+	if r.Refusal != nil {
+		return true
+	}
+	if len(r.flaws) > 0 && IsRefusal(m.checkFlaws(ctx, Question{Version: version}, r.flaws)) {
 		return true
 	}
 
@@ -206,10 +218,13 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 // lookUp it asks the source about commits that are not known here.
 func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool) (err error) {
 	m := Module{guard: g, path: mv.Path, name: mv.Path}
-	if m.removed, err = g.removalsOf(ctx, mv.Path); len(m.removed) == 0 {
+	m.removed, err = g.removalsOf(ctx, mv.Path)
+	if len(m.removed) == 0 {
 		return err
 	}
-	if err = m.Rule(mv.Version).Refusal; err == nil {
+
+	err = m.Rule(mv.Version).Refusal
+	if err == nil {
 		_, err = m.searchCommit(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
 	}
 

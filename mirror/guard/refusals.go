@@ -16,9 +16,9 @@ import (
 // maxRefusals bounds the result of Refusals. Each costs a check.
 const maxRefusals = 50
 
-// Refusals returns all refusals of a version's zip that waivers can open, one for each
+// Refusals returns all refusals of a version's zip that waivers can lift, one for each
 // [policy.WaiverKey]. The first is the one that clients see. It does not check rights. If no waiver
-// can open the version, the error is that refusal.
+// can lift a refusal, that refusal is the error.
 //
 // Without lookUp it asks no other host. If the age of the version is then unknown, the result has
 // the hold that may apply, and the error is [ErrUndated].
@@ -47,7 +47,8 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 			_, err := m.Check(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp})
 			refusal, ok := errors.AsType[*artifact.RefusedError](err)
 			if errors.Is(err, ErrUndated) {
-				refusal, ok, undated = m.Rule(mv.Version).hold.Refusal(mv, time.Time{}, m.facts.Now()), true, err
+				refusal, ok = m.Rule(mv.Version).hold.Refusal(mv, time.Time{}, m.facts.Now()), true
+				undated = err
 			}
 			if !ok && err != nil {
 				return nil, err
@@ -55,8 +56,12 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 			if !ok || slices.Contains(opened, policy.WaiverKey(refusal)) {
 				break
 			}
-			all, opened = append(all, refusal), append(opened, policy.WaiverKey(refusal))
-			m = m.waiving(opened[len(opened)-1], mv)
+
+			// Waive this refusal, so that the next check finds the one behind it.
+			key := policy.WaiverKey(refusal)
+			all = append(all, refusal)
+			opened = append(opened, key)
+			m = m.waiving(key, mv)
 		}
 	}
 
@@ -67,7 +72,10 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 // checks.
 func (m Module) waiving(key string, mv module.Version) Module {
 	last := m.guard
-	m.guard, m.rules, m.facts = New(last.config), m.rules.Waiving(key), &last.config.Policy.Facts
+	m.rules = m.rules.Waiving(key)
+	m.facts = &last.config.Policy.Facts
+
+	m.guard = New(last.config)
 	m.guard.commits, m.guard.known = last.commits, last.known // no rule changes them
 	if at, ok := last.entered.Get(mv); ok {
 		m.guard.entered.put(mv, at)

@@ -25,7 +25,8 @@ type Access interface {
 }
 
 // ErrPrivate is the error for a private module that clients should not request from this mirror.
-var ErrPrivate = fmt.Errorf("put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set: %w", artifact.ErrPolicy)
+var ErrPrivate = fmt.Errorf("put it in the client's GOPRIVATE, and in GONOPROXY and GONOSUMDB if these are set: %w",
+	artifact.ErrPolicy)
 
 // AccessError is a refusal whose text tells the client what to do.
 type AccessError struct{ Err error }
@@ -86,7 +87,7 @@ func (g *Guard) AsAbsent(r *http.Request, modulePath string, refusal error) erro
 	return fmt.Errorf("%s: this client may read only modules below this path: %w", modulePath, fs.ErrNotExist)
 }
 
-// LoggedIn is [Access.May].
+// LoggedIn calls [Access.May], and returns a refusal as an [*AccessError].
 func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 	if g.config.Access == nil {
 		return fmt.Errorf("no client can log in here: %w", ErrPrivate)

@@ -155,8 +155,8 @@ func (s *Survey) notePartial(partial bool) {
 	}
 }
 
-// noteHold records a refusal by a hold. Its end also changes lists. If the end is not known yet,
-// it is with the next dated head.
+// noteHold lets the survey expire at the end of a hold, which also changes lists. The end is unknown
+// until the leader has dated a tree head with the record. Then the survey expires in a minute.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))

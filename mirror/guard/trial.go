@@ -46,7 +46,8 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	onlyRules := m // other refusals are not reported, but they do rule out a fix
 	onlyRules.removed, onlyRules.blocked, onlyRules.shadowed = nil, nil, nil
 	r := onlyRules.Rule(mv.Version)
-	if err = r.Refusal; err == nil {
+	err = r.Refusal
+	if err == nil {
 		err = m.checkFlaws(ctx, Question{Version: mv.Version, Zip: true, LookUp: lookUp}, r.flaws)
 	}
 	if err == nil {
@@ -68,7 +69,8 @@ func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bo
 	}
 
 	c, asking := &t.guard.config, ctx
-	if lookUp = lookUp && c.Source != nil; lookUp {
+	lookUp = lookUp && c.Source != nil
+	if lookUp {
 		var cancel context.CancelFunc
 		asking, cancel = context.WithTimeout(ctx, c.Wait)
 		defer cancel()

@@ -24,7 +24,7 @@ type Stopper interface {
 // field of the request's state, so that it costs no allocation. The zero Watch watches nothing.
 type Watch struct {
 	list      *watches
-	ctx       context.Context // of the request
+	ctx       context.Context // the request's context
 	login     []string        // its Authorization header; the request itself belongs to its handler
 	stopper   Stopper
 	revoked   atomic.Pointer[error]
@@ -56,7 +56,8 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w.open, w.next, l.first = true, l.first, w
+	w.open = true
+	w.next, l.first = l.first, w
 	if w.next != nil {
 		w.next.prev = w
 	}
@@ -140,7 +141,8 @@ func (l *watches) check() {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ticking = l.first != nil; l.ticking {
+	l.ticking = l.first != nil
+	if l.ticking {
 		time.AfterFunc(watchEvery, l.check)
 	}
 }

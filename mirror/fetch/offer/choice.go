@@ -26,9 +26,9 @@ const alwaysDated = 8
 // choice chooses the versions of a module for one request.
 //
 // A hold needs a lookup for each version's age, and some modules have thousands. So choice dates
-// only the versions that the go command would pick: from the newest down to the first allowed one,
-// in each major version and in each minor version with a stored zip. Any other young version stays
-// in the list, and is refused when it is requested.
+// (looks up the age of) only the versions that the go command would pick. It goes from the newest
+// down to the first allowed one, in each major version and in each minor version with a stored zip.
+// Any other young version stays in the list, and is refused when it is requested.
 type choice struct {
 	rules
 	cachedOnly bool
@@ -121,7 +121,8 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 		return nil, err
 	}
 
-	withInfo := guard.Question{Version: info.Version, Info: info} // the info names the commit of a tag that is not stored
+	// The info names the commit of a tag that is not stored.
+	withInfo := guard.Question{Version: info.Version, Info: info}
 	if _, err := r.Check(ctx, withInfo); err == nil {
 		return a, nil
 	}
@@ -132,7 +133,7 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 	}
 	defer cancel()
 
-	if r.alias != "" { // the replacement for a refused version must pass both
+	if r.alias != "" { // a replacement must pass the rules for the alias and for the module's own path
 		own := *c
 		if own.rules, err = r.rulesOf(ctx, r.path, guard.Alias{}); err != nil {
 			return nil, err
@@ -142,7 +143,8 @@ func (r rules) latest(ctx context.Context, a *resolve.Answer, cachedOnly bool) (
 
 	refusal := c.datedVerdict(ctx, info.Version)
 	if refusal == nil {
-		if _, refusal = c.Check(ctx, withInfo); !guard.IsRefusal(refusal) {
+		_, refusal = c.Check(ctx, withInfo)
+		if !guard.IsRefusal(refusal) {
 			return a, nil
 		}
 	}
@@ -285,7 +287,9 @@ func (c *choice) lookUp(ctx context.Context, versions []string) {
 
 // young returns the versions that a hold hides. versions begin with the most preferred one.
 func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
-	young, settled, used := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	young := map[string]bool{}
+	settled := map[string]bool{} // the major and minor versions in which an allowed version is found
+	used := map[string]bool{}    // the minor versions with a stored zip
 	for _, v := range c.stored {
 		used[semver.MajorMinor(c.release(v))] = true
 	}
@@ -296,18 +300,22 @@ func (c *choice) young(ctx context.Context, versions []string) map[string]bool {
 	for _, v := range versions {
 		if release := c.release(v); release != last { // all platforms of a toolchain share one verdict
 			major, minor := semver.Major(release), semver.MajorMinor(release)
-			chosen := !settled[major] || used[minor] && !settled[minor] || semver.Compare(release, highest) > 0
-			if recent := releases < alwaysDated; chosen || recent && release != v { // lookUp skips toolchains
+			mayBePicked := !settled[major] || used[minor] && !settled[minor] || semver.Compare(release, highest) > 0
+			isRecent := releases < alwaysDated
+			isToolchain := release != v // lookUp skips toolchains
+
+			if mayBePicked || isRecent && isToolchain {
 				hidden = c.datedVerdict(ctx, v) != nil
 			} else { // a failed lookup of an older tag must not fail the list
-				hidden = recent && guard.IsRefusal(c.verdict(ctx, v, false))
+				hidden = isRecent && guard.IsRefusal(c.verdict(ctx, v, false))
 			}
 
 			if !hidden {
 				settled[major], settled[minor] = true, true
 				highest = slices.MaxFunc([]string{highest, release}, semver.Compare)
 			}
-			last, releases = release, releases+1
+			last = release
+			releases++
 		}
 
 		if hidden {

@@ -57,9 +57,13 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 	var alias guard.Alias
 	if man.Record.IsOwn() {
 		alias, err = f.config.Guard.AliasOf(ctx, man.Module)
-		may, _ := ctx.Value(aliasRightKey{}).(AliasRight)
-		if err != nil || alias.Path != "" && (may == nil || !may(man.Module.Path, alias)) {
+		if err != nil {
 			return false, err
+		}
+
+		may, _ := ctx.Value(aliasRightKey{}).(AliasRight)
+		if alias.Path != "" && (may == nil || !may(man.Module.Path, alias)) {
+			return false, nil
 		}
 	}
 
@@ -72,7 +76,9 @@ func (f *Filter) filterChange(ctx context.Context, c *artifact.Change) (visible 
 		err = f.storedVerdict(ctx, man.Module, alias)
 	}
 	if err != nil && guard.IsRefusal(err) {
-		c.Refused, man.Info, man.Zip, err = true, artifact.Ref{}, artifact.Ref{}, nil
+		c.Refused = true
+		man.Info, man.Zip = artifact.Ref{}, artifact.Ref{}
+		err = nil
 	}
 
 	empty := man.Info.IsZero() && man.Mod.IsZero() && man.Zip.IsZero()

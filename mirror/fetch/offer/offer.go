@@ -21,6 +21,7 @@ import (
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/fetch"
@@ -58,24 +59,32 @@ type Filter struct {
 	staleWait time.Duration
 	failed    *lru.Cache[string, failedFetch]       // by module path
 	retracted *lru.Cache[string, gomod.Retractions] // by path@version
-	parsing   fairshare.Semaphore                   // one slot; held while a go.mod is read and parsed
+	parsing   task.Semaphore                        // one slot; held while a go.mod is read and parsed
 	longLists *fairshare.Large                      // limits the long lists that are filtered at once
 
-	// See reuse.go.
+	// Results that are reused for modules with many versions; see reuse.go.
 	allowedLists  results[*resolve.Answer]
 	allowedHeld   results[[]string]
 	newestAllowed results[string]
-	newestKnown   results[string] // whatever the rules say
+	newestKnown   results[string] // the newest version, whether or not the rules allow it
 }
 
 // New returns a Filter.
 func New(c Config) *Filter {
 	const cacheBytes = 4 << 20
-	return &Filter{config: c, staleWait: c.Resolver.Settings().StaleWait,
-		failed: lru.New[string, failedFetch](cacheBytes), retracted: lru.New[string, gomod.Retractions](cacheBytes),
-		parsing: make(fairshare.Semaphore, 1), longLists: fairshare.NewLarge(2),
-		allowedLists: newResults[*resolve.Answer](), allowedHeld: newResults[[]string](),
-		newestAllowed: newResults[string](), newestKnown: newResults[string]()}
+	return &Filter{
+		config:    c,
+		staleWait: c.Resolver.Settings().StaleWait,
+		failed:    lru.New[string, failedFetch](cacheBytes),
+		retracted: lru.New[string, gomod.Retractions](cacheBytes),
+		parsing:   make(task.Semaphore, 1),
+		longLists: fairshare.NewLarge(2),
+
+		allowedLists:  newResults[*resolve.Answer](),
+		allowedHeld:   newResults[[]string](),
+		newestAllowed: newResults[string](),
+		newestKnown:   newResults[string](),
+	}
 }
 
 // rules are the rules for one module path, or for its alias, at one moment.
@@ -111,8 +120,8 @@ func (r rules) verdict(ctx context.Context, version string, lookUp bool) error {
 // are no modules. A stranger may have published such a directory, so the private source decides.
 func (f *Filter) CheckShadowed(ctx context.Context, req artifact.Request) error {
 	refusal := f.config.Guard.CheckShadowed(ctx, req.Module)
-	mayAsk := !req.CachedOnly && !f.config.Resolver.IsOffline()
-	if refusal != nil && guard.IsRefusal(refusal) && req.Kind == artifact.Info && mayAsk {
+	mayAsk := req.Kind == artifact.Info && !req.CachedOnly && !f.config.Resolver.IsOffline()
+	if refusal != nil && guard.IsRefusal(refusal) && mayAsk {
 		if _, _, err := f.config.Resolver.Query(ctx, req.Module, false); artifact.IsAbsent(err) {
 			return fmt.Errorf("%v; its private source lacks it: %w", refusal, err)
 		}
@@ -132,13 +141,19 @@ func (f *Filter) CheckRequest(ctx context.Context, req artifact.Request, alias g
 
 	mv := req.Module
 	r, err := f.rulesOf(ctx, mv.Path, alias)
-	if err != nil || r.AllowsAll() || req.Kind == artifact.Info && !r.Rule(mv.Version).Named {
+	if err != nil || r.AllowsAll() {
 		return true, err
 	}
+	if req.Kind == artifact.Info && !r.Rule(mv.Version).Named {
+		return true, nil
+	}
+
 	q := guard.Question{Version: mv.Version, Zip: req.Kind == artifact.Zip}
-	if lasting, err = r.Check(ctx, q); errors.Is(err, guard.ErrUndated) {
+	lasting, err = r.Check(ctx, q)
+	if errors.Is(err, guard.ErrUndated) {
 		// Fetching the go.mod stores the record. It fails with the same 404 or 503 as the zip would.
-		if err = f.config.Fetcher.Ensure(ctx, goModOf(mv, req.CachedOnly), id); err == nil && req.CachedOnly {
+		err = f.config.Fetcher.Ensure(ctx, goModOf(mv, req.CachedOnly), id)
+		if err == nil && req.CachedOnly {
 			lasting, err = r.Check(ctx, q)
 		}
 	}
@@ -193,7 +208,8 @@ func (f *Filter) NewestAlias(ctx context.Context, path string) (guard.Alias, err
 	in := inputs{key: path, state: f.stateOf(path)}
 	newest, ok := f.newestKnown.get(in)
 	if !ok {
-		versions, _ := f.config.Resolver.Index.Versions(ctx, path) // each version is checked again when it is requested
+		// An error is ignored, because each version is checked again when it is requested.
+		versions, _ := f.config.Resolver.Index.Versions(ctx, path)
 		if len(versions) == 0 {
 			return guard.Alias{}, nil
 		}

@@ -21,7 +21,7 @@ import (
 type failedFetch struct {
 	req    artifact.Request
 	at     time.Time
-	single bool // the source may have answered the next request
+	single bool // only one attempt has failed, so the source may answer the next one
 }
 
 // failedFetchTTL is how long a failed fetch is remembered if no client asks for the module's list.
@@ -30,13 +30,20 @@ const failedFetchTTL = time.Hour
 // NoteFetch must be called with the result of each request for an artifact. It reports whether err
 // is an outage: a 503 or 504 that concerns more than this client or this version's record.
 func (f *Filter) NoteFetch(req artifact.Request, err error) bool {
-	if req.CachedOnly || !artifact.IsFailure(err) || artifact.IsUnknown(err) || errors.Is(err, artifact.ErrMalformed) ||
-		errors.Is(err, context.Canceled) || errors.Is(err, artifact.ErrUnrecorded) {
+	if req.CachedOnly || !isOutage(err) {
 		return false
 	}
 
 	f.remember(failedFetch{req, time.Now(), f.config.Retry.Window > 0 && retry.IsSingle(err)})
 	return true
+}
+
+func isOutage(err error) bool {
+	if !artifact.IsFailure(err) || artifact.IsUnknown(err) {
+		return false
+	}
+	return !errors.Is(err, artifact.ErrMalformed) && !errors.Is(err, context.Canceled) &&
+		!errors.Is(err, artifact.ErrUnrecorded)
 }
 
 // Deliverable returns the list or @latest that req asks for, so that "go get MODULE@latest" works
@@ -66,7 +73,8 @@ func (f *Filter) Deliverable(ctx context.Context,
 	}
 
 	stale := outcome == artifact.OutcomeStale
-	if req.Op == artifact.OpLatest && !stale && !req.Tagged && f.config.Private.IsFromGit(req.Module.Path) {
+	acceptsCommit := req.Op == artifact.OpLatest && !req.Tagged
+	if acceptsCommit && !stale && f.config.Private.IsFromGit(req.Module.Path) {
 		a = f.newestCommit(ctx, req.Module.Path, a)
 	}
 
@@ -96,12 +104,14 @@ func (f *Filter) newestCommit(ctx context.Context, path string, tagged *resolve.
 	return head
 }
 
-// usable returns the versions in a, and in an outage the versions that clients can download and
-// verify. If a is stale, its refresh began at start.
+// usable returns the versions in a, and the versions that clients can download and verify during an
+// outage. If a needs no reduction, usable is empty. If a is stale, its refresh began at start.
 func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.Answer, stale bool,
 	start time.Time) (offered, usable []string) {
 	path, c := req.Module.Path, &f.config
-	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != "" // with an own checksum database, every version needs a commit
+
+	// With an own checksum database, every version needs a commit.
+	own := c.OwnSumDB != nil && c.OwnSumDB.GOSUMDB(ctx) != ""
 	cannotCommit := (own || !c.Fetcher.ServesUncommitted(path)) && c.Starved() != nil
 	onlySigned := own && cannotCommit
 	if !stale && !cannotCommit && !f.hasFailedFetch(ctx, path, a) {
@@ -113,7 +123,8 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 
 	offered = versionsIn(req.Op, a)
 	held, err := c.Resolver.Held(ctx, path, nil)
-	if held = c.Fetcher.Cached(ctx, path, held); err != nil || len(held) == 0 || len(offered) == 0 {
+	held = c.Fetcher.Cached(ctx, path, held)
+	if err != nil || len(held) == 0 || len(offered) == 0 {
 		return nil, nil // the unreduced answer needs no catalog
 	}
 
@@ -129,8 +140,11 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 	isSigned := func(v string) bool { return c.OwnSumDB.IsSigned(ctx, module.Version{Path: path, Version: v}) }
 
 	missing := only(offered, func(v string) bool { return !isHeld(v) })
-	onlyHeld := cannotCommit || len(missing) > 0 &&
-		(stale && f.listFails(ctx, req, missing, start) || f.fetchesFail(ctx, path, offered, isHeld))
+	onlyHeld := cannotCommit
+	if !onlyHeld && len(missing) > 0 {
+		onlyHeld = stale && f.listFails(ctx, req, missing, start) || f.fetchesFail(ctx, path, offered, isHeld)
+	}
+
 	versions := held
 	if !onlyHeld {
 		versions = slices.Concat(offered, held)
@@ -146,7 +160,7 @@ func (f *Filter) usable(ctx context.Context, req artifact.Request, a *resolve.An
 }
 
 // onlyAllowed returns the versions of a list and the held ones as the rules filter them. It asks no
-// other host. After an error it filters less, because [Filter.Allowed] has the last word.
+// other host. After an error it filters less, which is safe because [Filter.Allowed] runs later.
 func (f *Filter) onlyAllowed(ctx context.Context, req artifact.Request, offered, held []string) (_, _ []string) {
 	path, listed := req.Module.Path, offered
 	if req.Op == artifact.OpLatest {
@@ -188,7 +202,9 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 		}
 		return f.config.Resolver.InfoOf(ctx, resolve.Newest(path, usable))
 	}
-	if newest := resolve.Newest(path, offered); !slices.Contains(usable, newest.Version) { // its retractions must still apply
+
+	// The retractions of the newest version must still apply when it is left out.
+	if newest := resolve.Newest(path, offered); !slices.Contains(usable, newest.Version) {
 		usable = f.config.Resolver.UnretractedBy(ctx, newest, usable)
 	}
 
@@ -205,8 +221,9 @@ func (f *Filter) reduce(ctx context.Context, req artifact.Request, a *resolve.An
 	return resolve.NewAnswer(artifact.FormatList(kept))
 }
 
-// listFails reports whether the source is down, after a stale answer to req. One failure with a
-// Retry-After does not show that, so fetchesFail then decides by the newest of the missing versions.
+// listFails reports whether the source is down, after a stale answer to req. A single failure with a
+// Retry-After proves no outage. In that case listFails makes fetchesFail try the newest missing
+// version.
 func (f *Filter) listFails(ctx context.Context, req artifact.Request, missing []string, start time.Time) bool {
 	down := f.config.Resolver.IsDown(ctx, req, start)
 	if !down || !f.config.Resolver.IsPaused(req) {
@@ -224,7 +241,8 @@ func (f *Filter) remember(failed failedFetch) {
 	f.failed.Put(mv.Path, failed, int64(128+len(mv.String())), failedFetchTTL)
 }
 
-// hasFailedFetch reports whether fetchesFail can be true for a. It reads only one version.
+// hasFailedFetch reports whether a has a version whose fetch has failed and that is still missing.
+// It is a cheap test before fetchesFail, and reads only one manifest.
 func (f *Filter) hasFailedFetch(ctx context.Context, path string, a *resolve.Answer) bool {
 	last, ok := f.failed.Get(path)
 	mv := last.req.Module
@@ -270,8 +288,8 @@ func (f *Filter) fetchesFail(ctx context.Context, path string, offered []string,
 	return false
 }
 
-// signsNewest is signs for the newest version that is in a or held. It reports true if there is no
-// held version to fall back on.
+// signsNewest calls signs with the newest version that is in a or is held. It reports true if there
+// is no held version to fall back on.
 func (f *Filter) signsNewest(ctx context.Context, req artifact.Request, a *resolve.Answer) bool {
 	path := req.Module.Path
 	in := inputs{fmt.Sprintln(path, req.Op), f.stateOf(path), a.Body}

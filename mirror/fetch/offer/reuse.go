@@ -7,7 +7,8 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// Some results take a look at each version of a module. If it has many versions, they are reused.
+// A filtered list, and some other results, need a check of each version of a module. For a module
+// with many versions, later requests reuse these results.
 //
 // A change of the rules, of the stored versions or of the source's answer shows at once, and so does
 // the end of a waiver. The end of a hold, and a commit or an age that another request has looked up,
@@ -17,7 +18,7 @@ const (
 	reuseFor     = 5 * time.Second
 )
 
-// state is the moment at which the work on a result began.
+// state identifies the rules and the stored versions when the work on a result began.
 type state struct {
 	epoch, moduleEpoch uint64
 	nextWaiverEnd      int64 // Unix time; only for results that depend on the rules

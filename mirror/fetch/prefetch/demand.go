@@ -48,7 +48,8 @@ func (d *demand) noteRequest(f File) (useful bool) {
 
 	key := keyOf(f)
 	d.requested.Put(key, true, 0, usefulFor)
-	if useful = d.unasked[key]; useful {
+	useful = d.unasked[key]
+	if useful {
 		delete(d.unasked, key)
 		d.useful.Inc()
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	// window is the most entries of a list that are predicted ahead of the client.
 	window = 32
-	// maxRunBytes bounds the memory of a Run, which is enough for about 4,000 versions. It ignores
-	// further ones.
+	// maxRunBytes bounds the memory of a Run. It is enough for about 4,000 versions, and a full Run
+	// ignores further ones.
 	maxRunBytes = 1 << 20
 
 	versionBytes = 200 // memory for a version, without its name
@@ -118,7 +118,8 @@ func (r *Run) afterInfo(v *runVersion) []File {
 	}
 
 	r.infos = append(r.infos, v)
-	if r.listsAll = r.listsAll || v.selected && !v.loaded; r.listsAll {
+	r.listsAll = r.listsAll || v.selected && !v.loaded
+	if r.listsAll {
 		return ahead(r.build, v, artifact.Info)
 	}
 
@@ -146,8 +147,13 @@ func (r *Run) Requires(mv module.Version, list []module.Version, pruned bool) bo
 	defer r.mu.Unlock()
 
 	by := r.versions[mv]
-	if by == nil || !by.loaded {
-		return by == nil || !(r.listsAll && by.selected) && r.modsAfterZip < evidence
+	if by == nil {
+		return true
+	}
+	if !by.loaded {
+		isListing := r.listsAll && by.selected
+		isBuilding := r.modsAfterZip >= evidence
+		return !isListing && !isBuilding
 	}
 
 	for _, required := range list {

@@ -21,21 +21,22 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/fetch"
 )
 
 const (
-	maxFetches = 16               // at a time
-	maxQueued  = 2048             // files; more are dropped
+	maxFetches = 16               // concurrent fetches
+	maxQueued  = 2048             // files in the queue; more are dropped
 	idleAfter  = 10 * time.Second // the queue is dropped after this time without a client's request
 	namesBytes = 3 << 20          // for each of Prefetcher.seen and demand.requested
 	maxRuns    = 32               // clients whose requests are followed at a time
@@ -56,12 +57,12 @@ type Prefetcher struct {
 	config  Config
 	demand  *demand
 	results *prometheus.CounterVec
-	slots   fairshare.Semaphore      // for flights; there is always a free one
+	slots   task.Semaphore           // flights need slots; dispatch starts no more than fit
 	seen    *lru.Cache[string, bool] // recently queued files
 	runs    *lru.Cache[string, *Run] // by client
 
-	parses  chan struct{} // a slot for each go.mod that is being parsed or waits
-	parsing sync.Mutex    // limits parsing to one processor
+	parses  task.Semaphore // a slot for each go.mod that is being parsed or waits
+	parsing sync.Mutex     // limits parsing to one processor
 
 	mu      sync.Mutex // guards queue, active and running.Add
 	queue   []queued
@@ -79,17 +80,24 @@ type queued struct {
 
 // New returns a Prefetcher. The caller must call Stop and then Wait.
 func New(c Config) *Prefetcher {
-	results := promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
-		Name: "modmirror_mirror_look_ahead_total",
-		Help: "Infos, go.mod files and zips queued for look-ahead, by result. " +
-			"A fetched file is later also counted as useful or useless.",
-	}, []string{"end"})
+	var metrics metric.Set
+	results := metrics.CounterVec("modmirror_mirror_look_ahead_total",
+		"Infos, go.mod files and zips queued for look-ahead, by result. "+
+			"A fetched file is later also counted as useful or useless.", "end")
 	for _, result := range []string{"fetched", "held", "failed", "dropped", "useful", "useless"} {
 		results.WithLabelValues(result)
 	}
-	p := &Prefetcher{config: c, demand: newDemand(results), results: results,
-		slots: make(fairshare.Semaphore, maxFetches), parses: make(chan struct{}, maxParses),
-		seen: lru.New[string, bool](namesBytes), runs: lru.New[string, *Run](maxRuns * maxRunBytes)}
+	metrics.MustRegister(c.Metrics)
+
+	p := &Prefetcher{
+		config:  c,
+		demand:  newDemand(results),
+		results: results,
+		slots:   make(task.Semaphore, maxFetches),
+		parses:  make(task.Semaphore, maxParses),
+		seen:    lru.New[string, bool](namesBytes),
+		runs:    lru.New[string, *Run](maxRuns * maxRunBytes),
+	}
 	p.open, p.stop = context.WithCancel(context.Background())
 	return p
 }
@@ -168,16 +176,16 @@ func (p *Prefetcher) Served(run *Run, mv module.Version, goMod []byte) {
 	if p.open.Err() != nil {
 		return
 	}
-	select {
-	case p.parses <- struct{}{}:
-		p.running.Go(func() {
-			p.queueRequirements(run, mv, goMod)
-			<-p.parses
-			p.dispatch()
-		})
-	default:
+	if !p.parses.TryAcquire() {
 		p.countDropped(1)
+		return
 	}
+
+	p.running.Go(func() {
+		p.queueRequirements(run, mv, goMod)
+		p.parses.Release()
+		p.dispatch()
+	})
 }
 
 // queueRequirements queues the go.mod files that the go command will read after that of mv. It
@@ -190,7 +198,12 @@ func (p *Prefetcher) queueRequirements(run *Run, mv module.Version, goMod []byte
 	p.parsing.Lock()
 	defer p.parsing.Unlock()
 	f, err := gomod.Parse(goMod)
-	if err != nil || run != nil && !run.Requires(mv, f.Require, f.Pruned()) || f.Pruned() {
+	if err != nil {
+		return
+	}
+
+	isFollowed := run == nil || run.Requires(mv, f.Require, f.Pruned())
+	if !isFollowed || f.Pruned() {
 		return
 	}
 

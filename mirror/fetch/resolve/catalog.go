@@ -38,7 +38,8 @@ type Index interface {
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
 	// Listing returns the upstream's last list and @latest of path.
 	Listing(ctx context.Context, path string) (artifact.Listing, error)
-	// HasLongListing is a cheap test that must be false for a listing without versions and @latest.
+	// HasLongListing reports whether the listing of path is large, without decoding it. It must
+	// report false for a listing without versions and @latest.
 	HasLongListing(ctx context.Context, path string) bool
 	// PublishListing replaces the list if l.Listed is set, and @latest if l.Latested is set.
 	PublishListing(ctx context.Context, l artifact.Listing) error
@@ -120,7 +121,8 @@ func (c Catalog) Unretracted(ctx context.Context, path string, held []string) []
 func (c Catalog) UnretractedBy(ctx context.Context, newest module.Version, held []string) []string {
 	man, err := c.Manifest(ctx, newest)
 	offered := man.IsHeld() && slices.Contains(held, newest.Version) // an edge may have dropped its zip
-	if err != nil || offered || man.Mod.IsZero() || man.Mod.Size > artifact.MaxInline {
+	hasInlineGoMod := !man.Mod.IsZero() && man.Mod.Size <= artifact.MaxInline
+	if err != nil || offered || !hasInlineGoMod {
 		return held
 	}
 
@@ -205,7 +207,7 @@ func CompareLatest(a, b string) int { return preferenceOf(a).compare(preferenceO
 type preference struct {
 	version string
 	rank    int
-	time    time.Time // of a pseudo-version; an invalid date is zero, and so the oldest
+	time    time.Time // the time in a pseudo-version; an invalid date is zero, and so the oldest
 }
 
 // The ranks of versions.

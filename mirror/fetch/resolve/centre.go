@@ -80,3 +80,34 @@ func (r *Resolver) AdoptListing(ctx context.Context, path string, list, latest [
 func (r *Resolver) longAgo() time.Time {
 	return time.Unix(max(time.Now().Add(-2*r.config.ListTTL).Unix(), 1), 0).UTC()
 }
+
+// ImportListing stores the list and @latest that another mirror had at a time. Either may be nil.
+// Newer answers in the catalog stay. A module without a stored version gets no listing.
+func (r *Resolver) ImportListing(ctx context.Context, path string, list, latest []byte, at time.Time) error {
+	if first, err := r.Index.FirstVersion(ctx, path); first == "" && (err == nil || artifact.IsAbsent(err)) {
+		return nil
+	}
+
+	known, err := r.Index.Listing(ctx, path)
+	if err != nil && !artifact.IsAbsent(err) {
+		return err
+	}
+
+	at = at.UTC().Truncate(time.Second)
+	l := artifact.Listing{Path: path}
+	if list != nil && !at.Before(known.Listed) {
+		l.Versions, l.Listed = forCatalog(artifact.ParseList(list, path)), at
+	}
+	if latest != nil && !at.Before(known.Latested) {
+		if l.Latest, err = parseResolved(latest, path); err != nil {
+			return err
+		}
+		l.Latested = at
+	}
+	if l.Listed.IsZero() && l.Latested.IsZero() {
+		return nil
+	}
+
+	defer r.UpdateLists(ctx, path)
+	return r.Index.PublishListing(ctx, l)
+}

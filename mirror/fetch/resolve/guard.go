@@ -13,7 +13,7 @@ import (
 
 // GuardView implements the Catalog and the Source of package guard.
 type GuardView struct {
-	Catalog // with unlisted versions
+	Catalog // the whole catalog, unlisted versions included
 	sums    gate.Checksums
 	r       *Resolver
 }
@@ -23,10 +23,12 @@ func (r *Resolver) ForGuard(sums gate.Checksums) GuardView {
 	return GuardView{Catalog{r.config.Index}, sums, r}
 }
 
-// Record returns the record of a version. It gets past single failures, because a version of
-// unknown age is left out of lists.
+// Record returns the record of a version. It tries again after a single failure, because a version
+// of unknown age is left out of lists.
 func (v GuardView) Record(ctx context.Context, mv module.Version) (artifact.Record, error) {
-	return retry.Briefly(ctx, v.r.config.Retry, func(ctx context.Context) (artifact.Record, error) { return v.sums.Record(ctx, mv) })
+	return retry.Briefly(ctx, v.r.config.Retry, func(ctx context.Context) (artifact.Record, error) {
+		return v.sums.Record(ctx, mv)
+	})
 }
 
 // IsUnlisted is [Resolver.IsUnlisted].

@@ -60,7 +60,8 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 	mv := Newest(path, all)
 	info, _ := r.Info(ctx, mv)
 	if info == nil {
-		if info, err = r.config.Upstream.Query(ctx, path, mv.Version); err == nil {
+		info, err = r.config.Upstream.Query(ctx, path, mv.Version)
+		if err == nil {
 			info, err = artifact.CanonicalInfo(info, mv)
 		}
 	}
@@ -74,7 +75,8 @@ func (r latestSource) askList(ctx context.Context, path string, absent error) (*
 	return nil, err
 }
 
-// last falls back on the newest held version, and then on the newest with any published artifact.
+// last returns the catalog's @latest. Without one, it returns the newest held version, or else the
+// newest with any published artifact.
 func (r latestSource) last(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {

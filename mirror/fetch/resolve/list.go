@@ -95,8 +95,9 @@ func (r *Resolver) publishListing(ctx context.Context, l artifact.Listing, omitt
 	}
 }
 
-// last falls back on the held versions, and then on those with any published artifact. So
-// "go list -m -u all" works in an outage for a build list whose lists were never requested.
+// last returns the catalog's list. Without one, it lists the held versions, or else those with any
+// published artifact. So "go list -m -u all" works in an outage for a build list whose lists were
+// never requested.
 func (r listSource) last(ctx context.Context, path string) (*entry, error) {
 	l, err := r.Index.Listing(ctx, path)
 	if err != nil && !artifact.IsAbsent(err) {

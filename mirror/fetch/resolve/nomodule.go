@@ -8,7 +8,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
 )
 
@@ -28,13 +28,13 @@ type noModules struct {
 	lists  *pathCache
 
 	mu      sync.Mutex                // guards the fields below
-	heard   map[module.Version]bool   // an empty version means that the whole path is missing
-	todo    map[string]module.Version // to be confirmed, by path
-	workers int                       // goroutines that confirm
+	heard   map[module.Version]bool   // the upstream's 404s; an empty version stands for the whole path
+	todo    map[string]module.Version // the 404s that wait for confirm, by path
+	workers int                       // the number of goroutines that call confirm
 }
 
 const (
-	maxHeard   = 8192 // beyond that, random ones are dropped; the next request brings them back
+	maxHeard   = 8192 // above this, random 404s are forgotten until a client asks again
 	maxTodo    = 1024
 	maxWorkers = 8
 )
@@ -110,8 +110,8 @@ func isBelow(path, above string) bool {
 	return len(path) > len(above) && path[len(above)] == '/' && path[:len(above)] == above
 }
 
-// queue has a worker confirm mv. If the queue is full or the upstream is down, mv stays in heard
-// until it is queued again. The caller holds mu.
+// queue passes mv to a worker, which calls confirm. If the queue is full or the upstream is down, mv
+// stays in heard until it is queued again. The caller holds mu.
 func (n *noModules) queue(mv module.Version) {
 	if len(n.todo) == maxTodo {
 		return
@@ -127,7 +127,7 @@ func (n *noModules) queue(mv module.Version) {
 func (n *noModules) work() {
 	for mv, ok := n.next(); ok; mv, ok = n.next() {
 		// The worker runs as a flight, so that no worker starts after Close.
-		_ = n.config.Flights.Run("", n.config.ListBudget, make(fairshare.Semaphore, 1), func(ctx context.Context) error {
+		_ = n.config.Flights.Run("", n.config.ListBudget, make(task.Semaphore, 1), func(ctx context.Context) error {
 			if n.confirm(ctx, mv) {
 				n.drop(mv)
 			}

@@ -13,27 +13,30 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// brief is an Upstream that gets past single failures. Its callers fall back on an older answer
-// after any error, and the go command would take an older version without a word.
-type brief struct {
+// retrying is an Upstream that tries again after a single failure. After an error its callers
+// use an older answer, and the go command would silently take an older version.
+type retrying struct {
 	upstream Upstream
 	retry    retry.Loop
 }
 
-func (b brief) Versions(ctx context.Context, path string) ([]byte, error) {
-	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Versions(ctx, path) })
+func (b retrying) Versions(ctx context.Context, path string) ([]byte, error) {
+	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Versions(ctx, path) }
+	return retry.Briefly(ctx, b.retry, ask)
 }
 
-func (b brief) Latest(ctx context.Context, path string) ([]byte, error) {
-	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Latest(ctx, path) })
+func (b retrying) Latest(ctx context.Context, path string) ([]byte, error) {
+	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Latest(ctx, path) }
+	return retry.Briefly(ctx, b.retry, ask)
 }
 
-func (b brief) Query(ctx context.Context, path, query string) ([]byte, error) {
-	return retry.Briefly(ctx, b.retry, func(ctx context.Context) ([]byte, error) { return b.upstream.Query(ctx, path, query) })
+func (b retrying) Query(ctx context.Context, path, query string) ([]byte, error) {
+	ask := func(ctx context.Context) ([]byte, error) { return b.upstream.Query(ctx, path, query) }
+	return retry.Briefly(ctx, b.retry, ask)
 }
 
 // Pushed passes the event on to an upstream that caches the refs of repositories.
-func (b brief) Pushed(root string) {
+func (b retrying) Pushed(root string) {
 	if cached, ok := b.upstream.(interface{ Pushed(root string) }); ok {
 		cached.Pushed(root)
 	}
@@ -51,6 +54,8 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 			return out, fallback, err
 		}
 	}
+
+	// The first round waits briefly. If the catalog has no answer then, a second one waits longer.
 	total := r.config.Flights.ClientWait
 	first := min(r.config.StaleWait, total)
 	for _, wait := range []time.Duration{first, total} {
@@ -64,7 +69,9 @@ func WithFallback[T any](ctx context.Context, r *Resolver, req artifact.Request,
 
 		fallback, ownErr := r.fallback(ctx, mv, err)
 		again := errors.Is(err, timeout) && wait == first
-		if fallback != nil || artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err) && !(again && r.hasAnswered(start)) {
+		wasAbsent := artifact.IsAbsent(ownErr) && !artifact.IsAbsent(err)
+		isOnlySlow := again && r.hasAnswered(start)
+		if fallback != nil || wasAbsent && !isOnlySlow {
 			if !req.CachedOnly { // such a request never reaches the upstream
 				r.silent.Put(mv.String(), true, 0, RetryWait)
 			}
@@ -102,7 +109,8 @@ func (r *Resolver) hasAnswered(start time.Time) bool {
 func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (*Answer, error) {
 	down := artifact.IsFailure(err) || r.IsOffline()
 	man, merr := r.Manifest(ctx, r.resolveLocally(ctx, mv))
-	exists := merr == nil && (man.IsHeld() || down && !(man.Mod.IsZero() && man.Zip.IsZero()))
+	hasContent := !man.Mod.IsZero() || !man.Zip.IsZero()
+	exists := merr == nil && (man.IsHeld() || down && hasContent)
 	if exists && (man.Info.IsZero() || man.Module != mv) { // no other info may replace a damaged one
 		return r.InfoOf(ctx, man.Module), nil
 	}
@@ -119,7 +127,8 @@ func (r *Resolver) fallback(ctx context.Context, mv module.Version, err error) (
 // hashicorp/consul@v1.1.0 has api/ without a go.mod, and consul/api@v1.1.0 exists.
 func (r *Resolver) isKnownAbsent(ctx context.Context, mv module.Version) bool {
 	man, err := r.Manifest(ctx, mv)
-	if err != nil || !man.Info.IsZero() || !man.Mod.IsZero() || !man.Zip.IsZero() {
+	isPublished := !man.Info.IsZero() || !man.Mod.IsZero() || !man.Zip.IsZero()
+	if err != nil || isPublished {
 		return false
 	}
 

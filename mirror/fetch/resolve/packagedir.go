@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"context"
 	"strings"
+	"time"
 
 	"golang.org/x/mod/module"
 
@@ -50,18 +51,24 @@ func (d *directories) has(ctx context.Context, mv module.Version, dir string) bo
 	mv = d.resolveLocally(ctx, mv)
 	key := mv.String()
 	dirs, ok := d.memory.Get(key)
-	if !ok {
-		ttl, cost := RetryWait, int64(0) // for a version that is not held; forget ends it earlier
-		if man, ok := d.heldManifest(ctx, mv); ok {
-			if dirs = d.read(ctx, man); dirs != nil {
-				ttl = 0
-			}
-		}
-		for dir := range dirs {
-			cost += int64(len(dir)) + dirCost
-		}
-		d.memory.Put(key, dirs, cost, ttl)
+	if ok {
+		return dirs[dir]
 	}
+
+	if man, ok := d.heldManifest(ctx, mv); ok {
+		dirs = d.read(ctx, man)
+	}
+
+	var ttl time.Duration // a zip never changes
+	if dirs == nil {
+		ttl = RetryWait // a publication ends this time early; see forget
+	}
+	var cost int64
+	for dir := range dirs {
+		cost += int64(len(dir)) + dirCost
+	}
+	d.memory.Put(key, dirs, cost, ttl)
+
 	return dirs[dir]
 }
 
@@ -91,14 +98,19 @@ func (d *directories) read(ctx context.Context, man artifact.Manifest) map[strin
 	}
 
 	// A result that is too large for the cache would be read again for each request.
-	dirs, root, left := make(map[string]bool), man.Module.String()+"/", dirsBytes/2
+	left := dirsBytes / 2
+	dirs := make(map[string]bool)
+	root := man.Module.String() + "/"
 	for _, file := range z.File {
 		dir := strings.TrimPrefix(file.Name, root)
 		for i := strings.LastIndexByte(dir, '/'); i > 0; i = strings.LastIndexByte(dir, '/') {
-			if dir = dir[:i]; dirs[dir] {
+			dir = dir[:i]
+			if dirs[dir] {
 				break
 			}
-			if left -= len(dir) + dirCost; left < 0 {
+
+			left -= len(dir) + dirCost
+			if left < 0 {
 				return dirs
 			}
 			dirs[strings.Clone(dir)] = true
@@ -110,4 +122,24 @@ func (d *directories) read(ctx context.Context, man artifact.Manifest) map[strin
 func (d *directories) forget(mv module.Version) {
 	d.memory.Delete(mv.Path)
 	d.memory.Delete(mv.String())
+}
+
+// EndsSearch reports whether a stored module is the one that the go command looks for when it asks
+// about mv. An empty version means the newest. For a package, the go command asks about every prefix
+// of its path. So mv may be the stored module, a directory in it, or a path above it.
+func (r *Resolver) EndsSearch(ctx context.Context, mv module.Version) (bool, error) {
+	if r.noModules.dirs.isInStored(ctx, mv) {
+		return true, nil
+	}
+
+	below, err := r.Index.Modules(ctx, mv.Path+"/", "", 0)
+	if err != nil {
+		return false, err
+	}
+	for _, path := range append([]string{mv.Path}, below...) {
+		if _, ok := r.heldManifest(ctx, r.resolveLocally(ctx, module.Version{Path: path, Version: mv.Version})); ok {
+			return true, nil
+		}
+	}
+	return false, ctx.Err()
 }

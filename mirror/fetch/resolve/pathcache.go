@@ -3,7 +3,6 @@ package resolve
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"hash/fnv"
 	"io"
 	"slices"
@@ -14,11 +13,11 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/flight"
-	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/fairshare/task"
 )
 
-// pathCache has all lists, or all @latest, by module path.
+// pathCache caches one kind of answer by module path: either lists or @latest. The age of the
+// cached answer decides how a request is served:
 //
 //	age < TTL                 answered from memory
 //	age < 2 TTL               answered from memory and refreshed in the background; not for git
@@ -29,6 +28,10 @@ import (
 // Errors are not cached, with two exceptions. While there is an older answer, a failing upstream
 // is not asked again for RetryWait. "No such module" is cached for NegativeTTL.
 //
+// A refresh has three steps. askOrFallBack gets the upstream's answer (refresh.go), source.merge adds
+// the held versions, and put caches the result. Later changes of the catalog reach the cache through
+// published (a new version) and catchUp (another node's refresh).
+//
 // A goroutine holds the lock of a path while it reads the catalog and writes the memory. So if a
 // refresh and a publication race, the later one sees both, and no published version is missed.
 type pathCache struct {
@@ -37,7 +40,7 @@ type pathCache struct {
 	name   string // the name of op in keys, errors and metrics
 	source source
 	memory epochCache[*entry]
-	locks  [64]chan struct{}  // by hash of the path; never held while another host is asked
+	locks  [64]task.Semaphore // by hash of the path; never held while another host is asked
 	epochs [256]atomic.Uint64 // by hash of the path; raised when its listing in the catalog changes
 
 	refreshing sync.Map // by path: the time.Time at which its running refresh began
@@ -59,15 +62,16 @@ type source interface {
 // entry is an answer with its age. It never changes once it is cached.
 type entry struct {
 	answer   *Answer   // nil if absent is set, and for a list before merge
-	absent   error     // the "not found"
-	versions []string  // for a list: those of the upstream
-	counted  int       // number of held versions that were considered, or upstreamOnly
+	absent   error     // the "not found", if the module does not exist
+	versions []string  // for a list: the upstream's versions, without the held ones
+	counted  int       // the number of held versions when answer was made, or upstreamOnly
 	outdated bool      // for a list: answer may lack a version that is held now
 	at       time.Time // when the answer was valid
-	failed   time.Time // when a refresh last failed
-	passing  bool      // it failed with a fault that is repeated
-	paused   bool      // and that was a single failure with a Retry-After
 	epoch    uint64    // the epoch of the path when the catalog was read
+
+	failed    time.Time // when a refresh last failed; zero: the last one succeeded
+	transient bool      // that failure is of a kind that package retry repeats
+	paused    bool      // that failure was a single one, with a Retry-After
 }
 
 // upstreamOnly marks an entry that does not depend on the held versions.
@@ -76,10 +80,10 @@ const upstreamOnly = -1
 // RetryWait is the time before a failed request to the upstream is repeated.
 const RetryWait = 5 * time.Second
 
-// hasJustFailed reports whether it is too soon for another refresh. After a passing fault the time
-// is short, because package retry spares the host.
+// hasJustFailed reports whether it is too soon for another refresh. After a transient fault the wait
+// is short, because package retry already limits the requests to the host.
 func (e *entry) hasJustFailed() bool {
-	if e.passing {
+	if e.transient {
 		return time.Since(e.failed) < time.Second
 	}
 	return time.Since(e.failed) < RetryWait
@@ -87,10 +91,10 @@ func (e *entry) hasJustFailed() bool {
 
 // cost returns the approximate memory of e, in bytes.
 func (e *entry) cost() int64 {
-	const itself = 112
-	n := itself + e.answer.cost() + int64(cap(e.versions))*16
+	const structSize, stringSize = 112, 16
+	n := structSize + e.answer.cost() + int64(cap(e.versions))*stringSize
 	for _, v := range e.versions {
-		n += int64(len(v)+7) &^ 7
+		n += int64(len(v)+7) &^ 7 // allocations are multiples of 8 bytes
 	}
 	return n
 }
@@ -99,16 +103,16 @@ func newPathCache(r *Resolver, op artifact.Op, name string, s source) *pathCache
 	p := &pathCache{Resolver: r, op: op, name: name, source: s,
 		memory: newEpochCache[*entry](r.config.Private, r.config.ListBytes)}
 	for i := range p.locks {
-		p.locks[i] = make(chan struct{}, 1)
+		p.locks[i] = make(task.Semaphore, 1)
 	}
 	return p
 }
 
 // lock takes the lock of path. It has no context, because a publication must not be missed.
 func (p *pathCache) lock(path string) (unlock func()) {
-	c := p.locks[shard(path, len(p.locks))]
-	c <- struct{}{}
-	return func() { <-c }
+	lock := p.locks[shard(path, len(p.locks))]
+	lock.Acquire(context.Background())
+	return lock.Release
 }
 
 func (p *pathCache) epoch(path string) *atomic.Uint64 { return &p.epochs[shard(path, len(p.epochs))] }
@@ -121,6 +125,7 @@ func shard(path string, n int) int {
 	return int(h.Sum32() % uint32(n))
 }
 
+// get returns the answer for a client; see the table at [pathCache].
 func (p *pathCache) get(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	e, _ := p.memory.Get(path)
 	if e != nil && p.config.Peers != nil && e.epoch != p.epoch(path).Load() {
@@ -178,143 +183,12 @@ func (p *pathCache) stored(ctx context.Context, path string) (*entry, error) {
 	return p.source.last(ctx, path)
 }
 
-// awaitRefresh waits for StaleWait if there is an older answer, and otherwise for ClientWait. If
-// the refresh fails, the client gets the older answer. A refusal is no failure.
-func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
-	total, start := p.config.Flights.ClientWait, p.waitingSince(path, time.Now())
-	first := min(max(0, p.config.StaleWait-time.Since(start)), total)
-	e, outcome, err := p.refreshWithin(ctx, path, first)
-	if ctx.Err() == nil && artifact.IsFailure(err) {
-		if old == nil {
-			old, _ = p.fromCatalog(ctx, path)
-		}
-		again := flight.IsWaitError(err)
-		if old != nil && !(again && old.absent != nil && p.hasAnswered(start)) {
-			return p.serveStale(old)
-		}
-		if again {
-			e, outcome, err = p.refreshWithin(ctx, path, total-first)
-		}
-	}
-	switch {
-	case err != nil:
-		return nil, 0, err
-	case e.absent != nil:
-		return nil, 0, e.absent
-	case !e.failed.IsZero():
-		return p.serveStale(e)
-	case outcome == artifact.OutcomeFetched && p.IsOffline():
-		outcome = artifact.OutcomeHit
-	}
-	return e.answer, outcome, nil
-}
-
-// waitingSince returns when the running refresh of path began, or else start. StaleWait counts from
-// then, so that a refresh that hangs delays only its first clients.
-func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
-	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
-		return began.(time.Time)
-	}
-	return start
-}
-
 func (p *pathCache) serveStale(e *entry) (*Answer, artifact.Outcome, error) {
 	if e.absent != nil {
 		return nil, 0, e.absent
 	}
 	p.stale.WithLabelValues(p.name).Inc()
 	return e.answer, artifact.OutcomeStale, nil
-}
-
-// refreshJob has the budget of the upstream, and 10s more to find an older answer.
-func (p *pathCache) refreshJob(path string) flight.Job {
-	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
-}
-
-func (p *pathCache) refreshWithin(ctx context.Context, path string,
-	wait time.Duration) (*entry, artifact.Outcome, error) {
-	job := p.refreshJob(path)
-	job.Wait = wait
-	return flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
-}
-
-func (p *pathCache) refreshLater(path string) {
-	flight.Start(p.refreshJob(path), func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
-}
-
-func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
-	began := time.Now()
-	p.refreshing.Store(path, began)
-	defer p.refreshing.CompareAndDelete(path, began)
-
-	epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
-	e, err := p.newest(ctx, path)
-	if err != nil {
-		return nil, err
-	}
-	return p.install(ctx, path, e, epoch, entries)
-}
-
-// newest returns the upstream's answer. If the upstream fails, it returns the older answer, marked
-// as failed.
-func (p *pathCache) newest(ctx context.Context, path string) (*entry, error) {
-	if p.IsOffline() {
-		return p.orAbsent(ctx, path, p.stored, artifact.ErrOffline)
-	}
-	if p.config.CannotLog(ctx) { // clients would choose a newer version, and fail to verify it
-		if e, err := p.stored(ctx, path); err == nil && e.absent == nil && !e.at.IsZero() {
-			e.failed = time.Now()
-			return e, nil
-		}
-	}
-	budget := p.config.listBudget(path)
-	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
-	e, err := p.ask(asking, path)
-	err = artifact.InTime(asking, p.config.Log, "the upstream", err)
-	cancel()
-	p.NoteAnswer(err)
-	if err == nil {
-		return e, nil
-	}
-	if isCertain(err) { // held versions stay listed
-		p.unpublish(ctx, path)
-		p.noModules.add(module.Version{Path: path})
-		return p.orAbsent(ctx, path, p.source.fromHeld, err)
-	}
-	p.config.Log.Info("no newer answer from upstream", "module", path, "class", p.name, "err", err)
-	old, _ := p.memory.Get(path)
-	if old == nil {
-		if old, _ = p.stored(ctx, path); old == nil {
-			return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
-		}
-	}
-	failed := *old
-	failed.failed, failed.passing = time.Now(), p.config.Retry.Window > 0 && retry.Of(err) != nil
-	failed.paused, _ = p.config.Retry.IsPaused(err)
-	return &failed, nil
-}
-
-// unpublish removes the catalog's answer after a "not found", so that no outage brings it back.
-func (p *pathCache) unpublish(ctx context.Context, path string) {
-	known, err := p.Index.Listing(ctx, path)
-	if err != nil || isNoModule(known) || p.op == artifact.OpLatest && !known.Latested.IsZero() && known.Latest == nil {
-		return
-	}
-	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList) // the next "not found" tries again
-}
-
-// orAbsent returns the answer of read as a fresh entry. If there is none, the entry is a "not
-// found" with the cause why.
-func (p *pathCache) orAbsent(ctx context.Context, path string,
-	read func(context.Context, string) (*entry, error), why error) (*entry, error) {
-	e, err := read(ctx, path)
-	if artifact.IsAbsent(err) {
-		e = &entry{absent: &CacheableError{fmt.Errorf("%s %s: %w", path, p.name, why)}}
-	} else if err != nil {
-		return nil, err
-	}
-	e.at = time.Now()
-	return e, nil
 }
 
 // install merges and caches e. The epochs are those of the path and of the private entries before
@@ -368,10 +242,10 @@ func (p *pathCache) published(ctx context.Context, mv module.Version) {
 	}
 
 	switch {
-	case e.versions == nil:
+	case e.versions == nil: // an @latest must be made again
 		p.memory.Delete(path)
-	case module.IsPseudoVersion(mv.Version): // no list has it
-	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // it is listed, held or not
+	case module.IsPseudoVersion(mv.Version): // lists have no pseudo-versions
+	case !p.IsOffline() && slices.Contains(e.versions, mv.Version): // the list has the version already
 	default: // the next request merges, because an import may publish thousands of versions before it
 		marked := *e
 		marked.outdated = true
@@ -395,52 +269,6 @@ func (p *pathCache) mergeAgain(ctx context.Context, path string) *entry {
 
 	p.put(path, merged)
 	return merged
-}
-
-func (p *pathCache) ask(ctx context.Context, path string) (*entry, error) {
-	if p.config.Peers == nil {
-		return p.source.ask(ctx, path)
-	}
-	here := func() (*entry, error) { return p.askUpstream(ctx, path) }
-	return askOwner(ctx, p.Resolver, p.op, module.Version{Path: path}, here, p.parsePeerAnswer)
-}
-
-func (p *pathCache) parsePeerAnswer(mv module.Version, body []byte, at time.Time) (*entry, error) {
-	if p.op == artifact.OpList {
-		return &entry{versions: artifact.ParseList(body, mv.Path), at: at}, checkList(body)
-	}
-	info, err := parseResolved(body, mv.Path)
-	return &entry{answer: NewAnswer(info), counted: upstreamOnly, at: at}, err
-}
-
-// askUpstream asks the upstream in a flight that clients and peers share.
-func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error) {
-	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
-	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
-		e, err := p.source.ask(ctx, path)
-		return e, artifact.InTime(ctx, p.config.Log, "the upstream", err)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return new(*e), nil // other requests have the same pointer
-}
-
-func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Answer, err error) {
-	e, ok := p.memory.Get(path)
-	if !ok || e.absent != nil || time.Since(e.at) >= p.config.ListTTL {
-		epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
-		if e, err = p.askUpstream(ctx, path); err != nil {
-			return a, fmt.Errorf("%s %s: %w", path, p.name, err)
-		}
-		if _, err := p.install(ctx, path, e, epoch, entries); err != nil {
-			return a, err
-		}
-	}
-	if p.op == artifact.OpList {
-		return artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.at)}, nil
-	}
-	return artifact.Answer{Body: e.answer.Body, Age: time.Since(e.at)}, nil
 }
 
 // catchUp updates the cached entry from the catalog, and returns it. Of two concurrent answers,

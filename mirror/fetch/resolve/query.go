@@ -84,7 +84,8 @@ func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQ
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	entries := r.config.Private.Epoch()
 	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
-	if err = artifact.InTime(ctx, r.config.Log, "the upstream", err); err == nil {
+	err = artifact.InTime(ctx, r.config.Log, "the upstream", err)
+	if err == nil {
 		body, err = parseResolved(body, mv.Path)
 	}
 	if err != nil {

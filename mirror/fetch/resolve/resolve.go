@@ -28,7 +28,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
@@ -36,6 +35,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/shadow"
 	"modmirror/mirror/store/gate"
@@ -60,7 +60,7 @@ type Peers interface {
 // Settings are the times and sizes of a Resolver. A zero field means its default.
 type Settings struct {
 	ListTTL     time.Duration // age at which a list, @latest or query is refreshed; default 1m
-	ListBudget  time.Duration // for the upstream; default 75s, as it may search for a minute
+	ListBudget  time.Duration // time limit for the upstream, which may search for a minute; default 75s
 	StaleWait   time.Duration // how long a client waits if there is an older answer; default 3s
 	NegativeTTL time.Duration // how long "not found" is cached; default 30s, at most MaxNegativeTTL
 	ListBytes   int64         // memory for each of lists, @latest and queries; default 32 MiB
@@ -98,7 +98,7 @@ type Resolver struct {
 
 	list, latest *pathCache
 	queries      epochCache[*resolvedQuery] // by queryKey
-	absent       epochCache[absence]        // by the key of the flight; also of artifacts
+	absent       epochCache[absence]        // "not found" answers, also for artifacts, by the key of the flight
 	noModules    *noModules
 	silent       *lru.Cache[string, bool]  // by path@version: the upstream did not send the info
 	answered     atomic.Pointer[time.Time] // when the upstream last answered any request
@@ -112,8 +112,13 @@ func New(c Config) *Resolver {
 	c.NegativeTTL = min(cmp.Or(max(c.NegativeTTL, 0), 30*time.Second), MaxNegativeTTL)
 	c.ListBytes = cmp.Or(max(c.ListBytes, 0), 32<<20)
 	if c.Upstream != nil {
-		c.Upstream = brief{c.Upstream, c.Retry}
+		c.Upstream = retrying{c.Upstream, c.Retry}
 	}
+
+	var metrics metric.Set
+	stale := metrics.CounterVec("modmirror_mirror_stale_answers_total",
+		"Lists and @latest answered with an older state because the upstream did not answer.", "class")
+	metrics.MustRegister(c.Metrics)
 
 	visible := visibleIndex{c.Index, c.Private, c.Shadowed}
 	r := &Resolver{
@@ -123,10 +128,7 @@ func New(c Config) *Resolver {
 		queries: newEpochCache[*resolvedQuery](c.Private, c.ListBytes),
 		absent:  newEpochCache[absence](c.Private, negativeBytes),
 		silent:  lru.New[string, bool](negativeBytes),
-		stale: promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
-			Name: "modmirror_mirror_stale_answers_total",
-			Help: "Lists and @latest answered with an older state because the upstream did not answer.",
-		}, []string{"class"}),
+		stale:   stale,
 	}
 	r.list = newPathCache(r, artifact.OpList, "list", listSource{r})
 	r.latest = newPathCache(r, artifact.OpLatest, "latest", latestSource{r})
@@ -158,7 +160,7 @@ func NewAnswer(body []byte) *Answer { return &Answer{body, []string{strconv.Itoa
 // cost returns the approximate memory of a, in bytes.
 func (a *Answer) cost() int64 { return int64(cap(a.Body)) + 128 }
 
-// List returns the versions of a module, one a line. With cachedOnly, it asks no other host.
+// List returns the versions of a module, one per line. With cachedOnly, it asks no other host.
 func (r *Resolver) List(ctx context.Context, path string, cachedOnly bool) (*Answer, artifact.Outcome, error) {
 	return r.list.get(ctx, path, cachedOnly)
 }
@@ -196,8 +198,8 @@ func (r *Resolver) UpdateLists(ctx context.Context, path string) {
 	r.latest.published(ctx, module.Version{Path: path})
 }
 
-// Relisted must be called after a log entry has changed the catalog's listing of path, or with "",
-// of any path. The next request for the path reads the catalog again. Relisted does not block.
+// Relisted must be called after a log entry has changed the catalog's listing of path. An empty path
+// stands for all. The next request for the path reads the catalog again. Relisted does not block.
 func (r *Resolver) Relisted(path string) {
 	for _, p := range []*pathCache{r.list, r.latest} {
 		if path != "" {

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/gate"
@@ -46,10 +46,10 @@ type Bucket struct {
 	hung   atomic.Pointer[time.Time] // when the last of them ended, if there are several
 	reads  *prometheus.CounterVec
 	bytes  prometheus.Counter
-	lines  *rate.Limiter // of the log; a bucket can lose all objects
+	lines  *rate.Limiter // limits log lines, because a bucket can lose all objects
 
 	mu                  sync.Mutex
-	firstFail, lastFail time.Time // of the requests since the last answer; guarded by mu
+	firstFail, lastFail time.Time // the first and last failure since the last answer; guarded by mu
 }
 
 // The wait for the start of an answer. A build asks for hundreds of zips, so the wait is short
@@ -70,14 +70,15 @@ const (
 // NewBucket returns a Bucket. It makes no request.
 func NewBucket(c BucketConfig) *Bucket {
 	b := &Bucket{config: c, health: retry.NewHost(c.RetryFor, nil), lines: rate.NewLimiter(1, 20)}
-	b.reads = promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
-		Name: "modmirror_bucket_reads_total", Help: "Reads of blobs from the bucket, by outcome.",
-	}, []string{"outcome"})
+
+	var metrics metric.Set
+	b.reads = metrics.CounterVec("modmirror_bucket_reads_total", "Reads of blobs from the bucket, by outcome.", "outcome")
 	for _, outcome := range []string{"done", "absent", "lost", "damaged", "failed"} {
 		b.reads.WithLabelValues(outcome)
 	}
-	b.bytes = promauto.With(c.Metrics).NewCounter(prometheus.CounterOpts{
-		Name: "modmirror_bucket_read_bytes_total", Help: "Bytes of verified blobs read from the bucket."})
+	b.bytes = metrics.Counter("modmirror_bucket_read_bytes_total", "Bytes of verified blobs read from the bucket.")
+	metrics.MustRegister(c.Metrics)
+
 	return b
 }
 
@@ -120,7 +121,7 @@ func (b *Bucket) fetch(ctx context.Context, w artifact.Want, accept func(io.Read
 
 	confirmed := b.config.Confirmed(ctx, w.Module) // first, because an upload may end during the request
 	err := b.get(ctx, confirmed, w.Ref, accept)
-	if ctx.Err() == nil && mayPass(err) && !errors.Is(err, fs.ErrPermission) {
+	if ctx.Err() == nil && isRemoteOutage(err) && !errors.Is(err, fs.ErrPermission) {
 		err = retry.Mark(err)
 	}
 	err = b.health.Note(key, err)

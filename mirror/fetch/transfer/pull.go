@@ -17,13 +17,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 	"golang.org/x/mod/module"
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
@@ -75,22 +75,30 @@ type Config struct {
 // Puller pulls blobs from peers. It is safe for concurrent use.
 type Puller struct {
 	config       Config
-	peerFaults   *retry.Host         // since when pulls from peers fail; it holds no request back
-	slots        fairshare.Semaphore // of pulls for clients
-	unstored     fairshare.Semaphore // one slot, for pullUnstored
-	urgent       atomic.Int64        // running pulls that a client waits for
-	limit        *rate.Limiter       // nil: none
+	peerFaults   *retry.Host    // records how long pulls from peers have failed; it delays no request
+	slots        task.Semaphore // limits the pulls for clients
+	unstored     task.Semaphore // one slot, for pullUnstored
+	urgent       atomic.Int64   // running pulls that a client waits for
+	limit        *rate.Limiter  // nil: none
 	done, failed prometheus.Counter
 }
 
 // NewPuller returns a Puller.
 func NewPuller(c Config) *Puller {
-	pulls := promauto.With(c.Metrics).NewCounterVec(prometheus.CounterOpts{
-		Name: "modmirror_mirror_pulls_total", Help: "Blobs pulled from other nodes or the bucket, by outcome.",
-	}, []string{"outcome"})
-	return &Puller{config: c, peerFaults: retry.NewHost(c.RetryFor, nil), limit: NewLimiter(c.Limit),
-		slots: make(fairshare.Semaphore, c.Flights.MaxZipFetches), unstored: make(fairshare.Semaphore, 1),
-		done: pulls.WithLabelValues("done"), failed: pulls.WithLabelValues("failed")}
+	var metrics metric.Set
+	pulls := metrics.CounterVec("modmirror_mirror_pulls_total",
+		"Blobs pulled from other nodes or the bucket, by outcome.", "outcome")
+	metrics.MustRegister(c.Metrics)
+
+	return &Puller{
+		config:     c,
+		peerFaults: retry.NewHost(c.RetryFor, nil),
+		slots:      make(task.Semaphore, c.Flights.MaxZipFetches),
+		unstored:   make(task.Semaphore, 1),
+		limit:      NewLimiter(c.Limit),
+		done:       pulls.WithLabelValues("done"),
+		failed:     pulls.WithLabelValues("failed"),
+	}
 }
 
 // maxUnstored is the largest blob that a node without disk space sends. It is held in memory.
@@ -125,7 +133,7 @@ func (p *Puller) Pull(ctx context.Context, man artifact.Manifest, k artifact.Kin
 	return unstored, err
 }
 
-// pull takes a blob from the nearest source through the gate. A background pull has a pace.
+// pull takes a blob from the nearest source through the gate. pace is nil if a client waits.
 func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Want, pace gate.Pacer) error {
 	if err := p.config.CheckSpace(w.Ref.Size); err != nil {
 		return err
@@ -137,7 +145,9 @@ func (p *Puller) pull(ctx context.Context, man artifact.Manifest, w artifact.Wan
 	accepted, err := p.fromSources(ctx, w, func(body io.Reader, source string) error {
 		return p.config.Gate.Admit(ctx, man, w.Kind, w.Ref, body, source, slowedBy(pace, body))
 	})
-	if err == nil && !accepted && p.config.Store.DurableIntact(ctx, w.Ref) != nil { // a pull that this one joined may have stored the blob
+
+	// If this pull has joined another one, that one may have stored the blob.
+	if err == nil && !accepted && p.config.Store.DurableIntact(ctx, w.Ref) != nil {
 		err = errNotReturned
 	}
 	return p.count(err)
@@ -187,7 +197,8 @@ func (p *Puller) fromSources(ctx context.Context, w artifact.Want,
 	}
 
 	w.Reach = artifact.FarPeers
-	if accepted, err = p.fromPeers(ctx, w, accept); final(err) {
+	accepted, err = p.fromPeers(ctx, w, accept)
+	if final(err) {
 		return accepted, err
 	}
 
@@ -215,14 +226,14 @@ func (p *Puller) fromPeers(ctx context.Context, w artifact.Want,
 		return err
 	})
 
-	if ctx.Err() == nil && mayPass(err) {
+	if ctx.Err() == nil && isRemoteOutage(err) {
 		err = retry.Mark(err)
 	}
 	return accepted, p.peerFaults.Note(fmt.Sprint(w.Reach, w.Ref.Digest), err)
 }
 
-// mayPass reports whether the error of a transfer is an outage that is not this node's own.
-func mayPass(err error) bool {
+// isRemoteOutage reports whether the error of a transfer is an outage that is not this node's own.
+func isRemoteOutage(err error) bool {
 	return errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, artifact.ErrNoSpace)
 }
 

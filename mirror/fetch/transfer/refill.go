@@ -70,9 +70,11 @@ type BulkPeers interface {
 // same checks as a single one.
 func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []error {
 	b := &bulkPull{Puller: p, mans: mans, results: map[int]error{}}
-	refs, size := make([]artifact.Ref, len(mans)), int64(0)
+	refs := make([]artifact.Ref, len(mans))
+	var size int64
 	for i, man := range mans {
-		refs[i], size = man.Zip, size+man.Zip.Size
+		refs[i] = man.Zip
+		size += man.Zip.Size
 	}
 
 	err := p.config.CheckSpace(size)
@@ -111,9 +113,12 @@ func (b *bulkPull) finish(i int, err error) {
 
 // take verifies the zips in the answer of one peer, and makes them durable.
 func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, source string) (t artifact.BulkTaken) {
-	refs, size, log := make([]artifact.Ref, len(asked)), int64(0), b.config.Log
+	log := b.config.Log
+	refs := make([]artifact.Ref, len(asked))
+	var size int64
 	for i, n := range asked {
-		refs[i], size = b.mans[n].Zip, size+b.mans[n].Zip.Size
+		refs[i] = b.mans[n].Zip
+		size += refs[i].Size
 	}
 
 	timed := gate.NewTimedBody(ctx, answer, size)
@@ -128,7 +133,10 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 		}
 		if err != nil {
 			err = fmt.Errorf("from peer %s: %w", source, err)
-		} else if err = batch.Add(ctx, b.mans[asked[i]], artifact.Zip, body); err == nil {
+		} else {
+			err = batch.Add(ctx, b.mans[asked[i]], artifact.Zip, body)
+		}
+		if err == nil {
 			added = append(added, asked[i])
 			return nil
 		}

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/store/gate"
 )
 
 const (
-	maxBulkAnswers = 4                     // at a time
+	maxBulkAnswers = 4                     // concurrent answers to bulk requests
 	bulkWait       = 5 * time.Second       // the wait for a slot before a bulk request is refused
 	bulkBuffer     = 128 << 10             // bytes of one write
 	bulkYield      = 20 * time.Millisecond // longest wait for clients before each write
@@ -31,16 +31,22 @@ type Server struct {
 
 	// Relays do not share slots with the pulls for clients, or two nodes could wait for each other.
 	// Background relays have their own slots, so that they delay no client.
-	relays, backgroundRelays fairshare.Semaphore
-	bulkAnswers              fairshare.Semaphore
+	relays, backgroundRelays task.Semaphore
+	bulkAnswers              task.Semaphore
 }
 
 // NewServer returns a Server. It calls damaged for each damaged blob that it finds. busy must
 // report whether the node is answering clients.
 func NewServer(p *Puller, damaged func(artifact.Digest, error), busy func() bool) *Server {
 	zips := p.config.Flights.MaxZipFetches
-	return &Server{puller: p, damaged: damaged, busy: busy, relays: make(fairshare.Semaphore, zips),
-		backgroundRelays: make(fairshare.Semaphore, zips), bulkAnswers: make(fairshare.Semaphore, maxBulkAnswers)}
+	return &Server{
+		puller:           p,
+		damaged:          damaged,
+		busy:             busy,
+		relays:           make(task.Semaphore, zips),
+		backgroundRelays: make(task.Semaphore, zips),
+		bulkAnswers:      make(task.Semaphore, maxBulkAnswers),
+	}
 }
 
 // Admit verifies and stores a blob that a peer sends; see [gate.Gate.Admit].
@@ -85,7 +91,7 @@ func (s *Server) OpenInBucket(ctx context.Context, ref artifact.Ref) (t gate.Tem
 func (s *Server) GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error {
 	select {
 	case s.bulkAnswers <- struct{}{}:
-		defer func() { <-s.bulkAnswers }()
+		defer s.bulkAnswers.Release()
 	case <-time.After(bulkWait):
 		return fmt.Errorf("this node is already sending blobs to %d peers: %w", maxBulkAnswers, artifact.ErrUnavailable)
 	case <-ctx.Done():
@@ -138,7 +144,7 @@ func (y *yieldingWriter) Write(p []byte) (int, error) {
 	return y.w.Write(p)
 }
 
-// relayBudget is the base of the time that a background pull for a peer may take.
+// relayBudget is the time limit of a background pull for a peer. Relay adds time for the blob's size.
 const relayBudget = 10 * time.Minute
 
 // Relay pulls a published blob for a peer of this zone, and returns when it is stored. The pull

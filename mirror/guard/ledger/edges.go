@@ -19,7 +19,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// edgeShare is the part of [Config.Size] that the rows of one edge may take, on top of the node's own.
+// edgeShare limits the rows of each edge to a quarter of [Config.Size], in addition to the node's
+// own rows.
 const edgeShare = 4
 
 // edgeLedgers has the rows that edges have sent to this node. Each name has a ledger of its own, so
@@ -57,11 +58,12 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 			to.tableOf(r.Refused).put(instance+" "+r.Client, s, total, (*usage).raise)
 		}
 	}
-	to.signal()
+
+	to.changed.Notify()
 	return nil
 }
 
-// raise is merge for a total.
+// raise is like merge, but the count of total includes the earlier ones, so it is not added.
 func (u *usage) raise(total usage) {
 	u.first, u.last, u.count = min(u.first, total.first), max(u.last, total.last), max(u.count, total.count)
 }
@@ -78,7 +80,8 @@ func (l *Ledger) edgeLedger(name string) *Ledger {
 
 	if e.byName[name] == nil && !e.closed {
 		c := l.config
-		c.Dir, c.Size = filepath.Join(c.Dir, edgeDir+hex.EncodeToString([]byte(name))), c.Size/edgeShare
+		c.Dir = filepath.Join(c.Dir, edgeDir+hex.EncodeToString([]byte(name)))
+		c.Size /= edgeShare
 		if e.byName == nil {
 			e.byName = map[string]*Ledger{}
 		}

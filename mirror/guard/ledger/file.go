@@ -23,21 +23,22 @@ import (
 const (
 	saveAfter   = 5 * time.Second
 	retryAfter  = 15 * time.Second
-	expireEvery = time.Hour // also the time after a start to correct a wrong clock
+	expireEvery = time.Hour // the first expiry waits too, so that a clock that is wrong at the start deletes no rows
 	lineSize    = 150       // an estimate, in bytes
 )
 
 // writer is the goroutine that owns the file.
 type writer struct {
 	*Ledger
-	lines int64 // in the file
+	lines int64 // the number of lines in the file
 	stale bool  // the file has expired or damaged lines, or lacks rows that are marked as saved
 }
 
 func (w *writer) path() string { return filepath.Join(w.config.Dir, "rows") }
 
 func (w *writer) run(ctx context.Context) {
-	if w.loadErr = errors.Join(w.load(ctx), w.openEdges()); w.loadErr != nil && ctx.Err() == nil {
+	w.loadErr = errors.Join(w.load(ctx), w.openEdges())
+	if w.loadErr != nil && ctx.Err() == nil {
 		w.config.Log.Error("cannot read the ledger; repair the disk and restart the node", "err", w.loadErr)
 		w.failing.Store(true)
 	}
@@ -72,38 +73,48 @@ func (w *writer) run(ctx context.Context) {
 	}
 }
 
-// expire removes old rows. It works in whole days, so that the file is rewritten once a day. Queries apply the exact limit.
+// expire removes old rows. It works in whole days, so that the file is rewritten once a day.
+// Queries apply the exact limit.
 func (w *writer) expire() {
 	limit := seconds(time.Now().Add(-w.config.Keep).Truncate(24 * time.Hour))
 	for _, t := range w.tables() {
-		for range t.scan(func(s *slot) bool {
+		removeOld := func(s *slot) bool {
 			old := s.last < limit
 			if old {
 				t.remove(s)
 			}
 			return old
-		}) {
+		}
+
+		for range t.scan(removeOld) {
 			w.stale = true
-			w.signal()
+			w.changed.Notify()
 		}
 	}
 }
 
-// save appends first, because a rewrite may take longer than a shutdown waits. A file that was not read completely is never rewritten.
+// save appends the unsaved rows, and then rewrites the file if needed. It appends first, because a
+// rewrite may take longer than a shutdown waits. A file that was not read completely is never
+// rewritten.
 func (w *writer) save(ctx context.Context) {
 	err := w.config.CheckSpace(0)
 	if err == nil {
 		err = w.append()
-		if rows := w.Stats().Rows; w.loadErr == nil && (w.stale || ctx.Err() == nil && w.lines > 2*rows+10_000) {
+
+		rows := w.Stats().Rows
+		shouldCompact := ctx.Err() == nil && w.lines > 2*rows+10_000
+		if w.loadErr == nil && (w.stale || shouldCompact) {
 			err = w.rewrite(rows)
 		}
 	}
-	if was := w.failing.Swap(err != nil || w.loadErr != nil); err != nil && !was {
+
+	wasFailing := w.failing.Swap(err != nil || w.loadErr != nil)
+	if err != nil && !wasFailing {
 		w.config.Log.Warn("cannot save the ledger; it stays in memory", "err", err)
 	}
 
 	if err != nil && ctx.Err() == nil {
-		w.signal()
+		w.changed.Notify()
 	}
 }
 
@@ -119,7 +130,9 @@ func (w *writer) append() error {
 	if err == nil && w.lines == 0 { // after the write, so that a slow fsync at a shutdown loses no rows
 		err = errors.Join(disk.SyncDir(w.config.Dir), disk.SyncDir(filepath.Dir(w.config.Dir)))
 	}
-	w.lines, w.stale = w.lines+lines, w.stale || err != nil
+
+	w.lines += lines
+	w.stale = w.stale || err != nil
 	return err
 }
 
@@ -142,7 +155,8 @@ func (w *writer) rewrite(rows int64) error {
 	return err
 }
 
-// write writes the unsaved counts with os.O_APPEND, and all counts with os.O_TRUNC. It marks them as saved, even if it fails.
+// write writes the unsaved counts with os.O_APPEND, and all counts with os.O_TRUNC. It marks them
+// as saved, even if it fails.
 func (w *writer) write(name string, mode int) (lines int64, err error) {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|mode, 0o600)
 	if err != nil {
@@ -151,19 +165,24 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 
 	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
 	_ = out.WriteByte('\n')               // ends a line that a crash has cut
+
+	takeUnsaved := func(s *slot) bool {
+		unsaved := s.saved < s.count
+		s.saved = s.count
+		return unsaved || mode == os.O_TRUNC
+	}
 	for _, t := range w.tables() {
-		for e := range t.scan(func(s *slot) bool {
-			unsaved := s.saved < s.count
-			s.saved = s.count
-			return unsaved || mode == os.O_TRUNC
-		}) {
+		for e := range t.scan(takeUnsaved) {
 			if mode == os.O_APPEND {
 				e.count -= e.saved
 			}
 			_, _ = out.Write(e.appendLine(out.AvailableBuffer()))
 			lines++
 		}
-		if mark := (entry{usage: usage{last: t.lose(0), count: 1}}); mark.last > 0 {
+
+		// A line without a module says up to which time rows are missing.
+		if lost := t.lostUntil(); lost > 0 {
+			mark := entry{usage: usage{last: lost, count: 1}}
 			if t.kind == Refused {
 				mark.refused = "*"
 			}
@@ -192,7 +211,8 @@ func (e entry) appendLine(b []byte) []byte {
 // parseLine parses a line without its newline. Fields that a later release adds are ignored.
 func parseLine(line []byte) (e entry, ok bool) {
 	f := strings.Split(string(line), "\t")
-	if sum, err := strconv.ParseUint(f[0], 16, 32); err != nil || len(f) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(f[0]):]) {
+	sum, err := strconv.ParseUint(f[0], 16, 32)
+	if err != nil || len(f) < 8 || uint32(sum) != crc32.ChecksumIEEE(line[len(f[0]):]) {
 		return entry{}, false
 	}
 
@@ -203,7 +223,10 @@ func parseLine(line []byte) (e entry, ok bool) {
 		}
 		*to = uint32(n)
 	}
-	e.client, e.subject, e.saved = f[4], subject{module.Version{Path: f[5], Version: f[6]}, f[7]}, e.count
+
+	e.client = f[4]
+	e.subject = subject{module.Version{Path: f[5], Version: f[6]}, f[7]}
+	e.saved = e.count
 	return e, e.count > 0
 }
 
@@ -219,7 +242,8 @@ func (w *writer) load(ctx context.Context) error {
 	defer f.Close()
 
 	damaged := 0
-	for r := bufio.NewReaderSize(f, 64<<10); ctx.Err() == nil; {
+	r := bufio.NewReaderSize(f, 64<<10)
+	for ctx.Err() == nil {
 		line, err := r.ReadSlice('\n')
 		if err == io.EOF {
 			w.repair(damaged, len(line) > 0)
@@ -250,7 +274,9 @@ func (w *writer) repair(damaged int, cut bool) {
 			t.lose(seconds(time.Now()))
 		}
 	}
-	if w.stale = damaged > 0 || cut; w.stale {
-		w.signal()
+
+	w.stale = damaged > 0 || cut
+	if w.stale {
+		w.changed.Notify()
 	}
 }

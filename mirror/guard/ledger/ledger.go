@@ -1,17 +1,21 @@
 // Package ledger records which client fetched, or was refused, which module version on this node.
 //
-// The ledger is a table in memory. One goroutine appends the changes to a file, and rewrites it when half of it is redundant.
-// A line has, separated by tabs: its CRC-32, first and last time in Unix seconds, count, client, module, version, and the rule that
-// refused. The counts of lines with equal names add up. A line without a module says up to which time rows are missing.
+// The ledger is a table in memory. One goroutine appends the changes to a file, and rewrites it
+// when half of it is redundant. A line has, separated by tabs: its CRC-32, first and last time in
+// Unix seconds, count, client, module, version, and the rule that refused. The counts of lines with
+// equal names add up. A line without a module says up to which time rows are missing.
 //
 //	1a2b3c4d	1798156800	1798160400	2	token ci	example.com/m	v1.2.3
 //
 // Promises:
 //
-//   - Open and Record never wait for the disk, and Close waits two seconds at most. An idle ledger writes only to expire rows.
-//   - A crash loses the last five seconds. While the disk is full or fails, rows stay in memory. Damage costs only the damaged lines.
-//   - Memory is bounded. A full ledger drops old rows, first those of a client that has more than a quarter of it. Refusals cost a
-//     client nothing, so they have their own eighth of the memory and never displace fetches.
+//   - Open and Record never wait for the disk, and Close waits two seconds at most. An idle ledger
+//     writes only to expire rows.
+//   - A crash loses the last five seconds. While the disk is full or fails, rows stay in memory.
+//     Damage costs only the damaged lines.
+//   - Memory is bounded. A full ledger drops old rows, first those of a client that has more than a
+//     quarter of it. Refusals cost a client nothing, so they have their own eighth of the memory
+//     and never displace fetches.
 //   - An answer says so if rows may be missing.
 //   - Rows from an edge are counted once, and displace only rows of that edge; see [Ledger.Receive].
 package ledger
@@ -22,6 +26,8 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"modmirror/mirror/base/fairshare/task"
 
 	"golang.org/x/mod/module"
 )
@@ -52,7 +58,7 @@ type Row struct {
 	Refused string    `json:"refused,omitempty"` // the rule that refused the request; "": the client got the zip
 
 	Edge     string `json:"edge,omitempty"`     // the edge that the client asked; "": a node of this mirror
-	Instance string `json:"instance,omitempty"` // of that edge; only between nodes, because [Merge] removes it
+	Instance string `json:"instance,omitempty"` // the id of that edge's process; [Merge] removes it
 }
 
 // Ledger is the ledger of one node.
@@ -62,7 +68,7 @@ type Ledger struct {
 	edge             string // the edge that has sent these rows; "": they are the node's own
 	edges            edgeLedgers
 
-	changed chan struct{} // signals that there are unsaved rows
+	changed task.Signal   // there are unsaved rows
 	loaded  chan struct{} // closed when the file is read
 	done    chan struct{} // closed when the writer has ended
 	stop    context.CancelFunc
@@ -75,15 +81,29 @@ type Ledger struct {
 func Open(c Config) *Ledger { return start(c, "") }
 
 func start(c Config, edge string) *Ledger {
-	c.Keep, c.Size, c.Log = cmp.Or(c.Keep, DefaultKeep), cmp.Or(c.Size, DefaultSize), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.Keep = cmp.Or(c.Keep, DefaultKeep)
+	c.Size = cmp.Or(c.Size, DefaultSize)
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(int64) error { return nil }
 	}
 
 	ctx, stop := context.WithCancel(context.Background())
-	l := &Ledger{config: c, fetched: newTable(Fetched, c.Size-c.Size/8), refused: newTable(Refused, c.Size/8),
-		changed: make(chan struct{}, 1), loaded: make(chan struct{}), done: make(chan struct{}), stop: stop, edge: edge}
-	go func() { defer close(l.done); (&writer{Ledger: l}).run(ctx) }()
+	l := &Ledger{
+		config:  c,
+		fetched: newTable(Fetched, c.Size-c.Size/8),
+		refused: newTable(Refused, c.Size/8),
+		edge:    edge,
+		changed: task.NewSignal(),
+		loaded:  make(chan struct{}),
+		done:    make(chan struct{}),
+		stop:    stop,
+	}
+
+	go func() {
+		defer close(l.done)
+		(&writer{Ledger: l}).run(ctx)
+	}()
 	return l
 }
 
@@ -112,14 +132,7 @@ func (l *Ledger) Close() {
 func (l *Ledger) Record(client string, m module.Version, refused string, at time.Time) {
 	now := seconds(at)
 	l.tableOf(refused).add(client, subject{m, refused}, usage{first: now, last: now, count: 1})
-	l.signal()
-}
-
-func (l *Ledger) signal() {
-	select {
-	case l.changed <- struct{}{}:
-	default:
-	}
+	l.changed.Notify()
 }
 
 func (l *Ledger) tableOf(refused string) *table {
@@ -143,12 +156,15 @@ func (l *Ledger) Stats() Stats {
 	s := Stats{Failing: l.failing.Load()}
 	for _, edge := range l.all()[1:] {
 		of := edge.Stats()
-		s.Dropped, s.Failing = s.Dropped+of.Dropped, s.Failing || of.Failing
+		s.Dropped += of.Dropped
+		s.Failing = s.Failing || of.Failing
 	}
 
 	for _, t := range l.tables() {
 		t.mu.Lock()
-		s.Rows, s.Bytes, s.Dropped = s.Rows+int64(len(t.index)), s.Bytes+t.size(), s.Dropped+t.dropped
+		s.Rows += int64(len(t.index))
+		s.Bytes += t.size()
+		s.Dropped += t.dropped
 		t.mu.Unlock()
 	}
 	return s

@@ -20,6 +20,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // Refusal is the JSON that a webhook or syslog server receives.
@@ -55,11 +56,12 @@ const (
 
 var syslogPorts = map[string]string{"syslog": "514", "syslog+udp": "514", "syslog+tcp": "514", "syslog+tls": "6514"}
 
-// Notifier sends refusals to one receiver, at best effort. Equal refusals are sent once a minute.
+// Notifier sends refusals to one receiver. It may lose some, and sends equal refusals at most once
+// a minute.
 type Notifier struct {
 	to     *url.URL
-	tls    *tls.Config   // for syslog; nil except in tests
-	queued chan struct{} // signals that a refusal was queued
+	tls    *tls.Config // for syslog; nil except in tests
+	queued task.Signal // a refusal was queued
 	unsent atomic.Int64
 
 	mu    sync.Mutex
@@ -69,14 +71,15 @@ type Notifier struct {
 // NewNotifier returns a Notifier for the URL of a webhook or a syslog server. It starts nothing.
 func NewNotifier(target string) (*Notifier, error) {
 	u, err := url.Parse(strings.TrimSpace(target))
-	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" && syslogPorts[u.Scheme] == "" {
-		return nil, errors.New("want a URL that begins with https://, http://, syslog://, syslog+tcp:// or syslog+tls://") // target may have a secret
+	hasKnownScheme := err == nil && (u.Scheme == "http" || u.Scheme == "https" || syslogPorts[u.Scheme] != "")
+	if !hasKnownScheme || u.Hostname() == "" { // the error does not quote target, which may have a secret
+		return nil, errors.New("want a URL that begins with https://, http://, syslog://, syslog+tcp:// or syslog+tls://")
 	}
 
 	if port := syslogPorts[u.Scheme]; port != "" && u.Port() == "" {
 		u.Host = net.JoinHostPort(u.Hostname(), port)
 	}
-	return &Notifier{to: u, queued: make(chan struct{}, 1)}, nil
+	return &Notifier{to: u, queued: task.NewSignal()}, nil
 }
 
 // Notify queues r. If the queue is full, it drops a refusal of the client with the most queued
@@ -86,14 +89,13 @@ func (n *Notifier) Notify(r Refusal) {
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.queue.push(laneNames(&r), &r); n.queue.size > maxQueued {
+
+	n.queue.push(laneNames(&r), &r)
+	if n.queue.size > maxQueued {
 		n.queue.shed()
 		n.unsent.Add(1)
 	}
-	select {
-	case n.queued <- struct{}{}:
-	default:
-	}
+	n.queued.Notify()
 }
 
 // next returns the next refusal to send, or nil.
@@ -111,8 +113,13 @@ func (n *Notifier) Unsent() int64 { return n.unsent.Load() }
 
 // Run sends until ctx ends. A nil transport is the default one.
 func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *slog.Logger) {
-	client := &http.Client{Transport: egress.Checked(transport), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	sent, failing := map[[5]string]time.Time{}, false
+	client := &http.Client{
+		Transport:     egress.Checked(transport),
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+
+	sent := map[[5]string]time.Time{}
+	failing := false
 	for ctx.Err() == nil {
 		r := n.next()
 		if r == nil {
@@ -134,8 +141,11 @@ func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *sl
 		err := n.deliver(ctx, client, *r)
 		if err == nil {
 			sent[key] = time.Now()
-		} else if n.unsent.Add(1); !failing && ctx.Err() == nil {
-			log.Warn("cannot send refusals", "to", n.to.Host, "err", err)
+		} else {
+			n.unsent.Add(1)
+			if !failing && ctx.Err() == nil {
+				log.Warn("cannot send refusals", "to", n.to.Host, "err", err)
+			}
 		}
 		failing = err != nil
 	}
@@ -193,7 +203,8 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 	return nil
 }
 
-// syslog sends a message of RFC 5424 with facility daemon and severity warning. On a stream its length comes first (RFC 5425, 4.3).
+// syslog sends a message of RFC 5424 with facility daemon and severity warning. On a stream its
+// length comes first (RFC 5425, 4.3).
 func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error {
 	message := fmt.Sprintf("<28>1 %s - modmirror - refusal - %s", at.UTC().Format(time.RFC3339), body)
 	network, dial := "udp", new(net.Dialer).DialContext
@@ -219,8 +230,9 @@ func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error 
 	return err
 }
 
-// awaitClose waits three seconds at most for the server to close. With TLS 1.3, only a read shows that the server rejected the handshake.
-// Also, closing with unread session tickets resets the connection, which can discard the message.
+// awaitClose waits three seconds at most for the server to close. With TLS 1.3, only a read shows
+// that the server rejected the handshake. Also, closing with unread session tickets resets the
+// connection, which can discard the message.
 func awaitClose(conn *tls.Conn) error {
 	_ = conn.CloseWrite() // the read reports the cause
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))

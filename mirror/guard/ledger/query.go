@@ -48,6 +48,11 @@ func (q Query) matcher() (func(module.Version) bool, error) {
 	return s.Contains, err
 }
 
+func (q Query) selectsClient(client string) bool {
+	isWithout := func(prefix string) bool { return strings.EqualFold(q.Client, strings.TrimPrefix(client, prefix)) }
+	return q.Client == "" || isWithout("") || isWithout("token ") || isWithout("person ")
+}
+
 // Answer is the result of a query.
 type Answer struct {
 	Rows     []Row    `json:"rows"`
@@ -59,7 +64,8 @@ const maxAnswer = 12 << 20
 
 const truncated = "too many rows match, and some are left out; narrow the query"
 
-func (r Row) size() int { // rules have < and >, which JSON escapes
+// size estimates the bytes of r in JSON. The rule counts twice, because JSON escapes its < and >.
+func (r Row) size() int {
 	return 130 + 3*len(r.Instance) + len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version) + 2*len(r.Refused)
 }
 
@@ -72,16 +78,17 @@ func (e entry) row() Row {
 func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bool) (a Answer, err error) {
 	sizes := map[string]int{} // by edge
 	a.Warnings, err = l.each(ctx, q, keep, func(r Row) {
-		if sizes[r.Edge] <= maxAnswer { // one row beyond the bound lets fit notice it
-			a.Rows, sizes[r.Edge] = append(a.Rows, r), sizes[r.Edge]+r.size()
+		if sizes[r.Edge] <= maxAnswer { // one row beyond the bound lets truncate notice it
+			a.Rows = append(a.Rows, r)
+			sizes[r.Edge] += r.size()
 		}
 	})
-	return a.fit(), err
+	return a.truncate(), err
 }
 
-// fit bounds an answer. The mirror itself and each edge get equal shares, and leave what they do not
-// need to the others. So the rows of one edge cannot hide all others.
-func (a Answer) fit() Answer {
+// truncate cuts an answer to maxAnswer. The mirror itself and each edge get equal shares, and an
+// unused part of a share goes to the others. So the rows of one edge cannot hide all others.
+func (a Answer) truncate() Answer {
 	sizes := map[string]int{}
 	for _, r := range a.Rows {
 		sizes[r.Edge] += r.size()
@@ -92,7 +99,8 @@ func (a Answer) fit() Answer {
 		if size > left/sources {
 			break
 		}
-		left, sources = left-size, sources-1
+		left -= size
+		sources--
 	}
 	if sources == 0 {
 		return a
@@ -114,7 +122,9 @@ func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error
 	return slices.Collect(maps.Keys(seen)), err
 }
 
-func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bool, visit func(Row)) (warnings []string, err error) {
+// each calls visit for the rows that q and keep select, including those from edges.
+func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bool,
+	visit func(Row)) (warnings []string, err error) {
 	matches, err := q.matcher()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
@@ -173,19 +183,17 @@ func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(R
 			if l.edge != "" {
 				instance, e.client, _ = strings.Cut(e.client, " ")
 			}
-			if q.Client != "" && !strings.EqualFold(q.Client, e.client) &&
-				!strings.EqualFold(q.Client, strings.TrimPrefix(e.client, "token ")) &&
-				!strings.EqualFold(q.Client, strings.TrimPrefix(e.client, "person ")) {
-				continue
-			}
-			if wanted(e.mod) {
+			if q.selectsClient(e.client) && wanted(e.mod) {
 				r := e.row()
 				r.Edge, r.Instance = l.edge, instance
 				visit(r)
 			}
 		}
-		if lost := t.lose(0); lost > 0 && lost >= since {
-			warnings = append(warnings, fmt.Sprintf("some %s versions up to %s are missing, because the ledger was full (--ledger-size) or damaged", t.kind, timeOf(lost).Format(time.RFC3339)))
+
+		if lost := t.lostUntil(); lost > 0 && lost >= since {
+			warnings = append(warnings, fmt.Sprintf(
+				"some %s versions up to %s are missing, because the ledger was full (--ledger-size) or damaged",
+				t.kind, timeOf(lost).Format(time.RFC3339)))
 		}
 	}
 	return warnings
@@ -197,7 +205,8 @@ func Merge(answers ...Answer) Answer {
 	var all []Row
 	sum := Answer{Rows: []Row{}}
 	for _, a := range answers {
-		all, sum.Warnings = append(all, a.Rows...), append(sum.Warnings, a.Warnings...)
+		all = append(all, a.Rows...)
+		sum.Warnings = append(sum.Warnings, a.Warnings...)
 	}
 
 	slices.SortFunc(all, func(a, b Row) int {
@@ -211,7 +220,8 @@ func Merge(answers ...Answer) Answer {
 		r.Instance = ""
 		if i > 0 && compareRows(all[i-1], r) == 0 {
 			to := &sum.Rows[len(sum.Rows)-1]
-			to.First, to.Last = timeOf(min(seconds(to.First), seconds(r.First))), timeOf(max(seconds(to.Last), seconds(r.Last)))
+			to.First = timeOf(min(seconds(to.First), seconds(r.First)))
+			to.Last = timeOf(max(seconds(to.Last), seconds(r.Last)))
 			if instance := all[i].Instance; instance == "" || instance != all[i-1].Instance {
 				to.Count += r.Count
 			}
@@ -219,7 +229,7 @@ func Merge(answers ...Answer) Answer {
 			sum.Rows = append(sum.Rows, r)
 		}
 	}
-	return sum.fit()
+	return sum.truncate()
 }
 
 func compareRows(a, b Row) int {

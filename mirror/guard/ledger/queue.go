@@ -12,7 +12,7 @@ type lane struct {
 	name    string
 	size    int      // refusals in and below this lane
 	lanes   []*lane  // the first is served next
-	refusal *Refusal // at the last level
+	refusal *Refusal // set only at the last level
 }
 
 // laneNames returns the name of the lane of r at each level.
@@ -29,11 +29,13 @@ func (l *lane) push(names []string, r *Refusal) (added bool) {
 	if len(names) > 0 {
 		i := slices.IndexFunc(l.lanes, func(below *lane) bool { return below.name == names[0] })
 		if i < 0 {
-			i, l.lanes = len(l.lanes), append(l.lanes, &lane{name: names[0]})
+			i = len(l.lanes)
+			l.lanes = append(l.lanes, &lane{name: names[0]})
 		}
 		added = l.lanes[i].push(names[1:], r)
-	} else if added = l.refusal == nil; added {
+	} else if l.refusal == nil {
 		l.refusal = r
+		added = true
 	}
 
 	if added {
@@ -44,13 +46,15 @@ func (l *lane) push(names []string, r *Refusal) (added bool) {
 
 // pop removes the next refusal. l must not be empty.
 func (l *lane) pop() *Refusal {
-	if l.size--; l.refusal != nil {
+	l.size--
+	if l.refusal != nil {
 		return l.refusal
 	}
 
 	first := l.lanes[0]
 	r := first.pop()
-	if l.lanes = slices.Delete(l.lanes, 0, 1); first.size > 0 {
+	l.lanes = slices.Delete(l.lanes, 0, 1)
+	if first.size > 0 {
 		l.lanes = append(l.lanes, first)
 	}
 	return r
@@ -59,7 +63,8 @@ func (l *lane) pop() *Refusal {
 // shed drops one refusal. At each level it picks the longest lane, or the last one in a tie. l must
 // not be empty.
 func (l *lane) shed() {
-	if l.size--; l.refusal != nil {
+	l.size--
+	if l.refusal != nil {
 		return
 	}
 
@@ -69,7 +74,9 @@ func (l *lane) shed() {
 			longest = i
 		}
 	}
-	if l.lanes[longest].shed(); l.lanes[longest].size == 0 {
+
+	l.lanes[longest].shed()
+	if l.lanes[longest].size == 0 {
 		l.lanes = slices.Delete(l.lanes, longest, longest+1)
 	}
 }

@@ -51,14 +51,15 @@ func (t *table) takeUnsent(limit int) (keys []key, rows []Row) {
 			break
 		}
 		e := entry{t.clients.all[k.client].value, t.subjects.all[k.subject].value, t.slot(t.index[k]).usage}
-		keys, rows = append(keys, k), append(rows, e.row())
+		keys = append(keys, k)
+		rows = append(rows, e.row())
 		delete(t.unsent, k)
 	}
 	return keys, rows
 }
 
-// putBack marks rows as unsent again. If a key belongs to another row by now, that one is only
-// sent once more.
+// putBack marks rows as unsent again. A key may belong to another row by now. That row is then sent
+// once more, which does no harm.
 func (t *table) putBack(keys []key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -33,12 +33,14 @@ func (u *usage) merge(v usage) {
 	u.saved += min(v.saved, u.count-u.saved)
 }
 
-// A slot has no pointers, so that a million rows cost the garbage collector nothing.
+// slot is a row in memory. It has no pointers, so that a million rows cost the garbage collector
+// nothing.
 type slot struct {
 	key
 	usage
 }
 
+// key has the numbers of a row's names; see nameTable.
 type key struct{ client, subject uint32 }
 
 // entry is a slot with its names.
@@ -50,8 +52,8 @@ type entry struct {
 
 const (
 	pageSlots = 256 // a scan holds the lock for one page at a time
-	slotCost  = 52  // bytes, with its part of the index
-	nameCost  = 200 // bytes, without the text
+	slotCost  = 52  // the bytes of a slot and its entry in the index
+	nameCost  = 200 // the bytes of a name, without its text
 	maxText   = 512
 )
 
@@ -66,7 +68,7 @@ type table struct {
 	index    map[key]uint32
 	pages    []*[pageSlots]slot
 	free     []uint32
-	weight   int64  // of all rows
+	weight   int64  // the sum of the weights of all rows; see charge
 	lost     uint32 // rows up to this time may be missing
 	dropped  int64
 	unsent   map[key]bool // rows that wait for [Ledger.Send]; nil: none are sent
@@ -114,12 +116,15 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 		}
 	}
 	added := t.free[len(t.free)-1]
-	t.free, t.index[k], *t.slot(added) = t.free[:len(t.free)-1], added, slot{k, u}
+	t.free = t.free[:len(t.free)-1]
+	t.index[k] = added
+	*t.slot(added) = slot{k, u}
 	t.charge(k, 1)
 
 	for t.size() > t.limit { // ends at the latest when the added row itself is dropped
 		victim := t.victim(t.slot(added))
-		t.lost, t.dropped = max(t.lost, victim.last), t.dropped+1
+		t.lost = max(t.lost, victim.last)
+		t.dropped++
 		t.remove(victim)
 	}
 }
@@ -147,17 +152,25 @@ func (t *table) remove(s *slot) {
 // random sample.
 func (t *table) victim(added *slot) *slot {
 	greedy := func(s *slot) bool { return t.clients.all[s.client].weight > t.weight/4 }
+	goesFirst := func(a, b *slot) bool {
+		if greedy(a) != greedy(b) {
+			return greedy(a)
+		}
+		return a.last <= b.last
+	}
+
 	worst := added
 	for range 32 {
 		s := t.slot(rand.Uint32N(uint32(len(t.pages) * pageSlots)))
-		if s.count > 0 && (greedy(s) && !greedy(worst) || greedy(s) == greedy(worst) && s.last <= worst.last) {
+		if s.count > 0 && goesFirst(s, worst) {
 			worst = s
 		}
 	}
 	return worst
 }
 
-// scan yields the rows that pick selects, as they were before the call. pick runs under the lock, and may change or remove the row.
+// scan yields the rows that pick selects, as they were before the call. pick runs under the lock,
+// and may change or remove the row.
 func (t *table) scan(pick func(*slot) bool) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		var batch []entry
@@ -187,11 +200,17 @@ func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []en
 	return batch, true
 }
 
-// lose notes that rows up to a time may be missing, and returns the latest such time.
-func (t *table) lose(upTo uint32) uint32 {
+// lose notes that rows up to a time may be missing.
+func (t *table) lose(upTo uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lost = max(t.lost, upTo)
+}
+
+// lostUntil returns the time up to which rows may be missing, or 0.
+func (t *table) lostUntil() uint32 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.lost
 }
 
@@ -206,7 +225,7 @@ type nameTable[T comparable] struct {
 type name[T any] struct {
 	value  T
 	size   int64
-	weight int64 // of the rows that use it
+	weight int64 // the sum of the weights of the rows that use the name
 }
 
 func (n *nameTable[T]) intern(v T, textSize int) uint32 {
@@ -218,9 +237,12 @@ func (n *nameTable[T]) intern(v T, textSize int) uint32 {
 	if last := len(n.free) - 1; last >= 0 {
 		id, n.free = n.free[last], n.free[:last]
 	} else {
-		id, n.all = uint32(len(n.all)), append(n.all, name[T]{})
+		id = uint32(len(n.all))
+		n.all = append(n.all, name[T]{})
 	}
-	n.ids[v], n.all[id] = id, name[T]{value: v, size: int64(nameCost + textSize)}
+
+	n.ids[v] = id
+	n.all[id] = name[T]{value: v, size: int64(nameCost + textSize)}
 	n.size += n.all[id].size
 	return id
 }
@@ -228,9 +250,11 @@ func (n *nameTable[T]) intern(v T, textSize int) uint32 {
 // charge changes the weight of a name, and frees the name if no row uses it.
 func (n *nameTable[T]) charge(id uint32, weight int64) {
 	e := &n.all[id]
-	if e.weight += weight; e.weight == 0 {
+	e.weight += weight
+	if e.weight == 0 {
 		delete(n.ids, e.value)
-		n.size, n.free = n.size-e.size, append(n.free, id)
+		n.size -= e.size
+		n.free = append(n.free, id)
 		*e = name[T]{}
 	}
 }

@@ -18,7 +18,8 @@ type Catalog interface {
 	Epoch() uint64
 	// Policy returns the current policy for version 0, or the zero Policy.
 	Policy(ctx context.Context, version int64) (artifact.Policy, error)
-	// DatedHead returns the size and time of the first head of db that contains a record and has a time, or zeros.
+	// DatedHead returns the size and time of the first head of db that contains a record and has a
+	// time, or zeros.
 	DatedHead(ctx context.Context, db string, id int64) (int64, time.Time, error)
 	// LastDrop returns the change that last dropped the zip of m, or 0.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
@@ -44,7 +45,7 @@ func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 type loaded struct {
 	epoch   uint64
 	version int64
-	text    string // a site can replace a version that it has not committed
+	text    string // compared too, because at a site one version number can get another text
 	policy  *Policy
 	err     error
 }
@@ -58,7 +59,8 @@ func (e *Enforcer) Epoch() uint64 {
 	return e.Catalog.Epoch() + e.FeedChanges()
 }
 
-// Current returns the newest policy that this node has applied. It is nil if there are no rules and no waivers.
+// Current returns the newest policy that this node has applied. It is nil if there are no rules and
+// no waivers.
 func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 	if e == nil {
 		return nil, nil
@@ -93,7 +95,8 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	p, err := ParseStored(stored.Text)
 	if err != nil || len(p.rules) != len(stored.Rules) { // the text of err may name a private module
-		return nil, fmt.Errorf("this node cannot parse policy %d; upgrade it, or apply another policy: %w", stored.Version, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("this node cannot parse policy %d; upgrade it, or apply another policy: %w",
+			stored.Version, artifact.ErrUnavailable)
 	}
 
 	p.version = stored.Version
@@ -123,8 +126,8 @@ func (e *Enforcer) IsText(text string) bool {
 	return l != nil && l.text == text
 }
 
-// Run loads each new policy until ctx ends, so that its feeds are fetched before a client asks. wake returns a channel that is closed when the
-// catalog changes next.
+// Run loads each new policy until ctx ends, so that its feeds are fetched before a client asks.
+// wake returns a channel that is closed when the catalog changes next.
 func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 	for {
 		changed := wake()

@@ -32,7 +32,7 @@ type Flaw struct {
 	advisory.Fix
 	policy *Policy
 	rule   *rule
-	path   string // under which the advisory names the module
+	path   string // the module path in the advisory
 }
 
 // IsFixedBy reports whether moving from mv to another version fixes the flaw.
@@ -67,7 +67,7 @@ func (p *Policy) isFix(mv module.Version, facts Facts) bool {
 	})
 }
 
-// FactsOf returns the facts that copies of feeds give, by source.
+// FactsOf returns Facts that read the given feeds. The keys of feeds are their sources.
 func FactsOf(feeds map[string]*advisory.Index, now func() time.Time) Facts {
 	return Facts{
 		Now:   now,

@@ -39,7 +39,8 @@ func ParseStored(text string) (*Policy, error) { return parse([]byte(text), true
 func parse(data []byte, stored bool) (*Policy, error) {
 	text, err := textfile.Decode(data)
 	if len(data) > artifact.MaxPolicyText || len(text) > artifact.MaxPolicyText {
-		return nil, fmt.Errorf("the file is larger than %d KiB; put long lists of versions into an advisory feed", artifact.MaxPolicyText>>10)
+		return nil, fmt.Errorf("the file is larger than %d KiB; put long lists of versions into an advisory feed",
+			artifact.MaxPolicyText>>10)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("line %w", err)
@@ -51,7 +52,8 @@ func parse(data []byte, stored bool) (*Policy, error) {
 	}
 
 	p := parser{Policy: &Policy{Text: text, byPath: index{}, byVersion: index{}}, values: values{stored: stored}}
-	if p.file(doc.Content[0]); p.err == nil && p.rewritten {
+	p.file(doc.Content[0])
+	if p.err == nil && p.rewritten {
 		p.err = p.encode(doc)
 	}
 	if p.err != nil {
@@ -64,7 +66,8 @@ func parse(data []byte, stored bool) (*Policy, error) {
 
 // document returns the one YAML document of text that is not empty.
 func document(text string) (root *yaml.Node, err error) {
-	for dec := yaml.NewDecoder(strings.NewReader(text)); ; {
+	dec := yaml.NewDecoder(strings.NewReader(text))
+	for {
 		var doc yaml.Node
 		switch err := dec.Decode(&doc); {
 		case err == io.EOF && root == nil: // a truncated file must not end all rules
@@ -128,13 +131,42 @@ var waivable = regexp.MustCompile(`^(?i:|deny|hold|advisories|default|\w+-\S+)$`
 
 func (p *parser) rule(n *yaml.Node, kind string) *rule {
 	f := p.mapping(n, keysOf[kind])
-	r := &rule{kind: kind, line: n.Line, except: index{}, reason: p.text(f["reason"], maxReason), contact: p.text(f["contact"], maxContact)}
-	r.versions = p.ranges(f["versions"])
+	r := &rule{
+		kind:     kind,
+		line:     n.Line,
+		except:   index{},
+		reason:   p.text(f["reason"], maxReason),
+		contact:  p.text(f["contact"], maxContact),
+		versions: p.ranges(f["versions"]),
+	}
 	patterns, except := []names.Pattern{everything}, p.patterns(f["except"])
 	if kind != kindAdvisories {
 		patterns = p.patterns(f[kind])
 	}
-	switch kind {
+
+	p.fieldsOfKind(n, f, r)
+	if strings.Contains(r.versions.String(), "v0.0.1-go1") {
+		p.fail(f["versions"], "write the version of a toolchain like v1.26.3, which covers all platforms")
+	}
+
+	for _, pattern := range patterns {
+		p.byPath.add(pattern, r)
+		if !r.versions.IsAll() && kind != kindHold && r.opens != kindHold {
+			p.byVersion.add(pattern, r)
+		}
+	}
+	for _, pattern := range except {
+		r.except.add(pattern, r)
+	}
+
+	p.review(n, r, patterns, except)
+	r.key = ruleKey(r, patterns, except)
+	return r
+}
+
+// fieldsOfKind reads the fields that only one kind of rule has. f has the fields of the mapping n.
+func (p *parser) fieldsOfKind(n *yaml.Node, f map[string]*yaml.Node, r *rule) {
+	switch kind := r.kind; kind {
 	case kindAllow:
 		if p.unlisted == nil {
 			p.fail(n, `an allow rule needs "default: deny" at the top of the file; to open another rule, use except or a waiver`)
@@ -165,32 +197,25 @@ func (p *parser) rule(n *yaml.Node, kind string) *rule {
 			p.waiverForm = "except in a waiver"
 		}
 		r.until = parsed(&p.values, f["until"], ParseEnd)
-		if r.opens = p.text(f["rule"], maxContact); exactForm.MatchString(r.opens) {
+
+		r.opens = p.text(f["rule"], maxContact)
+		if exactForm.MatchString(r.opens) {
 			p.waiverForm = "a waiver for one rule"
 		} else if !waivable.MatchString(r.opens) {
 			p.fail(f["rule"], "%q is not deny, hold, advisories, default, upstream-block or the id of an advisory", r.opens)
 		}
 	}
-	if strings.Contains(r.versions.String(), "v0.0.1-go1") {
-		p.fail(f["versions"], "write the version of a toolchain like v1.26.3, which covers all platforms")
-	}
-	for _, pattern := range patterns {
-		p.byPath.add(pattern, r)
-		if !r.versions.IsAll() && kind != kindHold && r.opens != kindHold {
-			p.byVersion.add(pattern, r)
-		}
-	}
-	for _, pattern := range except {
-		r.except.add(pattern, r)
-	}
-	p.review(n, r, patterns, except)
-	meaning := fmt.Appendln(nil, kind, sorted(patterns), sorted(except), r.versions, r.wait, r.source, r.refuse)
+
+}
+
+// ruleKey returns a hash of the meaning of a rule; see [Policy.Keys].
+func ruleKey(r *rule, patterns, except []names.Pattern) string {
+	meaning := fmt.Appendln(nil, r.kind, sorted(patterns), sorted(except), r.versions, r.wait, r.source, r.refuse)
 	if r.exemptsFixes {
 		meaning = append(meaning, "fixes"...)
 	}
 	sum := sha256.Sum256(meaning)
-	r.key = string(sum[:8])
-	return r
+	return string(sum[:8])
 }
 
 var everything, _ = names.Compile("*")

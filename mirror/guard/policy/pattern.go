@@ -30,6 +30,8 @@ func (x index) find(found []entry, modulePath names.Path) []entry {
 	if len(x) == 0 {
 		return found
 	}
+
+	// Look up the path, each of its parents, and at last "".
 	for key := names.Canonical(string(modulePath)); ; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
 		for _, e := range x[key] {
 			if e.glob == nil || e.glob.Matches(modulePath) {

@@ -15,14 +15,20 @@
 //	waivers:
 //	  - {module: github.com/example/tool, versions: v1.2.0, rule: hold, owner: platform, reason: urgent fix, until: 2030-01-31}
 //
-// What it promises:
+// A waiver "opens" a rule: until the waiver ends, that rule does not apply to its versions.
 //
-//   - The order of rules changes no decision. A version is refused if any rule refuses it and no waiver opens that rule.
-//   - A file with a mistake is refused whole. A node that cannot read its policy answers 503, and does not serve without it.
-//   - The age of a version comes from the place of its record in the checksum database (age.go). No author or upstream can choose it.
+// Promises:
+//
+//   - The order of rules changes no decision. A version is refused if any rule refuses it and no
+//     waiver opens that rule.
+//   - A file with a mistake is refused whole. A node that cannot read its policy answers 503, and
+//     does not serve without it.
+//   - The age of a version comes from the place of its record in the checksum database (age.go). No
+//     author or upstream can choose it.
 //   - A decision reads no disk and no network, and remembers nothing about the name.
 //
-// The package keeps nothing on disk: the policy is a row of the catalog. Package guard applies the decisions.
+// The package keeps nothing on disk: the policy is a row of the catalog. Package guard applies the
+// decisions.
 package policy
 
 import (
@@ -57,11 +63,17 @@ type rule struct {
 	versions              names.Range
 	since                 time.Time
 
-	wait           time.Duration // of a hold
-	exemptsFixes   bool          // of a hold
-	source, refuse string        // of a feed
-	opens          string        // what a waiver opens: a kind of rule, an advisory id or an exactKey; "": all rules
-	until          time.Time     // of a waiver
+	// Only a hold has these.
+	wait         time.Duration // the age that a version needs
+	exemptsFixes bool
+
+	// Only an advisories rule has these.
+	source string // the URL or file of the feed
+	refuse string // which affected versions are refused: all, fixable, malicious or none
+
+	// Only a waiver has these.
+	opens string // a kind of rule, an advisory id or an exactKey; "": all rules
+	until time.Time
 }
 
 // Policy is a parsed rule file. It does not change once it is in force.
@@ -82,7 +94,8 @@ type Policy struct {
 	waiverForm string // a part of a waiver that needs feature level 9
 }
 
-// Keys returns a short hash for each rule. It stays the same if only the place, reason or contact of the rule changes.
+// Keys returns a short hash for each rule. It stays the same if only the place, reason or contact
+// of the rule changes.
 func (p *Policy) Keys() (keys []string) {
 	for _, r := range p.rules {
 		keys = append(keys, r.key)
@@ -176,13 +189,18 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 		switch {
 		case e.kind == kindAllow:
 			listed = true
-		case e.kind == kindHold && e.wait > d.Hold.For() && !(e.exemptsFixes && p.isFix(mv, facts)) &&
-			!waived(kindHold, nil):
-			d.Hold = Hold{p, e}
+
+		case e.kind == kindHold && e.wait > d.Hold.For():
+			isExempt := e.exemptsFixes && p.isFix(mv, facts)
+			if !isExempt && !waived(kindHold, nil) {
+				d.Hold = Hold{p, e}
+			}
+
 		case e.kind == kindDeny && !waived(kindDeny, nil):
 			name := strings.TrimSpace("deny " + e.pattern + " " + e.versions.String())
 			refusal := p.refusal(mv, e.rule, name, "the policy gives none")
-			if refusal.Waiver = exactKey(name, e.reason); !waived(refusal.Waiver, nil) {
+			refusal.Waiver = exactKey(name, e.reason)
+			if !waived(refusal.Waiver, nil) {
 				return Decision{Refusal: refusal, Named: names.Canonical(e.pattern) == names.Canonical(mv.Path)}
 			}
 
@@ -204,7 +222,8 @@ func (p *Policy) decide(mv module.Version, matches []entry, facts Facts) (d Deci
 	}
 
 	if !listed && !waived(kindDefault, nil) {
-		return Decision{Refusal: p.refusal(mv, p.unlisted, "default deny", "no allow rule names this version"), Unlisted: true}
+		refusal := p.refusal(mv, p.unlisted, "default deny", "no allow rule names this version")
+		return Decision{Refusal: refusal, Unlisted: true}
 	}
 	return d
 }
@@ -244,27 +263,49 @@ func (p *Policy) Pinned(modulePath string) (pinned []string) {
 
 // Selective reports whether the rules can refuse some versions of a module and allow others.
 func (p *Policy) Selective(modulePath string, facts Facts) bool {
-	var room [8]entry
 	path := names.Fold(modulePath)
-	return p.byVersion.has(path) || facts.Names != nil && slices.ContainsFunc(p.byPath.find(room[:0], path), func(e entry) bool {
+	if p.byVersion.has(path) {
+		return true
+	}
+
+	var room [8]entry
+	return facts.Names != nil && slices.ContainsFunc(p.byPath.find(room[:0], path), func(e entry) bool {
 		return e.kind == kindAdvisories && e.refuse != "none" && facts.Names(e.source, modulePath)
 	})
 }
 
-// waives reports whether r is a waiver for a kind of rule or an [exactKey], or for an advisory if a is not nil.
+// waives reports whether r is a waiver for a kind of rule or an [exactKey], or for an advisory if a
+// is not nil.
 func (r *rule) waives(kind string, a *advisory.Advisory) bool {
 	is := func(name string) bool { return strings.EqualFold(r.opens, name) }
-	return r.kind == kindWaiver && (is("") || is(kind) || a != nil && (is(a.ID) || slices.ContainsFunc(a.Aliases, is) ||
-		strings.HasPrefix(r.opens, "advisory ") && is(exactKey(advisoryName(a), ""))))
+	switch {
+	case r.kind != kindWaiver:
+		return false
+	case is("") || is(kind):
+		return true
+	case a == nil:
+		return false
+	case is(a.ID) || slices.ContainsFunc(a.Aliases, is):
+		return true
+	}
+	return strings.HasPrefix(r.opens, "advisory ") && is(exactKey(advisoryName(a), ""))
 }
 
 func advisoryName(a *advisory.Advisory) string { return "advisory " + artifact.PlainText(a.ID) }
 
 func (p *Policy) refusal(mv module.Version, r *rule, name, reason string) *artifact.RefusedError {
-	return &artifact.RefusedError{Module: mv, Policy: p.version, Rule: name, Reason: cmp.Or(r.reason, reason), Contact: cmp.Or(r.contact, p.contact), Since: r.since}
+	return &artifact.RefusedError{
+		Module:  mv,
+		Policy:  p.version,
+		Rule:    name,
+		Reason:  cmp.Or(r.reason, reason),
+		Contact: cmp.Or(r.contact, p.contact),
+		Since:   r.since,
+	}
 }
 
-// advisoryRefusal does not name the feed, whose URL may hold a secret.
+// advisoryRefusal returns the refusal of mv by an advisory. It does not name the feed, whose URL
+// may hold a secret.
 func (p *Policy) advisoryRefusal(mv module.Version, r *rule, a *advisory.Advisory) *artifact.RefusedError {
 	e := p.refusal(mv, r, advisoryName(a), cmp.Or(a.Summary, "see the advisory"))
 	if r.reason != "" && a.Summary != "" {

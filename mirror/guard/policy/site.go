@@ -14,7 +14,7 @@ import (
 //
 //   - It has only the patterns that the site may know, and only the rules and waivers with such a
 //     pattern.
-//   - It has no holds. The centre dates versions, and sends none that a hold refuses.
+//   - It has no holds. The centre checks the age of versions, and sends none that a hold refuses.
 //   - Its feeds have signed sources, because a URL may contain a secret.
 //   - It has no comments, which may name anything.
 func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
@@ -32,7 +32,9 @@ func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
 			list.Content = slices.DeleteFunc(list.Content, func(rule *yaml.Node) bool { return !adapt(rule, mayKnow) })
 		}
 	}
-	if text, err = format(root); err == nil {
+
+	text, err = format(root)
+	if err == nil {
 		_, err = ParseStored(text)
 	}
 	if err != nil {

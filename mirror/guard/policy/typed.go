@@ -24,7 +24,8 @@ func (v *values) rewrite(n *yaml.Node, text string) {
 	for _, item := range n.Content {
 		n.LineComment = strings.TrimSpace(n.LineComment + " " + item.LineComment)
 	}
-	n.Kind, n.Tag, n.Style, n.Value, n.Content = yaml.ScalarNode, "!!str", yaml.DoubleQuotedStyle, text, nil
+	n.Kind, n.Tag, n.Style = yaml.ScalarNode, "!!str", yaml.DoubleQuotedStyle
+	n.Value, n.Content = text, nil
 	v.rewritten = true
 }
 
@@ -55,7 +56,7 @@ func (p *parser) encode(doc *yaml.Node) (err error) {
 	return nil
 }
 
-// doubt records a warning about a valid value. An empty remark is none.
+// doubt records a warning about a valid value. It ignores an empty remark.
 func (v *values) doubt(n *yaml.Node, remark string) {
 	if remark != "" && !v.stored && len(v.doubts) < 20 {
 		v.doubts = append(v.doubts, fmt.Sprintf("line %d: %s", n.Line, remark))
@@ -99,7 +100,8 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 	if n != nil && n.Kind == yaml.SequenceNode {
 		var texts []string
 		for _, item := range v.list(n) {
-			if texts = append(texts, parsed(v, item, names.ParseRange).String()); slices.Contains(texts, "") {
+			texts = append(texts, parsed(v, item, names.ParseRange).String())
+			if slices.Contains(texts, "") {
 				v.fail(item, `"*" is every version; leave out the key versions`)
 			}
 		}
@@ -109,7 +111,8 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 		}
 		if len(texts) == 2 && isBound(texts[0], ">") && isBound(texts[1], "<") {
 			if _, err := names.ParseRange(texts[0] + " " + texts[1]); err == nil {
-				v.fail(n, "the items of a list are alternatives, so these two contain every version; write %q", texts[0]+" "+texts[1])
+				v.fail(n, "the items of a list are alternatives, so these two contain every version; write %q",
+					texts[0]+" "+texts[1])
 			}
 		}
 
@@ -141,7 +144,8 @@ func (v *values) patterns(n *yaml.Node) (all []names.Pattern) {
 		var texts []string
 		for text := range strings.SplitSeq(list, ",") {
 			pattern := v.pattern(item, strings.TrimSpace(text))
-			all, texts = append(all, pattern), append(texts, pattern.String())
+			all = append(all, pattern)
+			texts = append(texts, pattern.String())
 		}
 
 		if !v.stored && !storedPattern.MatchString(list) {
@@ -189,7 +193,8 @@ func (p *parser) review(n *yaml.Node, r *rule, patterns, except []names.Pattern)
 		p.fail(n, "%q is not the name of one rule or the id of one advisory, such as hold or GO-2024-2687", r.opens)
 	}
 	kind := strings.ToLower(r.opens)
-	if (keysOf[kind] != nil || kind == kindDefault) && !slices.ContainsFunc(p.rules, func(r *rule) bool { return r.kind == kind }) {
+	opensKind := keysOf[kind] != nil || kind == kindDefault
+	if opensKind && !slices.ContainsFunc(p.rules, func(r *rule) bool { return r.kind == kind }) {
 		p.doubt(n, fmt.Sprintf("the waiver has no effect, because there is no %s rule", kind))
 	}
 
@@ -205,7 +210,10 @@ func (p *parser) review(n *yaml.Node, r *rule, patterns, except []names.Pattern)
 	}
 
 	for _, e := range except {
-		if !e.IsGlob() && len(patterns) == 1 && !patterns[0].Match(e.String()) && !patterns[0].IsBelow(names.Fold(e.String())) {
+		if e.IsGlob() || len(patterns) != 1 {
+			continue
+		}
+		if !patterns[0].Match(e.String()) && !patterns[0].IsBelow(names.Fold(e.String())) {
 			p.doubt(n, fmt.Sprintf("except %s has no effect, because %s does not match it", e, patterns[0]))
 		}
 	}

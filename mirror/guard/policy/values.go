@@ -14,7 +14,8 @@ import (
 // Limits of texts, in bytes. The go command shows 648 bytes of a refusal.
 const maxReason, maxContact, maxValue = 1000, 100, 8 << 10
 
-// values reads YAML nodes. For a nil node, which is a key that was left out, and after a mistake, its methods return defaults.
+// values reads YAML nodes, and keeps the first mistake. A nil node stands for a key that was left
+// out. For a nil node, and after a mistake, the methods return defaults.
 type values struct {
 	err  error
 	read int // bytes read so far; aliases can repeat a value many times
@@ -86,7 +87,9 @@ func (v *values) text(n *yaml.Node, limit int) string {
 	}
 
 	s := strings.TrimSpace(strings.ReplaceAll(n.Value, "\n", " "))
-	switch v.read += len(n.Value); {
+	v.read += len(n.Value)
+
+	switch {
 	case !strings.HasPrefix(n.Tag, "!!"): // YAML takes the first word of "!=v1.0.0 <v2" for a tag
 		v.fail(n, "quote a value that begins with !")
 	case s == "" || len(s) > limit:

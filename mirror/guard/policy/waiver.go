@@ -27,11 +27,18 @@ func WaiverKey(e *artifact.RefusedError) string {
 	switch {
 	case kind != "advisory":
 		return cmp.Or(e.Waiver, kind)
-	case strings.Contains(id, "-") && !strings.ContainsAny(id, ", ") && len(id) <= maxContact &&
-		waivable.MatchString(id) && advisoryID.MatchString(id) && !strings.EqualFold(id, BlockRule):
+	case isUsableID(id):
 		return id
 	}
 	return exactKey(e.Rule, "") // a waiver cannot name this id
+}
+
+// isUsableID reports whether the parser accepts id in a waiver, and takes it for an advisory.
+func isUsableID(id string) bool {
+	if !strings.Contains(id, "-") || strings.ContainsAny(id, ", ") || len(id) > maxContact {
+		return false
+	}
+	return waivable.MatchString(id) && advisoryID.MatchString(id) && !strings.EqualFold(id, BlockRule)
 }
 
 // exactKey returns the key that opens one deny rule or advisory, such as
@@ -66,22 +73,30 @@ func (p *Policy) Waives(mv module.Version, keys []string, now time.Time) bool {
 	}
 
 	matches := p.matches(nil, names.Fold(mv.Path), names.Release(mv), "")
-	return !slices.ContainsFunc(keys, func(key string) bool {
-		return !slices.ContainsFunc(matches, func(w entry) bool {
-			opens := w.waives(key, nil)
-			if strings.HasPrefix(key, kindDeny+" ") {
-				opens = opens || w.waives(kindDeny, nil)
-			} else if strings.ContainsAny(key, "- ") && key != BlockRule {
-				opens = opens || w.waives(kindAdvisories, &advisory.Advisory{ID: key})
-			}
-			return opens && now.Before(w.until)
-		})
-	})
+	for _, key := range keys {
+		if !slices.ContainsFunc(matches, func(w entry) bool { return w.opensKey(key) && now.Before(w.until) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// opensKey reports whether r is a waiver for the refusal with that [WaiverKey].
+func (r *rule) opensKey(key string) bool {
+	switch {
+	case r.waives(key, nil):
+		return true
+	case strings.HasPrefix(key, kindDeny+" "):
+		return r.waives(kindDeny, nil)
+	case strings.ContainsAny(key, "- ") && key != BlockRule:
+		return r.waives(kindAdvisories, &advisory.Advisory{ID: key})
+	}
+	return false
 }
 
 // Approval is an approved request for a waiver.
 type Approval struct {
-	ID            string // of the request
+	ID            string // the id of the request
 	Module        module.Version
 	Alias         string   // the path of the module's repository, if that path differs
 	Rules         []string // see [WaiverKey]
@@ -156,7 +171,8 @@ func asList(items []string, indent int, newline string) string {
 // waiversOf returns the document of a valid policy, and the key and value of its waivers, if any.
 func waiversOf(text string) (doc, key, value *yaml.Node) {
 	doc, _ = document(text)
-	for root, i := doc.Content[0], 0; i < len(root.Content); i += 2 {
+	root := doc.Content[0]
+	for i := 0; i < len(root.Content); i += 2 {
 		if root.Content[i].Value == "waivers" {
 			return doc, root.Content[i], root.Content[i+1]
 		}
@@ -195,7 +211,8 @@ func insertNodes(text string, items []string) string {
 	_, newKey, added := waiversOf("waivers:\n" + asList(items, 0, "\n"))
 
 	root := doc.Content[0]
-	if root.Style = 0; key == nil {
+	root.Style = 0
+	if key == nil {
 		root.Content = append(root.Content, newKey, added)
 	} else {
 		key.LineComment = strings.TrimSpace(key.LineComment + " " + list.LineComment)
@@ -212,7 +229,8 @@ func (p *Policy) withoutEnded(now time.Time) *Policy {
 	lines, left := strings.SplitAfter(p.Text, "\n"), len(p.waivers)
 	for _, n := range p.Ended(now) {
 		if n <= len(lines) && approvedLine.MatchString(lines[n-1]) {
-			lines[n-1], left = "", left-1
+			lines[n-1] = ""
+			left--
 		}
 	}
 

@@ -1,0 +1,214 @@
+package resolve
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/mod/module"
+
+	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/retry"
+)
+
+// awaitRefresh waits for StaleWait if there is an older answer, and otherwise for ClientWait. If
+// the refresh fails, the client gets the older answer. A refusal is passed on to the client.
+func (p *pathCache) awaitRefresh(ctx context.Context, path string, old *entry) (*Answer, artifact.Outcome, error) {
+	total, start := p.config.Flights.ClientWait, p.waitingSince(path, time.Now())
+	first := min(max(0, p.config.StaleWait-time.Since(start)), total)
+	e, outcome, err := p.refreshWithin(ctx, path, first)
+
+	if ctx.Err() == nil && artifact.IsFailure(err) {
+		if old == nil {
+			old, _ = p.fromCatalog(ctx, path)
+		}
+
+		// If the upstream is only slow, an older "not found" is likely to be wrong.
+		isRunning := flight.IsWaitError(err)
+		isOnlySlow := isRunning && p.hasAnswered(start)
+		if old != nil && (old.absent == nil || !isOnlySlow) {
+			return p.serveStale(old)
+		}
+
+		if isRunning {
+			e, outcome, err = p.refreshWithin(ctx, path, total-first)
+		}
+	}
+
+	switch {
+	case err != nil:
+		return nil, 0, err
+	case e.absent != nil:
+		return nil, 0, e.absent
+	case !e.failed.IsZero():
+		return p.serveStale(e)
+	case outcome == artifact.OutcomeFetched && p.IsOffline():
+		outcome = artifact.OutcomeHit
+	}
+	return e.answer, outcome, nil
+}
+
+// waitingSince returns when the running refresh of path began, or else start. StaleWait counts from
+// then, so that a refresh that hangs delays only its first clients.
+func (p *pathCache) waitingSince(path string, start time.Time) time.Time {
+	if began, ok := p.refreshing.Load(path); ok && began.(time.Time).Before(start) {
+		return began.(time.Time)
+	}
+	return start
+}
+
+// refreshJob describes the flight of a refresh. Its time limit is that of the upstream, plus 10s to
+// find an older answer.
+func (p *pathCache) refreshJob(path string) flight.Job {
+	return p.config.Flights.Job(p.key(path), p.config.listBudget(path)+10*time.Second, p.refreshSlots())
+}
+
+func (p *pathCache) refreshWithin(ctx context.Context, path string,
+	wait time.Duration) (*entry, artifact.Outcome, error) {
+	job := p.refreshJob(path)
+	job.Wait = wait
+	return flight.Do(ctx, job, func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
+}
+
+func (p *pathCache) refreshLater(path string) {
+	flight.Start(p.refreshJob(path), func(ctx context.Context) (*entry, error) { return p.refresh(ctx, path) })
+}
+
+func (p *pathCache) refresh(ctx context.Context, path string) (*entry, error) {
+	began := time.Now()
+	p.refreshing.Store(path, began)
+	defer p.refreshing.CompareAndDelete(path, began)
+
+	epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
+	e, err := p.askOrFallBack(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	return p.install(ctx, path, e, epoch, entries)
+}
+
+// askOrFallBack returns the upstream's answer. If the upstream fails, it returns the older answer,
+// marked as failed.
+func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, error) {
+	if p.IsOffline() {
+		return p.orAbsent(ctx, path, p.stored, artifact.ErrOffline)
+	}
+
+	if p.config.CannotLog(ctx) { // clients would choose a newer version, and fail to verify it
+		if e, err := p.stored(ctx, path); err == nil && e.absent == nil && !e.at.IsZero() {
+			e.failed = time.Now()
+			return e, nil
+		}
+	}
+
+	budget := p.config.listBudget(path)
+	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
+	e, err := p.ask(asking, path)
+	err = artifact.InTime(asking, p.config.Log, "the upstream", err)
+	cancel()
+	p.NoteAnswer(err)
+
+	if err == nil {
+		return e, nil
+	}
+	if isCertain(err) { // held versions stay listed
+		p.unpublish(ctx, path)
+		p.noModules.add(module.Version{Path: path})
+		return p.orAbsent(ctx, path, p.source.fromHeld, err)
+	}
+
+	p.config.Log.Info("no newer answer from upstream", "module", path, "class", p.name, "err", err)
+	return p.olderAnswer(ctx, path, err)
+}
+
+// olderAnswer returns the answer in memory or in the catalog, after a refresh has failed with err.
+func (p *pathCache) olderAnswer(ctx context.Context, path string, err error) (*entry, error) {
+	old, _ := p.memory.Get(path)
+	if old == nil {
+		old, _ = p.stored(ctx, path)
+	}
+	if old == nil {
+		return nil, fmt.Errorf("%s %s: %w", path, p.name, err)
+	}
+
+	failed := *old
+	failed.failed = time.Now()
+	failed.transient = p.config.Retry.Window > 0 && retry.Of(err) != nil
+	failed.paused, _ = p.config.Retry.IsPaused(err)
+	return &failed, nil
+}
+
+// unpublish removes the catalog's answer after a "not found", so that no outage brings it back.
+func (p *pathCache) unpublish(ctx context.Context, path string) {
+	known, err := p.Index.Listing(ctx, path)
+	latestIsRemoved := p.op == artifact.OpLatest && !known.Latested.IsZero() && known.Latest == nil
+	if err != nil || isNoModule(known) || latestIsRemoved {
+		return
+	}
+	_ = p.noModules.publish(ctx, path, p.op == artifact.OpList) // the next "not found" tries again
+}
+
+// orAbsent returns the answer of read as a fresh entry. If there is none, the entry is a "not
+// found" with the cause why.
+func (p *pathCache) orAbsent(ctx context.Context, path string,
+	read func(context.Context, string) (*entry, error), why error) (*entry, error) {
+	e, err := read(ctx, path)
+	if artifact.IsAbsent(err) {
+		e = &entry{absent: &CacheableError{fmt.Errorf("%s %s: %w", path, p.name, why)}}
+	} else if err != nil {
+		return nil, err
+	}
+
+	e.at = time.Now()
+	return e, nil
+}
+
+// ask returns the upstream's answer. In a cluster, the owner of the path asks the upstream.
+func (p *pathCache) ask(ctx context.Context, path string) (*entry, error) {
+	if p.config.Peers == nil {
+		return p.source.ask(ctx, path)
+	}
+	here := func() (*entry, error) { return p.askUpstream(ctx, path) }
+	return askOwner(ctx, p.Resolver, p.op, module.Version{Path: path}, here, p.parsePeerAnswer)
+}
+
+func (p *pathCache) parsePeerAnswer(mv module.Version, body []byte, at time.Time) (*entry, error) {
+	if p.op == artifact.OpList {
+		return &entry{versions: artifact.ParseList(body, mv.Path), at: at}, checkList(body)
+	}
+	info, err := parseResolved(body, mv.Path)
+	return &entry{answer: NewAnswer(info), counted: upstreamOnly, at: at}, err
+}
+
+// askUpstream asks the upstream in a flight that clients and peers share.
+func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error) {
+	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
+	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
+		e, err := p.source.ask(ctx, path)
+		return e, artifact.InTime(ctx, p.config.Log, "the upstream", err)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return new(*e), nil // other requests have the same pointer
+}
+
+// answerPeer returns the upstream's answer for another node, from memory if that is fresh.
+func (p *pathCache) answerPeer(ctx context.Context, path string) (a artifact.Answer, err error) {
+	e, ok := p.memory.Get(path)
+	if !ok || e.absent != nil || time.Since(e.at) >= p.config.ListTTL {
+		epoch, entries := p.epoch(path).Load(), p.config.Private.Epoch()
+		if e, err = p.askUpstream(ctx, path); err != nil {
+			return a, fmt.Errorf("%s %s: %w", path, p.name, err)
+		}
+		if _, err := p.install(ctx, path, e, epoch, entries); err != nil {
+			return a, err
+		}
+	}
+
+	if p.op == artifact.OpList {
+		return artifact.Answer{Body: artifact.FormatList(e.versions), Age: time.Since(e.at)}, nil
+	}
+	return artifact.Answer{Body: e.answer.Body, Age: time.Since(e.at)}, nil
+}
