@@ -43,6 +43,7 @@ func (m *Mirror) retracted(r *http.Request, path string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m.resolver.UpdateLists(r.Context(), path) // a version may have become held a moment ago
 	list, err := m.lastAnswer(r, artifact.OpList, path)
 	if err != nil {

@@ -25,6 +25,7 @@ func copyBody(w io.Writer, body io.Reader) (int64, error) {
 	if copiesInUse.Add(1) > maxCopies {
 		return io.Copy(w, body)
 	}
+
 	buffer := copyBuffers.Get().(*[copySize]byte)
 	n, err := io.CopyBuffer(w, body, buffer[:])
 	if err == nil { // after an error, HTTP/2 may still read the buffer

@@ -114,6 +114,7 @@ func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 	if link == nil {
 		return text
 	}
+
 	if e, ok := errors.AsType[*artifact.RefusedError](err); ok && artifact.IsCanonical(e.Module) {
 		return e.ExplainWith("details and waiver: " + link(r, e.Module))
 	}
@@ -148,5 +149,6 @@ func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, e
 	case status >= http.StatusBadGateway, status == http.StatusTooManyRequests:
 		retry.SetHeaders(w.Header(), err)
 	}
+
 	a.write(w, r, status)
 }

@@ -54,6 +54,7 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 	if !ok || r.RequestURI == "" { // a handler's own request does not own the connection
 		return w.Write(p)
 	}
+
 	c.buffer = gatherBuffers.Get().(*[httpBuffer]byte)
 	n, err := w.Write(p)
 	if c.held != nil {
@@ -62,6 +63,7 @@ func writeGathered(r *http.Request, w io.Writer, p []byte) (int, error) {
 			_ = c.Close() // net/http counts these bytes as sent, and must send nothing after the gap
 		}
 	}
+
 	gatherBuffers.Put(c.buffer)
 	c.buffer = nil
 	return n, err

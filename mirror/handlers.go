@@ -37,13 +37,16 @@ func (m *Mirror) Wrap(o Options, serve func(http.ResponseWriter, *http.Request) 
 			w.class = classEvents
 			m.metrics.serving.Add(-1) // background work pauses during requests, but not during a stream
 			defer m.metrics.serving.Add(1)
+
 			ctx, cancel := w.untilStopped(r.Context())
 			defer cancel()
 			r = r.WithContext(ctx)
 		}
+
 		if o.OwnLogin && r.Header["Authorization"] != nil && m.guard.LoggedIn(r, "") == nil {
 			m.guard.Watch(&w.watch, r, w)
 		}
+
 		err := serve(w, r)
 		w.outcome = outcomeOf(w.status)
 		return err
@@ -70,6 +73,7 @@ func (m *Mirror) Readiness(check func(ctx context.Context, writes bool) error) h
 		if err := check(r.Context(), r.URL.Query().Has("writes")); err != nil {
 			return fmt.Errorf("not ready: %w: %w", err, artifact.ErrUnavailable)
 		}
+
 		SendText(w, r, "ready\n")
 		return nil
 	})
@@ -89,6 +93,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	if err != nil {
 		return artifact.BadRequest("%v", err)
 	}
+
 	mayRead := func(string) bool { return false }
 	if q.Private {
 		if err := m.logIn(&w.reader, ""); err != nil {
@@ -99,6 +104,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 			return err == nil
 		}
 	}
+
 	ctx, cancel := w.untilStopped(r.Context())
 	defer cancel()
 	if q.Private {
@@ -119,6 +125,7 @@ func (m *Mirror) serveFeed(w *response, r *http.Request, pages *feed.Pages) erro
 	if err != nil {
 		return artifact.NotAbsent(fmt.Errorf("index: %w", err))
 	}
+
 	p.SetHeader(w.Header())
 	sendWithin(w, sendTime(int64(len(p.Lines))))
 	return w.send(newAnswer(p.Lines, typeLines, noStore))
@@ -133,6 +140,7 @@ func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)
 		if err != nil {
 			return err
 		}
+
 		if err := m.mayRead(&w.reader, mv.Path); err != nil {
 			return err
 		}
@@ -143,6 +151,7 @@ func (m *Mirror) Proofs(prove func(context.Context, module.Version) (any, error)
 			return err
 		}
 		w.hidden = false
+
 		proof, err := prove(r.Context(), mv)
 		if err != nil {
 			return fmt.Errorf("prove %s: %w", mv, err)
@@ -156,6 +165,7 @@ func parseProofPath(escaped string) (mv module.Version, err error) {
 	if err != nil {
 		return mv, err
 	}
+
 	path, version, _ := strings.Cut(p, "@")
 	if mv.Path, err = artifact.ParseModulePath(path); err != nil {
 		return mv, err

@@ -41,6 +41,7 @@ func (c hotCache) get(key string) (*hotAnswer, bool) {
 	if !ok || a.epoch != c.guard.Epoch() {
 		return nil, false
 	}
+
 	if a.zip != nil {
 		c.requested(*a.zip)
 	}
@@ -55,5 +56,6 @@ func (c hotCache) put(key string, a *answer, of class, mv module.Version, epoch 
 		hot.zip = &module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}
 		cost += 2 * int64(len(key)) // about the size of hot.zip
 	}
+
 	c.Put(key, hot, cost, 0)
 }

@@ -48,6 +48,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	if !m.config.Log.Enabled(r.Context(), level) {
 		return
 	}
+
 	path, reason := artifact.Truncate(r.URL.Path, 512), ""
 	if w.err != nil {
 		reason = artifact.Truncate(w.err.Error(), 2<<10)
@@ -55,6 +56,7 @@ func (m *Mirror) logRequest(w *response, r *http.Request, took time.Duration) {
 	if w.hidden || w.class == classBad && !m.config.Private.IsEmpty() { // a bad path may name any module
 		path, reason = "(private)", ""
 	}
+
 	m.config.Log.LogAttrs(r.Context(), level, "request", slog.String("id", w.id),
 		slog.String("method", artifact.Truncate(r.Method, 20)), slog.String("path", path), slog.Int("status", w.status),
 		slog.String("class", w.class.String()), slog.String("outcome", w.outcome.String()),
@@ -74,6 +76,7 @@ func (s *requestIDs) of(r *http.Request) string {
 	if v := r.Header["X-Request-Id"]; len(v) == 1 && isValidID(v[0]) {
 		return v[0]
 	}
+
 	var buf [32]byte
 	b := append(buf[:0], s.prefix...)
 	return string(strconv.AppendUint(b, s.next.Add(1), 10))

@@ -147,8 +147,10 @@ func (m *metrics) observe(c class, o artifact.Outcome, status int, sent int64, t
 	case o == artifact.OutcomeFetched || o == artifact.OutcomeJoined:
 		m.misses.Add(1)
 	}
+
 	m.bytes[c].Add(float64(sent))
 	m.seconds[c][o].Observe(took.Seconds())
+
 	i := slices.Index(codes[:], status) // -1 for any other
 	p := &m.counters[c][o][i+1]
 	counter := p.Load()

@@ -158,6 +158,7 @@ func (c *Config) complete() error {
 	case c.OnQuorumLoss != "" && c.OnQuorumLoss != passThrough && c.OnQuorumLoss != "fail":
 		return fmt.Errorf("OnQuorumLoss is %q, not %q or %q", c.OnQuorumLoss, passThrough, "fail")
 	}
+
 	c.HotBytes = cmp.Or(max(c.HotBytes, 0), 64<<20)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	if c.CheckSpace == nil {
@@ -210,9 +211,11 @@ func New(c Config) (*Mirror, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
+
 	flights := flight.NewGroup(c.Limits)
 	flights.Epoch = c.Private.Epoch
 	c.Retry.Limit = flights.ClientWait
+
 	events := newReporter(&c, metrics)
 	sources := fetch.NewSources(c.Upstream, c.Private, events, c.Metrics)
 	sources.Repeated = c.Retry.Window > 0
@@ -228,6 +231,7 @@ func New(c Config) (*Mirror, error) {
 			return fetcher.OpenZip(ctx, man)
 		},
 		CannotLog: func(ctx context.Context) bool { return c.gosumdb(ctx) != "" && c.Starved() != nil }})
+
 	guard := newGuard(&c, resolver)
 	fetcher, err = fetch.New(fetch.Config{Upkeep: c.Upkeep, Site: c.Site, Index: c.Index, Store: c.Store,
 		Upstream: c.Upstream, Checksums: c.Checksums, Peers: c.Peers, Proofs: c.Proofs, Private: c.Private,
@@ -237,6 +241,7 @@ func New(c Config) (*Mirror, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
+
 	filter := offer.New(offer.Config{Guard: guard, Resolver: resolver, Fetcher: fetcher, Private: c.Private,
 		OwnSumDB: c.OwnSumDB, Starved: c.Starved, ClientWait: flights.ClientWait, Retry: c.Retry})
 	prefetcher := prefetch.New(prefetch.Config{Fetch: fetcher.FetchAhead, Flights: flights, Private: c.Private,
@@ -248,6 +253,7 @@ func New(c Config) (*Mirror, error) {
 		guard: guard, filter: filter, resolver: resolver, fetcher: fetcher, prefetcher: prefetcher}
 	m.draining, m.drain = context.WithCancel(context.Background())
 	m.repacked = newRepacked(&c, resolver, fetcher)
+
 	registerCaches(c.Metrics, map[string]func() int64{"hot": m.hot.Bytes},
 		resolver.CacheSizes(), prefetcher.CacheSizes())
 	return m, nil
@@ -328,6 +334,7 @@ func (m *Mirror) Close(ctx context.Context) error {
 	m.prefetcher.Stop()
 	defer m.prefetcher.Wait()
 	defer m.repacked.Close()
+
 	linger := 30 * time.Second // cancelled work that hangs in the disk may never end
 	if m.config.Store.Err() != nil {
 		linger = 2 * time.Second

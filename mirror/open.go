@@ -66,6 +66,7 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	if err := m.admit(rd, Options{}); err != nil {
 		return nil, err
 	}
+
 	parsed, err := artifact.ParseRequest(req.Path())
 	if err != nil {
 		return nil, err
@@ -74,11 +75,13 @@ func (m *Mirror) getOnce(ctx context.Context, rd *reader, req artifact.Request) 
 	if err := m.mayRead(rd, parsed.Module.Path); err != nil {
 		return nil, err
 	}
+
 	c, err := m.open(ctx, rd, parsed)
 	out := &Content{Uncommitted: c.Uncommitted, Outage: c.reduced}
 	if err == nil && parsed.Op == artifact.OpArtifact {
 		out.Manifest, err = m.resolver.Manifest(ctx, parsed.Module)
 	}
+
 	switch {
 	case err != nil:
 		c.Close()
@@ -124,6 +127,7 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (co
 		if !m.entriesChanged(rd) {
 			return c, err
 		}
+
 		c.Close()
 		if err := cmp.Or(m.mayRead(rd, req.Module.Path), ctx.Err()); err != nil {
 			return content{}, err
@@ -134,12 +138,14 @@ func (m *Mirror) open(ctx context.Context, rd *reader, req artifact.Request) (co
 func (m *Mirror) openOnce(ctx context.Context, rd *reader, req artifact.Request) (c content, err error) {
 	rd.watch.AllowExpiry()
 	m.watch(rd)
+
 	if req.Op == artifact.OpArtifact {
 		c, err = m.openArtifact(ctx, rd, req)
 		m.filter.NoteFetch(req, err)
 	} else {
 		c, err = m.openVersions(ctx, rd, req)
 	}
+
 	if err == nil && c.Outcome != artifact.OutcomeHit { // the fetch may have taken minutes
 		err = rd.watch.Check()
 	}
@@ -166,10 +172,12 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	if err != nil {
 		return c, err
 	}
+
 	alias, err := m.answerAlias(ctx, rd, req, c.answer)
 	if err == nil && req.Op == artifact.OpList && rd.audience != guard.Public && !m.config.Private.IsFromGit(req.Module.Path) {
 		alias, err = m.filter.NewestAlias(ctx, req.Module.Path)
 	}
+
 	if err == nil {
 		c.answer, err = m.filter.Allowed(ctx, req, guard.Alias{}, c.answer)
 	}
@@ -188,6 +196,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	if c.lasting, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id); err != nil {
 		return c, err
 	}
+
 	if req.Kind == artifact.Info {
 		err = m.openInfo(ctx, rd, req, &c)
 	} else {
@@ -196,6 +205,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 	if err != nil {
 		return c, err
 	}
+
 	alias, err := m.storedAlias(ctx, rd, req.Module)
 	if err == nil && alias.Path != "" { // the rules also apply to the name of the real repository
 		c.lasting = false
@@ -205,6 +215,7 @@ func (m *Mirror) openArtifact(ctx context.Context, rd *reader, req artifact.Requ
 			_, err = m.filter.CheckRequest(ctx, req, alias, rd.id)
 		}
 	}
+
 	if err == nil && c.epoch != m.guard.Epoch() && req.Kind == artifact.Zip { // the rules changed meanwhile
 		_, err = m.filter.CheckRequest(ctx, req, guard.Alias{}, rd.id)
 	}
@@ -218,6 +229,7 @@ func (m *Mirror) openInfo(ctx context.Context, rd *reader, req artifact.Request,
 	if c.answer != nil {
 		c.Bytes, c.Outcome = c.answer.Body, artifact.OutcomeStale
 	}
+
 	if err == nil {
 		c.lasting, err = m.filter.CheckInfo(ctx, req, guard.Alias{}, c.Bytes)
 	}
@@ -247,10 +259,12 @@ func (m *Mirror) getAndPrefetch(ctx context.Context, req artifact.Request, id st
 	if err != nil {
 		return fetch.Artifact{}, err
 	}
+
 	var run *prefetch.Run
 	if !req.CachedOnly {
 		run = m.prefetcher.Asked(ctx, prefetch.File{Module: req.Module, Kind: req.Kind}, !man.Ref(req.Kind).IsZero())
 	}
+
 	a, err := m.fetcher.Get(ctx, req, man, id)
 	if err == nil && req.Kind == artifact.Mod && !a.Uncommitted {
 		m.prefetcher.Served(run, req.Module, a.Bytes)

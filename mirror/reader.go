@@ -36,6 +36,7 @@ func (m *Mirror) checkLogin(rd *reader) error {
 	if !asks && !m.config.RequireLogin && !m.config.CentreRequiresLogin() {
 		return nil
 	}
+
 	rd.personal = true
 	return m.guard.LoggedIn(r, "")
 }
@@ -76,12 +77,14 @@ func (m *Mirror) mayReadAs(rd *reader, modulePath string, alias guard.Alias) err
 	if alias.Path == "" {
 		return nil
 	}
+
 	login, err := m.guard.MayReadAs(rd.request, modulePath, alias)
 	rd.personal = rd.personal || login
 	if err != nil {
 		rd.hidden = true
 		return err
 	}
+
 	m.watch(rd)
 	return nil
 }
@@ -91,6 +94,7 @@ func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version)
 	if rd.audience == guard.Public {
 		return alias, nil
 	}
+
 	if alias, err = m.guard.AliasOf(ctx, mv); err != nil {
 		return alias, err
 	}
@@ -104,6 +108,7 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 	if rd.audience == guard.Public || req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path) {
 		return alias, nil
 	}
+
 	if req.Op == artifact.OpList {
 		if a, _, err = m.resolver.Latest(ctx, req.Module.Path, req.CachedOnly); artifact.IsAbsent(err) {
 			return alias, nil
@@ -111,6 +116,7 @@ func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Reque
 			return alias, err
 		}
 	}
+
 	alias = guard.AliasIn(a.Body)
 	return alias, m.mayReadAs(rd, req.Module.Path, alias)
 }
@@ -121,6 +127,7 @@ func (m *Mirror) checkAbsence(ctx context.Context, rd *reader, req artifact.Requ
 	if err == nil || rd.audience == guard.Public || !artifact.IsAbsentElsewhere(err) {
 		return err
 	}
+
 	req.Op = artifact.OpList
 	_, refused := m.answerAlias(ctx, rd, req, nil)
 	return cmp.Or(refused, err)

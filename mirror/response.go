@@ -88,6 +88,7 @@ func (w *response) send(a *answer) error {
 	if len(a.body) > 64<<10 { // the default deadline is enough for a smaller body
 		sendWithin(w, sendTime(int64(len(a.body))))
 	}
+
 	if a.etag != nil {
 		w.Header()["Etag"] = a.etag
 		h := w.request.Header
@@ -96,6 +97,7 @@ func (w *response) send(a *answer) error {
 			return w.serveContent(bytes.NewReader(a.body))
 		}
 	}
+
 	a.write(w, w.request, http.StatusOK)
 	return nil
 }
@@ -118,6 +120,7 @@ func (w *response) serveContent(content io.ReadSeeker) error {
 	w.inContent = true
 	http.ServeContent(w, w.request, "", time.Time{}, content)
 	w.inContent = false
+
 	if w.unmet {
 		w.Header().Del("Etag") // or caches take the error for the artifact
 		return errUnmet
@@ -133,6 +136,7 @@ func (w *response) isShort() bool {
 	if w.request.Method == http.MethodHead || w.status != http.StatusOK && w.status != http.StatusPartialContent {
 		return false
 	}
+
 	n, err := strconv.ParseInt(w.Header().Get("Content-Length"), 10, 64)
 	return err == nil && w.sent < n
 }
@@ -159,6 +163,7 @@ func (w *response) WriteHeader(status int) {
 		w.unmet = true
 		return
 	}
+
 	if w.status == 0 && status >= http.StatusOK {
 		w.begin(status)
 	}
@@ -169,6 +174,7 @@ func (w *response) WriteHeader(status int) {
 func (w *response) begin(status int) {
 	w.status = status
 	w.sending.Store(status < http.StatusMultipleChoices)
+
 	changes := status == http.StatusNotFound || w.class == classList || w.class == classLatest || w.class == classQuery
 	if w.fromGit && changes {
 		w.Header()["Cache-Control"] = noStore
@@ -176,6 +182,7 @@ func (w *response) begin(status int) {
 	if !w.personal {
 		return
 	}
+
 	h := w.Header()
 	switch old := h["Cache-Control"]; {
 	case len(old) == 0:
@@ -183,6 +190,7 @@ func (w *response) begin(status int) {
 	case !strings.Contains(old[0], "no-store"):
 		h["Cache-Control"] = []string{"private, " + strings.TrimPrefix(old[0], "public, ")}
 	}
+
 	if h["Vary"] == nil {
 		h["Vary"] = varyLogin
 	} else {
@@ -195,6 +203,7 @@ func (w *response) beforeWrite() error {
 	if w.status == 0 {
 		w.begin(http.StatusOK)
 	}
+
 	err := w.watch.Err()
 	if w.class == classEvents {
 		err = w.watch.Check()
@@ -202,6 +211,7 @@ func (w *response) beforeWrite() error {
 	if err == nil || !w.sending.Load() {
 		return nil
 	}
+
 	w.Stop()
 	return err
 }
@@ -210,6 +220,7 @@ func (w *response) Write(p []byte) (n int, err error) {
 	if err := w.beforeWrite(); err != nil {
 		return 0, err
 	}
+
 	if len(p) > httpBuffer {
 		n, err = writeGathered(w.request, w.ResponseWriter, p)
 	} else {
@@ -225,6 +236,7 @@ func (w *response) ReadFrom(src io.Reader) (n int64, err error) {
 	if err := w.beforeWrite(); err != nil {
 		return 0, err
 	}
+
 	if to, ok := w.ResponseWriter.(io.ReaderFrom); ok {
 		n, err = to.ReadFrom(src)
 	} else {

@@ -45,6 +45,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	w := &response{ResponseWriter: out}
 	w.request, w.id, w.stopper = r, m.ids.of(r), w
 	out.Header()["X-Request-Id"] = []string{w.id}
+
 	sendWithin(out, m.flights.ClientWait+sendTime(0)) // a large answer gets more time later
 	if o.Form {
 		r.Body = http.MaxBytesReader(out, r.Body, maxForm)
@@ -53,12 +54,14 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		out.Header()["Connection"] = []string{"close"}
 		_ = http.NewResponseController(out).SetReadDeadline(start.Add(bodyWait)) // not every writer has deadlines
 	}
+
 	m.metrics.inFlight.Inc()
 	m.metrics.serving.Add(1)
 	defer func() {
 		w.watch.End()
 		m.metrics.inFlight.Dec()
 		m.metrics.serving.Add(-1)
+
 		took := time.Since(start)
 		m.metrics.observe(w.class, w.outcome, w.status, w.sent, took)
 		m.logRequest(w, r, took)
@@ -67,6 +70,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 			m.config.Answered(r, w.id, w.class.String(), w.outcome.String())
 		}
 	}()
+
 	err := checkMethod(r, o)
 	if err == nil {
 		err = m.repeat(w, r, o, handle)
@@ -74,6 +78,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 	if err == nil {
 		return
 	}
+
 	w.err = cmp.Or(w.watch.Err(), err)
 	if r.Context().Err() != nil {
 		w.err, w.outcome = fmt.Errorf("the client is gone: %w", w.err), artifact.OutcomeGone
@@ -106,6 +111,7 @@ func checkMethod(r *http.Request, o Options) error {
 	if o.Form && r.Method == http.MethodPost {
 		return nil
 	}
+
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return fmt.Errorf("%s: %w, use GET or HEAD", artifact.Truncate(r.Method, 20), errMethod)
 	}
@@ -122,6 +128,7 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 			return err
 		}
 	}
+
 	if stopped := m.stopped.Load(); stopped != nil && !o.AfterStop {
 		return *stopped
 	}
@@ -134,6 +141,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		w.class, w.zip = a.class, a.zip
 		return w.send(&a.answer)
 	}
+
 	req, err := artifact.ParseRequest(path)
 	if err != nil {
 		return err
@@ -141,18 +149,21 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	req.CachedOnly = req.CachedOnly || fetchDisabled(r)
 	req.Tagged = req.Op == artifact.OpLatest && r.Header.Get(TaggedHeader) != ""
 	w.class = classOf(req)
+
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {
 		if req.Kind == artifact.Mod || req.Kind == artifact.Zip { // the go command does not use these to search for a module
 			return err
 		}
 		return m.guard.AsAbsent(r, req.Module.Path, err)
 	}
+
 	if w.audience == guard.Readers {
 		if a, ok := m.hot.get(hotKey(w.audience, w.hotPath(path))); ok {
 			w.zip = a.zip
 			return w.send(&a.answer)
 		}
 	}
+
 	w.fromGit = w.audience != guard.Public && m.config.Private.IsFromGit(req.Module.Path)
 	c, err := m.open(r.Context(), &w.reader, req)
 	if err != nil {
@@ -160,6 +171,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 		return err
 	}
 	defer c.Close()
+
 	w.outcome = c.Outcome
 	if w.uncompressed && req.Kind == artifact.Zip && !c.Uncommitted {
 		return m.sendRepacked(w, req, path, &c)
@@ -167,6 +179,7 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	if c.answer == nil {
 		return m.sendArtifact(w, req, path, &c)
 	}
+
 	if c.reduced { // so that "modmirror warm" does not take it for the newest version
 		w.Header().Set("Modmirror-Outage", "true")
 	}
@@ -206,9 +219,11 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 	if !c.lasting {
 		cacheFor = shortCached
 	}
+
 	if c.File == nil {
 		a := newAnswer(c.Bytes, typeOf(req), cacheFor)
 		a.etag = etag
+
 		// Cache the artifact only under the two spellings that clients use, or one artifact could
 		// fill the memory.
 		if p := req.Path(); c.lasting && (path == p || path == strings.ReplaceAll(p, "!", "%21")) {
@@ -216,6 +231,7 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 		}
 		return w.send(a)
 	}
+
 	setHeaders(w, typeOf(req), cacheFor)["Etag"] = etag
 	sendWithin(w, sendTime(c.Ref.Size))
 	err := w.serveContent(c.File)
@@ -240,6 +256,7 @@ func (w *response) sendOnce(contentType []string, a fetch.Artifact) {
 	if a.File != nil {
 		body = a.File
 	}
+
 	h := setHeaders(w, contentType, noStore)
 	h.Set("Content-Length", strconv.FormatInt(a.Ref.Size, 10))
 	sendWithin(w, sendTime(a.Ref.Size))
@@ -255,6 +272,7 @@ func SingleSlashes(r *http.Request) *http.Request {
 	if !strings.Contains(r.URL.Path, "//") {
 		return r
 	}
+
 	r2, u := *r, *r.URL
 	u.RawPath = slashes.ReplaceAllString(u.EscapedPath(), "/") // an encoded slash stays, and is refused
 	u.Path, _ = url.PathUnescape(u.RawPath)                    // EscapedPath is always valid

@@ -49,9 +49,11 @@ func (m *Mirror) SumDB(public http.Handler) http.Handler {
 			w.hidden = !m.config.Private.IsEmpty()
 			return err
 		}
+
 		if name, rest := cutSumDBPath(path); m.config.OwnSumDB != nil && m.config.OwnSumDB.Has(r.Context(), name) {
 			return m.serveOwnSumDB(w, name, rest, cachedOnly || fetchDisabled(r))
 		}
+
 		if err := m.checkPublicLookup(w, path); err != nil {
 			return err
 		}
@@ -80,6 +82,7 @@ func (m *Mirror) checkPublicLookup(w *response, path string) error {
 	if !ok || m.config.Private.IsEmpty() {
 		return nil
 	}
+
 	escaped, _, _ := strings.Cut(lookup, "@")
 	mod, err := module.UnescapePath(escaped)
 	_, refused := m.guard.AudienceOf(mod)
@@ -87,6 +90,7 @@ func (m *Mirror) checkPublicLookup(w *response, path string) error {
 	if !m.config.Private.IsPrivate(mod) {
 		return refused
 	}
+
 	if key := m.config.gosumdb(w.request.Context()); key != "" && m.config.Private.IsServed(mod) {
 		err := fmt.Errorf("%s is private, and only this mirror's own checksum database can verify it; "+
 			"if the operator confirms the key, run: go env -w GOSUMDB=%s: %w", mod, key, artifact.ErrPolicy)
@@ -108,10 +112,12 @@ func forPublicSumDB(r *http.Request, cachedOnly bool) *http.Request {
 	if !cachedOnly && !slices.ContainsFunc(credentialHeaders[:], func(k string) bool { return r.Header[k] != nil }) {
 		return r
 	}
+
 	r = r.Clone(r.Context())
 	for _, k := range credentialHeaders {
 		delete(r.Header, k)
 	}
+
 	if cachedOnly {
 		r.URL.Path = strings.TrimPrefix(r.URL.Path, artifact.CachedOnlyPrefix)
 		r.URL.RawPath = strings.TrimPrefix(r.URL.RawPath, artifact.CachedOnlyPrefix)
@@ -140,6 +146,7 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 	default:
 		err = artifact.NotExist("this checksum database has /supported, /latest, /checkpoint, /lookup and /tile")
 	}
+
 	if err == nil && w.outcome != artifact.OutcomeHit { // the fetch may have taken minutes
 		err = w.watch.Check()
 	}
@@ -155,6 +162,7 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 		w.hidden = !m.config.Private.IsEmpty()
 		return nil, artifact.BadRequest("want /lookup/<module>@<version>: %v", err)
 	}
+
 	if err := m.mayRead(&w.reader, mv.Path); err != nil {
 		return nil, err
 	}
@@ -162,6 +170,7 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 		return nil, err
 	}
 	m.watch(&w.reader)
+
 	listed := m.config.Private.Of(mv.Path) != nil // see resolve.IsUnlisted
 	body, err := m.config.OwnSumDB.Lookup(ctx, name, mv, listed, func(ctx context.Context) (artifact.Record, error) {
 		w.outcome = artifact.OutcomeMiss
@@ -175,6 +184,7 @@ func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, 
 	if err == nil {
 		_, err = m.storedAlias(ctx, &w.reader, mv)
 	}
+
 	if m.entriesChanged(&w.reader) && ctx.Err() == nil {
 		return m.ownLookup(ctx, w, name, path, cachedOnly)
 	}
@@ -189,6 +199,7 @@ func parseLookup(path string) (m module.Version, err error) {
 	if m.Version, err = module.UnescapeVersion(version); err != nil {
 		return m, err
 	}
+
 	if module.CanonicalVersion(m.Version) != m.Version {
 		return m, fmt.Errorf("version %q is not canonical", m.Version)
 	}
@@ -204,6 +215,7 @@ func (m *Mirror) ownTile(ctx context.Context, w *response, name, path string) (*
 			return nil, err
 		}
 	}
+
 	data, signed, err := m.config.OwnSumDB.Tile(ctx, name, path)
 	if signed {
 		cacheFor = immutable

@@ -33,6 +33,7 @@ func (m *Mirror) Uncompressed(sumDB http.Handler) http.Handler {
 		u.Path = strings.TrimPrefix(u.Path, UncompressedPrefix)
 		u.RawPath = strings.TrimPrefix(u.RawPath, UncompressedPrefix)
 		below.URL = &u
+
 		if strings.HasPrefix(strings.TrimPrefix(u.EscapedPath(), artifact.CachedOnlyPrefix), "/sumdb/") {
 			sumDB.ServeHTTP(w, &below)
 			return
@@ -47,6 +48,7 @@ func (m *Mirror) serveUncompressed(w *response, r *http.Request) error {
 		SendText(w, r, "Set GOPROXY to this URL to get module zips without compression. go.sum stays the same.\n")
 		return nil
 	}
+
 	w.uncompressed = true
 	err := m.serveModule(w, r)
 	if err == nil && w.class == classInfo {
@@ -92,6 +94,7 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 	if err := cmp.Or(ctx.Err(), w.watch.Err()); err != nil {
 		return err
 	}
+
 	if err == nil {
 		err = c.Load(maxHot)
 	}
@@ -101,6 +104,7 @@ func (m *Mirror) sendRepacked(w *response, req artifact.Request, path string, or
 	case errors.Is(err, repack.ErrUnchanged):
 		return m.sendArtifact(w, req, path, original)
 	}
+
 	// Other nodes and later requests have other bytes at this URL.
 	w.zip = new(req.Module)
 	w.sendOnce(typeZip, original.Artifact)

@@ -45,6 +45,7 @@ func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manif
 			_, err = v.m.guard.MayReadAs(r, mv.Path, alias)
 		}
 	}
+
 	if err == nil {
 		man, err = v.m.resolver.Manifest(r.Context(), mv)
 	}
@@ -66,6 +67,7 @@ func (v Viewer) Versions(r *http.Request, path string, held bool) (versions []st
 	if err != nil && !artifact.IsAbsent(err) {
 		return nil, err
 	}
+
 	hasRight := func(alias string) bool { return v.m.guard.LoggedIn(r, alias) == nil }
 	return slices.DeleteFunc(slices.Clone(versions), func(version string) bool {
 		return audience != guard.Public && !v.m.guard.Shows(r.Context(), module.Version{Path: path, Version: version}, hasRight)
@@ -78,10 +80,12 @@ func (v Viewer) Listed(r *http.Request, path string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l, err := v.m.resolver.Index.Listing(r.Context(), path)
 	if artifact.IsAbsent(err) {
 		return nil, nil
 	}
+
 	if audience != guard.Public && v.m.config.Private.IsFromGit(path) { // the list has the alias of @latest
 		if _, refused := v.m.guard.MayReadAs(r, path, guard.AliasIn(l.Latest)); refused != nil || l.Latest == nil {
 			return nil, err
@@ -104,14 +108,17 @@ func (v Viewer) Status(r *http.Request, mv module.Version) (s Status, err error)
 	if err != nil {
 		return s, err
 	}
+
 	s.Manifest = man
 	if info, err := artifact.ParseInfo(v.m.resolver.InfoOf(ctx, mv).Body); err == nil {
 		s.Released = info.Time
 	}
+
 	err = v.check(ctx, mv, guard.Alias{})
 	if err == nil && alias.Path != "" {
 		err = v.check(ctx, mv, alias)
 	}
+
 	removed, isRemoved := errors.AsType[*artifact.RemovedError](err)
 	switch {
 	case errors.Is(err, guard.ErrUndated), isRemoved && v.m.resolver.IsUnlisted(removed.Module.Path):
@@ -173,12 +180,14 @@ func (v Viewer) Fetch(r *http.Request, mv module.Version) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	body, err := io.ReadAll(c)
 	c.Close()
 	info, malformed := artifact.ParseInfo(body)
 	if err := cmp.Or(err, malformed); err != nil {
 		return "", err
 	}
+
 	mv.Version = info.Version
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {
 		if c, err = v.m.Open(r.Context(), r, mv, k); err != nil {

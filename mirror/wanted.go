@@ -42,12 +42,14 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	if strings.HasPrefix(escaped, artifact.CachedOnlyPrefix+"/") || fetchDisabled(r) {
 		return mv, "", false
 	}
+
 	if strings.HasPrefix(escaped, "/sumdb/") {
 		path, _ := artifact.DecodePath(escaped) // a malformed path is no lookup
 		_, rest := cutSumDBPath(path)
 		mv, err := parseLookup(rest)
 		return mv, NeedMod, err == nil && strings.HasPrefix(rest, "lookup/")
 	}
+
 	req, err := artifact.ParseRequest(escaped)
 	switch mv = req.Module; {
 	case req.Op == artifact.OpList || req.Op == artifact.OpLatest:
@@ -69,6 +71,7 @@ func (m *Mirror) Lacks(ctx context.Context, mv module.Version, need Need) (bool,
 		found, err := m.resolver.EndsSearch(ctx, mv)
 		return !found, err
 	}
+
 	man, err := m.resolver.Manifest(ctx, mv)
 	return need == NeedZip && man.Zip.IsZero() || need == NeedMod && man.Mod.IsZero(), err
 }
