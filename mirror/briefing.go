@@ -70,15 +70,16 @@ func (m *Mirror) lastAnswer(r *http.Request, op artifact.Op, path string) ([]byt
 		return nil, err
 	}
 
-	c, err := m.openVersions(r.Context(), rd, artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true})
+	req := artifact.Request{Op: op, Module: module.Version{Path: path}, CachedOnly: true}
+	c, err := m.openVersions(r.Context(), rd, req)
 	if err != nil {
 		return nil, err
 	}
 	return append([]byte{}, c.answer.Body...), nil
 }
 
-// Brief returns the briefing about a module for the edge that sent r. That about a public module is
-// the same for all edges. below has the paths below the module that have a listing.
+// Brief returns the briefing about a module for the edge that sent r. For a public module, all edges
+// get the same briefing. below has the paths below the module that have a listing.
 func (m *Mirror) Brief(r *http.Request, path string, below []string, deadline time.Time) (b edge.Briefing, err error) {
 	ctx := r.Context()
 	audience, err := m.guard.MayRead(r, path)

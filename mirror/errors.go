@@ -87,6 +87,12 @@ var advice = map[int]string{
 	http.StatusGatewayTimeout:      "try again later\n",
 }
 
+// hasOwnAdvice reports whether the text of err already tells the client what to do.
+func hasOwnAdvice(err error) bool {
+	return errors.Is(err, guard.ErrPrivate) || errors.As(err, new(*guard.AccessError)) ||
+		errors.As(err, new(*artifact.RefusedError)) || verbatim(err) != ""
+}
+
 // absentCacheControl returns the Cache-Control of a 404 that this mirror caches for ttl. Other
 // caches get the rest of MaxNegativeTTL, and 30s at most. So a new version is visible within a
 // minute.
@@ -126,19 +132,21 @@ func (m *Mirror) reasonWithLink(r *http.Request, err error) string {
 	return text
 }
 
-// writeError answers with the reason, any advice, and the request id, one a line. The go command
-// shows up to 8 lines and 648 bytes of plain text. A mirror behind this one takes the first line.
+// writeError answers with the reason, any advice, and the request id, one per line. The go command
+// shows up to 8 lines and 648 bytes of plain text. A mirror that fetches from this one reads only
+// the first line.
 func (m *Mirror) writeError(w http.ResponseWriter, r *http.Request, id string, err error) {
 	status := StatusOf(err)
-	what := advice[status]
-	if errors.Is(err, guard.ErrPrivate) || errors.As(err, new(*guard.AccessError)) ||
-		errors.As(err, new(*artifact.RefusedError)) || verbatim(err) != "" {
-		what = "" // the reason has its own advice
+
+	remedy := advice[status]
+	if hasOwnAdvice(err) {
+		remedy = ""
 	}
 	if status == http.StatusUnauthorized && m.config.LoginAdvice != nil {
-		what = m.config.LoginAdvice(r) + "\n"
+		remedy = m.config.LoginAdvice(r) + "\n"
 	}
-	a := newAnswer([]byte(m.reasonWithLink(r, err)+"\n"+what+"request id: "+id+"\n"), typeText, noStore)
+
+	a := newAnswer([]byte(m.reasonWithLink(r, err)+"\n"+remedy+"request id: "+id+"\n"), typeText, noStore)
 	switch {
 	case status == http.StatusNotFound && errors.As(err, new(*resolve.CacheableError)):
 		a.cacheFor = m.absentFor

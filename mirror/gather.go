@@ -40,7 +40,7 @@ func WithConn(ctx context.Context, conn net.Conn) context.Context {
 // fields belong to the goroutine that answers the request.
 type gatherConn struct {
 	*net.TCPConn
-	buffer *[httpBuffer]byte // for held; nil outside of writeGathered
+	buffer *[httpBuffer]byte // the memory of held; nil outside of writeGathered
 	held   []byte            // accepted by Write, and not sent yet
 }
 

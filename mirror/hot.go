@@ -51,7 +51,9 @@ func (c hotCache) get(key string) (*hotAnswer, bool) {
 // put adds an artifact of mv whose checks began in epoch.
 func (c hotCache) put(key string, a *answer, of class, mv module.Version, epoch uint64) {
 	const overhead = 256 // approximate bytes of a hotAnswer with its length and ETag
-	hot, cost := &hotAnswer{answer: *a, class: of, epoch: epoch}, int64(cap(a.body))+overhead
+
+	hot := &hotAnswer{answer: *a, class: of, epoch: epoch}
+	cost := int64(cap(a.body)) + overhead
 	if of == classZip { // mv may be a part of a long request line
 		hot.zip = &module.Version{Path: strings.Clone(mv.Path), Version: strings.Clone(mv.Version)}
 		cost += 2 * int64(len(key)) // about the size of hot.zip

@@ -24,17 +24,18 @@ type Ledger interface {
 	Missed(r *http.Request, m module.Version, need Need, at time.Time)
 }
 
-// tellLedger records an answered request. A 304 counts, because the client has the zip.
-func (m *Mirror) tellLedger(w *response, r *http.Request, at time.Time) {
+// recordInLedger records an answered request. A 304 counts, because the client has the zip.
+func (m *Mirror) recordInLedger(w *response, r *http.Request, at time.Time) {
+	succeeded := w.status != 0 && w.status < http.StatusBadRequest
 	switch {
 	case m.config.Ledger == nil:
 	case w.status == http.StatusForbidden:
 		m.config.Ledger.Refused(r, w.err, at)
 	case w.status == http.StatusNotFound && m.resolver.IsOffline():
-		m.tellMissed(r, at)
+		m.recordMiss(r, at)
 	case w.status == http.StatusPartialContent && r.Header.Get("Range") == "bytes=0-0":
 		// "modmirror warm" requests only the first byte, which is the same in every zip.
-	case w.zip != nil && w.status != 0 && w.status < http.StatusBadRequest && r.Method == http.MethodGet:
+	case w.zip != nil && succeeded && r.Method == http.MethodGet:
 		m.config.Ledger.Fetched(r, *w.zip, at)
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/mirror/store/gate"
 )
 
@@ -91,48 +91,45 @@ func (m *metrics) Answered() uint64 { return m.answered.Load() }
 
 // newMetrics registers the metrics with reg, which may be nil. It fails if reg has another mirror.
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
-	const prefix = "modmirror_mirror_"
-	m := &metrics{inFlight: prometheus.NewGauge(prometheus.GaugeOpts{Name: prefix + "requests_in_flight",
-		Help: "Requests being answered."})}
-	if reg != nil {
-		if err := reg.Register(m.inFlight); err != nil {
-			return nil, err
-		}
+	var set metric.Set
+	m := &metrics{
+		inFlight: set.Gauge("modmirror_mirror_requests_in_flight", "Requests being answered."),
+		requests: set.CounterVec("modmirror_mirror_requests_total",
+			"Client requests, by class, outcome and HTTP status.", "class", "outcome", "code"),
+		uncommitted: set.Counter("modmirror_mirror_uncommitted_answers_total",
+			"Verified artifacts that were served uncommitted because there was no quorum."),
+		failures: set.CounterVec("modmirror_mirror_verification_failures_total",
+			"Artifacts that failed verification. The log has the details.", "reason"),
 	}
-	auto := promauto.With(reg)
-	m.requests = auto.NewCounterVec(prometheus.CounterOpts{Name: prefix + "requests_total",
-		Help: "Client requests, by class, outcome and HTTP status."}, []string{"class", "outcome", "code"})
-	m.uncommitted = auto.NewCounter(prometheus.CounterOpts{Name: prefix + "uncommitted_answers_total",
-		Help: "Verified artifacts that were served uncommitted because there was no quorum."})
-	m.failures = auto.NewCounterVec(prometheus.CounterOpts{Name: prefix + "verification_failures_total",
-		Help: "Artifacts that failed verification. The log has the details."}, []string{"reason"})
 	for _, reason := range []string{gate.FailSum, gate.FailContent, gate.FailRecord, gate.FailConflict,
 		gate.FailPeer, gate.FailOther} {
 		m.failures.WithLabelValues(reason)
 	}
-	bytes := auto.NewCounterVec(prometheus.CounterOpts{Name: prefix + "response_bytes_total",
-		Help: "Bytes of bodies sent."}, []string{"class"})
-	seconds := auto.NewHistogramVec(prometheus.HistogramOpts{Name: prefix + "request_seconds",
-		Help:    "Time from the request to the end of the answer.",
-		Buckets: []float64{.0001, .0005, .002, .01, .05, .2, 1, 5, 20, 60, 300}}, []string{"class", "outcome"})
+
+	bytes := set.CounterVec("modmirror_mirror_response_bytes_total", "Bytes of bodies sent.", "class")
+	seconds := set.HistogramVec("modmirror_mirror_request_seconds", "Time from the request to the end of the answer.",
+		[]float64{.0001, .0005, .002, .01, .05, .2, 1, 5, 20, 60, 300}, "class", "outcome")
 	for c := range numClass {
 		m.bytes[c] = bytes.WithLabelValues(c.String())
 		for o := range artifact.NumOutcomes {
 			m.seconds[c][o] = seconds.WithLabelValues(c.String(), o.String())
 		}
 	}
-	return m, nil
+
+	return m, set.Register(reg)
 }
 
 // registerCaches registers a gauge for the size of each cache.
 func registerCaches(reg prometheus.Registerer, sizes ...map[string]func() int64) {
+	var set metric.Set
 	for _, caches := range sizes {
 		for name, size := range caches {
-			promauto.With(reg).NewGaugeFunc(prometheus.GaugeOpts{Name: "modmirror_mirror_cache_bytes",
-				Help: "Bytes that each cache takes in memory.", ConstLabels: prometheus.Labels{"cache": name},
-			}, func() float64 { return float64(size()) })
+			set.Labels = prometheus.Labels{"cache": name}
+			set.GaugeFunc("modmirror_mirror_cache_bytes", "Bytes that each cache takes in memory.",
+				func() float64 { return float64(size()) })
 		}
 	}
+	set.MustRegister(reg)
 }
 
 // observe counts one answered request.

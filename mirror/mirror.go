@@ -1,18 +1,18 @@
 // Package mirror serves the GOPROXY protocol over HTTP (go.dev/ref/mod#goproxy-protocol).
 //
-//	GET /github.com/!burnt!sushi/toml/@v/list          versions, one a line
+//	GET /github.com/!burnt!sushi/toml/@v/list          versions, one per line
 //	GET /github.com/!burnt!sushi/toml/@v/v0.3.1.info   {"Version":"v0.3.1","Time":"2018-08-15T10:47:33Z"}
 //	GET /github.com/!burnt!sushi/toml/@v/v0.3.1.mod    module github.com/BurntSushi/toml
 //	GET /github.com/!burnt!sushi/toml/@v/v0.3.1.zip    the source
 //	GET /github.com/!burnt!sushi/toml/@v/master.info   the version of a branch, commit or prefix
 //	GET /github.com/!burnt!sushi/toml/@latest          the version to take if the list has none
-//	GET /cached-only/…                                 any of these, without a fetch; so does the
-//	                                                   header "Disable-Module-Fetch: true"
+//	GET /cached-only/…                                 any of these, without a fetch; the header
+//	                                                   "Disable-Module-Fetch: true" does the same
 //	GET /uncompressed/…                                any of these, with zips that have no compression
 //
 // The package parses a request (serve.go), asks the packages below it (open.go), and sends the
-// answer. [Mirror.Open] takes the same way for code. The node's route table has all other routes;
-// handlers.go makes their handlers.
+// answer. Go code calls [Mirror.Open], which makes the same checks. The node's route table has all
+// other routes; handlers.go makes their handlers.
 //
 //	auth       who is the reader?
 //	guard      may this reader have this content?
@@ -125,19 +125,18 @@ type Config struct {
 
 	Uncompressed repack.Settings // the cache of /uncompressed
 
-	// CheckSpace returns an [artifact.ErrNoSpace] if the disk cannot take need more bytes, or with
-	// 0, if it is full. It must not wait for the disk. nil: there is always space.
+	// CheckSpace returns an [artifact.ErrNoSpace] if the disk cannot take need more bytes. A need of 0
+	// asks whether the disk is full. It must not wait for the disk. nil: there is always space.
 	CheckSpace func(need int64) error
 	// Starved returns an error if the peers' commits cannot arrive here now: the disk is too full
-	// even for them, or no leader reaches this node ([artifact.ErrNoQuorum]). nil: they always
-	// can.
+	// even for them, or no leader reaches this node ([artifact.ErrNoQuorum]). It may be nil.
 	Starved func() error
 
 	// All of these may be nil. The functions must not block.
 	Ledger    Ledger
 	Requested func(module.Version)                             // called for each zip that a client gets
 	Answered  func(r *http.Request, id, class, outcome string) // called after each request
-	// RefusalLink returns the URL of the page about a refused version, for the client of r. It may be nil.
+	// RefusalLink returns the URL of the page about a refused version, for the client of r.
 	RefusalLink func(r *http.Request, mv module.Version) string
 
 	OnEvent func(gate.Event)  // gets events in any order
@@ -247,10 +246,21 @@ func New(c Config) (*Mirror, error) {
 	prefetcher := prefetch.New(prefetch.Config{Fetch: fetcher.FetchAhead, Flights: flights, Private: c.Private,
 		Metrics: c.Metrics, Off: c.Upstream == nil || c.NoLookAhead})
 
-	m := &Mirror{Server: fetcher.Blobs, config: c, metrics: metrics, ids: newRequestIDs(),
-		hot:       hotCache{lru.New[string, *hotAnswer](c.HotBytes), guard, c.Requested},
-		absentFor: absentCacheControl(resolver.Settings().NegativeTTL), flights: flights, sources: sources,
-		guard: guard, filter: filter, resolver: resolver, fetcher: fetcher, prefetcher: prefetcher}
+	m := &Mirror{
+		Server:     fetcher.Blobs,
+		config:     c,
+		metrics:    metrics,
+		ids:        newRequestIDs(),
+		hot:        hotCache{lru.New[string, *hotAnswer](c.HotBytes), guard, c.Requested},
+		absentFor:  absentCacheControl(resolver.Settings().NegativeTTL),
+		flights:    flights,
+		sources:    sources,
+		guard:      guard,
+		filter:     filter,
+		resolver:   resolver,
+		fetcher:    fetcher,
+		prefetcher: prefetcher,
+	}
 	m.draining, m.drain = context.WithCancel(context.Background())
 	m.repacked = newRepacked(&c, resolver, fetcher)
 

@@ -21,7 +21,7 @@ import (
 type Content struct {
 	File
 	Size        int64
-	Manifest    artifact.Manifest // of the artifact's version; has no parts if the version is unpublished
+	Manifest    artifact.Manifest // the version's manifest; it has no parts if the version is unpublished
 	Uncommitted bool              // verified, but there is no quorum; see [Config.OnQuorumLoss]
 	Outage      bool              // a list or @latest lacks newer versions that cannot be delivered now
 }
@@ -115,8 +115,8 @@ type content struct {
 	answer         *resolve.Answer // a list, @latest, query, or an info that is not published
 	reduced        bool            // an outage has removed versions from answer
 	lasting        bool            // caches may keep the artifact until the guard's epoch changes
-	epoch          uint64          // of the guard, when the checks began
-	etag           string          // of a repacked zip; "": the digest in Ref
+	epoch          uint64          // the guard's epoch when the checks began
+	etag           string          // the ETag of a repacked zip; "": use the digest in Ref
 }
 
 // open applies the guard and returns the content that req asks for, for Get and for HTTP. The
@@ -174,7 +174,7 @@ func (m *Mirror) openVersions(ctx context.Context, rd *reader, req artifact.Requ
 	}
 
 	alias, err := m.answerAlias(ctx, rd, req, c.answer)
-	if err == nil && req.Op == artifact.OpList && rd.audience != guard.Public && !m.config.Private.IsFromGit(req.Module.Path) {
+	if err == nil && rd.audience != guard.Public && m.isListFromProxy(req) {
 		alias, err = m.filter.NewestAlias(ctx, req.Module.Path)
 	}
 
@@ -245,7 +245,9 @@ func (m *Mirror) read(ctx context.Context, req artifact.Request, id string) (a f
 		if err != nil {
 			return a, err
 		}
-		if err = a.Load(maxHot); err == nil {
+
+		err = a.Load(maxHot)
+		if err == nil {
 			return a, nil
 		}
 		m.config.Store.Doubt(a.Ref.Digest)

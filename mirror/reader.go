@@ -15,13 +15,13 @@ import (
 // reader is the client of one request, with the results of the guard's checks so far.
 type reader struct {
 	request  *http.Request  // has the credential
-	id       string         // of the request, for logs
-	audience guard.Audience // of the requested module
+	id       string         // the request id, for logs
+	audience guard.Audience // the clients that may read the requested module
 	entries  uint64         // the epoch of the private entries that gave the audience
 	personal bool           // the answer depends on the login, so no shared cache may keep it
 	hidden   bool           // the path must not be logged
 	looking  bool           // the reader only views a page, which does not delay a zip's eviction
-	watch    guard.Watch    // of the credential that the answer needed
+	watch    guard.Watch    // checks the credential again while the answer lasts
 	stopper  guard.Stopper  // ends the answer when the credential becomes invalid
 
 	uncompressed bool // the request is below /uncompressed
@@ -31,8 +31,8 @@ type reader struct {
 // credential asks whether the credential is valid. The go command sends it with GOAUTH=git.
 func (m *Mirror) checkLogin(rd *reader) error {
 	r := rd.request
-	asks := r.Method == http.MethodHead && r.URL.Path == "/" && r.Header["Authorization"] != nil &&
-		len(m.config.Private.Served()) > 0
+	isProbe := r.Method == http.MethodHead && r.URL.Path == "/" && r.Header["Authorization"] != nil
+	asks := isProbe && len(m.config.Private.Served()) > 0
 	if !asks && !m.config.RequireLogin && !m.config.CentreRequiresLogin() {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (m *Mirror) checkLogin(rd *reader) error {
 	return m.guard.LoggedIn(r, "")
 }
 
-// mayRead is [guard.Guard.MayRead].
+// mayRead calls [guard.Guard.MayRead], and notes the result in rd.
 func (m *Mirror) mayRead(rd *reader, modulePath string) (err error) {
 	rd.entries = m.config.Private.Epoch()
 	rd.audience, err = m.guard.MayRead(rd.request, modulePath)
@@ -105,20 +105,27 @@ func (m *Mirror) storedAlias(ctx context.Context, rd *reader, mv module.Version)
 // does not name its repository, so it has the alias of @latest.
 func (m *Mirror) answerAlias(ctx context.Context, rd *reader, req artifact.Request,
 	a *resolve.Answer) (alias guard.Alias, err error) {
-	if rd.audience == guard.Public || req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path) {
+	if rd.audience == guard.Public || m.isListFromProxy(req) {
 		return alias, nil
 	}
 
 	if req.Op == artifact.OpList {
-		if a, _, err = m.resolver.Latest(ctx, req.Module.Path, req.CachedOnly); artifact.IsAbsent(err) {
+		a, _, err = m.resolver.Latest(ctx, req.Module.Path, req.CachedOnly)
+		if artifact.IsAbsent(err) {
 			return alias, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return alias, err
 		}
 	}
 
 	alias = guard.AliasIn(a.Body)
 	return alias, m.mayReadAs(rd, req.Module.Path, alias)
+}
+
+// isListFromProxy reports whether req asks for a list whose source is no git repository.
+func (m *Mirror) isListFromProxy(req artifact.Request) bool {
+	return req.Op == artifact.OpList && !m.config.Private.IsFromGit(req.Module.Path)
 }
 
 // checkAbsence returns err, unless err reveals a missing version of another repository that the

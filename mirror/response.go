@@ -58,7 +58,7 @@ type response struct {
 type answer struct {
 	body                          []byte
 	contentType, cacheFor, length []string
-	etag                          []string // only of an artifact
+	etag                          []string // nil unless the body is an artifact
 }
 
 func newAnswer(body []byte, contentType, cacheFor []string) *answer {
@@ -91,8 +91,7 @@ func (w *response) send(a *answer) error {
 
 	if a.etag != nil {
 		w.Header()["Etag"] = a.etag
-		h := w.request.Header
-		if h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil || h["If-Range"] != nil {
+		if hasRangeOrCondition(w.request.Header) {
 			setHeaders(w, a.contentType, a.cacheFor)
 			return w.serveContent(bytes.NewReader(a.body))
 		}
@@ -100,6 +99,10 @@ func (w *response) send(a *answer) error {
 
 	a.write(w, w.request, http.StatusOK)
 	return nil
+}
+
+func hasRangeOrCondition(h http.Header) bool {
+	return h["Range"] != nil || h["If-None-Match"] != nil || h["If-Match"] != nil || h["If-Range"] != nil
 }
 
 // sendTime returns how long a client may take to read an answer.

@@ -43,7 +43,7 @@ func (v Viewer) readRefused(ctx context.Context, man artifact.Manifest, id strin
 		return v.m.read(ctx, req, id)
 	}
 
-	// The private source lacks a stranger's version, and no other source may learn the name.
+	// A shadowed public version has no source: the private one lacks it, and no other may learn its name.
 	if err := v.m.guard.CheckShadowed(ctx, man.Module); err != nil {
 		return a, err
 	}

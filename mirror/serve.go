@@ -65,7 +65,7 @@ func (m *Mirror) serve(out http.ResponseWriter, r *http.Request, o Options,
 		took := time.Since(start)
 		m.metrics.observe(w.class, w.outcome, w.status, w.sent, took)
 		m.logRequest(w, r, took)
-		m.tellLedger(w, r, start)
+		m.recordInLedger(w, r, start)
 		if m.config.Answered != nil {
 			m.config.Answered(r, w.id, w.class.String(), w.outcome.String())
 		}
@@ -137,7 +137,9 @@ func (m *Mirror) admit(rd *reader, o Options) error {
 
 func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	path := r.URL.EscapedPath()
-	if a, ok := m.hot.get(w.hotPath(path)); ok { // has only modules that need no reading right; see hotKey
+
+	// Without the prefix of hotKey, the cache returns only modules that need no reading right.
+	if a, ok := m.hot.get(w.hotPath(path)); ok {
 		w.class, w.zip = a.class, a.zip
 		return w.send(&a.answer)
 	}
@@ -151,7 +153,8 @@ func (m *Mirror) serveModule(w *response, r *http.Request) error {
 	w.class = classOf(req)
 
 	if err := m.mayRead(&w.reader, req.Module.Path); err != nil {
-		if req.Kind == artifact.Mod || req.Kind == artifact.Zip { // the go command does not use these to search for a module
+		// The go command does not use a go.mod or a zip to search for a module.
+		if req.Kind == artifact.Mod || req.Kind == artifact.Zip {
 			return err
 		}
 		return m.guard.AsAbsent(r, req.Module.Path, err)
@@ -215,7 +218,9 @@ func (m *Mirror) sendArtifact(w *response, req artifact.Request, path string, c 
 		m.sendUncommitted(w, typeOf(req), c.Artifact)
 		return nil
 	}
-	etag, cacheFor := []string{cmp.Or(c.etag, `"sha256:`+c.Ref.Digest.String()+`"`)}, immutable
+
+	etag := []string{cmp.Or(c.etag, `"sha256:`+c.Ref.Digest.String()+`"`)}
+	cacheFor := immutable
 	if !c.lasting {
 		cacheFor = shortCached
 	}

@@ -135,14 +135,7 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 	case strings.HasPrefix(path, "tile/"):
 		a, err = m.ownTile(ctx, w, name, path)
 	case path == "supported", path == "latest", path == "checkpoint":
-		var head *artifact.OwnName
-		if head, err = m.config.OwnSumDB.Head(ctx, name); err == nil {
-			body := map[string][]byte{"latest": head.Note, "checkpoint": head.Checkpoint}[path]
-			a = newAnswer(body, typeText, noStore)
-			if path == "checkpoint" && len(body) == 0 { // an edge fetches it after the head
-				err = fmt.Errorf("this node has no checkpoint of %s yet: %w", name, artifact.ErrUnavailable)
-			}
-		}
+		a, err = m.ownHead(ctx, name, path)
 	default:
 		err = artifact.NotExist("this checksum database has /supported, /latest, /checkpoint, /lookup and /tile")
 	}
@@ -154,6 +147,26 @@ func (m *Mirror) serveOwnSumDB(w *response, name, path string, cachedOnly bool) 
 		return err
 	}
 	return w.send(a)
+}
+
+// ownHead answers /latest and /checkpoint. The answer to /supported is empty.
+func (m *Mirror) ownHead(ctx context.Context, name, path string) (*answer, error) {
+	head, err := m.config.OwnSumDB.Head(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+
+	var body []byte
+	switch path {
+	case "latest":
+		body = head.Note
+	case "checkpoint":
+		body = head.Checkpoint
+		if len(body) == 0 { // an edge fetches it after the head
+			return nil, fmt.Errorf("this node has no checkpoint of %s yet: %w", name, artifact.ErrUnavailable)
+		}
+	}
+	return newAnswer(body, typeText, noStore), nil
 }
 
 func (m *Mirror) ownLookup(ctx context.Context, w *response, name, path string, cachedOnly bool) (*answer, error) {

@@ -41,7 +41,8 @@ func (v Viewer) Shows(r *http.Request, mv module.Version) bool {
 func (v Viewer) manifest(r *http.Request, mv module.Version) (man artifact.Manifest, alias guard.Alias, err error) {
 	audience, err := v.m.guard.MayRead(r, mv.Path)
 	if err == nil && audience != guard.Public {
-		if alias, err = v.m.guard.AliasOf(r.Context(), mv); err == nil {
+		alias, err = v.m.guard.AliasOf(r.Context(), mv)
+		if err == nil {
 			_, err = v.m.guard.MayReadAs(r, mv.Path, alias)
 		}
 	}
@@ -70,7 +71,8 @@ func (v Viewer) Versions(r *http.Request, path string, held bool) (versions []st
 
 	hasRight := func(alias string) bool { return v.m.guard.LoggedIn(r, alias) == nil }
 	return slices.DeleteFunc(slices.Clone(versions), func(version string) bool {
-		return audience != guard.Public && !v.m.guard.Shows(r.Context(), module.Version{Path: path, Version: version}, hasRight)
+		mv := module.Version{Path: path, Version: version}
+		return audience != guard.Public && !v.m.guard.Shows(r.Context(), mv, hasRight)
 	}), nil
 }
 
@@ -193,7 +195,8 @@ func (v Viewer) Fetch(r *http.Request, mv module.Version) (string, error) {
 		if c, err = v.m.Open(r.Context(), r, mv, k); err != nil {
 			return mv.Version, err
 		}
-		if c.Close(); c.Uncommitted {
+		c.Close()
+		if c.Uncommitted {
 			return mv.Version, fmt.Errorf("%s cannot be stored now: %w", mv, artifact.ErrNoQuorum)
 		}
 	}

@@ -25,8 +25,8 @@ const (
 
 const latest = "latest"
 
-// tellMissed records a request that an offline mirror has answered with 404.
-func (m *Mirror) tellMissed(r *http.Request, at time.Time) {
+// recordMiss records a request that an offline mirror has answered with 404.
+func (m *Mirror) recordMiss(r *http.Request, at time.Time) {
 	mv, need, ok := needOf(r)
 	if !ok {
 		return
@@ -51,7 +51,8 @@ func needOf(r *http.Request) (mv module.Version, need Need, ok bool) {
 	}
 
 	req, err := artifact.ParseRequest(escaped)
-	switch mv = req.Module; {
+	mv = req.Module
+	switch {
 	case req.Op == artifact.OpList || req.Op == artifact.OpLatest:
 		mv.Version = latest
 	case req.Op == artifact.OpArtifact && req.Kind == artifact.Zip:
