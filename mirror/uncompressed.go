@@ -38,7 +38,7 @@ func (m *Mirror) Uncompressed(sumDB http.Handler) http.Handler {
 			sumDB.ServeHTTP(w, &below)
 			return
 		}
-		m.serve(w, &below, Options{}, m.serveUncompressed)
+		m.serve(w, &below, Options{Repeat: true}, m.serveUncompressed)
 	})
 }
 

@@ -136,3 +136,13 @@ func TestRepackingFindsADamagedOriginal(t *testing.T) {
 		t.Errorf("the damaged zip was served")
 	}
 }
+
+func TestUncompressedOutlastsAPassingFault(t *testing.T) {
+	var up flaky
+	g := uncompressedRig(t, func() error { return nil }, retrying, up.wrap, func(c *setup) { c.NoLookAhead = true })
+
+	for _, file := range []string{"v1.0.0.mod", "v1.0.0.zip"} {
+		up.failures.Store(2)
+		g.want(UncompressedPrefix+"/example.com/hello/@v/"+file, 200, "")
+	}
+}
