@@ -71,15 +71,6 @@ func noiseOf(size int) string {
 	return b.String()
 }
 
-func BenchmarkParseRequest(b *testing.B) {
-	b.ReportAllocs()
-	for b.Loop() {
-		if _, err := artifact.ParseRequest("/github.com/%21burnt%21sushi/toml/@v/v0.3.1.zip"); err != nil {
-			b.Fatal(err)
-		}
-	}
-}
-
 // readerFrom is a connection that can send files by itself.
 type readerFrom struct {
 	discard

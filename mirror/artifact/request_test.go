@@ -114,3 +114,12 @@ func FuzzParseRequest(f *testing.F) {
 		}
 	})
 }
+
+func BenchmarkParseRequest(b *testing.B) {
+	b.ReportAllocs()
+	for b.Loop() {
+		if _, err := ParseRequest("/github.com/%21burnt%21sushi/toml/@v/v0.3.1.zip"); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
