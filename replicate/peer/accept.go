@@ -49,6 +49,7 @@ func (l *Link) acceptAll() {
 			nc.Close()
 			continue
 		}
+
 		l.wg.Go(func() { l.handshake(c) })
 		if old := l.conns.excess(); old != nil {
 			l.refused(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time", maxHandshakes))
@@ -72,6 +73,7 @@ func (l *Link) handshake(c *conn) {
 		l.linger(ctx, c)
 		return
 	}
+
 	state := tc.ConnectionState()
 	busy := l.conns.countPeer(c, state.PeerCertificates[0].Subject.CommonName)
 	switch state.NegotiatedProtocol {
@@ -95,10 +97,12 @@ func (l *Link) linger(ctx context.Context, c *conn) {
 	if t, ok := c.Conn.(*net.TCPConn); ok {
 		t.CloseWrite()
 	}
+
 	deadline, _ := ctx.Deadline()
 	if soon := time.Now().Add(time.Second); deadline.IsZero() || soon.Before(deadline) {
 		deadline = soon
 	}
+
 	c.SetReadDeadline(deadline)
 	io.Copy(io.Discard, io.LimitReader(c.Conn, 64<<10))
 }

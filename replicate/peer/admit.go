@@ -82,6 +82,7 @@ func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	if !ok || old.Boot == h.Boot {
 		return nil
 	}
+
 	if h.Starts == 0 && old.Starts > 0 {
 		return RefuseStarting(h)
 	}
@@ -103,6 +104,7 @@ func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 func (l *Link) remember(h Hello) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if _, ok := l.known[h.Node]; !ok && len(l.known) >= maxKnown {
 		clear(l.known) // only holders of the token get here; entries come back with the next hello
 	}

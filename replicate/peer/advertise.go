@@ -26,12 +26,14 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 		}
 		return listen, nil
 	}
+
 	own, err := ownAddresses()
 	if err != nil {
 		return "", err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	var from netip.Addr
 	for _, entry := range join {
 		seed, err := parseSeed(entry)
@@ -42,6 +44,7 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 		if err != nil {
 			continue
 		}
+
 		for _, a := range addrs {
 			// Debian has 127.0.1.1 for a machine's own name in /etc/hosts. No interface has that address.
 			here := own[a.Unmap()] || a.Unmap().IsLoopback()
@@ -53,6 +56,7 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 			}
 		}
 	}
+
 	if !from.IsValid() {
 		from = onlyOne(own)
 	}
@@ -67,6 +71,7 @@ func ownAddresses() (map[netip.Addr]bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("addresses of this machine: %w", err)
 	}
+
 	own := make(map[netip.Addr]bool)
 	for _, a := range all {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {

@@ -71,11 +71,13 @@ func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	if _, ok := ctx.Deadline(); !ok && !q.Bulk {
 		ctx, cancel = context.WithTimeout(ctx, callTime)
 	}
+
 	resp, err := l.doWhileReachable(ctx, q)
 	if err != nil {
 		cancel()
 		return nil, fmt.Errorf("ask %s for %s: %w", q.Addr, q.Path, err)
 	}
+
 	resp.Body = &callBody{resp.Body, cancel}
 	return resp, nil
 }
@@ -106,6 +108,7 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 	if r := l.retiredRefusal(); r != nil {
 		return nil, r
 	}
+
 	var c *conn // the connection of the answer
 	var k kind
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(g httptrace.GotConnInfo) { c, k = connOf(g.Conn) }})
@@ -121,6 +124,7 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 	if q.Node != "" {
 		r.Header.Set(toHeader, q.Node)
 	}
+
 	transport := l.control
 	if q.Bulk {
 		transport = l.bulk
@@ -129,12 +133,14 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 	if err != nil {
 		return nil, l.diagnose(ctx, err, q.Addr)
 	}
+
 	h, err := l.checkResponse(resp, q)
 	if err != nil {
 		resp.Body.Close()
 		l.metrics.dialRefused(ClassOf(err))
 		return nil, err
 	}
+
 	if c != nil {
 		c.from(h, k)
 	}
@@ -148,6 +154,7 @@ func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 	if r := l.refusedDial(err, addr); ClassOf(r) != "" || ctx.Err() != nil || l.ctx.Err() != nil || isOp && op.Op == "dial" {
 		return r
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	tc, derr := l.dialTLS(ctx, addr, protoHTTP, 0)
@@ -158,6 +165,7 @@ func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 		io.WriteString(tc, "GET /v1/hello HTTP/1.1\r\nHost: "+addr+"\r\n"+helloHeader+": "+l.Self().header()+"\r\n\r\n")
 		_, derr = tc.Read(make([]byte, 1))
 	}
+
 	if derr != nil && ClassOf(l.refusedDial(derr, addr)) != "" {
 		return l.refusedDial(derr, addr)
 	}
@@ -216,6 +224,7 @@ func (l *Link) Call(ctx context.Context, q Request, body []byte, limit int64) ([
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	b, err := bounded.ReadAll(resp.Body, limit)
 	if bounded.IsTooLarge(err) {
 		err = fmt.Errorf("the answer has more than %d bytes", limit)

@@ -63,6 +63,7 @@ func (t *connTable) add(c *conn, accepted bool) bool {
 	if t.stopped || accepted && len(t.all) >= maxConns {
 		return false
 	}
+
 	t.all[c] = struct{}{}
 	if accepted {
 		t.pending = append(t.pending, c)
@@ -73,6 +74,7 @@ func (t *connTable) add(c *conn, accepted bool) bool {
 func (t *connTable) remove(c *conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	delete(t.all, c)
 	t.pending = slices.DeleteFunc(t.pending, func(p *conn) bool { return p == c })
 	if c.peer != "" {
@@ -109,6 +111,7 @@ func (t *connTable) countPeer(c *conn, name string) (busy bool) {
 	if _, ok := t.all[c]; !ok {
 		return true // closed in the meantime
 	}
+
 	c.peer = name + "@" + host
 	t.perPeer[c.peer]++
 	c.busy.Store(t.perPeer[c.peer] > maxPerPeer)

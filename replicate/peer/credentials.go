@@ -57,6 +57,7 @@ func newAuthority(t Token) *authority {
 	a := &authority{key: ed25519.NewKeyFromSeed(seed)}
 	sum := sha256.Sum256(a.key.Public().(ed25519.PublicKey))
 	a.fingerprint = hex.EncodeToString(sum[:4])
+
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		Subject:      pkix.Name{CommonName: authorityName + a.fingerprint},
@@ -65,6 +66,7 @@ func newAuthority(t Token) *authority {
 		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
 		KeyUsage:  x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 	}
+
 	der, err := x509.CreateCertificate(nil, template, template, a.key.Public(), a.key)
 	if err == nil {
 		a.cert, err = x509.ParseCertificate(der)
@@ -85,6 +87,7 @@ func (a *authority) leaf(node string, now time.Time) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	der, err := x509.CreateCertificate(nil, &x509.Certificate{
 		SerialNumber: serial,
 		Subject:      pkix.Name{CommonName: node},
@@ -97,6 +100,7 @@ func (a *authority) leaf(node string, now time.Time) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	parsed, err := x509.ParseCertificate(der)
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: parsed}, err
 }
@@ -130,10 +134,12 @@ func (c *tokenCredentials) Name() string          { return tokenLabel + c.finger
 func (c *tokenCredentials) Certificate() (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	now := c.now()
 	if age := now.Sub(c.made); c.current != nil && age >= -time.Hour && age < leafFresh {
 		return c.current, nil
 	}
+
 	leaf, err := c.leaf(c.node, now)
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate for node %s: %w", c.node, err)

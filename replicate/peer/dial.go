@@ -18,6 +18,7 @@ const serverSuffix = ".modmirror.internal"
 func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Duration) (*tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
 	defer cancel()
+
 	nc, err := l.dial(ctx, addr)
 	if err != nil {
 		return nil, err
@@ -27,6 +28,7 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 		nc.Close()
 		return nil, net.ErrClosed
 	}
+
 	tc := tls.Client(c, l.clientTLS(proto))
 	if err := tc.HandshakeContext(ctx); err != nil {
 		c.Close()
@@ -34,6 +36,7 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 		l.metrics.dialRefused(ClassOf(err))
 		return nil, err
 	}
+
 	c.stall = stall
 	return tc, nil
 }

@@ -40,6 +40,7 @@ func ParseSeeds(entries []string) (*Seeds, error) {
 		}
 		s.list = append(s.list, seed)
 	}
+
 	if len(s.list) > maxSeeds {
 		return nil, fmt.Errorf("--join has %d entries, more than %d", len(s.list), maxSeeds)
 	}
@@ -53,11 +54,13 @@ func parseSeed(e string) (seed, error) {
 		}
 		return seed{kind: "srv", name: name}, nil
 	}
+
 	kind := "host"
 	name, ok := strings.CutPrefix(e, "dns:")
 	if ok {
 		kind = "dns"
 	}
+
 	host, port := name, DefaultPort
 	if h, p, err := net.SplitHostPort(name); err == nil {
 		host, port = h, p
@@ -76,6 +79,7 @@ func isHost(s string) bool {
 			return false
 		}
 	}
+
 	if strings.Contains(s, ":") {
 		_, err := netip.ParseAddr(s)
 		return err == nil
@@ -98,6 +102,7 @@ func (s seed) String() string {
 func (s *Seeds) Resolve(ctx context.Context, r Resolver) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
+
 	var out []string
 	var errs []error
 	for _, e := range s.list {
@@ -107,6 +112,7 @@ func (s *Seeds) Resolve(ctx context.Context, r Resolver) ([]string, error) {
 			errs = append(errs, fmt.Errorf("look up %v: %w", e, err))
 		}
 	}
+
 	slices.Sort(out)
 	out = slices.Compact(out)
 	if len(out) > maxSeeds {
@@ -127,6 +133,7 @@ func (s seed) resolve(ctx context.Context, r Resolver) (out []string, err error)
 		}
 		return out, err
 	}
+
 	_, records, err := r.LookupSRV(ctx, "", "", s.name)
 	for _, rec := range records {
 		out = append(out, net.JoinHostPort(strings.TrimSuffix(rec.Target, "."), strconv.Itoa(int(rec.Port))))

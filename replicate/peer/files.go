@@ -72,6 +72,7 @@ func (c *fileCredentials) refresh() {
 		return
 	}
 	c.last = now
+
 	err := c.load()
 	switch {
 	case err == nil:
@@ -95,6 +96,7 @@ func (c *fileCredentials) load() error {
 	if slices.EqualFunc(read[:], c.loaded[:], bytes.Equal) {
 		return nil
 	}
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(credential.DecodePEM(read[0])) {
 		return fmt.Errorf("%s: no certificate in it: it must hold the authority's in PEM", c.ca)
@@ -106,6 +108,7 @@ func (c *fileCredentials) load() error {
 	if err := c.checkLeaf(&leaf, roots); err != nil {
 		return err
 	}
+
 	if c.leaf != nil {
 		c.log.Info("certificate files were read again", "until", leaf.Leaf.NotAfter)
 	}
@@ -145,6 +148,7 @@ func readCredential(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	b, err := bounded.ReadAll(f, maxCredential)
 	if bounded.IsTooLarge(err) {
 		return nil, fmt.Errorf("%s is too large for a credential: check its name", name)

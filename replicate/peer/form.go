@@ -52,6 +52,7 @@ func Form(ctx context.Context, c FormConfig) (Formation, error) {
 	if err != nil {
 		return Formation{}, fmt.Errorf("form a cluster: %w", err)
 	}
+
 	for round := 0; ; round++ {
 		got, err := n.round(ctx)
 		if err != nil {
@@ -103,10 +104,12 @@ func newFormer(c FormConfig) (*former, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	have, err := readRecord(c.File, c.Link.Self().Node)
 	if err != nil {
 		return nil, err
 	}
+
 	f := &forming{link: c.Link, file: c.File, expect: c.Expect, have: have}
 	if c.Link.Self().Role == "replica" {
 		f.expect = 0 // a replica does not vote, so it cannot be a founder
@@ -123,6 +126,7 @@ func (n *former) round(ctx context.Context) (*Formation, error) {
 	if before != nil && before.State == stateFormed {
 		return founded(before.Proposal), nil
 	}
+
 	seen := n.ask(ctx, n.addresses(ctx, before))
 	if before != nil {
 		return n.follow(ctx, *before, seen)
@@ -130,6 +134,7 @@ func (n *former) round(ctx context.Context) (*Formation, error) {
 	if cluster, ask := n.existing(seen); cluster != "" && n.join(cluster) {
 		return &Formation{Cluster: cluster, Ask: ask}, nil
 	}
+
 	if p, ok := n.suggest(seen); ok {
 		if ok, err := n.propose(p); !ok || err != nil {
 			return nil, err
@@ -167,6 +172,7 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 	var mu sync.Mutex // guards seen and alias
 	var g errgroup.Group
 	g.SetLimit(16)
+
 	for _, addr := range addrs {
 		if addr == self.Address {
 			mu.Lock()
@@ -174,12 +180,14 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 			mu.Unlock()
 			continue
 		}
+
 		g.Go(func() error {
 			st, err := n.askOne(ctx, addr)
 			if err != nil {
 				n.refusedBy(addr, err)
 				return nil
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			alias[st.Hello.Node]++
@@ -190,6 +198,7 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 		})
 	}
 	_ = g.Wait() // no call returns an error
+
 	n.mu.Lock()
 	n.sees = slices.Sorted(maps.Keys(seen))
 	n.mu.Unlock()
@@ -237,6 +246,7 @@ func (n *former) existing(seen map[string]formState) (cluster string, ask []Memb
 		if c == "" {
 			continue
 		}
+
 		if cluster != "" && c != cluster {
 			n.warn("the nodes in --join belong to different clusters, so this one joins none: correct --join", "cluster", cluster, "other", c)
 			return "", nil
@@ -246,6 +256,7 @@ func (n *former) existing(seen map[string]formState) (cluster string, ask []Memb
 			ask = append(ask, *st.Leader)
 		}
 	}
+
 	for _, st := range seen {
 		if st.Hello.Cluster == cluster || st.Formed {
 			ask = append(ask, st.Hello.Member())
@@ -264,6 +275,7 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 		n.warn("--bootstrap-expect is not more than half of the addresses in --join, so that two clusters could be founded; this node founds none: raise it, or name fewer addresses", "expect", n.expect, "addresses", nodes)
 		return p, false
 	}
+
 	free := []Member{self.Member()}
 	for id, st := range seen {
 		switch {
@@ -276,6 +288,7 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 			free = append(free, st.Hello.Member())
 		}
 	}
+
 	slices.SortFunc(free, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	if len(free) < n.expect || free[0].ID != self.Node {
 		return p, false
@@ -301,6 +314,7 @@ func (n *former) follow(ctx context.Context, have record, seen map[string]formSt
 		n.warn("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again", "node", short(p.Servers[0].ID), "address", p.Servers[0].Address)
 		return nil, nil
 	}
+
 	for _, st := range seen {
 		if st.Hello.Cluster != "" || st.Formed {
 			return nil, n.abort(ctx, p, "there is a cluster already")
@@ -345,6 +359,7 @@ func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error
 	body, _ := json.Marshal(p) // only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	errs := make([]error, len(p.Servers))
 	var wg sync.WaitGroup
 	for i, m := range p.Servers[1:] {

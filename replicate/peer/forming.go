@@ -68,6 +68,7 @@ func (l *Link) serveFormState(w http.ResponseWriter, r *http.Request) {
 	if f := l.forming.Load(); f != nil {
 		f.describe(&st)
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(st)
 }
@@ -75,6 +76,7 @@ func (l *Link) serveFormState(w http.ResponseWriter, r *http.Request) {
 func (f *forming) describe(st *formState) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	st.Ready, st.Sees = true, f.sees
 	if f.have != nil {
 		p := f.have.Proposal
@@ -91,11 +93,13 @@ func (l *Link) servePropose(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+
 	f := l.forming.Load()
 	if f == nil {
 		http.Error(w, "this node does not take part in founding a cluster now: it is starting, or has one", http.StatusServiceUnavailable)
 		return
 	}
+
 	if err := f.accept(p, From(r).Node); err != nil {
 		code := http.StatusInternalServerError
 		if ClassOf(err) != "" {
@@ -111,6 +115,7 @@ func (f *forming) accept(p Proposal, from string) error {
 	if err := p.check(); err != nil {
 		return Refuse(Refused, "the proposal is invalid: %v", err)
 	}
+
 	self := f.link.Self()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,6 +135,7 @@ func (f *forming) accept(p Proposal, from string) error {
 	case !p.has(self.Node):
 		return Refuse(Refused, "the proposal is for %s, and this is %v", names(p.Servers), self)
 	}
+
 	return f.save(record{1, self.Node, stateAccepted, p}, "accepted")
 }
 
@@ -171,6 +177,7 @@ func (f *forming) release(cluster, by, step string) error {
 	if f.have == nil || f.have.State != stateAccepted || f.have.Proposal.Cluster != cluster || f.have.Proposal.Servers[0].ID != by {
 		return nil
 	}
+
 	if err := removeRecord(f.file); err != nil {
 		return fmt.Errorf("remove the withdrawn proposal: %w", err)
 	}
@@ -193,6 +200,7 @@ func (f *forming) propose(p Proposal) (bool, error) {
 func (f *forming) form(p Proposal) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.have == nil || !f.have.Proposal.equal(p) {
 		return false, nil
 	}

@@ -38,6 +38,7 @@ func readFrame(r io.Reader) (frame, error) {
 	if n > maxFrame {
 		return f, fmt.Errorf("malformed handshake: it has %d bytes, more than %d", n, maxFrame)
 	}
+
 	b := make([]byte, n)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return f, err

@@ -129,6 +129,7 @@ func parseHeader(s string) (Hello, error) {
 	if len(s) > maxFrame {
 		return h, fmt.Errorf("a hello has %d bytes, more than %d", len(s), maxFrame)
 	}
+
 	b, err := base64.RawURLEncoding.DecodeString(s)
 	if err == nil {
 		err = json.Unmarshal(b, &h)

@@ -83,6 +83,7 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("the node is starting (" + state + "); try again soon, or ask another node"))
 		return
 	}
+
 	if l.inFlight.Add(1) > maxRequests {
 		l.inFlight.Add(-1)
 		l.writeRefusal(w, r, Refuse(Busy, "this node has more than %d requests of other nodes in progress",
@@ -90,6 +91,7 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer l.inFlight.Add(-1)
+
 	rc := http.NewResponseController(w)
 	body := &pacedBody{ReadCloser: r.Body, rc: rc}
 	r.Body = body
@@ -163,6 +165,7 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 		w.Header().Set("Retry-After", "1")
 		w.Header().Set("Connection", "close")
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set(refusedHeader, string(r.Class))
 	w.WriteHeader(code)
@@ -179,6 +182,7 @@ func (l *Link) parse(s string) (Hello, error) {
 	if ok {
 		return h, nil
 	}
+
 	if s == "" {
 		return h, errors.New("there is no hello: this port is for the nodes of the cluster")
 	}
@@ -186,6 +190,7 @@ func (l *Link) parse(s string) (Hello, error) {
 	if err != nil {
 		return h, err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.parsed) >= maxParsed {

@@ -44,6 +44,7 @@ func (l *Link) HandleJoin(j Joiner) {
 			l.writeRefusal(w, r, refuseForeign(h, l.Self()))
 			return
 		}
+
 		err := j.Join(r.Context(), h)
 		switch e, ok := errors.AsType[*NotLeader](err); {
 		case ok:
@@ -64,6 +65,7 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 	if len(ask) == 0 {
 		return errors.New("join a cluster: no member of it is known")
 	}
+
 	for i := 0; ; i++ {
 		err := l.joinOnce(ctx, cluster, ask[i%len(ask)])
 		if err == nil {
@@ -76,10 +78,12 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 			}
 			key += " " + r.Text // a later refusal may have the remedy, so each one is logged
 		}
+
 		l.reportRefusal(err)
 		if l.logged.allow(key, time.Now()) {
 			l.log.Warn("cannot join the cluster yet, trying again", "address", ask[i%len(ask)].Address, "err", err)
 		}
+
 		if !artifact.Sleep(ctx, retryAfter(i, l.config.pause)) {
 			return fmt.Errorf("join cluster %s: %w, last: %w", short(cluster), ctx.Err(), err)
 		}
@@ -101,6 +105,7 @@ func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
 func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader Member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
+
 	resp, err := l.Do(ctx, Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: "/v1/join?cluster=" + url.QueryEscape(cluster)})
 	if err != nil {
 		return leader, err
@@ -109,6 +114,7 @@ func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader 
 	if resp.StatusCode/100 == 2 {
 		return leader, nil
 	}
+
 	b := make([]byte, maxText)
 	n, _ := resp.Body.Read(b)
 	if resp.StatusCode == http.StatusConflict {

@@ -108,6 +108,7 @@ func Listen(c Config) (*Link, error) {
 	if c.Credentials == nil || c.Self == nil {
 		return nil, errors.New("peer.Config needs Credentials and Self")
 	}
+
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -123,10 +124,12 @@ func Listen(c Config) (*Link, error) {
 	if c.Network == nil {
 		c.Network = tcp{}
 	}
+
 	ln, err := c.Network.Listen(c.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("listen for other nodes: %w", err)
 	}
+
 	l := &Link{
 		config: c, log: c.Log, ln: ln, address: c.Advertise, mux: http.NewServeMux(),
 		refusals: logLimiter{limit: maxRefusals}, raft: newHandoff(ln.Addr()), web: newHandoff(ln.Addr()),
@@ -159,11 +162,13 @@ func (l *Link) start() error {
 	if err := l.metrics.Register(l.config.Metrics); err != nil {
 		return err
 	}
+
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.control, l.bulk = l.newTransports()
 	l.server = l.newServer()
 	l.handleOpen("GET /v1/hello", http.HandlerFunc(l.serveHello))
 	l.handleForming()
+
 	l.wg.Go(func() { l.server.Serve(l.web) })
 	l.wg.Go(l.acceptAll)
 	return nil
@@ -216,6 +221,7 @@ func (l *Link) Close() error {
 	if !l.conns.stop() {
 		return nil
 	}
+
 	l.cancel()
 	l.ln.Close()
 	l.raft.Close()
@@ -224,6 +230,7 @@ func (l *Link) Close() error {
 	l.server.Close()
 	l.control.CloseIdleConnections()
 	l.bulk.CloseIdleConnections()
+
 	l.wg.Wait()
 	l.metrics.Unregister()
 	return nil

@@ -73,6 +73,7 @@ func (l *Link) refused(from string, r *Refusal) {
 	if err != nil {
 		host = from
 	}
+
 	now := time.Now()
 	switch {
 	case r.Class == Fresh: // a restarted member learns its cluster from the catalog, a moment later
@@ -99,12 +100,14 @@ type logLimiter struct {
 func (s *logLimiter) allow(what string, t time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if last, ok := s.last[what]; ok && t.Sub(last) < time.Minute {
 		return false
 	}
 	if s.isFull(t) {
 		return false
 	}
+
 	if s.last == nil {
 		s.last = map[string]time.Time{}
 	}

@@ -38,6 +38,7 @@ func (b *pacedBody) begin(at time.Time) (read func(), err error) {
 	if b.ended {
 		return nil, http.ErrBodyReadAfterClose
 	}
+
 	b.rc.SetReadDeadline(at.Add(b.timeout()))
 	reading := make(chan struct{})
 	b.reading = reading
@@ -59,6 +60,7 @@ func (b *pacedBody) end() {
 		b.rc.SetReadDeadline(time.Unix(1, 0))
 	}
 	b.mu.Unlock()
+
 	if reading == nil {
 		return
 	}

@@ -30,6 +30,7 @@ func (p Proposal) check() error {
 	if p.Expect < 1 || p.Expect > maxServers || len(p.Servers) != p.Expect {
 		return fmt.Errorf("it names %d nodes and expects %d", len(p.Servers), p.Expect)
 	}
+
 	for i, m := range p.Servers {
 		if err := m.check(); err != nil {
 			return err
@@ -76,6 +77,7 @@ func parseRecord(b []byte) (record, error) {
 	if err := json.Unmarshal(b, &r); err != nil {
 		return record{}, err
 	}
+
 	if r.Format != 1 {
 		return record{}, fmt.Errorf("its format is %d, and this version of modmirror knows format 1: a later version may have written it", r.Format)
 	}
@@ -88,6 +90,7 @@ func parseRecord(b []byte) (record, error) {
 	if !r.Proposal.has(r.Node) {
 		return record{}, errors.New("the proposal does not include the file's node")
 	}
+
 	if !bytes.Equal(r.encode(), b) {
 		return record{}, errors.New("it was changed by hand")
 	}
@@ -103,6 +106,7 @@ func readRecord(path, node string) (*record, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	const advice = "it says which cluster this node agreed to found, and without it the node could found two: if none of the nodes belongs to a cluster yet, stop them all, remove that file on each, and start them again; otherwise move this node's data directory away and start it as a new one"
 	r, err := parseRecord(b)
 	if err != nil {

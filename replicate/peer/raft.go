@@ -19,6 +19,7 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 	deadline, _ := ctx.Deadline()
 	tc.SetDeadline(deadline)
 	f, err := readFrame(tc)
+
 	var r *Refusal
 	switch _, isNet := errors.AsType[net.Error](err); {
 	case isNet, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), err != nil && l.ctx.Err() != nil:
@@ -34,12 +35,14 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 	if r != nil {
 		l.refused(c.RemoteAddr().String(), r)
 	}
+
 	err = writeFrame(tc, frame{Hello: l.Self(), Refused: r})
 	if r != nil || err != nil {
 		tc.CloseWrite()
 		l.linger(ctx, c)
 		return
 	}
+
 	tc.SetDeadline(time.Time{})
 	l.conns.established(c, f.Hello.Node)
 	c.from(f.Hello, kindRaft)
@@ -53,12 +56,14 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 	if r := l.retiredRefusal(); r != nil {
 		return nil, r
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, l.config.handshake)
 	defer cancel()
 	tc, err := l.dialTLS(ctx, addr, protoRaft, 0)
 	if err != nil {
 		return nil, fmt.Errorf("raft stream to node %s at %s: %w", short(node), addr, err)
 	}
+
 	stop := context.AfterFunc(ctx, func() { tc.NetConn().SetDeadline(time.Unix(1, 0)) })
 	err = l.exchangeFrames(tc, node, addr)
 	if !stop() && err == nil {
@@ -72,6 +77,7 @@ func (l *Link) DialRaft(ctx context.Context, node, addr string) (net.Conn, error
 		l.metrics.dialRefused(ClassOf(err))
 		return nil, fmt.Errorf("raft stream to node %s at %s: %w", short(node), addr, err)
 	}
+
 	tc.SetDeadline(time.Time{})
 	return tc, nil
 }
@@ -90,6 +96,7 @@ func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
 	case werr != nil:
 		return werr
 	}
+
 	if r := l.checkResponder(f.Hello, node, addr, asMember); r != nil {
 		return r
 	}
@@ -98,6 +105,7 @@ func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
 			return asRefusal(err)
 		}
 	}
+
 	c := tc.NetConn().(*conn)
 	l.conns.established(c, node)
 	c.from(f.Hello, kindRaft)

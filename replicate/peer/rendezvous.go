@@ -16,6 +16,7 @@ func Owner(key string, candidates []Member) []Member {
 		score uint64
 		Member
 	}
+
 	all := make([]scored, len(candidates))
 	for i, m := range candidates {
 		sum := sha256.Sum256([]byte(m.ID + "\x00" + key)) // no id contains a zero byte
@@ -24,6 +25,7 @@ func Owner(key string, candidates []Member) []Member {
 	slices.SortFunc(all, func(a, b scored) int {
 		return cmp.Or(cmp.Compare(b.score, a.score), strings.Compare(a.ID, b.ID))
 	})
+
 	out := make([]Member, len(all))
 	for i, s := range all {
 		out[i] = s.Member

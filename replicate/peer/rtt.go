@@ -16,6 +16,7 @@ const (
 func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, tripWait)
 	defer cancel()
+
 	var mu sync.Mutex // guards longest
 	var wg sync.WaitGroup
 	for _, m := range members {
@@ -29,6 +30,7 @@ func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.
 			longest = max(longest, took)
 		})
 	}
+
 	wg.Wait()
 	return longest
 }

@@ -132,6 +132,7 @@ func (t *Table) Run(ctx context.Context) error {
 	defer wg.Wait()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -141,6 +142,7 @@ func (t *Table) Run(ctx context.Context) error {
 			continue
 		case <-timer.C:
 		}
+
 		for _, m := range t.due(time.Now()) {
 			if !t.slots.TryAcquire() {
 				t.postpone(m) // all slots are taken by polls of members that hang
@@ -176,19 +178,23 @@ func (t *Table) due(now time.Time) (out []Member) {
 	t.mu.Lock()
 	t.stale = false // before the list is read, so that a later poll causes another round
 	t.mu.Unlock()
+
 	members := t.config.Members()
 	self := t.config.Link.Self().Node
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for id := range t.rows {
 		if !slices.ContainsFunc(members, func(m Member) bool { return m.ID == id }) {
 			delete(t.rows, id)
 		}
 	}
+
 	for _, m := range members {
 		if m.ID == self {
 			continue
 		}
+
 		r := t.rows[m.ID]
 		if r == nil {
 			r = &row{Seen: Seen{Err: errors.New("not asked yet")}}
@@ -200,6 +206,7 @@ func (t *Table) due(now time.Time) (out []Member) {
 			r.setReachable(true)
 		}
 		r.Member = m
+
 		// A member that is due soon is polled with the others.
 		if !r.polling && !now.Add(t.config.Interval/8).Before(r.due) {
 			r.polling, r.due = true, now.Add(t.interval(r))
@@ -239,11 +246,13 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	if err == nil && !json.Valid(b) {
 		err = errors.New("its status is not JSON")
 	}
+
 	now := time.Now()
 	var parsed any
 	if err == nil && t.config.Parse != nil {
 		parsed = t.config.Parse(b)
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.rows[m.ID]
@@ -251,6 +260,7 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		return // it was removed in the meantime
 	}
 	r.polling, r.Asked = false, true
+
 	if err != nil {
 		if r.Healthy {
 			r.due = begin.Add(t.config.Interval / 2) // to find out soon whether it is down
@@ -310,15 +320,18 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	if t.config.Parse != nil {
 		parsed = t.config.Parse(status)
 	}
+
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	r := t.rows[id]
 	if r == nil {
 		t.stale = true
 		t.kick.Notify()
 		return
 	}
+
 	if !r.Healthy && r.heard.IsZero() {
 		r.due = now
 		t.kick.Notify()
@@ -327,6 +340,7 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 	if !r.Healthy {
 		r.calls++
 	}
+
 	if !r.Healthy || r.misses > 0 {
 		return
 	}

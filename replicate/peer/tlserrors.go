@@ -47,6 +47,7 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 	if len(chain) == 0 {
 		return Refuse(NoCertificate, "no certificate was shown: only nodes of the cluster can connect here, with its token or a certificate; other programs use the public port")
 	}
+
 	pool := x509.NewCertPool()
 	for _, cert := range chain[1:] {
 		pool.AddCert(cert)
@@ -91,6 +92,7 @@ func refusedAccept(err error, a clientOffer, ours string, now time.Time) *Refusa
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
 		return refuseCertificate(err, e.UnverifiedCertificates[0], ours, now)
 	}
+
 	var notTLS tls.RecordHeaderError
 	switch {
 	case a.old, errors.As(err, &notTLS):
@@ -111,6 +113,7 @@ func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) 
 	if _, ok := errors.AsType[*Refusal](err); ok {
 		return err
 	}
+
 	var r *Refusal
 	switch {
 	case isAlert(err, alertExpired) && leaf != nil:
@@ -130,6 +133,7 @@ func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) 
 		}
 		r = Refuse(OldTLS, "it does not speak TLS: is this the address of another node's --peer-listen, or of its public port?")
 	}
+
 	r.By = addr
 	return r
 }

@@ -54,6 +54,7 @@ func ParseToken(s string) (Token, error) {
 	if tokenSum(mark+"."+secret) != sum {
 		return t, errors.New("malformed cluster token: its checksum is wrong, so a character was changed or lost: copy it again")
 	}
+
 	b, err := base64.RawURLEncoding.Strict().DecodeString(secret)
 	if err != nil || len(b) != len(t.secret) {
 		return t, errors.New("malformed cluster token: its secret is not 32 bytes in base64url: copy it again")
@@ -73,6 +74,7 @@ func ReadToken(path string) (Token, error) {
 	if err != nil {
 		return Token{}, fmt.Errorf("read the cluster token: %w", err)
 	}
+
 	for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
 		b = bytes.TrimPrefix(b, []byte(mark))
 	}
@@ -80,6 +82,7 @@ func ReadToken(path string) (Token, error) {
 	if text == "" {
 		return Token{}, fmt.Errorf("%s: the file is empty; a cluster token is expected, as `modmirror cluster token` prints it", path)
 	}
+
 	t, err := ParseToken(text)
 	if err != nil {
 		return Token{}, fmt.Errorf("%s: %w", path, err)

@@ -58,6 +58,7 @@ func (w *wan) counter(zone, from string, k kind) *atomic.Int64 {
 	if zone == from {
 		return &w.same
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.zones == nil {
