@@ -25,7 +25,10 @@ const (
 // are too many, the oldest is closed: an honest one takes milliseconds, so that one is probably an
 // attack.
 func (l *Link) acceptAll() {
-	for wait := 5 * time.Millisecond; ; {
+	const firstWait = 5 * time.Millisecond
+
+	wait := firstWait
+	for {
 		nc, err := l.ln.Accept()
 		if errors.Is(err, net.ErrClosed) || err != nil && l.ctx.Err() != nil {
 			return
@@ -40,11 +43,12 @@ func (l *Link) acceptAll() {
 			wait = min(2*wait, time.Second)
 			continue
 		}
-		wait = 5 * time.Millisecond
+		wait = firstWait
+
 		c := &conn{Conn: nc, link: l}
 		if !l.conns.add(c, true) {
 			if l.ctx.Err() == nil { // a link that is closing takes no connection either
-				l.refused(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns))
+				l.logRefusal(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns))
 			}
 			nc.Close()
 			continue
@@ -52,7 +56,7 @@ func (l *Link) acceptAll() {
 
 		l.wg.Go(func() { l.handshake(c) })
 		if old := l.conns.excess(); old != nil {
-			l.refused(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time", maxHandshakes))
+			l.logRefusal(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time", maxHandshakes))
 			old.Close()
 		}
 	}
@@ -62,11 +66,12 @@ func (l *Link) acceptAll() {
 func (l *Link) handshake(c *conn) {
 	ctx, cancel := context.WithTimeout(l.ctx, l.config.handshake)
 	defer cancel()
-	var a clientOffer
-	tc := tls.Server(c, l.serverTLS(&a))
+
+	var offer clientOffer
+	tc := tls.Server(c, l.serverTLS(&offer))
 	if err := tc.HandshakeContext(ctx); err != nil {
-		if r := refusedAccept(err, a, l.config.Credentials.Name(), l.config.now()); r != nil {
-			l.refused(c.RemoteAddr().String(), r)
+		if r := refusedAccept(err, offer, l.config.Credentials.Name(), l.config.now()); r != nil {
+			l.logRefusal(c.RemoteAddr().String(), r)
 		} else {
 			l.log.Debug("a handshake was cut off", "from", c.RemoteAddr().String(), "err", err)
 		}
@@ -85,7 +90,7 @@ func (l *Link) handshake(c *conn) {
 			tc.Close()
 		}
 	default:
-		l.refused(c.RemoteAddr().String(), Refuse(WrongProtocol, "the other end names no protocol (ALPN): it is not a node, or has an incompatible version"))
+		l.logRefusal(c.RemoteAddr().String(), Refuse(WrongProtocol, "the other end names no protocol (ALPN): it is not a node, or has an incompatible version"))
 		tc.Close()
 	}
 }
@@ -112,16 +117,17 @@ func refuseBusy() *Refusal {
 		maxPerPeer)
 }
 
-func offered(h *tls.ClientHelloInfo) clientOffer {
-	a := clientOffer{old: !slices.Contains(h.SupportedVersions, tls.VersionTLS13), odd: true}
-	a.name, _ = strings.CutSuffix(h.ServerName, serverSuffix)
-	if a.name == h.ServerName {
-		a.name = "" // the client is no node
+func offerOf(h *tls.ClientHelloInfo) clientOffer {
+	isOurs := func(proto string) bool { return proto == protoRaft || proto == protoH2 || proto == protoHTTP }
+	offer := clientOffer{
+		oldTLS:        !slices.Contains(h.SupportedVersions, tls.VersionTLS13),
+		wrongProtocol: !slices.ContainsFunc(h.SupportedProtos, isOurs),
 	}
-	for _, p := range h.SupportedProtos {
-		a.odd = a.odd && p != protoRaft && p != protoH2 && p != protoHTTP
+
+	if name, isNode := strings.CutSuffix(h.ServerName, serverSuffix); isNode {
+		offer.name = name
 	}
-	return a
+	return offer
 }
 
 // handoff is a net.Listener of connections that have passed the handshake.
@@ -136,6 +142,7 @@ func newHandoff(addr net.Addr) *handoff {
 	return &handoff{ch: make(chan net.Conn), done: make(chan struct{}), addr: addr}
 }
 
+// give passes c to a caller of Accept. It returns false if the listener or ctx ends first.
 func (h *handoff) give(ctx context.Context, c net.Conn) bool {
 	select {
 	case h.ch <- c:

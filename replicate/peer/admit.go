@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"net/http"
 	"time"
 )
 
@@ -15,8 +16,9 @@ const (
 	asProbe                // like asFresh, but without the check for a second process
 )
 
-// admit returns why h is refused, or nil. h wants to reach the node to; "" means any.
-func (l *Link) admit(ctx context.Context, h Hello, to string, w access) *Refusal {
+// admit returns why the caller h is refused, or nil. The argument to is the id of the node that the
+// caller expects here. If it is empty, the caller accepts any node.
+func (l *Link) admit(ctx context.Context, h Hello, to string, level access) *Refusal {
 	self := l.Self()
 	if r := l.retiredRefusal(); r != nil && h.Role != "" { // a CLI command has no role
 		return r
@@ -24,10 +26,11 @@ func (l *Link) admit(ctx context.Context, h Hello, to string, w access) *Refusal
 	if to != "" && to != self.Node {
 		return refuseOther(to, self, self.Address)
 	}
-	if r := l.checkHellos(h, self, w); r != nil {
+	if r := l.checkHellos(h, self, level); r != nil {
 		return r
 	}
-	if w != asProbe {
+
+	if level != asProbe {
 		if r := l.checkDuplicate(ctx, h); r != nil {
 			return r
 		}
@@ -37,18 +40,20 @@ func (l *Link) admit(ctx context.Context, h Hello, to string, w access) *Refusal
 			return asRefusal(err)
 		}
 	}
-	if w != asProbe {
+
+	if level != asProbe {
 		l.remember(h)
 	}
 	return nil
 }
 
-// checkHellos checks that h is no second process with this node's id, and that the clusters fit.
-func (l *Link) checkHellos(h, self Hello, w access) *Refusal {
+// checkHellos refuses h if it is a second process with this node's id, or belongs to another
+// cluster. With asMember, both nodes must also have a cluster.
+func (l *Link) checkHellos(h, self Hello, level access) *Refusal {
 	switch {
 	case h.Node == self.Node && h.Boot != self.Boot:
 		return refuseTwice(h, self)
-	case h.Cluster == self.Cluster && (h.Cluster != "" || w != asMember):
+	case h.Cluster == self.Cluster && (h.Cluster != "" || level != asMember):
 		return nil
 	case h.Cluster != "" && self.Cluster != "":
 		if l.config.RecoveredFrom != nil {
@@ -57,7 +62,7 @@ func (l *Link) checkHellos(h, self Hello, w access) *Refusal {
 			}
 		}
 		return refuseForeign(h, self)
-	case w != asMember:
+	case level != asMember:
 		return nil
 	case h.Cluster == "":
 		return refuseFresh(h, self)
@@ -65,16 +70,18 @@ func (l *Link) checkHellos(h, self Hello, w access) *Refusal {
 	return refuseFresh(self, h)
 }
 
-// checkResponder returns why h, which answers at addr where node to was expected, is refused.
-func (l *Link) checkResponder(h Hello, to, addr string, w access) *Refusal {
+// checkResponder returns why the node h, which has answered at addr, is refused, or nil. The
+// argument to is the id of the expected node, if there is one.
+func (l *Link) checkResponder(h Hello, to, addr string, level access) *Refusal {
 	if to != "" && h.Node != to {
 		return refuseOther(to, h, addr)
 	}
-	return l.checkHellos(h, l.Self(), w)
+	return l.checkHellos(h, l.Self(), level)
 }
 
 // checkDuplicate refuses h if an admitted process with the same node id still runs. That detects a
-// copied data directory while the original runs. Afterwards the count of starts does.
+// copied data directory while the original runs. Once the original has stopped, only a lower count
+// of starts reveals the copy.
 func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	l.mu.Lock()
 	old, ok := l.known[h.Node]
@@ -89,13 +96,14 @@ func (l *Link) checkDuplicate(ctx context.Context, h Hello) *Refusal {
 	if h.Starts < old.Starts {
 		return RefuseClone(h, old)
 	}
-	v, _, _ := l.probes.Do(h.Node+" "+h.Boot, func() (any, error) {
+
+	stillRuns, _, _ := l.probes.Do(h.Node+" "+h.Boot, func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()
 		there, err := l.Probe(ctx, old.Address)
 		return err == nil && there.Node == old.Node && there.Boot == old.Boot, nil
 	})
-	if v.(bool) {
+	if stillRuns.(bool) {
 		return refuseTwice(h, old)
 	}
 	return nil
@@ -118,8 +126,9 @@ func (l *Link) Probe(ctx context.Context, addr string) (Hello, error) {
 		return Hello{}, err
 	}
 	defer resp.Body.Close()
-	h, err := l.parse(resp.Header.Get(helloHeader))
-	if err == nil && resp.StatusCode != 200 {
+
+	h, err := l.parseHello(resp.Header.Get(helloHeader))
+	if err == nil && resp.StatusCode != http.StatusOK {
 		err = errors.New(resp.Status)
 	}
 	return h, err

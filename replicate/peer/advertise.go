@@ -52,13 +52,13 @@ func AddressOf(ctx context.Context, listen string, join []string) (string, error
 				return net.JoinHostPort(seed.name, port), nil
 			}
 			if !from.IsValid() && !here {
-				from = outbound(a)
+				from = sourceAddress(a)
 			}
 		}
 	}
 
 	if !from.IsValid() {
-		from = onlyOne(own)
+		from = soleAddress(own)
 	}
 	if !from.IsValid() {
 		return "", errors.New("cannot determine the address at which other nodes reach this one")
@@ -81,8 +81,8 @@ func ownAddresses() (map[netip.Addr]bool, error) {
 	return own, nil
 }
 
-// outbound returns this machine's source address towards to. It sends no packet.
-func outbound(to netip.Addr) netip.Addr {
+// sourceAddress returns this machine's source address towards to. It sends no packet.
+func sourceAddress(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
 	if err != nil {
 		return netip.Addr{}
@@ -91,8 +91,8 @@ func outbound(to netip.Addr) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
-// onlyOne returns the only IPv4 address that other machines can reach, if there is exactly one.
-func onlyOne(own map[netip.Addr]bool) (only netip.Addr) {
+// soleAddress returns the only IPv4 address that other machines can reach, if there is exactly one.
+func soleAddress(own map[netip.Addr]bool) (only netip.Addr) {
 	for a := range own {
 		if a.IsLoopback() || a.IsLinkLocalUnicast() || !a.Is4() {
 			continue

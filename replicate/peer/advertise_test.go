@@ -41,7 +41,7 @@ func TestOnlyOne(t *testing.T) {
 		{set("127.0.0.1", "10.0.0.1", "fe80::1", "169.254.1.1", "2001:db8::1"), "10.0.0.1"},
 		{set("10.0.0.1", "192.168.0.1"), ""},
 	} {
-		got := onlyOne(test.own)
+		got := soleAddress(test.own)
 		if got.IsValid() != (test.want != "") || got.IsValid() && got.String() != test.want {
 			t.Errorf("%v: %v, want %q", test.own, got, test.want)
 		}

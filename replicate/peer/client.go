@@ -24,7 +24,7 @@ type Request struct {
 	Path   string // with its query
 	Header http.Header
 	Body   io.Reader // nil: none
-	Size   int64     // of Body, if it is known and Body is not a *bytes.Reader; 0: unknown
+	Size   int64     // the length of Body; 0: unknown, or taken from a *bytes.Reader
 	Bulk   bool      // for large bodies: use http/1.1 and a separate pool
 
 	poll bool // sent by a Table, which finds out whether the node is reachable
@@ -51,7 +51,7 @@ func (l *Link) newTransports() (control, bulk *http.Transport) {
 
 	control = &http.Transport{
 		Protocols: &h2, DialTLSContext: dial(protoH2, 0), HTTP2: pings,
-		MaxConnsPerHost: 2, // requests share one; without a limit, each of a burst would start a handshake
+		MaxConnsPerHost: 2, // without a limit, each request of a burst would start its own handshake
 		IdleConnTimeout: idleTime, DisableCompression: true, MaxResponseHeaderBytes: 64 << 10,
 	}
 	bulk = &http.Transport{
@@ -82,7 +82,9 @@ func (l *Link) Do(ctx context.Context, q Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// doWhileReachable lets a body that has begun go on, because it may be what delays the polls.
+// doWhileReachable sends q, and stops waiting for the response header if the node becomes
+// unreachable. It does not interrupt the response body, because that transfer may itself be the
+// reason why the polls time out.
 func (l *Link) doWhileReachable(ctx context.Context, q Request) (*http.Response, error) {
 	reachable := l.table.Load().reachable(q)
 	if err := context.Cause(reachable); err != nil {
@@ -111,7 +113,10 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 
 	var c *conn // the connection of the answer
 	var k kind
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(g httptrace.GotConnInfo) { c, k = connOf(g.Conn) }})
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn: func(g httptrace.GotConnInfo) { c, k = connOf(g.Conn) },
+	})
+
 	r, err := http.NewRequestWithContext(ctx, q.Method, "https://"+q.Addr+q.Path, q.Body)
 	if err != nil {
 		return nil, err
@@ -142,7 +147,7 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 	}
 
 	if c != nil {
-		c.from(h, k)
+		c.setSender(h, k)
 	}
 	return resp, nil
 }
@@ -151,7 +156,9 @@ func (l *Link) do(ctx context.Context, q Request) (*http.Response, error) {
 // client's part of the handshake, so diagnose repeats the handshake without net/http.
 func (l *Link) diagnose(ctx context.Context, err error, addr string) error {
 	op, isOp := errors.AsType[*net.OpError](err)
-	if r := l.refusedDial(err, addr); ClassOf(r) != "" || ctx.Err() != nil || l.ctx.Err() != nil || isOp && op.Op == "dial" {
+	dialFailed := isOp && op.Op == "dial"
+	canceled := ctx.Err() != nil || l.ctx.Err() != nil
+	if r := l.refusedDial(err, addr); ClassOf(r) != "" || canceled || dialFailed {
 		return r
 	}
 
@@ -183,21 +190,24 @@ func (l *Link) checkResponse(resp *http.Response, q Request) (Hello, error) {
 		}
 		return Hello{}, r
 	}
-	h, err := l.parse(resp.Header.Get(helloHeader))
+
+	h, err := l.parseHello(resp.Header.Get(helloHeader))
 	if err != nil {
 		return h, Refuse(WrongProtocol, "the node at %s sent no valid hello (%v): the two nodes run versions that are too different",
 			q.Addr, err)
 	}
-	w := asMember
+
+	level := asMember
 	if isOpenPath(q.Path) {
-		w = asFresh
+		level = asFresh
 	}
-	if r := l.checkResponder(h, q.Node, q.Addr, w); r != nil {
+	if r := l.checkResponder(h, q.Node, q.Addr, level); r != nil {
 		return h, r
 	}
 	return h, nil
 }
 
+// isOpenPath reports whether a node without a cluster may use the route.
 func isOpenPath(p string) bool {
 	p, _, _ = strings.Cut(p, "?")
 	return p == "/v1/hello" || p == "/v1/join" || strings.HasPrefix(p, "/v1/form")

@@ -13,7 +13,7 @@ import (
 type conn struct {
 	net.Conn
 	link  *Link
-	stall time.Duration // >0: the bulk client's timeout without progress
+	stall time.Duration // how long a bulk transfer may make no progress; 0: no limit
 	once  sync.Once
 
 	uncounted atomic.Int64                 // received bytes that are in no counter yet
@@ -21,7 +21,7 @@ type conn struct {
 
 	peer string      // guarded by connTable.mu; key in perPeer
 	node string      // guarded by connTable.mu
-	busy atomic.Bool // over maxPerPeer: its requests are refused
+	busy atomic.Bool // the connection exceeds maxPerPeer, so its requests are refused
 }
 
 func (c *conn) Close() error {
@@ -36,7 +36,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.SetDeadline(time.Now().Add(c.stall))
 	}
 	n, err := c.Conn.Read(b)
-	c.received(n)
+	c.countReceived(n)
 	return n, err
 }
 
@@ -53,7 +53,7 @@ type connTable struct {
 	stopped bool
 	all     map[*conn]struct{}
 	pending []*conn        // accepted and still in the handshake, oldest first
-	perPeer map[string]int // by certificate name and host
+	perPeer map[string]int // the number of connections, by certificate name and host
 }
 
 // add adds c, unless the table is stopped, or c is accepted and the table is full.
@@ -78,7 +78,8 @@ func (t *connTable) remove(c *conn) {
 	delete(t.all, c)
 	t.pending = slices.DeleteFunc(t.pending, func(p *conn) bool { return p == c })
 	if c.peer != "" {
-		if t.perPeer[c.peer]--; t.perPeer[c.peer] == 0 {
+		t.perPeer[c.peer]--
+		if t.perPeer[c.peer] == 0 {
 			delete(t.perPeer, c.peer)
 		}
 		c.peer = ""

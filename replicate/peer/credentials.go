@@ -37,7 +37,7 @@ const (
 )
 
 const (
-	tokenLabel    = "token-" // Credentials.Name
+	tokenLabel    = "token-" // begins the Credentials.Name of a cluster token
 	filesLabel    = "files"
 	authorityName = "modmirror cluster token "
 )

@@ -44,8 +44,8 @@ func (l *Link) dialTLS(ctx context.Context, addr, proto string, stall time.Durat
 // noRouteAfter is how long a machine may take to accept or refuse a connection.
 const noRouteAfter = 2 * time.Second
 
-// dial connects to addr, and remembers whether its machine has reacted. It does so even if the node
-// there has stopped or hangs.
+// dial connects to addr, and records in noRoute whether the machine there has reacted. A reachable
+// machine accepts or refuses the connection even if its node has stopped or hangs.
 func (l *Link) dial(ctx context.Context, addr string) (net.Conn, error) {
 	ignored := time.AfterFunc(noRouteAfter, func() { l.noRoute.Store(addr, true) })
 	nc, err := l.config.Network.Dial(ctx, addr)

@@ -24,7 +24,7 @@ type Seeds struct{ list []seed }
 type seed struct {
 	kind string // "host", "dns" or "srv"
 	name string // host, or the full name of SRV records
-	port string // of host and dns
+	port string // empty for the kind "srv"
 }
 
 const maxSeeds = 256 // addresses in total
@@ -67,7 +67,11 @@ func parseSeed(e string) (seed, error) {
 	} else if strings.HasPrefix(host, "[") {
 		return seed{}, errors.New("it has the form host:port, dns:name or srv:name")
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || !isHost(host) || kind == "host" && (host == "dns" || host == "srv") {
+
+	n, err := strconv.ParseUint(port, 10, 16)
+	validPort := err == nil && n != 0
+	onlyPrefix := kind == "host" && (host == "dns" || host == "srv")
+	if !validPort || !isHost(host) || onlyPrefix {
 		return seed{}, errors.New("it has the form host:port, dns:name or srv:name, with a port from 1 to 65535")
 	}
 	return seed{kind, host, port}, nil

@@ -16,7 +16,7 @@ import (
 )
 
 // fileCredentials come from the operator's files, which are read again at most once a second.
-// Files that do not match, for example during an update, are ignored.
+// If the files do not match each other, as during an update, the previous ones stay in use.
 type fileCredentials struct {
 	ca, cert, key string
 	now           func() time.Time
@@ -30,7 +30,7 @@ type fileCredentials struct {
 	lastErr string // the error that was logged last
 }
 
-const filesEvery = time.Second
+const rereadInterval = time.Second
 
 // FromFiles returns the credentials in three PEM files: the authority, this node's certificate and
 // its key. The authority must sign only this cluster's nodes. log may be nil.
@@ -68,7 +68,7 @@ func (c *fileCredentials) Roots() *x509.CertPool {
 
 func (c *fileCredentials) refresh() {
 	now := c.now()
-	if d := now.Sub(c.last); d >= 0 && d < filesEvery {
+	if d := now.Sub(c.last); d >= 0 && d < rereadInterval {
 		return
 	}
 	c.last = now
@@ -119,7 +119,12 @@ func (c *fileCredentials) load() error {
 // checkLeaf verifies leaf as other nodes would, but ignores its dates: our clock may be wrong.
 func (c *fileCredentials) checkLeaf(leaf *tls.Certificate, roots *x509.CertPool) error {
 	for _, use := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		opts := x509.VerifyOptions{Roots: roots, Intermediates: intermediates(leaf.Certificate), KeyUsages: []x509.ExtKeyUsage{use}, CurrentTime: leaf.Leaf.NotBefore.Add(time.Second)}
+		opts := x509.VerifyOptions{
+			Roots:         roots,
+			Intermediates: intermediates(leaf.Certificate),
+			KeyUsages:     []x509.ExtKeyUsage{use},
+			CurrentTime:   leaf.Leaf.NotBefore.Add(time.Second),
+		}
 		if _, err := leaf.Leaf.Verify(opts); err != nil {
 			return fmt.Errorf("%s: the authority in %s does not certify it for both a server and a client, and a node is both: %w",
 				c.cert, c.ca, err)
@@ -138,8 +143,8 @@ func intermediates(chain [][]byte) *x509.CertPool {
 	return pool
 }
 
-// maxCredential bounds a file with a token, a key or certificates, in bytes. A command of root takes
-// the names of these files from a node that runs as another user.
+// maxCredential bounds a file with a token, a key or certificates, in bytes. A command that runs as
+// root gets the file names from a less privileged node, so it cannot trust them.
 const maxCredential = 4 << 20
 
 func readCredential(name string) ([]byte, error) {

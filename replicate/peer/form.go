@@ -78,12 +78,12 @@ func retryAfter(try int, longest time.Duration) time.Duration {
 // former runs the rounds of Form.
 type former struct {
 	*forming
-	config FormConfig
-	seeds  *Seeds
-	most   int            // the most addresses that the seeds ever resolved to
-	alias  map[string]int // by node: how many addresses led to it in the last round
-	missed int            // rounds in which a node did not answer this node's proposal
-	logged logLimiter
+	config       FormConfig
+	seeds        *Seeds
+	maxAddresses int            // the most addresses that the seeds ever resolved to
+	addressCount map[string]int // by node: how many addresses led to it in the last round
+	missed       int            // rounds in which a node did not answer this node's proposal
+	logged       logLimiter
 }
 
 func newFormer(c FormConfig) (*former, error) {
@@ -93,7 +93,9 @@ func newFormer(c FormConfig) (*former, error) {
 	if c.Resolver == nil {
 		c.Resolver = net.DefaultResolver
 	}
-	if c.Expect < 0 || c.Expect > maxServers || c.Expect > 0 && c.Expect%2 == 0 {
+
+	even := c.Expect > 0 && c.Expect%2 == 0
+	if c.Expect < 0 || c.Expect > maxServers || even {
 		return nil, fmt.Errorf("--bootstrap-expect %d: want an odd number up to %d, usually 3; an even one survives no more losses than the odd one below it",
 			c.Expect, maxServers)
 	}
@@ -154,7 +156,8 @@ func (n *former) addresses(ctx context.Context, have *record) []string {
 	if err != nil {
 		n.warn("cannot look up all of --join, trying again", "err", err)
 	}
-	n.most = max(n.most, len(addrs))
+	n.maxAddresses = max(n.maxAddresses, len(addrs))
+
 	if have != nil {
 		for _, m := range have.Proposal.Servers {
 			addrs = append(addrs, m.Address)
@@ -168,15 +171,15 @@ func (n *former) addresses(ctx context.Context, have *record) []string {
 func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 	self := n.link.Self()
 	seen := map[string]formState{}
-	alias := map[string]int{}
-	var mu sync.Mutex // guards seen and alias
+	addressCount := map[string]int{}
+	var mu sync.Mutex // guards seen and addressCount
 	var g errgroup.Group
 	g.SetLimit(16)
 
 	for _, addr := range addrs {
 		if addr == self.Address {
 			mu.Lock()
-			alias[self.Node]++
+			addressCount[self.Node]++
 			mu.Unlock()
 			continue
 		}
@@ -184,13 +187,13 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 		g.Go(func() error {
 			st, err := n.askOne(ctx, addr)
 			if err != nil {
-				n.refusedBy(addr, err)
+				n.warnNoState(addr, err)
 				return nil
 			}
 
 			mu.Lock()
 			defer mu.Unlock()
-			alias[st.Hello.Node]++
+			addressCount[st.Hello.Node]++
 			if st.Hello.Node != self.Node {
 				seen[st.Hello.Node] = st
 			}
@@ -202,11 +205,11 @@ func (n *former) ask(ctx context.Context, addrs []string) map[string]formState {
 	n.mu.Lock()
 	n.sees = slices.Sorted(maps.Keys(seen))
 	n.mu.Unlock()
-	n.alias = alias
+	n.addressCount = addressCount
 	return seen
 }
 
-func (n *former) refusedBy(addr string, err error) {
+func (n *former) warnNoState(addr string, err error) {
 	what := "a node in --join does not answer, trying again"
 	if n.link.reportRefusal(err) {
 		what = "the handshake with a node in --join was refused, trying again"
@@ -214,13 +217,13 @@ func (n *former) refusedBy(addr string, err error) {
 	n.warn(what, "address", addr, "err", err)
 }
 
-// nodes returns how many nodes may exist, including those that do not answer.
-func (n *former) nodes() int {
-	count := n.most
-	for _, a := range n.alias {
-		count -= a - 1 // several addresses of one node
+// possibleNodes returns how many nodes may exist, including those that do not answer.
+func (n *former) possibleNodes() int {
+	count := n.maxAddresses
+	for _, a := range n.addressCount {
+		count -= a - 1 // a node with several addresses counts once
 	}
-	if n.alias[n.link.Self().Node] == 0 {
+	if n.addressCount[n.link.Self().Node] == 0 {
 		count++ // this node is not in its own list
 	}
 	return count
@@ -271,7 +274,7 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 	if n.expect == 0 {
 		return p, false
 	}
-	if nodes := n.nodes(); nodes >= 2*n.expect {
+	if nodes := n.possibleNodes(); nodes >= 2*n.expect {
 		n.warn("--bootstrap-expect is not more than half of the addresses in --join, so that two clusters could be founded; this node founds none: raise it, or name fewer addresses", "expect", n.expect, "addresses", nodes)
 		return p, false
 	}
@@ -299,19 +302,22 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 // follow continues with the accepted proposal: it finishes, withdraws, releases or waits.
 func (n *former) follow(ctx context.Context, have record, seen map[string]formState) (*Formation, error) {
 	p := have.Proposal
-	for _, st := range seen { // a founder is in the cluster, or knows that all accepted
+	for _, st := range seen {
+		// The cluster exists if a founder is in it, or knows that all have accepted.
 		if st.Hello.Cluster == p.Cluster || st.Formed && st.Proposal.Cluster == p.Cluster {
 			return n.finish(p)
 		}
 	}
-	mine := p.Servers[0].ID == n.link.Self().Node
-	if !mine {
-		st, ok := seen[p.Servers[0].ID]
+
+	proposer := p.Servers[0]
+	if proposer.ID != n.link.Self().Node {
+		st, ok := seen[proposer.ID]
 		takenBack := ok && st.Ready && (st.Proposal == nil || st.Proposal.Cluster != p.Cluster)
 		if takenBack || ok && st.Hello.Cluster != "" {
-			return nil, n.release(p.Cluster, p.Servers[0].ID, "released")
+			return nil, n.release(p.Cluster, proposer.ID, "released")
 		}
-		n.warn("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again", "node", short(p.Servers[0].ID), "address", p.Servers[0].Address)
+		n.warn("waiting for the node that proposed the cluster; if it is lost for good: stop this node, remove "+n.file+", and start it again",
+			"node", short(proposer.ID), "address", proposer.Address)
 		return nil, nil
 	}
 
@@ -339,7 +345,9 @@ func (n *former) collect(ctx context.Context, p Proposal) (*Formation, error) {
 	if missing == nil {
 		return n.finish(p)
 	}
-	if n.missed++; n.missed >= abortAfter {
+
+	n.missed++
+	if n.missed >= abortAfter {
 		n.missed = 0
 		return nil, n.abort(ctx, p, missing.Error())
 	}

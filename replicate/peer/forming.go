@@ -25,12 +25,12 @@ type forming struct {
 // formState is the answer to GET /v1/form.
 type formState struct {
 	Hello    Hello     `json:"hello"`
-	Ready    bool      `json:"ready"` // it has read its file, so a missing Proposal means none
+	Ready    bool      `json:"ready"` // the node has read its file, so Proposal is reliable
 	Expect   int       `json:"expect,omitempty"`
 	Sees     []string  `json:"sees,omitempty"`
 	Proposal *Proposal `json:"proposal,omitempty"` // the proposal that the node has accepted
 	Formed   bool      `json:"formed,omitempty"`   // all founders have accepted Proposal
-	Leader   *Member   `json:"leader,omitempty"`   // of its cluster, if it has one
+	Leader   *Member   `json:"leader,omitempty"`   // the leader of the node's cluster, if known
 }
 
 func parseFormState(b []byte) (st formState, err error) {
@@ -148,7 +148,7 @@ func (f *forming) save(r record, step string) error {
 	return f.after(step)
 }
 
-// after lets tests end the process here.
+// after reports a durable step to a test, which may simulate a crash at this point.
 func (f *forming) after(step string) error {
 	if f.link.config.step == nil {
 		return nil
@@ -169,12 +169,16 @@ func (l *Link) serveAbort(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// release drops the accepted proposal for cluster, if its proposer is the node named by the
-// argument "by". Nothing else frees a node from a proposal.
-func (f *forming) release(cluster, by, step string) error {
+// release drops the accepted proposal, if it is for the given cluster and from the given proposer.
+// Nothing else frees a node from a proposal.
+func (f *forming) release(cluster, proposer, step string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.have == nil || f.have.State != stateAccepted || f.have.Proposal.Cluster != cluster || f.have.Proposal.Servers[0].ID != by {
+
+	if f.have == nil || f.have.State != stateAccepted {
+		return nil
+	}
+	if p := f.have.Proposal; p.Cluster != cluster || p.Servers[0].ID != proposer {
 		return nil
 	}
 

@@ -194,8 +194,8 @@ func (f *founding) open(file, id string) *foundingNode {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	n.most = len(f.nodes)
-	n.alias = map[string]int{id: 1}
+	n.maxAddresses = len(f.nodes)
+	n.addressCount = map[string]int{id: 1}
 	return &foundingNode{former: n, accepted: map[string]map[string]bool{}}
 }
 

@@ -16,7 +16,7 @@ import (
 type Hello struct {
 	Cluster string `json:"cluster,omitempty"` // random id of its cluster; empty: it has none yet
 	Node    string `json:"node"`              // random id of its data directory
-	Name    string `json:"name,omitempty"`    // for operators
+	Name    string `json:"name,omitempty"`    // the name that operators see
 	Boot    string `json:"boot"`              // random id of this run of the process
 	Starts  uint64 `json:"starts,omitempty"`  // how often the data directory was opened
 	Earlier string `json:"earlier,omitempty"` // ids of the previous boots, joined by commas; empty: unknown
@@ -61,7 +61,7 @@ func (h Hello) check() error {
 		return fmt.Errorf("%.80q is not the id of a node", h.Node)
 	case !isID(h.Boot):
 		return fmt.Errorf("%.80q is not the id of a run", h.Boot)
-	case h.Earlier != "" && (len(h.Earlier) > 4<<10 || slices.ContainsFunc(strings.Split(h.Earlier, ","), func(id string) bool { return !isID(id) })):
+	case h.Earlier != "" && !isIDList(h.Earlier):
 		return fmt.Errorf("%.80q are not the ids of earlier runs", h.Earlier)
 	case h.Cluster != "" && !isID(h.Cluster):
 		return fmt.Errorf("%.80q is not the id of a cluster", h.Cluster)
@@ -92,17 +92,28 @@ func (m Member) check() error {
 func isID(s string) bool {
 	for i := range len(s) {
 		c := s[i]
-		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' && c != '_' {
+		alphanumeric := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+		if !alphanumeric && c != '-' && c != '_' {
 			return false
 		}
 	}
 	return 0 < len(s) && len(s) <= 64
 }
 
+// isIDList reports whether s consists of ids that are joined by commas, and has at most 4 KiB.
+func isIDList(s string) bool {
+	return len(s) <= 4<<10 && !slices.ContainsFunc(strings.Split(s, ","), func(id string) bool { return !isID(id) })
+}
+
 func isAddress(s string) bool {
 	host, port, err := net.SplitHostPort(s)
-	n, err2 := strconv.ParseUint(port, 10, 16)
-	return err == nil && err2 == nil && n != 0 && host != "" && len(s) <= 300 && isText(s[:min(128, len(s))])
+	if err != nil || host == "" {
+		return false
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return false
+	}
+	return len(s) <= 300 && isText(s[:min(128, len(s))])
 }
 
 func isText(s string) bool {

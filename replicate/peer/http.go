@@ -26,7 +26,7 @@ const (
 	connKey
 )
 
-// CommandPrefix begins the id with which a command, unlike a node, calls a node.
+// CommandPrefix begins the id in the hello of a CLI command. The id of a node does not have it.
 const CommandPrefix = "cli-"
 
 // From returns the node that sent r, in a handler of a Link.
@@ -78,7 +78,7 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 		l.writeRefusal(w, r, ref)
 		return
 	}
-	if state := l.waitsFor(r); state != "" {
+	if state := l.startingState(r); state != "" {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_, _ = w.Write([]byte("the node is starting (" + state + "); try again soon, or ask another node"))
 		return
@@ -100,9 +100,10 @@ func (l *Link) serve(w http.ResponseWriter, r *http.Request) {
 	l.mux.ServeHTTP(&pacedWriter{ResponseWriter: w, rc: rc}, r)
 }
 
-// waitsFor returns the state of a starting node that has no route for a command's request yet, and
-// otherwise "". Nodes get a 404, by which all releases recognize a node that is starting.
-func (l *Link) waitsFor(r *http.Request) string {
+// startingState returns the state of this node if it is still starting, and a CLI command asks for a
+// route that it does not serve yet. Otherwise it returns "". Other nodes get a 404 instead, by which
+// all releases recognize a node that is starting.
+func (l *Link) startingState(r *http.Request) string {
 	if l.config.Starting == nil || !strings.HasPrefix(From(r).Node, CommandPrefix) {
 		return ""
 	}
@@ -124,7 +125,8 @@ func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 	if c.busy.Load() {
 		return refuseBusy()
 	}
-	h, err := l.parse(r.Header.Get(helloHeader))
+
+	h, err := l.parseHello(r.Header.Get(helloHeader))
 	if err != nil {
 		return Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
 	}
@@ -135,8 +137,13 @@ func (l *Link) admitRequest(r *http.Request, c *conn) *Refusal {
 	if ref := l.admit(r.Context(), h, to, l.accessFor(r)); ref != nil {
 		return ref
 	}
+
+	k := kindBlobs
+	if r.ProtoMajor == 2 {
+		k = kindControl
+	}
 	l.conns.established(c, h.Node)
-	c.from(h, map[bool]kind{true: kindControl, false: kindBlobs}[r.ProtoMajor == 2])
+	c.setSender(h, k)
 	*r = *r.WithContext(context.WithValue(r.Context(), helloKey, h))
 	return nil
 }
@@ -155,7 +162,7 @@ func (l *Link) accessFor(r *http.Request) access {
 }
 
 func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal) {
-	l.refused(req.RemoteAddr, r)
+	l.logRefusal(req.RemoteAddr, r)
 	code := http.StatusForbidden
 	switch r.Class {
 	case OtherNode:
@@ -174,8 +181,8 @@ func (l *Link) writeRefusal(w http.ResponseWriter, req *http.Request, r *Refusal
 
 func (l *Link) serveHello(w http.ResponseWriter, r *http.Request) {} // the hello header is the answer
 
-// parse is parseHeader with a cache: the same few hellos come with every request.
-func (l *Link) parse(s string) (Hello, error) {
+// parseHello is parseHeader with a cache: the same few hellos come with every request.
+func (l *Link) parseHello(s string) (Hello, error) {
 	l.mu.Lock()
 	h, ok := l.parsed[s]
 	l.mu.Unlock()

@@ -46,11 +46,12 @@ func (l *Link) HandleJoin(j Joiner) {
 		}
 
 		err := j.Join(r.Context(), h)
-		switch e, ok := errors.AsType[*NotLeader](err); {
-		case ok:
+		notLeader, isFollower := errors.AsType[*NotLeader](err)
+		switch {
+		case isFollower:
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(http.StatusConflict)
-			json.NewEncoder(w).Encode(e)
+			json.NewEncoder(w).Encode(notLeader)
 		case ClassOf(err) != "":
 			l.writeRefusal(w, r, asRefusal(err))
 		case err != nil:
@@ -59,19 +60,21 @@ func (l *Link) HandleJoin(j Joiner) {
 	}))
 }
 
-// Join asks the cluster's leader for membership, and finds the leader through any of ask. It
-// retries until it is a member, is refused permanently, or ctx ends.
+// Join asks the cluster's leader for membership. It finds the leader through the members in ask. It
+// retries until this node is a member or is refused permanently, or until ctx ends.
 func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 	if len(ask) == 0 {
 		return errors.New("join a cluster: no member of it is known")
 	}
 
 	for i := 0; ; i++ {
-		err := l.joinOnce(ctx, cluster, ask[i%len(ask)])
+		m := ask[i%len(ask)]
+		err := l.joinOnce(ctx, cluster, m)
 		if err == nil {
 			return nil
 		}
-		key := "join " + ask[i%len(ask)].Address
+
+		key := "join " + m.Address
 		if r, ok := errors.AsType[*Refusal](err); ok {
 			if r.Permanent() {
 				return fmt.Errorf("join cluster %s: %w", short(cluster), err)
@@ -81,7 +84,7 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 
 		l.reportRefusal(err)
 		if l.logged.allow(key, time.Now()) {
-			l.log.Warn("cannot join the cluster yet, trying again", "address", ask[i%len(ask)].Address, "err", err)
+			l.log.Warn("cannot join the cluster yet, trying again", "address", m.Address, "err", err)
 		}
 
 		if !artifact.Sleep(ctx, retryAfter(i, l.config.pause)) {
@@ -94,7 +97,8 @@ func (l *Link) Join(ctx context.Context, cluster string, ask []Member) error {
 func (l *Link) joinOnce(ctx context.Context, cluster string, m Member) error {
 	for hop := 0; ; hop++ {
 		next, err := l.askToJoin(ctx, cluster, m)
-		if err == nil || next.ID == "" || next == m || hop == 2 {
+		redirected := err != nil && next.ID != "" && next != m
+		if !redirected || hop == 2 {
 			return err
 		}
 		m = next

@@ -37,7 +37,8 @@ type Config struct {
 	Leader func() (Member, bool)
 	// Refused is called for each refusal while this node forms or joins a cluster. It may be nil.
 	Refused func(*Refusal)
-	// Starting returns why this node waits while it lacks some of its routes, and then "". It may be nil.
+	// Starting returns the reason why this node does not serve all of its routes yet, or "" once it
+	// does. It may be nil.
 	Starting func() string
 	// Network connects this node with the others. nil: TCP.
 	Network Network
@@ -52,13 +53,13 @@ type Config struct {
 
 // Limits of a link. A node needs only a few connections to each peer.
 const (
-	maxHandshakes = 64   // in progress; one more closes the oldest
+	maxHandshakes = 64   // concurrent handshakes; one more closes the oldest
 	maxPerPeer    = 64   // connections of one certificate from one host
-	maxConns      = 1024 // in total
+	maxConns      = 1024 // connections in total
 	maxKnown      = 4096 // nodes whose last hello is kept
 	maxParsed     = 256  // cached hello headers
 	handshakeTime = 5 * time.Second
-	maxRequests   = 4096             // in progress, from all nodes
+	maxRequests   = 4096             // concurrent requests from all nodes
 	minRate       = 1 << 10          // the slowest accepted transfer, in bytes a second
 	stallTime     = 30 * time.Second // a bulk transfer fails after this long without a byte
 	callTime      = 30 * time.Second // timeout of a request whose context has no deadline
@@ -71,7 +72,7 @@ type Link struct {
 	log     *slog.Logger
 	metrics *metrics
 	ln      net.Listener
-	address string // advertised
+	address string // the advertised host:port
 	conns   connTable
 	raft    *handoff
 	web     *handoff
@@ -95,12 +96,10 @@ type Link struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu sync.Mutex
-
-	known  map[string]Hello // guarded by mu, like all below; the last admitted hello, by node
-	parsed map[string]Hello // by header value
+	mu     sync.Mutex       // guards the fields below
+	known  map[string]Hello // the last admitted hello, by node
+	parsed map[string]Hello // parsed hellos, by header value
 	open   map[string]bool  // patterns that a node without a cluster may use
-
 }
 
 // Listen opens the port and serves it until Close.
@@ -244,9 +243,9 @@ func (l *Link) Drop(node string) {
 	l.conns.closeIf(func(c *conn) bool { return c.node == node })
 }
 
-// serverTLS returns the settings for one handshake, because credentials change. It records the
-// client's offer in a, to explain a failure.
-func (l *Link) serverTLS(a *clientOffer) *tls.Config {
+// serverTLS returns new settings for each handshake, because the credentials can change. The
+// handshake fills in offer, which helps to explain a failure.
+func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
 	return &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		NextProtos:             []string{protoRaft, protoH2, protoHTTP},
@@ -263,7 +262,7 @@ func (l *Link) serverTLS(a *clientOffer) *tls.Config {
 			return nil
 		},
 		GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			*a = offered(h)
+			*offer = offerOf(h)
 			return nil, nil
 		},
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return l.config.Credentials.Certificate() },

@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/base/progress/metric"
 )
 
-// metrics are those of a link.
+// metrics holds the Prometheus metrics of a link.
 type metrics struct {
 	metric.Set
 	refusals *prometheus.CounterVec
@@ -65,9 +65,9 @@ func (m *metrics) dialRefused(c Class) {
 	}
 }
 
-// refused counts a refusal by this node, and logs it once a minute per host and text. A caller
+// logRefusal counts a refusal by this node, and logs it once a minute per host and text. A caller
 // without the token controls much of the text, so at most maxRefusals lines a minute are logged.
-func (l *Link) refused(from string, r *Refusal) {
+func (l *Link) logRefusal(from string, r *Refusal) {
 	l.metrics.acceptRefused(r.Class)
 	host, _, err := net.SplitHostPort(from)
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *logLimiter) full(t time.Time) bool {
 	return s.isFull(t)
 }
 
-// isFull drops entries that are older than a minute. The caller holds mu.
+// isFull reports whether the limit was reached in the minute before t. The caller holds mu.
 func (s *logLimiter) isFull(t time.Time) bool {
 	most := cmp.Or(s.limit, 256)
 	if len(s.last) >= most {

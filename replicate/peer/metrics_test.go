@@ -45,7 +45,7 @@ func TestCertificateExpiryMetric(t *testing.T) {
 		t.Errorf("certificate expires %v after it was made, want %v", got, leafLife)
 	}
 	f.write(t, ca, "a", now)
-	now = now.Add(2 * filesEvery)
+	now = now.Add(2 * rereadInterval)
 	if got := value(files, "files").Sub(now).Round(time.Minute); got != leafLife {
 		t.Errorf("the next certificate expires in %v, want %v", got, leafLife)
 	}

@@ -20,19 +20,20 @@ type pacedBody struct {
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
-	begin := time.Now()
-	read, err := b.begin(begin)
+	start := time.Now()
+	done, err := b.begin(start)
 	if err != nil {
 		return 0, err
 	}
-	defer read()
+	defer done()
+
 	n, err := b.ReadCloser.Read(p)
-	b.moved(n, time.Since(begin))
+	b.moved(n, time.Since(start))
 	return n, err
 }
 
-// begin registers a Read. The caller calls read when the Read returns.
-func (b *pacedBody) begin(at time.Time) (read func(), err error) {
+// begin registers a Read and sets its deadline. The caller calls done when the Read returns.
+func (b *pacedBody) begin(at time.Time) (done func(), err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.ended {

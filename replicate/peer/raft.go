@@ -21,9 +21,10 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 	f, err := readFrame(tc)
 
 	var r *Refusal
-	switch _, isNet := errors.AsType[net.Error](err); {
+	_, isNet := errors.AsType[net.Error](err)
+	switch {
 	case isNet, errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), err != nil && l.ctx.Err() != nil:
-		tc.Close() // cut off, so no refusal can be sent
+		tc.Close() // the connection is broken, so no refusal can be sent
 		return
 	case err != nil:
 		r = Refuse(WrongProtocol, "%v: the two nodes run versions that are too different", err)
@@ -33,7 +34,7 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 		r = l.admit(ctx, f.Hello, f.To, asMember)
 	}
 	if r != nil {
-		l.refused(c.RemoteAddr().String(), r)
+		l.logRefusal(c.RemoteAddr().String(), r)
 	}
 
 	err = writeFrame(tc, frame{Hello: l.Self(), Refused: r})
@@ -45,7 +46,7 @@ func (l *Link) acceptRaft(ctx context.Context, c *conn, tc *tls.Conn, busy bool)
 
 	tc.SetDeadline(time.Time{})
 	l.conns.established(c, f.Hello.Node)
-	c.from(f.Hello, kindRaft)
+	c.setSender(f.Hello, kindRaft)
 	if !l.raft.give(ctx, tc) {
 		tc.Close()
 	}
@@ -108,6 +109,6 @@ func (l *Link) exchangeFrames(tc *tls.Conn, node, addr string) error {
 
 	c := tc.NetConn().(*conn)
 	l.conns.established(c, node)
-	c.from(f.Hello, kindRaft)
+	c.setSender(f.Hello, kindRaft)
 	return nil
 }

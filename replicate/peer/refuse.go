@@ -20,7 +20,7 @@ const (
 	NoCertificate      Class = "no-certificate"      // the dialer showed none
 	OldTLS             Class = "old-tls"             // older than TLS 1.3, or no TLS at all
 	WrongProtocol      Class = "wrong-protocol"      // an unknown protocol, or a malformed handshake
-	ForeignCluster     Class = "foreign-cluster"     // of another cluster
+	ForeignCluster     Class = "foreign-cluster"     // belongs to another cluster
 	Fresh              Class = "no-cluster-yet"      // one of the two has no cluster yet
 	Clone              Class = "clone"               // runs on a copy or an old image of a data directory
 	Twice              Class = "same-id-twice"       // another process with that id is running
@@ -85,7 +85,7 @@ func (r *Refusal) Starting() bool { return r.Class == Starting || r.Class == Fre
 
 func (r *Refusal) check() error {
 	if !slices.Contains(classes, r.Class) {
-		r.Class = Refused // from a later version; the text is enough
+		r.Class = Refused // a later version may have more classes, and the text explains the refusal
 	}
 	if r.Text == "" || len(r.Text) > maxText || !utf8.ValidString(r.Text) {
 		return errors.New("a refusal without a reason")
@@ -106,7 +106,8 @@ func RefuseRemoved(h Hello) *Refusal {
 	return Refuse(Removed, "%v was removed from cluster %s: to use that machine again, stop it, run modmirror cluster reset --keep-blobs, and start it with --join", h, short(h.Cluster))
 }
 
-// RefuseClone says that h runs on a copy or an old image of the data directory of known.
+// RefuseClone says that h runs on a copy or an old image of a data directory. known is the last
+// hello from the original.
 func RefuseClone(h, known Hello) *Refusal {
 	return Refuse(Clone, "%v runs on a copy or an old image of a data directory that was started later (start %d, known is start %d, last at %s): its votes and log are out of date. Stop it, run modmirror cluster reset --keep-blobs, and start it with --join",
 		h, h.Starts, known.Starts, known.Address)

@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	tripCalls = 4
-	tripWait  = 5 * time.Second // timeout of all calls
+	tripCalls   = 4
+	tripTimeout = 5 * time.Second // timeout of all calls
 )
 
 // LongestTrip measures the round-trip time to each member, and returns the longest; 0 if none
 // answers.
 func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, tripWait)
+	ctx, cancel := context.WithTimeout(ctx, tripTimeout)
 	defer cancel()
 
 	var mu sync.Mutex // guards longest
@@ -35,13 +35,17 @@ func (l *Link) LongestTrip(ctx context.Context, members []Member) (longest time.
 	return longest
 }
 
-// trip returns the shortest of a few calls to m, not counting those that had to connect, or 0.
+// trip returns the shortest duration of a few calls to m, or 0 if it could measure none. A call
+// that had to open a connection does not count.
 func (l *Link) trip(ctx context.Context, m Member) (trip time.Duration) {
 	connected := false
 	for range tripCalls {
 		begin := time.Now()
 		_, err := l.Call(ctx, Request{Node: m.ID, Addr: m.Address, Path: "/v1/form"}, nil, 256<<10)
-		if took := time.Since(begin); err == nil && connected && (trip == 0 || took < trip) {
+		took := time.Since(begin)
+
+		shortest := trip == 0 || took < trip
+		if err == nil && connected && shortest {
 			trip = took
 		}
 		connected = err == nil

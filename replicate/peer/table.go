@@ -16,7 +16,7 @@ import (
 type TableConfig struct {
 	Link     *Link
 	Members  func() []Member // may include this node; called in each round
-	Interval time.Duration   // between polls of a member, doubled for a distant one; 0: 1.5 s
+	Interval time.Duration   // time between polls of a member, doubled for a distant one; 0: 1.5 s
 
 	// OwnStatus returns this node's status, which is sent with each poll; see [Table.Heard]. It may be
 	// nil.
@@ -41,7 +41,7 @@ type Seen struct {
 	Err     error           // why it is not healthy
 	Since   time.Time       // when Healthy last changed, or the first poll ended
 	OneWay  bool            // its polls keep arriving, while those of this node keep failing
-	NoRoute bool            // its polls fail, and its machine neither accepts nor refuses connections
+	NoRoute bool            // polls to it fail, and its machine neither accepts nor refuses connections
 }
 
 // Table polls the status of each other member. The caller must call Run.
@@ -50,8 +50,8 @@ type Seen struct {
 // because each must know whether it can reach the other. A member whose polls have no status is
 // polled in every round.
 //
-// While the polls of a member keep timing out, the link sends it no other request, and fails them
-// with [ErrUnreachable]. So no client waits for a timeout that this node can foresee.
+// While polls to a member keep timing out, all other requests to it fail at once with
+// [ErrUnreachable]. So no client waits for a timeout that this node can foresee.
 type Table struct {
 	config TableConfig
 	slots  task.Semaphore
@@ -62,39 +62,43 @@ type Table struct {
 	stale bool            // guarded by mu; an unknown node has polled, so reload the members now
 }
 
+// row is a Table's state of one member.
 type row struct {
 	Seen
-	polling bool
-	heard   time.Time // when it last sent its status with a poll
-	misses  int
-	calls   int // its polls that have arrived while it was not healthy
-	due     time.Time
+	polling bool                       // a poll to the member is in progress
+	heard   time.Time                  // when the member last sent its status with a poll
+	misses  int                        // consecutive failed polls to the member
+	calls   int                        // polls from the member that have arrived while it was not healthy
+	due     time.Time                  // when to poll the member next
 	times   [tripSamples]time.Duration // durations of the last polls, in a ring
 	next    int                        // next index to write in times
 
-	reachable context.Context         // ended while its polls time out
+	reachable context.Context         // is canceled while polls to the member time out
 	giveUp    context.CancelCauseFunc // ends reachable
 }
 
 const (
-	tableEvery   = 1500 * time.Millisecond
-	tableTimeout = 2 * time.Second // timeout of a poll
-	tableFar     = 5 * time.Second // timeout for a distant node, where a retransmission takes longer
-	farTrip      = 30 * time.Millisecond
-	tripSamples  = 8 // polls that Seen.Trip is the minimum of
-	tableAtOnce  = 16
-	maxStatus    = 64 << 10
-	maxMisses    = 2 // one lost answer does not make a member unhealthy
-	giveUpMisses = 3 // after these, other requests no longer wait for the member
-	oneWayCalls  = 3 // polls of an unhealthy member that show a one-way link; a starting one sends fewer
+	defaultPollInterval = 1500 * time.Millisecond
+	pollTimeout         = 2 * time.Second // timeout of a poll
+	farPollTimeout      = 5 * time.Second // timeout for a distant node, where a retransmission takes longer
+	farTrip             = 30 * time.Millisecond
+	tripSamples         = 8 // polls that Seen.Trip is the minimum of
+	maxPolls            = 16
+	maxStatus           = 64 << 10
+	maxMisses           = 2 // one lost answer does not make a member unhealthy
+	giveUpMisses        = 3 // failed polls after which other requests no longer wait for the member
+
+	// oneWayCalls is the number of polls from an unhealthy member that show a one-way link. A member
+	// that is only starting sends fewer.
+	oneWayCalls = 3
 )
 
 // NewTable returns an empty table.
 func NewTable(c TableConfig) *Table {
 	if c.Interval == 0 {
-		c.Interval = tableEvery
+		c.Interval = defaultPollInterval
 	}
-	t := &Table{config: c, slots: make(task.Semaphore, tableAtOnce), kick: task.NewSignal(), rows: map[string]*row{}}
+	t := &Table{config: c, slots: make(task.Semaphore, maxPolls), kick: task.NewSignal(), rows: map[string]*row{}}
 	c.Link.table.Store(t)
 	return t
 }
@@ -164,7 +168,8 @@ func (t *Table) untilNext(now time.Time) time.Duration {
 	if t.stale {
 		return 0
 	}
-	rest := t.config.Interval // even without members: one may have joined by then
+
+	rest := t.config.Interval // an empty table has rounds too, because a member may join
 	for _, r := range t.rows {
 		if !r.polling {
 			rest = min(rest, r.due.Sub(now))
@@ -233,11 +238,14 @@ func (t *Table) postpone(m Member) {
 	}
 }
 
+// poll asks m for its status, and records the outcome.
 func (t *Table) poll(ctx context.Context, m Member) {
 	timeout := t.timeout(m.ID)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	begin, calls := time.Now(), t.callsOf(m.ID)
+
+	begin := time.Now()
+	calls := t.callsOf(m.ID)
 	var own []byte
 	if t.config.OwnStatus != nil {
 		own = t.config.OwnStatus(ctx)
@@ -266,7 +274,9 @@ func (t *Table) poll(ctx context.Context, m Member) {
 			r.due = begin.Add(t.config.Interval / 2) // to find out soon whether it is down
 		}
 		t.kick.Notify()
-		if r.misses++; r.misses >= maxMisses || !r.Healthy || ClassOf(err) != "" {
+
+		r.misses++
+		if r.misses >= maxMisses || !r.Healthy || ClassOf(err) != "" {
 			r.setHealth(err, now)
 		}
 
@@ -276,18 +286,24 @@ func (t *Table) poll(ctx context.Context, m Member) {
 		r.OneWay = min(calls, r.calls) >= oneWayCalls
 		_, r.NoRoute = t.config.Link.noRoute.Load(m.Address)
 
-		// A quick failure costs a request no time, and a restarted member should get requests at once.
+		// Only timeouts make a member unreachable. A quick failure delays no request, and a restarted
+		// member should get requests at once.
 		r.setReachable(r.misses < giveUpMisses || now.Sub(begin) < timeout/2)
 		return
 	}
 
 	r.setHealth(nil, now)
 	r.setReachable(true)
-	r.misses, r.calls, r.OneWay, r.NoRoute = 0, 0, false, false
-	r.Status, r.Parsed, r.At, r.Sent = b, parsed, now, begin
-	r.took(now.Sub(begin))
-	if every := t.interval(r); begin.Sub(r.heard) < 4*every && (r.heard.Before(begin) || t.config.Link.Self().Node > m.ID) {
-		// Let the member poll first. If both polled at once, the node with the larger id waits.
+	r.misses, r.calls = 0, 0
+	r.OneWay, r.NoRoute = false, false
+	r.Status, r.Parsed = b, parsed
+	r.Sent, r.At = begin, now
+	r.addDuration(now.Sub(begin))
+
+	// Let the member send the next poll. If both polled at once, the node with the larger id waits.
+	every := t.interval(r)
+	memberPolls := begin.Sub(r.heard) < 4*every
+	if memberPolls && (r.heard.Before(begin) || t.config.Link.Self().Node > m.ID) {
 		r.due = begin.Add(every * 5 / 4)
 	}
 }
@@ -309,9 +325,9 @@ func (r *row) setHealth(err error, now time.Time) {
 	r.Healthy, r.Err = err == nil, err
 }
 
-// Heard records the status that a member sent with its poll, as if this node had polled it. A
-// member that missed this node's last poll must still answer one. After its first poll it is
-// polled at once, because it has probably just started.
+// Heard records the status that a member sent with its poll, as if this node had polled it. If the
+// member missed this node's last poll, the status is ignored until it answers one. An unhealthy
+// member that polls for the first time has probably just started, so it is polled at once.
 func (t *Table) Heard(id string, status json.RawMessage) {
 	if !json.Valid(status) {
 		return
@@ -345,7 +361,7 @@ func (t *Table) Heard(id string, status json.RawMessage) {
 		return
 	}
 	r.Status, r.Parsed, r.At = status, parsed, now
-	r.Sent = now.Add(-tableFar) // an older poll would have timed out
+	r.Sent = now.Add(-farPollTimeout) // an older poll would have timed out
 	r.due = now.Add(t.interval(r))
 }
 
@@ -353,13 +369,13 @@ func (t *Table) timeout(id string) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.rows[id]; r != nil && r.Trip > farTrip {
-		return tableFar
+		return farPollTimeout
 	}
-	return tableTimeout
+	return pollTimeout
 }
 
-// took records the duration of a poll. The caller holds mu.
-func (r *row) took(d time.Duration) {
+// addDuration records the duration of a poll. The caller holds mu.
+func (r *row) addDuration(d time.Duration) {
 	d = max(d, 1) // 0 means unknown
 	r.Last = d
 	if r.RTT == 0 {
@@ -395,8 +411,9 @@ func (t *Table) Get(id string) (Seen, bool) {
 	return r.Seen, true
 }
 
-// Missed marks a member unhealthy because it did not answer another kind of request, so that it is
-// not asked first until it answers again. Callers do not report refusals or errors of the request.
+// Missed marks a member unhealthy because it did not answer a request other than a poll. Other
+// members are then asked first, until it answers again. A refusal or an error response is an answer,
+// and must not be reported here.
 func (t *Table) Missed(id string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

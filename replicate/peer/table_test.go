@@ -132,11 +132,11 @@ func TestTableInterval(t *testing.T) {
 		row  row
 		want time.Duration
 	}{
-		{"near", row{Seen: Seen{Healthy: true, Trip: near}}, tableEvery},
-		{"far", row{Seen: Seen{Healthy: true, Trip: far}}, 2 * tableEvery},
-		{"far, and ill", row{Seen: Seen{Trip: far}}, tableEvery},
-		{"far, and did not answer once", row{Seen: Seen{Healthy: true, Trip: far}, misses: 1}, tableEvery},
-		{"not asked yet", row{}, tableEvery},
+		{"near", row{Seen: Seen{Healthy: true, Trip: near}}, defaultPollInterval},
+		{"far", row{Seen: Seen{Healthy: true, Trip: far}}, 2 * defaultPollInterval},
+		{"far, and ill", row{Seen: Seen{Trip: far}}, defaultPollInterval},
+		{"far, and did not answer once", row{Seen: Seen{Healthy: true, Trip: far}, misses: 1}, defaultPollInterval},
+		{"not asked yet", row{}, defaultPollInterval},
 	} {
 		if got := tab.interval(&tt.row); got != tt.want {
 			t.Errorf("%s: every %v, want %v", tt.name, got, tt.want)
@@ -158,7 +158,7 @@ func TestTableIsBounded(t *testing.T) {
 	good := start(t, "good", nil)
 	good.Handle("GET /v1/status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "{}") }))
 	var members []Member
-	for i := range 3 * tableAtOnce {
+	for i := range 3 * maxPolls {
 		members = append(members, Member{ID: fmt.Sprint("hung", i), Address: "127.0.0.1:1"})
 	}
 	members = append(members, hung.Self().Member(), good.Self().Member())
@@ -180,26 +180,26 @@ func TestTrip(t *testing.T) {
 	const ms = time.Millisecond
 	r := &row{}
 	table := &Table{rows: map[string]*row{"a": r}}
-	if got := table.timeout("a"); got != tableTimeout || table.timeout("nobody") != tableTimeout {
+	if got := table.timeout("a"); got != pollTimeout || table.timeout("nobody") != pollTimeout {
 		t.Errorf("an answer of a node of which nothing is known may take %v", got)
 	}
-	r.took(200 * ms) // it had to connect first
+	r.addDuration(200 * ms) // it had to connect first
 	if r.Trip != 200*ms || r.RTT != 200*ms {
 		t.Errorf("after one answer: %v, smoothed %v", r.Trip, r.RTT)
 	}
-	r.took(1 * ms)
+	r.addDuration(1 * ms)
 	for range tripSamples - 1 {
-		r.took(300 * ms)
-		if r.Trip != 1*ms || table.timeout("a") != tableTimeout {
+		r.addDuration(300 * ms)
+		if r.Trip != 1*ms || table.timeout("a") != pollTimeout {
 			t.Fatalf("the round trip is %v", r.Trip)
 		}
 	}
-	r.took(80 * ms)
-	if r.Trip != 80*ms || table.timeout("a") != tableFar {
+	r.addDuration(80 * ms)
+	if r.Trip != 80*ms || table.timeout("a") != farPollTimeout {
 		t.Errorf("the round trip is %v, an answer may take %v", r.Trip, table.timeout("a"))
 	}
 	var quick row
-	quick.took(0)
+	quick.addDuration(0)
 	if quick.Trip == 0 {
 		t.Error("an answer that took no time counts as none")
 	}

@@ -52,7 +52,9 @@ func verifyChain(chain []*x509.Certificate, c Credentials, now time.Time, use x5
 	for _, cert := range chain[1:] {
 		pool.AddCert(cert)
 	}
-	_, err := chain[0].Verify(x509.VerifyOptions{Roots: c.Roots(), Intermediates: pool, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{use}})
+	_, err := chain[0].Verify(x509.VerifyOptions{
+		Roots: c.Roots(), Intermediates: pool, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{use},
+	})
 	if err == nil {
 		return nil
 	}
@@ -79,13 +81,13 @@ func refuseToken(theirs, ours string) *Refusal {
 
 // clientOffer is what a client offered at the start of a TLS handshake.
 type clientOffer struct {
-	name string // the client's Credentials.Name
-	old  bool   // does not speak TLS 1.3
-	odd  bool   // offers none of our protocols
+	name          string // the client's Credentials.Name
+	oldTLS        bool   // does not speak TLS 1.3
+	wrongProtocol bool   // offers none of our protocols
 }
 
 // refusedAccept explains the failure of an accepted handshake, or returns nil if it was cut off.
-func refusedAccept(err error, a clientOffer, ours string, now time.Time) *Refusal {
+func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Refusal {
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		return r
 	}
@@ -95,13 +97,13 @@ func refusedAccept(err error, a clientOffer, ours string, now time.Time) *Refusa
 
 	var notTLS tls.RecordHeaderError
 	switch {
-	case a.old, errors.As(err, &notTLS):
+	case offer.oldTLS, errors.As(err, &notTLS):
 		return Refuse(OldTLS, "the other end does not speak TLS 1.3: this is the port for the nodes of the cluster; other programs use the public port")
-	case a.odd:
+	case offer.wrongProtocol:
 		return Refuse(WrongProtocol, "the other end speaks none of the protocols of this port: it is not a node, or has an incompatible version")
 	case isAlert(err, alertBadCertificate, alertExpired, alertUnknown, alertUnknownCA):
-		if a.name != ours && a.name != "" {
-			return refuseToken(a.name, ours)
+		if offer.name != ours && offer.name != "" {
+			return refuseToken(offer.name, ours)
 		}
 		return Refuse(ForeignCertificate, "the dialing node does not accept this node's certificate, its log says why: %s; and set the clocks of both machines", sameToken)
 	}

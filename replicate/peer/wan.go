@@ -50,12 +50,12 @@ func kindOf(proto string) kind {
 type wan struct {
 	mu    sync.Mutex
 	zones map[string]*[numKinds]atomic.Int64 // guarded by mu, except for the values
-	same  atomic.Int64                       // from this node's zone; never read
+	same  atomic.Int64                       // takes the bytes from this node's own zone; never read
 }
 
-// counter returns the counter for bytes that a node in zone receives from the zone named by from.
-func (w *wan) counter(zone, from string, k kind) *atomic.Int64 {
-	if zone == from {
+// counter returns the counter for bytes that come from the given zone.
+func (w *wan) counter(ownZone, from string, k kind) *atomic.Int64 {
+	if ownZone == from {
 		return &w.same
 	}
 
@@ -87,8 +87,8 @@ func (w *wan) all() []Traffic {
 // WAN returns the traffic from each other zone.
 func (l *Link) WAN() []Traffic { return l.wan.all() }
 
-// received counts the bytes of one read, or keeps them until the sender's zone is known.
-func (c *conn) received(n int) {
+// countReceived counts the bytes of one read, or keeps them until the sender's zone is known.
+func (c *conn) countReceived(n int) {
 	if n <= 0 {
 		return
 	}
@@ -98,8 +98,8 @@ func (c *conn) received(n int) {
 	}
 }
 
-// from records the zone of the admitted node at the other end.
-func (c *conn) from(h Hello, k kind) {
+// setSender records the zone of the admitted node at the other end.
+func (c *conn) setSender(h Hello, k kind) {
 	if h.Role == "" || c.counter.Load() != nil {
 		return
 	}
