@@ -49,6 +49,7 @@ func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	store := b.proposer.core.store
 	var l raft.Log
 	err := store.GetLog(index, &l)
+
 	// Below a snapshot from the leader, the log may have entries that were never committed.
 	if installed, _ := store.GetUint64(keyInstalled); index <= installed || errors.Is(err, raft.ErrLogNotFound) {
 		err = fs.ErrNotExist
@@ -56,5 +57,6 @@ func (b Bucket) Entry(index uint64) (catalog.Entry, error) {
 	if err != nil {
 		return catalog.Entry{}, fmt.Errorf("read entry %d of the log: %w", index, err)
 	}
+
 	return catalog.Entry{Index: l.Index, Term: l.Term, Type: byte(l.Type), At: l.AppendedAt, Data: l.Data}, nil
 }

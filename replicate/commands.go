@@ -111,6 +111,7 @@ func (r Retention) Reclaim(ctx context.Context, m module.Version) (drop int64, e
 	if err := r.CheckRemoved(ctx, m); err != nil {
 		return 0, err
 	}
+
 	drop, erase, err := r.LastDrop(ctx, m)
 	if err == nil && erase {
 		err = r.proposer.commit(ctx, catalog.ReclaimCommand{Module: m})

@@ -142,6 +142,7 @@ func (c *Config) setDefaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 500*time.Millisecond)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, uint64(fault.Limit("trailing-logs", 1_000_000)))
@@ -155,6 +156,7 @@ func (c *Config) setDefaults() {
 	}
 	c.reconcile = cmp.Or(c.reconcile, time.Second)
 	c.steady = cmp.Or(c.steady, time.Duration(fault.Limit("steady", int64(time.Minute))))
+
 	if c.Self.Address == "" && c.Network != nil {
 		c.Self.Address = c.Network.Addr().String()
 	}
@@ -177,9 +179,11 @@ func (c *Config) raftConfig(id string) *raft.Config {
 	r.CommitTimeout = c.CommitTimeout
 	r.MaxAppendEntries = 64
 	r.BatchApplyCh = true
+
 	r.TrailingLogs = c.TrailingLogs
 	r.SnapshotThreshold, r.SnapshotInterval = c.SnapshotThreshold, c.SnapshotInterval
 	r.NoSnapshotRestoreOnStart = true // the catalog is the snapshot
+
 	r.NoLegacyTelemetry = true
 	r.Logger = newRaftLogger(c.Log)
 	return r

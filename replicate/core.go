@@ -128,6 +128,7 @@ func (c *raftCore) checkLeader() error {
 	if err := cmp.Or(c.guard.Failed(), c.refusal.err()); err != nil {
 		return err
 	}
+
 	if c.isLeader() {
 		return nil
 	}

@@ -46,6 +46,7 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	if configured == nil {
 		return nil
 	}
+
 	path := filepath.Join(dir, databasesName)
 	var file databasesFile
 	found, err := disk.ReadJSON(path, &file)
@@ -57,12 +58,14 @@ func (f *databaseFilter) load(dir string, configured []string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+
 	own := catalog.Databases{}
 	for _, key := range slices.Concat(file.Keys, configured) {
 		own[key] = true
 	}
 	f.accepted = own
 	f.catalog.Accept(own)
+
 	if found && len(own) == len(file.Keys) {
 		return nil
 	}
@@ -80,14 +83,17 @@ func (f *databaseFilter) warnOfForeign() {
 	if f.accepted == nil {
 		return
 	}
+
 	var found map[string]string
 	if err := f.catalog.View(func(s catalog.Tx) error { found = s.Foreign(f.accepted); return nil }); err != nil {
 		return // reads report the error
 	}
+
 	for db, key := range found {
 		if f.warned[key] {
 			continue
 		}
+
 		f.warned[key] = true
 		f.log.Error("another node added a checksum database that this node was never started with: "+
 			"its records are refused here; name it in --sumdb of every node, or of none",
@@ -103,6 +109,7 @@ func (f *databaseFilter) check(c catalog.Command, leader string) error {
 	if f.accepted == nil {
 		return nil
 	}
+
 	db := ""
 	switch c := c.(type) {
 	case catalog.TrustCommand:
@@ -125,6 +132,7 @@ func (f *databaseFilter) check(c catalog.Command, leader string) error {
 	default:
 		return nil
 	}
+
 	if err := f.catalog.View(func(s catalog.Tx) error { return s.Accepts(f.accepted, db) }); err != nil {
 		return fmt.Errorf("leader %s: %w", leader, err)
 	}

@@ -55,12 +55,14 @@ func (d *dataDir) open(c *Config, t raft.Transport) error {
 	if d.store, err = openLog(logPath(d.path)); err != nil {
 		return withAdvice(err)
 	}
+
 	if err := errors.Join(disk.Sweep(d.path), disk.Sweep(logDir(d.path))); err != nil {
 		return err
 	}
 	if err := d.openCatalog(); err != nil {
 		return err
 	}
+
 	if err := d.completeRecovery(noHook); err != nil {
 		return err
 	}
@@ -89,6 +91,7 @@ func (d *dataDir) createLog(c *Config, t raft.Transport) error {
 	} else if have {
 		return fmt.Errorf("there is a catalog, but there is no raft log; %s", restoreAdvice)
 	}
+
 	if err := d.chooseCluster(c); err != nil {
 		return err
 	}
@@ -109,6 +112,7 @@ func (d *dataDir) chooseCluster(c *Config) error {
 	case !c.Join:
 		want = cmp.Or(d.id.Cluster, rand.Text())
 	}
+
 	if want == d.id.Cluster {
 		return nil
 	}
@@ -124,6 +128,7 @@ func (d *dataDir) founders(f *Founding, addr raft.ServerAddress) (servers []raft
 		}
 		return servers, nil
 	}
+
 	self := false
 	for _, m := range f.Servers {
 		s := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Address)}
@@ -148,6 +153,7 @@ func (d *dataDir) openCatalog() error {
 			return err
 		}
 	}
+
 	err = d.catalog.Open(false)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("the raft log ends at index %d, but there is no catalog; %s", last, restoreAdvice)
@@ -173,6 +179,7 @@ func (d *dataDir) check() error {
 		}
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
+
 	f, err := readLogState(d.store, index)
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
@@ -195,11 +202,13 @@ func (d *dataDir) beginBoot(b *boot, log *slog.Logger) error {
 	if err := errors.Join(syncDir(logDir(d.path)), syncDir(d.path)); err != nil {
 		return err
 	}
+
 	if d.id.Cluster == "" {
 		if err := d.catalog.View(func(s catalog.Tx) error { d.id.Cluster = s.Cluster(); return nil }); err != nil {
 			return err
 		}
 	}
+
 	wasFounded := d.id.State == stateFounded
 	d.id.State = stateFounded
 	err := b.count(d)
@@ -217,6 +226,7 @@ func (d *dataDir) clusterID() (id string) {
 	if known := d.cluster.Load(); known != nil {
 		return *known
 	}
+
 	_ = d.catalog.View(func(s catalog.Tx) error { id = s.Cluster(); return nil })
 	if id != "" {
 		d.cluster.Store(&id)
@@ -244,6 +254,7 @@ func (d *dataDir) logUsage() (used int64, entries uint64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+
 	free := d.store.Stats().FreePageN * os.Getpagesize()
 	return info.Size() - int64(free), state.last - state.first + 1, nil
 }

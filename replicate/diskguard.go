@@ -89,6 +89,7 @@ func (l *diskGuard) write(what string, write func() error) error {
 		}
 		return write()
 	})
+
 	switch {
 	case err == nil:
 		return l.Failed()

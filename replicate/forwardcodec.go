@@ -51,6 +51,7 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 	if f := d.Byte(); f != forwardFormat {
 		return r, nil, catalog.UnknownFormat("a forwarded proposal", f, forwardFormat)
 	}
+
 	count := d.Int()
 	if count > maxAcks {
 		d.Fail("%d acks", count)
@@ -62,6 +63,7 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 		a.At = time.UnixMilli(d.Int()).UTC()
 		r.acks = append(r.acks, a)
 	}
+
 	r.cmd = d.Rest
 	kind, body := d.Byte(), d.Bytes()
 	if err := d.End(); err != nil {
@@ -73,6 +75,7 @@ func parseRequest(data []byte) (r request, c catalog.Command, err error) {
 	if c, err = catalog.ParseCommand(kind, body); err != nil {
 		return r, nil, err
 	}
+
 	if r.cmd, err = catalog.AppendCommand(nil, c); err != nil {
 		return r, nil, err
 	}
@@ -110,6 +113,7 @@ func appendOutcome(b []byte, err error) []byte {
 	if err == nil {
 		return artifact.AppendString(append(b, 0), "")
 	}
+
 	classes := uint64(1) << len(sentinels)
 	for i, s := range sentinels {
 		if errors.Is(err, s) {
@@ -128,6 +132,7 @@ func decodeOutcome(d *artifact.Decoder) error {
 		d.Fail("malformed classes %#x", classes)
 		return nil
 	}
+
 	e := &remoteError{text: text}
 	for i, s := range sentinels {
 		if classes&(1<<i) != 0 {
@@ -142,9 +147,11 @@ func appendAnswer(b []byte, a answer) ([]byte, error) {
 	if a.moved {
 		return artifact.AppendString(artifact.AppendString(append(b, 1), a.leader.ID), a.leader.Address), nil
 	}
+
 	b = append(b, 0, byte(toInt(a.Forked)))
 	b = binary.AppendUvarint(b, a.Index)
 	b = appendOutcome(b, a.Err)
+
 	if a.Manifest.Module.Path == "" {
 		return artifact.AppendOptional(b, nil), nil
 	}
@@ -171,6 +178,7 @@ func parseAnswer(data []byte) (a answer, err error) {
 			d.Err = a.Manifest.UnmarshalBinary(m)
 		}
 	}
+
 	if err := d.End(); err != nil {
 		return answer{}, err
 	}

@@ -55,6 +55,7 @@ func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 
 func (f *fsm) applyPart(logs []*raft.Log, out []any) {
 	fault.Point(fault.ApplyBegin)
+
 	err := f.stopped
 	if err == nil {
 		err = f.guard.writeRetrying("write the catalog", f.ended, func() error {
@@ -71,6 +72,7 @@ func (f *fsm) applyPart(logs []*raft.Log, out []any) {
 	}
 	fault.Point(fault.ApplyDone)
 	f.done.Store(logs[len(logs)-1].Index)
+
 	peers := false
 	for _, results := range out {
 		peers = f.report(results) || peers
@@ -85,12 +87,14 @@ func (f *fsm) report(response any) (peers bool) {
 	for _, r := range results {
 		f.metrics.applied(r.Err)
 		peers = peers || r.Peers
+
 		if r.Forked {
 			f.forked()
 		}
 		if r.Listed != "" {
 			f.listed(r.Listed)
 		}
+
 		switch {
 		case errors.Is(r.Err, artifact.ErrConflict):
 			f.log.Error("conflict: the committed version stays, the evidence is kept",
@@ -134,6 +138,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if !ok {
 		return fmt.Errorf("restore from a %T, which is not an installed snapshot", r)
 	}
+
 	if err := f.guard.Failed(); err != nil {
 		return err
 	}
@@ -141,6 +146,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 		return err
 	}
 	fault.Point(fault.SnapshotMarked)
+
 	var applied uint64
 	if err := f.catalog.View(func(s catalog.Tx) error { applied, _ = s.Applied(); return nil }); err != nil {
 		applied = f.done.Load() // a damaged catalog can be replaced too
@@ -151,6 +157,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	}
 	f.done.Store(in.meta.Index)
 	fault.Point(fault.SnapshotRestored)
+
 	if f.entries != nil {
 		if err := alignLog(f.entries, applied, in.meta); err != nil { // only log an error: raft must learn that the catalog is replaced
 			f.log.Warn("remove entries that the snapshot supersedes", "err", err)

@@ -47,6 +47,7 @@ func (h *Handover) Transfer(ctx context.Context, id string) error {
 	if err := h.core.checkLeader(); err != nil {
 		return err
 	}
+
 	err := h.transfer(ctx, raft.ServerID(id))
 	switch {
 	case err == nil:
@@ -70,6 +71,7 @@ func (h *Handover) transfer(ctx context.Context, id raft.ServerID) error {
 			return err
 		}
 	}
+
 	to, err := h.successor(ctx, id)
 	if err != nil {
 		return err
@@ -85,6 +87,7 @@ func (h *Handover) appendAfter(ctx context.Context, index uint64) error {
 	if c.raft.LastIndex() > index {
 		return nil
 	}
+
 	_, applied := track(&c.futures, func() raft.Future { return c.raft.Barrier(c.timing.heartbeat()) })
 	for try := 0; c.raft.LastIndex() <= index; try++ {
 		select {
@@ -113,12 +116,14 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	if answering := slices.DeleteFunc(slices.Clone(voters), silent); len(answering) > 0 {
 		voters = answering // Close would wait for the request to a silent voter
 	}
+
 	probe, err := h.probe()
 	if err != nil {
 		return raft.Server{}, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	type answer struct {
 		from raft.Server
 		err  error
@@ -127,6 +132,7 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	for _, s := range voters {
 		h.call(func() { answers <- answer{s, h.confirm(ctx, s, probe)} })
 	}
+
 	timeout := 2 * c.timing.heartbeat()
 	select {
 	case a := <-answers:
@@ -150,6 +156,7 @@ func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	if !won || c.raft.CurrentTerm() != term { // the request claims to come from the leader of term
 		return nil, raft.ErrNotLeader
 	}
+
 	return &raft.AppendEntriesRequest{
 		RPCHeader: c.rpcHeader(), Term: term, PrevLogEntry: last.Index, PrevLogTerm: last.Term,
 	}, err
@@ -186,6 +193,7 @@ func (h *Handover) confirm(ctx context.Context, s raft.Server, probe *raft.Appen
 // watch makes another voter take over if a transfer hangs. It runs while this node leads.
 func (h *Handover) watch(ctx context.Context) {
 	h.term() // stepDown needs to know that this node won the term
+
 	for {
 		select {
 		case <-h.core.transferBlocked:
@@ -195,6 +203,7 @@ func (h *Handover) watch(ctx context.Context) {
 		if !h.stuck(ctx) {
 			continue
 		}
+
 		h.log.Error("a transfer of the leadership does not end and blocks writes: another voter is asked to lead; " +
 			"restart this node if this repeats")
 		if err := h.callElection(ctx); err != nil && ctx.Err() == nil {
@@ -214,6 +223,7 @@ func (h *Handover) callElection(ctx context.Context) error {
 		}
 		asked <- err
 	})
+
 	select {
 	case err := <-asked:
 		return err
@@ -266,6 +276,7 @@ func (h *Handover) StepAside(ctx context.Context, id string) error {
 	if err := h.timeoutNow(raft.ServerID(id), raft.ServerAddress(c.addresses.lookup(id))); err != nil {
 		return fmt.Errorf("ask %s to lead: %w: %w", id, err, artifact.ErrUnavailable)
 	}
+
 	c.conns.pause()
 	defer h.endHang()
 	_ = c.barrier(ctx) // fails when raft learns of the new leader

@@ -53,6 +53,7 @@ const repeatAfter = 10 * time.Second
 func (r *repeats) due(msg string) (missed int, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	m := r.last[msg]
 	if time.Since(m.logged) < repeatAfter {
 		r.last[msg] = repeat{m.logged, m.missed + 1}
@@ -141,6 +142,7 @@ func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
 			return
 		}
 	}
+
 	out := make([]any, 0, len(args)+2)
 	for _, a := range args {
 		if f, ok := a.(hclog.Format); ok && len(f) > 0 {

@@ -80,6 +80,7 @@ func Identify(dir string) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
+
 	hadLog, err := exists(logPath(dir))
 	return Identity{id.Node, id.Cluster, id.State == stateNew && !hadLog}, err
 }
@@ -89,6 +90,7 @@ func loadIdentity(dir string) (id identity, err error) {
 	if err := checkRestored(dir); err != nil {
 		return id, err
 	}
+
 	path := identityPath(dir)
 	have, err := existing(dir, "node.json", logPath(""), catalog.Name)
 	if err != nil {
@@ -97,6 +99,7 @@ func loadIdentity(dir string) (id identity, err error) {
 	if len(have) > 0 && have[0] != "node.json" {
 		return id, fmt.Errorf("there is no node.json, but there is %s: %s", filepath.Join(dir, have[0]), restoreAdvice)
 	}
+
 	err = disk.Create(path, identity{Node: rand.Text(), State: stateNew}.write)
 	if err != nil {
 		return id, err
@@ -120,6 +123,7 @@ func readIdentity(path string) (id identity, err error) {
 	if err != nil {
 		return id, err
 	}
+
 	err = json.Unmarshal(b, &id)
 	if err == nil && id.Format > 1 {
 		return identity{}, catalog.Newer(path+" has format", uint64(id.Format), 1)

@@ -87,16 +87,19 @@ func (in *inbox) deliver(rpc raft.RPC) {
 	case *raft.InstallSnapshotRequest:
 		heartbeats, term = in.heartbeats, req.Term
 	}
+
 	r := in.raft.Load()
 	if r == nil {
 		heartbeats = nil
 	}
+
 	answer := make(chan raft.RPCResponse, 1)
 	select {
 	case in.toRaft <- raft.RPC{Command: rpc.Command, Reader: rpc.Reader, RespChan: answer}:
 	case <-in.stopped:
 		return
 	}
+
 	for {
 		select {
 		case resp := <-answer:

@@ -96,6 +96,7 @@ func (n *Node) lead(ctx context.Context) {
 	if !isClosed(n.ready) {
 		close(n.ready)
 	}
+
 	n.manageCluster(ctx)
 }
 
@@ -106,6 +107,7 @@ func (n *Node) takeOffice(ctx context.Context) error {
 	if err := c.barrier(ctx); err != nil {
 		return err
 	}
+
 	if err := n.dir.commitClusterID(ctx, n.Proposer.proposeAsLeader); err != nil {
 		return err
 	}
@@ -114,6 +116,7 @@ func (n *Node) takeOffice(ctx context.Context) error {
 			return err
 		}
 	}
+
 	addr := c.transport.LocalAddr()
 	for _, s := range c.servers() {
 		if string(s.ID) == c.id && s.Suffrage == raft.Voter && s.Address != addr {
@@ -127,6 +130,7 @@ func (n *Node) takeOffice(ctx context.Context) error {
 func (n *Node) manageCluster(ctx context.Context) {
 	tick := time.NewTicker(n.config.reconcile)
 	defer tick.Stop()
+
 	votes := newReconciler(n.Membership, n.config)
 	n.preference.beginTerm()
 	for {
@@ -137,9 +141,11 @@ func (n *Node) manageCluster(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			n.log.Warn("check the members of the cluster", "err", err)
 		}
+
 		if err := n.preference.check(ctx); err != nil && ctx.Err() == nil {
 			n.log.Warn("hand the leadership to a voter of higher priority", "err", err)
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -179,6 +185,7 @@ func (l *liveness) noteLeader(known bool) time.Time {
 func (l *liveness) countLeader(id raft.ServerID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if id == "" || string(id) == l.lastLeader {
 		return
 	}
@@ -197,6 +204,7 @@ func (l *liveness) forgetHeartbeats() {
 func (l *liveness) noteHeartbeat(id string, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if ok {
 		delete(l.failed, id)
 		return

@@ -37,6 +37,7 @@ func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 		if l.Now = s.Level(); l.Now >= l.Newest {
 			return nil
 		}
+
 		peers, err := s.Peers()
 		if err != nil {
 			return err
@@ -110,6 +111,7 @@ func (f *Levels) allowed(c catalog.Command) error {
 	if need <= have {
 		return nil
 	}
+
 	var waits []string
 	if err := f.catalog.View(func(s catalog.Tx) (err error) {
 		if have = s.Level(); have < need {
@@ -119,6 +121,7 @@ func (f *Levels) allowed(c catalog.Command) error {
 	}); err != nil || need <= have {
 		return err
 	}
+
 	if len(waits) == 0 {
 		return fmt.Errorf("this needs feature level %d of the cluster, which is at %d until a leader raises it: try again, see modmirror cluster status: %w",
 			need, have, artifact.ErrUnavailable)

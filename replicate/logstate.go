@@ -47,6 +47,7 @@ func readLogState(store *sealedLog, applied uint64) (f logState, err error) {
 		}
 		return store.GetUint64(key)
 	}
+
 	err = catalog.Safely(true, func() (err error) {
 		if f.first, err = store.FirstIndex(); err != nil {
 			return err
@@ -60,11 +61,13 @@ func readLogState(store *sealedLog, applied uint64) (f logState, err error) {
 		if f.installed, err = number(keyInstalled); err != nil {
 			return err
 		}
+
 		node, err := store.Get(keyNode)
 		if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 			return err
 		}
 		f.node = string(node)
+
 		var l raft.Log
 		err = store.GetLog(applied, &l)
 		if errors.Is(err, raft.ErrLogNotFound) {

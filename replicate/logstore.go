@@ -48,6 +48,7 @@ func openLog(path string) (store *sealedLog, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return newLog(path, false)
 }
 
@@ -80,6 +81,7 @@ func createLog(path string, conf *raft.Config, trans raft.Transport, servers []r
 		if err != nil {
 			return err
 		}
+
 		err = store.Set(keyNode, []byte(conf.LocalID))
 		if err == nil && len(servers) > 0 {
 			err = raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, raft.Configuration{Servers: servers})
@@ -138,6 +140,7 @@ func (s *logStore) StoreLogs(ls []*raft.Log) error {
 		}
 		return s.logBackend.StoreLogs(ls)
 	})
+
 	switch {
 	case err == nil:
 		fault.Point(fault.LogStored)
@@ -157,6 +160,7 @@ func (s *logStore) DeleteRange(min, max uint64) error {
 	if err != nil {
 		return err
 	}
+
 	err = s.guard.write("cut the raft log", func() error { return s.logBackend.DeleteRange(min, max) })
 	if err == nil && max >= last {
 		s.truncated.Store(true)
@@ -194,16 +198,19 @@ func (s *logStore) SetUint64(k []byte, v uint64) error {
 		s.voteTerm = v // Set writes it, after the candidate
 		return s.guard.Failed()
 	}
+
 	write := func() error { return s.logBackend.SetUint64(k, v) }
 	if !bytes.Equal(k, keyCurrentTerm) {
 		return s.guard.write("write term or vote", write)
 	}
+
 	if have, err := s.GetUint64(k); err == nil && have >= v {
 		return nil
 	}
 	if !s.running.Load() {
 		return s.guard.write("write term or vote", write)
 	}
+
 	err := s.guard.writeRetrying("write the term", s.ended, write)
 	if err != nil {
 		runtime.Goexit()

@@ -37,6 +37,7 @@ func (m *Membership) Join(ctx context.Context, node Member) error {
 	} else if gone {
 		return wrap(what, catalog.ErrRemoved)
 	}
+
 	return m.change(ctx, what, func() raft.Future {
 		return m.core.raft.AddNonvoter(raft.ServerID(node.ID), raft.ServerAddress(node.Address), anyConfig, 0)
 	})
@@ -50,6 +51,7 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 		return wrap(what, err)
 	}
 	defer m.unlock()
+
 	at, p, all, err := m.find(ctx, id)
 	if err != nil || p.Voter {
 		return wrap(what, err)
@@ -60,6 +62,7 @@ func (m *Membership) Promote(ctx context.Context, id string) error {
 	if err := m.awaitComplete(ctx, what, []string{id}); err != nil {
 		return err
 	}
+
 	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: false}); err != nil {
 		return wrap(what, err)
 	}
@@ -74,6 +77,7 @@ func (m *Membership) Demote(ctx context.Context, id string) error {
 		return wrap(what, err)
 	}
 	defer m.unlock()
+
 	at, p, all, err := m.find(ctx, id)
 	if err != nil {
 		return wrap(what, err)
@@ -83,6 +87,7 @@ func (m *Membership) Demote(ctx context.Context, id string) error {
 			return err
 		}
 	}
+
 	if err := m.proposer.commit(ctx, catalog.HoldCommand{ID: id, Held: true}); err != nil || !p.Voter {
 		return wrap(what, err)
 	}
@@ -101,6 +106,7 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 		return wrap(what, err)
 	}
 	defer m.unlock()
+
 	at, p, all, err := m.find(ctx, id)
 	if errors.Is(err, fs.ErrNotExist) {
 		if gone, gerr := m.isGone(id); gerr != nil || gone {
@@ -115,6 +121,7 @@ func (m *Membership) Remove(ctx context.Context, id string) error {
 			return err
 		}
 	}
+
 	if err := m.proposer.commit(ctx, catalog.ForgetCommand{ID: id}); err != nil || !p.Member {
 		return wrap(what, err)
 	}
@@ -155,6 +162,7 @@ func (m *Membership) configIndex(ctx context.Context) (index uint64, err error) 
 	if err := m.flushLog(ctx); err != nil {
 		return 0, err
 	}
+
 	err = m.catalog.View(func(s catalog.Tx) error { _, index = s.Members(); return nil })
 	return index, err
 }
@@ -180,6 +188,7 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := make(nodeStates, len(peers))
 	for i, p := range peers {
 		s := nodeState{Peer: p, unfit: !m.monitor.Fit(p.ID), holds: math.MaxInt64}
@@ -216,6 +225,7 @@ func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStat
 	if id == m.core.id {
 		return fmt.Errorf("%s: it leads; transfer the leadership first: %w", what, artifact.ErrUnavailable)
 	}
+
 	var rest []string
 	for _, p := range all {
 		if !p.Voter || p.ID == id {
@@ -229,6 +239,7 @@ func (m *Membership) canLeave(ctx context.Context, what, id string, all nodeStat
 			rest = append(rest, p.ID)
 		}
 	}
+
 	return m.awaitComplete(ctx, what, rest)
 }
 
@@ -237,6 +248,7 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 	if m.complete == nil {
 		return nil
 	}
+
 	want, _ := m.catalog.Root()
 	for try := 0; ; try++ {
 		var behind *IncompleteError
@@ -245,6 +257,7 @@ func (m *Membership) awaitComplete(ctx context.Context, what string, ids []strin
 				behind = &IncompleteError{what, id, known, have, want}
 			}
 		}
+
 		if behind == nil {
 			return nil
 		}

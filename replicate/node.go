@@ -72,6 +72,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open node in %s: %w", c.Dir, catalog.Printable(err))
 	}
+
 	n := newNode(&c, dir)
 	if err = n.openFiles(); err == nil {
 		if c.OnCounted != nil && n.Registration.Counted() {
@@ -98,6 +99,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 	if c.Health != nil {
 		guard.Share(c.Health)
 	}
+
 	boot := newBoot(c, dir.id)
 	refusal := &refusal{dir: dir, guard: guard, log: log, notify: c.OnRefused, done: make(chan struct{})}
 	core := newRaftCore(c, id, guard, refusal)
@@ -105,12 +107,14 @@ func newNode(c *Config, dir *dataDir) *Node {
 		Catalog: Reader{&db.Reader, db, &broadcast{}}, config: c, log: log, dir: dir, core: core,
 		tuner: &tuner{core: core, config: c}, metrics: newMetrics(), ready: make(chan struct{}),
 	}
+
 	n.Progress = &Progress{catalog: n.Catalog, core: core}
 	n.Levels = &Levels{catalog: db, log: log, self: id, supported: c.level}
 	n.Table = &NodeTable{catalog: db, core: core}
 	n.Roots = &Roots{catalog: db, core: core, log: log, reports: map[string][]report{}}
 	n.Handover = &Handover{core: core, log: log, lock: make(task.Semaphore, 1)}
 	guard.OnHang(n.Handover.beginHang, n.Handover.endHang)
+
 	n.Proposer = &Proposer{
 		core: core, catalog: db, progress: n.Progress, levels: n.Levels, name: boot.self.Name,
 		queue:     newProposalQueue(core, db, n.metrics, c.now),
@@ -118,6 +122,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 		acks:      ackChecker{db, core, boot},
 		network:   c.Network, monitor: c.Monitor,
 	}
+
 	n.Registration = &Registration{
 		boot: boot, dir: dir, core: core, proposer: n.Proposer, progress: n.Progress, log: log,
 		enabled: c.Network != nil,
@@ -130,6 +135,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 		members: n.Membership, handover: n.Handover, timing: core.timing, log: log,
 		priority: c.Priority, monitor: c.Monitor, stable: c.steady,
 	}
+
 	reader, p := n.Catalog, n.Proposer
 	n.SumDBs, n.Tokens = SumDBs{reader, p}, Tokens{reader, p}
 	n.Policies, n.Retention = Policies{db.Policies(), p}, Retention{db.Retention(), p}
@@ -148,6 +154,7 @@ func pauseDeadline(ctx context.Context) func() (context.Context, context.CancelF
 		if !ok {
 			return ctx, func() {}
 		}
+
 		later, cancel := context.WithTimeout(context.WithoutCancel(ctx), left)
 		stop := context.AfterFunc(ctx, func() {
 			if errors.Is(ctx.Err(), context.Canceled) {
@@ -168,6 +175,7 @@ func (n *Node) openFiles() error {
 	if err := n.Proposer.databases.load(n.dir.path, n.config.Databases); err != nil {
 		return err
 	}
+
 	if refused, err := n.core.refusal.load(); err != nil || !refused {
 		return err
 	}
@@ -180,6 +188,7 @@ func (n *Node) start() error {
 	if err := n.startRaft(leading, forked.Notify); err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	n.background.Go(func() { <-n.core.closing; cancel() })
 	n.observeRaft()
@@ -201,6 +210,7 @@ func (n *Node) start() error {
 	if err := n.metrics.Register(n.config.Metrics); err != nil {
 		return err
 	}
+
 	if n.core.onlyVoter() && n.core.refusal.err() == nil {
 		return n.tuner.electNow()
 	}
@@ -216,6 +226,7 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 		backend = n.config.wrapLog(backend)
 	}
 	log := &logStore{logBackend: backend, guard: c.guard, ended: c.ended}
+
 	machine := &fsm{
 		catalog: n.dir.catalog, stable: log, guard: c.guard, log: n.log, metrics: n.metrics, ended: c.ended,
 		forked: forked, listed: n.config.OnListing, changed: n.catalogChanged,
@@ -225,6 +236,7 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 		applied: n.Catalog.applied, ended: c.ended,
 	}
 	machine.entries = recent
+
 	conf := n.config.raftConfig(c.id)
 	conf.NotifyCh = leading
 	conf.HeartbeatTimeout, conf.ElectionTimeout = c.timing.heartbeat()+slack, c.timing.heartbeat()+slack
@@ -235,6 +247,7 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 	if err != nil {
 		return err
 	}
+
 	log.running.Store(true)
 	c.started.Store(c.raft)
 	if t, ok := c.transport.(*netTransport); ok {
@@ -250,6 +263,7 @@ func (n *Node) awaitReady(ctx context.Context) error {
 	if !c.onlyVoter() {
 		return nil
 	}
+
 	writing := c.guard.Writing()
 	select {
 	case <-n.ready:
@@ -287,6 +301,7 @@ func (n *Node) followCatalog() {
 	for {
 		next := n.Catalog.Wake()
 		n.Proposer.databases.warnOfForeign()
+
 		if generation := n.Table.generation.Load(); generation != seen {
 			seen = generation
 			if err := n.core.addresses.load(n.dir.catalog); err != nil {
@@ -297,8 +312,10 @@ func (n *Node) followCatalog() {
 				n.background.Go(func() { n.Registration.leave(removed) })
 			}
 		}
+
 		n.Roots.update()
 		n.Roots.compareAll()
+
 		select {
 		case <-next:
 		case <-n.core.closing:

@@ -48,6 +48,7 @@ func (t *NodeTable) Peers(ctx context.Context) ([]catalog.Peer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := slices.Clone(rows)
 	_, leader := t.core.leader()
 	for _, m := range t.Members() {
@@ -116,6 +117,7 @@ func (b *addressBook) registered(id string) string {
 	if table := b.table.Load(); table != nil && (*table)[id] != "" {
 		return (*table)[id]
 	}
+
 	r := b.raft.Load()
 	if r == nil {
 		return ""

@@ -35,6 +35,7 @@ func OpenCatalog(dir string) (*Catalog, error) {
 	if err := checkRestored(dir); err != nil {
 		return nil, err
 	}
+
 	c := newOffline(catalog.Path(dir))
 	c.dir = dir
 	if err := c.open(); err != nil {
@@ -53,6 +54,7 @@ func (c *Catalog) open() error {
 		return err
 	}
 	c.id, c.idErr = readIdentity(identityPath(c.dir))
+
 	opt := *logOptions()
 	opt.ReadOnly = true
 	c.log, c.logErr = catalog.OpenBolt(logPath(c.dir), opt)
@@ -161,6 +163,7 @@ func (k *fileChecker) files(c *Catalog) error {
 	if k.tx.Cluster() == "" && len(k.tx.Trusted()) > 0 {
 		k.bad("the catalog does not say of which cluster it is")
 	}
+
 	if c.idErr != nil {
 		k.bad("%w", missing("node.json", c.idErr))
 	} else if begun, err := c.id.recoveryPending(k.tx); begun && err == nil {
@@ -168,6 +171,7 @@ func (k *fileChecker) files(c *Catalog) error {
 	} else if err := c.id.checkCluster(k.tx.Cluster()); err != nil {
 		k.bad("%w", err)
 	}
+
 	if c.logErr != nil {
 		return k.bad("%w", missing("raft log", c.logErr))
 	}
@@ -185,6 +189,7 @@ func (k *fileChecker) log(c *Catalog) error {
 		return k.bad("raft log: %w", err)
 	}
 	defer store.Close()
+
 	err = catalog.Safely(true, func() error {
 		return db.View(func(tx *bbolt.Tx) error {
 			logs := tx.Bucket([]byte("logs"))
@@ -236,16 +241,19 @@ func (e *entryChecker) entry(key, _ []byte) error {
 	if len(key) != 8 {
 		return e.bad("raft log: entry %x: malformed index", key)
 	}
+
 	index := binary.BigEndian.Uint64(key)
 	// The log may have a gap before an installed snapshot.
 	if e.index > 0 && index != e.index+1 && (e.index >= e.state.installed || index > e.state.installed+1) {
 		e.bad("raft log: the entries between %d and %d are missing", e.index, index)
 	}
+
 	var l raft.Log
 	if err := e.store.GetLog(index, &l); err != nil {
 		e.index = index
 		return e.bad("%w", err)
 	}
+
 	err := catalog.Safely(true, func() error { return checkEntry(l) })
 	if err == nil && (l.Term < e.term || l.Term > e.state.term) {
 		err = fmt.Errorf("its term is %d, the previous entry's is %d, and the current term is %d", l.Term, e.term, e.state.term)

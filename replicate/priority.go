@@ -42,11 +42,13 @@ func (p *preference) check(ctx context.Context) error {
 	if p.priority == nil {
 		return nil
 	}
+
 	goal := p.lastSeq // blobs that were committed later may still be in transit
 	p.lastSeq, _ = p.members.catalog.Root()
 	if goal < 0 {
 		return nil
 	}
+
 	all, err := p.members.states(ctx)
 	if err != nil {
 		return err
@@ -55,6 +57,7 @@ func (p *preference) check(ctx context.Context) error {
 	if len(ids) == 0 || p.monitor.LeaderPinned() {
 		return nil
 	}
+
 	if !p.members.tryLock() {
 		return nil // an operator's change has priority
 	}
@@ -62,6 +65,7 @@ func (p *preference) check(ctx context.Context) error {
 	if !p.try(time.Now()) {
 		return nil
 	}
+
 	p.log.Info("the leadership goes to a voter of higher priority", "node", ids[0], "kept_up_for", p.stable)
 	ctx, cancel := context.WithTimeout(ctx, 2*p.timing.heartbeat())
 	defer cancel()
@@ -79,6 +83,7 @@ func (p *preference) eligible(all nodeStates, self string, goal int64) (ids []st
 			ids, rank[s.ID] = append(ids, s.ID), priority
 		}
 	}
+
 	slices.SortFunc(ids, func(a, b string) int { return cmp.Or(rank[b]-rank[a], cmp.Compare(a, b)) })
 	return ids
 }
@@ -96,6 +101,7 @@ func (p *preference) steady(now time.Time, able []string, long time.Duration) (o
 			out = append(out, id)
 		}
 	}
+
 	p.since = since
 	return out
 }
@@ -111,6 +117,7 @@ func (p *preference) try(now time.Time) bool {
 	default:
 		p.wait = min(2*p.wait, maxPreferWait)
 	}
+
 	p.tried = now
 	return true
 }

@@ -63,6 +63,7 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 		c.since = time.Time{}
 		return false
 	}
+
 	if c.since.IsZero() {
 		c.since = now
 	}
@@ -105,6 +106,7 @@ func (c *Config) initialProfile() string {
 	if c.Profile != ProfileAuto {
 		return profileOf(c.Profile == ProfileWAN)
 	}
+
 	last, err := readProfile(c.Dir)
 	if err != nil {
 		c.Log.Warn("the saved Raft profile is unreadable and is chosen again", "err", err)
@@ -215,6 +217,7 @@ func (t *tuner) setLeads(leads bool) {
 func (t *tuner) setProfile(profile string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	timing := t.core.timing
 	timing.wan.Store(profile == ProfileWAN)
 	timing.timeout.Store(int64(max(t.config.heartbeatOf(profile), timing.lease)))
@@ -226,6 +229,7 @@ func (t *tuner) updateTimeouts() {
 	if t.config.Profile != ProfileAuto {
 		return // a fixed profile keeps its timeouts, and the effect of electNow
 	}
+
 	election := t.core.timing.heartbeat()
 	heartbeat := election
 	if lease := t.core.timing.lease; t.leads && lease < heartbeat/2 {
@@ -242,15 +246,18 @@ func (t *tuner) updateTimeouts() {
 func (t *tuner) adapt(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	c, timing := t.config, t.core.timing
 	chooser := profileChooser{far: timing.wan.Load()}
 	saved, err := readProfile(c.Dir)
+
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
+
 		trips := t.trips()
 		changed := chooser.update(time.Now(), trips)
 		profile := profileOf(chooser.far)

@@ -87,10 +87,12 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 	for {
 		next := p.catalog.Wake()
 		writing := p.core.guard.Writing()
+
 		done := false
 		if err := p.catalog.db.View(func(s catalog.Tx) (err error) { done, err = ok(s); return err }); err != nil || done {
 			return err
 		}
+
 		select {
 		case <-next:
 		case <-time.After(p.core.timing.heartbeat()): // a committed barrier wakes no reader
@@ -116,12 +118,14 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	if err := p.core.checkWritable(); err != nil {
 		return 0, err
 	}
+
 	// raft 1.7.3 may never answer if a voter is removed at the same moment.
 	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeat())
 	defer cancel()
 	if !p.core.inOffice.Load() { // a new leader does not know the commit index yet
 		return p.SettledIndex(ctx)
 	}
+
 	commit := p.core.raft.CommitIndex()
 	if err := p.core.wait(ctx, p.core.raft.VerifyLeader); err != nil {
 		return 0, fmt.Errorf("verify the leadership: %w: %w", err, artifact.ErrUnavailable)

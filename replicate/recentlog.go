@@ -51,9 +51,11 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 			return raft.ErrRaftShutdown
 		}
 	}
+
 	if err := s.LogStore.StoreLogs(ls); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cut(ls[0].Index)
@@ -66,6 +68,7 @@ func (s *recentLog) StoreLogs(ls []*raft.Log) error {
 		s.bytes += len(l.Data)
 		s.waiting = append(s.waiting, entrySize{l.Index, len(l.Data)})
 	}
+
 	old := 0
 	for ; s.bytes > maxRecentBytes || len(s.recent)-old > maxRecentEntries; old++ {
 		s.bytes -= len(s.recent[old].Data)
@@ -79,11 +82,13 @@ func (s *recentLog) backlog() (bytes int) {
 	committed, done := s.committed(), s.done()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := 0
 	for old < len(s.waiting) && s.waiting[old].index <= done {
 		old++
 	}
 	s.waiting = slices.Delete(s.waiting, 0, old)
+
 	for _, w := range s.waiting {
 		if w.index <= committed {
 			bytes += w.bytes

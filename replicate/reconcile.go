@@ -51,6 +51,7 @@ func (r *reconciler) step(ctx context.Context) error {
 	if err := r.measureChange(ctx); err != nil {
 		return err
 	}
+
 	// A candidate need not hold the blobs that were committed since the last step. The voters have
 	// acked those blobs without the candidate.
 	goal := int64(-1)
@@ -58,6 +59,7 @@ func (r *reconciler) step(ctx context.Context) error {
 		goal = r.lastSeq
 	}
 	r.lastSeq, _ = m.catalog.Root()
+
 	v, err := r.view(ctx, goal)
 	if err != nil {
 		return err
@@ -70,6 +72,7 @@ func (r *reconciler) step(ctx context.Context) error {
 	case change.act == drop:
 		return m.drop(ctx, change.node, anyConfig)
 	}
+
 	if err := m.lock(ctx); err != nil {
 		return err
 	}
@@ -93,6 +96,7 @@ func (r *reconciler) measureChange(ctx context.Context) error {
 	if !r.measuring {
 		return nil
 	}
+
 	if err := r.members.flushLog(ctx); err != nil {
 		return err
 	}
@@ -117,6 +121,7 @@ func (r *reconciler) view(ctx context.Context, goal int64) (v clusterView, err e
 func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeStates, at uint64) error {
 	m, p := r.members, nodes.find(change.node)
 	attrs := []any{"node", change.node, "name", p.Name, "zone", p.Zone}
+
 	switch change.act {
 	case promote:
 		r.log.Info("promoting a node that holds every blob", attrs...)
@@ -126,14 +131,17 @@ func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeSta
 		if err := m.canLeave(ctx, what, change.node, nodes); err != nil {
 			return err
 		}
+
 		r.log.Info("demoting a node to balance the zones", append(attrs, "answers", p.answers)...)
 		if err := m.setVoter(ctx, change.node, false, at); err != nil {
 			return err
 		}
+
 		// End the move at once, so that an operator's next promotion does not cost another node its
 		// vote.
 		return r.setMoving(ctx, "")
 	}
+
 	if change.node != "" {
 		r.log.Info("moving a vote from the zone with the most voters to another zone", attrs...)
 	}

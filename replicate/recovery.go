@@ -88,6 +88,7 @@ func (v *Survivor) open() (err error) {
 	if v.id.State != stateFounded {
 		return errors.New("its node has never been part of a cluster")
 	}
+
 	if v.store, err = openLog(logPath(v.path)); err != nil {
 		return withAdvice(err)
 	}
@@ -144,6 +145,7 @@ func (v *Survivor) Remains() (r Remains, err error) {
 		if l.Type != raft.LogCommand {
 			return nil
 		}
+
 		cmds, err := catalog.ParseEntry(l.Data)
 		for _, c := range cmds {
 			if p, ok := catalog.PublicationOf(c); ok {
@@ -162,6 +164,7 @@ func (v *Survivor) eachEntryAfter(index uint64, f func(l *raft.Log) error) error
 	if err != nil {
 		return err
 	}
+
 	for index++; index <= last; index++ {
 		var l raft.Log
 		if err := v.store.GetLog(index, &l); err != nil {
@@ -184,6 +187,7 @@ func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) e
 	for _, p := range rows {
 		byID[p.ID] = p
 	}
+
 	for _, m := range conf.Servers {
 		p := byID[string(m.ID)]
 		delete(byID, string(m.ID))
@@ -221,6 +225,7 @@ func (v *Survivor) Recover(a catalog.Audit) (cluster string, err error) {
 	if len(r.Others()) == 0 {
 		return "", errors.New("this node is the only member of its cluster: it has its quorum and needs no recovery")
 	}
+
 	cluster = rand.Text()
 	a.Number, a.Time, a.Reason = 0, a.Time.UTC().Round(0), r.auditReason(a.Reason, cluster)
 	if err := a.Check(); err != nil {
@@ -281,6 +286,7 @@ func (d *dataDir) completeRecovery(at func(string) error) error {
 	if err != nil || !begun {
 		return err
 	}
+
 	f, err := readLogState(d.store, applied)
 	if err != nil {
 		return err
@@ -291,6 +297,7 @@ func (d *dataDir) completeRecovery(at func(string) error) error {
 	if f.last > applied {
 		return nil
 	}
+
 	d.id.Cluster = cluster
 	for _, step := range []struct {
 		name string
@@ -330,6 +337,7 @@ func (v *Survivor) All(ctx context.Context, f func(artifact.Manifest) error) err
 	if err != nil {
 		return err
 	}
+
 	for m, err := range v.Manifests(ctx) {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return err
@@ -338,6 +346,7 @@ func (v *Survivor) All(ctx context.Context, f func(artifact.Manifest) error) err
 			return err
 		}
 	}
+
 	for _, m := range r.Tail {
 		if err := f(m); err != nil {
 			return err

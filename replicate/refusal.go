@@ -55,6 +55,7 @@ func (r *refusal) set(reason error) {
 	if !r.reason.CompareAndSwap(nil, &reason) {
 		return
 	}
+
 	close(r.done)
 	r.log.Error("the cluster refuses this node", "err", reason)
 	if r.notify != nil {
@@ -92,6 +93,7 @@ func (r *refusal) load() (refused bool, err error) {
 	if !found || note.Node != r.dir.id.Node || note.Cluster != cmp.Or(r.dir.clusterID(), r.dir.id.Cluster) {
 		return false, nil
 	}
+
 	r.set(fmt.Errorf("%w; it was refused before this start, and stays so until modmirror cluster reset --keep-blobs makes it a new node: %s",
 		catalog.ErrClone, note.Reason))
 	return true, nil

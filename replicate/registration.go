@@ -43,6 +43,7 @@ func newBoot(c *Config, id identity) *boot {
 	b := &boot{id: rand.Text(), self: c.Self}
 	b.starts.Store(id.Starts)
 	b.earlier.Store(new(""))
+
 	p := &b.self
 	p.ID, p.Boot, p.Held, p.Level = id.Node, b.id, false, c.level
 	p.Name = cmp.Or(p.Name, p.ID[:min(8, len(p.ID))])
@@ -73,6 +74,7 @@ func (b *boot) count(d *dataDir) error {
 	if err := disk.ReplaceJSON(identityPath(d.path), id); err != nil {
 		return err
 	}
+
 	b.earlier.Store(new(strings.Join(id.Boots[:len(id.Boots)-1], ",")))
 	b.starts.Store(id.Starts)
 	b.uncounted.Store(false)
@@ -106,6 +108,7 @@ func (r *Registration) run(ctx context.Context) {
 		}
 		cancel()
 	})
+
 	for try := 0; ; try++ {
 		err := r.register(ctx)
 		if err == nil || ctx.Err() != nil {
@@ -115,6 +118,7 @@ func (r *Registration) run(ctx context.Context) {
 			r.core.refusal.refuse(err)
 			return
 		}
+
 		r.log.Debug("register this node", "err", err)
 		select {
 		case <-r.core.liveness.moved.wait():
@@ -136,10 +140,12 @@ func (r *Registration) register(ctx context.Context) error {
 	if err := r.dir.commitClusterID(ctx, r.proposer.commit); err != nil {
 		return err
 	}
+
 	self := r.Self()
 	if err := self.Check(); err != nil {
 		return err
 	}
+
 	c := catalog.RegisterCommand{Peer: self}
 	err := r.proposer.commit(ctx, c)
 	if errors.Is(err, errMoved) { // a leader cannot reach a node whose new address is not registered
@@ -198,6 +204,7 @@ func (r *Registration) check() (removed error) {
 	if !r.enabled {
 		return nil
 	}
+
 	counted := r.Counted() // before Self, because count sets the number first
 	self := r.Self()
 	var verdict error
@@ -211,6 +218,7 @@ func (r *Registration) check() (removed error) {
 	}); err != nil {
 		r.log.Error("read the node table", "err", err)
 	}
+
 	if verdict == nil || errors.Is(verdict, catalog.ErrRemoved) {
 		return verdict
 	}
@@ -225,6 +233,7 @@ func (r *Registration) leave(reason error) {
 	c := r.core
 	tick := time.NewTicker(c.timing.heartbeat() / 4)
 	defer tick.Stop()
+
 	for begin := time.Now(); c.isMember(c.id) && c.electionWait(begin) > 0; {
 		if c.hasLeader() {
 			begin = time.Now()
@@ -235,5 +244,6 @@ func (r *Registration) leave(reason error) {
 			return
 		}
 	}
+
 	c.refusal.refuse(reason)
 }

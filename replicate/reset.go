@@ -35,6 +35,7 @@ func Reset(dir string, force bool, others ...string) (aside string, err error) {
 		return "", err
 	}
 	defer lock.Close()
+
 	if err := checkReset(dir, force); err != nil {
 		return "", err
 	}
@@ -42,6 +43,7 @@ func Reset(dir string, force bool, others ...string) (aside string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	aside = filepath.Join(dir, "old-node-"+time.Now().UTC().Format("20060102T150405.000"))
 	if err := os.Mkdir(aside, 0o700); err != nil {
 		return "", err
@@ -68,6 +70,7 @@ func checkReset(dir string, force bool) error {
 	if len(have) == 0 {
 		return ErrNothingToReset
 	}
+
 	c, err := OpenCatalog(dir)
 	if errors.Is(err, ErrLocked) {
 		return err
@@ -76,6 +79,7 @@ func checkReset(dir string, force bool) error {
 		return nil // an unreadable catalog is a reason to reset
 	}
 	defer c.Close()
+
 	var members int
 	err = c.catalog.View(func(s catalog.Tx) error { conf, _ := s.Members(); members = len(conf.Servers); return nil })
 	if err == nil && members == 1 && !force {

@@ -58,6 +58,7 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if have, err := exists(filepath.Join(dir, RestoringName)); err != nil || !have {
 		return Identity{}, errors.Join(err, fmt.Errorf("%s: no restore was begun", dir))
 	}
+
 	for _, name := range []string{"node.json", databasesName, catalog.Name, logDir("")} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return Identity{}, err
@@ -66,17 +67,20 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if err := syncDir(dir); err != nil {
 		return Identity{}, err
 	}
+
 	id := identity{Node: rand.Text(), Cluster: rand.Text(), State: stateFounded}
 	index, term, err := catalog.Refound(path, id.Node, id.Cluster, audit)
 	if err != nil {
 		return Identity{}, err
 	}
+
 	if err := makeDir(logDir(dir)); err != nil {
 		return Identity{}, err
 	}
 	if err := disk.Create(logPath(dir), func(tmp string) error { return createRestoredLog(tmp, id, index, term) }); err != nil {
 		return Identity{}, err
 	}
+
 	if err := errors.Join(disk.SyncFile(path), os.Rename(path, catalog.Path(dir))); err != nil {
 		return Identity{}, err
 	}
@@ -86,6 +90,7 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if err := disk.GiveTree(dir); err != nil {
 		return Identity{}, err
 	}
+
 	if err := os.Remove(filepath.Join(dir, RestoringName)); err != nil {
 		return Identity{}, err
 	}

@@ -40,6 +40,7 @@ func (r *Roots) Compare(id string, seq int64, root tlog.Hash) {
 	if id == r.core.id {
 		return
 	}
+
 	r.mu.Lock()
 	list := r.reports[id]
 	if len(list) == 0 || list[len(list)-1] != (report{seq, root}) {
@@ -47,6 +48,7 @@ func (r *Roots) Compare(id string, seq int64, root tlog.Hash) {
 		r.reports[id] = list[max(0, len(list)-maxReports):]
 	}
 	r.mu.Unlock()
+
 	r.compareAll()
 }
 
@@ -68,6 +70,7 @@ func (r *Roots) compareAll() {
 		}
 	}
 	r.mu.Unlock()
+
 	r.update()
 	for rep, count := range votes {
 		if count <= len(voters)/2 { // tested first: each applied entry brings about a hundred reports here
@@ -88,6 +91,7 @@ func (r *Roots) Agrees(id string) (same, known bool) {
 	r.mu.Lock()
 	reports := slices.Clone(r.reports[id])
 	r.mu.Unlock()
+
 	for _, rep := range slices.Backward(reports) {
 		if own, ok := r.own.At(rep.seq); ok {
 			return own == rep.root, true

@@ -41,6 +41,7 @@ func checksum(l *raft.Log, extensions []byte) uint32 {
 	binary.BigEndian.PutUint64(head[8:], l.Term)
 	head[16] = byte(l.Type)
 	binary.BigEndian.PutUint64(head[17:], uint64(len(extensions)))
+
 	sum := crc32.Update(0, castagnoli, head[:])
 	sum = crc32.Update(sum, castagnoli, extensions)
 	return crc32.Update(sum, castagnoli, l.Data)
@@ -58,6 +59,7 @@ func unseal(l *raft.Log, index uint64) error {
 	if l.Index != index {
 		return fmt.Errorf("it is entry %d: %w", l.Index, artifact.ErrDamaged)
 	}
+
 	l.Extensions = rest
 	if len(rest) == 0 {
 		l.Extensions = nil
@@ -78,6 +80,7 @@ func (s *sealedLog) StoreLogs(logs []*raft.Log) error {
 		sealed[i].Extensions = append(seal, l.Extensions...)
 		out[i] = &sealed[i]
 	}
+
 	return catalog.Safely(true, func() error { return s.BoltStore.StoreLogs(out) })
 }
 
@@ -97,6 +100,7 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	if err != nil {
 		return fmt.Errorf("raft log: entry %d: %w", index, err)
 	}
+
 	*l = read
 	return nil
 }

@@ -70,6 +70,7 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		}
 		return &s.pending.meta, s.pending, nil
 	}
+
 	if !s.sends.TryAcquire() {
 		return nil, nil, fmt.Errorf("%d snapshots are being sent already", maxSends)
 	}
@@ -132,6 +133,7 @@ func (k fileWriter) Write(p []byte) (n int, err error) {
 		}
 		return err
 	})
+
 	k.meta.Size += int64(n)
 	if err == nil && k.meta.Size-k.synced >= syncEvery {
 		err = k.sync()
@@ -143,6 +145,7 @@ func (k *sink) begin() (err error) {
 	if err := k.store.guard.Failed(); err != nil {
 		return err
 	}
+
 	path := k.store.catalog.File()
 	k.in.To = fileWriter{k}
 	k.file, err = os.CreateTemp(filepath.Dir(path), filepath.Base(path)+disk.TempMark+"*")
@@ -173,16 +176,19 @@ func (k *sink) Close() error {
 		k.done = true
 		return errors.New("the received snapshot is empty")
 	}
+
 	if err := k.in.Check(); err != nil {
 		return errors.Join(fmt.Errorf("installed snapshot is refused: %w: %w", err, artifact.ErrRefused), k.Cancel())
 	}
 	if err := k.sync(); err != nil {
 		return errors.Join(err, k.Cancel())
 	}
+
 	began := time.Now()
 	if err := k.store.catalog.CheckReceived(k.file.Name(), k.meta.Index); err != nil {
 		return errors.Join(fmt.Errorf("installed snapshot is refused: %w", err), k.Cancel())
 	}
+
 	k.done = true
 	if err := k.store.guard.write("close a received snapshot", k.file.Close); err != nil {
 		return errors.Join(err, os.Remove(k.file.Name()))
@@ -244,6 +250,7 @@ func alignLog(log raft.LogStore, applied uint64, snapshot raft.SnapshotMeta) err
 	if applied+1 >= snapshot.Index || log.GetLog(snapshot.Index, &entry) == nil && entry.Term == snapshot.Term {
 		return nil
 	}
+
 	if err := log.DeleteRange(applied+1, snapshot.Index); err != nil {
 		return err
 	}

@@ -63,6 +63,7 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	if info, err := os.Stat(logPath(n.dir.path)); err == nil {
 		st.LogBytes = info.Size()
 	}
+
 	if err := c.guard.Failed(); err != nil {
 		st.Fault = err.Error()
 	} else if err := c.guard.Paused(); err != nil {
@@ -77,9 +78,11 @@ func (n *Node) Status(ctx context.Context) (Status, error) {
 	if err := n.dir.catalog.Diverged(); err != nil {
 		st.Diverged = err.Error()
 	}
+
 	self := n.Registration.Self()
 	st.Name, st.Zone, st.NodeRole, st.Version = self.Name, self.Zone, self.Role, self.Version
 	st.Boot, st.Starts = self.Boot, self.Starts
+
 	st.LastIndex, st.CommitIndex = c.raft.LastIndex(), c.raft.CommitIndex()
 	err := st.fill(ctx, n.dir.catalog)
 	st.Term = c.raft.CurrentTerm()
@@ -106,6 +109,7 @@ func (st *Status) fill(ctx context.Context, c *catalog.DB) error {
 	st.Seq, st.Root, st.Cluster, st.Level, st.Applied, st.Term = s.Seq, s.Root, s.Cluster, s.Level, s.Index, s.Term
 	st.Clock, st.Manifests, st.Conflicts, st.CatalogBytes = s.Clock, s.Manifests, s.Conflicts, s.Bytes
 	st.Databases, st.Frozen, st.OwnLog = s.Databases, s.Frozen, s.OwnLog
+
 	if bad := c.Damaged(); bad != nil {
 		st.Damage = catalog.Printable(bad).Error()
 	}

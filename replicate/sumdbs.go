@@ -29,6 +29,7 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	if err != nil {
 		return err
 	}
+
 	known := ""
 	if err := d.db.Read(ctx, func(s catalog.Tx) error { known = s.DatabaseKey(name); return nil }); err != nil || known == key {
 		return err
@@ -38,6 +39,7 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 			"start with that key and have the database sign with both keys, or give the database a new name: %w",
 			name, known, artifact.ErrRefused)
 	}
+
 	return d.proposer.commit(ctx, catalog.TrustCommand{Key: key})
 }
 
@@ -61,6 +63,7 @@ func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base 
 	if base < 0 {
 		return fmt.Errorf("tree head of %s builds on %d records: %w", db, base, artifact.ErrStale)
 	}
+
 	fault.Point(fault.HeadCommit)
 	err := d.proposer.commit(ctx, catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof})
 	if err == nil {
@@ -92,12 +95,14 @@ func notifyForks(ctx context.Context, db *catalog.DB, changed <-chan struct{}, c
 		if err := db.View(func(s catalog.Tx) (err error) { all, err = s.AllForks(); return err }); err != nil {
 			c.Log.Error("evidence of a fork cannot be read", "err", err)
 		}
+
 		for key, fork := range all {
 			if !notified[key] {
 				notified[key] = true
 				c.OnFork(fork)
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -15,11 +15,13 @@ import (
 func (n *Node) superviseRaft(leading <-chan bool) {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()
+
 	stopLeading := func() {}
 	defer func() {
 		n.endRaft()
 		stopLeading()
 	}()
+
 	for {
 		select {
 		case leads := <-leading:
@@ -54,6 +56,7 @@ func (n *Node) endRaft() {
 	if !c.futures.drain(c.timing.heartbeat()) {
 		n.log.Warn("raft shuts down with unanswered requests")
 	}
+
 	future := c.raft.Shutdown()
 	close(c.ended)
 	if c.guard.Failed() != nil {
@@ -63,6 +66,7 @@ func (n *Node) endRaft() {
 	if t, ok := c.transport.(*netTransport); ok {
 		t.end()
 	}
+
 	done := make(chan struct{})
 	go func() { defer close(done); future.Error() }()
 	select {
@@ -83,9 +87,11 @@ func (n *Node) observeRaft() {
 		}
 		return false
 	}))
+
 	c.liveness.noteLeader(c.hasLeader())
 	_, id := c.raft.LeaderWithID()
 	c.liveness.countLeader(id)
+
 	n.background.Go(func() {
 		for {
 			select {
@@ -117,6 +123,7 @@ func (n *Node) observe(o raft.Observation) {
 			c.refusal.refuse(catalog.ErrRemoved)
 		}
 	}
+
 	c.liveness.noteLeader(c.hasLeader())
 	c.liveness.moved.wake()
 }
@@ -133,6 +140,7 @@ func (n *Node) trimLog() {
 		n.log.Warn("measure the raft log", "err", err)
 		return
 	}
+
 	want, budget := n.config.TrailingLogs, n.config.LogBudget
 	if used > budget {
 		want = min(want, max(minTrailing, uint64(float64(entries)*float64(budget)/float64(used))))
@@ -140,6 +148,7 @@ func (n *Node) trimLog() {
 	if err := n.tuner.tune(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = want }); err != nil {
 		n.log.Warn("set the number of trailing log entries", "err", err)
 	}
+
 	if used > budget && entries > want {
 		n.background.Go(func() { n.core.raft.Snapshot() }) // compacts the log; raft logs the result
 	}

@@ -50,6 +50,7 @@ func newTransport(s Network, id, addr string, book *addressBook, conns *openConn
 		_, t := raft.NewInmemTransport(raft.ServerAddress(id))
 		return t
 	}
+
 	layer := streamLayer{s, id, address(addr), book, conns}
 	return newNetTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: layer, ServerAddressProvider: layer, MaxPool: idleConns, Timeout: rpcTimeout,
@@ -87,6 +88,7 @@ func (l streamLayer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Con
 	if !ok {
 		return nil, fmt.Errorf("the id of the node at %s is not known yet", to)
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := l.Network.Dial(ctx, id, addr)
@@ -101,6 +103,7 @@ func (l streamLayer) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == l.id {
 		return raft.ServerAddress(l.addr), nil
 	}
+
 	addr := l.book.lookup(string(id))
 	if addr == "" {
 		return "", errors.New("the address of the node is not known")
@@ -166,11 +169,13 @@ func (t *netTransport) AppendEntriesPipeline(id raft.ServerID, target raft.Serve
 	if err != nil {
 		return nil, err
 	}
+
 	p := &pipeline{inner, t}
 	t.mu.Lock()
 	ended := t.ended
 	t.open[p] = true
 	t.mu.Unlock()
+
 	if ended {
 		_ = p.Close()
 		return nil, raft.ErrTransportShutdown
@@ -185,6 +190,7 @@ func (t *netTransport) end() {
 	t.ended = true
 	open := slices.Collect(maps.Keys(t.open))
 	t.mu.Unlock()
+
 	for _, p := range open {
 		_ = p.Close()
 	}
@@ -235,6 +241,7 @@ func (o *openConns) add(c net.Conn) (net.Conn, error) {
 		}
 		return nil, errPaused
 	}
+
 	if o.conns == nil {
 		o.conns = make(map[*openConn]bool)
 	}

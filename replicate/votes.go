@@ -80,10 +80,12 @@ func nextChange(v clusterView) voteChange {
 	if v.goal < 0 {
 		return voteChange{}
 	}
+
 	zones, voters := v.nodes.byZone()
 	if v.moving != "" {
 		return v.continueMove(zones, voters)
 	}
+
 	p, ok := v.nextVoter(v.nodes, zones)
 	switch q := v.nodes.quorum("", false); {
 	case !ok:
@@ -120,6 +122,7 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 			silent = append(silent, p.ID)
 		}
 	}
+
 	switch {
 	case len(silent) == 0 && ok:
 		return voteChange{act: demote, node: from.ID}
@@ -149,6 +152,7 @@ func (v clusterView) nextVoter(nodes nodeStates, zones map[string]int) (nodeStat
 	if len(able) == 0 {
 		return nodeState{}, false
 	}
+
 	return slices.MinFunc(able, func(a, b nodeState) int {
 		return cmp.Or(zones[a.Zone]-zones[b.Zone], toInt(a.unfit)-toInt(b.unfit), cmp.Compare(a.ID, b.ID))
 	}), true
@@ -166,6 +170,7 @@ func (v clusterView) surplus(zones map[string]int) (nodeState, bool) {
 	if len(able) == 0 {
 		return nodeState{}, false
 	}
+
 	return slices.MinFunc(able, func(a, b nodeState) int {
 		return cmp.Or(zones[b.Zone]-zones[a.Zone], cmp.Compare(a.Zone, b.Zone),
 			toInt(a.answers)-toInt(b.answers), toInt(b.unfit)-toInt(a.unfit), cmp.Compare(b.ID, a.ID))
@@ -213,11 +218,13 @@ func (s nodeStates) quorum(id string, voter bool) (q Quorum) {
 		if !votes {
 			continue
 		}
+
 		q.Voters++
 		if p.answers {
 			q.Alive++
 		}
 	}
+
 	q.Needed = q.Voters/2 + 1
 	return q
 }

@@ -31,6 +31,7 @@ func track[F raft.Future](fs *futures, f func() F) (future F, answer <-chan erro
 		answered <- raft.ErrRaftShutdown
 		return future, answered
 	}
+
 	future = f()
 	endWith(future, fs.abandoned)
 	go func() {
@@ -56,6 +57,7 @@ func (fs *futures) begin() bool {
 	if fs.ended {
 		return false
 	}
+
 	if fs.abandoned == nil {
 		fs.abandoned = make(chan struct{})
 	}
@@ -85,6 +87,7 @@ func (fs *futures) drain(patience time.Duration) bool {
 		fs.idle = idle
 	}
 	fs.mu.Unlock()
+
 	select {
 	case <-idle:
 		return true

@@ -65,6 +65,7 @@ func (d *Database) Add(text string) int64 {
 	if err != nil {
 		d.tb.Fatal(err)
 	}
+
 	d.hashes = append(d.hashes, hs...)
 	d.texts = append(d.texts, []byte(text))
 	return id

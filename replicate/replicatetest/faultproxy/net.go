@@ -69,6 +69,7 @@ func (n *Net) Listen(name, target string) (addr string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	n.done.Go(func() {
 		<-n.ctx.Done()
 		_ = ln.Close()
@@ -150,6 +151,7 @@ func (n *Net) carry(c *net.TCPConn, name, target string) {
 	}
 	p.out = out.(*net.TCPConn)
 	defer out.Close()
+
 	var both sync.WaitGroup
 	both.Go(func() { p.pump(p.out, p.up, p.a, p.b) })
 	both.Go(func() { p.pump(p.up, p.out, p.b, p.a) })
@@ -173,6 +175,7 @@ func (p *pipe) watch() {
 			reset(p.out)
 			p.end()
 		}
+
 		select {
 		case <-changed:
 		case <-p.ctx.Done():
@@ -193,6 +196,7 @@ func (p *pipe) pass(from, to string) error {
 		if !l.Stall {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-p.ctx.Done():
@@ -227,6 +231,7 @@ func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 			}
 		}
 	})
+
 	for c := range parcels {
 		if p.wait(from, to, c) != nil {
 			p.end()
@@ -237,6 +242,7 @@ func (p *pipe) pump(dst, src *net.TCPConn, from, to string) {
 			return
 		}
 	}
+
 	if p.pass(from, to) != nil || dst.CloseWrite() != nil { // a stall also delays the FIN
 		p.end()
 	}
@@ -259,6 +265,7 @@ func (p *pipe) wait(from, to string, c parcel) error {
 			c.due = at
 		}
 	}
+
 	if d := time.Until(c.due); d > 0 {
 		select {
 		case <-time.After(d):

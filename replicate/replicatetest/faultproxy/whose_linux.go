@@ -16,6 +16,7 @@ func Whose(c net.Conn, pids []int) (int, error) {
 	if err != nil || socket == "" {
 		return 0, err
 	}
+
 	for _, pid := range pids {
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
 		files, err := os.ReadDir(dir)
@@ -37,6 +38,7 @@ func socketOf(local, remote *net.TCPAddr) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for line := range bytes.Lines(b) {
 		f := strings.Fields(string(line)) // sl local remote state queues timer retransmits uid timeout inode
 		if len(f) > 9 && f[1] == inTable(local) && f[2] == inTable(remote) && f[9] != "0" {

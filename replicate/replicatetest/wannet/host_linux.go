@@ -50,12 +50,14 @@ func (h *Host) open() (err error) {
 			err = errors.Join(err, h.close())
 		}
 	}()
+
 	if h.ns, err = os.Open(netnsDir + "/" + name); err != nil {
 		return err
 	}
 	if err = h.inside(func() (err error) { h.tun, err = openTUN(device); return err }); err != nil {
 		return err
 	}
+
 	near, err := h.addr.Prefix(24)
 	if err != nil {
 		return err

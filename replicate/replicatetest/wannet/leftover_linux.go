@@ -28,6 +28,7 @@ func removeLeftovers() error {
 		return err
 	}
 	defer dir.Close()
+
 	// Two test processes must not remove the same namespace. The ip tool locks netnsDir itself.
 	lock, err := os.OpenFile("/run/"+prefix+"lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -37,6 +38,7 @@ func removeLeftovers() error {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return err
 	}
+
 	all, err := dir.ReadDir(0)
 	if err != nil {
 		return err
@@ -69,6 +71,7 @@ func removeNamespace(name string) error {
 		if time.Now().After(deadline) {
 			return errors.New("processes in the network namespace " + name + " do not end")
 		}
+
 		for _, pid := range pids {
 			_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended by itself
 		}
@@ -86,6 +89,7 @@ func processesIn(name string) (pids []int, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range strings.Fields(string(out)) {
 		if pid, err := strconv.Atoi(f); err == nil && pid != os.Getpid() {
 			pids = append(pids, pid)

@@ -69,11 +69,13 @@ func (l *link) get() Policy {
 func (l *link) send(f *flow, b []byte) fate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	p, now, size := l.policy, time.Now(), int64(len(b))
 	loss, jitter := l.dice.Float64(), l.dice.Float64()
 	if p.Block {
 		return blocked
 	}
+
 	due := now
 	if p.Rate > 0 {
 		if l.free.Before(now) {
@@ -88,10 +90,12 @@ func (l *link) send(f *flow, b []byte) fate {
 	if loss < p.Loss { // after the queue: a lost packet uses bandwidth too
 		return lost
 	}
+
 	due = due.Add(p.Delay + time.Duration(jitter*float64(p.Jitter)))
 	if due.Equal(now) && len(l.way) == 0 {
 		return arrived
 	}
+
 	if l.held+size > maxHeld {
 		return full
 	}
@@ -115,6 +119,7 @@ func (l *link) rouse() {
 func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
+
 	var ready []packet
 	for {
 		var next time.Duration
@@ -126,6 +131,7 @@ func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 		if len(ready) > 0 {
 			continue // more may be due by now
 		}
+
 		timer.Reset(next)
 		select {
 		case <-timer.C:
@@ -140,6 +146,7 @@ func (l *link) run(ctx context.Context, deliver func(*flow, []byte)) {
 func (l *link) take(ready []packet) ([]packet, time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	now := time.Now()
 	for len(l.way) > 0 {
 		if wait := l.way[0].due.Sub(now); wait > 0 {

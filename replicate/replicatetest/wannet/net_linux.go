@@ -47,6 +47,7 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	if n.hosts[name] != nil || n.zones[name] > 0 || n.hosts[zone] != nil || name == zone {
 		return nil, fmt.Errorf("host %q in zone %q: a host or a zone has that name", name, zone)
 	}
+
 	m := n.zones[zone]
 	if m == 0 {
 		m = len(n.zones) + 1
@@ -58,6 +59,7 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("host %q: %w", name, err)
 	}
+
 	n.zones[zone] = m
 	n.sizes[zone]++
 	n.connect(h)
@@ -101,6 +103,7 @@ func (n *Net) route(h *Host) {
 		if size < 20 || p[0]>>4 != 4 {
 			continue // ignore IPv6 router solicitations
 		}
+
 		to := netip.AddrFrom4([4]byte(p[16:20])) // RFC 791, section 3.1
 		n.mu.RLock()
 		f := h.to[to]
@@ -196,12 +199,14 @@ func (n *Net) Close() error {
 	n.mu.Lock()
 	hosts := n.hosts
 	n.mu.Unlock()
+
 	var first error
 	for _, h := range hosts {
 		if err := h.close(); err != nil && first == nil {
 			first = fmt.Errorf("host %q: %w", h.name, err)
 		}
 	}
+
 	n.done.Wait()
 	return first
 }

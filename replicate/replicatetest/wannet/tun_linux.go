@@ -18,6 +18,7 @@ func openTUN(name string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
+
 	req, err := unix.NewIfreq(name)
 	if err == nil {
 		req.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI) // raw packets without a header
