@@ -19,7 +19,7 @@ type Bucket struct {
 	proposer *Proposer
 }
 
-// Supported returns an error if the feature level of the cluster has no bucket yet.
+// Supported returns an error if the cluster's feature level is too low for a bucket.
 func (b Bucket) Supported() error { return b.proposer.levels.allowed(catalog.BucketCommand{}) }
 
 // Progress returns the blobs that are confirmed in the bucket at address.
@@ -27,13 +27,13 @@ func (b Bucket) Progress(ctx context.Context, address string) (catalog.BucketPro
 	return b.catalog.BucketProgress(ctx, address)
 }
 
-// Commit changes the progress. It works on the leader only.
+// Commit records which blobs are confirmed in the bucket. It works on the leader only.
 func (b Bucket) Commit(ctx context.Context, c catalog.BucketCommand) error {
 	return b.proposer.proposeAsLeader(ctx, c)
 }
 
-// Lost records that the bucket lacks a blob of each of the changes seqs. They count as unconfirmed
-// until the leader has uploaded and verified them again. Any node may call it.
+// Lost records that the bucket lacks blobs. seqs are the catalog changes that added them. The blobs
+// count as unconfirmed until the leader has uploaded and verified them again. Any node may call it.
 func (b Bucket) Lost(ctx context.Context, address string, seqs ...int64) error {
 	for some := range slices.Chunk(seqs, catalog.MaxBucketMissing) {
 		if err := b.proposer.commit(ctx, catalog.BucketCommand{Address: address, Missing: some}); err != nil {

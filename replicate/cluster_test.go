@@ -197,7 +197,7 @@ func (c *cluster) open(i int) *Node {
 	h := c.net.stream(id.Node, c.addr(i))
 	conf := Config{
 		Dir: c.dirs[i], Network: h, Join: i > 0, Self: catalog.Peer{Name: fmt.Sprintf("node%d", i), Version: "test"},
-		HeartbeatTimeout: 500 * time.Millisecond, CommitTimeout: 10 * time.Millisecond, TrailingLogs: 1, reconcile: 20 * time.Millisecond,
+		HeartbeatTimeout: 500 * time.Millisecond, CommitTimeout: 10 * time.Millisecond, TrailingLogs: 1, reconcileInterval: 20 * time.Millisecond,
 	}
 	if c.config != nil {
 		c.config(i, &conf)

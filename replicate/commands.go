@@ -36,7 +36,9 @@ func (ts Tokens) RevokeToken(ctx context.Context, id, by string) error {
 
 // Issue commits a personal token or a session. The error of a refusal matches [artifact.ErrPolicy].
 func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
-	if ts.proposer.levels.allowed(c) != nil { // people must be able to sign in during an upgrade
+	// Below the feature level for claims, the token is issued without them, so that people can sign
+	// in during an upgrade.
+	if ts.proposer.levels.allowed(c) != nil {
 		c.Token.Claims = ""
 	}
 	return ts.proposer.commit(ctx, c)
@@ -45,7 +47,8 @@ func (ts Tokens) Issue(ctx context.Context, c catalog.IssueCommand) error {
 // RevokeOwned removes an owner's token with the given id, or all of the owner's tokens if id is
 // empty.
 func (ts Tokens) RevokeOwned(ctx context.Context, owner, id, by string) error {
-	return ts.proposer.commit(ctx, catalog.RevokeOwnedCommand{Owner: owner, ID: id, At: time.Now().UTC().Round(0), By: by})
+	c := catalog.RevokeOwnedCommand{Owner: owner, ID: id, At: time.Now().UTC().Round(0), By: by}
+	return ts.proposer.commit(ctx, c)
 }
 
 // Rotate gives a CI token a new secret.
@@ -150,7 +153,7 @@ type Blocks struct {
 	proposer *Proposer
 }
 
-// Supported reports whether the feature level of the cluster has blocks.
+// Supported reports whether the cluster's feature level is high enough for blocks.
 func (b Blocks) Supported() bool { return b.proposer.levels.allowed(catalog.BlockCommand{}) == nil }
 
 // Block commits a block. If the version is already blocked, the first block stays.
@@ -163,7 +166,7 @@ func (b Blocks) Lift(ctx context.Context, lift artifact.Block) error {
 	return b.proposer.commit(ctx, catalog.BlockCommand{Block: lift, Lift: true})
 }
 
-// Decide adopts or disowns public versions.
+// Decide adopts or disowns the public versions of a module whose path has become private.
 func (b Blocks) Decide(ctx context.Context, c catalog.OwnershipCommand) error {
 	return b.proposer.commit(ctx, c)
 }
@@ -184,14 +187,14 @@ func (o Own) Append(ctx context.Context, m artifact.Manifest) error {
 // CatchUp appends the records of the next batch of published versions.
 func (o Own) CatchUp(ctx context.Context) error {
 	c, err := o.NextCatchUp(ctx)
-	if err == nil {
-		err = o.proposer.commit(ctx, c)
+	if err != nil {
+		return err
 	}
-	return err
+	return o.proposer.commit(ctx, c)
 }
 
-// CommitHead commits a signed head. The error matches [artifact.ErrStale] if the name has changed
-// meanwhile.
+// CommitHead commits a signed tree head. The error matches [artifact.ErrStale] if its database name
+// was retired or got a newer head meanwhile.
 func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {
 	return o.proposer.commit(ctx, catalog.OwnHeadCommand{OwnHead: h})
 }
@@ -199,12 +202,14 @@ func (o Own) CommitHead(ctx context.Context, h artifact.OwnHead) error {
 // CanBind reports whether the feature level of the cluster allows Bind.
 func (o Own) CanBind() bool { return o.proposer.levels.allowed(catalog.OwnBindCommand{}) == nil }
 
-// Bind makes a name take only heads that are in a bucket, whose newest segment has this number.
+// Bind ties the database with this name to a bucket. From then on, a tree head is accepted only if
+// it is in the bucket. segment is the number of the newest segment there.
 func (o Own) Bind(ctx context.Context, name, bucket string, segment int64) error {
 	return o.proposer.commit(ctx, catalog.OwnBindCommand{Name: name, Bucket: bucket, Segment: segment})
 }
 
-// Release undoes Bind, after the segment with this number has ended the name's chain.
+// Release undoes Bind. segment is the number of the final segment, which the caller has already
+// written to the bucket.
 func (o Own) Release(ctx context.Context, name, bucket string, segment int64) error {
 	return o.proposer.commit(ctx, catalog.OwnReleaseCommand{Name: name, Bucket: bucket, Segment: segment})
 }
@@ -215,8 +220,26 @@ func (o Own) Adopt(ctx context.Context, records []artifact.Logged) error {
 	return o.proposer.commit(ctx, catalog.AdoptCommand{Records: records})
 }
 
-// Retire ends a name permanently. The error matches [io/fs.ErrNotExist] if the log has no such
-// name.
+// Retire permanently ends the use of a database name. The error matches [io/fs.ErrNotExist] if the
+// log has no such name.
 func (o Own) Retire(ctx context.Context, name, by string) error {
 	return o.proposer.commit(ctx, catalog.RetireCommand{Name: name, By: by})
+}
+
+// Sites reads and commits the cluster's signing key, and the rules that it has adopted from another
+// cluster. The error of a write matches [artifact.ErrUnavailable] without a quorum or below feature
+// level 11. It matches [artifact.ErrStale] if the key or the rules have changed meanwhile.
+type Sites struct {
+	catalog.Sites
+	proposer *Proposer
+}
+
+// SetKey commits the first or the next signing key.
+func (s Sites) SetKey(ctx context.Context, c catalog.SigningKeyCommand) error {
+	return s.proposer.commit(ctx, c)
+}
+
+// AdoptRules commits the signed rules of another cluster.
+func (s Sites) AdoptRules(ctx context.Context, c catalog.AdoptRulesCommand) error {
+	return s.proposer.commit(ctx, c)
 }

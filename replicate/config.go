@@ -44,8 +44,8 @@ type Config struct {
 	// alone, and does not register.
 	Network Network
 
-	// Monitor reports the state of the peers. nil: all are fit, none is silent, and round trips
-	// are unknown.
+	// Monitor reports the state of the peers. If it is nil, all peers count as healthy, and their
+	// round trips are unknown.
 	Monitor Monitor
 
 	// Self has the name, address, zone, role and version that the node registers. The default
@@ -82,24 +82,24 @@ type Config struct {
 	// network. nil: all are equal.
 	Priority func(id string) (priority int, ok bool)
 
-	HeartbeatTimeout  time.Duration // until a follower starts an election, with ProfileLAN; default 1s
-	CommitTimeout     time.Duration // until an idle leader repeats its commit index; default 500ms
+	HeartbeatTimeout  time.Duration // silence after which a follower starts an election, with ProfileLAN; default 1s
+	CommitTimeout     time.Duration // idle time after which a leader repeats its commit index; default 500ms
 	TrailingLogs      uint64        // entries kept after a snapshot, for slow followers; default 1,000,000
 	SnapshotThreshold uint64        // new entries that trigger a snapshot; default 50,000
-	SnapshotInterval  time.Duration // between two checks of the threshold; default 5m
+	SnapshotInterval  time.Duration // how often SnapshotThreshold is checked; default 5m
 	LogBudget         int64         // bytes above which fewer than TrailingLogs are kept; default 8 GiB
 
 	// BeforeWrite lets a simulation fill or break the disk. It is called before each write to the
 	// log or the catalog, and its error takes the place of that write. nil: all writes are made.
 	BeforeWrite func(what string) error
 
-	reconcile time.Duration // between the leader's checks of the members; default 1s
-	steady    time.Duration // how long a condition must last to move a vote or the leader; default 1m
+	reconcileInterval time.Duration // how often the leader checks the members; default 1s
+	steady            time.Duration // how long a condition must last to move a vote or the leader; default 1m
 
-	wrapLog func(logBackend) logBackend // set by tests to make the disk fail
-	hung    time.Duration               // set by tests; default disk.HungLimit
-	level   int                         // set by tests; default catalog.NewestLevel
-	now     func() time.Time            // set by tests; default time.Now
+	wrapLog   func(logBackend) logBackend // set by tests to make the disk fail
+	hungLimit time.Duration               // set by tests; default disk.HungLimit
+	level     int                         // set by tests; default catalog.NewestLevel
+	now       func() time.Time            // set by tests; default time.Now
 }
 
 // Monitor reports what a node last heard from its peers. Its methods must not wait for the
@@ -113,8 +113,8 @@ type Monitor interface {
 	// answer, a proposal fails sooner.
 	Silent(id string) bool
 
-	// OneWay reports whether a peer reaches this node, which has been unable to reach it for
-	// seconds. If that peer leads, a proposal fails at once.
+	// OneWay reports whether a peer reaches this node, although this node has not reached the peer
+	// for several seconds. If that peer leads, a proposal fails at once.
 	OneWay(id string) bool
 
 	// Trip returns the current round trip to a peer. ok is false if it is unknown.
@@ -147,14 +147,16 @@ func (c *Config) setDefaults() {
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 500*time.Millisecond)
 	c.TrailingLogs = cmp.Or(c.TrailingLogs, uint64(fault.Limit("trailing-logs", 1_000_000)))
 	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, uint64(fault.Limit("snapshot-threshold", 50_000)))
-	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, time.Duration(fault.Limit("snapshot-interval", int64(5*time.Minute))))
+	c.SnapshotInterval = cmp.Or(c.SnapshotInterval,
+		time.Duration(fault.Limit("snapshot-interval", int64(5*time.Minute))))
 	c.LogBudget = cmp.Or(c.LogBudget, 8<<30)
-	c.hung = cmp.Or(c.hung, disk.HungLimit())
+
+	c.hungLimit = cmp.Or(c.hungLimit, disk.HungLimit())
 	c.level = cmp.Or(c.level, catalog.NewestLevel)
 	if c.now == nil {
 		c.now = time.Now
 	}
-	c.reconcile = cmp.Or(c.reconcile, time.Second)
+	c.reconcileInterval = cmp.Or(c.reconcileInterval, time.Second)
 	c.steady = cmp.Or(c.steady, time.Duration(fault.Limit("steady", int64(time.Minute))))
 
 	if c.Self.Address == "" && c.Network != nil {

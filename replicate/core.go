@@ -18,7 +18,7 @@ import (
 // raftCore is the raft instance with the state that all parts of a node need to use it safely.
 // [Node] starts and ends it.
 type raftCore struct {
-	id        string // of this node
+	id        string // the id of this node
 	guard     *diskGuard
 	refusal   *refusal
 	timing    *timing
@@ -32,8 +32,11 @@ type raftCore struct {
 	raft    *raft.Raft                // set when raft has started
 	started atomic.Pointer[raft.Raft] // same as raft, for goroutines that may run before it is set
 
-	inOffice atomic.Bool               // this node leads, and has applied all earlier terms
-	lastAway atomic.Pointer[time.Time] // when another node may last have taken over unnoticed; a Time keeps the monotonic clock
+	activeLeader atomic.Bool // this node leads, and has applied all entries of earlier terms
+
+	// maybeDeposed is the last time at which another node may have become the leader without this node
+	// noticing. It is a Time and not a number, to keep the monotonic clock.
+	maybeDeposed atomic.Pointer[time.Time]
 
 	transferBlocked task.Signal   // signaled when raft refuses a write because of a leadership transfer
 	ended           chan struct{} // closed when raft was told to shut down
@@ -81,8 +84,8 @@ func (c *raftCore) onlyVoter() bool { return slices.Equal(c.voters(), []string{c
 
 func (c *raftCore) isLeader() bool { return c.raft.State() == raft.Leader }
 
-// leader returns the leader that raft knows, or a later one whose heartbeats raft has been too
-// busy to see.
+// leader returns the current leader. If raft has been too busy to process the heartbeats of a newer
+// leader, it returns that one.
 func (c *raftCore) leader() (raft.ServerAddress, raft.ServerID) {
 	if t, ok := c.transport.(*netTransport); ok {
 		beat := t.inbox.heard.Load()

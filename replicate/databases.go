@@ -38,7 +38,7 @@ type databaseFilter struct {
 	onForeign func(database, key string) // may be nil
 
 	accepted catalog.Databases // constant after load; nil accepts all
-	warned   map[string]bool   // by key; owned by the caller of warnOfForeign
+	warned   map[string]bool   // the keys that were reported; owned by the caller of warnOfForeign
 }
 
 // load adds the configured keys to those of earlier boots, and saves the result.

@@ -28,22 +28,24 @@ type dataDir struct {
 }
 
 // lockDataDir locks the directory of c and reads node.json. It creates both for a new node.
-func lockDataDir(c *Config) (d *dataDir, err error) {
+func lockDataDir(c *Config) (*dataDir, error) {
 	if err := errors.Join(makeDir(c.Dir), makeDir(logDir(c.Dir))); err != nil {
 		return nil, err
 	}
-	d = &dataDir{path: c.Dir, catalog: catalog.New(catalog.Path(c.Dir), c.Log)}
-	if d.lock, err = Lock(c.Dir); err == nil {
-		d.id, err = loadIdentity(c.Dir)
+
+	d := &dataDir{path: c.Dir, catalog: catalog.New(catalog.Path(c.Dir), c.Log)}
+	var err error
+	if d.lock, err = Lock(c.Dir); err != nil {
+		return nil, errors.Join(err, d.close())
 	}
-	if err != nil {
+	if d.id, err = loadIdentity(c.Dir); err != nil {
 		return nil, errors.Join(err, d.close())
 	}
 	return d, nil
 }
 
-// open opens the log and then the catalog, and creates them for a new node. Read-only users such
-// as fsck lock the log too.
+// open opens the log and then the catalog, and creates them for a new node. It fails while a
+// read-only user such as fsck runs, because those lock the log too.
 func (d *dataDir) open(c *Config, t raft.Transport) error {
 	hadLog, err := exists(logPath(d.path))
 	if err == nil && !hadLog {
@@ -169,14 +171,15 @@ func (d *dataDir) openCatalog() error {
 func (d *dataDir) check() error {
 	var index, term uint64
 	var cluster string
-	if err := d.catalog.View(func(s catalog.Tx) error {
+	err := d.catalog.View(func(s catalog.Tx) error {
 		index, term = s.Applied()
 		cluster = s.Cluster()
 		return s.CheckConfig()
-	}); err != nil {
-		if errors.Is(err, catalog.ErrNewer) {
-			return err // nothing is wrong with the files
-		}
+	})
+	if errors.Is(err, catalog.ErrNewer) {
+		return err // nothing is wrong with the files
+	}
+	if err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
 
@@ -187,7 +190,7 @@ func (d *dataDir) check() error {
 	if err := cmp.Or(d.id.checkLog(f), f.checkCatalog(index, term)); err != nil {
 		return err
 	}
-	if err := d.store.readable(f, index); err != nil {
+	if err := d.store.checkReadable(f, index); err != nil {
 		return fmt.Errorf("%w; %s", err, restoreAdvice)
 	}
 	return d.id.checkCluster(cluster)

@@ -17,7 +17,7 @@ import (
 // hanging disk is not a fault either, if the write succeeds in the end.
 type diskGuard struct {
 	*disk.Latch
-	dir string // for messages
+	dir string // the data directory, for messages
 
 	before func(what string) error // see Config.BeforeWrite
 }
@@ -47,43 +47,45 @@ func isFull(err error) bool {
 		disk.IsFull(path.Err)
 }
 
-// retryFull is the interval of writeRetrying.
-const retryFull = time.Second
+// fullRetryInterval is the interval of writeRetrying.
+const fullRetryInterval = time.Second
 
 // writeRetrying is write, repeated while the disk is full. It gives up after a fault or when
 // ended is closed.
-func (l *diskGuard) writeRetrying(what string, ended <-chan struct{}, write func() error) error {
+func (g *diskGuard) writeRetrying(what string, ended <-chan struct{}, write func() error) error {
 	for {
-		err := l.write(what, write)
+		err := g.write(what, write)
 		if !errors.Is(err, errFull) {
-			l.Resume(what)
+			g.Resume(what)
 			return err
 		}
-		l.Pause(what, err)
+
+		g.Pause(what, err)
 		select {
-		case <-time.After(retryFull):
+		case <-time.After(fullRetryInterval):
 		case <-ended:
 			return err
-		case <-l.Done():
-			return l.Failed()
+		case <-g.Done():
+			return g.Failed()
 		}
 	}
 }
 
 // fail stops all writes. Only the first fault is kept.
-func (l *diskGuard) fail(err error) {
-	_ = l.Fail(fmt.Errorf("this node stopped writing after a disk fault: %w: %w", err, artifact.ErrUnavailable))
+func (g *diskGuard) fail(err error) {
+	_ = g.Fail(fmt.Errorf("this node stopped writing after a disk fault: %w: %w", err, artifact.ErrUnavailable))
 }
 
 // write runs one write, unless there was a fault. A failure counts as a fault, except for errors
 // that match errFull. A write that hangs triggers [Handover.beginHang].
-func (l *diskGuard) write(what string, write func() error) error {
-	if err := l.Failed(); err != nil {
+func (g *diskGuard) write(what string, write func() error) error {
+	if err := g.Failed(); err != nil {
 		return err
 	}
-	err := l.Watch(what, func() error {
-		if l.before != nil {
-			if err := l.before(what); err != nil {
+
+	err := g.Watch(what, func() error {
+		if g.before != nil {
+			if err := g.before(what); err != nil {
 				return err
 			}
 		}
@@ -92,12 +94,13 @@ func (l *diskGuard) write(what string, write func() error) error {
 
 	switch {
 	case err == nil:
-		return l.Failed()
-	case isFull(err) && l.Failed() == nil:
-		return fmt.Errorf("%s: %w on the disk of %s: %w", what, errFull, l.dir, err)
-	case disk.IsTransient(err) && l.Failed() == nil:
-		return fmt.Errorf("%s: %w for the files of %s: %w", what, errScarce, l.dir, err)
+		return g.Failed()
+	case isFull(err) && g.Failed() == nil:
+		return fmt.Errorf("%s: %w on the disk of %s: %w", what, errFull, g.dir, err)
+	case disk.IsTransient(err) && g.Failed() == nil:
+		return fmt.Errorf("%s: %w for the files of %s: %w", what, errScarce, g.dir, err)
 	}
-	l.fail(fmt.Errorf("%s: %w", what, err))
-	return l.Failed()
+
+	g.fail(fmt.Errorf("%s: %w", what, err))
+	return g.Failed()
 }

@@ -121,7 +121,7 @@
 //
 // # The packages below it
 //
-// The node stands on two of them, and the others stand on the node.
+// The node uses catalog and peer. The other packages build on the node.
 //
 //	catalog        the state machine, in one bbolt file
 //	peer           discovery, identity and transport

@@ -403,7 +403,7 @@ func TestLatch(t *testing.T) {
 func TestHangingLog(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		f, faults := &faulty{}, make(chan error, 9)
-		n := openNode(t, Config{Dir: t.TempDir(), Health: telling(faults), wrapLog: withFaults(f), hung: 200 * time.Millisecond})
+		n := openNode(t, Config{Dir: t.TempDir(), Health: telling(faults), wrapLog: withFaults(f), hungLimit: 200 * time.Millisecond})
 		db := trusting(t, n)
 		want := publish(t, n, db, "example.com/a", "v1.0.0")
 		m := db.AddModule("example.com/b", "v1.0.0", "module example.com/b\n")

@@ -40,7 +40,7 @@ func TestLeaderThatCannotWrite(t *testing.T) {
 				var logs [3]faulty
 				c := &cluster{t: t, net: newNetwork(t)}
 				c.config = func(i int, conf *Config) {
-					conf.wrapLog, conf.hung, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, heartbeat
+					conf.wrapLog, conf.hungLimit, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, heartbeat
 				}
 				c.grow(3)
 				want := c.publish("example.com/a", "v1.0.0")
@@ -92,7 +92,7 @@ func TestHangPasses(t *testing.T) {
 				var logs [3]faulty
 				c := &cluster{t: t, net: newNetwork(t)}
 				c.config = func(i int, conf *Config) {
-					conf.wrapLog, conf.hung, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, time.Second
+					conf.wrapLog, conf.hungLimit, conf.HeartbeatTimeout = withFaults(&logs[i]), 500*time.Millisecond, time.Second
 					conf.Health = disk.NewHealth()
 					conf.Health.OnFailure(func(err error) { t.Errorf("a disk that hangs counts as failed: %v", err) })
 				}

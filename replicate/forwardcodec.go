@@ -14,13 +14,27 @@ import (
 
 // A forwarded proposal has this form:
 //
-//	byte 1, uvarint number of acks, each: string node, uvarint starts, 32 bytes SHA-256, uvarint size, uvarint milliseconds
-//	since 1970; then one command as it stands in an entry
+//	byte     1
+//	uvarint  the number of acks
+//	         for each ack: string node, uvarint starts, 32 bytes SHA-256, uvarint size,
+//	         uvarint milliseconds since 1970
+//	...      one command, encoded as in a log entry
 //
-// The answer has one of these forms:
+// The leader answers:
 //
-//	byte 1, byte 0 (done), byte forked, uvarint index (0: nothing was proposed), an outcome, a manifest as an optional string
-//	byte 1, byte 1 (not the leader), string id, string address of the one that is; both empty: not known
+//	byte     1
+//	byte     0
+//	byte     forked
+//	uvarint  index; 0 if nothing was proposed
+//	outcome
+//	string   the manifest; optional
+//
+// Any other node answers:
+//
+//	byte     1
+//	byte     1
+//	string   the leader's id; empty if it is unknown
+//	string   the leader's address; likewise
 //
 // An outcome is uvarint classes, string text. Bit i of classes is set if the error matches
 // sentinels[i]. The next higher bit is set for any error. Each value has exactly one encoding.
@@ -28,6 +42,7 @@ const forwardFormat = 1
 
 const maxAcks = 256
 
+// request is a proposal that a follower forwards to the leader.
 type request struct {
 	acks []artifact.Ack
 	cmd  []byte // one command, as catalog.AppendCommand makes it
@@ -167,7 +182,9 @@ func parseAnswer(data []byte) (a answer, err error) {
 	if f := d.Byte(); f != forwardFormat {
 		return a, catalog.UnknownFormat("an answer", f, forwardFormat)
 	}
-	if a.moved = d.Flag(); a.moved {
+
+	a.moved = d.Flag()
+	if a.moved {
 		a.leader = Member{ID: d.Text(), Address: d.Text()}
 		a.leader.Voter = a.leader.ID != ""
 	} else {

@@ -17,7 +17,7 @@ import (
 // fsm applies committed entries to the catalog. raft calls it from one goroutine.
 type fsm struct {
 	catalog *catalog.DB
-	stable  raft.StableStore // of the log
+	stable  raft.StableStore // the key-value part of the log file
 	entries raft.LogStore    // nil in tests without a log
 	guard   *diskGuard
 	log     *slog.Logger
@@ -44,15 +44,27 @@ func (f *fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 // because raft delivers each entry only once.
 func (f *fsm) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
-	for begin, end := 0, 0; begin < len(logs); begin = end {
-		for bytes := 0; end < len(logs) && (end == begin || bytes+len(logs[end].Data) <= maxApplying); end++ {
-			bytes += len(logs[end].Data)
-		}
+	for begin := 0; begin < len(logs); {
+		end := begin + partLength(logs[begin:])
 		f.applyPart(logs[begin:end], out[begin:end])
+		begin = end
 	}
 	return out
 }
 
+// partLength returns how many of the first entries share a transaction. It takes at least one.
+func partLength(logs []*raft.Log) int {
+	size := 0
+	for i, l := range logs {
+		size += len(l.Data)
+		if i > 0 && size > maxApplying {
+			return i
+		}
+	}
+	return len(logs)
+}
+
+// applyPart applies logs in one transaction, and stores their responses in out.
 func (f *fsm) applyPart(logs []*raft.Log, out []any) {
 	fault.Point(fault.ApplyBegin)
 
@@ -142,7 +154,8 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	if err := f.guard.Failed(); err != nil {
 		return err
 	}
-	if err := f.stable.SetUint64(keyInstalled, in.meta.Index); err != nil { // first; see keyInstalled
+	// This must come before the catalog is replaced; see keyInstalled.
+	if err := f.stable.SetUint64(keyInstalled, in.meta.Index); err != nil {
 		return err
 	}
 	fault.Point(fault.SnapshotMarked)
@@ -159,11 +172,14 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	fault.Point(fault.SnapshotRestored)
 
 	if f.entries != nil {
-		if err := alignLog(f.entries, applied, in.meta); err != nil { // only log an error: raft must learn that the catalog is replaced
+		// An error is only logged, because raft must learn that the catalog is replaced.
+		if err := alignLog(f.entries, applied, in.meta); err != nil {
 			f.log.Warn("remove entries that the snapshot supersedes", "err", err)
 		}
 	}
-	f.log.Info("catalog replaced by the leader's snapshot", "index", in.meta.Index, "term", in.meta.Term, "checked", in.took)
+
+	f.log.Info("catalog replaced by the leader's snapshot",
+		"index", in.meta.Index, "term", in.meta.Term, "checked", in.took)
 	f.forked()
 	f.listed("")
 	f.changed(true)

@@ -147,7 +147,8 @@ func (h *Handover) successor(ctx context.Context, id raft.ServerID) (raft.Server
 	}
 }
 
-// probe returns an empty request that only a log with this node's last entry accepts.
+// probe returns a request without entries. A follower accepts it only if its log has this node's
+// last entry.
 func (h *Handover) probe() (*raft.AppendEntriesRequest, error) {
 	c := h.core
 	term, won := h.term()
@@ -263,14 +264,14 @@ func (h *Handover) close() {
 
 // timeoutNow tells a voter to start an election at once, as the last step of raft's transfer does.
 func (h *Handover) timeoutNow(id raft.ServerID, addr raft.ServerAddress) error {
-	h.core.lastAway.Store(new(time.Now())) // from now on another node may lead
+	h.core.maybeDeposed.Store(new(time.Now())) // from now on another node may lead
 	req := &raft.TimeoutNowRequest{RPCHeader: h.core.rpcHeader()}
 	return h.core.transport.TimeoutNow(id, addr, req, &raft.TimeoutNowResponse{})
 }
 
-// StepAside makes the voter id the leader while a slow write to the log blocks raft, which would
-// start a transfer only after that write. This node does not lead until the write is over.
-// StepAside returns then.
+// StepAside makes the voter id the leader while a slow write to the log blocks raft. An ordinary
+// transfer would start only after that write. StepAside returns when the write is over, and until
+// then this node does not lead.
 func (h *Handover) StepAside(ctx context.Context, id string) error {
 	c := h.core
 	if err := h.timeoutNow(raft.ServerID(id), raft.ServerAddress(c.addresses.lookup(id))); err != nil {
@@ -286,7 +287,8 @@ func (h *Handover) StepAside(ctx context.Context, id string) error {
 // beginHang keeps this node from leading while a write hangs. raft's heartbeats do not need the
 // disk, so the peers would otherwise follow a leader that commits nothing.
 func (h *Handover) beginHang() {
-	h.log.Error("the disk hangs: this node cannot lead until it recovers; stored modules are served", "err", h.core.guard.Paused())
+	h.log.Error("the disk hangs: this node cannot lead until it recovers; stored modules are served",
+		"err", h.core.guard.Paused())
 	if h.core.started.Load() != nil {
 		h.stepDown()
 	}
@@ -294,7 +296,7 @@ func (h *Handover) beginHang() {
 }
 
 func (h *Handover) endHang() {
-	h.core.lastAway.Store(new(time.Now()))
+	h.core.maybeDeposed.Store(new(time.Now()))
 	h.core.conns.resume()
 	h.log.Info("the disk no longer hangs: writes resume")
 }
@@ -313,7 +315,9 @@ func (h *Handover) stepDown() {
 	if _, won := h.term(); !won || h.core.onlyVoter() {
 		return
 	}
-	// A node that cannot store a later term still looks like the last winner.
+
+	// ErrNotLeader is no failure: another node already leads, and this one could not store the new
+	// term.
 	if err := h.callElection(ctx); err != nil && !errors.Is(err, raft.ErrNotLeader) {
 		h.log.Warn("the leadership is not handed over; the others elect a new leader", "err", err)
 	}

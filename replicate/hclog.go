@@ -22,7 +22,7 @@ import (
 //
 // raft retries failures many times a second and logs each one, so errors are rate limited.
 type raftLogger struct {
-	hclog.Logger // discards; for the methods that raft does not call
+	hclog.Logger // a null logger, which supplies the methods that raft does not call
 	log          *slog.Logger
 	repeats      *repeats
 }
@@ -63,7 +63,7 @@ func (r *repeats) due(msg string) (missed int, ok bool) {
 	return m.missed, true
 }
 
-func level(l hclog.Level) slog.Level {
+func slogLevel(l hclog.Level) slog.Level {
 	switch l {
 	case hclog.Error:
 		return slog.LevelError
@@ -75,7 +75,7 @@ func level(l hclog.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
-// levelOf is level, except for messages that raft rates too high. A broken connection is no error,
+// levelOf is slogLevel, except for messages that raft rates too high. A broken connection is no error,
 // because raft opens a new one. Package cluster logs a peer that stays away.
 func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 	var err error
@@ -103,7 +103,7 @@ func levelOf(l hclog.Level, msg string, args []any) slog.Level {
 			return slog.LevelInfo
 		}
 	}
-	return level(l)
+	return slogLevel(l)
 }
 
 // isStarting reports whether [Network.Dial] failed because one of the two nodes is starting.
@@ -130,7 +130,8 @@ func isDisconnect(err error) bool {
 }
 
 func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
-	ctx, at := context.Background(), levelOf(l, msg, args)
+	ctx := context.Background()
+	at := levelOf(l, msg, args)
 	if !r.log.Enabled(ctx, at) {
 		return
 	}
@@ -138,7 +139,8 @@ func (r *raftLogger) Log(l hclog.Level, msg string, args ...any) {
 	missed := 0
 	if l == hclog.Error {
 		var due bool
-		if missed, due = r.repeats.due(at.String() + msg); !due {
+		missed, due = r.repeats.due(at.String() + msg)
+		if !due {
 			return
 		}
 	}

@@ -18,8 +18,8 @@ import (
 // id, so that the votes and acks of the old node are never attributed to the new one.
 type identity struct {
 	Format  int    `json:"format,omitempty"`  // absent: 1
-	Node    string `json:"node"`              // permanent
-	Cluster string `json:"cluster,omitempty"` // once the node has founded or joined one
+	Node    string `json:"node"`              // the node id, which never changes
+	Cluster string `json:"cluster,omitempty"` // the cluster id; empty until the node founds or joins one
 	State   string `json:"state"`             // stateFounded once the log and the catalog must exist
 	Starts  uint64 `json:"starts,omitempty"`  // how often the directory was opened
 
@@ -56,7 +56,8 @@ func withAdvice(err error) error {
 	case disk.IsFull(err):
 		return fmt.Errorf("%w; make room on the disk, and start again", err)
 	case errors.Is(err, syscall.EIO):
-		return fmt.Errorf("%w; the disk cannot read it: see the kernel's log, and on a working disk %s", err, restoreAdvice)
+		return fmt.Errorf("%w; the disk cannot read it: see the kernel's log, and on a working disk %s",
+			err, restoreAdvice)
 	case errors.As(err, &errno):
 		return fmt.Errorf("%w; the data is not known to be damaged: mend the cause, and start again", err)
 	}
@@ -128,7 +129,8 @@ func readIdentity(path string) (id identity, err error) {
 	if err == nil && id.Format > 1 {
 		return identity{}, catalog.Newer(path+" has format", uint64(id.Format), 1)
 	}
-	if err != nil || id.Format < 0 || id.Node == "" || id.State != stateNew && id.State != stateFounded {
+	valid := id.Format >= 0 && id.Node != "" && (id.State == stateNew || id.State == stateFounded)
+	if err != nil || !valid {
 		return identity{}, fmt.Errorf("%s does not say which node this is: %.200q; %s", path, b, restoreAdvice)
 	}
 	return id, nil

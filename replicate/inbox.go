@@ -107,12 +107,16 @@ func (in *inbox) deliver(rpc raft.RPC) {
 			return
 		case beat := <-heartbeats:
 			req := beat.Command.(*raft.AppendEntriesRequest)
-			if term = max(term, r.CurrentTerm()); req.Term >= term {
-				term, in.missed = req.Term, req
+			term = max(term, r.CurrentTerm())
+			if req.Term >= term {
+				term = req.Term
+				in.missed = req
 				in.heard.Store(&heartbeat{req, time.Now()})
 			}
 			beat.Respond(&raft.AppendEntriesResponse{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term, Success: req.Term == term,
+				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax},
+				Term:      term,
+				Success:   req.Term == term,
 			}, nil)
 		case <-in.stopped:
 			return

@@ -42,7 +42,7 @@ func slowCluster(t *testing.T) (*cluster, *[3]slowLog) {
 	c, logs := newDistantCluster(t), new([3]slowLog)
 	c.net.way = func() time.Duration { return time.Millisecond }
 	c.config = func(i int, conf *Config) {
-		conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcile = time.Second, 500*time.Millisecond, time.Second
+		conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = time.Second, 500*time.Millisecond, time.Second
 		conf.TrailingLogs = 0
 		conf.wrapLog = func(b logBackend) logBackend { logs[i].logBackend = b; return &logs[i] }
 	}

@@ -39,7 +39,8 @@ var errLeaderless = fmt.Errorf("no leader reaches this node: %w", artifact.ErrNo
 // CutOff is [Node.Leaderless], but returns nil while an election may still succeed. After an error,
 // a client should no longer wait for an entry.
 func (n *Node) CutOff() error {
-	// raft needs up to three heartbeat timeouts to give up a leader. The statuses tell sooner.
+	// raft needs up to three heartbeat timeouts to notice that the leader is gone. The status polls
+	// show it sooner.
 	c := n.core
 	last := c.raft.LastContact()
 	quiet := !c.isLeader() && !last.IsZero() && time.Since(last) > c.timing.heartbeat()
@@ -63,11 +64,13 @@ func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 // catalog is then the newest, or was at most one [Node.Lease] ago.
 func (n *Node) InOffice() bool {
 	c := n.core
-	if !c.inOffice.Load() || !c.isLeader() || c.conns.paused() {
+	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
 		return false
 	}
-	// After a hung write or a call for an election, raft needs up to one lease to notice that another node leads.
-	away := c.lastAway.Load()
+
+	// After a hung write or a call for an election, raft needs up to one lease to notice that another
+	// node leads.
+	away := c.maybeDeposed.Load()
 	return away == nil || time.Since(*away) >= n.Lease()
 }
 
@@ -75,24 +78,27 @@ func (n *Node) InOffice() bool {
 // already lead during that time.
 func (n *Node) Lease() time.Duration { return n.core.timing.lease }
 
-// lead takes office and then manages the cluster, until ctx ends with the leadership.
+// lead prepares this node's term as leader, and then manages the cluster. The caller cancels ctx
+// when the node loses the leadership.
 func (n *Node) lead(ctx context.Context) {
 	for {
-		err := n.takeOffice(ctx)
+		err := n.beginTerm(ctx)
 		if err == nil {
 			break
 		}
 		if ctx.Err() != nil || !n.core.isLeader() {
 			return
 		}
-		n.officeErr.Store(&err)
-		n.log.Warn("the new leader cannot take office yet", "err", err)
+
+		n.beginTermErr.Store(&err)
+		n.log.Warn("the new leader cannot begin its term yet", "err", err)
 		if !artifact.Sleep(ctx, time.Second) {
 			return
 		}
 	}
-	n.core.inOffice.Store(true)
-	defer n.core.inOffice.Store(false)
+
+	n.core.activeLeader.Store(true)
+	defer n.core.activeLeader.Store(false)
 	if !isClosed(n.ready) {
 		close(n.ready)
 	}
@@ -100,9 +106,9 @@ func (n *Node) lead(ctx context.Context) {
 	n.manageCluster(ctx)
 }
 
-// takeOffice applies all entries of earlier terms. It then commits the id of a new cluster and
+// beginTerm applies all entries of earlier terms. It then commits the id of a new cluster and
 // the current address of this node.
-func (n *Node) takeOffice(ctx context.Context) error {
+func (n *Node) beginTerm(ctx context.Context) error {
 	c := n.core
 	if err := c.barrier(ctx); err != nil {
 		return err
@@ -111,7 +117,7 @@ func (n *Node) takeOffice(ctx context.Context) error {
 	if err := n.dir.commitClusterID(ctx, n.Proposer.proposeAsLeader); err != nil {
 		return err
 	}
-	if len(c.otherServers()) == 0 { // a single node has all features when Open returns
+	if len(c.otherServers()) == 0 { // so that a single node has all features when Open returns
 		if err := n.Levels.raise(ctx, n.Proposer); err != nil {
 			return err
 		}
@@ -128,7 +134,7 @@ func (n *Node) takeOffice(ctx context.Context) error {
 
 // manageCluster periodically checks the feature level, the votes and the leader priorities.
 func (n *Node) manageCluster(ctx context.Context) {
-	tick := time.NewTicker(n.config.reconcile)
+	tick := time.NewTicker(n.config.reconcileInterval)
 	defer tick.Stop()
 
 	votes := newReconciler(n.Membership, n.config)

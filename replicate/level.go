@@ -34,7 +34,8 @@ type Levels struct {
 func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 	l.Newest = f.supported
 	err = f.catalog.Read(ctx, func(s catalog.Tx) (err error) {
-		if l.Now = s.Level(); l.Now >= l.Newest {
+		l.Now = s.Level()
+		if l.Now >= l.Newest {
 			return nil
 		}
 
@@ -42,7 +43,8 @@ func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 		if err != nil {
 			return err
 		}
-		l.Rising = !slices.ContainsFunc(peers, func(p catalog.Peer) bool { return p.ID != f.self && p.Level < l.Newest })
+		tooOld := func(p catalog.Peer) bool { return p.ID != f.self && p.Level < l.Newest }
+		l.Rising = !slices.ContainsFunc(peers, tooOld)
 		l.Waits, err = s.LevelWaits(l.Newest, f.self)
 		return err
 	})
@@ -53,12 +55,14 @@ func (f *Levels) Level(ctx context.Context) (l Level, err error) {
 // leader to raise the level.
 const levelWait = 8 * time.Second
 
-// AwaitLevel returns the result of level. While that is below need and rising, it polls, for at
-// most 8s or until ctx ends.
+// AwaitLevel calls level and returns its result. If the feature level is below need but about to
+// rise, it polls until the level has risen, for at most 8s or until ctx ends.
 func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Level, error)) (Level, error) {
-	for begin := time.Now(); ; {
+	begin := time.Now()
+	for {
 		l, err := level(ctx)
-		if err != nil || l.Now >= need || !l.Rising || time.Since(begin) >= levelWait {
+		worthWaiting := l.Now < need && l.Rising && time.Since(begin) < levelWait
+		if err != nil || !worthWaiting {
 			return l, err
 		}
 		if !artifact.Sleep(ctx, 50*time.Millisecond) {
@@ -70,7 +74,7 @@ func AwaitLevel(ctx context.Context, need int, level func(context.Context) (Leve
 // raise commits the highest level that all nodes support. Only the leader calls it.
 func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 	to := int64(0)
-	if err := f.catalog.View(func(s catalog.Tx) error {
+	err := f.catalog.View(func(s catalog.Tx) error {
 		for level := f.supported; level > s.Level() && to == 0; level-- {
 			waits, err := s.LevelWaits(level, f.self)
 			if err != nil {
@@ -81,10 +85,12 @@ func (f *Levels) raise(ctx context.Context, p *Proposer) error {
 			}
 		}
 		return nil
-	}); err != nil || to == 0 {
+	})
+	if err != nil || to == 0 {
 		return err
 	}
-	err := p.proposeAsLeader(ctx, catalog.LevelCommand{Level: to, By: f.self})
+
+	err = p.proposeAsLeader(ctx, catalog.LevelCommand{Level: to, By: f.self})
 	switch {
 	case err == nil:
 		f.log.Info("the feature level of the cluster is raised: all nodes support it", "featureLevel", to)
@@ -113,12 +119,14 @@ func (f *Levels) allowed(c catalog.Command) error {
 	}
 
 	var waits []string
-	if err := f.catalog.View(func(s catalog.Tx) (err error) {
-		if have = s.Level(); have < need {
+	err := f.catalog.View(func(s catalog.Tx) (err error) {
+		have = s.Level()
+		if have < need {
 			waits, err = s.LevelWaits(need, f.self)
 		}
 		return err
-	}); err != nil || need <= have {
+	})
+	if err != nil || need <= have {
 		return err
 	}
 

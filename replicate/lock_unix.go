@@ -31,8 +31,9 @@ func Lock(dir string) (io.Closer, error) {
 		}
 
 		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
+			// The file system lacks flock. If it has no locks at all, bbolt reports that.
 			f.Close()
-			return io.NopCloser(nil), nil // the file system lacks flock; bbolt reports if it has no locks at all
+			return io.NopCloser(nil), nil
 		}
 		if time.Since(begin) > catalog.LockWait {
 			f.Close()

@@ -115,7 +115,8 @@ func (id identity) checkLog(f logState) error {
 // checkCluster verifies that node.json and the catalog belong to the same cluster.
 func (id identity) checkCluster(cluster string) error {
 	if cluster != "" && id.Cluster != "" && cluster != id.Cluster {
-		return fmt.Errorf("node.json is of cluster %s, the catalog of cluster %s; %s", id.Cluster, cluster, restoreAdvice)
+		return fmt.Errorf("node.json is of cluster %s, the catalog of cluster %s; %s",
+			id.Cluster, cluster, restoreAdvice)
 	}
 	return nil
 }

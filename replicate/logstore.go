@@ -21,8 +21,9 @@ import (
 func logDir(dir string) string  { return filepath.Join(dir, "raft") }
 func logPath(dir string) string { return filepath.Join(logDir(dir), "raft.db") }
 
-// logOptions does not store the freelist, unlike the catalog. Compaction frees many pages, whose
-// list would be rewritten by each commit. The log is small enough for a scan at each open.
+// logOptions returns bbolt's options for the log. Unlike the catalog, the log does not store its
+// freelist: compaction frees many pages, and each commit would rewrite their list. The log is small
+// enough for a scan at each open.
 func logOptions() *bbolt.Options {
 	opt := *bbolt.DefaultOptions
 	opt.Timeout = catalog.LockWait
@@ -70,9 +71,9 @@ func newLogWith(path string, opt *bbolt.Options) (*sealedLog, error) {
 	return &sealedLog{bolt}, nil
 }
 
-// createLog creates the log at path, unless it exists. With servers, the log gets the first entry
-// of a new cluster before it gets its name, because raft cannot recover from a term without that
-// entry.
+// createLog creates the log at path, unless it exists. If servers is not empty, it writes the first
+// entry of a new cluster. The file is renamed into place only afterwards, because raft cannot
+// recover from a log that has a term but lacks that entry.
 func createLog(path string, conf *raft.Config, trans raft.Transport, servers []raft.Server) error {
 	return disk.Create(path, func(tmp string) error {
 		opt := logOptions()
@@ -84,7 +85,8 @@ func createLog(path string, conf *raft.Config, trans raft.Transport, servers []r
 
 		err = store.Set(keyNode, []byte(conf.LocalID))
 		if err == nil && len(servers) > 0 {
-			err = raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, raft.Configuration{Servers: servers})
+			members := raft.Configuration{Servers: servers}
+			err = raft.BootstrapCluster(conf, store, store, raft.NewDiscardSnapshotStore(), trans, members)
 		}
 		return errors.Join(err, store.Close())
 	})
@@ -100,8 +102,8 @@ type logBackend interface {
 // continue: a leader would step down and might be reelected, and a follower would be wrong about
 // its last entry.
 //
-// A full disk is left to raft, because nothing was written. The only voter is then reelected
-// until its first entry fits.
+// A full disk is left to raft, because nothing was written. If this node is the only voter, it is
+// elected again and again, until there is space for the first entry of its term.
 type logStore struct {
 	logBackend
 	guard *diskGuard

@@ -22,7 +22,7 @@ type Membership struct {
 	catalog  *catalog.DB
 	table    *NodeTable
 	proposer *Proposer
-	interval time.Duration  // between two checks of the members
+	interval time.Duration  // the time between two checks of the members
 	changing task.Semaphore // lock; each change must be judged by the result of the previous one
 	monitor  Monitor
 	complete func(id string) (seq int64, ok bool) // may be nil
@@ -176,10 +176,12 @@ func (m *Membership) find(ctx context.Context, id string) (at uint64, p nodeStat
 	if all, err = m.states(ctx); err != nil {
 		return 0, nodeState{}, nil, err
 	}
-	if p = all.find(id); p.ID != "" {
-		return at, p, all, nil
+
+	p = all.find(id)
+	if p.ID == "" {
+		return 0, nodeState{}, nil, fmt.Errorf("there is no such node: %w", fs.ErrNotExist)
 	}
-	return 0, nodeState{}, nil, fmt.Errorf("there is no such node: %w", fs.ErrNotExist)
+	return at, p, all, nil
 }
 
 // states returns all nodes as the leader sees them.
@@ -194,20 +196,25 @@ func (m *Membership) states(ctx context.Context) (nodeStates, error) {
 		s := nodeState{Peer: p, unfit: !m.monitor.Fit(p.ID), holds: math.MaxInt64}
 		known := true
 		if m.complete != nil {
-			if s.holds, known = m.complete(p.ID); !known {
+			s.holds, known = m.complete(p.ID)
+			if !known {
 				s.holds = -1
 			}
 		}
-		// Both sources must agree, because a new leader has seen few heartbeats.
+
+		// Both the status polls and the heartbeats must show that the node answers, because a new
+		// leader has seen few heartbeats.
 		s.answers = p.ID == m.core.id || known && m.core.liveness.answers(p.ID)
 		all[i] = s
 	}
-	return all, m.catalog.View(func(s catalog.Tx) error {
+
+	err = m.catalog.View(func(s catalog.Tx) error {
 		for i, p := range all {
 			all[i].gone = s.Gone(p.ID)
 		}
 		return nil
 	})
+	return all, err
 }
 
 func (m *Membership) isGone(id string) (gone bool, err error) {

@@ -86,7 +86,7 @@ func TestPromotion(t *testing.T) {
 		}
 		c.same()
 		// A candidate must hold the blobs of the leader's previous step, so let one step pass.
-		time.Sleep(2 * c.leader().config.reconcile)
+		time.Sleep(2 * c.leader().config.reconcileInterval)
 		for i := 1; i < 5; i++ {
 			held.set(c.nodes[i].ID(), 0)
 		}
@@ -295,7 +295,7 @@ func TestRemoveOneOfTwo(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(t)}
 		c.config = func(i int, conf *Config) {
 			conf.OnRefused = func(err error) { refused <- err }
-			conf.reconcile = time.Hour
+			conf.reconcileInterval = time.Hour
 		}
 		c.grow(2)
 		lead := c.leader()
@@ -366,7 +366,7 @@ func TestChangeSettles(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(t)}
 		c.config = func(_ int, conf *Config) {
 			conf.Complete = held.of
-			conf.reconcile = time.Hour // disables the periodic check; the test acts itself below
+			conf.reconcileInterval = time.Hour // disables the periodic check; the test acts itself below
 		}
 		c.grow(1)
 		lead := c.leader()
@@ -436,7 +436,7 @@ func TestChangeOfAnotherConfiguration(t *testing.T) {
 func TestRemovalsInTurn(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		c := &cluster{t: t, net: newNetwork(t)}
-		c.config = func(_ int, conf *Config) { conf.reconcile = time.Hour }
+		c.config = func(_ int, conf *Config) { conf.reconcileInterval = time.Hour }
 		c.grow(3)
 		lead := c.leader()
 		var rest []*Node

@@ -48,8 +48,8 @@ type Node struct {
 	preference *preference
 	metrics    *metrics
 
-	ready     chan struct{}         // closed when this node first takes office
-	officeErr atomic.Pointer[error] // why the last attempt to take office failed
+	ready        chan struct{}         // closed when beginTerm first succeeds
+	beginTermErr atomic.Pointer[error] // the last error of beginTerm
 
 	closeOnce  sync.Once
 	closeErr   error
@@ -74,7 +74,8 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 	}
 
 	n := newNode(&c, dir)
-	if err = n.openFiles(); err == nil {
+	err = n.openFiles()
+	if err == nil {
 		if c.OnCounted != nil && n.Registration.Counted() {
 			c.OnCounted(n.Registration.Self())
 		}
@@ -94,7 +95,7 @@ func Open(ctx context.Context, c Config) (*Node, error) {
 // newNode builds the parts of a node, each from earlier ones.
 func newNode(c *Config, dir *dataDir) *Node {
 	db, log, id := dir.catalog, c.Log, dir.id.Node
-	guard := newDiskGuard(c.Dir, c.hung)
+	guard := newDiskGuard(c.Dir, c.hungLimit)
 	guard.before = c.BeforeWrite
 	if c.Health != nil {
 		guard.Share(c.Health)
@@ -128,7 +129,7 @@ func newNode(c *Config, dir *dataDir) *Node {
 		enabled: c.Network != nil,
 	}
 	n.Membership = &Membership{
-		core: core, catalog: db, table: n.Table, proposer: n.Proposer, interval: c.reconcile,
+		core: core, catalog: db, table: n.Table, proposer: n.Proposer, interval: c.reconcileInterval,
 		changing: make(task.Semaphore, 1), complete: c.Complete, monitor: c.Monitor,
 	}
 	n.preference = &preference{
@@ -137,10 +138,14 @@ func newNode(c *Config, dir *dataDir) *Node {
 	}
 
 	reader, p := n.Catalog, n.Proposer
-	n.SumDBs, n.Tokens = SumDBs{reader, p}, Tokens{reader, p}
-	n.Policies, n.Retention = Policies{db.Policies(), p}, Retention{db.Retention(), p}
-	n.Blocks, n.Own = Blocks{db.Blocks(), p}, Own{db.Own(), p}
-	n.Bucket, n.Sites = Bucket{reader, p}, Sites{db.Sites(), p}
+	n.SumDBs = SumDBs{reader, p}
+	n.Tokens = Tokens{reader, p}
+	n.Policies = Policies{db.Policies(), p}
+	n.Retention = Retention{db.Retention(), p}
+	n.Blocks = Blocks{db.Blocks(), p}
+	n.Own = Own{db.Own(), p}
+	n.Bucket = Bucket{reader, p}
+	n.Sites = Sites{db.Sites(), p}
 	n.Publisher = Publisher{reader, p, n.Registration, n.Retention, guard, log}
 	return n
 }
@@ -184,7 +189,8 @@ func (n *Node) openFiles() error {
 
 // start starts raft, and then the goroutines of the node.
 func (n *Node) start() error {
-	leading, forked := make(chan bool, 16), task.NewSignal()
+	leading := make(chan bool, 16)
+	forked := task.NewSignal()
 	if err := n.startRaft(leading, forked.Notify); err != nil {
 		return fmt.Errorf("start raft: %w", err)
 	}
@@ -256,8 +262,8 @@ func (n *Node) startRaft(leading chan<- bool, forked func()) (err error) {
 	return nil
 }
 
-// awaitReady waits until the only voter of a cluster is in office, unless its disk or a refusal
-// prevents that.
+// awaitReady returns at once unless this node is the only voter. Then it waits until the node leads
+// and has applied its log, or until its disk or a refusal prevents that.
 func (n *Node) awaitReady(ctx context.Context) error {
 	c := n.core
 	if !c.onlyVoter() {
@@ -278,7 +284,7 @@ func (n *Node) awaitReady(ctx context.Context) error {
 	case <-c.refusal.done:
 		return nil
 	case <-ctx.Done():
-		if err := n.officeErr.Load(); err != nil {
+		if err := n.beginTermErr.Load(); err != nil {
 			return fmt.Errorf("wait to lead: %w: %v", ctx.Err(), *err)
 		}
 		return fmt.Errorf("wait to lead: %w: raft is a %s of term %d, its log ends at index %d",
@@ -297,7 +303,8 @@ func (n *Node) catalogChanged(peers bool) {
 // followCatalog does the follow-up work for applied entries in the background, so that Apply does
 // not wait for it.
 func (n *Node) followCatalog() {
-	seen, leaving := uint64(math.MaxUint64), false
+	seen := uint64(math.MaxUint64) // the last generation of the node table that was handled
+	leaving := false
 	for {
 		next := n.Catalog.Wake()
 		n.Proposer.databases.warnOfForeign()
@@ -338,7 +345,7 @@ func (n *Node) ID() string { return n.core.id }
 // change while the node is open.
 func (n *Node) Cluster() string { return n.dir.clusterID() }
 
-// Wake is [Reader.Wake]. A leader's duties use it together with [Node.InOffice].
+// Wake is [Reader.Wake]. Tasks that run only on the leader use it together with [Node.InOffice].
 func (n *Node) Wake() <-chan struct{} { return n.Catalog.Wake() }
 
 // Left returns a channel that is closed when raft has ended, for example after a disk fault. By

@@ -66,10 +66,13 @@ func (t *NodeTable) Peers(ctx context.Context) ([]catalog.Peer, error) {
 // rows caches the registered nodes, because each request of a client needs them.
 func (t *NodeTable) rows(ctx context.Context) ([]catalog.Peer, error) {
 	generation := t.generation.Load() // first, so that the rows are at least this new
-	if c := t.cache.Load(); c != nil && c.generation == generation && ctx.Err() == nil && t.catalog.Diverged() == nil {
+	c := t.cache.Load()
+	current := c != nil && c.generation == generation
+	if current && ctx.Err() == nil && t.catalog.Diverged() == nil {
 		return c.rows, nil
 	}
-	c := &cachedRows{generation: generation}
+
+	c = &cachedRows{generation: generation}
 	err := t.catalog.Read(ctx, func(s catalog.Tx) (err error) { c.rows, err = s.Peers(); return err })
 	if err != nil {
 		return nil, err
@@ -103,8 +106,8 @@ type foundAddress struct{ replaces, addr string }
 // lookup returns the address of a node, or "" if it is unknown.
 func (b *addressBook) lookup(id string) string { return b.override(id, b.registered(id)) }
 
-// override returns the address at which a node was found instead of at addr. If there is none, it
-// returns addr.
+// override returns the address that discovery has found for a node whose registered address is
+// addr. If there is none, it returns addr.
 func (b *addressBook) override(id, addr string) string {
 	if f, ok := b.found.Load(id); ok && f.(foundAddress).replaces == addr {
 		return f.(foundAddress).addr

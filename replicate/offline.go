@@ -81,7 +81,9 @@ func (c *Catalog) Status(ctx context.Context) (Status, error) {
 			st.LogBytes = info.Size()
 		}
 	}
-	return st, st.fill(ctx, c.catalog)
+
+	err := st.fill(ctx, c.catalog)
+	return st, err
 }
 
 // missing describes a missing or unreadable file in one line.
@@ -106,8 +108,8 @@ func OpenCatalogFile(path string) (*Catalog, error) {
 	return c, nil
 }
 
-// HasOtherVoters reports whether the cluster could commit entries while this node is stopped, by
-// the last configuration in the catalog.
+// HasOtherVoters reports whether the last configuration in the catalog has other voters. If so, the
+// cluster may commit entries while this node is stopped.
 func (c *Catalog) HasOtherVoters(ctx context.Context) (others bool, err error) {
 	err = c.catalog.Read(ctx, func(s catalog.Tx) error {
 		conf, _ := s.Members()
@@ -135,7 +137,7 @@ func (c *Catalog) Check(ctx context.Context, progress func(done, total int)) ite
 	}
 	return c.catalog.Fsck(ctx, progress, func(s catalog.Tx, bad func(format string, args ...any) error) error {
 		k := fileChecker{tx: s, ctx: ctx, yield: bad}
-		return cmp.Or(k.files(c), k.stopped)
+		return cmp.Or(k.checkFiles(c), k.stopped)
 	})
 }
 
@@ -147,82 +149,89 @@ type fileChecker struct {
 	stopped error // from yield, when the caller wants no more problems
 }
 
-// bad reports a problem. Its error means that the check should end.
-func (k *fileChecker) bad(format string, args ...any) error {
+// report reports a problem. Its error means that the check should end.
+func (k *fileChecker) report(format string, args ...any) error {
 	if k.stopped == nil {
 		k.stopped = k.yield(format, args...)
 	}
 	return k.stopped
 }
 
-func (k *fileChecker) files(c *Catalog) error {
+func (k *fileChecker) checkFiles(c *Catalog) error {
 	index, _ := k.tx.Applied()
 	if _, at := k.tx.Members(); at == 0 && index > 0 {
-		k.bad("the catalog does not say who the members of its cluster are")
+		k.report("the catalog does not say who the members of its cluster are")
 	}
 	if k.tx.Cluster() == "" && len(k.tx.Trusted()) > 0 {
-		k.bad("the catalog does not say of which cluster it is")
+		k.report("the catalog does not say of which cluster it is")
 	}
 
 	if c.idErr != nil {
-		k.bad("%w", missing("node.json", c.idErr))
+		k.report("%w", missing("node.json", c.idErr))
 	} else if begun, err := c.id.recoveryPending(k.tx); begun && err == nil {
-		return k.bad("a recovery of this node was begun and is not complete: run modmirror cluster recover, or start the node")
+		return k.report("a recovery of this node was begun and is not complete: run modmirror cluster recover, or start the node")
 	} else if err := c.id.checkCluster(k.tx.Cluster()); err != nil {
-		k.bad("%w", err)
+		k.report("%w", err)
 	}
 
 	if c.logErr != nil {
-		return k.bad("%w", missing("raft log", c.logErr))
+		return k.report("%w", missing("raft log", c.logErr))
 	}
-	return k.log(c)
+	return k.checkLog(c)
 }
 
-// log checks the raft log: its pages, that it belongs to the catalog, and every entry.
-func (k *fileChecker) log(c *Catalog) error {
+// checkLog checks the raft log: its pages, that it belongs to the catalog, and every entry.
+func (k *fileChecker) checkLog(c *Catalog) error {
 	db := c.log
 	if err := catalog.CheckPages(db.Path()); err != nil {
-		return k.bad("raft log: %w", err) // not safe to read
+		return k.report("raft log: %w", err) // not safe to read
 	}
 	store, err := newLog(db.Path(), true)
 	if err != nil {
-		return k.bad("raft log: %w", err)
+		return k.report("raft log: %w", err)
 	}
 	defer store.Close()
 
 	err = catalog.Safely(true, func() error {
-		return db.View(func(tx *bbolt.Tx) error {
-			logs := tx.Bucket([]byte("logs"))
-			if logs == nil || tx.Bucket([]byte("conf")) == nil {
-				return k.bad("raft log: it lacks a bucket")
-			}
-			for p := range tx.Check(bbolt.WithKVStringer(bbolt.HexKVStringer())) { // the channel must be drained
-				if err == nil {
-					err = k.bad("raft log: pages: %v", p)
-				}
-			}
-			if err != nil {
-				return err
-			}
-			index, term := k.tx.Applied()
-			f, err := readLogState(store, index)
-			if err == nil && c.idErr == nil {
-				err = c.id.checkLog(f)
-			}
-			if err == nil {
-				err = f.checkCatalog(index, term)
-			}
-			if err != nil {
-				k.bad("%w", err)
-			}
-			e := entryChecker{fileChecker: k, store: store, state: f}
-			return logs.ForEach(e.entry)
-		})
+		return db.View(func(tx *bbolt.Tx) error { return k.checkLogContent(c, tx, store) })
 	})
 	if err == nil || errors.Is(err, catalog.ErrStopped) || k.ctx.Err() != nil {
 		return err
 	}
-	return k.bad("raft log: %w", err)
+	return k.report("raft log: %w", err)
+}
+
+// checkLogContent checks a log that is safe to read. tx and store are two views of the same file.
+func (k *fileChecker) checkLogContent(c *Catalog, tx *bbolt.Tx, store *sealedLog) error {
+	logs := tx.Bucket([]byte("logs"))
+	if logs == nil || tx.Bucket([]byte("conf")) == nil {
+		return k.report("raft log: it lacks a bucket")
+	}
+
+	var err error
+	for p := range tx.Check(bbolt.WithKVStringer(bbolt.HexKVStringer())) { // the channel must be drained
+		if err == nil {
+			err = k.report("raft log: pages: %v", p)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	index, term := k.tx.Applied()
+	f, err := readLogState(store, index)
+	if err == nil && c.idErr == nil {
+		err = c.id.checkLog(f)
+	}
+	if err == nil {
+		err = f.checkCatalog(index, term)
+	}
+	if err != nil {
+		k.report("%w", err)
+	}
+
+	e := entryChecker{fileChecker: k, store: store, state: f}
+	return logs.ForEach(e.check)
 }
 
 // entryChecker checks the entries of a log, in their order.
@@ -230,37 +239,39 @@ type entryChecker struct {
 	*fileChecker
 	store *sealedLog
 	state logState
-	index uint64 // of the previous entry; 0 at first
-	term  uint64
+	index uint64 // the index of the previous entry; 0 at first
+	term  uint64 // the highest term so far
 }
 
-func (e *entryChecker) entry(key, _ []byte) error {
+func (e *entryChecker) check(key, _ []byte) error {
 	if err := cmp.Or(e.stopped, e.ctx.Err()); err != nil {
 		return err
 	}
 	if len(key) != 8 {
-		return e.bad("raft log: entry %x: malformed index", key)
+		return e.report("raft log: entry %x: malformed index", key)
 	}
 
 	index := binary.BigEndian.Uint64(key)
-	// The log may have a gap before an installed snapshot.
-	if e.index > 0 && index != e.index+1 && (e.index >= e.state.installed || index > e.state.installed+1) {
-		e.bad("raft log: the entries between %d and %d are missing", e.index, index)
+	gap := e.index > 0 && index != e.index+1
+	coveredBySnapshot := e.index < e.state.installed && index <= e.state.installed+1
+	if gap && !coveredBySnapshot {
+		e.report("raft log: the entries between %d and %d are missing", e.index, index)
 	}
 
 	var l raft.Log
 	if err := e.store.GetLog(index, &l); err != nil {
 		e.index = index
-		return e.bad("%w", err)
+		return e.report("%w", err)
 	}
 
 	err := catalog.Safely(true, func() error { return checkEntry(l) })
 	if err == nil && (l.Term < e.term || l.Term > e.state.term) {
-		err = fmt.Errorf("its term is %d, the previous entry's is %d, and the current term is %d", l.Term, e.term, e.state.term)
+		err = fmt.Errorf("its term is %d, the previous entry's is %d, and the current term is %d",
+			l.Term, e.term, e.state.term)
 	}
 	e.index, e.term = index, max(l.Term, e.term)
 	if err != nil {
-		return e.bad("raft log: entry %d: %w", index, err)
+		return e.report("raft log: entry %d: %w", index, err)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ type preference struct {
 	monitor  Monitor
 	stable   time.Duration // how long a voter must have been eligible
 
-	lastSeq int64                // of the catalog at the last check; -1 before the first
+	lastSeq int64                // the catalog's seq at the last check; -1 before the first
 	since   map[string]time.Time // when each voter became eligible, in this term
 	tried   time.Time            // time of the last attempt; zero: never
 	wait    time.Duration        // minimum time from tried to the next attempt
@@ -62,7 +62,7 @@ func (p *preference) check(ctx context.Context) error {
 		return nil // an operator's change has priority
 	}
 	defer p.members.unlock()
-	if !p.try(time.Now()) {
+	if !p.allowAttempt(time.Now()) {
 		return nil
 	}
 
@@ -79,8 +79,11 @@ func (p *preference) eligible(all nodeStates, self string, goal int64) (ids []st
 	rank := map[string]int{}
 	for _, s := range all {
 		priority, ok := p.priority(s.ID)
-		if ok && s.Voter && s.ID != self && priority > own && s.answers && !s.unfit && s.holds >= goal {
-			ids, rank[s.ID] = append(ids, s.ID), priority
+		outranks := ok && s.ID != self && priority > own
+		ready := s.answers && !s.unfit && s.holds >= goal
+		if s.Voter && outranks && ready {
+			ids = append(ids, s.ID)
+			rank[s.ID] = priority
 		}
 	}
 
@@ -90,14 +93,16 @@ func (p *preference) eligible(all nodeStates, self string, goal int64) (ids []st
 
 // steady records which voters are eligible now, and returns those that have been eligible for at
 // least the given duration.
-func (p *preference) steady(now time.Time, able []string, long time.Duration) (out []string) {
+func (p *preference) steady(now time.Time, eligible []string, atLeast time.Duration) (out []string) {
 	since := map[string]time.Time{}
-	for _, id := range able {
+	for _, id := range eligible {
 		begin, ok := p.since[id]
 		if !ok {
 			begin = now
 		}
-		if since[id] = begin; now.Sub(begin) >= long {
+		since[id] = begin
+
+		if now.Sub(begin) >= atLeast {
 			out = append(out, id)
 		}
 	}
@@ -106,8 +111,8 @@ func (p *preference) steady(now time.Time, able []string, long time.Duration) (o
 	return out
 }
 
-// try reports whether a handover is allowed now. If so, it counts as attempted.
-func (p *preference) try(now time.Time) bool {
+// allowAttempt reports whether a handover is allowed now. If so, it counts as attempted.
+func (p *preference) allowAttempt(now time.Time) bool {
 	since := now.Sub(p.tried)
 	switch {
 	case p.tried.IsZero(), since >= max(2*p.wait, maxPreferWait):

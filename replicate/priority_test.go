@@ -53,7 +53,7 @@ func TestPriority(t *testing.T) {
 		c := newDistantCluster(t)
 		c.config = func(i int, conf *Config) {
 			said.configure(conf)
-			conf.Profile, conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcile = ProfileWAN, time.Second, 250*time.Millisecond, time.Second
+			conf.Profile, conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = ProfileWAN, time.Second, 250*time.Millisecond, time.Second
 		}
 		c.grow(3)
 		first := c.leader()
@@ -124,7 +124,7 @@ func TestPriorityOfAFlappingZone(t *testing.T) {
 			if p.since == nil {
 				p.beginTerm()
 			}
-			if len(p.steady(begin.Add(at), able, time.Minute)) > 0 && p.try(begin.Add(at)) {
+			if len(p.steady(begin.Add(at), able, time.Minute)) > 0 && p.allowAttempt(begin.Add(at)) {
 				tries++
 				inARow++
 				worst = max(worst, inARow)

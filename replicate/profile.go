@@ -44,7 +44,7 @@ func profileOf(far bool) string {
 // profileChooser applies these thresholds.
 type profileChooser struct {
 	far   bool
-	since time.Time // when the other profile began to fit; zero if it does not
+	since time.Time // since when the round trips call for the other profile; zero if they do not
 }
 
 // update takes the round trips to all other voters, and reports whether the choice changed. 0
@@ -55,11 +55,12 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 		anyFar = anyFar || t > farFrom
 		allNear = allNear && t > 0 && t <= nearUpTo
 	}
-	other, after := anyFar, farAfter
+
+	wantsOther, after := anyFar, farAfter
 	if c.far {
-		other, after = allNear, nearAfter
+		wantsOther, after = allNear, nearAfter
 	}
-	if !other {
+	if !wantsOther {
 		c.since = time.Time{}
 		return false
 	}
@@ -70,11 +71,13 @@ func (c *profileChooser) update(now time.Time, trips []time.Duration) (changed b
 	if now.Sub(c.since) < after {
 		return false
 	}
-	c.far, c.since = !c.far, time.Time{}
+
+	c.far = !c.far
+	c.since = time.Time{}
 	return true
 }
 
-// profileFile has the last choice of auto, with which the next boot begins:
+// profileFile stores the last choice of ProfileAuto, with which the next boot begins:
 // {"format":1,"profile":"wan"}. It only saves time, so a damaged or newer file counts as absent.
 const profileFile = "profile.json"
 
@@ -87,7 +90,8 @@ type profileRecord struct {
 func readProfile(dir string) (string, error) {
 	var r profileRecord
 	found, err := disk.ReadJSON(filepath.Join(dir, profileFile), &r)
-	if found && err == nil && (r.Format != 1 || r.Profile != ProfileLAN && r.Profile != ProfileWAN) {
+	valid := r.Format == 1 && (r.Profile == ProfileLAN || r.Profile == ProfileWAN)
+	if found && err == nil && !valid {
 		err = fmt.Errorf("format %d, profile %.20q", r.Format, r.Profile)
 	}
 	if err != nil {
@@ -191,7 +195,8 @@ func (t *tuner) tune(change func(rc *raft.ReloadableConfig)) error {
 func (t *tuner) tuneLocked(change func(rc *raft.ReloadableConfig)) error {
 	rc := t.core.raft.ReloadableConfig()
 	before := rc
-	if change(&rc); rc == before {
+	change(&rc)
+	if rc == before {
 		return nil
 	}
 	return t.core.raft.ReloadConfig(rc)
@@ -235,9 +240,11 @@ func (t *tuner) updateTimeouts() {
 	if lease := t.core.timing.lease; t.leads && lease < heartbeat/2 {
 		heartbeat = lease
 	}
-	if err := t.tuneLocked(func(rc *raft.ReloadableConfig) {
+
+	err := t.tuneLocked(func(rc *raft.ReloadableConfig) {
 		rc.HeartbeatTimeout, rc.ElectionTimeout = heartbeat+slack, election+slack
-	}); err != nil {
+	})
+	if err != nil {
 		t.config.Log.Error("change raft's timeouts", "heartbeat", heartbeat+slack, "err", err)
 	}
 }
@@ -267,7 +274,9 @@ func (t *tuner) adapt(ctx context.Context) {
 				"profile", profile, "trips", trips,
 				"heartbeat", timing.heartbeat(), "lease", timing.lease, "lease_of_next_start", c.leaseOf(profile))
 		}
-		if (err != nil || saved != profile) && len(trips) > 0 && t.core.guard.Failed() == nil {
+
+		unsaved := err != nil || saved != profile
+		if unsaved && len(trips) > 0 && t.core.guard.Failed() == nil {
 			if err = writeProfile(c.Dir, profile); err != nil {
 				c.Log.Debug("save the Raft profile", "err", err)
 			}

@@ -49,7 +49,7 @@ func (p *Progress) AwaitApplied(ctx context.Context, index uint64) error {
 			return true, nil
 		}
 
-		// An ordinary wait ends sooner, and does not read the log.
+		// Most waits end within a heartbeat timeout, so the log is read only after that.
 		if time.Since(begin) < p.core.timing.heartbeat() {
 			return false, nil
 		}
@@ -75,8 +75,8 @@ func (p *Progress) Covered(ctx context.Context) (uint64, error) {
 	return have, err
 }
 
-// onlyBarriers reports whether no entry after applied and up to commit reaches the catalog. It is
-// false if a snapshot has just replaced one of them.
+// onlyBarriers reports whether all entries after applied and up to commit are barriers or no-ops,
+// which the catalog never sees. It is false if a snapshot has just replaced one of them.
 func (p *Progress) onlyBarriers(applied, commit uint64) bool {
 	last, err := p.lastForCatalog(applied, commit)
 	return err == nil && last == applied
@@ -89,7 +89,8 @@ func (p *Progress) awaitCatalog(ctx context.Context, waiting string, ok func(s c
 		writing := p.core.guard.Writing()
 
 		done := false
-		if err := p.catalog.db.View(func(s catalog.Tx) (err error) { done, err = ok(s); return err }); err != nil || done {
+		err := p.catalog.db.View(func(s catalog.Tx) (err error) { done, err = ok(s); return err })
+		if err != nil || done {
 			return err
 		}
 
@@ -122,7 +123,7 @@ func (p *Progress) CommittedIndex(ctx context.Context) (uint64, error) {
 	// raft 1.7.3 may never answer if a voter is removed at the same moment.
 	ctx, cancel := context.WithTimeout(ctx, 3*p.core.timing.heartbeat())
 	defer cancel()
-	if !p.core.inOffice.Load() { // a new leader does not know the commit index yet
+	if !p.core.activeLeader.Load() { // a new leader does not know the commit index yet
 		return p.SettledIndex(ctx)
 	}
 

@@ -23,7 +23,7 @@ func newCrowd(t *testing.T, zones string, voters int, steady time.Duration) *cro
 	c.config = func(i int, conf *Config) {
 		conf.Complete = c.held.of
 		conf.Self.Zone = zones[i : i+1]
-		conf.Voters, conf.reconcile, conf.steady = voters, time.Hour, steady
+		conf.Voters, conf.reconcileInterval, conf.steady = voters, time.Hour, steady
 	}
 	c.open(c.add())
 	c.held.set(c.nodes[0].ID(), everything)

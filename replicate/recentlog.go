@@ -25,7 +25,7 @@ type recentLog struct {
 	limit     int             // maxBacklog
 	committed func() uint64   // the commit index; 0 on the leader
 	done      func() uint64   // index of the last applied entry
-	applied   *broadcast      // woken when done grows
+	applied   *broadcast      // woken when entries were applied
 	ended     <-chan struct{} // closed when raft was told to shut down
 
 	mu      sync.Mutex

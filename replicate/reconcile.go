@@ -18,11 +18,11 @@ type reconciler struct {
 	members *Membership
 	log     *slog.Logger
 	voters  int           // the wanted number
-	steady  time.Duration // how long a non-urgent change must remain next before it is made
+	steady  time.Duration // how long a non-urgent change must be wanted before it is made
 
-	lastSeq   int64         // of the catalog at the last step; -1 before the first
+	lastSeq   int64         // the catalog's seq at the last step; -1 before the first
 	servers   []raft.Server // the configuration at the last step
-	changeSeq int64         // covers all blobs that the voters had acked before the last change
+	changeSeq int64         // a seq that covers all blobs that the voters had acked before the last change
 	measuring bool          // the configuration changed, and changeSeq is not updated yet
 	next      stability
 }
@@ -31,7 +31,7 @@ func newReconciler(m *Membership, c *Config) *reconciler {
 	return &reconciler{members: m, log: c.Log, voters: c.Voters, steady: c.steady, lastSeq: -1}
 }
 
-// stability measures how long the same change has been the next one.
+// stability measures how long [nextChange] has kept choosing the same change.
 type stability struct {
 	change voteChange
 	since  time.Time
@@ -77,11 +77,14 @@ func (r *reconciler) step(ctx context.Context) error {
 		return err
 	}
 	defer m.unlock()
-	at, err := m.configIndex(ctx) // only now, because it costs a log entry
+
+	// Choose again under the lock. configIndex is called only now, because it costs a log entry.
+	at, err := m.configIndex(ctx)
 	if err != nil {
 		return err
 	}
-	if v, err = r.view(ctx, goal); err != nil || nextChange(v) != change {
+	v, err = r.view(ctx, goal)
+	if err != nil || nextChange(v) != change {
 		return err
 	}
 	return r.apply(ctx, change, v.nodes, at)
@@ -91,7 +94,9 @@ func (r *reconciler) step(ctx context.Context) error {
 // flight then were acked by the old voters, and perhaps by none of the new ones.
 func (r *reconciler) measureChange(ctx context.Context) error {
 	now := r.members.core.servers()
-	r.measuring = r.measuring || r.servers != nil && !slices.Equal(r.servers, now)
+	if r.servers != nil && !slices.Equal(r.servers, now) {
+		r.measuring = true
+	}
 	r.servers = now
 	if !r.measuring {
 		return nil
@@ -106,12 +111,13 @@ func (r *reconciler) measureChange(ctx context.Context) error {
 }
 
 func (r *reconciler) view(ctx context.Context, goal int64) (v clusterView, err error) {
-	v = clusterView{self: r.members.core.id, wanted: r.voters, goal: goal, before: r.changeSeq}
+	v = clusterView{self: r.members.core.id, wanted: r.voters, goal: goal, changeSeq: r.changeSeq}
 	if v.nodes, err = r.members.states(ctx); err != nil {
 		return v, err
 	}
 	err = r.members.catalog.View(func(s catalog.Tx) error {
-		v.moving, v.spread = s.Rebalancing(), s.Level() >= catalog.NeededLevel(catalog.RebalanceCommand{})
+		v.moveTarget = s.Rebalancing()
+		v.rebalance = s.Level() >= catalog.NeededLevel(catalog.RebalanceCommand{})
 		return nil
 	})
 	return v, err
@@ -119,7 +125,8 @@ func (r *reconciler) view(ctx context.Context, goal int64) (v clusterView, err e
 
 // apply makes a change that was chosen under the configuration at index at.
 func (r *reconciler) apply(ctx context.Context, change voteChange, nodes nodeStates, at uint64) error {
-	m, p := r.members, nodes.find(change.node)
+	m := r.members
+	p := nodes.find(change.node)
 	attrs := []any{"node", change.node, "name", p.Name, "zone", p.Zone}
 
 	switch change.act {

@@ -54,7 +54,7 @@ import (
 type Survivor struct {
 	*catalog.Reader
 	*dataDir
-	at func(step string) error // called before each step; tests use it to inject a crash
+	beforeStep func(step string) error // called before each step; tests use it to inject a crash
 }
 
 // OpenSurvivor opens the data directory of a stopped node. It writes only to complete an
@@ -63,9 +63,9 @@ func OpenSurvivor(dir string) (*Survivor, error) { return openSurvivor(dir, noHo
 
 func noHook(string) error { return nil }
 
-func openSurvivor(dir string, at func(string) error) (*Survivor, error) {
+func openSurvivor(dir string, beforeStep func(string) error) (*Survivor, error) {
 	c := catalog.New(catalog.Path(dir), nil)
-	v := &Survivor{Reader: &c.Reader, dataDir: &dataDir{path: dir, catalog: c}, at: at}
+	v := &Survivor{Reader: &c.Reader, dataDir: &dataDir{path: dir, catalog: c}, beforeStep: beforeStep}
 	if err := v.open(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", dir, catalog.Printable(err)), v.Close())
 	}
@@ -79,10 +79,12 @@ func (v *Survivor) open() (err error) {
 	if err := checkRestored(v.path); err != nil {
 		return err
 	}
-	path := identityPath(v.path)
-	if v.id, err = readIdentity(path); errors.Is(err, fs.ErrNotExist) {
+
+	v.id, err = readIdentity(identityPath(v.path))
+	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("there is no node.json; %s", restoreAdvice)
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	if v.id.State != stateFounded {
@@ -95,7 +97,8 @@ func (v *Survivor) open() (err error) {
 	if err := v.catalog.Open(false); err != nil {
 		return withAdvice(err)
 	}
-	if err := v.completeRecovery(v.at); err != nil {
+
+	if err := v.completeRecovery(v.beforeStep); err != nil {
 		return err
 	}
 	return v.check()
@@ -104,16 +107,17 @@ func (v *Survivor) open() (err error) {
 // Close releases the directory.
 func (v *Survivor) Close() error { return v.close() }
 
-// Remains describes the data of a survivor, so that an operator can choose the best one.
+// Remains describes the data of a survivor, so that an operator can choose the best one. That is the
+// one with the highest Term, and then the highest Index.
 type Remains struct {
 	Node    catalog.Peer   `json:"node"`
 	Cluster string         `json:"cluster"`
-	Term    uint64         `json:"term"`    // of the last entry
-	Index   uint64         `json:"index"`   // of the last entry; the best survivor has the highest (term, index)
+	Term    uint64         `json:"term"`    // term of the last entry
+	Index   uint64         `json:"index"`   // index of the last entry
 	Applied uint64         `json:"applied"` // index at which the catalog ends
 	Seq     int64          `json:"seq"`     // leaves of the catalog's Merkle tree
 	Root    tlog.Hash      `json:"root"`    // root hash of that tree
-	Members []catalog.Peer `json:"members"` // by the newest configuration, this node among them
+	Members []catalog.Peer `json:"members"` // the newest configuration, including this node
 	Known   []catalog.Peer `json:"known"`   // other nodes that the catalog knows
 
 	// Tail has the unapplied publications. It is unknown whether they were committed.
@@ -125,19 +129,23 @@ type Remains struct {
 // Remains reads the survivor's catalog and the rest of its log.
 func (v *Survivor) Remains() (r Remains, err error) {
 	var conf raft.Configuration
-	if err := v.catalog.View(func(s catalog.Tx) (err error) {
+	err = v.catalog.View(func(s catalog.Tx) (err error) {
 		p, err := s.Point()
 		if err != nil {
 			return err
 		}
-		r.Applied, r.Index, r.Term, r.Cluster, r.Seq, r.Root = p.Index, p.Index, p.Term, p.Cluster, p.Seq, p.Root
+		r.Cluster = p.Cluster
+		r.Applied, r.Index, r.Term = p.Index, p.Index, p.Term
+		r.Seq, r.Root = p.Seq, p.Root
 		conf, _ = s.Members()
 		r.Recovered, err = s.RecoveredAt()
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return r, err
 	}
-	if err := v.eachEntryAfter(r.Applied, func(l *raft.Log) error {
+
+	err = v.eachEntryAfter(r.Applied, func(l *raft.Log) error {
 		r.Index, r.Term = l.Index, l.Term
 		if l.Type == raft.LogConfiguration {
 			conf = raft.DecodeConfiguration(l.Data)
@@ -153,10 +161,13 @@ func (v *Survivor) Remains() (r Remains, err error) {
 			}
 		}
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return r, err
 	}
-	return r, v.catalog.View(func(s catalog.Tx) error { return r.setNodes(s, v.id.Node, conf) })
+
+	err = v.catalog.View(func(s catalog.Tx) error { return r.setNodes(s, v.id.Node, conf) })
+	return r, err
 }
 
 func (v *Survivor) eachEntryAfter(index uint64, f func(l *raft.Log) error) error {
@@ -191,14 +202,20 @@ func (r *Remains) setNodes(s catalog.Tx, self string, conf raft.Configuration) e
 	for _, m := range conf.Servers {
 		p := byID[string(m.ID)]
 		delete(byID, string(m.ID))
-		p.ID, p.Member, p.Voter = string(m.ID), true, m.Suffrage == raft.Voter
-		p.Name, p.Address = cmp.Or(p.Name, p.ID[:min(8, len(p.ID))]), cmp.Or(p.Address, string(m.Address))
+		p.ID = string(m.ID)
+		p.Member, p.Voter = true, m.Suffrage == raft.Voter
+		p.Name = cmp.Or(p.Name, p.ID[:min(8, len(p.ID))])
+		p.Address = cmp.Or(p.Address, string(m.Address))
+
 		r.Members = append(r.Members, p)
 		if p.ID == self {
 			r.Node = p
 		}
 	}
-	slices.SortFunc(r.Members, func(a, b catalog.Peer) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(r.Members, func(a, b catalog.Peer) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+	})
+
 	for _, p := range rows {
 		if _, other := byID[p.ID]; other {
 			r.Known = append(r.Known, p)
@@ -212,8 +229,8 @@ func (r Remains) Others() []catalog.Peer {
 	return slices.DeleteFunc(slices.Clone(r.Members), func(p catalog.Peer) bool { return p.ID == r.Node.ID })
 }
 
-// Recover makes the survivor the only voter of a new cluster, and returns its id. It adds a to
-// the audit.
+// Recover makes the survivor the only voter of a new cluster, and returns that cluster's id. It also
+// commits the audit row a.
 func (v *Survivor) Recover(a catalog.Audit) (cluster string, err error) {
 	r, err := v.Remains()
 	if err != nil {
@@ -227,23 +244,30 @@ func (v *Survivor) Recover(a catalog.Audit) (cluster string, err error) {
 	}
 
 	cluster = rand.Text()
-	a.Number, a.Time, a.Reason = 0, a.Time.UTC().Round(0), r.auditReason(a.Reason, cluster)
+	a.Number = 0
+	a.Time = a.Time.UTC().Round(0)
+	a.Reason = r.auditReason(a.Reason, cluster)
 	if err := a.Check(); err != nil {
 		return "", err
 	}
-	if err := v.at("begin"); err != nil {
+
+	if err := v.beforeStep("begin"); err != nil {
 		return "", err
 	}
-	change := catalog.Recovery{Self: r.Node, Others: r.Others(), From: r.Cluster, To: cluster, Index: r.Index + 1, Term: r.Term, Audit: a}
-	if err := v.catalog.Update(func(s catalog.Tx) error {
+	change := catalog.Recovery{
+		Self: r.Node, Others: r.Others(), From: r.Cluster, To: cluster, Index: r.Index + 1, Term: r.Term, Audit: a,
+	}
+	err = v.catalog.Update(func(s catalog.Tx) error {
 		if err := v.applyRest(s, r.Applied); err != nil {
 			return err
 		}
-		return errors.Join(s.Recover(change), v.at("commit"))
-	}); err != nil {
+		return errors.Join(s.Recover(change), v.beforeStep("commit"))
+	})
+	if err != nil {
 		return "", err
 	}
-	if err := v.completeRecovery(v.at); err != nil {
+
+	if err := v.completeRecovery(v.beforeStep); err != nil {
 		return cluster, err
 	}
 	return cluster, v.check()
@@ -274,8 +298,9 @@ func (v *Survivor) applyRest(s catalog.Tx, index uint64) error {
 // completeRecovery updates the log and node.json after a recovery in the catalog. It does nothing
 // if the log has grown since. An outdated node.json was then copied from elsewhere, and must not
 // cause the loss of entries.
-func (d *dataDir) completeRecovery(at func(string) error) error {
-	begun, cluster := false, ""
+func (d *dataDir) completeRecovery(beforeStep func(string) error) error {
+	var begun bool
+	var cluster string
 	var applied uint64
 	err := d.catalog.View(func(s catalog.Tx) (err error) {
 		applied, _ = s.Applied()
@@ -299,7 +324,7 @@ func (d *dataDir) completeRecovery(at func(string) error) error {
 	}
 
 	d.id.Cluster = cluster
-	for _, step := range []struct {
+	steps := []struct {
 		name string
 		do   func() error
 	}{
@@ -312,8 +337,9 @@ func (d *dataDir) completeRecovery(at func(string) error) error {
 		}},
 		{"node.json", func() error { return disk.ReplaceJSON(identityPath(d.path), d.id) }},
 		{"done", func() error { return nil }},
-	} {
-		if err := at(step.name); err != nil {
+	}
+	for _, step := range steps {
+		if err := beforeStep(step.name); err != nil {
 			return err
 		}
 		if err := step.do(); err != nil {

@@ -23,8 +23,8 @@ import (
 //
 //	refused.json  {"node":"…","cluster":"…","reason":"…"}
 //
-// The file applies only to that node in that cluster. Reset changes the first, a recovery the
-// second.
+// The file applies only to that node in that cluster. Reset changes the node id, and a recovery
+// changes the cluster id.
 type refusal struct {
 	dir    *dataDir
 	guard  *diskGuard
@@ -75,10 +75,12 @@ func (r *refusal) err() error {
 // they recognize as copies.
 func (r *refusal) save(reason error) {
 	note := refusedNote{r.dir.id.Node, cmp.Or(r.dir.clusterID(), r.dir.id.Cluster), reason.Error()}
-	if err := r.guard.write("save the refusal of this node", func() error {
+	err := r.guard.write("save the refusal of this node", func() error {
 		return disk.ReplaceJSON(filepath.Join(r.dir.path, refusedName), note)
-	}); err != nil {
-		r.log.Error("the refusal of this data directory is not saved: run modmirror cluster reset --keep-blobs before the next start", "err", err)
+	})
+	if err != nil {
+		r.log.Error("the refusal of this data directory is not saved: run modmirror cluster reset --keep-blobs before the next start",
+			"err", err)
 	}
 }
 
@@ -88,7 +90,8 @@ func (r *refusal) load() (refused bool, err error) {
 	var note refusedNote
 	found, err := disk.ReadJSON(path, &note)
 	if err != nil {
-		return false, fmt.Errorf("%s: %w; the file marks this directory as a refused copy: make it a new node with modmirror cluster reset --keep-blobs", path, err)
+		return false, fmt.Errorf("%s: %w; the file marks this directory as a refused copy: make it a new node with modmirror cluster reset --keep-blobs",
+			path, err)
 	}
 	if !found || note.Node != r.dir.id.Node || note.Cluster != cmp.Or(r.dir.clusterID(), r.dir.id.Cluster) {
 		return false, nil

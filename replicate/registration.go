@@ -45,7 +45,9 @@ func newBoot(c *Config, id identity) *boot {
 	b.earlier.Store(new(""))
 
 	p := &b.self
-	p.ID, p.Boot, p.Held, p.Level = id.Node, b.id, false, c.level
+	p.ID, p.Boot = id.Node, b.id
+	p.Held = false
+	p.Level = c.level
 	p.Name = cmp.Or(p.Name, p.ID[:min(8, len(p.ID))])
 	p.Role = cmp.Or(p.Role, catalog.RoleVoter)
 	return b
@@ -136,7 +138,9 @@ func (r *Registration) register(ctx context.Context) error {
 			return err
 		}
 	}
-	// Only the founder may know the id of a new cluster, and another node may lead.
+
+	// In a new cluster, the founder may be the only node that knows the cluster id. It must commit
+	// the id even if another node leads.
 	if err := r.dir.commitClusterID(ctx, r.proposer.commit); err != nil {
 		return err
 	}
@@ -159,7 +163,9 @@ func (r *Registration) Await(ctx context.Context) error {
 	if !r.enabled {
 		return nil
 	}
-	return r.progress.awaitCatalog(ctx, "this start of the node is not registered yet", func(s catalog.Tx) (bool, error) {
+
+	const waiting = "this start of the node is not registered yet"
+	return r.progress.awaitCatalog(ctx, waiting, func(s catalog.Tx) (bool, error) {
 		p, _, err := s.Peer(r.core.id)
 		return p.Starts == r.starts.Load(), err // an uncounted boot acks with the previous number
 	})
@@ -189,11 +195,12 @@ func (r *Registration) Unconfirmed() (unconfirmed bool, err error) {
 // cluster. If this boot is the registered one, the other process is the copy, and nothing happens.
 func (r *Registration) RefuseCopy(reason error) {
 	registered := false
-	if err := r.dir.catalog.View(func(s catalog.Tx) error {
+	err := r.dir.catalog.View(func(s catalog.Tx) error {
 		p, ok, err := s.Peer(r.core.id)
 		registered = ok && p.Boot == r.boot.id
 		return err
-	}); err == nil && !registered {
+	})
+	if err == nil && !registered {
 		r.core.refusal.refuse(fmt.Errorf("%w: %w", catalog.ErrClone, reason))
 	}
 }
@@ -208,14 +215,18 @@ func (r *Registration) check() (removed error) {
 	counted := r.Counted() // before Self, because count sets the number first
 	self := r.Self()
 	var verdict error
-	if err := r.dir.catalog.View(func(s catalog.Tx) error {
+	err := r.dir.catalog.View(func(s catalog.Tx) error {
 		p, ok, err := s.Peer(self.ID)
-		if registered := ok && p.Starts >= self.Starts && counted; err != nil || !registered && !s.Gone(self.ID) {
+		if err != nil {
 			return err
 		}
-		verdict, err = s.CheckPeer(self)
+		registered := ok && p.Starts >= self.Starts && counted
+		if registered || s.Gone(self.ID) {
+			verdict, err = s.CheckPeer(self)
+		}
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		r.log.Error("read the node table", "err", err)
 	}
 

@@ -18,8 +18,8 @@ import (
 // old node. It begins with one voter, and others join as empty nodes.
 //
 // [NoteRestore] first writes a marker file, which blocks every other use of the directory.
-// [Refound] removes it last, when the log, the catalog and node.json are durable. So a crash
-// leaves no usable half of a node.
+// [Refound] removes it last, when the log, the catalog and node.json are durable. So a node never
+// starts from a restore that a crash has interrupted.
 
 // RestoringName is the name of the marker file of a restore.
 const RestoringName = "restoring.json"
@@ -77,7 +77,8 @@ func Refound(dir, path string, audit ...catalog.Audit) (Identity, error) {
 	if err := makeDir(logDir(dir)); err != nil {
 		return Identity{}, err
 	}
-	if err := disk.Create(logPath(dir), func(tmp string) error { return createRestoredLog(tmp, id, index, term) }); err != nil {
+	writeLog := func(tmp string) error { return createRestoredLog(tmp, id, index, term) }
+	if err := disk.Create(logPath(dir), writeLog); err != nil {
 		return Identity{}, err
 	}
 
@@ -104,5 +105,10 @@ func createRestoredLog(path string, id identity, index, term uint64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(store.Set(keyNode, []byte(id.Node)), store.SetUint64(keyCurrentTerm, term), store.SetUint64(keyInstalled, index), store.Close())
+	return errors.Join(
+		store.Set(keyNode, []byte(id.Node)),
+		store.SetUint64(keyCurrentTerm, term),
+		store.SetUint64(keyInstalled, index),
+		store.Close(),
+	)
 }

@@ -59,7 +59,9 @@ func (r *Roots) compareAll() {
 		r.mu.Unlock()
 		return
 	}
-	votes, voters := map[report]int{}, r.core.voters()
+
+	voters := r.core.voters()
+	votes := map[report]int{}
 	for _, id := range voters {
 		counted := map[report]bool{}
 		for _, rep := range r.reports[id] {
@@ -73,7 +75,8 @@ func (r *Roots) compareAll() {
 
 	r.update()
 	for rep, count := range votes {
-		if count <= len(voters)/2 { // tested first: each applied entry brings about a hundred reports here
+		// The cheap test comes first: this loop sees about a hundred reports for each applied entry.
+		if count <= len(voters)/2 {
 			continue
 		}
 		if own, ok := r.own.At(rep.seq); ok && own != rep.root {

@@ -20,7 +20,8 @@ import (
 // The seal is a prefix of the entry's Extensions, which raft does not use. GetLog removes it:
 //
 //	byte    1
-//	uint32  CRC-32C of index, term (both uint64), type (byte), the length of the extensions (uint64), these, and the data
+//	uint32  CRC-32C of: index (uint64), term (uint64), type (byte), length of the original
+//	        extensions (uint64), original extensions, data
 //
 // Numbers are big endian. A missing or wrong seal is damage. bbolt panics on a damaged page, and
 // each method turns that panic into an error.
@@ -105,8 +106,8 @@ func (s *sealedLog) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// readable checks the entries that raft reads at its start: the last one, and all after applied.
-func (s *sealedLog) readable(f logState, applied uint64) error {
+// checkReadable checks the entries that raft reads at its start: the last one, and all after applied.
+func (s *sealedLog) checkReadable(f logState, applied uint64) error {
 	var l raft.Log
 	for index := max(f.first, min(applied+1, f.last)); index > 0 && index <= f.last; index++ {
 		if err := s.GetLog(index, &l); errors.Is(err, artifact.ErrDamaged) {

@@ -42,8 +42,8 @@ const (
 	installID = "installed"
 )
 
-func newSnapshots(c *catalog.DB, l *diskGuard) *snapshots {
-	return &snapshots{catalog: c, guard: l, sends: make(task.Semaphore, maxSends), fsync: (*os.File).Sync}
+func newSnapshots(c *catalog.DB, guard *diskGuard) *snapshots {
+	return &snapshots{catalog: c, guard: guard, sends: make(task.Semaphore, maxSends), fsync: (*os.File).Sync}
 }
 
 // List returns the catalog's snapshot, or none before the first entry is applied.
@@ -84,11 +84,17 @@ func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 }
 
 // Create begins a local snapshot, or the installation of the leader's.
-func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64,
+	conf raft.Configuration, confIndex uint64, _ raft.Transport,
+) (raft.SnapshotSink, error) {
 	if version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("snapshot version %d is not supported", version)
 	}
-	return &sink{store: s, meta: raft.SnapshotMeta{Version: version, ID: installID, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}}, nil
+
+	meta := raft.SnapshotMeta{
+		Version: version, ID: installID, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex,
+	}
+	return &sink{store: s, meta: meta}, nil
 }
 
 // sink receives one snapshot.
@@ -123,14 +129,15 @@ func (k *sink) Write(p []byte) (n int, err error) {
 // take so long that the disk would count as hanging.
 const syncEvery = 32 << 20
 
-// fileWriter receives the bytes of an install after their seal is removed.
+// fileWriter writes a received snapshot to its file, after the Unsealer has removed the checksum.
 type fileWriter struct{ *sink }
 
 func (k fileWriter) Write(p []byte) (n int, err error) {
 	err = k.store.guard.write("write a received snapshot", func() error {
-		if err = fault.Error(fault.SnapshotReceive); err == nil {
-			n, err = k.file.Write(p)
+		if err := fault.Error(fault.SnapshotReceive); err != nil {
+			return err
 		}
+		n, err = k.file.Write(p)
 		return err
 	})
 
@@ -246,8 +253,11 @@ func (in *installed) Close() error {
 // entries if it cannot look up the term before them. The empty entry is never sent: the entry
 // before it is missing.
 func alignLog(log raft.LogStore, applied uint64, snapshot raft.SnapshotMeta) error {
+	if applied+1 >= snapshot.Index {
+		return nil
+	}
 	var entry raft.Log
-	if applied+1 >= snapshot.Index || log.GetLog(snapshot.Index, &entry) == nil && entry.Term == snapshot.Term {
+	if err := log.GetLog(snapshot.Index, &entry); err == nil && entry.Term == snapshot.Term {
 		return nil
 	}
 

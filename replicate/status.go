@@ -14,11 +14,11 @@ import (
 
 // Status is the state of one node.
 type Status struct {
-	ID            string    `json:"id"`      // of this node
+	ID            string    `json:"id"`      // the id of this node
 	Cluster       string    `json:"cluster"` // "" while unknown
 	Role          string    `json:"role"`    // leader, follower, candidate, shutdown; stopped for a Catalog
-	Leader        string    `json:"leader"`  // its id; "" while there is none
-	Term          uint64    `json:"term"`    // raft's
+	Leader        string    `json:"leader"`  // the leader's id; "" while there is none
+	Term          uint64    `json:"term"`    // the current Raft term
 	Applied       uint64    `json:"applied"` // index of the last entry that is in the catalog
 	Seq           int64     `json:"seq"`     // leaves of the Merkle tree
 	Root          tlog.Hash `json:"root"`    // root hash of that tree
@@ -39,8 +39,8 @@ type Status struct {
 	Version       string    `json:"version"`
 	Boot          string    `json:"boot"`        // random id of this boot
 	Starts        uint64    `json:"starts"`      // how often its directory was opened
-	LastIndex     uint64    `json:"lastIndex"`   // of the log
-	CommitIndex   uint64    `json:"commitIndex"` // as far as this node knows
+	LastIndex     uint64    `json:"lastIndex"`   // index of the last entry in the log
+	CommitIndex   uint64    `json:"commitIndex"` // highest index that this node knows to be committed
 	Refused       string    `json:"refused"`     // why the cluster has refused this node
 	Level         int       `json:"level"`       // feature level of the cluster
 	Profile       string    `json:"profile"`     // lan or wan; "" for a Catalog
@@ -106,8 +106,10 @@ func (n *Node) Slow() time.Duration { return n.core.guard.Slow() }
 // fill sets the fields that come from the catalog.
 func (st *Status) fill(ctx context.Context, c *catalog.DB) error {
 	s, err := c.Summary(ctx)
-	st.Seq, st.Root, st.Cluster, st.Level, st.Applied, st.Term = s.Seq, s.Root, s.Cluster, s.Level, s.Index, s.Term
-	st.Clock, st.Manifests, st.Conflicts, st.CatalogBytes = s.Clock, s.Manifests, s.Conflicts, s.Bytes
+	st.Cluster, st.Level = s.Cluster, s.Level
+	st.Applied, st.Term = s.Index, s.Term
+	st.Seq, st.Root, st.Clock = s.Seq, s.Root, s.Clock
+	st.Manifests, st.Conflicts, st.CatalogBytes = s.Manifests, s.Conflicts, s.Bytes
 	st.Databases, st.Frozen, st.OwnLog = s.Databases, s.Frozen, s.OwnLog
 
 	if bad := c.Damaged(); bad != nil {

@@ -31,7 +31,8 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 	}
 
 	known := ""
-	if err := d.db.Read(ctx, func(s catalog.Tx) error { known = s.DatabaseKey(name); return nil }); err != nil || known == key {
+	err = d.db.Read(ctx, func(s catalog.Tx) error { known = s.DatabaseKey(name); return nil })
+	if err != nil || known == key {
 		return err
 	}
 	if known != "" {
@@ -57,7 +58,8 @@ func (d SumDBs) TrustDatabase(ctx context.Context, key string) error {
 func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
 	var bad error
 	known := false
-	if err := d.db.Read(ctx, func(s catalog.Tx) (err error) { known, bad, err = s.KnowsHead(db, msg); return err }); err != nil || bad != nil || known {
+	err := d.db.Read(ctx, func(s catalog.Tx) (err error) { known, bad, err = s.KnowsHead(db, msg); return err })
+	if err != nil || bad != nil || known {
 		return errors.Join(err, bad)
 	}
 	if base < 0 {
@@ -65,7 +67,7 @@ func (d SumDBs) CommitTreeHead(ctx context.Context, db string, msg []byte, base 
 	}
 
 	fault.Point(fault.HeadCommit)
-	err := d.proposer.commit(ctx, catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof})
+	err = d.proposer.commit(ctx, catalog.HeadCommand{Database: db, Note: msg, Base: base, Proof: proof})
 	if err == nil {
 		fault.Point(fault.HeadCommitted)
 	}

@@ -10,8 +10,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// superviseRaft starts and stops the leader's duties, and trims the log. It ends raft when the
-// node closes, is refused, or has a disk fault.
+// superviseRaft starts and stops the tasks that run only on the leader, and trims the log. It ends
+// raft when the node closes, is refused, or has a disk fault.
 func (n *Node) superviseRaft(leading <-chan bool) {
 	tick := time.NewTicker(time.Minute)
 	defer tick.Stop()

@@ -34,8 +34,8 @@ type Network interface {
 }
 
 const (
-	rpcTimeout = 10 * time.Second // whatever the size of the message
-	idleConns  = 3                // per peer
+	rpcTimeout = 10 * time.Second // timeout of each Raft message, whatever its size
+	idleConns  = 3                // idle connections that are kept to each peer
 )
 
 type address string
@@ -74,7 +74,8 @@ func (l streamLayer) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c, err = l.conns.add(c); !errors.Is(err, errPaused) {
+		c, err = l.conns.add(c)
+		if !errors.Is(err, errPaused) {
 			return c, err
 		}
 	}
@@ -132,7 +133,9 @@ type netTransport struct {
 const pipelineStall = 2 * rpcTimeout
 
 func newNetTransport(t *raft.NetworkTransport) *netTransport {
-	return &netTransport{NetworkTransport: t, inbox: newInbox(t.Consumer()), stall: pipelineStall, open: map[*pipeline]bool{}}
+	return &netTransport{
+		NetworkTransport: t, inbox: newInbox(t.Consumer()), stall: pipelineStall, open: map[*pipeline]bool{},
+	}
 }
 
 func (t *netTransport) Consumer() <-chan raft.RPC {
@@ -153,7 +156,8 @@ func (t *netTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
 	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
-	if err == nil && resp.Term > req.Term && req.PrevLogEntry == 0 && len(req.Entries) == 0 {
+	isHeartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0
+	if err == nil && isHeartbeat && resp.Term > req.Term {
 		return fmt.Errorf("heartbeat of term %d: the node is in term %d: %w", req.Term, resp.Term, errDeposed)
 	}
 	return err
@@ -201,7 +205,9 @@ type pipeline struct {
 	t *netTransport
 }
 
-func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	stalled := time.AfterFunc(p.t.stall, func() { _ = p.Close() })
 	defer stalled.Stop()
 	return p.AppendPipeline.AppendEntries(req, resp)
@@ -285,7 +291,7 @@ func (o *openConns) paused() bool {
 	return o.hangs > 0
 }
 
-// closeAll requires o.mu.
+// closeAll closes all connections. The caller holds mu.
 func (o *openConns) closeAll() {
 	for c := range o.conns {
 		_ = c.Conn.Close()

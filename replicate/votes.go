@@ -27,16 +27,16 @@ import (
 // removed after the second. With it, a new leader can tell the extra voter from one that an
 // operator promoted:
 //
-//	dies after             the next leader
-//	the row is written     promotes the node, or, if it cannot vote now, removes the row
-//	the promotion          demotes one of the most crowded zone, as soon as it may
-//	the demotion           removes the row
+//	if the leader dies after   the next leader
+//	writing the row            promotes the node, or removes the row if the node cannot vote now
+//	the promotion              demotes a voter of the largest zone, as soon as that is safe
+//	the demotion               removes the row
 
 // voteChange is one step towards the wanted voters.
 type voteChange struct {
 	act    act
 	node   string
-	steady bool // not urgent; made only after it has remained next for Config.steady
+	steady bool // the change is not urgent, and waits until it has been wanted for Config.steady
 }
 
 type act int
@@ -51,13 +51,13 @@ const (
 
 // clusterView is the input of nextChange.
 type clusterView struct {
-	nodes  nodeStates
-	self   string
-	wanted int    // how many voters there should be
-	goal   int64  // seq up to which a candidate must hold every blob; -1: unknown, so no vote changes
-	before int64  // seq that the voters had acked before the last change
-	spread bool   // votes may move between zones
-	moving string // target of the current move; "": none
+	nodes      nodeStates
+	self       string
+	wanted     int    // how many voters there should be
+	goal       int64  // seq up to which a candidate must hold every blob; -1: unknown, so no vote changes
+	changeSeq  int64  // seq that the voters had acked before the last change
+	rebalance  bool   // votes may move between zones
+	moveTarget string // target of the current move; "": none
 }
 
 // nodeState is a node as the leader sees it.
@@ -82,19 +82,34 @@ func nextChange(v clusterView) voteChange {
 	}
 
 	zones, voters := v.nodes.byZone()
-	if v.moving != "" {
+	if v.moveTarget != "" {
 		return v.continueMove(zones, voters)
 	}
 
 	p, ok := v.nextVoter(v.nodes, zones)
-	switch q := v.nodes.quorum("", false); {
-	case !ok:
-	case voters < v.wanted && v.caughtUp() && v.nodes.quorum(p.ID, true).check("") == nil:
+	if !ok {
+		return voteChange{}
+	}
+	if voters < v.wanted && v.caughtUp() && v.hasQuorumWith(p) {
 		return voteChange{act: promote, node: p.ID}
-	case voters == v.wanted && v.spread && q.Alive == q.Voters && !p.unfit && largestZone(zones)-zones[p.Zone] >= 2:
+	}
+
+	q := v.nodes.quorum("", false)
+	mayMove := v.rebalance && voters == v.wanted && q.Alive == q.Voters
+	if mayMove && !p.unfit && isUnderrepresented(p.Zone, zones) {
 		return voteChange{act: move, node: p.ID, steady: true}
 	}
 	return voteChange{}
+}
+
+// hasQuorumWith reports whether enough voters would answer after a promotion of p.
+func (v clusterView) hasQuorumWith(p nodeState) bool {
+	return v.nodes.quorum(p.ID, true).check("") == nil
+}
+
+// isUnderrepresented reports whether zone has at least two voters fewer than the largest zone.
+func isUnderrepresented(zone string, zones map[string]int) bool {
+	return largestZone(zones)-zones[zone] >= 2
 }
 
 // continueMove returns the next step of the current move.
@@ -102,21 +117,26 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 	if !v.caughtUp() {
 		return voteChange{}
 	}
-	i := slices.IndexFunc(v.nodes, func(p nodeState) bool { return p.ID == v.moving })
+
+	endMove := voteChange{act: move}
+	i := slices.IndexFunc(v.nodes, func(p nodeState) bool { return p.ID == v.moveTarget })
 	switch {
-	case i < 0: // removed, or a node from before a restore
-		return voteChange{act: move}
+	case i < 0: // the target was removed, or is a node from before a restore
+		return endMove
 	case !v.nodes[i].Voter:
 		p, ok := v.nextVoter(v.nodes[i:i+1], zones)
-		if ok && voters == v.wanted && largestZone(zones)-zones[p.Zone] >= 2 && v.nodes.quorum(p.ID, true).check("") == nil {
+		stillUseful := ok && voters == v.wanted && isUnderrepresented(p.Zone, zones)
+		if stillUseful && v.hasQuorumWith(p) {
 			return voteChange{act: promote, node: p.ID}
 		}
-		return voteChange{act: move}
+		return endMove
 	case voters <= v.wanted:
-		return voteChange{act: move}
+		return endMove
 	}
+
+	// The target has its vote, so another voter must lose one.
 	from, ok := v.surplus(zones)
-	var silent []string // except from
+	var silent []string // the other voters that do not answer
 	for _, p := range v.nodes {
 		if p.Voter && p.ID != from.ID && !p.answers {
 			silent = append(silent, p.ID)
@@ -127,7 +147,7 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 	case len(silent) == 0 && ok:
 		return voteChange{act: demote, node: from.ID}
 	case len(silent) == 0:
-		return voteChange{act: move}
+		return endMove
 	case len(silent) == 1 && from.answers:
 		return voteChange{act: demote, node: silent[0], steady: true}
 	}
@@ -137,7 +157,8 @@ func (v clusterView) continueMove(zones map[string]int, voters int) voteChange {
 // caughtUp reports whether the last change is complete: all voters that answer hold the blobs
 // that the earlier voters had acked.
 func (v clusterView) caughtUp() bool {
-	return !slices.ContainsFunc(v.nodes, func(p nodeState) bool { return p.Voter && p.holds >= 0 && p.holds < v.before })
+	lags := func(p nodeState) bool { return p.Voter && p.holds >= 0 && p.holds < v.changeSeq }
+	return !slices.ContainsFunc(v.nodes, lags)
 }
 
 // nextVoter returns the best candidate among those that hold every blob. It prefers the zone with
@@ -145,7 +166,10 @@ func (v clusterView) caughtUp() bool {
 func (v clusterView) nextVoter(nodes nodeStates, zones map[string]int) (nodeState, bool) {
 	var able nodeStates
 	for _, p := range nodes {
-		if p.Member && !p.Voter && p.Role == catalog.RoleVoter && !p.Held && p.answers && p.holds >= v.goal {
+		nonvoter := p.Member && !p.Voter
+		mayVote := p.Role == catalog.RoleVoter && !p.Held
+		ready := p.answers && p.holds >= v.goal
+		if nonvoter && mayVote && ready {
 			able = append(able, p)
 		}
 	}
@@ -163,7 +187,8 @@ func (v clusterView) nextVoter(nodes nodeStates, zones map[string]int) (nodeStat
 func (v clusterView) surplus(zones map[string]int) (nodeState, bool) {
 	var able nodeStates
 	for _, p := range v.nodes {
-		if p.Voter && p.ID != v.self && p.ID != v.moving && zones[p.Zone] > 1 {
+		keepsVote := p.ID == v.self || p.ID == v.moveTarget
+		if p.Voter && !keepsVote && zones[p.Zone] > 1 {
 			able = append(able, p)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 // votesOf parses nodes such as "a1v b1-": zone, id and flags. The first node leads.
 func votesOf(text string) clusterView {
-	v := clusterView{wanted: 3, goal: 9, before: 9, spread: true}
+	v := clusterView{wanted: 3, goal: 9, changeSeq: 9, rebalance: true}
 	for _, f := range strings.Fields(text) {
 		p := nodeState{Peer: catalog.Peer{ID: f[:2], Zone: f[:1], Role: catalog.RoleVoter, Member: true}, answers: true, holds: 9}
 		for _, c := range f[2:] {
@@ -94,13 +94,13 @@ func TestNextVote(t *testing.T) {
 		{"no zone is crowded any more", "a1v b1v c1v d1v", "d1", "move"},
 	} {
 		v := votesOf(tt.nodes)
-		v.moving = tt.moving
+		v.moveTarget = tt.moving
 		if got := fmt.Sprint(nextChange(v)); got != tt.want {
 			t.Errorf("%s: %s, moving %q: %s, want %s", tt.name, tt.nodes, tt.moving, got, tt.want)
 		}
 	}
 	v := votesOf("a1v a2v a3v b1")
-	if v.spread = false; nextChange(v) != (voteChange{}) {
+	if v.rebalance = false; nextChange(v) != (voteChange{}) {
 		t.Errorf("below its feature level: %v", nextChange(v))
 	}
 	v = votesOf("a1v b1")

@@ -11,9 +11,10 @@ import (
 
 // futures counts raft's unanswered futures.
 //
-// When raft 1.7.3 ends, it never answers the entries that the catalog has not applied. So the
-// node first waits for the answers, which a leader that cannot commit gives when its lease ends.
-// If that takes too long, the open futures end with raft.ErrRaftShutdown.
+// When raft 1.7.3 shuts down, it never answers the futures of entries that are not applied yet. So
+// the node waits for the answers before it shuts raft down. Even a leader that cannot commit
+// answers, when its lease ends. If that takes too long, the open futures fail with
+// raft.ErrRaftShutdown.
 type futures struct {
 	mu    sync.Mutex
 	open  int           // guarded by mu
@@ -77,7 +78,7 @@ func (fs *futures) end() {
 
 // drain refuses new futures, and reports whether the open ones were answered in time. Call it
 // only once.
-func (fs *futures) drain(patience time.Duration) bool {
+func (fs *futures) drain(timeout time.Duration) bool {
 	fs.mu.Lock()
 	fs.ended = true
 	idle := make(chan struct{})
@@ -91,7 +92,7 @@ func (fs *futures) drain(patience time.Duration) bool {
 	select {
 	case <-idle:
 		return true
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		if fs.abandoned != nil {
 			close(fs.abandoned)
 		}

@@ -146,7 +146,7 @@ func distantCluster(t *testing.T, profile string, trip func(string) (time.Durati
 	c := newDistantCluster(t)
 	c.config = func(i int, conf *Config) {
 		conf.Profile, conf.Monitor = profile, fakeMonitor{trip: trip}
-		conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcile = time.Second, 250*time.Millisecond, time.Second
+		conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = time.Second, 250*time.Millisecond, time.Second
 		conf.Self.Zone = fmt.Sprint("zone", i)
 	}
 	c.grow(3)
@@ -230,7 +230,7 @@ func TestMixedProfiles(t *testing.T) {
 		c := newDistantCluster(t)
 		c.config = func(i int, conf *Config) {
 			conf.Profile = []string{ProfileWAN, ProfileWAN, ProfileLAN}[i]
-			conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcile = time.Second, 3*time.Second, time.Second // the followers receive only heartbeats
+			conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = time.Second, 3*time.Second, time.Second // the followers receive only heartbeats
 		}
 		c.grow(3)
 		c.lead("a leader with wan", func(lead *Node) error {
@@ -253,7 +253,7 @@ func TestOfficesOverlapByALease(t *testing.T) {
 		c.net.way = func() time.Duration { return time.Millisecond }
 		c.config = func(i int, conf *Config) {
 			conf.Profile = []string{ProfileWAN, ProfileLAN, ProfileLAN}[i]
-			conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcile = time.Second, 250*time.Millisecond, time.Second
+			conf.HeartbeatTimeout, conf.CommitTimeout, conf.reconcileInterval = time.Second, 250*time.Millisecond, time.Second
 		}
 		c.grow(3)
 		old, beside := c.nodes[0], time.Duration(0)

@@ -48,7 +48,8 @@ func (l *Link) acceptAll() {
 		c := &conn{Conn: nc, link: l}
 		if !l.conns.add(c, true) {
 			if l.ctx.Err() == nil { // a link that is closing takes no connection either
-				l.logRefusal(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds", maxConns))
+				l.logRefusal(nc.RemoteAddr().String(), Refuse(Busy, "there are %d connections already, the most that this node holds",
+					maxConns))
 			}
 			nc.Close()
 			continue
@@ -56,7 +57,8 @@ func (l *Link) acceptAll() {
 
 		l.wg.Go(func() { l.handshake(c) })
 		if old := l.conns.excess(); old != nil {
-			l.logRefusal(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time", maxHandshakes))
+			l.logRefusal(old.RemoteAddr().String(), Refuse(Busy, "a handshake was cut off: it was the oldest of more than %d at the same time",
+				maxHandshakes))
 			old.Close()
 		}
 	}

@@ -251,7 +251,8 @@ func (n *former) existing(seen map[string]formState) (cluster string, ask []Memb
 		}
 
 		if cluster != "" && c != cluster {
-			n.warn("the nodes in --join belong to different clusters, so this one joins none: correct --join", "cluster", cluster, "other", c)
+			n.warn("the nodes in --join belong to different clusters, so this one joins none: correct --join",
+				"cluster", cluster, "other", c)
 			return "", nil
 		}
 		cluster = c
@@ -275,7 +276,8 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 		return p, false
 	}
 	if nodes := n.possibleNodes(); nodes >= 2*n.expect {
-		n.warn("--bootstrap-expect is not more than half of the addresses in --join, so that two clusters could be founded; this node founds none: raise it, or name fewer addresses", "expect", n.expect, "addresses", nodes)
+		n.warn("--bootstrap-expect is not more than half of the addresses in --join, so that two clusters could be founded; this node founds none: raise it, or name fewer addresses",
+			"expect", n.expect, "addresses", nodes)
 		return p, false
 	}
 
@@ -286,7 +288,8 @@ func (n *former) suggest(seen map[string]formState) (p Proposal, ok bool) {
 			return p, false // a cluster exists
 		case !st.Ready || st.Proposal != nil || st.Expect == 0:
 		case st.Expect != n.expect:
-			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect", "node", st.Hello.String(), "expect", n.expect, "other", st.Expect)
+			n.warn("another node expects another number of nodes: start all with the same --bootstrap-expect",
+				"node", st.Hello.String(), "expect", n.expect, "other", st.Expect)
 		case slices.Contains(st.Sees, self.Node) && id == st.Hello.Node && st.Hello.Address != "":
 			free = append(free, st.Hello.Member())
 		}
@@ -372,7 +375,8 @@ func (n *former) broadcast(ctx context.Context, p Proposal, path string) []error
 	var wg sync.WaitGroup
 	for i, m := range p.Servers[1:] {
 		wg.Go(func() {
-			_, errs[i+1] = n.link.Call(ctx, Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: path}, body, maxText)
+			q := Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: path}
+			_, errs[i+1] = n.link.Call(ctx, q, body, maxText)
 		})
 	}
 	wg.Wait()

@@ -96,7 +96,8 @@ func (l *Link) servePropose(w http.ResponseWriter, r *http.Request) {
 
 	f := l.forming.Load()
 	if f == nil {
-		http.Error(w, "this node does not take part in founding a cluster now: it is starting, or has one", http.StatusServiceUnavailable)
+		http.Error(w, "this node does not take part in founding a cluster now: it is starting, or has one",
+			http.StatusServiceUnavailable)
 		return
 	}
 
@@ -121,7 +122,8 @@ func (f *forming) accept(p Proposal, from string) error {
 	defer f.mu.Unlock()
 	switch {
 	case p.Servers[0].ID != from:
-		return Refuse(Refused, "only the lowest of the nodes proposes, that is %s and not %s", short(p.Servers[0].ID), short(from))
+		return Refuse(Refused, "only the lowest of the nodes proposes, that is %s and not %s",
+			short(p.Servers[0].ID), short(from))
 	case f.have != nil && f.have.Proposal.equal(p):
 		return nil // also if it is already formed
 	case self.Cluster != "":
@@ -129,9 +131,11 @@ func (f *forming) accept(p Proposal, from string) error {
 	case f.joined != "":
 		return Refuse(Refused, "%v is about to join cluster %s", self, short(f.joined))
 	case f.have != nil:
-		return Refuse(Refused, "%v has accepted another proposal, of node %s for %s, and only that node can take it back", self, short(f.have.Proposal.Servers[0].ID), names(f.have.Proposal.Servers))
+		return Refuse(Refused, "%v has accepted another proposal, of node %s for %s, and only that node can take it back",
+			self, short(f.have.Proposal.Servers[0].ID), names(f.have.Proposal.Servers))
 	case p.Expect != f.expect:
-		return Refuse(Refused, "%v expects %d nodes, the proposal is for %d: start all with the same --bootstrap-expect", self, f.expect, p.Expect)
+		return Refuse(Refused, "%v expects %d nodes, the proposal is for %d: start all with the same --bootstrap-expect",
+			self, f.expect, p.Expect)
 	case !p.has(self.Node):
 		return Refuse(Refused, "the proposal is for %s, and this is %v", names(p.Servers), self)
 	}

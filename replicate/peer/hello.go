@@ -72,7 +72,8 @@ func (h Hello) check() error {
 	case h.Level < 0:
 		return fmt.Errorf("%d is not a feature level", h.Level)
 	case !isText(h.Name) || !isText(h.Zone) || !isText(h.Version):
-		return fmt.Errorf("%.80q, %.80q, %.80q: name, zone and version have at most 128 printable characters", h.Name, h.Zone, h.Version)
+		return fmt.Errorf("%.80q, %.80q, %.80q: name, zone and version have at most 128 printable characters",
+			h.Name, h.Zone, h.Version)
 	}
 	return nil
 }

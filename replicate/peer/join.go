@@ -110,7 +110,8 @@ func (l *Link) askToJoin(ctx context.Context, cluster string, m Member) (leader 
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 
-	resp, err := l.Do(ctx, Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: "/v1/join?cluster=" + url.QueryEscape(cluster)})
+	q := Request{Node: m.ID, Addr: m.Address, Method: "POST", Path: "/v1/join?cluster=" + url.QueryEscape(cluster)}
+	resp, err := l.Do(ctx, q)
 	if err != nil {
 		return leader, err
 	}

@@ -265,6 +265,8 @@ func (l *Link) serverTLS(offer *clientOffer) *tls.Config {
 			*offer = offerOf(h)
 			return nil, nil
 		},
-		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return l.config.Credentials.Certificate() },
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return l.config.Credentials.Certificate()
+		},
 	}
 }

@@ -81,7 +81,8 @@ func (l *Link) logRefusal(from string, r *Refusal) {
 	case l.refusals.allow(host+" "+r.Text, now):
 		l.log.Warn("a node or program was refused", "from", from, "class", string(r.Class), "err", r.Text)
 	case l.refusals.full(now) && l.logged.allow("refusals", now):
-		l.log.Warn("many different callers were refused; further ones of this minute are only counted, in modmirror_peer_refusals_total", "from", from, "class", string(r.Class))
+		l.log.Warn("many different callers were refused; further ones of this minute are only counted, in modmirror_peer_refusals_total",
+			"from", from, "class", string(r.Class))
 	}
 }
 

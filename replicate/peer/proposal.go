@@ -79,7 +79,8 @@ func parseRecord(b []byte) (record, error) {
 	}
 
 	if r.Format != 1 {
-		return record{}, fmt.Errorf("its format is %d, and this version of modmirror knows format 1: a later version may have written it", r.Format)
+		return record{}, fmt.Errorf("its format is %d, and this version of modmirror knows format 1: a later version may have written it",
+			r.Format)
 	}
 	if !isID(r.Node) || r.State != stateAccepted && r.State != stateFormed {
 		return record{}, fmt.Errorf("invalid node %.80q or state %.80q", r.Node, r.State)

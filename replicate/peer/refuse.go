@@ -103,7 +103,8 @@ func asRefusal(err error) *Refusal {
 
 // RefuseRemoved says that h was removed from the cluster.
 func RefuseRemoved(h Hello) *Refusal {
-	return Refuse(Removed, "%v was removed from cluster %s: to use that machine again, stop it, run modmirror cluster reset --keep-blobs, and start it with --join", h, short(h.Cluster))
+	return Refuse(Removed, "%v was removed from cluster %s: to use that machine again, stop it, run modmirror cluster reset --keep-blobs, and start it with --join",
+		h, short(h.Cluster))
 }
 
 // RefuseClone says that h runs on a copy or an old image of a data directory. known is the last
@@ -120,21 +121,25 @@ func RefuseStarting(h Hello) *Refusal {
 
 // RefuseName says that the name of h is taken.
 func RefuseName(h, owner Hello) *Refusal {
-	return Refuse(NameTaken, "the name %s belongs to another data directory (node %s, last at %s): give this node another --node-id; if that disk is lost: modmirror cluster remove %s", h.Name, owner.Node, owner.Address, h.Name)
+	return Refuse(NameTaken, "the name %s belongs to another data directory (node %s, last at %s): give this node another --node-id; if that disk is lost: modmirror cluster remove %s",
+		h.Name, owner.Node, owner.Address, h.Name)
 }
 
 // RefuseAddress says that a member has the address of the new node h. The refusal is not
 // permanent, because the member can be removed.
 func RefuseAddress(h Hello, owner Member) *Refusal {
-	return Refuse(OtherNode, "the address %s belongs to the member %s: if the disk of that one is lost, run modmirror cluster remove %[2]s on another node, and this one joins by itself; else give this one another address (--advertise)", h.Address, owner.Name)
+	return Refuse(OtherNode, "the address %s belongs to the member %s: if the disk of that one is lost, run modmirror cluster remove %[2]s on another node, and this one joins by itself; else give this one another address (--advertise)",
+		h.Address, owner.Name)
 }
 
 func refuseTwice(h, running Hello) *Refusal {
-	return Refuse(Twice, "%v has the id of another process that runs right now, at %s: one of them runs on a copy of the other's data directory. Stop the one that is the copy, run modmirror cluster reset --keep-blobs, and start it with --join", h, running.Address)
+	return Refuse(Twice, "%v has the id of another process that runs right now, at %s: one of them runs on a copy of the other's data directory. Stop the one that is the copy, run modmirror cluster reset --keep-blobs, and start it with --join",
+		h, running.Address)
 }
 
 func refuseForeign(h, self Hello) *Refusal {
-	return Refuse(ForeignCluster, "%v belongs to cluster %s, and %v to cluster %s: if the addresses in --join are right, one of them has an old data directory: stop it, move that away, and start it again", h, short(h.Cluster), self, short(self.Cluster))
+	return Refuse(ForeignCluster, "%v belongs to cluster %s, and %v to cluster %s: if the addresses in --join are right, one of them has an old data directory: stop it, move that away, and start it again",
+		h, short(h.Cluster), self, short(self.Cluster))
 }
 
 // refuseLeftBehind says that h's cluster was recovered without h, under a new id.
@@ -148,5 +153,6 @@ func refuseFresh(fresh, other Hello) *Refusal {
 }
 
 func refuseOther(want string, self Hello, at string) *Refusal {
-	return Refuse(OtherNode, "node %s was expected at %s, but %v answers there: an address was given to another node, or a data directory was replaced; if the disk of the expected one is lost: modmirror cluster remove %s", short(want), at, self, short(want))
+	return Refuse(OtherNode, "node %s was expected at %s, but %v answers there: an address was given to another node, or a data directory was replaced; if the disk of the expected one is lost: modmirror cluster remove %s",
+		short(want), at, self, short(want))
 }

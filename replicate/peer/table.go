@@ -250,7 +250,8 @@ func (t *Table) poll(ctx context.Context, m Member) {
 	if t.config.OwnStatus != nil {
 		own = t.config.OwnStatus(ctx)
 	}
-	b, err := t.config.Link.Call(ctx, Request{Node: m.ID, Addr: m.Address, Path: "/v1/status", poll: true}, own, maxStatus)
+	q := Request{Node: m.ID, Addr: m.Address, Path: "/v1/status", poll: true}
+	b, err := t.config.Link.Call(ctx, q, own, maxStatus)
 	if err == nil && !json.Valid(b) {
 		err = errors.New("its status is not JSON")
 	}

@@ -65,13 +65,15 @@ func refuseCertificate(err error, leaf *x509.Certificate, ours string, now time.
 	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok && e.Reason == x509.Expired {
 		return Refuse(ExpiredCertificate, "the certificate of %s is valid from %s to %s, but the verifying node's clock shows %s: set the clocks of both machines; if they are right, renew the file that --peer-cert names",
 			// The time is cut to the minute, so that repeated refusals are logged once.
-			leaf.Subject.CommonName, leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
+			leaf.Subject.CommonName,
+			leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339),
 			now.UTC().Format("2006-01-02T15:04Z"))
 	}
 	if theirs := nameOf(leaf); theirs != ours {
 		return refuseToken(theirs, ours)
 	}
-	return Refuse(ForeignCertificate, "the certificate of %s is signed by %s, which is not the authority that is trusted here (%v): %s", leaf.Subject.CommonName, leaf.Issuer.CommonName, err, sameToken)
+	return Refuse(ForeignCertificate, "the certificate of %s is signed by %s, which is not the authority that is trusted here (%v): %s",
+		leaf.Subject.CommonName, leaf.Issuer.CommonName, err, sameToken)
 }
 
 func refuseToken(theirs, ours string) *Refusal {
@@ -105,7 +107,8 @@ func refusedAccept(err error, offer clientOffer, ours string, now time.Time) *Re
 		if offer.name != ours && offer.name != "" {
 			return refuseToken(offer.name, ours)
 		}
-		return Refuse(ForeignCertificate, "the dialing node does not accept this node's certificate, its log says why: %s; and set the clocks of both machines", sameToken)
+		return Refuse(ForeignCertificate, "the dialing node does not accept this node's certificate, its log says why: %s; and set the clocks of both machines",
+			sameToken)
 	}
 	return nil
 }
@@ -121,7 +124,8 @@ func refusedDial(err error, addr string, leaf *x509.Certificate, now time.Time) 
 	case isAlert(err, alertExpired) && leaf != nil:
 		r = refuseCertificate(x509.CertificateInvalidError{Cert: leaf, Reason: x509.Expired}, leaf, "", now)
 	case isAlert(err, alertUnknownCA, alertBadCertificate, alertUnknown):
-		r = Refuse(ForeignCertificate, "it does not accept this node's certificate (%v), its log says why: %s", err, sameToken)
+		r = Refuse(ForeignCertificate, "it does not accept this node's certificate (%v), its log says why: %s",
+			err, sameToken)
 	case isAlert(err, alertNoCertificate):
 		r = Refuse(NoCertificate, "it wants a certificate, and this node has shown none")
 	case isAlert(err, alertProtocolVersion):

@@ -49,7 +49,8 @@ func ParseToken(s string) (Token, error) {
 	mark, rest, ok1 := strings.Cut(s, ".")
 	secret, sum, ok2 := strings.Cut(rest, ".")
 	if !ok1 || !ok2 || mark != tokenMark {
-		return t, fmt.Errorf("malformed cluster token: it has the form %s.SECRET.CHECKSUM, as `modmirror cluster token` prints it", tokenMark)
+		return t, fmt.Errorf("malformed cluster token: it has the form %s.SECRET.CHECKSUM, as `modmirror cluster token` prints it",
+			tokenMark)
 	}
 	if tokenSum(mark+"."+secret) != sum {
 		return t, errors.New("malformed cluster token: its checksum is wrong, so a character was changed or lost: copy it again")

@@ -141,7 +141,7 @@ type Module struct {
 	Info, Mod []byte
 	Zip       artifact.Ref
 	ZipSum    string
-	ID        int64 // of its record
+	ID        int64 // the number of its record in the database
 }
 
 // AddModule makes up a module version whose go.mod file has the given text, and appends its record.
@@ -163,7 +163,8 @@ func (d *Database) module(path, version, gomod string) Module {
 	}
 }
 
-// Private makes up a module version, and returns the publication of all its parts with a record for the cluster's own log.
+// Private makes up a module version, and returns the publication of all its parts with a record for
+// the cluster's own log.
 func Private(tb testing.TB, path, version, gomod string) artifact.Publication {
 	tb.Helper()
 	d := Database{tb: tb}
@@ -179,7 +180,8 @@ func (m Module) Private() artifact.Publication {
 	}}
 }
 
-// Publication returns the publication of m with all its parts and a record proven in the tree of size records.
+// Publication returns the publication of m with all its parts. Its record is proven in the tree of
+// the given size.
 func (d *Database) Publication(m Module, size int64) artifact.Publication {
 	d.tb.Helper()
 	man, err := artifact.NewManifest(m.Version, d.Record(m.ID, size))

@@ -45,7 +45,7 @@ type Net struct {
 	done sync.WaitGroup
 
 	mu      sync.Mutex
-	links   map[[2]string]Link // guarded by mu; from, to
+	links   map[[2]string]Link // guarded by mu; by sender and receiver
 	changed chan struct{}      // guarded by mu; closed when links changes
 }
 
@@ -127,20 +127,21 @@ func (n *Net) link(from, to string) (Link, <-chan struct{}) {
 
 // pipe is one connection through the network.
 type pipe struct {
-	n       *Net
-	ctx     context.Context // ends with the connection
-	end     context.CancelFunc
-	a, b    string // the dialing and the dialed node
-	up, out *net.TCPConn
+	n              *Net
+	ctx            context.Context // ends with the connection
+	end            context.CancelFunc
+	client, server string // the dialing and the dialed node
+	in, out        *net.TCPConn
 }
 
 // carry proxies c to the named node.
 func (n *Net) carry(c *net.TCPConn, name, target string) {
-	p := &pipe{n: n, a: n.who(c), b: name, up: c}
+	p := &pipe{n: n, client: n.who(c), server: name, in: c}
 	p.ctx, p.end = context.WithCancel(n.ctx)
 	defer p.end()
 	defer c.Close()
-	if p.pass(p.a, p.b) != nil || p.pass(p.b, p.a) != nil { // a stall also delays SYN and SYN-ACK
+
+	if p.pass(p.client, p.server) != nil || p.pass(p.server, p.client) != nil { // a stall also delays SYN and SYN-ACK
 		reset(c)
 		return
 	}
@@ -153,8 +154,8 @@ func (n *Net) carry(c *net.TCPConn, name, target string) {
 	defer out.Close()
 
 	var both sync.WaitGroup
-	both.Go(func() { p.pump(p.out, p.up, p.a, p.b) })
-	both.Go(func() { p.pump(p.up, p.out, p.b, p.a) })
+	both.Go(func() { p.pump(p.out, p.in, p.client, p.server) })
+	both.Go(func() { p.pump(p.in, p.out, p.server, p.client) })
 	n.done.Go(p.watch)
 	both.Wait()
 }
@@ -168,10 +169,10 @@ func reset(c *net.TCPConn) {
 // watch resets the connection when its link is cut, and closes both ends when it is over.
 func (p *pipe) watch() {
 	for {
-		there, changed := p.n.link(p.a, p.b)
-		back, _ := p.n.link(p.b, p.a)
+		there, changed := p.n.link(p.client, p.server)
+		back, _ := p.n.link(p.server, p.client)
 		if there.Cut || back.Cut {
-			reset(p.up)
+			reset(p.in)
 			reset(p.out)
 			p.end()
 		}
@@ -179,7 +180,7 @@ func (p *pipe) watch() {
 		select {
 		case <-changed:
 		case <-p.ctx.Done():
-			_ = p.up.Close() // ends the pumps
+			_ = p.in.Close() // ends the pumps
 			_ = p.out.Close()
 			return
 		}

@@ -40,16 +40,20 @@ func socketOf(local, remote *net.TCPAddr) (string, error) {
 	}
 
 	for line := range bytes.Lines(b) {
-		f := strings.Fields(string(line)) // sl local remote state queues timer retransmits uid timeout inode
-		if len(f) > 9 && f[1] == inTable(local) && f[2] == inTable(remote) && f[9] != "0" {
-			return "socket:[" + f[9] + "]", nil
+		// The columns are: sl local remote state queues timer retransmits uid timeout inode.
+		f := strings.Fields(string(line))
+		if len(f) < 10 {
+			continue
+		}
+		if inode := f[9]; f[1] == procAddress(local) && f[2] == procAddress(remote) && inode != "0" {
+			return "socket:[" + inode + "]", nil
 		}
 	}
 	return "", nil
 }
 
-// inTable formats an address as /proc/net/tcp does on a little-endian machine.
-func inTable(a *net.TCPAddr) string {
+// procAddress formats an address as /proc/net/tcp does on a little-endian machine.
+func procAddress(a *net.TCPAddr) string {
 	ip := a.IP.To4()
 	return fmt.Sprintf("%02X%02X%02X%02X:%04X", ip[3], ip[2], ip[1], ip[0], a.Port)
 }

@@ -10,7 +10,7 @@
 //	err = b.Command(ctx, "modmirror", "serve").Start() // listens at 10.77.2.1, and on a loopback of its own
 //	conn, err := a.Dial(ctx, "tcp", "10.77.2.1:3000")
 //	n.Set("eu", "us", wannet.Policy{Block: true}) // one way
-//	n.Between("us", "eu").Delivered.Bytes         // that arrived so far
+//	n.Between("us", "eu").Delivered.Bytes         // the bytes that have arrived so far
 //
 // Nothing above IP is simulated, so the kernel's TCP reacts to delay, loss and full queues.
 //

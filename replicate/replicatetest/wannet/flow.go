@@ -4,11 +4,12 @@ import "sync/atomic"
 
 // flow carries and counts the packets from one host to another.
 type flow struct {
-	from, to string // names
+	from, to string // the names of the two hosts
 	link     atomic.Pointer[link]
-	hand     func([]byte) error // writes to the other host's device
+	deliver  func([]byte) error // writes to the other host's device
 
-	counts [5]struct{ packets, bytes, payload atomic.Int64 } // indexed by fate; the underway slot counts all sent packets
+	// counts is indexed by fate. The slot of underway counts all packets that were sent.
+	counts [5]struct{ packets, bytes, payload atomic.Int64 }
 }
 
 func (f *flow) count(what fate, b []byte) {
@@ -24,12 +25,15 @@ func payload(b []byte) int {
 	if len(b) < 20 {
 		return 0
 	}
-	above := len(b) - int(b[0]&15)*4
-	switch {
-	case b[9] == tcp && above >= 20:
-		return max(above-int(b[len(b)-above+12]>>4)*4, 0)
-	case b[9] == udp:
-		return max(above-8, 0)
+
+	ipHeader := int(b[0]&15) * 4
+	segment := len(b) - ipHeader
+	switch protocol := b[9]; {
+	case protocol == tcp && segment >= 20:
+		tcpHeader := int(b[ipHeader+12]>>4) * 4
+		return max(segment-tcpHeader, 0)
+	case protocol == udp:
+		return max(segment-8, 0)
 	}
 	return 0
 }
@@ -48,7 +52,7 @@ func (f *flow) send(b []byte) {
 
 // arrive delivers a packet. If the device refuses it, it counts as dropped by a full queue.
 func (f *flow) arrive(b []byte) {
-	if f.hand(b) != nil {
+	if f.deliver(b) != nil {
 		f.count(full, b)
 		return
 	}

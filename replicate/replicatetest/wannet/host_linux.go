@@ -31,10 +31,10 @@ const (
 	wanMTU  = 1500
 )
 
-// Name returns the name.
+// Name returns the name that was given to [Net.Host].
 func (h *Host) Name() string { return h.name }
 
-// Addr returns the address.
+// Addr returns the IP address at which other hosts reach this one.
 func (h *Host) Addr() netip.Addr { return h.addr }
 
 func (h *Host) namespace() string { return fmt.Sprintf("%s%d-%s", prefix, os.Getpid(), h.name) }
@@ -87,8 +87,8 @@ func (h *Host) close() error {
 	return removeNamespace(h.namespace())
 }
 
-// hand delivers a packet to the host.
-func (h *Host) hand(b []byte) error {
+// deliver delivers a packet to the host.
+func (h *Host) deliver(b []byte) error {
 	_, err := h.tun.Write(b)
 	return err
 }

@@ -47,7 +47,10 @@ func removeLeftovers() error {
 		rest, ours := strings.CutPrefix(e.Name(), prefix)
 		owner, _, _ := strings.Cut(rest, "-")
 		pid, err := strconv.Atoi(owner)
-		if !ours || err != nil || pid <= 0 || !errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
+		if !ours || err != nil || pid <= 0 {
+			continue
+		}
+		if ownerGone := errors.Is(syscall.Kill(pid, 0), syscall.ESRCH); !ownerGone {
 			continue
 		}
 		if err := removeNamespace(e.Name()); err != nil {

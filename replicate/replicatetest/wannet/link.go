@@ -7,20 +7,22 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"modmirror/mirror/base/fairshare/task"
 )
 
 // link carries the packets of one direction between two zones or hosts. They share its policy,
 // rate and queue.
 type link struct {
-	wake chan struct{} // tells run that the next due time has changed
+	wake task.Signal // tells run that the next due time has changed
 
-	mu     sync.Mutex
-	policy Policy     // guarded by mu, like all below
-	dice   *rand.Rand // random source; drawn twice for every packet, so runs are repeatable
-	free   time.Time  // when the queue will be empty
-	held   int64      // bytes under way
-	seq    uint64
-	way    packets
+	mu       sync.Mutex
+	policy   Policy     // guarded by mu, like all below
+	random   *rand.Rand // is used exactly twice for every packet, so that runs are repeatable
+	emptyAt  time.Time  // when the queue will be empty
+	held     int64      // bytes in flight
+	seq      uint64
+	inFlight packets
 }
 
 // fate is the outcome of a packet.
@@ -46,7 +48,7 @@ type packet struct {
 func newLink(seed uint64, from, to string) *link {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(from + "\x00" + to)) // never fails
-	return &link{wake: make(chan struct{}, 1), dice: rand.New(rand.NewPCG(seed, h.Sum64()))}
+	return &link{wake: task.NewSignal(), random: rand.New(rand.NewPCG(seed, h.Sum64()))}
 }
 
 func (l *link) set(p Policy) {
@@ -54,7 +56,7 @@ func (l *link) set(p Policy) {
 	defer l.mu.Unlock()
 	l.policy = p
 	if p.Rate == 0 {
-		l.free = time.Time{}
+		l.emptyAt = time.Time{}
 	}
 }
 
@@ -71,28 +73,28 @@ func (l *link) send(f *flow, b []byte) fate {
 	defer l.mu.Unlock()
 
 	p, now, size := l.policy, time.Now(), int64(len(b))
-	loss, jitter := l.dice.Float64(), l.dice.Float64()
+	loss, jitter := l.random.Float64(), l.random.Float64()
 	if p.Block {
 		return blocked
 	}
 
 	due := now
 	if p.Rate > 0 {
-		if l.free.Before(now) {
-			l.free = now
+		if l.emptyAt.Before(now) {
+			l.emptyAt = now
 		}
-		if waiting := int64(l.free.Sub(now).Seconds() * float64(p.Rate) / 8); waiting+size > p.queue() {
+		if waiting := int64(l.emptyAt.Sub(now).Seconds() * float64(p.Rate) / 8); waiting+size > p.queue() {
 			return full
 		}
-		l.free = l.free.Add(time.Duration(float64(size*8) / float64(p.Rate) * float64(time.Second)))
-		due = l.free
+		l.emptyAt = l.emptyAt.Add(time.Duration(float64(size*8) / float64(p.Rate) * float64(time.Second)))
+		due = l.emptyAt
 	}
 	if loss < p.Loss { // after the queue: a lost packet uses bandwidth too
 		return lost
 	}
 
 	due = due.Add(p.Delay + time.Duration(jitter*float64(p.Jitter)))
-	if due.Equal(now) && len(l.way) == 0 {
+	if due.Equal(now) && len(l.inFlight) == 0 {
 		return arrived
 	}
 
@@ -101,18 +103,11 @@ func (l *link) send(f *flow, b []byte) fate {
 	}
 	l.held += size
 	l.seq++
-	heap.Push(&l.way, packet{append([]byte(nil), b...), f, due, l.seq})
-	if l.way[0].seq == l.seq {
-		l.rouse()
+	heap.Push(&l.inFlight, packet{append([]byte(nil), b...), f, due, l.seq})
+	if l.inFlight[0].seq == l.seq {
+		l.wake.Notify()
 	}
 	return underway
-}
-
-func (l *link) rouse() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
 }
 
 // run delivers packets when they are due, until ctx ends.
@@ -148,11 +143,11 @@ func (l *link) take(ready []packet) ([]packet, time.Duration) {
 	defer l.mu.Unlock()
 
 	now := time.Now()
-	for len(l.way) > 0 {
-		if wait := l.way[0].due.Sub(now); wait > 0 {
+	for len(l.inFlight) > 0 {
+		if wait := l.inFlight[0].due.Sub(now); wait > 0 {
 			return ready, wait
 		}
-		p := heap.Pop(&l.way).(packet)
+		p := heap.Pop(&l.inFlight).(packet)
 		l.held -= int64(len(p.bytes))
 		ready = append(ready, p)
 	}

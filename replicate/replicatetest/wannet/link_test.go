@@ -22,7 +22,7 @@ func cross(t *testing.T, seed uint64, p Policy, packets, size int, pause time.Du
 		begin := time.Now()
 		l := newLink(seed, "a", "b")
 		l.set(p)
-		f := &flow{hand: func(b []byte) error {
+		f := &flow{deliver: func(b []byte) error {
 			got = append(got, arrival{b[0], time.Since(begin)})
 			return nil
 		}}
@@ -103,7 +103,7 @@ func TestLoss(t *testing.T) {
 func TestDiceOfEachPacket(t *testing.T) {
 	l, o := newLink(1, "a", "b"), newLink(1, "a", "b")
 	o.set(Policy{Loss: 0.5})
-	f := &flow{hand: func([]byte) error { return nil }}
+	f := &flow{deliver: func([]byte) error { return nil }}
 	for range 50 {
 		l.send(f, []byte{1})
 		o.send(f, []byte{1})

@@ -9,10 +9,10 @@ import (
 
 // Config configures a Net. The zero Config is valid.
 type Config struct {
-	Seed uint64 // of the losses and of the jitter
+	Seed uint64 // the seed of the random losses and jitter
 }
 
-// Net is a network of hosts in zones. Close it.
+// Net is a network of hosts in zones. The caller must close it.
 type Net struct {
 	seed uint64
 	ctx  context.Context // ended by Close
@@ -21,9 +21,9 @@ type Net struct {
 
 	mu    sync.RWMutex
 	hosts map[string]*Host    // guarded by mu, like all below
-	zones map[string]int      // the third byte of their addresses
+	zones map[string]int      // the third byte of the addresses in each zone
 	sizes map[string]int      // number of hosts in each zone
-	links map[[2]string]*link // from, to; of zones, and of hosts that have a policy of their own
+	links map[[2]string]*link // by sender and receiver: two zones, or two hosts with their own policy
 }
 
 // New returns a network without hosts. It removes the leftovers of killed runs.
@@ -34,17 +34,27 @@ func New(c Config) (*Net, error) {
 	if err := removeLeftovers(); err != nil {
 		return nil, err
 	}
-	n := &Net{seed: c.Seed, hosts: map[string]*Host{}, zones: map[string]int{}, sizes: map[string]int{}, links: map[[2]string]*link{}}
+
+	n := &Net{
+		seed:  c.Seed,
+		hosts: map[string]*Host{},
+		zones: map[string]int{},
+		sizes: map[string]int{},
+		links: map[[2]string]*link{},
+	}
 	n.ctx, n.end = context.WithCancel(context.Background())
 	return n, nil
 }
 
-// Host adds a host to a zone, which is new if no other host is in it. The n-th host of the m-th zone has the address 10.77.m.n.
-// Hosts and zones have different names, of letters, digits and dashes.
+// Host adds a host to a zone, and creates the zone if necessary. The n-th host of the m-th zone has
+// the address 10.77.m.n. Names consist of letters, digits and dashes. A host cannot have the name
+// of a zone.
 func (n *Net) Host(name, zone string) (*Host, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.hosts[name] != nil || n.zones[name] > 0 || n.hosts[zone] != nil || name == zone {
+
+	nameTaken := n.hosts[name] != nil || n.zones[name] > 0 || name == zone
+	if nameTaken || n.hosts[zone] != nil {
 		return nil, fmt.Errorf("host %q in zone %q: a host or a zone has that name", name, zone)
 	}
 
@@ -55,7 +65,9 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	if m > 254 || n.sizes[zone] > 253 {
 		return nil, fmt.Errorf("host %q in zone %q: there are too many", name, zone)
 	}
-	h := &Host{name: name, zone: zone, addr: netip.AddrFrom4([4]byte{10, 77, byte(m), byte(n.sizes[zone] + 1)}), to: map[netip.Addr]*flow{}}
+
+	addr := netip.AddrFrom4([4]byte{10, 77, byte(m), byte(n.sizes[zone] + 1)})
+	h := &Host{name: name, zone: zone, addr: addr, to: map[netip.Addr]*flow{}}
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("host %q: %w", name, err)
 	}
@@ -68,19 +80,20 @@ func (n *Net) Host(name, zone string) (*Host, error) {
 	return h, nil
 }
 
-// connect makes the flows between a new host and the others. The caller has n.mu.
+// connect makes the flows between a new host and the others. The caller holds n.mu.
 func (n *Net) connect(h *Host) {
 	for _, o := range n.hosts {
 		for _, pair := range [][2]*Host{{h, o}, {o, h}} {
 			from, to := pair[0], pair[1]
-			f := &flow{from: from.name, to: to.name, hand: to.hand}
+			f := &flow{from: from.name, to: to.name, deliver: to.deliver}
 			f.link.Store(n.linkOf([2]string{from.zone, to.zone}))
 			from.to[to.addr] = f
 		}
 	}
 }
 
-// linkOf returns the link between two names, a new one with the zero policy if there is none. The caller has n.mu.
+// linkOf returns the link between two names. If there is none, it creates one with the zero policy.
+// The caller holds n.mu.
 func (n *Net) linkOf(pair [2]string) *link {
 	if l := n.links[pair]; l != nil {
 		return l
@@ -122,7 +135,7 @@ func (n *Net) Set(from, to string, p Policy) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.named(from, to).set(p)
+	n.linkByNames(from, to).set(p)
 }
 
 // Both is Set in both directions.
@@ -135,7 +148,7 @@ func (n *Net) Both(a, b string, p Policy) {
 func (n *Net) Unset(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.named(from, to) // panics on unknown names
+	n.linkByNames(from, to) // panics on unknown names
 	a, b := n.hosts[from], n.hosts[to]
 	a.to[b.addr].link.Store(n.linkOf([2]string{a.zone, b.zone}))
 }
@@ -147,12 +160,12 @@ func (n *Net) Policy(from, to string) Policy {
 	if a, b := n.hosts[from], n.hosts[to]; a != nil && b != nil {
 		return a.to[b.addr].link.Load().get()
 	}
-	return n.named(from, to).get()
+	return n.linkByNames(from, to).get()
 }
 
-// named returns the link between two zones or two hosts. Two hosts get their own link. The caller
+// linkByNames returns the link between two zones or two hosts. Two hosts get their own link. The caller
 // holds n.mu.
-func (n *Net) named(from, to string) *link {
+func (n *Net) linkByNames(from, to string) *link {
 	a, b := n.hosts[from], n.hosts[to]
 	switch {
 	case a != nil && b != nil && a != b:
@@ -169,9 +182,11 @@ func (n *Net) named(from, to string) *link {
 func (n *Net) Between(from, to string) (t Traffic) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
+
+	matches := func(h *Host, name string) bool { return name == h.name || name == h.zone }
 	for _, a := range n.hosts {
 		for _, f := range a.to {
-			if b := n.hosts[f.to]; (from == a.name || from == a.zone) && (to == b.name || to == b.zone) {
+			if matches(a, from) && matches(n.hosts[f.to], to) {
 				t.Add(f.traffic())
 			}
 		}

@@ -29,7 +29,8 @@ func (p Policy) queue() int64 {
 }
 
 func (p Policy) check() error {
-	if p.Delay < 0 || p.Jitter < 0 || p.Loss < 0 || p.Loss > 1 || p.Rate < 0 || p.Queue < 0 {
+	negative := min(p.Delay, p.Jitter) < 0 || min(p.Rate, p.Queue) < 0 || p.Loss < 0
+	if negative || p.Loss > 1 {
 		return fmt.Errorf("policy %+v: a number is negative, or the loss is above 1", p)
 	}
 	return nil
@@ -42,9 +43,9 @@ type Count struct{ Packets, Bytes, Payload int64 }
 type Traffic struct {
 	Sent      Count
 	Delivered Count
-	Lost      Count // by Policy.Loss
+	Lost      Count // dropped because of Policy.Loss
 	Full      Count // dropped by a full queue
-	Blocked   Count // by Policy.Block
+	Blocked   Count // dropped because of Policy.Block
 }
 
 func (c *Count) add(o Count) {

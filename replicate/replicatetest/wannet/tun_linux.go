@@ -12,7 +12,8 @@ import (
 // device is the name of each host's TUN device.
 const device = "wan0"
 
-// openTUN makes a TUN device in the namespace of this thread, and returns its other end, which the runtime can poll.
+// openTUN makes a TUN device in the namespace of this thread. It returns the device's other end,
+// which the runtime can poll.
 func openTUN(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
