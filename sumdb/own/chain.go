@@ -65,10 +65,12 @@ const listPage = 490
 func (c chain) page(ctx context.Context, first int64) (all []listed, err error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
+
 	for name, err := range c.bucket.List(ctx, c.prefix(), c.object(first, "")) {
 		if err != nil {
 			return nil, err
 		}
+
 		digits, _, _ := strings.Cut(strings.TrimPrefix(name, c.prefix()), ".")
 		number, _ := strconv.ParseInt(digits, 10, 64)
 		switch last := len(all) - 1; {
@@ -107,6 +109,7 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 		}
 		last = page[len(page)-1]
 	}
+
 	switch {
 	case last.number == 0 && hint > 0:
 		return c.newest(ctx, 0, known)
@@ -123,6 +126,7 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 func (c chain) read(ctx context.Context, number int64, suffix string) (g segment, data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
+
 	name := c.object(number, suffix)
 	data, err = c.bucket.Read(ctx, name, maxSegment)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -136,6 +140,7 @@ func (c chain) read(ctx context.Context, number int64, suffix string) (g segment
 	if err != nil {
 		return segment{}, append([]byte{}, data...), fmt.Errorf("%s (%v) %w", name, err, errDamaged)
 	}
+
 	if g.bucket != c.bucket.String() {
 		return segment{}, nil, refuse("%s is a copy from %s, and newer segments may be only there: "+
 			"set --bucket to that address, or %s", name, g.bucket, giveUp)
@@ -147,10 +152,12 @@ func (c chain) read(ctx context.Context, number int64, suffix string) (g segment
 func (c chain) settle(ctx context.Context, number int64) (segment, error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
+
 	_, a, errA := c.read(ctx, number, ".a")
 	if errA != nil && !errors.Is(errA, errDamaged) {
 		return segment{}, errA
 	}
+
 	g, b, err := c.read(ctx, number, ".b")
 	if errors.Is(err, errDamaged) && errA == nil {
 		if b == nil {
@@ -162,6 +169,7 @@ func (c chain) settle(ctx context.Context, number int64) (segment, error) {
 			g, b, err = c.read(ctx, number, ".b")
 		}
 	}
+
 	if err == nil && !bytes.Equal(a, b) {
 		err = c.bucket.Replace(ctx, c.object(number, ".a"), b)
 	}
@@ -175,10 +183,12 @@ var errChanged = errors.New("the name has changed")
 func (c chain) create(ctx context.Context, g segment) error {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
+
 	data, err := c.key.sign(g.text())
 	if err != nil {
 		return err
 	}
+
 	created, err := c.bucket.Create(ctx, c.object(g.number, ".a"), data)
 	if created {
 		_, err = c.bucket.Create(ctx, c.object(g.number, ".b"), data)
@@ -186,6 +196,7 @@ func (c chain) create(ctx context.Context, g segment) error {
 	if err != nil {
 		return err
 	}
+
 	if created {
 		if _, b, err := c.read(ctx, g.number, ".b"); err == nil && bytes.Equal(b, data) {
 			return nil

@@ -65,6 +65,7 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	case last.Inherited && len(last.Witnesses) == 0 && last.Bucket == "" && !s.UseBucket:
 		return errEnded
 	}
+
 	if err := cmp.Or(checkWitnesses(last, witnesses), s.checkBucket(last)); err != nil || last.Inherited {
 		return err // a takeover may still add the records that the marks have
 	}
@@ -88,6 +89,7 @@ func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 	if err != nil || !isUnused {
 		return err
 	}
+
 	f, err := os.OpenFile(s.key.File, os.O_RDWR, 0)
 	if err != nil {
 		return unwritable(st, err)

@@ -130,6 +130,7 @@ func (db *DB) appendPublished(ctx context.Context) {
 			await(ctx, applied)
 			continue
 		}
+
 		await(ctx, time.After(batchTime))
 		var err error
 		for more := true; more && err == nil && db.config.Node.InOffice() && db.Resuming(ctx) == nil; more = db.behind(ctx) > largeBatch {
@@ -172,10 +173,12 @@ func (db *DB) names(ctx context.Context) (*names, error) {
 	if all := db.cached.Load(); all != nil && all.epoch == epoch {
 		return all, nil
 	}
+
 	list, err := db.config.Catalog.Names(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	all := &names{epoch, list}
 	db.cached.Store(all)
 	return all, nil
@@ -209,6 +212,7 @@ func (all *names) ended(name string) error {
 	if n == nil || n.IsActive() {
 		return nil
 	}
+
 	why := "ended when this mirror was restored or recovered"
 	if n.Retired {
 		why = "is retired"

@@ -54,6 +54,7 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 	if joint.N > size {
 		return cannot(fmt.Sprintf("the objects of own/ with the records from %d on are missing", size))
 	}
+
 	root, err := tlog.TreeHash(joint.N, hashes)
 	if err == nil && joint.N > 0 && root != joint.Hash {
 		return cannot("the records there are not those of this backup")
@@ -81,6 +82,7 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 		if len(segments) == 0 && (len(some) == 0 || some[0].number != all[0].number) {
 			return nil, fmt.Errorf("segment %d of own/ %w", all[0].number, errDamaged)
 		}
+
 		for _, g := range some {
 			g.records = nil
 			if segments = append(segments, g); g.from.N <= size {

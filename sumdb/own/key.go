@@ -71,6 +71,7 @@ func CreateKey(name, file, cluster string) (*Key, error) {
 	if err := cmp.Or(checkName(name, verifier), err); err != nil {
 		return nil, err
 	}
+
 	text := fmt.Sprintf("%s\ncreated %s\n", secret, time.Now().UTC().Format(time.RFC3339Nano))
 	if cluster != "" {
 		if !clusterID.MatchString(cluster) {
@@ -78,6 +79,7 @@ func CreateKey(name, file, cluster string) (*Key, error) {
 		}
 		text += "cluster " + cluster + "\n"
 	}
+
 	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
@@ -86,6 +88,7 @@ func CreateKey(name, file, cluster string) (*Key, error) {
 	if err := errors.Join(err, f.Sync(), f.Close(), disk.SyncDir(filepath.Dir(file))); err != nil {
 		return nil, errors.Join(err, os.Remove(file))
 	}
+
 	return ReadKey(file)
 }
 
@@ -95,6 +98,7 @@ func ReadKey(file string) (*Key, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	k := &Key{File: file}
 	if err := k.parse(data); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
@@ -134,6 +138,7 @@ func (k *Key) parse(data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	for i, line := range lineEnd.Split(text, -1) {
 		switch words := strings.Fields(line); {
 		case len(words) == 0 || words[0][0] == '#':
@@ -152,6 +157,7 @@ func (k *Key) parse(data []byte) error {
 			return fmt.Errorf("line %d: %w", i+1, err)
 		}
 	}
+
 	if k.signer == nil {
 		return errNoKey
 	}
@@ -164,10 +170,12 @@ func (k *Key) parseSecret(secret string) (err error) {
 	if k.signer, err = note.NewSigner(secret); err != nil {
 		return errNoKey
 	}
+
 	seed, err := base64.StdEncoding.DecodeString(strings.SplitN(secret, "+", 5)[4]) // its first byte is the algorithm
 	if err != nil || len(seed) != 1+ed25519.SeedSize {
 		return errNoKey
 	}
+
 	k.Name = k.signer.Name()
 	k.Verifier, err = note.NewEd25519VerifierKey(k.Name, ed25519.NewKeyFromSeed(seed[1:]).Public().(ed25519.PublicKey))
 	return err
@@ -250,11 +258,13 @@ func (k *Key) bind(cluster string) error {
 	if owner, err := k.owner(); err != nil || owner != "" {
 		return err
 	}
+
 	f, err := os.OpenFile(k.File, os.O_RDWR|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	data, err := io.ReadAll(io.LimitReader(f, maxKeyFile))
 	if err != nil {
 		return err

@@ -25,6 +25,7 @@ func readMark(file string) (tlog.Tree, error) {
 	if err != nil {
 		return tlog.Tree{}, err
 	}
+
 	tree, err := tlog.ParseTree(data)
 	if err != nil || tree.N > artifact.MaxTreeSize {
 		return tlog.Tree{}, refuse("%s is damaged: remove it, unless the data directory was rolled back", file)
@@ -41,6 +42,7 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 	if err != nil || marked == tree {
 		return err == nil, err
 	}
+
 	root, err := tlog.TreeHash(min(marked.N, tree.N), s.Catalog.Hashes(ctx))
 	if err == nil && root != marked.Hash {
 		err = refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", marked.N, newName)
@@ -64,6 +66,7 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 		if !strings.HasSuffix(file, ".head") {
 			continue // an interrupted write
 		}
+
 		tree, err := readMark(file)
 		if err != nil {
 			return err
@@ -82,6 +85,7 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 	if same, err := s.checkMark(ctx, tree); same || err != nil {
 		return err
 	}
+
 	err := disk.Replace(s.markFile(), tlog.FormatTree(tree))
 	if was := s.unmarked.Swap(err != nil); err != nil && !was && len(s.Witnesses.Keys()) == 0 && !s.UseBucket {
 		s.Log.Warn("a rollback of the data directory would fork the own checksum database: make the key's directory writable, or add witnesses", "name", s.key.Name, "err", err)
@@ -96,6 +100,7 @@ func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
 	if err != nil || st.Size < tree.N {
 		return err != nil
 	}
+
 	root, err := tlog.TreeHash(tree.N, s.Catalog.Hashes(ctx))
 	return err != nil || root == tree.Hash
 }
@@ -106,6 +111,7 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 	if s.LostHeads == nil {
 		return nil
 	}
+
 	for _, tree := range s.LostHeads(s.key.Name) {
 		if tree.N >= 0 && !s.contains(ctx, tree) {
 			return refuse("another node has seen a signed head of %d records that the log does not contain, so the data directories are copies or were rolled back: %s", tree.N, newName)

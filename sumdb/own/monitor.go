@@ -36,6 +36,7 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 	if st == nil {
 		return nil, err
 	}
+
 	working := ""
 	for i := range st.Names {
 		if n := &st.Names[i]; n.State == Active {
@@ -44,6 +45,7 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 			}
 		}
 	}
+
 	for i := range st.Names {
 		st.Names[i].Advice = st.Names[i].advice(working)
 	}
@@ -67,6 +69,7 @@ func (n NameStatus) advice(working string) string {
 	if working != "" {
 		change = "the operator should retire it, and its clients must run: go env -w GOSUMDB=" + working
 	}
+
 	switch {
 	case n.State == Inherited && n.InBucket:
 		return "after a restore or recovery, a node with its key and --bucket must take over its records. " +

@@ -38,6 +38,7 @@ func (s *signer) awaitOwner(ctx context.Context) error {
 		if owns || err != nil {
 			return err
 		}
+
 		if s.waited || time.Now().After(end) || !artifact.Sleep(ctx, ownerEvery) {
 			s.waited = true
 			return errNotOwner
@@ -73,6 +74,7 @@ func (s *signer) leave(ctx context.Context, last *artifact.OwnName, st artifact.
 	if c.Bucket, err = s.OpenBucket(ctx, last.Bucket, !last.Inherited); err == nil {
 		_, err = earlier.saveNow(ctx, last, st)
 	}
+
 	switch {
 	case errors.Is(err, ErrInUse):
 		return refuse("its records are in %s, which a running node still uses: "+
@@ -92,6 +94,7 @@ func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 	if !last.IsActive() || last.Bucket == "" || s.Bucket == nil || s.isElsewhere(last) || time.Since(s.audited) < auditEvery {
 		return nil
 	}
+
 	if s.sync(ctx) != nil { // the node reports the lack of a quorum
 		return nil
 	}
@@ -104,6 +107,7 @@ func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 	if _, err := s.save(ctx, last, st); errors.Is(err, errRefusal) || errors.Is(err, errChanged) {
 		return err
 	}
+
 	s.audited = time.Now() // the backup reports an outage of the bucket
 	return nil
 }

@@ -30,6 +30,7 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 		}
 		return db.readTile(ctx, t.Tile)
 	}
+
 	var m module.Version
 	m.Path, m.Version, _ = strings.Cut(lookup, "@")
 	for { // the leader appends a published version within batchTime
@@ -54,8 +55,10 @@ func (db *DB) orRelayed(ctx context.Context, name, path string, private bool, lo
 		data, err = local(ctx)
 		return data, false, err
 	}
+
 	waiting, stop := context.WithCancel(ctx)
 	defer stop()
+
 	other := make(chan []byte, 1)
 	ask := func() {
 		b, err := db.config.Relay(waiting, name, path, private)
@@ -66,12 +69,14 @@ func (db *DB) orRelayed(ctx context.Context, name, path string, private bool, lo
 		other <- b
 		stop()
 	}
+
 	slow := time.AfterFunc(relayAfter, ask)
 	data, err = local(waiting)
 	asked := !slow.Stop()
 	if !errors.Is(err, artifact.ErrUnavailable) && !errors.Is(err, context.Canceled) {
 		return data, false, err
 	}
+
 	if !asked {
 		ask()
 	}

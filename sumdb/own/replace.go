@@ -21,6 +21,7 @@ func (db *DB) signers() []*signer { return db.signing.Load().all }
 func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 	c := db.config
 	c.Keys, c.Witnesses = keys, witnesses
+
 	set := &signerSet{replaced: make(chan struct{})}
 	for _, key := range keys {
 		s := &signer{Config: &c, names: db.names, key: key}
@@ -30,6 +31,7 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 		}
 		set.all = append(set.all, s)
 	}
+
 	close(db.signing.Swap(set).replaced)
 }
 
@@ -53,6 +55,7 @@ func (set *signerSet) run(ctx context.Context) {
 	defer g.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	for _, s := range set.all {
 		g.Go(func() { s.run(ctx) })
 		if s.Bucket != nil {

@@ -66,10 +66,12 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	if !bound && (!s.UseBucket || s.hopeless && !active) {
 		return segment{}, nil
 	}
+
 	epoch := s.Catalog.Epoch()
 	if s.refusal != nil && s.refusedIn == epoch && time.Since(s.refusedAt) < refusalTime {
 		return segment{}, s.refusal
 	}
+
 	g, err := s.saveNow(ctx, last, st)
 	if err == nil {
 		s.behind.Store(false)
@@ -129,6 +131,7 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	if err := s.checkHistory(ctx, st.Size); err != nil {
 		return segment{}, err
 	}
+
 	switch {
 	case last.Bucket == "" && newest.number == 0 && !s.Catalog.CanBind():
 		return segment{}, nil // a rolling upgrade must not stop the heads
@@ -212,6 +215,7 @@ func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnStat
 		if next.state = chainOpen; next.to.N < signed {
 			next.state = chainPartial
 		}
+
 		if err := s.chain().create(ctx, next); err != nil {
 			return segment{}, fmt.Errorf("write the records to the bucket: %w", err)
 		}
@@ -231,10 +235,12 @@ func (s *signer) endChain(ctx context.Context, last *artifact.OwnName, st artifa
 	if err != nil {
 		return err
 	}
+
 	end.number = max(end.number, last.Segment+1) // the bucket may have lost segments
 	if end.state = chainOff; last.Retired {
 		end.state = chainRetired
 	}
+
 	if err := s.chain().create(ctx, end); err != nil {
 		return fmt.Errorf("note in the bucket that it gets no more records: %w", err)
 	}

@@ -80,22 +80,26 @@ func (k *Key) openSegment(data []byte) (g segment, err error) {
 	if err != nil {
 		return g, errors.New("it lacks the signature of the key") // the cause can quote private names
 	}
+
 	lines := strings.Split(strings.TrimSuffix(signed.Text, "\n"), "\n")
 	if len(lines) < 4 {
 		return g, errors.New("it is no segment")
 	}
+
 	// The comparison at the end finds every field that does not parse.
 	var from, to string
 	g.bucket = lines[1]
 	_, _ = fmt.Sscan(lines[2]+" "+lines[3], &g.number, &g.state, &g.cluster, &g.from.N, &from, &g.to.N, &to)
 	g.from.Hash, _ = tlog.ParseHash(from)
 	g.to.Hash, _ = tlog.ParseHash(to)
+
 	for i, line := range lines[4:] {
 		l := artifact.Logged{ID: g.from.N + int64(i)}
 		_, _ = fmt.Sscan(line, &l.Module.Path, &l.Module.Version, &l.ZipSum, &l.ModSum,
 			&l.Source.Database, &l.Source.ID, &l.Source.TreeSize)
 		g.records = append(g.records, l)
 	}
+
 	if g.text() != signed.Text || g.from.N < 0 || g.from.N+int64(len(g.records)) != g.to.N {
 		return segment{}, errors.New("it is no segment in a format that this version knows")
 	}
@@ -114,6 +118,7 @@ func (s *signer) next(ctx context.Context, g segment, cluster string, size int64
 		next.records = append(next.records, records[0])
 		bytes += len(formatRecord(records[0]))
 	}
+
 	if next.from, err = s.tree(ctx, g.to.N); err != nil {
 		return next, err
 	}

@@ -130,11 +130,13 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 		return nil, err
 	}
 	db.lookupsOf(name).Add(1)
+
 	if r, err := db.record(ctx, m, private); err == nil {
 		if n, _ := db.headNow(ctx, name, r.id+1); n != nil { // most lookups end here
 			return slices.Concat(r.text, n.Note), nil
 		}
 	}
+
 	answer, _, err := db.orRelayed(ctx, name, "lookup/"+m.String(), private, func(ctx context.Context) ([]byte, error) {
 		return db.awaitLookup(ctx, name, m, private, prove)
 	})
@@ -146,6 +148,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 	if err := db.awaitTakeover(ctx, name); err != nil {
 		return nil, err
 	}
+
 	r, err := db.record(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil { // the name gets no more heads
@@ -162,6 +165,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 	if err != nil {
 		return nil, err
 	}
+
 	return db.signed(ctx, name, r)
 }
 
@@ -187,6 +191,7 @@ func (db *DB) record(ctx context.Context, m module.Version, private bool) (recor
 		}
 		db.records.Put(l.Module, r, int64(cap(r.text)+len(m.Path)+len(m.Version)), 0)
 	}
+
 	if r.private && !private {
 		return record{}, fs.ErrNotExist
 	}
@@ -197,15 +202,18 @@ func (db *DB) append(ctx context.Context, m module.Version, prove func(context.C
 	if err := db.Resuming(ctx); err != nil {
 		return err
 	}
+
 	r, err := prove(ctx)
 	if err != nil || r.IsOwn() {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
 	if r, err = db.config.Commit(ctx, r); err != nil {
 		return artifact.NotAbsent(err)
 	}
+
 	man, err := artifact.NewManifest(m, r)
 	if err != nil {
 		return err

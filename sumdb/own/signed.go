@@ -34,10 +34,12 @@ func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duratio
 	if err != nil || all.current() == nil {
 		return false
 	}
+
 	head := all.current()
 	if stalled := db.stalled.Load(); stalled != nil && stalled.Name == head.Name && stalled.Tree == head.Tree {
 		return false
 	}
+
 	r, err := db.record(ctx, m, true)
 	if errors.Is(err, fs.ErrNotExist) {
 		proving, cancel := context.WithTimeout(ctx, patience)
@@ -50,6 +52,7 @@ func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duratio
 	if err != nil {
 		return false
 	}
+
 	signing, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if _, err = db.covering(signing, head.Name, r.id+1); err != nil && ctx.Err() == nil {

@@ -71,6 +71,7 @@ func (s *signer) run(ctx context.Context) {
 			}
 			alarmed = true
 		}
+
 		await(ctx, time.After(retry))
 		retry = min(2*retry, lastRetry)
 	}
@@ -84,6 +85,7 @@ func (s *signer) step(ctx context.Context) error {
 		s.decided.Store(s.decided.Load() || errors.Is(err, errRefusal))
 		return err
 	}
+
 	if !s.isDue(last, st.Size) {
 		if err := s.auditChain(ctx, last); err != nil {
 			return err
@@ -106,6 +108,7 @@ func (s *signer) step(ctx context.Context) error {
 				return err
 			}
 		}
+
 		if err := s.sync(ctx); err != nil {
 			return err
 		}
@@ -138,12 +141,14 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	if last, err = s.name(ctx); err != nil {
 		return nil, st, err
 	}
+
 	if last != nil && !s.bound {
 		s.bound = true
 		if err := s.key.bind(last.Cluster); err != nil {
 			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line", "line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
 		}
 	}
+
 	if last != nil && last.Tree != s.noted { // after a rollback, this node must not step in for a leader that refuses
 		s.noted = last.Tree
 		_ = s.mark(ctx, last.Tree) // a refusal matters only when this node signs
@@ -152,6 +157,7 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 			s.lost.Store(&marked)
 		}
 	}
+
 	st, err = s.Catalog.State(ctx)
 	return last, st, err
 }
@@ -183,6 +189,7 @@ func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 	if last == nil {
 		return true
 	}
+
 	firstWitnesses := len(last.Witnesses) == 0 && len(s.Witnesses.Keys()) > 0
 	return !last.Retired && (last.Tree.N < size || last.Inherited || firstWitnesses) || s.isBucketDue(last)
 }
@@ -194,12 +201,15 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 	if err := checkWitnesses(last, s.Witnesses.Keys()); err != nil {
 		return err
 	}
+
 	saved, err := s.save(ctx, last, st) // it has a timeout for each request, because a whole log takes minutes
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
+
 	size := st.Size
 	switch {
 	case saved.number > 0:
@@ -215,6 +225,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 	case last.Inherited:
 		return s.inherit(ctx, last, st)
 	}
+
 	tree, err := s.tree(ctx, size)
 	if err != nil {
 		return err
@@ -225,6 +236,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 	if err := s.mark(ctx, tree); err != nil {
 		return err
 	}
+
 	h := artifact.OwnHead{Key: s.key.Verifier, Cluster: st.Cluster, By: s.Node.ID(), Witnesses: s.Witnesses.Keys(),
 		Bucket: saved.bucket, Segment: saved.number}
 	var before []string // the witnesses of the last head
@@ -233,6 +245,7 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 			h.Witnesses = before
 		}
 	}
+
 	if h.Checkpoint, err = s.key.sign(artifact.FormatCheckpoint(s.key.Name, tree)); err != nil {
 		return err
 	}
@@ -257,6 +270,7 @@ func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifac
 	if len(last.Witnesses) == 0 {
 		return errEnded
 	}
+
 	h := last.OwnHead
 	h.Cluster, h.By = st.Cluster, s.Node.ID()
 	if h.Checkpoint, err = s.cosign(ctx, h, last.Tree.N, nil, true); err != nil {

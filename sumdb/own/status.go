@@ -53,10 +53,12 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := &Status{Records: st.Size, Behind: st.Behind}
 	if n := all.current(); n != nil {
 		out.GOSUMDB = n.Key
 	}
+
 	for _, n := range all.list {
 		state := Active
 		if n.Retired {
@@ -67,11 +69,13 @@ func (db *DB) Status(ctx context.Context) (*Status, error) {
 		out.Names = append(out.Names, NameStatus{Name: n.Name, Key: n.Key, State: state, Signed: n.Tree.N, Witnesses: n.Witnesses,
 			InBucket: n.Bucket != "" || db.isResuming(ctx, n.Name)})
 	}
+
 	for _, s := range db.signers() {
 		if all.find(s.key.Name) == nil {
 			out.Names = append(out.Names, NameStatus{Name: s.key.Name, Key: s.key.Verifier, State: Unused})
 		}
 	}
+
 	for i := range out.Names {
 		n := &out.Names[i]
 		n.Lookups = db.lookupsOf(n.Name).Load()

@@ -23,6 +23,7 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	if last != nil {
 		known = *last
 	}
+
 	switch {
 	case newest.number < known.Segment || newest.state == chainOpen && newest.to.N < known.Tree.N:
 		return segment{}, refuse("the bucket lacks records that were signed before the restore, so it may lack later ones: "+
@@ -43,6 +44,7 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 		s.decided.Store(true)
 		return segment{}, nil
 	}
+
 	if err := s.awaitOwner(ctx); err != nil {
 		return segment{}, err
 	}
@@ -56,6 +58,7 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	} else if err != nil {
 		return segment{}, err
 	}
+
 	if err := s.checkPrefix(ctx, newest.to); err != nil {
 		return segment{}, err
 	}
@@ -65,6 +68,7 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	if err := s.checkAllMarks(ctx); err != nil {
 		return segment{}, err
 	}
+
 	return s.extend(ctx, newest, st, 0)
 }
 
@@ -78,11 +82,13 @@ func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
 		if err != nil {
 			return err
 		}
+
 		page = slices.DeleteFunc(page, func(l listed) bool { return l.number > newest.number })
 		for batch := range slices.Chunk(page, adoptBatch) {
 			if st, err := s.Catalog.State(ctx); err != nil || st.Size >= newest.to.N {
 				return err
 			}
+
 			segments, err := s.chain().readAll(ctx, batch)
 			if err == nil {
 				err = s.adoptFrom(ctx, segments)
@@ -92,6 +98,7 @@ func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
 			}
 		}
 	}
+
 	return s.adoptFrom(ctx, []segment{newest}) // fails if records are still missing
 }
 
@@ -110,6 +117,7 @@ func (c chain) readAll(ctx context.Context, batch []listed) ([]segment, error) {
 			return err
 		})
 	}
+
 	err := g.Wait()
 	return slices.DeleteFunc(all, func(g segment) bool { return g.number == 0 }), err
 }
@@ -131,6 +139,7 @@ func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 			}
 			g.to, g.records = segments[n].to, slices.Concat(g.records, segments[n].records)
 		}
+
 		if g.to.N > st.Size {
 			if err := s.adoptRest(ctx, g, st.Size); err != nil {
 				return err
@@ -146,6 +155,7 @@ func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 	if err := s.checkPrefix(ctx, g.from); err != nil {
 		return err
 	}
+
 	have, err := s.Catalog.Records(ctx, g.from.N, int(size-g.from.N))
 	if err != nil {
 		return err
@@ -153,6 +163,7 @@ func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 	if !slices.Equal(have, g.records[:len(have)]) {
 		return otherHistory(g.to)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
 	if err = s.Catalog.Adopt(ctx, g.records[len(have):]); errors.Is(err, artifact.ErrRefused) {
@@ -188,6 +199,7 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 	if err != nil {
 		return false // the catalog reports its own damage
 	}
+
 	n, s := all.find(name), db.signer(name)
 	if n != nil && n.IsActive() && n.Bucket != "" && s != nil && s.behind.Load() {
 		return true

@@ -25,6 +25,7 @@ func parseTile(path string) (tile, error) {
 	if err != nil {
 		return tile{}, fmt.Errorf("%w: malformed tile path %.100q", artifact.ErrBadRequest, path)
 	}
+
 	shift := min(max(t.L, 0), 64) * tileHeight
 	most := int64(artifact.MaxTreeSize) >> shift
 	if t.H != tileHeight || t.N < 0 || t.N >= most>>tileHeight {
@@ -44,6 +45,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 			return nil, false, err
 		}
 	}
+
 	head, err := db.headNow(ctx, name, t.size)
 	if head == nil {
 		if err = db.awaitTakeover(ctx, name); err == nil {
@@ -53,6 +55,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	if err != nil {
 		return nil, false, err
 	}
+
 	if !cached {
 		var relayed bool
 		t.data, relayed, err = db.orRelayed(ctx, name, path, false, func(ctx context.Context) ([]byte, error) {
@@ -94,6 +97,7 @@ func (db *DB) readTile(ctx context.Context, t tlog.Tile) (data []byte, err error
 	if t.L >= 0 {
 		return tlog.ReadTileData(t, db.config.Catalog.Hashes(ctx))
 	}
+
 	records, err := db.config.Catalog.Records(ctx, t.N<<tileHeight, t.W)
 	for _, l := range records {
 		data = append(append(data, l.Text()...), '\n')
