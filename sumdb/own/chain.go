@@ -18,13 +18,13 @@ type Bucket interface {
 	// Read returns the first limit bytes of an object. An error matches [fs.ErrNotExist] only if
 	// the server says that there is none.
 	Read(ctx context.Context, name string, limit int64) ([]byte, error)
-	// Create writes an object, unless the name is taken. After an error, it may be written.
+	// Create writes an object, unless the name is taken. After an error, the object may still exist.
 	Create(ctx context.Context, name string, data []byte) (created bool, err error)
 	// Replace writes an object without a condition.
 	Replace(ctx context.Context, name string, data []byte) error
 	// List yields the sorted names that begin with prefix and sort after the name in after.
 	List(ctx context.Context, prefix, after string) iter.Seq2[string, error]
-	// IsConditional tries whether the server obeys the condition of Create.
+	// IsConditional tests whether the server really refuses to Create an object twice.
 	IsConditional(ctx context.Context) (bool, error)
 	// String returns the address.
 	String() string
@@ -35,9 +35,9 @@ type Bucket interface {
 //	own/1a2b3c4d/00000000000000000017.a
 //	own/1a2b3c4d/00000000000000000017.b
 //
-// With one object, a bucket that lost the newest would look complete. A writer creates a, then b,
-// and the bytes of b decide which writer has the number. A reader that finds only a creates b from
-// it. Each method has a timeout, and is safe for concurrent use.
+// With only one copy, a chain that lost its newest segment would look complete. A writer creates a,
+// then b. If two writers race for a number, the content of b decides. A reader that finds only a
+// creates b from it. Each method has a timeout, and is safe for concurrent use.
 type chain struct {
 	bucket Bucket
 	key    *Key
@@ -58,7 +58,7 @@ type listed struct {
 	copies int
 }
 
-// listPage is the most segments that one call of page returns.
+// listPage is the maximum number of segments that one call of page returns.
 const listPage = 490
 
 // page lists the segments from the number first on. If it returns listPage of them, more may follow.
@@ -73,8 +73,12 @@ func (c chain) page(ctx context.Context, first int64) (all []listed, err error) 
 
 		digits, _, _ := strings.Cut(strings.TrimPrefix(name, c.prefix()), ".")
 		number, _ := strconv.ParseInt(digits, 10, 64)
+		isSegment := name == c.object(number, ".a") || name == c.object(number, ".b")
+		if !isSegment || number < max(first, 1) {
+			continue
+		}
+
 		switch last := len(all) - 1; {
-		case number < max(first, 1) || name != c.object(number, ".a") && name != c.object(number, ".b"):
 		case last >= 0 && number <= all[last].number:
 			all[last].copies++
 		case len(all) == listPage:
@@ -91,7 +95,10 @@ func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listed, error]
 	return func(yield func([]listed, error) bool) {
 		for {
 			page, err := c.page(ctx, first)
-			if err == nil && len(page) == 0 || !yield(page, err) || len(page) < listPage {
+			if err == nil && len(page) == 0 {
+				return
+			}
+			if !yield(page, err) || len(page) < listPage {
 				return
 			}
 			first = page[len(page)-1].number + 1
@@ -118,7 +125,7 @@ func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, 
 	case last == listed{known.number, 2}:
 		return known, nil
 	}
-	return c.settle(ctx, last.number)
+	return c.readAndRepair(ctx, last.number)
 }
 
 // read returns one copy of a segment. If the copy is not valid, the error matches [errDamaged], and
@@ -131,10 +138,13 @@ func (c chain) read(ctx context.Context, number int64, suffix string) (g segment
 	data, err = c.bucket.Read(ctx, name, maxSegment)
 	if errors.Is(err, fs.ErrNotExist) {
 		return g, nil, fmt.Errorf("%s %w", name, errDamaged)
-	} else if err != nil {
+	}
+	if err != nil {
 		return g, nil, err
 	}
-	if g, err = c.key.openSegment(data); err == nil && g.number != number {
+
+	g, err = c.key.openSegment(data)
+	if err == nil && g.number != number {
 		err = fmt.Errorf("it has the number %d", g.number)
 	}
 	if err != nil {
@@ -143,13 +153,14 @@ func (c chain) read(ctx context.Context, number int64, suffix string) (g segment
 
 	if g.bucket != c.bucket.String() {
 		return segment{}, nil, refuse("%s is a copy from %s, and newer segments may be only there: "+
-			"set --bucket to that address, or %s", name, g.bucket, giveUp)
+			"set --bucket to that address, or %s", name, g.bucket, adviceRetire)
 	}
 	return g, data, nil
 }
 
-// settle returns the segment that has a number, and repairs one copy from the other.
-func (c chain) settle(ctx context.Context, number int64) (segment, error) {
+// readAndRepair returns the segment with the given number. If its two copies differ, it repairs one
+// from the other.
+func (c chain) readAndRepair(ctx context.Context, number int64) (segment, error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
 
@@ -202,7 +213,8 @@ func (c chain) create(ctx context.Context, g segment) error {
 			return nil
 		}
 	}
-	won, err := c.settle(ctx, g.number)
+
+	won, err := c.readAndRepair(ctx, g.number)
 	if err == nil && won.text() != g.text() {
 		return errChanged
 	}

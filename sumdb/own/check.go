@@ -36,7 +36,8 @@ func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Sp
 			return fmt.Errorf("the key in %s cannot be checked now; try again later: %w", key.File, err)
 		case isKnown && errors.Is(running.check(ctx, running.Witnesses.Keys()), errRefusal):
 		case running != nil && !isKnown && running.key.File == key.File:
-			return fmt.Errorf("the key in %s cannot sign, so put the previous file back before the node restarts: %w", key.File, err)
+			return fmt.Errorf("the key in %s cannot sign, so put the previous file back before the node restarts: %w",
+				key.File, err)
 		default:
 			return fmt.Errorf("the key in %s cannot sign: %w", key.File, err)
 		}
@@ -58,10 +59,10 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	switch {
 	case last == nil:
 		return s.checkNewName(ctx, st)
-	case last.Retired && last.Bucket != "" && !last.Inherited: // the key must still note the end in the bucket
+	case last.Retired && last.Bucket != "" && !last.Inherited: // the key is still needed to end the chain
 		return nil
 	case last.Retired:
-		return refuse("its name is retired: remove it from --own-sumdb-key-file, or %s", newName)
+		return refuse("its name is retired: remove it from --own-sumdb-key-file, or %s", adviceNewName)
 	case last.Inherited && len(last.Witnesses) == 0 && last.Bucket == "" && !s.UseBucket:
 		return errEnded
 	}
@@ -72,7 +73,7 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	return s.checkHistory(ctx, st.Size)
 }
 
-// checkNewName is check for a name that the catalog lacks.
+// checkNewName returns the refusal that s would meet for a name that the catalog lacks.
 func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 	if st.Cluster == "" {
 		return errNoCluster

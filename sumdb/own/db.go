@@ -17,11 +17,12 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// Catalog is the replicated log. Reads must ask no other node, and see applied entries only. An error matches [io/fs.ErrNotExist] for
-// a record or hash that the log does not have. A write returns when it is applied on this node.
+// Catalog is the replicated log. Reads must ask no other node, and see applied entries only. An
+// error matches [io/fs.ErrNotExist] for a record or hash that the log does not have. A write
+// returns when it is applied on this node.
 type Catalog interface {
 	Epoch() uint64                                         // rises after Names has changed
-	Names(ctx context.Context) ([]artifact.OwnName, error) // the oldest first
+	Names(ctx context.Context) ([]artifact.OwnName, error) // returns all names, the oldest first
 	State(ctx context.Context) (artifact.OwnState, error)
 	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
 	Records(ctx context.Context, first int64, n int) ([]artifact.Logged, error)
@@ -32,10 +33,14 @@ type Catalog interface {
 	CommitHead(ctx context.Context, h artifact.OwnHead) error
 	Retire(ctx context.Context, name, by string) error
 
-	CanBind() bool                                                         // false below the feature level of Bind
-	Bind(ctx context.Context, name, bucket string, segment int64) error    // from now on, heads must be in the bucket
-	Release(ctx context.Context, name, bucket string, segment int64) error // undoes Bind
-	Adopt(ctx context.Context, records []artifact.Logged) error            // appends records from the bucket
+	// CanBind reports whether the cluster's feature level allows Bind.
+	CanBind() bool
+	// Bind makes the catalog accept a head of the name only if its records are in the bucket.
+	Bind(ctx context.Context, name, bucket string, segment int64) error
+	// Release undoes Bind.
+	Release(ctx context.Context, name, bucket string, segment int64) error
+	// Adopt appends records that were read from the bucket.
+	Adopt(ctx context.Context, records []artifact.Logged) error
 }
 
 // Node is this node's role in the cluster.
@@ -45,7 +50,8 @@ type Node interface {
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
-// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the fields about the bucket may be empty.
+// Config configures a DB. Only Keys, CutOff, Relay, LostHeads and the fields about the bucket may
+// be empty.
 type Config struct {
 	Catalog   Catalog
 	Node      Node
@@ -53,12 +59,15 @@ type Config struct {
 	Witnesses *witness.Group
 	Public    []string // the names of the public checksum databases
 
-	Sync   func(context.Context) error                                     // returns when this node has applied all committed entries
-	Commit func(context.Context, artifact.Record) (artifact.Record, error) // commits the head that proves a public record
-	Alarm  func(format string, args ...any)                                // tells the operator that a key does not sign
-	Log    *slog.Logger
+	// Sync returns when this node has applied all committed entries.
+	Sync func(context.Context) error
+	// Commit commits the head that proves a public record.
+	Commit func(context.Context, artifact.Record) (artifact.Record, error)
+	// Alarm tells the operator that a key does not sign.
+	Alarm func(format string, args ...any)
+	Log   *slog.Logger
 
-	// CutOff returns an error if no entry can arrive here for now, so that clients need not wait.
+	// CutOff returns an error while this node cannot receive Raft entries, so that clients need not wait.
 	CutOff func() error
 	// Relay returns the result of [DB.Relayed] on a node that is ahead of this one.
 	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
@@ -69,7 +78,7 @@ type Config struct {
 	Bucket Bucket
 	// UseBucket binds the names of Keys to Bucket.
 	UseBucket bool
-	// OthersUseBucket reports whether another node has UseBucket, or is not known to lack it.
+	// OthersUseBucket reports whether another node has, or may have, UseBucket set.
 	OthersUseBucket func() bool
 	// OwnsBucket reports whether the continuous backup in Bucket is this cluster's. If it is nil, a
 	// restored cluster takes its names over at once.
@@ -82,7 +91,7 @@ type Config struct {
 // DB is the cluster's own checksum database on one node.
 type DB struct {
 	config  Config
-	signing atomic.Pointer[signerSet] // has the current keys and witnesses, in place of those of config
+	signing atomic.Pointer[signerSet] // the current keys and witnesses; config has only the initial ones
 
 	cached  atomic.Pointer[names]
 	stalled atomic.Pointer[artifact.OwnName] // the head that Signs last waited for without success
@@ -92,7 +101,7 @@ type DB struct {
 	lookups sync.Map                 // name → *atomic.Int64
 }
 
-// Bytes of the caches.
+// Limits of the caches, in bytes.
 const (
 	recordBytes = 8 << 20
 	tileBytes   = 16 << 20
@@ -124,7 +133,8 @@ const batchTime = time.Second
 // appendPublished makes the leader append all published versions, so that their lookups need no
 // quorum later.
 func (db *DB) appendPublished(ctx context.Context) {
-	for failing := false; ctx.Err() == nil; {
+	failing := false
+	for ctx.Err() == nil {
 		applied := db.config.Node.Wake()
 		if db.behind(ctx) == 0 {
 			await(ctx, applied)
@@ -132,15 +142,27 @@ func (db *DB) appendPublished(ctx context.Context) {
 		}
 
 		await(ctx, time.After(batchTime))
-		var err error
-		for more := true; more && err == nil && db.config.Node.InOffice() && db.Resuming(ctx) == nil; more = db.behind(ctx) > largeBatch {
-			err = db.config.Catalog.CatchUp(ctx)
-		}
+		err := db.catchUp(ctx)
 		if err != nil && !failing && ctx.Err() == nil {
-			db.config.Log.Warn("stored versions are not appended to the own checksum database; trying again", "err", err)
+			db.config.Log.Warn("stored versions are not appended to the own checksum database; trying again",
+				"err", err)
 		}
 		failing = err != nil
 	}
+}
+
+// catchUp appends one batch of published versions, and further ones while many are left. It does
+// nothing on a follower, or while a name waits for its takeover.
+func (db *DB) catchUp(ctx context.Context) error {
+	for db.config.Node.InOffice() && db.Resuming(ctx) == nil {
+		if err := db.config.Catalog.CatchUp(ctx); err != nil {
+			return err
+		}
+		if db.behind(ctx) <= largeBatch {
+			break
+		}
+	}
+	return nil
 }
 
 // largeBatch is the number of changes that is worth a commit before batchTime is over.
@@ -148,7 +170,8 @@ const largeBatch = 256
 
 // behind returns how many changes of the catalog are not appended to the log yet.
 func (db *DB) behind(ctx context.Context) int64 {
-	if all, err := db.names(ctx); err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
+	all, err := db.names(ctx)
+	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
 		return 0
 	}
 	st, _ := db.config.Catalog.State(ctx) // the catalog reports its own damage
@@ -195,10 +218,12 @@ func (all *names) find(name string) *artifact.OwnName {
 }
 
 // current returns the name that clients should use: the newest active one, or nil. A name whose
-// records are on their way to the bucket does not displace an older one.
+// records are still being copied to the bucket does not displace an older one.
 func (all *names) current() (n *artifact.OwnName) {
 	for i := range all.list {
-		if next := &all.list[i]; next.IsActive() && (n == nil || next.Bucket == "" || next.Saved) {
+		next := &all.list[i]
+		isCopying := next.Bucket != "" && !next.Saved
+		if next.IsActive() && (n == nil || !isCopying) {
 			n = next
 		}
 	}
@@ -221,9 +246,11 @@ func (all *names) ended(name string) error {
 	case n.IsResuming():
 		return artifact.Resuming(name)
 	case next != nil:
-		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s: %w", name, why, next.Key, artifact.ErrPolicy)
+		return fmt.Errorf("checksum database %s %s; if the operator confirms the key, run: go env -w GOSUMDB=%s: %w",
+			name, why, next.Key, artifact.ErrPolicy)
 	case !n.Retired && len(n.Witnesses) > 0:
-		return fmt.Errorf("checksum database %s is stopped until its witnesses confirm this restored mirror: %w", name, artifact.ErrUnavailable)
+		return fmt.Errorf("checksum database %s is stopped until its witnesses confirm this restored mirror: %w",
+			name, artifact.ErrUnavailable)
 	}
 	return fmt.Errorf("checksum database %s %s; ask the operator for a new GOSUMDB: %w", name, why, artifact.ErrPolicy)
 }

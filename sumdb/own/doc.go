@@ -1,8 +1,10 @@
-// Package own makes a checksum database of the cluster's own log (go.dev/design/25530-sumdb): it signs heads, and answers clients.
+// Package own makes a checksum database of the cluster's own log (go.dev/design/25530-sumdb): it
+// signs heads, and answers clients.
 //
-// The log is one Merkle tree in the [Catalog], with private and public versions. Each [Key] gives it a name. Two names sign the same
-// tree, so clients can move from one to the other. A head is two notes of the same size and root. The first is for the go command, the
-// second for witnesses, which tell logs apart by the first line (c2sp.org/tlog-checkpoint):
+// The log is one Merkle tree in the [Catalog], with private and public versions. Each [Key] gives
+// it a name. Two names sign the same tree, so clients can move from one to the other. A head is two
+// notes of the same size and root. The first is for the go command, the second for witnesses, which
+// tell logs apart by the first line (c2sp.org/tlog-checkpoint):
 //
 //	go.sum database tree                              sum.example.com
 //	1207                                              1207
@@ -13,18 +15,23 @@
 //
 // # Why it does not fork
 //
-//   - A node signs only roots of applied entries. Raft never takes these back, so any node with the key may sign, also two at a time.
-//     The leader does. Another node steps in if records stay unsigned.
+//   - A node signs only roots of applied entries. Raft never takes these back, so any node with the
+//     key may sign, also two at a time. The leader does. Another node steps in if records stay
+//     unsigned.
 //   - Clients get committed heads only. Serving them needs no key, quorum or network.
-//   - A restored or recovered cluster may lack records. It has a new id, and a key signs for one cluster id only. The catalog and the key
-//     file both say which, because a backup can be older than the key.
-//   - With witnesses, the note for the go command is signed only after most of them have cosigned the checkpoint. A restored cluster keeps
-//     a name if most witnesses cosign its last head again, and none is known to be ahead.
+//   - A restored or recovered cluster may lack records. It has a new id, and a key signs for one
+//     cluster id only. The catalog and the key file both say which, because a backup can be older
+//     than the key.
+//   - With witnesses, the note for the go command is signed only after most of them have cosigned
+//     the checkpoint. A restored cluster keeps a name if most witnesses cosign its last head again,
+//     and none is known to be ahead.
 //   - With a bucket, a head is signed only after its records are in the name's chain of segments
 //     there. See below.
-//   - Each node with the key notes the last head beside the key file, if it can write there. After a rollback of the data directory, the log does not
-//     contain that head. The node then signs nothing, and tells the other nodes, which stop too. Without that note and without witnesses, a rollback can fork the log.
-//   - No head has a time.
+//   - Each node with the key writes the last head to a file beside the key file, if it can. That
+//     file is the node's mark. After a rollback of the data directory, the log does not contain
+//     that head. The node then signs nothing, and tells the other nodes, which stop too. Without a
+//     mark and without witnesses, a rollback can fork the log.
+//   - A head contains no timestamp, so all nodes sign the same text for the same tree.
 //
 // # The bucket
 //
@@ -43,6 +50,7 @@
 //
 // # If the process dies
 //
-// The order is: the cluster id is in the key file, the records are in the bucket, the head is noted beside it, the witnesses cosign, the head is committed. Each step
-// can be repeated by any node, with the same tree or a larger one.
+// The signer writes the cluster id to the key file, saves the records in the bucket, writes its
+// mark, collects the cosignatures, and commits the head, in that order. Any node can repeat each
+// step, with the same tree or a larger one.
 package own

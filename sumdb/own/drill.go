@@ -24,7 +24,8 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 		return err
 	}
 	cannot := func(why any) error {
-		return fmt.Errorf("the own checksum database %s cannot continue from %s: %v; %w", n.Name, b, why, ErrCannotContinue)
+		return fmt.Errorf("the own checksum database %s cannot continue from %s: %v; %w",
+			n.Name, b, why, ErrCannotContinue)
 	}
 
 	segments, err := chain{b, &Key{Verifier: n.Key, signer: publicKey{verifier}}}.readSince(ctx, size)
@@ -47,6 +48,8 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 			return cannot(fmt.Sprintf("the objects of own/ before segment %d are missing", segments[i].number))
 		}
 	}
+
+	// Compare the chain with the log at a segment boundary that both contain.
 	joint := segments[len(segments)-1].to
 	if joint.N > size {
 		joint = segments[len(segments)-1].from
@@ -85,7 +88,8 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 
 		for _, g := range some {
 			g.records = nil
-			if segments = append(segments, g); g.from.N <= size {
+			segments = append(segments, g)
+			if g.from.N <= size {
 				return segments, nil
 			}
 		}
@@ -93,7 +97,7 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 	return segments, nil
 }
 
-// publicKey gives a chain the hash of its key. It cannot sign.
+// publicKey is a [note.Signer] that cannot sign. To read a chain, the hash of the key is enough.
 type publicKey struct{ note.Verifier }
 
 func (publicKey) Sign([]byte) ([]byte, error) { return nil, errors.ErrUnsupported }

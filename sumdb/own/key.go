@@ -43,21 +43,31 @@ const (
 	maxKeyFile = 16 << 10
 	maxName    = 200
 
-	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy, whose original has signed for a lost cluster.
+	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy,
+	// whose original has signed for a lost cluster.
 	newKeyAge = 24 * time.Hour
 	maxSkew   = 5 * time.Minute // allowed skew between this clock and the one that dated the key
 )
 
-// plainName needs no quoting in a shell or a URL, and is a directory name on the clients' systems.
 var (
+	// plainName matches names that need no quoting in a shell or a URL, and that are valid directory
+	// names on the clients' systems.
 	plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/-]*$`)
 	clusterID = regexp.MustCompile(`^[A-Z2-7]{26,}$`)
 )
 
-// checkName checks that the go command treats a verifier key as a database of its own.
+// CheckName returns an error if [CreateKey] would refuse the name.
+func CheckName(name string) error {
+	_, verifier, err := note.GenerateKey(rand.Reader, name)
+	return cmp.Or(checkName(name, verifier), err)
+}
+
+// checkName checks that the go command accepts the name, and does not take it for the public
+// database.
 func checkName(name, verifier string) error {
 	if _, err := sumdb.ParseSpec(verifier); err != nil || len(name) > maxName || !plainName.MatchString(name) {
-		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com", name)
+		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com",
+			name)
 	}
 	if _, err := sumdb.ParseSpec(strings.ToLower(name)); err == nil {
 		return fmt.Errorf("%s is the public checksum database: choose a name in a domain of yours", name)
@@ -65,7 +75,8 @@ func checkName(name, verifier string) error {
 	return nil
 }
 
-// CreateKey writes a new key to a file that must not exist. If cluster is empty, the first cluster that uses the key gets it.
+// CreateKey writes a new key to a file that must not exist. If cluster is empty, the first cluster
+// that uses the key gets it.
 func CreateKey(name, file, cluster string) (*Key, error) {
 	secret, verifier, err := note.GenerateKey(rand.Reader, name)
 	if err := cmp.Or(checkName(name, verifier), err); err != nil {
@@ -117,15 +128,19 @@ func ReadKeys(files []string) (keys []*Key, err error) {
 		if first := seen[k.Name]; first != "" {
 			return nil, fmt.Errorf("%s and %s both have the name %s: each key needs its own name", first, file, k.Name)
 		}
-		seen[k.Name], keys = file, append(keys, k)
+
+		seen[k.Name] = file
+		keys = append(keys, k)
 	}
 	return keys, nil
 }
 
 func readSmall(file string) ([]byte, error) {
-	if info, err := os.Stat(file); err != nil {
+	info, err := os.Stat(file)
+	if err != nil {
 		return nil, err
-	} else if !info.Mode().IsRegular() || info.Size() > maxKeyFile {
+	}
+	if !info.Mode().IsRegular() || info.Size() > maxKeyFile {
 		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", file, maxKeyFile)
 	}
 	return os.ReadFile(file)
@@ -192,7 +207,9 @@ func (k *Key) claim(st artifact.OwnState) error {
 	if err := k.bind(st.Cluster); err != nil {
 		return unwritable(st, err)
 	}
-	if isUnused, err = k.checkOwner(st); isUnused { // another cluster may have been faster
+
+	isUnused, err = k.checkOwner(st) // another cluster may have been faster
+	if isUnused {
 		return unwritable(st, errors.New("the line is gone"))
 	}
 	return err
@@ -204,17 +221,18 @@ func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
 	owner, err := k.owner()
 	if err == nil && owner == "" {
 		if used {
-			return false, refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", newName)
+			return false, refuse("the key has signed before, as the .head file beside it shows, and this cluster does not know it: %s", adviceNewName)
 		}
 		if age := time.Since(k.created); age > newKeyAge || age < -maxSkew || k.created.Before(st.Refounded) {
-			return false, refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", bindByHand(st), newName)
+			return false, refuse("the key file names no cluster, and was not created within the last day and after the last restore: %s. Otherwise, %s", bindByHand(st), adviceNewName)
 		}
 		return true, nil
 	}
 
 	if err == nil && owner != st.Cluster {
 		return false, refuse("the key belongs to cluster %s, and this is cluster %s. "+
-			"If this mirror has lost its data, run modmirror restore first. Otherwise, %s", owner, st.Cluster, newName)
+			"If this mirror has lost its data, run modmirror restore first. Otherwise, %s",
+			owner, st.Cluster, adviceNewName)
 	}
 	return false, err
 }
@@ -227,10 +245,10 @@ func bindByHand(st artifact.OwnState) string {
 	return fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 }
 
-// markPrefix begins the paths of the files in which nodes note their last head.
+// markPrefix returns the common prefix of the paths of all nodes' marks; see markFile.
 func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
 
-// marks returns the paths of these files.
+// marks returns the paths of all marks of k.
 func (k *Key) marks() (all []string) {
 	files, _ := os.ReadDir(filepath.Dir(k.File)) // nodes can leave no marks in a directory that they cannot open
 	for _, f := range files {
@@ -253,7 +271,8 @@ func (k *Key) owner() (string, error) {
 	return now.Cluster, nil
 }
 
-// bind appends the id of a cluster to a file that names none. Appending keeps the file's owner and mode, and cannot lose the key.
+// bind appends the id of a cluster to a file that names none. Appending keeps the file's owner and
+// mode, and cannot lose the key.
 func (k *Key) bind(cluster string) error {
 	if owner, err := k.owner(); err != nil || owner != "" {
 		return err
@@ -269,10 +288,13 @@ func (k *Key) bind(cluster string) error {
 	if err != nil {
 		return err
 	}
+
+	// The file is in UTF-8, or in UTF-16 of either byte order. Use the encoding in which it still parses.
 	line := "\ncluster " + cluster + "\n"
 	wide := strings.Join(strings.Split(line, ""), "\x00")
-	for _, line := range []string{line, wide + "\x00", "\x00" + wide} { // the file is in UTF-8, or in UTF-16 of either byte order
-		if bound := new(Key); bound.parse(append(data, line...)) == nil && bound.Cluster != "" {
+	for _, line := range []string{line, wide + "\x00", "\x00" + wide} {
+		var bound Key
+		if bound.parse(append(data, line...)) == nil && bound.Cluster != "" {
 			_, err = f.WriteString(line)
 			return errors.Join(err, f.Sync())
 		}

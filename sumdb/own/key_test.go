@@ -96,7 +96,7 @@ func TestKeyBelongsToOneCluster(t *testing.T) {
 		}
 		k.created = k.created.Add(-tt.age)
 		check(t, os.WriteFile(k.File, []byte(text+tt.line), 0o600))
-		if err := k.claim(artifact.OwnState{Cluster: "one", Refounded: tt.refounded}); !errors.Is(err, tt.want) || err != nil && !strings.HasSuffix(err.Error(), newName) {
+		if err := k.claim(artifact.OwnState{Cluster: "one", Refounded: tt.refounded}); !errors.Is(err, tt.want) || err != nil && !strings.HasSuffix(err.Error(), adviceNewName) {
 			t.Errorf("%s: claim = %v, want %v", how, err, tt.want)
 		}
 		if err := k.claim(artifact.OwnState{Cluster: "three"}); tt.want == nil && !errors.Is(err, errRefusal) {

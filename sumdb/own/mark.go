@@ -13,11 +13,11 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// markFile is where this node notes its last head. It is outside the data directory, so that a
-// rollback of the directory can be detected.
+// markFile returns the path of this node's mark, the file with the last head that the node has seen.
+// It is outside the data directory, so that a rollback of the directory can be detected.
 func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
 
-// marked returns the head that this node noted last. The error matches [fs.ErrNotExist] if there is none.
+// marked returns the head in this node's mark. The error matches [fs.ErrNotExist] if there is none.
 func (s *signer) marked() (tlog.Tree, error) { return readMark(s.markFile()) }
 
 func readMark(file string) (tlog.Tree, error) {
@@ -33,7 +33,7 @@ func readMark(file string) (tlog.Tree, error) {
 	return tree, nil
 }
 
-// checkMark refuses if tree does not contain the head that this node noted last.
+// checkMark refuses if tree does not contain the head in this node's mark.
 func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err error) {
 	marked, err := s.marked()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -45,12 +45,12 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 
 	root, err := tlog.TreeHash(min(marked.N, tree.N), s.Catalog.Hashes(ctx))
 	if err == nil && root != marked.Hash {
-		err = refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", marked.N, newName)
+		err = refuse("this node has seen a signed head of %d records that its log does not contain, so its data directory is a copy or was rolled back: %s", marked.N, adviceNewName)
 	}
 	return false, err
 }
 
-// checkHistory refuses if a node has noted a head that the first size records do not contain.
+// checkHistory refuses if a node has seen a head that the first size records do not contain.
 func (s *signer) checkHistory(ctx context.Context, size int64) error {
 	tree, err := s.tree(ctx, size)
 	if err == nil {
@@ -59,8 +59,8 @@ func (s *signer) checkHistory(ctx context.Context, size int64) error {
 	return cmp.Or(err, s.checkLostHeads(ctx))
 }
 
-// checkAllMarks refuses if the log lacks a head that any node has noted beside the key file. A
-// restored node has a new id, so its machine's last note is under another one.
+// checkAllMarks refuses if the log lacks the head in any mark beside the key file. A restored node
+// has a new id, so the last mark of its machine is under another id.
 func (s *signer) checkAllMarks(ctx context.Context) error {
 	for _, file := range s.key.marks() {
 		if !strings.HasSuffix(file, ".head") {
@@ -73,7 +73,7 @@ func (s *signer) checkAllMarks(ctx context.Context) error {
 		}
 		if !s.contains(ctx, tree) {
 			return refuse("a .head file beside the key has a head of %d records that the bucket lacks: "+
-				"put the objects of own/ back, or %s", tree.N, giveUp)
+				"put the objects of own/ back, or %s", tree.N, adviceRetire)
 		}
 	}
 	return nil
@@ -87,18 +87,27 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 	}
 
 	err := disk.Replace(s.markFile(), tlog.FormatTree(tree))
-	if was := s.unmarked.Swap(err != nil); err != nil && !was && len(s.Witnesses.Keys()) == 0 && !s.UseBucket {
-		s.Log.Warn("a rollback of the data directory would fork the own checksum database: make the key's directory writable, or add witnesses", "name", s.key.Name, "err", err)
+	failedBefore := s.unmarked.Swap(err != nil)
+	if err == nil || failedBefore {
+		return nil
+	}
+
+	if len(s.Witnesses.Keys()) == 0 && !s.UseBucket {
+		s.Log.Warn("a rollback of the data directory would fork the own checksum database: make the key's directory writable, or add witnesses",
+			"name", s.key.Name, "err", err)
 	}
 	return nil
 }
 
-// contains reports whether the log begins with tree. A catalog that cannot be read proves no loss,
-// and reports its own damage.
+// contains reports whether the log begins with tree. If the catalog cannot be read, it returns true,
+// because that proves no loss. The catalog reports its own damage.
 func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
 	st, err := s.Catalog.State(ctx)
-	if err != nil || st.Size < tree.N {
-		return err != nil
+	if err != nil {
+		return true
+	}
+	if st.Size < tree.N {
+		return false
 	}
 
 	root, err := tlog.TreeHash(tree.N, s.Catalog.Hashes(ctx))
@@ -106,7 +115,7 @@ func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
 }
 
 // checkLostHeads refuses if another node has seen a head that this node's log does not contain.
-// This node may have been down when that head was signed, so its own note cannot show the rollback.
+// This node may have been down when that head was signed, so its own mark cannot show the rollback.
 func (s *signer) checkLostHeads(ctx context.Context) error {
 	if s.LostHeads == nil {
 		return nil
@@ -114,7 +123,7 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 
 	for _, tree := range s.LostHeads(s.key.Name) {
 		if tree.N >= 0 && !s.contains(ctx, tree) {
-			return refuse("another node has seen a signed head of %d records that the log does not contain, so the data directories are copies or were rolled back: %s", tree.N, newName)
+			return refuse("another node has seen a signed head of %d records that the log does not contain, so the data directories are copies or were rolled back: %s", tree.N, adviceNewName)
 		}
 	}
 	return nil

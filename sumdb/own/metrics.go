@@ -2,50 +2,57 @@ package own
 
 import (
 	"context"
+	"modmirror/mirror/base/progress/metric"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-func newDesc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("modmirror_own_sumdb_"+name, help, labels, nil)
+// Metrics returns the metrics of the database. A mirror without an own checksum database has none of
+// these series.
+func (m *Monitor) Metrics() *metric.Set {
+	set := new(metric.Set)
+	status := metric.OnScrape(set, func() (*Status, bool) {
+		st, _ := m.Status(context.Background()) // the catalog reports its own damage
+		return st, st != nil
+	})
+
+	status.Gauge("modmirror_own_sumdb_records", "Records in the own checksum database, signed or not.",
+		func(st *Status) float64 { return float64(st.Records) })
+	status.Gauge("modmirror_own_sumdb_behind", "Catalog changes whose versions wait to be appended.",
+		func(st *Status) float64 { return float64(st.Behind) })
+
+	name := []string{"name"}
+	status.Gauges("modmirror_own_sumdb_signed_records", "Records in the newest head of a name.",
+		name, perName(func(n NameStatus) float64 { return float64(n.Signed) }))
+	status.Gauges("modmirror_own_sumdb_has_key", "1 if this node has the signing key of a name.",
+		name, perName(func(n NameStatus) float64 { return metric.Bool(n.HasKey) }))
+	status.Gauges("modmirror_own_sumdb_signer_failing", "1 if this node cannot sign with its key for a name.",
+		name, perName(func(n NameStatus) float64 { return metric.Bool(n.Problem != "") }))
+	status.Gauges("modmirror_own_sumdb_stalled", "1 if records have waited more than 5s for a head of an active name.",
+		name, perName(func(n NameStatus) float64 { return metric.Bool(n.Stalled) }))
+	status.Counters("modmirror_own_sumdb_lookups_total", "Lookups by clients that use a name.",
+		name, perName(func(n NameStatus) float64 { return float64(n.Lookups) }))
+
+	status.Gauges("modmirror_own_sumdb_state", "Always 1. The state of a name is new, active, inherited or retired.",
+		[]string{"name", "state"}, func(st *Status, emit metric.Emit) {
+			for _, n := range st.Names {
+				emit(1, n.Name, n.State)
+			}
+		})
+	return set
 }
 
-var (
-	recordsDesc = newDesc("records", "Records in the own checksum database, signed or not.")
-	behindDesc  = newDesc("behind", "Catalog changes whose versions wait to be appended.")
-	signedDesc  = newDesc("signed_records", "Records in the newest head of a name.", "name")
-	stateDesc   = newDesc("state", "Always 1. The state of a name is new, active, inherited or retired.", "name", "state")
-	keyDesc     = newDesc("has_key", "1 if this node has the signing key of a name.", "name")
-	failingDesc = newDesc("signer_failing", "1 if this node cannot sign with its key for a name.", "name")
-	stalledDesc = newDesc("stalled", "1 if records have waited more than 5s for a head of an active name.", "name")
-	lookupsDesc = newDesc("lookups_total", "Lookups by clients that use a name.", "name")
-)
+// perName returns a function that emits one series for each name of the database.
+func perName(value func(NameStatus) float64) func(*Status, metric.Emit) {
+	return func(st *Status, emit metric.Emit) {
+		for _, n := range st.Names {
+			emit(value(n), n.Name)
+		}
+	}
+}
 
 // Describe implements [prometheus.Collector].
-func (m *Monitor) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{recordsDesc, behindDesc, signedDesc, stateDesc, keyDesc, failingDesc, stalledDesc, lookupsDesc} {
-		out <- d
-	}
-}
+func (m *Monitor) Describe(out chan<- *prometheus.Desc) { m.Metrics().Describe(out) }
 
-// Collect implements [prometheus.Collector]. A mirror without an own checksum database has none of these series.
-func (m *Monitor) Collect(out chan<- prometheus.Metric) {
-	st, _ := m.Status(context.Background()) // the catalog reports its own damage
-	if st == nil {
-		return
-	}
-	gauge := func(d *prometheus.Desc, value int64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
-	}
-	oneIf := map[bool]int64{true: 1}
-	gauge(recordsDesc, st.Records)
-	gauge(behindDesc, st.Behind)
-	for _, n := range st.Names {
-		gauge(signedDesc, n.Signed, n.Name)
-		gauge(stateDesc, 1, n.Name, n.State)
-		gauge(keyDesc, oneIf[n.HasKey], n.Name)
-		gauge(failingDesc, oneIf[n.Problem != ""], n.Name)
-		gauge(stalledDesc, oneIf[n.Stalled], n.Name)
-		out <- prometheus.MustNewConstMetric(lookupsDesc, prometheus.CounterValue, float64(n.Lookups), n.Name)
-	}
-}
+// Collect implements [prometheus.Collector].
+func (m *Monitor) Collect(out chan<- prometheus.Metric) { m.Metrics().Collect(out) }

@@ -10,12 +10,12 @@ import (
 // Monitor adds advice for operators and clients to the status of a DB. A lost key has no signer to
 // report it, so Monitor watches for records that stay unsigned.
 type Monitor struct {
-	Read func(context.Context) (*Status, error) // as [DB.Status]
+	Read func(context.Context) (*Status, error) // returns the status without advice; see [DB.Status]
 
 	overdue atomic.Int64 // this many records are older than stallTime
 }
 
-// stallTime is how long a record may be unsigned. It outlasts an election.
+// stallTime is how long a record may be unsigned. It is longer than an election takes.
 const stallTime = 5 * time.Second
 
 // Run notes the age of records until ctx ends.
@@ -29,7 +29,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	}
 }
 
-// Status is Read with Stalled and Advice.
+// Status returns the result of Read, with Stalled and Advice set for each name.
 func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 	overdue := m.overdue.Load()
 	st, err := m.Read(ctx)
@@ -39,10 +39,14 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 
 	working := ""
 	for i := range st.Names {
-		if n := &st.Names[i]; n.State == Active {
-			if n.Stalled = n.Signed < overdue; !n.Stalled && n.Lost == 0 {
-				working = n.Key
-			}
+		n := &st.Names[i]
+		if n.State != Active {
+			continue
+		}
+
+		n.Stalled = n.Signed < overdue
+		if !n.Stalled && n.Lost == 0 {
+			working = n.Key
 		}
 	}
 
@@ -54,7 +58,9 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 
 // Warnings returns Problem and Advice as text.
 func (n NameStatus) Warnings() (all []string) {
-	if n.Problem != "" && (n.State != Inherited || len(n.Witnesses) > 0 || n.InBucket) { // otherwise Advice says the same, with the next name
+	// For a name that a restore has ended, Advice says the same as Problem, and adds the next name.
+	ended := n.State == Inherited && len(n.Witnesses) == 0 && !n.InBucket
+	if n.Problem != "" && !ended {
 		all = append(all, n.Problem)
 	}
 	if n.Advice != "" {
@@ -82,10 +88,11 @@ func (n NameStatus) advice(working string) string {
 		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. "+
 			"To keep GOSUMDB, run modmirror restore with the bucket. Otherwise %s", n.Lost, change)
 	case n.Lost > 0:
-		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. Now %s", n.Lost, change)
+		return fmt.Sprintf("it has forked: a signed head of %d records is not in the log, because a data directory was rolled back or copied. Now %s",
+			n.Lost, change)
 	case n.Stalled && n.InBucket:
 		return "new records stay unsigned. Signing needs a quorum, a node with the key, the bucket, and most witnesses. " +
-			"If the bucket is gone for good, " + unbind + ". If the key is lost, " + change
+			"If the bucket is gone for good, " + adviceUnbind + ". If the key is lost, " + change
 	case n.Stalled:
 		return "new records stay unsigned. Signing needs a quorum, a node with the key, and most witnesses. If the key is lost, " + change
 	}

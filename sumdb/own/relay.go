@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A client that has been at another node can know records and heads that this node has not applied,
+// A client that has used another node can know records and heads that this node has not applied,
 // for example because its disk is full. Then this node passes on the answer of a node that is
 // ahead. It neither checks nor keeps that answer: the client verifies it against the signed head.
 
@@ -42,7 +42,9 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 		if !errors.Is(err, fs.ErrNotExist) || db.behind(ctx) == 0 {
 			return nil, fmt.Errorf("this node has no such record: %w", artifact.ErrUnavailable)
 		}
-		if await(ctx, applied); ctx.Err() != nil {
+
+		await(ctx, applied)
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 	}
@@ -50,7 +52,8 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 
 // orRelayed returns the result of local. If local fails because of a fault of this node, or takes
 // longer than relayAfter, orRelayed returns another node's answer instead.
-func (db *DB) orRelayed(ctx context.Context, name, path string, private bool, local func(context.Context) ([]byte, error)) (data []byte, relayed bool, err error) {
+func (db *DB) orRelayed(ctx context.Context, name, path string, private bool,
+	local func(context.Context) ([]byte, error)) (data []byte, relayed bool, err error) {
 	if db.config.Relay == nil {
 		data, err = local(ctx)
 		return data, false, err

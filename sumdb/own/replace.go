@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/sumdb/witness"
 )
 
@@ -25,7 +26,7 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 	set := &signerSet{replaced: make(chan struct{})}
 	for _, key := range keys {
 		s := &signer{Config: &c, names: db.names, key: key}
-		s.saved = make(chan struct{}, 1)
+		s.saved = task.NewSignal()
 		if old := db.signer(key.Name); old != nil && old.key.Verifier == key.Verifier {
 			s.lost.Store(old.lost.Load()) // other nodes must not sign before s has read its mark
 		}
@@ -59,7 +60,7 @@ func (set *signerSet) run(ctx context.Context) {
 	for _, s := range set.all {
 		g.Go(func() { s.run(ctx) })
 		if s.Bucket != nil {
-			g.Go(func() { s.runMender(ctx) })
+			g.Go(func() { s.runRepairs(ctx) })
 		}
 	}
 	await(ctx, set.replaced)

@@ -11,33 +11,42 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 )
+
+// With --own-sumdb-bucket, a head is signed only after its records are in the bucket. For example,
+// if segment 16 ends at 1205 records and the log has 1207, the signer writes segment 17 with the two
+// new records, and then signs the tree of 1207.
+//
+// In the methods of signer, last is the catalog's row for the name, with its last head, or nil for a
+// new name. newest is the newest segment in the bucket. After a change of the catalog, a method
+// returns errChanged, and the signer starts again.
 
 const (
-	refusalTime = 10 * time.Second // how long a refusal stands without a new look at the bucket
-	agreeTime   = 5 * time.Second  // how often a signer without the option asks about the other nodes
+	refusalTime = 10 * time.Second // how long a refusal is cached before the bucket is read again
+	agreeTime   = 5 * time.Second  // how often an idle signer checks whether any node still has UseBucket
 )
 
-// giveUp is the advice if a name cannot continue from its bucket.
-const giveUp = "end the name (modmirror sumdb retire), " + newName
+// adviceRetire is the advice if a name cannot continue from its bucket.
+const adviceRetire = "end the name (modmirror sumdb retire), " + adviceNewName
 
-// saver is a signer's state of the bucket.
-type saver struct {
-	newest      segment // as last seen
-	adopted     int64   // number of a segment whose records the log has
-	conditional bool    // the server has passed the test
-	hopeless    bool    // the bucket cannot continue a name that is inherited or unknown
-	waited      bool    // the cluster has had its time to get the prefix
+// bucketState holds the results of a signer's earlier requests to the bucket.
+type bucketState struct {
+	newest      segment // the newest segment that the signer has read or written
+	adopted     int64   // the last segment whose records a takeover has appended
+	conditional bool    // the server has passed the test of conditional writes
+	noOpenChain bool    // the bucket cannot continue a name that is inherited or unknown
+	waited      bool    // awaitOwner has timed out once, and does not wait again
 
-	audited time.Time // when the idle signer last looked at the chain
+	audited time.Time // when the idle signer last checked the chain
 
-	refusal   error // the last one, with its time and the epoch of the names
-	refusedAt time.Time
-	refusedIn uint64
+	refusal      error     // the last refusal of save
+	refusedAt    time.Time // when it occurred
+	refusedEpoch uint64    // the catalog's epoch at that time
 
-	behind  atomic.Bool   // the chain has gone on without this cluster; a new record would rule out a way back
-	decided atomic.Bool   // a takeover is ruled out, so other records need not wait
-	saved   chan struct{} // has an element after a head was saved
+	behind     atomic.Bool // another cluster has extended the chain; a new record here would prevent a takeover
+	noTakeover atomic.Bool // a takeover is ruled out, so new records need not wait for one
+	saved      task.Signal // wakes runRepairs after a head was saved
 }
 
 func (s *signer) chain() chain { return chain{s.Bucket, s.key} }
@@ -51,24 +60,25 @@ func (s *signer) isBucketDue(last *artifact.OwnName) bool {
 		return s.Bucket != nil && !last.Inherited
 	}
 	// While the nodes have different addresses, only the leader moves an idle name.
-	return !last.Saved || s.turnsOff() || s.isElsewhere(last) && s.Node.InOffice()
+	return !last.Saved || s.isBucketOff() || s.isElsewhere(last) && s.Node.InOffice()
 }
 
-// turnsOff reports whether no node has the option. While nodes disagree, all use the bucket.
-func (s *signer) turnsOff() bool {
+// isBucketOff reports whether no node has UseBucket. While the nodes disagree, all use the bucket.
+func (s *signer) isBucketOff() bool {
 	return s.Bucket != nil && !s.UseBucket && (s.OthersUseBucket == nil || !s.OthersUseBucket())
 }
 
 // save writes the records to the bucket, and returns the segment whose tree may be signed. That is
 // the zero segment if the name needs no bucket.
 func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
-	active, bound := last != nil && last.IsActive(), last != nil && last.Bucket != ""
-	if !bound && (!s.UseBucket || s.hopeless && !active) {
+	active := last != nil && last.IsActive()
+	wantsBucket := s.UseBucket && (active || !s.noOpenChain)
+	if !isBound(last) && !wantsBucket {
 		return segment{}, nil
 	}
 
 	epoch := s.Catalog.Epoch()
-	if s.refusal != nil && s.refusedIn == epoch && time.Since(s.refusedAt) < refusalTime {
+	if s.refusal != nil && s.refusedEpoch == epoch && time.Since(s.refusedAt) < refusalTime {
 		return segment{}, s.refusal
 	}
 
@@ -79,20 +89,31 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	if !errors.Is(err, errRefusal) {
 		return g, err
 	}
-	if now, _, _ := s.read(ctx); now != nil && (last == nil || now.Segment != last.Segment ||
-		now.Bucket != last.Bucket || now.IsActive() != last.IsActive()) {
+
+	if now, _, _ := s.read(ctx); now != nil && !sameBinding(last, now) {
 		return segment{}, errChanged // another signer of this cluster was faster
 	}
-	if bound && last.Retired { // this cluster has no say in the chain
+	if isBound(last) && last.Retired { // this cluster may not end the chain, so it only releases the name
 		return segment{}, s.release(ctx, last, last.Segment)
 	}
-	s.refusal, s.refusedAt, s.refusedIn = err, time.Now(), epoch
+
+	s.refusal, s.refusedAt, s.refusedEpoch = err, time.Now(), epoch
 	if err != errNotOwner {
-		s.decided.Store(true)
+		s.noTakeover.Store(true)
 	}
 	return segment{}, err
 }
 
+// sameBinding reports whether a name has kept its state and its place in the bucket. old may be nil.
+func sameBinding(old, now *artifact.OwnName) bool {
+	if old == nil {
+		return false
+	}
+	return now.Segment == old.Segment && now.Bucket == old.Bucket && now.IsActive() == old.IsActive()
+}
+
+// saveNow compares the chain with the catalog, and takes the next step: it takes the name over,
+// binds or releases it, or extends the chain.
 func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
 	if s.isElsewhere(last) {
 		return segment{}, s.leave(ctx, last, st)
@@ -105,27 +126,37 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	if last == nil || last.Inherited {
 		return s.takeOver(ctx, last, st, newest)
 	}
-	// A cluster that kept the name by its witnesses may bind it after another cluster's last segment.
+
+	// Another cluster may have written the newest segment. If that cluster left no open chain, this
+	// one may have kept the name through its witnesses, and may bind it again.
 	ended := newest.state == chainOff || newest.state == chainPartial
 	handedOver := ended && (last.Bucket == "" || newest.number == last.Segment)
 	if newest.number > 0 && newest.cluster != st.Cluster && !handedOver {
-		s.behind.Store(last.IsActive() && last.Bucket != "")
+		s.behind.Store(isActiveInBucket(last))
 		if s.mayTakeBack(ctx, last, newest) {
 			return s.takeOver(ctx, last, st, newest)
 		}
 		return segment{}, refuse("cluster %s has taken over this name in the bucket, after a restore or recovery. "+
 			"If that cluster is a trial, stop it and run modmirror bucket take-over. "+
-			"Otherwise stop this cluster, and send its clients to that one. If neither works, %s", newest.cluster, giveUp)
+			"Otherwise stop this cluster, and send its clients to that one. If neither works, %s",
+			newest.cluster, adviceRetire)
 	}
-	if last.Bucket != "" && newest.number > last.Segment && (newest.state == chainOff || newest.state == chainRetired) {
+
+	// The chain may have ended without the catalog knowing it, for example after a crash.
+	isFinal := newest.state == chainOff || newest.state == chainRetired
+	if isFinal && isBound(last) && newest.number > last.Segment {
 		if newest.state == chainRetired && !last.Retired {
 			return segment{}, changed(s.Catalog.Retire(ctx, last.Name, "node "+s.Node.ID()))
 		}
 		return segment{}, s.release(ctx, last, newest.number)
 	}
-	if err := s.checkPrefix(ctx, newest.to); errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
+
+	// The log must contain the chain, and every head that a node has seen.
+	err = s.checkPrefix(ctx, newest.to)
+	if errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
 		return s.takeOver(ctx, last, st, newest) // the data was rolled back
-	} else if err != nil {
+	}
+	if err != nil {
 		return segment{}, err
 	}
 	if err := s.checkHistory(ctx, st.Size); err != nil {
@@ -137,35 +168,41 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		return segment{}, nil // a rolling upgrade must not stop the heads
 	case last.Bucket == "":
 		return segment{}, changed(s.Catalog.Bind(ctx, last.Name, s.Bucket.String(), newest.number))
-	case last.Retired || s.turnsOff():
+	case last.Retired || s.isBucketOff():
 		return segment{}, s.endChain(ctx, last, st, newest)
 	case newest.number < last.Segment:
 		return segment{}, refuse("the bucket has lost segment %d of own/, and a restored cluster may have written more: "+
-			"if no other cluster has this name, %s. Otherwise put the objects back, or %s", last.Segment, unbind, giveUp)
+			"if no other cluster has this name, %s. Otherwise put the objects back, or %s",
+			last.Segment, adviceUnbind, adviceRetire)
 	}
 	return s.extend(ctx, newest, st, last.Tree.N)
 }
 
-// readChain returns the newest segment, from a bucket that is fit for the name.
+// readChain checks that the name can use this node's bucket, and returns the newest segment.
 func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest segment, err error) {
 	if err := s.checkBucket(last); err != nil {
 		return newest, err
 	}
 
 	var hint int64
-	if last != nil && last.Bucket != "" {
+	if isBound(last) {
 		hint = last.Segment
 	}
-	if leaving := hint > 0 && last.IsActive() && s.turnsOff(); !s.conditional && !leaving {
+
+	leaving := hint > 0 && last.IsActive() && s.isBucketOff()
+	if !s.conditional && !leaving {
 		trying, cancel := context.WithTimeout(ctx, signTime)
 		defer cancel()
 		if s.conditional, err = s.Bucket.IsConditional(trying); err != nil {
 			return newest, err
-		} else if !s.conditional {
+		}
+		if !s.conditional {
 			return newest, refuse("%v", ErrUnconditional)
 		}
 	}
-	if newest, err = s.chain().newest(ctx, max(hint, s.newest.number), s.newest); err == nil {
+
+	newest, err = s.chain().newest(ctx, max(hint, s.newest.number), s.newest)
+	if err == nil {
 		s.newest = newest
 	}
 	return newest, err
@@ -173,9 +210,13 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 
 // checkBucket refuses if the name is bound to a bucket that this node lacks.
 func (s *signer) checkBucket(last *artifact.OwnName) error {
-	if last != nil && last.Bucket != "" && !s.isElsewhere(last) && (s.Bucket == nil || s.Bucket.String() != last.Bucket) {
+	if !isBound(last) || s.isElsewhere(last) {
+		return nil
+	}
+
+	if s.Bucket == nil || s.Bucket.String() != last.Bucket {
 		return refuse("its records must go to %s: start this node with that --bucket; if that bucket is gone for good, %s",
-			last.Bucket, unbind)
+			last.Bucket, adviceUnbind)
 	}
 	return nil
 }
@@ -193,7 +234,9 @@ func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 		}
 		have, err = s.tree(ctx, want.N)
 	}
-	if errors.Is(err, fs.ErrNotExist) || err == nil && want.N > 0 && have != want {
+
+	differs := err == nil && want.N > 0 && have != want
+	if differs || errors.Is(err, fs.ErrNotExist) {
 		return otherHistory(want)
 	}
 	return err
@@ -201,18 +244,20 @@ func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 
 func otherHistory(saved tlog.Tree) error {
 	return refuse("the log does not begin with the %d records in the bucket, so the data was rolled back, or has records "+
-		"that were never signed: run modmirror restore with the bucket, or with a backup from before the difference, or %s", saved.N, giveUp)
+		"that were never signed: run modmirror restore with the bucket, or with a backup from before the difference, or %s",
+		saved.N, adviceRetire)
 }
 
 // extend writes segments after newest, until this cluster has an open one with all records of st.
-// Clients may have heads of up to signed records.
+// signed is the size of the largest head that a client may have.
 func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnState, signed int64) (segment, error) {
 	for newest.cluster != st.Cluster || newest.state != chainOpen || newest.to.N < st.Size {
 		next, err := s.next(ctx, newest, st.Cluster, st.Size)
 		if err != nil {
 			return segment{}, err
 		}
-		if next.state = chainOpen; next.to.N < signed {
+		next.state = chainOpen
+		if next.to.N < signed {
 			next.state = chainPartial
 		}
 
@@ -221,10 +266,8 @@ func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnStat
 		}
 		newest, s.newest = next, next
 	}
-	select {
-	case s.saved <- struct{}{}:
-	default:
-	}
+
+	s.saved.Notify()
 	return newest, nil
 }
 
@@ -237,7 +280,8 @@ func (s *signer) endChain(ctx context.Context, last *artifact.OwnName, st artifa
 	}
 
 	end.number = max(end.number, last.Segment+1) // the bucket may have lost segments
-	if end.state = chainOff; last.Retired {
+	end.state = chainOff
+	if last.Retired {
 		end.state = chainRetired
 	}
 

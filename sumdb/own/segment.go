@@ -27,8 +27,8 @@ import (
 // Because of the first line, no client and no witness takes it for a head. So a signer may sign a
 // segment that then loses its place to another one.
 type segment struct {
-	bucket   string // a copy in another bucket may lack the newest segments, so it does not count
-	number   int64  // from 1; the zero segment stands for an empty chain
+	bucket   string // the bucket's address; a copy elsewhere is refused, as it may lack newer segments
+	number   int64  // starts at 1; the zero segment stands for an empty chain
 	state    string
 	cluster  string // id of the writer
 	from, to tlog.Tree
@@ -114,9 +114,14 @@ func (s *signer) next(ctx context.Context, g segment, cluster string, size int64
 	if err != nil {
 		return next, err
 	}
-	for bytes := 0; len(records) > 0 && bytes < segmentBytes; records = records[1:] {
-		next.records = append(next.records, records[0])
-		bytes += len(formatRecord(records[0]))
+
+	bytes := 0
+	for _, r := range records {
+		next.records = append(next.records, r)
+		bytes += len(formatRecord(r))
+		if bytes >= segmentBytes {
+			break
+		}
 	}
 
 	if next.from, err = s.tree(ctx, g.to.N); err != nil {

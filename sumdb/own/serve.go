@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// headWait is how long a client waits for a head or a tile that is on its way. It outlasts an election.
+// headWait is how long a client waits for a head or a tile that this node expects soon. It is longer
+// than an election takes.
 const headWait = 15 * time.Second
 
 // cutOffPoll is how often a waiting client checks [Config.CutOff].
@@ -32,7 +33,8 @@ func (db *DB) Has(ctx context.Context, name string) bool {
 	return err != nil || all.find(name) != nil || db.signer(name) != nil
 }
 
-// GOSUMDB returns the value for new clients. It is empty if no name is active, or if the names cannot be read.
+// GOSUMDB returns the value for new clients. It is empty if no name is active, or if the names
+// cannot be read.
 func (db *DB) GOSUMDB(ctx context.Context) string {
 	if all, err := db.names(ctx); err == nil && all.current() != nil {
 		return all.current().Key
@@ -51,17 +53,18 @@ func (db *DB) signer(name string) *signer {
 
 // Head returns the newest committed head of a name. The caller must not change it.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
-	return db.covering(ctx, name, 0)
+	return db.awaitHead(ctx, name, 0)
 }
 
-// covering returns the newest head of a name, once it has at least size records.
-func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
+// awaitHead returns the newest head of a name, once it has at least size records.
+func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
 	if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 		return n, err
 	}
 
 	start := time.Now()
-	for timeout := time.After(headWait); ; {
+	timeout := time.After(headWait)
+	for {
 		applied := db.config.Node.Wake()
 		if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 			return n, err
@@ -76,13 +79,14 @@ func (db *DB) covering(ctx context.Context, name string, size int64) (*artifact.
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		case <-timeout:
-			err := fmt.Errorf("checksum database %s gets no new signed head: it needs a quorum, its key, and its witnesses or bucket; see modmirror status: %w", name, artifact.ErrUnavailable)
+			err := fmt.Errorf("checksum database %s gets no new signed head: it needs a quorum, its key, and its witnesses or bucket; see modmirror status: %w",
+				name, artifact.ErrUnavailable)
 			return nil, retry.MarkSince(err, db.awaitedSince(ctx, name, start))
 		}
 	}
 }
 
-// awaited is a head after which clients have waited in vain for the next one.
+// awaited records since when clients have been waiting for a name to get a head beyond size.
 type awaited struct {
 	name  string
 	size  int64
@@ -104,7 +108,8 @@ func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) ti
 	return start
 }
 
-// headNow is covering without waiting. Both results are nil if such a head may still come.
+// headNow returns the newest head of a name, if it has at least size records. Both results are nil if
+// such a head may still come.
 func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
 	all, err := db.names(ctx)
 	if err != nil {
@@ -123,9 +128,11 @@ type record struct {
 	text    []byte
 }
 
-// Lookup returns the answer to /lookup for a valid version. If the log lacks the version, prove must return its verified public record, or
-// commit it as a private one. Unless private is set, the answer is as if the log had no private versions.
-func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool, prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
+// Lookup returns the answer to /lookup for a valid version. If the log lacks the version, prove
+// must return its verified public record, or commit it as a private one. Unless private is set, the
+// answer is as if the log had no private versions.
+func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
+	prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
 	if _, err := db.names(ctx); err != nil { // with unreadable names, Has lets any name through
 		return nil, err
 	}
@@ -144,7 +151,8 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 }
 
 // awaitLookup is Lookup for a version whose record or head this node does not have yet.
-func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, private bool, prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
+func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, private bool,
+	prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
 	if err := db.awaitTakeover(ctx, name); err != nil {
 		return nil, err
 	}
@@ -154,9 +162,11 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil { // the name gets no more heads
 			return nil, err
 		}
-		failed := db.append(ctx, m, prove) // another node may have succeeded
-		if r, err = db.record(ctx, m, private); err != nil && failed != nil {
-			return nil, failed
+
+		appendErr := db.append(ctx, m, prove)
+		r, err = db.record(ctx, m, private) // also after an error, because another node may have appended m
+		if err != nil && appendErr != nil {
+			return nil, appendErr
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%s cannot be appended to %s on this node: %w", m, name, artifact.ErrUnavailable)
@@ -171,7 +181,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 // signed returns a record with a head that contains it.
 func (db *DB) signed(ctx context.Context, name string, r record) ([]byte, error) {
-	n, err := db.covering(ctx, name, r.id+1)
+	n, err := db.awaitHead(ctx, name, r.id+1)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +208,9 @@ func (db *DB) record(ctx context.Context, m module.Version, private bool) (recor
 	return r, nil
 }
 
-func (db *DB) append(ctx context.Context, m module.Version, prove func(context.Context) (artifact.Record, error)) error {
+// append adds m to the log. If m is private, prove has already done that.
+func (db *DB) append(ctx context.Context, m module.Version,
+	prove func(context.Context) (artifact.Record, error)) error {
 	if err := db.Resuming(ctx); err != nil {
 		return err
 	}

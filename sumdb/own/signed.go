@@ -24,8 +24,8 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 // Signs reports whether new records get signed, by trying it with m. A missing key or witness shows
 // only when a record waits for its head. prove is as for [DB.Lookup].
 //
-// It waits at most patience for the record, and as long again for the head. If the head does not
-// come, it reports false without waiting until there is a new head. A record that is slow or
+// It waits at most patience for the record, and as long again for the head. If no head
+// comes, later calls return false at once until there is a new head. A record that is slow or
 // missing says nothing about signing, so only an outage of its source makes the result false.
 func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duration,
 	prove func(context.Context) (artifact.Record, error),
@@ -55,7 +55,8 @@ func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duratio
 
 	signing, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	if _, err = db.covering(signing, head.Name, r.id+1); err != nil && ctx.Err() == nil {
+	_, err = db.awaitHead(signing, head.Name, r.id+1)
+	if err != nil && ctx.Err() == nil {
 		db.stalled.Store(head)
 	}
 	return err == nil

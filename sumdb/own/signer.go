@@ -21,8 +21,8 @@ const (
 	lastRetry   = 3200 * time.Millisecond
 )
 
-// newName is the advice to the operator if a fork cannot be ruled out.
-const newName = "create a key with a new name (modmirror sumdb key), and set the clients' GOSUMDB to its value"
+// adviceNewName is the advice to the operator if a fork cannot be ruled out.
+const adviceNewName = "create a key with a new name (modmirror sumdb key), and set the clients' GOSUMDB to its value"
 
 // errRefusal matches every refusal to sign that lasts until an operator acts.
 var errRefusal = errors.New("the key must not sign")
@@ -36,7 +36,7 @@ func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format
 
 var (
 	errNoCluster = fmt.Errorf("the cluster has no id yet: %w", artifact.ErrUnavailable)
-	errEnded     = refuse("this cluster was restored or recovered, and clients may have heads that it lacks: %s", newName)
+	errEnded     = refuse("this cluster was restored or recovered, and clients may have heads that it lacks: %s", adviceNewName)
 )
 
 // signer signs the log with one key.
@@ -44,7 +44,7 @@ type signer struct {
 	*Config
 	names func(context.Context) (*names, error)
 	key   *Key
-	saver
+	bucketState
 
 	bound    bool                  // the signer has tried to write the cluster's id into the key file
 	noted    tlog.Tree             // the last committed head that was passed to mark
@@ -54,6 +54,7 @@ type signer struct {
 	lost atomic.Pointer[tlog.Tree] // the head beside the key file, while the log does not contain it
 }
 
+// run signs heads until ctx ends, and raises an alarm if that keeps failing.
 func (s *signer) run(ctx context.Context) {
 	retry, alarmed := firstRetry, false
 	for ctx.Err() == nil {
@@ -63,10 +64,13 @@ func (s *signer) run(ctx context.Context) {
 			retry, alarmed = firstRetry, false
 			continue
 		}
-		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || retry == lastRetry { // elections and races between signers end before lastRetry
+
+		// Elections and races between signers end before the pause has grown to lastRetry.
+		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || retry == lastRetry {
 			s.problem.Store(&err)
 			if !alarmed {
-				s.Log.Error("the own checksum database is not signed", "name", s.key.Name, "file", s.key.File, "err", err)
+				s.Log.Error("the own checksum database is not signed",
+					"name", s.key.Name, "file", s.key.File, "err", err)
 				s.Alarm("the own checksum database %s is not signed: %v", s.key.Name, err)
 			}
 			alarmed = true
@@ -82,7 +86,9 @@ func (s *signer) step(ctx context.Context) error {
 	applied := s.Node.Wake()
 	last, st, err := s.read(ctx)
 	if err != nil {
-		s.decided.Store(s.decided.Load() || errors.Is(err, errRefusal))
+		if errors.Is(err, errRefusal) {
+			s.noTakeover.Store(true)
+		}
 		return err
 	}
 
@@ -91,7 +97,9 @@ func (s *signer) step(ctx context.Context) error {
 			return err
 		}
 		s.problem.Store(nil)
-		// No Raft entry wakes the signer for that audit, or when the other nodes turn the bucket off too.
+
+		// No Raft entry announces the next audit, or that the other nodes have turned the bucket off.
+		// So a signer with a bucket waits only for a while.
 		if last.Bucket != "" && s.Bucket != nil {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, agreeTime)
@@ -100,11 +108,14 @@ func (s *signer) step(ctx context.Context) error {
 		await(ctx, applied)
 		return nil
 	}
+
+	// A follower signs only if the leader leaves the records unsigned.
 	if !s.Node.InOffice() {
 		waiting := st.Size
 		if last != nil && last.By != s.Node.ID() { // if this node signed last, the leader has no key
 			await(ctx, time.After(standbyTime))
-			if last, _, err = s.read(ctx); err != nil || !s.isDue(last, waiting) {
+			last, _, err = s.read(ctx)
+			if err != nil || !s.isDue(last, waiting) {
 				return err
 			}
 		}
@@ -112,11 +123,14 @@ func (s *signer) step(ctx context.Context) error {
 		if err := s.sync(ctx); err != nil {
 			return err
 		}
-		if last, st, err = s.read(ctx); err != nil || !s.isDue(last, waiting) {
+		last, st, err = s.read(ctx)
+		if err != nil || !s.isDue(last, waiting) {
 			return err
 		}
 	}
-	if err = s.commitHead(ctx, last, st); err == nil && st.Size > 0 {
+
+	err = s.commitHead(ctx, last, st)
+	if err == nil && st.Size > 0 {
 		s.rest(ctx, st.Size-1)
 	}
 	return err
@@ -128,15 +142,16 @@ func (s *signer) sync(ctx context.Context) error {
 	return s.Sync(ctx)
 }
 
-// rest waits after the private record id, so that the next private versions share its head. They
-// are appended even if no lookup waits, and a head for each would slow down an import.
+// rest pauses if record id is private, so that the next private versions share one head. They are
+// appended even if no lookup waits, and a head for each would slow down an import.
 func (s *signer) rest(ctx context.Context, id int64) {
 	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
 		await(ctx, time.After(restTime))
 	}
 }
 
-// read returns the name of the key, or nil if it is new, and the state of the log.
+// read returns the name of the key, or nil if it is new, and the state of the log. It also updates
+// the key file and this node's mark.
 func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.OwnState, err error) {
 	if last, err = s.name(ctx); err != nil {
 		return nil, st, err
@@ -145,7 +160,8 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	if last != nil && !s.bound {
 		s.bound = true
 		if err := s.key.bind(last.Cluster); err != nil {
-			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line", "line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
+			s.Log.Warn("the key file names no cluster, so another cluster could sign with it: add a line",
+				"line", "cluster "+last.Cluster, "file", s.key.File, "err", err)
 		}
 	}
 
@@ -171,7 +187,7 @@ func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
 
 	last := all.find(s.key.Name)
 	if last != nil && last.Key != s.key.Verifier {
-		return nil, refuse("the cluster knows this name by the key %s: %s", last.Key, newName)
+		return nil, refuse("the cluster knows this name by the key %s: %s", last.Key, adviceNewName)
 	}
 	return last, nil
 }
@@ -179,7 +195,8 @@ func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
 // checkWitnesses refuses unless keys has a majority of the witnesses of the last head.
 func checkWitnesses(last *artifact.OwnName, keys []string) error {
 	if last != nil && !last.Retired && !artifact.IsMajority(keys, last.Witnesses) {
-		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s", last.Witnesses, newName)
+		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s",
+			last.Witnesses, adviceNewName)
 	}
 	return nil
 }
@@ -191,9 +208,11 @@ func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 	}
 
 	firstWitnesses := len(last.Witnesses) == 0 && len(s.Witnesses.Keys()) > 0
-	return !last.Retired && (last.Tree.N < size || last.Inherited || firstWitnesses) || s.isBucketDue(last)
+	outdated := last.Tree.N < size || last.Inherited || firstWitnesses
+	return outdated && !last.Retired || s.isBucketDue(last)
 }
 
+// commitHead saves the records, checks that a new head cannot fork the log, and commits that head.
 func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
 	if st.Cluster == "" {
 		return errNoCluster
@@ -239,27 +258,41 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 
 	h := artifact.OwnHead{Key: s.key.Verifier, Cluster: st.Cluster, By: s.Node.ID(), Witnesses: s.Witnesses.Keys(),
 		Bucket: saved.bucket, Segment: saved.number}
+	if err := s.signHead(ctx, &h, tree, last); err != nil {
+		return err
+	}
+	if err := s.Catalog.CommitHead(ctx, h); err != nil {
+		return err
+	}
+
+	if saved.number > 0 && (last == nil || last.Inherited) {
+		s.Log.Info("the own checksum database continues from the bucket", "name", s.key.Name, "size", tree.N)
+	}
+	return nil
+}
+
+// signHead adds the two signed notes of tree to h. It signs the note for the go command only after
+// the witnesses have cosigned the checkpoint.
+func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tree,
+	last *artifact.OwnName) (err error) {
 	var before []string // the witnesses of the last head
 	if last != nil {
-		if before = last.Witnesses; len(before) > 0 && tree == last.Tree { // they change only with a larger head
-			h.Witnesses = before
-		}
+		before = last.Witnesses
+	}
+	if len(before) > 0 && tree == last.Tree { // the witnesses change only with a larger head
+		h.Witnesses = before
 	}
 
 	if h.Checkpoint, err = s.key.sign(artifact.FormatCheckpoint(s.key.Name, tree)); err != nil {
 		return err
 	}
 	if len(h.Witnesses) > 0 {
-		if h.Checkpoint, err = s.cosign(ctx, h, tree.N, before, last == nil || last.Inherited); err != nil {
+		if h.Checkpoint, err = s.cosign(ctx, *h, tree.N, before, last == nil || last.Inherited); err != nil {
 			return err
 		}
 	}
-	if h.Note, err = s.key.sign(string(tlog.FormatTree(tree))); err != nil {
-		return err
-	}
-	if err = s.Catalog.CommitHead(ctx, h); err == nil && saved.number > 0 && (last == nil || last.Inherited) {
-		s.Log.Info("the own checksum database continues from the bucket", "name", s.key.Name, "size", tree.N)
-	}
+
+	h.Note, err = s.key.sign(string(tlog.FormatTree(tree)))
 	return err
 }
 
@@ -276,15 +309,19 @@ func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifac
 	if h.Checkpoint, err = s.cosign(ctx, h, last.Tree.N, nil, true); err != nil {
 		return err
 	}
-	if err = s.Catalog.CommitHead(ctx, h); err == nil {
-		s.Log.Info("the witnesses confirm the last head: the own checksum database keeps its name", "name", last.Name, "size", last.Tree.N)
+
+	err = s.Catalog.CommitHead(ctx, h)
+	if err == nil {
+		s.Log.Info("the witnesses confirm the last head: the own checksum database keeps its name",
+			"name", last.Name, "size", last.Tree.N)
 	}
 	return err
 }
 
 // cosign returns the checkpoint of h, cosigned by a majority of its witnesses and by a majority of
 // the previous ones. If all is set, no witness may be ahead.
-func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, before []string, all bool) ([]byte, error) {
+func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, before []string,
+	all bool) ([]byte, error) {
 	cosigned, err := s.Witnesses.Cosign(ctx, witness.Request{
 		Name: s.key.Name, Size: size, Checkpoint: h.Checkpoint, All: all,
 		Prove: func(ctx context.Context, old int64) (tlog.TreeProof, error) {
@@ -295,7 +332,8 @@ func (s *signer) cosign(ctx context.Context, h artifact.OwnHead, size int64, bef
 		},
 	})
 	if errors.Is(err, witness.ErrAhead) {
-		return nil, fmt.Errorf("witnesses are ahead: if this cluster was restored, copied or rolled back, %s (%v): %w", newName, err, artifact.ErrUnavailable)
+		return nil, fmt.Errorf("witnesses are ahead: if this cluster was restored, copied or rolled back, %s (%v): %w",
+			adviceNewName, err, artifact.ErrUnavailable)
 	}
 	return cosigned, err
 }

@@ -7,7 +7,7 @@ import (
 
 // Status is a node's report on the own checksum database.
 type Status struct {
-	GOSUMDB string       `json:"gosumdb"` // for new clients; "": no name is active
+	GOSUMDB string       `json:"gosumdb"` // the value for new clients; "": no name is active
 	Records int64        `json:"records"`
 	Behind  int64        `json:"behind"` // changes of the catalog that wait to be appended
 	Names   []NameStatus `json:"names"`
@@ -27,9 +27,9 @@ type NameStatus struct {
 	Key     string `json:"key"`
 	State   string `json:"state"`
 	Signed  int64  `json:"signed"` // records in its newest head
-	HasKey  bool   `json:"hasKey"` // on this node
+	HasKey  bool   `json:"hasKey"` // this node has the signing key
 	Problem string `json:"problem,omitempty"`
-	Lookups int64  `json:"lookups"` // on this node, since its start
+	Lookups int64  `json:"lookups"` // lookups at this node since its start
 
 	// Lost is the size of a signed head that this node has seen, and that the log does not contain.
 	// Clients that have this head see a fork. 0: there is none, or the name has ended.

@@ -16,7 +16,7 @@ import (
 // adopts the records that the log lacks, and appends a segment with this cluster's id. From then
 // on, the earlier cluster cannot extend the chain, and so signs nothing new.
 //
-// It returns the zero segment if the bucket has nothing to say about the name.
+// It returns the zero segment if the name is not bound, and the bucket has no open chain for it.
 func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	var known artifact.OwnName
@@ -27,21 +27,21 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 	switch {
 	case newest.number < known.Segment || newest.state == chainOpen && newest.to.N < known.Tree.N:
 		return segment{}, refuse("the bucket lacks records that were signed before the restore, so it may lack later ones: "+
-			"put the objects of own/ back, or %s", giveUp)
+			"put the objects of own/ back, or %s", adviceRetire)
 	case last == nil && newest.state == chainOpen && st.Refounded.IsZero():
 		return segment{}, refuse("the bucket shows that cluster %s has used this key. If this mirror has lost its data, "+
 			"stop all nodes and run modmirror restore %s into an empty directory, which keeps GOSUMDB. Otherwise, %s",
-			newest.cluster, s.Bucket, newName)
+			newest.cluster, s.Bucket, adviceNewName)
 	case last == nil && newest.number > 0 && newest.state != chainOpen:
 		return segment{}, refuse("the bucket shows that cluster %s has used this key, "+
-			"and this cluster cannot continue its log: %s", newest.cluster, newName)
+			"and this cluster cannot continue its log: %s", newest.cluster, adviceNewName)
 	case newest.state == chainRetired:
 		return segment{}, changed(s.Catalog.Retire(ctx, s.key.Name, "node "+s.Node.ID()))
 	case newest.state != chainOpen && known.Bucket != "":
 		return segment{}, s.release(ctx, last, newest.number)
 	case newest.state != chainOpen:
-		s.hopeless = true
-		s.decided.Store(true)
+		s.noOpenChain = true
+		s.noTakeover.Store(true)
 		return segment{}, nil
 	}
 
@@ -54,8 +54,9 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 		err = s.adopt(ctx, 1, newest)
 	}
 	if errors.Is(err, errDamaged) {
-		return segment{}, refuse("%v. Put the objects back, restore a newer backup, or %s", err, giveUp)
-	} else if err != nil {
+		return segment{}, refuse("%v. Put the objects back, restore a newer backup, or %s", err, adviceRetire)
+	}
+	if err != nil {
 		return segment{}, err
 	}
 
@@ -108,7 +109,8 @@ func (c chain) readAll(ctx context.Context, batch []listed) ([]segment, error) {
 	var g errgroup.Group
 	for i, l := range batch {
 		g.Go(func() (err error) {
-			if all[i], _, err = c.read(ctx, l.number, ".b"); errors.Is(err, errDamaged) {
+			all[i], _, err = c.read(ctx, l.number, ".b")
+			if errors.Is(err, errDamaged) {
 				all[i], _, err = c.read(ctx, l.number, ".a")
 			}
 			if errors.Is(err, errDamaged) {
@@ -129,15 +131,10 @@ func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 		if err != nil {
 			return err
 		}
-		g, n := segments[0], 1
+
+		g, n := mergeSegments(segments)
 		if g.from.N > st.Size {
 			return fmt.Errorf("the segment with record %d %w", st.Size, errDamaged)
-		}
-		for bytes := len(g.text()); n < len(segments) && segments[n].from == g.to; n++ {
-			if bytes += len(segments[n].text()); bytes > segmentBytes {
-				break
-			}
-			g.to, g.records = segments[n].to, slices.Concat(g.records, segments[n].records)
 		}
 
 		if g.to.N > st.Size {
@@ -145,12 +142,31 @@ func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 				return err
 			}
 		}
-		s.adopted, segments = segments[n-1].number, segments[n:]
+		s.adopted = segments[n-1].number
+		segments = segments[n:]
 	}
 	return nil
 }
 
-// adoptRest appends the records of g from the id size on, if the log agrees with those before.
+// mergeSegments joins the first segment with those that continue it, up to segmentBytes in all. n is
+// the number of segments that it has used.
+func mergeSegments(segments []segment) (merged segment, n int) {
+	merged = segments[0]
+	bytes := len(merged.text())
+	for n = 1; n < len(segments) && segments[n].from == merged.to; n++ {
+		bytes += len(segments[n].text())
+		if bytes > segmentBytes {
+			break
+		}
+
+		merged.to = segments[n].to
+		merged.records = slices.Concat(merged.records, segments[n].records)
+	}
+	return merged, n
+}
+
+// adoptRest appends the records of g that a log of size records lacks. It first checks that the log
+// and g agree on all earlier records.
 func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 	if err := s.checkPrefix(ctx, g.from); err != nil {
 		return err
@@ -166,15 +182,16 @@ func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
-	if err = s.Catalog.Adopt(ctx, g.records[len(have):]); errors.Is(err, artifact.ErrRefused) {
-		return refuse("%v: %s", err, giveUp)
+	err = s.Catalog.Adopt(ctx, g.records[len(have):])
+	if errors.Is(err, artifact.ErrRefused) {
+		return refuse("%v: %s", err, adviceRetire)
 	}
 	return err
 }
 
-// Resuming returns an error while a name may still be taken over from the bucket. A record of this
-// cluster would end that name. The catalog refuses such records by itself, unless it is older than
-// the name or than its use of the bucket.
+// Resuming returns an error while a name may still be taken over from the bucket. A record that this
+// cluster appends before then would contradict the bucket, and end the name. The catalog refuses
+// such records by itself, unless it was restored from a time before the name used the bucket.
 func (db *DB) Resuming(ctx context.Context) error {
 	for _, s := range db.signers() {
 		if db.isResuming(ctx, s.key.Name) {
@@ -184,7 +201,7 @@ func (db *DB) Resuming(ctx context.Context) error {
 	return nil
 }
 
-// AwaitResumed is [DB.Resuming], after a wait that outlasts the takeover of a restored cluster.
+// AwaitResumed is like [DB.Resuming], but first gives a restored cluster time for its takeover.
 func (db *DB) AwaitResumed(ctx context.Context) error {
 	for _, s := range db.signers() {
 		if err := db.awaitTakeover(ctx, s.key.Name); err != nil {
@@ -194,6 +211,7 @@ func (db *DB) AwaitResumed(ctx context.Context) error {
 	return nil
 }
 
+// isResuming reports whether a name waits to be taken over from the bucket.
 func (db *DB) isResuming(ctx context.Context, name string) bool {
 	all, err := db.names(ctx)
 	if err != nil {
@@ -201,13 +219,16 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 	}
 
 	n, s := all.find(name), db.signer(name)
-	if n != nil && n.IsActive() && n.Bucket != "" && s != nil && s.behind.Load() {
+	if isActiveInBucket(n) && s != nil && s.behind.Load() {
 		return true
 	}
-	if n != nil && (!n.Inherited || n.Retired || n.Bucket != "") {
+	catalogKnows := n != nil && (!n.Inherited || n.Retired || n.Bucket != "")
+	if catalogKnows {
 		return n.IsResuming()
 	}
-	if s == nil || !db.config.UseBucket || s.decided.Load() {
+
+	// The restored catalog may be older than the name's use of the bucket. The signer finds that out.
+	if s == nil || !db.config.UseBucket || s.noTakeover.Load() {
 		return false
 	}
 	st, _ := db.config.Catalog.State(ctx)
@@ -217,7 +238,8 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 // awaitTakeover lets a client wait for the takeover of its name. The client may have a head that
 // this node will know only then.
 func (db *DB) awaitTakeover(ctx context.Context, name string) error {
-	for begin := time.Now(); db.isResuming(ctx, name); await(ctx, time.After(restTime)) {
+	begin := time.Now()
+	for db.isResuming(ctx, name) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -227,6 +249,8 @@ func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 		if err := db.config.CutOff(); err != nil {
 			return fmt.Errorf("%w: %w", artifact.Resuming(name), err)
 		}
+
+		await(ctx, time.After(restTime))
 	}
 	return nil
 }

@@ -34,10 +34,12 @@ func parseTile(path string) (tile, error) {
 	return tile{Tile: t, size: (t.N<<tileHeight + int64(t.W)) << shift}, nil
 }
 
-// Tile returns the hashes or records at a path such as tile/8/0/001.p/7. The caller must not change them.
+// Tile returns the hashes or records at a path such as tile/8/0/001.p/7. The caller must not change
+// them.
 //
-// A client can have a head from another node that has not arrived here. So an active name also has the tiles of unsigned records. A
-// restore can take these back: a cache may keep only tiles that are signed.
+// A client can have a head from another node that has not arrived here. So an active name also has
+// the tiles of unsigned records. A restore can take these back: a cache may keep only tiles that
+// are signed.
 func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
 	t, cached := db.tiles.Get(path)
 	if !cached {
@@ -48,7 +50,8 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 
 	head, err := db.headNow(ctx, name, t.size)
 	if head == nil {
-		if err = db.awaitTakeover(ctx, name); err == nil {
+		err = db.awaitTakeover(ctx, name)
+		if err == nil {
 			head, err = db.headNow(ctx, name, t.size)
 		}
 	}
@@ -64,7 +67,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 		if err != nil || relayed {
 			return t.data, false, err
 		}
-		if t.L >= 0 { // an auditor reads each data tile once
+		if t.L >= 0 { // data tiles are not cached, because an auditor reads each only once
 			db.tiles.Put(path, t, int64(len(t.data)), 0)
 		}
 	}
@@ -76,18 +79,23 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 func (db *DB) awaitTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	wait, cancel := context.WithTimeout(ctx, headWait)
 	defer cancel()
-	for synced := false; ; {
+
+	synced := false
+	for {
 		data, err := db.readTile(ctx, t)
 		if synced || !errors.Is(err, fs.ErrNotExist) {
 			return data, err
 		}
 
-		// The client has a newer head, so the other nodes have gone on. The error does not match
+		// The client has a newer head, so the other nodes are ahead. The error does not match
 		// artifact.ErrNoQuorum, because the client should ask one of them instead of waiting here.
 		if wait.Err() != nil || db.config.CutOff() != nil {
-			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w", t.Path(), artifact.ErrUnavailable)
+			return nil, fmt.Errorf("%s has not reached this node, which cannot ask a leader: %w",
+				t.Path(), artifact.ErrUnavailable)
 		}
-		if synced = db.config.Sync(wait) == nil; !synced {
+
+		synced = db.config.Sync(wait) == nil
+		if !synced {
 			await(wait, time.After(100*time.Millisecond))
 		}
 	}

@@ -46,7 +46,8 @@ func (d *Database) Lie(l Lies) {
 	d.lies = l
 }
 
-// Hang makes every request wait until its context is done or release is called. Release may be called twice.
+// Hang makes every request wait until its context is done or release is called. Release may be
+// called twice.
 func (d *Database) Hang() (release func()) {
 	ch := make(chan struct{})
 	d.mu.Lock()
@@ -114,7 +115,8 @@ func (d *Database) ForgedPair(id int64, forged string) map[string][]byte {
 	return map[string][]byte{path: data, t.Path(): parent}
 }
 
-// Count returns how many requests of a class there were: supported, latest, lookup, tile, or "" for all.
+// Count returns how many requests of a class there were: supported, latest, lookup, tile, or "" for
+// all.
 func (d *Database) Count(class string) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()

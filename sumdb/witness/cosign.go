@@ -21,7 +21,8 @@ const (
 	grace   = 20 * time.Millisecond // the longest wait for more cosignatures than are needed
 )
 
-// ErrAhead means that witnesses report a tree that the checkpoint does not contain. It is their claim, not a proof.
+// ErrAhead means that witnesses report a tree that the checkpoint does not contain. It is their
+// claim, not a proof.
 var ErrAhead = errors.New("a witness has a newer or different history of the log")
 
 var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnavailable)
@@ -32,11 +33,12 @@ type Request struct {
 	Size       int64  // the number of records in the checkpoint's tree
 	Checkpoint []byte // signed by the log; cosignatures on it are dropped
 
-	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is called concurrently,
-	// and for slow witnesses also after Cosign has returned.
+	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is
+	// called concurrently, and for slow witnesses also after Cosign has returned.
 	Prove func(ctx context.Context, old int64) (tlog.TreeProof, error)
 
-	// Enough reports whether cosignatures by these sorted keys would suffice. More keys must never make it false.
+	// Enough reports whether cosignatures by these sorted keys would suffice. More keys must never
+	// make it false.
 	Enough func(keys []string) bool
 
 	// All makes Cosign wait for every witness, and fail if a single one is ahead.
@@ -44,11 +46,13 @@ type Request struct {
 	All bool
 }
 
-// Cosign submits a checkpoint to all witnesses. It returns the checkpoint with their cosignatures as soon as these
-// are enough, or an error within 5s. Slower witnesses get the checkpoint, or a later one, in the background.
+// Cosign submits a checkpoint to all witnesses. It returns the checkpoint with their cosignatures
+// as soon as these are enough, or an error within 5s. Slower witnesses get the checkpoint, or a
+// later one, in the background.
 //
-// The error matches [ErrAhead] if the witnesses that are not ahead could not be enough, even if all of them cosigned.
-// A lying minority thus cannot cause it, except with All. Any other error matches [artifact.ErrUnavailable].
+// The error matches [ErrAhead] if the witnesses that are not ahead could not be enough, even if all
+// of them cosigned. A lying minority thus cannot cause it, except with All. Any other error matches
+// [artifact.ErrUnavailable].
 func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err error) {
 	if req.Checkpoint, err = withoutCosignatures(req); err != nil {
 		return nil, err

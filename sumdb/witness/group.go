@@ -1,7 +1,7 @@
 // Package witness collects cosignatures on the checkpoints of a log (c2sp.org/tlog-witness).
 //
-// A witness remembers the newest checkpoint of each log. It cosigns another one only with a proof that the new tree
-// contains the old one:
+// A witness remembers the newest checkpoint of each log. It cosigns another one only with a proof
+// that the new tree contains the old one:
 //
 //	POST /add-checkpoint
 //
@@ -14,10 +14,12 @@
 //
 //	— sum.example.com (the signature of the log)
 //
-// The answer is a signature line (c2sp.org/tlog-cosignature), or status 409 with the size that the witness has.
+// The answer is a signature line (c2sp.org/tlog-cosignature), or status 409 with the size that the
+// witness has.
 //
-// Every cosignature is verified. Refusals are not signed, and the time in a cosignature is not compared with a clock.
-// Only TLS therefore shows that an answer is current and comes from the witness.
+// Every cosignature is verified. Refusals are not signed, and the time in a cosignature is not
+// compared with a clock. Only TLS therefore shows that an answer is current and comes from the
+// witness.
 //
 // Package witnesstest, below it, is a fake witness for tests.
 package witness
@@ -74,7 +76,8 @@ type member struct {
 	note.Verifier
 }
 
-// New returns a group, without contacting a witness. It panics on a key that [ParseSpecs] would not return.
+// New returns a group, without contacting a witness. It panics on a key that [ParseSpecs] would not
+// return.
 func New(cfg Config) *Group {
 	g := &Group{
 		client: http.Client{

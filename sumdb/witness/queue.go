@@ -70,7 +70,8 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 	return expected, nil
 }
 
-// pop removes the oldest job. If there is none, it marks the queue as idle and returns nil. The caller holds Group.mu.
+// pop removes the oldest job. If there is none, it marks the queue as idle and returns nil. The
+// caller holds Group.mu.
 func (q *queue) pop() *job {
 	if len(q.jobs) == 0 {
 		q.busy = false

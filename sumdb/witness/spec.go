@@ -19,8 +19,9 @@ type Spec struct {
 	URL string // the submission prefix, without /add-checkpoint; it may contain a password
 }
 
-// ParseSpecs parses values of the form "KEY URL". Some witnesses publish their key as a plain Ed25519 key
-// (type 0x01), which ParseSpecs converts. Errors name a value by its position, because it may contain secrets.
+// ParseSpecs parses values of the form "KEY URL". Some witnesses publish their key as a plain
+// Ed25519 key (type 0x01), which ParseSpecs converts. Errors name a value by its position, because
+// it may contain secrets.
 func ParseSpecs(values []string) ([]Spec, error) {
 	if len(values) > artifact.MaxWitnesses {
 		return nil, fmt.Errorf("%d witnesses are too many; list at most %d", len(values), artifact.MaxWitnesses)

@@ -155,7 +155,8 @@ func verify(v note.Verifier, req Request, body []byte) answer {
 	return answer{outcome: signed, size: req.Size, line: fmt.Sprintf("— %s %s\n", v.Name(), n.Sigs[0].Base64)}
 }
 
-// interpretConflict tells the two meanings of status 409 apart: another size, or another root at the same size.
+// interpretConflict tells the two meanings of status 409 apart: another size, or another root at
+// the same size.
 func interpretConflict(req Request, old int64, body []byte) answer {
 	n, err := strconv.ParseUint(strings.TrimSpace(string(body)), 10, 63)
 	switch size := int64(n); {

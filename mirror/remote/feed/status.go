@@ -66,7 +66,9 @@ func (f *Follower) Status() Status {
 	}
 
 	s.Owed = slices.Clone(f.state.Retries)
-	slices.SortStableFunc(s.Owed, func(a, b FailedEntry) int { return cmp.Compare(boolToInt(b.Refused), boolToInt(a.Refused)) })
+	slices.SortStableFunc(s.Owed, func(a, b FailedEntry) int {
+		return cmp.Compare(boolToInt(b.Refused), boolToInt(a.Refused))
+	})
 	s.Owed = s.Owed[:min(len(s.Owed), maxShown)]
 	s.Error = artifact.Truncate(s.Error, maxReason)
 	return s

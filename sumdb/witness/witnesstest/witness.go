@@ -83,7 +83,8 @@ func (w *Witness) Tree(name string) tlog.Tree {
 	return w.newest[name]
 }
 
-// Contradictions returns the signed checkpoints that came with a wrong proof, or with a second root for one size.
+// Contradictions returns the signed checkpoints that came with a wrong proof, or with a second root
+// for one size.
 func (w *Witness) Contradictions() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -197,7 +198,8 @@ func (w *Witness) recordContradiction(s submission) {
 	}
 }
 
-// Transport passes each request to the handler of its host. It uses no network, so it works in simulated time.
+// Transport passes each request to the handler of its host. It uses no network, so it works in
+// simulated time.
 type Transport map[string]http.Handler
 
 // RoundTrip implements [http.RoundTripper].

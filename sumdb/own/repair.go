@@ -1,0 +1,89 @@
+package own
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+// repairEvery is the minimum time between two checks of a chain.
+const repairEvery = 24 * time.Hour
+
+// runRepairs checks the chain after a head was saved, so an idle cluster makes no requests. Only a
+// restore of an older backup needs the older segments, and then it is too late to repair them.
+func (s *signer) runRepairs(ctx context.Context) {
+	for {
+		await(ctx, s.saved)
+		if ctx.Err() != nil {
+			return
+		}
+
+		if err := s.repairChain(ctx); err != nil && ctx.Err() == nil {
+			s.Log.Warn("older records of the own checksum database in the bucket are not checked; trying again in a day",
+				"name", s.key.Name, "err", err)
+		}
+		await(ctx, time.After(repairEvery))
+	}
+}
+
+// repairChain lists the chain, and writes lost objects again.
+func (s *signer) repairChain(ctx context.Context) error {
+	var before int64
+	for page, err := range s.chain().list(ctx, 1) {
+		if err != nil {
+			return err
+		}
+
+		for _, l := range page {
+			var err error
+			if l.copies < 2 {
+				_, err = s.chain().readAndRepair(ctx, l.number)
+			}
+			if err == nil && l.number > before+1 {
+				err = s.fill(ctx, before, l.number)
+			}
+
+			if errors.Is(err, errDamaged) {
+				s.Log.Warn("delete the damaged objects, so that the node writes them again",
+					"name", s.key.Name, "err", err)
+			} else if err != nil {
+				return err
+			}
+			before = l.number
+		}
+	}
+	return nil
+}
+
+// fill writes the records of the lost segments between two numbers again, from the log. This is
+// safe because a later segment exists, and the log contains its tree.
+func (s *signer) fill(ctx context.Context, before, after int64) error {
+	end, err := s.chain().readAndRepair(ctx, after)
+	if err != nil {
+		return err
+	}
+	var g segment
+	if before > 0 {
+		if g, err = s.chain().readAndRepair(ctx, before); err != nil {
+			return err
+		}
+	}
+
+	if err := s.checkPrefix(ctx, end.from); err != nil {
+		return err
+	}
+
+	for g.to.N < end.from.N && g.number+1 < after {
+		if g, err = s.next(ctx, g, end.cluster, end.from.N); err != nil {
+			return err
+		}
+		g.state = chainPartial
+
+		s.Log.Warn("the bucket has lost records of the own checksum database; writing them again",
+			"name", s.key.Name, "segment", g.number)
+		if err := s.chain().create(ctx, g); err != nil {
+			return err
+		}
+	}
+	return nil
+}
