@@ -54,6 +54,7 @@ func (c ackChecker) check(ctx context.Context, p artifact.Publication, acks []ar
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	known := blobs(have)
 	for _, ref := range blobs(p.Manifest) {
 		if slices.Contains(known, ref) {
@@ -84,6 +85,7 @@ func (c ackChecker) voterStarts() (map[string]uint64, error) {
 		}
 		return nil
 	})
+
 	if _, ok := starts[c.core.id]; ok {
 		starts[c.core.id] = c.boot.starts.Load()
 	}
@@ -106,6 +108,7 @@ func checkBlob(ref artifact.Ref, acks []artifact.Ack, starts map[string]uint64) 
 		}
 		holders[a.Node] = true
 	}
+
 	if need := len(starts)/2 + 1; len(holders) < need {
 		return fmt.Errorf("%v: %d of %d voters have stored it, %d are needed: %s: %w",
 			ref, len(holders), len(starts), need, strings.Join(why, "; "), ErrTooFewAcks)

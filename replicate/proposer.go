@@ -53,6 +53,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		return catalog.Result{}, fmt.Errorf("a command of %d bytes is too large for the log (%d): %w",
 			len(cmd), maxCommand, artifact.ErrRefused)
 	}
+
 	// An older leader would only report an unknown command, so the level is checked here too.
 	if err := p.levels.awaitAllowed(ctx, c); err != nil {
 		return catalog.Result{}, err
@@ -63,6 +64,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 		if !errors.Is(err, errMoved) || p.network == nil {
 			return r, err
 		}
+
 		hopeless := p.hopeless(begin) || p.monitor.OneWay(p.leader().ID)
 		if hopeless && ctx.Err() == nil { // the caller must learn that its context has ended
 			if !errors.Is(err, artifact.ErrNoQuorum) {
@@ -70,6 +72,7 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 			}
 			return catalog.Result{}, err
 		}
+
 		select {
 		case <-moved:
 		case <-time.After(min(backoff(try), p.core.timing.base)):
@@ -106,6 +109,7 @@ func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req reque
 	if err == nil {
 		return p.submit(ctx, c, req)
 	}
+
 	to := p.leader()
 	if !errors.Is(err, errMoved) || to.ID == "" || p.network == nil || to.ID == p.core.id {
 		return catalog.Result{}, err
@@ -127,6 +131,7 @@ func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) err
 	if err != nil {
 		return err
 	}
+
 	for _, s := range p.core.otherServers() {
 		addr := cmp.Or(p.core.addresses.lookup(string(s.ID)), string(s.Address))
 		to := Member{string(s.ID), addr, s.Suffrage == raft.Voter}
@@ -148,10 +153,12 @@ func (p *Proposer) forwardTo(ctx context.Context, to Member, c catalog.Command, 
 			return catalog.Result{}, fmt.Errorf("ask the leader %s: %w: %w", to.ID, err, errMoved)
 		}
 		fault.Point(fault.LeaderSaid)
+
 		a, err := parseAnswer(data)
 		if err != nil {
 			return catalog.Result{}, fmt.Errorf("answer of the leader %s: %w: %w", to.ID, err, artifact.ErrMalformed)
 		}
+
 		if !a.moved {
 			return p.confirm(ctx, c, a.Result)
 		}
@@ -169,10 +176,12 @@ func (p *Proposer) confirm(ctx context.Context, c catalog.Command, r catalog.Res
 	if err := p.progress.AwaitApplied(ctx, r.Index); err != nil {
 		return catalog.Result{}, err
 	}
+
 	pub, ok := catalog.PublicationOf(c)
 	if !ok || r.Err != nil && !errors.Is(r.Err, artifact.ErrConflict) {
 		return r, r.Err
 	}
+
 	have, err := p.catalog.Manifest(ctx, pub.Manifest.Module)
 	if err != nil {
 		return catalog.Result{}, fmt.Errorf("the leader says that %s is committed at index %d: %v: %w",
@@ -189,8 +198,10 @@ func (p *Proposer) Accept(ctx context.Context, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
+
 	r, err := p.submit(ctx, c, req)
 	r.Err = err
+
 	// If this node cannot write or is stopping, another one will lead soon, and the peer should
 	// retry.
 	core := p.core
@@ -227,6 +238,7 @@ func (p *Proposer) submit(ctx context.Context, c catalog.Command, req request) (
 			return catalog.Result{}, err
 		}
 	}
+
 	queued := &proposal{ctx: ctx, cmd: req.cmd, result: make(chan catalog.Result, 1), members: p.core.servers()}
 	if pub, ok := catalog.PublicationOf(c); ok {
 		queued.recount = func() error { return p.acks.check(ctx, pub, req.acks) }
@@ -243,6 +255,7 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 	if p.network == nil || node.ID == p.core.id {
 		return nil
 	}
+
 	var old catalog.Peer
 	if err := p.catalog.View(func(s catalog.Tx) (err error) { old, _, err = s.Peer(node.ID); return err }); err != nil {
 		return err
@@ -250,6 +263,7 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 	if old.ID == "" || old.Boot == node.Boot || !p.network.Running(ctx, old) {
 		return nil
 	}
+
 	return fmt.Errorf("node %s (%s), start %d: %w: start %d still runs at %s",
 		node.Name, node.ID, node.Starts, catalog.ErrClone, old.Starts, old.Address)
 }

@@ -40,6 +40,7 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 	if known {
 		return have, m.heal(ctx, have, p)
 	}
+
 	if len(blobs(p.Manifest)) > 0 {
 		m.registration.awaitBriefly(ctx)
 	}
@@ -47,6 +48,7 @@ func (m Publisher) Publish(ctx context.Context, p artifact.Publication) (artifac
 	if err != nil {
 		return artifact.Manifest{}, err
 	}
+
 	r, err := m.proposer.propose(ctx, c, acks...)
 	return r.Manifest, err
 }
@@ -65,6 +67,7 @@ func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog
 	if drop == 0 {
 		return catalog.Publishing(p), m.proposer.acks.withOwn(p), nil
 	}
+
 	outdated := func(a artifact.Ack) bool { return a.Ref == p.Manifest.Zip && a.Drop != drop }
 	p.Acks = slices.DeleteFunc(slices.Clone(p.Acks), outdated)
 	return catalog.RepublishCommand{Publication: p, Drop: drop}, m.proposer.acks.withOwn(p), nil

@@ -87,6 +87,7 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 	case <-p.ctx.Done():
 		return catalog.Result{}, fmt.Errorf("wait for the full queue of proposals: %w", p.ctx.Err())
 	}
+
 	paused := writing.Done()
 	for {
 		select {
@@ -109,6 +110,7 @@ func (q *proposalQueue) submit(p *proposal) (catalog.Result, error) {
 // entry, because an entry costs one fsync whether it has one command or two hundred.
 func (q *proposalQueue) run() {
 	defer close(q.done)
+
 	var next *proposal
 	for {
 		if next == nil {
@@ -118,6 +120,7 @@ func (q *proposalQueue) run() {
 				return
 			}
 		}
+
 		var batch []*proposal
 		batch, next = q.gather(next)
 		if len(batch) > 0 {
@@ -138,6 +141,7 @@ func (q *proposalQueue) gather(first *proposal) (batch []*proposal, rest *propos
 			batch = append(batch, p)
 			size += len(p.cmd)
 		}
+
 		select {
 		case p = <-q.waiting:
 		default:
@@ -163,6 +167,7 @@ func (q *proposalQueue) flush(batch []*proposal) {
 		entry = append(entry, p.cmd...)
 	}
 	q.metrics.proposed(len(batch), len(entry))
+
 	var results []catalog.Result
 	var index uint64
 	if err == nil {
@@ -178,6 +183,7 @@ func (q *proposalQueue) flush(batch []*proposal) {
 	if err == nil && len(results) != len(batch) {
 		err = fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
 	}
+
 	if err == nil && len(q.waiting) == 0 { // otherwise the next entry carries the commit index
 		q.announcer.announce(index)
 	}
@@ -203,6 +209,7 @@ func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
 	case <-q.core.ended:
 		return nil, 0, q.unavailable(raft.ErrRaftShutdown)
 	}
+
 	switch r := future.Response().(type) {
 	case []catalog.Result:
 		return r, future.Index(), nil
@@ -220,6 +227,7 @@ func (q *proposalQueue) unavailable(err error) error {
 	if errors.Is(err, errFull) {
 		return err
 	}
+
 	switch {
 	case errors.Is(err, raft.ErrLeadershipLost):
 		return fmt.Errorf("commit: %w, the outcome is not known: %w", err, errMoved)
@@ -265,6 +273,7 @@ func (a *announcer) announce(index uint64) {
 	if len(others) == 0 {
 		return
 	}
+
 	var entry raft.Log
 	if err := a.core.store.GetLog(index, &entry); err != nil {
 		return // raft's own message comes later
@@ -273,6 +282,7 @@ func (a *announcer) announce(index uint64) {
 		RPCHeader: a.core.rpcHeader(),
 		Term:      entry.Term, PrevLogEntry: index, PrevLogTerm: entry.Term, LeaderCommitIndex: index,
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.latest = req
@@ -301,6 +311,7 @@ func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
 			a.mu.Unlock()
 			continue
 		}
+
 		try = 0
 		a.mu.Lock()
 		if err != nil || a.latest == req {
