@@ -31,7 +31,7 @@ type Proposer struct {
 	levels    *Levels
 	databases *databaseFilter
 	acks      ackChecker
-	name      string  // of this node
+	name      string  // the name of this node
 	network   Network // may be nil
 	monitor   Monitor
 }
@@ -58,7 +58,9 @@ func (p *Proposer) propose(ctx context.Context, c catalog.Command, acks ...artif
 	if err := p.levels.awaitAllowed(ctx, c); err != nil {
 		return catalog.Result{}, err
 	}
-	for begin, try := time.Now(), 0; ; try++ {
+
+	begin := time.Now()
+	for try := 0; ; try++ {
 		moved := p.core.liveness.moved.wait()
 		r, err := p.proposeOnce(ctx, c, request{acks, cmd})
 		if !errors.Is(err, errMoved) || p.network == nil {
@@ -95,7 +97,8 @@ func (p *Proposer) hopeless(begin time.Time) bool {
 func (p *Proposer) inMinority() bool { return !p.core.hasLeader() && p.majoritySilent() }
 
 func (p *Proposer) majoritySilent() bool {
-	voters, alive := p.core.voters(), 0
+	voters := p.core.voters()
+	alive := 0
 	for _, id := range voters {
 		if id == p.core.id || !p.monitor.Silent(id) {
 			alive++
@@ -111,7 +114,8 @@ func (p *Proposer) proposeOnce(ctx context.Context, c catalog.Command, req reque
 	}
 
 	to := p.leader()
-	if !errors.Is(err, errMoved) || to.ID == "" || p.network == nil || to.ID == p.core.id {
+	canForward := p.network != nil && to.ID != "" && to.ID != p.core.id
+	if !errors.Is(err, errMoved) || !canForward {
 		return catalog.Result{}, err
 	}
 	return p.forwardTo(ctx, to, c, appendRequest(nil, req))
@@ -135,7 +139,9 @@ func (p *Proposer) proposeViaMembers(ctx context.Context, c catalog.Command) err
 	for _, s := range p.core.otherServers() {
 		addr := cmp.Or(p.core.addresses.lookup(string(s.ID)), string(s.Address))
 		to := Member{string(s.ID), addr, s.Suffrage == raft.Voter}
-		ctx, cancel := context.WithTimeout(ctx, 5*p.core.timing.base) // for round trips, not for an election
+
+		// The timeout allows for a few round trips, but not for an election.
+		ctx, cancel := context.WithTimeout(ctx, 5*p.core.timing.base)
 		_, err := p.forwardTo(ctx, to, c, appendRequest(nil, request{cmd: cmd}))
 		cancel()
 		if err == nil || errors.Is(err, artifact.ErrRefused) {
@@ -272,7 +278,8 @@ func (p *Proposer) checkNotRunning(ctx context.Context, node catalog.Peer) error
 // is empty, too long or unprintable, and [artifact.ErrUnavailable] if the log cannot accept it
 // now.
 func (p *Proposer) Audit(ctx context.Context, a catalog.Audit) error {
-	a.Number, a.Time = 0, a.Time.UTC().Round(0)
+	a.Number = 0
+	a.Time = a.Time.UTC().Round(0)
 	if err := a.Check(); err != nil {
 		return err
 	}

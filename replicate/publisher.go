@@ -73,9 +73,9 @@ func (m Publisher) command(ctx context.Context, p artifact.Publication) (catalog
 	return catalog.RepublishCommand{Publication: p, Drop: drop}, m.proposer.acks.withOwn(p), nil
 }
 
-// PublishListing replaces those halves of a listing, versions and @latest, that have a time in l.
-// It writes nothing if only a time would change. The error matches [artifact.ErrMalformed] or
-// [artifact.ErrUnavailable].
+// PublishListing updates the version list of a module, its @latest, or both: each is replaced if l
+// has a time for it. Nothing is written if only a time would change. The error matches
+// [artifact.ErrMalformed] or [artifact.ErrUnavailable].
 func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error {
 	if known, err := m.db.KnowsListing(ctx, l); err != nil || known {
 		return err
@@ -86,27 +86,33 @@ func (m Publisher) PublishListing(ctx context.Context, l artifact.Listing) error
 // heal repairs lost inline bytes of a committed manifest with those of p. This needs no log
 // entry, because a digest has the same bytes on all nodes.
 func (m Publisher) heal(ctx context.Context, have artifact.Manifest, p artifact.Publication) error {
-	for _, part := range []struct {
-		kind artifact.Kind
-		data []byte
-	}{{artifact.Info, p.Info}, {artifact.Mod, p.Mod}} {
-		ref := have.Ref(part.kind)
-		if part.data == nil || artifact.RefOf(part.data) != ref || ref.Size > artifact.MaxInline {
-			continue
-		}
-		_, err := m.Inline(ctx, ref.Digest)
-		if !errors.Is(err, artifact.ErrDamaged) && !errors.Is(err, fs.ErrNotExist) {
-			if err != nil {
-				return err
-			}
-			continue
-		}
-		if err := m.guard.write("repair inline bytes", func() error {
-			return m.db.Update(func(s catalog.Tx) error { return s.HealInline(ref.Digest, have.Module, part.data) })
-		}); err != nil {
-			return err
-		}
-		m.log.Warn("repaired bytes that the disk had lost", "module", have.Module.Path, "version", have.Module.Version, "kind", part.kind)
+	if err := m.healPart(ctx, have, artifact.Info, p.Info); err != nil {
+		return err
 	}
+	return m.healPart(ctx, have, artifact.Mod, p.Mod)
+}
+
+// healPart stores data if it is the committed content of one part, and the catalog has lost it.
+func (m Publisher) healPart(ctx context.Context, have artifact.Manifest, kind artifact.Kind, data []byte) error {
+	ref := have.Ref(kind)
+	if data == nil || artifact.RefOf(data) != ref || ref.Size > artifact.MaxInline {
+		return nil
+	}
+
+	_, err := m.Inline(ctx, ref.Digest)
+	lost := errors.Is(err, artifact.ErrDamaged) || errors.Is(err, fs.ErrNotExist)
+	if !lost {
+		return err
+	}
+
+	err = m.guard.write("repair inline bytes", func() error {
+		return m.db.Update(func(s catalog.Tx) error { return s.HealInline(ref.Digest, have.Module, data) })
+	})
+	if err != nil {
+		return err
+	}
+
+	m.log.Warn("repaired bytes that the disk had lost",
+		"module", have.Module.Path, "version", have.Module.Version, "kind", kind)
 	return nil
 }

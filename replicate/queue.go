@@ -26,10 +26,11 @@ const (
 	maxCommand = 512 << 10 // a command above maxBatch gets its own entry
 )
 
+// proposal is a command that waits in the leader's queue.
 type proposal struct {
 	ctx    context.Context
-	cmd    []byte              // as catalog.AppendCommand makes it
-	result chan catalog.Result // capacity 1
+	cmd    []byte              // the command, encoded by catalog.AppendCommand
+	result chan catalog.Result // buffered, so that done never blocks
 
 	members []raft.Server // the configuration under which the acks were counted
 	recount func() error  // recounts the acks under the current members; nil if none are needed
@@ -161,8 +162,8 @@ func (q *proposalQueue) recheck(p *proposal) error {
 
 // flush commits the batch as one entry and answers its proposals.
 func (q *proposalQueue) flush(batch []*proposal) {
-	date, err := q.date(batch)
-	entry := append([]byte{catalog.EntryFormat}, date...)
+	clock, err := q.clockCommand(batch)
+	entry := append([]byte{catalog.EntryFormat}, clock...)
 	for _, p := range batch {
 		entry = append(entry, p.cmd...)
 	}
@@ -177,8 +178,9 @@ func (q *proposalQueue) flush(batch []*proposal) {
 	if err == nil {
 		fault.Point(fault.ProposeDone)
 	}
-	if len(date) > 0 && len(results) > 0 {
-		results = results[1:]
+
+	if len(clock) > 0 && len(results) > 0 {
+		results = results[1:] // the first result belongs to the clock command
 	}
 	if err == nil && len(results) != len(batch) {
 		err = fmt.Errorf("%d results for %d commands: %w", len(results), len(batch), artifact.ErrUnavailable)
@@ -219,7 +221,8 @@ func (q *proposalQueue) commit(entry []byte) ([]catalog.Result, uint64, error) {
 	return nil, 0, fmt.Errorf("entry was not applied: %w", artifact.ErrUnavailable)
 }
 
-// unavailable converts an error of raft.
+// unavailable turns an error of raft into one for the caller of a proposal. It matches errMoved if
+// the caller should try the next leader.
 func (q *proposalQueue) unavailable(err error) error {
 	if fault := q.core.guard.Failed(); fault != nil {
 		return fault
@@ -239,9 +242,9 @@ func (q *proposalQueue) unavailable(err error) error {
 	return fmt.Errorf("commit: %w: %w", err, artifact.ErrUnavailable)
 }
 
-// date returns the clock command that must begin the entry. It is empty if no command of the
-// batch needs a time, or the feature level has no times.
-func (q *proposalQueue) date(batch []*proposal) (cmd []byte, err error) {
+// clockCommand returns the clock command that must begin the entry. It is empty if no command of the
+// batch needs a time, or if the feature level is too low for clock commands.
+func (q *proposalQueue) clockCommand(batch []*proposal) (cmd []byte, err error) {
 	now := q.now()
 	err = q.catalog.View(func(s catalog.Tx) (err error) {
 		if slices.ContainsFunc(batch, func(p *proposal) bool { return s.Dates(p.cmd) }) {
@@ -297,14 +300,17 @@ func (a *announcer) announce(index uint64) {
 // send sends req to one follower, and then any newer request. If the follower lacks the entry,
 // send retries a few times, because raft is about to deliver it.
 func (a *announcer) send(to raft.Server, req *raft.AppendEntriesRequest) {
+	const maxTries = 5
+
 	for try := 0; ; try++ {
 		var resp raft.AppendEntriesResponse // raft itself handles a shorter log or a later term
 		err := a.core.transport.AppendEntries(to.ID, to.Address, req, &resp)
-		if err == nil && !resp.Success && resp.Term <= req.Term && try < 5 {
+		lacksEntry := err == nil && !resp.Success && resp.Term <= req.Term
+		if lacksEntry && try < maxTries {
 			select {
 			case <-time.After(backoff(try)):
 			case <-a.core.closing:
-				try = 5
+				try = maxTries
 			}
 			a.mu.Lock()
 			req = a.latest

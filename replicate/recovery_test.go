@@ -35,7 +35,7 @@ func lost(t *testing.T) (c *cluster, survivor int, committed, tail artifact.Mani
 	if err != nil {
 		t.Fatal(err)
 	}
-	date, err := lead.Proposer.queue.date([]*proposal{{cmd: cmd}})
+	date, err := lead.Proposer.queue.clockCommand([]*proposal{{cmd: cmd}})
 	if err != nil {
 		t.Fatal(err)
 	}
