@@ -113,6 +113,7 @@ func (im *Importer) privateSuffix(path string) string {
 	if entries.Of(path) != nil {
 		return ""
 	}
+
 	for path != "" {
 		if _, path, _ = strings.Cut(path, "/"); module.CheckPath(path) == nil && entries.IsPrivate(path) {
 			break
@@ -230,6 +231,7 @@ func (im *Importer) yield(ctx context.Context) {
 		return
 	}
 	defer unlock()
+
 	for pauses := range maxImportPauses {
 		n := im.f.config.Load.Answered()
 		if n != im.requests {
@@ -238,6 +240,7 @@ func (im *Importer) yield(ctx context.Context) {
 		if !time.Now().Before(im.quietAt) || pauses > 0 && n-im.requests < busyRequests {
 			return
 		}
+
 		im.requests = n
 		if !artifact.Sleep(ctx, importPause) {
 			return
@@ -256,6 +259,7 @@ func (im *Importer) FetchTag(ctx context.Context, mv module.Version) error {
 	if !artifact.IsAbsent(err) {
 		return err
 	}
+
 	latest, _, failed := im.f.config.Resolver.Latest(ctx, mv.Path, false)
 	if failed != nil {
 		return err
@@ -272,6 +276,7 @@ func (im *Importer) fetchTag(ctx context.Context, mv module.Version) error {
 	if err != nil || have.IsHeld() {
 		return err
 	}
+
 	im.f.config.Resolver.ForgetAbsent(flight.Key(artifact.Zip, mv))
 	return im.f.Ensure(ctx, artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: artifact.Zip}, "webhook")
 }

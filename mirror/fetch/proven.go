@@ -42,6 +42,7 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 	if err != nil {
 		return man, err
 	}
+
 	have, err := im.f.catalog.Manifest(ctx, mv)
 	if err != nil || have.Record.IsZero() {
 		return man, err
