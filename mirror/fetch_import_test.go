@@ -23,7 +23,7 @@ func TestImportIntoCluster(t *testing.T) {
 	c := newPrivateCluster(t)
 	c.up.Down(true)
 	im := fetch.NewImporter(c.nodes[0].fetcher)
-	if err := im.Import(t.Context(), offerOf(c.up, helloV, mirrortest.HonestZip(helloV))); !errors.Is(err, artifact.ErrRefused) {
+	if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, helloV, mirrortest.HonestZip(helloV))}); !errors.Is(err, artifact.ErrRefused) {
 		t.Errorf("Import of another zip = %v, want a refusal", err)
 	}
 	for _, n := range c.nodes {
@@ -34,7 +34,7 @@ func TestImportIntoCluster(t *testing.T) {
 	}
 	for _, mv := range []module.Version{helloV, secretV} {
 		zip := c.up.Artifact(mv, artifact.Zip)
-		if err := im.Import(t.Context(), offerOf(c.up, mv, zip)); err != nil {
+		if err := im.ImportOne(t.Context(), fetch.Upload{Offer: offerOf(c.up, mv, zip)}); err != nil {
 			t.Fatal(err)
 		}
 		if ref := artifact.RefOf(zip); !c.nodes[1].store.Has(ref) && !c.nodes[2].store.Has(ref) {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"
@@ -143,10 +143,10 @@ func TestRefusedZipIsNotStored(t *testing.T) {
 	g := newRuled(t)
 	for _, rules := range []string{weekHold, "rules: [{deny: example.com}]"} {
 		g.apply(rules)
-		_, _, forAhead := g.fetcher.FetchAhead(fetch.Ahead{Module: helloV, Kind: artifact.Zip, Slots: make(fairshare.Semaphore, 1),
+		_, _, forAhead := g.fetcher.FetchAhead(fetch.Ahead{Module: helloV, Kind: artifact.Zip, Slots: make(task.Semaphore, 1),
 			Stop: t.Context(), Wanted: func() bool { return false }})
 		_, forPeer := g.FetchForPeer(t.Context(), helloV, artifact.Zip)
-		forImport := fetch.NewImporter(g.fetcher).Import(t.Context(), gate.Offer{Module: helloV})
+		forImport := fetch.NewImporter(g.fetcher).ImportOne(t.Context(), fetch.Upload{Offer: gate.Offer{Module: helloV}})
 		for i, err := range []error{forAhead, forPeer, forImport, g.fetcher.Acquire(t.Context(), helloV, artifact.Zip)} {
 			if !errors.As(err, new(*artifact.RefusedError)) {
 				t.Errorf("%s: way %d: %v", rules, i, err)

@@ -14,6 +14,7 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/store/gate"
 )
@@ -24,7 +25,7 @@ const MaxImports = 64
 // An import takes a processor for some milliseconds, and so delays the requests of a busy node.
 const (
 	importPause     = 20 * time.Millisecond // between two versions while clients send requests
-	importQuiet     = 2 * time.Second       // without a request, before imports run at full speed
+	importQuiet     = 2 * time.Second       // after this time without a request, imports run at full speed
 	busyRequests    = 20                    // this many requests during a pause cause another pause
 	maxImportPauses = 12                    // for one version, so that an import ends under any load
 )
@@ -32,16 +33,16 @@ const (
 // Importer stores versions that no client has asked for: those of another store, and new tags.
 type Importer struct {
 	f     *Fetcher
-	slots fairshare.Semaphore
+	slots task.Semaphore
 
-	lock     fairshare.Semaphore // one slot; guards the fields below
-	requests uint64              // Load.Answered at the last yield
-	quietAt  time.Time           // when the pauses end, unless another request comes
+	lock     task.Semaphore // one slot; guards the fields below
+	requests uint64         // Load.Answered at the last yield
+	quietAt  time.Time      // when the pauses end, unless another request comes
 }
 
 // NewImporter returns an Importer.
 func NewImporter(f *Fetcher) *Importer {
-	return &Importer{f: f, slots: make(fairshare.Semaphore, MaxImports), lock: make(fairshare.Semaphore, 1)}
+	return &Importer{f: f, slots: make(task.Semaphore, MaxImports), lock: make(task.Semaphore, 1)}
 }
 
 // IsPrivate reports whether the records of a module are in the cluster's own log.
@@ -115,14 +116,15 @@ func (im *Importer) privateSuffix(path string) string {
 	}
 
 	for path != "" {
-		if _, path, _ = strings.Cut(path, "/"); module.CheckPath(path) == nil && entries.IsPrivate(path) {
+		_, path, _ = strings.Cut(path, "/")
+		if module.CheckPath(path) == nil && entries.IsPrivate(path) {
 			break
 		}
 	}
 	return path
 }
 
-// Prepare looks up the record, which is the slow part of Import that needs no files.
+// Prepare looks up the record. That is the slow part of an import, and it needs no files.
 func (im *Importer) Prepare(ctx context.Context, mv module.Version) error {
 	return im.inFlight(ctx, func(ctx context.Context) error {
 		have, err := im.admit(ctx, Upload{Offer: gate.Offer{Module: mv}})
@@ -140,11 +142,6 @@ type Upload struct {
 	// Prove is set for a public version that comes with its record, so that it can be imported
 	// offline. It returns that record, verified against a committed tree head.
 	Prove func(context.Context) (artifact.Record, error)
-}
-
-// Import is [Importer.ImportOne] for a version that comes without its record.
-func (im *Importer) Import(ctx context.Context, o gate.Offer) error {
-	return im.ImportOne(ctx, Upload{Offer: o})
 }
 
 // ImportOne takes a version through [gate.Gate.Import], and returns nil once it is committed.
@@ -237,7 +234,10 @@ func (im *Importer) yield(ctx context.Context) {
 		if n != im.requests {
 			im.quietAt = time.Now().Add(importQuiet)
 		}
-		if !time.Now().Before(im.quietAt) || pauses > 0 && n-im.requests < busyRequests {
+
+		isQuiet := !time.Now().Before(im.quietAt)
+		hasPausedEnough := pauses > 0 && n-im.requests < busyRequests
+		if isQuiet || hasPausedEnough {
 			return
 		}
 

@@ -13,8 +13,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// batchTime is how long a batch begins further versions. Slow lookups, or the pauses for clients,
-// would otherwise keep its first versions uncommitted for minutes.
+// batchTime is the time after which a batch begins no further version. Slow lookups, or the pauses
+// for clients, would otherwise keep its first versions uncommitted for minutes.
 const batchTime = 5 * time.Second
 
 var (
@@ -25,13 +25,13 @@ var (
 // batched is the state of one version of a batch.
 type batched struct {
 	Upload
-	private bool         // when its checks began
-	staged  *gate.Staged // nil if it has failed them
+	private bool         // the module was private when the checks began
+	staged  *gate.Staged // nil if the version has failed the checks
 	err     error
 }
 
-// ImportBatch is [Importer.ImportOne] for versions that share their commits. It checks jobs of them
-// at a time. It returns an error for each, which is nil once that version is committed.
+// ImportBatch is [Importer.ImportOne] for versions that share their commits. jobs is the number of
+// concurrent checks. It returns an error for each version, which is nil once that is committed.
 func (im *Importer) ImportBatch(ctx context.Context, uploads []Upload, jobs int) []error {
 	open, cancel := context.WithTimeout(ctx, batchTime)
 	defer cancel()

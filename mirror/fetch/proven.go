@@ -51,7 +51,7 @@ func (im *Importer) admitGoMod(ctx context.Context, o gate.Offer) (man artifact.
 }
 
 // checkAllowed returns an error if the rules refuse the zip of mv. A version of unknown age passes:
-// an offline mirror cannot fetch it when a hold ends, and the guard holds it once it is stored.
+// an offline mirror could not fetch it when a hold ends. Holds do not apply to a stored zip.
 func (im *Importer) checkAllowed(ctx context.Context, mv module.Version) error {
 	m, err := im.f.config.Guard.Module(ctx, mv.Path)
 	if err == nil {

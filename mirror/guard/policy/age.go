@@ -35,7 +35,9 @@ const fastestGrowth = 500_000
 // zero if no dated head contains the record.
 func (e *Enforcer) Entered(ctx context.Context, r artifact.Record) (time.Time, error) {
 	size, at, err := e.Catalog.DatedHead(ctx, r.Database, r.ID)
-	isPublic := r.Database == publicDatabase && r.TreeSize >= knownSizes[0].size/2 // not a small one of that name
+
+	// A much smaller tree belongs to another database with the same name.
+	isPublic := r.Database == publicDatabase && r.TreeSize >= knownSizes[0].size/2
 	if err != nil || !isPublic {
 		return at, err
 	}
