@@ -116,6 +116,7 @@ func (s Tx) add(p artifact.Publication, reclaimed int64) (Result, error) {
 	if res, err := s.retention().admit(m, reclaimed); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	lookup := func(d artifact.Digest) ([]byte, bool, error) {
 		row, ok, err := s.inline(d)
 		return row.data, ok, err
@@ -123,11 +124,13 @@ func (s Tx) add(p artifact.Publication, reclaimed int64) (Result, error) {
 	if bad, err := checkParts(p, lookup); err != nil || bad != nil {
 		return Result{Err: bad}, err
 	}
+
 	key := moduleKey(m.Module)
 	old, ok, err := s.manifest(key)
 	if err != nil {
 		return Result{}, err
 	}
+
 	merged := m
 	if ok {
 		if merged, err = old.Merge(m); errors.Is(err, artifact.ErrConflict) {
@@ -141,11 +144,13 @@ func (s Tx) add(p artifact.Publication, reclaimed int64) (Result, error) {
 	} else if res, err := s.ownDB().admit(m); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	if merged.Record.IsOwn() && merged.Record.TreeSize == 0 {
 		if merged.Record, err = s.ownDB().logPrivate(merged); err != nil {
 			return Result{}, err
 		}
 	}
+
 	seq, err := s.putManifest(merged, !ok)
 	if err != nil {
 		return Result{}, err
@@ -174,6 +179,7 @@ func (s checksums) checkRecord(r artifact.Record) (Result, error) {
 	if _, isFrozen, err := s.frozen(r.Database); err != nil || isFrozen {
 		return frozen(r.Database), err
 	}
+
 	head, ok, err := s.head(r.Database, r.TreeSize)
 	if err != nil {
 		return Result{}, err
@@ -197,12 +203,14 @@ func (s Tx) putConflict(key []byte, committed, refused artifact.Manifest) error 
 	if err != nil {
 		return err
 	}
+
 	prefix := append(bytes.Clone(key), 0)
 	sum := sha256.Sum256(b)
 	id := append(bytes.Clone(prefix), sum[:]...)
 	if s.bucket(bucketConflicts).Get(id) != nil {
 		return nil
 	}
+
 	n := 0
 	for range withPrefix(s.bucket(bucketConflicts), prefix) {
 		n++
@@ -220,6 +228,7 @@ func (s Tx) applyListing(l artifact.Listing) (Result, error) {
 	if err := checkListing(l); err != nil {
 		return Result{Err: err}, nil
 	}
+
 	old, _, err := s.listing(l.Path)
 	if err != nil {
 		return Result{}, err
@@ -228,6 +237,7 @@ func (s Tx) applyListing(l artifact.Listing) (Result, error) {
 	if !changed {
 		return Result{}, nil
 	}
+
 	v, err := appendListing(nil, merged)
 	if err != nil {
 		return Result{Err: err}, nil
@@ -245,6 +255,7 @@ func (s checksums) applyTrust(key string) (Result, error) {
 	if own, _, err := s.tx.ownDB().name(name); err != nil || own.Name != "" {
 		return refused("%s is the cluster's own checksum database: remove it from --sumdb", name), err
 	}
+
 	b := s.tx.bucket(bucketKeys)
 	if have := b.Get([]byte(name)); have != nil {
 		if string(have) == key {
@@ -264,6 +275,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	if err != nil {
 		return Result{Err: err}, nil
 	}
+
 	known, ok, err := s.head(c.Database, tree.N)
 	if err != nil {
 		return Result{}, err
@@ -276,6 +288,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrRefused), Forked: true}
 		return res, s.putFork(f, known.Tree, tree)
 	}
+
 	if _, isFrozen, err := s.frozen(c.Database); err != nil || isFrozen {
 		return frozen(c.Database), err
 	}
@@ -286,6 +299,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	if err := checkAdvance(c, tree, last, ok); err != nil {
 		return Result{Err: err}, nil
 	}
+
 	stamp, err := s.headStamp(c.Database, tree.N)
 	if err != nil {
 		return Result{}, err
@@ -298,6 +312,7 @@ func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) err
 	if tree.N == 0 {
 		return fmt.Errorf("tree head of %s without any record: %w", c.Database, artifact.ErrRefused)
 	}
+
 	if !hasLast {
 		if c.Base != 0 {
 			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w", c.Database, c.Base, artifact.ErrStale)
@@ -307,6 +322,7 @@ func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) err
 		}
 		return nil
 	}
+
 	if c.Base != last.N {
 		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w", c.Database, c.Base, last.N, artifact.ErrStale)
 	}
@@ -332,6 +348,7 @@ func (s checksums) applyFork(f artifact.Fork) (Result, error) {
 	if err := f.Check(v); err != nil {
 		return Result{Err: err}, nil
 	}
+
 	a, errA := artifact.OpenTreeHead(v, f.A)
 	b, errB := artifact.OpenTreeHead(v, f.B)
 	if err := errors.Join(errA, errB); err != nil {
@@ -355,6 +372,7 @@ func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	if known, err := s.acknowledged(f.Database, a, b); err != nil || known {
 		return err
 	}
+
 	open := 0
 	if err := s.forks(f.Database, func(_ []byte, row forkRow) error {
 		if !row.acked {
@@ -364,6 +382,7 @@ func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	}); err != nil || open >= maxForks {
 		return err
 	}
+
 	v, err := appendFork([]byte{0}, f)
 	if err != nil {
 		return err
@@ -382,6 +401,7 @@ func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	known := false
 	err = s.forks(db, func(_ []byte, row forkRow) error {
 		for _, msg := range [][]byte{row.A, row.B} {
@@ -424,6 +444,7 @@ func (s checksums) applyAckFork(db string) (Result, error) {
 	if len(acks) == 0 {
 		return Result{Err: fmt.Errorf("fork of %q: %w", db, fs.ErrNotExist)}, nil
 	}
+
 	for k, v := range acks {
 		if err := s.tx.bucket(bucketForks).Put([]byte(k), v); err != nil {
 			return Result{}, err
@@ -462,6 +483,7 @@ func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 		if l.Index <= index {
 			continue
 		}
+
 		index, term = l.Index, l.Term
 		switch l.Type {
 		case raft.LogConfiguration:
@@ -473,6 +495,7 @@ func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 			if err != nil {
 				return fmt.Errorf("log entry %d: %w", l.Index, err)
 			}
+
 			results := make([]Result, len(cmds))
 			for j, c := range cmds {
 				if results[j], err = s.apply(c); err != nil {
@@ -482,6 +505,7 @@ func (s Tx) ApplyLogs(logs []*raft.Log, out []any) error {
 			out[i] = results
 		}
 	}
+
 	if index == before {
 		return ErrNoChange
 	}

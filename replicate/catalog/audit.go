@@ -100,6 +100,7 @@ func parseAudit(k, v []byte) (Audit, error) {
 		return Audit{}, err
 	}
 	a.Number = number
+
 	again, err := appendAudit(nil, a)
 	if err != nil || !bytes.Equal(again, v) {
 		return Audit{}, fmt.Errorf("not in canonical form (%v)", err)
@@ -120,6 +121,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 	if err != nil {
 		return Result{Err: fmt.Errorf("%w: %w", err, artifact.ErrRefused)}, nil
 	}
+
 	all, err := s.audits()
 	if err != nil {
 		return Result{}, err
@@ -131,6 +133,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 			return Result{}, nil
 		}
 	}
+
 	if isSelfService(a) {
 		if all, err = s.pruneSelfService(all); err != nil {
 			return Result{}, err
@@ -141,6 +144,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 			return Result{}, err
 		}
 	}
+
 	return Result{}, b.Put(auditKey(last+1), v)
 }
 
@@ -159,6 +163,7 @@ func (s Tx) pruneSelfService(all []Audit) ([]Audit, error) {
 	if n < maxSelfService {
 		return all, nil
 	}
+
 	i := slices.IndexFunc(all, isSelfService)
 	err := s.bucket(bucketConfig).Delete(auditKey(all[i].Number))
 	return slices.Delete(all, i, i+1), err

@@ -56,6 +56,7 @@ func (c *Reader) Copy(ctx context.Context, w io.Writer) (index uint64, err error
 	if err != nil {
 		return 0, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = r.Close() }) // ends the copy
 	_, err = io.Copy(w, r)
 	stop()
@@ -78,6 +79,7 @@ func Receive(path string, r io.Reader, limit int64) (err error) {
 			err = errors.Join(err, os.Remove(path))
 		}
 	}()
+
 	in := Unsealer{To: f}
 	n, err := io.Copy(&in, io.LimitReader(r, limit+streamSealLen+1))
 	switch {
@@ -86,6 +88,7 @@ func Receive(path string, r io.Reader, limit int64) (err error) {
 	case n > limit+streamSealLen:
 		return fmt.Errorf("a catalog of more than %d bytes: %w", limit, artifact.ErrRefused)
 	}
+
 	if err := in.Check(); err != nil {
 		return fmt.Errorf("the catalog is refused: %w: %w", err, artifact.ErrRefused)
 	}

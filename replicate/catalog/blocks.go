@@ -76,10 +76,12 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	if err := checkBlock(c.Block); err != nil {
 		return refused("block: %v", err), nil
 	}
+
 	key, rows := moduleKey(c.Module), s.tx.bucket(bucketBlocks)
 	if blocked := rows.Get(key) != nil; blocked != c.Lift { // the command was repeated
 		return Result{}, nil
 	}
+
 	row, known, err := s.tx.manifest(key)
 	if err != nil {
 		return Result{}, err
@@ -87,6 +89,7 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 	if known && row.Record.IsOwn() && !c.Lift {
 		return refused("a private version cannot be blocked"), nil
 	}
+
 	// Any client can cause blocks of versions that were never stored. These blocks must not push
 	// other rows out of the audit.
 	if s.hadZip(key, row) {
@@ -99,6 +102,7 @@ func (s blocks) apply(c BlockCommand) (Result, error) {
 			return res, err
 		}
 	}
+
 	if c.Lift {
 		return Result{Retention: true}, rows.Delete(key)
 	}
@@ -147,9 +151,11 @@ func (b Blocks) Fetched(ctx context.Context, path string) iter.Seq2[artifact.Fet
 		if row.Record.IsOwn() || !(blocks{s}).hadZip(k, row) {
 			return artifact.Fetched{}, false, nil
 		}
+
 		l, err := s.leaf(row.seq)
 		return artifact.Fetched{Module: row.Module, Changed: time.UnixMicro(l.at())}, true, err
 	}
+
 	if path != "" {
 		path += "@"
 	}

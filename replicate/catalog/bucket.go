@@ -43,6 +43,7 @@ func parseBucketProgress(v []byte) (BucketProgress, error) {
 	if f := d.Byte(); f != rowFormat {
 		return BucketProgress{}, UnknownFormat("the progress of the bucket", f, rowFormat)
 	}
+
 	p := BucketProgress{Address: d.Text(), Seq: d.Int(), Missing: decodeSeqs(&d)}
 	for i, seq := range p.Missing {
 		if seq >= p.Seq || i > 0 && seq <= p.Missing[i-1] {
@@ -112,6 +113,7 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 	if c.Address == "" || len(c.Address) > maxBucketAddress || c.To > tree.size {
 		return refused("progress of the bucket %.100q up to change %d of %d", c.Address, c.To, tree.size), nil
 	}
+
 	p, err := s.bucketProgress()
 	if err != nil {
 		return Result{}, err
@@ -125,6 +127,7 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 	if c.To > c.From {
 		p.Seq = c.To
 	}
+
 	found := slices.Sorted(slices.Values(c.Found))
 	p.Missing = slices.DeleteFunc(p.Missing, func(seq int64) bool { _, ok := slices.BinarySearch(found, seq); return ok })
 	p.Missing = slices.DeleteFunc(append(p.Missing, c.Missing...), func(seq int64) bool { return seq >= p.Seq })
@@ -132,6 +135,7 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 	if p.Missing = slices.Compact(p.Missing); len(p.Missing) > MaxBucketMissing {
 		p.Seq, p.Missing = p.Missing[MaxBucketMissing], p.Missing[:MaxBucketMissing]
 	}
+
 	return Result{}, s.bucket(bucketConfig).Put(keyBucket, p.encode())
 }
 
@@ -140,6 +144,7 @@ func (s Tx) bucketProgress() (BucketProgress, error) {
 	if v == nil {
 		return BucketProgress{}, nil
 	}
+
 	p, err := parseBucketProgress(v)
 	if err != nil {
 		return BucketProgress{}, damaged(err, "catalog row cfg %q", keyBucket)

@@ -22,6 +22,7 @@ func canonicalTime(s []byte) bool {
 			return false
 		}
 	}
+
 	number := func(from, to int) (n int) {
 		for _, c := range s[from:to] {
 			n = 10*n + int(c-'0')
@@ -35,6 +36,7 @@ func canonicalTime(s []byte) bool {
 	if number(11, 13) > 23 || number(14, 16) > 59 || number(17, 19) > 59 {
 		return false
 	}
+
 	fraction := s[len(form) : len(s)-1]
 	if len(fraction) == 0 {
 		return string(s) != "0001-01-01T00:00:00Z"
@@ -78,6 +80,7 @@ func jsonValue(s []byte, depth int) (rest []byte, ok bool) {
 	if len(s) == 0 {
 		return nil, false
 	}
+
 	switch c := s[0]; {
 	case c == '{':
 		return jsonList(s[1:], '}', depth+1, jsonMember)
@@ -88,6 +91,7 @@ func jsonValue(s []byte, depth int) (rest []byte, ok bool) {
 	case c == '-' || isDigit(c):
 		return jsonNumber(s)
 	}
+
 	for _, word := range []string{"true", "false", "null"} {
 		if rest, ok := bytes.CutPrefix(s, []byte(word)); ok {
 			return rest, true
@@ -104,6 +108,7 @@ func jsonList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, 
 	if len(s) > 0 && s[0] == end {
 		return s[1:], true
 	}
+
 	for {
 		if s, ok = element(s, depth); !ok || len(s) == 0 {
 			return nil, false
@@ -130,6 +135,7 @@ func jsonString(s []byte) (rest []byte, ok bool) {
 	if len(s) == 0 || s[0] != '"' {
 		return nil, false
 	}
+
 	for i := 1; i < len(s); i++ {
 		switch c := s[i]; {
 		case c == '"':
@@ -162,11 +168,13 @@ func jsonNumber(s []byte) (rest []byte, ok bool) {
 	if s, ok = digits(s); !ok {
 		return nil, false
 	}
+
 	if len(s) > 0 && s[0] == '.' {
 		if s, ok = digits(s[1:]); !ok {
 			return nil, false
 		}
 	}
+
 	if len(s) > 0 && (s[0] == 'e' || s[0] == 'E') {
 		s = s[1:]
 		if len(s) > 0 && (s[0] == '+' || s[0] == '-') {

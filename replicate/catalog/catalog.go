@@ -175,6 +175,7 @@ func (c *Reader) view(f func(s Tx) error) error {
 	if c.db == nil {
 		return errClosed
 	}
+
 	err := Safely(false, func() error {
 		return c.db.View(func(tx *bbolt.Tx) error { return f(newTx(tx)) })
 	})
@@ -198,6 +199,7 @@ func Safely(all bool, f func() error) (err error) {
 			err = fmt.Errorf("damaged pages: %v: %w", r, artifact.ErrDamaged)
 		}
 	}()
+
 	return f()
 }
 
@@ -212,6 +214,7 @@ func isFault(err runtime.Error) bool {
 func panickedInBolt() bool {
 	var pcs [32]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])
+
 	panicked := false
 	for {
 		f, more := frames.Next()
@@ -265,6 +268,7 @@ func (c *DB) Close() error {
 	if c.db == nil {
 		return nil
 	}
+
 	c.EndStreams()
 	db := c.db
 	c.db = nil
@@ -279,6 +283,7 @@ func Create(path string) error {
 			return err
 		}
 		db.NoSync = true // disk.Create syncs the file before it gets its name
+
 		err = db.Update(func(tx *bbolt.Tx) error {
 			for _, name := range buckets {
 				if _, err := tx.CreateBucket(name); err != nil {
@@ -306,6 +311,7 @@ func checkShape(tx *bbolt.Tx, path string) error {
 	if err := checkBranches(path); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+
 	for _, name := range buckets {
 		if tx.Bucket(name) == nil {
 			return fmt.Errorf("%s is not a catalog: it lacks the bucket %q", path, name)
@@ -316,6 +322,7 @@ func checkShape(tx *bbolt.Tx, path string) error {
 	} else if f[0] != catalogFormat {
 		return UnknownFormat(path, f[0], catalogFormat)
 	}
+
 	if b := tx.Bucket(bucketLog); b != nil {
 		if k, _ := b.Cursor().First(); bytes.HasPrefix(k, []byte(artifact.OwnLog)) {
 			return fmt.Errorf("%s has private versions in the format of an unreleased build: serve it with that build, and move to a new data directory with modmirror import URL", path)

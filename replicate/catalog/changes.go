@@ -81,6 +81,7 @@ func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change,
 		if seq < 0 || seq >= tree.size {
 			return fmt.Errorf("change %d: %w", seq, fs.ErrNotExist)
 		}
+
 		k, v := s.bucket(bucketLeaves).Cursor().Seek(bigEndian(seq))
 		change, current, err = s.changeAt(seq, k, v)
 		return err
@@ -99,6 +100,7 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 	if err != nil {
 		return c, false, damaged(err, "catalog row s %x", k)
 	}
+
 	row, ok, err := s.manifest(bytes.Clone(l.key))
 	if err != nil {
 		return c, false, err
@@ -109,6 +111,7 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 	if row.seq < seq {
 		return c, false, damaged(fmt.Errorf("its manifest is that of leaf %d", row.seq), "catalog row s %x", k)
 	}
+
 	c.Manifest, c.At = row.Manifest, time.UnixMicro(l.at()).UTC()
 	return c, row.seq == seq, nil
 }

@@ -23,6 +23,7 @@ func checkManifest(m artifact.Manifest) error {
 		}
 		return fmt.Errorf("%w: %w", err, artifact.ErrRefused)
 	}
+
 	if n := len(moduleKey(m.Module)); n > maxKey-64 {
 		return fmt.Errorf("module path and version of %d bytes: %w", n, artifact.ErrRefused)
 	}
@@ -54,6 +55,7 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 			}
 			data = stored
 		}
+
 		if err := checkPart(p.Manifest, part.kind, part.ref, data); err != nil {
 			return err, nil
 		}
@@ -69,12 +71,14 @@ func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []by
 	if have := artifact.RefOf(data); have != ref {
 		return fmt.Errorf("%s of %s is %v, its manifest says %v: %w", k, m.Module, have, ref, artifact.ErrRefused)
 	}
+
 	if k == artifact.Mod {
 		if sum := artifact.ModSum(data); sum != m.ModSum {
 			return fmt.Errorf("go.mod of %s has the sum %s, the checksum database says %s: %w", m.Module, sum, m.ModSum, artifact.ErrRefused)
 		}
 		return nil
 	}
+
 	version, err := checkInfo(data)
 	if err == nil && version != m.Module.Version {
 		err = fmt.Errorf("it is of version %s", version)
@@ -102,6 +106,7 @@ func checkInfo(data []byte) (version string, err error) {
 	if !semver.IsValid(version) || module.CanonicalVersion(version) != version {
 		return "", fmt.Errorf("version %q is not canonical", v)
 	}
+
 	if after, ok := bytes.CutPrefix(rest, []byte(`,"Time":"`)); ok {
 		t, after, _ := bytes.Cut(after, []byte(`"`))
 		if !canonicalTime(t) {
@@ -129,6 +134,7 @@ func checkListing(l artifact.Listing) error {
 			return fmt.Errorf("listing of %s at %v: not a whole second: %w", l.Path, t, artifact.ErrMalformed)
 		}
 	}
+
 	for i, v := range l.Versions {
 		if !semver.IsValid(v) || module.CanonicalVersion(v) != v || module.IsPseudoVersion(v) {
 			return fmt.Errorf("listing of %s has the version %q, which does not belong there: %w", l.Path, v, artifact.ErrMalformed)
@@ -140,6 +146,7 @@ func checkListing(l artifact.Listing) error {
 	if l.Listed.IsZero() && len(l.Versions) > 0 || l.Latested.IsZero() && l.Latest != nil {
 		return fmt.Errorf("listing of %s has content without a time: %w", l.Path, artifact.ErrMalformed)
 	}
+
 	if l.Latest != nil {
 		if _, err := checkInfo(l.Latest); err != nil {
 			return fmt.Errorf("latest of %s: %v: %w", l.Path, err, artifact.ErrMalformed)

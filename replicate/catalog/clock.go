@@ -49,6 +49,7 @@ func (s Tx) applyClock(c ClockCommand) (Result, error) {
 	if c.At > maxClock {
 		return refused("the leader's clock shows %s", time.UnixMicro(c.At).UTC().Format(time.RFC3339)), nil
 	}
+
 	now, err := s.clock()
 	if err != nil || c.At <= now {
 		return Result{}, err
@@ -82,6 +83,7 @@ func (s Tx) clock() (int64, error) {
 		tree, err := s.merkle()
 		return tree.size - 1, err
 	}
+
 	if !checkClockRow(v) {
 		return 0, damaged(errors.New("malformed"), "catalog row cfg %q = %x", keyClock, v)
 	}
@@ -127,6 +129,7 @@ func parseLeaf(k, v []byte) (l leaf, err error) {
 	if len(v) < tlog.HashSize {
 		return l, errors.New("malformed")
 	}
+
 	l.hash, l.key = tlog.Hash(v[:tlog.HashSize]), v[tlog.HashSize:]
 	if i := bytes.IndexByte(l.key, 0); i >= 0 { // paths and versions contain no byte 0
 		l.key, l.stamp = l.key[:i], l.key[i:]
@@ -194,6 +197,7 @@ func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) 
 		if err != nil {
 			return err
 		}
+
 		var bad error
 		seq = int64(sort.Search(int(tree.size), func(i int) bool {
 			l, err := s.leaf(int64(i))

@@ -155,6 +155,7 @@ func (d *Decoder) hashes() []tlog.Hash {
 	if n == 0 || d.Err != nil {
 		return nil
 	}
+
 	hs := make([]tlog.Hash, n)
 	for i := range hs {
 		hs[i] = d.hash()

@@ -283,6 +283,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 		if d.Err != nil {
 			break
 		}
+
 		c, err := ParseCommand(kind, body)
 		if err == nil {
 			again, err = AppendCommand(again, c)
@@ -292,6 +293,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 		}
 		cmds = append(cmds, c)
 	}
+
 	if err := d.End(); err != nil {
 		return nil, err
 	}

@@ -44,10 +44,12 @@ func (d *damageLog) found(err error) {
 func (d *damageLog) note(err error) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	isNew := d.first == nil && !errors.Is(err, errInlineDamaged)
 	if isNew {
 		d.first = err
 	}
+
 	if !isNew && time.Since(d.logged) < damageLogInterval {
 		return false
 	}

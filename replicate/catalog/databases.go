@@ -39,6 +39,7 @@ func (s Tx) Foreign(own Databases) map[string]string {
 	if own == nil {
 		return nil
 	}
+
 	var out map[string]string
 	c := s.bucket(bucketKeys).Cursor()
 	for db, key := c.First(); db != nil; db, key = c.Next() {

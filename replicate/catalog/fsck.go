@@ -101,12 +101,14 @@ func (k *checker) run(inline func(key, value []byte) error) error {
 		{bucketKeys, k.key}, {bucketHeads, k.treeHead}, {bucketManifests, k.manifestRow}, {bucketInline, inline},
 		{bucketConflicts, k.conflict}, {bucketForks, k.fork}, {bucketListings, k.listingRow},
 	}, k.levelChecks()...)
+
 	if k.progress != nil { // only if needed: counting the rows reads the whole file
 		k.total = k.tx.bucket(bucketLeaves).Stats().KeyN
 		for _, check := range checks {
 			k.total += k.tx.bucket(check.bucket).Stats().KeyN
 		}
 	}
+
 	k.held = map[string]int{}
 	for _, check := range checks {
 		before := k.done
@@ -115,6 +117,7 @@ func (k *checker) run(inline func(key, value []byte) error) error {
 		}
 		k.held[string(check.bucket)] = k.done - before
 	}
+
 	if err := k.config(); err != nil {
 		return err
 	}
@@ -132,6 +135,7 @@ func (k *checker) config() error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := k.tx.ownDB().names(); err != nil {
 		return k.bad("%w", err)
 	}
@@ -167,6 +171,7 @@ func (k *checker) pages(path string) (healthy bool, err error) {
 	if err := CheckPages(path); err != nil { // first, because a panic in bbolt's check would end the process
 		return false, k.bad("pages: %w", err)
 	}
+
 	healthy = true
 	problems := k.tx.bolt.Check(bbolt.WithKVStringer(bbolt.HexKVStringer()))
 	for p := range problems { // drain it, or bbolt's goroutine leaks
@@ -191,11 +196,13 @@ func (k *checker) treeHead(key, value []byte) error {
 	if err != nil || len(key) < 10 || key[len(key)-9] != 0 {
 		return k.bad("tree head %q: malformed row", key)
 	}
+
 	db := string(key[:len(key)-9])
 	v, err := k.tx.checksums().verifier(db)
 	if err != nil || v == nil {
 		return k.bad("tree head of %q with %d records: the database is not trusted (%v)", db, row.N, err)
 	}
+
 	tree, err := artifact.OpenTreeHead(v, row.note)
 	if err != nil {
 		return k.bad("tree head of %s with %d records: %w", db, row.N, err)
@@ -218,6 +225,7 @@ func (k *checker) manifestRow(key, value []byte) error {
 	if string(moduleKey(m.Module)) != string(key) {
 		return k.bad("manifest %q is that of %s", key, m.Module)
 	}
+
 	published := m
 	if d, err := k.tx.retention().drop(key); err == nil && m.Zip.IsZero() {
 		published.Zip = d.zip // the dropped zip may have been the only artifact
@@ -225,6 +233,7 @@ func (k *checker) manifestRow(key, value []byte) error {
 	if err := checkManifest(published); err != nil {
 		return k.bad("manifest of %s: %w", m.Module, err)
 	}
+
 	enc, err := m.AppendBinary(nil)
 	if err != nil {
 		return k.bad("manifest of %s: %w", m.Module, err)
@@ -234,6 +243,7 @@ func (k *checker) manifestRow(key, value []byte) error {
 			return err
 		}
 	}
+
 	if err := k.record(m); err != nil {
 		return err
 	}
@@ -251,6 +261,7 @@ func (k *checker) record(m artifact.Manifest) error {
 		}
 		return nil
 	}
+
 	head, ok, err := k.tx.checksums().head(r.Database, r.TreeSize)
 	if err != nil || !ok {
 		return k.bad("manifest of %s: tree head of %s with %d records is missing (%v)", m.Module, r.Database, r.TreeSize, err)
@@ -268,6 +279,7 @@ func (k *checker) parts(m artifact.Manifest) error {
 		if !isInline(ref) {
 			continue
 		}
+
 		row, ok, err := k.tx.inline(ref.Digest)
 		if err == nil && !ok {
 			err = inlineDamaged(ref.Digest, "the catalog does not hold its bytes")
@@ -290,12 +302,14 @@ func (k *checker) inlineRow(key, value []byte) error {
 	if err != nil || len(key) != len(artifact.Digest{}) {
 		return k.bad("inline bytes %x: malformed row", key)
 	}
+
 	d := artifact.Digest(key)
 	if have := artifact.DigestOf(row.data); have != d {
 		if err := k.bad("inline bytes %v have the digest %v", d, have); err != nil {
 			return err
 		}
 	}
+
 	if l, err := k.tx.leaf(row.seq); err == nil {
 		m, ok, err := k.tx.manifest(l.key)
 		if err == nil && ok && (m.Info.Digest == d || m.Mod.Digest == d) {
@@ -312,6 +326,7 @@ func (k *checker) conflict(key, value []byte) error {
 	if err := errors.Join(d.End(), committed.UnmarshalBinary(a), refused.UnmarshalBinary(b)); err != nil {
 		return k.bad("conflict %q: %w", key, err)
 	}
+
 	if _, err := committed.Merge(refused); !errors.Is(err, artifact.ErrConflict) {
 		return k.bad("conflict %q: its two sides do not contradict each other (%v)", key, err)
 	}
@@ -323,6 +338,7 @@ func (k *checker) fork(key, value []byte) error {
 	if err != nil {
 		return k.bad("evidence of a fork %q: %w", key, err)
 	}
+
 	v, err := k.tx.checksums().verifier(row.Database)
 	if err != nil || v == nil {
 		return k.bad("evidence of a fork of %q: the database is not trusted (%v)", row.Database, err)
@@ -353,11 +369,13 @@ func (k *checker) tree() error {
 	if err != nil {
 		return err
 	}
+
 	if now, err := k.tx.clock(); err != nil || tree.size > 0 && now < last.at() {
 		if err := k.bad("the catalog's clock shows %d µs, and leaf %d is of %d µs (%v)", now, last.seq, last.at(), err); err != nil {
 			return err
 		}
 	}
+
 	have, err := k.tx.merkle()
 	if err != nil || !bytes.Equal(have.encode(), tree.encode()) {
 		if err := k.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v (%v)", tree.size, tree.root(), have.size, have.root(), err); err != nil {

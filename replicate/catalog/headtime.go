@@ -50,6 +50,7 @@ func (s checksums) checkHeadTime(db string, h headRow) error {
 	if ok && h.at().Before(before.at()) {
 		return fmt.Errorf("it was committed at %v, and the one before it, with %d records, at %v", h.at(), before.N, before.at())
 	}
+
 	now, err := s.tx.clock()
 	if err == nil && len(h.stamp) > 0 && time.UnixMicro(now).Before(h.at()) {
 		return errors.New("its time is later than the catalog's clock")

@@ -161,6 +161,7 @@ func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 	if c.Level <= int64(have) {
 		return Result{}, nil // raised before; it is never lowered
 	}
+
 	waits, err := s.LevelWaits(int(min(c.Level, 1<<30)), c.By)
 	if err != nil {
 		return Result{}, err
@@ -171,6 +172,7 @@ func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 	if c.Level > newestLevel { // the other nodes support it, but this one does not
 		return Result{}, Newer("the cluster rises to feature level", uint64(c.Level), newestLevel)
 	}
+
 	// From blockLevel on, nodes refuse undecided public versions, and so must empty their caches.
 	return Result{Peers: true, Retention: c.Level >= blockLevel}, s.setLevel(int(c.Level))
 }
@@ -182,6 +184,7 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 	if err != nil {
 		return nil, err
 	}
+
 	known := map[string]bool{by: true}
 	for _, p := range all {
 		known[p.ID] = true
@@ -189,12 +192,14 @@ func (s nodeTable) LevelWaits(level int, by string) (waits []string, err error) 
 			waits = append(waits, fmt.Sprintf("%s (%s) supports level %d", p.Name, p.Version, p.supports()))
 		}
 	}
+
 	conf, _ := s.Members()
 	for _, m := range conf.Servers {
 		if !known[string(m.ID)] {
 			waits = append(waits, fmt.Sprintf("member %s has not said what it supports", m.ID))
 		}
 	}
+
 	slices.Sort(waits)
 	return waits, nil
 }

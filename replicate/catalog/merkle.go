@@ -35,6 +35,7 @@ func (c compact) root() tlog.Hash {
 		h, _ := tlog.TreeHash(0, nil)
 		return h
 	}
+
 	h := c.nodes[len(c.nodes)-1]
 	for i := len(c.nodes) - 2; i >= 0; i-- {
 		h = tlog.NodeHash(c.nodes[i], h)
@@ -55,6 +56,7 @@ func parseCompact(b []byte) (c compact, err error) {
 	if len(b) < 8 || len(b)%tlog.HashSize != 8 {
 		return c, errors.New("malformed Merkle state")
 	}
+
 	c.size = int64(binary.BigEndian.Uint64(b))
 	for b = b[8:]; len(b) > 0; b = b[tlog.HashSize:] {
 		c.nodes = append(c.nodes, tlog.Hash(b[:tlog.HashSize]))
@@ -116,6 +118,7 @@ func (r *Roots) followIn(s Tx) error {
 		r.of, r.tree = map[int64]tlog.Hash{now.size: now.root()}, now
 		return nil
 	}
+
 	cur := s.bucket(bucketLeaves).Cursor()
 	for k, v := cur.Seek(bigEndian(r.tree.size)); k != nil && r.tree.size < now.size; k, v = cur.Next() {
 		if seq, err := leafSeq(k); err != nil || seq != r.tree.size || len(v) < tlog.HashSize {
@@ -125,6 +128,7 @@ func (r *Roots) followIn(s Tx) error {
 		r.of[r.tree.size] = r.tree.root()
 		delete(r.of, r.tree.size-maxRoots)
 	}
+
 	if r.tree.size != now.size || r.tree.root() != now.root() { // the catalog was replaced, or a leaf is damaged
 		r.of, r.tree = map[int64]tlog.Hash{now.size: now.root()}, now
 	}

@@ -75,6 +75,7 @@ func decodePeer(d *Decoder, id string) (p Peer) {
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of the node table", f, rowFormat))
 	}
+
 	p.ID, p.Starts = id, uint64(d.Int())
 	p.Held = d.Flag()
 	for _, f := range []*string{&p.Name, &p.Address, &p.Zone, &p.Role, &p.Version, &p.Boot} {
@@ -107,6 +108,7 @@ func (p Peer) Check() error {
 	if p.Role != RoleVoter && p.Role != RoleReplica {
 		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrRefused)
 	}
+
 	for _, f := range []string{p.Address, p.Zone, p.markedVersion()} {
 		if f != "" && !validName(f) || strings.Contains(p.Version, levelMark) {
 			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w", p.ID, f, artifact.ErrRefused)
@@ -149,6 +151,7 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 		return fmt.Errorf("node %s (%s, %s) supports level %d, and the cluster is at level %d: %w; start the version that ran there before, or a later one (docs/upgrade.md)",
 			p.Name, p.ID, cmp.Or(p.Version, "of unknown version"), p.supports(), level, ErrTooOld), nil
 	}
+
 	old, ok, err := s.Peer(p.ID)
 	if err != nil {
 		return nil, err
@@ -157,6 +160,7 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 		return fmt.Errorf("node %s (%s), start %d: %w (start %d, last at %s); stop the copy, or if its disk was restored from a backup: modmirror cluster remove %s, then start with an empty data directory",
 			p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address, old.Name), nil
 	}
+
 	all, err := s.Peers()
 	if err != nil {
 		return nil, err
@@ -177,6 +181,7 @@ func (s nodeTable) applyRegister(p Peer) (Result, error) {
 	if bad != nil || err != nil {
 		return Result{Err: bad}, err
 	}
+
 	old, _, err := s.Peer(p.ID)
 	if err != nil {
 		return Result{}, err
@@ -211,6 +216,7 @@ func (c *Reader) Check(p Peer) error {
 		if bad, err = s.CheckPeer(p); bad != nil || err != nil {
 			return err
 		}
+
 		old, ok, err := s.Peer(p.ID)
 		if ok && !p.follows(old) {
 			bad = fmt.Errorf("node %s (%s), start %d: %w: start %d, last at %s, is not in this directory's history", p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address)

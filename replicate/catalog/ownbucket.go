@@ -110,6 +110,7 @@ func (s ownDB) applyBind(c OwnBindCommand) (Result, error) {
 	if n.Name == "" || !n.IsActive() || n.Bucket != "" {
 		return stale("%.300q is not active, or has another bucket", c.Name), nil
 	}
+
 	n.Bucket, n.Segment = c.Bucket, c.Segment
 	return s.putName(key, n)
 }
@@ -122,6 +123,7 @@ func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
 	if n.IsActive() && c.Segment <= n.Segment {
 		return stale("%s was bound again after segment %d", n.Name, c.Segment), nil
 	}
+
 	n.Bucket, n.Segment, n.Saved = "", 0, false
 	return s.putName(key, n)
 }
@@ -140,6 +142,7 @@ func (s ownDB) checkAppend() (Result, error) {
 	if s.tx.Level() < bucketLevel {
 		return Result{}, nil
 	}
+
 	all, err := s.names()
 	for _, n := range all {
 		if n.IsResuming() {
@@ -170,6 +173,7 @@ func (s ownDB) adopt(l artifact.Logged) (Result, error) {
 	if !isValidRecord(l) {
 		return refused("record %d from the bucket is malformed", l.ID), nil
 	}
+
 	published, isPublished, errManifest := s.tx.manifest(moduleKey(l.Module))
 	first, isIndexed, errIndex := tree.indexed(l.Module)
 	if err := cmp.Or(errManifest, errIndex); err != nil {
@@ -179,6 +183,7 @@ func (s ownDB) adopt(l artifact.Logged) (Result, error) {
 		isIndexed && !hasSums(l, first.ZipSum, first.ModSum) {
 		return refused("record %d from the bucket has other sums than this cluster has for its version", l.ID), nil
 	}
+
 	if _, err := tree.appendRow(logRow{Logged: l, adopted: true}); err != nil || isIndexed {
 		return Result{}, err
 	}

@@ -33,6 +33,7 @@ func (s ownDB) checkRow(key, value []byte) error {
 		}
 		return err
 	}
+
 	row, err := parseLogRow(key, value)
 	switch {
 	case err != nil:
@@ -66,6 +67,7 @@ func (s ownDB) checkVouched(row logRow) error {
 	case l.IsPrivate():
 		return nil
 	}
+
 	if _, ok, err := s.tx.checksums().head(l.Source.Database, l.Source.TreeSize); !ok {
 		return cmp.Or(err, fmt.Errorf("the head of %.300q with %d records is not committed", l.Source.Database, l.Source.TreeSize))
 	}
@@ -95,6 +97,7 @@ func (k *checker) nameRow(key, _ []byte) error {
 	if err != nil {
 		return k.bad("%w", err)
 	}
+
 	name, tree, err := openOwnHead(all[fromBigEndian(key)].OwnHead)
 	if err != nil {
 		return k.bad("%w", err)
@@ -109,6 +112,7 @@ func (k *checker) nameRow(key, _ []byte) error {
 func (s ownDB) lacksName(have ownDB) string {
 	known, _ := have.names() // damaged rows are repaired by the received catalog
 	got, _ := s.names()
+
 	for i, n := range known {
 		if i >= len(got) || got[i].Key != n.Key || got[i].Tree.N < n.Tree.N || n.Retired && !got[i].Retired {
 			return n.Name

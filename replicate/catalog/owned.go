@@ -99,6 +99,7 @@ func PersonName(claim string) string {
 			name = fmt.Appendf(name, "%%%02X", c)
 		}
 	}
+
 	if len(name) > maxPerson {
 		sum := sha256.Sum256([]byte(claim))
 		name = fmt.Appendf(name[:maxPerson-33], "~%x", sum[:16])
@@ -221,6 +222,7 @@ func (s owned) of(owner string) (all []Token, err error) {
 	if b == nil {
 		return nil, nil
 	}
+
 	for key := range withPrefix(b, prefix) {
 		if len(key) == len(prefix) {
 			continue
@@ -234,6 +236,7 @@ func (s owned) of(owner string) (all []Token, err error) {
 		}
 		all = append(all, t)
 	}
+
 	slices.SortStableFunc(all, func(a, b Token) int { return a.Created.Compare(b.Created) })
 	return all, nil
 }

@@ -103,6 +103,7 @@ func (s owned) apply(c Command) (Result, error) {
 	if s.tx.Level() < peopleLevel {
 		return refused("personal tokens, sessions and rotation need feature level %d", peopleLevel), nil
 	}
+
 	switch c := c.(type) {
 	case IssueCommand:
 		return s.applyIssue(c)
@@ -136,6 +137,7 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 	if err := t.checkOwned(); err != nil {
 		return Result{Err: err}, nil
 	}
+
 	old, exists, err := tokens(s).anyToken(t.ID())
 	switch {
 	case err != nil:
@@ -171,6 +173,7 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	}
 	t.Owner, t.Read, t.Admin = from.Holder(), from.Read, t.Admin && from.Admin
 	t.Claims = from.Claims
+
 	parent := from
 	if from.Kind == Session && from.Parent != "" {
 		if parent, ok, err = tokens(s).anyToken(from.Parent); err != nil || !ok {
@@ -181,6 +184,7 @@ func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	} else if from.Kind == Session { // a session must not prolong itself
 		return t, false, nil
 	}
+
 	t.Parent, t.Expires = parent.ID(), earlier(t.Expires, parent.Expires)
 	return t, true, nil
 }
@@ -203,6 +207,7 @@ func (s owned) makeRoom(t Token) (Result, error) {
 	if t.Kind == Session && len(all) < MaxSessions || t.Kind != Session && len(all) < MaxPersonal {
 		return Result{}, nil
 	}
+
 	if i := slices.IndexFunc(all, func(o Token) bool { return o.Expired(t.Created) }); i >= 0 {
 		return Result{}, s.delete(all[i])
 	}
@@ -218,6 +223,7 @@ func (s owned) shrink(signIn Token) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	n := 0
 	for _, t := range all {
 		read, admin := commonPatterns(t.Read, signIn.Read), t.Admin && signIn.Admin
@@ -232,6 +238,7 @@ func (s owned) shrink(signIn Token) (Result, error) {
 	if n == 0 {
 		return Result{}, nil
 	}
+
 	reason := fmt.Sprintf("signed in with fewer rights; older tokens and sessions that lost them: %d", n)
 	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: shrunk, Reason: reason})
 }
@@ -256,6 +263,7 @@ func coveredBy(patterns []string) func(string) bool {
 	for _, p := range patterns {
 		has[p] = true
 	}
+
 	return func(p string) bool {
 		for i := range len(p) {
 			if p[i] == '/' && has[p[:i]] {
@@ -284,11 +292,13 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	if err := a.Check(); err != nil || !IsHolder(c.Owner) {
 		return denied("invalid revocation of %.200q by %.200q", a.Reason, c.By), nil
 	}
+
 	audits, err := s.tx.audits()
 	same := func(b Audit) bool { return b.Time.Equal(a.Time) && b.Reason == a.Reason }
 	if err != nil || slices.ContainsFunc(audits, same) {
 		return Result{}, err // the command was repeated
 	}
+
 	all, err := s.of(c.Owner)
 	if err != nil {
 		return Result{}, err
@@ -301,6 +311,7 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	if err := errors.Join(err, s.delete(all...)); err != nil {
 		return Result{}, err
 	}
+
 	return s.audit(a)
 }
 
@@ -347,6 +358,7 @@ func (s owned) applyRotate(c RotateCommand) (Result, error) {
 	if err := errors.Join(err, tokens(s).put(t)); err != nil {
 		return Result{}, err
 	}
+
 	reason := fmt.Sprintf("%s %s; the former secret %s", t.Name, t.expiry(), former.expiry())
 	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: rotated, Reason: reason})
 }
@@ -359,6 +371,7 @@ func (s owned) keepFormer(former, t Token) (Result, error) {
 	if res, err := s.makeRoom(Token{Kind: Rotated, Owner: former.Owner, Created: t.Created}); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	all, err := s.of(former.Owner)
 	for _, o := range all {
 		if o.Expires = earlier(o.Expires, former.Expires); o.Parent == t.ID() {
@@ -381,6 +394,7 @@ func (s owned) sweepable(now time.Time) (expired []Token, revocations [][]byte, 
 			expired = append(expired, t)
 		}
 	})
+
 	for key, v := range withPrefix(s.tx.bucket(bucketOwners), nil) {
 		if len(v) == 8 && time.Unix(0, fromBigEndian(v)).Before(long) {
 			revocations = append(revocations, slices.Clone(key))
@@ -398,6 +412,7 @@ func (s owned) sweep(now time.Time) error {
 			err = errors.Join(err, s.delete(t))
 		}
 	}
+
 	for _, key := range revocations {
 		err = errors.Join(err, s.tx.bucket(bucketOwners).Delete(key))
 	}

@@ -68,10 +68,12 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		}
 		keys, subject = append(keys, key), subject+" "+v
 	}
+
 	act := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: artifact.Truncate(subject, MaxAuditReason)}
 	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	for _, key := range keys {
 		if err := s.tx.bucket(bucketOwnership).Put(key, append([]byte{byte(c.Ownership)}, key...)); err != nil {
 			return Result{}, err

@@ -62,12 +62,14 @@ func (s ownTree) indexed(m module.Version) (l artifact.Logged, ok bool, err erro
 	if s.bucket(bucketIndex) == nil {
 		return l, false, nil
 	}
+
 	hash := indexHash(m)
 	for from := hash; ; { // two versions may have the same hash
 		_, key, err := s.neighbors(from)
 		if err != nil || !bytes.HasPrefix(key, hash) {
 			return l, false, err
 		}
+
 		row, err := s.row(indexID(key))
 		if err != nil || row.Module == m {
 			return row.Logged, err == nil, err
@@ -83,6 +85,7 @@ func (s ownTree) index(m module.Version, id int64) error {
 	if err != nil {
 		return err
 	}
+
 	b := s.bucket(bucketIndex)
 	return errors.Join(b.Put(before, indexLink(before, key)), b.Put(key, indexLink(key, next)))
 }

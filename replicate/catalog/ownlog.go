@@ -36,6 +36,7 @@ func (s ownDB) logPrivate(m artifact.Manifest) (r artifact.Record, err error) {
 	if err == nil && !(ok && adopted.IsPrivate()) {
 		id, err = s.tx.ownTree().append(m)
 	}
+
 	r = artifact.Record{Database: s.logName(), ID: id, Text: m.Record.Text, TreeSize: id + 1}
 	if err == nil && id > 0 { // a tree of one record needs no proof
 		r.Proof, err = tlog.ProveRecord(r.TreeSize, r.ID, s.tx.ownTree())
@@ -101,6 +102,7 @@ func (s ownDB) provenOwn(man artifact.Manifest) error {
 	if err := checkNewOwn(man); err != nil {
 		return err
 	}
+
 	have, ok, err := s.tx.manifest(moduleKey(man.Module))
 	if err == nil && ok {
 		_, err = have.Merge(man)

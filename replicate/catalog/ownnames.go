@@ -45,6 +45,7 @@ func (c OwnHeadCommand) encode(b []byte) ([]byte, error) {
 	if c.Bucket == "" {
 		return appendOwnHead(b, c.OwnHead)
 	}
+
 	b, err := appendOwnHead(append(b, opHead), c.OwnHead)
 	if err != nil {
 		return nil, err
@@ -77,6 +78,7 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 	if b == nil {
 		return nil, nil
 	}
+
 	err = b.ForEach(func(k, v []byte) error {
 		d := checksummed(k, v)
 		n := artifact.OwnName{Retired: d.Flag(), OwnHead: decodeOwnHead(&d)}
@@ -86,6 +88,7 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		if !bytes.Equal(k, bigEndian(int64(len(all)))) {
 			d.Fail("the row before it is missing")
 		}
+
 		err := d.End()
 		if err == nil {
 			n.Tree, err = tlog.ParseTree(n.Note)
@@ -93,6 +96,7 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		if err != nil {
 			return damaged(err, "name %x of the cluster's own log", k)
 		}
+
 		n.Name, _, _ = strings.Cut(n.Key, "+")
 		n.Inherited = n.Cluster != s.tx.Cluster()
 		all = append(all, n)
@@ -123,6 +127,7 @@ func (s ownDB) putName(key []byte, n artifact.OwnName) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	b := s.tx.bucket(bucketNames)
 	count := max(b.Sequence(), uint64(fromBigEndian(key))+1)
 	return Result{Names: true}, errors.Join(b.SetSequence(count), b.Put(key, appendChecksum(key, v)))
@@ -134,6 +139,7 @@ func openOwnHead(h artifact.OwnHead) (name string, tree tlog.Tree, err error) {
 	if err != nil || !validName(v.Name()) {
 		return "", tree, refused("%.300q is not the key of a checksum database", h.Key).Err
 	}
+
 	if tree, err = artifact.OpenTreeHead(v, h.Note); err != nil {
 		return "", tree, err
 	}
@@ -172,6 +178,7 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 	if res, err := s.checkOwnTree(name, tree); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	last, key, err := s.name(name)
 	if err != nil {
 		return Result{}, err
@@ -217,6 +224,7 @@ func (s ownDB) applyRetire(c RetireCommand) (Result, error) {
 	if n.Name == "" {
 		return Result{Err: fmt.Errorf("own checksum database %.300q: %w", c.Name, fs.ErrNotExist)}, nil
 	}
+
 	if res, err := s.audit(c.By, "sumdb retire", n.Key); err != nil || res.Err != nil {
 		return res, err
 	}

@@ -48,6 +48,7 @@ func (s ownDB) apply(c Command) (Result, error) {
 	if need := NeededLevel(c); s.tx.Level() < need {
 		return refused("an own checksum database needs feature level %d", need), nil
 	}
+
 	switch c := c.(type) {
 	case AppendRecordCommand:
 		return s.applyRecord(c.Manifest)
@@ -77,6 +78,7 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	if res, err := s.checkAppend(); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	published, ok, err := s.tx.manifest(moduleKey(m.Module))
 	if err != nil {
 		return Result{}, err
@@ -84,6 +86,7 @@ func (s ownDB) applyRecord(m artifact.Manifest) (Result, error) {
 	if ok { // the log must have the sums of the bytes that clients get
 		return Result{}, s.logPublic(published.Manifest)
 	}
+
 	if res, err := s.tx.checksums().checkRecord(m.Record); err != nil || res.Err != nil {
 		return res, err
 	}
@@ -95,6 +98,7 @@ func (s ownDB) logPublic(m artifact.Manifest) error {
 	if _, known, err := s.tx.ownTree().indexed(m.Module); err != nil || known || m.Record.IsOwn() {
 		return err
 	}
+
 	id, err := s.tx.ownTree().append(m)
 	if err != nil {
 		return err
@@ -106,6 +110,7 @@ func (s ownDB) applyCatchUp(to int64) (Result, error) {
 	if res, err := s.checkAppend(); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	to, err := s.search(to, s.logPublic)
 	if err != nil {
 		return Result{}, err
@@ -119,6 +124,7 @@ func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, err
 	if err != nil {
 		return 0, err
 	}
+
 	changes, err := s.tx.merkle()
 	seq := e.searched
 	for ; err == nil && seq < min(to, changes.size, e.searched+maxCatchUp); seq++ {
@@ -151,6 +157,7 @@ func (s ownDB) find(m module.Version) (l artifact.Logged, ok bool, err error) {
 	if l, ok, err = s.tx.ownTree().indexed(m); err != nil || ok {
 		return l, ok, err
 	}
+
 	man, ok, err := s.tx.manifest(moduleKey(m))
 	if !ok || !man.Record.IsOwn() {
 		return l, false, err

@@ -37,6 +37,7 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 		if err != nil {
 			return err
 		}
+
 		changes, err := s.merkle()
 		st = artifact.OwnState{Cluster: s.Cluster(), Size: e.size, Behind: changes.size - e.searched}
 		if e.refounded > 0 {

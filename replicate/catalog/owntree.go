@@ -60,6 +60,7 @@ func (s ownTree) end() (e logEnd, err error) {
 	if k == nil {
 		return e, nil
 	}
+
 	d := checksummed(keyLogEnd, v)
 	e = logEnd{d.Int(), d.Int(), d.Int()}
 	if !bytes.Equal(k, keyLogEnd) {
@@ -77,6 +78,7 @@ func (s ownTree) changeEnd(change func(*logEnd)) error {
 		return err
 	}
 	change(&e)
+
 	b := s.bucket(bucketLog)
 	b.FillPercent = 1 // rows are only appended
 	return b.Put(keyLogEnd, appendChecksum(keyLogEnd, appendInts(nil, e.size, e.searched, e.refounded)))
@@ -118,6 +120,7 @@ func parseLogRow(k, v []byte) (r logRow, err error) {
 		return r, errors.New("malformed key")
 	}
 	r.ID = fromBigEndian(k)
+
 	d := checksummed(k, v)
 	for range bits.TrailingZeros64(uint64(r.ID + 1)) {
 		r.subtrees = append(r.subtrees, d.hash())
@@ -181,11 +184,13 @@ func (s ownTree) appendRow(r logRow) (id int64, err error) {
 	if err := s.changeEnd(func(e *logEnd) { id = e.size; e.size++ }); err != nil {
 		return 0, err
 	}
+
 	hashes, err := tlog.StoredHashes(id, r.Text(), s)
 	if err != nil {
 		return 0, err
 	}
 	r.ID, r.subtrees = id, hashes[1:]
+
 	v, err := r.encode()
 	if err != nil {
 		return 0, err

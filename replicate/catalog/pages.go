@@ -45,16 +45,19 @@ func walkPages(path string, leaves bool) error {
 	if err != nil {
 		return err
 	}
+
 	w := pageWalk{file: f, size: info.Size(), leaves: leaves}
 	m, err := w.header()
 	if err != nil {
 		return err
 	}
+
 	w.seen = make([]uint64, w.pages/64+1)
 	w.mark(0, 2)
 	if _, err := w.page(m.root, 0, nil, nil); err != nil {
 		return err
 	}
+
 	if m.freeList == noFreeList {
 		return nil
 	}
@@ -131,12 +134,14 @@ func (w *pageWalk) header() (meta, error) {
 			}
 		}
 	}
+
 	m := first
 	if ok2 && (!ok || second.txid > first.txid) {
 		m = second
 	} else if !ok {
 		return m, errors.New("the file has no intact header")
 	}
+
 	w.pageSize, w.pages = int64(m.pageSize), m.pages
 	if w.pages > uint64(w.size/w.pageSize) {
 		return m, fmt.Errorf("%w: it has %d bytes of %d", errCut, w.size, w.pages*m.pageSize)
@@ -164,17 +169,20 @@ func (w *pageWalk) page(id uint64, depth int, low, high []byte) (flags uint16, e
 	if id >= w.pages || depth > maxDepth {
 		return 0, fmt.Errorf("page %d: out of range", id)
 	}
+
 	off := int64(id) * w.pageSize
 	buf, err := w.readInto(w.path[depth], off, w.pageSize)
 	if err != nil {
 		return 0, fmt.Errorf("page %d: %w", id, err)
 	}
 	w.path[depth] = buf
+
 	num := binary.NativeEndian
 	overflow := uint64(num.Uint32(buf[12:]))
 	if num.Uint64(buf) != id || !w.mark(id, overflow+1) {
 		return 0, fmt.Errorf("page %d: it has the id %d, or is referenced twice", id, num.Uint64(buf))
 	}
+
 	p := elements{
 		walk: w, id: id, off: off, size: int64(overflow+1) * w.pageSize, depth: depth, buf: buf,
 		flags: num.Uint16(buf[8:]), count: int(num.Uint16(buf[10:])), low: low, high: high,
@@ -196,6 +204,7 @@ func (w *pageWalk) free(id uint64) error {
 	if err != nil {
 		return err
 	}
+
 	num := binary.NativeEndian
 	count, first := uint64(num.Uint16(head[10:])), int64(pageHeader)
 	if count == math.MaxUint16 {
@@ -208,6 +217,7 @@ func (w *pageWalk) free(id uint64) error {
 	if first+int64(count)*8 > int64(overflow+1)*w.pageSize {
 		return fmt.Errorf("%d numbers do not fit", count)
 	}
+
 	ids, err := w.bytes(off+first, int64(count)*8)
 	if err != nil {
 		return err
@@ -239,6 +249,7 @@ func (p *elements) check() error {
 	if p.flags == branchPage && p.count == 0 {
 		return errors.New("a branch without elements")
 	}
+
 	table := int64(pageHeader + p.count*pageElement)
 	if table > p.size {
 		return fmt.Errorf("%d elements do not fit", p.count)
@@ -250,6 +261,7 @@ func (p *elements) check() error {
 			return err
 		}
 	}
+
 	get := func(at, n int64) ([]byte, error) {
 		if at < table || n > p.size-at {
 			return nil, errors.New("an element points out of its page")
@@ -259,6 +271,7 @@ func (p *elements) check() error {
 		}
 		return p.walk.bytes(p.off+at, n)
 	}
+
 	num := binary.NativeEndian
 	var keys [][]byte
 	for i := range p.count {
@@ -268,6 +281,7 @@ func (p *elements) check() error {
 		if p.flags == leafPage {
 			pos, keySize, valueSize = num.Uint32(e[4:]), num.Uint32(e[8:]), num.Uint32(e[12:])
 		}
+
 		start := at + int64(pos)
 		key, err := get(start, int64(keySize))
 		if err != nil {
@@ -290,6 +304,7 @@ func (p *elements) check() error {
 			}
 		}
 	}
+
 	if p.flags == leafPage {
 		return nil
 	}
@@ -307,6 +322,7 @@ func (p *elements) children(keys [][]byte, child func(i int) uint64) error {
 			}
 			continue
 		}
+
 		high := p.high
 		if i+1 < len(keys) {
 			high = keys[i+1]
@@ -325,6 +341,7 @@ func (p *elements) bucket(v []byte, at int64) error {
 	if len(v) < pageHeader {
 		return errors.New("malformed bucket")
 	}
+
 	num := binary.NativeEndian
 	if root := num.Uint64(v); root != 0 {
 		_, err := p.walk.page(root, p.depth+1, nil, nil)
@@ -353,6 +370,7 @@ func LookInto(path string, opt bbolt.Options, look func(tx *bbolt.Tx) error) err
 	if err != nil {
 		return err
 	}
+
 	err = Safely(true, func() error { return db.View(look) })
 	return errors.Join(err, db.Close())
 }
@@ -369,6 +387,7 @@ func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 	if info.Size() == 0 {
 		return nil, fmt.Errorf("open %s: %w: it is empty", path, errCut)
 	}
+
 	open := func() error {
 		return Safely(true, func() (err error) {
 			db, err = bbolt.Open(path, 0o600, &opt)

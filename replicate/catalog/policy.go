@@ -52,6 +52,7 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 	if err != nil || len(c.Text) > artifact.MaxPolicyText {
 		return refused("the policy is too large"), nil
 	}
+
 	now, err := s.tx.clock()
 	if err != nil {
 		return Result{}, err
@@ -91,11 +92,13 @@ func parsePolicy(key, value []byte) (artifact.Policy, error) {
 	d := Decoder{Rest: value}
 	want := d.Take(sha256.Size)
 	sum := sha256.Sum256(d.Rest)
+
 	c := decodePolicy(&d)
 	p := artifact.Policy{Version: c.Version, By: c.By, Text: c.Text, Time: time.UnixMicro(d.Int()).UTC()}
 	for _, key := range c.Keys {
 		p.Rules = append(p.Rules, artifact.RuleStart{Key: key, Since: time.UnixMicro(d.Int()).UTC()})
 	}
+
 	if !bytes.Equal(sum[:], want) || !bytes.Equal(key, bigEndian(p.Version)) {
 		d.Fail("wrong hash or version")
 	}
@@ -151,6 +154,7 @@ func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int6
 				size, at, high = h.N, h.at(), id
 			}
 		}
+
 		if undated == 0 || s.Level() < retentionLevel {
 			return nil
 		}

@@ -60,6 +60,7 @@ func (c *DB) Knows(ctx context.Context, p artifact.Publication) (have artifact.M
 	if err := checkManifest(p.Manifest); err != nil {
 		return artifact.Manifest{}, false, err
 	}
+
 	have, err = c.Manifest(ctx, p.Manifest.Module)
 	if err == nil {
 		if merged, err := have.Merge(p.Manifest); err == nil && sameParts(merged, have) {
@@ -68,6 +69,7 @@ func (c *DB) Knows(ctx context.Context, p artifact.Publication) (have artifact.M
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return artifact.Manifest{}, false, err
 	}
+
 	lookup := func(d artifact.Digest) ([]byte, bool, error) {
 		data, err := c.Inline(ctx, d)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -135,6 +137,7 @@ func (c *Reader) versions(ctx context.Context, path string, limit int,
 			if n++; n%pageSize == 0 && ctx.Err() != nil { // there may be hundreds of thousands
 				return context.Cause(ctx)
 			}
+
 			if len(foreign) > 0 {
 				if row, err := parseManifestRow(v); err == nil && foreign[row.Record.Database] != "" {
 					continue
@@ -179,6 +182,7 @@ func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, 
 	if err := checkListing(l); err != nil {
 		return false, err
 	}
+
 	have, err := c.Listing(ctx, l.Path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, err
@@ -211,6 +215,7 @@ func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []b
 		if k == nil {
 			return fmt.Errorf("tree head of %s below %d: %w", db, below, fs.ErrNotExist)
 		}
+
 		h, err := parseHeadRow(k, v)
 		if !c.signed.has(k, v) {
 			if _, _, err := h.checked(err, db); err != nil {
@@ -221,6 +226,7 @@ func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []b
 			}
 			c.signed.add(k, v)
 		}
+
 		note = bytes.Clone(h.note)
 		return nil
 	})
@@ -259,6 +265,7 @@ func (s checksums) checkSignature(db string, h headRow) error {
 	if err != nil {
 		return err
 	}
+
 	if v == nil {
 		err = errors.New("the database is not trusted")
 	} else {
@@ -327,6 +334,7 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 				if after != nil && bytes.Equal(k, after) {
 					k, v = cur.Next()
 				}
+
 				for ; k != nil && len(page) < pageSize; k, v = cur.Next() {
 					row, err := parseManifestRow(v)
 					if err != nil {
@@ -339,6 +347,7 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 				}
 				return nil
 			})
+
 			for _, m := range page {
 				if !yield(m, nil) {
 					return
@@ -401,12 +410,14 @@ func (c *Reader) Proven(ctx context.Context, man artifact.Manifest) error {
 		if r.IsOwn() {
 			return s.ownDB().provenOwn(man)
 		}
+
 		if v, bad, err := s.checksums().trusted(r.Database); v == nil {
 			return cmp.Or(err, bad)
 		}
 		if err := s.Accepts(c.own, r.Database); err != nil {
 			return err
 		}
+
 		head, ok, err := s.checksums().head(r.Database, r.TreeSize)
 		if err != nil {
 			return err
@@ -448,6 +459,7 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 		if all.OwnLog, err = s.ownDB().ownLogNow(); err != nil {
 			return err
 		}
+
 		return s.bucket(bucketKeys).ForEach(func(k, _ []byte) error {
 			all.Databases = append(all.Databases, string(k))
 			_, isFrozen, err := s.checksums().frozen(string(k))

@@ -25,6 +25,7 @@ func (c *DB) CheckReceived(path string, index uint64) error {
 	if err != nil {
 		return err
 	}
+
 	err = Safely(true, func() error {
 		return db.View(func(tx *bbolt.Tx) error {
 			if err := c.checkReplacement(newTx(tx), index); err != nil {
@@ -76,6 +77,7 @@ func checkRows(s Tx) (first error) {
 	k.each = k.rows
 	r := &receivedChecker{checker: k, seed: maphash.MakeSeed()}
 	k.inlineOf = r.want
+
 	err := k.run(r.inlineRow)
 	if err == nil && r.next < len(r.wanted) {
 		err = fmt.Errorf("inline bytes %x… are missing: %w", r.wanted[r.next].digest, artifact.ErrDamaged)
@@ -108,6 +110,7 @@ func (r *receivedChecker) inlineRow(key, value []byte) error {
 	if r.next == 0 {
 		slices.SortFunc(r.wanted, func(a, b wantedBytes) int { return bytes.Compare(a.digest[:], b.digest[:]) })
 	}
+
 	row, err := parseInlineRow(value)
 	if err != nil || len(key) != len(artifact.Digest{}) {
 		return r.bad("inline bytes %x: malformed row", key)
@@ -116,6 +119,7 @@ func (r *receivedChecker) inlineRow(key, value []byte) error {
 	if have := artifact.DigestOf(row.data); have != d {
 		return r.bad("inline bytes %v have the digest %v", d, have)
 	}
+
 	first, at := r.next, [16]byte(key)
 	for ; r.next < len(r.wanted) && r.wanted[r.next].digest == at; r.next++ {
 		w := r.wanted[r.next]
@@ -129,6 +133,7 @@ func (r *receivedChecker) inlineRow(key, value []byte) error {
 			return r.bad("info %v is of version %q, and named by a manifest of another one (%v)", d, version, err)
 		}
 	}
+
 	if r.next == first {
 		return r.bad("inline bytes %v belong to no manifest, or some before them are missing", d)
 	}
@@ -155,6 +160,7 @@ func checkContains(s, have Tx) error {
 		if have.bucket(b.name) == nil {
 			continue // this node has not seen the level rise
 		}
+
 		c := have.bucket(b.name).Cursor()
 		for k, v := c.First(); k != nil; k, v = c.Next() {
 			var got []byte
@@ -199,6 +205,7 @@ func checkContains(s, have Tx) error {
 		if err != nil {
 			return err
 		}
+
 		if d, err := s.retention().drop(l.key); err == nil && d.seq > old.seq {
 			old.Zip = artifact.Ref{}
 		}

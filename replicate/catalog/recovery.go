@@ -45,6 +45,7 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 	if err := d.End(); err != nil {
 		return formerCluster{}, err
 	}
+
 	if w.cluster == "" || !bytes.Equal(w.encode(), v) {
 		return formerCluster{}, errors.New("not in canonical form")
 	}
@@ -59,6 +60,7 @@ func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
 		if v == nil || cluster == "" {
 			return nil
 		}
+
 		w, err := parseFormerCluster(k, v)
 		if err != nil {
 			return damaged(err, "catalog row cfg %q", k)
@@ -153,10 +155,12 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 	if err := c.Open(false); err != nil {
 		return 0, 0, err
 	}
+
 	err = c.Update(func(s Tx) error {
 		if index, term = s.Applied(); index == 0 {
 			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrRefused)
 		}
+
 		if err := s.addPredecessor(s.Cluster()); err != nil {
 			return err
 		}
@@ -164,6 +168,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		if err := errors.Join(deleteAll(b, nodePrefix), deleteAll(b, gonePrefix), b.Delete(keyRebalance), b.Put(keyCluster, []byte(cluster))); err != nil {
 			return err
 		}
+
 		// The ID is a placeholder for the address, which the node registers when it starts.
 		members := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}}}
 		if err := s.setMembers(index, raft.EncodeConfiguration(members)); err != nil {
@@ -172,6 +177,7 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 		if err := s.setLevel(newestLevel); err != nil { // the only node supports it
 			return err
 		}
+
 		for _, a := range audit {
 			if r, err := s.applyAudit(a); err != nil || r.Err != nil {
 				return errors.Join(err, r.Err)

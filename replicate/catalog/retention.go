@@ -31,6 +31,7 @@ func (s retention) apply(c Command) (Result, error) {
 	if s.tx.Level() < retentionLevel {
 		return refused("removals, drops and policies need feature level %d", retentionLevel), nil
 	}
+
 	switch c := c.(type) {
 	case RemovalCommand:
 		return s.applyRemoval(c)
@@ -64,6 +65,7 @@ func CheckRemoval(r artifact.Removal) error {
 	default:
 		err = module.Check(m.Path, m.Version)
 	}
+
 	if err != nil {
 		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
@@ -79,6 +81,7 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	if c.Undo && removals.Get(key) == nil { // the command was repeated
 		return Result{}, nil
 	}
+
 	act := Audit{Time: c.Time, Actor: c.By, Action: "remove", Reason: c.Module.String() + ": " + c.Reason}
 	if c.Undo {
 		act.Action = "undo remove"
@@ -86,6 +89,7 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	row, known, err := s.tx.manifest(key)
 	if err == nil && known { // after an undo, the new change puts the version back into the feed
 		err = s.dropZip(row.Manifest)
@@ -93,6 +97,7 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	res := Result{Retention: true, Manifest: row.Manifest}
 	if c.Undo {
 		return res, removals.Delete(key)
@@ -116,6 +121,7 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 	if _, isFrozen, err := s.tx.checksums().frozen(row.Record.Database); err != nil || isFrozen {
 		return frozen(row.Record.Database), err
 	}
+
 	used, err := s.used(row)
 	if err != nil {
 		return Result{}, err
@@ -133,12 +139,14 @@ func (s retention) dropZip(m artifact.Manifest) error {
 	if err != nil {
 		return err
 	}
+
 	if !m.Zip.IsZero() {
 		d.zip, m.Zip = m.Zip, artifact.Ref{}
 	}
 	if d.seq, err = s.tx.putManifest(m, false); err != nil || d.zip.IsZero() {
 		return err
 	}
+
 	d.erase = true
 	return errors.Join(s.tx.bucket(bucketDrops).Put(key, d.encode()), s.tx.bucket(bucketRequests).Delete(key))
 }
@@ -149,6 +157,7 @@ func (s retention) applyReclaim(m module.Version) (Result, error) {
 	if res, err := s.refuseRemoved(key); err != nil || res.Err != nil {
 		return res, err
 	}
+
 	d, err := s.drop(key)
 	if err != nil || !d.erase {
 		return Result{}, err
@@ -166,6 +175,7 @@ func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
 	if refusal, err := s.refuseRemoved(key); err != nil || refusal.Err != nil {
 		return refusal, err
 	}
+
 	d, err := s.drop(key)
 	if err == nil && (d.erase || d.seq != reclaimed) {
 		return Result{Err: fmt.Errorf("the zip of %s was dropped while it was fetched: %w", m.Module, artifact.ErrStale)}, nil
@@ -188,6 +198,7 @@ func (s retention) applyRequested(modules []module.Version) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+
 	for _, m := range modules {
 		row, known, err := s.tx.manifest(moduleKey(m))
 		if err == nil && known && !row.Zip.IsZero() {
@@ -206,6 +217,7 @@ func (s retention) used(row manifestRow) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+
 	at := l.at()
 	if v := s.tx.get(bucketRequests, l.key); len(v) == 8 {
 		at = max(at, fromBigEndian(v))

@@ -73,6 +73,7 @@ func (c RequestedCommand) encode(b []byte) ([]byte, error) {
 	if len(c.Modules) > MaxRequested {
 		return nil, errors.New("too many requested versions")
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(c.Modules)))
 	for _, m := range c.Modules {
 		b = appendModule(b, m)
@@ -147,6 +148,7 @@ func parseDropRow(key, value []byte) (r dropRow, err error) {
 	}
 	copy(r.zip.Digest[:], d.Take(len(r.zip.Digest)))
 	r.zip.Size, r.erase = d.Int(), d.Flag()
+
 	if err := d.End(); err != nil {
 		return dropRow{}, damaged(err, "drop of %q", key)
 	}

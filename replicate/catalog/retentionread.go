@@ -69,6 +69,7 @@ func (r Retention) Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, err
 		if row.Zip.IsZero() || s.Accepts(r.c.own, row.Record.Database) != nil {
 			return artifact.StoredZip{}, false, nil
 		}
+
 		used, err := s.retention().used(row)
 		return artifact.StoredZip{Module: row.Module, Ref: row.Zip, Used: used, Private: row.Record.IsOwn()}, true, err
 	})
@@ -111,6 +112,7 @@ func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte, pa
 				if more = s.bucket(bucket) != nil; !more {
 					return nil
 				}
+
 				after, more, err = s.scan(bucket, after, pageSize, func(k, v []byte) error {
 					if !bytes.HasPrefix(k, prefix) {
 						return errLast
@@ -131,6 +133,7 @@ func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte, pa
 				yield(none, err)
 				return
 			}
+
 			for _, item := range page {
 				if !yield(item, nil) {
 					return

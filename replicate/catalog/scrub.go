@@ -44,6 +44,7 @@ func (c *Reader) scrub(ctx context.Context) error {
 			c.damage.found(err)
 			return problems < maxProblems
 		}}
+
 		err := s.run()
 		if errors.Is(err, errReplaced) {
 			continue
@@ -72,11 +73,13 @@ func (s *scrub) run() error {
 	}); err != nil {
 		return err
 	}
+
 	for _, check := range checks {
 		if err := s.rows(check.bucket, check.row); err != nil {
 			return err
 		}
 	}
+
 	tree, _, err := s.leaves(want.size)
 	if err != nil {
 		return err
@@ -102,6 +105,7 @@ func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
 		if err != nil || !more {
 			return err
 		}
+
 		select {
 		case <-time.After(scrubRest * time.Since(begin)):
 		case <-s.ctx.Done():
@@ -117,6 +121,7 @@ func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) erro
 	if after != nil && bytes.Equal(k, after) {
 		k, v = c.Next()
 	}
+
 	for ; k != nil && n > 0; k, v = c.Next() {
 		if err := row(k, v); err != nil {
 			return after, false, err
@@ -138,11 +143,13 @@ func (k *checker) leaves(n int64) (tree compact, last leaf, err error) {
 		if seq == n {
 			return errLast
 		}
+
 		l, err := parseLeaf(key, value)
 		if err != nil || l.seq != seq {
 			return k.bad("leaf %x of the Merkle tree: malformed or out of order, expected %d (%v)", key, seq, err)
 		}
 		tree.add(l.hash)
+
 		before := last
 		last = leaf{seq: seq, stamp: bytes.Clone(l.stamp)}
 		if err := last.follows(before); err != nil && seq > 0 {

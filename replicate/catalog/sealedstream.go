@@ -29,6 +29,7 @@ func sealStream(w io.Writer, file io.WriterTo) error {
 	if _, err := file.WriteTo(both); err != nil {
 		return err
 	}
+
 	fault.Point(fault.SnapshotSend)
 	_, err := w.Write(sum.Sum(nil))
 	return err
@@ -52,6 +53,7 @@ func (u *Unsealer) Write(p []byte) (int, error) {
 		u.sum.Write(p[:1])
 		p = p[1:]
 	}
+
 	u.held = append(u.held, p...)
 	if more := len(u.held) - sha256.Size; more > 0 {
 		u.sum.Write(u.held[:more])

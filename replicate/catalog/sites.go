@@ -122,6 +122,7 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 	if err := c.check(); err != nil {
 		return refused("%v", err), nil
 	}
+
 	old, err := s.key()
 	if err != nil || old == c.SigningKey { // the command was repeated
 		return Result{}, err
@@ -129,6 +130,7 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 	if old.Verifier != c.Replaces {
 		return Result{Err: fmt.Errorf("another signing key was made meanwhile: %w", artifact.ErrStale)}, nil
 	}
+
 	act := Audit{Time: c.Time, Actor: c.By, Action: "signing-key make", Reason: c.Verifier}
 	if c.Replaces != "" {
 		act.Action = "signing-key replace"
@@ -146,6 +148,7 @@ func (s sites) applyRules(c AdoptRulesCommand) (Result, error) {
 	if err := c.check(); err != nil {
 		return refused("%v", err), nil
 	}
+
 	old, err := s.adopted()
 	if err != nil || old.ID() == c.ID() { // the command was repeated
 		return Result{}, err
@@ -167,6 +170,7 @@ func parseSigningKey(row []byte) (SigningKey, error) {
 	if row == nil {
 		return SigningKey{}, nil
 	}
+
 	d := checksummed(keySigning, row)
 	k := SigningKey{d.Text(), d.Text()}
 	if err := errors.Join(d.End(), k.check()); err != nil {
@@ -179,6 +183,7 @@ func parseAdopted(row []byte) (Adopted, error) {
 	if row == nil {
 		return Adopted{}, nil
 	}
+
 	d := checksummed(keyAdopted, row)
 	a := decodeAdopted(&d)
 	if err := errors.Join(d.End(), a.check()); err != nil {
@@ -255,6 +260,7 @@ func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err err
 		at = positionOf(s)
 		d = Decisions{Ownership: map[module.Version]artifact.Ownership{}}
 		d.Policy, err = s.retention().policy(0)
+
 		return errors.Join(err,
 			s.eachRow(bucketRemovals, func(k, v []byte) error {
 				removal, err := parseRemoval(k, v)

@@ -36,6 +36,7 @@ func (c *Reader) stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 	if c.db == nil {
 		return nil, nil, errClosed
 	}
+
 	tx, err := c.db.Begin(false)
 	if err != nil {
 		return nil, nil, err
@@ -45,16 +46,19 @@ func (c *Reader) stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 		return nil, nil, errors.Join(err, tx.Rollback())
 	}
 	meta.Size += streamSealLen
+
 	r, w := io.Pipe()
 	s := &stream{PipeReader: r, done: make(chan struct{})}
 	c.streamMu.Lock()
 	c.streams[s] = true
 	c.streamMu.Unlock()
+
 	go func() {
 		defer close(s.done)
 		defer ended()
 		err := sealStream(w, tx)
 		w.CloseWithError(errors.Join(err, tx.Rollback()))
+
 		c.streamMu.Lock()
 		delete(c.streams, s)
 		c.streamMu.Unlock()
@@ -74,6 +78,7 @@ func (c *DB) EndStreams() {
 	c.streamMu.Lock()
 	all := slices.Collect(maps.Keys(c.streams))
 	c.streamMu.Unlock()
+
 	for _, s := range all {
 		s.CloseWithError(errors.New("catalog is being closed"))
 		<-s.done
@@ -88,6 +93,7 @@ func (c *DB) Replace(path string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.Rename(path, c.path); err != nil {
 		return errors.Join(err, db.Close())
 	}
@@ -95,6 +101,7 @@ func (c *DB) Replace(path string) error {
 	if err := disk.SyncDir(filepath.Dir(c.path)); err != nil { // drop the error's class: the old file is gone, so a retry cannot help
 		return errors.Join(errors.New(err.Error()), db.Close())
 	}
+
 	old, err := c.swap(db)
 	c.EndStreams() // they still read the old file
 	return errors.Join(err, old.Close())
@@ -109,6 +116,7 @@ func (c *DB) swap(db *bbolt.DB) (old *bbolt.DB, err error) {
 	if c.db == nil {
 		return db, errClosed
 	}
+
 	old, c.db = c.db, db
 	c.generation.Add(1)
 	return old, nil

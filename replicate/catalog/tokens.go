@@ -86,6 +86,7 @@ func (t Token) Check() error {
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)
 	}
+
 	switch read := strings.Join(t.Read, ","); {
 	case !validToken.MatchString(t.Name) || len(t.Name) > maxTokenName:
 		return refuse("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them", t.Name, maxTokenName)
@@ -155,6 +156,7 @@ func decodeToken(d *Decoder) (t Token) {
 	if t.Admin, t.Edge = role == roleAdmin, role == roleEdge; role > roleEdge {
 		d.Fail("role %d of a token is not known to this version of modmirror", role)
 	}
+
 	t.Created = time.Unix(0, d.Int()).UTC()
 	if s := d.Int(); s > 0 {
 		t.Expires = time.Unix(s, 0).UTC()
@@ -172,6 +174,7 @@ func parseToken(id, row []byte) (Token, error) {
 	if err := d.End(); err != nil {
 		return Token{}, err
 	}
+
 	if again, err := appendToken(nil, t); err != nil || !bytes.Equal(again, row) || t.ID() != string(id) {
 		return Token{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
@@ -280,6 +283,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	if t.Edge && s.tx.Level() < siteLevel {
 		return refused("tokens for edges need feature level %d", siteLevel), nil
 	}
+
 	t.Used = time.Time{}
 	old, ok, err := s.token(t.ID())
 	switch {
@@ -290,6 +294,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	case ok && !old.Expired(t.Created):
 		return Result{Err: fmt.Errorf("there is a token %s already; choose another name, or revoke it first: %w", old.Name, artifact.ErrPolicy)}, nil
 	}
+
 	if err := owned(s).deleteAll(t.Holder()); err != nil {
 		return Result{}, err
 	}
@@ -342,6 +347,7 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	if s.tx.Level() < privateLevel {
 		return refused("tokens need feature level %d", privateLevel), nil
 	}
+
 	t, ok, err := s.token(c.ID)
 	if err != nil {
 		return Result{}, err
@@ -355,10 +361,12 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 		}
 		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, err
 	}
+
 	a := Audit{Time: c.At, Actor: c.By, Action: revoked, Reason: t.Name}
 	if err := a.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
+
 	if err := s.tx.bucket(bucketTokens).Delete([]byte(c.ID)); err != nil {
 		return Result{}, err
 	}
@@ -384,6 +392,7 @@ func (s tokens) applyUsed(c UsedCommand) (Result, error) {
 		if !ok || c.Day >= 1<<32 || !used.After(t.Used) {
 			continue
 		}
+
 		t.Used = used
 		if err := s.put(t); err != nil {
 			return Result{}, err

@@ -19,6 +19,7 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 	if !ok || !IsToken(secret) || len(id) != len(TokenID("")) && !IsOwnedSecret(secret) {
 		return Token{}, errNoToken
 	}
+
 	hash := sha256.Sum256([]byte(secret))
 	err = c.read(ctx, func(s Tx) error {
 		for _, id := range []string{id, HashID(hash)} {
@@ -93,6 +94,7 @@ func (s tokens) each(withOwned bool, f func(Token)) error {
 			return nil
 		})
 	}
+
 	if err := walk(bucketTokens, parseToken); err != nil || !withOwned {
 		return err
 	}

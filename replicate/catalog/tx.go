@@ -98,6 +98,7 @@ func (s Tx) manifest(key []byte) (row manifestRow, ok bool, err error) {
 	if v == nil {
 		return row, false, nil
 	}
+
 	row, err = parseManifestRow(v)
 	if err == nil && !s.isLeaf(row.seq, key, v[uvarintLen(uint64(row.seq)):]) {
 		err = fmt.Errorf("it does not match leaf %d of the Merkle tree", row.seq)
@@ -151,6 +152,7 @@ func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) 
 	); err != nil {
 		return 0, err
 	}
+
 	if isNew {
 		err = s.count(keyManifests)
 	}
@@ -189,6 +191,7 @@ func (s Tx) inline(d artifact.Digest) (row inlineRow, ok bool, err error) {
 	if v == nil {
 		return row, false, nil
 	}
+
 	row, err = parseInlineRow(v)
 	if err != nil {
 		return row, false, inlineDamaged(d, "%v", err)
@@ -242,6 +245,7 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 	if key == nil {
 		return nil, nil
 	}
+
 	v, err := note.NewVerifier(string(key))
 	if err == nil && v.Name() != db {
 		err = fmt.Errorf("it is the key of %s", v.Name())
@@ -273,6 +277,7 @@ func parseHeadRow(k, v []byte) (h headRow, err error) {
 	if len(k) < 8 || len(v) < tlog.HashSize {
 		return h, errors.New("malformed tree head row")
 	}
+
 	h.N = int64(binary.BigEndian.Uint64(k[len(k)-8:]))
 	h.Hash = tlog.Hash(v[:tlog.HashSize])
 	h.note = v[tlog.HashSize:]
@@ -322,6 +327,7 @@ func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
 	if bad != nil {
 		return false, bad, nil
 	}
+
 	have, ok, err := s.checksums().head(db, tree.N)
 	return ok && have.Hash == tree.Hash, nil, err
 }
@@ -345,6 +351,7 @@ func (s checksums) newestRow(db string, below int64) (k, v []byte) {
 	} else {
 		k, v = c.Prev()
 	}
+
 	if k == nil || !bytes.HasPrefix(k, prefix) || len(k) != len(prefix)+8 {
 		return nil, nil
 	}
@@ -446,6 +453,7 @@ func checkConfigRow(k, v []byte) error {
 		}
 		return nil
 	}
+
 	ok := false
 	switch string(k) {
 	case string(keyFormat):
@@ -472,6 +480,7 @@ func checkConfigRow(k, v []byte) error {
 	default:
 		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)", k, v)
 	}
+
 	if !ok {
 		return fmt.Errorf("catalog row cfg %q = %x is malformed", k, v)
 	}
@@ -521,6 +530,7 @@ func checkApplied(s Tx) error {
 		}
 		return nil
 	}
+
 	empty := s.Cluster() == "" && s.bucket(bucketConfig).Get(keyMembers) == nil
 	for _, name := range bucketsAt(s.Level()) {
 		k, _ := s.bucket(name).Cursor().First()

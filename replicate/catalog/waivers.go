@@ -165,6 +165,7 @@ func (s waivers) all() (all []Waiver, err error) {
 	if s.tx.Level() < peopleLevel {
 		return nil, nil
 	}
+
 	for k, v := range withPrefix(s.tx.bucket(bucketWaivers), nil) {
 		w, err := parseWaiver(k, v)
 		if err != nil {
@@ -188,11 +189,13 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 	if err := c.Check(); err != nil {
 		return refused("request for a waiver: %v", err), nil
 	}
+
 	all, err := s.all()
 	if err != nil {
 		return Result{}, err
 	}
 	slices.SortStableFunc(all, func(a, b Waiver) int { return a.leaves().Compare(b.leaves()) })
+
 	var gone []string
 	var open, own int
 	for _, w := range all {
@@ -209,12 +212,14 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 			}
 		}
 	}
+
 	if own >= maxOpenPerOwner {
 		return refused("you have %d open requests; wait until an admin decides on one", own), nil
 	}
 	if open >= maxOpenWaivers {
 		return refused("the mirror has %d open requests; ask an admin to decide on some", open), nil
 	}
+
 	for _, id := range gone {
 		if err := s.tx.bucket(bucketWaivers).Delete([]byte(id)); err != nil {
 			return Result{}, err
@@ -235,6 +240,7 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 	if !w.IsOpen() {
 		return refused("%s has already decided on request %s", w.By, w.ID), nil
 	}
+
 	w.Decision = c.Decision
 	act := Audit{Time: c.Decided, Actor: c.By, Action: "waiver decline"}
 	act.Reason = fmt.Sprintf("request %s of %s for %s", w.ID, w.Owner, w.Module)
@@ -246,6 +252,7 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 	if err := cmp.Or(w.Check(), act.Check()); err != nil || w.IsOpen() {
 		return refused("decision on a waiver: %v", cmp.Or(err, errors.New("it has no time"))), nil
 	}
+
 	if !c.Until.IsZero() {
 		if res, err = s.tx.retention().applyPolicy(c.Policy); err != nil || res.Err != nil {
 			return res, err

@@ -61,6 +61,7 @@ func AddPeople(t *testing.T, tokens Tokens, waivers Waivers) People {
 		issue, secret := p.signIn(member, kind)
 		p.secrets, err = append(p.secrets, secret), errors.Join(err, tokens.Issue(ctx, issue))
 	}
+
 	issue, _ := p.signIn(leaver, catalog.Personal)
 	err = errors.Join(err, tokens.Issue(ctx, issue), tokens.RevokeOwned(ctx, leaver, "", "root"),
 		waivers.Ask(ctx, catalog.Waiver{ID: waiverID, Module: module.Version{Path: "example.com/a", Version: "v1.0.0"},
@@ -75,6 +76,7 @@ func AddPeople(t *testing.T, tokens Tokens, waivers Waivers) People {
 func (p People) Check(t *testing.T, c Catalog, tokens Tokens) {
 	t.Helper()
 	ctx := t.Context()
+
 	for _, secret := range p.secrets {
 		if token, err := c.TokenOf(ctx, secret); err != nil || token.Owner != member {
 			t.Errorf("token: %+v, %v", token, err)
@@ -85,9 +87,11 @@ func (p People) Check(t *testing.T, c Catalog, tokens Tokens) {
 			t.Errorf("%s has %d tokens, want %d; %v", owner, len(all), want, err)
 		}
 	}
+
 	if all, err := c.Policies().Waivers(ctx, time.Now()); err != nil || len(all) != 1 || all[0].ID != waiverID {
 		t.Errorf("requests for waivers: %+v, %v", all, err)
 	}
+
 	issue, _ := p.signIn(leaver, catalog.Session)
 	if err := tokens.Issue(ctx, issue); err == nil || !strings.Contains(err.Error(), "revoked during this sign-in") {
 		t.Errorf("a sign-in that began before the revocation: %v", err)
