@@ -17,22 +17,31 @@ import (
 // Result is the outcome of one command, for the proposer. Every node computes the same one.
 type Result struct {
 	Err       error             // nil, or why the command was refused
-	Manifest  artifact.Manifest // after a publication, or before a removal
+	Manifest  artifact.Manifest // the manifest after a publication, or before a removal
 	Listed    string            // the path of a listing that changed
 	Forked    bool              // evidence of a fork is stored, by this or an earlier command
 	Peers     bool              // the node table changed
 	Tokens    bool              // a CI token was added, or a token lost rights
 	Retention bool              // a zip was dropped, or removals, policy, blocks or ownership changed
 	Names     bool              // a name of the cluster's own log changed
-	Index     uint64            // of the entry; 0: there is none
+	Index     uint64            // the index of the command's entry, or 0 if it needed none
 }
 
 func refused(format string, args ...any) Result {
 	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrRefused)...)}
 }
 
+func stale(format string, args ...any) Result {
+	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrStale)...)}
+}
+
+func denied(format string, args ...any) Result {
+	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)}
+}
+
 func frozen(db string) Result {
-	return Result{Err: fmt.Errorf("checksum database %s signed two histories and is frozen until the fork is acknowledged: %w", db, artifact.ErrUnavailable)}
+	return Result{Err: fmt.Errorf("checksum database %s signed two histories and is frozen until the fork is acknowledged: %w",
+		db, artifact.ErrUnavailable)}
 }
 
 // apply applies one command, deterministically. An error means that this node's catalog could not
@@ -77,7 +86,8 @@ func (s Tx) apply(c Command) (Result, error) {
 		return tokens{s}.applyUsed(c)
 	case IssueCommand, RevokeOwnedCommand, RotateCommand, SweepCommand:
 		return owned{s}.apply(c)
-	case AppendRecordCommand, CatchUpCommand, OwnHeadCommand, RetireCommand, OwnBindCommand, OwnReleaseCommand, AdoptCommand:
+	case AppendRecordCommand, CatchUpCommand, OwnHeadCommand, RetireCommand,
+		OwnBindCommand, OwnReleaseCommand, AdoptCommand:
 		return s.ownDB().apply(c)
 	case AskCommand:
 		return waivers{s}.ask(c)
@@ -133,9 +143,11 @@ func (s Tx) add(p artifact.Publication, reclaimed int64) (Result, error) {
 
 	merged := m
 	if ok {
-		if merged, err = old.Merge(m); errors.Is(err, artifact.ErrConflict) {
+		merged, err = old.Merge(m)
+		if errors.Is(err, artifact.ErrConflict) {
 			return Result{Err: err, Manifest: old.Manifest}, s.putConflict(key, old.Manifest, m)
-		} else if err != nil {
+		}
+		if err != nil {
 			return Result{Err: err}, nil
 		}
 		if sameParts(merged, old.Manifest) {
@@ -185,7 +197,8 @@ func (s checksums) checkRecord(r artifact.Record) (Result, error) {
 		return Result{}, err
 	}
 	if !ok {
-		return refused("record %d of %s refers to a tree of %d records, whose head is not committed", r.ID, r.Database, r.TreeSize), nil
+		return refused("record %d of %s refers to a tree of %d records, whose head is not committed",
+			r.ID, r.Database, r.TreeSize), nil
 	}
 	return Result{Err: r.Check(head.Hash)}, nil
 }
@@ -218,7 +231,8 @@ func (s Tx) putConflict(key []byte, committed, refused artifact.Manifest) error 
 	if n >= maxConflicts {
 		return nil
 	}
-	if err := s.bucket(bucketConflicts).Put(id, AppendString(AppendString(nil, a), b)); err != nil {
+
+	if err := s.bucket(bucketConflicts).Put(id, artifact.AppendString(artifact.AppendString(nil, a), b)); err != nil {
 		return err
 	}
 	return s.count(keyConflicts)
@@ -283,7 +297,7 @@ func (s checksums) applyHead(c HeadCommand) (Result, error) {
 	if ok && known.Hash == tree.Hash {
 		return Result{}, nil
 	}
-	if ok {
+	if ok { // two heads of the same size have different roots
 		f := artifact.Fork{Database: c.Database, A: bytes.Clone(known.note), B: c.Note}
 		res := Result{Err: fmt.Errorf("%v: %w", f, artifact.ErrRefused), Forked: true}
 		return res, s.putFork(f, known.Tree, tree)
@@ -315,16 +329,19 @@ func checkAdvance(c HeadCommand, tree tlog.Tree, last headRow, hasLast bool) err
 
 	if !hasLast {
 		if c.Base != 0 {
-			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w", c.Database, c.Base, artifact.ErrStale)
+			return fmt.Errorf("tree head of %s builds on %d records, but none is committed: %w",
+				c.Database, c.Base, artifact.ErrStale)
 		}
 		if len(c.Proof) != 0 {
-			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w", c.Database, artifact.ErrRefused)
+			return fmt.Errorf("first tree head of %s must not have a consistency proof: %w",
+				c.Database, artifact.ErrRefused)
 		}
 		return nil
 	}
 
 	if c.Base != last.N {
-		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w", c.Database, c.Base, last.N, artifact.ErrStale)
+		return fmt.Errorf("tree head of %s builds on %d records, but the newest committed one has %d: %w",
+			c.Database, c.Base, last.N, artifact.ErrStale)
 	}
 	older, newer := last.Tree, tree
 	if tree.N < last.N {
@@ -374,12 +391,13 @@ func (s checksums) putFork(f artifact.Fork, a, b tlog.Tree) error {
 	}
 
 	open := 0
-	if err := s.forks(f.Database, func(_ []byte, row forkRow) error {
+	err := s.forks(f.Database, func(_ []byte, row forkRow) error {
 		if !row.acked {
 			open++
 		}
 		return nil
-	}); err != nil || open >= maxForks {
+	})
+	if err != nil || open >= maxForks {
 		return err
 	}
 
@@ -405,9 +423,11 @@ func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 	known := false
 	err = s.forks(db, func(_ []byte, row forkRow) error {
 		for _, msg := range [][]byte{row.A, row.B} {
-			if tree, err := artifact.OpenTreeHead(v, msg); err != nil {
+			tree, err := artifact.OpenTreeHead(v, msg)
+			if err != nil {
 				return fmt.Errorf("evidence of a fork of %s: %w", db, err)
-			} else if row.acked && tree == other {
+			}
+			if row.acked && tree == other {
 				known = true
 			}
 		}
@@ -421,11 +441,14 @@ func (s checksums) acknowledged(db string, a, b tlog.Tree) (bool, error) {
 func (s checksums) otherHistory(db string, a, b tlog.Tree) (other tlog.Tree, ok bool, err error) {
 	headA, okA, errA := s.head(db, a.N)
 	headB, okB, errB := s.head(db, b.N)
-	okA, okB = okA && headA.Tree == a, okB && headB.Tree == b
-	if other = a; okA {
+	committedA := okA && headA.Tree == a
+	committedB := okB && headB.Tree == b
+
+	other = a
+	if committedA {
 		other = b
 	}
-	return other, okA != okB, errors.Join(errA, errB)
+	return other, committedA != committedB, errors.Join(errA, errB)
 }
 
 func (s checksums) applyAckFork(db string) (Result, error) {
@@ -458,7 +481,8 @@ const maxCluster = 256
 
 func (s Tx) applyCluster(id string) (Result, error) {
 	have := s.Cluster()
-	if have != "" && have != id || id == "" || len(id) > maxCluster {
+	renames := have != "" && have != id
+	if renames || id == "" || len(id) > maxCluster {
 		return refused("cluster %q cannot become %q", have, id), nil
 	}
 	return Result{}, s.bucket(bucketConfig).Put(keyCluster, []byte(id))

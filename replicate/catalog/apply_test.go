@@ -504,7 +504,7 @@ func TestIndexIsOneTransactionWithTheData(t *testing.T) {
 	m := newMachine(t)
 	m.apply(ClusterCommand{"c"})
 	number := func() (n int) {
-		if err := m.catalog.view(func(s Tx) error { n = s.bolt.ID(); return nil }); err != nil {
+		if err := m.catalog.View(func(s Tx) error { n = s.bolt.ID(); return nil }); err != nil {
 			t.Fatal(err)
 		}
 		return n
@@ -514,7 +514,7 @@ func TestIndexIsOneTransactionWithTheData(t *testing.T) {
 	if n := number() - before; n != 1 {
 		t.Errorf("%d transactions, want 1", n)
 	}
-	if err := m.catalog.view(func(s Tx) error {
+	if err := m.catalog.View(func(s Tx) error {
 		if index, _ := s.Applied(); index != uint64(len(m.logs)) {
 			t.Errorf("applied %d, want %d", index, len(m.logs))
 		}
@@ -550,7 +550,7 @@ func TestInlineRowStays(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.catalog.view(func(s Tx) error {
+	if err := m.catalog.View(func(s Tx) error {
 		row, ok, err := s.inline(d)
 		if !ok || row.seq != 1 || !bytes.Equal(row.data, data) {
 			t.Errorf("inline = %+v, %v", row, ok)

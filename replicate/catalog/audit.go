@@ -17,7 +17,7 @@ import (
 // Audit is one row of the audit: an action, such as a recovery or a removal, with actor and
 // reason.
 type Audit struct {
-	Number int64     `json:"number"` // of the row, from 1 on; 0 for one that is not in the catalog yet
+	Number int64     `json:"number"` // rows count from 1; 0 if the row is not in the catalog yet
 	Time   time.Time `json:"time"`   // by the actor's clock
 	Actor  string    `json:"actor"`  // such as root@host1
 	Action string    `json:"action"` // such as recover
@@ -47,12 +47,12 @@ func appendAudit(b []byte, a Audit) ([]byte, error) {
 	}
 	b = binary.AppendUvarint(append(b, rowFormat), uint64(a.Time.UnixNano()))
 	for _, f := range []string{a.Actor, a.Action, a.Reason} {
-		b = AppendString(b, f)
+		b = artifact.AppendString(b, f)
 	}
 	return b, nil
 }
 
-func decodeAudit(d *Decoder) (a Audit) {
+func decodeAudit(d *artifact.Decoder) (a Audit) {
 	if f := d.Byte(); f != rowFormat {
 		d.Fail("format %d of an audit is not known to this version of modmirror", f)
 	}
@@ -63,12 +63,19 @@ func decodeAudit(d *Decoder) (a Audit) {
 
 // Check returns an error if a field of a is empty, too long, or unsafe to print on a terminal.
 func (a Audit) Check() error {
-	for _, f := range []struct {
+	fields := []struct {
 		name, text string
 		most       int
-	}{{"actor", a.Actor, maxAuditField}, {"action", a.Action, maxAuditField}, {"reason", a.Reason, MaxAuditReason}} {
+	}{
+		{"actor", a.Actor, maxAuditField},
+		{"action", a.Action, maxAuditField},
+		{"reason", a.Reason, MaxAuditReason},
+	}
+
+	for _, f := range fields {
 		if f.text == "" || len(f.text) > f.most || !isPlain(f.text) {
-			return fmt.Errorf("the %s %.100q of an audit is empty, has more than %d bytes, or cannot be printed in one line: %w", f.name, f.text, f.most, artifact.ErrRefused)
+			return fmt.Errorf("the %s %.100q of an audit is empty, has more than %d bytes, or cannot be printed in one line: %w",
+				f.name, f.text, f.most, artifact.ErrRefused)
 		}
 	}
 	return nil
@@ -81,8 +88,8 @@ func isPlain(s string) bool {
 	for _, r := range s {
 		switch {
 		case r == utf8.RuneError, r < ' ', r >= 0x7f && r < 0xa0, // controls
-			r >= 0x200b && r <= 0x200f, r >= 0x2028 && r <= 0x202e, r >= 0x2060 && r <= 0x206f, r == 0x061c, r == 0xfeff,
-			r >= 0xe0000 && r <= 0xe007f:
+			r >= 0x200b && r <= 0x200f, r >= 0x2028 && r <= 0x202e, r >= 0x2060 && r <= 0x206f,
+			r == 0x061c, r == 0xfeff, r >= 0xe0000 && r <= 0xe007f:
 			return false
 		}
 	}
@@ -94,7 +101,8 @@ func parseAudit(k, v []byte) (Audit, error) {
 	if err != nil || number < 1 || !bytes.Equal(auditKey(number), k) {
 		return Audit{}, errors.New("malformed number")
 	}
-	d := Decoder{Rest: v}
+
+	d := artifact.Decoder{Rest: v}
 	a := decodeAudit(&d)
 	if err := d.End(); err != nil {
 		return Audit{}, err
@@ -126,7 +134,8 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	b, last := s.bucket(bucketConfig), int64(0)
+	b := s.bucket(bucketConfig)
+	var last int64
 	for _, have := range all {
 		last = have.Number
 		if bytes.Equal(b.Get(auditKey(last)), v) {
@@ -178,6 +187,9 @@ func (c AuditCommand) encode(b []byte) ([]byte, error) { return appendAudit(b, c
 
 // Audits returns the last 1000 rows of the audit, oldest first.
 func (c *Reader) Audits(ctx context.Context) (all []Audit, err error) {
-	err = c.read(ctx, func(s Tx) error { all, err = s.audits(); return err })
+	err = c.Read(ctx, func(s Tx) error {
+		all, err = s.audits()
+		return err
+	})
 	return all, err
 }

@@ -56,7 +56,7 @@ func TestAudit(t *testing.T) {
 				t.Errorf("%s: row %d has the number %d", tt.name, i, a.Number)
 			}
 		}
-		if err := m.catalog.view(func(s Tx) error { return s.CheckConfig() }); err != nil {
+		if err := m.catalog.View(func(s Tx) error { return s.CheckConfig() }); err != nil {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}

@@ -16,29 +16,36 @@ import (
 // Point identifies the state of a catalog: it has exactly the entries up to Index.
 type Point struct {
 	Cluster   string    `json:"cluster"`
-	Index     uint64    `json:"index"` // of the last entry
-	Term      uint64    `json:"term"`  // of that entry
-	Seq       int64     `json:"seq"`   // leaves of the Merkle tree
-	Root      tlog.Hash `json:"root"`  // its root
+	Index     uint64    `json:"index"` // the index of the last applied entry
+	Term      uint64    `json:"term"`  // the term of that entry
+	Seq       int64     `json:"seq"`   // the number of leaves in the Merkle tree
+	Root      tlog.Hash `json:"root"`  // the root of that tree
 	Manifests int64     `json:"manifests"`
 }
 
 // Point returns the current state of the catalog.
 func (s Tx) Point() (p Point, err error) {
+	p.Cluster = s.Cluster()
 	p.Index, p.Term = s.Applied()
+	p.Manifests = s.number(keyManifests)
+
 	tree, err := s.merkle()
-	p.Cluster, p.Seq, p.Root, p.Manifests = s.Cluster(), tree.size, tree.root(), s.number(keyManifests)
+	p.Seq, p.Root = tree.size, tree.root()
 	return p, err
 }
 
 // Point returns the current state of the catalog.
 func (c *Reader) Point(ctx context.Context) (p Point, err error) {
-	err = c.read(ctx, func(s Tx) error { p, err = s.Point(); return err })
+	err = c.Read(ctx, func(s Tx) error {
+		p, err = s.Point()
+		return err
+	})
 	return p, err
 }
 
-// Send writes a sealed copy of the catalog to w, for [Receive]. w should be quick, because bbolt
-// reuses no freed page meanwhile. Send refuses a catalog that is damaged or has diverged.
+// Send writes a copy of the catalog and its seal (a SHA-256) to w, for [Receive]. w should be
+// quick, because bbolt reuses no freed page meanwhile. Send refuses a catalog that is damaged or
+// has diverged.
 func (c *Reader) Send(ctx context.Context, w io.Writer) error {
 	_, err := c.Copy(ctx, w)
 	return err
@@ -46,13 +53,14 @@ func (c *Reader) Send(ctx context.Context, w io.Writer) error {
 
 // Copy is [Reader.Send], and also returns the index of the last entry in the copy.
 func (c *Reader) Copy(ctx context.Context, w io.Writer) (index uint64, err error) {
-	if err := c.read(ctx, func(Tx) error { return nil }); err != nil {
+	if err := c.Read(ctx, func(Tx) error { return nil }); err != nil {
 		return 0, err
 	}
 	if err := c.damage.err(); err != nil {
 		return 0, fmt.Errorf("the catalog is damaged, see modmirror fsck: %w", err)
 	}
-	meta, r, err := c.stream(func() {})
+
+	meta, r, err := c.Stream(func() {})
 	if err != nil {
 		return 0, err
 	}

@@ -32,20 +32,21 @@ func (c BlockCommand) encode(b []byte) ([]byte, error) {
 
 func appendBlock(b []byte, k artifact.Block) []byte {
 	b = binary.AppendUvarint(appendModule(b, k.Module), uint64(k.Time.UnixNano()))
-	return AppendString(AppendString(b, k.Source), k.Reason)
+	b = artifact.AppendString(b, k.Source)
+	return artifact.AppendString(b, k.Reason)
 }
 
-func decodeBlock(d *Decoder) artifact.Block {
+func decodeBlock(d *artifact.Decoder) artifact.Block {
 	return artifact.Block{Module: decodeModule(d), Time: time.Unix(0, d.Int()).UTC(), Source: d.Text(), Reason: d.Text()}
 }
 
 // parseBlock parses a row of bucketBlocks. The value repeats the key, so that a damaged key cannot
 // lift a block unnoticed.
 func parseBlock(key, value []byte) (artifact.Block, error) {
-	d := Decoder{Rest: value}
+	d := artifact.Decoder{Rest: value}
 	b := decodeBlock(&d)
 	if !bytes.Equal(moduleKey(b.Module), key) {
-		d.Fail("it is that of %q", b.Module)
+		d.Fail("it belongs to %q", b.Module)
 	}
 	if err := errors.Join(d.End(), checkBlock(b)); err != nil {
 		return artifact.Block{}, damaged(err, "block of %q", key)
@@ -66,7 +67,7 @@ func checkBlock(b artifact.Block) error {
 	return module.Check(m.Path, m.Version)
 }
 
-// blocks has the rules of blockLevel: malware blocks, and the ownership of public versions.
+// blocks applies the commands of blockLevel: malware blocks, and the ownership of public versions.
 type blocks struct{ tx Tx }
 
 func (s blocks) apply(c BlockCommand) (Result, error) {

@@ -24,7 +24,7 @@ const (
 type BucketProgress struct {
 	Address string  // s3://NAME/PREFIX
 	Seq     int64   // the blobs of the changes below it are confirmed
-	Missing []int64 // the exceptions: changes below Seq, in ascending order
+	Missing []int64 // the exceptions: unconfirmed changes below Seq, in ascending order
 }
 
 // Confirmed reports whether the blobs of a manifest are confirmed. seq must be that of its newest
@@ -35,11 +35,13 @@ func (p BucketProgress) Confirmed(seq int64) bool {
 }
 
 func (p BucketProgress) encode() []byte {
-	return appendSeqs(binary.AppendUvarint(AppendString([]byte{rowFormat}, p.Address), uint64(p.Seq)), p.Missing)
+	b := artifact.AppendString([]byte{rowFormat}, p.Address)
+	b = binary.AppendUvarint(b, uint64(p.Seq))
+	return appendSeqs(b, p.Missing)
 }
 
 func parseBucketProgress(v []byte) (BucketProgress, error) {
-	d := Decoder{Rest: v}
+	d := artifact.Decoder{Rest: v}
 	if f := d.Byte(); f != rowFormat {
 		return BucketProgress{}, UnknownFormat("the progress of the bucket", f, rowFormat)
 	}
@@ -64,7 +66,7 @@ func appendSeqs(b []byte, seqs []int64) []byte {
 	return b
 }
 
-func decodeSeqs(d *Decoder) (seqs []int64) {
+func decodeSeqs(d *artifact.Decoder) (seqs []int64) {
 	n := d.Int()
 	if n > MaxBucketMissing {
 		d.Fail("%d exceptions", n)
@@ -75,14 +77,14 @@ func decodeSeqs(d *Decoder) (seqs []int64) {
 	return seqs
 }
 
-// BucketCommand changes the [BucketProgress]. If the exceptions do not fit, Seq goes back to the
-// first one that is left out. So the row never confirms a missing blob.
+// BucketCommand changes the [BucketProgress]. If there are more than [MaxBucketMissing] exceptions,
+// Seq goes back to the first one that is left out. So the row never confirms a missing blob.
 type BucketCommand struct {
-	Address  string  // unless Begin is set, the command is stale if the row has another one
-	Begin    bool    // start again at 0
-	From, To int64   // if To is above From, Seq moves to To; the command is stale unless Seq is From
-	Missing  []int64 // new exceptions
-	Found    []int64 // exceptions that end
+	Address  string  // the bucket; must match the stored address unless Begin is set
+	Begin    bool    // discard the stored progress, and start again at 0
+	From, To int64   // if To is above From, Seq must be From and moves to To
+	Missing  []int64 // changes to add to the exceptions
+	Found    []int64 // changes to remove from the exceptions
 }
 
 func (BucketCommand) kind() byte { return kindBucket }
@@ -92,12 +94,13 @@ func (c BucketCommand) encode(b []byte) ([]byte, error) {
 		slices.Min(slices.Concat(c.Missing, c.Found, []int64{c.From, c.To})) < 0 {
 		return nil, errors.New("progress of the bucket out of range")
 	}
-	b = appendFlag(AppendString(b, c.Address), c.Begin)
+
+	b = appendFlag(artifact.AppendString(b, c.Address), c.Begin)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.From)), uint64(c.To))
 	return appendSeqs(appendSeqs(b, c.Missing), c.Found), nil
 }
 
-func decodeBucket(d *Decoder) BucketCommand {
+func decodeBucket(d *artifact.Decoder) BucketCommand {
 	return BucketCommand{Address: d.Text(), Begin: d.Flag(), From: d.Int(), To: d.Int(),
 		Missing: decodeSeqs(d), Found: decodeSeqs(d)}
 }
@@ -121,10 +124,11 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 	if c.Begin {
 		p = BucketProgress{Address: c.Address}
 	}
-	if p.Address != c.Address || c.To > c.From && p.Seq != c.From {
-		return Result{Err: fmt.Errorf("the progress of the bucket has changed meanwhile: %w", artifact.ErrStale)}, nil
+	advances := c.To > c.From
+	if p.Address != c.Address || advances && p.Seq != c.From {
+		return stale("the progress of the bucket has changed meanwhile"), nil
 	}
-	if c.To > c.From {
+	if advances {
 		p.Seq = c.To
 	}
 
@@ -132,7 +136,8 @@ func (s Tx) applyBucket(c BucketCommand) (Result, error) {
 	p.Missing = slices.DeleteFunc(p.Missing, func(seq int64) bool { _, ok := slices.BinarySearch(found, seq); return ok })
 	p.Missing = slices.DeleteFunc(append(p.Missing, c.Missing...), func(seq int64) bool { return seq >= p.Seq })
 	slices.Sort(p.Missing)
-	if p.Missing = slices.Compact(p.Missing); len(p.Missing) > MaxBucketMissing {
+	p.Missing = slices.Compact(p.Missing)
+	if len(p.Missing) > MaxBucketMissing {
 		p.Seq, p.Missing = p.Missing[MaxBucketMissing], p.Missing[:MaxBucketMissing]
 	}
 
@@ -155,7 +160,10 @@ func (s Tx) bucketProgress() (BucketProgress, error) {
 // BucketProgress returns the progress of the bucket at address. It is zero if the catalog has none,
 // or that of another bucket.
 func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketProgress, err error) {
-	err = c.read(ctx, func(s Tx) error { p, err = s.bucketProgress(); return err })
+	err = c.Read(ctx, func(s Tx) error {
+		p, err = s.bucketProgress()
+		return err
+	})
 	if err != nil || p.Address != address {
 		return BucketProgress{}, err
 	}
@@ -164,7 +172,11 @@ func (c *Reader) BucketProgress(ctx context.Context, address string) (p BucketPr
 
 // BucketAddress returns the address of the bucket that the cluster used last, or "".
 func (c *Reader) BucketAddress(ctx context.Context) (address string, err error) {
-	err = c.read(ctx, func(s Tx) error { p, err := s.bucketProgress(); address = p.Address; return err })
+	err = c.Read(ctx, func(s Tx) error {
+		p, err := s.bucketProgress()
+		address = p.Address
+		return err
+	})
 	return address, err
 }
 
@@ -201,7 +213,7 @@ func (c *Reader) SharesPast(ctx context.Context, other *Reader) (bool, error) {
 
 // lineage returns the ids of the cluster and its predecessors.
 func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		all = []string{s.Cluster()}
 		for k := range withPrefix(s.bucket(bucketConfig), []byte(afterPrefix)) {
 			all = append(all, string(k[len(afterPrefix):]))
@@ -214,6 +226,9 @@ func (c *Reader) lineage(ctx context.Context) (all []string, err error) {
 // Succeeds reports whether this cluster was restored or recovered from the cluster with that id,
 // directly or in several steps.
 func (c *Reader) Succeeds(ctx context.Context, cluster string) (ok bool, err error) {
-	err = c.read(ctx, func(s Tx) error { ok = s.get(bucketConfig, []byte(afterPrefix+cluster)) != nil; return nil })
+	err = c.Read(ctx, func(s Tx) error {
+		ok = s.get(bucketConfig, []byte(afterPrefix+cluster)) != nil
+		return nil
+	})
 	return ok, err
 }

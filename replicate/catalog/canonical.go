@@ -6,19 +6,21 @@ import "bytes"
 // and time have changed which malformed input they accept, so this file parses both formats by
 // hand.
 
-// canonicalTime reports whether s is a time in UTC as time.RFC3339Nano prints it, and not Go's zero time:
+// canonicalTime reports whether s is a time in UTC as time.RFC3339Nano prints it, and not Go's zero
+// time:
 //
 //	2024-05-06T07:08:09Z
 //	2024-05-06T07:08:09.000000001Z
 //
-// with at most nine digits of a second, the last of which is not 0.
+// The fraction of a second has at most nine digits, and its last digit is not 0.
 func canonicalTime(s []byte) bool {
 	const form = "0000-00-00T00:00:00"
 	if len(s) < len(form)+1 || s[len(s)-1] != 'Z' {
 		return false
 	}
 	for i := range len(form) {
-		if form[i] == '0' && !isDigit(s[i]) || form[i] != '0' && s[i] != form[i] {
+		matches := s[i] == form[i] || form[i] == '0' && isDigit(s[i])
+		if !matches {
 			return false
 		}
 	}
@@ -30,7 +32,10 @@ func canonicalTime(s []byte) bool {
 		return n
 	}
 	year, month, day := number(0, 4), number(5, 7), number(8, 10)
-	if month < 1 || month > 12 || day < 1 || day > daysIn(year, month) {
+	if month < 1 || month > 12 {
+		return false
+	}
+	if day < 1 || day > daysIn(year, month) {
 		return false
 	}
 	if number(11, 13) > 23 || number(14, 16) > 59 || number(17, 19) > 59 {
@@ -41,7 +46,10 @@ func canonicalTime(s []byte) bool {
 	if len(fraction) == 0 {
 		return string(s) != "0001-01-01T00:00:00Z"
 	}
-	if fraction[0] != '.' || len(fraction) < 2 || len(fraction) > 10 || fraction[len(fraction)-1] == '0' {
+	if len(fraction) < 2 || len(fraction) > 10 {
+		return false
+	}
+	if fraction[0] != '.' || fraction[len(fraction)-1] == '0' {
 		return false
 	}
 	return len(bytes.TrimLeft(fraction[1:], "0123456789")) == 0
@@ -65,8 +73,8 @@ func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 // maxNesting bounds the depth of objects and arrays.
 const maxNesting = 10000
 
-// compactObject reports whether s is one JSON object (RFC 8259) without any space outside of strings. Strings may hold
-// bytes that are no UTF-8.
+// compactObject reports whether s is one JSON object (RFC 8259) without any space outside of
+// strings. Strings may contain invalid UTF-8.
 func compactObject(s []byte) bool {
 	if len(s) == 0 || s[0] != '{' {
 		return false
@@ -110,7 +118,8 @@ func jsonList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, 
 	}
 
 	for {
-		if s, ok = element(s, depth); !ok || len(s) == 0 {
+		s, ok = element(s, depth)
+		if !ok || len(s) == 0 {
 			return nil, false
 		}
 		switch s[0] {
@@ -125,7 +134,8 @@ func jsonList(s []byte, end byte, depth int, element func([]byte, int) ([]byte, 
 }
 
 func jsonMember(s []byte, depth int) (rest []byte, ok bool) {
-	if s, ok = jsonString(s); !ok || len(s) == 0 || s[0] != ':' {
+	s, ok = jsonString(s)
+	if !ok || len(s) == 0 || s[0] != ':' {
 		return nil, false
 	}
 	return jsonValue(s[1:], depth)

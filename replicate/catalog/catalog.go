@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,19 +28,23 @@ var errClosed = fmt.Errorf("catalog is closed: %w", artifact.ErrUnavailable)
 // LockWait is how long Open waits for the file lock, enough for a process that is just closing.
 const LockWait = 200 * time.Millisecond
 
-// Buckets of catalog.db. Numbers in keys are big endian, so that keys sort as they do.
+// Buckets of catalog.db, each with its key → value. Numbers in keys are big endian, so that keys
+// sort numerically. A stamp is the byte 0 and eight bytes of microseconds since 1970.
 var (
 	bucketManifests = []byte("m") // path@version → uvarint seq of its newest leaf, manifest
 	bucketInline    = []byte("b") // digest → byte encoding (0: raw), uvarint seq of the leaf that added it, bytes
-	bucketLeaves    = []byte("s") // seq → 32 bytes leaf hash, path@version, and from level 4 on byte 0, microseconds since 1970
+	bucketLeaves    = []byte("s") // seq → 32 bytes leaf hash, path@version, stamp (from level 4 on)
 	bucketConflicts = []byte("c") // path@version \0 hash → committed manifest, refused manifest
-	bucketHeads     = []byte("t") // database \0 size → 32 bytes root hash, from level 5 on byte 0 and microseconds since 1970, signed note
+	bucketHeads     = []byte("t") // database \0 size → 32 bytes root hash, stamp (from level 5 on), signed note
 	bucketKeys      = []byte("k") // database → verifier key
 	bucketForks     = []byte("f") // database \0 hash → byte acknowledged, evidence
 	bucketListings  = []byte("l") // path → listing
 	bucketConfig    = []byte("cfg")
 
-	buckets = [][]byte{bucketManifests, bucketInline, bucketLeaves, bucketConflicts, bucketHeads, bucketKeys, bucketForks, bucketListings, bucketConfig}
+	buckets = [][]byte{
+		bucketManifests, bucketInline, bucketLeaves, bucketConflicts, bucketHeads,
+		bucketKeys, bucketForks, bucketListings, bucketConfig,
+	}
 
 	// From privateLevel on.
 	bucketLog    = []byte("o") // id → logRow; keyLogEnd → logEnd
@@ -75,7 +78,7 @@ var (
 	keyFormat    = []byte("format")    // byte 1
 	keyApplied   = []byte("applied")   // index, term of the last entry that is in the catalog
 	keyMembers   = []byte("members")   // index of the last configuration entry, its data
-	keyMerkle    = []byte("merkle")    // compact.encode
+	keyMerkle    = []byte("merkle")    // the right edge of the Merkle tree; see compactTree.encode
 	keyManifests = []byte("manifests") // uvarint count
 	keyConflicts = []byte("conflicts") // uvarint count
 	keyCluster   = []byte("cluster")   // the cluster's id
@@ -86,7 +89,9 @@ var (
 
 const catalogFormat = 1
 
-var mapSize int64 = 64 << 30 // see catalogOptions; not a constant, as it does not fit into an int of 32 bits
+// mapSize is the size of the memory map; see catalogOptions. It is a variable, because a constant
+// of this size would not compile where an int has 32 bits.
+var mapSize int64 = 64 << 30
 
 // Reader provides the reads that work on both a running and a stopped node. It is safe for
 // concurrent use.
@@ -102,13 +107,13 @@ type Reader struct {
 	streamMu sync.Mutex
 	streams  map[*stream]bool // guarded by streamMu; snapshots that are being sent
 
-	own        Databases                          // not changed once there are readers
+	own        Databases                          // set by Accept before the first read
 	generation atomic.Uint64                      // how often db was replaced
 	tokens     atomic.Uint64                      // how often tokens changed, see TokenChanges
 	retention  atomic.Uint64                      // see Retention.Epoch
 	names      atomic.Uint64                      // see Own.Epoch
 	modules    moduleEpochs                       // see ModuleEpoch
-	public     *lru.Cache[string, publicVersions] // by module path
+	public     *lru.Cache[string, publicVersions] // results of PublicVersions, by module path
 	damage     damageLog
 	signed     signedHeads
 	diverged   atomic.Pointer[error] // see Diverge
@@ -122,8 +127,12 @@ type DB struct {
 
 // New returns the catalog at path, not yet opened. It logs damage to log, which may be nil.
 func New(path string, log *slog.Logger) *DB {
-	return &DB{Reader: Reader{path: path, streams: map[*stream]bool{}, damage: damageLog{log: log},
-		public: lru.New[string, publicVersions](8 << 20)}}
+	return &DB{Reader: Reader{
+		path:    path,
+		streams: map[*stream]bool{},
+		damage:  damageLog{log: log},
+		public:  lru.New[string, publicVersions](8 << 20),
+	}}
 }
 
 // File returns the path of catalog.db.
@@ -163,13 +172,7 @@ func (c *DB) Diverged() error {
 func (c *DB) Damaged() error { return c.damage.err() }
 
 // View calls f in a read transaction. f must be quick, and must not retain the bytes it reads.
-func (c *DB) View(f func(s Tx) error) error { return c.view(f) }
-
-// Read is View for data that is served. It fails if ctx is done or the catalog has diverged. In a
-// damaged catalog, it reports an absent row as damage.
-func (c *DB) Read(ctx context.Context, f func(s Tx) error) error { return c.read(ctx, f) }
-
-func (c *Reader) view(f func(s Tx) error) error {
+func (c *Reader) View(f func(s Tx) error) error {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.db == nil {
@@ -189,11 +192,13 @@ func (c *Reader) view(f func(s Tx) error) error {
 // error. A disk fault must not stop the parts of the node that do not need the page. Runtime
 // errors in our own code still panic, unless all is set.
 func Safely(all bool, f func() error) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // of this goroutine
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // affects only this goroutine
 	defer func() {
 		r := recover()
-		if bug, ok := r.(runtime.Error); ok && !all && !isFault(bug) && !panickedInBolt() {
-			panic(bug)
+		if bug, ok := r.(runtime.Error); ok && !all {
+			if !isFault(bug) && !panickedInBolt() {
+				panic(bug)
+			}
 		}
 		if r != nil {
 			err = fmt.Errorf("damaged pages: %v: %w", r, artifact.ErrDamaged)
@@ -290,7 +295,8 @@ func Create(path string) error {
 					return err
 				}
 			}
-			return errors.Join(tx.Bucket(bucketConfig).Put(keyFormat, []byte{catalogFormat}), newTx(tx).setMerkle(compact{}))
+			return errors.Join(tx.Bucket(bucketConfig).Put(keyFormat, []byte{catalogFormat}),
+				newTx(tx).setMerkle(compact{}))
 		})
 		return errors.Join(err, db.Close())
 	})
@@ -317,15 +323,19 @@ func checkShape(tx *bbolt.Tx, path string) error {
 			return fmt.Errorf("%s is not a catalog: it lacks the bucket %q", path, name)
 		}
 	}
-	if f := tx.Bucket(bucketConfig).Get(keyFormat); len(f) != 1 {
+
+	f := tx.Bucket(bucketConfig).Get(keyFormat)
+	if len(f) != 1 {
 		return fmt.Errorf("%s does not say its format", path)
-	} else if f[0] != catalogFormat {
+	}
+	if f[0] != catalogFormat {
 		return UnknownFormat(path, f[0], catalogFormat)
 	}
 
 	if b := tx.Bucket(bucketLog); b != nil {
 		if k, _ := b.Cursor().First(); bytes.HasPrefix(k, []byte(artifact.OwnLog)) {
-			return fmt.Errorf("%s has private versions in the format of an unreleased build: serve it with that build, and move to a new data directory with modmirror import URL", path)
+			return fmt.Errorf("%s has private versions in the format of an unreleased build: serve it with that build, and move to a new data directory with modmirror import URL",
+				path)
 		}
 	}
 	return nil

@@ -34,7 +34,7 @@ func TestReadsPassAHangingWrite(t *testing.T) {
 			go func() { wait(c); over <- true }()
 			for range 100 {
 				read := make(chan error, 1)
-				go func() { read <- c.view(func(s Tx) error { _ = s.Cluster(); return nil }) }()
+				go func() { read <- c.View(func(s Tx) error { _ = s.Cluster(); return nil }) }()
 				select {
 				case err := <-read:
 					if err != nil {

@@ -21,59 +21,79 @@ import (
 func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error] {
 	return func(yield func(artifact.Change, error) bool) {
 		for {
-			var page []artifact.Change
-			var bad []error
-			next, more := max(from, 0), false
-			err := c.read(ctx, func(s Tx) error {
-				tree, err := s.merkle()
-				if err != nil {
-					return err
-				}
-				foreign := s.Foreign(c.own)
-				cur := s.bucket(bucketLeaves).Cursor()
-				k, v := cur.Seek(bigEndian(next))
-				for end := next + pageSize; next < min(tree.size, end); next++ {
-					for k != nil && bytes.Compare(k, bigEndian(next)) < 0 {
-						k, v = cur.Next()
-					}
-					change, ok, err := s.changeAt(next, k, v)
-					if ok && foreign[change.Manifest.Record.Database] != "" {
-						continue // this node does not need the blobs of this change
-					}
-					if ok || err != nil {
-						page, bad = append(page, change), append(bad, err)
-					}
-					if k == nil {
-						return nil // one error covers all missing rows at the end
-					}
-				}
-				more = next < tree.size
-				return nil
+			var page changePage
+			err := c.Read(ctx, func(s Tx) (err error) {
+				page, err = s.changesFrom(max(from, 0), c.own)
+				return err
 			})
 			if err != nil {
 				yield(artifact.Change{Seq: from}, err)
 				return
 			}
-			for i, change := range page {
-				if bad[i] != nil {
-					c.damage.found(bad[i])
+
+			for i, change := range page.changes {
+				if page.errs[i] != nil {
+					c.damage.found(page.errs[i])
 				}
-				if !yield(change, bad[i]) {
+				if !yield(change, page.errs[i]) {
 					return
 				}
 			}
-			if !more {
+
+			if !page.more {
 				return
 			}
-			from = next
+			from = page.next
 		}
 	}
 }
 
-// Change returns the change seq, whichever checksum database it has. current is false if a later
-// change supersedes it. An error matches [fs.ErrNotExist] if the catalog ends before seq.
+// changePage holds the changes that one transaction has read.
+type changePage struct {
+	changes []artifact.Change
+	errs    []error // for each change, nil or the damage of its row
+	more    bool    // another page follows
+	next    int64   // the first seq of that page
+}
+
+// changesFrom reads up to pageSize leaves, starting with the leaf next.
+func (s Tx) changesFrom(next int64, accepted Databases) (page changePage, _ error) {
+	tree, err := s.merkle()
+	if err != nil {
+		return page, err
+	}
+	foreign := s.Foreign(accepted)
+
+	cur := s.bucket(bucketLeaves).Cursor()
+	k, v := cur.Seek(bigEndian(next))
+	for end := next + pageSize; next < min(tree.size, end); next++ {
+		for k != nil && bytes.Compare(k, bigEndian(next)) < 0 {
+			k, v = cur.Next()
+		}
+
+		change, ok, err := s.changeAt(next, k, v)
+		if ok && foreign[change.Manifest.Record.Database] != "" {
+			continue // this node does not need the blobs of this change
+		}
+		if ok || err != nil {
+			page.changes = append(page.changes, change)
+			page.errs = append(page.errs, err)
+		}
+		if k == nil {
+			return page, nil // one error covers all missing rows at the end
+		}
+	}
+
+	page.more = next < tree.size
+	page.next = next
+	return page, nil
+}
+
+// Change returns the change seq, even if this node does not accept its checksum database. current
+// is false if a later change supersedes it. An error matches [fs.ErrNotExist] if the catalog ends
+// before seq.
 func (c *Reader) Change(ctx context.Context, seq int64) (change artifact.Change, current bool, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		tree, err := s.merkle()
 		if err != nil {
 			return err
@@ -119,7 +139,7 @@ func (s Tx) changeAt(seq int64, k, v []byte) (c artifact.Change, ok bool, err er
 // SeqOf returns the seq of the newest leaf of m. An error matches [fs.ErrNotExist] if there is
 // none.
 func (c *Reader) SeqOf(ctx context.Context, m module.Version) (seq int64, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		row, ok, err := s.manifest(moduleKey(m))
 		if err == nil && !ok {
 			err = fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)

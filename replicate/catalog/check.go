@@ -36,11 +36,16 @@ func checkManifest(m artifact.Manifest) error {
 // checkParts checks the inline bytes of p against its manifest. Bytes that p omits must be a blob
 // or be found by lookup. The result bad is the reason to refuse p, and err is an error of lookup.
 func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bool, error)) (bad, err error) {
-	for _, part := range []struct {
+	parts := []struct {
 		kind artifact.Kind
 		ref  artifact.Ref
 		data []byte
-	}{{artifact.Info, p.Manifest.Info, p.Info}, {artifact.Mod, p.Manifest.Mod, p.Mod}} {
+	}{
+		{artifact.Info, p.Manifest.Info, p.Info},
+		{artifact.Mod, p.Manifest.Mod, p.Mod},
+	}
+
+	for _, part := range parts {
 		data := part.data
 		if data == nil {
 			if part.ref.IsZero() || part.ref.Size > artifact.MaxInline {
@@ -51,7 +56,8 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 				return nil, err
 			}
 			if !ok {
-				return fmt.Errorf("%s of %s comes without its bytes: %w", part.kind, p.Manifest.Module, artifact.ErrRefused), nil
+				return fmt.Errorf("%s of %s comes without its bytes: %w",
+					part.kind, p.Manifest.Module, artifact.ErrRefused), nil
 			}
 			data = stored
 		}
@@ -66,7 +72,8 @@ func checkParts(p artifact.Publication, lookup func(artifact.Digest) ([]byte, bo
 // checkPart checks data, the inline bytes of one artifact of m.
 func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []byte) error {
 	if len(data) > artifact.MaxInline {
-		return fmt.Errorf("%s of %s: %d bytes exceed the limit for inline bytes: %w", k, m.Module, len(data), artifact.ErrRefused)
+		return fmt.Errorf("%s of %s: %d bytes exceed the limit for inline bytes: %w",
+			k, m.Module, len(data), artifact.ErrRefused)
 	}
 	if have := artifact.RefOf(data); have != ref {
 		return fmt.Errorf("%s of %s is %v, its manifest says %v: %w", k, m.Module, have, ref, artifact.ErrRefused)
@@ -74,7 +81,8 @@ func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []by
 
 	if k == artifact.Mod {
 		if sum := artifact.ModSum(data); sum != m.ModSum {
-			return fmt.Errorf("go.mod of %s has the sum %s, the checksum database says %s: %w", m.Module, sum, m.ModSum, artifact.ErrRefused)
+			return fmt.Errorf("go.mod of %s has the sum %s, the checksum database says %s: %w",
+				m.Module, sum, m.ModSum, artifact.ErrRefused)
 		}
 		return nil
 	}
@@ -97,9 +105,9 @@ func checkPart(m artifact.Manifest, k artifact.Kind, ref artifact.Ref, data []by
 // Spaces outside of strings are not allowed. Time and Origin are optional. It is parsed by hand,
 // because encoding/json may change with a Go release, and all nodes must agree.
 func checkInfo(data []byte) (version string, err error) {
-	rest, ok := bytes.CutPrefix(data, []byte(`{"Version":"`))
-	v, rest, ok2 := bytes.Cut(rest, []byte(`"`))
-	if !ok || !ok2 || len(data) > artifact.MaxInfo {
+	rest, opened := bytes.CutPrefix(data, []byte(`{"Version":"`))
+	v, rest, closed := bytes.Cut(rest, []byte(`"`))
+	if !opened || !closed || len(data) > artifact.MaxInfo {
 		return "", errors.New("not the canonical JSON of an info")
 	}
 	version = string(v)
@@ -117,9 +125,10 @@ func checkInfo(data []byte) (version string, err error) {
 	if string(rest) == "}" {
 		return version, nil
 	}
-	origin, ok := bytes.CutPrefix(rest, []byte(`,"Origin":`))
-	origin, ok2 = bytes.CutSuffix(origin, []byte("}"))
-	if !ok || !ok2 || !compactObject(origin) {
+
+	origin, opened := bytes.CutPrefix(rest, []byte(`,"Origin":`))
+	origin, closed = bytes.CutSuffix(origin, []byte("}"))
+	if !opened || !closed || !compactObject(origin) {
 		return "", errors.New("not the canonical JSON of an info")
 	}
 	return version, nil
@@ -137,13 +146,17 @@ func checkListing(l artifact.Listing) error {
 
 	for i, v := range l.Versions {
 		if !semver.IsValid(v) || module.CanonicalVersion(v) != v || module.IsPseudoVersion(v) {
-			return fmt.Errorf("listing of %s has the version %q, which does not belong there: %w", l.Path, v, artifact.ErrMalformed)
+			return fmt.Errorf("listing of %s has the version %q, which does not belong there: %w",
+				l.Path, v, artifact.ErrMalformed)
 		}
 		if i > 0 && compareVersions(l.Versions[i-1], v) >= 0 {
 			return fmt.Errorf("listing of %s is not sorted at %q: %w", l.Path, v, artifact.ErrMalformed)
 		}
 	}
-	if l.Listed.IsZero() && len(l.Versions) > 0 || l.Latested.IsZero() && l.Latest != nil {
+
+	undatedList := l.Listed.IsZero() && len(l.Versions) > 0
+	undatedLatest := l.Latested.IsZero() && l.Latest != nil
+	if undatedList || undatedLatest {
 		return fmt.Errorf("listing of %s has content without a time: %w", l.Path, artifact.ErrMalformed)
 	}
 
@@ -155,7 +168,8 @@ func checkListing(l artifact.Listing) error {
 	return nil
 }
 
-// compareVersions orders versions as semver.Sort does: those of equal precedence (they differ in "+incompatible") by text.
+// compareVersions orders versions as semver.Sort does. Versions that differ only in "+incompatible"
+// have equal precedence, and are ordered by their text.
 func compareVersions(a, b string) int {
 	if c := semver.Compare(a, b); c != 0 {
 		return c

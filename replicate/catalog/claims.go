@@ -1,5 +1,7 @@
 package catalog
 
+import "modmirror/mirror/artifact"
+
 // MaxClaims bounds [Token.Claims], in bytes. The catalog does not interpret claims. Each node
 // applies its own sign-in rules to them, because the rules are in its configuration.
 const MaxClaims = 64 << 10
@@ -11,15 +13,16 @@ func (c IssueCommand) kind() byte {
 	return kindIssue
 }
 
-// appendClaims ends a row or a command. Without claims, both have the form of peopleLevel.
+// appendClaims appends the last field of a token's row or command. It omits empty claims, which
+// keeps the encoding that nodes at peopleLevel can read.
 func appendClaims(b []byte, t Token) []byte {
 	if t.Claims == "" {
 		return b
 	}
-	return AppendString(b, t.Claims)
+	return artifact.AppendString(b, t.Claims)
 }
 
-func decodeSignIn(d *Decoder) IssueCommand {
+func decodeSignIn(d *artifact.Decoder) IssueCommand {
 	c := decodeIssue(d)
 	c.Token.Claims = d.Text()
 	return c

@@ -67,7 +67,8 @@ func (s Tx) Dates(cmd []byte) bool {
 	return IsPublication(cmd) || cmd[0] == kindHead && s.Level() >= privateLevel
 }
 
-// Date returns the encoded ClockCommand for now, or nil if the feature level or now rules it out.
+// Date returns the encoded ClockCommand for now. It returns nil if the feature level is too low, or
+// if now is out of range.
 func (s Tx) Date(now time.Time) (cmd []byte, err error) {
 	at := now.UnixMicro()
 	if s.Level() < fullLevel || at < 0 || at > maxClock {
@@ -76,7 +77,8 @@ func (s Tx) Date(now time.Time) (cmd []byte, err error) {
 	return AppendCommand(nil, ClockCommand{at})
 }
 
-// clock returns the catalog's time. No change so far is later, and every future change is.
+// clock returns the catalog's time. All changes so far are at or before it, and all future changes
+// will be after it.
 func (s Tx) clock() (int64, error) {
 	v := s.bucket(bucketConfig).Get(keyClock)
 	if v == nil { // no change has a time yet
@@ -117,7 +119,7 @@ type leaf struct {
 	seq   int64
 	hash  tlog.Hash
 	key   []byte // key and stamp are valid in the transaction only
-	stamp []byte // byte 0 and eight bytes of microseconds since 1970; empty: it was committed at level 1
+	stamp []byte // byte 0 and eight bytes of microseconds since 1970; empty for a change of level 1
 }
 
 const stampLen = 1 + 8
@@ -177,7 +179,7 @@ func (l leaf) follows(before leaf) error {
 // TimeAt returns the time of leaf seq, even if it is superseded. An error matches [fs.ErrNotExist]
 // if there is no such leaf.
 func (c *Reader) TimeAt(ctx context.Context, seq int64) (t time.Time, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		if seq < 0 || s.get(bucketLeaves, bigEndian(seq)) == nil {
 			return fmt.Errorf("leaf %d: %w", seq, fs.ErrNotExist)
 		}
@@ -192,7 +194,7 @@ func (c *Reader) TimeAt(ctx context.Context, seq int64) (t time.Time, err error)
 
 // SeqAt returns the seq of the first leaf at or after t, or the number of leaves if there is none.
 func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		tree, err := s.merkle()
 		if err != nil {
 			return err
@@ -211,7 +213,7 @@ func (c *Reader) SeqAt(ctx context.Context, t time.Time) (seq int64, err error) 
 
 // Clock returns the time up to which this node has every change.
 func (c *Reader) Clock(ctx context.Context) (t time.Time, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		at, err := s.clock()
 		t = time.UnixMicro(max(at, 0)).UTC()
 		return err

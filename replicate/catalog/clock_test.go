@@ -17,7 +17,7 @@ import (
 // times returns when each leaf was committed, in microseconds, the superseded ones too.
 func times(t *testing.T, c *DB) (all []int64) {
 	t.Helper()
-	if err := c.view(func(s Tx) error {
+	if err := c.View(func(s Tx) error {
 		return s.bucket(bucketLeaves).ForEach(func(k, v []byte) error {
 			l, err := parseLeaf(k, v)
 			all = append(all, l.at())

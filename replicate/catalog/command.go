@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An entry of the Raft log carries one or more commands:
+// EntryFormat is the first byte of an entry of the Raft log. An entry carries one or more commands:
 //
 //	byte     format, 1
 //	then, for each command: byte kind, uvarint length, body
@@ -97,13 +97,14 @@ type (
 		Proof    tlog.TreeProof
 	}
 
-	// ForkCommand adds the evidence that a checksum database signed two histories, which freezes the database.
+	// ForkCommand adds the evidence that a checksum database signed two histories, which freezes
+	// the database.
 	ForkCommand struct{ artifact.Fork }
 
 	// AckForkCommand ends the freeze of a checksum database.
 	AckForkCommand struct{ Database string }
 
-	// ClusterCommand names the cluster, once.
+	// ClusterCommand sets the ID of the cluster, which cannot change afterwards.
 	ClusterCommand struct{ ID string }
 
 	// RegisterCommand says that a node has started.
@@ -137,35 +138,38 @@ func (c LoggedCommand) encode(b []byte) ([]byte, error) { return appendPublicati
 
 func (c ListingCommand) encode(b []byte) ([]byte, error) { return appendListing(b, c.Listing) }
 
-func (c TrustCommand) encode(b []byte) ([]byte, error) { return AppendString(b, c.Key), nil }
+func (c TrustCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.Key), nil }
 
 func (c HeadCommand) encode(b []byte) ([]byte, error) {
 	if c.Base < 0 || len(c.Proof) > maxHashes {
 		return nil, errors.New("tree head out of range")
 	}
-	b = AppendString(b, c.Database)
-	b = AppendString(b, c.Note)
+
+	b = artifact.AppendString(b, c.Database)
+	b = artifact.AppendString(b, c.Note)
 	b = binary.AppendUvarint(b, uint64(c.Base))
 	return appendHashes(b, c.Proof), nil
 }
 
 func (c ForkCommand) encode(b []byte) ([]byte, error) { return appendFork(b, c.Fork) }
 
-func (c AckForkCommand) encode(b []byte) ([]byte, error) { return AppendString(b, c.Database), nil }
+func (c AckForkCommand) encode(b []byte) ([]byte, error) {
+	return artifact.AppendString(b, c.Database), nil
+}
 
-func (c ClusterCommand) encode(b []byte) ([]byte, error) { return AppendString(b, c.ID), nil }
+func (c ClusterCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
 
 func (c RegisterCommand) encode(b []byte) ([]byte, error) {
 	if c.Held || c.Starts > 1<<62 {
 		return nil, errors.New("a registration cannot be held, or have more than 2^62 starts")
 	}
-	return appendPeer(AppendString(b, c.ID), c.Peer), nil
+	return appendPeer(artifact.AppendString(b, c.ID), c.Peer), nil
 }
 
-func (c ForgetCommand) encode(b []byte) ([]byte, error) { return AppendString(b, c.ID), nil }
+func (c ForgetCommand) encode(b []byte) ([]byte, error) { return artifact.AppendString(b, c.ID), nil }
 
 func (c HoldCommand) encode(b []byte) ([]byte, error) {
-	return appendFlag(AppendString(b, c.ID), c.Held), nil
+	return appendFlag(artifact.AppendString(b, c.ID), c.Held), nil
 }
 
 func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
@@ -173,12 +177,13 @@ func appendPublication(b []byte, p artifact.Publication) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	b = AppendString(b, m)
-	b = AppendOptional(b, p.Info)
-	return AppendOptional(b, p.Mod), nil
+
+	b = artifact.AppendString(b, m)
+	b = artifact.AppendOptional(b, p.Info)
+	return artifact.AppendOptional(b, p.Mod), nil
 }
 
-func decodePublication(d *Decoder) (p artifact.Publication) {
+func decodePublication(d *artifact.Decoder) (p artifact.Publication) {
 	m := d.Bytes()
 	p.Info, p.Mod = bytes.Clone(d.Optional()), bytes.Clone(d.Optional())
 	if d.Err == nil {
@@ -210,7 +215,7 @@ func PublicationOf(c Command) (p artifact.Publication, ok bool) {
 
 // appendListing appends the canonical encoding of l, which is also what the catalog stores.
 func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
-	b = AppendString(b, l.Path)
+	b = artifact.AppendString(b, l.Path)
 	for _, t := range []time.Time{l.Listed, l.Latested} {
 		var s int64
 		if !t.IsZero() {
@@ -221,17 +226,17 @@ func appendListing(b []byte, l artifact.Listing) ([]byte, error) {
 		}
 		b = binary.AppendUvarint(b, uint64(s))
 	}
-	return AppendOptional(appendStrings(b, l.Versions), l.Latest), nil
+	return artifact.AppendOptional(appendStrings(b, l.Versions), l.Latest), nil
 }
 
-func decodeListing(d *Decoder) (l artifact.Listing) {
+func decodeListing(d *artifact.Decoder) (l artifact.Listing) {
 	l.Path = d.Text()
 	for _, t := range []*time.Time{&l.Listed, &l.Latested} {
 		if s := d.Int(); s != 0 {
 			*t = time.Unix(s, 0).UTC()
 		}
 	}
-	l.Versions = d.texts(math.MaxInt64, "versions")
+	l.Versions = decodeStrings(d, math.MaxInt64, "versions")
 	l.Latest = bytes.Clone(d.Optional())
 	return l
 }
@@ -241,18 +246,18 @@ func appendFork(b []byte, f artifact.Fork) ([]byte, error) {
 	if len(f.Proof) > maxHashes {
 		return nil, fmt.Errorf("fork of %s: proof of %d hashes", f.Database, len(f.Proof))
 	}
-	b = AppendString(b, f.Database)
-	b = AppendString(b, f.A)
-	b = AppendString(b, f.B)
+	b = artifact.AppendString(b, f.Database)
+	b = artifact.AppendString(b, f.A)
+	b = artifact.AppendString(b, f.B)
 	b = append(b, f.Derived[:]...)
 	return appendHashes(b, f.Proof), nil
 }
 
-func decodeFork(d *Decoder) (f artifact.Fork) {
+func decodeFork(d *artifact.Decoder) (f artifact.Fork) {
 	f.Database = d.Text()
 	f.A, f.B = bytes.Clone(d.Bytes()), bytes.Clone(d.Bytes())
-	f.Derived = d.hash()
-	f.Proof = d.hashes()
+	f.Derived = decodeHash(d)
+	f.Proof = decodeHashes(d)
 	return f
 }
 
@@ -262,7 +267,7 @@ func AppendCommand(b []byte, c Command) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return AppendString(append(b, c.kind()), body), nil
+	return artifact.AppendString(append(b, c.kind()), body), nil
 }
 
 // IsPublication reports whether the encoded command cmd is a publication.
@@ -272,11 +277,12 @@ func IsPublication(cmd []byte) bool {
 
 // ParseEntry decodes an entry of the log, strictly.
 func ParseEntry(data []byte) ([]Command, error) {
-	d := Decoder{Rest: data}
+	d := artifact.Decoder{Rest: data}
 	if f := d.Byte(); f != EntryFormat {
 		return nil, UnknownFormat("the entry", f, EntryFormat)
 	}
-	again := []byte{EntryFormat}
+
+	again := []byte{EntryFormat} // the commands encoded again, to check the canonical form
 	var cmds []Command
 	for len(d.Rest) > 0 && d.Err == nil {
 		kind, body := d.Byte(), d.Bytes()
@@ -305,7 +311,7 @@ func ParseEntry(data []byte) ([]Command, error) {
 
 // ParseCommand decodes the body of a command.
 func ParseCommand(kind byte, body []byte) (c Command, err error) {
-	d := Decoder{Rest: body}
+	d := artifact.Decoder{Rest: body}
 	switch kind {
 	case kindPublish:
 		c = PublishCommand{decodePublication(&d)}
@@ -316,7 +322,7 @@ func ParseCommand(kind byte, body []byte) (c Command, err error) {
 	case kindTrust:
 		c = TrustCommand{Key: d.Text()}
 	case kindHead:
-		c = HeadCommand{Database: d.Text(), Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: d.hashes()}
+		c = HeadCommand{Database: d.Text(), Note: bytes.Clone(d.Bytes()), Base: d.Int(), Proof: decodeHashes(&d)}
 	case kindFork:
 		c = ForkCommand{decodeFork(&d)}
 	case kindAckFork:

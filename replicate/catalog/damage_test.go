@@ -58,7 +58,7 @@ func readDamaged(tb testing.TB, path string, file []byte) error {
 		return err
 	}
 	defer c.Close()
-	errs := []error{c.view(func(s Tx) error {
+	errs := []error{c.View(func(s Tx) error {
 		for _, name := range buckets {
 			s.bucket(name).ForEach(func(k, v []byte) error {
 				_, err := io.Discard.Write(append(bytes.Clone(k), v...))
@@ -172,5 +172,5 @@ func TestBugIsNotDamage(t *testing.T) {
 		}
 	}()
 	var none []int
-	m.catalog.view(func(Tx) error { none[len(none)] = 1; return nil })
+	m.catalog.View(func(Tx) error { none[len(none)] = 1; return nil })
 }

@@ -6,8 +6,8 @@ import "fmt"
 // may have records of further databases, but the node does not serve them.
 type Databases map[string]bool
 
-// ErrForeignDatabase means that a record is of a checksum database that this node was never started with. It matches
-// [artifact.ErrRefused].
+// ErrForeignDatabase means that a record comes from a checksum database that this node was never
+// started with. It matches [artifact.ErrRefused].
 var ErrForeignDatabase error = permanentRefusal("this node was never started with this checksum database, so its records do not count here: name it in --sumdb of every node, or of none")
 
 // Accept limits the served records to these databases. Call it before the first read.

@@ -31,8 +31,8 @@
 //
 // # Format
 //
-// An entry of the log is the byte 1 and one or more commands: a byte kind, a uvarint length, a body. A command to trust a
-// database is, in full:
+// An entry of the log is the byte 1 and one or more commands. A command has one byte for its kind,
+// a uvarint length, and a body. This entry has one command, which trusts a checksum database:
 //
 //	01 03 45 44 "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8"
 //
@@ -46,7 +46,7 @@
 // A new catalog is written under a temporary name, fsynced, and then renamed.
 //
 // One transaction holds a batch of entries and the index of the last one. So after a crash, the
-// node continues behind that index, and no entry is applied twice. A recovery is one transaction
+// node continues after that index, and no entry is applied twice. A recovery is one transaction
 // too.
 //
 // A received catalog ends in its SHA-256 (sealedstream.go), and goes to a temporary file that the

@@ -8,8 +8,8 @@ import (
 // ModuleEpoch returns a number that rises with each change of the manifests, the listing or the
 // ownership of a module path. Changes of a few other paths raise it too. It does not block.
 //
-// A result that takes all versions of a module is valid in the epoch in which its reads began. The
-// number is odd while a change is being committed.
+// A cached result about all versions of a module stays valid while the epoch is the same as before
+// its first read. The number is odd while a change is being committed.
 func (c *Reader) ModuleEpoch(path string) uint64 {
 	return c.modules.of(path).Load() + 2*c.generation.Load()
 }

@@ -19,21 +19,22 @@ import (
 // evidence. progress, if not nil, receives row counts now and then. If ctx ends, its error is
 // yielded last.
 //
-// beside, if not nil, runs last in the same transaction, to check other files against the catalog.
-// It reports problems with bad, and must return the error of bad.
-func (c *DB) Fsck(ctx context.Context, progress func(done, total int), beside func(s Tx, bad func(format string, args ...any) error) error) iter.Seq[error] {
+// checkFiles, if not nil, runs last in the same transaction, to check other files against the
+// catalog. It reports each problem by calling bad. If bad returns an error, it must return that.
+func (c *DB) Fsck(ctx context.Context, progress func(done, total int),
+	checkFiles func(s Tx, bad func(format string, args ...any) error) error) iter.Seq[error] {
 	return func(yield func(error) bool) {
 		k := checker{ctx: ctx, yield: yield, progress: progress}
 		err := Safely(true, func() error {
-			return c.read(ctx, func(s Tx) error {
+			return c.Read(ctx, func(s Tx) error {
 				k.tx, k.each = s, k.rows
 				if healthy, err := k.pages(c.path); err != nil || !healthy {
 					return err
 				}
-				if err := k.run(k.inlineRow); err != nil || beside == nil {
+				if err := k.run(k.inlineRow); err != nil || checkFiles == nil {
 					return err
 				}
-				return beside(s, k.bad)
+				return checkFiles(s, k.bad)
 			})
 		})
 		if err != nil && !errors.Is(err, ErrStopped) {
@@ -43,18 +44,22 @@ func (c *DB) Fsck(ctx context.Context, progress func(done, total int), beside fu
 }
 
 // ErrStopped means that the caller of [DB.Fsck] has ended the iteration.
-var ErrStopped = errors.New("enough")
+var ErrStopped = errors.New("the check was stopped")
 
 // checker checks the rows of a catalog, for fsck, the scrub and received catalogs.
 type checker struct {
-	tx          Tx
-	ctx         context.Context
-	yield       func(error) bool
-	each        func(bucket []byte, row func(key, value []byte) error) error // calls row for each row of a bucket
-	inlineOf    func(m artifact.Manifest) error                              // if not nil, replaces the lookup of a manifest's inline bytes
+	tx    Tx
+	ctx   context.Context
+	yield func(error) bool // receives each problem, and returns false to end the check
+
+	// each calls row for each row of a bucket.
+	each func(bucket []byte, row func(key, value []byte) error) error
+	// inlineOf, if not nil, replaces the lookup of a manifest's inline bytes.
+	inlineOf func(m artifact.Manifest) error
+
 	progress    func(done, total int)
 	done, total int
-	held        map[string]int // rows of each bucket, once they are checked
+	held        map[string]int // the number of rows in each bucket that has been checked
 }
 
 // bad reports a problem. If it returns an error, the check ends.
@@ -77,7 +82,8 @@ func (k *checker) levelChecks() (all []check) {
 		all = append(all, check{bucketLog, k.logRow}, check{bucketTokens, k.tokenRow})
 	}
 	if k.tx.Level() >= retentionLevel {
-		all = append(all, check{bucketRemovals, k.removalRow}, check{bucketDrops, k.dropRow}, check{bucketRequests, k.requestRow}, check{bucketPolicies, k.policyRow})
+		all = append(all, check{bucketRemovals, k.removalRow}, check{bucketDrops, k.dropRow},
+			check{bucketRequests, k.requestRow}, check{bucketPolicies, k.policyRow})
 	}
 	if k.tx.Level() >= signedLevel {
 		all = append(all, check{bucketIndex, k.indexRow}, check{bucketNames, k.nameRow})
@@ -98,8 +104,13 @@ func (k *checker) levelChecks() (all []check) {
 // run checks all rows. inline checks those of bucketInline.
 func (k *checker) run(inline func(key, value []byte) error) error {
 	checks := append([]check{
-		{bucketKeys, k.key}, {bucketHeads, k.treeHead}, {bucketManifests, k.manifestRow}, {bucketInline, inline},
-		{bucketConflicts, k.conflict}, {bucketForks, k.fork}, {bucketListings, k.listingRow},
+		{bucketKeys, k.key},
+		{bucketHeads, k.treeHead},
+		{bucketManifests, k.manifestRow},
+		{bucketInline, inline},
+		{bucketConflicts, k.conflict},
+		{bucketForks, k.fork},
+		{bucketListings, k.listingRow},
 	}, k.levelChecks()...)
 
 	if k.progress != nil { // only if needed: counting the rows reads the whole file
@@ -155,6 +166,7 @@ func (k *checker) rows(name []byte, row func(key, value []byte) error) error {
 	})
 }
 
+// step counts a row. Now and then it reports progress, and checks the context.
 func (k *checker) step() error {
 	k.done++
 	if k.done%1024 == 0 || k.done == k.total {
@@ -168,7 +180,8 @@ func (k *checker) step() error {
 
 // pages checks the file's structure. If that is damaged, the rows are not safe to read.
 func (k *checker) pages(path string) (healthy bool, err error) {
-	if err := CheckPages(path); err != nil { // first, because a panic in bbolt's check would end the process
+	// Our own check comes first, because a panic in bbolt's check would end the process.
+	if err := CheckPages(path); err != nil {
 		return false, k.bad("pages: %w", err)
 	}
 
@@ -192,6 +205,7 @@ func (k *checker) key(name, key []byte) error {
 }
 
 func (k *checker) treeHead(key, value []byte) error {
+	// The key is the database's name, the byte 0, and eight bytes of size.
 	row, err := parseHeadRow(key, value)
 	if err != nil || len(key) < 10 || key[len(key)-9] != 0 {
 		return k.bad("tree head %q: malformed row", key)
@@ -208,7 +222,8 @@ func (k *checker) treeHead(key, value []byte) error {
 		return k.bad("tree head of %s with %d records: %w", db, row.N, err)
 	}
 	if tree != row.Tree {
-		return k.bad("tree head of %s with %d records and root %v: the signed note says %d and %v", db, row.N, row.Hash, tree.N, tree.Hash)
+		return k.bad("tree head of %s with %d records and root %v: the signed note says %d and %v",
+			db, row.N, row.Hash, tree.N, tree.Hash)
 	}
 	if err := k.tx.checksums().checkHeadTime(db, row); err != nil {
 		return k.bad("tree head of %s with %d records: %w", db, row.N, err)
@@ -264,7 +279,8 @@ func (k *checker) record(m artifact.Manifest) error {
 
 	head, ok, err := k.tx.checksums().head(r.Database, r.TreeSize)
 	if err != nil || !ok {
-		return k.bad("manifest of %s: tree head of %s with %d records is missing (%v)", m.Module, r.Database, r.TreeSize, err)
+		return k.bad("manifest of %s: tree head of %s with %d records is missing (%v)",
+			m.Module, r.Database, r.TreeSize, err)
 	}
 	if err := r.Check(head.Hash); err != nil {
 		return k.bad("manifest of %s: %w", m.Module, err)
@@ -312,7 +328,8 @@ func (k *checker) inlineRow(key, value []byte) error {
 
 	if l, err := k.tx.leaf(row.seq); err == nil {
 		m, ok, err := k.tx.manifest(l.key)
-		if err == nil && ok && (m.Info.Digest == d || m.Mod.Digest == d) {
+		refersToRow := m.Info.Digest == d || m.Mod.Digest == d
+		if err == nil && ok && refersToRow {
 			return nil
 		}
 	}
@@ -320,7 +337,7 @@ func (k *checker) inlineRow(key, value []byte) error {
 }
 
 func (k *checker) conflict(key, value []byte) error {
-	d := Decoder{Rest: value}
+	d := artifact.Decoder{Rest: value}
 	a, b := d.Bytes(), d.Bytes()
 	var committed, refused artifact.Manifest
 	if err := errors.Join(d.End(), committed.UnmarshalBinary(a), refused.UnmarshalBinary(b)); err != nil {
@@ -371,18 +388,24 @@ func (k *checker) tree() error {
 	}
 
 	if now, err := k.tx.clock(); err != nil || tree.size > 0 && now < last.at() {
-		if err := k.bad("the catalog's clock shows %d µs, and leaf %d is of %d µs (%v)", now, last.seq, last.at(), err); err != nil {
+		err := k.bad("the catalog's clock shows %d µs, and leaf %d is of %d µs (%v)",
+			now, last.seq, last.at(), err)
+		if err != nil {
 			return err
 		}
 	}
 
 	have, err := k.tx.merkle()
 	if err != nil || !bytes.Equal(have.encode(), tree.encode()) {
-		if err := k.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v (%v)", tree.size, tree.root(), have.size, have.root(), err); err != nil {
+		err := k.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v (%v)",
+			tree.size, tree.root(), have.size, have.root(), err)
+		if err != nil {
 			return err
 		}
 	}
-	for _, n := range []struct{ key, bucket []byte }{{keyManifests, bucketManifests}, {keyConflicts, bucketConflicts}} {
+
+	counters := []struct{ key, bucket []byte }{{keyManifests, bucketManifests}, {keyConflicts, bucketConflicts}}
+	for _, n := range counters {
 		if have, want := k.tx.number(n.key), int64(k.held[string(n.bucket)]); have != want {
 			if err := k.bad("the catalog counts %d %s, and holds %d", have, n.key, want); err != nil {
 				return err

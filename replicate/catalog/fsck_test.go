@@ -127,9 +127,9 @@ func TestCheckFindsDamage(t *testing.T) {
 		"count of conflicts":            {func(s Tx) error { return s.count(keyConflicts) }, "counts 2 conflicts, and holds 1"},
 		"conflict cut short":            {change(bucketConflicts, nil, func(v []byte) []byte { return v[:len(v)-1] }), "conflict"},
 		"conflict of equals": {change(bucketConflicts, nil, func(v []byte) []byte {
-			d := Decoder{Rest: v}
+			d := artifact.Decoder{Rest: v}
 			a := d.Bytes()
-			return AppendString(AppendString(nil, a), a)
+			return artifact.AppendString(artifact.AppendString(nil, a), a)
 		}), "do not contradict"},
 		"evidence turned":       {change(bucketForks, nil, func(v []byte) []byte { v[80] ^= 1; return v }), "evidence of a fork"},
 		"evidence cut short":    {change(bucketForks, nil, func(v []byte) []byte { return v[:9] }), "evidence of a fork"},
@@ -234,7 +234,7 @@ func TestRootIsTheTreeOfChanges(t *testing.T) {
 	m, _ := fullMachine(t)
 	seq, root := m.catalog.Root()
 	var tree compact
-	if err := m.catalog.view(func(s Tx) error {
+	if err := m.catalog.View(func(s Tx) error {
 		return s.bucket(bucketLeaves).ForEach(func(_, v []byte) error {
 			tree.add(tlog.Hash(v[:tlog.HashSize]))
 			return nil

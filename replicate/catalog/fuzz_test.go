@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"modmirror/mirror/artifact"
 )
 
 // FuzzSnapshot receives arbitrary bytes, or a real snapshot with a flipped bit. The snapshot is
@@ -56,7 +58,7 @@ func committedRows(dump string) string {
 func FuzzRows(f *testing.F) {
 	m := privateMachine(f)
 	buckets := slices.Concat(buckets, privateBuckets)
-	if err := m.catalog.view(func(s Tx) error {
+	if err := m.catalog.View(func(s Tx) error {
 		for i, name := range buckets {
 			if err := s.bucket(name).ForEach(func(k, v []byte) error { f.Add(i, bytes.Clone(k), bytes.Clone(v)); return nil }); err != nil {
 				return err
@@ -107,7 +109,7 @@ func rewritten(t *testing.T, bucket, k, v []byte) (again []byte, ok bool) {
 			again, encErr = appendFork([]byte{map[bool]byte{true: 1}[row.acked]}, row.Fork)
 		}
 	case string(bucketListings):
-		d := Decoder{Rest: v}
+		d := artifact.Decoder{Rest: v}
 		l := decodeListing(&d)
 		if err = d.End(); err == nil {
 			again, encErr = appendListing(nil, l)

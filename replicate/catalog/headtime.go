@@ -48,7 +48,8 @@ func (s checksums) checkHeadTime(db string, h headRow) error {
 		return nil // the check of the previous head reports it
 	}
 	if ok && h.at().Before(before.at()) {
-		return fmt.Errorf("it was committed at %v, and the one before it, with %d records, at %v", h.at(), before.N, before.at())
+		return fmt.Errorf("it was committed at %v, and the one before it, with %d records, at %v",
+			h.at(), before.N, before.at())
 	}
 
 	now, err := s.tx.clock()

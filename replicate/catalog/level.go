@@ -7,24 +7,33 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"modmirror/mirror/artifact"
 )
 
 // The feature level selects the rules by which all nodes apply entries. It is stored in the
 // catalog, begins at 1, and only rises, by a command in the log. Every addition to Apply belongs
 // to a level, and its commands are not proposed below that level:
 //
-//	1  the kinds up to kindHold, and kindLevel. A new cluster has it until all founders have registered.
-//	4  the kinds up to kindRebalance. A change has a time, which is a part of its leaf.
-//	5  the kinds up to kindUsed. The cluster has a log of its own for private modules, and tokens of readers. Their buckets are made when the level rises.
-//	   A tree head has a time.
-//	6  the kinds up to kindPolicy. Versions can be removed, and zips dropped (retention.go). The cluster has a policy (policy.go).
-//	7  the kinds up to kindRetire. The cluster's own log can be signed, and have public versions (ownnames.go, ownpublic.go).
-//	8  the kinds up to kindOwnership. Malware can be blocked (blocks.go), and public versions adopted or disowned (ownership.go).
-//	9  the kinds up to kindDecide. People have personal tokens and sessions (owned.go), and tokens can be rotated and swept.
-//	   People can ask for waivers (waivers.go), and a waiver of the policy can have the key except.
-//	10 the kinds up to kindOwnBucket. The catalog records which blobs are in a bucket, and the cluster's predecessors (bucket.go).
-//	11 the kinds up to kindAdoptRules. The cluster can have a signing key, tokens for edges, and the rules of another cluster (sites.go).
-//	12 all kinds. The tokens of a person have the claims of the last sign-in (claims.go).
+//	1   Command kinds up to kindHold, and kindLevel. A new cluster stays at this level until all
+//	    founders have registered.
+//	4   Up to kindRebalance. A change has a time, which is a part of its leaf.
+//	5   Up to kindUsed. The cluster has its own log for private modules, and tokens for readers.
+//	    Their buckets are made when the level rises. A tree head has a time.
+//	6   Up to kindPolicy. Versions can be removed, and zips dropped (retention.go). The cluster
+//	    has a policy (policy.go).
+//	7   Up to kindRetire. The own log can be signed (ownnames.go), and can contain public
+//	    versions (ownpublic.go).
+//	8   Up to kindOwnership. Malware can be blocked (blocks.go), and public versions adopted or
+//	    disowned (ownership.go).
+//	9   Up to kindDecide. People have personal tokens and sessions (owned.go), and tokens can be
+//	    rotated and swept. People can ask for waivers (waivers.go), and a waiver in the policy can
+//	    have the key "except".
+//	10  Up to kindOwnBucket. The catalog records which blobs are in a bucket, and the cluster's
+//	    predecessors (bucket.go).
+//	11  Up to kindAdoptRules. The cluster can have a signing key, tokens for edges, and the rules
+//	    of another cluster (sites.go).
+//	12  All kinds. The tokens of a person have the claims of the last sign-in (claims.go).
 //
 // A node registers the level that it supports. The leader raises the level to the highest one that
 // all members and registered nodes support, reachable or not, and Apply checks that again. A node
@@ -107,7 +116,7 @@ func (c LevelCommand) encode(b []byte) ([]byte, error) {
 	if c.Level < 0 {
 		return nil, errors.New("level out of range")
 	}
-	return AppendString(binary.AppendUvarint(b, uint64(c.Level)), c.By), nil
+	return artifact.AppendString(binary.AppendUvarint(b, uint64(c.Level)), c.By), nil
 }
 
 // Level returns the feature level of the cluster.
@@ -159,7 +168,7 @@ func checkLevelRow(v []byte) error {
 func (s nodeTable) applyLevel(c LevelCommand) (Result, error) {
 	have := s.Level()
 	if c.Level <= int64(have) {
-		return Result{}, nil // raised before; it is never lowered
+		return Result{}, nil // the level never falls
 	}
 
 	waits, err := s.LevelWaits(int(min(c.Level, 1<<30)), c.By)

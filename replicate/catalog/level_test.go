@@ -17,7 +17,7 @@ import (
 
 func levelIn(t *testing.T, c *DB) (level int) {
 	t.Helper()
-	if err := c.view(func(s Tx) error { level = s.Level(); return s.CheckConfig() }); err != nil {
+	if err := c.View(func(s Tx) error { level = s.Level(); return s.CheckConfig() }); err != nil {
 		t.Fatal(err)
 	}
 	return level

@@ -8,7 +8,7 @@ import (
 // ListedBelow returns the first [MaxModules] paths below a module path that have a listing.
 func (c *Reader) ListedBelow(ctx context.Context, path string) (paths []string, err error) {
 	prefix := []byte(path + "/")
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		cur := s.bucket(bucketListings).Cursor()
 		for k, _ := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(paths) < MaxModules; k, _ = cur.Next() {
 			paths = append(paths, string(k))

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// compact is the right edge of an append-only Merkle tree (RFC 6962 §2.1). It holds the size and
-// the roots of the complete subtrees, largest first, one for each one-bit of size. Appending needs
-// nothing else.
+// compactTree is the right edge of an append-only Merkle tree (RFC 6962 §2.1). It holds the size
+// and the roots of the complete subtrees, largest first, one for each one-bit of size. Appending
+// needs nothing else.
 type compact struct {
 	size  int64
 	nodes []tlog.Hash
@@ -70,7 +70,7 @@ func parseCompact(b []byte) (c compact, err error) {
 // RootAt returns the root of the first seq leaves. It reads all of them.
 func (c *Reader) RootAt(ctx context.Context, seq int64) (tlog.Hash, error) {
 	var tree compact
-	err := c.read(ctx, func(s Tx) error {
+	err := c.Read(ctx, func(s Tx) error {
 		cur := s.bucket(bucketLeaves).Cursor()
 		for k, v := cur.First(); tree.size < seq; k, v = cur.Next() {
 			if n, err := leafSeq(k); err != nil || n != tree.size || len(v) < tlog.HashSize {
@@ -105,10 +105,10 @@ func (r *Roots) At(seq int64) (tlog.Hash, bool) {
 func (r *Roots) Follow(c *DB) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return c.view(r.followIn)
+	return c.View(r.followIn)
 }
 
-// followIn requires the caller to hold mu.
+// followIn is Follow within a transaction. The caller must hold mu.
 func (r *Roots) followIn(s Tx) error {
 	now, err := s.merkle()
 	if err != nil {

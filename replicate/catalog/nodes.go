@@ -23,13 +23,13 @@ type Peer struct {
 	Boot    string `json:"boot"`            // random ID of the current boot
 	Starts  uint64 `json:"starts"`          // how often its data directory was opened
 	Held    bool   `json:"held"`            // demoted; gets no vote until an operator promotes it
-	Level   int    `json:"level,omitempty"` // the highest feature level that it supports; 0: 1
+	Level   int    `json:"level,omitempty"` // the highest feature level that it supports; 0 means 1
 
-	// EarlierBoots has the IDs of the previous boots, joined by commas; "": not known. It is not
-	// stored.
+	// EarlierBoots has the IDs of the previous boots, joined by commas, or "" if they are unknown.
+	// It is not stored.
 	EarlierBoots string `json:"-"`
 
-	Member bool `json:"member"` // raft replicates to it
+	Member bool `json:"member"` // the node is in the Raft configuration
 	Voter  bool `json:"voter"`
 	Leader bool `json:"leader"` // as far as this node knows
 }
@@ -66,12 +66,12 @@ const (
 func appendPeer(b []byte, p Peer) []byte {
 	b = appendFlag(binary.AppendUvarint(append(b, rowFormat), p.Starts), p.Held)
 	for _, f := range []string{p.Name, p.Address, p.Zone, p.Role, p.markedVersion(), p.Boot} {
-		b = AppendString(b, f)
+		b = artifact.AppendString(b, f)
 	}
 	return b
 }
 
-func decodePeer(d *Decoder, id string) (p Peer) {
+func decodePeer(d *artifact.Decoder, id string) (p Peer) {
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of the node table", f, rowFormat))
 	}
@@ -86,7 +86,7 @@ func decodePeer(d *Decoder, id string) (p Peer) {
 }
 
 func parsePeer(k, v []byte) (Peer, error) {
-	d := Decoder{Rest: v}
+	d := artifact.Decoder{Rest: v}
 	p := decodePeer(&d, strings.TrimPrefix(string(k), nodePrefix))
 	if err := d.End(); err != nil {
 		return Peer{}, err
@@ -102,8 +102,10 @@ func (p Peer) Check() error {
 	if !validName(p.ID) || strings.ContainsAny(p.ID, "@/") {
 		return fmt.Errorf("malformed id %.100q of a node: %w", p.ID, artifact.ErrRefused)
 	}
-	if !validName(p.Name) || !validName(p.Boot) || p.Starts == 0 || p.Starts > 1<<62 {
-		return fmt.Errorf("node %s has the malformed name %.100q, boot %.100q or starts %d: %w", p.ID, p.Name, p.Boot, p.Starts, artifact.ErrRefused)
+	validStarts := p.Starts > 0 && p.Starts <= 1<<62
+	if !validName(p.Name) || !validName(p.Boot) || !validStarts {
+		return fmt.Errorf("node %s has the malformed name %.100q, boot %.100q or starts %d: %w",
+			p.ID, p.Name, p.Boot, p.Starts, artifact.ErrRefused)
 	}
 	if p.Role != RoleVoter && p.Role != RoleReplica {
 		return fmt.Errorf("node %s has the unknown role %.100q: %w", p.ID, p.Role, artifact.ErrRefused)
@@ -111,7 +113,8 @@ func (p Peer) Check() error {
 
 	for _, f := range []string{p.Address, p.Zone, p.markedVersion()} {
 		if f != "" && !validName(f) || strings.Contains(p.Version, levelMark) {
-			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w", p.ID, f, artifact.ErrRefused)
+			return fmt.Errorf("node %s has the malformed address, zone or version %.100q: %w",
+				p.ID, f, artifact.ErrRefused)
 		}
 	}
 	return nil
@@ -145,7 +148,8 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 		return bad, nil
 	}
 	if s.Gone(p.ID) {
-		return fmt.Errorf("node %s (%s): %w; to use its machine again, run modmirror cluster reset --keep-blobs and start it with --join", p.Name, p.ID, ErrRemoved), nil
+		return fmt.Errorf("node %s (%s): %w; to use its machine again, run modmirror cluster reset --keep-blobs and start it with --join",
+			p.Name, p.ID, ErrRemoved), nil
 	}
 	if level := s.Level(); p.supports() < level {
 		return fmt.Errorf("node %s (%s, %s) supports level %d, and the cluster is at level %d: %w; start the version that ran there before, or a later one (docs/upgrade.md)",
@@ -156,7 +160,8 @@ func (s nodeTable) CheckPeer(p Peer) (bad, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if ok && (p.Starts < old.Starts || p.Starts == old.Starts && p.Boot != old.Boot) {
+	superseded := p.Starts < old.Starts || p.Starts == old.Starts && p.Boot != old.Boot
+	if ok && superseded {
 		return fmt.Errorf("node %s (%s), start %d: %w (start %d, last at %s); stop the copy, or if its disk was restored from a backup: modmirror cluster remove %s, then start with an empty data directory",
 			p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address, old.Name), nil
 	}
@@ -196,7 +201,9 @@ func (s nodeTable) applyForget(id string) (Result, error) {
 		return refused("malformed id %.100q of a node", id), nil
 	}
 	b := s.bucket(bucketConfig)
-	return Result{Peers: true}, errors.Join(b.Delete([]byte(nodePrefix+id)), b.Put([]byte(gonePrefix+id), []byte{rowFormat}))
+	return Result{Peers: true}, errors.Join(
+		b.Delete([]byte(nodePrefix+id)),
+		b.Put([]byte(gonePrefix+id), []byte{rowFormat}))
 }
 
 func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
@@ -212,14 +219,16 @@ func (s nodeTable) applyHold(c HoldCommand) (Result, error) {
 // [ErrNameTaken] or [ErrTooOld].
 func (c *Reader) Check(p Peer) error {
 	var bad error
-	err := c.view(func(s Tx) (err error) {
-		if bad, err = s.CheckPeer(p); bad != nil || err != nil {
+	err := c.View(func(s Tx) (err error) {
+		bad, err = s.CheckPeer(p)
+		if bad != nil || err != nil {
 			return err
 		}
 
 		old, ok, err := s.Peer(p.ID)
 		if ok && !p.follows(old) {
-			bad = fmt.Errorf("node %s (%s), start %d: %w: start %d, last at %s, is not in this directory's history", p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address)
+			bad = fmt.Errorf("node %s (%s), start %d: %w: start %d, last at %s, is not in this directory's history",
+				p.Name, p.ID, p.Starts, ErrClone, old.Starts, old.Address)
 		}
 		return err
 	})
@@ -244,7 +253,9 @@ type RebalanceCommand struct{ To string }
 
 func (RebalanceCommand) kind() byte { return kindRebalance }
 
-func (c RebalanceCommand) encode(b []byte) ([]byte, error) { return AppendString(b, c.To), nil }
+func (c RebalanceCommand) encode(b []byte) ([]byte, error) {
+	return artifact.AppendString(b, c.To), nil
+}
 
 // Rebalancing returns the ID of the node to which a vote is being moved, or "".
 func (s nodeTable) Rebalancing() string { return string(s.bucket(bucketConfig).Get(keyRebalance)) }

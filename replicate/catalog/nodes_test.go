@@ -60,7 +60,7 @@ func TestRegister(t *testing.T) {
 		if after := stripApplied(dump(t, m.catalog)); err != nil && after != before {
 			t.Errorf("%s: refused, and the catalog changed", tt.name)
 		}
-		if err := m.catalog.view(func(s Tx) error { return s.CheckConfig() }); err != nil {
+		if err := m.catalog.View(func(s Tx) error { return s.CheckConfig() }); err != nil {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
@@ -70,7 +70,7 @@ func TestRegister(t *testing.T) {
 func table(t *testing.T, c *DB, want ...string) {
 	t.Helper()
 	var got []string
-	if err := c.view(func(s Tx) error {
+	if err := c.View(func(s Tx) error {
 		all, err := s.Peers()
 		for _, p := range all {
 			got = append(got, p.ID)
@@ -90,7 +90,7 @@ func TestHold(t *testing.T) {
 	p.Starts++
 	m.apply(RegisterCommand{p}, HoldCommand{"nobody", true})
 	held := func() (held bool) {
-		if err := m.catalog.view(func(s Tx) error {
+		if err := m.catalog.View(func(s Tx) error {
 			p, ok, err := s.Peer(p.ID)
 			held = ok && p.Held && p.Starts == 4
 			return err

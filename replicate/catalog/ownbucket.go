@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"strings"
 
 	"modmirror/mirror/artifact"
@@ -14,10 +13,10 @@ import (
 // it signs them (package sumdb/own). Apply keeps the rules that must also hold on nodes without the
 // key:
 //
-//   - A bound name takes only heads that are in its bucket.
-//   - A restored cluster appends no record of its own while it has an inherited name that is bound.
-//     It first adopts the records that it lacks. A head that is in the bucket ends this wait.
-//   - An adopted private record has no manifest at first. The index holds its sums until then.
+//   - For a bound name, Apply accepts only heads that were written to its bucket.
+//   - If a restored cluster has inherited a bound name, it first adopts the missing records from
+//     the bucket. It appends no new record until it has committed a head that is in the bucket.
+//   - An adopted private record may have no manifest yet. The index still leads to its sums.
 
 type (
 	// OwnBindCommand binds an active name to a bucket, whose newest segment has the number Segment.
@@ -26,7 +25,7 @@ type (
 		Segment      int64
 	}
 
-	// OwnReleaseCommand ends the binding of a name, because Segment has ended its chain.
+	// OwnReleaseCommand ends the binding of a name. Segment is the last segment in its bucket.
 	OwnReleaseCommand OwnBindCommand
 
 	// AdoptCommand appends consecutive records that the earlier cluster wrote to a bucket. The
@@ -47,18 +46,18 @@ func (OwnReleaseCommand) kind() byte { return kindOwnBucket }
 func (AdoptCommand) kind() byte      { return kindOwnBucket }
 
 func (c OwnBindCommand) encode(b []byte) ([]byte, error) {
-	return appendBinding(AppendString(append(b, opBind), c.Name), c.Bucket, c.Segment)
+	return appendBinding(artifact.AppendString(append(b, opBind), c.Name), c.Bucket, c.Segment)
 }
 
 func (c OwnReleaseCommand) encode(b []byte) ([]byte, error) {
-	return appendBinding(AppendString(append(b, opRelease), c.Name), c.Bucket, c.Segment)
+	return appendBinding(artifact.AppendString(append(b, opRelease), c.Name), c.Bucket, c.Segment)
 }
 
 func appendBinding(b []byte, bucket string, segment int64) ([]byte, error) {
 	if bucket == "" || len(bucket) > maxKey || segment < 0 {
 		return nil, errors.New("bucket or segment out of range")
 	}
-	return appendInts(AppendString(b, bucket), segment), nil
+	return appendInts(artifact.AppendString(b, bucket), segment), nil
 }
 
 func (c AdoptCommand) encode(b []byte) ([]byte, error) {
@@ -68,14 +67,14 @@ func (c AdoptCommand) encode(b []byte) ([]byte, error) {
 			return nil, errors.New("record out of range")
 		}
 		for _, text := range []string{l.Module.Path, l.Module.Version, l.ZipSum, l.ModSum, l.Source.Database} {
-			b = AppendString(b, text)
+			b = artifact.AppendString(b, text)
 		}
 		b = appendInts(b, l.Source.ID, l.Source.TreeSize, l.ID)
 	}
 	return b, nil
 }
 
-func decodeOwnBucket(d *Decoder) Command {
+func decodeOwnBucket(d *artifact.Decoder) Command {
 	switch op := d.Byte(); op {
 	case opBind:
 		return OwnBindCommand{d.Text(), d.Text(), d.Int()}
@@ -88,18 +87,19 @@ func decodeOwnBucket(d *Decoder) Command {
 	case opAdopt:
 		var c AdoptCommand
 		for n := d.Int(); n > 0 && d.Err == nil; n-- {
-			c.Records = append(c.Records, artifact.Logged{Module: decodeModule(d), ZipSum: d.Text(), ModSum: d.Text(),
-				Source: artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()}, ID: d.Int()})
+			c.Records = append(c.Records, artifact.Logged{
+				Module: decodeModule(d),
+				ZipSum: d.Text(),
+				ModSum: d.Text(),
+				Source: artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()},
+				ID:     d.Int(),
+			})
 		}
 		return c
 	default:
 		d.Fail("unknown operation %d", op)
 		return nil
 	}
-}
-
-func stale(format string, args ...any) Result {
-	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrStale)...)}
 }
 
 func (s ownDB) applyBind(c OwnBindCommand) (Result, error) {
@@ -128,16 +128,18 @@ func (s ownDB) applyRelease(c OwnReleaseCommand) (Result, error) {
 	return s.putName(key, n)
 }
 
-// checkBinding returns an error unless the bucket of h is the one that last needs. A head that is
-// in a bucket also binds an inherited name.
+// checkBinding returns an error unless the new head h is in the bucket to which its name, last, is
+// bound. An inherited name without a bucket accepts any head, which then binds it.
 func checkBinding(last artifact.OwnName, h artifact.OwnHead) error {
-	if h.Bucket == last.Bucket && h.Segment >= last.Segment || last.Bucket == "" && last.Inherited {
+	continues := h.Bucket == last.Bucket && h.Segment >= last.Segment
+	mayBind := last.Bucket == "" && last.Inherited
+	if continues || mayBind {
 		return nil
 	}
 	return stale("the head of %s is not in the bucket of that name", last.Name).Err
 }
 
-// checkAppend refuses a new record while the log waits for those in a bucket.
+// checkAppend refuses a new record while a restored cluster has yet to adopt records from a bucket.
 func (s ownDB) checkAppend() (Result, error) {
 	if s.tx.Level() < bucketLevel {
 		return Result{}, nil
@@ -179,8 +181,9 @@ func (s ownDB) adopt(l artifact.Logged) (Result, error) {
 	if err := cmp.Or(errManifest, errIndex); err != nil {
 		return Result{}, err
 	}
-	if isPublished && !hasSums(l, published.ZipSum, published.ModSum) ||
-		isIndexed && !hasSums(l, first.ZipSum, first.ModSum) {
+	contradictsManifest := isPublished && !hasSums(l, published.ZipSum, published.ModSum)
+	contradictsLog := isIndexed && !hasSums(l, first.ZipSum, first.ModSum)
+	if contradictsManifest || contradictsLog {
 		return refused("record %d from the bucket has other sums than this cluster has for its version", l.ID), nil
 	}
 

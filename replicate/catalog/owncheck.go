@@ -18,7 +18,7 @@ func (k *checker) logRow(key, value []byte) error {
 	return nil
 }
 
-// logRecord returns nil for a row of bucketLog that is an undamaged record.
+// logRecord returns an error unless a row of bucketLog is an undamaged record.
 func logRecord(key, value []byte) error {
 	_, err := parseLogRow(key, value)
 	return err
@@ -43,21 +43,28 @@ func (s ownDB) checkRow(key, value []byte) error {
 	case row.ID > 0 && s.tx.bucket(bucketLog).Get(bigEndian(row.ID-1)) == nil:
 		return errors.New("the record before it is missing")
 	}
-	if hashes, err := tlog.StoredHashes(row.ID, row.Text(), tree); err != nil || !slices.Equal(hashes[1:], row.subtrees) {
+
+	hashes, err := tlog.StoredHashes(row.ID, row.Text(), tree)
+	if err != nil || !slices.Equal(hashes[1:], row.subtrees) {
 		return cmp.Or(err, errors.New("the records do not lead to its hashes"))
 	}
 	return s.checkVouched(row)
 }
 
-// checkVouched compares a record with the rest of the catalog. The proof of a version that was only looked up is not kept: it would be four
-// times as large as the record.
+// checkVouched compares a record with the rest of the catalog. It cannot check the proof of a
+// version that was only looked up. That proof is not stored, because it is four times as large as
+// the record.
 func (s ownDB) checkVouched(row logRow) error {
 	l := row.Logged
 	m, published, err := s.tx.manifest(moduleKey(l.Module))
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case published && !hasSums(l, m.ZipSum, m.ModSum), l.IsPrivate() && !row.adopted && (!m.Record.IsOwn() || m.Record.ID != l.ID):
+	}
+
+	needsManifest := l.IsPrivate() && !row.adopted
+	hasManifest := m.Record.IsOwn() && m.Record.ID == l.ID
+	switch {
+	case published && !hasSums(l, m.ZipSum, m.ModSum), needsManifest && !hasManifest:
 		return fmt.Errorf("no manifest has the sums %.300q", l.Text())
 	case row.adopted:
 		if first, _, err := s.tx.ownTree().indexed(l.Module); !hasSums(l, first.ZipSum, first.ModSum) {
@@ -69,7 +76,8 @@ func (s ownDB) checkVouched(row logRow) error {
 	}
 
 	if _, ok, err := s.tx.checksums().head(l.Source.Database, l.Source.TreeSize); !ok {
-		return cmp.Or(err, fmt.Errorf("the head of %.300q with %d records is not committed", l.Source.Database, l.Source.TreeSize))
+		return cmp.Or(err, fmt.Errorf("the head of %.300q with %d records is not committed",
+			l.Source.Database, l.Source.TreeSize))
 	}
 	if indexed, _, err := s.tx.ownTree().indexed(l.Module); indexed != l {
 		return cmp.Or(err, errors.New("the index does not lead to it"))
@@ -78,15 +86,26 @@ func (s ownDB) checkVouched(row logRow) error {
 }
 
 func (k *checker) indexRow(key, _ []byte) error {
-	_, _, err := k.tx.ownTree().neighbors(append(bytes.Clone(key), 0))
-	if err == nil && !bytes.Equal(key, keyIndexStart) {
-		var row logRow
-		if row, err = k.tx.ownTree().row(indexID(key)); err == nil && (row.IsPrivate() && !row.adopted || !bytes.HasPrefix(key, indexHash(row.Module))) {
-			err = errors.New("its record is of another version")
-		}
-	}
-	if err != nil {
+	if err := k.tx.ownTree().checkIndexRow(key); err != nil {
 		return k.bad("index row %x: %w", key, err)
+	}
+	return nil
+}
+
+// checkIndexRow checks a row of bucketIndex, and the record that it points to.
+func (s ownTree) checkIndexRow(key []byte) error {
+	_, _, err := s.neighbors(append(bytes.Clone(key), 0))
+	if err != nil || bytes.Equal(key, keyIndexStart) {
+		return err
+	}
+
+	row, err := s.row(indexID(key))
+	if err != nil {
+		return err
+	}
+	belongsInIndex := !row.IsPrivate() || row.adopted
+	if !belongsInIndex || !bytes.HasPrefix(key, indexHash(row.Module)) {
+		return errors.New("its record is of another version")
 	}
 	return nil
 }
@@ -108,13 +127,17 @@ func (k *checker) nameRow(key, _ []byte) error {
 	return nil
 }
 
-// lacksName returns a name of have that is missing or older in s, or "".
+// lacksName returns a name of the own log that is missing in s, or older there than in the catalog
+// have. It returns "" if there is none.
 func (s ownDB) lacksName(have ownDB) string {
 	known, _ := have.names() // damaged rows are repaired by the received catalog
 	got, _ := s.names()
 
 	for i, n := range known {
-		if i >= len(got) || got[i].Key != n.Key || got[i].Tree.N < n.Tree.N || n.Retired && !got[i].Retired {
+		if i >= len(got) || got[i].Key != n.Key {
+			return n.Name
+		}
+		if got[i].Tree.N < n.Tree.N || n.Retired && !got[i].Retired {
 			return n.Name
 		}
 	}

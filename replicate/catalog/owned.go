@@ -62,7 +62,7 @@ func IsOwnedSecret(credential string) bool {
 	return strings.HasPrefix(credential, personalMark) || strings.HasPrefix(credential, sessionMark)
 }
 
-// HashID returns the id of the owned token whose secret has a hash.
+// HashID returns the ID of an owned token, given the hash of its secret.
 func HashID(hash [sha256.Size]byte) string { return hex.EncodeToString(hash[:8]) }
 
 // Holder returns the name under which t acts, such as "token ci" or "person alice@example.com". It
@@ -87,9 +87,9 @@ func OwnerOf(person string) string { return personPrefix + person }
 
 const personBytes = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._@+-:/"
 
-// PersonName returns the name of the person that a provider's claim names. It writes unusual bytes
-// as in a URL, and replaces the end of a long claim by a hash. So a name is one word of ASCII, and
-// different claims have different names.
+// PersonName turns a claim of the identity provider into the name of a person. It escapes unusual
+// bytes as in a URL, and replaces the end of a long claim by a hash. So a name is one word of
+// ASCII, and different claims have different names.
 func PersonName(claim string) string {
 	var name []byte
 	for _, c := range []byte(claim) {
@@ -139,15 +139,20 @@ func Label(text string) string {
 
 // checkOwned returns an error that matches [artifact.ErrPolicy] if the owned token t is malformed.
 func (t Token) checkOwned() error {
+	read := strings.Join(t.Read, ",")
+	hasCIFields := t.Kind == CI || t.Name != "" || t.By != ""
+	validLabel := len(t.Label) <= maxLabel && isPlain(t.Label)
+	validParent := len(t.Parent) <= len(t.ID()) && isPlain(t.Parent)
+
 	var fault string
-	switch read := strings.Join(t.Read, ","); {
-	case t.Kind == CI || t.Name != "" || t.By != "" || !IsHolder(t.Owner):
+	switch {
+	case hasCIFields || !IsHolder(t.Owner):
 		fault = "it has no valid owner"
 	case len(read) > MaxOwnedRead:
 		fault = fmt.Sprintf("its %d read patterns have more than %d bytes together", len(t.Read), MaxOwnedRead)
-	case !isPlain(read) || len(t.Read) > 0 && strings.Count(read, ",") != len(t.Read)-1:
+	case !arePlainPatterns(t.Read):
 		fault = "a read pattern has a comma or a control character"
-	case len(t.Label) > maxLabel || !isPlain(t.Label) || len(t.Parent) > len(t.ID()) || !isPlain(t.Parent):
+	case !validLabel || !validParent:
 		fault = "its label or parent is malformed"
 	case len(t.Claims) > MaxClaims:
 		fault = fmt.Sprintf("its claims have more than %d bytes", MaxClaims)
@@ -159,22 +164,25 @@ func (t Token) checkOwned() error {
 	return fmt.Errorf("invalid %s token of %.200q: %s: %w", t.Kind, t.Owner, fault, artifact.ErrPolicy)
 }
 
-// Rows of bucket e:
+// Rows of bucketOwned:
 //
-//	<id>  a row as in bucket a, without name and creator; byte kind, strings owner, label and parent,
-//	      and the string claims unless it is empty
+//	<id>  a row as in bucketTokens, without name and creator; byte kind, strings owner, label and
+//	      parent, and the string claims unless it is empty
 //
-// Rows of bucket g:
+// Rows of bucketOwners:
 //
 //	<owner> \0 <id>  byte kind
 //	<owner> \0       8 bytes, nanoseconds since 1970 at which all tokens of the owner were revoked
 
 func appendOwned(b []byte, t Token) ([]byte, error) {
 	b, err := appendToken(b, t)
-	return AppendString(AppendString(AppendString(append(b, byte(t.Kind)), t.Owner), t.Label), t.Parent), err
+	b = append(b, byte(t.Kind))
+	b = artifact.AppendString(b, t.Owner)
+	b = artifact.AppendString(b, t.Label)
+	return artifact.AppendString(b, t.Parent), err
 }
 
-func decodeOwned(d *Decoder) Token {
+func decodeOwned(d *artifact.Decoder) Token {
 	t := decodeToken(d)
 	if kind := TokenKind(d.Byte()); kind <= Rotated {
 		t.Kind = kind
@@ -186,7 +194,7 @@ func decodeOwned(d *Decoder) Token {
 }
 
 func parseOwned(id, row []byte) (Token, error) {
-	d := Decoder{Rest: row}
+	d := artifact.Decoder{Rest: row}
 	t := decodeOwned(&d)
 	if len(d.Rest) > 0 {
 		t.Claims = d.Text()
@@ -194,7 +202,9 @@ func parseOwned(id, row []byte) (Token, error) {
 	if err := d.End(); err != nil {
 		return Token{}, err
 	}
-	if again, err := appendOwned(nil, t); err != nil || !bytes.Equal(appendClaims(again, t), row) || t.ID() != string(id) {
+
+	again, err := appendOwned(nil, t)
+	if err != nil || !bytes.Equal(appendClaims(again, t), row) || t.ID() != string(id) {
 		return Token{}, fmt.Errorf("not in canonical form (%v)", err)
 	}
 	return t, t.checkOwned()
@@ -202,7 +212,7 @@ func parseOwned(id, row []byte) (Token, error) {
 
 func ownerKey(owner, id string) []byte { return []byte(owner + "\x00" + id) }
 
-// owned has the rules and rows of owned tokens.
+// owned reads and changes personal tokens, sessions and rotated tokens in a transaction.
 type owned struct{ tx Tx }
 
 func (s owned) token(id string) (t Token, ok bool, err error) {
@@ -225,7 +235,7 @@ func (s owned) of(owner string) (all []Token, err error) {
 
 	for key := range withPrefix(b, prefix) {
 		if len(key) == len(prefix) {
-			continue
+			continue // the row with the time of the owner's revocation
 		}
 		t, ok, err := s.token(string(key[len(prefix):]))
 		if err != nil {
@@ -290,10 +300,14 @@ func (k *checker) ownedRow(id, row []byte) error {
 
 func (k *checker) ownerRow(key, value []byte) error {
 	owner, id, ok := strings.Cut(string(key), "\x00")
-	if !ok || !IsHolder(owner) || id == "" && len(value) != 8 {
+	badRevocation := id == "" && len(value) != 8
+	if !ok || !IsHolder(owner) || badRevocation {
 		return k.bad("owner %q: malformed row", key)
 	}
-	if t, ok, err := (owned{k.tx}).token(id); id != "" && err == nil && (!ok || t.Owner != owner) {
+
+	t, ok, err := owned{k.tx}.token(id)
+	missing := !ok || t.Owner != owner
+	if id != "" && err == nil && missing {
 		return k.bad("owner %q: its token is not there", key)
 	}
 	return nil

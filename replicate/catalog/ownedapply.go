@@ -13,8 +13,8 @@ import (
 )
 
 type (
-	// IssueCommand adds a personal token or a session. It is no row of the audit and no change of
-	// the rules, unless it takes rights from older tokens.
+	// IssueCommand adds a personal token or a session. It adds a row to the audit, and counts as a
+	// change of the rules, only if it takes rights from older tokens.
 	//
 	// Without From, it is a sign-in at the provider. The owner's older tokens then lose the rights
 	// that Token lacks. With From, Token gets the owner and the read rights of that token, and is
@@ -26,10 +26,10 @@ type (
 		Began    time.Time         // start of a sign-in, which fails if the owner was revoked since
 	}
 
-	// RevokeOwnedCommand removes a token and all that were made with it.
+	// RevokeOwnedCommand removes a token and all tokens that were made with it.
 	RevokeOwnedCommand struct {
 		Owner string
-		ID    string    // "": all tokens of the owner, and sign-ins that have begun
+		ID    string    // "" revokes all tokens of the owner, and sign-ins in progress
 		At    time.Time // by the proposer's clock
 		By    string
 	}
@@ -61,34 +61,36 @@ func (c IssueCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Began) {
 		return nil, errors.New("beginning of a sign-in out of range")
 	}
-	c.Token.Edge = false // this kind is older than that role
+	c.Token.Edge = false // releases without edge tokens must be able to parse this command
 	b, err := appendOwned(b, c.Token)
-	b = appendInts(append(AppendString(b, c.From), c.FromHash[:]...), c.Began.UnixNano())
+	b = appendInts(append(artifact.AppendString(b, c.From), c.FromHash[:]...), c.Began.UnixNano())
 	return appendClaims(b, c.Token), err
 }
 
-func decodeIssue(d *Decoder) IssueCommand {
-	return IssueCommand{Token: decodeOwned(d), From: d.Text(), FromHash: d.hash(), Began: time.Unix(0, d.Int()).UTC()}
+func decodeIssue(d *artifact.Decoder) IssueCommand {
+	return IssueCommand{Token: decodeOwned(d), From: d.Text(), FromHash: decodeHash(d), Began: time.Unix(0, d.Int()).UTC()}
 }
 
 func (c RevokeOwnedCommand) encode(b []byte) ([]byte, error) {
-	return RevokeCommand{ID: c.ID, At: c.At, By: c.By}.encode(AppendString(b, c.Owner))
+	return RevokeCommand{ID: c.ID, At: c.At, By: c.By}.encode(artifact.AppendString(b, c.Owner))
 }
 
-func decodeRevokeOwned(d *Decoder) RevokeOwnedCommand {
+func decodeRevokeOwned(d *artifact.Decoder) RevokeOwnedCommand {
 	owner, c := d.Text(), decodeRevoke(d)
 	return RevokeOwnedCommand{Owner: owner, ID: c.ID, At: c.At, By: c.By}
 }
 
 func (c RotateCommand) encode(b []byte) ([]byte, error) {
-	c.Token.Edge = false // this kind is older than that role, which Apply takes from the row
+	// Releases without edge tokens must be able to parse this command. Apply copies Edge from the
+	// row.
+	c.Token.Edge = false
 	if c.Overlap < 0 || c.Overlap >= 1<<32 {
 		return nil, errors.New("overlap out of range")
 	}
 	return appendToken(appendInts(b, c.Overlap), c.Token)
 }
 
-func decodeRotate(d *Decoder) RotateCommand {
+func decodeRotate(d *artifact.Decoder) RotateCommand {
 	return RotateCommand{Overlap: d.Int(), Token: decodeToken(d)}
 }
 
@@ -115,10 +117,6 @@ func (s owned) apply(c Command) (Result, error) {
 	return Result{}, s.sweep(time.Unix(c.(SweepCommand).At, 0))
 }
 
-func denied(format string, args ...any) Result {
-	return Result{Err: fmt.Errorf(format+": %w", append(args, artifact.ErrPolicy)...)}
-}
-
 func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 	if c.Token.Claims != "" && s.tx.Level() < claimsLevel {
 		return refused("the claims of a sign-in need feature level %d", claimsLevel), nil
@@ -128,7 +126,8 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 	t.Used, t.Parent = time.Time{}, ""
 	if c.From != "" {
 		var ok bool
-		if t, ok, err = s.derive(t, c); err != nil || !ok {
+		t, ok, err = s.derive(t, c)
+		if err != nil || !ok {
 			return denied("the token or session that asks was revoked, or has expired; sign in again"), err
 		}
 	} else if !c.Began.After(s.revokedAt(t.Owner)) {
@@ -139,15 +138,18 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 	}
 
 	old, exists, err := tokens(s).anyToken(t.ID())
+	repeated := old.Hash == t.Hash && old.Owner == t.Owner && old.Kind == t.Kind
 	switch {
 	case err != nil:
 		return Result{}, err
-	case exists && old.Hash == t.Hash && old.Owner == t.Owner && old.Kind == t.Kind: // the command was repeated
+	case exists && repeated:
 		return Result{}, nil
 	case exists || t.Kind == Rotated:
 		return denied("this secret cannot be used; begin again with a new one"), nil
 	}
-	if res, err = s.makeRoom(t); err != nil || res.Err != nil {
+
+	res, err = s.makeRoom(t)
+	if err != nil || res.Err != nil {
 		return res, err
 	}
 	if c.From == "" {
@@ -164,25 +166,31 @@ func (s owned) applyIssue(c IssueCommand) (res Result, err error) {
 // derive gives t the owner, rights and parent that follow from the requesting token. ok is false if
 // that token is not valid, or belongs to an edge.
 //
-// A session passes on its own parent. So a personal token outlives the
-// session that approved it, but not a token that was pasted to sign in.
+// A token that is made with a session gets the parent of that session. So a personal token outlives
+// the session that approved it. It does not outlive a token that was pasted to start that session.
 func (s owned) derive(t Token, c IssueCommand) (_ Token, ok bool, err error) {
 	from, ok, err := tokens(s).anyToken(c.From)
-	if err != nil || !ok || from.Hash != c.FromHash || from.Expired(t.Created) || from.Edge {
+	if err != nil || !ok {
 		return t, false, err
 	}
-	t.Owner, t.Read, t.Admin = from.Holder(), from.Read, t.Admin && from.Admin
+	if from.Hash != c.FromHash || from.Expired(t.Created) || from.Edge {
+		return t, false, nil
+	}
+
+	t.Owner = from.Holder()
+	t.Read = from.Read
+	t.Admin = t.Admin && from.Admin
 	t.Claims = from.Claims
 
 	parent := from
-	if from.Kind == Session && from.Parent != "" {
-		if parent, ok, err = tokens(s).anyToken(from.Parent); err != nil || !ok {
+	if from.Kind == Session {
+		if from.Parent == "" {
+			return t, t.Kind == Personal, nil // a session must not prolong itself
+		}
+		parent, ok, err = tokens(s).anyToken(from.Parent)
+		if err != nil || !ok {
 			return t, false, err
 		}
-	} else if from.Kind == Session && t.Kind == Personal {
-		return t, true, nil
-	} else if from.Kind == Session { // a session must not prolong itself
-		return t, false, nil
 	}
 
 	t.Parent, t.Expires = parent.ID(), earlier(t.Expires, parent.Expires)
@@ -204,7 +212,12 @@ func (s owned) makeRoom(t Token) (Result, error) {
 		return Result{}, err
 	}
 	all = slices.DeleteFunc(all, func(o Token) bool { return o.Kind != t.Kind })
-	if t.Kind == Session && len(all) < MaxSessions || t.Kind != Session && len(all) < MaxPersonal {
+
+	limit := MaxPersonal
+	if t.Kind == Session {
+		limit = MaxSessions
+	}
+	if len(all) < limit {
 		return Result{}, nil
 	}
 
@@ -230,7 +243,9 @@ func (s owned) shrink(signIn Token) (Result, error) {
 		if admin == t.Admin && slices.Equal(read, t.Read) {
 			continue
 		}
-		n, t.Read, t.Admin = n+1, read, admin
+
+		n++
+		t.Read, t.Admin = read, admin
 		if err := s.put(t); err != nil {
 			return Result{}, err
 		}
@@ -248,16 +263,19 @@ func (s owned) shrink(signIn Token) (Result, error) {
 func commonPatterns(old, now []string) []string {
 	inOld, inNow := coveredBy(old), coveredBy(now)
 	common := slices.DeleteFunc(slices.Clone(old), func(p string) bool { return !inNow(p) })
-	inCommon, size := coveredBy(common), len(strings.Join(common, ","))
+
+	inCommon := coveredBy(common)
+	size := len(strings.Join(common, ","))
 	for _, p := range now {
 		if inOld(p) && !inCommon(p) && size+1+len(p) <= MaxOwnedRead {
-			common, size = append(common, p), size+1+len(p)
+			common = append(common, p)
+			size += 1 + len(p)
 		}
 	}
 	return common
 }
 
-// coveredBy returns a function that reports whether patterns has a pattern or a prefix of it.
+// coveredBy returns a function that reports whether patterns contains p, a parent path of p, or "*".
 func coveredBy(patterns []string) func(string) bool {
 	has := map[string]bool{}
 	for _, p := range patterns {
@@ -274,7 +292,8 @@ func coveredBy(patterns []string) func(string) bool {
 	}
 }
 
-// audit records that tokens have lost rights. The row makes that a rule, which other nodes must have.
+// audit records a change of the tokens. Nodes compare their newest audit rows, so a node that
+// lacks this change can tell that its rules are outdated.
 func (s owned) audit(a Audit) (Result, error) {
 	res, err := s.tx.applyAudit(a)
 	res.Tokens = true
@@ -305,8 +324,11 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	}
 	if c.ID == "" {
 		err = s.tx.bucket(bucketOwners).Put(ownerKey(c.Owner, ""), bigEndian(c.At.UnixNano()))
-	} else if all = withDescendants(all, c.ID); len(all) == 0 {
-		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, nil
+	} else {
+		all = withDescendants(all, c.ID)
+		if len(all) == 0 {
+			return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, nil
+		}
 	}
 	if err := errors.Join(err, s.delete(all...)); err != nil {
 		return Result{}, err
@@ -315,7 +337,7 @@ func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
 	return s.audit(a)
 }
 
-// withDescendants returns the token in all that has an id, and those that were made with it.
+// withDescendants returns the token with the given id, and all tokens that descend from it.
 func withDescendants(all []Token, id string) (found []Token) {
 	if i := slices.IndexFunc(all, func(t Token) bool { return t.ID() == id }); i >= 0 {
 		found = append(found, all[i])
@@ -344,12 +366,23 @@ func (s owned) applyRotate(c RotateCommand) (Result, error) {
 	case old.Hash == t.Hash: // the command was repeated
 		return Result{}, nil
 	}
-	t.Read, t.Admin, t.Edge, t.Used = old.Read, old.Admin, old.Edge, time.Time{}
+
+	t.Read, t.Admin, t.Edge = old.Read, old.Admin, old.Edge
+	t.Used = time.Time{}
 	if err := t.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
-	former := Token{Kind: Rotated, Owner: old.Holder(), Hash: old.Hash, Read: old.Read, Admin: old.Admin, Edge: old.Edge,
-		Created: old.Created, Expires: earlier(time.Unix(t.Created.Unix()+c.Overlap, 0).UTC(), old.Expires)}
+
+	former := Token{
+		Kind:    Rotated,
+		Owner:   old.Holder(),
+		Hash:    old.Hash,
+		Read:    old.Read,
+		Admin:   old.Admin,
+		Edge:    old.Edge,
+		Created: old.Created,
+		Expires: earlier(time.Unix(t.Created.Unix()+c.Overlap, 0).UTC(), old.Expires),
+	}
 	if former.Expired(t.Created) {
 		err = s.deleteAll(former.Owner)
 	} else if res, err := s.keepFormer(former, t); err != nil || res.Err != nil {
@@ -368,13 +401,15 @@ func (s owned) keepFormer(former, t Token) (Result, error) {
 	if _, exists, err := tokens(s).anyToken(former.ID()); err != nil || exists {
 		return denied("the former secret cannot be kept; rotate without an overlap"), err
 	}
-	if res, err := s.makeRoom(Token{Kind: Rotated, Owner: former.Owner, Created: t.Created}); err != nil || res.Err != nil {
+	res, err := s.makeRoom(Token{Kind: Rotated, Owner: former.Owner, Created: t.Created})
+	if err != nil || res.Err != nil {
 		return res, err
 	}
 
 	all, err := s.of(former.Owner)
 	for _, o := range all {
-		if o.Expires = earlier(o.Expires, former.Expires); o.Parent == t.ID() {
+		o.Expires = earlier(o.Expires, former.Expires)
+		if o.Parent == t.ID() {
 			o.Parent = former.ID()
 		}
 		err = errors.Join(err, s.put(o))
@@ -382,21 +417,21 @@ func (s owned) keepFormer(former, t Token) (Result, error) {
 	return Result{}, errors.Join(err, s.put(former))
 }
 
-// sweepAfter is how long an expired token stays, so that its user is told that it has expired. The
-// revocation of an owner stays as long. An expired session goes at once.
+// sweepAfter is how long an expired token is kept, so that its user is told that it has expired. The
+// revocation of an owner is kept equally long. The next sweep deletes an expired session.
 const sweepAfter = 7 * 24 * time.Hour
 
 // sweepable returns the tokens that a sweep removes, and the keys of old revocations.
 func (s owned) sweepable(now time.Time) (expired []Token, revocations [][]byte, err error) {
-	long := now.Add(-sweepAfter)
+	cutoff := now.Add(-sweepAfter)
 	err = tokens(s).each(true, func(t Token) {
-		if t.Expired(long) || t.Kind == Session && t.Expired(now) {
+		if t.Expired(cutoff) || t.Kind == Session && t.Expired(now) {
 			expired = append(expired, t)
 		}
 	})
 
 	for key, v := range withPrefix(s.tx.bucket(bucketOwners), nil) {
-		if len(v) == 8 && time.Unix(0, fromBigEndian(v)).Before(long) {
+		if len(v) == 8 && time.Unix(0, fromBigEndian(v)).Before(cutoff) {
 			revocations = append(revocations, slices.Clone(key))
 		}
 	}

@@ -32,16 +32,20 @@ func (c OwnershipCommand) encode(b []byte) ([]byte, error) {
 	if len(c.Versions) > MaxOwnership || !isEncodable(c.Time) {
 		return nil, errors.New("too many versions, or time out of range")
 	}
-	b = append(AppendString(b, c.Path), byte(c.Ownership))
-	b = AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By)
+
+	b = append(artifact.AppendString(b, c.Path), byte(c.Ownership))
+	b = artifact.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By)
 	return appendStrings(b, c.Versions), nil
 }
 
-func decodeOwnership(d *Decoder) OwnershipCommand {
-	c := OwnershipCommand{Path: d.Text(), Ownership: artifact.Ownership(d.Byte())}
-	c.Time, c.By = time.Unix(0, d.Int()).UTC(), d.Text()
-	c.Versions = d.texts(MaxOwnership, "versions")
-	return c
+func decodeOwnership(d *artifact.Decoder) OwnershipCommand {
+	return OwnershipCommand{
+		Path:      d.Text(),
+		Ownership: artifact.Ownership(d.Byte()),
+		Time:      time.Unix(0, d.Int()).UTC(),
+		By:        d.Text(),
+		Versions:  decodeStrings(d, MaxOwnership, "versions"),
+	}
 }
 
 func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
@@ -66,7 +70,8 @@ func (s blocks) applyOwnership(c OwnershipCommand) (Result, error) {
 		if !known || row.Record.IsOwn() {
 			return refused("%.200q is not a stored public version", key), nil
 		}
-		keys, subject = append(keys, key), subject+" "+v
+		keys = append(keys, key)
+		subject += " " + v
 	}
 
 	act := Audit{Time: c.Time, Actor: c.By, Action: action, Reason: artifact.Truncate(subject, MaxAuditReason)}
@@ -108,11 +113,12 @@ func (k *checker) ownershipRow(key, value []byte) error {
 // decisions.
 //
 // Requests share the map, so the caller must not change it.
-func (c *Reader) PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error) {
+func (c *Reader) PublicVersions(ctx context.Context,
+	path string) (all map[string]artifact.Ownership, decidable bool, err error) {
 	const versionCost = 96 // approximate bytes
 
 	epoch := c.ModuleEpoch(path)
-	err = c.read(ctx, func(s Tx) (err error) {
+	err = c.Read(ctx, func(s Tx) (err error) {
 		decidable = s.Level() >= blockLevel
 		if known, ok := c.public.Get(path); ok && known.epoch == epoch {
 			all = known.all
@@ -120,7 +126,7 @@ func (c *Reader) PublicVersions(ctx context.Context, path string) (all map[strin
 		}
 
 		all, err = blocks{s}.publicVersions(path)
-		if len(all) > 0 && epoch%2 == 0 {
+		if len(all) > 0 && epoch%2 == 0 { // an odd epoch means that a change is being committed
 			c.public.Put(path, publicVersions{epoch, all}, int64(len(all))*versionCost, 0)
 		}
 		return err

@@ -11,12 +11,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// bucketIndex finds the record of a public version in the cluster's own log. A private version needs no row: its manifest has the id.
-// The exception is an adopted record (ownbucket.go).
+// bucketIndex finds the record of a public version in the cluster's own log. A private version
+// needs no row: its manifest has the id. The exception is an adopted record (ownbucket.go).
 //
-// A key is 8 bytes of the SHA-256 of path@version, and the id. The value is the checksum of the key and the next key, so the rows form a
-// chain that begins at keyIndexStart. The chain proves that a version is absent. Without it, a node with a damaged row would append a
-// record again, and have another tree than the other nodes.
+// A key is 8 bytes of the SHA-256 of path@version, and the id. The value is the checksum of the key
+// and the next key, so the rows form a chain that begins at keyIndexStart. The chain proves that a
+// version is absent. Without it, a node with a damaged row would append a record again, and have
+// another tree than the other nodes.
 
 const indexHashLen = 8
 
@@ -33,7 +34,7 @@ func indexLink(key, next []byte) []byte {
 
 // indexID returns the id in a key; -1 if the key is malformed.
 func indexID(key []byte) int64 {
-	d := Decoder{Rest: key}
+	d := artifact.Decoder{Rest: key}
 	d.Take(indexHashLen)
 	if id := d.Int(); d.End() == nil {
 		return id
@@ -46,12 +47,18 @@ func indexID(key []byte) int64 {
 func (s ownTree) neighbors(key []byte) (before, next []byte, err error) {
 	c := s.bucket(bucketIndex).Cursor()
 	var link []byte
-	if next, _ = c.Seek(key); next != nil {
+	next, _ = c.Seek(key)
+	if next != nil {
 		before, link = c.Prev()
-	} else if before, link = c.Last(); before == nil {
-		return keyIndexStart, nil, nil
+	} else {
+		before, link = c.Last()
+		if before == nil { // the index is empty
+			return keyIndexStart, nil, nil
+		}
 	}
-	if !bytes.Equal(link, indexLink(before, next)) || bytes.Compare(before, key) >= 0 || next != nil && bytes.Compare(key, next) > 0 {
+
+	inOrder := bytes.Compare(before, key) < 0 && (next == nil || bytes.Compare(key, next) <= 0)
+	if !inOrder || !bytes.Equal(link, indexLink(before, next)) {
 		return nil, nil, damaged(errors.New("a row is missing or changed"), "index of the cluster's own log at %x", key)
 	}
 	return bytes.Clone(before), bytes.Clone(next), nil
@@ -78,7 +85,7 @@ func (s ownTree) indexed(m module.Version) (l artifact.Logged, ok bool, err erro
 	}
 }
 
-// index notes the id of such a record.
+// index adds the record id of the version m to the index.
 func (s ownTree) index(m module.Version, id int64) error {
 	key := appendInts(indexHash(m), id)
 	before, next, err := s.neighbors(key)

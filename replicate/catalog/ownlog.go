@@ -51,7 +51,8 @@ func (s ownDB) checkLogged(r artifact.Record) (Result, error) {
 		return Result{}, err
 	}
 	if !ok {
-		return refused("record %d of %s refers to a tree of %d records, which are not committed", r.ID, r.Database, r.TreeSize), nil
+		return refused("record %d of %s refers to a tree of %d records, which are not committed",
+			r.ID, r.Database, r.TreeSize), nil
 	}
 	if bytes.Count(r.Text, []byte("\n")) != 2 {
 		return refused("record %d of %s is not that of a private version", r.ID, r.Database), nil
@@ -65,7 +66,8 @@ func (s ownDB) logName() string { return artifact.OwnLog + s.tx.Cluster() }
 // applyLogged applies a publication whose record is not in a log yet.
 func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 	if s.tx.Level() < privateLevel || s.tx.Cluster() == "" {
-		return Result{Err: fmt.Errorf("publish %s: the cluster has no log of its own before feature level %d: upgrade every node: %w", p.Manifest.Module, privateLevel, artifact.ErrUnavailable)}, nil
+		return Result{Err: fmt.Errorf("publish %s: the cluster has no log of its own before feature level %d: upgrade every node: %w",
+			p.Manifest.Module, privateLevel, artifact.ErrUnavailable)}, nil
 	}
 	if err := checkManifest(p.Manifest); err != nil {
 		return Result{Err: err}, nil
@@ -80,8 +82,10 @@ func (s ownDB) applyLogged(p artifact.Publication) (Result, error) {
 // So the log gets no line about another version.
 func checkNewOwn(m artifact.Manifest) error {
 	r, want := m.Record, artifact.NewOwnRecord(m.Module, m.ZipSum, m.ModSum)
-	if r.Database != want.Database || r.ID != 0 || r.TreeSize != 0 || len(r.Proof) > 0 || !bytes.Equal(r.Text, want.Text) {
-		return fmt.Errorf("the record of %s is not a valid new record of the cluster's own log: %w", m.Module, artifact.ErrRefused)
+	hasPosition := r.ID != 0 || r.TreeSize != 0 || len(r.Proof) > 0
+	if hasPosition || r.Database != want.Database || !bytes.Equal(r.Text, want.Text) {
+		return fmt.Errorf("the record of %s is not a valid new record of the cluster's own log: %w",
+			m.Module, artifact.ErrRefused)
 	}
 	return nil
 }
@@ -91,13 +95,17 @@ func (s ownDB) provenOwn(man artifact.Manifest) error {
 	r := man.Record
 	if r.TreeSize > 0 {
 		if e, err := s.tx.ownTree().end(); err == nil && r.TreeSize > e.size {
-			return fmt.Errorf("%s with %d records is not committed here: %w", r.Database, r.TreeSize, artifact.ErrUnavailable)
+			return fmt.Errorf("%s with %d records is not committed here: %w",
+				r.Database, r.TreeSize, artifact.ErrUnavailable)
 		}
 		res, err := s.checkLogged(r)
 		return errors.Join(err, res.Err)
 	}
+
+	// The record is not in the log yet.
 	if s.tx.Level() < privateLevel {
-		return fmt.Errorf("record of %s: the cluster has no log of its own before feature level %d: %w", man.Module, privateLevel, artifact.ErrUnavailable)
+		return fmt.Errorf("record of %s: the cluster has no log of its own before feature level %d: %w",
+			man.Module, privateLevel, artifact.ErrUnavailable)
 	}
 	if err := checkNewOwn(man); err != nil {
 		return err
@@ -130,9 +138,10 @@ func (s ownDB) ownLogNow() (*OwnLog, error) {
 // LogRoot returns the root of the cluster's own log when it had size records. An error matches
 // [fs.ErrNotExist] if the log has fewer records.
 func (c *Reader) LogRoot(ctx context.Context, size int64) (root tlog.Hash, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		var ok bool
-		if root, ok, err = s.ownTree().root(size); err == nil && !ok {
+		root, ok, err = s.ownTree().root(size)
+		if err == nil && !ok {
 			return fmt.Errorf("the cluster's own log with %d records: %w", size, fs.ErrNotExist)
 		}
 		return err

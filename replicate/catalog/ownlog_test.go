@@ -234,7 +234,7 @@ func TestNewClusterContinuesLog(t *testing.T) {
 func TestOwnLogDamaged(t *testing.T) {
 	t.Parallel()
 	var keys [][]byte
-	if err := privateMachine(t).catalog.view(func(s Tx) error {
+	if err := privateMachine(t).catalog.View(func(s Tx) error {
 		return s.bucket(bucketLog).ForEach(func(k, _ []byte) error { keys = append(keys, bytes.Clone(k)); return nil })
 	}); err != nil {
 		t.Fatal(err)

@@ -15,20 +15,24 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The cluster's own log is one tree, which can be signed under several names. A name has one key and its newest head. Apply takes a head
-// only if all this is true:
+// The cluster's own log is one tree, which can be signed under several names. For each name, the
+// catalog has one key and the newest head. Apply accepts a head only if all this is true:
 //
-//   - Its root is that of this node's own tree, and it is not smaller than the name's last head.
-//   - The name belongs to this cluster id, and is not retired. A name with witnesses passes to a restored cluster with a head of the same size.
-//     It also passes with a head that is in a bucket (ownbucket.go).
-//   - Most of the last head's witnesses have cosigned it, and most of its own.
-//   - If it changes the witnesses, it is larger than the last head. Then the old witnesses are ahead of every backup that still names them.
+//   - Its root matches this node's own tree, and it is not smaller than the name's last head.
+//   - The name belongs to this cluster ID, and is not retired. A restored cluster can take over a
+//     name that has witnesses, by committing a head of the same size. It can also take over a name
+//     by committing a head that is in a bucket (ownbucket.go).
+//   - A majority of the last head's witnesses has cosigned it, and a majority of its own witnesses.
+//   - If it changes the witnesses, it is larger than the last head. Then the old witnesses are
+//     ahead of every backup that still names them.
 
 type (
-	// OwnHeadCommand commits a signed head of the cluster's own log. The first head of a name adds the name.
+	// OwnHeadCommand commits a signed head of the cluster's own log. The first head of a name adds
+	// the name.
 	OwnHeadCommand struct{ artifact.OwnHead }
 
-	// RetireCommand ends a name permanently, and adds a row to the audit. The name stays readable up to its last head.
+	// RetireCommand ends a name permanently, and adds a row to the audit. The name stays readable
+	// up to its last head.
 	RetireCommand struct{ Name, By string }
 )
 
@@ -58,18 +62,28 @@ func appendOwnHead(b []byte, c artifact.OwnHead) ([]byte, error) {
 	if len(c.Witnesses) > artifact.MaxWitnesses {
 		return nil, errors.New("too many witnesses")
 	}
-	b = AppendString(AppendString(AppendString(b, c.Key), c.Cluster), c.By)
-	return appendStrings(AppendString(AppendString(b, c.Note), c.Checkpoint), c.Witnesses), nil
+	b = artifact.AppendString(b, c.Key)
+	b = artifact.AppendString(b, c.Cluster)
+	b = artifact.AppendString(b, c.By)
+	b = artifact.AppendString(b, c.Note)
+	b = artifact.AppendString(b, c.Checkpoint)
+	return appendStrings(b, c.Witnesses), nil
 }
 
-func decodeOwnHead(d *Decoder) artifact.OwnHead {
-	h := artifact.OwnHead{Key: d.Text(), Cluster: d.Text(), By: d.Text(), Note: bytes.Clone(d.Bytes()), Checkpoint: bytes.Clone(d.Bytes())}
-	h.Witnesses = d.texts(artifact.MaxWitnesses, "witnesses")
-	return h
+func decodeOwnHead(d *artifact.Decoder) artifact.OwnHead {
+	return artifact.OwnHead{
+		Key:        d.Text(),
+		Cluster:    d.Text(),
+		By:         d.Text(),
+		Note:       bytes.Clone(d.Bytes()),
+		Checkpoint: bytes.Clone(d.Bytes()),
+		Witnesses:  decodeStrings(d, artifact.MaxWitnesses, "witnesses"),
+	}
 }
 
 func (c RetireCommand) encode(b []byte) ([]byte, error) {
-	return AppendString(AppendString(b, c.Name), c.By), nil
+	b = artifact.AppendString(b, c.Name)
+	return artifact.AppendString(b, c.By), nil
 }
 
 // names returns all names, the oldest first.
@@ -102,13 +116,16 @@ func (s ownDB) names() (all []artifact.OwnName, err error) {
 		all = append(all, n)
 		return nil
 	})
-	if err == nil && uint64(len(all)) != b.Sequence() { // a lost name would count as new, and new names need no witnesses
+
+	// A lost name would count as new, and new names need no witnesses.
+	if err == nil && uint64(len(all)) != b.Sequence() {
 		err = damaged(errors.New("the last row is missing"), "names of the cluster's own log")
 	}
 	return all, err
 }
 
-// name returns a name and the key of its row. If the name is new, it is zero, and the key is the next free one.
+// name returns the row of a name, and the row's key. For a new name, n is zero and key is the next
+// free one.
 func (s ownDB) name(name string) (n artifact.OwnName, key []byte, err error) {
 	all, err := s.names()
 	for i, n := range all {
@@ -160,7 +177,8 @@ func checkCosigned(h artifact.OwnHead, witnesses []string) error {
 func (s ownDB) checkOwnTree(name string, tree tlog.Tree) (Result, error) {
 	root, ok, err := s.tx.ownTree().root(tree.N)
 	if err == nil && (!ok || root != tree.Hash) {
-		return refused("the head of %s with %d records and root %v is not one of this node's log", name, tree.N, tree.Hash), nil
+		return refused("the head of %s with %d records and root %v is not one of this node's log",
+			name, tree.N, tree.Hash), nil
 	}
 	return Result{}, err
 }
@@ -183,26 +201,34 @@ func (s ownDB) applyOwnHead(h artifact.OwnHead) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	if last.Name == "" {
+	next := artifact.OwnName{OwnHead: h, Saved: h.Bucket != ""}
+	if last.Name == "" { // the name is new
 		if res, err := s.audit("node "+h.By, "sumdb add", h.Key); err != nil || res.Err != nil {
 			return res, err
 		}
-	} else if err := checkNextHead(last, h, tree); err != nil {
+		return s.putName(key, next)
+	}
+
+	if err := checkNextHead(last, h, tree); err != nil {
 		return Result{Err: err}, nil
-	} else if tree == last.Tree && !last.Inherited && slices.Equal(h.Witnesses, last.Witnesses) && last.Saved == (h.Bucket != "") {
+	}
+	unchanged := tree == last.Tree && slices.Equal(h.Witnesses, last.Witnesses) && last.Saved == next.Saved
+	if unchanged && !last.Inherited {
 		return Result{}, nil // already committed by another node
 	}
-	return s.putName(key, artifact.OwnName{OwnHead: h, Saved: h.Bucket != ""})
+	return s.putName(key, next)
 }
 
 // checkNextHead returns an error unless h may follow last.
 func checkNextHead(last artifact.OwnName, h artifact.OwnHead, tree tlog.Tree) error {
+	mayTakeOver := h.Bucket != "" || len(last.Witnesses) > 0 && tree == last.Tree
+
 	switch {
 	case h.Key != last.Key:
 		return refused("%s has the key %s: a new key needs a new name", last.Name, last.Key).Err
 	case last.Retired:
 		return fmt.Errorf("%s is retired: %w", last.Name, artifact.ErrStale)
-	case last.Inherited && h.Bucket == "" && (len(last.Witnesses) == 0 || tree != last.Tree):
+	case last.Inherited && !mayTakeOver:
 		return refused("%s belongs to the earlier cluster %s", last.Name, last.Cluster).Err
 	case tree.N < last.Tree.N:
 		return fmt.Errorf("%s has a larger head: %w", last.Name, artifact.ErrStale)
@@ -240,7 +266,8 @@ func (s ownDB) audit(actor, action, key string) (Result, error) {
 	return s.tx.applyAudit(Audit{Time: time.UnixMicro(max(now, 1)), Actor: actor, Action: action, Reason: key})
 }
 
-// noteRefounded records the time of a restore or recovery. An older key may have signed heads that this catalog does not know.
+// noteRefounded records the time of a restore or recovery. An older key may have signed heads that
+// this catalog does not know.
 func (s ownDB) noteRefounded(at time.Time) error {
 	return s.tx.ownTree().changeEnd(func(e *logEnd) { e.refounded = max(e.refounded, at.UnixMicro()) })
 }

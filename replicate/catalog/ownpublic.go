@@ -10,10 +10,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A client has one GOSUMDB, so a signed log must also contain the public versions. They are not appended when they are published: that would
-// write several more pages with each commit. A lookup appends its record at once, and the leader appends all others in batches.
+// A client has one GOSUMDB, so a signed log must also contain the public versions. They are not
+// appended when they are published: that would write several more pages with each commit. A lookup
+// appends its record at once, and the leader appends all others in batches.
 
-// ownDB has the rules of the cluster's own log.
+// ownDB reads and changes the cluster's own log in a transaction.
 type ownDB struct{ tx Tx }
 
 // maxCatchUp bounds the changes that one CatchUpCommand reads.
@@ -23,7 +24,8 @@ type (
 	// AppendRecordCommand appends the record of a public version. Its manifest needs no artifact.
 	AppendRecordCommand struct{ Manifest artifact.Manifest }
 
-	// CatchUpCommand appends the records of the public versions in the first To changes of the catalog.
+	// CatchUpCommand appends the records of the public versions in the first To changes of the
+	// catalog.
 	CatchUpCommand struct{ To int64 }
 )
 
@@ -39,7 +41,7 @@ func (c CatchUpCommand) encode(b []byte) ([]byte, error) {
 	return appendInts(b, c.To), nil
 }
 
-func decodeAppendRecord(d *Decoder) (c AppendRecordCommand) {
+func decodeAppendRecord(d *artifact.Decoder) (c AppendRecordCommand) {
 	d.Err = c.Manifest.UnmarshalBinary(d.Take(len(d.Rest)))
 	return c
 }
@@ -131,7 +133,8 @@ func (s ownDB) search(to int64, found func(artifact.Manifest) error) (int64, err
 		var c artifact.Change
 		var newest bool
 		k := bigEndian(seq)
-		if c, newest, err = s.tx.changeAt(seq, k, s.tx.bucket(bucketLeaves).Get(k)); newest {
+		c, newest, err = s.tx.changeAt(seq, k, s.tx.bucket(bucketLeaves).Get(k))
+		if newest {
 			err = found(c.Manifest)
 		}
 	}
@@ -146,7 +149,9 @@ func (s ownDB) admit(m artifact.Manifest) (Result, error) {
 		return refused("%s has the sums %s and %s, but the cluster's own log has %s and %s from %s",
 			m.Module, m.ZipSum, m.ModSum, l.ZipSum, l.ModSum, cmp.Or(l.Source.Database, "before its restore")), nil
 	}
-	if err != nil || !m.Record.IsOwn() || ok && l.IsPrivate() {
+
+	alreadyLogged := ok && l.IsPrivate()
+	if err != nil || !m.Record.IsOwn() || alreadyLogged {
 		return Result{}, err
 	}
 	return s.checkAppend()
@@ -154,7 +159,8 @@ func (s ownDB) admit(m artifact.Manifest) (Result, error) {
 
 // find returns the first record of a version.
 func (s ownDB) find(m module.Version) (l artifact.Logged, ok bool, err error) {
-	if l, ok, err = s.tx.ownTree().indexed(m); err != nil || ok {
+	l, ok, err = s.tx.ownTree().indexed(m)
+	if err != nil || ok {
 		return l, ok, err
 	}
 

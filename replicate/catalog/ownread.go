@@ -26,13 +26,16 @@ func (o Own) Epoch() uint64 { return o.c.names.Load() + o.c.generation.Load() }
 
 // Names returns the names under which the log is signed, the oldest first.
 func (o Own) Names(ctx context.Context) (all []artifact.OwnName, err error) {
-	err = o.c.read(ctx, func(s Tx) error { all, err = s.ownDB().names(); return err })
+	err = o.c.Read(ctx, func(s Tx) error {
+		all, err = s.ownDB().names()
+		return err
+	})
 	return all, err
 }
 
 // State returns the size of the log, and how far it lags behind the catalog.
 func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
-	err = o.c.read(ctx, func(s Tx) error {
+	err = o.c.Read(ctx, func(s Tx) error {
 		e, err := s.ownTree().end()
 		if err != nil {
 			return err
@@ -50,9 +53,10 @@ func (o Own) State(ctx context.Context) (st artifact.OwnState, err error) {
 
 // Find returns the record of a version. An error matches [fs.ErrNotExist] if the log has none.
 func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err error) {
-	err = o.c.read(ctx, func(s Tx) error {
+	err = o.c.Read(ctx, func(s Tx) error {
 		var ok bool
-		if l, ok, err = s.ownDB().find(m); !ok {
+		l, ok, err = s.ownDB().find(m)
+		if !ok {
 			return cmp.Or(err, fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist))
 		}
 		return s.Accepts(o.c.own, l.Source.Database)
@@ -60,7 +64,8 @@ func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err
 	return l, err
 }
 
-// Records returns n records, beginning with the id first. An error matches [fs.ErrNotExist] if the log is shorter.
+// Records returns n records, beginning with the id first. An error matches [fs.ErrNotExist] if the
+// log is shorter.
 func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Logged, err error) {
 	err = o.readTree(ctx, first+int64(n), func(t ownTree) error {
 		for i := range int64(n) {
@@ -75,7 +80,8 @@ func (o Own) Records(ctx context.Context, first int64, n int) (all []artifact.Lo
 	return all, err
 }
 
-// Hashes reads the hashes of the log. An error matches [fs.ErrNotExist] if the log is too short to have one.
+// Hashes reads the hashes of the log. An error matches [fs.ErrNotExist] if the log is too short to
+// have one.
 func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 	return tlog.HashReaderFunc(func(indexes []int64) (hashes []tlog.Hash, err error) {
 		var size int64
@@ -83,16 +89,21 @@ func (o Own) Hashes(ctx context.Context) tlog.HashReader {
 			level, n := tlog.SplitStoredHashIndex(slices.Max(indexes))
 			size = (n + 1) << level
 		}
-		err = o.readTree(ctx, size, func(t ownTree) error { hashes, err = t.ReadHashes(indexes); return err })
+
+		err = o.readTree(ctx, size, func(t ownTree) error {
+			hashes, err = t.ReadHashes(indexes)
+			return err
+		})
 		return hashes, err
 	})
 }
 
 // readTree calls f if the log has at least size records.
 func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) error {
-	return o.c.read(ctx, func(s Tx) error {
+	return o.c.Read(ctx, func(s Tx) error {
 		if e, err := s.ownTree().end(); err != nil || e.size < size {
-			return cmp.Or(err, fmt.Errorf("the cluster's own log has %d records, not %d: %w", e.size, size, fs.ErrNotExist))
+			return cmp.Or(err, fmt.Errorf("the cluster's own log has %d records, not %d: %w",
+				e.size, size, fs.ErrNotExist))
 		}
 		return f(s.ownTree())
 	})
@@ -101,7 +112,7 @@ func (o Own) readTree(ctx context.Context, size int64, f func(ownTree) error) er
 // NextCatchUp returns the command that appends the next batch of public versions. It reads their
 // rows first, because a damaged row in Apply would stop all writes of the node.
 func (o Own) NextCatchUp(ctx context.Context) (c CatchUpCommand, err error) {
-	err = o.c.read(ctx, func(s Tx) error {
+	err = o.c.Read(ctx, func(s Tx) error {
 		c.To, err = s.ownDB().search(math.MaxInt64, func(m artifact.Manifest) error {
 			_, _, err := s.ownTree().indexed(m.Module)
 			return err

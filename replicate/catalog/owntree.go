@@ -14,8 +14,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), in bucketLog. A record is one row, which also has the roots of the
-// subtrees that the record completes: one on average. The hash of the record itself is computed when it is needed.
+// ownTree is the Merkle tree of the cluster's own log (RFC 6962 §2.1), in bucketLog. A record is
+// one row, which also has the roots of the subtrees that the record completes: one on average. The
+// hash of the record itself is computed when it is needed.
 //
 // Each row has a checksum. A flipped bit must not get into a new hash, because the node may sign
 // it.
@@ -33,12 +34,12 @@ func checksum(a, b []byte) uint32 {
 }
 
 // checksummed returns a decoder for a value that appendChecksum made.
-func checksummed(key, value []byte) Decoder {
+func checksummed(key, value []byte) artifact.Decoder {
 	n := len(value) - crc32.Size
 	if n < 0 || binary.BigEndian.Uint32(value[n:]) != checksum(key, value[:n]) {
-		return Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
+		return artifact.Decoder{Err: errors.New("the row is missing, or its checksum is wrong")}
 	}
-	return Decoder{Rest: value[:n]}
+	return artifact.Decoder{Rest: value[:n]}
 }
 
 // keyLogEnd sorts after all records, so that an append writes one page.
@@ -95,7 +96,7 @@ func appendInts(b []byte, ints ...int64) []byte {
 type logRow struct {
 	artifact.Logged
 	subtrees []tlog.Hash
-	adopted  bool // from a bucket, so the catalog may lack its manifest or the head that proved it
+	adopted  bool // the record came from a bucket, so the catalog may lack its manifest or tree head
 }
 
 func (r logRow) encode() (b []byte, err error) {
@@ -107,7 +108,10 @@ func (r logRow) encode() (b []byte, err error) {
 			return nil, err
 		}
 	}
-	b = AppendString(AppendString(AppendString(b, r.Module.Path), r.Module.Version), r.Source.Database)
+
+	b = artifact.AppendString(b, r.Module.Path)
+	b = artifact.AppendString(b, r.Module.Version)
+	b = artifact.AppendString(b, r.Source.Database)
 	b = appendInts(b, r.Source.ID, r.Source.TreeSize)
 	if r.adopted {
 		b = appendFlag(b, true)
@@ -123,9 +127,9 @@ func parseLogRow(k, v []byte) (r logRow, err error) {
 
 	d := checksummed(k, v)
 	for range bits.TrailingZeros64(uint64(r.ID + 1)) {
-		r.subtrees = append(r.subtrees, d.hash())
+		r.subtrees = append(r.subtrees, decodeHash(&d))
 	}
-	r.ZipSum, r.ModSum = "h1:"+d.hash().String(), "h1:"+d.hash().String()
+	r.ZipSum, r.ModSum = "h1:"+decodeHash(&d).String(), "h1:"+decodeHash(&d).String()
 	r.Module = decodeModule(&d)
 	r.Source = artifact.Source{Database: d.Text(), ID: d.Int(), TreeSize: d.Int()}
 	r.adopted = len(d.Rest) > 0 && d.Flag()
@@ -181,7 +185,11 @@ func (s ownTree) append(m artifact.Manifest) (id int64, err error) {
 
 // appendRow gives r its id and its subtrees, and appends it.
 func (s ownTree) appendRow(r logRow) (id int64, err error) {
-	if err := s.changeEnd(func(e *logEnd) { id = e.size; e.size++ }); err != nil {
+	err = s.changeEnd(func(e *logEnd) {
+		id = e.size
+		e.size++
+	})
+	if err != nil {
 		return 0, err
 	}
 

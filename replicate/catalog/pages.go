@@ -22,13 +22,16 @@ import (
 // (the scan for free pages, and Tx.Check). So call it before opening the Raft log, which bbolt
 // scans, and before Tx.Check. The caller must exclude writers.
 //
-// The format (go.etcd.io/bbolt/internal/common), in the byte order of the machine: a page has the header
+// The format is that of go.etcd.io/bbolt/internal/common, in the byte order of the machine. A page
+// has a header, followed by count elements:
 //
-//	id uint64, flags uint16 (1 branch, 2 leaf, 4 meta, 16 free list), count uint16, overflow uint32
+//	header          id uint64, flags uint16, count uint16, overflow uint32
+//	branch element  pos uint32, key size uint32, page uint64
+//	leaf element    flags uint32 (1: a bucket), pos uint32, key size uint32, value size uint32
 //
-// and then count elements: of a branch pos uint32, key size uint32, page uint64; of a leaf flags uint32 (1: a bucket),
-// pos, key size and value size uint32. pos counts from the element. A bucket's value begins with its root page and a
-// number, each uint64; root page 0 means that the page follows inside of the value.
+// The flags of the header are the page's type: 1 branch, 2 leaf, 4 meta, 16 free list. pos is the
+// distance from the element to its key. A bucket's value begins with its root page and a sequence
+// number, each uint64. Root page 0 means that the page follows inside the value.
 func CheckPages(path string) error { return walkPages(path, true) }
 
 // checkBranches is CheckPages without reading the leaf pages of large buckets. It is fast enough
@@ -53,7 +56,7 @@ func walkPages(path string, leaves bool) error {
 	}
 
 	w.seen = make([]uint64, w.pages/64+1)
-	w.mark(0, 2)
+	w.mark(0, 2) // the two headers
 	if _, err := w.page(m.root, 0, nil, nil); err != nil {
 		return err
 	}
@@ -67,6 +70,7 @@ func walkPages(path string, leaves bool) error {
 	return nil
 }
 
+// pageWalk visits the pages of one file, each at most once.
 type pageWalk struct {
 	file     io.ReaderAt
 	size     int64
@@ -111,34 +115,43 @@ func (w *pageWalk) meta(off int64) (m meta, ok bool) {
 	if err != nil {
 		return m, false
 	}
+
+	const magic, version = 0xED0CDAED, 2
 	num := binary.NativeEndian
 	sum := fnv.New64a()
 	sum.Write(b[:56])
-	if num.Uint32(b) != 0xED0CDAED || num.Uint32(b[4:]) != 2 || num.Uint64(b[56:]) != sum.Sum64() {
+	if num.Uint32(b) != magic || num.Uint32(b[4:]) != version || num.Uint64(b[56:]) != sum.Sum64() {
 		return m, false
 	}
-	m = meta{uint64(num.Uint32(b[8:])), num.Uint64(b[16:]), num.Uint64(b[32:]), num.Uint64(b[40:]), num.Uint64(b[48:])}
+
+	m = meta{
+		pageSize: uint64(num.Uint32(b[8:])),
+		root:     num.Uint64(b[16:]),
+		freeList: num.Uint64(b[32:]),
+		pages:    num.Uint64(b[40:]),
+		txid:     num.Uint64(b[48:]),
+	}
 	return m, m.pageSize >= 512 && m.pageSize <= 1<<24
 }
 
 // header finds the newest header.
 func (w *pageWalk) header() (meta, error) {
-	first, ok := w.meta(0)
-	second, ok2 := first, false
-	if ok {
-		second, ok2 = w.meta(int64(first.pageSize))
+	first, firstOK := w.meta(0)
+	second, secondOK := first, false
+	if firstOK {
+		second, secondOK = w.meta(int64(first.pageSize))
 	} else {
-		for at := int64(1 << 10); at <= 1<<24 && !ok2; at <<= 1 {
-			if second, ok2 = w.meta(at); second.pageSize != uint64(at) {
-				ok2 = false
-			}
+		// The second header is on page 1, but the page size is unknown. Try each size.
+		for at := int64(1 << 10); at <= 1<<24 && !secondOK; at <<= 1 {
+			second, secondOK = w.meta(at)
+			secondOK = secondOK && second.pageSize == uint64(at)
 		}
 	}
 
 	m := first
-	if ok2 && (!ok || second.txid > first.txid) {
+	if secondOK && (!firstOK || second.txid > first.txid) {
 		m = second
-	} else if !ok {
+	} else if !firstOK {
 		return m, errors.New("the file has no intact header")
 	}
 
@@ -211,7 +224,8 @@ func (w *pageWalk) free(id uint64) error {
 		count, first = num.Uint64(head[pageHeader:]), pageHeader+8
 	}
 	overflow := uint64(num.Uint32(head[12:]))
-	if num.Uint64(head) != id || num.Uint16(head[8:]) != freePage || !w.mark(id, overflow+1) || count > w.pages {
+	isFreeList := num.Uint64(head) == id && num.Uint16(head[8:]) == freePage
+	if !isFreeList || !w.mark(id, overflow+1) || count > w.pages {
 		return errors.New("malformed, or referenced twice")
 	}
 	if first+int64(count)*8 > int64(overflow+1)*w.pageSize {
@@ -242,6 +256,8 @@ type elements struct {
 	buf       []byte // start of the page; values can be large, and are not read
 }
 
+// check checks that the elements lie inside the page and are in order. It then checks the pages
+// that they refer to.
 func (p *elements) check() error {
 	if p.flags != branchPage && p.flags != leafPage {
 		return fmt.Errorf("unexpected type %#x", p.flags)
@@ -290,11 +306,15 @@ func (p *elements) check() error {
 		if start+int64(keySize)+int64(valueSize) > p.size {
 			return errors.New("a value points out of its page")
 		}
-		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || p.low != nil && bytes.Compare(key, p.low) < 0 || p.high != nil && bytes.Compare(key, p.high) >= 0 {
+
+		ascending := i == 0 || bytes.Compare(keys[i-1], key) < 0
+		if !ascending || !p.inRange(key) {
 			return errors.New("keys are out of order")
 		}
 		keys = append(keys, key)
-		if p.flags == leafPage && num.Uint32(e)&1 != 0 {
+
+		isBucket := p.flags == leafPage && num.Uint32(e)&1 != 0
+		if isBucket {
 			v, err := get(start+int64(keySize), int64(valueSize))
 			if err != nil {
 				return err
@@ -310,6 +330,14 @@ func (p *elements) check() error {
 	}
 	children := func(i int) uint64 { return num.Uint64(buf[pageHeader+i*pageElement+8:]) }
 	return p.children(keys, children)
+}
+
+// inRange reports whether key is within the bounds that the parent page has set.
+func (p *elements) inRange(key []byte) bool {
+	if p.low != nil && bytes.Compare(key, p.low) < 0 {
+		return false
+	}
+	return p.high == nil || bytes.Compare(key, p.high) < 0
 }
 
 // children checks the children of a branch. The tree is balanced, so if one is a leaf, all are.
@@ -347,6 +375,8 @@ func (p *elements) bucket(v []byte, at int64) error {
 		_, err := p.walk.page(root, p.depth+1, nil, nil)
 		return err
 	}
+
+	// A small bucket has its only page inside the value.
 	if len(v) < 2*pageHeader || p.depth > maxDepth {
 		return errors.New("malformed bucket")
 	}

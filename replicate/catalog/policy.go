@@ -18,8 +18,9 @@ import (
 // keptPolicies is how many versions of the policy the catalog keeps.
 const keptPolicies = 100
 
-// PolicyCommand makes a text the next version of the policy, and adds a row to the audit. Apply does not parse the text: nodes of two
-// releases must compute the same state. It sets all times from the catalog's clock.
+// PolicyCommand makes a text the next version of the policy, and adds a row to the audit. Apply
+// does not parse the text: nodes of two releases must compute the same state. It sets all times
+// from the catalog's clock.
 type PolicyCommand struct {
 	Version  int64 // must follow the current one, so that a delayed command cannot undo a later policy
 	By, Text string
@@ -32,12 +33,17 @@ func (c PolicyCommand) encode(b []byte) ([]byte, error) {
 	if c.Version < 0 || len(c.Keys) > artifact.MaxPolicyRules {
 		return nil, errors.New("version or number of rules out of range")
 	}
-	b = AppendString(AppendString(binary.AppendUvarint(b, uint64(c.Version)), c.By), c.Text)
+	b = artifact.AppendString(artifact.AppendString(binary.AppendUvarint(b, uint64(c.Version)), c.By), c.Text)
 	return appendStrings(b, c.Keys), nil
 }
 
-func decodePolicy(d *Decoder) PolicyCommand {
-	return PolicyCommand{Version: d.Int(), By: d.Text(), Text: d.Text(), Keys: d.texts(artifact.MaxPolicyRules, "rules")}
+func decodePolicy(d *artifact.Decoder) PolicyCommand {
+	return PolicyCommand{
+		Version: d.Int(),
+		By:      d.Text(),
+		Text:    d.Text(),
+		Keys:    decodeStrings(d, artifact.MaxPolicyRules, "rules"),
+	}
 }
 
 func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
@@ -46,7 +52,8 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 		return Result{}, err
 	}
 	if c.Version != last.Version+1 {
-		return Result{Err: fmt.Errorf("policy %d was applied meanwhile; see modmirror policy show: %w", last.Version, artifact.ErrStale)}, nil
+		return Result{Err: fmt.Errorf("policy %d was applied meanwhile; see modmirror policy show: %w",
+			last.Version, artifact.ErrStale)}, nil
 	}
 	row, err := c.encode(nil)
 	if err != nil || len(c.Text) > artifact.MaxPolicyText {
@@ -58,9 +65,12 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 		return Result{}, err
 	}
 	reason := fmt.Sprintf("version %d, SHA-256 %x", c.Version, sha256.Sum256([]byte(c.Text)))
-	if res, err := s.tx.applyAudit(Audit{Time: time.UnixMicro(now), Actor: c.By, Action: "policy apply", Reason: reason}); err != nil || res.Err != nil {
+	act := Audit{Time: time.UnixMicro(now), Actor: c.By, Action: "policy apply", Reason: reason}
+	if res, err := s.tx.applyAudit(act); err != nil || res.Err != nil {
 		return res, err
 	}
+
+	// The row ends with the time of the policy, and the start time of each rule.
 	started := map[string]int64{}
 	for _, r := range last.Rules {
 		started[r.Key] = r.Since.UnixMicro()
@@ -69,8 +79,13 @@ func (s retention) applyPolicy(c PolicyCommand) (Result, error) {
 	for _, key := range c.Keys {
 		row = binary.AppendUvarint(row, uint64(cmp.Or(started[key], now)))
 	}
-	sum, b := sha256.Sum256(row), s.tx.bucket(bucketPolicies)
-	return Result{Retention: true}, errors.Join(b.Put(bigEndian(c.Version), append(sum[:], row...)), b.Delete(bigEndian(max(c.Version-keptPolicies, 0))))
+
+	sum := sha256.Sum256(row)
+	b := s.tx.bucket(bucketPolicies)
+	return Result{Retention: true}, errors.Join(
+		b.Put(bigEndian(c.Version), append(sum[:], row...)),
+		b.Delete(bigEndian(max(c.Version-keptPolicies, 0))),
+	)
 }
 
 // policy is [Policies.Policy].
@@ -89,7 +104,7 @@ func (s retention) policy(version int64) (artifact.Policy, error) {
 // parsePolicy parses a row of bucketPolicies. The row has a hash, because a damaged pattern would
 // still parse, and silently disable its rule.
 func parsePolicy(key, value []byte) (artifact.Policy, error) {
-	d := Decoder{Rest: value}
+	d := artifact.Decoder{Rest: value}
 	want := d.Take(sha256.Size)
 	sum := sha256.Sum256(d.Rest)
 
@@ -131,16 +146,23 @@ func (r Policies) LastDrop(ctx context.Context, m module.Version) (seq int64, er
 
 // Policy returns a version of the policy, or with 0 the current one. It is zero if there is none.
 func (r Policies) Policy(ctx context.Context, version int64) (p artifact.Policy, err error) {
-	err = r.c.read(ctx, func(s Tx) error { p, err = s.retention().policy(version); return err })
+	err = r.c.Read(ctx, func(s Tx) error {
+		p, err = s.retention().policy(version)
+		return err
+	})
 	return p, err
 }
 
-// DatedHead returns the size and time of the first committed head of db that contains the record id and has a time. Both are zero if there
-// is none. A head without a time is older than every policy, and gets the time of the oldest one: a quiet database may sign no further head.
+// DatedHead returns the size and time of the first committed head of db that contains the record id
+// and has a time. Both are zero if there is none.
+//
+// A head without a time is older than every policy, so it gets the time of the oldest policy.
+// Waiting for a later head would not do, because a quiet database may sign no further one.
 func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int64, at time.Time, err error) {
-	err = r.c.read(ctx, func(s Tx) error {
+	err = r.c.Read(ctx, func(s Tx) error {
 		var undated int64
-		// Heads from before feature level 5 have no time, and there is one for each hour. They come first, so bisect.
+		// Heads from before feature level 5 have no time. There is one for each hour, and they all
+		// precede the dated heads, so use a binary search.
 		for low, high := id, int64(artifact.MaxTreeSize); low < high; id = low + (high-low)/2 {
 			h, ok, err := s.checksums().headAfter(db, id)
 			switch {
@@ -151,7 +173,8 @@ func (r Policies) DatedHead(ctx context.Context, db string, id int64) (size int6
 			case h.at().IsZero():
 				low, undated = h.N, h.N
 			default:
-				size, at, high = h.N, h.at(), id
+				size, at = h.N, h.at()
+				high = id
 			}
 		}
 

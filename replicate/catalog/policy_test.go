@@ -27,7 +27,7 @@ func TestPolicyVersions(t *testing.T) {
 	if all, _ := m.catalog.Audits(t.Context()); len(all) != 2 {
 		t.Errorf("the audit is %+v", all)
 	}
-	err = m.catalog.view(func(s Tx) error {
+	err = m.catalog.View(func(s Tx) error {
 		_, err := parsePolicy(bigEndian(2), bytes.Replace(s.bucket(bucketPolicies).Get(bigEndian(2)), []byte("two"), []byte("twp"), 1))
 		return err
 	})

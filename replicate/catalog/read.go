@@ -19,16 +19,19 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// read implements [DB.Read].
-func (c *Reader) read(ctx context.Context, f func(s Tx) error) error {
+// Read is View for data that is served. It fails if ctx is done or the catalog has diverged. In a
+// damaged catalog, it reports an absent row as damage.
+func (c *Reader) Read(ctx context.Context, f func(s Tx) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if err := c.diverged.Load(); err != nil {
 		return *err
 	}
-	err := c.view(f)
-	if errors.Is(err, fs.ErrNotExist) && c.damage.err() != nil { // do not quote the damage: it may name a private module
+
+	err := c.View(f)
+	if errors.Is(err, fs.ErrNotExist) && c.damage.err() != nil {
+		// Do not quote the damage: it may name a private module.
 		return fmt.Errorf("%v, but the catalog is damaged, as the log of this node says: %w", err, artifact.ErrDamaged)
 	}
 	return err
@@ -38,7 +41,7 @@ func (c *Reader) read(ctx context.Context, f func(s Tx) error) error {
 // none, and [ErrForeignDatabase] if this node does not accept its record.
 func (c *Reader) Manifest(ctx context.Context, m module.Version) (artifact.Manifest, error) {
 	var row manifestRow
-	err := c.read(ctx, func(s Tx) (err error) {
+	err := c.Read(ctx, func(s Tx) (err error) {
 		var ok bool
 		row, ok, err = s.manifest(moduleKey(m))
 		if err == nil && !ok {
@@ -84,7 +87,7 @@ func (c *DB) Knows(ctx context.Context, p artifact.Publication) (have artifact.M
 // Inline returns the bytes of an info or go.mod. An error matches [fs.ErrNotExist] if they are a
 // blob, or not published.
 func (c *Reader) Inline(ctx context.Context, d artifact.Digest) (data []byte, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		row, ok, err := s.inline(d)
 		if err == nil && !ok {
 			err = fmt.Errorf("inline bytes %v: %w", d, fs.ErrNotExist)
@@ -129,12 +132,13 @@ func (c *Reader) Held(ctx context.Context, path string, skip func(version string
 func (c *Reader) versions(ctx context.Context, path string, limit int,
 	wanted func(version string, row []byte) bool) (versions []string, err error) {
 	prefix := []byte(path + "@")
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		foreign := s.Foreign(c.own)
 		cur := s.bucket(bucketManifests).Cursor()
 		n := 0
 		for k, v := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(versions) < limit; k, v = cur.Next() {
-			if n++; n%pageSize == 0 && ctx.Err() != nil { // there may be hundreds of thousands
+			n++
+			if n%pageSize == 0 && ctx.Err() != nil { // a module may have hundreds of thousands of rows
 				return context.Cause(ctx)
 			}
 
@@ -154,7 +158,7 @@ func (c *Reader) versions(ctx context.Context, path string, limit int,
 
 // Listing returns the upstream's last list and @latest of path, or an [fs.ErrNotExist].
 func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, err error) {
-	err = c.read(ctx, func(s Tx) (err error) {
+	err = c.Read(ctx, func(s Tx) (err error) {
 		var ok bool
 		l, ok, err = s.listing(path)
 		if err == nil && !ok {
@@ -170,7 +174,7 @@ func (c *Reader) Listing(ctx context.Context, path string) (l artifact.Listing, 
 func (c *Reader) HasLongListing(ctx context.Context, path string) (long bool) {
 	const numbers = 5 * binary.MaxVarintLen64 // two times and three lengths
 
-	_ = c.read(ctx, func(s Tx) error { // Listing reports the error
+	_ = c.Read(ctx, func(s Tx) error { // Listing reports the error
 		long = len(s.bucket(bucketListings).Get([]byte(path))) > len(path)+numbers
 		return nil
 	})
@@ -191,8 +195,8 @@ func (c *DB) KnowsListing(ctx context.Context, l artifact.Listing) (known bool, 
 	return !changed, nil
 }
 
-// Record returns the committed record of m, if it is one of the checksum database db. Otherwise the error matches
-// [fs.ErrNotExist].
+// Record returns the committed record of m, if it is one of the checksum database db. Otherwise the
+// error matches [fs.ErrNotExist].
 func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artifact.Record, error) {
 	man, err := c.Manifest(ctx, m)
 	if err != nil {
@@ -204,10 +208,11 @@ func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artif
 	return man.Record, nil
 }
 
-// TreeHead returns the newest committed head (a signed note) of the checksum database db with fewer than below records;
-// [math.MaxInt64] asks for the newest of all. An error matches [fs.ErrNotExist] if there is none.
+// TreeHead returns the newest committed head (a signed note) of the checksum database db with fewer
+// than below records; [math.MaxInt64] asks for the newest of all. An error matches [fs.ErrNotExist]
+// if there is none.
 func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []byte, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		if err := s.Accepts(c.own, db); err != nil {
 			return err
 		}
@@ -240,7 +245,7 @@ type signedHeads struct {
 	rows map[string]string // guarded by mu; values by key
 }
 
-const maxSignedHeads = 256 // a database has a newest head and two anchors in use
+const maxSignedHeads = 256 // ample: each database has only three heads in regular use
 
 func (s *signedHeads) has(key, value []byte) bool {
 	s.mu.Lock()
@@ -277,11 +282,12 @@ func (s checksums) checkSignature(db string, h headRow) error {
 	return nil
 }
 
-// DatabaseKey returns the note verifier key by which the checksum database db is trusted. An error matches
-// [fs.ErrNotExist] if it is not.
+// DatabaseKey returns the note verifier key by which the checksum database db is trusted. An error
+// matches [fs.ErrNotExist] if it is not.
 func (c *Reader) DatabaseKey(ctx context.Context, db string) (key string, err error) {
-	err = c.read(ctx, func(s Tx) error {
-		if key = s.DatabaseKey(db); key == "" {
+	err = c.Read(ctx, func(s Tx) error {
+		key = s.DatabaseKey(db)
+		if key == "" {
 			return fmt.Errorf("key of checksum database %q: %w", db, fs.ErrNotExist)
 		}
 		return s.Accepts(c.own, db)
@@ -289,9 +295,10 @@ func (c *Reader) DatabaseKey(ctx context.Context, db string) (key string, err er
 	return key, err
 }
 
-// Fork returns the evidence that freezes the checksum database db. An error matches [fs.ErrNotExist] if it is not frozen.
+// Fork returns the evidence that freezes the checksum database db. An error matches
+// [fs.ErrNotExist] if it is not frozen.
 func (c *Reader) Fork(ctx context.Context, db string) (f artifact.Fork, err error) {
-	err = c.read(ctx, func(s Tx) (err error) {
+	err = c.Read(ctx, func(s Tx) (err error) {
 		var ok bool
 		f, ok, err = s.checksums().frozen(db)
 		if err == nil && !ok {
@@ -304,7 +311,7 @@ func (c *Reader) Fork(ctx context.Context, db string) (f artifact.Fork, err erro
 
 // Forks returns the forks that freeze a database or, with acked, the acknowledged ones.
 func (c *Reader) Forks(ctx context.Context, acked bool) (all []artifact.Fork, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		return s.bucket(bucketKeys).ForEach(func(db, _ []byte) error {
 			return s.checksums().forks(string(db), func(_ []byte, row forkRow) error {
 				if row.acked == acked {
@@ -327,7 +334,7 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 		var after []byte
 		for {
 			page := make([]artifact.Manifest, 0, pageSize)
-			err := c.read(ctx, func(s Tx) error {
+			err := c.Read(ctx, func(s Tx) error {
 				foreign := s.Foreign(c.own)
 				cur := s.bucket(bucketManifests).Cursor()
 				k, v := cur.Seek(after)
@@ -373,7 +380,8 @@ func (c *Reader) Modules(ctx context.Context, prefix, after string, limit int) (
 	if limit <= 0 || limit > MaxModules {
 		limit = MaxModules
 	}
-	err = c.read(ctx, func(s Tx) error {
+
+	err = c.Read(ctx, func(s Tx) error {
 		cur := s.bucket(bucketManifests).Cursor()
 		from := prefix
 		if after != "" {
@@ -389,10 +397,10 @@ func (c *Reader) Modules(ctx context.Context, prefix, after string, limit int) (
 	return paths, err
 }
 
-// Root returns the number of leaves of the Merkle tree over all changes of manifests, and its root hash (RFC 6962). Two
-// nodes with the same number have the same root, or one of them is damaged.
+// Root returns the number of leaves of the Merkle tree over all changes of manifests, and its root
+// hash (RFC 6962). Two nodes with the same number have the same root, or one of them is damaged.
 func (c *Reader) Root() (seq int64, root tlog.Hash) {
-	c.view(func(s Tx) error {
+	c.View(func(s Tx) error {
 		tree, err := s.merkle()
 		seq, root = tree.size, tree.root()
 		return err
@@ -406,7 +414,7 @@ func (c *Reader) Root() (seq int64, root tlog.Hash) {
 // passes, unless other sums are committed.
 func (c *Reader) Proven(ctx context.Context, man artifact.Manifest) error {
 	r := man.Record
-	return c.read(ctx, func(s Tx) error {
+	return c.Read(ctx, func(s Tx) error {
 		if r.IsOwn() {
 			return s.ownDB().provenOwn(man)
 		}
@@ -423,7 +431,8 @@ func (c *Reader) Proven(ctx context.Context, man artifact.Manifest) error {
 			return err
 		}
 		if !ok {
-			return fmt.Errorf("the head of %s with %d records is not committed here: %w", r.Database, r.TreeSize, artifact.ErrUnavailable)
+			return fmt.Errorf("the head of %s with %d records is not committed here: %w",
+				r.Database, r.TreeSize, artifact.ErrUnavailable)
 		}
 		return r.Check(head.Hash)
 	})
@@ -435,7 +444,7 @@ type Summary struct {
 	Level     int // the feature level of the cluster
 	Conflicts int64
 	Clock     time.Time // every change up to then is in the catalog
-	Bytes     int64     // of the file
+	Bytes     int64     // the size of the file
 	Databases []string  // trusted checksum databases
 	Frozen    []string  // databases with an unacknowledged fork
 	OwnLog    *OwnLog   // nil: the cluster has committed no private module
@@ -446,16 +455,20 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 	if err := ctx.Err(); err != nil {
 		return all, err
 	}
-	err = c.view(func(s Tx) error {
+
+	err = c.View(func(s Tx) error {
 		p, err := s.Point()
 		if err != nil {
 			return err
 		}
-		all.Point, all.Level = p, s.Level()
+
+		all.Point = p
+		all.Level = s.Level()
+		all.Conflicts = s.number(keyConflicts)
+		all.Bytes = s.bolt.Size()
 		if at, err := s.clock(); err == nil { // a read that needs the clock reports the damage
 			all.Clock = time.UnixMicro(max(at, 0)).UTC()
 		}
-		all.Conflicts, all.Bytes = s.number(keyConflicts), s.bolt.Size()
 		if all.OwnLog, err = s.ownDB().ownLogNow(); err != nil {
 			return err
 		}

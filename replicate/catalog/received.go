@@ -43,7 +43,8 @@ func (c *DB) checkReplacement(got Tx, want uint64) error {
 	if index, _ := got.Applied(); index < want {
 		return fmt.Errorf("it ends at index %d, not at %d", index, want)
 	}
-	return c.view(func(have Tx) error {
+
+	return c.View(func(have Tx) error {
 		if index, _ := have.Applied(); index > want {
 			return fmt.Errorf("it ends at index %d, and %d is applied here", want, index)
 		}
@@ -66,7 +67,7 @@ type receivedChecker struct {
 
 // wantedBytes describes inline bytes that a manifest names.
 type wantedBytes struct {
-	digest [16]byte // first half; a shorter prefix would allow collisions that lock out new nodes
+	digest [16]byte // the first half; with less, a crafted collision could make nodes refuse the catalog
 	size   uint32
 	info   uint32 // 0 for a go.mod; for an info, the hash of its version
 }
@@ -94,7 +95,8 @@ func (r *receivedChecker) want(m artifact.Manifest) error {
 		r.wanted = append(r.wanted, wantedBytes{[16]byte(m.Mod.Digest[:16]), uint32(m.Mod.Size), 0})
 	}
 	if isInline(m.Info) {
-		r.wanted = append(r.wanted, wantedBytes{[16]byte(m.Info.Digest[:16]), uint32(m.Info.Size), r.hash(m.Module.Version)})
+		version := r.hash(m.Module.Version)
+		r.wanted = append(r.wanted, wantedBytes{[16]byte(m.Info.Digest[:16]), uint32(m.Info.Size), version})
 	}
 	return nil
 }
@@ -144,41 +146,62 @@ func (r *receivedChecker) inlineRow(key, value []byte) error {
 // tree heads, forks, the own log and all changes. Otherwise published artifacts would change. If
 // this node is the one that is wrong, the operator must reset it.
 func checkContains(s, have Tx) error {
-	refuse := func(format string, args ...any) error {
-		return fmt.Errorf("it does not contain what this node knows: "+format+": see modmirror cluster status; if this node is the one that is wrong: modmirror cluster reset --keep-blobs: %w", append(args, artifact.ErrRefused)...)
+	if err := checkContainsRows(s, have); err != nil {
+		return err
 	}
+	if name := s.ownDB().lacksName(have.ownDB()); name != "" {
+		return notContained("the head of %s", name)
+	}
+	return checkContainsChanges(s, have)
+}
+
+func notContained(format string, args ...any) error {
+	const advice = "see modmirror cluster status; " +
+		"if this node is the one that is wrong: modmirror cluster reset --keep-blobs"
+	return fmt.Errorf("it does not contain what this node knows: %s: %s: %w",
+		fmt.Sprintf(format, args...), advice, artifact.ErrRefused)
+}
+
+// checkContainsRows is the part of checkContains for rows that are never deleted.
+func checkContainsRows(s, have Tx) error {
 	own := &checker{tx: have, yield: func(error) bool { return false }}
-	for _, b := range []struct {
+	permanent := []struct {
 		name  []byte
 		what  string
 		value bool // the values must be equal too
 		check func(k, v []byte) error
 	}{
-		{bucketKeys, "key of the checksum database", true, own.key}, {bucketHeads, "tree head", true, own.treeHead},
-		{bucketForks, "evidence of a fork", false, own.fork}, {bucketLog, "record of the cluster's own log", true, logRecord},
-	} {
+		{bucketKeys, "key of the checksum database", true, own.key},
+		{bucketHeads, "tree head", true, own.treeHead},
+		{bucketForks, "evidence of a fork", false, own.fork},
+		{bucketLog, "record of the cluster's own log", true, logRecord},
+	}
+
+	for _, b := range permanent {
 		if have.bucket(b.name) == nil {
 			continue // this node has not seen the level rise
 		}
 
 		c := have.bucket(b.name).Cursor()
 		for k, v := c.First(); k != nil; k, v = c.Next() {
-			var got []byte
-			if theirs := s.bucket(b.name); theirs != nil {
-				got = theirs.Get(k)
-			}
-			if known := got != nil && (!b.value || bytes.Equal(got, v)); !known && b.check(k, v) == nil { // a row that is damaged here may differ
-				return refuse("%s %.200q", b.what, k)
+			got := s.get(b.name, k)
+			known := got != nil && (!b.value || bytes.Equal(got, v))
+			if !known && b.check(k, v) == nil { // a row that is damaged on this node may differ
+				return notContained("%s %.200q", b.what, k)
 			}
 		}
 	}
-	if name := s.ownDB().lacksName(have.ownDB()); name != "" {
-		return refuse("the head of %s", name)
-	}
+	return nil
+}
+
+// checkContainsChanges is the part of checkContains for the Merkle tree and the manifests.
+func checkContainsChanges(s, have Tx) error {
 	root, err := have.merkle()
 	if err != nil {
 		return nil // this node's copy is damaged, so s repairs it
 	}
+
+	// The first leaves of s must be those of this node.
 	var tree compact
 	c := s.bucket(bucketLeaves).Cursor()
 	k, v := c.First()
@@ -190,9 +213,11 @@ func checkContains(s, have Tx) error {
 		tree.add(l.hash)
 	}
 	if tree.size != root.size || tree.root() != root.root() {
-		return refuse("the root of %d changes is %v here, and %v there", root.size, root.root(), tree.root())
+		return notContained("the root of %d changes is %v here, and %v there", root.size, root.root(), tree.root())
 	}
-	for ; k != nil; k, v = c.Next() { // later changes may only add to a manifest, or drop its zip
+
+	// Later changes may only add to a manifest, or drop its zip.
+	for ; k != nil; k, v = c.Next() {
 		l, err := parseLeaf(k, v)
 		if err != nil {
 			return err
@@ -210,7 +235,7 @@ func checkContains(s, have Tx) error {
 			old.Zip = artifact.Ref{}
 		}
 		if merged, err := old.Merge(now.Manifest); err != nil || !sameParts(merged, now.Manifest) {
-			return refuse("the manifest of %s", old.Module)
+			return notContained("the manifest of %s", old.Module)
 		}
 	}
 	return nil

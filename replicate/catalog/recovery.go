@@ -37,11 +37,15 @@ func (w formerCluster) encode() []byte {
 }
 
 func parseFormerCluster(k, v []byte) (formerCluster, error) {
-	d := Decoder{Rest: v}
+	d := artifact.Decoder{Rest: v}
 	if f := d.Byte(); f != rowFormat {
 		d.Err = cmp.Or(d.Err, UnknownFormat("a row of an earlier cluster", f, rowFormat))
 	}
-	w := formerCluster{cluster: strings.TrimPrefix(string(k), wasPrefix), index: uint64(d.Int()), at: time.Unix(d.Int(), 0).UTC()}
+	w := formerCluster{
+		cluster: strings.TrimPrefix(string(k), wasPrefix),
+		index:   uint64(d.Int()),
+		at:      time.Unix(d.Int(), 0).UTC(),
+	}
 	if err := d.End(); err != nil {
 		return formerCluster{}, err
 	}
@@ -52,9 +56,10 @@ func parseFormerCluster(k, v []byte) (formerCluster, error) {
 	return w, nil
 }
 
-// RecoveredFrom reports whether this node's cluster was recovered from the one with that id, and when.
+// RecoveredFrom reports whether this node's cluster was recovered from the one with that id, and
+// when.
 func (c *Reader) RecoveredFrom(cluster string) (at time.Time, ok bool) {
-	_ = c.view(func(s Tx) error {
+	_ = c.View(func(s Tx) error {
 		k := []byte(wasPrefix + cluster)
 		v := s.get(bucketConfig, k)
 		if v == nil || cluster == "" {
@@ -102,7 +107,7 @@ type Recovery struct {
 	Others   []Peer // the other members
 	From, To string // the cluster's id before and after
 	Index    uint64 // log index of the recovery: that of the last entry, plus 1
-	Term     uint64 // of that last entry
+	Term     uint64 // the term of the last entry
 	Audit    Audit  // when and why
 }
 
@@ -112,7 +117,8 @@ func (s Tx) Recover(r Recovery) error {
 	if s.Gone(r.Self.ID) {
 		return errors.New("this node was removed from its cluster: it cannot be recovered")
 	}
-	all, err := s.Peers() // also those of the entries that were just applied
+
+	all, err := s.Peers() // includes nodes that registered in the entries that were just applied
 	if err != nil {
 		return err
 	}
@@ -124,15 +130,19 @@ func (s Tx) Recover(r Recovery) error {
 			return err
 		}
 	}
-	if self, ok, err := s.Peer(r.Self.ID); err != nil {
+
+	self, ok, err := s.Peer(r.Self.ID)
+	if err != nil {
 		return err
-	} else if ok { // it registers again when it starts
-		self.Held, self.Level = false, newestLevel
+	}
+	if ok { // in any case, the node registers again when it starts
+		self.Held = false
+		self.Level = newestLevel
 		if err := b.Put([]byte(nodePrefix+self.ID), appendPeer(nil, self)); err != nil {
 			return err
 		}
 	}
-	conf := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(r.Self.ID), Address: raft.ServerAddress(r.Self.Address)}}}
+
 	if _, err := s.applyAudit(r.Audit); err != nil {
 		return err
 	}
@@ -143,9 +153,15 @@ func (s Tx) Recover(r Recovery) error {
 		b.Put([]byte(wasPrefix+w.cluster), w.encode()),
 		s.addPredecessor(r.From),
 		b.Put(keyCluster, []byte(r.To)),
-		s.setMembers(w.index, raft.EncodeConfiguration(conf)),
+		s.setMembers(w.index, soleVoter(r.Self.ID, r.Self.Address)),
 		s.setApplied(w.index, r.Term),
 	)
+}
+
+// soleVoter returns the encoded Raft configuration of a cluster with one member.
+func soleVoter(id, address string) []byte {
+	voter := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: raft.ServerAddress(address)}
+	return raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{voter}})
 }
 
 // Refound moves the restored catalog at path to a new cluster whose only member is node. It
@@ -157,7 +173,8 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 	}
 
 	err = c.Update(func(s Tx) error {
-		if index, term = s.Applied(); index == 0 {
+		index, term = s.Applied()
+		if index == 0 {
 			return fmt.Errorf("nothing was ever committed to this catalog: %w", artifact.ErrRefused)
 		}
 
@@ -165,13 +182,18 @@ func Refound(path, node, cluster string, audit []Audit) (index, term uint64, err
 			return err
 		}
 		b := s.bucket(bucketConfig)
-		if err := errors.Join(deleteAll(b, nodePrefix), deleteAll(b, gonePrefix), b.Delete(keyRebalance), b.Put(keyCluster, []byte(cluster))); err != nil {
+		err := errors.Join(
+			deleteAll(b, nodePrefix),
+			deleteAll(b, gonePrefix),
+			b.Delete(keyRebalance),
+			b.Put(keyCluster, []byte(cluster)),
+		)
+		if err != nil {
 			return err
 		}
 
 		// The ID is a placeholder for the address, which the node registers when it starts.
-		members := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(node), Address: raft.ServerAddress(node)}}}
-		if err := s.setMembers(index, raft.EncodeConfiguration(members)); err != nil {
+		if err := s.setMembers(index, soleVoter(node, node)); err != nil {
 			return err
 		}
 		if err := s.setLevel(newestLevel); err != nil { // the only node supports it

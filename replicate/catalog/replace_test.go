@@ -34,7 +34,7 @@ func TestReplaceDoesNotBlockReaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	done := make(chan error, 1)
-	if err := fresh.catalog.view(func(s Tx) error { // a reader in an open transaction
+	if err := fresh.catalog.View(func(s Tx) error { // a reader in an open transaction
 		go func() { done <- fresh.catalog.Replace(path) }()
 		for renamed := false; !renamed && len(done) == 0; runtime.Gosched() {
 			now, err := os.Stat(fresh.catalog.path)

@@ -13,17 +13,19 @@ import (
 // retention has the rules by which a zip leaves the catalog: it is dropped to free disk space, or
 // an operator removes its version.
 //
-// A drop is a change like any other: a new leaf, whose manifest has no zip. The Merkle tree still only grows. Pulls, scrub, fsck and
-// backups read manifests, and need no rule of their own. The record stays, so a zip that returns has the same sum. The info and the
-// go.mod stay too.
+// A drop is a change like any other: a new leaf, whose manifest has no zip. The Merkle tree still
+// only grows. Pulls, scrub, fsck and backups read manifests, and need no rule of their own. The
+// record stays, so a zip that returns has the same sum. The info and the go.mod stay too.
 //
-// Nodes erase a dropped zip at once. That must not break the acks with which the zip is published again. So the zip returns in two steps:
+// Nodes erase a dropped zip at once. That must not break the acks with which the zip is published
+// again. So the zip returns in two steps:
 //
 //	stored ── drop ──> dropped ── reclaim ──> reclaimed ── republish ──> stored
 //
-// A node erases a zip only while its catalog says "dropped". The publisher commits the reclaim before it asks for acks, and a node applies
-// the reclaim before it gives one. The republication names the drop that was reclaimed. Apply refuses all other publications of the zip,
-// because their acks may be older than an erasure. A removed version cannot be reclaimed.
+// A node erases a zip only while its catalog says "dropped". The publisher commits the reclaim
+// before it asks for acks, and a node applies the reclaim before it gives one. The republication
+// names the drop that was reclaimed. Apply refuses all other publications of the zip, because their
+// acks may be older than an erasure. A removed version cannot be reclaimed.
 type retention struct{ tx Tx }
 
 // apply applies a command of retentionLevel.
@@ -77,7 +79,8 @@ func (s retention) applyRemoval(c RemovalCommand) (Result, error) {
 	if err := CheckRemoval(c.Removal); err != nil {
 		return Result{Err: err}, nil
 	}
-	key, removals := moduleKey(c.Module), s.tx.bucket(bucketRemovals)
+	key := moduleKey(c.Module)
+	removals := s.tx.bucket(bucketRemovals)
 	if c.Undo && removals.Get(key) == nil { // the command was repeated
 		return Result{}, nil
 	}
@@ -113,7 +116,7 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 		return Result{}, err
 	}
 	if !known || row.Zip.IsZero() {
-		return Result{Err: fmt.Errorf("drop %s: its zip is not stored: %w", c.Module, artifact.ErrStale)}, nil
+		return stale("drop %s: its zip is not stored", c.Module), nil
 	}
 	if row.Record.IsOwn() {
 		return refused("a private version is never dropped"), nil
@@ -127,7 +130,7 @@ func (s retention) applyDrop(c DropCommand) (Result, error) {
 		return Result{}, err
 	}
 	if used.UnixMicro() > c.Used {
-		return Result{Err: fmt.Errorf("drop %s: it was requested meanwhile: %w", c.Module, artifact.ErrStale)}, nil
+		return stale("drop %s: it was requested meanwhile", c.Module), nil
 	}
 	return Result{Retention: true}, s.dropZip(row.Manifest)
 }
@@ -143,7 +146,8 @@ func (s retention) dropZip(m artifact.Manifest) error {
 	if !m.Zip.IsZero() {
 		d.zip, m.Zip = m.Zip, artifact.Ref{}
 	}
-	if d.seq, err = s.tx.putManifest(m, false); err != nil || d.zip.IsZero() {
+	d.seq, err = s.tx.putManifest(m, false)
+	if err != nil || d.zip.IsZero() {
 		return err
 	}
 
@@ -166,7 +170,8 @@ func (s retention) applyReclaim(m module.Version) (Result, error) {
 	return Result{}, s.tx.bucket(bucketDrops).Put(key, d.encode())
 }
 
-// admit refuses the zip of m unless it may be published. reclaimed is the drop that the publisher has reclaimed; 0: none.
+// admit refuses the zip of m unless it may be published. reclaimed is the seq of the drop that the
+// publisher has reclaimed, or 0 if there was none.
 func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
 	if m.Zip.IsZero() {
 		return Result{}, nil
@@ -178,7 +183,7 @@ func (s retention) admit(m artifact.Manifest, reclaimed int64) (Result, error) {
 
 	d, err := s.drop(key)
 	if err == nil && (d.erase || d.seq != reclaimed) {
-		return Result{Err: fmt.Errorf("the zip of %s was dropped while it was fetched: %w", m.Module, artifact.ErrStale)}, nil
+		return stale("the zip of %s was dropped while it was fetched", m.Module), nil
 	}
 	return Result{}, err
 }
@@ -192,7 +197,8 @@ func (s retention) refuseRemoved(key []byte) (Result, error) {
 	return Result{Err: &artifact.RemovedError{Removal: r}}, err
 }
 
-// applyRequested records that clients have requested zips. It uses the catalog's clock, so the clocks of the nodes need not agree.
+// applyRequested records that clients have requested zips. It uses the catalog's clock, so the
+// clocks of the nodes need not agree.
 func (s retention) applyRequested(modules []module.Version) (Result, error) {
 	now, err := s.tx.clock()
 	if err != nil {
@@ -211,7 +217,7 @@ func (s retention) applyRequested(modules []module.Version) (Result, error) {
 	return Result{}, nil
 }
 
-// used returns [artifact.StoredZip.Used].
+// used returns the later of a version's last change and the last request for its zip.
 func (s retention) used(row manifestRow) (time.Time, error) {
 	l, err := s.tx.leaf(row.seq)
 	if err != nil {
@@ -240,7 +246,7 @@ func (k *checker) removalRow(key, value []byte) error {
 	if _, err := parseRemoval(key, value); err != nil {
 		return k.bad("%w", err)
 	}
-	if row, _, _ := k.tx.manifest(key); !row.Zip.IsZero() { // a damaged manifest is reported with its own bucket
+	if row, _, _ := k.tx.manifest(key); !row.Zip.IsZero() { // checker.manifestRow reports a damaged manifest
 		return k.bad("%q is removed, and its manifest has a zip", key)
 	}
 	return nil
@@ -251,7 +257,10 @@ func (k *checker) dropRow(key, value []byte) error {
 	if err != nil {
 		return k.bad("%w", err)
 	}
-	if row, _, err := k.tx.manifest(key); err == nil && (row.seq < d.seq || d.erase && !row.Zip.IsZero()) {
+
+	row, _, err := k.tx.manifest(key)
+	contradicts := row.seq < d.seq || d.erase && !row.Zip.IsZero()
+	if err == nil && contradicts {
 		return k.bad("the drop of %q contradicts its manifest", key)
 	}
 	return nil

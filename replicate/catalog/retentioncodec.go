@@ -33,11 +33,13 @@ type (
 		Drop int64 // the change that dropped the zip; all acks were given after it was reclaimed
 	}
 
-	// RequestedCommand says that clients have just requested the zips of at most MaxRequested versions.
+	// RequestedCommand says that clients have just requested the zips of at most MaxRequested
+	// versions.
 	RequestedCommand struct{ Modules []module.Version }
 )
 
-// MaxRequested bounds a [RequestedCommand], so that it fits into an entry even with the longest module paths.
+// MaxRequested bounds a [RequestedCommand], so that it fits into an entry even with the longest
+// module paths.
 const MaxRequested = 250
 
 func (RemovalCommand) kind() byte   { return kindRemoval }
@@ -81,7 +83,7 @@ func (c RequestedCommand) encode(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-func decodeRequested(d *Decoder) (c RequestedCommand) {
+func decodeRequested(d *artifact.Decoder) (c RequestedCommand) {
 	n := d.Int()
 	if n > MaxRequested {
 		d.Fail("%d requested versions", n)
@@ -100,28 +102,31 @@ func appendFlag(b []byte, set bool) []byte {
 }
 
 func appendModule(b []byte, m module.Version) []byte {
-	return AppendString(AppendString(b, m.Path), m.Version)
+	b = artifact.AppendString(b, m.Path)
+	return artifact.AppendString(b, m.Version)
 }
 
-func decodeModule(d *Decoder) module.Version {
+func decodeModule(d *artifact.Decoder) module.Version {
 	return module.Version{Path: d.Text(), Version: d.Text()}
 }
 
 func appendRemoval(b []byte, r artifact.Removal) []byte {
 	b = binary.AppendUvarint(appendModule(b, r.Module), uint64(r.Time.UnixNano()))
-	return AppendString(AppendString(b, r.By), r.Reason)
+	b = artifact.AppendString(b, r.By)
+	return artifact.AppendString(b, r.Reason)
 }
 
-func decodeRemoval(d *Decoder) artifact.Removal {
+func decodeRemoval(d *artifact.Decoder) artifact.Removal {
 	return artifact.Removal{Module: decodeModule(d), Time: time.Unix(0, d.Int()).UTC(), By: d.Text(), Reason: d.Text()}
 }
 
-// parseRemoval parses a row of bucketRemovals. The value repeats the key, so that a damaged key cannot undo a removal unnoticed.
+// parseRemoval parses a row of bucketRemovals. The value repeats the key, so that a damaged key
+// cannot undo a removal unnoticed.
 func parseRemoval(key, value []byte) (artifact.Removal, error) {
-	d := Decoder{Rest: value}
+	d := artifact.Decoder{Rest: value}
 	r := decodeRemoval(&d)
 	if !bytes.Equal(moduleKey(r.Module), key) {
-		d.Fail("it is that of %q", r.Module)
+		d.Fail("it belongs to %q", r.Module)
 	}
 	if err := errors.Join(d.End(), CheckRemoval(r)); err != nil {
 		return artifact.Removal{}, damaged(err, "removal of %q", key)
@@ -133,7 +138,7 @@ func parseRemoval(key, value []byte) (artifact.Removal, error) {
 type dropRow struct {
 	seq   int64 // the change that dropped the zip; never 0, because an earlier change published it
 	zip   artifact.Ref
-	erase bool // the zip is not reclaimed
+	erase bool // nodes must erase the zip, because it has not been reclaimed
 }
 
 func (r dropRow) encode() []byte {
@@ -142,8 +147,9 @@ func (r dropRow) encode() []byte {
 }
 
 func parseDropRow(key, value []byte) (r dropRow, err error) {
-	d := Decoder{Rest: value}
-	if r.seq = d.Int(); r.seq == 0 {
+	d := artifact.Decoder{Rest: value}
+	r.seq = d.Int()
+	if r.seq == 0 {
 		d.Fail("no change")
 	}
 	copy(r.zip.Digest[:], d.Take(len(r.zip.Digest)))

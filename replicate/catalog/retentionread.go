@@ -31,9 +31,10 @@ func (r Retention) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	}))
 }
 
-// CheckRemoved returns an [artifact.RemovedError] if m is removed, and another error if the catalog cannot be read.
+// CheckRemoved returns an [artifact.RemovedError] if m is removed, and another error if the catalog
+// cannot be read.
 func (r Retention) CheckRemoved(ctx context.Context, m module.Version) error {
-	return r.c.read(ctx, func(s Tx) error {
+	return r.c.Read(ctx, func(s Tx) error {
 		res, err := s.retention().refuseRemoved(moduleKey(m))
 		if err != nil {
 			return err
@@ -42,10 +43,14 @@ func (r Retention) CheckRemoved(ctx context.Context, m module.Version) error {
 	})
 }
 
-// LastDrop returns the change that last dropped the zip of m, or 0. erase reports that the zip is not reclaimed.
+// LastDrop returns the change that last dropped the zip of m, or 0. erase reports that the zip is
+// not reclaimed.
 func (r Retention) LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error) {
 	var d dropRow
-	err = r.c.read(ctx, func(s Tx) (err error) { d, err = s.retention().drop(moduleKey(m)); return err })
+	err = r.c.Read(ctx, func(s Tx) (err error) {
+		d, err = s.retention().drop(moduleKey(m))
+		return err
+	})
 	return d.seq, d.erase, err
 }
 
@@ -77,9 +82,10 @@ func (r Retention) Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, err
 
 // Used returns [artifact.StoredZip.Used] of m. ok is false if no manifest names its zip.
 func (r Retention) Used(ctx context.Context, m module.Version) (used time.Time, ok bool, err error) {
-	err = r.c.read(ctx, func(s Tx) error {
+	err = r.c.Read(ctx, func(s Tx) error {
 		row, _, err := s.manifest(moduleKey(m))
-		if ok = !row.Zip.IsZero(); ok {
+		ok = !row.Zip.IsZero()
+		if ok {
 			used, err = s.retention().used(row)
 		}
 		return err
@@ -97,19 +103,23 @@ func collect[T any](items iter.Seq2[T, error]) (all []T, err error) {
 	return all, nil
 }
 
-// walk iterates over the rows of a bucket that parse accepts. It reads page by page, so the loop's body may block. The first error ends it.
-func walk[T any](ctx context.Context, c *Reader, bucket []byte, parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
+// walk iterates over the rows of a bucket that parse accepts. It reads page by page, so the loop's
+// body may block. The first error ends it.
+func walk[T any](ctx context.Context, c *Reader, bucket []byte,
+	parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return walkPrefix(ctx, c, bucket, nil, parse)
 }
 
 // walkPrefix is walk for the rows whose keys are longer than prefix and begin with it.
-func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte, parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
+func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
+	parse func(s Tx, k, v []byte) (T, bool, error)) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		after := prefix
 		for more := true; more; {
 			var page []T
-			err := c.read(ctx, func(s Tx) (err error) {
-				if more = s.bucket(bucket) != nil; !more {
+			err := c.Read(ctx, func(s Tx) (err error) {
+				if s.bucket(bucket) == nil {
+					more = false
 					return nil
 				}
 

@@ -65,12 +65,13 @@ func (s *scrub) run() error {
 		{bucketKeys, s.key}, {bucketHeads, s.treeHead}, {bucketManifests, s.manifestRow}, {bucketConflicts, s.conflict},
 		{bucketForks, s.fork}, {bucketListings, s.listingRow},
 	}
-	if err := s.catalog.view(func(st Tx) (err error) {
+	err := s.catalog.View(func(st Tx) (err error) {
 		s.tx = st
 		checks = append(checks, s.levelChecks()...)
 		want, err = st.merkle()
 		return err
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
 
@@ -85,16 +86,19 @@ func (s *scrub) run() error {
 		return err
 	}
 	if !bytes.Equal(tree.encode(), want.encode()) {
-		return s.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v", tree.size, tree.root(), want.size, want.root())
+		return s.bad("Merkle tree: %d leaves have the root %v, the catalog says %d and %v",
+			tree.size, tree.root(), want.size, want.root())
 	}
 	return nil
 }
 
+// rows calls row for each row of a bucket, in short transactions with a rest after each.
 func (s *scrub) rows(bucket []byte, row func(key, value []byte) error) error {
 	var after []byte
 	for {
-		begin, more := time.Now(), false
-		err := s.catalog.view(func(st Tx) (err error) {
+		var more bool
+		begin := time.Now()
+		err := s.catalog.View(func(st Tx) (err error) {
 			if s.began != s.catalog.generation.Load() {
 				return errReplaced
 			}
@@ -157,7 +161,9 @@ func (k *checker) leaves(n int64) (tree compact, last leaf, err error) {
 				return err
 			}
 		}
-		newest, n := binary.Uvarint(k.tx.bucket(bucketManifests).Get(l.key)) // the row as a whole was checked before
+
+		// Only the seq at the start of the manifest's row is needed. The rest was checked before.
+		newest, n := binary.Uvarint(k.tx.bucket(bucketManifests).Get(l.key))
 		if n <= 0 || int64(newest) < seq {
 			return k.bad("leaf %d of the Merkle tree names %q, whose manifest is missing or older", seq, l.key)
 		}

@@ -70,29 +70,37 @@ func (c SigningKeyCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.Time) {
 		return nil, errors.New("time of a signing key out of range")
 	}
-	b = AppendString(c.SigningKey.append(b), c.Replaces)
-	return AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By), nil
+	b = artifact.AppendString(c.SigningKey.append(b), c.Replaces)
+	return artifact.AppendString(binary.AppendUvarint(b, uint64(c.Time.UnixNano())), c.By), nil
 }
 
-func decodeSigningKey(d *Decoder) SigningKeyCommand {
-	return SigningKeyCommand{SigningKey: SigningKey{d.Text(), d.Text()}, Replaces: d.Text(),
-		Time: time.Unix(0, d.Int()).UTC(), By: d.Text()}
+func decodeSigningKey(d *artifact.Decoder) SigningKeyCommand {
+	return SigningKeyCommand{
+		SigningKey: SigningKey{d.Text(), d.Text()},
+		Replaces:   d.Text(),
+		Time:       time.Unix(0, d.Int()).UTC(),
+		By:         d.Text(),
+	}
 }
 
 func (c AdoptRulesCommand) encode(b []byte) ([]byte, error) {
 	return append(c.Adopted.append(b), c.Replaces[:]...), nil
 }
 
-func decodeAdoptRules(d *Decoder) AdoptRulesCommand {
-	return AdoptRulesCommand{Adopted: decodeAdopted(d), Replaces: d.hash()}
+func decodeAdoptRules(d *artifact.Decoder) AdoptRulesCommand {
+	return AdoptRulesCommand{Adopted: decodeAdopted(d), Replaces: decodeHash(d)}
 }
 
 func (k SigningKey) append(b []byte) []byte {
-	return AppendString(AppendString(b, k.Signer), k.Verifier)
+	b = artifact.AppendString(b, k.Signer)
+	return artifact.AppendString(b, k.Verifier)
 }
-func (a Adopted) append(b []byte) []byte { return AppendString(AppendString(b, a.Statement), a.Body) }
 
-func decodeAdopted(d *Decoder) Adopted {
+func (a Adopted) append(b []byte) []byte {
+	return artifact.AppendString(artifact.AppendString(b, a.Statement), a.Body)
+}
+
+func decodeAdopted(d *artifact.Decoder) Adopted {
 	return Adopted{bytes.Clone(d.Bytes()), bytes.Clone(d.Bytes())}
 }
 
@@ -112,7 +120,7 @@ func (a Adopted) check() error {
 	return nil
 }
 
-// sites has the rules of siteLevel.
+// sites reads and changes the signing key and the adopted rules in a transaction.
 type sites struct{ tx Tx }
 
 func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
@@ -128,7 +136,7 @@ func (s sites) applyKey(c SigningKeyCommand) (Result, error) {
 		return Result{}, err
 	}
 	if old.Verifier != c.Replaces {
-		return Result{Err: fmt.Errorf("another signing key was made meanwhile: %w", artifact.ErrStale)}, nil
+		return stale("another signing key was made meanwhile"), nil
 	}
 
 	act := Audit{Time: c.Time, Actor: c.By, Action: "signing-key make", Reason: c.Verifier}
@@ -154,7 +162,7 @@ func (s sites) applyRules(c AdoptRulesCommand) (Result, error) {
 		return Result{}, err
 	}
 	if old.ID() != c.Replaces {
-		return Result{Err: fmt.Errorf("other rules were adopted meanwhile: %w", artifact.ErrStale)}, nil
+		return stale("other rules were adopted meanwhile"), nil
 	}
 	return Result{Retention: true}, s.put(keyAdopted, c.Adopted.append(nil))
 }
@@ -207,7 +215,8 @@ func (k *checker) siteRow(key, value []byte) (err error) {
 	return nil
 }
 
-// Sites reads the rows that a cluster needs to give rules to other sites, and to take rules from one.
+// Sites reads the rows that a cluster needs to give rules to other sites, and to take rules from
+// one.
 type Sites struct{ c *Reader }
 
 // Sites returns the reader of the signing key and the adopted rules.
@@ -220,7 +229,7 @@ func (r Sites) Epoch() uint64 { return r.c.Retention().Epoch() }
 // SigningKey returns the signing key, which is zero if the cluster has none, and the cluster's id
 // and log index.
 func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err error) {
-	err = r.c.read(ctx, func(s Tx) error {
+	err = r.c.Read(ctx, func(s Tx) error {
 		at = positionOf(s)
 		k, err = sites{s}.key()
 		return err
@@ -230,7 +239,10 @@ func (r Sites) SigningKey(ctx context.Context) (k SigningKey, at Position, err e
 
 // Adopted returns the adopted rules. They are zero if there are none.
 func (r Sites) Adopted(ctx context.Context) (a Adopted, err error) {
-	err = r.c.read(ctx, func(s Tx) error { a, err = sites{s}.adopted(); return err })
+	err = r.c.Read(ctx, func(s Tx) error {
+		a, err = sites{s}.adopted()
+		return err
+	})
 	return a, err
 }
 
@@ -256,7 +268,7 @@ type Decisions struct {
 // Decisions returns the decisions as they are at one position. A site orders rules by that
 // position, so both come from one transaction.
 func (r Sites) Decisions(ctx context.Context) (d Decisions, at Position, err error) {
-	err = r.c.read(ctx, func(s Tx) error {
+	err = r.c.Read(ctx, func(s Tx) error {
 		at = positionOf(s)
 		d = Decisions{Ownership: map[module.Version]artifact.Ownership{}}
 		d.Policy, err = s.retention().policy(0)

@@ -275,7 +275,7 @@ func (r *run) status() string {
 	var conf raft.Configuration
 	var confIndex uint64
 	level := 0
-	r.view(func(s Tx) error { conf, confIndex = s.Members(); level = s.Level(); return nil })
+	r.View(func(s Tx) error { conf, confIndex = s.Members(); level = s.Level(); return nil })
 	return fmt.Sprintln(level, r.straight.at(), conf, confIndex, st.Cluster, st.Manifests, st.Conflicts, st.Databases, st.Frozen, seq, root)
 }
 
@@ -305,15 +305,15 @@ func (r *run) manifests() map[module.Version]artifact.Manifest {
 	return all
 }
 
-func (r *run) view(f func(s Tx) error) {
-	if err := r.straight.catalog.view(f); err != nil {
+func (r *run) View(f func(s Tx) error) {
+	if err := r.straight.catalog.View(f); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
 func (r *run) inline() map[artifact.Digest][]byte {
 	all := map[artifact.Digest][]byte{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		return s.bucket(bucketInline).ForEach(func(k, _ []byte) (err error) {
 			all[artifact.Digest(k)], err = r.straight.catalog.Inline(r.t.Context(), artifact.Digest(k))
 			return err
@@ -368,7 +368,7 @@ func (r *run) headTimes() map[string]map[int64]int64 {
 // logs returns the texts of the records in the cluster's own logs.
 func (r *run) logs() map[string][]string {
 	all := map[string][]string{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		if s.Level() < privateLevel {
 			return nil
 		}
@@ -391,7 +391,7 @@ func (r *run) logs() map[string][]string {
 // forks returns the evidence of each database, as text, and whether it was acknowledged.
 func (r *run) forks() map[string]map[string]bool {
 	all := map[string]map[string]bool{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		for db := range r.model.keys {
 			all[db] = map[string]bool{}
 			if err := s.checksums().forks(db, func(_ []byte, row forkRow) error {
@@ -423,9 +423,9 @@ func (r *run) wantForks() map[string]map[string]bool {
 
 func (r *run) conflicts() map[module.Version]map[string]bool {
 	all := map[module.Version]map[string]bool{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		return s.bucket(bucketConflicts).ForEach(func(_, v []byte) error {
-			d := Decoder{Rest: v}
+			d := artifact.Decoder{Rest: v}
 			var committed, refused artifact.Manifest
 			if err := errors.Join(committed.UnmarshalBinary(d.Bytes()), refused.UnmarshalBinary(d.Bytes()), d.End()); err != nil {
 				return err
@@ -442,7 +442,7 @@ func (r *run) conflicts() map[module.Version]map[string]bool {
 
 func (r *run) listings() map[string]artifact.Listing {
 	all := map[string]artifact.Listing{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		return s.bucket(bucketListings).ForEach(func(k, _ []byte) (err error) {
 			all[string(k)], err = r.straight.catalog.Listing(r.t.Context(), string(k))
 			return err
@@ -453,7 +453,7 @@ func (r *run) listings() map[string]artifact.Listing {
 
 func (r *run) nodes() map[string]Peer {
 	all := map[string]Peer{}
-	r.view(func(s Tx) error {
+	r.View(func(s Tx) error {
 		rows, err := s.Peers()
 		for _, p := range rows {
 			all[p.ID] = p
@@ -512,11 +512,11 @@ func (r *run) changes() (all []string) {
 }
 
 func (r *run) vote() (to string) {
-	r.view(func(s Tx) error { to = s.Rebalancing(); return nil })
+	r.View(func(s Tx) error { to = s.Rebalancing(); return nil })
 	return to
 }
 
 func (r *run) audits() (all []Audit) {
-	r.view(func(s Tx) (err error) { all, err = s.audits(); return err })
+	r.View(func(s Tx) (err error) { all, err = s.audits(); return err })
 	return all
 }

@@ -28,9 +28,10 @@ func (s *stream) Close() error {
 	return err
 }
 
-// stream implements [DB.Stream]. Unlike view, it releases c.mu early, so that Close and Replace
-// need not wait for a slow peer.
-func (c *Reader) stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error) {
+// Stream returns a sealed copy of the catalog, and calls ended when the transfer is over.
+// [DB.Close] and [DB.Replace] end it. Unlike View, it releases c.mu early, so that they need not
+// wait for a slow peer.
+func (c *Reader) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.db == nil {
@@ -66,12 +67,6 @@ func (c *Reader) stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error)
 	return meta, s, nil
 }
 
-// Stream returns a sealed copy of the catalog, and calls ended when the transfer is over.
-// [DB.Close] and [DB.Replace] end it.
-func (c *DB) Stream(ended func()) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	return c.stream(ended)
-}
-
 // EndStreams ends all streams and waits for them. Unless c.mu is held, new ones may begin
 // meanwhile.
 func (c *DB) EndStreams() {
@@ -98,7 +93,8 @@ func (c *DB) Replace(path string) error {
 		return errors.Join(err, db.Close())
 	}
 	fault.Point(fault.SnapshotRenamed)
-	if err := disk.SyncDir(filepath.Dir(c.path)); err != nil { // drop the error's class: the old file is gone, so a retry cannot help
+	if err := disk.SyncDir(filepath.Dir(c.path)); err != nil {
+		// Drop the error's class: the old file is gone, so a retry cannot help.
 		return errors.Join(errors.New(err.Error()), db.Close())
 	}
 

@@ -17,7 +17,8 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Token is a credential with which a client reads private modules. The catalog does not know the secret, only its hash. The secret is
+// Token is a credential with which a client reads private modules. The catalog does not know the
+// secret, only its hash. The secret is
 //
 //	mmt_70d9c57f05c1e8ee_CJ5TBHQKYPXOLE2ZOGCCTQKAV4
 //
@@ -25,7 +26,7 @@ import (
 // unique. That is a token of kind [CI]. The other kinds have an owner and no name; see [TokenKind].
 type Token struct {
 	Name    string            // such as "ci"
-	Hash    [sha256.Size]byte // of the secret
+	Hash    [sha256.Size]byte // the SHA-256 of the secret
 	Read    []string          // GOPRIVATE patterns of the modules that it may read
 	Admin   bool              // it may use all operator routes of the client port
 	Edge    bool              // it belongs to an edge: it is never Admin, and makes no other tokens
@@ -37,8 +38,8 @@ type Token struct {
 	Kind   TokenKind
 	Owner  string // "person alice@example.com", or "token ci" if it comes from that CI token
 	Label  string // the owner's note, such as the name of a laptop
-	Parent string // id of the token that made it; it ends with that one; "": a sign-in
-	Claims string // of the owner's last sign-in at the provider; "": unknown
+	Parent string // the ID of the token that made this one, and with which it ends; "" after a sign-in
+	Claims string // the identity provider's claims at the owner's last sign-in; "" if unknown
 }
 
 // Bounds of a token.
@@ -89,9 +90,11 @@ func (t Token) Check() error {
 
 	switch read := strings.Join(t.Read, ","); {
 	case !validToken.MatchString(t.Name) || len(t.Name) > maxTokenName:
-		return refuse("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them", t.Name, maxTokenName)
-	case len(read) > maxTokenRead || !isPlain(read) || len(t.Read) > 0 && strings.Count(read, ",") != len(t.Read)-1:
-		return refuse("the token %s has the invalid patterns %.100q: want at most %d bytes together", t.Name, t.Read, maxTokenRead)
+		return refuse("a token's name %.100q: want at most %d letters, digits, and . _ @ + - between them",
+			t.Name, maxTokenName)
+	case len(read) > maxTokenRead || !arePlainPatterns(t.Read):
+		return refuse("the token %s has the invalid patterns %.100q: want at most %d bytes together",
+			t.Name, t.Read, maxTokenRead)
 	case !t.Expires.IsZero() && !t.Expires.After(t.Created):
 		return refuse("the token %s expires before it is made", t.Name)
 	case t.Edge && t.Admin:
@@ -102,11 +105,23 @@ func (t Token) Check() error {
 	return nil
 }
 
-// Rows of bucket a:
+// arePlainPatterns reports whether no pattern contains a comma or a control character.
+func arePlainPatterns(patterns []string) bool {
+	joined := strings.Join(patterns, ",")
+	return isPlain(joined) && (len(patterns) == 0 || strings.Count(joined, ",") == len(patterns)-1)
+}
+
+// The key of a row in bucketTokens is the token's ID, 16 hexadecimal digits. The value is:
 //
-//	<id, 16 hexadecimal digits>  byte 1, string name, 32 bytes hash, uvarint number of patterns, strings, byte role, uvarint nanoseconds
-//	                             of its creation and seconds of its expiry since 1970 (0: none), string by, uvarint day of its last use since
-//	                             1970 (0: none)
+//	byte      1
+//	string    name
+//	32 bytes  hash
+//	strings   read patterns, after their number as a uvarint
+//	byte      role
+//	uvarint   creation, in nanoseconds since 1970
+//	uvarint   expiry, in seconds since 1970 (0: none)
+//	string    creator
+//	uvarint   last use, in days since 1970 (0: none)
 
 // The roles in a row.
 const (
@@ -126,34 +141,38 @@ func (t Token) role() byte {
 }
 
 func appendToken(b []byte, t Token) ([]byte, error) {
-	expires, used := int64(0), t.Used.Unix()/secondsOfDay
+	var expires, used int64
 	if !t.Expires.IsZero() {
 		expires = t.Expires.Unix()
 	}
-	if t.Used.IsZero() {
-		used = 0
+	if !t.Used.IsZero() {
+		used = t.Used.Unix() / secondsOfDay
 	}
 	if !isEncodable(t.Created) || expires < 0 || used < 0 {
 		return nil, fmt.Errorf("token %q: time out of range", t.Name)
 	}
-	b = AppendString(append(b, rowFormat), t.Name)
+
+	b = artifact.AppendString(append(b, rowFormat), t.Name)
 	b = append(b, t.Hash[:]...)
 	b = append(appendStrings(b, t.Read), t.role())
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(t.Created.UnixNano())), uint64(expires))
-	return binary.AppendUvarint(AppendString(b, t.By), uint64(used)), nil
+	return binary.AppendUvarint(artifact.AppendString(b, t.By), uint64(used)), nil
 }
 
 const secondsOfDay = 24 * 60 * 60
 
-func decodeToken(d *Decoder) (t Token) {
+func decodeToken(d *artifact.Decoder) (t Token) {
 	if f := d.Byte(); f != rowFormat {
 		d.Fail("format %d of a token is not known to this version of modmirror", f)
 	}
 	t.Name = d.Text()
 	copy(t.Hash[:], d.Take(len(t.Hash)))
-	t.Read = d.texts(math.MaxInt64, "patterns")
+	t.Read = decodeStrings(d, math.MaxInt64, "patterns")
+
 	role := d.Byte()
-	if t.Admin, t.Edge = role == roleAdmin, role == roleEdge; role > roleEdge {
+	t.Admin = role == roleAdmin
+	t.Edge = role == roleEdge
+	if role > roleEdge {
 		d.Fail("role %d of a token is not known to this version of modmirror", role)
 	}
 
@@ -169,7 +188,7 @@ func decodeToken(d *Decoder) (t Token) {
 }
 
 func parseToken(id, row []byte) (Token, error) {
-	d := Decoder{Rest: row}
+	d := artifact.Decoder{Rest: row}
 	t := decodeToken(&d)
 	if err := d.End(); err != nil {
 		return Token{}, err
@@ -181,7 +200,7 @@ func parseToken(id, row []byte) (Token, error) {
 	return t, t.Check()
 }
 
-// tokens has the rules and rows of tokens.
+// tokens reads and changes CI tokens in a transaction.
 type tokens struct{ tx Tx }
 
 func (s tokens) token(id string) (t Token, ok bool, err error) {
@@ -195,9 +214,10 @@ func (s tokens) token(id string) (t Token, ok bool, err error) {
 	return t, true, nil
 }
 
-// anyToken returns the token of any kind that has an id.
+// anyToken returns the token with the given id, whatever its kind.
 func (s tokens) anyToken(id string) (t Token, ok bool, err error) {
-	if t, ok, err = s.token(id); ok || err != nil {
+	t, ok, err = s.token(id)
+	if ok || err != nil {
 		return t, ok, err
 	}
 	return owned(s).token(id)
@@ -228,7 +248,7 @@ type (
 
 	// UsedCommand says that tokens were used on a day.
 	UsedCommand struct {
-		Day int64 // since 1970
+		Day int64 // days since 1970
 		IDs []string
 	}
 )
@@ -249,7 +269,7 @@ func (c RevokeCommand) encode(b []byte) ([]byte, error) {
 	if !isEncodable(c.At) {
 		return nil, fmt.Errorf("revocation of %q: time out of range", c.ID)
 	}
-	return AppendString(binary.AppendUvarint(AppendString(b, c.ID), uint64(c.At.UnixNano())), c.By), nil
+	return artifact.AppendString(binary.AppendUvarint(artifact.AppendString(b, c.ID), uint64(c.At.UnixNano())), c.By), nil
 }
 
 // NewUsed returns the command that records a use of at most [MaxUsed] tokens.
@@ -264,12 +284,12 @@ func (c UsedCommand) encode(b []byte) ([]byte, error) {
 	return appendStrings(appendInts(b, c.Day), c.IDs), nil
 }
 
-func decodeRevoke(d *Decoder) RevokeCommand {
+func decodeRevoke(d *artifact.Decoder) RevokeCommand {
 	return RevokeCommand{ID: d.Text(), At: time.Unix(0, d.Int()).UTC(), By: d.Text()}
 }
 
-func decodeUsed(d *Decoder) UsedCommand {
-	return UsedCommand{Day: d.Int(), IDs: d.texts(MaxUsed, "tokens")}
+func decodeUsed(d *artifact.Decoder) UsedCommand {
+	return UsedCommand{Day: d.Int(), IDs: decodeStrings(d, MaxUsed, "tokens")}
 }
 
 // applyToken adds a token and its audit row.
@@ -292,7 +312,7 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	case ok && old.Hash == t.Hash: // the command was repeated
 		return Result{}, nil
 	case ok && !old.Expired(t.Created):
-		return Result{Err: fmt.Errorf("there is a token %s already; choose another name, or revoke it first: %w", old.Name, artifact.ErrPolicy)}, nil
+		return denied("there is a token %s already; choose another name, or revoke it first", old.Name), nil
 	}
 
 	if err := owned(s).deleteAll(t.Holder()); err != nil {
@@ -305,9 +325,9 @@ func (s tokens) applyToken(t Token) (Result, error) {
 	if err := s.tx.bucket(bucketTokens).Put([]byte(t.ID()), row); err != nil {
 		return Result{}, err
 	}
-	res, err := s.tx.applyAudit(Audit{Time: t.Created, Actor: t.By, Action: "token add", Reason: t.Name + " " + t.auditedRights()})
-	res.Tokens = true
-	return res, err
+
+	reason := t.Name + " " + t.auditedRights()
+	return owned(s).audit(Audit{Time: t.Created, Actor: t.By, Action: "token add", Reason: reason})
 }
 
 // Rights describes the rights and the expiry of t.
@@ -373,9 +393,7 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	if err := owned(s).deleteAll(t.Holder()); err != nil {
 		return Result{}, err
 	}
-	res, err := s.tx.applyAudit(a)
-	res.Tokens = true
-	return res, err
+	return owned(s).audit(a)
 }
 
 // revoked is the action of a revocation in the audit.

@@ -16,12 +16,14 @@ var errNoToken = fmt.Errorf("token: %w", fs.ErrNotExist)
 // expired token is no error.
 func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error) {
 	id, _, ok := strings.Cut(strings.TrimPrefix(secret, tokenMark), "_")
-	if !ok || !IsToken(secret) || len(id) != len(TokenID("")) && !IsOwnedSecret(secret) {
+	wellFormed := len(id) == len(TokenID("")) || IsOwnedSecret(secret)
+	if !ok || !IsToken(secret) || !wellFormed {
 		return Token{}, errNoToken
 	}
 
 	hash := sha256.Sum256([]byte(secret))
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
+		// A CI token has its ID in the secret. The ID of any other token comes from the hash.
 		for _, id := range []string{id, HashID(hash)} {
 			found, ok, err := tokens{s}.anyToken(id)
 			if err != nil || ok && subtle.ConstantTimeCompare(hash[:], found.Hash[:]) == 1 {
@@ -37,9 +39,10 @@ func (c *Reader) TokenOf(ctx context.Context, secret string) (t Token, err error
 // TokenByID returns the token of any kind with an id. An error matches [fs.ErrNotExist] if there is
 // none.
 func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		var ok bool
-		if t, ok, err = (tokens{s}).anyToken(id); err == nil && !ok {
+		t, ok, err = tokens{s}.anyToken(id)
+		if err == nil && !ok {
 			return errNoToken
 		}
 		return err
@@ -49,25 +52,28 @@ func (c *Reader) TokenByID(ctx context.Context, id string) (t Token, err error) 
 
 // Tokens returns the CI tokens, also those that are expired, in the order of their ids.
 func (c *Reader) Tokens(ctx context.Context) (all []Token, err error) {
-	err = c.read(ctx, func(s Tx) error { return tokens{s}.each(false, func(t Token) { all = append(all, t) }) })
+	err = c.Read(ctx, func(s Tx) error { return tokens{s}.each(false, func(t Token) { all = append(all, t) }) })
 	return all, err
 }
 
 // EachToken calls f for the tokens of all kinds, CI tokens first. f must not block.
 func (c *Reader) EachToken(ctx context.Context, f func(Token)) error {
-	return c.read(ctx, func(s Tx) error { return tokens{s}.each(true, f) })
+	return c.Read(ctx, func(s Tx) error { return tokens{s}.each(true, f) })
 }
 
-// OwnedTokens returns the tokens that have an owner, oldest first.
+// OwnedTokens returns the tokens of owner, oldest first.
 func (c *Reader) OwnedTokens(ctx context.Context, owner string) (all []Token, err error) {
-	err = c.read(ctx, func(s Tx) error { all, err = owned{s}.of(owner); return err })
+	err = c.Read(ctx, func(s Tx) error {
+		all, err = owned{s}.of(owner)
+		return err
+	})
 	return all, err
 }
 
 // SweepIsDue reports whether a [SweepCommand] would remove anything: an expired session, or a token
 // that expired 7 days ago.
 func (c *Reader) SweepIsDue(ctx context.Context, now time.Time) (due bool, err error) {
-	err = c.read(ctx, func(s Tx) error {
+	err = c.Read(ctx, func(s Tx) error {
 		if s.Level() < peopleLevel {
 			return nil
 		}

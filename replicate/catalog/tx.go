@@ -26,7 +26,7 @@ type Tx struct {
 	modules *moduleEpochs // nil outside of [DB.Update]
 }
 
-// rows are the catalog's buckets.
+// rows gives raw access to the catalog's buckets in a transaction.
 type rows struct{ bolt *bbolt.Tx }
 
 // checksums has the rows of the checksum databases: keys, signed tree heads, and evidence of
@@ -143,13 +143,17 @@ func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) 
 	if err != nil {
 		return 0, err
 	}
-	seq, key, hash := tree.size, moduleKey(m.Module), leafHash(enc, stamp)
+
+	seq = tree.size
+	key := moduleKey(m.Module)
+	hash := leafHash(enc, stamp)
 	tree.add(hash)
-	if err := errors.Join(
+	err = errors.Join(
 		s.bucket(bucketManifests).Put(key, append(binary.AppendUvarint(nil, uint64(seq)), enc...)),
 		s.bucket(bucketLeaves).Put(bigEndian(seq), slices.Concat(hash[:], key, stamp)),
 		s.setMerkle(tree),
-	); err != nil {
+	)
+	if err != nil {
 		return 0, err
 	}
 
@@ -258,7 +262,8 @@ func (s checksums) verifier(db string) (note.Verifier, error) {
 
 // trusted is like verifier, but returns a refusal in bad if the database is not trusted.
 func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
-	if v, err = s.verifier(db); err == nil && v == nil {
+	v, err = s.verifier(db)
+	if err == nil && v == nil {
 		bad = refused("%q is not a trusted checksum database", db).Err
 	}
 	return v, bad, err
@@ -361,7 +366,8 @@ func (s checksums) newestRow(db string, below int64) (k, v []byte) {
 func (s checksums) last(db string) (headRow, bool, error) { return s.newest(db, math.MaxInt64) }
 
 func (s checksums) putHead(db string, h headRow) error {
-	return s.tx.bucket(bucketHeads).Put(append(headPrefix(db), bigEndian(h.N)...), slices.Concat(h.Hash[:], h.stamp, h.note))
+	key := append(headPrefix(db), bigEndian(h.N)...)
+	return s.tx.bucket(bucketHeads).Put(key, slices.Concat(h.Hash[:], h.stamp, h.note))
 }
 
 // forkRow is the evidence of a fork. A database is frozen while it has an unacknowledged fork.
@@ -371,7 +377,7 @@ type forkRow struct {
 }
 
 func parseForkRow(v []byte) (row forkRow, err error) {
-	d := Decoder{Rest: v}
+	d := artifact.Decoder{Rest: v}
 	row = forkRow{acked: d.Flag(), Fork: decodeFork(&d)}
 	return row, d.End()
 }
@@ -423,7 +429,8 @@ func (s Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
 	if v == nil {
 		return l, false, nil
 	}
-	d := Decoder{Rest: v}
+
+	d := artifact.Decoder{Rest: v}
 	l = decodeListing(&d)
 	if err := d.End(); err != nil {
 		return l, false, damaged(err, "listing of %s", path)
@@ -478,7 +485,8 @@ func checkConfigRow(k, v []byte) error {
 	case string(keyCluster):
 		ok = len(v) > 0 && len(v) <= maxCluster
 	default:
-		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)", k, v)
+		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)",
+			k, v)
 	}
 
 	if !ok {

@@ -20,7 +20,7 @@ import (
 // Limits of the requests for waivers.
 const (
 	MaxWaiverReason = 500 // bytes
-	MaxWaiverRules  = 50  // of one request
+	MaxWaiverRules  = 50  // rules in one request
 
 	maxOpenPerOwner = 10
 	maxOpenWaivers  = 500
@@ -52,13 +52,16 @@ type Decision struct {
 // IsOpen reports whether no admin has decided on w.
 func (w Waiver) IsOpen() bool { return w.Decided.IsZero() }
 
-// leaves returns when the catalog forgets w.
+// keptUntil returns when the catalog forgets w.
 func (w Waiver) leaves() time.Time { return cmp.Or(w.Until, w.Decided, w.Asked).Add(waiversStay) }
 
 // Check returns an error if no node would accept w.
 func (w Waiver) Check() error {
 	isLine := func(s string, most int) bool { return s != "" && len(s) <= most && isPlain(s) }
 	m := w.Module
+	declined := !w.IsOpen() && w.Until.IsZero()
+	badAnswer := (w.Answer != "" || declined) && !isLine(w.Answer, MaxWaiverReason)
+
 	switch {
 	case len(w.ID) != 8 || strings.Trim(w.ID, "0123456789abcdef") != "" || w.Asked.IsZero():
 		return errors.New("the id or the time is malformed")
@@ -68,8 +71,7 @@ func (w Waiver) Check() error {
 		return errors.New("the rules are missing or malformed")
 	case !isLine(w.Owner, maxAuditField) || !w.IsOpen() && !isLine(w.By, maxAuditField):
 		return fmt.Errorf("a name must be one line of 1 to %d bytes", maxAuditField)
-	case !isLine(w.Reason, MaxWaiverReason),
-		(w.Answer != "" || !w.IsOpen() && w.Until.IsZero()) && !isLine(w.Answer, MaxWaiverReason):
+	case !isLine(w.Reason, MaxWaiverReason) || badAnswer:
 		return fmt.Errorf("the reason must be plain text of 1 to %d bytes", MaxWaiverReason)
 	}
 	return module.Check(m.Path, m.Version)
@@ -98,24 +100,35 @@ func (c AskCommand) encode(b []byte) ([]byte, error) {
 }
 
 func (c DecideCommand) encode(b []byte) ([]byte, error) {
-	return c.Policy.encode(appendDecision(AppendString(b, c.ID), c.Decision))
+	return c.Policy.encode(appendDecision(artifact.AppendString(b, c.ID), c.Decision))
 }
 
 func appendRequest(b []byte, w Waiver) []byte {
-	b = appendStrings(appendModule(AppendString(b, w.ID), w.Module), w.Rules)
-	return appendSeconds(AppendString(AppendString(b, w.Owner), w.Reason), w.Asked)
+	b = appendStrings(appendModule(artifact.AppendString(b, w.ID), w.Module), w.Rules)
+	b = artifact.AppendString(b, w.Owner)
+	b = artifact.AppendString(b, w.Reason)
+	return appendSeconds(b, w.Asked)
 }
 
-func decodeRequest(d *Decoder) Waiver {
-	return Waiver{ID: d.Text(), Module: decodeModule(d), Rules: d.texts(MaxWaiverRules, "rules"),
-		Owner: d.Text(), Reason: d.Text(), Asked: decodeSeconds(d)}
+func decodeRequest(d *artifact.Decoder) Waiver {
+	return Waiver{
+		ID:     d.Text(),
+		Module: decodeModule(d),
+		Rules:  decodeStrings(d, MaxWaiverRules, "rules"),
+		Owner:  d.Text(),
+		Reason: d.Text(),
+		Asked:  decodeSeconds(d),
+	}
 }
 
 func appendDecision(b []byte, c Decision) []byte {
-	return appendSeconds(appendSeconds(AppendString(AppendString(b, c.By), c.Answer), c.Decided), c.Until)
+	b = artifact.AppendString(b, c.By)
+	b = artifact.AppendString(b, c.Answer)
+	b = appendSeconds(b, c.Decided)
+	return appendSeconds(b, c.Until)
 }
 
-func decodeDecision(d *Decoder) Decision {
+func decodeDecision(d *artifact.Decoder) Decision {
 	return Decision{By: d.Text(), Answer: d.Text(), Decided: decodeSeconds(d), Until: decodeSeconds(d)}
 }
 
@@ -124,7 +137,7 @@ func appendSeconds(b []byte, t time.Time) []byte {
 	return binary.AppendUvarint(b, uint64(max(t.Unix(), 0)))
 }
 
-func decodeSeconds(d *Decoder) time.Time {
+func decodeSeconds(d *artifact.Decoder) time.Time {
 	s := d.Int()
 	if s > maxClock/1e6 {
 		d.Fail("time out of range")
@@ -138,11 +151,13 @@ func decodeSeconds(d *Decoder) time.Time {
 // parseWaiver parses a row of bucketWaivers. The row has a hash, because an admin must not approve
 // a damaged path.
 func parseWaiver(key, value []byte) (Waiver, error) {
-	d := Decoder{Rest: value}
+	d := artifact.Decoder{Rest: value}
 	want := d.Take(sha256.Size)
 	sum := sha256.Sum256(d.Rest)
 	w := decodeRequest(&d)
-	if w.Decision = decodeDecision(&d); !bytes.Equal(sum[:], want) || string(key) != w.ID {
+	w.Decision = decodeDecision(&d)
+
+	if !bytes.Equal(sum[:], want) || string(key) != w.ID {
 		d.Fail("wrong hash or id")
 	}
 	if err := d.End(); err != nil {
@@ -207,7 +222,8 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 		case w.IsOpen() && w.Owner == c.Owner && w.Module == c.Module: // the form was sent twice
 			return Result{}, nil
 		case w.IsOpen():
-			if open++; w.Owner == c.Owner {
+			open++
+			if w.Owner == c.Owner {
 				own++
 			}
 		}
@@ -254,7 +270,8 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 	}
 
 	if !c.Until.IsZero() {
-		if res, err = s.tx.retention().applyPolicy(c.Policy); err != nil || res.Err != nil {
+		res, err = s.tx.retention().applyPolicy(c.Policy)
+		if err != nil || res.Err != nil {
 			return res, err
 		}
 	}
@@ -267,7 +284,10 @@ func (s waivers) decide(c DecideCommand) (res Result, err error) {
 // Waivers returns the requests for waivers, newest first. A request is forgotten 30 days after it
 // was made or declined, or after its waiver ended.
 func (r Policies) Waivers(ctx context.Context, now time.Time) (all []Waiver, err error) {
-	err = r.c.read(ctx, func(s Tx) error { all, err = waivers{s}.all(); return err })
+	err = r.c.Read(ctx, func(s Tx) error {
+		all, err = waivers{s}.all()
+		return err
+	})
 	all = slices.DeleteFunc(all, func(w Waiver) bool { return !now.Before(w.leaves()) })
 	slices.SortStableFunc(all, func(a, b Waiver) int { return b.Asked.Compare(a.Asked) })
 	return all, err

@@ -31,9 +31,9 @@ type Catalog interface {
 	Policies() catalog.Policies
 }
 
-// People is a personal token, a session, a revoked person and a request for a waiver.
+// People describes test rows: a personal token, a session, a revoked person and a waiver request.
 type People struct {
-	began   time.Time // before the revocation
+	began   time.Time // the start of all sign-ins, which is before the revocation
 	secrets []string
 }
 
@@ -48,24 +48,41 @@ func (p People) signIn(owner string, kind catalog.TokenKind) (catalog.IssueComma
 	if kind == catalog.Session {
 		secret, hash = catalog.NewSessionSecret()
 	}
-	return catalog.IssueCommand{Began: p.began, Token: catalog.Token{Kind: kind, Owner: owner, Hash: hash,
-		Read: []string{"corp.example.com"}, Created: time.Now(), Expires: time.Now().Add(time.Hour).Truncate(time.Second)}}, secret
+
+	return catalog.IssueCommand{Began: p.began, Token: catalog.Token{
+		Kind:    kind,
+		Owner:   owner,
+		Hash:    hash,
+		Read:    []string{"corp.example.com"},
+		Created: time.Now(),
+		Expires: time.Now().Add(time.Hour).Truncate(time.Second),
+	}}, secret
 }
 
 // AddPeople commits the rows of [People].
 func AddPeople(t *testing.T, tokens Tokens, waivers Waivers) People {
 	t.Helper()
-	ctx, p := t.Context(), People{began: time.Now().Add(-time.Minute)}
+	ctx := t.Context()
+	p := People{began: time.Now().Add(-time.Minute)}
+
 	var err error
 	for _, kind := range []catalog.TokenKind{catalog.Personal, catalog.Session} {
 		issue, secret := p.signIn(member, kind)
-		p.secrets, err = append(p.secrets, secret), errors.Join(err, tokens.Issue(ctx, issue))
+		p.secrets = append(p.secrets, secret)
+		err = errors.Join(err, tokens.Issue(ctx, issue))
 	}
 
 	issue, _ := p.signIn(leaver, catalog.Personal)
-	err = errors.Join(err, tokens.Issue(ctx, issue), tokens.RevokeOwned(ctx, leaver, "", "root"),
-		waivers.Ask(ctx, catalog.Waiver{ID: waiverID, Module: module.Version{Path: "example.com/a", Version: "v1.0.0"},
-			Rules: []string{"deny"}, Owner: member, Reason: "a fix needs it", Asked: time.Now().Truncate(time.Second)}))
+	err = errors.Join(err, tokens.Issue(ctx, issue), tokens.RevokeOwned(ctx, leaver, "", "root"))
+
+	err = errors.Join(err, waivers.Ask(ctx, catalog.Waiver{
+		ID:     waiverID,
+		Module: module.Version{Path: "example.com/a", Version: "v1.0.0"},
+		Rules:  []string{"deny"},
+		Owner:  member,
+		Reason: "a fix needs it",
+		Asked:  time.Now().Truncate(time.Second),
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
