@@ -235,7 +235,7 @@ func (s Tx) putConflict(key []byte, committed, refused artifact.Manifest) error 
 	if err := s.bucket(bucketConflicts).Put(id, artifact.AppendString(artifact.AppendString(nil, a), b)); err != nil {
 		return err
 	}
-	return s.count(keyConflicts)
+	return s.increment(keyConflicts)
 }
 
 func (s Tx) applyListing(l artifact.Listing) (Result, error) {

@@ -158,7 +158,7 @@ func (s Tx) applyAudit(a Audit) (Result, error) {
 }
 
 // isSelfService reports whether any signed-in person can cause a row like a.
-func isSelfService(a Audit) bool { return a.Action == revokedOwn || a.Action == shrunk }
+func isSelfService(a Audit) bool { return a.Action == actionRevokeOwn || a.Action == actionShrink }
 
 // pruneSelfService makes room for a new self-service row by deleting only self-service rows, so
 // that they cannot displace the rows of operators. It returns the remaining rows.

@@ -7,7 +7,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
+	"github.com/hashicorp/raft"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
@@ -27,7 +29,7 @@ type Point struct {
 func (s Tx) Point() (p Point, err error) {
 	p.Cluster = s.Cluster()
 	p.Index, p.Term = s.Applied()
-	p.Manifests = s.number(keyManifests)
+	p.Manifests = s.counter(keyManifests)
 
 	tree, err := s.merkle()
 	p.Seq, p.Root = tree.size, tree.root()
@@ -108,3 +110,21 @@ const Name = "catalog.db"
 
 // Path returns the path of the catalog in the data directory dir.
 func Path(dir string) string { return filepath.Join(dir, Name) }
+
+// Entry is a committed entry of the Raft log, for a copy outside of the cluster.
+type Entry struct {
+	Index, Term uint64
+	Type        byte      // commands, a configuration, or an entry without an effect
+	At          time.Time // when the leader appended it
+	Data        []byte
+}
+
+// Replay applies entries to a copy of the catalog, in one transaction. It skips those that the
+// catalog has.
+func (c *DB) Replay(entries []Entry) error {
+	logs := make([]*raft.Log, len(entries))
+	for i, e := range entries {
+		logs[i] = &raft.Log{Index: e.Index, Term: e.Term, Type: raft.LogType(e.Type), Data: e.Data}
+	}
+	return Safely(true, func() error { return c.Apply(logs, make([]any, len(logs))) })
+}

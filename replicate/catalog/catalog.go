@@ -107,7 +107,7 @@ type Reader struct {
 	streamMu sync.Mutex
 	streams  map[*stream]bool // guarded by streamMu; snapshots that are being sent
 
-	own        Databases                          // set by Accept before the first read
+	accepted   Databases                          // set by Accept before the first read
 	generation atomic.Uint64                      // how often db was replaced
 	tokens     atomic.Uint64                      // how often tokens changed, see TokenChanges
 	retention  atomic.Uint64                      // see Retention.Epoch
@@ -296,7 +296,7 @@ func Create(path string) error {
 				}
 			}
 			return errors.Join(tx.Bucket(bucketConfig).Put(keyFormat, []byte{catalogFormat}),
-				newTx(tx).setMerkle(compact{}))
+				newTx(tx).setMerkle(compactTree{}))
 		})
 		return errors.Join(err, db.Close())
 	})

@@ -23,7 +23,7 @@ func (c *Reader) Changes(ctx context.Context, from int64) iter.Seq2[artifact.Cha
 		for {
 			var page changePage
 			err := c.Read(ctx, func(s Tx) (err error) {
-				page, err = s.changesFrom(max(from, 0), c.own)
+				page, err = s.changesFrom(max(from, 0), c.accepted)
 				return err
 			})
 			if err != nil {

@@ -86,7 +86,7 @@ func (s Tx) clock() (int64, error) {
 		return tree.size - 1, err
 	}
 
-	if !checkClockRow(v) {
+	if !isValidClockRow(v) {
 		return 0, damaged(errors.New("malformed"), "catalog row cfg %q = %x", keyClock, v)
 	}
 	at, _ := binary.Uvarint(v)
@@ -97,7 +97,7 @@ func (s Tx) setClock(at int64) error {
 	return s.bucket(bucketConfig).Put(keyClock, binary.AppendUvarint(nil, uint64(at)))
 }
 
-func checkClockRow(v []byte) bool {
+func isValidClockRow(v []byte) bool {
 	at, n := binary.Uvarint(v)
 	return n == len(v) && n == uvarintLen(at) && at <= math.MaxInt64
 }

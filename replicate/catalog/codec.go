@@ -4,9 +4,10 @@ import (
 	"encoding/binary"
 	"time"
 
-	"modmirror/mirror/artifact"
-
+	"golang.org/x/mod/module"
 	"golang.org/x/mod/sumdb/tlog"
+
+	"modmirror/mirror/artifact"
 )
 
 // The catalog and the log are built from uvarints, strings (uvarint length, bytes) and raw 32-byte
@@ -71,3 +72,26 @@ func decodeHashes(d *artifact.Decoder) []tlog.Hash {
 func bigEndian(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 
 func fromBigEndian(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
+
+func appendFlag(b []byte, set bool) []byte {
+	if set {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
+
+func appendModule(b []byte, m module.Version) []byte {
+	b = artifact.AppendString(b, m.Path)
+	return artifact.AppendString(b, m.Version)
+}
+
+func decodeModule(d *artifact.Decoder) module.Version {
+	return module.Version{Path: d.Text(), Version: d.Text()}
+}
+
+func appendInts(b []byte, ints ...int64) []byte {
+	for _, n := range ints {
+		b = binary.AppendUvarint(b, uint64(n))
+	}
+	return b
+}

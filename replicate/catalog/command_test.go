@@ -175,7 +175,7 @@ func FuzzParseEntry(f *testing.F) {
 
 func TestCompactIsTheTree(t *testing.T) {
 	t.Parallel()
-	var c compact
+	var c compactTree
 	var hashes []tlog.Hash
 	read := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
 		var out []tlog.Hash

@@ -154,7 +154,7 @@ func TestWriteIntoDamagedPages(t *testing.T) {
 			f.WriteAt(bytes.Repeat([]byte{0xff}, 64), at)
 		}
 	}
-	if err := m.catalog.Update(func(s Tx) error { return s.count(keyConflicts) }); !errors.Is(err, artifact.ErrDamaged) {
+	if err := m.catalog.Update(func(s Tx) error { return s.increment(keyConflicts) }); !errors.Is(err, artifact.ErrDamaged) {
 		t.Errorf("update: %v", err)
 	}
 	if r, ok := m.Apply(m.entry(ClusterCommand{"c"})).(error); !ok {

@@ -45,3 +45,24 @@ func (e *moduleEpochs) end() {
 	}
 	e.changing = e.changing[:0]
 }
+
+// TokenChanges returns a number that rises once a change of the tokens is readable, for caches.
+func (c *Reader) TokenChanges() uint64 { return c.tokens.Load() + c.generation.Load() }
+
+// countChanges raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].
+func (c *DB) countChanges(out []any) {
+	for _, results := range out {
+		results, _ := results.([]Result)
+		for _, r := range results {
+			if r.Tokens {
+				c.tokens.Add(1)
+			}
+			if r.Names {
+				c.names.Add(1)
+			}
+			if r.Retention {
+				c.retention.Add(1)
+			}
+		}
+	}
+}

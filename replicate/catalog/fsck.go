@@ -59,7 +59,7 @@ type checker struct {
 
 	progress    func(done, total int)
 	done, total int
-	held        map[string]int // the number of rows in each bucket that has been checked
+	rowCounts   map[string]int // the number of rows in each bucket that has been checked
 }
 
 // bad reports a problem. If it returns an error, the check ends.
@@ -120,13 +120,13 @@ func (k *checker) run(inline func(key, value []byte) error) error {
 		}
 	}
 
-	k.held = map[string]int{}
+	k.rowCounts = map[string]int{}
 	for _, check := range checks {
 		before := k.done
 		if err := k.rows(check.bucket, check.row); err != nil {
 			return err
 		}
-		k.held[string(check.bucket)] = k.done - before
+		k.rowCounts[string(check.bucket)] = k.done - before
 	}
 
 	if err := k.config(); err != nil {
@@ -406,7 +406,7 @@ func (k *checker) tree() error {
 
 	counters := []struct{ key, bucket []byte }{{keyManifests, bucketManifests}, {keyConflicts, bucketConflicts}}
 	for _, n := range counters {
-		if have, want := k.tx.number(n.key), int64(k.held[string(n.bucket)]); have != want {
+		if have, want := k.tx.counter(n.key), int64(k.rowCounts[string(n.bucket)]); have != want {
 			if err := k.bad("the catalog counts %d %s, and holds %d", have, n.key, want); err != nil {
 				return err
 			}

@@ -123,8 +123,8 @@ func TestCheckFindsDamage(t *testing.T) {
 		"leaf of another key":           {change(bucketLeaves, bigEndian(0), flipLast), "whose manifest is missing or older"},
 		"Merkle state turned":           {change(bucketConfig, keyMerkle, flipLast), "Merkle tree"},
 		"Merkle state lost":             {change(bucketConfig, keyMerkle, remove), "malformed Merkle state"},
-		"count of manifests":            {func(s Tx) error { return s.count(keyManifests) }, "counts 3 manifests, and holds 2"},
-		"count of conflicts":            {func(s Tx) error { return s.count(keyConflicts) }, "counts 2 conflicts, and holds 1"},
+		"count of manifests":            {func(s Tx) error { return s.increment(keyManifests) }, "counts 3 manifests, and holds 2"},
+		"count of conflicts":            {func(s Tx) error { return s.increment(keyConflicts) }, "counts 2 conflicts, and holds 1"},
 		"conflict cut short":            {change(bucketConflicts, nil, func(v []byte) []byte { return v[:len(v)-1] }), "conflict"},
 		"conflict of equals": {change(bucketConflicts, nil, func(v []byte) []byte {
 			d := artifact.Decoder{Rest: v}
@@ -197,7 +197,7 @@ func TestCheckStops(t *testing.T) {
 	t.Parallel()
 	m, _ := fullMachine(t)
 	if err := m.catalog.Update(func(s Tx) error {
-		return errors.Join(s.count(keyManifests), s.count(keyConflicts), s.setMerkle(compact{}))
+		return errors.Join(s.increment(keyManifests), s.increment(keyConflicts), s.setMerkle(compactTree{}))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -233,7 +233,7 @@ func TestRootIsTheTreeOfChanges(t *testing.T) {
 	t.Parallel()
 	m, _ := fullMachine(t)
 	seq, root := m.catalog.Root()
-	var tree compact
+	var tree compactTree
 	if err := m.catalog.View(func(s Tx) error {
 		return s.bucket(bucketLeaves).ForEach(func(_, v []byte) error {
 			tree.add(tlog.Hash(v[:tlog.HashSize]))

@@ -118,7 +118,7 @@ func rewritten(t *testing.T, bucket, k, v []byte) (again []byte, ok bool) {
 		err = checkConfigRow(k, v)
 		again = v
 		if err == nil && bytes.Equal(k, keyMerkle) {
-			var c compact
+			var c compactTree
 			c, err = parseCompact(v)
 			again = c.encode()
 		}

@@ -13,13 +13,13 @@ import (
 // compactTree is the right edge of an append-only Merkle tree (RFC 6962 §2.1). It holds the size
 // and the roots of the complete subtrees, largest first, one for each one-bit of size. Appending
 // needs nothing else.
-type compact struct {
+type compactTree struct {
 	size  int64
 	nodes []tlog.Hash
 }
 
 // add appends a leaf.
-func (c *compact) add(leaf tlog.Hash) {
+func (c *compactTree) add(leaf tlog.Hash) {
 	for n := c.size; n&1 == 1; n >>= 1 {
 		last := len(c.nodes) - 1
 		leaf = tlog.NodeHash(c.nodes[last], leaf)
@@ -30,7 +30,7 @@ func (c *compact) add(leaf tlog.Hash) {
 }
 
 // root returns the tree's root hash.
-func (c compact) root() tlog.Hash {
+func (c compactTree) root() tlog.Hash {
 	if len(c.nodes) == 0 {
 		h, _ := tlog.TreeHash(0, nil)
 		return h
@@ -44,7 +44,7 @@ func (c compact) root() tlog.Hash {
 }
 
 // encode returns 8 bytes of size and the hashes.
-func (c compact) encode() []byte {
+func (c compactTree) encode() []byte {
 	b := binary.BigEndian.AppendUint64(nil, uint64(c.size))
 	for _, h := range c.nodes {
 		b = append(b, h[:]...)
@@ -52,7 +52,7 @@ func (c compact) encode() []byte {
 	return b
 }
 
-func parseCompact(b []byte) (c compact, err error) {
+func parseCompact(b []byte) (c compactTree, err error) {
 	if len(b) < 8 || len(b)%tlog.HashSize != 8 {
 		return c, errors.New("malformed Merkle state")
 	}
@@ -69,7 +69,7 @@ func parseCompact(b []byte) (c compact, err error) {
 
 // RootAt returns the root of the first seq leaves. It reads all of them.
 func (c *Reader) RootAt(ctx context.Context, seq int64) (tlog.Hash, error) {
-	var tree compact
+	var tree compactTree
 	err := c.Read(ctx, func(s Tx) error {
 		cur := s.bucket(bucketLeaves).Cursor()
 		for k, v := cur.First(); tree.size < seq; k, v = cur.Next() {
@@ -89,7 +89,7 @@ const maxRoots = 4096
 // last.
 type Roots struct {
 	mu   sync.Mutex
-	tree compact             // guarded by mu
+	tree compactTree         // guarded by mu
 	of   map[int64]tlog.Hash // guarded by mu; by number of leaves
 }
 

@@ -18,8 +18,8 @@ func (k *checker) logRow(key, value []byte) error {
 	return nil
 }
 
-// logRecord returns an error unless a row of bucketLog is an undamaged record.
-func logRecord(key, value []byte) error {
+// checkLogRecord returns an error unless a row of bucketLog is an undamaged record.
+func checkLogRecord(key, value []byte) error {
 	_, err := parseLogRow(key, value)
 	return err
 }

@@ -244,7 +244,7 @@ func TestRevokePerson(t *testing.T) {
 	back := o.signIn(alice, false)
 	o.want(nil, revoke) // repeated
 	o.has(true, other, back)
-	if a := o.audits(); len(a) != 1 || a[0].Action != revoked || len(o.faults()) > 0 {
+	if a := o.audits(); len(a) != 1 || a[0].Action != actionRevoke || len(o.faults()) > 0 {
 		t.Errorf("the audit has %v, fsck finds %v", a, o.faults())
 	}
 }

@@ -48,9 +48,9 @@ type (
 
 // Actions in the audit.
 const (
-	revokedOwn = "token revoke own"
-	shrunk     = "token shrink"
-	rotated    = "token rotate"
+	actionRevokeOwn = "token revoke own"
+	actionShrink    = "token shrink"
+	actionRotate    = "token rotate"
 )
 
 func (RevokeOwnedCommand) kind() byte { return kindRevokeOwned }
@@ -255,7 +255,7 @@ func (s owned) shrink(signIn Token) (Result, error) {
 	}
 
 	reason := fmt.Sprintf("signed in with fewer rights; older tokens and sessions that lost them: %d", n)
-	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: shrunk, Reason: reason})
+	return s.audit(Audit{Time: signIn.Created, Actor: signIn.Owner, Action: actionShrink, Reason: reason})
 }
 
 // commonPatterns returns patterns that match only paths that both lists match. It compares texts
@@ -301,12 +301,12 @@ func (s owned) audit(a Audit) (Result, error) {
 }
 
 func (s owned) applyRevoke(c RevokeOwnedCommand) (Result, error) {
-	a := Audit{Time: c.At, Actor: c.By, Action: revoked, Reason: c.Owner + ": all tokens and sessions"}
+	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: c.Owner + ": all tokens and sessions"}
 	if c.ID != "" {
 		a.Reason = c.Owner + ": " + c.ID
 	}
 	if c.By == c.Owner {
-		a.Action = revokedOwn
+		a.Action = actionRevokeOwn
 	}
 	if err := a.Check(); err != nil || !IsHolder(c.Owner) {
 		return denied("invalid revocation of %.200q by %.200q", a.Reason, c.By), nil
@@ -393,7 +393,7 @@ func (s owned) applyRotate(c RotateCommand) (Result, error) {
 	}
 
 	reason := fmt.Sprintf("%s %s; the former secret %s", t.Name, t.expiry(), former.expiry())
-	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: rotated, Reason: reason})
+	return s.audit(Audit{Time: t.Created, Actor: t.By, Action: actionRotate, Reason: reason})
 }
 
 // keepFormer adds the former secret of the CI token t, as the parent of the tokens that it made.

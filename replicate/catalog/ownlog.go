@@ -125,8 +125,8 @@ type OwnLog struct {
 	Root tlog.Hash `json:"root"`
 }
 
-// ownLogNow returns the cluster's own log; nil if it has no record.
-func (s ownDB) ownLogNow() (*OwnLog, error) {
+// summary returns the cluster's own log; nil if it has no record.
+func (s ownDB) summary() (*OwnLog, error) {
 	e, err := s.tx.ownTree().end()
 	if err != nil || e.size == 0 {
 		return nil, err

@@ -59,7 +59,7 @@ func (o Own) Find(ctx context.Context, m module.Version) (l artifact.Logged, err
 		if !ok {
 			return cmp.Or(err, fmt.Errorf("%s is not in the cluster's own log: %w", m, fs.ErrNotExist))
 		}
-		return s.Accepts(o.c.own, l.Source.Database)
+		return s.Accepts(o.c.accepted, l.Source.Database)
 	})
 	return l, err
 }

@@ -85,13 +85,6 @@ func (s ownTree) changeEnd(change func(*logEnd)) error {
 	return b.Put(keyLogEnd, appendChecksum(keyLogEnd, appendInts(nil, e.size, e.searched, e.refounded)))
 }
 
-func appendInts(b []byte, ints ...int64) []byte {
-	for _, n := range ints {
-		b = binary.AppendUvarint(b, uint64(n))
-	}
-	return b
-}
-
 // logRow is a record, and the roots of the subtrees of 2, 4, 8, … records that end with it.
 type logRow struct {
 	artifact.Logged

@@ -92,7 +92,7 @@ const (
 	noFreeList  = math.MaxUint64 // the list is not kept in the file
 )
 
-var errCut = errors.New("the file is cut short")
+var errTruncated = errors.New("the file is cut short")
 
 // bytes returns n bytes at off.
 func (w *pageWalk) bytes(off, n int64) ([]byte, error) { return w.readInto(nil, off, n) }
@@ -100,7 +100,7 @@ func (w *pageWalk) bytes(off, n int64) ([]byte, error) { return w.readInto(nil, 
 // readInto is like the method bytes, but reuses buf if it is large enough.
 func (w *pageWalk) readInto(buf []byte, off, n int64) ([]byte, error) {
 	if off < 0 || n < 0 || off > w.size-n {
-		return nil, fmt.Errorf("%w: it has %d bytes, and %d are wanted at %d", errCut, w.size, n, off)
+		return nil, fmt.Errorf("%w: it has %d bytes, and %d are wanted at %d", errTruncated, w.size, n, off)
 	}
 	b := slices.Grow(buf[:0], int(n))[:n]
 	_, err := w.file.ReadAt(b, off)
@@ -157,7 +157,7 @@ func (w *pageWalk) header() (meta, error) {
 
 	w.pageSize, w.pages = int64(m.pageSize), m.pages
 	if w.pages > uint64(w.size/w.pageSize) {
-		return m, fmt.Errorf("%w: it has %d bytes of %d", errCut, w.size, w.pages*m.pageSize)
+		return m, fmt.Errorf("%w: it has %d bytes of %d", errTruncated, w.size, w.pages*m.pageSize)
 	}
 	return m, nil
 }
@@ -415,7 +415,7 @@ func OpenBolt(path string, opt bbolt.Options) (db *bbolt.DB, err error) {
 		return nil, &fs.PathError{Op: "open", Path: path, Err: syscall.EISDIR}
 	}
 	if info.Size() == 0 {
-		return nil, fmt.Errorf("open %s: %w: it is empty", path, errCut)
+		return nil, fmt.Errorf("open %s: %w: it is empty", path, errTruncated)
 	}
 
 	open := func() error {

@@ -48,7 +48,7 @@ func (c *Reader) Manifest(ctx context.Context, m module.Version) (artifact.Manif
 			err = fmt.Errorf("manifest of %s: %w", m, fs.ErrNotExist)
 		}
 		if err == nil {
-			if err = s.Accepts(c.own, row.Record.Database); err != nil {
+			if err = s.Accepts(c.accepted, row.Record.Database); err != nil {
 				err = fmt.Errorf("record of %s: %w", m, err)
 			}
 		}
@@ -133,7 +133,7 @@ func (c *Reader) versions(ctx context.Context, path string, limit int,
 	wanted func(version string, row []byte) bool) (versions []string, err error) {
 	prefix := []byte(path + "@")
 	err = c.Read(ctx, func(s Tx) error {
-		foreign := s.Foreign(c.own)
+		foreign := s.Foreign(c.accepted)
 		cur := s.bucket(bucketManifests).Cursor()
 		n := 0
 		for k, v := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(versions) < limit; k, v = cur.Next() {
@@ -213,7 +213,7 @@ func (c *Reader) Record(ctx context.Context, db string, m module.Version) (artif
 // if there is none.
 func (c *Reader) TreeHead(ctx context.Context, db string, below int64) (note []byte, err error) {
 	err = c.Read(ctx, func(s Tx) error {
-		if err := s.Accepts(c.own, db); err != nil {
+		if err := s.Accepts(c.accepted, db); err != nil {
 			return err
 		}
 		k, v := s.checksums().newestRow(db, below)
@@ -290,7 +290,7 @@ func (c *Reader) DatabaseKey(ctx context.Context, db string) (key string, err er
 		if key == "" {
 			return fmt.Errorf("key of checksum database %q: %w", db, fs.ErrNotExist)
 		}
-		return s.Accepts(c.own, db)
+		return s.Accepts(c.accepted, db)
 	})
 	return key, err
 }
@@ -335,7 +335,7 @@ func (c *Reader) Manifests(ctx context.Context) iter.Seq2[artifact.Manifest, err
 		for {
 			page := make([]artifact.Manifest, 0, pageSize)
 			err := c.Read(ctx, func(s Tx) error {
-				foreign := s.Foreign(c.own)
+				foreign := s.Foreign(c.accepted)
 				cur := s.bucket(bucketManifests).Cursor()
 				k, v := cur.Seek(after)
 				if after != nil && bytes.Equal(k, after) {
@@ -422,7 +422,7 @@ func (c *Reader) Proven(ctx context.Context, man artifact.Manifest) error {
 		if v, bad, err := s.checksums().trusted(r.Database); v == nil {
 			return cmp.Or(err, bad)
 		}
-		if err := s.Accepts(c.own, r.Database); err != nil {
+		if err := s.Accepts(c.accepted, r.Database); err != nil {
 			return err
 		}
 
@@ -464,12 +464,12 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 
 		all.Point = p
 		all.Level = s.Level()
-		all.Conflicts = s.number(keyConflicts)
+		all.Conflicts = s.counter(keyConflicts)
 		all.Bytes = s.bolt.Size()
 		if at, err := s.clock(); err == nil { // a read that needs the clock reports the damage
 			all.Clock = time.UnixMicro(max(at, 0)).UTC()
 		}
-		if all.OwnLog, err = s.ownDB().ownLogNow(); err != nil {
+		if all.OwnLog, err = s.ownDB().summary(); err != nil {
 			return err
 		}
 
@@ -483,4 +483,28 @@ func (c *DB) Summary(ctx context.Context) (all Summary, err error) {
 		})
 	})
 	return all, err
+}
+
+// ListedBelow returns the first [MaxModules] paths below a module path that have a listing.
+func (c *Reader) ListedBelow(ctx context.Context, path string) (paths []string, err error) {
+	prefix := []byte(path + "/")
+	err = c.Read(ctx, func(s Tx) error {
+		cur := s.bucket(bucketListings).Cursor()
+		for k, _ := cur.Seek(prefix); bytes.HasPrefix(k, prefix) && len(paths) < MaxModules; k, _ = cur.Next() {
+			paths = append(paths, string(k))
+		}
+		return nil
+	})
+	return paths, err
+}
+
+// AllModules returns all pages of [Reader.Modules].
+func (c *Reader) AllModules(ctx context.Context, prefix string) (paths []string, _ error) {
+	for after := ""; ; after = paths[len(paths)-1] {
+		page, err := c.Modules(ctx, prefix, after, 0)
+		paths = append(paths, page...)
+		if err != nil || len(page) < MaxModules {
+			return paths, err
+		}
+	}
 }

@@ -174,7 +174,7 @@ func checkContainsRows(s, have Tx) error {
 		{bucketKeys, "key of the checksum database", true, own.key},
 		{bucketHeads, "tree head", true, own.treeHead},
 		{bucketForks, "evidence of a fork", false, own.fork},
-		{bucketLog, "record of the cluster's own log", true, logRecord},
+		{bucketLog, "record of the cluster's own log", true, checkLogRecord},
 	}
 
 	for _, b := range permanent {
@@ -202,7 +202,7 @@ func checkContainsChanges(s, have Tx) error {
 	}
 
 	// The first leaves of s must be those of this node.
-	var tree compact
+	var tree compactTree
 	c := s.bucket(bucketLeaves).Cursor()
 	k, v := c.First()
 	for ; k != nil && tree.size < root.size; k, v = c.Next() {

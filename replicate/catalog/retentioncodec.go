@@ -94,22 +94,6 @@ func decodeRequested(d *artifact.Decoder) (c RequestedCommand) {
 	return c
 }
 
-func appendFlag(b []byte, set bool) []byte {
-	if set {
-		return append(b, 1)
-	}
-	return append(b, 0)
-}
-
-func appendModule(b []byte, m module.Version) []byte {
-	b = artifact.AppendString(b, m.Path)
-	return artifact.AppendString(b, m.Version)
-}
-
-func decodeModule(d *artifact.Decoder) module.Version {
-	return module.Version{Path: d.Text(), Version: d.Text()}
-}
-
 func appendRemoval(b []byte, r artifact.Removal) []byte {
 	b = binary.AppendUvarint(appendModule(b, r.Module), uint64(r.Time.UnixNano()))
 	b = artifact.AppendString(b, r.By)

@@ -71,7 +71,7 @@ func (r Retention) Stored(ctx context.Context) iter.Seq2[artifact.StoredZip, err
 		if err != nil {
 			return artifact.StoredZip{}, false, damaged(err, "catalog row %q", k)
 		}
-		if row.Zip.IsZero() || s.Accepts(r.c.own, row.Record.Database) != nil {
+		if row.Zip.IsZero() || s.Accepts(r.c.accepted, row.Record.Database) != nil {
 			return artifact.StoredZip{}, false, nil
 		}
 
@@ -125,7 +125,7 @@ func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
 
 				after, more, err = s.scan(bucket, after, pageSize, func(k, v []byte) error {
 					if !bytes.HasPrefix(k, prefix) {
-						return errLast
+						return errEndScan
 					}
 					item, ok, err := parse(s, k, v)
 					if ok {
@@ -133,7 +133,7 @@ func walkPrefix[T any](ctx context.Context, c *Reader, bucket, prefix []byte,
 					}
 					return err
 				})
-				if errors.Is(err, errLast) {
+				if errors.Is(err, errEndScan) {
 					return nil
 				}
 				return err

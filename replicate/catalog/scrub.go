@@ -60,7 +60,7 @@ func (c *Reader) scrub(ctx context.Context) error {
 const maxProblems = 10
 
 func (s *scrub) run() error {
-	var want compact
+	var want compactTree
 	checks := []check{
 		{bucketKeys, s.key}, {bucketHeads, s.treeHead}, {bucketManifests, s.manifestRow}, {bucketConflicts, s.conflict},
 		{bucketForks, s.fork}, {bucketListings, s.listingRow},
@@ -136,16 +136,16 @@ func (s rows) scan(bucket, after []byte, n int, row func(key, value []byte) erro
 	return after, k != nil, nil
 }
 
-// errLast ends a scan early.
-var errLast = errors.New("last leaf")
+// errEndScan ends a scan early.
+var errEndScan = errors.New("end of the scan")
 
 // leaves builds the Merkle tree of the first n leaves. It checks each against its manifest and the
 // previous leaf.
-func (k *checker) leaves(n int64) (tree compact, last leaf, err error) {
+func (k *checker) leaves(n int64) (tree compactTree, last leaf, err error) {
 	err = k.each(bucketLeaves, func(key, value []byte) error {
 		seq := tree.size
 		if seq == n {
-			return errLast
+			return errEndScan
 		}
 
 		l, err := parseLeaf(key, value)
@@ -169,7 +169,7 @@ func (k *checker) leaves(n int64) (tree compact, last leaf, err error) {
 		}
 		return nil
 	})
-	if errors.Is(err, errLast) {
+	if errors.Is(err, errEndScan) {
 		err = nil
 	}
 	return tree, last, err

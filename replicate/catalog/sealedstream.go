@@ -39,7 +39,7 @@ func sealStream(w io.Writer, file io.WriterTo) error {
 type Unsealer struct {
 	To   io.Writer // receives the file
 	sum  hash.Hash // hash of the format byte and the bytes written to To; nil at first
-	held []byte    // the last bytes received; they are the sum if no more follow
+	tail []byte    // the last bytes received; they are the sum if no more follow
 }
 
 // Write implements [io.Writer].
@@ -55,20 +55,20 @@ func (u *Unsealer) Write(p []byte) (int, error) {
 		p = p[1:]
 	}
 
-	u.held = append(u.held, p...)
-	if more := len(u.held) - sha256.Size; more > 0 {
-		u.sum.Write(u.held[:more])
-		if _, err := u.To.Write(u.held[:more]); err != nil {
+	u.tail = append(u.tail, p...)
+	if more := len(u.tail) - sha256.Size; more > 0 {
+		u.sum.Write(u.tail[:more])
+		if _, err := u.To.Write(u.tail[:more]); err != nil {
 			return 0, err
 		}
-		u.held = append(u.held[:0], u.held[more:]...)
+		u.tail = append(u.tail[:0], u.tail[more:]...)
 	}
 	return n, nil
 }
 
 // Check returns an error unless the file is complete and matches its seal.
 func (u *Unsealer) Check() error {
-	if u.sum == nil || !bytes.Equal(u.held, u.sum.Sum(nil)) {
+	if u.sum == nil || !bytes.Equal(u.tail, u.sum.Sum(nil)) {
 		return errors.New("cut short, or not the bytes that were sent: its SHA-256 does not match")
 	}
 	return nil

@@ -146,7 +146,7 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 		expires = t.Expires.Unix()
 	}
 	if !t.Used.IsZero() {
-		used = t.Used.Unix() / secondsOfDay
+		used = t.Used.Unix() / secondsPerDay
 	}
 	if !isEncodable(t.Created) || expires < 0 || used < 0 {
 		return nil, fmt.Errorf("token %q: time out of range", t.Name)
@@ -159,7 +159,7 @@ func appendToken(b []byte, t Token) ([]byte, error) {
 	return binary.AppendUvarint(artifact.AppendString(b, t.By), uint64(used)), nil
 }
 
-const secondsOfDay = 24 * 60 * 60
+const secondsPerDay = 24 * 60 * 60
 
 func decodeToken(d *artifact.Decoder) (t Token) {
 	if f := d.Byte(); f != rowFormat {
@@ -182,7 +182,7 @@ func decodeToken(d *artifact.Decoder) (t Token) {
 	}
 	t.By = d.Text()
 	if day := d.Int(); day > 0 && day < 1<<32 {
-		t.Used = time.Unix(day*secondsOfDay, 0).UTC()
+		t.Used = time.Unix(day*secondsPerDay, 0).UTC()
 	}
 	return t
 }
@@ -274,7 +274,7 @@ func (c RevokeCommand) encode(b []byte) ([]byte, error) {
 
 // NewUsed returns the command that records a use of at most [MaxUsed] tokens.
 func NewUsed(at time.Time, ids []string) UsedCommand {
-	return UsedCommand{Day: at.Unix() / secondsOfDay, IDs: ids}
+	return UsedCommand{Day: at.Unix() / secondsPerDay, IDs: ids}
 }
 
 func (c UsedCommand) encode(b []byte) ([]byte, error) {
@@ -375,14 +375,14 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	if !ok {
 		all, err := s.tx.audits()
 		for _, a := range all {
-			if a.Action == revoked && a.Time.Equal(c.At) && a.Actor == c.By {
+			if a.Action == actionRevoke && a.Time.Equal(c.At) && a.Actor == c.By {
 				return Result{}, err
 			}
 		}
 		return Result{Err: fmt.Errorf("token %.100q: %w", c.ID, fs.ErrNotExist)}, err
 	}
 
-	a := Audit{Time: c.At, Actor: c.By, Action: revoked, Reason: t.Name}
+	a := Audit{Time: c.At, Actor: c.By, Action: actionRevoke, Reason: t.Name}
 	if err := a.Check(); err != nil {
 		return Result{Err: err}, nil
 	}
@@ -396,8 +396,8 @@ func (s tokens) applyRevoke(c RevokeCommand) (Result, error) {
 	return owned(s).audit(a)
 }
 
-// revoked is the action of a revocation in the audit.
-const revoked = "token revoke"
+// actionRevoke is the action of a revocation in the audit.
+const actionRevoke = "token revoke"
 
 // applyUsed records the last use of tokens. It skips those that were revoked meanwhile.
 func (s tokens) applyUsed(c UsedCommand) (Result, error) {
@@ -406,7 +406,7 @@ func (s tokens) applyUsed(c UsedCommand) (Result, error) {
 		if err != nil {
 			return Result{}, err
 		}
-		used := time.Unix(c.Day*secondsOfDay, 0).UTC()
+		used := time.Unix(c.Day*secondsPerDay, 0).UTC()
 		if !ok || c.Day >= 1<<32 || !used.After(t.Used) {
 			continue
 		}
@@ -424,25 +424,4 @@ func (k *checker) tokenRow(id, row []byte) error {
 		return k.bad("token %q: %w", id, err)
 	}
 	return nil
-}
-
-// TokenChanges returns a number that rises once a change of the tokens is readable, for caches.
-func (c *Reader) TokenChanges() uint64 { return c.tokens.Load() + c.generation.Load() }
-
-// countChanges raises the counters of [Reader.TokenChanges], [Own.Epoch] and [Retention.Epoch].
-func (c *DB) countChanges(out []any) {
-	for _, results := range out {
-		results, _ := results.([]Result)
-		for _, r := range results {
-			if r.Tokens {
-				c.tokens.Add(1)
-			}
-			if r.Names {
-				c.names.Add(1)
-			}
-			if r.Retention {
-				c.retention.Add(1)
-			}
-		}
-	}
 }

@@ -6,15 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"math"
 	"slices"
-	"strings"
 
-	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 	"golang.org/x/mod/module"
-	"golang.org/x/mod/sumdb/note"
-	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
 )
@@ -28,10 +23,6 @@ type Tx struct {
 
 // rows gives raw access to the catalog's buckets in a transaction.
 type rows struct{ bolt *bbolt.Tx }
-
-// checksums has the rows of the checksum databases: keys, signed tree heads, and evidence of
-// forks.
-type checksums struct{ tx Tx }
 
 // nodeTable has the rows of the nodes, the Raft configuration and the feature level.
 type nodeTable struct{ rows }
@@ -66,18 +57,6 @@ func withPrefix(b *bbolt.Bucket, prefix []byte) iter.Seq2[[]byte, []byte] {
 			k, v = c.Next()
 		}
 	}
-}
-
-// configRows parses all rows of bucket cfg whose keys begin with prefix.
-func configRows[T any](s rows, prefix string, parse func(k, v []byte) (T, error)) (all []T, err error) {
-	for k, v := range withPrefix(s.bucket(bucketConfig), []byte(prefix)) {
-		row, err := parse(k, v)
-		if err != nil {
-			return nil, damaged(err, "catalog row cfg %q", k)
-		}
-		all = append(all, row)
-	}
-	return all, nil
 }
 
 // maxKey bounds our keys. bbolt refuses keys above 32 KiB, and that must never happen in Apply.
@@ -158,12 +137,12 @@ func (s Tx) putManifest(m artifact.Manifest, isNew bool) (seq int64, err error) 
 	}
 
 	if isNew {
-		err = s.count(keyManifests)
+		err = s.increment(keyManifests)
 	}
 	return seq, err
 }
 
-func (s Tx) merkle() (compact, error) {
+func (s Tx) merkle() (compactTree, error) {
 	c, err := parseCompact(s.bucket(bucketConfig).Get(keyMerkle))
 	if err != nil {
 		return c, damaged(err, "catalog row cfg %q", keyMerkle)
@@ -171,7 +150,7 @@ func (s Tx) merkle() (compact, error) {
 	return c, nil
 }
 
-func (s Tx) setMerkle(c compact) error { return s.bucket(bucketConfig).Put(keyMerkle, c.encode()) }
+func (s Tx) setMerkle(c compactTree) error { return s.bucket(bucketConfig).Put(keyMerkle, c.encode()) }
 
 // inlineRow is inline bytes, and the seq of the leaf that added them.
 type inlineRow struct {
@@ -227,203 +206,6 @@ func (s Tx) HealInline(d artifact.Digest, m module.Version, data []byte) error {
 	return s.bucket(bucketInline).Put(d[:], append(binary.AppendUvarint([]byte{0}, uint64(old.seq)), data...))
 }
 
-// number reads a counter in bucket cfg, and count increments it.
-func (s rows) number(key []byte) int64 {
-	n, _ := binary.Uvarint(s.bucket(bucketConfig).Get(key))
-	return int64(n)
-}
-
-func (s rows) count(key []byte) error {
-	return s.bucket(bucketConfig).Put(key, binary.AppendUvarint(nil, uint64(s.number(key)+1)))
-}
-
-// DatabaseKey returns the key by which the cluster knows the database db; "" if it does not.
-func (s Tx) DatabaseKey(db string) string { return string(s.bucket(bucketKeys).Get([]byte(db))) }
-
-// verifier returns the verifier of a database that is trusted, or nil.
-func (s checksums) verifier(db string) (note.Verifier, error) {
-	if db == "" {
-		return nil, nil
-	}
-	key := s.tx.bucket(bucketKeys).Get([]byte(db))
-	if key == nil {
-		return nil, nil
-	}
-
-	v, err := note.NewVerifier(string(key))
-	if err == nil && v.Name() != db {
-		err = fmt.Errorf("it is the key of %s", v.Name())
-	}
-	if err != nil {
-		return nil, damaged(err, "key of checksum database %q", db)
-	}
-	return v, nil
-}
-
-// trusted is like verifier, but returns a refusal in bad if the database is not trusted.
-func (s checksums) trusted(db string) (v note.Verifier, bad, err error) {
-	v, err = s.verifier(db)
-	if err == nil && v == nil {
-		bad = refused("%q is not a trusted checksum database", db).Err
-	}
-	return v, bad, err
-}
-
-// headRow is a tree head that is committed. Its signature was verified before it was stored.
-type headRow struct {
-	tlog.Tree
-	stamp []byte // commit time, as in a leaf; stamp and note are valid in the transaction only
-	note  []byte
-}
-
-func headPrefix(db string) []byte { return append([]byte(db), 0) }
-
-func parseHeadRow(k, v []byte) (h headRow, err error) {
-	if len(k) < 8 || len(v) < tlog.HashSize {
-		return h, errors.New("malformed tree head row")
-	}
-
-	h.N = int64(binary.BigEndian.Uint64(k[len(k)-8:]))
-	h.Hash = tlog.Hash(v[:tlog.HashSize])
-	h.note = v[tlog.HashSize:]
-	if len(h.note) > 0 && h.note[0] == 0 { // a note never begins with byte 0
-		if len(h.note) < stampLen {
-			return h, errors.New("malformed time")
-		}
-		h.stamp, h.note = h.note[:stampLen], h.note[stampLen:]
-	}
-	return h, nil
-}
-
-// checked returns h if err is nil and h matches its note. It does not verify the signature again.
-func (h headRow) checked(err error, db string) (headRow, bool, error) {
-	var said tlog.Tree
-	if err == nil {
-		said, err = tlog.ParseTree(h.note)
-	}
-	if err == nil && said != h.Tree {
-		err = fmt.Errorf("its note says %d and %v", said.N, said.Hash)
-	}
-	if err != nil {
-		return headRow{}, false, damaged(err, "tree head of %s with %d records and root %v", db, h.N, h.Hash)
-	}
-	return h, true, nil
-}
-
-// head returns the head of exactly n records.
-func (s checksums) head(db string, n int64) (h headRow, ok bool, err error) {
-	k := append(headPrefix(db), bigEndian(n)...)
-	v := s.tx.bucket(bucketHeads).Get(k)
-	if v == nil {
-		return h, false, nil
-	}
-	h, err = parseHeadRow(k, v)
-	return h.checked(err, db)
-}
-
-// KnowsHead reports whether the signed tree head msg of db is committed. If msg is invalid, the
-// result bad gives the reason.
-func (s Tx) KnowsHead(db string, msg []byte) (known bool, bad, err error) {
-	v, bad, err := s.checksums().trusted(db)
-	if v == nil {
-		return false, bad, err
-	}
-	tree, bad := artifact.OpenTreeHead(v, msg)
-	if bad != nil {
-		return false, bad, nil
-	}
-
-	have, ok, err := s.checksums().head(db, tree.N)
-	return ok && have.Hash == tree.Hash, nil, err
-}
-
-// newest returns the largest head with fewer than below records.
-func (s checksums) newest(db string, below int64) (h headRow, ok bool, err error) {
-	k, v := s.newestRow(db, below)
-	if k == nil {
-		return h, false, nil
-	}
-	h, err = parseHeadRow(k, v)
-	return h.checked(err, db)
-}
-
-// newestRow returns the unchecked row for newest; k is nil if there is none.
-func (s checksums) newestRow(db string, below int64) (k, v []byte) {
-	prefix := headPrefix(db)
-	c := s.tx.bucket(bucketHeads).Cursor()
-	if beyond, _ := c.Seek(append(bytes.Clone(prefix), bigEndian(max(below, 0))...)); beyond == nil {
-		k, v = c.Last()
-	} else {
-		k, v = c.Prev()
-	}
-
-	if k == nil || !bytes.HasPrefix(k, prefix) || len(k) != len(prefix)+8 {
-		return nil, nil
-	}
-	return k, v
-}
-
-func (s checksums) last(db string) (headRow, bool, error) { return s.newest(db, math.MaxInt64) }
-
-func (s checksums) putHead(db string, h headRow) error {
-	key := append(headPrefix(db), bigEndian(h.N)...)
-	return s.tx.bucket(bucketHeads).Put(key, slices.Concat(h.Hash[:], h.stamp, h.note))
-}
-
-// forkRow is the evidence of a fork. A database is frozen while it has an unacknowledged fork.
-type forkRow struct {
-	artifact.Fork
-	acked bool
-}
-
-func parseForkRow(v []byte) (row forkRow, err error) {
-	d := artifact.Decoder{Rest: v}
-	row = forkRow{acked: d.Flag(), Fork: decodeFork(&d)}
-	return row, d.End()
-}
-
-func (s checksums) forks(db string, f func(key []byte, row forkRow) error) error {
-	for k, v := range withPrefix(s.tx.bucket(bucketForks), headPrefix(db)) {
-		row, err := parseForkRow(v)
-		if err != nil {
-			return damaged(err, "evidence of a fork of %s", db)
-		}
-		if err := f(k, row); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// AllForks returns all forks by key, including acknowledged ones. If one is damaged, it returns
-// the others together with the error.
-func (s Tx) AllForks() (map[string]artifact.Fork, error) {
-	all := map[string]artifact.Fork{}
-	var bad error
-	err := s.bucket(bucketForks).ForEach(func(k, v []byte) error {
-		row, err := parseForkRow(v)
-		if err != nil {
-			db, _, _ := bytes.Cut(k, []byte{0})
-			bad = damaged(err, "evidence of a fork of %q", db)
-			return nil
-		}
-		all[string(k)] = row.Fork
-		return nil
-	})
-	return all, errors.Join(err, bad)
-}
-
-// frozen returns the first fork that is not acknowledged.
-func (s checksums) frozen(db string) (fork artifact.Fork, ok bool, err error) {
-	err = s.forks(db, func(_ []byte, row forkRow) error {
-		if !row.acked && !ok {
-			fork, ok = row.Fork, true
-		}
-		return nil
-	})
-	return fork, ok, err
-}
-
 func (s Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
 	v := s.bucket(bucketListings).Get([]byte(path))
 	if v == nil {
@@ -437,145 +219,3 @@ func (s Tx) listing(path string) (l artifact.Listing, ok bool, err error) {
 	}
 	return l, true, nil
 }
-
-// CheckConfig checks the rows of bucket cfg. A malformed applied index must not pass for an absent
-// one, or the log would be applied again from its first entry.
-func (s Tx) CheckConfig() error {
-	if err := s.bucket(bucketConfig).ForEach(checkConfigRow); err != nil {
-		return err
-	}
-	return checkApplied(s)
-}
-
-func checkConfigRow(k, v []byte) error {
-	if known, err := checkTableRow(k, v); known {
-		if err != nil {
-			err = fmt.Errorf("catalog row cfg %q = %x is malformed: %v", k, v, err)
-		}
-		return err
-	}
-	if string(k) == string(keyLevel) {
-		if err := checkLevelRow(v); err != nil {
-			return fmt.Errorf("catalog row cfg %q: %w", k, err)
-		}
-		return nil
-	}
-
-	ok := false
-	switch string(k) {
-	case string(keyFormat):
-		ok = len(v) == 1 && v[0] == catalogFormat
-	case string(keyApplied):
-		ok = len(v) == 16 && binary.BigEndian.Uint64(v) > 0
-	case string(keyMembers):
-		ok = checkMembers(v)
-	case string(keyMerkle):
-		_, err := parseCompact(v)
-		ok = err == nil
-	case string(keyManifests), string(keyConflicts):
-		n, _ := binary.Uvarint(v)
-		ok = bytes.Equal(binary.AppendUvarint(nil, n), v)
-	case string(keyRebalance):
-		ok = validName(string(v))
-	case string(keyClock):
-		ok = checkClockRow(v)
-	case string(keyBucket):
-		_, err := parseBucketProgress(v)
-		ok = err == nil
-	case string(keyCluster):
-		ok = len(v) > 0 && len(v) <= maxCluster
-	default:
-		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)",
-			k, v)
-	}
-
-	if !ok {
-		return fmt.Errorf("catalog row cfg %q = %x is malformed", k, v)
-	}
-	return nil
-}
-
-// checkTableRow checks a row of one of the tables in bucket cfg. known is false for other rows.
-func checkTableRow(k, v []byte) (known bool, err error) {
-	switch key := string(k); {
-	case strings.HasPrefix(key, nodePrefix):
-		_, err = parsePeer(k, v)
-	case strings.HasPrefix(key, auditPrefix):
-		_, err = parseAudit(k, v)
-	case strings.HasPrefix(key, wasPrefix):
-		_, err = parseFormerCluster(k, v)
-	case strings.HasPrefix(key, afterPrefix):
-		if key == afterPrefix || len(v) != 1 || v[0] != rowFormat {
-			err = errors.New("malformed")
-		}
-	case strings.HasPrefix(key, gonePrefix):
-		if !validName(key[len(gonePrefix):]) || len(v) != 1 || v[0] != rowFormat {
-			err = errors.New("malformed")
-		}
-	default:
-		return false, nil
-	}
-	return true, err
-}
-
-// checkMembers reports whether v is a valid members row. Raft panics on a malformed one.
-func checkMembers(v []byte) (ok bool) {
-	defer func() { ok = recover() == nil && ok }()
-	conf := raft.DecodeConfiguration(bytes.Clone(v[8:]))
-	for _, s := range conf.Servers {
-		if s.ID == "" {
-			return false
-		}
-	}
-	return len(conf.Servers) > 0
-}
-
-// checkApplied returns an error unless the catalog is empty or has a plausible applied index.
-func checkApplied(s Tx) error {
-	if index, _ := s.Applied(); index > 0 {
-		if _, at := s.Members(); at > index {
-			return fmt.Errorf("the catalog ends at index %d, but its members are those of index %d", index, at)
-		}
-		return nil
-	}
-
-	empty := s.Cluster() == "" && s.bucket(bucketConfig).Get(keyMembers) == nil
-	for _, name := range bucketsAt(s.Level()) {
-		k, _ := s.bucket(name).Cursor().First()
-		empty = empty && (k == nil || bytes.Equal(name, bucketConfig))
-	}
-	if !empty {
-		return errors.New("the catalog does not say at which index it ends")
-	}
-	return nil
-}
-
-// Applied returns index and term of the last entry that is in the catalog.
-func (s Tx) Applied() (index, term uint64) {
-	v := s.bucket(bucketConfig).Get(keyApplied)
-	if len(v) != 16 {
-		return 0, 0
-	}
-	return binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])
-}
-
-func (s Tx) setApplied(index, term uint64) error {
-	v := binary.BigEndian.AppendUint64(nil, index)
-	return s.bucket(bucketConfig).Put(keyApplied, binary.BigEndian.AppendUint64(v, term))
-}
-
-// Members returns the last configuration that was applied, and the index of its entry.
-func (s nodeTable) Members() (conf raft.Configuration, index uint64) {
-	v := s.bucket(bucketConfig).Get(keyMembers)
-	if len(v) < 8 {
-		return conf, 0
-	}
-	return raft.DecodeConfiguration(bytes.Clone(v[8:])), binary.BigEndian.Uint64(v)
-}
-
-func (s nodeTable) setMembers(index uint64, data []byte) error {
-	return s.bucket(bucketConfig).Put(keyMembers, append(binary.BigEndian.AppendUint64(nil, index), data...))
-}
-
-// Cluster returns the id of the cluster; "" as long as it is not known.
-func (s Tx) Cluster() string { return string(s.bucket(bucketConfig).Get(keyCluster)) }

@@ -25,7 +25,7 @@ const (
 	maxOpenPerOwner = 10
 	maxOpenWaivers  = 500
 	maxWaivers      = 2000 // above this, decided requests are deleted early
-	waiversStay     = 30 * 24 * time.Hour
+	waiverRetention = 30 * 24 * time.Hour
 )
 
 // Waiver is a request to allow a refused version, with the decision on it. It allows nothing by
@@ -53,7 +53,9 @@ type Decision struct {
 func (w Waiver) IsOpen() bool { return w.Decided.IsZero() }
 
 // keptUntil returns when the catalog forgets w.
-func (w Waiver) leaves() time.Time { return cmp.Or(w.Until, w.Decided, w.Asked).Add(waiversStay) }
+func (w Waiver) keptUntil() time.Time {
+	return cmp.Or(w.Until, w.Decided, w.Asked).Add(waiverRetention)
+}
 
 // Check returns an error if no node would accept w.
 func (w Waiver) Check() error {
@@ -209,7 +211,7 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	slices.SortStableFunc(all, func(a, b Waiver) int { return a.leaves().Compare(b.leaves()) })
+	slices.SortStableFunc(all, func(a, b Waiver) int { return a.keptUntil().Compare(b.keptUntil()) })
 
 	var gone []string
 	var open, own int
@@ -217,7 +219,7 @@ func (s waivers) ask(c AskCommand) (Result, error) {
 		switch {
 		case w.ID == c.ID: // the command was repeated
 			return Result{}, nil
-		case !c.Asked.Before(w.leaves()), !w.IsOpen() && len(all)-len(gone) >= maxWaivers:
+		case !c.Asked.Before(w.keptUntil()), !w.IsOpen() && len(all)-len(gone) >= maxWaivers:
 			gone = append(gone, w.ID)
 		case w.IsOpen() && w.Owner == c.Owner && w.Module == c.Module: // the form was sent twice
 			return Result{}, nil
@@ -288,7 +290,7 @@ func (r Policies) Waivers(ctx context.Context, now time.Time) (all []Waiver, err
 		all, err = waivers{s}.all()
 		return err
 	})
-	all = slices.DeleteFunc(all, func(w Waiver) bool { return !now.Before(w.leaves()) })
+	all = slices.DeleteFunc(all, func(w Waiver) bool { return !now.Before(w.keptUntil()) })
 	slices.SortStableFunc(all, func(a, b Waiver) int { return b.Asked.Compare(a.Asked) })
 	return all, err
 }

@@ -72,7 +72,7 @@ func TestWaiverRequestsAreBounded(t *testing.T) {
 	m.wantWaivers(asked, maxOpenWaivers, maxOpenWaivers)
 
 	late := asking(9000, "owner 0")
-	late.Asked = asked.Add(waiversStay)
+	late.Asked = asked.Add(waiverRetention)
 	m.wantWaivers(late.Asked, 0, 0)
 	m.want(nil, late)
 	m.wantWaivers(asked, 1, 1) // the others are deleted, not only hidden

@@ -1,0 +1,175 @@
+package catalog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/hashicorp/raft"
+)
+
+// configRows parses all rows of bucket cfg whose keys begin with prefix.
+func configRows[T any](s rows, prefix string, parse func(k, v []byte) (T, error)) (all []T, err error) {
+	for k, v := range withPrefix(s.bucket(bucketConfig), []byte(prefix)) {
+		row, err := parse(k, v)
+		if err != nil {
+			return nil, damaged(err, "catalog row cfg %q", k)
+		}
+		all = append(all, row)
+	}
+	return all, nil
+}
+
+// counter reads a counter in bucket cfg, and count increments it.
+func (s rows) counter(key []byte) int64 {
+	n, _ := binary.Uvarint(s.bucket(bucketConfig).Get(key))
+	return int64(n)
+}
+
+func (s rows) increment(key []byte) error {
+	return s.bucket(bucketConfig).Put(key, binary.AppendUvarint(nil, uint64(s.counter(key)+1)))
+}
+
+// CheckConfig checks the rows of bucket cfg. A malformed applied index must not pass for an absent
+// one, or the log would be applied again from its first entry.
+func (s Tx) CheckConfig() error {
+	if err := s.bucket(bucketConfig).ForEach(checkConfigRow); err != nil {
+		return err
+	}
+	return checkApplied(s)
+}
+
+func checkConfigRow(k, v []byte) error {
+	if known, err := checkTableRow(k, v); known {
+		if err != nil {
+			err = fmt.Errorf("catalog row cfg %q = %x is malformed: %v", k, v, err)
+		}
+		return err
+	}
+	if string(k) == string(keyLevel) {
+		if err := checkLevelRow(v); err != nil {
+			return fmt.Errorf("catalog row cfg %q: %w", k, err)
+		}
+		return nil
+	}
+
+	ok := false
+	switch string(k) {
+	case string(keyFormat):
+		ok = len(v) == 1 && v[0] == catalogFormat
+	case string(keyApplied):
+		ok = len(v) == 16 && binary.BigEndian.Uint64(v) > 0
+	case string(keyMembers):
+		ok = isValidMembersRow(v)
+	case string(keyMerkle):
+		_, err := parseCompact(v)
+		ok = err == nil
+	case string(keyManifests), string(keyConflicts):
+		n, _ := binary.Uvarint(v)
+		ok = bytes.Equal(binary.AppendUvarint(nil, n), v)
+	case string(keyRebalance):
+		ok = validName(string(v))
+	case string(keyClock):
+		ok = isValidClockRow(v)
+	case string(keyBucket):
+		_, err := parseBucketProgress(v)
+		ok = err == nil
+	case string(keyCluster):
+		ok = len(v) > 0 && len(v) <= maxCluster
+	default:
+		return fmt.Errorf("catalog row cfg %q = %.100x is not known to this version of modmirror; if a later version wrote it, start that (docs/upgrade.md)",
+			k, v)
+	}
+
+	if !ok {
+		return fmt.Errorf("catalog row cfg %q = %x is malformed", k, v)
+	}
+	return nil
+}
+
+// checkTableRow checks a row of one of the tables in bucket cfg. known is false for other rows.
+func checkTableRow(k, v []byte) (known bool, err error) {
+	switch key := string(k); {
+	case strings.HasPrefix(key, nodePrefix):
+		_, err = parsePeer(k, v)
+	case strings.HasPrefix(key, auditPrefix):
+		_, err = parseAudit(k, v)
+	case strings.HasPrefix(key, wasPrefix):
+		_, err = parseFormerCluster(k, v)
+	case strings.HasPrefix(key, afterPrefix):
+		if key == afterPrefix || len(v) != 1 || v[0] != rowFormat {
+			err = errors.New("malformed")
+		}
+	case strings.HasPrefix(key, gonePrefix):
+		if !validName(key[len(gonePrefix):]) || len(v) != 1 || v[0] != rowFormat {
+			err = errors.New("malformed")
+		}
+	default:
+		return false, nil
+	}
+	return true, err
+}
+
+// isValidMembersRow reports whether v is a valid members row. Raft panics on a malformed one.
+func isValidMembersRow(v []byte) (ok bool) {
+	defer func() { ok = recover() == nil && ok }()
+	conf := raft.DecodeConfiguration(bytes.Clone(v[8:]))
+	for _, s := range conf.Servers {
+		if s.ID == "" {
+			return false
+		}
+	}
+	return len(conf.Servers) > 0
+}
+
+// checkApplied returns an error unless the catalog is empty or has a plausible applied index.
+func checkApplied(s Tx) error {
+	if index, _ := s.Applied(); index > 0 {
+		if _, at := s.Members(); at > index {
+			return fmt.Errorf("the catalog ends at index %d, but its members are those of index %d", index, at)
+		}
+		return nil
+	}
+
+	empty := s.Cluster() == "" && s.bucket(bucketConfig).Get(keyMembers) == nil
+	for _, name := range bucketsAt(s.Level()) {
+		k, _ := s.bucket(name).Cursor().First()
+		empty = empty && (k == nil || bytes.Equal(name, bucketConfig))
+	}
+	if !empty {
+		return errors.New("the catalog does not say at which index it ends")
+	}
+	return nil
+}
+
+// Applied returns index and term of the last entry that is in the catalog.
+func (s Tx) Applied() (index, term uint64) {
+	v := s.bucket(bucketConfig).Get(keyApplied)
+	if len(v) != 16 {
+		return 0, 0
+	}
+	return binary.BigEndian.Uint64(v), binary.BigEndian.Uint64(v[8:])
+}
+
+func (s Tx) setApplied(index, term uint64) error {
+	v := binary.BigEndian.AppendUint64(nil, index)
+	return s.bucket(bucketConfig).Put(keyApplied, binary.BigEndian.AppendUint64(v, term))
+}
+
+// Members returns the last configuration that was applied, and the index of its entry.
+func (s nodeTable) Members() (conf raft.Configuration, index uint64) {
+	v := s.bucket(bucketConfig).Get(keyMembers)
+	if len(v) < 8 {
+		return conf, 0
+	}
+	return raft.DecodeConfiguration(bytes.Clone(v[8:])), binary.BigEndian.Uint64(v)
+}
+
+func (s nodeTable) setMembers(index uint64, data []byte) error {
+	return s.bucket(bucketConfig).Put(keyMembers, append(binary.BigEndian.AppendUint64(nil, index), data...))
+}
+
+// Cluster returns the id of the cluster; "" as long as it is not known.
+func (s Tx) Cluster() string { return string(s.bucket(bucketConfig).Get(keyCluster)) }
