@@ -29,6 +29,7 @@ func (s *arrivals) begin(d artifact.Digest, b *artifact.Background) (a *arrival,
 	if a := s.all[d]; a != nil {
 		return a, false
 	}
+
 	if s.all == nil {
 		s.all = map[artifact.Digest]*arrival{}
 	}

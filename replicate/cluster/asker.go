@@ -134,6 +134,7 @@ func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) r
 			return reply[T]{ok: true, err: err}
 		}
 	}
+
 	r, last := askEach(ctx, a, q, t.Ahead)
 	switch {
 	case r.ok:
@@ -166,6 +167,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 	if err != nil {
 		return reply[T]{ok: true, err: err}, nil
 	}
+
 	var specific []error
 	for _, m := range list {
 		answer, answered, err := a.askOne(ctx, m, q.key, q.path, b)
@@ -178,6 +180,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			a.log.Error("invalid response from a node; trying the next", "node", m.Name, "id", m.ID, "address", m.Address, "key", q.key, "err", err)
 			continue
 		}
+
 		if answered && artifact.IsNodeSpecific(err) {
 			last = fmt.Errorf("node %s: %w", m.Name, err)
 			if specific = append(specific, last); len(specific) == maxNodeSpecific {
@@ -194,6 +197,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 		if answered {
 			return reply[T]{ok: true, err: artifact.SaidBy("node "+m.Name, err)}, nil
 		}
+
 		if ctx.Err() != nil {
 			return reply[T]{ok: true, err: context.Cause(ctx)}, nil
 		}
@@ -221,11 +225,13 @@ func (a *Asker) mayDiffer(err error) bool {
 func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string, body []byte) (answer []byte, answered bool, err error) {
 	ctx, cancel := a.owners.whileOwner(ctx, m, key)
 	defer cancel()
+
 	path += "?client=" + url.QueryEscape(a.client(ctx))
 	resp, err := a.link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})
 	if err == nil {
 		answer, answered, err = ReadAnswer(resp)
 	}
+
 	if slow, ok := errors.AsType[*slowError](context.Cause(ctx)); ok && !answered {
 		err = slow
 	}

@@ -29,6 +29,7 @@ func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([
 	for i := range left {
 		left[i] = i
 	}
+
 	for round := 0; round < bulkRounds && len(left) > 0 && ctx.Err() == nil; round++ {
 		left = b.round(ctx, left, round)
 	}
@@ -42,6 +43,7 @@ func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([
 func (f *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
 	neighbours := f.raft.Members.Neighbours(f.writable() == nil)
 	lead, _ := f.raft.Members.Leader()
+
 	out := make([][]peer.Member, len(refs))
 	for i, ref := range refs {
 		route := neighbours.Route(ref.Digest)
@@ -66,6 +68,7 @@ func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) 
 		}
 	}
 	order = append(order, last...)
+
 	if len(r.Relays) == 0 {
 		order = append(order, r.Far...)
 	}
@@ -113,6 +116,7 @@ func (b *bulkFetch) from(ctx context.Context, m peer.Member, part []int) {
 	if len(part) == 0 {
 		return
 	}
+
 	refs := make([]artifact.Ref, len(part))
 	for k, i := range part {
 		refs[k] = b.refs[i]
@@ -124,12 +128,14 @@ func (b *bulkFetch) from(ctx context.Context, m peer.Member, part []int) {
 		return
 	}
 	defer resp.Body.Close()
+
 	if !isSuccess(resp) {
 		_, _, err := ReadAnswer(resp)
 		b.retryLater(part)
 		b.log.Info("a node refused a bulk pull", "node", m.Name, "err", err)
 		return
 	}
+
 	body := io.Reader(resp.Body)
 	if far {
 		body = &wanBody{body, b.WAN, background}
@@ -157,6 +163,7 @@ func (b *bulkFetch) beginArrivals(part []int, background *artifact.Background) (
 			all, mine = append(all, a), append(mine, i)
 		}
 	}
+
 	return mine, func() {
 		for _, a := range all {
 			a.end()
@@ -175,6 +182,7 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
+
 	w.Header().Set("Content-Type", "application/octet-stream")
 	out := &trackedWriter{w: w}
 	switch err := s.mirror.GiveBulk(r.Context(), refs, out); {

@@ -46,6 +46,7 @@ func (c *Cluster) catchUp(ctx context.Context) {
 func (l *RaftLog) becomesCurrent(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, catchUpWait)
 	defer cancel()
+
 	for l.Sync(ctx) != nil || !l.Members.allAsked() {
 		if !artifact.Sleep(ctx, 50*time.Millisecond) {
 			return false

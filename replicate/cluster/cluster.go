@@ -65,6 +65,7 @@ type Cluster struct {
 func New(cfg Config) *Cluster {
 	m, replica := cfg.Members, cfg.Replica
 	m.Open(replica.Table)
+
 	c := &Cluster{
 		Raft:      &RaftLog{Members: m, Link: cfg.Link, Replica: replica},
 		Speed:     &Speed{members: m, replica: replica, disk: cfg.SlowestWrite},
@@ -77,6 +78,7 @@ func New(cfg Config) *Cluster {
 	c.Owners = &Owners{members: m, fetches: cfg.Fetches, slow: c.Speed.Slow, silent: cfg.Silent,
 		entry: cfg.Entry, repository: cfg.Repository}
 	c.status = &ownStatus{self: cfg.Status, isDraining: cfg.Draining, currentRules: c.Freshness.Rules}
+
 	c.Raft.handle()
 	c.Table = peer.NewTable(peer.TableConfig{Link: cfg.Link, Members: m.Others, OwnStatus: c.status.encoded, Parse: c.parse})
 	m.listen(c.Table)

@@ -118,6 +118,7 @@ func (f *Freshness) read() (Rules, int64) {
 	if err != nil || current {
 		return own, rows
 	}
+
 	audit, err := f.catalog.Audits(ctx)
 	if err != nil {
 		return own, rows
@@ -125,6 +126,7 @@ func (f *Freshness) read() (Rules, int64) {
 	if own = rulesOf(audit); len(audit) > 0 {
 		rows = audit[len(audit)-1].Number
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if applied > f.applied {
@@ -136,6 +138,7 @@ func (f *Freshness) read() (Rules, int64) {
 // observe records the rules in a peer's status.
 func (f *Freshness) observe(s *Status) {
 	_, own := f.read()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.asked = f.asked || s.InOffice // no node knows more than the leader
@@ -149,6 +152,7 @@ func (f *Freshness) observe(s *Status) {
 	if a.heard = now; s.Rules.last() > a.rules.last() { // two statuses can overtake each other
 		a.rules = *s.Rules
 	}
+
 	if f.ahead == nil {
 		f.ahead = map[string]ahead{}
 	}
@@ -170,12 +174,14 @@ func (f *Freshness) Check(ctx context.Context, kind Rule) error {
 	if err := f.awaitFirstRound(ctx); err != nil {
 		return err
 	}
+
 	for {
 		applied := f.catalog.Wake()
 		since, lacks := f.lacks(kind)
 		if !lacks {
 			return nil
 		}
+
 		left := ruleWait - time.Since(since)
 		if left <= 0 {
 			return outdated(kind)
@@ -218,6 +224,7 @@ func (outdatedError) Outdated() {}
 // lacks reports whether another node has a newer rule of a kind, and since when that node is ahead.
 func (f *Freshness) lacks(kind Rule) (since time.Time, lacks bool) {
 	_, own := f.read()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for id, a := range f.ahead {
@@ -244,6 +251,7 @@ func (f *Freshness) awaitFirstRound(ctx context.Context) error {
 
 func (f *Freshness) firstRoundIsOver() bool {
 	all := f.members.allAsked()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.began.IsZero() {

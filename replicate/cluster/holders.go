@@ -71,6 +71,7 @@ func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Ho
 		}
 		all[i].fromStatuses(v.Nodes, h.self, h.has)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, holdsWait)
 	defer cancel()
 	var asking sync.WaitGroup
@@ -80,6 +81,7 @@ func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Ho
 		}
 	}
 	asking.Wait()
+
 	out := make([][]Holder, len(mods))
 	for i := range all {
 		out[i] = all[i].holders
@@ -96,6 +98,7 @@ func (h *Holders) published(ctx context.Context, mod module.Version) (v holding,
 	if v.seq, err = h.catalog.SeqOf(ctx, mod); err != nil {
 		return v, err
 	}
+
 	if !man.Zip.IsZero() {
 		v.blobs = append(v.blobs, man.Zip)
 	}
@@ -151,6 +154,7 @@ func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holding)
 	if err != nil || len(holds) != len(blobs) {
 		return
 	}
+
 	for _, v := range open {
 		o := &v.holders[i]
 		o.Holds, o.Known = true, true
@@ -183,6 +187,7 @@ func answerHolds(r *http.Request, here Store) (any, error) {
 	if len(q.Blobs) > maxHolds {
 		return nil, fmt.Errorf("more than %d blobs: %w", maxHolds, artifact.ErrMalformed)
 	}
+
 	a := holdsAnswer{Holds: make([]bool, len(q.Blobs))}
 	for i, name := range q.Blobs {
 		d, err := artifact.ParseDigest(name.Digest)

@@ -26,6 +26,7 @@ func (s Status) mark(asked time.Time) Mark {
 // timeAt returns the commit time of a leaf, or zero if this node's catalog does not know it.
 func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 	v.sort()
+
 	committed := max(v.Seq, m.Seq)
 	for _, o := range v.Nodes {
 		if m.At.IsZero() && o.Alive { // no leader has answered yet
@@ -33,6 +34,7 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 		}
 	}
 	v.Committed = committed
+
 	for i := range v.Nodes {
 		o := &v.Nodes[i]
 		if o.Seen.IsZero() {
@@ -44,6 +46,7 @@ func (v *View) Measure(m Mark, timeAt func(seq int64) time.Time) {
 			o.Complete = m.completeAt(o.done(), v.Seq, timeAt)
 		}
 	}
+
 	v.sumZones()
 	v.Problems = append(v.Problems, problems(*v)...)
 }

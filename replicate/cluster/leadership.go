@@ -56,6 +56,7 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 	members, replica, log := c.config.Members, c.config.Replica, c.config.Log
 	tick := time.NewTicker(yieldInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case <-tick.C:

@@ -64,6 +64,7 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 			}
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -71,6 +72,7 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 			continue
 		case <-time.After(searchAfter):
 		}
+
 		addrs, _ := seeds.Resolve(ctx, net.DefaultResolver)
 		for _, addr := range addrs {
 			l.probe(ctx, addr, log)
@@ -82,10 +84,12 @@ func (l *RaftLog) FindMoved(ctx context.Context, seeds *peer.Seeds, log *slog.Lo
 func (l *RaftLog) probe(ctx context.Context, addr string, log *slog.Logger) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	there, err := l.Link.Probe(ctx, addr)
 	if err != nil || there.Cluster != l.Link.Self().Cluster || there.Address == "" {
 		return
 	}
+
 	for _, m := range l.Members.Others() {
 		if m.ID == there.Node && m.Address != there.Address {
 			log.Info("a member of the cluster has a new address", "node", there.Name, "was", m.Address, "is", there.Address)

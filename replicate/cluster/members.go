@@ -110,6 +110,7 @@ func ShortID(id string) string { return id[:min(8, len(id))] }
 func (m *Members) Nearest() []peer.Member {
 	others := m.Others()
 	lead, _ := m.Leader()
+
 	rank := func(o peer.Member) [4]int64 {
 		s, known := m.Seen(o.ID)
 		var r [4]int64
@@ -125,6 +126,7 @@ func (m *Members) Nearest() []peer.Member {
 		r[3] = int64(s.RTT / (5 * time.Millisecond)) // smaller differences are noise
 		return r
 	}
+
 	slices.SortStableFunc(others, func(a, b peer.Member) int {
 		x, y := rank(a), rank(b)
 		return slices.Compare(x[:], y[:])
@@ -233,6 +235,7 @@ func (m *Members) Refused() error {
 			refusals, why = refusals+1, r
 		}
 	}
+
 	if refusals <= len(all)/2 {
 		return nil
 	}

@@ -39,6 +39,7 @@ type Replica interface {
 // of a leader is unavailable once that leader is gone.
 func (o *Observer) poll(ctx context.Context) Mark {
 	now := o.markNow(ctx)
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if now.At.After(o.newest.At) {
@@ -51,6 +52,7 @@ func (o *Observer) poll(ctx context.Context) Mark {
 // election.
 func (o *Observer) markNow(ctx context.Context) Mark {
 	at := time.Now()
+
 	switch id, _, _ := o.replica.Leader(); id {
 	case "":
 		return Mark{}
@@ -93,6 +95,7 @@ func (o *Observer) View(ctx context.Context) View {
 	if v.Level, err = o.level(ctx); err != nil {
 		v.Problems = append(v.Problems, err.Error())
 	}
+
 	all, err := o.nodes.Peers(ctx)
 	if err != nil {
 		v.Problems = append(v.Problems, err.Error())
@@ -102,6 +105,7 @@ func (o *Observer) View(ctx context.Context) View {
 			v.Nodes = append(v.Nodes, o.viewOf(ctx, p))
 		}
 	}
+
 	v.Measure(mark, func(seq int64) time.Time { return o.timeAt(ctx, seq) })
 	if st.Diverged != "" {
 		v.Problems = append(v.Problems, st.Diverged)
@@ -127,6 +131,7 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 	if entry.Err != nil {
 		m.Error = artifact.PlainText(entry.Err.Error())
 	}
+
 	m.ID, m.Name, m.Address, m.Zone = p.ID, NameOf(p), p.Address, p.Zone
 	m.Role, m.Voter, m.Held, m.Leader = p.Role, p.Voter, p.Held, p.Leader
 	m.WAN = slices.Clone(m.WAN) // concurrent views share the status

@@ -57,6 +57,7 @@ func (t *Owners) Of(key string) Ranking {
 	}
 	fetches, degraded := t.fetches(), t.slow() != nil || t.silent(private) != nil
 	self := candidate{t.members.self(), fetches && !degraded, fetches && degraded}
+
 	var others []candidate
 	for _, m := range t.members.Others() {
 		if s, entry, ok := t.members.LastStatus(m.ID); ok && entry.Healthy && !s.Draining {
@@ -81,6 +82,7 @@ func rank(key string, self candidate, others []candidate) Ranking {
 	if len(fetchers) == 0 { // there is no better node
 		fetchers = silent
 	}
+
 	order := peer.Owner(key, fetchers)
 	if i := slices.IndexFunc(order, func(m peer.Member) bool { return m.ID == self.ID }); i >= 0 {
 		return Ranking{order[:i], true}

@@ -35,6 +35,7 @@ func (s *server) readRequest(r *http.Request) (q request, err error) {
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
 		return q, err
 	}
+
 	switch here := s.isPrivate != nil && s.isPrivate(q.Module); {
 	case q.Private && !here:
 		return q, fmt.Errorf("this node's configuration has no private entry for the module; give all nodes the same entries: %w", artifact.ErrUnavailable)

@@ -33,6 +33,7 @@ func reported(v View) (out []string) {
 			names[p.Text] = append(names[p.Text], m.Name)
 		}
 	}
+
 	for i, text := range out {
 		out[i] = strings.Join(names[text], ", ") + ": " + text
 	}
@@ -51,6 +52,7 @@ func zoneRisks(v View) (out []string) {
 	if len(members) < 2 || v.Wanted < 2 {
 		return nil
 	}
+
 	q := v.Quorum()
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
 		if q.Voters-voters[zone] < q.needed() {
@@ -83,6 +85,7 @@ func problems(v View) (out []string) {
 		out = append(out, q.String())
 	}
 	out = append(out, zoneRisks(v)...)
+
 	for _, m := range v.Nodes {
 		switch health := m.Health(); {
 		case health == Unreachable:
@@ -94,6 +97,7 @@ func problems(v View) (out []string) {
 		case health == ReadOnly:
 			out = append(out, fmt.Sprintf("%s takes no new artifacts: %s", m.Name, m.Writes))
 		}
+
 		if m.Alive && m.Silent != "" {
 			out = append(out, fmt.Sprintf("%s does not fetch, its upstream is silent: %s", m.Name, m.Silent))
 		}
@@ -102,6 +106,7 @@ func problems(v View) (out []string) {
 		}
 	}
 	out = append(out, reported(v)...)
+
 	for _, z := range v.Zones {
 		if behind := v.At.Sub(z.Complete); v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero() && behind > longBehind {
 			out = append(out, fmt.Sprintf("zone %s is complete only through %s", cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))

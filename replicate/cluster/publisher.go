@@ -33,11 +33,13 @@ func (p Publisher) Publish(ctx context.Context, pub artifact.Publication) (artif
 	if pub.Manifest.Record.IsOwn() {
 		return p.Publisher.Publish(ctx, pub)
 	}
+
 	r, err := p.Commit(ctx, pub.Manifest.Record) // the record may have been verified while commits were impossible
 	if err != nil {
 		return artifact.Manifest{}, fmt.Errorf("record of %s: %w", pub.Manifest.Module, err)
 	}
 	pub.Manifest.Record = r
+
 	if err := p.Spreader.spreadTiles(ctx, pub.Manifest, p.Tiles); err != nil {
 		return artifact.Manifest{}, err
 	}
@@ -53,9 +55,11 @@ func (s *Spreader) spreadTiles(ctx context.Context, man artifact.Manifest, tiles
 	if known {
 		return nil
 	}
+
 	if err := s.sendTiles(ctx, man, tiles); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.proven == nil || len(s.proven) >= maxProven {
@@ -75,12 +79,14 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 		return err
 	}
 	sent := tiles(man.Record)
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	outcomes := make(chan error, len(targets))
 	for _, m := range targets { // a request has at most two tiles, so ask all voters and count the fastest
 		go func() { outcomes <- s.askToHold(ctx, m, enc, sent) }()
 	}
+
 	var errs []error
 	for held := 0; held < need; {
 		if len(targets)-len(errs) < need {
@@ -107,6 +113,7 @@ func (s *Spreader) askToHold(ctx context.Context, m peer.Member, manifest, tiles
 		_, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})
 		return err
 	}
+
 	err := post("/v1/hold/"+strconv.Itoa(len(tiles)), slices.Concat(tiles, manifest))
 	if errors.Is(err, errNoRoute) {
 		return post("/v1/hold", manifest)

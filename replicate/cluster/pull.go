@@ -78,6 +78,7 @@ func (f *pull) run(ctx context.Context, r Route) error {
 	case artifact.FarPeers:
 		steps = steps[1:]
 	}
+
 	for _, step := range steps {
 		done, err := step(ctx, r)
 		switch {
@@ -116,6 +117,7 @@ func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error)
 	if f.want.Relayed && len(r.Relays) > 0 {
 		siblings = append([]peer.Member{r.Relays[0]}, siblings...) // the requester thinks that this node is the relay
 	}
+
 	for _, m := range siblings {
 		arriving, err := f.from(ctx, m)
 		if err != nil && arriving && f.await(ctx, m, false) == nil {
@@ -134,6 +136,7 @@ func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 	if f.want.Relayed {
 		return false, nil
 	}
+
 	for _, m := range r.Relays {
 		err := f.await(ctx, m, true)
 		if errors.Is(err, fs.ErrNotExist) && f.lacking {
@@ -160,6 +163,7 @@ func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 	if len(r.Far) == 0 {
 		return false, nil
 	}
+
 	for range joinTries {
 		a, mine := f.arrivals.begin(f.want.Ref.Digest, f.want.Background)
 		if mine {
@@ -217,6 +221,7 @@ func (f *pull) from(ctx context.Context, m peer.Member) (arriving bool, err erro
 		_, _, err := ReadAnswer(resp)
 		return resp.Header.Get(arrivingHeader) != "", fmt.Errorf("node %s: %w", m.Name, err)
 	}
+
 	far := m.Zone != f.raft.Members.Zone
 	body := io.Reader(resp.Body)
 	if far {

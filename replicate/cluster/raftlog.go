@@ -64,6 +64,7 @@ func (l *RaftLog) awaitLeader(ctx context.Context, path string, own func(context
 	if !ok {
 		return fmt.Errorf("there is no leader: %w", artifact.ErrNoQuorum)
 	}
+
 	if lead.ID == l.Replica.ID() {
 		index, err := own(ctx)
 		if err != nil {
@@ -71,6 +72,7 @@ func (l *RaftLog) awaitLeader(ctx context.Context, path string, own func(context
 		}
 		return l.Replica.Progress.AwaitApplied(ctx, index)
 	}
+
 	var b []byte
 	resp, err := do(ctx, l.Link, lead, peer.Request{Path: path})
 	if err == nil {
@@ -79,6 +81,7 @@ func (l *RaftLog) awaitLeader(ctx context.Context, path string, own func(context
 	if err != nil {
 		return fmt.Errorf("get the log index from the leader: %w", err)
 	}
+
 	index, err := strconv.ParseUint(string(b), 10, 64)
 	if err != nil {
 		return fmt.Errorf("the leader sent the malformed log index %q: %w", b, artifact.ErrUnavailable)
@@ -101,6 +104,7 @@ func (l *RaftLog) call(ctx context.Context, m peer.Member, q peer.Request) (answ
 		return nil, err
 	}
 	q.Header = http.Header{appliedHeader: {strconv.FormatUint(index, 10)}}
+
 	ctx, cancel := l.Members.WhileAlive(ctx, m)
 	defer cancel()
 	resp, err := do(ctx, l.Link, m, q)
@@ -119,6 +123,7 @@ func (l *RaftLog) await(ctx context.Context, applied string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %q: %w", appliedHeader, applied, artifact.ErrMalformed)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, maxBehind)
 	defer cancel()
 	return l.Replica.Progress.AwaitApplied(ctx, index)
@@ -150,6 +155,7 @@ func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	l := c.Raft
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
+
 	index, err := l.Replica.Catalog.Applied(ctx)
 	own, others := c.status.encoded(ctx), l.Members.Others()
 	results := make([]Unconfirmed, len(others))

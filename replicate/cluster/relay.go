@@ -66,6 +66,7 @@ func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 	if here || err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, urgentTimeout+time.Duration(f.want.Ref.Size/urgentMinRate)*time.Second)
 	defer cancel()
 	return f.askRelay(ctx, m, bring, false)
@@ -97,6 +98,7 @@ func (f *pull) askRelayOnce(ctx context.Context, m peer.Member, question []byte)
 	if err != nil {
 		return false, err
 	}
+
 	var a relayAnswer
 	if err := json.Unmarshal(body, &a); err != nil {
 		return false, fmt.Errorf("node %s: malformed answer of a relay: %v: %w", m.Name, err, artifact.ErrUnavailable)
@@ -115,12 +117,14 @@ func (s *server) relay(r *http.Request) (any, error) {
 	if w.Ref.Digest, err = artifact.ParseDigest(q.Digest); err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 	}
+
 	ctx := r.Context()
 	if !q.Wait {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, relayHold)
 		defer cancel()
 	}
+
 	switch {
 	case s.puller.holds(ctx, w.Ref):
 	case q.Bring:
@@ -146,6 +150,7 @@ func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 	if !background {
 		a.background.Hurry()
 	}
+
 	select {
 	case <-a.done:
 	case <-ctx.Done():
@@ -165,6 +170,7 @@ func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Wan
 	if err := s.puller.raft.await(ctx, applied); err != nil {
 		return err
 	}
+
 	if w.Background == nil {
 		if a := s.puller.arrivals.get(w.Ref.Digest); a != nil {
 			a.background.Hurry()

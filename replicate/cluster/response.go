@@ -45,6 +45,7 @@ func Answering(f func(r *http.Request) (any, error)) http.Handler {
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(v) // the reader notices an answer that is cut short
 		}
+
 		if _, isAck := v.(ack); isAck && fault.Enabled {
 			_ = http.NewResponseController(w).Flush() // without a flush, the answer is sent only after this returns
 			fault.Point(fault.AckGiven)
@@ -58,6 +59,7 @@ func SendError(w http.ResponseWriter, err error) {
 	w.Header().Set(classHeader, class)
 	retry.SetAge(w.Header(), err)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+
 	status := http.StatusUnprocessableEntity // never 404; the peer reads the class
 	if errors.Is(err, artifact.ErrNoSpace) {
 		status = http.StatusInsufficientStorage
@@ -77,6 +79,7 @@ func ReadAnswer(resp *http.Response) (body []byte, answered bool, err error) {
 	if class := resp.Header.Get(classHeader); class != "" {
 		return nil, true, retry.MarkAged(artifact.ClassError(class, string(body)), resp.Header)
 	}
+
 	why := artifact.ErrUnavailable
 	switch resp.StatusCode {
 	case http.StatusOK:

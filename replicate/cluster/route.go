@@ -41,6 +41,7 @@ type Neighbours struct {
 // Neighbours returns the other members. takes says whether this node accepts blobs.
 func (m *Members) Neighbours(takes bool) Neighbours {
 	others := m.neighbours()
+
 	// When a zone is reconnected, the log can arrive before any status. Count the leader as
 	// reachable, or there would be no relays, and every node would pull the same blobs.
 	if lead, ok := m.Leader(); ok && lead.Zone != m.Zone {
@@ -82,6 +83,7 @@ func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route)
 		case m.takes:
 			ring = append(ring, m.Member)
 		}
+
 		r.Siblings = append(r.Siblings, m.Member)
 	}
 	if !reachable {

@@ -137,6 +137,7 @@ func (s *server) resolve(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w := wanted{module.Version{Path: q.Module, Version: q.Version}, artifact.Kind(q.Kind)}
 	defer s.spreader.addWaiter(w, peer.From(r).Node)()
 	man, err := s.mirror.FetchForPeer(r.Context(), w.Version, w.Kind)
@@ -188,6 +189,7 @@ func (s *server) hold(r *http.Request) (any, error) {
 	if err := man.UnmarshalBinary(b[size:]); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, artifact.ErrMalformed)
 	}
+
 	if err := s.puller.raft.await(r.Context(), r.Header.Get(appliedHeader)); err != nil {
 		return nil, err
 	}
@@ -219,6 +221,7 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		s.onBackupRead()
 		defer s.onBackupRead()
 	}
+
 	var f io.ReadSeekCloser
 	f, err = s.mirror.OpenBlob(r.Context(), ref)
 	if errors.Is(err, fs.ErrNotExist) && s.puller.FromBucket != nil && r.URL.Query().Has("bucket") {
@@ -232,6 +235,7 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer f.Close()
+
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(w, r, "", time.Time{}, f)
 }
@@ -248,6 +252,7 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	if err := s.puller.writable(); err != nil { // before reading the body, so that the sender tries another node at once
 		return nil, err
 	}
+
 	body := bufio.NewReaderSize(r.Body, 64<<10)
 	man, k, err := readSpreadHead(body)
 	if err != nil {
@@ -260,6 +265,7 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 		return nil, err
 	}
 	fault.Point(fault.AckDurable)
+
 	ctx, cancel := context.WithTimeout(r.Context(), maxBehind)
 	defer cancel()
 	replica := s.puller.raft.Replica

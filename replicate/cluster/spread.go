@@ -27,6 +27,7 @@ func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need 
 	if votes {
 		need--
 	}
+
 	others := slices.DeleteFunc(m.neighbours(), func(o neighbour) bool { return !voters[o.ID] })
 	rank := func(o neighbour) (rank int) {
 		if o.Zone != m.Zone {
@@ -58,6 +59,7 @@ func spreadOrder(zone string, nearest []neighbour) []peer.Member {
 			copies[m.Zone]++
 		}
 	}
+
 	slices.SortStableFunc(nearest, func(a, b neighbour) int { return cmp.Compare(rank[a.ID], rank[b.ID]) })
 	out := make([]peer.Member, len(nearest))
 	for i, m := range nearest {
@@ -128,6 +130,7 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 		ack artifact.Ack
 		err error
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	outcomes := make(chan outcome, len(targets))
 	started, running := 0, 0
@@ -137,6 +140,7 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 			<-outcomes
 		}
 	}()
+
 	next := func() {
 		if started == len(targets) {
 			return
@@ -152,6 +156,7 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 	for range need {
 		next()
 	}
+
 	slow := time.NewTicker(slowSpread + time.Duration(ref.Size/slowRate)*time.Second)
 	defer slow.Stop()
 	var errs []error
@@ -159,6 +164,7 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 		if running == 0 {
 			return fmt.Errorf("%v is stored on %d other voters, but the quorum needs %d: %w: %w", ref, len(s.acks), need, errors.Join(errs...), artifact.ErrUnavailable)
 		}
+
 		select {
 		case o := <-outcomes:
 			running--

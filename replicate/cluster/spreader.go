@@ -42,6 +42,7 @@ func (s *Spreader) addWaiter(w wanted, node string) (done func()) {
 		s.waiting = map[wanted][]string{}
 	}
 	s.waiting[w] = append(s.waiting[w], node)
+
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -62,6 +63,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	if err != nil {
 		return notSpread{err}
 	}
+
 	var drop int64
 	if k == artifact.Zip {
 		drop, err = s.raft.Replica.Retention.Reclaim(ctx, man.Module)
@@ -72,6 +74,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	if err != nil {
 		return notSpread{err}
 	}
+
 	s.mu.Lock()
 	waiting := slices.Clone(s.waiting[wanted{man.Module, k}])
 	s.mu.Unlock()
@@ -117,6 +120,7 @@ func readSpreadHead(r interface {
 	if err != nil || n > maxManifest {
 		return man, 0, fmt.Errorf("manifest of %d bytes: %v: %w", n, err, artifact.ErrMalformed)
 	}
+
 	enc := make([]byte, n)
 	if _, err := io.ReadFull(r, enc); err != nil {
 		return man, 0, err
@@ -136,6 +140,7 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 	if err != nil {
 		return artifact.Ack{}, err
 	}
+
 	var said ack
 	if err := json.Unmarshal(b, &said); err != nil || said.Node != m.ID {
 		return artifact.Ack{}, fmt.Errorf("node %s sent an ack of node %q: %v", m.Name, said.Node, err)

@@ -77,6 +77,7 @@ func ParseStatus(b json.RawMessage) any {
 	if json.Unmarshal(b, &s) != nil {
 		return nil
 	}
+
 	for _, text := range []*string{&s.Version, &s.Profile, &s.Ready, &s.Writes, &s.Disk, &s.Silent, &s.Slow} {
 		*text = artifact.PlainText(*text)
 	}
@@ -112,6 +113,7 @@ type ownStatus struct {
 func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	draining, rules := o.isDraining(), o.currentRules()
 	if time.Since(o.at) >= statusTTL || draining != o.draining || rules != o.rules {
 		now := time.Now()

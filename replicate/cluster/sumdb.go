@@ -152,6 +152,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 	if err != nil {
 		return nil, err
 	}
+
 	applied := map[string]uint64{}
 	ahead := slices.DeleteFunc(l.Members.Nearest(), func(m peer.Member) bool {
 		s, seen, ok := l.Members.LastStatus(m.ID)
@@ -159,6 +160,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 		return !ok || !seen.Healthy || s.Applied <= own && !s.InOffice // the leader's status may be seconds old
 	})
 	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })
+
 	for _, m := range ahead[:min(len(ahead), 2)] {
 		if b, err := l.askOwn(ctx, m, question); err == nil {
 			return b, nil

@@ -71,6 +71,7 @@ func (l *WANLimit) fill(now time.Time) bool {
 		l.debt -= paid
 		l.tokens = min(l.tokens+in-paid, wanBurst)
 	}
+
 	l.filled, l.rate = now, l.limit(now)
 	if l.rate == 0 {
 		l.tokens, l.debt = wanBurst, 0

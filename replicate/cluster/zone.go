@@ -80,6 +80,7 @@ func (v *View) sumZones() {
 	for _, m := range v.Nodes {
 		zones[m.Zone] = append(zones[m.Zone], m)
 	}
+
 	v.UnderReplicated = &UnderReplicated{Members: v.missingOnAny(v.Nodes), Zones: Bound{Most: new(int64)}}
 	for _, name := range slices.Sorted(maps.Keys(zones)) {
 		z := zoneOf(name, zones[name])
@@ -112,6 +113,7 @@ func zoneOf(name string, members []MemberView) ZoneView {
 		}
 		wan = append(wan, m.WAN...)
 	}
+
 	z.WAN = sumWAN(wan)
 	return z
 }
@@ -128,6 +130,7 @@ func sumWAN(all []Traffic) (out []Traffic) {
 		out[i].Control += w.Control
 		out[i].Blobs += w.Blobs
 	}
+
 	slices.SortFunc(out, func(a, b Traffic) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	return out
 }
@@ -156,6 +159,7 @@ func (v *View) missingOnAny(members []MemberView) (b Bound) {
 		most += int64(m.Missing)
 		unscanned = max(unscanned, v.unscanned(m))
 	}
+
 	most += unscanned
 	b.Most = &most
 	return b

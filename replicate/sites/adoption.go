@@ -45,6 +45,7 @@ func (i issue) isOlder(o issue) bool {
 	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
 		return i.Before(o.Statement)
 	}
+
 	limit := time.Now().Add(maxSkew)
 	if i.Issued.After(limit) != o.Issued.After(limit) {
 		return i.Issued.After(limit)
@@ -90,6 +91,7 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	if err != nil || row.Statement == nil {
 		return stored, err
 	}
+
 	stored.id, stored.signed = row.ID(), row.Statement
 	if stored.Statement, err = rules.OpenTrusted(row.Statement); err != nil {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
@@ -97,6 +99,7 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	if held := s.held.Load(); held != nil && !held.isOlder(stored.issue) {
 		return stored, nil
 	}
+
 	var body []byte
 	r, err := gzip.NewReader(bytes.NewReader(row.Body))
 	if err == nil {
@@ -106,6 +109,7 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	if err := errors.Join(err, invalid); err != nil {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
+
 	_ = s.hold(a, true) // it fails only if still newer rules have just arrived
 	return stored, nil
 }
@@ -117,6 +121,7 @@ func (a *adoption) removals() map[module.Version]artifact.Removal {
 	add := func(m module.Version, at time.Time, reason string) {
 		all[m] = artifact.Removal{Module: m, Time: at, By: byCentre, Reason: reason}
 	}
+
 	for _, d := range a.rules.Shadowed {
 		if !d.Adopted {
 			add(module.Version{Path: d.Module, Version: d.Version}, a.Issued,
@@ -142,6 +147,7 @@ func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.Policy
 	if want.Text == stored.Text {
 		return c, false, nil
 	}
+
 	c = catalog.PolicyCommand{Version: stored.Version + 1, Text: want.Text,
 		By: fmt.Sprintf("%s (its policy %d)", byCentre, want.Version)}
 	parsed, err := policy.ParseStored(want.Text)

@@ -133,6 +133,7 @@ func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 	if err := c.config.Host.CheckCurrent(ctx); err != nil {
 		return nil, err
 	}
+
 	key, at, err := c.key(ctx)
 	if err != nil {
 		return nil, err

@@ -68,11 +68,13 @@ func (c *Centre) epoch() uint64 {
 func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if epoch := c.epoch(); c.last == nil || c.last.epoch != epoch || time.Since(c.last.time) > recollectAfter {
 		if err := c.collect(ctx, epoch); err != nil {
 			return Collected{}, artifact.NotAbsent(fmt.Errorf("collect the rules: %w", err))
 		}
 	}
+
 	key := strings.Join(read, ",")
 	v, ok := c.last.views[key]
 	if !ok {
@@ -88,6 +90,7 @@ func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 		}
 		c.last.views[key] = v
 	}
+
 	v.Index = c.last.index
 	return v, nil
 }
@@ -108,6 +111,7 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 			f.aliases[r.Module] = c.config.Host.AliasOf(ctx, r.Module)
 		}
 	}
+
 	ownNames, err := c.config.Replica.Own.Names(ctx)
 	if err != nil {
 		return err
@@ -120,6 +124,7 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	} else if f.withdrawn, err = c.findWithdrawn(ctx, f.entries); err != nil {
 		return err
 	}
+
 	next := &collection{facts: f, epoch: epoch, time: time.Now(), index: at.Index, views: map[string]Collected{}}
 	if c.last != nil && reflect.DeepEqual(c.last.facts, f) {
 		next.views = c.last.views
@@ -135,6 +140,7 @@ func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (fo
 	if !slices.ContainsFunc(entries, isRefused) {
 		return nil, nil
 	}
+
 	stored := c.config.Replica.Catalog
 	for after := ""; ; {
 		page, err := stored.Modules(ctx, "", after, 0)

@@ -55,10 +55,12 @@ func (s *Site) commitOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	a := s.held.Load()
 	if err := s.commitStatement(ctx, a, stored); err != nil {
 		return err
 	}
+
 	g, running := errgroup.WithContext(ctx)
 	g.SetLimit(parallel)
 	next, changed, unreadable := s.nextPolicy(a, have.Policy)
@@ -73,6 +75,7 @@ func (s *Site) commitOnce(ctx context.Context) error {
 	if err := errors.Join(g.Wait(), unreadable); err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.held.Load().Digest == a.Digest && s.pending.Swap(false) {
@@ -87,6 +90,7 @@ func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRu
 	if stored.Digest == a.Digest && a.hasSignerOf(stored.issue) && (a.For != rules.ForBundle || !stored.isOlder(a.issue)) {
 		return nil
 	}
+
 	row, err := a.row()
 	if err != nil {
 		return err
@@ -106,6 +110,7 @@ func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) 
 			steps = append(steps, func(ctx context.Context) error { return retention.Undo(ctx, r) })
 		}
 	}
+
 	for _, r := range want {
 		if catalog.CheckRemoval(r) != nil { // an alias need not be a valid module, and then it is never served
 			continue
@@ -123,6 +128,7 @@ func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 	for _, b := range a.rules.Blocks {
 		want[b.At()] = artifact.Block{Module: b.At(), Time: b.Time, Source: byCentre, Reason: b.Reason}
 	}
+
 	for _, b := range have.Blocks {
 		if _, wanted := want[b.Module]; !wanted && b.Source == byCentre {
 			b.Time, b.Reason = now(), "the centre has lifted the block"
@@ -130,6 +136,7 @@ func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 		}
 		delete(want, b.Module)
 	}
+
 	for _, b := range want {
 		steps = append(steps, func(ctx context.Context) error {
 			// A block concerns a public version, and not a private one with the same name.
@@ -154,6 +161,7 @@ func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step
 		if have.Ownership[module.Version{Path: d.Module, Version: d.Version}] == c.Ownership {
 			continue
 		}
+
 		steps = append(steps, func(ctx context.Context) error {
 			public, _, err := replica.Catalog.PublicVersions(ctx, d.Module)
 			if _, stored := public[d.Version]; err != nil || !stored {

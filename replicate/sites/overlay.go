@@ -34,6 +34,7 @@ func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	a := r.site.uncommitted() // first, because the commit may end during the read
 	all, err := r.stored.Removals(ctx)
 	all = slices.DeleteFunc(all, func(r artifact.Removal) bool { return r.By == byCentre && r.Reason == otherBytes })
+
 	if a != nil && err == nil {
 		for _, removal := range a.removals() {
 			all = append(all, removal)
@@ -66,6 +67,7 @@ func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
 	} else if b.site.obeys() {
 		a = b.site.held.Load()
 	}
+
 	if a != nil {
 		for _, block := range a.rules.Blocks {
 			all = append(all, guard.Block{Module: block.At(), Reason: block.Reason, Since: block.Time})
@@ -94,6 +96,7 @@ func (p policies) Policy(ctx context.Context, version int64) (artifact.Policy, e
 	if !changed {
 		return stored, nil
 	}
+
 	held := artifact.Policy{Version: next.Version, Time: a.Issued, By: next.By, Text: next.Text}
 	for _, key := range next.Keys {
 		held.Rules = append(held.Rules, artifact.RuleStart{Key: key, Since: a.Issued})

@@ -109,6 +109,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	if err != nil {
 		return err
 	}
+
 	if s.obeys() {
 		return s.hold(a, false)
 	}
@@ -134,6 +135,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 func (s *Site) hold(a *adoption, stored bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	old := s.held.Load()
 	same := old != nil && old.Digest == a.Digest
 	switch {
@@ -150,6 +152,7 @@ func (s *Site) hold(a *adoption, stored bool) error {
 		s.held.Store(a) // only the statement is new
 		return nil
 	}
+
 	if !same && !stored {
 		s.config.Log.Info("the centre's rules are in force", "index", a.Index, "policy", a.rules.Policy.Version,
 			"removals", len(a.rules.Removals), "blocks", len(a.rules.Blocks))
@@ -164,6 +167,7 @@ func (s *Site) enforce(a *adoption, pending bool) {
 	s.held.Store(a)
 	s.pending.Store(pending)
 	s.changes.Add(1)
+
 	pins := advisory.Pins{Digests: a.rules.Feeds, VulnDB: a.rules.VulnDB}
 	if l := s.link.Load(); l != nil {
 		if pins.Open = l.OpenFeed; l.Changed != nil {
@@ -209,6 +213,7 @@ func (s *Site) Run(ctx context.Context) {
 				artifact.Sleep(ctx, runStep)
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-s.wake:
@@ -235,6 +240,7 @@ func (s *Site) round(ctx context.Context) error {
 	if err == nil && s.held.Load() != nil && (s.pending.Load() || s.obeys()) {
 		err = s.commit(ctx)
 	}
+
 	if err == nil || ctx.Err() != nil {
 		s.failure.Store(nil)
 	} else if s.failure.Swap(&err) == nil {

@@ -29,6 +29,7 @@ func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
 				f.Policy.Version, artifact.ErrUnavailable)
 		}
 	}
+
 	for _, b := range f.Blocks {
 		if m := b.Module; v.knowsPath(m.Path) {
 			r.Blocks = append(r.Blocks, rules.Refusal{Module: m.Path, Version: m.Version, Time: b.Time, Reason: b.Reason})
@@ -62,6 +63,7 @@ func newView(read []string, entries []private.Entry, isPrivate func(string) bool
 			v.read = append(v.read, p)
 		}
 	}
+
 	for _, e := range entries {
 		v.entries = append(v.entries, entry{e, names.StoredPattern(e.Match)})
 	}
@@ -112,6 +114,7 @@ func (v view) entriesOf(f facts) (all []private.Entry) {
 			all, listed[match] = append(all, e), true
 		}
 	}
+
 	for _, e := range f.entries {
 		if !isRefused(e) {
 			add(private.Entry{Match: e.Match, Public: e.Public, Served: e.Served, Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})
@@ -135,6 +138,7 @@ func (v view) removalsOf(f facts) (all []rules.Refusal) {
 			listed[key] = true
 		}
 	}
+
 	for _, r := range f.Removals {
 		add(r.Module.Path, r)
 	}

@@ -24,6 +24,7 @@ func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	if !catalog.IsOwnedSecret(credential) {
 		return false, nil
 	}
+
 	err := s.rounds.await(ctx)
 	if err != nil && !errors.Is(err, artifact.ErrNoQuorum) {
 		return false, retry.Mark(fmt.Errorf("this node may lack a new token; try again: %w", artifact.ErrUnavailable))
@@ -56,6 +57,7 @@ func (r *rounds) await(ctx context.Context) error {
 	if !artifact.Sleep(ctx, syncPause-min(time.Since(r.ended), syncPause)) {
 		return ctx.Err()
 	}
+
 	r.begun.Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), syncTimeout) // other callers share the result
 	defer cancel()

@@ -176,6 +176,7 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	if err := s.config.Catalog.Issue(wait, c); err != nil {
 		return catalog.Token{}, explain(err, "no new token or session can be made now; existing ones keep working")
 	}
+
 	t, err := s.config.Catalog.TokenByID(ctx, c.Token.ID())
 	if errors.Is(err, fs.ErrNotExist) {
 		return t, refuse("the new token was revoked at once")
@@ -230,6 +231,7 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 	if err != nil {
 		return catalog.Token{}, err
 	}
+
 	id = cmp.Or(id, r.Token)
 	i := slices.IndexFunc(all, func(t catalog.Token) bool { return t.ID() == id })
 	switch {
@@ -254,6 +256,7 @@ func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog
 func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
+
 	err := s.config.Catalog.RevokeOwned(ctx, owner, id, by)
 	if errors.Is(err, fs.ErrNotExist) { // another request was faster
 		return nil
