@@ -14,10 +14,11 @@ type arrivals struct {
 	all map[artifact.Digest]*arrival // guarded by mu
 }
 
+// arrival is the running transfer of one blob to this node.
 type arrival struct {
 	of         *arrivals
 	digest     artifact.Digest
-	background *artifact.Background // nil: a client or a commit waits for it
+	background *artifact.Background // nil if the transfer is urgent: a client or a commit waits for it
 	done       chan struct{}        // closed after success or failure
 }
 

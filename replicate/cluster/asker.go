@@ -34,7 +34,7 @@ type Asker struct {
 	isPrivate  func(modulePath string) bool // nil: no module is private
 	log        *slog.Logger
 
-	bad atomic.Int64 // answers that were malformed, or about something else
+	bad atomic.Int64 // counts answers that were malformed, or did not match the request
 }
 
 // ErrNoFetcher means that this node has no upstream access, and no node with access answered.
@@ -94,7 +94,7 @@ type reply[T any] struct {
 // Resolve asks the owner to fetch an artifact, and returns the committed manifest. If ok is false,
 // the caller must fetch it itself.
 func (a *Asker) Resolve(ctx context.Context, mv module.Version, k artifact.Kind) (man artifact.Manifest, ok bool, err error) {
-	q := question[artifact.Manifest]{mv.String(), "/v1/resolve", request{Module: mv.Path, Version: mv.Version, Kind: uint8(k)}, func(_ peer.Member, b []byte) (m artifact.Manifest, err error) {
+	parse := func(_ peer.Member, b []byte) (m artifact.Manifest, err error) {
 		if err := m.UnmarshalBinary(b); err != nil {
 			return m, fmt.Errorf("malformed manifest: %w", err)
 		}
@@ -102,7 +102,14 @@ func (a *Asker) Resolve(ctx context.Context, mv module.Version, k artifact.Kind)
 			return m, fmt.Errorf("a manifest of %.200q without the %v of %v", m.Module.String(), k, mv)
 		}
 		return m, nil
-	}}
+	}
+
+	q := question[artifact.Manifest]{
+		key:   mv.String(),
+		path:  "/v1/resolve",
+		body:  request{Module: mv.Path, Version: mv.Version, Kind: uint8(k)},
+		parse: parse,
+	}
 	r := askOwners(ctx, a, q, a.owners.Of(q.key))
 	return r.value, r.ok, r.err
 }
@@ -115,21 +122,30 @@ func (a *Asker) Ask(ctx context.Context, op artifact.Op, path, query string) (t 
 }
 
 func queryQuestion(op artifact.Op, path, query string) question[artifact.Answer] {
-	return question[artifact.Answer]{path, "/v1/ask", request{Module: path, Op: uint8(op), Query: query}, func(from peer.Member, b []byte) (t artifact.Answer, err error) {
-		var said told
-		if err := json.Unmarshal(b, &said); err != nil {
-			return t, err
-		}
-		if said.Age < 0 {
-			return t, fmt.Errorf("the answer has a negative age (%v)", said.Age)
-		}
-		return artifact.Answer{Body: said.Body, Age: said.Age, From: "node " + from.Name}, nil
-	}}
+	return question[artifact.Answer]{
+		key:   path,
+		path:  "/v1/ask",
+		body:  request{Module: path, Op: uint8(op), Query: query},
+		parse: parseQueryAnswer,
+	}
+}
+
+func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
+	var answer told
+	if err := json.Unmarshal(b, &answer); err != nil {
+		return artifact.Answer{}, err
+	}
+	if answer.Age < 0 {
+		return artifact.Answer{}, fmt.Errorf("the answer has a negative age (%v)", answer.Age)
+	}
+	return artifact.Answer{Body: answer.Body, Age: answer.Age, From: "node " + from.Name}, nil
 }
 
 // askOwners asks the nodes that rank before this one.
 func askOwners[T any](ctx context.Context, a *Asker, q question[T], t Ranking) reply[T] {
-	if q.body.Private = a.isPrivate != nil && a.isPrivate(q.body.Module); q.body.Private { // the owner checks too, because it would spread a copy
+	q.body.Private = a.isPrivate != nil && a.isPrivate(q.body.Module)
+	if q.body.Private {
+		// Check even if this node is the owner, because it would spread a copy to its peers.
 		if err := a.checkPrivateLevel(ctx); err != nil {
 			return reply[T]{ok: true, err: err}
 		}
@@ -183,7 +199,8 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 
 		if answered && artifact.IsNodeSpecific(err) {
 			last = fmt.Errorf("node %s: %w", m.Name, err)
-			if specific = append(specific, last); len(specific) == maxNodeSpecific {
+			specific = append(specific, last)
+			if len(specific) == maxNodeSpecific {
 				return reply[T]{ok: true, err: joinNodeSpecific(specific)}, nil
 			}
 			a.log.Warn("a node has a problem with its upstream access; trying the next", "node", m.Name, "key", q.key, "err", err)
@@ -227,7 +244,13 @@ func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string, bod
 	defer cancel()
 
 	path += "?client=" + url.QueryEscape(a.client(ctx))
-	resp, err := a.link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: path, Body: bytes.NewReader(body)})
+	resp, err := a.link.Do(ctx, peer.Request{
+		Node:   m.ID,
+		Addr:   m.Address,
+		Method: http.MethodPost,
+		Path:   path,
+		Body:   bytes.NewReader(body),
+	})
 	if err == nil {
 		answer, answered, err = ReadAnswer(resp)
 	}

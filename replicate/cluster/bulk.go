@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"sync"
 
 	"modmirror/mirror/artifact"
@@ -16,7 +17,7 @@ import (
 // A bulk pull moves many blobs in one request. [artifact.AppendBulk] describes the format.
 const (
 	bulkPath   = "/v1/blobs"
-	bulkRounds = 3 // most nodes that are asked for one blob
+	bulkRounds = 3 // the maximum number of nodes that are asked for one blob
 )
 
 // FetchBulk pulls refs, and divides them among the nodes of the zone. If these lack a blob and
@@ -59,7 +60,7 @@ func (f *Puller) bulkSources(refs []artifact.Ref) [][]peer.Member {
 // the leader last. Far nodes follow unless another node of the zone is the blob's relay.
 func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) {
 	var last []peer.Member
-	near := append(r.Siblings[:len(r.Siblings):len(r.Siblings)], r.Relays[:min(1, len(r.Relays))]...)
+	near := slices.Concat(r.Siblings, r.Relays[:min(1, len(r.Relays))])
 	for _, m := range peer.Owner(d.String(), near) {
 		if m.ID == leader {
 			last = append(last, m)
@@ -90,14 +91,18 @@ type bulkFetch struct {
 // round asks each node for its share of the indexes, and returns the indexes that are still
 // missing.
 func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
-	parts, members := map[string][]int{}, map[string]peer.Member{}
+	parts := map[string][]int{}
+	members := map[string]peer.Member{}
 	for _, i := range indexes {
 		if round < len(b.sources[i]) {
 			m := b.sources[i][round]
-			parts[m.ID], members[m.ID] = append(parts[m.ID], i), m
+			parts[m.ID] = append(parts[m.ID], i)
+			members[m.ID] = m
 		}
 	}
-	b.asked, b.left = b.asked || len(parts) > 0, nil
+	b.asked = b.asked || len(parts) > 0
+
+	b.left = nil
 	var wg sync.WaitGroup
 	for id, part := range parts {
 		wg.Go(func() { b.from(ctx, members[id], part) })
@@ -106,8 +111,10 @@ func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
 	return b.left
 }
 
+// from pulls the blobs with the indexes in part from m, in one request.
 func (b *bulkFetch) from(ctx context.Context, m peer.Member, part []int) {
-	far, background := m.Zone != b.raft.Members.Zone, artifact.NewBackground()
+	far := m.Zone != b.raft.Members.Zone
+	background := artifact.NewBackground()
 	if far {
 		var done func()
 		part, done = b.beginArrivals(part, background)
@@ -121,7 +128,14 @@ func (b *bulkFetch) from(ctx context.Context, m peer.Member, part []int) {
 	for k, i := range part {
 		refs[k] = b.refs[i]
 	}
-	resp, err := b.raft.Link.Do(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: bulkPath, Body: bytes.NewReader(artifact.AppendBulk(nil, refs)), Bulk: true})
+	resp, err := b.raft.Link.Do(ctx, peer.Request{
+		Node:   m.ID,
+		Addr:   m.Address,
+		Method: http.MethodPost,
+		Path:   bulkPath,
+		Body:   bytes.NewReader(artifact.AppendBulk(nil, refs)),
+		Bulk:   true,
+	})
 	if err != nil {
 		b.retryLater(part)
 		b.log.Info("a node did not answer a bulk pull", "node", m.Name, "err", err)
@@ -160,7 +174,8 @@ func (b *bulkFetch) beginArrivals(part []int, background *artifact.Background) (
 	var all []*arrival
 	for _, i := range part {
 		if a, ok := b.arrivals.begin(b.refs[i].Digest, background); ok {
-			all, mine = append(all, a), append(mine, i)
+			all = append(all, a)
+			mine = append(mine, i)
 		}
 	}
 

@@ -27,17 +27,18 @@ func (c *Cluster) CheckCaughtUp() error {
 // may be the only one that clients reach.
 func (c *Cluster) catchUp(ctx context.Context) {
 	defer c.caughtUp.Store(true)
-	l, log := c.Raft, c.config.Log
+
 	for logged := false; ; logged = true {
-		if l.becomesCurrent(ctx) || ctx.Err() != nil {
+		if c.Raft.becomesCurrent(ctx) || ctx.Err() != nil {
 			return
 		}
-		switch _, ok := l.Members.LeaderStatus(); {
-		case !ok:
-			log.Warn("the other nodes do not answer; this node serves its stored modules", "waited", catchUpWait)
+
+		if _, ok := c.Raft.Members.LeaderStatus(); !ok {
+			c.config.Log.Warn("the other nodes do not answer; this node serves its stored modules", "waited", catchUpWait)
 			return
-		case !logged:
-			log.Info("this node is behind the leader of its cluster; it is ready once it has caught up")
+		}
+		if !logged {
+			c.config.Log.Info("this node is behind the leader of its cluster; it is ready once it has caught up")
 		}
 	}
 }

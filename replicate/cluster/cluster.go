@@ -14,7 +14,7 @@ import (
 
 // Config describes this node to [New]. All fields are required, and New calls none of them.
 type Config struct {
-	Members *Members // exists before the catalog, because Raft needs it
+	Members *Members // made by the caller, because Raft needs it before the catalog is open
 	Link    *peer.Link
 	Replica *replicate.Node
 	Log     *slog.Logger
@@ -70,17 +70,36 @@ func New(cfg Config) *Cluster {
 		Raft:      &RaftLog{Members: m, Link: cfg.Link, Replica: replica},
 		Speed:     &Speed{members: m, replica: replica, disk: cfg.SlowestWrite},
 		Freshness: &Freshness{members: m, catalog: replica.Catalog},
-		Observer: &Observer{members: m, replica: replica, self: cfg.Status, voters: cfg.Voters,
-			nodes: replica.Table, level: replica.Levels.Level, leafTime: replica.Catalog.TimeAt, agrees: replica.Roots.Agrees},
+		Observer: &Observer{
+			members:  m,
+			replica:  replica,
+			self:     cfg.Status,
+			voters:   cfg.Voters,
+			nodes:    replica.Table,
+			level:    replica.Levels.Level,
+			leafTime: replica.Catalog.TimeAt,
+			agrees:   replica.Roots.Agrees,
+		},
 		config: cfg,
 		links:  &links{members: m, log: cfg.Log},
 	}
-	c.Owners = &Owners{members: m, fetches: cfg.Fetches, slow: c.Speed.Slow, silent: cfg.Silent,
-		entry: cfg.Entry, repository: cfg.Repository}
+	c.Owners = &Owners{
+		members:    m,
+		fetches:    cfg.Fetches,
+		slow:       c.Speed.Slow,
+		silent:     cfg.Silent,
+		entry:      cfg.Entry,
+		repository: cfg.Repository,
+	}
 	c.status = &ownStatus{self: cfg.Status, isDraining: cfg.Draining, currentRules: c.Freshness.Rules}
 
 	c.Raft.handle()
-	c.Table = peer.NewTable(peer.TableConfig{Link: cfg.Link, Members: m.Others, OwnStatus: c.status.encoded, Parse: c.parse})
+	c.Table = peer.NewTable(peer.TableConfig{
+		Link:      cfg.Link,
+		Members:   m.Others,
+		OwnStatus: c.status.encoded,
+		Parse:     c.parse,
+	})
 	m.listen(c.Table)
 	return c
 }
@@ -106,8 +125,17 @@ type Peers struct {
 func (c *Cluster) NewPeers(store Store) Peers {
 	cfg := c.config
 	return Peers{
-		&Asker{owners: c.Owners, link: cfg.Link, replica: cfg.Replica, level: cfg.Replica.Levels.Level, noUpstream: cfg.NoUpstream,
-			missed: c.Table.Missed, client: cfg.Client, isPrivate: cfg.IsPrivate, log: cfg.Log},
+		&Asker{
+			owners:     c.Owners,
+			link:       cfg.Link,
+			replica:    cfg.Replica,
+			level:      cfg.Replica.Levels.Level,
+			noUpstream: cfg.NoUpstream,
+			missed:     c.Table.Missed,
+			client:     cfg.Client,
+			isPrivate:  cfg.IsPrivate,
+			log:        cfg.Log,
+		},
 		&Puller{raft: c.Raft, store: store, writable: cfg.Writable, WAN: NewWANLimit(cfg.WANLimit), log: cfg.Log},
 		&Spreader{raft: c.Raft},
 	}
@@ -119,8 +147,17 @@ func (c *Cluster) Serve(p Peers, m Mirror, dbs SumDBs, onBackupRead func()) {
 	if len(c.config.Members.Others()) == 0 {
 		c.caughtUp.Store(true)
 	}
-	s := &server{puller: p.Puller, spreader: p.Spreader, owners: c.Owners, mirror: m, sumDBs: dbs,
-		isPrivate: c.config.IsPrivate, withClient: c.config.WithClient, onBackupRead: onBackupRead}
+
+	s := &server{
+		puller:       p.Puller,
+		spreader:     p.Spreader,
+		owners:       c.Owners,
+		mirror:       m,
+		sumDBs:       dbs,
+		isPrivate:    c.config.IsPrivate,
+		withClient:   c.config.WithClient,
+		onBackupRead: onBackupRead,
+	}
 	c.config.Link.Handle("GET /v1/status", AnswerStatus(c.Table, c.status.encoded))
 	s.handle(c.config.Link)
 }
@@ -142,7 +179,7 @@ func (c *Cluster) Poll(ctx context.Context) {
 	c.links.poll(time.Now())
 }
 
-// Problems passes the faults to add that only this node can see, so that its status can carry them.
+// Problems calls add for each fault that only this node can see, so that its status can report it.
 func (c *Cluster) Problems(ctx context.Context, add func(kind, format string, args ...any)) {
 	if text := c.links.problem(time.Now()); text != "" {
 		add("link", "%s", text)

@@ -40,7 +40,7 @@ func rulesOf(audit []catalog.Audit) (r Rules) {
 			r[NewTokens] = a.Number
 		case strings.HasPrefix(a.Action, "token "): // a token was revoked, rotated or lost rights
 			r[RevokedTokens] = a.Number
-		case a.Action == "waiver decline", a.Action == "view refused source": // no answer depends on these
+		case a.Action == "waiver decline", a.Action == "view refused source": // these change no rule
 		default:
 			r[VersionRules] = a.Number
 		}
@@ -74,7 +74,7 @@ type Freshness struct {
 	catalog Audited
 
 	epoch   atomic.Uint64
-	settled atomic.Bool // the other nodes were asked, and ahead is empty
+	settled atomic.Bool // all peers were asked for their status, and none has newer rules
 
 	mu      sync.Mutex
 	applied uint64           // guarded by mu; the log index at which own was read
@@ -123,7 +123,8 @@ func (f *Freshness) read() (Rules, int64) {
 	if err != nil {
 		return own, rows
 	}
-	if own = rulesOf(audit); len(audit) > 0 {
+	own = rulesOf(audit)
+	if len(audit) > 0 {
 		rows = audit[len(audit)-1].Number
 	}
 
@@ -145,11 +146,14 @@ func (f *Freshness) observe(s *Status) {
 	if s.Rules == nil || s.Rules.last() <= own {
 		return
 	}
-	a, now := f.ahead[s.ID], time.Now()
+
+	now := time.Now()
+	a := f.ahead[s.ID]
 	if a.first <= own || now.Sub(a.heard) > ruleMemory {
 		a.first, a.since = s.Rules.last(), now
 	}
-	if a.heard = now; s.Rules.last() > a.rules.last() { // two statuses can overtake each other
+	a.heard = now
+	if s.Rules.last() > a.rules.last() { // statuses can arrive out of order
 		a.rules = *s.Rules
 	}
 

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 
 // Holders finds the members that store all published blobs of a module version, for display.
 //
-// The statuses nearly always give the answer. A member holds a version if its blob watermark is
+// The statuses nearly always give the answer. A member holds a version if its [MemberView.Blobs] is
 // past the version's last change. It does not if its catalog ends before that change. Only a
 // member that lacks an older blob, or keeps only some zips, needs a request.
 type Holders struct {
@@ -64,9 +65,11 @@ func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Ho
 	all := make([]holding, len(mods))
 	for i, mod := range mods {
 		var err error
-		if all[i], err = h.published(ctx, mod); errors.Is(err, fs.ErrNotExist) {
+		all[i], err = h.published(ctx, mod)
+		if errors.Is(err, fs.ErrNotExist) {
 			continue
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 		all[i].fromStatuses(v.Nodes, h.self, h.has)
@@ -136,7 +139,8 @@ func unknownFor(all []holding, i int) (open []*holding) {
 		if len(h.holders) == 0 || h.holders[i].Known || len(h.blobs) == 0 {
 			continue
 		}
-		if blobs += len(h.blobs); blobs > maxHolds {
+		blobs += len(h.blobs)
+		if blobs > maxHolds {
 			break
 		}
 		open = append(open, h)
@@ -156,11 +160,10 @@ func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holding)
 	}
 
 	for _, v := range open {
-		o := &v.holders[i]
-		o.Holds, o.Known = true, true
-		for range v.blobs {
-			o.Holds, holds = o.Holds && holds[0], holds[1:]
-		}
+		n := len(v.blobs)
+		v.holders[i].Known = true
+		v.holders[i].Holds = !slices.Contains(holds[:n], false)
+		holds = holds[n:]
 	}
 }
 
@@ -202,11 +205,15 @@ func answerHolds(r *http.Request, here Store) (any, error) {
 
 // Holders returns the Holders of this cluster, with the blobs of this node in store.
 func (c *Cluster) Holders(store Store) *Holders {
-	return &Holders{self: c.config.Replica.ID(),
-		catalog: c.config.Replica.Catalog, has: store.Has, askPeer: askHolds(c.config.Link, c.config.Log)}
+	return &Holders{
+		self:    c.config.Replica.ID(),
+		catalog: c.config.Replica.Catalog,
+		has:     store.Has,
+		askPeer: askHolds(c.config.Link, c.config.Log),
+	}
 }
 
-func askHolds(l *peer.Link, log *slog.Logger) func(ctx context.Context, m MemberView, blobs []artifact.Ref) ([]bool, error) {
+func askHolds(l *peer.Link, log *slog.Logger) func(context.Context, MemberView, []artifact.Ref) ([]bool, error) {
 	return func(ctx context.Context, m MemberView, blobs []artifact.Ref) ([]bool, error) {
 		var q holdsQuestion
 		for _, ref := range blobs {
@@ -216,7 +223,9 @@ func askHolds(l *peer.Link, log *slog.Logger) func(ctx context.Context, m Member
 		if err != nil {
 			return nil, err
 		}
-		b, err := l.Call(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/holds"}, body, 64<<10)
+
+		req := peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/holds"}
+		b, err := l.Call(ctx, req, body, 64<<10)
 		var a holdsAnswer
 		if err == nil {
 			err = json.Unmarshal(b, &a)

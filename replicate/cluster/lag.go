@@ -13,8 +13,8 @@ type Mark struct {
 	At  time.Time
 }
 
-// mark returns the mark of a status that was requested at asked, or zero if the node does not
-// lead.
+// mark returns the Mark of a status, or zero if its node does not lead. asked is the time at which
+// the status was requested.
 func (s Status) mark(asked time.Time) Mark {
 	if !s.InOffice || s.Lease <= 0 {
 		return Mark{}

@@ -28,8 +28,8 @@ func (m *Members) PinnedFor(now time.Time) time.Duration {
 	return 0
 }
 
-// LeaderPinned reports whether any node has a pin. A peer's pin runs from the time of its last status,
-// even if the peer is unreachable now.
+// LeaderPinned reports whether an operator's choice of the leader is still in force on any node. A
+// peer's remaining time counts from its last status, even if the peer is unreachable now.
 func (m *Members) LeaderPinned() bool {
 	now := time.Now()
 	if m.PinnedFor(now) > 0 {
@@ -53,7 +53,7 @@ const yieldInterval = 2 * time.Second
 // its log slowly. Without a better voter, this node remains the leader. It runs until ctx ends or
 // the disk fails.
 func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
-	members, replica, log := c.config.Members, c.config.Replica, c.config.Log
+	members := c.config.Members
 	tick := time.NewTicker(yieldInterval)
 	defer tick.Stop()
 
@@ -63,32 +63,49 @@ func (c *Cluster) yieldWhenUnfit(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if replica.Failed() != nil { // the replica hands the leadership over by itself, and never leads again
-			return
+		if c.config.Replica.Failed() != nil {
+			return // the replica hands the leadership over by itself, and never leads again
 		}
-		why := cmp.Or(c.config.Writable(), replica.Starved()) // a full catalog stops all commits, even if a blob still fits
-		if d := replica.Slow(); d > 0 && why == nil {         // new artifacts wait for the leader's log
-			why = fmt.Errorf("writes to its log took %v", d.Round(time.Second))
-		}
-		if why == nil && c.links.unreachedByMost(time.Now()) {
-			why = errors.New("most other nodes cannot connect to it")
-		}
+
+		why := c.checkFitToLead()
 		if lead, ok := members.Leader(); why == nil || !ok || lead.ID != members.self().ID {
 			continue
 		}
-		to, ok := members.successor()
-		if !ok {
-			continue
+		if to, ok := members.successor(); ok {
+			c.yieldTo(ctx, to, why)
 		}
-		log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over", "to", to.Name, "err", why)
-		transfer, cancel := context.WithTimeout(ctx, time.Second)
-		err := replica.Handover.Transfer(transfer, to.ID)
-		cancel()
-		if errors.Is(err, context.DeadlineExceeded) && replica.Slow() > 0 {
-			err = replica.Handover.StepAside(ctx, to.ID)
-		}
-		if err != nil {
-			log.Warn("the leadership is not handed over", "to", to.Name, "err", err)
-		}
+	}
+}
+
+// checkFitToLead returns the reason why this node should not lead, or nil.
+func (c *Cluster) checkFitToLead() error {
+	replica := c.config.Replica
+
+	// A full catalog stops all commits, even if a blob still fits on the disk.
+	if err := cmp.Or(c.config.Writable(), replica.Starved()); err != nil {
+		return err
+	}
+	if d := replica.Slow(); d > 0 { // new artifacts wait for the leader's log
+		return fmt.Errorf("writes to its log took %v", d.Round(time.Second))
+	}
+	if c.links.unreachedByMost(time.Now()) {
+		return errors.New("most other nodes cannot connect to it")
+	}
+	return nil
+}
+
+// yieldTo tries once to hand the leadership to another voter, and logs a failure.
+func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, why error) {
+	replica, log := c.config.Replica, c.config.Log
+	log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over", "to", to.Name, "err", why)
+
+	transfer, cancel := context.WithTimeout(ctx, time.Second)
+	err := replica.Handover.Transfer(transfer, to.ID)
+	cancel()
+	if errors.Is(err, context.DeadlineExceeded) && replica.Slow() > 0 {
+		err = replica.Handover.StepAside(ctx, to.ID)
+	}
+	if err != nil {
+		log.Warn("the leadership is not handed over", "to", to.Name, "err", err)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// linkPatience is how long a link must be broken before it is reported. Nodes notice the end and
-// the return of a peer a few seconds apart, and replace a reset connection sooner.
+// linkPatience is how long a link must be broken before it is reported. When a peer stops or returns,
+// the nodes notice it a few seconds apart. Replacing a reset connection takes less than that.
 const linkPatience = 10 * time.Second
 
 // links finds the members that run, and that this node cannot reach. To all other nodes, both ends
@@ -22,7 +22,7 @@ type links struct {
 	log     *slog.Logger
 
 	mu        sync.Mutex
-	disputed  map[string]time.Time // guarded by mu; since when others have reached a silent member
+	disputed  map[string]time.Time // guarded by mu; by member, since when only other nodes can reach it
 	unreached time.Time            // guarded by mu; since when most others have not reached this node
 	logged    map[string]bool      // guarded by mu; members whose silence is in the log
 }
@@ -38,9 +38,13 @@ func (m *Members) Unreached() []string {
 	return ids
 }
 
-// poll compares this node's polls with those of its peers. Call it every few seconds.
+// poll compares the members that this node reaches with those that its peers reach. Call it every
+// few seconds.
 func (l *links) poll(now time.Time) {
-	all, statuses, self := l.members.all(), l.members.Reachable(), l.members.self().ID
+	all := l.members.all()
+	statuses := l.members.Reachable()
+	self := l.members.self().ID
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 

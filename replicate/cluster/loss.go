@@ -14,8 +14,9 @@ type QuorumLoss struct {
 	// majority of the voters.
 	Since time.Time
 
-	// Own is true if the node has evidence that the rest of the cluster works: a peer says so, or
-	// the machines of all peers are out of reach. Nodes that have stopped or hang are no evidence.
+	// Own is true if the fault seems to be this node's own, and the rest of the cluster works. The
+	// evidence is a peer that can commit, or that no peer's machine is reachable at all. A peer that
+	// has stopped or hangs is no evidence.
 	Own bool
 }
 
@@ -43,8 +44,9 @@ func (m *Members) quorumLoss(leaderLost time.Time, election time.Duration) Quoru
 	return QuorumLoss{Since: since, Own: m.othersCommit(since, election) || m.isAlone()}
 }
 
-// isAlone reports whether this node reaches the machine of no other member. One broken link is then
-// more likely than the loss of all those machines. With one other member, both are as likely.
+// isAlone reports whether the machines of all other members are unreachable. One broken link is then
+// more likely than the loss of all those machines. With only one other member, the two causes are
+// equally likely, so isAlone reports false.
 func (m *Members) isAlone() bool {
 	others := m.all()
 	return len(others) > 1 && !slices.ContainsFunc(others, func(s peer.Seen) bool { return !s.NoRoute })
@@ -78,7 +80,8 @@ func (m *Members) majorityLost() time.Time {
 func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
 	for _, entry := range m.all() {
 		s, seen, ok := m.LastStatus(entry.ID)
-		if !ok || !seen.Healthy || !s.InOffice && s.Writes != "ok" {
+		canCommit := s.InOffice || s.Writes == "ok"
+		if !ok || !seen.Healthy || !canCommit {
 			continue
 		}
 		if seen.At.Sub(since) > election && seen.At.Sub(seen.Since) > election {

@@ -27,7 +27,7 @@ type Members struct {
 
 // Nodes is the node table of the catalog, with votes and leader from Raft. See [replicate.NodeTable].
 type Nodes interface {
-	ID() string // of this node
+	ID() string // returns the ID of this node
 	Peers(ctx context.Context) ([]catalog.Peer, error)
 }
 
@@ -224,7 +224,8 @@ func (m *Members) Trip(id string) (time.Duration, bool) {
 // Certificate errors do not count, because they may affect all nodes at once.
 func (m *Members) Refused() error {
 	all := m.all()
-	refusals, why := 0, error(nil)
+	var refusals int
+	var why error
 	for _, s := range all {
 		r, ok := errors.AsType[*peer.Refusal](s.Err)
 		if !ok || r.By == "" {
@@ -232,7 +233,8 @@ func (m *Members) Refused() error {
 		}
 		switch r.Class {
 		case peer.Clone, peer.Twice, peer.Removed, peer.NameTaken, peer.ForeignCluster, peer.TooOld:
-			refusals, why = refusals+1, r
+			refusals++
+			why = r
 		}
 	}
 

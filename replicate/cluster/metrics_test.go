@@ -28,7 +28,7 @@ func TestMetrics(t *testing.T) {
 			return Status{MemberView: MemberView{Alive: true, Seen: time.Now(), Seq: 5, Blobs: 5, Missing: 1}}
 		}}
 		registry := prometheus.NewPedanticRegistry()
-		registry.MustRegister(o)
+		registry.MustRegister(o.Metrics())
 		w := httptest.NewRecorder()
 		promhttp.HandlerFor(registry, promhttp.HandlerOpts{ErrorHandling: promhttp.HTTPErrorOnError}).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 		const want = `modmirror_cluster_has_leader 1

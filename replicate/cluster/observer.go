@@ -71,7 +71,7 @@ func (o *Observer) markNow(ctx context.Context) Mark {
 	}
 }
 
-// firstDated is earlier than all real change times. Older changes have a time near 1970.
+// firstDated is earlier than all real change times. Changes of feature level 1 have a time near 1970.
 var firstDated = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timeAt returns the commit time of a leaf by the leader's clock, or zero if it is unknown.
@@ -85,8 +85,18 @@ func (o *Observer) timeAt(ctx context.Context, seq int64) time.Time {
 
 // View returns the cluster as this node sees it.
 func (o *Observer) View(ctx context.Context) View {
-	v := View{From: o.replica.ID(), At: time.Now().UTC(), Wanted: o.voters, Problems: []string{}, Nodes: []MemberView{}, Zones: []ZoneView{}, WAN: []Traffic{}}
-	mark := o.poll(ctx) // before the statuses: a member that has reached this mark is complete
+	v := View{
+		From:     o.replica.ID(),
+		At:       time.Now().UTC(),
+		Wanted:   o.voters,
+		Problems: []string{},
+		Nodes:    []MemberView{},
+		Zones:    []ZoneView{},
+		WAN:      []Traffic{},
+	}
+
+	// Take the mark before reading the statuses, so that a member that has reached it is complete.
+	mark := o.poll(ctx)
 	st, err := o.replica.Status(ctx)
 	if err != nil {
 		v.Problems = append(v.Problems, err.Error())
@@ -125,7 +135,10 @@ func (o *Observer) viewOf(ctx context.Context, p catalog.Peer) MemberView {
 		m.Alive, m.Seen, m.RTT = entry.Healthy, entry.At, entry.RTT
 		m.Lag, m.Complete, m.Roots = nil, time.Time{}, "" // only the observing node may set these
 		if same, known := o.agrees(p.ID); known {
-			m.Roots = map[bool]string{true: RootsAgree, false: RootsDiffer}[same]
+			m.Roots = RootsDiffer
+			if same {
+				m.Roots = RootsAgree
+			}
 		}
 	}
 	if entry.Err != nil {

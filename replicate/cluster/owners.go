@@ -55,7 +55,9 @@ func (t *Owners) Of(key string) Ranking {
 			key = cmp.Or(t.repository(private, modulePath), key) // one node keeps the clone for all its modules
 		}
 	}
-	fetches, degraded := t.fetches(), t.slow() != nil || t.silent(private) != nil
+
+	fetches := t.fetches()
+	degraded := t.slow() != nil || t.silent(private) != nil
 	self := candidate{t.members.self(), fetches && !degraded, fetches && degraded}
 
 	var others []candidate

@@ -21,11 +21,12 @@ type Problem struct {
 func reported(v View) (out []string) {
 	names := map[string][]string{}
 	for _, m := range v.Nodes {
+		if !m.Alive {
+			continue
+		}
 		for _, p := range m.Problems {
-			if !m.Alive {
-				break
-			}
-			if names[p.Text] == nil && p.Kind == "bucket-owner" { // its remedy also ends the problems that follow from it
+			if names[p.Text] == nil && p.Kind == "bucket-owner" {
+				// List it first: its remedy also ends the problems that follow from it.
 				out = slices.Insert(out, 0, p.Text)
 			} else if names[p.Text] == nil {
 				out = append(out, p.Text)
@@ -108,7 +109,8 @@ func problems(v View) (out []string) {
 	out = append(out, reported(v)...)
 
 	for _, z := range v.Zones {
-		if behind := v.At.Sub(z.Complete); v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero() && behind > longBehind {
+		known := v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero()
+		if known && v.At.Sub(z.Complete) > longBehind {
 			out = append(out, fmt.Sprintf("zone %s is complete only through %s", cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))
 		}
 	}

@@ -23,8 +23,11 @@ import (
 type Publisher struct {
 	replicate.Publisher
 	Spreader *Spreader
-	Commit   func(ctx context.Context, record artifact.Record) (artifact.Record, error) // commits the record's tree head
-	Tiles    func(record artifact.Record) []byte                                        // returns the tiles for [SumDBs.Hold]
+
+	// Commit commits the record's tree head.
+	Commit func(ctx context.Context, record artifact.Record) (artifact.Record, error)
+	// Tiles returns the tiles for [SumDBs.Hold].
+	Tiles func(record artifact.Record) []byte
 }
 
 // Publish spreads the tiles, and publishes. Records of the own log need no tiles: the catalog

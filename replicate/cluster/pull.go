@@ -71,7 +71,7 @@ func (f *pull) run(ctx context.Context, r Route) error {
 	steps := []func(context.Context, Route) (bool, error){f.fromSiblings, f.fromRelays, f.fromFar}
 	switch f.want.Reach {
 	case artifact.ZonePeers:
-		if len(r.Relays) > 0 && !f.want.Relayed { // it may have the blob already
+		if len(r.Relays) > 0 && !f.want.Relayed { // the first relay may have the blob already
 			r.Siblings = append(r.Siblings, r.Relays[0])
 		}
 		steps = steps[:1]
@@ -99,7 +99,7 @@ func (f *pull) failed() error {
 		return fmt.Errorf("no other node has %v: %w", f.want.Ref, fs.ErrNotExist)
 	}
 	err := errors.Join(f.errs...)
-	if errors.Is(err, fs.ErrNotExist) { // hide it: a peer that failed may have the blob
+	if errors.Is(err, fs.ErrNotExist) { // drop that class: a peer that failed may have the blob
 		return fmt.Errorf("fetch %v from other nodes: %v: %w", f.want.Ref, err, artifact.ErrUnavailable)
 	}
 	return fmt.Errorf("fetch %v from other nodes: %w", f.want.Ref, err)
@@ -147,7 +147,9 @@ func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 			f.log.Info("the relay of this zone did not deliver a blob; trying the next", "node", m.Name, "digest", f.want.Ref.Digest, "err", err)
 			continue
 		}
-		if _, err = f.from(ctx, m); err == nil || ctx.Err() != nil {
+
+		_, err = f.from(ctx, m)
+		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
 		f.note(err)
@@ -246,7 +248,7 @@ func BlobPathOrBucket(ref artifact.Ref) string { return BlobPath(ref) + "&bucket
 type wanBody struct {
 	io.Reader
 	limit      *WANLimit
-	background *artifact.Background // nil: a client or a commit waits for it
+	background *artifact.Background // nil if the transfer is urgent: a client or a commit waits for it
 }
 
 // Background returns the background work of the transfer, which becomes urgent when a client waits

@@ -157,7 +157,9 @@ func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 	defer cancel()
 
 	index, err := l.Replica.Catalog.Applied(ctx)
-	own, others := c.status.encoded(ctx), l.Members.Others()
+	own := c.status.encoded(ctx)
+	others := l.Members.Others()
+
 	results := make([]Unconfirmed, len(others))
 	var g sync.WaitGroup
 	for i, m := range others {
@@ -179,7 +181,9 @@ func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64, 
 		if err != nil || !ok {
 			return false, answers
 		}
-		if answers = true; max(s.Applied, s.Covered) >= index {
+
+		answers = true
+		if max(s.Applied, s.Covered) >= index {
 			return true, true
 		}
 		if !artifact.Sleep(ctx, pause) {

@@ -29,7 +29,7 @@ const (
 const (
 	relayHold  = 5 * time.Second
 	relayQuick = time.Second // a faster "not here" means that the relay makes no progress
-	relayAgain = 12          // limit of such answers in a row
+	relayAgain = 12          // the peer gives up after this many fast answers in a row
 )
 
 // relayRequest is the body of POST /v1/relay. It asks a node of the same zone to pull a blob into
@@ -57,7 +57,8 @@ type relayAnswer struct {
 func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 	here := false
 	err := f.want.Background.Unhurried(ctx, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, backgroundTimeout+time.Duration(f.want.Ref.Size/backgroundMinRate)*time.Second)
+		timeout := backgroundTimeout + time.Duration(f.want.Ref.Size/backgroundMinRate)*time.Second
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		err := f.askRelay(ctx, m, bring, true)
 		here = err == nil
@@ -74,19 +75,30 @@ func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 
 // askRelay repeats the request until m has the blob, or makes no progress.
 func (f *pull) askRelay(ctx context.Context, m peer.Member, bring, background bool) error {
-	q := relayRequest{Module: f.want.Module.Path, Version: f.want.Module.Version, Kind: uint8(f.want.Kind),
-		Digest: f.want.Ref.Digest.String(), Size: f.want.Ref.Size, Bring: bring, Background: background, Wait: true}
-	b, err := json.Marshal(q)
+	b, err := json.Marshal(relayRequest{
+		Module:     f.want.Module.Path,
+		Version:    f.want.Module.Version,
+		Kind:       uint8(f.want.Kind),
+		Digest:     f.want.Ref.Digest.String(),
+		Size:       f.want.Ref.Size,
+		Bring:      bring,
+		Background: background,
+		Wait:       true,
+	})
 	if err != nil {
 		return err
 	}
-	for quick := 0; quick < relayAgain; quick++ {
+
+	for quick := 0; quick < relayAgain; {
 		asked := time.Now()
 		if here, err := f.askRelayOnce(ctx, m, b); here || err != nil {
 			return err
 		}
-		if time.Since(asked) >= relayQuick {
-			quick = -1
+
+		if time.Since(asked) < relayQuick {
+			quick++
+		} else {
+			quick = 0
 		}
 	}
 	return fmt.Errorf("node %s: the blob does not arrive there: %w", m.Name, artifact.ErrUnavailable)
@@ -112,10 +124,14 @@ func (s *server) relay(r *http.Request) (any, error) {
 	if err := ReadJSON(r, maxQuestion, &q); err != nil {
 		return nil, err
 	}
-	w := artifact.Want{Module: module.Version{Path: q.Module, Version: q.Version}, Kind: artifact.Kind(q.Kind), Ref: artifact.Ref{Size: q.Size}}
-	var err error
-	if w.Ref.Digest, err = artifact.ParseDigest(q.Digest); err != nil {
+	digest, err := artifact.ParseDigest(q.Digest)
+	if err != nil {
 		return nil, fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
+	}
+	w := artifact.Want{
+		Module: module.Version{Path: q.Module, Version: q.Version},
+		Kind:   artifact.Kind(q.Kind),
+		Ref:    artifact.Ref{Digest: digest, Size: q.Size},
 	}
 
 	ctx := r.Context()
@@ -135,7 +151,8 @@ func (s *server) relay(r *http.Request) (any, error) {
 	default:
 		err = s.puller.awaitArrival(ctx, w.Ref, q.Background)
 	}
-	if err != nil && ctx.Err() != nil && r.Context().Err() == nil {
+
+	if err != nil && ctx.Err() != nil && r.Context().Err() == nil { // relayHold has passed
 		return relayAnswer{Received: time.Now().Unix()}, nil
 	}
 	return relayAnswer{Here: err == nil}, err

@@ -19,7 +19,7 @@ import (
 //
 // If two nodes disagree on the order, both pull from another zone. Neither waits for the other.
 type Route struct {
-	Siblings []peer.Member // without the first relay
+	Siblings []peer.Member // does not include the first relay
 	Relays   []peer.Member
 	Far      []peer.Member
 }
@@ -61,35 +61,41 @@ func (m *Members) neighbours() []neighbour {
 	for _, o := range m.Nearest() {
 		seen, known := m.Seen(o.ID)
 		said, _, heard := m.LastStatus(o.ID)
-		out = append(out, neighbour{Member: o, answers: !known || seen.Healthy || !seen.Asked,
-			takes: !heard || said.NoBlobs == "" && !said.Draining, slow: heard && slowness(said, seen) != ""})
+		out = append(out, neighbour{
+			Member:  o,
+			answers: !known || seen.Healthy || !seen.Asked,
+			takes:   !heard || said.NoBlobs == "" && !said.Draining,
+			slow:    heard && slowness(said, seen) != "",
+		})
 	}
 	return out
 }
 
 // routeAmong implements [Neighbours.Route]. others must be sorted, the nearest first.
 func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route) {
-	ring, reachable := []peer.Member{}, false
+	var candidates []peer.Member // the nodes that can be a relay
 	if self.takes {
-		ring = append(ring, self.Member)
+		candidates = append(candidates, self.Member)
 	}
+
+	farReachable := false
 	for _, m := range others {
-		sibling := m.Zone == self.Zone && m.answers
-		switch {
-		case !sibling:
+		if m.Zone != self.Zone || !m.answers {
 			r.Far = append(r.Far, m.Member)
-			reachable = reachable || m.answers
+			farReachable = farReachable || m.answers
 			continue
-		case m.takes:
-			ring = append(ring, m.Member)
 		}
 
 		r.Siblings = append(r.Siblings, m.Member)
+		if m.takes {
+			candidates = append(candidates, m.Member)
+		}
 	}
-	if !reachable {
+	if !farReachable {
 		return r
 	}
-	for _, m := range peer.Owner(d.String(), ring) {
+
+	for _, m := range peer.Owner(d.String(), candidates) {
 		if m.ID == self.ID {
 			break
 		}

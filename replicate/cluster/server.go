@@ -43,14 +43,15 @@ type Mirror interface {
 type SumDBs interface {
 	// LookUp fetches a path from a database, without asking any peer.
 	LookUp(ctx context.Context, database, path string) ([]byte, error)
-	// Hold returns when the tiles that prove a record are durable here. sent has some of them, or none.
+	// Hold blocks until the tiles that prove a record are durable on this node. sent has the tiles
+	// that came with the request, and may be empty.
 	Hold(ctx context.Context, record artifact.Record, sent []byte) error
 	// ServePeer serves the tiles that this node has.
 	ServePeer(w http.ResponseWriter, r *http.Request)
 }
 
-// server answers peers on the internal port. A peer has the cluster token, so it is trusted with
-// votes, but not with bytes. The mirror verifies all blobs, and every node checks all commands.
+// server answers peers on the internal port. A peer has the cluster token, so it may vote. Its data
+// is not trusted: the mirror verifies all blobs, and every node checks all commands.
 //
 //	GET  /v1/status         the status of this node
 //	POST /v1/resolve        fetch an artifact from the upstream
@@ -217,7 +218,7 @@ func (s *server) sendBlob(w http.ResponseWriter, r *http.Request) {
 		SendError(w, err)
 		return
 	}
-	if peer.From(r).Starts == 0 { // a CLI command, which has no data directory and so no starts
+	if peer.From(r).Starts == 0 { // the caller is a command such as backup; a node has at least one start
 		s.onBackupRead()
 		defer s.onBackupRead()
 	}
@@ -249,7 +250,8 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	if r.ProtoMajor != 1 { // HTTP/1.1 has one blob per connection, and connections are limited
 		return nil, fmt.Errorf("blobs are sent over HTTP/1.1 between nodes, not %s: %w", r.Proto, artifact.ErrMalformed)
 	}
-	if err := s.puller.writable(); err != nil { // before reading the body, so that the sender tries another node at once
+	// Refuse before reading the body, so that the sender tries another node at once.
+	if err := s.puller.writable(); err != nil {
 		return nil, err
 	}
 
@@ -269,7 +271,7 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), maxBehind)
 	defer cancel()
 	replica := s.puller.raft.Replica
-	if err := replica.Registration.Await(ctx); err != nil { // the ack would not count
+	if err := replica.Registration.Await(ctx); err != nil { // the ack of an unregistered node does not count
 		return nil, err
 	}
 	self := replica.Registration.Self()
@@ -286,9 +288,10 @@ func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, 
 	if far {
 		body = &wanCounted{body, f.WAN}
 	}
-	before := f.store.Durable(ref)
+
+	isNew := f.store.Durable(ref) != nil
 	err := s.mirror.Admit(r.Context(), man, k, ref, body, "node "+from.Name)
-	if err == nil && before != nil && far {
+	if err == nil && isNew && far {
 		f.spread.Add(1)
 	}
 	return err

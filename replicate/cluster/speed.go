@@ -59,8 +59,8 @@ func (s *Speed) Slow() error {
 // lagTimer measures how long this node has been behind the leader.
 type lagTimer struct {
 	mu    sync.Mutex
-	want  uint64    // guarded by mu; the leader's applied index at the time in since
-	since time.Time // guarded by mu
+	want  uint64    // guarded by mu; an applied index of the leader that this node must reach
+	since time.Time // guarded by mu; when want was set
 	lacks bool      // guarded by mu; this node has not applied want
 }
 
@@ -83,15 +83,23 @@ func (b *lagTimer) elapsed(now time.Time) time.Duration {
 }
 
 const (
-	quietIsSlow = 5 * time.Second // since the last status; a far node is asked every 3.75 s, see [peer.Table]
-	tripIsSlow  = time.Second     // for one request to a peer; a new module needs several
+	// quietIsSlow is the time without a status after which a peer counts as slow. A node in another
+	// zone is asked every 3.75 s, see [peer.Table].
+	quietIsSlow = 5 * time.Second
+	// tripIsSlow is the duration of one request at which a peer counts as slow. A new module needs
+	// several requests.
+	tripIsSlow = time.Second
 )
 
 // countLate returns how many other members answer late or not at all, and their total number.
 func (m *Members) countLate() (late, all int) {
 	others := m.Others()
 	for _, o := range others {
-		if s, ok := m.Seen(o.ID); ok && s.Asked && !isStarting(s) && (!s.Healthy || s.Last >= tripIsSlow) {
+		s, ok := m.Seen(o.ID)
+		if !ok || !s.Asked || isStarting(s) {
+			continue
+		}
+		if !s.Healthy || s.Last >= tripIsSlow {
 			late++
 		}
 	}
@@ -129,7 +137,7 @@ func (t *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (con
 			return nil
 		}
 		if slices.Contains(t.Of(key).Ahead, m) {
-			return nil // all are slow
+			return nil // all candidates are slow, so m stays one
 		}
 		return &slowError{why}
 	})

@@ -16,15 +16,17 @@ import (
 // store it for a quorum. This node counts towards the quorum if it votes. waiting has the IDs of
 // nodes that need the blob for a client. They are preferred, since they would pull it anyway.
 func (m *Members) SpreadTargets(waiting ...string) (targets []peer.Member, need int) {
-	self, votes, voters := m.self().ID, false, make(map[string]bool)
+	self := m.self().ID
+	voters := make(map[string]bool)
 	for _, p := range m.peers() {
 		if p.Voter {
 			voters[p.ID] = true
-			votes = votes || p.ID == self
 		}
 	}
-	need = len(voters)/2 + 1 // an unreadable catalog needs 1 of 0 targets, so nothing is published
-	if votes {
+
+	// If the catalog cannot be read, need is 1 and there is no target. So nothing is published.
+	need = len(voters)/2 + 1
+	if voters[self] {
 		need--
 	}
 
@@ -73,8 +75,12 @@ func (m *Members) successor() (peer.Member, bool) {
 	targets, _ := m.SpreadTargets()
 	for _, o := range targets {
 		s, entry, ok := m.LastStatus(o.ID)
+		if !ok || !entry.Healthy || s.Draining {
+			continue
+		}
+
 		ready := s.Ready == "" || s.Ready == "ok" // a node with a full catalog is not ready once it lags
-		if ok && entry.Healthy && ready && s.NoBlobs == "" && slowness(s, entry) == "" && !s.Draining {
+		if ready && s.NoBlobs == "" && slowness(s, entry) == "" {
 			return o, true
 		}
 	}

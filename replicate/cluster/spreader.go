@@ -47,7 +47,8 @@ func (s *Spreader) addWaiter(w wanted, node string) (done func()) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		i := slices.Index(s.waiting[w], node)
-		if s.waiting[w] = slices.Delete(s.waiting[w], i, i+1); len(s.waiting[w]) == 0 {
+		s.waiting[w] = slices.Delete(s.waiting[w], i, i+1)
+		if len(s.waiting[w]) == 0 {
 			delete(s.waiting, w)
 		}
 	}

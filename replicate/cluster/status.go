@@ -15,7 +15,7 @@ import (
 type Status struct {
 	MemberView
 	Root       string `json:"root"`     // root hash of the catalog's Merkle tree at Seq
-	Proves     int64  `json:"proves"`   // it stores the tiles for the leaves below this seq
+	Proves     int64  `json:"proves"`   // the node stores the tiles for the leaves below this seq
 	Starts     uint64 `json:"starts"`   // how often its data directory was opened
 	Fetches    bool   `json:"fetches"`  // its upstream answers, and it accepts new artifacts
 	Draining   bool   `json:"draining"` // it is about to stop
@@ -29,18 +29,22 @@ type Status struct {
 
 	Now time.Time `json:"now,omitzero"` // by the sender's clock
 
-	InOffice bool `json:"inOffice"` // it leads, and has all commits older than one lease
+	InOffice bool `json:"inOffice"` // the node leads, and has all commits older than one lease
 
 	Lease      time.Duration `json:"lease,omitempty"`      // how long a deposed leader may think it leads, in ns
 	Priority   int           `json:"priority,omitempty"`   // --leader-priority
 	KeepLeader time.Duration `json:"keepLeader,omitempty"` // see [Members.PinnedFor], in ns
 
-	// Older releases omit these.
-	Rules     *Rules               `json:"rules,omitempty"`
-	Settings  map[string]string    `json:"settings,omitempty"`  // digests of the settings that must be equal on all nodes, by flag
-	Entries   []string             `json:"entries,omitempty"`   // patterns of all private entries; public ones begin with "!"
-	Signs     []string             `json:"signs,omitempty"`     // names of the own checksum database for which it has a usable key
-	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"` // by name: a signed head that its log does not contain
+	// Rules says how new the node's rules are. Older releases omit it, and the next four fields.
+	Rules *Rules `json:"rules,omitempty"`
+	// Settings has digests of the settings that must be equal on all nodes, by flag.
+	Settings map[string]string `json:"settings,omitempty"`
+	// Entries has the patterns of all private entries. Public exceptions begin with "!".
+	Entries []string `json:"entries,omitempty"`
+	// Signs has the names of the own checksum database for which the node has a usable key.
+	Signs []string `json:"signs,omitempty"`
+	// LostHeads has the signed heads that the node's own log does not contain, by name.
+	LostHeads map[string]tlog.Tree `json:"lostHeads,omitempty"`
 
 	// Covered is set if it exceeds Applied, see [replicate.Progress.Covered].
 	Covered uint64 `json:"covered,omitempty"`
@@ -104,8 +108,8 @@ type ownStatus struct {
 
 	mu       sync.Mutex
 	at       time.Time // guarded by mu; when body was made
-	draining bool      // guarded by mu; at that time
-	rules    Rules     // guarded by mu; at that time
+	draining bool      // guarded by mu; the result of isDraining when body was made
+	rules    Rules     // guarded by mu; the rules in body
 	body     json.RawMessage
 }
 
@@ -115,20 +119,24 @@ func (o *ownStatus) encoded(ctx context.Context) json.RawMessage {
 	defer o.mu.Unlock()
 
 	draining, rules := o.isDraining(), o.currentRules()
-	if time.Since(o.at) >= statusTTL || draining != o.draining || rules != o.rules {
-		now := time.Now()
-		s := o.self(ctx)
-		s.Rules = &rules
-		s.Now = now.UTC().Truncate(time.Second)
-		s.Lease += statusTTL // peers count the lease from their request, and the status may be cached
-		if ctx.Err() != nil {
-			return nil // the status may be incomplete
-		}
-		b, err := json.Marshal(s)
-		if err != nil {
-			panic(err) // a Status can always be encoded
-		}
-		o.at, o.draining, o.rules, o.body = now, draining, rules, b
+	if time.Since(o.at) < statusTTL && draining == o.draining && rules == o.rules {
+		return o.body
 	}
+
+	now := time.Now()
+	s := o.self(ctx)
+	s.Rules = &rules
+	s.Now = now.UTC().Truncate(time.Second)
+	s.Lease += statusTTL // peers count the lease from their request, and the status may be cached
+	if ctx.Err() != nil {
+		return nil // the status may be incomplete
+	}
+
+	b, err := json.Marshal(s)
+	if err != nil {
+		panic(err) // a Status can always be encoded
+	}
+	o.at, o.body = now, b
+	o.draining, o.rules = draining, rules
 	return o.body
 }

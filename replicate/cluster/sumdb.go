@@ -70,18 +70,21 @@ func sumQuestion(database, path string) question[[]byte] {
 	if m, ok := parseLookup(path); ok {
 		key = m.String()
 	}
-	return question[[]byte]{key, "/v1/sum", request{Database: database, Query: path},
-		func(_ peer.Member, answer []byte) ([]byte, error) { return answer, nil }}
+	return question[[]byte]{
+		key:   key,
+		path:  "/v1/sum",
+		body:  request{Database: database, Query: path},
+		parse: func(_ peer.Member, answer []byte) ([]byte, error) { return answer, nil },
+	}
 }
 
 // parseLookup returns the module version of a /lookup/ path.
 func parseLookup(path string) (m module.Version, ok bool) {
 	rest, ok := strings.CutPrefix(path, "/lookup/")
 	escPath, escVersion, _ := strings.Cut(rest, "@")
-	var errs [2]error
-	m.Path, errs[0] = module.UnescapePath(escPath)
-	m.Version, errs[1] = module.UnescapeVersion(escVersion)
-	return m, ok && errors.Join(errs[:]...) == nil
+	modulePath, errPath := module.UnescapePath(escPath)
+	version, errVersion := module.UnescapeVersion(escVersion)
+	return module.Version{Path: modulePath, Version: version}, ok && errPath == nil && errVersion == nil
 }
 
 // Tiles is a sumdb.Source for the tiles that one peer stores.
@@ -107,7 +110,8 @@ func (t Tiles) String() string { return "node " + t.Node.Name + " at " + t.Node.
 
 // Get returns the tile at a path.
 func (t Tiles) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
-	b, err := t.Link.Call(ctx, peer.Request{Node: t.Node.ID, Addr: t.Node.Address, Path: "/sumdb/" + t.Database + path}, nil, limit)
+	req := peer.Request{Node: t.Node.ID, Addr: t.Node.Address, Path: "/sumdb/" + t.Database + path}
+	b, err := t.Link.Call(ctx, req, nil, limit)
 	var status *peer.StatusError
 	switch {
 	case err == nil:
@@ -157,7 +161,8 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 	ahead := slices.DeleteFunc(l.Members.Nearest(), func(m peer.Member) bool {
 		s, seen, ok := l.Members.LastStatus(m.ID)
 		applied[m.ID] = s.Applied
-		return !ok || !seen.Healthy || s.Applied <= own && !s.InOffice // the leader's status may be seconds old
+		mayBeAhead := s.Applied > own || s.InOffice // the leader's status may be seconds old
+		return !ok || !seen.Healthy || !mayBeAhead
 	})
 	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })
 
@@ -174,5 +179,7 @@ func (l *RaftLog) askOwn(ctx context.Context, m peer.Member, question []byte) ([
 	defer cancel()
 	ctx, stop := l.Members.WhileAlive(ctx, m)
 	defer stop()
-	return l.Link.Call(ctx, peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/own"}, question, maxAnswer)
+
+	req := peer.Request{Node: m.ID, Addr: m.Address, Method: http.MethodPost, Path: "/v1/own"}
+	return l.Link.Call(ctx, req, question, maxAnswer)
 }

@@ -25,7 +25,7 @@ type View struct {
 	Nodes    []MemberView    `json:"nodes"`
 
 	Committed       int64            `json:"committed"`       // committed leaves, as far as this node knows
-	Zones           []ZoneView       `json:"zones"`           // by name
+	Zones           []ZoneView       `json:"zones"`           // sorted by name
 	UnderReplicated *UnderReplicated `json:"underReplicated"` // nil: not known
 	WAN             []Traffic        `json:"wan"`             // by pair of zones, since each member started
 }
@@ -43,7 +43,7 @@ type MemberView struct {
 
 	Alive    bool          `json:"alive"`              // it answered recently, or is the observing node
 	Seen     time.Time     `json:"seen,omitzero"`      // time of its last answer
-	RTT      time.Duration `json:"rtt,omitempty"`      // of a status request, in ns
+	RTT      time.Duration `json:"rtt,omitempty"`      // round trip of a status request, in ns
 	Version  string        `json:"version"`            // modmirror version
 	Term     uint64        `json:"term"`               // Raft term
 	Applied  uint64        `json:"applied"`            // index of the last entry in its catalog
@@ -52,7 +52,7 @@ type MemberView struct {
 	Missing  int           `json:"missing"`            // known missing blobs
 	Unproven int           `json:"unproven,omitempty"` // older releases only: stored blobs not verified yet
 	Free     uint64        `json:"freeBytes"`          // free disk space in bytes
-	Heads    []Head        `json:"heads,omitempty"`    // of the checksum databases
+	Heads    []Head        `json:"heads,omitempty"`    // its newest tree head of each checksum database
 	Ready    string        `json:"ready"`              // "ok", or why it is not ready
 	Writes   string        `json:"writes,omitempty"`   // "ok", or why it takes no new artifacts
 	Error    string        `json:"error,omitempty"`    // why it does not answer
@@ -61,7 +61,7 @@ type MemberView struct {
 
 	// nil, "" and the zero time mean "not known", never "none".
 	MissingBytes  *int64         `json:"missingBytes,omitempty"`  // size of the missing blobs
-	MissingFor    *time.Duration `json:"missingFor,omitempty"`    // age of the oldest missing blob, in ns; 0: none is missing
+	MissingFor    *time.Duration `json:"missingFor,omitempty"`    // age of the oldest missing blob in ns, or 0
 	Looked        *int64         `json:"looked,omitempty"`        // the node has counted missing blobs up to this seq
 	Unhealed      *int           `json:"unhealed,omitempty"`      // lost or damaged blobs not repaired yet
 	Total         uint64         `json:"totalBytes,omitempty"`    // disk size in bytes; 0: not known
@@ -69,8 +69,8 @@ type MemberView struct {
 	Silent        string         `json:"silent,omitempty"`        // why its upstream does not answer; "": it does
 	Scrubbed      time.Time      `json:"scrubbed,omitzero"`       // it has scrubbed every blob since then
 	Profile       string         `json:"raftProfile,omitempty"`   // timeouts of its Raft: lan or wan
-	LeaderChanges *int64         `json:"leaderChanges,omitempty"` // since it started
-	WAN           []Traffic      `json:"wan,omitempty"`           // from other zones, since it started
+	LeaderChanges *int64         `json:"leaderChanges,omitempty"` // leader changes that it has seen since its boot
+	WAN           []Traffic      `json:"wan,omitempty"`           // bytes received from other zones since its boot
 
 	// With --cache-size, Blobs and Missing leave out the zips that are confirmed in the bucket.
 	CacheSize int64 `json:"cacheSize,omitempty"` // bytes; 0: it stores all zips
@@ -160,6 +160,7 @@ func (v *View) sort() {
 		return 1
 	}
 	slices.SortFunc(v.Nodes, func(a, b MemberView) int {
-		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(votes(a), votes(b)), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.Zone, b.Zone), cmp.Compare(votes(a), votes(b)),
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 }

@@ -15,13 +15,13 @@ import (
 // debt that slows the background pulls. These keep at least wanFloor of the rate, or constant
 // client traffic would stop them permanently.
 type WANLimit struct {
-	limit func(now time.Time) int64 // bytes a second; 0: none
+	limit func(now time.Time) int64 // returns the rate in bytes a second, or 0 for no limit
 
 	mu     sync.Mutex // guards all below
 	tokens float64    // bytes that background pulls may read now; negative: overdrawn
 	debt   float64    // urgent bytes not yet charged against the limit
-	rate   int64      // the limit in effect since the time in filled
-	filled time.Time
+	rate   int64      // the limit at the last call of fill
+	filled time.Time  // the time of that call
 }
 
 const (
@@ -44,9 +44,12 @@ func (l *WANLimit) take(now time.Time, n int) time.Duration {
 		return 0
 	}
 	l.tokens -= float64(n)
-	ahead := max(-l.tokens, 0)
-	slow := min(ahead, l.debt*wanFloor/(1-wanFloor)) // tokens that arrive until the debt is paid
-	return time.Duration((slow/wanFloor + ahead - slow) / float64(l.rate) * float64(time.Second))
+
+	// While there is a debt, tokens arrive at only wanFloor of the rate. Afterwards they arrive at
+	// the full rate.
+	missing := max(-l.tokens, 0)
+	slow := min(missing, l.debt*wanFloor/(1-wanFloor)) // tokens that arrive until the debt is paid
+	return time.Duration((slow/wanFloor + missing - slow) / float64(l.rate) * float64(time.Second))
 }
 
 // Note counts n urgent bytes.

@@ -27,7 +27,7 @@ type ZoneView struct {
 	LeastNode    string    `json:"leastNode"`
 
 	Lacks Bound     `json:"lacks"`         // blobs that no member of the zone holds
-	WAN   []Traffic `json:"wan,omitempty"` // from other zones to its members, since each of them started
+	WAN   []Traffic `json:"wan,omitempty"` // bytes that its members received from other zones since their boots
 }
 
 // Bound is a range for a number of blobs. Nodes report how many blobs they lack, but not which.

@@ -19,8 +19,8 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// byCentre marks the policy, the removals and the blocks that a site has adopted. The site ends
-// only these when the centre does.
+// byCentre marks the policy, the removals and the blocks that a site has adopted. When the centre
+// withdraws a rule, the site undoes it only if it has this mark.
 const byCentre = guard.ByCentre
 
 // adoption is a set of rules with its statement. It never changes.
@@ -36,11 +36,12 @@ type issue struct {
 	signed []byte
 }
 
-// maxSkew is how far in the future a statement can be issued by a centre whose clock is only wrong.
+// maxSkew is the largest plausible error of a centre's clock.
 const maxSkew = 24 * time.Hour
 
-// isOlder reports whether i must not replace o. The thief of a key can sign any index and time, and
-// must not lock out the rules that the next key signs. So between keys only a plausible time counts.
+// isOlder reports whether i must not replace o. An attacker with a stolen key can sign any index and
+// time, which must not lock out the rules that the next key signs. So statements of different keys
+// are compared by time only, and a time beyond maxSkew counts as older than a plausible one.
 func (i issue) isOlder(o issue) bool {
 	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
 		return i.Before(o.Statement)
@@ -84,7 +85,7 @@ type storedRules struct {
 	id [32]byte
 }
 
-// load reads the rules in the catalog, and holds them if they are newer. Their signature was
+// load reads the rules in the catalog, and puts them in force if they are newer. Their signature was
 // checked before the commit, with a key that may be replaced by now.
 func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	row, err := s.config.Replica.Sites.Adopted(ctx)
@@ -135,7 +136,7 @@ func (a *adoption) removals() map[module.Version]artifact.Removal {
 }
 
 // nextPolicy returns the command that replaces the stored policy. ok is false if that one stays.
-// A site without a link keeps its own policy while the centre has none.
+// A site that gets its rules from bundles keeps its own policy while the centre has none.
 func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.PolicyCommand, ok bool, err error) {
 	want := a.rules.Policy
 	if want.Version == 0 {

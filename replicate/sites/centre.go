@@ -1,13 +1,13 @@
 // Package sites carries the rules of one cluster to others. Every node has both ends:
 //
-//	Centre  signs with the cluster's key, and collects its rules as a reader may know them
+//	Centre  collects the cluster's rules, filters them for a reader, and signs them
 //	Site    adopts signed rules, as an edge or the importer of a bundle
 //
 // Package rules has the signed form. This package moves no bytes between the two ends.
 //
 // Promises:
 //
-//   - The rules for a reader name no private module beyond its right, and no URL of a feed.
+//   - The rules for a reader name no private module that it may not read, and no URL of a feed.
 //   - A node that knows of newer rules on another node signs nothing.
 //   - Older rules never replace newer ones.
 //   - A site enforces its rules from the moment it has them, also if it cannot commit.
@@ -51,7 +51,7 @@ type Host interface {
 	Sync(context.Context) error
 	// CheckCurrent returns an error if this node knows that it lacks a change of the rules.
 	CheckCurrent(context.Context) error
-	// IsPrivate also reports the private modules that no entry matches any more.
+	// IsPrivate reports whether a module is private, even if no entry matches it any more.
 	IsPrivate(modulePath string) bool
 	// AliasOf returns the path of the repository that a stored private version was read from, or "".
 	AliasOf(context.Context, module.Version) string
@@ -95,11 +95,12 @@ func (c *Centre) key(ctx context.Context) (catalog.SigningKey, catalog.Position,
 	if err != nil || key.Verifier != "" {
 		return key, at, err
 	}
-	if _, err := c.makeKey(ctx, "", "modmirror"); errors.Is(err, artifact.ErrStale) { // another request was first
-		if err := c.config.Host.Sync(ctx); err != nil {
-			return key, at, err
-		}
-	} else if err != nil {
+
+	_, err = c.makeKey(ctx, "", "modmirror")
+	if errors.Is(err, artifact.ErrStale) { // another request has made a key meanwhile
+		err = c.config.Host.Sync(ctx)
+	}
+	if err != nil {
 		return key, at, err
 	}
 	return c.config.Replica.Sites.SigningKey(ctx)
@@ -107,7 +108,8 @@ func (c *Centre) key(ctx context.Context) (catalog.SigningKey, catalog.Position,
 
 func (c *Centre) makeKey(ctx context.Context, replaces, by string) (verifier string, err error) {
 	cmd := catalog.SigningKeyCommand{Replaces: replaces, Time: now(), By: by}
-	if cmd.Signer, cmd.Verifier, err = rules.NewKey(); err == nil {
+	cmd.Signer, cmd.Verifier, err = rules.NewKey()
+	if err == nil {
 		err = c.config.Replica.Sites.SetKey(ctx, cmd)
 	}
 	if err != nil {
@@ -142,14 +144,18 @@ func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the signing key has not arrived on this node: %w", artifact.ErrUnavailable)
 	}
-	if st.Cluster, st.Issued = at.Cluster, now(); st.Index == 0 {
+
+	st.Cluster = at.Cluster
+	st.Issued = now()
+	if st.Index == 0 {
 		st.Index = at.Index
 	}
 	return rules.Sign(signer, st)
 }
 
-// NoteOtherRules notes that a site has other rules than this node. Each node refreshes its feeds at
-// its own time. Until they agree, a site behind a balancer downloads their copies in turn.
+// NoteOtherRules refreshes the advisory feeds early, because a site has other rules than this node.
+// Each node refreshes its feeds at its own time. Until the nodes agree, a site behind a balancer
+// downloads their different copies again and again.
 func (c *Centre) NoteOtherRules() { c.config.Feeds.RefreshEarly() }
 
 // OpenFeed opens the advisory feed with a SHA-256 in hexadecimal. The error matches

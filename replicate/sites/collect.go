@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// recollectAfter lets the index of unchanged rules follow the log. Otherwise a site that has
-	// used another node would take the rules of this node for older ones.
+	// recollectAfter is how long collected rules are reused. Even unchanged rules need a recent log
+	// index, or a site that has asked another node would refuse them as older.
 	recollectAfter = 5 * time.Second
 	maxViews       = 256 // different sets of read patterns that are cached
 )
@@ -29,13 +29,13 @@ type Collected struct {
 	Rules  rules.Rules
 	Body   []byte // the encoded Rules
 	Digest [sha256.Size]byte
-	Index  uint64 // of the log entry up to which they are current
+	Index  uint64 // the log index up to which the rules are current
 }
 
-// facts are all that the rules for any reader are made of.
+// allRules are the rules of the cluster, before they are filtered for a reader.
 type facts struct {
 	catalog.Decisions
-	aliases      map[module.Version]string // of removed private versions
+	aliases      map[module.Version]string // [Host.AliasOf] for each removed private version
 	entries      []private.Entry
 	withdrawn    []withdrawn
 	ownDatabases []rules.OwnDatabase
@@ -50,7 +50,7 @@ type withdrawn struct {
 	wasPublic bool
 }
 
-// collection has the facts at one moment, and the rules that were made of them.
+// collection has all rules at one moment, and caches the filtered rules for readers.
 type collection struct {
 	facts
 	epoch uint64
@@ -64,7 +64,7 @@ func (c *Centre) epoch() uint64 {
 	return r.Sites.Epoch() + r.Own.Epoch() + c.config.Feeds.Changes() + c.config.Private.Epoch()
 }
 
-// Rules returns the current rules as a reader with these patterns may know them.
+// Rules returns the current rules, without the modules that the read patterns do not allow.
 func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,7 +85,9 @@ func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 		if v.Body, err = v.Rules.Encode(); err != nil {
 			return Collected{}, err
 		}
-		if v.Digest = sha256.Sum256(v.Body); len(c.last.views) == maxViews {
+		v.Digest = sha256.Sum256(v.Body)
+
+		if len(c.last.views) == maxViews {
 			clear(c.last.views)
 		}
 		c.last.views[key] = v
@@ -101,8 +103,14 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	if err != nil {
 		return err
 	}
-	f := facts{Decisions: decisions, aliases: map[module.Version]string{},
-		entries: c.config.Private.Entries(), feeds: c.config.Feeds.Digests(), vulnDB: c.config.Feeds.SignedVulnDB()}
+
+	f := facts{
+		Decisions: decisions,
+		aliases:   map[module.Version]string{},
+		entries:   c.config.Private.Entries(),
+		feeds:     c.config.Feeds.Digests(),
+		vulnDB:    c.config.Feeds.SignedVulnDB(),
+	}
 	if c.config.NoBlocks {
 		f.Blocks = nil
 	}
@@ -119,7 +127,9 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 	for _, name := range ownNames {
 		f.ownDatabases = append(f.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
 	}
-	if c.last != nil && slices.Equal(c.last.entries, f.entries) { // no refused module was stored since
+
+	// A refused module cannot be stored, so the withdrawn modules change only with the entries.
+	if c.last != nil && slices.Equal(c.last.entries, f.entries) {
 		f.withdrawn = c.last.withdrawn
 	} else if f.withdrawn, err = c.findWithdrawn(ctx, f.entries); err != nil {
 		return err
@@ -135,7 +145,8 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 
 func isRefused(e private.Entry) bool { return !e.Public && !e.Served }
 
-// findWithdrawn reads all stored module paths, if an entry refuses modules.
+// findWithdrawn returns the stored modules that an entry refuses. If there is such an entry, it
+// reads all stored module paths.
 func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawn, _ error) {
 	if !slices.ContainsFunc(entries, isRefused) {
 		return nil, nil
@@ -147,15 +158,17 @@ func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (fo
 		if err != nil || len(page) == 0 {
 			return found, err
 		}
-		for _, after = range page {
-			if e := c.config.Private.Of(after); e == nil || !isRefused(*e) {
+
+		for _, path := range page {
+			if e := c.config.Private.Of(path); e == nil || !isRefused(*e) {
 				continue
 			}
-			public, _, err := stored.PublicVersions(ctx, after)
+			public, _, err := stored.PublicVersions(ctx, path)
 			if err != nil {
 				return nil, err
 			}
-			found = append(found, withdrawn{after, len(public) > 0})
+			found = append(found, withdrawn{path, len(public) > 0})
 		}
+		after = page[len(page)-1]
 	}
 }

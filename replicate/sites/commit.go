@@ -15,26 +15,27 @@ import (
 )
 
 const (
-	commitTimeout = time.Minute // for one attempt; the next one goes on with the remaining commands
-	maxAttempts   = 5           // while other nodes commit the same rules
-	parallel      = 32          // commands that are proposed together share an entry of the log
+	commitTimeout = time.Minute // bounds one call of commit; the next call continues the work
+	maxAttempts   = 5           // an attempt fails if another node commits the same rules meanwhile
+	parallel      = 32          // commands that are proposed at once, so that they share a log entry
 )
 
 // step proposes one command.
 type step func(context.Context) error
 
-// commit makes the catalog agree with the held rules. Any number of nodes can do so at once.
+// commit makes the catalog agree with the rules in force. Any number of nodes can do so at once.
 func (s *Site) commit(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	select {
-	case s.committing <- struct{}{}:
-		defer func() { <-s.committing }()
-	case <-ctx.Done():
+
+	if !s.committing.Acquire(ctx) {
 		return fmt.Errorf("earlier rules are still being committed: %w", artifact.ErrUnavailable)
 	}
+	defer s.committing.Release()
+
 	for range maxAttempts {
-		if err = s.commitOnce(ctx); !errors.Is(err, artifact.ErrStale) {
+		err = s.commitOnce(ctx)
+		if !errors.Is(err, artifact.ErrStale) {
 			break
 		}
 		if err := s.config.Sync(ctx); err != nil {
@@ -45,8 +46,8 @@ func (s *Site) commit(ctx context.Context) (err error) {
 }
 
 func (s *Site) commitOnce(ctx context.Context) error {
-	// Signed rules are committed before their differences. So if the decisions are read first, they
-	// have nothing of rules that this node does not know, and it undoes nothing of those.
+	// Read the decisions before the signed rules, because nodes commit them in the opposite order.
+	// Then no decision comes from newer rules than this node knows, so it undoes none by mistake.
 	have, _, err := s.config.Replica.Sites.Decisions(ctx)
 	if err != nil {
 		return err
@@ -87,7 +88,8 @@ func (s *Site) commitOnce(ctx context.Context) error {
 // commitStatement commits the signed rules. A link brings a new statement with each poll, and its
 // nonce prevents a replay. So there, a statement about the same rules is not worth an entry.
 func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRules) error {
-	if stored.Digest == a.Digest && a.hasSignerOf(stored.issue) && (a.For != rules.ForBundle || !stored.isOlder(a.issue)) {
+	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.issue)
+	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.issue)) {
 		return nil
 	}
 
@@ -98,8 +100,11 @@ func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRu
 	return s.config.Replica.Sites.AdoptRules(ctx, catalog.AdoptRulesCommand{Adopted: row, Replaces: stored.id})
 }
 
+// removalSteps returns the steps that add the centre's new removals, and undo its former ones.
 func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) {
-	retention, want := s.config.Replica.Retention, a.removals()
+	retention := s.config.Replica.Retention
+	want := a.removals()
+
 	for _, r := range have.Removals {
 		w, wanted := want[r.Module]
 		switch {
@@ -123,8 +128,10 @@ func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) 
 	return steps
 }
 
+// blockSteps returns the steps that add the centre's new blocks, and lift its former ones.
 func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
-	replica, want := s.config.Replica, map[module.Version]artifact.Block{}
+	replica := s.config.Replica
+	want := map[module.Version]artifact.Block{}
 	for _, b := range a.rules.Blocks {
 		want[b.At()] = artifact.Block{Module: b.At(), Time: b.Time, Source: byCentre, Reason: b.Reason}
 	}

@@ -31,7 +31,8 @@ func (b bundled) Findings(path string) (*guard.Findings, error) {
 	}
 
 	f := r.Findings[path]
-	if f != nil && r.Policy.Version > 0 && !b.inForce(r.Policy.Text) { // only commits hold under any policy
+	if f != nil && r.Policy.Version > 0 && !b.inForce(r.Policy.Text) {
+		// The site has another policy. Only the findings about commits do not depend on the policy.
 		f = &guard.Findings{Commits: f.Commits}
 	}
 	return f, r.CheckProtocol()

@@ -12,15 +12,13 @@ import (
 const otherBytes = "the centre has other bytes with the same checksum; the edge fetches them"
 
 // ForgetZip takes the zip out of the manifest of a version, so that other bytes with the same sum
-// can be stored. Only a removal does that for a private version too. If the node stops before the
-// undo, its next commit of the rules makes up for it.
+// can be stored. It removes the version and undoes the removal, because a private zip cannot be
+// dropped. If the node stops in between, its next commit of the rules undoes the removal.
 func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
-	select {
-	case s.committing <- struct{}{}:
-		defer func() { <-s.committing }()
-	case <-ctx.Done():
+	if !s.committing.Acquire(ctx) {
 		return context.Cause(ctx)
 	}
+	defer s.committing.Release()
 
 	retention := s.config.Replica.Retention
 	if err := retention.CheckRemoved(ctx, mv); err != nil {

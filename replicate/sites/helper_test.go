@@ -103,7 +103,7 @@ func openNode(t *testing.T, dir string, link *Link, entries ...private.Entry) *n
 	enforcer := &policy.Enforcer{Facts: policy.Facts{Now: time.Now, Match: n.feeds.Match},
 		Catalog: n.Policies(n.replica.Policies), SetFeeds: n.feeds.Set, FeedChanges: n.feeds.Changes}
 	n.guard = guard.New(guard.Config{Removals: n.Removals(n.replica.Retention), Blocks: n.Blocks(storedBlocks{n.replica.Blocks}),
-		Policy: enforcer})
+		Policy: enforcer, Catalog: unchangingCatalog{}})
 
 	ctx, cancel := context.WithCancel(t.Context())
 	var g sync.WaitGroup
@@ -124,6 +124,11 @@ func (n *node) link() *Link {
 		return body, err
 	}}
 }
+
+// unchangingCatalog has the only method of guard.Catalog that the rules of these tests need.
+type unchangingCatalog struct{ guard.Catalog }
+
+func (unchangingCatalog) ModuleEpoch(string) uint64 { return 0 }
 
 type storedBlocks struct{ replica replicate.Blocks }
 

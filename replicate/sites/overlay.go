@@ -9,10 +9,10 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// The types of this file add the held rules to those that the guard reads from the catalog. So the rules
+// The types of this file add the rules in memory to those that the guard reads from the catalog. So the rules
 // are in force before they are committed, and also while a full disk prevents the commit.
 
-// uncommitted returns the held rules, if the catalog may lack a part of them.
+// uncommitted returns the rules in force if the catalog may lack a part of them, and otherwise nil.
 func (s *Site) uncommitted() *adoption {
 	if !s.pending.Load() {
 		return nil
@@ -76,7 +76,7 @@ func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
 	return all, err
 }
 
-// Policies returns stored, in which the centre's policy is the current one.
+// Policies wraps stored, so that it returns the centre's policy as the current one.
 func (s *Site) Policies(stored policy.Catalog) policy.Catalog { return policies{stored, s} }
 
 type policies struct {
@@ -92,7 +92,9 @@ func (p policies) Policy(ctx context.Context, version int64) (artifact.Policy, e
 	if a == nil || version != 0 || err != nil {
 		return stored, err
 	}
-	next, changed, _ := p.site.nextPolicy(a, stored) // the enforcer refuses all versions for a text that it cannot parse
+
+	// Ignore the error: if the text cannot be parsed, the enforcer refuses all versions.
+	next, changed, _ := p.site.nextPolicy(a, stored)
 	if !changed {
 		return stored, nil
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/remote/rules"
 	"modmirror/replicate"
@@ -29,7 +30,8 @@ type SiteConfig struct {
 	Log     *slog.Logger
 }
 
-// Link connects a site that obeys a centre all the time.
+// Link connects a site with its centre. A site with a Link "obeys": it takes all rules from the
+// centre as they change. A site without one gets rules only from bundles.
 type Link struct {
 	// OpenFeed gets an advisory feed from the centre, by its SHA-256 in hexadecimal.
 	OpenFeed func(ctx context.Context, digest string) (io.ReadCloser, error)
@@ -48,18 +50,18 @@ type Site struct {
 
 	link    atomic.Pointer[Link]     // nil: the site takes rules from bundles only
 	held    atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
-	pending atomic.Bool              // the catalog may lack a part of held; set under mu
-	changes atomic.Uint64            // rises after held or pending has changed
-	failure atomic.Pointer[error]    // of the last attempt to commit; nil: none
+	pending atomic.Bool              // the catalog may lack a part of inForce; set under mu
+	changes atomic.Uint64            // rises after inForce or pending has changed
+	failure atomic.Pointer[error]    // why the last attempt to commit failed, or nil
 
 	mu         sync.Mutex
-	committing chan struct{} // lock; held while commands are proposed
-	wake       chan struct{}
+	committing task.Semaphore // lock; held while commands are proposed
+	wake       task.Signal    // tells Run that there are new rules
 }
 
 // OpenSite returns a Site with the rules that the catalog has. The caller runs [Site.Run].
 func OpenSite(ctx context.Context, c SiteConfig) *Site {
-	s := &Site{config: c, committing: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+	s := &Site{config: c, committing: make(task.Semaphore, 1), wake: task.NewSignal()}
 	if _, err := s.load(ctx); err != nil { // a node with a damaged catalog must start, to be repaired
 		s.failure.Store(&err)
 	}
@@ -84,14 +86,6 @@ func (s *Site) Current() *rules.Rules {
 		return a.rules
 	}
 	return nil
-}
-
-// Statement returns the newest statement about the rules in force. It is zero if there are none.
-func (s *Site) Statement() rules.Statement {
-	if a := s.held.Load(); a != nil {
-		return a.Statement
-	}
-	return rules.Statement{}
 }
 
 // Adopt checks signed rules, and puts them in force. Equal rules may be adopted again. The caller
@@ -170,15 +164,13 @@ func (s *Site) enforce(a *adoption, pending bool) {
 
 	pins := advisory.Pins{Digests: a.rules.Feeds, VulnDB: a.rules.VulnDB}
 	if l := s.link.Load(); l != nil {
-		if pins.Open = l.OpenFeed; l.Changed != nil {
+		pins.Open = l.OpenFeed
+		if l.Changed != nil {
 			l.Changed(a.rules)
 		}
 	}
 	s.config.Feeds.Pin(pins)
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.wake.Notify()
 }
 
 // PutFeed takes an advisory feed that the rules in force name, by its SHA-256 in hexadecimal. The
@@ -188,7 +180,8 @@ func (s *Site) PutFeed(ctx context.Context, digest string, body io.Reader) error
 }
 
 const (
-	// runStep is the pause after each round of Run. An edge changes its catalog with each drop.
+	// runStep is the pause after each round of Run. Without it, each zip that an edge drops would
+	// start a round.
 	runStep = 200 * time.Millisecond
 	// retryAfter is the pause after a failed commit.
 	retryAfter = 2 * time.Second
@@ -209,7 +202,8 @@ func (s *Site) Run(ctx context.Context) {
 				artifact.Sleep(ctx, retryAfter)
 				continue
 			}
-			if seen = epoch; s.held.Load() != nil {
+			seen = epoch
+			if s.held.Load() != nil {
 				artifact.Sleep(ctx, runStep)
 			}
 		}
@@ -235,9 +229,11 @@ func (s *Site) flush(ctx context.Context) {
 	}
 }
 
+// round loads the rules that other nodes have committed, and commits any missing parts.
 func (s *Site) round(ctx context.Context) error {
 	_, err := s.load(ctx)
-	if err == nil && s.held.Load() != nil && (s.pending.Load() || s.obeys()) {
+	mustCommit := s.held.Load() != nil && (s.pending.Load() || s.obeys())
+	if err == nil && mustCommit {
 		err = s.commit(ctx)
 	}
 

@@ -12,15 +12,29 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// rulesFor returns the rules for a reader with these patterns.
+// Rules name modules, and the name of a private module is a secret. So the centre filters its rules
+// for each site, by the read patterns of the site's token. For example, let corp.example.com be
+// private, and let the token read corp.example.com/web. The site then gets the rules about public
+// modules and about corp.example.com/web/ui, but not those about corp.example.com/payroll.
+
+// rulesFor returns the rules for a reader with these read patterns.
 func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
 	v, err := newView(read, f.entries, c.config.Host.IsPrivate)
 	if err != nil {
 		return rules.Rules{}, err
 	}
-	r := rules.Rules{Read: slices.Clone(read), Private: v.entriesOf(f), RequireLogin: c.config.RequireLogin,
-		Databases: c.config.Databases, OwnDatabases: f.ownDatabases, Feeds: f.feeds, VulnDB: f.vulnDB,
-		Removals: v.removalsOf(f)}
+
+	r := rules.Rules{
+		Read:         slices.Clone(read),
+		Private:      v.entriesOf(f),
+		RequireLogin: c.config.RequireLogin,
+		Databases:    c.config.Databases,
+		OwnDatabases: f.ownDatabases,
+		Feeds:        f.feeds,
+		VulnDB:       f.vulnDB,
+		Removals:     v.removalsOf(f),
+	}
+
 	if f.Policy.Version > 0 {
 		r.Policy.Version = f.Policy.Version
 		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.knowsPattern); err != nil {
@@ -37,20 +51,22 @@ func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
 	}
 	for m, o := range f.Ownership {
 		if v.list.IsServed(m.Path) && v.knowsPath(m.Path) {
-			r.Shadowed = append(r.Shadowed, rules.Decision{Module: m.Path, Version: m.Version, Adopted: o == artifact.Adopted})
+			decision := rules.Decision{Module: m.Path, Version: m.Version, Adopted: o == artifact.Adopted}
+			r.Shadowed = append(r.Shadowed, decision)
 		}
 	}
 	return r, nil
 }
 
-// view decides which names a reader may know.
+// view decides which module paths are visible to one reader.
 type view struct {
-	read      []names.Pattern
-	list      *private.List
-	entries   []entry
-	isPrivate func(modulePath string) bool
+	read      []names.Pattern              // the reader's read patterns
+	list      *private.List                // finds the private entry of a path
+	entries   []entry                      // the entries of list
+	isPrivate func(modulePath string) bool // see [Host.IsPrivate]
 }
 
+// entry is a private entry of the configuration, with its compiled pattern.
 type entry struct {
 	private.Entry
 	pattern names.Pattern
@@ -84,10 +100,10 @@ func (v view) knowsPath(modulePath string) bool {
 	return e.Public || e.Served && (e.Anyone || v.hasRight(modulePath))
 }
 
-// knowsPattern reports whether p may match a module that the reader may know. In doubt it reports
-// true, because a site must not lack a rule.
+// knowsPattern reports whether a pattern of the policy may match a visible module. In doubt it
+// reports true, because a site must not lack a rule.
 func (v view) knowsPattern(p names.Pattern) bool {
-	var covering []entry
+	var covering []entry // the private entries that match every path that p matches
 	for _, e := range v.entries {
 		if !e.Public && (p.Narrower(e.pattern) || p.Same(e.pattern)) {
 			covering = append(covering, e)
@@ -96,28 +112,47 @@ func (v view) knowsPattern(p names.Pattern) bool {
 	if len(covering) == 0 {
 		return p.IsGlob() || v.list.IsHidden(p.String()) || v.knowsPath(p.String())
 	}
-	return slices.ContainsFunc(v.entries, func(e entry) bool {
+
+	// p lies within private entries. Look for an entry that makes a part of it visible.
+	for _, e := range v.entries {
 		overridden := slices.ContainsFunc(covering, func(c entry) bool { return c.pattern.Narrower(e.pattern) })
+		if overridden || !e.pattern.MayOverlap(p) {
+			continue // e applies to no path that p matches
+		}
+
 		hasRight := slices.ContainsFunc(v.read, func(r names.Pattern) bool {
 			return r.MayOverlap(p) && r.MayOverlap(e.pattern)
 		})
-		return !overridden && e.pattern.MayOverlap(p) && (e.Public || e.Served && (e.Anyone || hasRight))
-	})
+		readable := e.Served && (e.Anyone || hasRight)
+		if e.Public || readable {
+			return true
+		}
+	}
+	return false
 }
 
-// entriesOf returns the entries for the reader. It gets all served ones, also beyond its right: a
-// site must not take these modules for public ones, and any client can find the patterns by a 401.
+// entriesOf returns the private entries for the reader. They include served entries that it may not
+// read, because a site must not treat these modules as public. That reveals nothing: any client can
+// find their patterns by the status 401.
 func (v view) entriesOf(f facts) (all []private.Entry) {
 	listed := map[string]bool{}
 	add := func(e private.Entry) {
 		if match := strings.ToLower(strings.TrimSuffix(e.Match, "/")); !listed[match] {
-			all, listed[match] = append(all, e), true
+			all = append(all, e)
+			listed[match] = true
 		}
 	}
 
 	for _, e := range f.entries {
 		if !isRefused(e) {
-			add(private.Entry{Match: e.Match, Public: e.Public, Served: e.Served, Anyone: e.Anyone, Git: e.Git, Pages: e.Pages})
+			add(private.Entry{
+				Match:  e.Match,
+				Public: e.Public,
+				Served: e.Served,
+				Anyone: e.Anyone,
+				Git:    e.Git,
+				Pages:  e.Pages,
+			})
 		}
 	}
 	for _, w := range f.withdrawn {
@@ -128,8 +163,9 @@ func (v view) entriesOf(f facts) (all []private.Entry) {
 	return all
 }
 
-// removalsOf returns the removals for the reader. A removal also applies to the alias and the twins
-// of a version. A site may not know these paths, so it gets a removal for each.
+// removalsOf returns the removals for the reader. A private version can have several paths, see
+// [Host.AliasOf] and [private.List.Twins]. A removal applies to all of them. A site may not know
+// that they belong together, so it gets a removal for each path.
 func (v view) removalsOf(f facts) (all []rules.Refusal) {
 	listed := map[string]bool{}
 	add := func(path string, r artifact.Removal) {

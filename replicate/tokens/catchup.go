@@ -8,18 +8,19 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/catalog"
 )
 
 const (
-	syncTimeout = 2 * time.Second       // for one request to the leader, and the entries that it names
-	syncPause   = 20 * time.Millisecond // between two requests, so that guesses cannot flood the leader
+	syncTimeout = 2 * time.Second       // bounds asking the leader for its index, and applying up to it
+	syncPause   = 20 * time.Millisecond // separates these requests, so that guessed tokens cannot flood the leader
 )
 
-// CatchUp is for [auth.Config]. A new personal token or session is no rule that nodes tell each
-// other of. So a node that does not know one first applies all that the leader has committed.
-// Without a leader, it decides by its own catalog.
+// CatchUp is the function that [auth.Config] calls for an unknown credential. Nodes do not announce
+// new personal tokens or sessions in their statuses. So this node first applies all entries that the
+// leader has committed. Without a leader, it decides by its own catalog.
 func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	if !catalog.IsOwnedSecret(credential) {
 		return false, nil
@@ -35,22 +36,21 @@ func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 // rounds lets concurrent callers share calls of sync.
 type rounds struct {
 	sync  func(context.Context) error
-	turn  chan struct{} // a lock; it has an element during a round
-	begun atomic.Uint64 // how many rounds have begun
+	turn  task.Semaphore // held during a round, which is one call of sync
+	begun atomic.Uint64  // how many rounds have begun
 
-	err   error     // guarded by turn; of the last round
-	ended time.Time // guarded by turn
+	err   error     // guarded by lock; the result of the last round
+	ended time.Time // guarded by lock; when the last round ended
 }
 
 // await returns the result of a round that began after the call.
 func (r *rounds) await(ctx context.Context) error {
 	before := r.begun.Load()
-	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
-	case <-ctx.Done():
+	if !r.turn.Acquire(ctx) {
 		return ctx.Err()
 	}
+	defer r.turn.Release()
+
 	if r.begun.Load() > before {
 		return r.err
 	}

@@ -6,17 +6,16 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/progress/metric"
 	"modmirror/replicate/catalog"
 )
 
 const (
-	warnBefore = 7 * 24 * time.Hour  // the expiry of a token in use
-	inUseFor   = 14 * 24 * time.Hour // after its last use, which covers weekly jobs
+	warnBefore = 7 * 24 * time.Hour  // how long before its expiry a token causes a warning
+	inUseFor   = 14 * 24 * time.Hour // how long a token counts as in use; this covers weekly jobs
 	sweepEvery = time.Hour
-	countEvery = time.Minute // at most, unless a token changes: a count reads all tokens
+	countEvery = time.Minute // how long a count is reused if no token changes; counting reads all tokens
 )
 
 // AllTokens reads and sweeps the tokens of all kinds. A replicate.Tokens implements it.
@@ -26,9 +25,10 @@ type AllTokens interface {
 	Sweep(ctx context.Context, now time.Time) error
 }
 
-// Expiry warns before tokens in use expire, and removes expired ones. It is a
-// [prometheus.Collector].
+// Expiry warns before tokens in use expire, and removes expired ones.
 type Expiry struct {
+	metric.Set // the numbers of valid and of expiring tokens
+
 	catalog  AllTokens
 	usedHere func(id string) bool
 	log      *slog.Logger
@@ -47,7 +47,9 @@ type census struct {
 
 // NewExpiry returns an Expiry. usedHere reports a use that the catalog does not have yet.
 func NewExpiry(c AllTokens, usedHere func(id string) bool, log *slog.Logger) *Expiry {
-	return &Expiry{catalog: c, usedHere: usedHere, log: log}
+	e := &Expiry{catalog: c, usedHere: usedHere, log: log}
+	e.declareMetrics()
+	return e
 }
 
 // Run sweeps every hour, until ctx ends.
@@ -68,33 +70,31 @@ func expiresSoon(t catalog.Token, now time.Time) bool {
 	return t.Kind != catalog.Session && !t.Expired(now) && t.Expired(now.Add(warnBefore))
 }
 
-var (
-	descValid = prometheus.NewDesc("modmirror_tokens_valid",
-		"Tokens and sessions that have not expired.", []string{"kind"}, nil)
-	descExpiring = prometheus.NewDesc("modmirror_tokens_expiring",
-		"Tokens that were used in the last 14 days and expire within 7 days.", []string{"kind"}, nil)
-)
+func (e *Expiry) declareMetrics() {
+	counts := metric.OnScrape(&e.Set, func() (census, bool) { return e.count(time.Now()), true })
 
-// Describe implements [prometheus.Collector].
-func (e *Expiry) Describe(to chan<- *prometheus.Desc) {
-	to <- descValid
-	to <- descExpiring
+	counts.Gauges("modmirror_tokens_valid", "Tokens and sessions that have not expired.", []string{"kind"},
+		func(c census, emit metric.Emit) {
+			for kind, n := range c.valid {
+				emit(float64(n), catalog.TokenKind(kind).String())
+			}
+		})
+	counts.Gauges("modmirror_tokens_expiring", "Tokens that were used in the last 14 days and expire within 7 days.",
+		[]string{"kind"}, e.emitExpiring)
 }
 
-// Collect implements [prometheus.Collector].
-func (e *Expiry) Collect(to chan<- prometheus.Metric) {
+func (e *Expiry) emitExpiring(c census, emit metric.Emit) {
 	now := time.Now()
-	c := e.count(now)
 	var expiring [len(c.valid)]int
 	for _, t := range c.soon {
 		if e.Warns(t, now) {
 			expiring[t.Kind]++
 		}
 	}
-	for kind := range catalog.TokenKind(len(c.valid)) {
-		to <- prometheus.MustNewConstMetric(descValid, prometheus.GaugeValue, float64(c.valid[kind]), kind.String())
+
+	for kind := range catalog.TokenKind(len(expiring)) {
 		if kind != catalog.Session {
-			to <- prometheus.MustNewConstMetric(descExpiring, prometheus.GaugeValue, float64(expiring[kind]), kind.String())
+			emit(float64(expiring[kind]), kind.String())
 		}
 	}
 }
@@ -108,14 +108,17 @@ func (e *Expiry) count(now time.Time) census {
 	if c.changes == e.last.changes && now.Sub(e.last.at) < countEvery {
 		return e.last
 	}
-	if err := e.catalog.EachToken(context.Background(), func(t catalog.Token) {
+
+	err := e.catalog.EachToken(context.Background(), func(t catalog.Token) {
 		if !t.Expired(now) {
 			c.valid[t.Kind]++
 		}
-		if t.Read = nil; expiresSoon(t, now) {
+		if expiresSoon(t, now) {
+			t.Read = nil // the patterns can be large, and are not needed
 			c.soon = append(c.soon, t)
 		}
-	}); err == nil {
+	})
+	if err == nil {
 		e.last = c
 	}
 	return e.last

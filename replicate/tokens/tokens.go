@@ -22,12 +22,13 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
+	"modmirror/mirror/base/fairshare/task"
 	"modmirror/replicate/catalog"
 )
 
 // Default lifetimes.
 const (
-	DefaultLifetime = 30 * 24 * time.Hour // of a personal token
+	DefaultLifetime = 30 * 24 * time.Hour // applies to personal tokens
 	DefaultMax      = 90 * 24 * time.Hour
 	DefaultSession  = 12 * time.Hour
 )
@@ -69,7 +70,7 @@ func New(c Config) *Tokens {
 	c.Max = cmp.Or(c.Max, DefaultMax)
 	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	return &Tokens{config: c, rounds: rounds{sync: c.Sync, turn: make(chan struct{}, 1)}}
+	return &Tokens{config: c, rounds: rounds{sync: c.Sync, turn: make(task.Semaphore, 1)}}
 }
 
 // Lifetimes returns the default and the longest lifetime of a personal token, and that of a session.
@@ -77,10 +78,20 @@ func (s *Tokens) Lifetimes() (standard, longest, session time.Duration) {
 	return min(DefaultLifetime, s.config.Max), s.config.Max, s.config.Session
 }
 
-// ReaderOf returns the reader that has a token.
+// ReaderOf returns the identity and the rights of a client that presents t.
 func ReaderOf(t catalog.Token) auth.Reader {
-	return auth.Reader{Name: t.Holder(), Person: t.Person(), Session: t.Kind == catalog.Session,
-		Read: t.Read, Admin: t.Admin, Edge: t.Edge, Expires: t.Expires, Used: t.Used, Token: t.ID(), Hash: t.Hash}
+	return auth.Reader{
+		Name:    t.Holder(),
+		Person:  t.Person(),
+		Session: t.Kind == catalog.Session,
+		Read:    t.Read,
+		Admin:   t.Admin,
+		Edge:    t.Edge,
+		Expires: t.Expires,
+		Used:    t.Used,
+		Token:   t.ID(),
+		Hash:    t.Hash,
+	}
 }
 
 // Current returns t with the rights that it has under this node's sign-in rules. If these no longer
@@ -109,7 +120,8 @@ type Identity struct {
 func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret string, t catalog.Token, err error) {
 	secret, hash := catalog.NewSessionSecret()
 	t = newToken(catalog.Session, hash, label, s.config.Session)
-	t.Owner, t.Admin = catalog.OwnerOf(catalog.PersonName(id.Name)), id.Admin
+	t.Owner = catalog.OwnerOf(catalog.PersonName(id.Name))
+	t.Admin = id.Admin
 	t.Read = slices.Compact(slices.Sorted(slices.Values(id.Read)))
 	t.Claims = id.Claims
 
@@ -180,7 +192,8 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	t, err := s.config.Catalog.TokenByID(ctx, c.Token.ID())
 	if errors.Is(err, fs.ErrNotExist) {
 		return t, refuse("the new token was revoked at once")
-	} else if err != nil {
+	}
+	if err != nil {
 		return t, err
 	}
 	s.config.Log.Info("a token is issued", "kind", t.Kind.String(), "owner", t.Owner, "id", t.ID(), "admin", t.Admin,
@@ -205,19 +218,9 @@ func explain(err error, consequence string) error {
 	return err
 }
 
-// ByHash returns the personal token whose secret has a hash. The error matches [fs.ErrNotExist] if
-// this node has none.
-func (s *Tokens) ByHash(ctx context.Context, hash [sha256.Size]byte) (catalog.Token, error) {
-	t, err := s.config.Catalog.TokenByID(ctx, catalog.HashID(hash))
-	if err == nil && (t.Hash != hash || t.Kind != catalog.Personal) {
-		return catalog.Token{}, fmt.Errorf("token: %w", fs.ErrNotExist)
-	}
-	return t, err
-}
-
 // List returns the personal tokens and sessions of r's owner, oldest first.
 func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, error) {
-	if r.Token == "" { // the name of a JWT comes from its issuer, and owns nothing
+	if r.Token == "" { // a JWT owns no tokens, whatever name its issuer gave it
 		return nil, nil
 	}
 	all, err := s.config.Catalog.OwnedTokens(ctx, r.Name)
