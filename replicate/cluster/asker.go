@@ -34,11 +34,12 @@ type Asker struct {
 	isPrivate  func(modulePath string) bool // nil: no module is private
 	log        *slog.Logger
 
-	bad atomic.Int64 // counts answers that were malformed, or did not match the request
+	badAnswers atomic.Int64 // counts answers that were malformed, or did not match the request
 }
 
 // ErrNoFetcher means that this node has no upstream access, and no node with access answered.
-var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream), and no other node can fetch for it now: %w", artifact.ErrUnavailable)
+var ErrNoFetcher = fmt.Errorf("this node has no upstream access (--no-upstream), and no other node can fetch for it now: %w",
+	artifact.ErrUnavailable)
 
 // NoUpstream is the upstream of a node without upstream access. Its errors lead to 503, whereas a
 // node with --offline answers as if only the stored modules existed.
@@ -69,8 +70,8 @@ type request struct {
 	Private  bool   `json:"private,omitempty"`  // the module is private at the node that asks
 }
 
-// told is artifact.Answer in JSON.
-type told struct {
+// queryAnswer is artifact.Answer in JSON.
+type queryAnswer struct {
 	Body []byte        `json:"body"`
 	Age  time.Duration `json:"age"`
 }
@@ -93,7 +94,8 @@ type reply[T any] struct {
 
 // Resolve asks the owner to fetch an artifact, and returns the committed manifest. If ok is false,
 // the caller must fetch it itself.
-func (a *Asker) Resolve(ctx context.Context, mv module.Version, k artifact.Kind) (man artifact.Manifest, ok bool, err error) {
+func (a *Asker) Resolve(ctx context.Context, mv module.Version,
+	k artifact.Kind) (man artifact.Manifest, ok bool, err error) {
 	parse := func(_ peer.Member, b []byte) (m artifact.Manifest, err error) {
 		if err := m.UnmarshalBinary(b); err != nil {
 			return m, fmt.Errorf("malformed manifest: %w", err)
@@ -131,7 +133,7 @@ func queryQuestion(op artifact.Op, path, query string) question[artifact.Answer]
 }
 
 func parseQueryAnswer(from peer.Member, b []byte) (artifact.Answer, error) {
-	var answer told
+	var answer queryAnswer
 	if err := json.Unmarshal(b, &answer); err != nil {
 		return artifact.Answer{}, err
 	}
@@ -192,8 +194,9 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			if err == nil {
 				return reply[T]{value: v, ok: true}, nil
 			}
-			a.bad.Add(1)
-			a.log.Error("invalid response from a node; trying the next", "node", m.Name, "id", m.ID, "address", m.Address, "key", q.key, "err", err)
+			a.badAnswers.Add(1)
+			a.log.Error("invalid response from a node; trying the next",
+				"node", m.Name, "id", m.ID, "address", m.Address, "key", q.key, "err", err)
 			continue
 		}
 
@@ -203,7 +206,8 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			if len(specific) == maxNodeSpecific {
 				return reply[T]{ok: true, err: joinNodeSpecific(specific)}, nil
 			}
-			a.log.Warn("a node has a problem with its upstream access; trying the next", "node", m.Name, "key", q.key, "err", err)
+			a.log.Warn("a node has a problem with its upstream access; trying the next",
+				"node", m.Name, "key", q.key, "err", err)
 			continue
 		}
 		if answered && a.mayDiffer(err) {
@@ -239,7 +243,8 @@ func (a *Asker) mayDiffer(err error) bool {
 }
 
 // askOne sends a request to one candidate for key. answered is as in [ReadAnswer].
-func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string, body []byte) (answer []byte, answered bool, err error) {
+func (a *Asker) askOne(ctx context.Context, m peer.Member, key, path string,
+	body []byte) (answer []byte, answered bool, err error) {
 	ctx, cancel := a.owners.whileOwner(ctx, m, key)
 	defer cancel()
 

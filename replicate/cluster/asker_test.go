@@ -61,7 +61,7 @@ func (g *ownerRig) tell(t Ranking) (string, bool, error) {
 }
 
 func saying(body string) func() (any, error) {
-	return func() (any, error) { return told{Body: []byte(body)}, nil }
+	return func() (any, error) { return queryAnswer{Body: []byte(body)}, nil }
 }
 
 func refusing(err error) func() (any, error) { return func() (any, error) { return nil, err } }
@@ -113,7 +113,7 @@ func TestAskInTurn(t *testing.T) {
 			t.Errorf("%s: asked %q, want %q", test.name, g.asked, test.asked)
 		}
 	}
-	if n := g.asker.bad.Load(); n != 1 {
+	if n := g.asker.badAnswers.Load(); n != 1 {
 		t.Errorf("%d answers were none", n)
 	}
 }

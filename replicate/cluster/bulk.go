@@ -24,7 +24,8 @@ const (
 // this node is its relay, it asks the nearest node of another zone. It calls take with each
 // response and the indexes in refs that were requested. Without any peer, the error matches
 // [errors.ErrUnsupported].
-func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([]int, io.Reader, string) artifact.BulkTaken) error {
+func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
+	take func([]int, io.Reader, string) artifact.BulkTaken) error {
 	b := &bulkFetch{Puller: f, refs: refs, take: take, sources: f.bulkSources(refs)}
 	left := make([]int, len(refs))
 	for i := range left {
@@ -105,14 +106,14 @@ func (b *bulkFetch) round(ctx context.Context, indexes []int, round int) []int {
 	b.left = nil
 	var wg sync.WaitGroup
 	for id, part := range parts {
-		wg.Go(func() { b.from(ctx, members[id], part) })
+		wg.Go(func() { b.pullFrom(ctx, members[id], part) })
 	}
 	wg.Wait()
 	return b.left
 }
 
-// from pulls the blobs with the indexes in part from m, in one request.
-func (b *bulkFetch) from(ctx context.Context, m peer.Member, part []int) {
+// pullFrom pulls the blobs with the indexes in part from m, in one request.
+func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 	far := m.Zone != b.raft.Members.Zone
 	background := artifact.NewBackground()
 	if far {
@@ -202,7 +203,7 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 	out := &trackedWriter{w: w}
 	switch err := s.mirror.GiveBulk(r.Context(), refs, out); {
 	case err == nil:
-	case !out.any:
+	case !out.begun:
 		SendError(w, err)
 	default: // abort, so that the peer does not take the response as complete
 		s.puller.log.Info("a bulk transfer to a node broke off", "node", peer.From(r).Name, "err", err)
@@ -212,11 +213,11 @@ func (s *server) sendBulk(w http.ResponseWriter, r *http.Request) {
 
 // trackedWriter records whether the response has begun.
 type trackedWriter struct {
-	w   io.Writer
-	any bool
+	w     io.Writer
+	begun bool
 }
 
 func (b *trackedWriter) Write(p []byte) (int, error) {
-	b.any = true
+	b.begun = true
 	return b.w.Write(p)
 }

@@ -77,12 +77,12 @@ type Freshness struct {
 	settled atomic.Bool // all peers were asked for their status, and none has newer rules
 
 	mu      sync.Mutex
-	applied uint64           // guarded by mu; the log index at which own was read
-	own     Rules            // guarded by mu
-	rows    int64            // guarded by mu; the number of the last audit row at applied
-	ahead   map[string]ahead // guarded by mu; by the id of the node
-	began   time.Time        // guarded by mu; time of the first request
-	asked   bool             // guarded by mu; the first round is over
+	applied uint64                // guarded by mu; the log index at which own was read
+	own     Rules                 // guarded by mu
+	rows    int64                 // guarded by mu; the number of the last audit row at applied
+	ahead   map[string]newerRules // guarded by mu; by the id of the node
+	began   time.Time             // guarded by mu; time of the first request
+	asked   bool                  // guarded by mu; the first round is over
 }
 
 // Audited is the catalog of this node. A replicate.Reader implements it.
@@ -92,8 +92,8 @@ type Audited interface {
 	Wake() <-chan struct{}
 }
 
-// ahead is the report of a peer that has newer rules.
-type ahead struct {
+// newerRules is the report of a peer that has newer rules.
+type newerRules struct {
 	rules Rules
 	heard time.Time
 	first int64     // the peer's last audit row when this node fell behind
@@ -158,7 +158,7 @@ func (f *Freshness) observe(s *Status) {
 	}
 
 	if f.ahead == nil {
-		f.ahead = map[string]ahead{}
+		f.ahead = map[string]newerRules{}
 	}
 	f.ahead[s.ID] = a
 	f.settled.Store(false)

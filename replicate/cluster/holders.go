@@ -52,8 +52,8 @@ const maxHolds = 256
 // holdsWait bounds the wait for all answers together.
 const holdsWait = 2 * time.Second
 
-// holding is the state of the search for one version.
-type holding struct {
+// holderSearch is the state of the search for one version.
+type holderSearch struct {
 	seq     int64 // seq of the version's last change
 	blobs   []artifact.Ref
 	holders []Holder // in the order of the view's members; nil: version not published
@@ -62,7 +62,7 @@ type holding struct {
 // Of returns one Holder per member of v for each of mods, or nil for an unpublished version. It
 // waits at most holdsWait, and asks each member about at most maxHolds blobs.
 func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Holder, error) {
-	all := make([]holding, len(mods))
+	all := make([]holderSearch, len(mods))
 	for i, mod := range mods {
 		var err error
 		all[i], err = h.published(ctx, mod)
@@ -93,7 +93,7 @@ func (h *Holders) Of(ctx context.Context, v View, mods []module.Version) ([][]Ho
 }
 
 // published returns the seq and the blobs of a version.
-func (h *Holders) published(ctx context.Context, mod module.Version) (v holding, err error) {
+func (h *Holders) published(ctx context.Context, mod module.Version) (v holderSearch, err error) {
 	man, err := h.catalog.Manifest(ctx, mod)
 	if err != nil {
 		return v, err
@@ -112,7 +112,7 @@ func (h *Holders) published(ctx context.Context, mod module.Version) (v holding,
 }
 
 // fromStatuses fills in the holders from the statuses. For this node, it checks the store.
-func (h *holding) fromStatuses(members []MemberView, self string, has func(artifact.Ref) bool) {
+func (h *holderSearch) fromStatuses(members []MemberView, self string, has func(artifact.Ref) bool) {
 	for _, m := range members {
 		o := Holder{ID: m.ID, Name: m.Name, Zone: m.Zone, Holds: true, Known: true, Cache: m.CacheSize > 0}
 		switch {
@@ -132,7 +132,7 @@ func (h *holding) fromStatuses(members []MemberView, self string, has func(artif
 }
 
 // unknownFor returns the versions whose state on member i is unknown, as many as fit one request.
-func unknownFor(all []holding, i int) (open []*holding) {
+func unknownFor(all []holderSearch, i int) (open []*holderSearch) {
 	blobs := 0
 	for k := range all {
 		h := &all[k]
@@ -149,7 +149,7 @@ func unknownFor(all []holding, i int) (open []*holding) {
 }
 
 // ask asks member i about the versions in open. After an error, their state stays unknown.
-func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holding) {
+func (h *Holders) ask(ctx context.Context, m MemberView, i int, open []*holderSearch) {
 	var blobs []artifact.Ref
 	for _, v := range open {
 		blobs = append(blobs, v.blobs...)

@@ -38,7 +38,7 @@ func TestJudgeHolders(t *testing.T) {
 		"it never said anything":              {MemberView{}, 1, "not known"},
 		"it is this node":                     {MemberView{ID: "SELF", Seen: at, Alive: true, Seq: 10, Blobs: 10}, 1, "does not"}, // it checks its own store
 	} {
-		h := holding{seq: 5, blobs: []artifact.Ref{zip, zip}[:test.blobs]}
+		h := holderSearch{seq: 5, blobs: []artifact.Ref{zip, zip}[:test.blobs]}
 		h.fromStatuses([]MemberView{test.member}, "SELF", func(artifact.Ref) bool { return false })
 		got := map[Holder]string{{ID: test.member.ID, Holds: true, Known: true}: "holds", {ID: test.member.ID, Known: true}: "does not", {ID: test.member.ID}: "not known"}[h.holders[0]]
 		if got != test.want {
@@ -112,7 +112,7 @@ func TestAskHolders(t *testing.T) {
 // One request names at most maxHolds blobs.
 func TestHoldsIsBounded(t *testing.T) {
 	many := make([]artifact.Ref, maxHolds/2+1)
-	all := []holding{{seq: 5, blobs: many}, {seq: 5, blobs: many}}
+	all := []holderSearch{{seq: 5, blobs: many}, {seq: 5, blobs: many}}
 	for i := range all {
 		all[i].fromStatuses([]MemberView{{Seen: time.Now(), Alive: true, Seq: 10}}, "self", nil)
 	}

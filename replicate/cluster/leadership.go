@@ -97,7 +97,8 @@ func (c *Cluster) checkFitToLead() error {
 // yieldTo tries once to hand the leadership to another voter, and logs a failure.
 func (c *Cluster) yieldTo(ctx context.Context, to peer.Member, why error) {
 	replica, log := c.config.Replica, c.config.Log
-	log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over", "to", to.Name, "err", why)
+	log.Warn("this node leads and cannot take new artifacts, or only slowly: it hands the leadership over",
+		"to", to.Name, "err", why)
 
 	transfer, cancel := context.WithTimeout(ctx, time.Second)
 	err := replica.Handover.Transfer(transfer, to.ID)

@@ -11,8 +11,9 @@ import (
 	"modmirror/replicate/peer"
 )
 
-// linkPatience is how long a link must be broken before it is reported. When a peer stops or returns,
-// the nodes notice it a few seconds apart. Replacing a reset connection takes less than that.
+// linkPatience is how long a link must be broken before it is reported. When a peer stops or
+// returns, the nodes notice it a few seconds apart. Replacing a reset connection takes less than
+// that.
 const linkPatience = 10 * time.Second
 
 // links finds the members that run, and that this node cannot reach. To all other nodes, both ends
@@ -52,14 +53,14 @@ func (l *links) poll(now time.Time) {
 	for _, s := range all {
 		reaches := func(o Status) bool { return o.Unreached != nil && !slices.Contains(o.Unreached, s.ID) }
 		if !s.Healthy && slices.ContainsFunc(statuses, reaches) {
-			disputed[s.ID] = earliest(l.disputed[s.ID], now)
+			disputed[s.ID] = sinceOrNow(l.disputed[s.ID], now)
 		}
 	}
 	l.disputed = disputed
 
 	complaints := slices.DeleteFunc(statuses, func(o Status) bool { return !slices.Contains(o.Unreached, self) })
 	if len(complaints) > len(all)/2 {
-		l.unreached = earliest(l.unreached, now)
+		l.unreached = sinceOrNow(l.unreached, now)
 	} else {
 		l.unreached = time.Time{}
 	}
@@ -67,8 +68,8 @@ func (l *links) poll(now time.Time) {
 	l.logChanges(all, now)
 }
 
-// earliest returns since, or now if since is zero.
-func earliest(since, now time.Time) time.Time {
+// sinceOrNow returns since, or now if since is zero.
+func sinceOrNow(since, now time.Time) time.Time {
 	if since.IsZero() {
 		return now
 	}

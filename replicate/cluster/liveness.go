@@ -92,7 +92,8 @@ func (l *RaftLog) probe(ctx context.Context, addr string, log *slog.Logger) {
 
 	for _, m := range l.Members.Others() {
 		if m.ID == there.Node && m.Address != there.Address {
-			log.Info("a member of the cluster has a new address", "node", there.Name, "was", m.Address, "is", there.Address)
+			log.Info("a member of the cluster has a new address",
+				"node", there.Name, "was", m.Address, "is", there.Address)
 			l.Replica.Table.Found(m.ID, there.Address)
 		}
 	}

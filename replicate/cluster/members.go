@@ -25,13 +25,15 @@ type Members struct {
 	pinnedUntil atomic.Pointer[time.Time] // see PinLeader; nil: never pinned here
 }
 
-// Nodes is the node table of the catalog, with votes and leader from Raft. See [replicate.NodeTable].
+// Nodes is the node table of the catalog, with votes and leader from Raft. See
+// [replicate.NodeTable].
 type Nodes interface {
 	ID() string // returns the ID of this node
 	Peers(ctx context.Context) ([]catalog.Peer, error)
 }
 
-// Table has the last answer of each other member. Its Parse is [ParseStatus]. A *[peer.Table] implements it.
+// Table has the last answer of each other member. Its Parse is [ParseStatus]. A *[peer.Table]
+// implements it.
 type Table interface {
 	Get(id string) (peer.Seen, bool)
 	All() []peer.Seen
@@ -74,7 +76,8 @@ func (m *Members) Others() (out []peer.Member) {
 	return out
 }
 
-// Leader returns the member that leads. ok is false if none is known, or if it has not registered its address yet.
+// Leader returns the member that leads. ok is false if none is known, or if it has not registered
+// its address yet.
 func (m *Members) Leader() (leader peer.Member, ok bool) {
 	for _, p := range m.peers() {
 		if p.Leader {
@@ -157,11 +160,11 @@ func (m *Members) LastStatus(id string) (s Status, seen peer.Seen, ok bool) {
 	if seen, ok = m.Seen(id); !ok {
 		return Status{}, seen, false
 	}
-	said, ok := seen.Parsed.(*Status)
-	if !ok || said == nil || said.ID != id {
+	status, ok := seen.Parsed.(*Status)
+	if !ok || status == nil || status.ID != id {
 		return Status{}, seen, false
 	}
-	return *said, seen, true
+	return *status, seen, true
 }
 
 // Reachable returns the last statuses of the other members that answer.

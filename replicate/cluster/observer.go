@@ -71,7 +71,8 @@ func (o *Observer) markNow(ctx context.Context) Mark {
 	}
 }
 
-// firstDated is earlier than all real change times. Changes of feature level 1 have a time near 1970.
+// firstDated is earlier than all real change times. Changes of feature level 1 have a time near
+// 1970.
 var firstDated = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // timeAt returns the commit time of a leaf by the leader's clock, or zero if it is unknown.

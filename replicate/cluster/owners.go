@@ -72,17 +72,17 @@ func (t *Owners) Of(key string) Ranking {
 
 // rank implements [Owners.Of]. others must be reachable.
 func rank(key string, self candidate, others []candidate) Ranking {
-	var fetchers, silent []peer.Member
+	var fetchers, lastResorts []peer.Member
 	for _, c := range append([]candidate{self}, others...) {
 		switch {
 		case c.fetches:
 			fetchers = append(fetchers, c.Member)
 		case c.lastResort:
-			silent = append(silent, c.Member)
+			lastResorts = append(lastResorts, c.Member)
 		}
 	}
 	if len(fetchers) == 0 { // there is no better node
-		fetchers = silent
+		fetchers = lastResorts
 	}
 
 	order := peer.Owner(key, fetchers)

@@ -38,9 +38,11 @@ func (s *server) readRequest(r *http.Request) (q request, err error) {
 
 	switch here := s.isPrivate != nil && s.isPrivate(q.Module); {
 	case q.Private && !here:
-		return q, fmt.Errorf("this node's configuration has no private entry for the module; give all nodes the same entries: %w", artifact.ErrUnavailable)
+		return q, fmt.Errorf("this node's configuration has no private entry for the module; give all nodes the same entries: %w",
+			artifact.ErrUnavailable)
 	case !q.Private && here:
-		return q, fmt.Errorf("the module is private on this node, but not on the requesting node: %w", artifact.ErrPolicy)
+		return q, fmt.Errorf("the module is private on this node, but not on the requesting node: %w",
+			artifact.ErrPolicy)
 	}
 	return q, nil
 }

@@ -57,7 +57,7 @@ func TestPrivateNamesAmongNodes(t *testing.T) {
 		m := &telling{}
 		s := &server{mirror: m, isPrivate: func(string) bool { return test.here }}
 		l := g.open("OWNER")
-		l.Handle("POST /v1/ask", Answering(func(r *http.Request) (any, error) { return s.tell(r) }))
+		l.Handle("POST /v1/ask", Answering(func(r *http.Request) (any, error) { return s.answerQuery(r) }))
 		r := askOwners(t.Context(), g.asker, queryQuestion(artifact.OpList, "example.com/m", ""), Ranking{Ahead: []peer.Member{{ID: "OWNER", Name: "OWNER", Address: l.Self().Address}}})
 		if said := errors.Join(r.err); !errors.Is(said, test.err) || (said == nil) != (test.err == nil) || m.asked != test.asked {
 			t.Errorf("%s: %v after %d questions, want %v after %d", test.name, said, m.asked, test.err, test.asked)

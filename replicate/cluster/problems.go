@@ -17,8 +17,8 @@ type Problem struct {
 	Text string `json:"text"` // the fault, and the remedy
 }
 
-// reported returns the problems of reachable members. Equal problems are listed once.
-func reported(v View) (out []string) {
+// reportedProblems returns the problems of reachable members. Equal problems are listed once.
+func reportedProblems(v View) (out []string) {
 	names := map[string][]string{}
 	for _, m := range v.Nodes {
 		if !m.Alive {
@@ -41,7 +41,8 @@ func reported(v View) (out []string) {
 	return out
 }
 
-// zoneRisks names the zones whose loss would stop commits. There are none in a cluster with one zone, or with --voters 1.
+// zoneRisks names the zones whose loss would stop commits. There are none in a cluster with one
+// zone, or with --voters 1.
 func zoneRisks(v View) (out []string) {
 	members, voters := map[string]bool{}, map[string]int{}
 	for _, m := range v.Nodes {
@@ -57,7 +58,8 @@ func zoneRisks(v View) (out []string) {
 	q := v.Quorum()
 	for _, zone := range slices.Sorted(maps.Keys(voters)) {
 		if q.Voters-voters[zone] < q.needed() {
-			out = append(out, fmt.Sprintf("zone %s has %d of %s: its loss stops commits", cmp.Or(zone, "(none)"), voters[zone], artifact.Count(q.Voters, "voter")))
+			out = append(out, fmt.Sprintf("zone %s has %d of %s: its loss stops commits",
+				cmp.Or(zone, "(none)"), voters[zone], artifact.Count(q.Voters, "voter")))
 		}
 	}
 	return out
@@ -73,7 +75,8 @@ func clockProblem(catalog, now time.Time) string {
 	if ahead <= clockSlack {
 		return ""
 	}
-	return fmt.Sprintf("the newest time of the catalog, %s, is %s ahead of this node's clock: set the clocks of all nodes", catalog.Format(time.RFC3339), ahead)
+	return fmt.Sprintf("the newest time of the catalog, %s, is %s ahead of this node's clock: set the clocks of all nodes",
+		catalog.Format(time.RFC3339), ahead)
 }
 
 // problems returns the messages for the operator.
@@ -92,7 +95,8 @@ func problems(v View) (out []string) {
 		case health == Unreachable:
 			out = append(out, fmt.Sprintf("%s does not answer: %s", m.Name, m.Error))
 		case m.Roots == RootsDiffer:
-			out = append(out, fmt.Sprintf("%s has a different catalog than %s: their roots differ at the same change", m.Name, v.NameOf(v.From)))
+			out = append(out, fmt.Sprintf("%s has a different catalog than %s: their roots differ at the same change",
+				m.Name, v.NameOf(v.From)))
 		case health == NotReady:
 			out = append(out, fmt.Sprintf("%s: %s", m.Name, m.Ready))
 		case health == ReadOnly:
@@ -103,15 +107,17 @@ func problems(v View) (out []string) {
 			out = append(out, fmt.Sprintf("%s does not fetch, its upstream is silent: %s", m.Name, m.Silent))
 		}
 		if m.Alive && m.MissingFor != nil && *m.MissingFor > longBehind {
-			out = append(out, fmt.Sprintf("%s lacks %s since %s", m.Name, artifact.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
+			out = append(out, fmt.Sprintf("%s lacks %s since %s",
+				m.Name, artifact.Count(m.Missing, "blob"), Roughly(*m.MissingFor)))
 		}
 	}
-	out = append(out, reported(v)...)
+	out = append(out, reportedProblems(v)...)
 
 	for _, z := range v.Zones {
 		known := v.Leader != "" && z.Alive > 0 && !z.Complete.IsZero()
 		if known && v.At.Sub(z.Complete) > longBehind {
-			out = append(out, fmt.Sprintf("zone %s is complete only through %s", cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))
+			out = append(out, fmt.Sprintf("zone %s is complete only through %s",
+				cmp.Or(z.Zone, "-"), z.Complete.Format(time.RFC3339)))
 		}
 	}
 	return out

@@ -93,7 +93,8 @@ func (s *Spreader) sendTiles(ctx context.Context, man artifact.Manifest, tiles f
 	var errs []error
 	for held := 0; held < need; {
 		if len(targets)-len(errs) < need {
-			return fmt.Errorf("the proof of %s is on the disks of too few voters: %w: %w", man.Module, errors.Join(errs...), artifact.ErrNoQuorum)
+			return fmt.Errorf("the proof of %s is on the disks of too few voters: %w: %w",
+				man.Module, errors.Join(errs...), artifact.ErrNoQuorum)
 		}
 		select {
 		case err := <-outcomes:

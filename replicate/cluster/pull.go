@@ -53,7 +53,8 @@ func (f *Puller) Arriving() int { return f.arrivals.count() }
 // Fetch pulls a blob from a peer, and passes its bytes to accept. If the peer fails or accept
 // refuses the bytes, it tries the next peer. If the blob arrives in another way meanwhile, Fetch
 // succeeds without calling accept.
-func (f *Puller) Fetch(ctx context.Context, w artifact.Want, accept func(body io.Reader, size int64, source string) error) error {
+func (f *Puller) Fetch(ctx context.Context, w artifact.Want,
+	accept func(body io.Reader, size int64, source string) error) error {
 	g := &pull{Puller: f, want: w, accept: accept, lacking: true}
 	return g.run(ctx, f.raft.Members.Neighbours(f.writable() == nil).Route(w.Ref.Digest))
 }
@@ -105,8 +106,8 @@ func (f *pull) failed() error {
 	return fmt.Errorf("fetch %v from other nodes: %w", f.want.Ref, err)
 }
 
-// note records the error of one peer.
-func (f *pull) note(err error) {
+// recordError records the error of one peer.
+func (f *pull) recordError(err error) {
 	f.lacking = f.lacking && errors.Is(err, fs.ErrNotExist)
 	f.errs = append(f.errs, err)
 }
@@ -119,14 +120,14 @@ func (f *pull) fromSiblings(ctx context.Context, r Route) (done bool, err error)
 	}
 
 	for _, m := range siblings {
-		arriving, err := f.from(ctx, m)
+		arriving, err := f.fromPeer(ctx, m)
 		if err != nil && arriving && f.await(ctx, m, false) == nil {
-			_, err = f.from(ctx, m)
+			_, err = f.fromPeer(ctx, m)
 		}
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.note(err)
+		f.recordError(err)
 	}
 	return false, nil
 }
@@ -143,16 +144,17 @@ func (f *pull) fromRelays(ctx context.Context, r Route) (done bool, err error) {
 			return true, err
 		}
 		if err != nil {
-			f.note(err)
-			f.log.Info("the relay of this zone did not deliver a blob; trying the next", "node", m.Name, "digest", f.want.Ref.Digest, "err", err)
+			f.recordError(err)
+			f.log.Info("the relay of this zone did not deliver a blob; trying the next",
+				"node", m.Name, "digest", f.want.Ref.Digest, "err", err)
 			continue
 		}
 
-		_, err = f.from(ctx, m)
+		_, err = f.fromPeer(ctx, m)
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.note(err)
+		f.recordError(err)
 	}
 	return false, nil
 }
@@ -200,11 +202,11 @@ func (f *pull) join(ctx context.Context, a *arrival) error {
 
 func (f *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err error) {
 	for _, m := range from {
-		_, err := f.from(ctx, m)
+		_, err := f.fromPeer(ctx, m)
 		if err == nil || ctx.Err() != nil {
 			return true, err
 		}
-		f.note(err)
+		f.recordError(err)
 	}
 	return false, nil
 }
@@ -212,8 +214,8 @@ func (f *pull) fromEach(ctx context.Context, from []peer.Member) (done bool, err
 // arrivingHeader is set by a node that lacks the requested blob, but is receiving it.
 const arrivingHeader = "Modmirror-Arriving"
 
-// from pulls the blob from one peer. arriving is true if that peer is still receiving it.
-func (f *pull) from(ctx context.Context, m peer.Member) (arriving bool, err error) {
+// fromPeer pulls the blob from one peer. arriving is true if that peer is still receiving it.
+func (f *pull) fromPeer(ctx context.Context, m peer.Member) (arriving bool, err error) {
 	resp, err := do(ctx, f.raft.Link, m, peer.Request{Path: BlobPath(f.want.Ref), Bulk: true})
 	if err != nil {
 		return false, fmt.Errorf("node %s: %w", m.Name, err)
@@ -266,13 +268,13 @@ func (b *wanBody) Pace(ctx context.Context, n int) error {
 	return b.background.Unhurried(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }
 
-// wanCounted counts a blob that is spread from another zone. It never delays, as a commit waits.
-type wanCounted struct {
+// wanCounter counts a blob that is spread from another zone. It never delays, as a commit waits.
+type wanCounter struct {
 	io.Reader
 	limit *WANLimit
 }
 
-func (c *wanCounted) Read(b []byte) (int, error) {
+func (c *wanCounter) Read(b []byte) (int, error) {
 	n, err := c.Reader.Read(b)
 	c.limit.Note(n)
 	return n, err

@@ -174,7 +174,8 @@ func (c *Cluster) Confirm(ctx context.Context) []Unconfirmed {
 }
 
 // awaitMember polls the status of a member until it has applied the log up to index.
-func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64, own json.RawMessage) (applied, answers bool) {
+func (l *RaftLog) awaitMember(ctx context.Context, m peer.Member, index uint64,
+	own json.RawMessage) (applied, answers bool) {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
 		b, err := l.Link.Call(ctx, peer.Request{Node: m.ID, Addr: m.Address, Path: "/v1/status"}, own, maxStatus)
 		s, ok := ParseStatus(b).(*Status)

@@ -27,9 +27,9 @@ const (
 // Older releases do not know "wait", and give up a request after 20 seconds. So without "wait", a
 // relay answers after relayHold at the latest, and the peer asks again.
 const (
-	relayHold  = 5 * time.Second
-	relayQuick = time.Second // a faster "not here" means that the relay makes no progress
-	relayAgain = 12          // the peer gives up after this many fast answers in a row
+	relayHold       = 5 * time.Second
+	relayQuick      = time.Second // a faster "not here" means that the relay makes no progress
+	maxQuickAnswers = 12          // the peer gives up after this many fast answers in a row
 )
 
 // relayRequest is the body of POST /v1/relay. It asks a node of the same zone to pull a blob into
@@ -89,7 +89,7 @@ func (f *pull) askRelay(ctx context.Context, m peer.Member, bring, background bo
 		return err
 	}
 
-	for quick := 0; quick < relayAgain; {
+	for quick := 0; quick < maxQuickAnswers; {
 		asked := time.Now()
 		if here, err := f.askRelayOnce(ctx, m, b); here || err != nil {
 			return err

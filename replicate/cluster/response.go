@@ -117,7 +117,8 @@ func Download(ctx context.Context, l *peer.Link, m peer.Member, path string) (io
 	return resp.Body, nil
 }
 
-// ReadBody returns the body of a request. If it is longer than limit, the error matches [artifact.ErrMalformed].
+// ReadBody returns the body of a request. If it is longer than limit, the error matches
+// [artifact.ErrMalformed].
 func ReadBody(r *http.Request, limit int64) ([]byte, error) {
 	b, err := bounded.ReadAll(r.Body, limit)
 	if bounded.IsTooLarge(err) {

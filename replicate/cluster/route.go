@@ -27,9 +27,9 @@ type Route struct {
 // neighbour is another member, as this node sees it.
 type neighbour struct {
 	peer.Member
-	answers bool // it answered recently, or has not been asked since this node's boot
-	takes   bool // it accepts blobs, as far as this node knows
-	slow    bool // see slowness
+	answers    bool // it answered recently, or has not been asked since this node's boot
+	takesBlobs bool // it accepts blobs, as far as this node knows
+	slow       bool // see slowness
 }
 
 // Neighbours is a snapshot of the other members.
@@ -49,7 +49,7 @@ func (m *Members) Neighbours(takes bool) Neighbours {
 			others[i].answers = o.answers || o.ID == lead.ID
 		}
 	}
-	return Neighbours{neighbour{Member: m.self(), takes: takes}, others}
+	return Neighbours{neighbour{Member: m.self(), takesBlobs: takes}, others}
 }
 
 // Route returns the route of a blob.
@@ -60,12 +60,12 @@ func (m *Members) neighbours() []neighbour {
 	var out []neighbour
 	for _, o := range m.Nearest() {
 		seen, known := m.Seen(o.ID)
-		said, _, heard := m.LastStatus(o.ID)
+		status, _, heard := m.LastStatus(o.ID)
 		out = append(out, neighbour{
-			Member:  o,
-			answers: !known || seen.Healthy || !seen.Asked,
-			takes:   !heard || said.NoBlobs == "" && !said.Draining,
-			slow:    heard && slowness(said, seen) != "",
+			Member:     o,
+			answers:    !known || seen.Healthy || !seen.Asked,
+			takesBlobs: !heard || status.NoBlobs == "" && !status.Draining,
+			slow:       heard && slowness(status, seen) != "",
 		})
 	}
 	return out
@@ -74,7 +74,7 @@ func (m *Members) neighbours() []neighbour {
 // routeAmong implements [Neighbours.Route]. others must be sorted, the nearest first.
 func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route) {
 	var candidates []peer.Member // the nodes that can be a relay
-	if self.takes {
+	if self.takesBlobs {
 		candidates = append(candidates, self.Member)
 	}
 
@@ -87,7 +87,7 @@ func routeAmong(d artifact.Digest, self neighbour, others []neighbour) (r Route)
 		}
 
 		r.Siblings = append(r.Siblings, m.Member)
-		if m.takes {
+		if m.takesBlobs {
 			candidates = append(candidates, m.Member)
 		}
 	}

@@ -120,13 +120,13 @@ func TestRelaysTakeBlobs(t *testing.T) {
 	for i := range 50 {
 		d := artifact.RefOf(fmt.Appendf(nil, "blob %d", i)).Digest
 		full := near("a2")
-		full.takes = false
+		full.takesBlobs = false
 		r := routeAmong(d, near("a1"), append([]neighbour{full}, nears("a3", "b1")...))
 		if strings.Contains(ids(r.Relays), "a2") || !strings.Contains(ids(r.Siblings), "a2") {
 			t.Fatalf("a node without room: siblings %s, relays %s", ids(r.Siblings), ids(r.Relays))
 		}
 		self := near("a1")
-		self.takes = false
+		self.takesBlobs = false
 		if r := routeAmong(d, self, nears("a2", "a3", "b1")); len(r.Relays) != 2 {
 			t.Fatalf("for a node without room: relays %s", ids(r.Relays))
 		}
@@ -136,7 +136,7 @@ func TestRelaysTakeBlobs(t *testing.T) {
 // A blob is spread within the zone first. Each other zone gets one copy before any gets two.
 func TestSpreadOrder(t *testing.T) {
 	full, silent := near("a3"), near("b1")
-	full.takes, silent.answers = false, false
+	full.takesBlobs, silent.answers = false, false
 	slow := near("a2")
 	slow.slow = true
 	for _, test := range []struct {

@@ -31,7 +31,8 @@ type Mirror interface {
 	Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string) error
 	// Relay pulls a blob for another node of the zone, and blocks until it is stored.
 	Relay(ctx context.Context, w artifact.Want) error
-	// OpenBlob opens a blob for a peer. If the blob is missing, the error matches [io/fs.ErrNotExist].
+	// OpenBlob opens a blob for a peer. If the blob is missing, the error matches
+	// [io/fs.ErrNotExist].
 	OpenBlob(ctx context.Context, ref artifact.Ref) (*os.File, error)
 	// GiveBulk writes many blobs for a peer, in the format of package artifact.
 	GiveBulk(ctx context.Context, refs []artifact.Ref, w io.Writer) error
@@ -79,10 +80,10 @@ type server struct {
 }
 
 func (s *server) handle(l *peer.Link) {
-	l.Handle("POST /v1/resolve", s.work(s.forClient(s.resolve)))
-	l.Handle("POST /v1/ask", s.work(s.forClient(s.tell)))
-	l.Handle("POST /v1/sum", s.work(s.lookUp))
-	l.Handle("POST /v1/relay", s.work(s.relay))
+	l.Handle("POST /v1/resolve", s.longRequest(s.forClient(s.resolve)))
+	l.Handle("POST /v1/ask", s.longRequest(s.forClient(s.answerQuery)))
+	l.Handle("POST /v1/sum", s.longRequest(s.lookUp))
+	l.Handle("POST /v1/relay", s.longRequest(s.relay))
 	l.Handle("POST /v1/holds", Answering(func(r *http.Request) (any, error) { return answerHolds(r, s.puller.store) }))
 	l.Handle("POST /v1/hold", Answering(s.hold))
 	l.Handle("POST /v1/hold/{size}", Answering(s.hold))
@@ -97,7 +98,7 @@ const maxStatus = 64 << 10
 
 // AnswerStatus serves this node's status, and passes the status in the request to t. Older
 // releases send none.
-func AnswerStatus(t *peer.Table, say func(context.Context) json.RawMessage) http.Handler {
+func AnswerStatus(t *peer.Table, status func(context.Context) json.RawMessage) http.Handler {
 	return Answering(func(r *http.Request) (any, error) {
 		b, err := ReadBody(r, maxStatus)
 		if err != nil {
@@ -106,7 +107,7 @@ func AnswerStatus(t *peer.Table, say func(context.Context) json.RawMessage) http
 		if len(b) > 0 {
 			t.Heard(peer.From(r).Node, b)
 		}
-		return []byte(say(r.Context())), nil
+		return []byte(status(r.Context())), nil
 	})
 }
 
@@ -117,9 +118,9 @@ func (s *server) forClient(f func(r *http.Request) (any, error)) func(r *http.Re
 	}
 }
 
-// work serves a long request. If f fails while this node is shutting down, the response has no
-// error class, so that the peer tries the next node.
-func (s *server) work(f func(r *http.Request) (any, error)) http.Handler {
+// longRequest serves a long request. If f fails while this node is shutting down, the response has
+// no error class, so that the peer tries the next node.
+func (s *server) longRequest(f func(r *http.Request) (any, error)) http.Handler {
 	return Answering(func(r *http.Request) (any, error) {
 		v, err := f(r)
 		if err != nil && s.mirror.Draining() {
@@ -139,7 +140,7 @@ func (s *server) resolve(r *http.Request) (any, error) {
 		return nil, err
 	}
 
-	w := wanted{module.Version{Path: q.Module, Version: q.Version}, artifact.Kind(q.Kind)}
+	w := awaitedArtifact{module.Version{Path: q.Module, Version: q.Version}, artifact.Kind(q.Kind)}
 	defer s.spreader.addWaiter(w, peer.From(r).Node)()
 	man, err := s.mirror.FetchForPeer(r.Context(), w.Version, w.Kind)
 	if err != nil {
@@ -148,8 +149,8 @@ func (s *server) resolve(r *http.Request) (any, error) {
 	return man.AppendBinary(nil)
 }
 
-// tell answers [Asker.Ask].
-func (s *server) tell(r *http.Request) (any, error) {
+// answerQuery answers [Asker.Ask].
+func (s *server) answerQuery(r *http.Request) (any, error) {
 	q, err := s.readRequest(r)
 	if err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (s *server) tell(r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return told{t.Body, t.Age}, nil
+	return queryAnswer{t.Body, t.Age}, nil
 }
 
 // lookUp answers [SumDB.Get]. A node without upstream access refuses, and does not forward.
@@ -184,7 +185,8 @@ func (s *server) hold(r *http.Request) (any, error) {
 	}
 	size, err := strconv.Atoi(cmp.Or(r.PathValue("size"), "0"))
 	if err != nil || size < 0 || size > len(b) {
-		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w", r.PathValue("size"), len(b), artifact.ErrMalformed)
+		return nil, fmt.Errorf("%.20q bytes of tiles in a body of %d: %w",
+			r.PathValue("size"), len(b), artifact.ErrMalformed)
 	}
 	var man artifact.Manifest
 	if err := man.UnmarshalBinary(b[size:]); err != nil {
@@ -279,14 +281,15 @@ func (s *server) receiveBlob(r *http.Request) (any, error) {
 }
 
 // admit passes a blob to the mirror. Pulls of the same blob wait for it meanwhile.
-func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader) error {
+func (s *server) admit(r *http.Request, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+	body io.Reader) error {
 	f, from := s.puller, peer.From(r)
 	if a, mine := f.arrivals.begin(ref.Digest, nil); mine {
 		defer a.end()
 	}
 	far := from.Zone != f.raft.Members.Zone
 	if far {
-		body = &wanCounted{body, f.WAN}
+		body = &wanCounter{body, f.WAN}
 	}
 
 	isNew := f.store.Durable(ref) != nil

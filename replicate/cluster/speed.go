@@ -113,11 +113,11 @@ func isStarting(s peer.Seen) bool {
 }
 
 // slowness returns why a peer counts as slow, or "".
-func slowness(said Status, seen peer.Seen) string {
+func slowness(status Status, seen peer.Seen) string {
 	quiet := time.Since(seen.At)
 	switch {
-	case said.Slow != "":
-		return said.Slow
+	case status.Slow != "":
+		return status.Slow
 	case quiet >= quietIsSlow:
 		return fmt.Sprintf("it has sent no status for %v", quiet.Round(time.Second))
 	case seen.Last >= tripIsSlow:
@@ -131,8 +131,8 @@ func slowness(said Status, seen peer.Seen) string {
 func (t *Owners) whileOwner(ctx context.Context, m peer.Member, key string) (context.Context, context.CancelFunc) {
 	alive, cancelAlive := t.members.WhileAlive(ctx, m)
 	owned, cancel := cancelWhen(alive, func() error {
-		said, seen, _ := t.members.LastStatus(m.ID)
-		why := slowness(said, seen)
+		status, seen, _ := t.members.LastStatus(m.ID)
+		why := slowness(status, seen)
 		if why == "" {
 			return nil
 		}

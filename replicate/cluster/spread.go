@@ -52,7 +52,7 @@ func spreadOrder(zone string, nearest []neighbour) []peer.Member {
 	copies := map[string]int{}
 	for _, m := range nearest {
 		switch {
-		case !m.takes:
+		case !m.takesBlobs:
 			rank[m.ID] = 2 * len(nearest)
 		case !m.answers || m.slow:
 			rank[m.ID] = len(nearest)
@@ -168,7 +168,8 @@ func (s *Spreading) run(ctx context.Context, ref artifact.Ref, targets []peer.Me
 	var errs []error
 	for len(s.acks) < need {
 		if running == 0 {
-			return fmt.Errorf("%v is stored on %d other voters, but the quorum needs %d: %w: %w", ref, len(s.acks), need, errors.Join(errs...), artifact.ErrUnavailable)
+			return fmt.Errorf("%v is stored on %d other voters, but the quorum needs %d: %w: %w",
+				ref, len(s.acks), need, errors.Join(errs...), artifact.ErrUnavailable)
 		}
 
 		select {

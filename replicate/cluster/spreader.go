@@ -24,22 +24,22 @@ type Spreader struct {
 	raft *RaftLog
 
 	mu      sync.Mutex
-	proven  map[module.Version]bool // guarded by mu; versions whose tiles a quorum stores
-	waiting map[wanted][]string     // guarded by mu; IDs of the peers that wait for a fetch
+	proven  map[module.Version]bool      // guarded by mu; versions whose tiles a quorum stores
+	waiting map[awaitedArtifact][]string // guarded by mu; IDs of the peers that wait for a fetch
 }
 
-// wanted is an artifact that peers wait for.
-type wanted struct {
+// awaitedArtifact is an artifact that peers wait for.
+type awaitedArtifact struct {
 	module.Version
 	artifact.Kind
 }
 
 // addWaiter records that a peer waits for an artifact until done is called. Spread prefers it.
-func (s *Spreader) addWaiter(w wanted, node string) (done func()) {
+func (s *Spreader) addWaiter(w awaitedArtifact, node string) (done func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.waiting == nil {
-		s.waiting = map[wanted][]string{}
+		s.waiting = map[awaitedArtifact][]string{}
 	}
 	s.waiting[w] = append(s.waiting[w], node)
 
@@ -59,7 +59,8 @@ func (s *Spreader) addWaiter(w wanted, node string) (done func()) {
 const maxProven = 4096
 
 // Spread copies a blob to a quorum.
-func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.ReaderAt) artifact.Spreading {
+func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+	body io.ReaderAt) artifact.Spreading {
 	head, err := spreadHead(man, k)
 	if err != nil {
 		return notSpread{err}
@@ -77,7 +78,7 @@ func (s *Spreader) Spread(ctx context.Context, man artifact.Manifest, k artifact
 	}
 
 	s.mu.Lock()
-	waiting := slices.Clone(s.waiting[wanted{man.Module, k}])
+	waiting := slices.Clone(s.waiting[awaitedArtifact{man.Module, k}])
 	s.mu.Unlock()
 	return s.raft.Members.Spread(ctx, ref, waiting, func(ctx context.Context, m peer.Member) (artifact.Ack, error) {
 		ack, err := s.send(ctx, m, head, ref, body)
@@ -133,7 +134,8 @@ func readSpreadHead(r interface {
 }
 
 // send sends a blob to one voter, which verifies it, makes it durable, and answers with an ack.
-func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref artifact.Ref, body io.ReaderAt) (artifact.Ack, error) {
+func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref artifact.Ref,
+	body io.ReaderAt) (artifact.Ack, error) {
 	r := io.MultiReader(bytes.NewReader(head), io.NewSectionReader(body, 0, ref.Size))
 	at := time.Now() // by this node's clock; it only has to precede the voter's write
 	b, err := s.raft.call(ctx, m, peer.Request{Method: http.MethodPut, Path: BlobPath(ref), Bulk: true,
@@ -142,9 +144,9 @@ func (s *Spreader) send(ctx context.Context, m peer.Member, head []byte, ref art
 		return artifact.Ack{}, err
 	}
 
-	var said ack
-	if err := json.Unmarshal(b, &said); err != nil || said.Node != m.ID {
-		return artifact.Ack{}, fmt.Errorf("node %s sent an ack of node %q: %v", m.Name, said.Node, err)
+	var answer ack
+	if err := json.Unmarshal(b, &answer); err != nil || answer.Node != m.ID {
+		return artifact.Ack{}, fmt.Errorf("node %s sent an ack of node %q: %v", m.Name, answer.Node, err)
 	}
-	return artifact.Ack{Node: said.Node, Starts: said.Starts, Ref: ref, At: at}, nil
+	return artifact.Ack{Node: answer.Node, Starts: answer.Starts, Ref: ref, At: at}, nil
 }

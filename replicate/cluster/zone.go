@@ -135,7 +135,8 @@ func sumWAN(all []Traffic) (out []Traffic) {
 	return out
 }
 
-// blobsOfLeaf is how many blobs one leaf names at most: a zip, and a go.mod too large for the catalog.
+// blobsOfLeaf is how many blobs one leaf names at most: a zip, and a go.mod too large for the
+// catalog.
 const blobsOfLeaf = 2
 
 // unscanned returns the most blobs that m can lack in the leaves that it has not scanned yet.

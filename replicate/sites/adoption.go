@@ -25,13 +25,13 @@ const byCentre = guard.ByCentre
 
 // adoption is a set of rules with its statement. It never changes.
 type adoption struct {
-	issue
+	signedStatement
 	body  []byte
 	rules *rules.Rules
 }
 
-// issue is a statement with the note that it came in.
-type issue struct {
+// signedStatement is a statement with the note that it came in.
+type signedStatement struct {
 	rules.Statement
 	signed []byte
 }
@@ -42,7 +42,7 @@ const maxSkew = 24 * time.Hour
 // isOlder reports whether i must not replace o. An attacker with a stolen key can sign any index and
 // time, which must not lock out the rules that the next key signs. So statements of different keys
 // are compared by time only, and a time beyond maxSkew counts as older than a plausible one.
-func (i issue) isOlder(o issue) bool {
+func (i signedStatement) isOlder(o signedStatement) bool {
 	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
 		return i.Before(o.Statement)
 	}
@@ -55,7 +55,7 @@ func (i issue) isOlder(o issue) bool {
 }
 
 // hasSignerOf reports whether both come from the same cluster and key.
-func (i issue) hasSignerOf(o issue) bool {
+func (i signedStatement) hasSignerOf(o signedStatement) bool {
 	return i.Cluster == o.Cluster && rules.KeyID(i.signed) == rules.KeyID(o.signed)
 }
 
@@ -63,11 +63,11 @@ func (s *Site) newAdoption(st rules.Statement, signed, body []byte) (*adoption, 
 	if err := st.Check(body); err != nil {
 		return nil, err
 	}
-	if old := s.held.Load(); old != nil && old.Digest == st.Digest {
-		return &adoption{issue{st, bytes.Clone(signed)}, old.body, old.rules}, nil
+	if old := s.inForce.Load(); old != nil && old.Digest == st.Digest {
+		return &adoption{signedStatement{st, bytes.Clone(signed)}, old.body, old.rules}, nil
 	}
 	r, err := rules.Decode(body)
-	return &adoption{issue{st, bytes.Clone(signed)}, bytes.Clone(body), &r}, err
+	return &adoption{signedStatement{st, bytes.Clone(signed)}, bytes.Clone(body), &r}, err
 }
 
 // row returns a as the catalog stores it. The body is compressed to fit into one entry of the log.
@@ -81,7 +81,7 @@ func (a *adoption) row() (catalog.Adopted, error) {
 
 // storedRules describes the adopted rules in the catalog. It is zero if there are none.
 type storedRules struct {
-	issue
+	signedStatement
 	id [32]byte
 }
 
@@ -97,7 +97,7 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	if stored.Statement, err = rules.OpenTrusted(row.Statement); err != nil {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
-	if held := s.held.Load(); held != nil && !held.isOlder(stored.issue) {
+	if held := s.inForce.Load(); held != nil && !held.isOlder(stored.signedStatement) {
 		return stored, nil
 	}
 
@@ -111,7 +111,7 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 		return stored, fmt.Errorf("the adopted rules: %w", err)
 	}
 
-	_ = s.hold(a, true) // it fails only if still newer rules have just arrived
+	_ = s.enforceIfNewer(a, true) // it fails only if still newer rules have just arrived
 	return stored, nil
 }
 
@@ -153,7 +153,8 @@ func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.Policy
 		By: fmt.Sprintf("%s (its policy %d)", byCentre, want.Version)}
 	parsed, err := policy.ParseStored(want.Text)
 	if err != nil {
-		return c, true, fmt.Errorf("policy %d of the centre cannot be read; upgrade modmirror here: %w", want.Version, err)
+		return c, true, fmt.Errorf("policy %d of the centre cannot be read; upgrade modmirror here: %w",
+			want.Version, err)
 	}
 	c.Keys = parsed.Keys()
 	return c, true, nil

@@ -171,3 +171,8 @@ func (c *Centre) OpenFeed(digest string) (body io.ReadCloser, size int64, err er
 	}
 	return f, info.Size(), nil
 }
+
+// SignBundle is [Centre.Sign] for the SHA-256 of a bundle's list of contents, which may be large.
+func (c *Centre) SignBundle(ctx context.Context, digest [sha256.Size]byte) ([]byte, error) {
+	return c.sign(ctx, rules.Statement{Kind: rules.KindBundle, For: rules.ForBundle, Digest: digest})
+}

@@ -33,7 +33,7 @@ type Collected struct {
 }
 
 // allRules are the rules of the cluster, before they are filtered for a reader.
-type facts struct {
+type allRules struct {
 	catalog.Decisions
 	aliases      map[module.Version]string // [Host.AliasOf] for each removed private version
 	entries      []private.Entry
@@ -52,7 +52,7 @@ type withdrawn struct {
 
 // collection has all rules at one moment, and caches the filtered rules for readers.
 type collection struct {
-	facts
+	allRules
 	epoch uint64
 	time  time.Time
 	index uint64
@@ -79,7 +79,7 @@ func (c *Centre) Rules(ctx context.Context, read []string) (Collected, error) {
 	v, ok := c.last.views[key]
 	if !ok {
 		var err error
-		if v.Rules, err = c.rulesFor(read, c.last.facts); err != nil {
+		if v.Rules, err = c.rulesFor(read, c.last.allRules); err != nil {
 			return Collected{}, err
 		}
 		if v.Body, err = v.Rules.Encode(); err != nil {
@@ -104,7 +104,7 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		return err
 	}
 
-	f := facts{
+	f := allRules{
 		Decisions: decisions,
 		aliases:   map[module.Version]string{},
 		entries:   c.config.Private.Entries(),
@@ -135,8 +135,8 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		return err
 	}
 
-	next := &collection{facts: f, epoch: epoch, time: time.Now(), index: at.Index, views: map[string]Collected{}}
-	if c.last != nil && reflect.DeepEqual(c.last.facts, f) {
+	next := &collection{allRules: f, epoch: epoch, time: time.Now(), index: at.Index, views: map[string]Collected{}}
+	if c.last != nil && reflect.DeepEqual(c.last.allRules, f) {
 		next.views = c.last.views
 	}
 	c.last = next

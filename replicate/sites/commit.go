@@ -57,7 +57,7 @@ func (s *Site) commitOnce(ctx context.Context) error {
 		return err
 	}
 
-	a := s.held.Load()
+	a := s.inForce.Load()
 	if err := s.commitStatement(ctx, a, stored); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (s *Site) commitOnce(ctx context.Context) error {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.held.Load().Digest == a.Digest && s.pending.Swap(false) {
+	if s.inForce.Load().Digest == a.Digest && s.pending.Swap(false) {
 		s.changes.Add(1)
 	}
 	return nil
@@ -88,8 +88,8 @@ func (s *Site) commitOnce(ctx context.Context) error {
 // commitStatement commits the signed rules. A link brings a new statement with each poll, and its
 // nonce prevents a replay. So there, a statement about the same rules is not worth an entry.
 func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRules) error {
-	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.issue)
-	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.issue)) {
+	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.signedStatement)
+	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.signedStatement)) {
 		return nil
 	}
 
@@ -178,4 +178,28 @@ func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step
 		})
 	}
 	return steps
+}
+
+// otherBytes is the reason of the removal in ForgetZip. The guard does not see such a removal.
+const otherBytes = "the centre has other bytes with the same checksum; the edge fetches them"
+
+// ForgetZip takes the zip out of the manifest of a version, so that other bytes with the same sum
+// can be stored. It removes the version and undoes the removal, because a private zip cannot be
+// dropped. If the node stops in between, its next commit of the rules undoes the removal.
+func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
+	if !s.committing.Acquire(ctx) {
+		return context.Cause(ctx)
+	}
+	defer s.committing.Release()
+
+	retention := s.config.Replica.Retention
+	if err := retention.CheckRemoved(ctx, mv); err != nil {
+		return err
+	}
+
+	r := artifact.Removal{Module: mv, Time: now(), By: byCentre, Reason: otherBytes}
+	if _, err := retention.Remove(ctx, r); err != nil {
+		return err
+	}
+	return retention.Undo(ctx, r)
 }

@@ -9,15 +9,15 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// The types of this file add the rules in memory to those that the guard reads from the catalog. So the rules
-// are in force before they are committed, and also while a full disk prevents the commit.
+// The types of this file add the rules in memory to those that the guard reads from the catalog. So
+// the rules are in force before they are committed, and also while a full disk prevents the commit.
 
 // uncommitted returns the rules in force if the catalog may lack a part of them, and otherwise nil.
 func (s *Site) uncommitted() *adoption {
 	if !s.pending.Load() {
 		return nil
 	}
-	return s.held.Load()
+	return s.inForce.Load()
 }
 
 // Removals returns the removals of stored, and those of the centre.
@@ -65,7 +65,7 @@ func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
 		a = b.site.uncommitted()
 		all, err = b.stored.Blocks(ctx)
 	} else if b.site.obeys() {
-		a = b.site.held.Load()
+		a = b.site.inForce.Load()
 	}
 
 	if a != nil {

@@ -49,7 +49,7 @@ type Site struct {
 	config SiteConfig
 
 	link    atomic.Pointer[Link]     // nil: the site takes rules from bundles only
-	held    atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
+	inForce atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
 	pending atomic.Bool              // the catalog may lack a part of inForce; set under mu
 	changes atomic.Uint64            // rises after inForce or pending has changed
 	failure atomic.Pointer[error]    // why the last attempt to commit failed, or nil
@@ -73,7 +73,7 @@ func (s *Site) Obey(l Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.link.Store(&l)
-	if a := s.held.Load(); a != nil {
+	if a := s.inForce.Load(); a != nil {
 		s.enforce(a, true) // the last run may have ended before all commands were committed
 	}
 }
@@ -82,7 +82,7 @@ func (s *Site) obeys() bool { return s != nil && s.link.Load() != nil }
 
 // Current returns the rules in force on this node, or nil. The caller must not change them.
 func (s *Site) Current() *rules.Rules {
-	if a := s.held.Load(); a != nil {
+	if a := s.inForce.Load(); a != nil {
 		return a.rules
 	}
 	return nil
@@ -105,7 +105,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	}
 
 	if s.obeys() {
-		return s.hold(a, false)
+		return s.enforceIfNewer(a, false)
 	}
 	if err := a.rules.CheckProtocol(); err != nil {
 		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
@@ -116,7 +116,7 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	if _, err := s.load(ctx); err != nil {
 		return err
 	}
-	if err := s.hold(a, false); err != nil {
+	if err := s.enforceIfNewer(a, false); err != nil {
 		return err
 	}
 	if err := s.commit(ctx); err != nil {
@@ -125,25 +125,26 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	return nil
 }
 
-// hold puts a in force on this node, unless it is older. stored says that it is from the catalog.
-func (s *Site) hold(a *adoption, stored bool) error {
+// enforceIfNewer puts a in force on this node, unless it is older. stored says that it is from the
+// catalog.
+func (s *Site) enforceIfNewer(a *adoption, stored bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	old := s.held.Load()
+	old := s.inForce.Load()
 	same := old != nil && old.Digest == a.Digest
 	switch {
 	case old == nil:
-	case a.isOlder(old.issue) && same:
+	case a.isOlder(old.signedStatement) && same:
 		return nil
-	case a.isOlder(old.issue):
+	case a.isOlder(old.signedStatement):
 		return fmt.Errorf("%w: they are from %s (entry %d), and these are from %s (entry %d)", ErrOlder,
 			old.Issued.Format(time.RFC3339), old.Index, a.Issued.Format(time.RFC3339), a.Index)
-	case !a.hasSignerOf(old.issue):
+	case !a.hasSignerOf(old.signedStatement):
 		s.config.Log.Warn("the rules now come from another cluster or key; if the centre was restored, it may lack recent rules",
 			"cluster", a.Cluster, "former", old.Cluster)
 	case same && (stored || s.obeys()):
-		s.held.Store(a) // only the statement is new
+		s.inForce.Store(a) // only the statement is new
 		return nil
 	}
 
@@ -158,7 +159,7 @@ func (s *Site) hold(a *adoption, stored bool) error {
 
 // enforce makes a the rules of this node. The caller holds s.mu.
 func (s *Site) enforce(a *adoption, pending bool) {
-	s.held.Store(a)
+	s.inForce.Store(a)
 	s.pending.Store(pending)
 	s.changes.Add(1)
 
@@ -203,7 +204,7 @@ func (s *Site) Run(ctx context.Context) {
 				continue
 			}
 			seen = epoch
-			if s.held.Load() != nil {
+			if s.inForce.Load() != nil {
 				artifact.Sleep(ctx, runStep)
 			}
 		}
@@ -225,14 +226,15 @@ func (s *Site) flush(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
 	defer cancel()
 	if err := s.commit(ctx); err != nil {
-		s.config.Log.Warn("after its next start, this node may lack the newest rules until it gets them again", "err", err)
+		s.config.Log.Warn("after its next start, this node may lack the newest rules until it gets them again",
+			"err", err)
 	}
 }
 
 // round loads the rules that other nodes have committed, and commits any missing parts.
 func (s *Site) round(ctx context.Context) error {
 	_, err := s.load(ctx)
-	mustCommit := s.held.Load() != nil && (s.pending.Load() || s.obeys())
+	mustCommit := s.inForce.Load() != nil && (s.pending.Load() || s.obeys())
 	if err == nil && mustCommit {
 		err = s.commit(ctx)
 	}
@@ -265,7 +267,8 @@ func (s *Site) CheckOwnPolicy() error {
 	return nil
 }
 
-// CheckUndo returns an error if the site obeys a centre, and r is the centre's removal. s may be nil.
+// CheckUndo returns an error if the site obeys a centre, and r is the centre's removal. s may be
+// nil.
 func (s *Site) CheckUndo(r artifact.Removal) error {
 	if s.obeys() && r.By == byCentre {
 		return fmt.Errorf("the centre has removed %s, and this mirror obeys it; undo the removal there: %w",

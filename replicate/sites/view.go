@@ -18,7 +18,7 @@ import (
 // modules and about corp.example.com/web/ui, but not those about corp.example.com/payroll.
 
 // rulesFor returns the rules for a reader with these read patterns.
-func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
+func (c *Centre) rulesFor(read []string, f allRules) (rules.Rules, error) {
 	v, err := newView(read, f.entries, c.config.Host.IsPrivate)
 	if err != nil {
 		return rules.Rules{}, err
@@ -37,7 +37,7 @@ func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
 
 	if f.Policy.Version > 0 {
 		r.Policy.Version = f.Policy.Version
-		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.knowsPattern); err != nil {
+		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.mayMatchVisible); err != nil {
 			// The text of err may name a private module.
 			return r, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
 				f.Policy.Version, artifact.ErrUnavailable)
@@ -45,12 +45,12 @@ func (c *Centre) rulesFor(read []string, f facts) (rules.Rules, error) {
 	}
 
 	for _, b := range f.Blocks {
-		if m := b.Module; v.knowsPath(m.Path) {
+		if m := b.Module; v.isVisible(m.Path) {
 			r.Blocks = append(r.Blocks, rules.Refusal{Module: m.Path, Version: m.Version, Time: b.Time, Reason: b.Reason})
 		}
 	}
 	for m, o := range f.Ownership {
-		if v.list.IsServed(m.Path) && v.knowsPath(m.Path) {
+		if v.list.IsServed(m.Path) && v.isVisible(m.Path) {
 			decision := rules.Decision{Module: m.Path, Version: m.Version, Adopted: o == artifact.Adopted}
 			r.Shadowed = append(r.Shadowed, decision)
 		}
@@ -87,22 +87,22 @@ func newView(read []string, entries []private.Entry, isPrivate func(string) bool
 	return v, err
 }
 
-func (v view) hasRight(modulePath string) bool {
+func (v view) mayRead(modulePath string) bool {
 	return slices.ContainsFunc(v.read, func(p names.Pattern) bool { return p.Match(modulePath) })
 }
 
-// knowsPath reports whether the reader may learn that a module exists.
-func (v view) knowsPath(modulePath string) bool {
+// isVisible reports whether the reader may learn that a module exists.
+func (v view) isVisible(modulePath string) bool {
 	e := v.list.Of(modulePath)
 	if e == nil {
-		return !v.isPrivate(modulePath) || v.hasRight(modulePath)
+		return !v.isPrivate(modulePath) || v.mayRead(modulePath)
 	}
-	return e.Public || e.Served && (e.Anyone || v.hasRight(modulePath))
+	return e.Public || e.Served && (e.Anyone || v.mayRead(modulePath))
 }
 
-// knowsPattern reports whether a pattern of the policy may match a visible module. In doubt it
+// mayMatchVisible reports whether a pattern of the policy may match a visible module. In doubt it
 // reports true, because a site must not lack a rule.
-func (v view) knowsPattern(p names.Pattern) bool {
+func (v view) mayMatchVisible(p names.Pattern) bool {
 	var covering []entry // the private entries that match every path that p matches
 	for _, e := range v.entries {
 		if !e.Public && (p.Narrower(e.pattern) || p.Same(e.pattern)) {
@@ -110,7 +110,7 @@ func (v view) knowsPattern(p names.Pattern) bool {
 		}
 	}
 	if len(covering) == 0 {
-		return p.IsGlob() || v.list.IsHidden(p.String()) || v.knowsPath(p.String())
+		return p.IsGlob() || v.list.IsHidden(p.String()) || v.isVisible(p.String())
 	}
 
 	// p lies within private entries. Look for an entry that makes a part of it visible.
@@ -134,7 +134,7 @@ func (v view) knowsPattern(p names.Pattern) bool {
 // entriesOf returns the private entries for the reader. They include served entries that it may not
 // read, because a site must not treat these modules as public. That reveals nothing: any client can
 // find their patterns by the status 401.
-func (v view) entriesOf(f facts) (all []private.Entry) {
+func (v view) entriesOf(f allRules) (all []private.Entry) {
 	listed := map[string]bool{}
 	add := func(e private.Entry) {
 		if match := strings.ToLower(strings.TrimSuffix(e.Match, "/")); !listed[match] {
@@ -156,7 +156,7 @@ func (v view) entriesOf(f facts) (all []private.Entry) {
 		}
 	}
 	for _, w := range f.withdrawn {
-		if w.wasPublic || v.hasRight(w.path) {
+		if w.wasPublic || v.mayRead(w.path) {
 			add(private.Entry{Match: w.path})
 		}
 	}
@@ -166,10 +166,10 @@ func (v view) entriesOf(f facts) (all []private.Entry) {
 // removalsOf returns the removals for the reader. A private version can have several paths, see
 // [Host.AliasOf] and [private.List.Twins]. A removal applies to all of them. A site may not know
 // that they belong together, so it gets a removal for each path.
-func (v view) removalsOf(f facts) (all []rules.Refusal) {
+func (v view) removalsOf(f allRules) (all []rules.Refusal) {
 	listed := map[string]bool{}
 	add := func(path string, r artifact.Removal) {
-		if key := path + "@" + r.Module.Version; !listed[key] && v.knowsPath(path) {
+		if key := path + "@" + r.Module.Version; !listed[key] && v.isVisible(path) {
 			all = append(all, rules.Refusal{Module: path, Version: r.Module.Version, Time: r.Time, Reason: r.Reason})
 			listed[key] = true
 		}

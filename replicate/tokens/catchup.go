@@ -36,7 +36,7 @@ func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 // rounds lets concurrent callers share calls of sync.
 type rounds struct {
 	sync  func(context.Context) error
-	turn  task.Semaphore // held during a round, which is one call of sync
+	lock  task.Semaphore // held during a round, which is one call of sync
 	begun atomic.Uint64  // how many rounds have begun
 
 	err   error     // guarded by lock; the result of the last round
@@ -46,10 +46,10 @@ type rounds struct {
 // await returns the result of a round that began after the call.
 func (r *rounds) await(ctx context.Context) error {
 	before := r.begun.Load()
-	if !r.turn.Acquire(ctx) {
+	if !r.lock.Acquire(ctx) {
 		return ctx.Err()
 	}
-	defer r.turn.Release()
+	defer r.lock.Release()
 
 	if r.begun.Load() > before {
 		return r.err

@@ -70,7 +70,7 @@ func New(c Config) *Tokens {
 	c.Max = cmp.Or(c.Max, DefaultMax)
 	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	return &Tokens{config: c, rounds: rounds{sync: c.Sync, turn: make(task.Semaphore, 1)}}
+	return &Tokens{config: c, rounds: rounds{sync: c.Sync, lock: make(task.Semaphore, 1)}}
 }
 
 // Lifetimes returns the default and the longest lifetime of a personal token, and that of a session.
@@ -147,7 +147,8 @@ func (s *Tokens) Deny(ctx context.Context, name string) error {
 }
 
 // Session returns a new session for the reader of a pasted token.
-func (s *Tokens) Session(ctx context.Context, r *auth.Reader, label string) (secret string, t catalog.Token, err error) {
+func (s *Tokens) Session(ctx context.Context, r *auth.Reader,
+	label string) (secret string, t catalog.Token, err error) {
 	secret, hash := catalog.NewSessionSecret()
 	t, err = s.derive(ctx, r, newToken(catalog.Session, hash, label, s.config.Session))
 	return secret, t, err
@@ -160,7 +161,8 @@ type Request struct {
 	Lifetime time.Duration // 0: the default; a longer one than the maximum is shortened
 }
 
-// Issue returns a new personal token with the rights of r. A repeated request returns the same token.
+// Issue returns a new personal token with the rights of r. A repeated request returns the same
+// token.
 func (s *Tokens) Issue(ctx context.Context, r *auth.Reader, q Request) (catalog.Token, error) {
 	if q.Lifetime <= 0 {
 		q.Lifetime = DefaultLifetime
