@@ -61,7 +61,7 @@ func TestLeadToDocs(t *testing.T) {
 		"/example.com/M/sub": "/pkg/example.com/M/sub", "/example.com/m@v1.0.0/sub": "/pkg/example.com/m/sub@v1.0.0",
 		"/example.com/m/@v/list": "", "/example.com/m/@latest": "", "/example.com/m?go-get=1": "", "/nothing": "",
 		"/example.com/m@main/sub/?tab=imports": "/pkg/example.com/m/sub@main?tab=imports", "/mod/example.com/m": "/pkg/example.com/m",
-		"/pkg.go.dev/net/http": "/pkg/net/http", "/about": "/manual/browse",
+		"/pkg.go.dev/net/http": "/pkg/net/http", "/about": "/manual/developers",
 	} {
 		if got := ask(h, path).Header().Get("Location"); got != want {
 			t.Errorf("%s leads to %q, want %q", path, got, want)

@@ -34,7 +34,7 @@ func pageFor(path string) string {
 
 	switch path {
 	case "about", "search-help", "license-policy":
-		return "/manual/browse"
+		return "/manual/developers"
 	case "search", "pkg", "modules", "src":
 		return "/search"
 	}

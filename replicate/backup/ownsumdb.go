@@ -56,7 +56,7 @@ func (all Inherited) Print(w io.Writer) {
 	if mayEnd {
 		fmt.Fprint(w, `  if --own-sumdb-bucket was turned on after the time of this data, start with that option, and the name continues
   if a name ends: create a key with a new name (modmirror sumdb key NAME FILE), and put it in --own-sumdb-key-file
-  then every client must run go env -w GOSUMDB=VALUE with the new value; see docs/own-sumdb.md
+  then every client must run go env -w GOSUMDB=VALUE with the new value; see docs/checksum-database.md
 `)
 	}
 }

@@ -35,7 +35,7 @@ Create its token at the centre with modmirror token add NAME --edge. Add --read 
 modules that the edge may hold.
 
 This is modmirror serve --edge URL --edge-token-file FILE, and it also takes the flags of serve for
-caching, limits and shutdown. See docs/edge.md.`,
+caching, limits and shutdown. See docs/remote-sites.md.`,
 		Example: `  modmirror edge https://goproxy.example.com --token-file edge-token --cache-size 20GB --listen :3000`,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

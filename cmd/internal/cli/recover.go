@@ -45,7 +45,7 @@ Changes that this node never received are lost. The data directories of the othe
 rejoin.
 
 Recover one survivor only, and start the others as new nodes. Run --show on each, and choose the
-highest term, then the highest index. See docs/recover.md.
+highest term, then the highest index. See docs/backup-and-recovery.md.
 
 The command shows its plan and asks for confirmation. If it is interrupted, run it again.`,
 		Example: `  modmirror cluster recover --show

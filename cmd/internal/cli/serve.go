@@ -31,7 +31,7 @@ After a restart, it continues where it stopped. Versions that fail are retried l
 status shows them.
 
 With --once, it prints a summary and exits: with 0 if all modules are copied, with 1 if some are
-missing. See docs/follow.md, and modmirror export for air-gapped sites.`,
+missing. See docs/remote-sites.md, and modmirror export for air-gapped sites.`,
 		Example: `  modmirror follow https://mirror.example.com --follow-limit 5MB`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -8,7 +8,7 @@ import (
 	"modmirror/mirror/base/retry"
 )
 
-// Limits bound the resources that clients and upstreams can use. docs/configure.md lists them,
+// Limits bound the resources that clients and upstreams can use. docs/reference.md lists them,
 // along with the fixed limits.
 type Limits struct {
 	Connections int // client connections in total

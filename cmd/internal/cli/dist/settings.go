@@ -32,7 +32,7 @@ var forService = map[string]struct{ value, note string }{
 	"drain-timeout":      {"5m", "For more than 5m, also raise TimeoutStopSec with: systemctl edit modmirror"},
 	"cluster-token-file": {note: "The systemd unit always uses /etc/modmirror/cluster-token."},
 	"join":               {note: "Example: [a.example.com:3001, b.example.com:3001, c.example.com:3001]"},
-	"private":            {note: "docs/private.md describes the entries."},
+	"private":            {note: "docs/private-modules.md describes the entries."},
 }
 
 // Settings returns the settings file of a new installation, with every flag of serve.

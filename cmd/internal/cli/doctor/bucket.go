@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/store/bucket/s3"
 )
 
-const policyAdvice = "compare the keys' rights with the policy in docs/bucket.md"
+const policyAdvice = "compare the keys' rights with the policy in docs/storage.md#credentials-and-permissions"
 
 // bucket reports which credential is used, and tests each permission on a temporary object.
 func (c *checker) bucket(ctx context.Context) {
@@ -35,7 +35,7 @@ func (c *checker) bucket(ctx context.Context) {
 		return
 	}
 	if err != nil {
-		c.add(Fail, "bucket", "see the sources of credentials in docs/bucket.md", "%v", err)
+		c.add(Fail, "bucket", "see the sources of credentials in docs/storage.md#credentials-and-permissions", "%v", err)
 		return
 	}
 

@@ -46,7 +46,7 @@ func (c *checker) dataDir() {
 		absent = " (not created yet)"
 	}
 
-	const makeRoom = "enlarge the disk or free space; see docs/disk.md"
+	const makeRoom = "enlarge the disk or free space; see docs/storage.md#the-disk-is-low-or-full"
 	switch took, err := timeWrite(dir); {
 	case disk.IsFull(err):
 		c.add(Fail, "disk", makeRoom, "%s is full", c.DataDir)

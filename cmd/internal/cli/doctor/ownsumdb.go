@@ -65,7 +65,7 @@ func (c *checker) signingKey(key *own.Key) {
 			"%s names no cluster, and the node cannot write it", key.File)
 	}
 
-	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/own-sumdb.md"
+	const advice = "move the key to a directory outside --data-dir that the node can write, or add witnesses or --own-sumdb-bucket; see docs/checksum-database.md"
 	switch {
 	case len(c.Witnesses) > 0, c.OwnSumDBBucket: // these detect a rollback too
 	case isBelow(dir, c.DataDir):
@@ -140,7 +140,7 @@ func (c *checker) ownNames(ctx context.Context) {
 
 	for _, n := range st.OwnSumDB.Names {
 		if problems := n.Warnings(); len(problems) > 0 {
-			c.add(Fail, "own-sumdb", "see docs/own-sumdb.md", "%s: %s", n.Name, problems[0])
+			c.add(Fail, "own-sumdb", "see docs/checksum-database.md", "%s: %s", n.Name, problems[0])
 		} else {
 			c.ok("own-sumdb", "%s is %s, with %s", n.Name, n.State, artifact.Count(int(n.Signed), "signed record"))
 		}

@@ -96,7 +96,7 @@ func checkSecret(name string) error {
 	text = strings.TrimSpace(text)
 	switch {
 	case strings.Contains(text, "PRIVATE KEY"):
-		return fmt.Errorf("%s has a private key, not a token; for ssh or a GitHub App, see docs/private.md", name)
+		return fmt.Errorf("%s has a private key, not a token; for ssh or a GitHub App, see docs/private-modules.md", name)
 	case strings.Contains(text, "\n"):
 		return fmt.Errorf("%s has several lines: write nothing but the secret into it", name)
 	case config.Unquote(text) != text || labelled().MatchString(text):

@@ -28,7 +28,7 @@ const (
 func ThisMachine(template, actor string) (*Machine, error) {
 	unit := config.SystemUnit
 	if _, err := os.Stat(unit.Running); err != nil {
-		return nil, errors.New("this machine does not run systemd; for containers, see docs/install-reference.md")
+		return nil, errors.New("this machine does not run systemd; for containers, see docs/install.md#containers")
 	}
 	if os.Geteuid() != 0 {
 		return nil, errors.New("run this command as root (sudo): it writes to /etc/modmirror, and starts the service")
