@@ -12,7 +12,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/guard/advisory"
 	"modmirror/mirror/guard/policy"

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // raftCore is the raft instance with the state that all parts of a node need to use it safely.

@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Handover moves the leadership to another voter.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 

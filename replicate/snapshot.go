@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 )
 
 // metrics of one database. Label values come from fixed sets, except for the database's name.

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 )
 
 // records finds the record of a module version, and verifies it.

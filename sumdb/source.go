@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // Source is a GOPROXY's /sumdb/<name>, a peer, or the database itself. It is not trusted.

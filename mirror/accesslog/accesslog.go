@@ -20,7 +20,7 @@ import (
 	"net/http"
 	"time"
 
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 )
 
 func testConfig() Config {

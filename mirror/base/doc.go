@@ -4,12 +4,12 @@
 //	flight      one shared fetch for equal requests
 //	retry       retries after transient faults of other hosts
 //	egress      outgoing requests through a company's HTTP proxy
-//	fairshare   limits for each client; fairshare/task has semaphores and signals, and
-//	            fairshare/bounded has limits for streams
+//	fairshare   limits for each client
+//	task        semaphores, signals and recovered panics
+//	bounded     limits for the size and the stalls of a stream
 //	lru         a cache that is bounded in bytes
 //	credential  secrets for other hosts, from files and GitHub Apps
 //	textfile    text files in the encodings that editors write
 //	units       sizes and durations as people write them
-//	logqueue    a log whose reader cannot stop the program
-//	progress    the progress bar of long commands; progress/metric declares metrics
+//	report      logs, metrics and progress bars
 package base

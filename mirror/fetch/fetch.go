@@ -38,8 +38,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch/resolve"
 	"modmirror/mirror/fetch/transfer"
 	"modmirror/mirror/guard"

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/artifact/names"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 

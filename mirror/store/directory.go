@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // directory is the data directory of a [Store]. It knows whether the disk may be written to.

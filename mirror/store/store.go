@@ -52,7 +52,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/disk/fault"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Store holds the blobs of one data directory. It is safe for concurrent use by one process, so

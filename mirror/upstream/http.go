@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 )
 
 // metrics counts requests. A nil *metrics counts nothing.

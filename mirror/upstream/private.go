@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/upstream/git"
 )
 

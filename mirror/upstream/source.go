@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/mod/module"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/retry"
 )
 

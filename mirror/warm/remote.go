@@ -14,8 +14,8 @@ import (
 
 	"modmirror/mirror"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 )
 
 // Remote is the [Source] of a command.

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/warm/modlist"
 )

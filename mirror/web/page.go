@@ -11,8 +11,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth/private"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/guard/ledger"
 	"modmirror/mirror/web/layout"
 	"modmirror/mirror/web/stored"

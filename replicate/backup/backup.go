@@ -88,7 +88,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/store/bucket"
 	"modmirror/replicate/catalog"
 )

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/replicate"
 	"modmirror/replicate/catalog"
 	"modmirror/sumdb"

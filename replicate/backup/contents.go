@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/store"
 	"modmirror/replicate/catalog"
 )

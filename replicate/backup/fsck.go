@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/store"
 	"modmirror/replicate"
 	"modmirror/sumdb"

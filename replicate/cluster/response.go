@@ -9,8 +9,8 @@ import (
 	"net/http"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/disk/fault"
-	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 	"modmirror/replicate/peer"
 )

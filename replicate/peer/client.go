@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 )
 
 // Request is an HTTP request to another node.

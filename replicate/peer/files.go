@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/credential"
-	"modmirror/mirror/base/fairshare/bounded"
 )
 
 // fileCredentials come from the operator's files, which are read again at most once a second.

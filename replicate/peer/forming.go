@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"sync"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 )
 
 // forming is a node's state in the founding of a cluster.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 )
 
 // metrics holds the Prometheus metrics of a link.

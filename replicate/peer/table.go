@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // TableConfig configures a Table.

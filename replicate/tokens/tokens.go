@@ -22,7 +22,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/auth"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/replicate/catalog"
 )
 

@@ -2,7 +2,7 @@ package own
 
 import (
 	"context"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 
 	"github.com/prometheus/client_golang/prometheus"
 )

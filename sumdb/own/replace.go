@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb/witness"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 	"modmirror/sumdb"
 )
 

@@ -41,7 +41,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 )
 
 // Config configures a [Group].

@@ -14,7 +14,7 @@ import (
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/names"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/units"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"

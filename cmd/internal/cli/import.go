@@ -16,7 +16,7 @@ import (
 	"modmirror/cmd/internal/importer"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/base/credential"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm/modlist"
 	"modmirror/replicate/backup"

@@ -23,7 +23,7 @@ import (
 	"modmirror/cmd/internal/config/runfile"
 	"modmirror/cmd/internal/server"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 	"modmirror/replicate/backup"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 )
 
 // openNodeLog returns the logger of a node. It writes to out through a queue, so a slow reader of

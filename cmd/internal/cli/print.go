@@ -16,9 +16,9 @@ import (
 
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/outlast"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/replicate/cluster"
 )
 

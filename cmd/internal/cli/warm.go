@@ -13,7 +13,7 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/config"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress"
+	"modmirror/mirror/base/report/progress"
 	"modmirror/mirror/warm"
 	"modmirror/mirror/warm/modlist"
 )

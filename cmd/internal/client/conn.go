@@ -8,8 +8,8 @@ import (
 	"net/http"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/replicate/cluster"
 	"modmirror/replicate/peer"
 )

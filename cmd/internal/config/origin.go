@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"modmirror/cmd/internal/config/runfile"
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 )
 
 // Reloadable has the settings that a running node can change. [Origin.Read] copies their fields.

@@ -16,8 +16,8 @@ import (
 	"modmirror/cmd/internal/client"
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/mirror/warm/modlist"
 	"modmirror/replicate/cluster"
 )

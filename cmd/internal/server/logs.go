@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"modmirror/cmd/internal/config"
-	"modmirror/mirror/base/logqueue"
+	"modmirror/mirror/base/report/logqueue"
 )
 
 // logHealth watches the logs of a node.

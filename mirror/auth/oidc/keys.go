@@ -18,9 +18,9 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/disk"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/fairshare/bounded"
 	"modmirror/mirror/base/retry"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // App is a GitHub App that is installed in an organisation. It exchanges its private key for a

@@ -26,7 +26,7 @@ import (
 	"strings"
 	"sync"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/textfile"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 )
 
 // Conns limits the connections of the client port, in total and per address. At a limit, it evicts

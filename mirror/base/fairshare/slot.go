@@ -3,7 +3,7 @@ package fairshare
 import (
 	"context"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Taker hands out a limited number of slots. [Pool] and [task.Semaphore] implement it.

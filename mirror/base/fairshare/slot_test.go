@@ -3,7 +3,7 @@ package fairshare
 import (
 	"context"
 	"errors"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"testing"
 )
 

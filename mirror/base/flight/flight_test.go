@@ -3,7 +3,7 @@ package flight
 import (
 	"context"
 	"fmt"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"testing"
 	"time"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 const (

@@ -27,10 +27,10 @@ import (
 	"modmirror/mirror/artifact/gomod"
 	"modmirror/mirror/auth/private"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch"
 )
 

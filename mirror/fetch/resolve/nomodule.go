@@ -8,8 +8,8 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 )
 
 // noModules keeps the "not found" answers that commands need in an outage.

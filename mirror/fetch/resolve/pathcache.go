@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // pathCache caches one kind of answer by module path: either lists or @latest. The age of the

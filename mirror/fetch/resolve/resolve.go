@@ -35,7 +35,7 @@ import (
 	"modmirror/mirror/base/fairshare"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/guard/shadow"
 	"modmirror/mirror/store/gate"

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
 	"modmirror/mirror/store/bucket"
 	"modmirror/mirror/store/gate"

@@ -21,10 +21,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/gate"
 )

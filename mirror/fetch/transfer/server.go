@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 )
 

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"modmirror/mirror/base/disk"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Config configures Feeds. Only Dir is required.

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/textfile"
 )
 

@@ -27,7 +27,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 
 	"golang.org/x/mod/module"
 )

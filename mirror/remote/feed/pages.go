@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Catalog is this node's view of the published changes. Their times ascend with their seqs.

@@ -36,10 +36,10 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/flight"
 	"modmirror/mirror/base/lru"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
+	"modmirror/mirror/base/task"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/store/gate"
 )
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/store"
 )
 

@@ -1,7 +1,7 @@
 package upkeep
 
 import (
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 

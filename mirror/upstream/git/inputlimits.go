@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // Limits of the input that the host or the author of a repository supplies, in bytes.

@@ -22,8 +22,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 )
 
 // errDamaged means that the clone lacks objects or files that it should have.

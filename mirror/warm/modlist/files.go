@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"modmirror/mirror/base/fairshare/bounded"
+	"modmirror/mirror/base/bounded"
 )
 
 // maxFile bounds a file, in bytes.

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
 	"modmirror/mirror/base/lru"
+	"modmirror/mirror/base/task"
 )
 
 // Library caches results that are computed from zips. It is safe for concurrent use.

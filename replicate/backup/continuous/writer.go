@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 	"modmirror/mirror/store/bucket"
 )

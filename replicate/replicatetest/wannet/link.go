@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 // link carries the packets of one direction between two zones or hosts. They share its policy,

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/replicate/peer"
 )
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/cmd/internal/client"
-	"modmirror/mirror/base/outlast"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/replicate/peer"
 )
 

@@ -18,8 +18,8 @@ import (
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/credential"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/outlast"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/retry/outlast"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/warm/modlist"
 )

@@ -30,9 +30,9 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/fairshare/task"
-	"modmirror/mirror/base/progress/metric"
+	"modmirror/mirror/base/report/metric"
 	"modmirror/mirror/base/retry"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/bucket"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"modmirror/mirror/base/bounded"
 	"modmirror/mirror/base/egress"
-	"modmirror/mirror/base/fairshare/bounded"
 )
 
 var (

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"modmirror/mirror/base/fairshare/task"
+	"modmirror/mirror/base/task"
 )
 
 const (
