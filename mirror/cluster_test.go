@@ -317,7 +317,7 @@ func (p *fakePeers) Resolve(ctx context.Context, mv module.Version, k artifact.K
 		if p.c.isDown(n.id) {
 			continue // the node died, so its ack does not count
 		}
-		return man, true, artifact.SaidBy("node "+name(n.id), travel(err))
+		return man, true, artifact.FromPeer("node "+name(n.id), travel(err))
 	}
 }
 

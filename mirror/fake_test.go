@@ -358,7 +358,7 @@ func (p *proxies) Query(ctx context.Context, path, query string) ([]byte, error)
 // rig is a Mirror with an upstream, a checksum database, a catalog and a store.
 type rig struct {
 	*site
-	*upkeep.Keeper
+	*upkeep.Syncer
 	t     *testing.T
 	up    *mirrortest.Upstream
 	index *memIndex
@@ -422,7 +422,7 @@ func (g *rig) start(options ...func(*setup)) {
 		o(&c)
 	}
 	g.site = newSite(g.t, c)
-	g.Keeper = g.Mirror.Fetcher().Keeper
+	g.Syncer = g.Mirror.Fetcher().Keeper
 	srv, m, store := httptest.NewServer(g.site), g.Mirror, g.store
 	g.srv = srv
 	g.t.Cleanup(func() {

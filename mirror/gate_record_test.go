@@ -167,7 +167,7 @@ func TestSlowlyAbsent(t *testing.T) {
 func TestTooManyWait(t *testing.T) {
 	g := newRig(t)
 	delete(g.sums.records, helloV)
-	fill(t, g.flights.Lagging, g.flights.Lagging.Most())
+	fill(t, g.flights.Lagging, g.flights.Lagging.Size())
 	g.want(helloPath+"v1.0.0.mod", 503, "other versions wait for that")
 }
 

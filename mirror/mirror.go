@@ -300,7 +300,7 @@ func (m *Mirror) Resolver() *resolve.Resolver { return m.resolver }
 func (m *Mirror) Sources() *fetch.Sources { return m.sources }
 
 // Keeper returns the part that stores and repairs all published blobs. The caller runs it.
-func (m *Mirror) Keeper() *upkeep.Keeper { return m.fetcher.Keeper }
+func (m *Mirror) Keeper() *upkeep.Syncer { return m.fetcher.Keeper }
 
 // Garbage returns the collector of blobs that no manifest names. The caller runs it.
 func (m *Mirror) Garbage() *upkeep.Collector { return m.fetcher.Garbage }

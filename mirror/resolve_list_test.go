@@ -175,7 +175,7 @@ func TestListAfterPublish(t *testing.T) {
 func TestStaleWithoutRefresh(t *testing.T) {
 	for name, prevent := range map[string]func(b *bench) (undo func()){
 		"queue full": func(b *bench) func() {
-			return fill(b.t, b.flights.Queue, b.flights.Queue.Most())
+			return fill(b.t, b.flights.Queue, b.flights.Queue.Size())
 		},
 		"closed": func(b *bench) func() {
 			if err := b.Close(b.t.Context()); err != nil {

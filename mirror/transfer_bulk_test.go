@@ -39,7 +39,7 @@ type bulkPeers struct {
 	net *bulkNet
 }
 
-func (p *bulkPeers) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([]int, io.Reader, string) artifact.BulkTaken) error {
+func (p *bulkPeers) FetchBulk(ctx context.Context, refs []artifact.Ref, take func([]int, io.Reader, string) artifact.BulkResult) error {
 	p.net.mu.Lock()
 	tamper, unknown := p.net.tamper, p.net.unknown
 	p.net.asked++

@@ -35,7 +35,7 @@ func (c *cluster) fill(count int) (refs []artifact.Ref) {
 func (n *node) follow() (stop func()) {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	done := make(chan error, 1)
-	keeper := n.Keeper
+	keeper := n.Syncer
 	go func() { done <- keeper.Run(ctx) }()
 	return func() {
 		cancel()

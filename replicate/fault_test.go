@@ -118,7 +118,7 @@ func TestHangPasses(t *testing.T) {
 					}
 					return i >= 0
 				})
-				if lead.InOffice() {
+				if lead.IsActiveLeader() {
 					t.Error("a node whose disk hangs believes that it leads")
 				}
 				if hang == 1 {
@@ -157,8 +157,8 @@ func TestStepAside(t *testing.T) {
 		waitFor(t, "the write", func() bool { return logs[at].written() > before })
 		aside := make(chan error, 1)
 		go func() { aside <- lead.Handover.StepAside(t.Context(), next.dir.id.Node) }()
-		waitFor(t, "another leader", next.InOffice)
-		if lead.InOffice() {
+		waitFor(t, "another leader", next.IsActiveLeader)
+		if lead.IsActiveLeader() {
 			t.Error("the node that stepped aside believes that it leads")
 		}
 		close(gate)

@@ -118,7 +118,7 @@ func TestCallElectionOnce(t *testing.T) {
 		if err := former.Handover.callElection(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		waitFor(t, "another leader", func() bool { return c.nodes[1].InOffice() || c.nodes[2].InOffice() })
+		waitFor(t, "another leader", func() bool { return c.nodes[1].IsActiveLeader() || c.nodes[2].IsActiveLeader() })
 		if _, won := former.Handover.term(); !won {
 			t.Fatal("the former leader has learned of the election")
 		}

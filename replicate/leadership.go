@@ -60,9 +60,9 @@ func (n *Node) LeaderLost() time.Time { return n.core.liveness.noteLeader(n.core
 // ElectionTime returns how long a quorum may need to elect a leader.
 func (n *Node) ElectionTime() time.Duration { return n.core.electionTime() }
 
-// InOffice reports whether this node leads and has applied all entries of earlier terms. Its
+// IsActiveLeader reports whether this node leads and has applied all entries of earlier terms. Its
 // catalog is then the newest, or was at most one [Node.Lease] ago.
-func (n *Node) InOffice() bool {
+func (n *Node) IsActiveLeader() bool {
 	c := n.core
 	if !c.activeLeader.Load() || !c.isLeader() || c.conns.paused() {
 		return false

@@ -345,12 +345,12 @@ func (n *Node) ID() string { return n.core.id }
 // change while the node is open.
 func (n *Node) Cluster() string { return n.dir.clusterID() }
 
-// Wake is [Reader.Wake]. Tasks that run only on the leader use it together with [Node.InOffice].
+// Wake is [Reader.Wake]. Tasks that run only on the leader use it together with [Node.IsActiveLeader].
 func (n *Node) Wake() <-chan struct{} { return n.Catalog.Wake() }
 
-// Left returns a channel that is closed when raft has ended, for example after a disk fault. By
+// RaftEnded returns a channel that is closed when raft has ended, for example after a disk fault. By
 // then the node has tried to hand over its leadership.
-func (n *Node) Left() <-chan struct{} { return n.core.ended }
+func (n *Node) RaftEnded() <-chan struct{} { return n.core.ended }
 
 // closeWait bounds how long Close waits for a hanging disk.
 const closeWait = 30 * time.Second

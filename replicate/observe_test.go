@@ -210,7 +210,7 @@ func TestLeaderChanges(t *testing.T) {
 			waitFor(t, "count of a change", func() bool { _, changes, _ := n.Leader(); return changes > before[n] })
 		}
 		for _, n := range c.nodes {
-			waitFor(t, "who is in office", func() bool { return n.InOffice() == (n == c.leader()) })
+			waitFor(t, "who is in office", func() bool { return n.IsActiveLeader() == (n == c.leader()) })
 		}
 		lone := openNode(t, Config{Dir: t.TempDir()})
 		if id, changes, _ := lone.Leader(); id != lone.ID() || changes != 0 {

@@ -247,8 +247,8 @@ func (q *proposalQueue) unavailable(err error) error {
 func (q *proposalQueue) clockCommand(batch []*proposal) (cmd []byte, err error) {
 	now := q.now()
 	err = q.catalog.View(func(s catalog.Tx) (err error) {
-		if slices.ContainsFunc(batch, func(p *proposal) bool { return s.Dates(p.cmd) }) {
-			cmd, err = s.Date(now)
+		if slices.ContainsFunc(batch, func(p *proposal) bool { return s.NeedsClock(p.cmd) }) {
+			cmd, err = s.EncodeClock(now)
 		}
 		return err
 	})

@@ -96,9 +96,9 @@ var roles = map[raft.RaftState]string{
 // Failed returns the disk fault that has stopped this node's writes until it restarts, or nil.
 func (n *Node) Failed() error { return n.core.guard.Failed() }
 
-// Starved returns an error while a full or hanging disk keeps this node from writing committed
+// WritesPaused returns an error while a full or hanging disk keeps this node from writing committed
 // entries.
-func (n *Node) Starved() error { return n.core.guard.Paused() }
+func (n *Node) WritesPaused() error { return n.core.guard.Paused() }
 
 // Slow is [disk.Stopwatch.Slow] for the writes to the log and the catalog.
 func (n *Node) Slow() time.Duration { return n.core.guard.Slow() }

@@ -268,14 +268,16 @@ func TestOfficesOverlapByALease(t *testing.T) {
 				}
 				return nil
 			})
-			waitFor(t, "office", func() bool { return old.InOffice() && !c.nodes[1].InOffice() && !c.nodes[2].InOffice() })
+			waitFor(t, "office", func() bool {
+				return old.IsActiveLeader() && !c.nodes[1].IsActiveLeader() && !c.nodes[2].IsActiveLeader()
+			})
 			c.host(0).partition(true)
 			var next, last time.Time
 			for begin := time.Now(); time.Since(begin) < time.Minute; time.Sleep(time.Millisecond) {
-				if next.IsZero() && (c.nodes[1].InOffice() || c.nodes[2].InOffice()) {
+				if next.IsZero() && (c.nodes[1].IsActiveLeader() || c.nodes[2].IsActiveLeader()) {
 					next = time.Now()
 				}
-				if old.InOffice() {
+				if old.IsActiveLeader() {
 					last = time.Now()
 				}
 			}

@@ -76,7 +76,7 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	case errors.Is(localErr, fs.ErrNotExist):
 		return r, localErr
 	}
-	return r, retry.AfterPeer(localErr, err)
+	return r, retry.WithPeerError(localErr, err)
 }
 
 // owner returns the node to ask for m. It returns nil if that is this node, if m or its absence is

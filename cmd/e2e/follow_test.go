@@ -276,7 +276,7 @@ func TestFollowLyingSource(t *testing.T) {
 	}
 	p := c.ready()
 	st := c.until(p, "refusal", func(st feed.Status) bool { return st.Refused == 1 && st.Behind == 0 && !st.LastRead.IsZero() })
-	if len(st.Owed) != 1 || st.Owed[0].Path != "example.com/lie5" || st.Failed != 0 {
+	if len(st.Retries) != 1 || st.Retries[0].Path != "example.com/lie5" || st.Failed != 0 {
 		t.Errorf("status: %+v", st)
 	}
 	for i, m := range ms {

@@ -63,7 +63,7 @@ func TestFollowerForgetsRemovedVersion(t *testing.T) {
 	t.Cleanup(front.Close)
 	c := newCopy(s, front.URL)
 	p := c.ready()
-	c.until(p, "retry", func(st feed.Status) bool { return len(st.Owed) == 1 })
+	c.until(p, "retry", func(st feed.Status) bool { return len(st.Retries) == 1 })
 	s.Does("remove", bad.String(), "--reason", "malware", "--data-dir", filepath.Join(c.dir, "data"))
-	c.until(p, "empty retry list", func(st feed.Status) bool { return len(st.Owed) == 0 })
+	c.until(p, "empty retry list", func(st feed.Status) bool { return len(st.Retries) == 0 })
 }

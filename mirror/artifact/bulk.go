@@ -121,8 +121,8 @@ func cutShort(part, parts int, err error) error {
 	return fmt.Errorf("part %d of %d: %w: %w", part+1, parts, err, ErrUnavailable)
 }
 
-// BulkTaken is the result of one bulk transfer.
-type BulkTaken struct {
-	Came   int   // the number of blobs stored
+// BulkResult is the result of one bulk transfer.
+type BulkResult struct {
+	Stored int   // the number of blobs stored
 	Absent []int // indexes of the requested blobs that the peer lacks
 }

@@ -118,8 +118,8 @@ func ClassError(class, text string) error {
 	return &classError{text, ErrUnavailable} // an unknown class, from a newer release
 }
 
-// SaidBy wraps a non-nil err in a [PeerError]. The text stays unchanged, because clients see it.
-func SaidBy(node string, err error) error {
+// FromPeer wraps a non-nil err in a [PeerError]. The text stays unchanged, because clients see it.
+func FromPeer(node string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -75,16 +75,16 @@ func TestInTime(t *testing.T) {
 	late, cancel := context.WithTimeoutCause(t.Context(), 0, &BudgetError{time.Minute})
 	defer cancel()
 	cut := fmt.Errorf("dial 192.0.2.1: %w", context.DeadlineExceeded)
-	if err := InTime(late, log, "the upstream", cut); err.Error() != "the upstream did not answer within 1m0s: context deadline exceeded" || !errors.Is(err, context.DeadlineExceeded) {
+	if err := ExplainTimeout(late, log, "the upstream", cut); err.Error() != "the upstream did not answer within 1m0s: context deadline exceeded" || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("after the budget: %v", err)
 	}
 	refused := errors.Join(ErrRefused, context.DeadlineExceeded)
 	for _, err := range []error{nil, ErrUnavailable, refused} {
-		if got := InTime(late, log, "the upstream", err); got != err {
+		if got := ExplainTimeout(late, log, "the upstream", err); got != err {
 			t.Errorf("%v became %v", err, got)
 		}
 	}
-	if got := InTime(t.Context(), log, "the upstream", cut); got != cut {
+	if got := ExplainTimeout(t.Context(), log, "the upstream", cut); got != cut {
 		t.Errorf("within the budget: %v", got)
 	}
 }

@@ -38,9 +38,9 @@ func IsFailure(err error) bool {
 		!errors.Is(err, ErrRefused) && !errors.Is(err, ErrConflict)
 }
 
-// AfterPeer adds peerErr, the error of a peer that was asked first, to the text of err. It leaves a
+// WithPeerError adds peerErr, the error of a peer that was asked first, to the text of err. It leaves a
 // "not found" unchanged.
-func AfterPeer(err, peerErr error) error {
+func WithPeerError(err, peerErr error) error {
 	if err == nil || peerErr == nil || IsAbsent(err) {
 		return err
 	}

@@ -14,10 +14,10 @@ type BudgetError struct{ Budget time.Duration }
 func (e *BudgetError) Error() string { return fmt.Sprintf("not done within %v", e.Budget) }
 func (e *BudgetError) Unwrap() error { return context.DeadlineExceeded }
 
-// InTime replaces a timeout that the budget of ctx caused with the plain message "SOURCE did not
+// ExplainTimeout replaces a timeout that the budget of ctx caused with the plain message "SOURCE did not
 // answer within 30s". It logs the original error, whose details do not help a developer. It returns
 // other errors unchanged.
-func InTime(ctx context.Context, log *slog.Logger, source string, err error) error {
+func ExplainTimeout(ctx context.Context, log *slog.Logger, source string, err error) error {
 	if err == nil || IsRefusal(err) || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}

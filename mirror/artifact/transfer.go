@@ -40,15 +40,15 @@ type Background struct {
 // NewBackground returns a Background with low priority.
 func NewBackground() *Background { return &Background{promoted: make(chan struct{})} }
 
-// Hurry gives the pull full priority from now on.
-func (b *Background) Hurry() {
+// Promote gives the pull full priority from now on.
+func (b *Background) Promote() {
 	if b != nil {
 		b.once.Do(func() { close(b.promoted) })
 	}
 }
 
-// Hurried returns a channel that is closed once the pull has full priority.
-func (b *Background) Hurried() <-chan struct{} {
+// Promoted returns a channel that is closed once the pull has full priority.
+func (b *Background) Promoted() <-chan struct{} {
 	if b == nil {
 		return alwaysClosed
 	}
@@ -61,11 +61,11 @@ var alwaysClosed = func() chan struct{} {
 	return c
 }()
 
-// Unhurried calls wait, which throttles the pull. If the pull gets full priority, Unhurried
+// Throttle calls wait, which throttles the pull. If the pull gets full priority, Unhurried
 // cancels wait and returns nil.
-func (b *Background) Unhurried(ctx context.Context, wait func(context.Context) error) error {
+func (b *Background) Throttle(ctx context.Context, wait func(context.Context) error) error {
 	select {
-	case <-b.Hurried():
+	case <-b.Promoted():
 		return nil
 	default:
 	}
@@ -74,7 +74,7 @@ func (b *Background) Unhurried(ctx context.Context, wait func(context.Context) e
 	defer cancel()
 	go func() {
 		select {
-		case <-b.Hurried():
+		case <-b.Promoted():
 			cancel()
 		case <-waiting.Done():
 		}

@@ -265,7 +265,7 @@ func TestUses(t *testing.T) {
 		want := func(limit int, err error, want string) {
 			t.Helper()
 			got := ""
-			if _, e := a.Uses(limit, func(ids []string) error { got = strings.Join(ids, " "); return err }); !errors.Is(e, err) || got != want {
+			if _, e := a.RecordUses(limit, func(ids []string) error { got = strings.Join(ids, " "); return err }); !errors.Is(e, err) || got != want {
 				t.Errorf("used: %q, %v, want %q", got, e, want)
 			}
 		}
@@ -294,7 +294,7 @@ func TestAtTheSameTime(t *testing.T) {
 				}
 				_ = a.May(request("2", fmt.Sprint("Bearer ", i)), "example.com/m")
 				b.changes.Add(1)
-				_, _ = a.Uses(9, func([]string) error { return nil })
+				_, _ = a.RecordUses(9, func([]string) error { return nil })
 			}
 		})
 	}

@@ -39,9 +39,9 @@ func (u *uses) note(k *cacheEntry, now time.Time) {
 	u.ids[k.reader.Token] = true
 }
 
-// Uses calls record with the ids of up to limit tokens whose use today is not recorded yet. After
+// RecordUses calls record with the ids of up to limit tokens whose use today is not recorded yet. After
 // an error, the next call offers them again. It reports whether there are more.
-func (a *Access) Uses(limit int, record func(ids []string) error) (more bool, err error) {
+func (a *Access) RecordUses(limit int, record func(ids []string) error) (more bool, err error) {
 	ids := a.uses.pending(limit)
 	if len(ids) == 0 {
 		return false, nil

@@ -92,7 +92,7 @@ func (p *priorities) wait(key string) (done func()) {
 	defer p.mu.Unlock()
 
 	p.waiting[key]++
-	p.paced[key].Hurry()
+	p.paced[key].Promote()
 
 	return func() {
 		p.mu.Lock()
@@ -112,7 +112,7 @@ func (p *priorities) begin(key string) (b *artifact.Background, end func()) {
 	defer p.mu.Unlock()
 	p.paced[key] = b
 	if p.waiting[key] > 0 {
-		b.Hurry()
+		b.Promote()
 	}
 
 	return b, func() {

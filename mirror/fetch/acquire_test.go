@@ -11,7 +11,7 @@ import (
 func TestHurried(t *testing.T) {
 	isHurried := func(b *artifact.Background) bool {
 		select {
-		case <-b.Hurried():
+		case <-b.Promoted():
 			return true
 		default:
 			return false

@@ -112,7 +112,7 @@ type Config struct {
 // Fetcher finds and fetches the artifacts of one node. It is safe for concurrent use.
 type Fetcher struct {
 	// The caller runs Keeper, its scrubber, Garbage and CommitPending in the background.
-	Keeper  *upkeep.Keeper
+	Keeper  *upkeep.Syncer
 	Garbage *upkeep.Collector
 	Blobs   *transfer.Server
 
@@ -166,7 +166,7 @@ func New(c Config) (_ *Fetcher, err error) {
 	damaged := func(d artifact.Digest, why error) { f.reportDamage(d, upkeep.ByPeer, why) }
 	f.Blobs = transfer.NewServer(f.puller, damaged, c.Load.Busy)
 
-	if f.Keeper, err = upkeep.NewKeeper(f.keeperConfig()); err != nil {
+	if f.Keeper, err = upkeep.NewSyncer(f.keeperConfig()); err != nil {
 		return nil, err
 	}
 
@@ -206,9 +206,9 @@ func (f *Fetcher) gateConfig() gate.Config {
 	}
 }
 
-func (f *Fetcher) keeperConfig() upkeep.KeeperConfig {
+func (f *Fetcher) keeperConfig() upkeep.SyncerConfig {
 	c := &f.config
-	k := upkeep.KeeperConfig{
+	k := upkeep.SyncerConfig{
 		Store:     c.Store,
 		Gate:      f.gate,
 		Catalog:   c.Changes,

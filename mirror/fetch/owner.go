@@ -80,7 +80,7 @@ func (f *Fetcher) askOwnerOrUpstream(ctx context.Context, mv module.Version, k a
 		return got, ownerErr
 	}
 	got, _, err := f.fetchUpstream(ctx, mv, k, id)
-	return got, retry.AfterPeer(err, ownerErr)
+	return got, retry.WithPeerError(err, ownerErr)
 }
 
 // askOwner asks the owner to fetch an artifact. If done is false, this node must fetch it. That
@@ -100,7 +100,7 @@ func (f *Fetcher) askOwner(ctx context.Context, mv module.Version,
 	budget := f.config.Flights.Budget(k)
 	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	man, ok, err := f.config.Peers.Resolve(asking, mv, k)
-	err = artifact.InTime(asking, f.config.Log, "another node", err)
+	err = artifact.ExplainTimeout(asking, f.config.Log, "another node", err)
 	cancel()
 
 	switch {

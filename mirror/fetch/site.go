@@ -15,8 +15,8 @@ import (
 // Site configures a node whose only upstream is a centre that it obeys. The zero value is for all
 // other nodes.
 type Site struct {
-	Sums gate.Sums    // the centre's sums of private versions
-	Room *upkeep.Room // nil: the node keeps all zips
+	Sums gate.Sums         // the centre's sums of private versions
+	Room *upkeep.EdgeCache // nil: the node keeps all zips
 
 	// ForgetZip takes the zip out of a manifest. If it is nil, the bytes of a zip never change.
 	ForgetZip func(context.Context, module.Version) error
@@ -49,7 +49,7 @@ func (c *Config) gateUpstream() gate.Upstream {
 
 type withinRoom struct {
 	gate.Upstream
-	room *upkeep.Room
+	room *upkeep.EdgeCache
 }
 
 func (u withinRoom) Fetch(ctx context.Context, m module.Version, k artifact.Kind,

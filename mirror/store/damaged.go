@@ -121,9 +121,9 @@ func (s *Store) Damaged() ([]Damaged, error) {
 	return s.damaged.list()
 }
 
-// Unnamed records that no manifest names a condemned blob, or that this node need not store it. No
+// MarkUnneeded records that no manifest names a condemned blob, or that this node need not store it. No
 // repair will replace it, so the limits apply to it from now on.
-func (s *Store) Unnamed(d artifact.Digest) error {
+func (s *Store) MarkUnneeded(d artifact.Digest) error {
 	s.damaged.mu.Lock()
 	defer s.damaged.mu.Unlock()
 	about, err := readDescription[Damaged](&s.damaged.shelf, d.String())

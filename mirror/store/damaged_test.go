@@ -62,7 +62,7 @@ func TestCondemn(t *testing.T) {
 			if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) || s.Has(ref) {
 				t.Errorf("it is still in its place: %v", err)
 			}
-			for _, err := range []error{s.Durable(ref), s.DurableIntact(t.Context(), ref), s.Named(ref), second(s.Open(ref))} {
+			for _, err := range []error{s.Durable(ref), s.DurableIntact(t.Context(), ref), s.CheckEntry(ref), second(s.Open(ref))} {
 				if !errors.Is(err, fs.ErrNotExist) {
 					t.Errorf("%v, want it to be missing", err)
 				}
@@ -223,7 +223,7 @@ func TestDamagedIsBounded(t *testing.T) {
 	for i := range 6 {
 		put(t, s, blob(i))
 	}
-	if err := s.Unnamed(refs[6].Digest); err != nil {
+	if err := s.MarkUnneeded(refs[6].Digest); err != nil {
 		t.Fatal(err)
 	}
 	if got := strings.Join(held(), " "); got != "4 5 6 7 8" {

@@ -375,9 +375,9 @@ func (s *Store) Rehash(ctx context.Context, r artifact.Ref, piece int,
 	return s.verifyFrom(ctx, f, bufio.NewReaderSize(slow, int(min(int64(piece), r.Size+1))), r)
 }
 
-// Named checks the directory entry of r without reading the blob. The error matches
+// CheckEntry checks the directory entry of r without reading the blob. The error matches
 // [fs.ErrNotExist] if there is none, and [artifact.ErrDamaged] if it has the wrong type or size.
-func (s *Store) Named(r artifact.Ref) error {
+func (s *Store) CheckEntry(r artifact.Ref) error {
 	fi, err := s.stat(r.Digest)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

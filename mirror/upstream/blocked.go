@@ -112,7 +112,7 @@ func withoutAddresses(e *egress.Error) error {
 // Doubt is [egress.Doubt] for the source of a private entry.
 func (r *Router) Doubt(match string) string {
 	if p := r.entry(match); p != nil {
-		return egress.Doubt(p.String())
+		return egress.BlockHint(p.String())
 	}
 	return ""
 }

@@ -71,7 +71,7 @@ func centreError(source, url string, resp *http.Response, body io.Reader, login 
 	case e.Status == http.StatusUnauthorized:
 		e.class, e.Reason = artifact.ErrUnavailable, ""
 		e.Err = errors.New("the centre does not accept the token of this edge; tell the edge's operator")
-	case class == artifact.ErrPolicy && e.Reason != "" && !login.In(text):
+	case class == artifact.ErrPolicy && e.Reason != "" && !login.AppearsIn(text):
 		var lines []string
 		for line := range strings.Lines(text) {
 			lines = append(lines, artifact.PlainText(strings.TrimSpace(line)))

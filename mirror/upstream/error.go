@@ -153,7 +153,7 @@ func statusError(source, url string, resp *http.Response, body io.Reader, login 
 		reason, e.malware = why, true
 	}
 
-	if login.In(reason) {
+	if login.AppearsIn(reason) {
 		return e // the upstream has echoed the credential
 	}
 	e.Reason = reason

@@ -64,7 +64,7 @@ func TestMetrics(t *testing.T) {
 	u, m := start(t)
 	r := prometheus.NewRegistry()
 	l := parse(t, u.URL(), Config{Metrics: r})
-	if _, err := NewSite(u.URL(), Config{Metrics: r}); err != nil { // the site shares the registered metrics
+	if _, err := NewEndpoint(u.URL(), Config{Metrics: r}); err != nil { // the site shares the registered metrics
 		t.Fatal(err)
 	}
 	fetch(t, l, m, artifact.Zip)

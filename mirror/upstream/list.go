@@ -349,6 +349,6 @@ func unwrapUse(err error) error {
 func (e *Entry) String() string { return e.src.String() }
 
 // Below returns the site at a path of the proxy, such as "/sumdb/sum.golang.org".
-func (e *Entry) Below(prefix string) *Site {
-	return &Site{src: e.src, prefix: strings.TrimSuffix(prefix, "/"), metrics: e.metrics}
+func (e *Entry) Below(prefix string) *Endpoint {
+	return &Endpoint{src: e.src, prefix: strings.TrimSuffix(prefix, "/"), metrics: e.metrics}
 }

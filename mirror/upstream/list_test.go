@@ -421,12 +421,12 @@ func TestSites(t *testing.T) {
 	l := parse(t, u.URL()+"/base/", Config{})
 	e := l.Entries()[0]
 	below := e.Below("/sumdb/db.example/")
-	direct, err := NewSite(u.URL()+"/base/sumdb/db.example", Config{})
+	direct, err := NewEndpoint(u.URL()+"/base/sumdb/db.example", Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer direct.Close()
-	for _, s := range []*Site{below, direct} {
+	for _, s := range []*Endpoint{below, direct} {
 		if want := u.URL() + "/base/sumdb/db.example"; s.String() != want {
 			t.Errorf("String = %s, want %s", s, want)
 		}
@@ -446,7 +446,7 @@ func TestSites(t *testing.T) {
 	}
 	_, err = e.Below("").Get(t.Context(), "/sumdb/other/latest", 100)
 	checkMatches(t, "another database", err, "notexist")
-	if _, err := NewSite("https://u:sec/ret@x", Config{}); err == nil || strings.Contains(err.Error(), "sec") {
+	if _, err := NewEndpoint("https://u:sec/ret@x", Config{}); err == nil || strings.Contains(err.Error(), "sec") {
 		t.Errorf("NewSite = %v", err)
 	}
 }

@@ -228,7 +228,7 @@ func (f *checker) checkBlobs(ctx context.Context, manifests []artifact.Manifest)
 
 	for _, m := range manifests {
 		for _, use := range blobsOf(m) {
-			if f.placed.MayLack(ctx, m, use.kind) && errors.Is(f.store.Named(use.ref), fs.ErrNotExist) {
+			if f.placed.MayLack(ctx, m, use.kind) && errors.Is(f.store.CheckEntry(use.ref), fs.ErrNotExist) {
 				f.report.InBucket++
 				continue
 			}

@@ -57,9 +57,9 @@ func (s Tx) applyClock(c ClockCommand) (Result, error) {
 	return Result{}, s.setClock(c.At)
 }
 
-// Dates reports whether an entry with the encoded command cmd must begin with a ClockCommand. A
+// NeedsClock reports whether an entry with the encoded command cmd must begin with a ClockCommand. A
 // LevelCommand needs one for the tree heads that follow it.
-func (s Tx) Dates(cmd []byte) bool {
+func (s Tx) NeedsClock(cmd []byte) bool {
 	switch cmd[0] {
 	case kindLevel, kindRemoval, kindDrop, kindRequested, kindPolicy, kindOwnHead, kindRetire, kindDecide:
 		return true
@@ -67,9 +67,9 @@ func (s Tx) Dates(cmd []byte) bool {
 	return IsPublication(cmd) || cmd[0] == kindHead && s.Level() >= privateLevel
 }
 
-// Date returns the encoded ClockCommand for now. It returns nil if the feature level is too low, or
+// EncodeClock returns the encoded ClockCommand for now. It returns nil if the feature level is too low, or
 // if now is out of range.
-func (s Tx) Date(now time.Time) (cmd []byte, err error) {
+func (s Tx) EncodeClock(now time.Time) (cmd []byte, err error) {
 	at := now.UnixMicro()
 	if s.Level() < fullLevel || at < 0 || at > maxClock {
 		return nil, nil

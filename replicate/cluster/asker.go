@@ -216,7 +216,7 @@ func askEach[T any](ctx context.Context, a *Asker, q question[T], list []peer.Me
 			continue
 		}
 		if answered {
-			return reply[T]{ok: true, err: artifact.SaidBy("node "+m.Name, err)}, nil
+			return reply[T]{ok: true, err: artifact.FromPeer("node "+m.Name, err)}, nil
 		}
 
 		if ctx.Err() != nil {

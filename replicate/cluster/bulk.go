@@ -25,7 +25,7 @@ const (
 // response and the indexes in refs that were requested. Without any peer, the error matches
 // [errors.ErrUnsupported].
 func (f *Puller) FetchBulk(ctx context.Context, refs []artifact.Ref,
-	take func([]int, io.Reader, string) artifact.BulkTaken) error {
+	take func([]int, io.Reader, string) artifact.BulkResult) error {
 	b := &bulkFetch{Puller: f, refs: refs, take: take, sources: f.bulkSources(refs)}
 	left := make([]int, len(refs))
 	for i := range left {
@@ -81,7 +81,7 @@ func bulkOrder(d artifact.Digest, r Route, leader string) (order []peer.Member) 
 type bulkFetch struct {
 	*Puller
 	refs    []artifact.Ref
-	take    func([]int, io.Reader, string) artifact.BulkTaken
+	take    func([]int, io.Reader, string) artifact.BulkResult
 	sources [][]peer.Member
 	asked   bool // there was a node to ask
 
@@ -158,7 +158,7 @@ func (b *bulkFetch) pullFrom(ctx context.Context, m peer.Member, part []int) {
 	t := b.take(part, body, "node "+m.Name)
 	b.retryLater(t.Absent)
 	if far {
-		b.pulled.Add(int64(t.Came))
+		b.pulled.Add(int64(t.Stored))
 	}
 }
 

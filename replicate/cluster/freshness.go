@@ -142,7 +142,7 @@ func (f *Freshness) observe(s *Status) {
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.asked = f.asked || s.InOffice // no node knows more than the leader
+	f.asked = f.asked || s.ActiveLeader // no node knows more than the leader
 	if s.Rules == nil || s.Rules.last() <= own {
 		return
 	}

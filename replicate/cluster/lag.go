@@ -16,7 +16,7 @@ type Mark struct {
 // mark returns the Mark of a status, or zero if its node does not lead. asked is the time at which
 // the status was requested.
 func (s Status) mark(asked time.Time) Mark {
-	if !s.InOffice || s.Lease <= 0 {
+	if !s.ActiveLeader || s.Lease <= 0 {
 		return Mark{}
 	}
 	return Mark{s.Seq, asked.Add(-s.Lease)}

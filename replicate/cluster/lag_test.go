@@ -167,7 +167,7 @@ func TestOlderStatus(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := s.MemberView
-	if m.MissingBytes != nil || m.MissingFor != nil || m.Looked != nil || m.LeaderChanges != nil || m.Unhealed != nil || m.Total != 0 || m.Disk != "" || !m.Scrubbed.IsZero() || m.WAN != nil || s.InOffice {
+	if m.MissingBytes != nil || m.MissingFor != nil || m.Looked != nil || m.LeaderChanges != nil || m.Unhealed != nil || m.Total != 0 || m.Disk != "" || !m.Scrubbed.IsZero() || m.WAN != nil || s.ActiveLeader {
 		t.Errorf("read as %+v", m)
 	}
 }

@@ -82,7 +82,7 @@ func (c *Cluster) checkFitToLead() error {
 	replica := c.config.Replica
 
 	// A full catalog stops all commits, even if a blob still fits on the disk.
-	if err := cmp.Or(c.config.Writable(), replica.Starved()); err != nil {
+	if err := cmp.Or(c.config.Writable(), replica.WritesPaused()); err != nil {
 		return err
 	}
 	if d := replica.Slow(); d > 0 { // new artifacts wait for the leader's log

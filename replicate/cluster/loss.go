@@ -80,7 +80,7 @@ func (m *Members) majorityLost() time.Time {
 func (m *Members) othersCommit(since time.Time, election time.Duration) bool {
 	for _, entry := range m.all() {
 		s, seen, ok := m.LastStatus(entry.ID)
-		canCommit := s.InOffice || s.Writes == "ok"
+		canCommit := s.ActiveLeader || s.Writes == "ok"
 		if !ok || !seen.Healthy || !canCommit {
 			continue
 		}

@@ -191,7 +191,7 @@ func (m *Members) allAsked() bool {
 // on the statuses alone, because Raft may not have reached this node yet.
 func (m *Members) LeaderStatus() (leader Status, ok bool) {
 	for _, s := range m.Reachable() {
-		if s.InOffice && s.Applied >= leader.Applied {
+		if s.ActiveLeader && s.Applied >= leader.Applied {
 			leader, ok = s, true
 		}
 	}

@@ -122,7 +122,9 @@ func TestHeard(t *testing.T) {
 // The leader is the node that reports being in office. Of several, it is the most advanced one.
 func TestLeaderStatus(t *testing.T) {
 	f := &fakeCluster{}
-	lead := func(applied uint64) Status { return Status{InOffice: true, MemberView: MemberView{Applied: applied}} }
+	lead := func(applied uint64) Status {
+		return Status{ActiveLeader: true, MemberView: MemberView{Applied: applied}}
+	}
 	f.add("a1", 0, lead(5))
 	f.add("a2", 0, lead(7))
 	f.add("a3", 0, lead(9))

@@ -19,7 +19,7 @@ func (p Peers) Metrics() *metric.Set {
 		"Blobs received from other zones: pulled by this node, or spread to it before their commit.",
 		[]string{"how"},
 		func(p Peers, emit metric.Emit) {
-			pulled, spread := p.FromFar()
+			pulled, spread := p.FromOtherZones()
 			emit(float64(pulled), "pulled")
 			emit(float64(spread), "spread")
 		})

@@ -15,7 +15,7 @@ import (
 // Alerts and dashboards of operators depend on the names and labels of metrics, and on series that are absent while nothing is known.
 func TestMetrics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		well := Status{MemberView: MemberView{Seq: 7, Blobs: 7, Ready: "ok", Writes: "ok"}, InOffice: true, Lease: time.Second}
+		well := Status{MemberView: MemberView{Seq: 7, Blobs: 7, Ready: "ok", Writes: "ok"}, ActiveLeader: true, Lease: time.Second}
 		f := &fakeReplica{fakeCluster: &fakeCluster{}, lead: "a1", holds: 5, roots: map[string]bool{"a1": true}}
 		f.add("self", 0, Status{})
 		f.add("a1", 0, well)

@@ -31,7 +31,7 @@ type Replica interface {
 	ID() string
 	Status(ctx context.Context) (replicate.Status, error)
 	Leader() (id string, changes int64, moved <-chan struct{})
-	InOffice() bool
+	IsActiveLeader() bool
 	Lease() time.Duration
 }
 
@@ -58,7 +58,7 @@ func (o *Observer) markNow(ctx context.Context) Mark {
 		return Mark{}
 	case o.replica.ID():
 		st, err := o.replica.Status(ctx)
-		if err != nil || !o.replica.InOffice() {
+		if err != nil || !o.replica.IsActiveLeader() {
 			return Mark{}
 		}
 		return Mark{Seq: st.Seq, At: at.Add(-o.replica.Lease())}

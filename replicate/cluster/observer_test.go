@@ -34,7 +34,7 @@ func (f *fakeReplica) Agrees(id string) (same, known bool) {
 	return same, known
 }
 func (f *fakeReplica) Leader() (string, int64, <-chan struct{}) { return f.lead, 0, nil }
-func (f *fakeReplica) InOffice() bool                           { return f.lead == "self" }
+func (f *fakeReplica) IsActiveLeader() bool                     { return f.lead == "self" }
 func (f *fakeReplica) Lease() time.Duration                     { return time.Second }
 
 // A view shows the members' statuses, but the node table and the observing node override some
@@ -42,7 +42,7 @@ func (f *fakeReplica) Lease() time.Duration                     { return time.Se
 func TestView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		well := func(seq int64) Status {
-			return Status{MemberView: MemberView{Seq: seq, Blobs: seq, Ready: "ok", Writes: "ok", Version: "v1"}, InOffice: true, Lease: time.Second}
+			return Status{MemberView: MemberView{Seq: seq, Blobs: seq, Ready: "ok", Writes: "ok", Version: "v1"}, ActiveLeader: true, Lease: time.Second}
 		}
 		liar, far := well(7), int64(0)
 		liar.Zone, liar.Leader, liar.Lag, liar.Complete, liar.Roots, liar.Error = "moon", true, &far, time.Now().Add(time.Hour), RootsAgree, "none"

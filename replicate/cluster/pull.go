@@ -44,8 +44,8 @@ func (f *Puller) holds(ctx context.Context, ref artifact.Ref) bool {
 	return f.store.DurableIntact(ctx, ref) == nil
 }
 
-// FromFar returns how many blobs this node has received from other zones since its boot.
-func (f *Puller) FromFar() (pulled, spread int64) { return f.pulled.Load(), f.spread.Load() }
+// FromOtherZones returns how many blobs this node has received from other zones since its boot.
+func (f *Puller) FromOtherZones() (pulled, spread int64) { return f.pulled.Load(), f.spread.Load() }
 
 // Arriving returns the number of running transfers from other zones or from a [Spreader].
 func (f *Puller) Arriving() int { return f.arrivals.count() }
@@ -186,13 +186,13 @@ func (f *pull) fromFar(ctx context.Context, r Route) (done bool, err error) {
 
 // join waits for an arrival. If this pull becomes urgent, so does the arrival.
 func (f *pull) join(ctx context.Context, a *arrival) error {
-	hurried := f.want.Background.Hurried()
+	hurried := f.want.Background.Promoted()
 	for {
 		select {
 		case <-a.done:
 			return nil
 		case <-hurried:
-			a.background.Hurry()
+			a.background.Promote()
 			hurried = nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -260,12 +260,12 @@ func (b *wanBody) Background() *artifact.Background { return b.background }
 // Pace counts n bytes that were read, and blocks until more may be read.
 func (b *wanBody) Pace(ctx context.Context, n int) error {
 	select {
-	case <-b.background.Hurried():
+	case <-b.background.Promoted():
 		b.limit.Note(n)
 		return nil
 	default:
 	}
-	return b.background.Unhurried(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
+	return b.background.Throttle(ctx, func(ctx context.Context) error { return b.limit.Wait(ctx, n) })
 }
 
 // wanCounter counts a blob that is spread from another zone. It never delays, as a commit waits.

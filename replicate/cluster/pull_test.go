@@ -216,7 +216,7 @@ func TestRelayIsHurried(t *testing.T) {
 	again := make(chan struct{})
 	r := g.node("R", "here", other{has: here.Load, relay: func(q relayRequest) (any, error) {
 		if q.Background {
-			g.want.Background.Hurry()
+			g.want.Background.Promote()
 			<-again
 			return nil, artifact.ErrUnavailable // too late: the caller has gone
 		}
@@ -295,7 +295,7 @@ func TestWhoeverWaitsHurriesWhatArrives(t *testing.T) {
 			t.Errorf("%+v, %v", answer, err)
 		}
 		select {
-		case <-b.Hurried():
+		case <-b.Promoted():
 			if background {
 				t.Error("what nobody waits for is hurried")
 			}
@@ -359,7 +359,7 @@ func TestPullsAreJoined(t *testing.T) {
 		}
 		second <- err
 	}()
-	<-background.Background.Hurried()
+	<-background.Background.Promoted()
 	close(leave)
 	if err := errors.Join(<-first, <-second); err != nil {
 		t.Error(err)

@@ -56,7 +56,7 @@ type relayAnswer struct {
 // await blocks until m has the blob. If the pull becomes urgent, it repeats the request as urgent.
 func (f *pull) await(ctx context.Context, m peer.Member, bring bool) error {
 	here := false
-	err := f.want.Background.Unhurried(ctx, func(ctx context.Context) error {
+	err := f.want.Background.Throttle(ctx, func(ctx context.Context) error {
 		timeout := backgroundTimeout + time.Duration(f.want.Ref.Size/backgroundMinRate)*time.Second
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -165,7 +165,7 @@ func (f *Puller) awaitArrival(ctx context.Context, ref artifact.Ref, background 
 		return fmt.Errorf("%v is not here and not on its way: %w", ref, fs.ErrNotExist)
 	}
 	if !background {
-		a.background.Hurry()
+		a.background.Promote()
 	}
 
 	select {
@@ -190,7 +190,7 @@ func (s *server) pullForPeer(ctx context.Context, applied string, w artifact.Wan
 
 	if w.Background == nil {
 		if a := s.puller.arrivals.get(w.Ref.Digest); a != nil {
-			a.background.Hurry()
+			a.background.Promote()
 		}
 	}
 	return s.mirror.Relay(ctx, w)

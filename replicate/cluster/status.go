@@ -29,7 +29,7 @@ type Status struct {
 
 	Now time.Time `json:"now,omitzero"` // by the sender's clock
 
-	InOffice bool `json:"inOffice"` // the node leads, and has all commits older than one lease
+	ActiveLeader bool `json:"inOffice"` // the node leads, and has all commits older than one lease
 
 	Lease      time.Duration `json:"lease,omitempty"`      // how long a deposed leader may think it leads, in ns
 	Priority   int           `json:"priority,omitempty"`   // --leader-priority

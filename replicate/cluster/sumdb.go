@@ -161,7 +161,7 @@ func (l *RaftLog) AskOwn(ctx context.Context, name, path string, private bool) (
 	ahead := slices.DeleteFunc(l.Members.Nearest(), func(m peer.Member) bool {
 		s, seen, ok := l.Members.LastStatus(m.ID)
 		applied[m.ID] = s.Applied
-		mayBeAhead := s.Applied > own || s.InOffice // the leader's status may be seconds old
+		mayBeAhead := s.Applied > own || s.ActiveLeader // the leader's status may be seconds old
 		return !ok || !seen.Healthy || !mayBeAhead
 	})
 	slices.SortStableFunc(ahead, func(a, b peer.Member) int { return cmp.Compare(applied[b.ID], applied[a.ID]) })

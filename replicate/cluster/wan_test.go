@@ -128,7 +128,7 @@ func TestWANLimitHurried(t *testing.T) {
 		begin := time.Now()
 		go func() { done <- body.Pace(t.Context(), 1<<20) }()
 		time.Sleep(time.Second)
-		b.Hurry()
+		b.Promote()
 		if err := <-done; err != nil || time.Since(begin) > time.Second {
 			t.Errorf("%v after %v", err, time.Since(begin))
 		}

@@ -46,7 +46,7 @@ type Catalog interface {
 // Node is this node's role in the cluster.
 type Node interface {
 	ID() string
-	InOffice() bool        // this node leads, and has applied all entries of earlier leaders
+	IsActiveLeader() bool  // this node leads, and has applied all entries of earlier leaders
 	Wake() <-chan struct{} // closed after the next entry is applied
 }
 
@@ -154,7 +154,7 @@ func (db *DB) appendPublished(ctx context.Context) {
 // catchUp appends one batch of published versions, and further ones while many are left. It does
 // nothing on a follower, or while a name waits for its takeover.
 func (db *DB) catchUp(ctx context.Context) error {
-	for db.config.Node.InOffice() && db.Resuming(ctx) == nil {
+	for db.config.Node.IsActiveLeader() && db.Resuming(ctx) == nil {
 		if err := db.config.Catalog.CatchUp(ctx); err != nil {
 			return err
 		}

@@ -40,8 +40,8 @@ func simulate(t *testing.T, f func(*testing.T, *site)) {
 
 type follower struct{ *replicate.Node }
 
-func (follower) ID() string     { return "follower" }
-func (follower) InOffice() bool { return false }
+func (follower) ID() string           { return "follower" }
+func (follower) IsActiveLeader() bool { return false }
 
 func (s *site) start(as Node) (db *DB, stop func()) {
 	db = New(Config{Catalog: s.node.Own, Node: as, Keys: []*Key{s.key}, Witnesses: witness.New(witness.Config{}),

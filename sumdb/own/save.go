@@ -60,7 +60,7 @@ func (s *signer) isBucketDue(last *artifact.OwnName) bool {
 		return s.Bucket != nil && !last.Inherited
 	}
 	// While the nodes have different addresses, only the leader moves an idle name.
-	return !last.Saved || s.isBucketOff() || s.isElsewhere(last) && s.Node.InOffice()
+	return !last.Saved || s.isBucketOff() || s.isElsewhere(last) && s.Node.IsActiveLeader()
 }
 
 // isBucketOff reports whether no node has UseBucket. While the nodes disagree, all use the bucket.

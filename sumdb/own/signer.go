@@ -110,7 +110,7 @@ func (s *signer) step(ctx context.Context) error {
 	}
 
 	// A follower signs only if the leader leaves the records unsigned.
-	if !s.Node.InOffice() {
+	if !s.Node.IsActiveLeader() {
 		waiting := st.Size
 		if last != nil && last.By != s.Node.ID() { // if this node signed last, the leader has no key
 			await(ctx, time.After(standbyTime))

@@ -76,8 +76,8 @@ type Rules struct {
 	People  *tokens.Tokens
 	Expiry  *tokens.Expiry
 	Private *private.List
-	Bucket  *tend.Tender // nil: no --bucket
-	Site    *sites.Site  // may forbid an undo
+	Bucket  *tend.Maintainer // nil: no --bucket
+	Site    *sites.Site      // may forbid an undo
 
 	Key func(context.Context) (string, error) // returns the verifier key of the cluster, for edges
 }

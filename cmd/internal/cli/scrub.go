@@ -135,7 +135,7 @@ func watchScrub(ctx context.Context, c *client.Target, w io.Writer, asked time.T
 
 func scrubLine(st upkeep.ScrubReport) string {
 	s := fmt.Sprintf("%d of %d blobs, %s of %s read",
-		st.Blobs-st.Left, st.Blobs, disk.Size(st.Bytes-st.LeftFor), disk.Size(st.Bytes))
+		st.Blobs-st.Left, st.Blobs, disk.Size(st.Bytes-st.LeftBytes), disk.Size(st.Bytes))
 	if st.Speed > 0 {
 		s += fmt.Sprintf(", %s/s", disk.Size(st.Speed))
 	}

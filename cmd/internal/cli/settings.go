@@ -119,7 +119,7 @@ func resolveUpstream(ctx context.Context, c *config.Node, f *pflag.Flag) error {
 		return err
 	}
 	if c.Follow.URL != "" {
-		site, err := upstream.NewSite(c.Follow.URL, network)
+		site, err := upstream.NewEndpoint(c.Follow.URL, network)
 		if err != nil {
 			return config.Errorf("--follow: %v", err)
 		}

@@ -78,12 +78,12 @@ The exit code is 0 if the node answers, even if it reports problems. For a check
 func printFollowed(w io.Writer, st feed.Status) {
 	fmt.Fprintf(w,
 		"followed %s: complete through %s; %d entries, %d of them excluded; %d versions refused, %d unavailable\n",
-		st.Source, feed.FormatSet(st.Through), st.Entries, st.Skipped, st.Refused, st.Failed)
+		st.Source, feed.DisplayTime(st.Through), st.Entries, st.Skipped, st.Refused, st.Failed)
 	printMissing(st, func(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) })
 }
 
 func printMissing(st feed.Status, line func(format string, args ...any)) {
-	for _, o := range st.Owed {
+	for _, o := range st.Retries {
 		what := "unavailable"
 		if o.Refused {
 			what = "REFUSED"
@@ -91,7 +91,7 @@ func printMissing(st feed.Status, line func(format string, args ...any)) {
 		line("%s@%s: %s, %d tries: %s",
 			artifact.PlainText(o.Path), artifact.PlainText(o.Version), what, o.Tries, artifact.PlainText(o.Reason))
 	}
-	if more := st.Refused + st.Failed - len(st.Owed); more > 0 {
+	if more := st.Refused + st.Failed - len(st.Retries); more > 0 {
 		line("and %d more, see feed.json in the data directory", more)
 	}
 }
@@ -102,7 +102,7 @@ func printFollow(st *feed.Status, row rowFunc) {
 	}
 
 	text := fmt.Sprintf("%s: %s, complete through %s",
-		artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.FormatSet(st.Through))
+		artifact.PlainText(st.Source), artifact.PlainText(st.State), feed.DisplayTime(st.Through))
 	if st.Rechecking {
 		text = fmt.Sprintf("%s: %s, rechecking all versions against the current rules",
 			artifact.PlainText(st.Source), artifact.PlainText(st.State))

@@ -23,7 +23,7 @@ var wasAccepted = lazyRegexp(`^[^@:]*[*+\\][^@]*$`)
 func readPattern(text string, grantsAccess bool) (pattern string, repaired bool, err error) {
 	text = strings.TrimSuffix(strings.TrimSpace(text), "/")
 	p, err := names.ParsePattern(text)
-	meant := names.Meant(text)
+	meant := names.SuggestPattern(text)
 	mayRepair := !grantsAccess && meant != "" && meant != private.All
 
 	switch {
@@ -46,7 +46,7 @@ func patternWarnings(pattern string) []string {
 	if err := names.Misleading(pattern); err != nil {
 		return []string{fmt.Sprintf("%s: %v", pattern, err)}
 	}
-	if doubt := names.StoredPattern(pattern).Doubt(); doubt != "" {
+	if doubt := names.StoredPattern(pattern).Warning(); doubt != "" {
 		return []string{doubt}
 	}
 	return nil
@@ -77,7 +77,7 @@ var regexClaim = lazyRegexp(`^\^|\$$|(^|[/:@])\.[*+]|\(.*\|.*\)`)
 // Warnings implements [warner].
 func (o *Issuers) Warnings() (remarks []string) {
 	for _, issuer := range *o {
-		remarks = append(remarks, issuer.Doubts()...)
+		remarks = append(remarks, issuer.Warnings()...)
 		for _, rule := range issuer.Rules {
 			for _, claim := range slices.Sorted(maps.Keys(rule.Claims)) {
 				if slices.ContainsFunc(rule.Claims[claim], regexClaim().MatchString) {

@@ -76,7 +76,7 @@ func recordTokenUses(ctx context.Context, a *auth.Access, tokens replicate.Token
 	for artifact.Sleep(ctx, usesEvery) {
 		var err error
 		for more := true; more && err == nil; {
-			more, err = a.Uses(catalog.MaxUsed, commit)
+			more, err = a.RecordUses(catalog.MaxUsed, commit)
 		}
 		if err != nil {
 			log.Debug("the last use of tokens is not on record yet", "err", err)

@@ -21,7 +21,7 @@ import (
 type bucketFeature struct {
 	n      *storeLayer
 	writer *continuous.Writer // nil in a trial
-	tender *tend.Tender       // scrubs and erases; nil in a trial
+	tender *tend.Maintainer   // scrubs and erases; nil in a trial
 	source *transfer.Bucket   // reads published blobs
 	cache  *upkeep.ZipCache   // nil: no --cache-size
 }
@@ -74,7 +74,7 @@ func newBackupWriter(n *storeLayer) *continuous.Writer {
 	})
 }
 
-func newTender(n *storeLayer) *tend.Tender {
+func newTender(n *storeLayer) *tend.Maintainer {
 	return tend.New(tend.Config{
 		Cluster:    n.continuous(),
 		Settle:     garbageCatalog{n.replica.Catalog, n.clusterLayer}.Settle,

@@ -86,7 +86,7 @@ func (d diskWatch) awaitFault(ctx context.Context, replica *replicate.Node) erro
 		return nil
 	}
 	select {
-	case <-replica.Left():
+	case <-replica.RaftEnded():
 	case <-time.After(handOverWait):
 	case <-ctx.Done():
 	}

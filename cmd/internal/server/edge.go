@@ -37,7 +37,7 @@ type edgeFeature struct {
 	link   *edge.Client
 	rights *siteRights
 	sumDB  *relay.DB
-	room   *upkeep.Room // nil with --keep-all
+	room   *upkeep.EdgeCache // nil with --keep-all
 }
 
 // obeyedCentre is the centre as a source of its edge.
@@ -47,7 +47,9 @@ type obeyedCentre struct {
 }
 
 // below returns a path of the centre as a source whose requests carry the token.
-func (c *obeyedCentre) below(path string) *upstream.Site { return c.upstream.Entries()[0].Below(path) }
+func (c *obeyedCentre) below(path string) *upstream.Endpoint {
+	return c.upstream.Entries()[0].Below(path)
+}
 
 // openCentre makes the centre the only upstream of n.
 func (n *sourceLayer) openCentre() error {

@@ -21,20 +21,20 @@ const (
 )
 
 // openCache limits the zips of an edge to --cache-size.
-func (o *edgeFeature) openCache() (*upkeep.Room, error) {
+func (o *edgeFeature) openCache() (*upkeep.EdgeCache, error) {
 	n := o.n
 	n.store.LimitQuarantine(edgeQuarantineBytes)
 
-	return upkeep.NewRoom(upkeep.RoomConfig{
-		Store:      n.store,
-		Limit:      int64(n.config.Bucket.CacheSize),
-		Other:      edgeOtherBytes,
-		Apart:      repackedDir,
-		CheckSpace: n.disk.Err,
-		MayHold:    o.mayHold,
-		Epoch:      o.rights.epoch.Load,
-		Log:        n.log,
-		Metrics:    n.metrics,
+	return upkeep.NewEdgeCache(upkeep.EdgeCacheConfig{
+		Store:       n.store,
+		Limit:       int64(n.config.Bucket.CacheSize),
+		Other:       edgeOtherBytes,
+		SetAsideDir: repackedDir,
+		CheckSpace:  n.disk.Err,
+		MayHold:     o.mayHold,
+		Epoch:       o.rights.epoch.Load,
+		Log:         n.log,
+		Metrics:     n.metrics,
 	})
 }
 

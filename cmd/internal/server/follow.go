@@ -50,7 +50,7 @@ func openFollower(n *mirrorLayer) (*followFeature, error) {
 }
 
 // openFollowed returns the mirror whose modules this node copies ahead, or nil.
-func openFollowed(n *sourceLayer) (*upstream.Site, error) {
+func openFollowed(n *sourceLayer) (*upstream.Endpoint, error) {
 	switch {
 	case n.config.KeepsAll():
 		return n.obeyed.below(""), nil
@@ -58,7 +58,7 @@ func openFollowed(n *sourceLayer) (*upstream.Site, error) {
 		return nil, nil
 	}
 
-	site, err := upstream.NewSite(n.config.Follow.URL, n.upstreamConfig())
+	site, err := upstream.NewEndpoint(n.config.Follow.URL, n.upstreamConfig())
 	if err != nil {
 		return nil, config.Errorf("--follow: %v", err)
 	}

@@ -190,7 +190,7 @@ func TestBrokenLinkShowsOnEveryNode(t *testing.T) {
 		// Raft would keep this leader, although no other node can send it a proposal.
 		z.net.blockDials(x.ip, lead.ip)
 		z.net.blockDials(y.ip, lead.ip)
-		z.awaits("another node leads", func() bool { return x.serving().n.replica.InOffice() || y.serving().n.replica.InOffice() })
+		z.awaits("another node leads", func() bool { return x.serving().n.replica.IsActiveLeader() || y.serving().n.replica.IsActiveLeader() })
 		z.get(x, harness.ArtifactPath(z.add("m", 1, 1000)[0], artifact.Zip))
 		z.net.heal()
 		z.awaitAll()

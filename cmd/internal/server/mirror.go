@@ -105,7 +105,7 @@ func mirrorConfig(n *mirrorLayer) mirror.Config {
 		HotBytes:     limits.HotBytes(),
 		Uncompressed: repackSettings(n.storeLayer),
 		CheckSpace:   n.disk.Err,
-		Starved:      func() error { return cmp.Or(n.replica.Starved(), n.replica.Leaderless()) },
+		Starved:      func() error { return cmp.Or(n.replica.WritesPaused(), n.replica.Leaderless()) },
 		Ledger:       n.recorder,
 		Requested:    n.requested,
 		Answered:     accessNote(n.config.AccessLog),

@@ -60,8 +60,8 @@ type Node struct {
 	edges    *edges.Server
 	ledger   *api.Ledger
 	policy   *api.Policies
-	tender   *tend.Tender   // nil: the node writes to no bucket
-	follower *followFeature // nil: no other mirror is followed
+	tender   *tend.Maintainer // nil: the node writes to no bucket
+	follower *followFeature   // nil: no other mirror is followed
 
 	reloader *reloader
 	reporter *reporter

@@ -144,7 +144,7 @@ func (r *reporter) selfStatus(ctx context.Context) cluster.Status {
 	}
 	s.Profile = st.Profile
 	s.Term, s.Applied, s.Seq, s.Root = st.Term, st.Applied, st.Seq, st.Root.String()
-	s.InOffice, s.Lease = r.n.replica.InOffice(), r.n.replica.Lease()
+	s.ActiveLeader, s.Lease = r.n.replica.IsActiveLeader(), r.n.replica.Lease()
 	if covered, _ := r.n.replica.Progress.Covered(ctx); covered > s.Applied { // an error leaves 0
 		s.Covered = covered
 	}

@@ -94,7 +94,7 @@ func (n *storeLayer) addSources(c *sumdb.Config, spec sumdb.Spec) error {
 		}
 		url = spec.Direct()
 	}
-	site, err := upstream.NewSite(url, n.upstreamConfig())
+	site, err := upstream.NewEndpoint(url, n.upstreamConfig())
 	if err != nil {
 		return config.Errorf("--sumdb %s: %v", spec.Name, err)
 	}

@@ -173,7 +173,7 @@ func (z *zones) noticed(zone string, hear bool) {
 func (z *zones) fromAfar(zone string) (n int64) {
 	for _, node := range z.nodes {
 		if l := node.serving(); l != nil && node.zone == zone {
-			pulled, spread := l.n.peers.FromFar()
+			pulled, spread := l.n.peers.FromOtherZones()
 			n += pulled + spread
 		}
 	}
@@ -634,9 +634,9 @@ func TestNewBlobGoesWhereItIsWanted(t *testing.T) {
 		mods := z.addOwned(4, 100_000, func(m module.Version) bool { return len(b1.cluster.Owners.Of(m.String()).Ahead) == 0 })
 		for i, m := range mods {
 			asks := z.named([]string{"a1", "c1"}[i%2])
-			pulled, spread := asks.serving().n.peers.FromFar()
+			pulled, spread := asks.serving().n.peers.FromOtherZones()
 			z.get(asks, harness.ArtifactPath(m, artifact.Zip))
-			if p, s := asks.serving().n.peers.FromFar(); p != pulled || s != spread+1 {
+			if p, s := asks.serving().n.peers.FromOtherZones(); p != pulled || s != spread+1 {
 				t.Errorf("%s takes %d blobs by itself, and gets %d from the node that fetched them; want 0 and 1", asks.name, p-pulled, s-spread)
 			}
 			z.awaitAll()

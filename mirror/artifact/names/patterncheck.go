@@ -21,7 +21,7 @@ func ParsePattern(text string) (Pattern, error) {
 		return Compile(s)
 	}
 
-	if better := Meant(text); better != "" {
+	if better := SuggestPattern(text); better != "" {
 		return Pattern{}, fmt.Errorf("%.100q is not a module path or a pattern: %w; write %.100s", text, err, better)
 	}
 	return Pattern{}, fmt.Errorf("%.100q is not a module path or a pattern such as github.com/acme/*: %w", text, err)
@@ -147,8 +147,8 @@ var (
 	regexToGlob = strings.NewReplacer(`\.`, ".", `\/`, "/", `\-`, "-", ".*", "*", ".+", "*", "[^/]+", "*", "[^/]*", "*", "...", "*")
 )
 
-// Meant returns the valid pattern that a URL or a regular expression stands for, or "".
-func Meant(text string) string {
+// SuggestPattern returns the valid pattern that a URL or a regular expression stands for, or "".
+func SuggestPattern(text string) string {
 	s := port.ReplaceAllString(scheme.ReplaceAllString(text, ""), "$1/")
 	s = strings.TrimSuffix(strings.TrimSuffix(strings.TrimPrefix(s, "^"), "$"), "(/.*)?")
 	s = regexToGlob.Replace(normalize(strings.TrimPrefix(s, "/")))
@@ -165,8 +165,8 @@ func Meant(text string) string {
 	return s
 }
 
-// Doubt returns a warning if a valid pattern probably misses the modules that it is meant for, or "".
-func (p Pattern) Doubt() string {
+// Warning returns a warning if a valid pattern probably misses the modules that it is meant for, or "".
+func (p Pattern) Warning() string {
 	e := p.elems
 	belowRepo := len(e) > 3 && (e[0] == "github.com" || e[0] == "bitbucket.org") && !isGlob(e[2])
 	repoPage := belowRepo && len(e) > 4 && slices.Contains([]string{"tree", "blob", "releases"}, e[3])

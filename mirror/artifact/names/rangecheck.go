@@ -93,8 +93,8 @@ func (c comparison) String() string {
 	return strings.TrimPrefix(c.op, "=") + strings.TrimSuffix(c.version, ".")
 }
 
-// Doubt returns a warning if r probably misses versions that it is meant for, or "".
-func (r Range) Doubt() string {
+// Warning returns a warning if r probably misses versions that it is meant for, or "".
+func (r Range) Warning() string {
 	for _, all := range r.alternatives {
 		for _, c := range all {
 			if c.op[0] == '>' && semver.Compare(c.version, "v0.0.0") == 0 {

@@ -19,8 +19,8 @@ func CanonicalIssuer(name string) string {
 
 const tenantAdvice = "write the ID of your tenant, as in https://login.microsoftonline.com/TENANT_ID/v2.0"
 
-// Doubts returns warnings about an entry that is valid, but does not do what it seems to.
-func (i *Issuer) Doubts() (doubts []string) {
+// Warnings returns warnings about an entry that is valid, but does not do what it seems to.
+func (i *Issuer) Warnings() (doubts []string) {
 	if isAnyTenant(i.URL) {
 		doubts = append(doubts, fmt.Sprintf("no token has the issuer %s; %s", i.URL, tenantAdvice))
 	}

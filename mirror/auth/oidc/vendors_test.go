@@ -36,7 +36,7 @@ func TestDoubts(t *testing.T) {
 		{"https://login.microsoftonline.com/1/v2.0", "tid=1", ""},
 	} {
 		i := Issuer{URL: tt.url, Rules: []Rule{ruleOf(tt.conditions)}}
-		if got := strings.Join(i.Doubts(), ""); !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+		if got := strings.Join(i.Warnings(), ""); !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
 			t.Errorf("%s with %s: %q, want %q", tt.url, tt.conditions, got, tt.want)
 		}
 	}

@@ -89,9 +89,9 @@ func (l Login) basic() string {
 // Format implements [fmt.Formatter].
 func (Login) Format(s fmt.State, _ rune) { io.WriteString(s, "(secret)") }
 
-// In reports whether text contains the secret, plain or encoded for a header or URL. The user name
+// AppearsIn reports whether text contains the secret, plain or encoded for a header or URL. The user name
 // can count too, because some hosts put the token there.
-func (l Login) In(text string) bool {
+func (l Login) AppearsIn(text string) bool {
 	if l.IsZero() {
 		return false
 	}

@@ -128,11 +128,11 @@ func TestLoginIsNotPrinted(t *testing.T) {
 		if text := out.String(); strings.Contains(text, "s3cret") || strings.Contains(text, "us3r") || strings.Contains(text, fmt.Sprintf("%x", "s3cret")) {
 			t.Errorf("a login is printed: %s", text)
 		}
-		if !l.In("bad header "+l.Authorization()) || !l.In("s3cret") || l.In("something else") || (Login{}).In("x") {
+		if !l.AppearsIn("bad header "+l.Authorization()) || !l.AppearsIn("s3cret") || l.AppearsIn("something else") || (Login{}).AppearsIn("x") {
 			t.Error("In does not find the secret, or finds it where it is not")
 		}
 	}
-	if !Basic("u", "a b/c").In("?password=a+b%2Fc") || !Basic("t0ken", "").In("t0ken") {
+	if !Basic("u", "a b/c").AppearsIn("?password=a+b%2Fc") || !Basic("t0ken", "").AppearsIn("t0ken") {
 		t.Error("In does not find the secret in a URL, or as a user")
 	}
 }

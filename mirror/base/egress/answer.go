@@ -62,9 +62,9 @@ func IsRefusal(err error) bool {
 	return e != nil && !e.isTransient() || errors.Is(err, ErrMalformed)
 }
 
-// Doubt returns a hint to append to the message about a refusal from a URL, or "" if the URL uses no
+// BlockHint returns a hint to append to the message about a refusal from a URL, or "" if the URL uses no
 // proxy. The refusal may be the proxy's, because [Checked] cannot recognize every block page.
-func Doubt(rawURL string) string {
+func BlockHint(rawURL string) string {
 	if !IsProxied(rawURL) {
 		return ""
 	}

@@ -53,8 +53,8 @@ func New(size int) *Pool {
 	return &Pool{size: size, share: max(1, size/4), held: map[string]int{}}
 }
 
-// Most returns the number of slots.
-func (p *Pool) Most() int { return p.size }
+// Size returns the number of slots.
+func (p *Pool) Size() int { return p.size }
 
 // Held returns the number of slots in use.
 func (p *Pool) Held() int {

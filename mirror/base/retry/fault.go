@@ -184,8 +184,10 @@ func Oldest(err, peerErr error) error {
 	return older
 }
 
-// AfterPeer is [artifact.AfterPeer] with the mark of [Oldest].
-func AfterPeer(err, peerErr error) error { return Oldest(artifact.AfterPeer(err, peerErr), peerErr) }
+// WithPeerError is [artifact.AfterPeer] with the mark of [Oldest].
+func WithPeerError(err, peerErr error) error {
+	return Oldest(artifact.WithPeerError(err, peerErr), peerErr)
+}
 
 // withErr returns a copy of f that wraps err.
 func (f *Fault) withErr(err error) *Fault {

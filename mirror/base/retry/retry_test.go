@@ -497,8 +497,8 @@ func TestFaultsOfSeveralHosts(t *testing.T) {
 	}{
 		"one of two sources is down":          {Either(old, single), time.Time{}},
 		"both sources fail":                   {Either(old, young), now},
-		"the peer has waited":                 {AfterPeer(young, old), now.Add(-time.Hour)},
-		"the peer has waited, one error here": {AfterPeer(single, old), time.Time{}},
+		"the peer has waited":                 {WithPeerError(young, old), now.Add(-time.Hour)},
+		"the peer has waited, one error here": {WithPeerError(single, old), time.Time{}},
 	} {
 		if got := Of(c.err).Since; !got.Equal(c.want) {
 			t.Errorf("%s: since %v, want %v", name, got, c.want)

@@ -84,7 +84,7 @@ func (r *Resolver) queryHere(ctx context.Context, mv module.Version) (*resolvedQ
 func (r *Resolver) queryUpstream(ctx context.Context, mv module.Version) (*resolvedQuery, error) {
 	entries := r.config.Private.Epoch()
 	body, err := r.config.Upstream.Query(ctx, mv.Path, mv.Version)
-	err = artifact.InTime(ctx, r.config.Log, "the upstream", err)
+	err = artifact.ExplainTimeout(ctx, r.config.Log, "the upstream", err)
 	if err == nil {
 		body, err = parseResolved(body, mv.Path)
 	}

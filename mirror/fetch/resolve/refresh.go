@@ -105,7 +105,7 @@ func (p *pathCache) askOrFallBack(ctx context.Context, path string) (*entry, err
 	budget := p.config.listBudget(path)
 	asking, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	e, err := p.ask(asking, path)
-	err = artifact.InTime(asking, p.config.Log, "the upstream", err)
+	err = artifact.ExplainTimeout(asking, p.config.Log, "the upstream", err)
 	cancel()
 	p.NoteAnswer(err)
 
@@ -186,7 +186,7 @@ func (p *pathCache) askUpstream(ctx context.Context, path string) (*entry, error
 	job := p.config.Flights.Job("upstream "+p.key(path), p.config.listBudget(path), p.config.Flights.Small)
 	e, _, err := flight.Do(ctx, job, func(ctx context.Context) (*entry, error) {
 		e, err := p.source.ask(ctx, path)
-		return e, artifact.InTime(ctx, p.config.Log, "the upstream", err)
+		return e, artifact.ExplainTimeout(ctx, p.config.Log, "the upstream", err)
 	})
 	if err != nil {
 		return nil, err

@@ -263,7 +263,7 @@ func askOwner[T any](ctx context.Context, r *Resolver, op artifact.Op, mv module
 		return nil, context.Cause(ctx)
 	case !ok:
 		v, ownErr := here()
-		return v, retry.AfterPeer(ownErr, err)
+		return v, retry.WithPeerError(ownErr, err)
 	case err != nil:
 		return nil, err
 	}

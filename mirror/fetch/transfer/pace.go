@@ -23,7 +23,7 @@ func NewLimiter(speed int64) *rate.Limiter {
 // UntilHurried returns a pacer that applies pace until a client waits for b.
 func UntilHurried(b *artifact.Background, pace gate.Pacer) gate.Pacer {
 	return func(ctx context.Context, n int) error {
-		return b.Unhurried(ctx, func(ctx context.Context) error { return pace(ctx, n) })
+		return b.Throttle(ctx, func(ctx context.Context) error { return pace(ctx, n) })
 	}
 }
 

@@ -80,23 +80,23 @@ func TestHurry(t *testing.T) {
 		})(t.Context(), 1)
 	}()
 	<-held
-	b.Hurry()
-	b.Hurry()
+	b.Promote()
+	b.Promote()
 	if err := <-done; err != nil {
 		t.Errorf("what held it up: %v", err)
 	}
 	never := func(context.Context) error { t.Error("it is held up"); return nil }
-	if err := b.Unhurried(t.Context(), never); err != nil {
+	if err := b.Throttle(t.Context(), never); err != nil {
 		t.Error(err)
 	}
 	var nobody *artifact.Background
-	nobody.Hurry()
-	if err := nobody.Unhurried(t.Context(), never); err != nil {
+	nobody.Promote()
+	if err := nobody.Throttle(t.Context(), never); err != nil {
 		t.Error(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := artifact.NewBackground().Unhurried(ctx, func(ctx context.Context) error { return ctx.Err() }); !errors.Is(err, context.Canceled) {
+	if err := artifact.NewBackground().Throttle(ctx, func(ctx context.Context) error { return ctx.Err() }); !errors.Is(err, context.Canceled) {
 		t.Errorf("whoever wanted it is gone: %v", err)
 	}
 }
@@ -145,7 +145,7 @@ func TestHurriedPullDoesNotGiveWay(t *testing.T) {
 			if err := pace(t.Context(), 1); err != nil || time.Since(start) != want {
 				t.Errorf("a read waits %v (%v), want %v", time.Since(start), err, want)
 			}
-			body.background.Hurry()
+			body.background.Promote()
 		}
 	})
 }

@@ -63,7 +63,7 @@ type BulkPeers interface {
 	// after the last. If no peer supports bulk requests, the error matches
 	// [errors.ErrUnsupported].
 	FetchBulk(ctx context.Context, refs []artifact.Ref,
-		take func(asked []int, answer io.Reader, source string) artifact.BulkTaken) error
+		take func(asked []int, answer io.Reader, source string) artifact.BulkResult) error
 }
 
 // RefillZips pulls many zips from [BulkPeers], and returns an error for each. Each zip passes the
@@ -81,7 +81,7 @@ func (p *Puller) RefillZips(ctx context.Context, mans []artifact.Manifest) []err
 	if err == nil {
 		ctx, cancel := p.RefillContext(ctx, size)
 		defer cancel()
-		take := func(asked []int, answer io.Reader, source string) artifact.BulkTaken {
+		take := func(asked []int, answer io.Reader, source string) artifact.BulkResult {
 			return b.take(ctx, asked, answer, source)
 		}
 		err = p.config.Peers.(BulkPeers).FetchBulk(ctx, refs, take)
@@ -112,7 +112,7 @@ func (b *bulkPull) finish(i int, err error) {
 }
 
 // take verifies the zips in the answer of one peer, and makes them durable.
-func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, source string) (t artifact.BulkTaken) {
+func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, source string) (t artifact.BulkResult) {
 	log := b.config.Log
 	refs := make([]artifact.Ref, len(asked))
 	var size int64
@@ -155,15 +155,15 @@ func (b *bulkPull) take(ctx context.Context, asked []int, answer io.Reader, sour
 	b.config.Step("received")
 	for i, err := range batch.Commit() { // a zip counts as stored only after this
 		if b.count(err) == nil {
-			t.Came++
+			t.Stored++
 		}
 		b.finish(added[i], err)
 	}
 
-	log.Debug("blobs pulled in bulk", "source", source, "blobs", t.Came)
+	log.Debug("blobs pulled in bulk", "source", source, "blobs", t.Stored)
 	if err != nil {
 		log.Info("a bulk pull was interrupted; retrying the rest",
-			"source", source, "blobs", len(refs), "came", t.Came, "err", err)
+			"source", source, "blobs", len(refs), "came", t.Stored, "err", err)
 	}
 	return t
 }

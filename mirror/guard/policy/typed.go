@@ -120,7 +120,7 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 	}
 
 	r := parsed(v, n, names.ParseRange)
-	v.doubt(n, r.Doubt())
+	v.doubt(n, r.Warning())
 	return r
 }
 
@@ -171,7 +171,7 @@ func (v *values) pattern(n *yaml.Node, text string) names.Pattern {
 	case module.CheckImportPath(wildcards.Replace(p.String())) != nil || !strings.ContainsAny(host, ".*?"):
 		v.fail(n, "%.100q is not a pattern such as github.com/acme/*; a policy takes no backslashes, and classes only like [a-z]", text)
 	default:
-		v.doubt(n, p.Doubt())
+		v.doubt(n, p.Warning())
 	}
 	return p
 }

@@ -118,8 +118,8 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 // Format formats a time as in a feed.
 func Format(t time.Time) string { return t.UTC().Format(time.RFC3339Nano) }
 
-// FormatSet formats a time for people. The zero time is "the beginning".
-func FormatSet(t time.Time) string {
+// DisplayTime formats a time for people. The zero time is "the beginning".
+func DisplayTime(t time.Time) string {
 	if t.IsZero() {
 		return "the beginning"
 	}

@@ -179,7 +179,7 @@ func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	f.mu.Unlock()
 
 	f.log.Info("following a feed",
-		"source", f.config.Source.String(), "feed", s.Feed, "since", FormatSet(s.Since), "owed", len(s.Retries))
+		"source", f.config.Source.String(), "feed", s.Feed, "since", DisplayTime(s.Since), "owed", len(s.Retries))
 
 	ctx, cancel := context.WithCancel(ctx)
 	var background sync.WaitGroup
@@ -305,7 +305,7 @@ func (f *Follower) rewind(p page) (bool, error) {
 		return false, malformed("the source no longer sends a cluster id; before, it was %s", s.Feed)
 	case p.id != s.Feed:
 		s.Changed = fmt.Sprintf("since %s it is cluster %s, and was %s: it was restored, recovered or replaced",
-			FormatSet(time.Now()), p.id, s.Feed)
+			DisplayTime(time.Now()), p.id, s.Feed)
 		s.Feed, s.Since, s.Through = p.id, time.Time{}, time.Time{}
 	case p.through.IsZero() || s.Since.IsZero() || !p.through.Before(s.Since.Add(-time.Microsecond)):
 		f.shrunkAt = time.Time{}
@@ -318,14 +318,14 @@ func (f *Follower) rewind(p page) (bool, error) {
 		return false, nil
 	default:
 		s.Changed = fmt.Sprintf("since %s it ends at %s, and was read up to %s: it has lost entries",
-			FormatSet(f.shrunkAt), FormatSet(p.through), FormatSet(s.Since))
+			DisplayTime(f.shrunkAt), DisplayTime(p.through), DisplayTime(s.Since))
 		s.Since, s.Through = p.through.Add(time.Microsecond), p.through
 	}
 
 	f.shrunkAt, f.dirty = time.Time{}, true
 	f.status.FeedID, f.status.Through, f.status.Changed = s.Feed, s.Through, s.Changed
 	f.log.Warn("the source of the feed has changed; its entries are read again",
-		"source", f.config.Source.String(), "err", s.Changed, "since", FormatSet(s.Since))
+		"source", f.config.Source.String(), "err", s.Changed, "since", DisplayTime(s.Since))
 	return true, nil
 }
 

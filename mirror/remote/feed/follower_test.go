@@ -298,7 +298,7 @@ func TestRefusedIsOwed(t *testing.T) {
 		stop := p.run(f)
 		time.Sleep(time.Minute)
 		st := f.Status()
-		if st.Refused != 1 || st.Failed != 0 || st.Skipped != 1 || len(st.Owed) != 1 || st.Owed[0].Path != "example.com/m4" || !strings.Contains(st.Owed[0].Reason, "mismatch") ||
+		if st.Refused != 1 || st.Failed != 0 || st.Skipped != 1 || len(st.Retries) != 1 || st.Retries[0].Path != "example.com/m4" || !strings.Contains(st.Retries[0].Reason, "mismatch") ||
 			st.Behind != 0 || !st.Through.Equal(p.now()) || st.State != StateFollowing {
 			t.Errorf("status %+v", st)
 		}
@@ -306,7 +306,7 @@ func TestRefusedIsOwed(t *testing.T) {
 			t.Error("not all else is here")
 		}
 		time.Sleep(24 * time.Hour)
-		if tries := f.Status().Owed[0].Tries; tries < 25 || tries > 80 {
+		if tries := f.Status().Retries[0].Tries; tries < 25 || tries > 80 {
 			t.Errorf("%d tries in a day", tries)
 		}
 		stop()
@@ -608,7 +608,7 @@ func TestHopelessGiveWay(t *testing.T) {
 			if err := f.Run(ctx); err != nil {
 				t.Error(err)
 			}
-			if st := f.Status(); !p.has("example.com/good@v1.0.0 zip") || st.Refused+st.Failed != 5 || len(st.Owed) != 3 {
+			if st := f.Status(); !p.has("example.com/good@v1.0.0 zip") || st.Refused+st.Failed != 5 || len(st.Retries) != 3 {
 				t.Errorf("%s: after a day %+v", what, st)
 			}
 		})

@@ -151,7 +151,7 @@ func (f *Follower) rereadPage(ctx context.Context, since time.Time) (page, error
 			return p, err
 		}
 
-		err = fmt.Errorf("reread the feed from %s: %w", FormatSet(since), err)
+		err = fmt.Errorf("reread the feed from %s: %w", DisplayTime(since), err)
 		f.update(func(*Status) { f.recheck.err, f.recheck.failures = err, failures })
 		f.countFailure(err, failures)
 		artifact.Sleep(ctx, backoff(failures))

@@ -31,7 +31,7 @@ type Status struct {
 	Skipped  int           `json:"skipped"`           // entries that the target's rules exclude
 	Refused  int           `json:"refused"`           // versions that failed a check, or were given up
 	Failed   int           `json:"failed"`            // versions that could not be fetched
-	Owed     []FailedEntry `json:"owed,omitempty"`    // up to maxShown versions, the refused ones first
+	Retries  []FailedEntry `json:"owed,omitempty"`    // up to maxShown versions, the refused ones first
 	Changed  string        `json:"changed,omitempty"` // why the cursor was last moved back
 
 	// Rechecking means that versions before Through may be missing, because the rules may have
@@ -65,11 +65,11 @@ func (f *Follower) Status() Status {
 		}
 	}
 
-	s.Owed = slices.Clone(f.state.Retries)
-	slices.SortStableFunc(s.Owed, func(a, b FailedEntry) int {
+	s.Retries = slices.Clone(f.state.Retries)
+	slices.SortStableFunc(s.Retries, func(a, b FailedEntry) int {
 		return cmp.Compare(boolToInt(b.Refused), boolToInt(a.Refused))
 	})
-	s.Owed = s.Owed[:min(len(s.Owed), maxShown)]
+	s.Retries = s.Retries[:min(len(s.Retries), maxShown)]
 	s.Error = artifact.Truncate(s.Error, maxReason)
 	return s
 }
@@ -101,7 +101,7 @@ func (f *Follower) logProgress(force bool) {
 
 	s := f.Status()
 	f.log.Info("followed a feed",
-		"source", s.Source, "through", FormatSet(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
+		"source", s.Source, "through", DisplayTime(s.Through), "behind", s.Behind, "entries", s.Entries, "refused", s.Refused, "failed", s.Failed)
 }
 
 // Values of the label "outcome".

@@ -79,7 +79,7 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 		})
 	}
 	if err != nil {
-		return have, nil, artifact.InTime(ctx, g.log, "the upstream", err)
+		return have, nil, artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
 	}
 	if in.ref.IsZero() {
 		return have, nil, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)

@@ -45,7 +45,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	zip.with = []*intake{mod}
 	noZip, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
-		err = artifact.InTime(ctx, g.log, "the source of this module", err)
+		err = artifact.ExplainTimeout(ctx, g.log, "the source of this module", err)
 		if errors.Is(err, artifact.ErrRefused) {
 			err = fmt.Errorf("%v: %w", err, artifact.ErrMalformed)
 		}

@@ -39,7 +39,7 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.M
 				late = time.After(graceTime)
 			}
 			if no := ahead.refused(late); artifact.IsAbsent(no) || no != nil && !artifact.IsRefusal(err) {
-				return artifact.Manifest{}, artifact.InTime(ctx, g.log, "the upstream", no)
+				return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", no)
 			}
 		}
 		if artifact.IsAbsent(err) {
@@ -68,7 +68,7 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 	if err == nil {
 		return man, nil
 	}
-	if err = artifact.InTime(ctx, g.log, "the checksum database", err); !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+	if err = artifact.ExplainTimeout(ctx, g.log, "the checksum database", err); !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		err = fmt.Errorf("checksum database: %w", err)
 	}
 	if artifact.IsRefusal(err) {

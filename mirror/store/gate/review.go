@@ -26,7 +26,7 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, id string) (Te
 	case d != nil:
 		return Temporary{io.NewSectionReader(d, 0, d.Size()), d}, nil
 	case err != nil:
-		return Temporary{}, artifact.InTime(ctx, g.log, "the upstream", err)
+		return Temporary{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", err)
 	}
 	return Temporary{}, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 }

@@ -24,7 +24,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 	start := time.Now()
 	zip, mod, info, err := g.config.Sums(ctx, mv)
 	if err != nil {
-		return have, nil, artifact.InTime(ctx, g.log, "the centre", err)
+		return have, nil, artifact.ExplainTimeout(ctx, g.log, "the centre", err)
 	}
 	if have, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zip, mod)); err != nil {
 		return have, nil, err

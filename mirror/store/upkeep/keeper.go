@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/store/gate"
 )
 
-// KeeperConfig configures a [Keeper]. Fields are required unless their comment gives a default.
-type KeeperConfig struct {
+// SyncerConfig configures a [Keeper]. Fields are required unless their comment gives a default.
+type SyncerConfig struct {
 	Store     *store.Store
 	Gate      *gate.Gate
 	Catalog   Catalog // nil: Run must not be called
@@ -47,9 +47,9 @@ type KeeperConfig struct {
 	Step     func(step string)     // called after each step, for tests
 }
 
-// Keeper pulls missing blobs and repairs damaged ones. It is safe for concurrent use.
-type Keeper struct {
-	config   KeeperConfig
+// Syncer pulls missing blobs and repairs damaged ones. It is safe for concurrent use.
+type Syncer struct {
+	config   SyncerConfig
 	log      *slog.Logger
 	puller   puller
 	losses   *losses
@@ -57,9 +57,9 @@ type Keeper struct {
 	unproven *Unproven
 }
 
-// NewKeeper returns a Keeper. It starts nothing.
-func NewKeeper(c KeeperConfig) (*Keeper, error) {
-	kp := &Keeper{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
+// NewSyncer returns a Keeper. It starts nothing.
+func NewSyncer(c SyncerConfig) (*Syncer, error) {
+	kp := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
 	kp.puller.keeper = kp
 	kp.puller.found = make(chan *missing)
 
@@ -77,7 +77,7 @@ func NewKeeper(c KeeperConfig) (*Keeper, error) {
 }
 
 // Run pulls and repairs blobs until ctx ends. Call it once.
-func (kp *Keeper) Run(ctx context.Context) error {
+func (kp *Syncer) Run(ctx context.Context) error {
 	if kp.config.Catalog == nil {
 		return errors.New("pull missing blobs: there is no catalog")
 	}
@@ -98,17 +98,17 @@ func (kp *Keeper) Run(ctx context.Context) error {
 }
 
 // Progress returns the puller's progress. It is zero before Run has read its cursor.
-func (kp *Keeper) Progress() Progress {
+func (kp *Syncer) Progress() Progress {
 	kp.puller.mu.Lock()
 	defer kp.puller.mu.Unlock()
 	return kp.puller.progress
 }
 
 // Scrubber returns the Keeper's Scrubber, which the caller must run.
-func (kp *Keeper) Scrubber() *Scrubber { return kp.scrub }
+func (kp *Syncer) Scrubber() *Scrubber { return kp.scrub }
 
 // Unproven returns the checker of unproven/, for tests. Run runs it.
-func (kp *Keeper) Unproven() *Unproven { return kp.unproven }
+func (kp *Syncer) Unproven() *Unproven { return kp.unproven }
 
 // ScrubReport combines the state of the scrub and of the repairs.
 type ScrubReport struct {
@@ -117,4 +117,4 @@ type ScrubReport struct {
 }
 
 // Report returns the current ScrubReport.
-func (kp *Keeper) Report() ScrubReport { return ScrubReport{kp.scrub.Status(), kp.Health()} }
+func (kp *Syncer) Report() ScrubReport { return ScrubReport{kp.scrub.Status(), kp.Health()} }

@@ -163,7 +163,7 @@ type Health struct {
 }
 
 // Health returns a summary of the damaged blobs.
-func (kp *Keeper) Health() Health {
+func (kp *Syncer) Health() Health {
 	ls := kp.losses
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -73,7 +73,7 @@ func (s *Scrubber) metrics() *metric.Set {
 		func(st ScrubStatus) float64 { return float64(st.ReadBytes) })
 
 	status.Gauge("modmirror_mirror_scrub_left_bytes", "Bytes that the scrub has still to read in this round.",
-		func(st ScrubStatus) float64 { return float64(st.LeftFor) })
+		func(st ScrubStatus) float64 { return float64(st.LeftBytes) })
 	status.Gauge("modmirror_mirror_scrub_oldest_seconds",
 		"Longest time since a blob was scrubbed. Unread blobs count from the start of the first scrub.",
 		s.oldestSeconds)

@@ -25,14 +25,14 @@ func (p Placement) Wants(seq int64, k artifact.Kind) bool {
 
 // Placement returns the Keeper's current placement. When a new placement wants more zips, this
 // method returns it before the Keeper looks for those zips.
-func (kp *Keeper) Placement() Placement {
+func (kp *Syncer) Placement() Placement {
 	kp.puller.mu.Lock()
 	defer kp.puller.mu.Unlock()
 	return kp.puller.placed
 }
 
 // Wants reports whether the node must store the blob of kind k of a published version.
-func (kp *Keeper) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
+func (kp *Syncer) Wants(ctx context.Context, mv module.Version, k artifact.Kind) bool {
 	if kp.config.Catalog == nil {
 		return true
 	}

@@ -42,7 +42,7 @@ const Pulls = 4
 
 // puller pulls missing blobs, and keeps the cursor in follow.json. See the package doc.
 type puller struct {
-	keeper *Keeper
+	keeper *Syncer
 
 	next    int64     // the seq of the first unread change
 	rehash  bool      // hash each stored blob, because another node wrote it; only load sets this

@@ -22,7 +22,7 @@ var ErrMissing = fmt.Errorf("published, but its bytes are missing here: %w", art
 
 // Unreadable handles a blob whose read failed with the error why. It quarantines a damaged blob,
 // and schedules its repair. An error means that the blob is still in place.
-func (kp *Keeper) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
+func (kp *Syncer) Unreadable(ctx context.Context, man artifact.Manifest, kind artifact.Kind, why error) error {
 	d := man.Ref(kind).Digest
 	before := kp.puller.seen() // a blob of a later change is not lost, only not pulled yet
 	damage, err := kp.Condemn(ctx, d, ByRead, why)
@@ -33,7 +33,7 @@ func (kp *Keeper) Unreadable(ctx context.Context, man artifact.Manifest, kind ar
 }
 
 // foundByScrub quarantines a damaged blob. If the store cannot write, it only logs the loss.
-func (kp *Keeper) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
+func (kp *Syncer) foundByScrub(ctx context.Context, d artifact.Digest, why error) error {
 	_, err := kp.Condemn(ctx, d, ByScrub, why)
 	if kp.config.Store.Err() != nil {
 		return nil
@@ -42,9 +42,9 @@ func (kp *Keeper) foundByScrub(ctx context.Context, d artifact.Digest, why error
 }
 
 // checkChange checks that the blobs of one change are stored, and records those that are lost.
-func (kp *Keeper) checkChange(ctx context.Context, c artifact.Change) error {
+func (kp *Syncer) checkChange(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
-		err := kp.config.Store.Named(ref)
+		err := kp.config.Store.CheckEntry(ref)
 		if err == nil {
 			err = kp.config.Gate.Genuine(ctx, c.Manifest, k)
 		}
@@ -73,7 +73,7 @@ const spotEvery = 30 * time.Second
 
 // spotCheck starts the scrub early if a random blob is gone, until ctx ends. A clean-up in the wrong
 // directory deletes many blobs, and the next scrub may be weeks away.
-func (kp *Keeper) spotCheck(ctx context.Context) {
+func (kp *Syncer) spotCheck(ctx context.Context) {
 	for kp.config.Scrub.Every > 0 && artifact.Sleep(ctx, spotEvery) {
 		stored := kp.Progress().Watermark
 		if stored <= 0 || kp.config.Store.Err() != nil {
@@ -86,7 +86,7 @@ func (kp *Keeper) spotCheck(ctx context.Context) {
 }
 
 // isNextZipGone picks a random change below the seq end, and reports whether the next zip is lost.
-func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
+func (kp *Syncer) isNextZipGone(ctx context.Context, end int64) bool {
 	for c, err := range kp.config.Catalog.Changes(ctx, rand.N(end)) {
 		if err != nil || c.Seq >= end {
 			break
@@ -101,20 +101,20 @@ func (kp *Keeper) isNextZipGone(ctx context.Context, end int64) bool {
 
 // isNewLoss reports whether a blob is missing although no pull or repair is under way. It looks at
 // the store last, because one of them may have just ended.
-func (kp *Keeper) isNewLoss(ref artifact.Ref) bool {
+func (kp *Syncer) isNewLoss(ref artifact.Ref) bool {
 	known := kp.losses.has(ref.Digest)
-	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.Named(ref), fs.ErrNotExist)
+	return !known && !kp.puller.lacking(ref.Digest) && errors.Is(kp.config.Store.CheckEntry(ref), fs.ErrNotExist)
 }
 
 // isDropped reports whether a blob has left the catalog since man was read. Then its absence is no loss.
-func (kp *Keeper) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
+func (kp *Syncer) isDropped(ctx context.Context, man artifact.Manifest, k artifact.Kind) bool {
 	now, err := kp.config.Manifest(ctx, man.Module)
 	return err == nil && now.Ref(k) != man.Ref(k)
 }
 
 // wasHere reports whether a blob that is now missing was in the store when the puller read its
 // change.
-func (kp *Keeper) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
+func (kp *Syncer) wasHere(ctx context.Context, mv module.Version, k artifact.Kind, d artifact.Digest, before int64) bool {
 	if before == 0 || kp.puller.lacking(d) {
 		return false
 	}
@@ -125,7 +125,7 @@ func (kp *Keeper) wasHere(ctx context.Context, mv module.Version, k artifact.Kin
 
 // Condemn reads a blob again, and moves it into quarantine if it is damaged. An error means that
 // the blob is still in its place.
-func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
+func (kp *Syncer) Condemn(ctx context.Context, d artifact.Digest, by Finder, why error) (store.Damage, error) {
 	damage, err := kp.config.Store.Condemn(ctx, d, artifact.Truncate(why.Error(), maxWhy))
 	switch {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
@@ -144,7 +144,7 @@ func (kp *Keeper) Condemn(ctx context.Context, d artifact.Digest, by Finder, why
 }
 
 // lost records a loss, and asks locate to find the blob's version.
-func (kp *Keeper) lost(d artifact.Digest, l *loss) {
+func (kp *Syncer) lost(d artifact.Digest, l *loss) {
 	if kp.losses.add(d, l) {
 		kp.reportLoss(d, l)
 	}
@@ -153,7 +153,7 @@ func (kp *Keeper) lost(d artifact.Digest, l *loss) {
 
 // overflowed returns the lost blobs that the puller does not know about, if the queue of seek has
 // overflowed.
-func (kp *Keeper) overflowed() map[artifact.Digest]bool {
+func (kp *Syncer) overflowed() map[artifact.Digest]bool {
 	wanted := map[artifact.Digest]bool{}
 	kp.losses.mu.Lock()
 	defer kp.losses.mu.Unlock()
@@ -171,7 +171,7 @@ func (kp *Keeper) overflowed() map[artifact.Digest]bool {
 }
 
 // lostAt records a lost blob whose change is known, and waits until the puller accepts it.
-func (kp *Keeper) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
+func (kp *Syncer) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind, ref artifact.Ref, by Finder) error {
 	for kp.puller.full() {
 		if !artifact.Sleep(ctx, rescan) {
 			return context.Cause(ctx)
@@ -189,7 +189,7 @@ func (kp *Keeper) lostAt(ctx context.Context, c artifact.Change, k artifact.Kind
 }
 
 // reportLoss counts and logs a loss.
-func (kp *Keeper) reportLoss(d artifact.Digest, l *loss) {
+func (kp *Syncer) reportLoss(d artifact.Digest, l *loss) {
 	kp.losses.count(l)
 	if l.by == ByScrub {
 		kp.scrub.Found()
@@ -208,18 +208,18 @@ func (kp *Keeper) reportLoss(d artifact.Digest, l *loss) {
 }
 
 // forgetLoss forgets a lost blob that no manifest references.
-func (kp *Keeper) forgetLoss(d artifact.Digest) {
+func (kp *Syncer) forgetLoss(d artifact.Digest) {
 	kp.losses.mu.Lock()
 	delete(kp.losses.open, d)
 	kp.losses.mu.Unlock()
-	if err := kp.config.Store.Unnamed(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := kp.config.Store.MarkUnneeded(d); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		kp.log.Warn("cannot mark a damaged blob as unreferenced", "digest", d, "err", err)
 	}
 }
 
 // Stored records that a blob was stored, from the upstream if up is set. It ends the blob's loss,
 // if there is one.
-func (kp *Keeper) Stored(d artifact.Digest, up bool) {
+func (kp *Syncer) Stored(d artifact.Digest, up bool) {
 	from := fromNode
 	if up {
 		from = fromUpstream
@@ -243,7 +243,7 @@ func (kp *Keeper) Stored(d artifact.Digest, up bool) {
 }
 
 // resume takes over the damaged blobs that earlier processes found and did not heal.
-func (kp *Keeper) resume() {
+func (kp *Syncer) resume() {
 	list, err := kp.config.Store.Damaged()
 	if err != nil {
 		kp.log.Warn("cannot read the list of damaged blobs", "err", err)
@@ -269,7 +269,7 @@ const locateRest = time.Minute
 
 // locate finds the versions of lost blobs in the catalog, and hands the blobs to the puller, until
 // ctx ends.
-func (kp *Keeper) locate(ctx context.Context) {
+func (kp *Syncer) locate(ctx context.Context) {
 	for {
 		wanted := kp.overflowed()
 		if len(wanted) == 0 {
@@ -297,7 +297,7 @@ func (kp *Keeper) locate(ctx context.Context) {
 	}
 }
 
-func (kp *Keeper) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
+func (kp *Syncer) locateAll(ctx context.Context, wanted map[artifact.Digest]bool) {
 	whole := true
 	for c, err := range kp.config.Catalog.Changes(ctx, 0) {
 		if err != nil { // one row may be damaged; continue with the others
@@ -344,7 +344,7 @@ func blobsOf(man artifact.Manifest) iter.Seq2[artifact.Kind, artifact.Ref] {
 }
 
 // Forged moves the watermark back to a change whose blob is forged.
-func (kp *Keeper) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
+func (kp *Syncer) Forged(ctx context.Context, man artifact.Manifest, kind artifact.Kind) error {
 	if kp.puller.seen() == 0 { // the puller will find the blob when it starts
 		return nil
 	}

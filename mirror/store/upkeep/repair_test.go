@@ -21,7 +21,7 @@ import (
 
 // home is a store with a Keeper whose pulls all fail.
 type home struct {
-	*Keeper
+	*Syncer
 	*catalog
 	t     *testing.T
 	store *store.Store
@@ -82,7 +82,7 @@ func newHome(t *testing.T, zips int) *home {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.Keeper, err = NewKeeper(KeeperConfig{Store: h.store, Gate: g, Catalog: h, Reporter: reporter, Log: log,
+	h.Syncer, err = NewSyncer(SyncerConfig{Store: h.store, Gate: g, Catalog: h, Reporter: reporter, Log: log,
 		Manifest: func(ctx context.Context, mv module.Version) (artifact.Manifest, error) {
 			seq, err := h.SeqOf(ctx, mv)
 			return h.manifests[seq], err

@@ -22,12 +22,12 @@ import (
 	"modmirror/mirror/store"
 )
 
-// RoomConfig configures a [Room]. All fields but Apart and Metrics are required.
-type RoomConfig struct {
-	Store *store.Store
-	Limit int64  // the limit in bytes for stored zips and running downloads
-	Other int64  // other files of the data directory count toward Limit only above this size
-	Apart string // a subdirectory that is not measured, because it gets its bytes from SetAside
+// EdgeCacheConfig configures a [Room]. All fields but Apart and Metrics are required.
+type EdgeCacheConfig struct {
+	Store       *store.Store
+	Limit       int64  // the limit in bytes for stored zips and running downloads
+	Other       int64  // other files of the data directory count toward Limit only above this size
+	SetAsideDir string // a subdirectory that is not measured, because it gets its bytes from SetAside
 
 	// CheckSpace returns an error if the disk has no space for need more bytes.
 	CheckSpace func(need int64) error
@@ -40,15 +40,15 @@ type RoomConfig struct {
 	Metrics prometheus.Registerer
 }
 
-// Room keeps the zips of an edge below a size limit at every moment. A download reserves its size
+// EdgeCache keeps the zips of an edge below a size limit at every moment. A download reserves its size
 // before it writes a byte, and the least recently used zips are deleted to make it fit. Unlike a
 // [ZipCache], it asks no other host before it deletes a zip. The methods of a nil Room do nothing.
 //
 // For example, the limit is 100 MB, 90 MB are stored, and a running download has reserved 5 MB. A
 // new download of 20 MB first deletes 15 MB of old zips. If other downloads or pinned zips leave too
 // little space, it waits.
-type Room struct {
-	config  RoomConfig
+type EdgeCache struct {
+	config  EdgeCacheConfig
 	zips    *zipList
 	dropped prometheus.Counter
 	excess  atomic.Int64   // bytes by which the other files exceed RoomConfig.Other
@@ -71,9 +71,9 @@ const (
 	spaceLag   = 150 * time.Millisecond // the time until RoomConfig.CheckSpace sees a deletion
 )
 
-// NewRoom returns a Room. Downloads wait until the caller has started Run.
-func NewRoom(config RoomConfig) (*Room, error) {
-	r := &Room{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
+// NewEdgeCache returns a Room. Downloads wait until the caller has started Run.
+func NewEdgeCache(config EdgeCacheConfig) (*EdgeCache, error) {
+	r := &EdgeCache{config: config, zips: newZipList(config.Store, config.Log), listed: make(chan struct{}),
 		queue: make(task.Semaphore, 1), pinned: map[module.Version]int{}}
 	var err error
 	r.dropped, err = registerCache(config.Metrics, r.Status)
@@ -81,7 +81,7 @@ func NewRoom(config RoomConfig) (*Room, error) {
 }
 
 // Requested notes that a client gets the zip of mv.
-func (r *Room) Requested(mv module.Version) {
+func (r *EdgeCache) Requested(mv module.Version) {
 	if r != nil {
 		r.zips.touch(mv)
 	}
@@ -89,7 +89,7 @@ func (r *Room) Requested(mv module.Version) {
 
 // Pin keeps the zip of mv from being dropped for a download until unpin is called. The zip need
 // not be stored yet.
-func (r *Room) Pin(mv module.Version) (unpin func()) {
+func (r *EdgeCache) Pin(mv module.Version) (unpin func()) {
 	if r == nil {
 		return func() {}
 	}
@@ -97,7 +97,7 @@ func (r *Room) Pin(mv module.Version) (unpin func()) {
 	return func() { r.addPins(mv, -1) }
 }
 
-func (r *Room) addPins(mv module.Version, more int) {
+func (r *EdgeCache) addPins(mv module.Version, more int) {
 	r.pinMu.Lock()
 	defer r.pinMu.Unlock()
 
@@ -107,14 +107,14 @@ func (r *Room) addPins(mv module.Version, more int) {
 	}
 }
 
-func (r *Room) isPinned(mv module.Version) bool {
+func (r *EdgeCache) isPinned(mv module.Version) bool {
 	r.pinMu.Lock()
 	defer r.pinMu.Unlock()
 	return r.pinned[mv] != 0
 }
 
 // Status returns the state of the cache, or nil.
-func (r *Room) Status() *CacheStatus {
+func (r *EdgeCache) Status() *CacheStatus {
 	if r == nil {
 		return nil
 	}
@@ -124,7 +124,7 @@ func (r *Room) Status() *CacheStatus {
 }
 
 // Err returns an [artifact.ErrNoSpace] if files other than zips have used up the whole limit.
-func (r *Room) Err() error {
+func (r *EdgeCache) Err() error {
 	if r == nil || r.capacity() > 0 {
 		return nil
 	}
@@ -133,11 +133,11 @@ func (r *Room) Err() error {
 }
 
 // capacity returns the part of the limit that zips and downloads may use.
-func (r *Room) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
+func (r *EdgeCache) capacity() int64 { return r.config.Limit - r.excess.Load() - r.aside.Load() }
 
 // SetAside gives size bytes of the limit to RoomConfig.Apart for the life of the Room. After a
 // success, further calls do nothing.
-func (r *Room) SetAside(size int64) error {
+func (r *EdgeCache) SetAside(size int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -155,7 +155,7 @@ var errRoomBusy = fmt.Errorf("%w: other downloads use all of this edge's --cache
 
 // Download reserves size bytes, and calls write with the body. If the size is unknown, it is -1,
 // and the reservation grows as write reads. write must store or discard the bytes before it returns.
-func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
+func (r *EdgeCache) Download(ctx context.Context, body io.Reader, size int64, write func(io.Reader) error) error {
 	b := &roomBody{room: r, body: body}
 	defer b.release()
 
@@ -174,10 +174,10 @@ func (r *Room) Download(ctx context.Context, body io.Reader, size int64, write f
 	return nil
 }
 
-func (r *Room) step() int64 { return min(roomStep, r.config.Limit/cacheSlack+1) }
+func (r *EdgeCache) step() int64 { return min(roomStep, r.config.Limit/cacheSlack+1) }
 
 // await blocks until it has reserved size bytes.
-func (r *Room) await(ctx context.Context, size int64) error {
+func (r *EdgeCache) await(ctx context.Context, size int64) error {
 	select {
 	case <-r.listed:
 	case <-ctx.Done():
@@ -202,13 +202,13 @@ func (r *Room) await(ctx context.Context, size int64) error {
 	}
 }
 
-func (r *Room) tooLarge() error {
+func (r *EdgeCache) tooLarge() error {
 	return fmt.Errorf("%w: the zip is larger than this edge's --cache-size of %s; its operator must raise that",
 		artifact.ErrNoSpace, disk.Size(r.config.Limit))
 }
 
 // reserve drops zips until size more bytes fit, and reports whether it has reserved them.
-func (r *Room) reserve(size int64) bool {
+func (r *EdgeCache) reserve(size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	left := r.capacity() - r.pending - size
@@ -220,7 +220,7 @@ func (r *Room) reserve(size int64) bool {
 }
 
 // makeDiskSpace drops zips if the disk would fill up before the limit is reached.
-func (r *Room) makeDiskSpace(ctx context.Context) {
+func (r *EdgeCache) makeDiskSpace(ctx context.Context) {
 	r.mu.Lock()
 	pending := r.pending
 	r.mu.Unlock()
@@ -239,7 +239,7 @@ func (r *Room) makeDiskSpace(ctx context.Context) {
 
 // shrink drops the least recently used zips, and reports whether the rest has at most goal bytes.
 // The caller holds mu.
-func (r *Room) shrink(goal int64) bool {
+func (r *EdgeCache) shrink(goal int64) bool {
 	sorted := false // the candidates are listed again at most once
 	for {
 		if _, bytes := r.zips.total(); bytes <= goal {
@@ -266,7 +266,7 @@ func (r *Room) shrink(goal int64) bool {
 
 // drop deletes a zip unless it is pinned or reserved, and reports whether it did. The caller holds
 // mu.
-func (r *Room) drop(z *cachedZip) (dropped bool) {
+func (r *EdgeCache) drop(z *cachedZip) (dropped bool) {
 	err := r.config.Store.Erase(z.ref.Digest, func() bool {
 		dropped = !r.isPinned(z.module)
 		return dropped
@@ -277,13 +277,13 @@ func (r *Room) drop(z *cachedZip) (dropped bool) {
 
 	r.zips.remove(z)
 	r.dropped.Inc()
-	_ = r.config.Store.Unnamed(z.ref.Digest) // forgets a damaged copy, which most zips do not have
+	_ = r.config.Store.MarkUnneeded(z.ref.Digest) // forgets a damaged copy, which most zips do not have
 	return true
 }
 
 // roomBody is the body of a download. It reserves more bytes if it is longer than expected.
 type roomBody struct {
-	room           *Room
+	room           *EdgeCache
 	body           io.Reader
 	read, reserved int64
 	err            error // why no more bytes could be reserved
@@ -327,7 +327,7 @@ func (b *roomBody) release() {
 }
 
 // Run lists the stored zips, and drops those that may not stay, until ctx ends. Call it once.
-func (r *Room) Run(ctx context.Context) {
+func (r *EdgeCache) Run(ctx context.Context) {
 	if r == nil {
 		return
 	}
@@ -358,7 +358,7 @@ func (r *Room) Run(ctx context.Context) {
 	}
 }
 
-func (r *Room) relist(ctx context.Context, used map[uint64]int64) {
+func (r *EdgeCache) relist(ctx context.Context, used map[uint64]int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.zips.list(ctx, used)
@@ -366,7 +366,7 @@ func (r *Room) relist(ctx context.Context, used map[uint64]int64) {
 }
 
 // sweep drops the zips that may not stay or do not fit. It reports whether nothing is left to do.
-func (r *Room) sweep() (clean bool) {
+func (r *EdgeCache) sweep() (clean bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -380,7 +380,7 @@ func (r *Room) sweep() (clean bool) {
 }
 
 // measureOther adds up the files that are neither zips nor downloads, and sets r.excess.
-func (r *Room) measureOther(ctx context.Context) {
+func (r *EdgeCache) measureOther(ctx context.Context) {
 	dir := r.config.Store.Dir()
 	_, zips := r.zips.total()
 	var all int64
@@ -388,7 +388,7 @@ func (r *Room) measureOther(ctx context.Context) {
 		if err != nil { // files come and go meanwhile
 			return nil
 		}
-		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, r.config.Apart) {
+		if name == filepath.Join(dir, "tmp") || name == filepath.Join(dir, r.config.SetAsideDir) {
 			return fs.SkipDir
 		}
 		if info, err := e.Info(); err == nil && !e.IsDir() {

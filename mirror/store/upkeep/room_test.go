@@ -26,24 +26,24 @@ import (
 
 // testRoom is a running Room whose downloads check the limit after each write.
 type testRoom struct {
-	*Room
+	*EdgeCache
 	t    *testing.T
 	stop func()
 }
 
 const roomZipSize = 10_000
 
-func openRoom(t *testing.T, dir string, limit int64, edit func(*RoomConfig)) *testRoom {
+func openRoom(t *testing.T, dir string, limit int64, edit func(*EdgeCacheConfig)) *testRoom {
 	s, err := store.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := RoomConfig{Store: s, Limit: limit, Other: 1 << 20, CheckSpace: func(int64) error { return nil },
+	c := EdgeCacheConfig{Store: s, Limit: limit, Other: 1 << 20, CheckSpace: func(int64) error { return nil },
 		MayHold: func(module.Version) bool { return true }, Epoch: func() uint64 { return 0 }, Log: slog.New(slog.DiscardHandler)}
 	if edit != nil {
 		edit(&c)
 	}
-	r, err := NewRoom(c)
+	r, err := NewEdgeCache(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func TestRoomDropsWhatItMayNotHold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var epoch atomic.Uint64
-		r := openRoom(t, t.TempDir(), 35_000, func(c *RoomConfig) {
+		r := openRoom(t, t.TempDir(), 35_000, func(c *EdgeCacheConfig) {
 			c.Epoch = epoch.Load
 			c.MayHold = func(mv module.Version) bool { return epoch.Load() == 0 || mv == roomVersion("b") }
 		})
@@ -216,7 +216,7 @@ func TestRoomOnASmallDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var r *testRoom
-		r = openRoom(t, t.TempDir(), 1<<30, func(c *RoomConfig) {
+		r = openRoom(t, t.TempDir(), 1<<30, func(c *EdgeCacheConfig) {
 			c.CheckSpace = func(need int64) error {
 				if r.onDisk()+need > 35_000 {
 					return artifact.ErrNoSpace
@@ -233,7 +233,7 @@ func TestRoomCountsALargeCatalog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		r := openRoom(t, dir, 35_000, func(c *RoomConfig) { c.Other = 5_000 })
+		r := openRoom(t, dir, 35_000, func(c *EdgeCacheConfig) { c.Other = 5_000 })
 		r.add("a", "b", "c")
 		for _, step := range []struct {
 			catalog int

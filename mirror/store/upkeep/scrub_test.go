@@ -100,7 +100,7 @@ func (s *shelf) open(options ...func(*ScrubberConfig)) {
 		s.t.Fatal(err)
 	}
 	c := ScrubberConfig{Store: store, Changes: s, Every: s.every, Limit: s.limit, Busy: s.busy.Load, Log: slog.New(slog.NewTextHandler(s, nil)),
-		Named: func(_ context.Context, c artifact.Change) error { return store.Named(c.Manifest.Zip) },
+		Named: func(_ context.Context, c artifact.Change) error { return store.CheckEntry(c.Manifest.Zip) },
 		Damaged: func(_ context.Context, d artifact.Digest, why error) error {
 			s.t.Errorf("%v is damaged: %v", d, why)
 			return nil

@@ -274,7 +274,7 @@ type ScrubStatus struct {
 	Blobs     int64         `json:"blobs"`            // stored blobs, as far as the scrub knows
 	Bytes     int64         `json:"bytes"`            // their size
 	Left      int64         `json:"left"`             // blobs left in this round
-	LeftFor   int64         `json:"leftBytes"`        // the size of those blobs
+	LeftBytes int64         `json:"leftBytes"`        // the size of those blobs
 	Read      int64         `json:"read"`             // blobs read since the process started
 	ReadBytes int64         `json:"readBytes"`        // their size
 	Speed     int64         `json:"speed"`            // this round's average, in bytes a second
@@ -324,7 +324,7 @@ func (s *Scrubber) Status() ScrubStatus {
 		out.Blobs, out.Bytes = int64(math.Ceil(float64(r.Blobs)/at)), int64(float64(r.Bytes)/at)
 	}
 	out.Left = int64(math.Ceil(float64(out.Blobs) * (1 - at)))
-	out.LeftFor = int64(float64(out.Bytes) * (1 - at))
+	out.LeftBytes = int64(float64(out.Bytes) * (1 - at))
 
 	took := now.Sub(r.Began).Seconds()
 	out.Speed = int64(float64(r.Bytes) / max(took, 0.001))

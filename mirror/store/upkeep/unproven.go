@@ -20,7 +20,7 @@ const (
 
 // Unproven checks the files that an older release left in unproven/ ([store.Store.Unproven]).
 // Blobs that the catalog references go through the gate. The rest is removed.
-type Unproven struct{ config KeeperConfig }
+type Unproven struct{ config SyncerConfig }
 
 // Run repeats Check until nothing is left, or ctx ends. A disk that is full or hangs may recover.
 func (u *Unproven) Run(ctx context.Context) {

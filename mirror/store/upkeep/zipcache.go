@@ -270,7 +270,7 @@ func (c *ZipCache) drop(ctx context.Context, z usedZip) error {
 
 	if dropped && err == nil {
 		// Otherwise a damaged copy from earlier counts as unrepaired again. Most zips have none.
-		_ = c.config.Store.Unnamed(z.ref.Digest)
+		_ = c.config.Store.MarkUnneeded(z.ref.Digest)
 	}
 	return err
 }

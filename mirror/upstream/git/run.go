@@ -107,7 +107,7 @@ func (r *repo) runTo(ctx context.Context, w io.Writer, c call, args ...string) e
 	}
 
 	text := strings.Join(strings.Fields(strings.ToValidUTF8(string(stderr.b), "?")), " ")
-	if c.login.In(text) {
+	if c.login.AppearsIn(text) {
 		text = "" // the server has echoed the credential
 	}
 

@@ -51,7 +51,7 @@ type succession struct {
 // After a failure, Run does the same work.
 func (w *Writer) CatchUp(ctx context.Context) {
 	c := w.config
-	if !c.Replica.InOffice() || w.isNew(ctx) {
+	if !c.Replica.IsActiveLeader() || w.isNew(ctx) {
 		return
 	}
 
@@ -71,7 +71,7 @@ func (w *Writer) CatchUp(ctx context.Context) {
 // or ctx ends.
 func (w *Writer) RunReadOnly(ctx context.Context) {
 	for wait := firstRetry; artifact.Sleep(ctx, wait); {
-		if !w.config.Replica.InOffice() {
+		if !w.config.Replica.IsActiveLeader() {
 			continue
 		}
 

@@ -62,7 +62,7 @@ func (w *Writer) Run(ctx context.Context) {
 	replica, start := w.config.Replica, time.Now()
 	for {
 		// A new cluster raises its feature level within seconds. Only a longer wait is a fault.
-		if replica.InOffice() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
+		if replica.IsActiveLeader() && (replica.Bucket.Supported() == nil || time.Since(start) > failingLimit) {
 			w.lead(ctx)
 		}
 		if !w.pause(ctx) {
@@ -112,7 +112,7 @@ func (w *Writer) lead(ctx context.Context) {
 	})
 
 	for w.pause(ctx) {
-		if !w.config.Replica.InOffice() {
+		if !w.config.Replica.IsActiveLeader() {
 			break
 		}
 	}
@@ -159,7 +159,7 @@ func (w *Writer) Flush(ctx context.Context) (err error) {
 	}
 	defer w.running.Release()
 
-	if !w.config.Replica.InOffice() {
+	if !w.config.Replica.IsActiveLeader() {
 		return nil
 	}
 	defer w.endDisplacement(ctx)

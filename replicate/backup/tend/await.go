@@ -32,7 +32,7 @@ const erasureWait = 15 * time.Second
 // AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and
 // works on every node. The result is nil if the versions never had a zip. An error means that the
 // erasure or its check is incomplete.
-func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
+func (t *Maintainer) AwaitErasure(ctx context.Context, removed []module.Version) (*Erasure, error) {
 	ctx, cancel := context.WithTimeout(ctx, erasureWait)
 	defer cancel()
 	if err := t.config.Sync(ctx); err != nil {
@@ -71,7 +71,7 @@ func (t *Tender) AwaitErasure(ctx context.Context, removed []module.Version) (*E
 	return e, nil
 }
 
-func (t *Tender) awaitGone(ctx context.Context, name string) error {
+func (t *Maintainer) awaitGone(ctx context.Context, name string) error {
 	for {
 		found, err := t.exists(ctx, name)
 		if !found && err == nil {
@@ -84,7 +84,7 @@ func (t *Tender) awaitGone(ctx context.Context, name string) error {
 }
 
 // findRemains adds the trash copy and the object versions of an erased zip to e.
-func (t *Tender) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
+func (t *Maintainer) findRemains(ctx context.Context, d artifact.Digest, e *Erasure) error {
 	versions := 0
 	switch o, err := t.config.Bucket.Stat(ctx, trashName(d)); {
 	case err == nil:

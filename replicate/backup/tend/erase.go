@@ -24,7 +24,7 @@ const (
 // A drop is the catalog's note that a zip was dropped or removed. The eraser handles each drop
 // twice: at once, and again when no upload of the zip can still be running.
 type eraser struct {
-	*Tender
+	*Maintainer
 	erasure, sweep schedule
 	thorough       bool // the next sweep also looks at the zips that have not expired
 	missing        int  // the number of changes with missing blobs, when watchLosses last ran
@@ -41,7 +41,7 @@ func (e *eraser) lead(ctx context.Context) {
 	defer e.report(jobErase, nil)
 	defer e.report(jobSweep, nil)
 
-	for e.config.Replica.InOffice() {
+	for e.config.Replica.IsActiveLeader() {
 		e.watchLosses(ctx)
 
 		epoch := e.config.Replica.Retention.Epoch()
@@ -75,7 +75,7 @@ func (e *eraser) watchLosses(ctx context.Context) {
 
 // isObjectFault reports whether a request has failed because of its object, such as a locked or
 // archived one. That must not stop the work on the others.
-func (t *Tender) isObjectFault(ctx context.Context, err error) bool {
+func (t *Maintainer) isObjectFault(ctx context.Context, err error) bool {
 	if errors.Is(err, errInterrupted) || isNotOwner(err) {
 		return false
 	}

@@ -36,7 +36,7 @@ func digestOf(name string, nameOf func(artifact.Digest) string) (d artifact.Dige
 }
 
 // exists reports whether the bucket has an object.
-func (t *Tender) exists(ctx context.Context, name string) (bool, error) {
+func (t *Maintainer) exists(ctx context.Context, name string) (bool, error) {
 	_, err := t.config.Bucket.Stat(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -45,7 +45,7 @@ func (t *Tender) exists(ctx context.Context, name string) (bool, error) {
 }
 
 // read copies an object to w, and returns its digest and size.
-func (t *Tender) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
+func (t *Maintainer) read(ctx context.Context, name string, w io.Writer) (artifact.Ref, error) {
 	r, _, err := t.config.Bucket.Get(ctx, name)
 	if err != nil {
 		return artifact.Ref{}, err
@@ -58,7 +58,7 @@ func (t *Tender) read(ctx context.Context, name string, w io.Writer) (artifact.R
 }
 
 // verify returns an error for which isLost is true if an object is missing or has another digest.
-func (t *Tender) verify(ctx context.Context, name string, want artifact.Digest) error {
+func (t *Maintainer) verify(ctx context.Context, name string, want artifact.Digest) error {
 	got, err := t.read(ctx, name, io.Discard)
 	if err == nil && got.Digest != want {
 		err = fmt.Errorf("%s/%s has other bytes than were written: %w", t.config.Bucket, name, artifact.ErrDamaged)
@@ -72,7 +72,7 @@ func isLost(err error) bool {
 
 // copy copies an object that should have the digest d, and reads the copy back. A damaged object is
 // copied too, but only if a second read returns the same bytes.
-func (t *Tender) copy(ctx context.Context, from, to string, d artifact.Digest) error {
+func (t *Maintainer) copy(ctx context.Context, from, to string, d artifact.Digest) error {
 	f, err := os.CreateTemp(t.config.TempDir, "bucket-copy-")
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (t *Tender) copy(ctx context.Context, from, to string, d artifact.Digest) e
 var errKept = errors.New("the bucket reported the delete as done, and still has the object")
 
 // delete deletes an object if this cluster owns the prefix, and checks that it is gone.
-func (t *Tender) delete(ctx context.Context, name string) error {
+func (t *Maintainer) delete(ctx context.Context, name string) error {
 	if err := t.checkOwner(ctx); err != nil {
 		return err
 	}
@@ -123,7 +123,7 @@ type state struct {
 	Sample  int64     `json:"sample,omitzero"` // the next sample begins at this seq
 }
 
-func (t *Tender) load(ctx context.Context, name string) (s state, err error) {
+func (t *Maintainer) load(ctx context.Context, name string) (s state, err error) {
 	r, _, err := t.config.Bucket.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -142,7 +142,7 @@ func (t *Tender) load(ctx context.Context, name string) (s state, err error) {
 	return s, nil
 }
 
-func (t *Tender) save(ctx context.Context, name string, s state) error {
+func (t *Maintainer) save(ctx context.Context, name string, s state) error {
 	s.Format, s.Cluster = 1, t.config.Replica.Cluster()
 	data, err := json.Marshal(s)
 	if err != nil {

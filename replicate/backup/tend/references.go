@@ -12,13 +12,13 @@ const pauseForEach = 4096
 
 // references tracks which blobs of a batch are still in use by a manifest.
 type references struct {
-	*Tender
+	*Maintainer
 	live map[artifact.Digest]bool // whether each blob of the batch is in use
 	next int64                    // live covers the changes before this seq
 }
 
-func (t *Tender) newReferences() *references {
-	return &references{Tender: t, live: map[artifact.Digest]bool{}}
+func (t *Maintainer) newReferences() *references {
+	return &references{Maintainer: t, live: map[artifact.Digest]bool{}}
 }
 
 // read reads all manifests, if this cluster owns the prefix.
@@ -46,7 +46,7 @@ func (r *references) read(ctx context.Context) error {
 
 // catchUp reads the changes up to the cluster's last commit. It fails unless this node leads.
 func (r *references) catchUp(ctx context.Context) error {
-	if !r.config.Replica.InOffice() {
+	if !r.config.Replica.IsActiveLeader() {
 		return errInterrupted
 	}
 	if err := r.config.Settle(ctx); err != nil {

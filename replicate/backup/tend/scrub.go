@@ -35,7 +35,7 @@ const namesInPart = 1 << 18
 
 // AskScrub starts a scrub at full speed on this node, unless one runs already. If start is false, it
 // ends that scrub.
-func (t *Tender) AskScrub(start bool) {
+func (t *Maintainer) AskScrub(start bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	wasRunning := t.asked.Swap(start)
@@ -45,13 +45,13 @@ func (t *Tender) AskScrub(start bool) {
 }
 
 // runScrubs runs the scrubs that operators ask for, and on the leader those that are due.
-func (t *Tender) runScrubs(ctx context.Context) {
+func (t *Maintainer) runScrubs(ctx context.Context) {
 	due := schedule{at: time.Now().Add(firstScrub)}
 	probe := schedule{at: time.Now().Add(probeEvery)}
 	early := false // a probe has found a loss, and no scrub has succeeded since
 
 	for artifact.Sleep(ctx, tick) {
-		if probe.isDue() && t.config.ScrubEvery > 0 && t.config.Replica.InOffice() {
+		if probe.isDue() && t.config.ScrubEvery > 0 && t.config.Replica.IsActiveLeader() {
 			probe.next(probeEvery, nil)
 			if t.probe(ctx) && !early {
 				due = schedule{} // now
@@ -62,11 +62,11 @@ func (t *Tender) runScrubs(ctx context.Context) {
 		switch {
 		case t.asked.Load():
 			t.runAskedScrub(ctx)
-		case t.config.ScrubEvery == 0 || !t.config.Replica.InOffice():
+		case t.config.ScrubEvery == 0 || !t.config.Replica.IsActiveLeader():
 			due = schedule{at: time.Now().Add(firstScrub)}
 			t.report(jobScrub, nil)
 		case due.isDue():
-			s := &scrub{Tender: t, early: early, part: namesInPart, sample: sampleBlobs}
+			s := &scrub{Maintainer: t, early: early, part: namesInPart, sample: sampleBlobs}
 			err := s.run(ctx)
 			early = early && err != nil
 			due.next(time.Until(s.state.Done.Add(t.config.ScrubEvery)), err)
@@ -76,8 +76,8 @@ func (t *Tender) runScrubs(ctx context.Context) {
 }
 
 // runAskedScrub runs the scrub that an operator has asked for.
-func (t *Tender) runAskedScrub(ctx context.Context) {
-	s := &scrub{Tender: t, asked: true, part: namesInPart, sample: sampleBlobs}
+func (t *Maintainer) runAskedScrub(ctx context.Context) {
+	s := &scrub{Maintainer: t, asked: true, part: namesInPart, sample: sampleBlobs}
 	err := s.run(ctx)
 	if err == nil {
 		err = t.config.NoteCheck(ctx)
@@ -91,7 +91,7 @@ func (t *Tender) runAskedScrub(ctx context.Context) {
 
 // probe picks a confirmed blob at random, and reports whether the bucket has lost it. One blob is
 // enough, because a wrong lifecycle rule or command usually deletes many.
-func (t *Tender) probe(ctx context.Context) (lost bool) {
+func (t *Maintainer) probe(ctx context.Context) (lost bool) {
 	c := t.config
 	progress, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil || progress.Seq == 0 {
@@ -112,7 +112,7 @@ func (t *Tender) probe(ctx context.Context) (lost bool) {
 
 // A scrub is one comparison of the bucket with the catalog.
 type scrub struct {
-	*Tender
+	*Maintainer
 	asked  bool // an operator has asked for this scrub
 	early  bool // a probe has found a loss
 	part   int  // the number of names for one pass over the catalog
@@ -180,8 +180,8 @@ func (s *scrub) run(ctx context.Context) (err error) {
 // wait pauses between two requests. It fails if the scrub must end.
 func (s *scrub) wait(ctx context.Context) error {
 	for left := s.pause; ; left -= tick {
-		isOverruled := s.asked != s.Tender.asked.Load() // an operator has stopped this scrub, or wants a fast one
-		lostLeadership := !s.asked && !s.config.Replica.InOffice()
+		isOverruled := s.asked != s.Maintainer.asked.Load() // an operator has stopped this scrub, or wants a fast one
+		lostLeadership := !s.asked && !s.config.Replica.IsActiveLeader()
 		if isOverruled || lostLeadership || ctx.Err() != nil {
 			return errInterrupted
 		}

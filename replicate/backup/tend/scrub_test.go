@@ -100,7 +100,7 @@ func TestScrubInParts(t *testing.T) {
 				s.bucket.Set(z.blob, nil)
 			}
 			s.tender.update(func(st *Status) { *st = Status{} })
-			scrub := &scrub{Tender: s.tender, part: part, seed: maphash.MakeSeed()}
+			scrub := &scrub{Maintainer: s.tender, part: part, seed: maphash.MakeSeed()}
 			s.bucket.Fail(buckettest.ErrDown, buckettest.Put) // no repair during the comparison
 			for more := true; more; more = scrub.state.Listed != "" {
 				s.must(scrub.comparePart(s.Context()))
@@ -222,7 +222,7 @@ func TestSampleRotates(t *testing.T) {
 			s.bucket.Set(z.blob, []byte(strings.ToUpper(z.data)))
 		}
 		for round, want := range []string{"++---", "++++-", "+++++"} {
-			s.must((&scrub{Tender: s.tender, part: namesInPart, sample: 2}).run(s.Context()))
+			s.must((&scrub{Maintainer: s.tender, part: namesInPart, sample: 2}).run(s.Context()))
 			pass(soon)
 			got := ""
 			for _, z := range all {

@@ -38,7 +38,7 @@ type site struct {
 	blobs   *store.Store
 	every   time.Duration
 	writer  *continuous.Writer
-	tender  *Tender
+	tender  *Maintainer
 	stop    func()
 }
 

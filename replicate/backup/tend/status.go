@@ -25,7 +25,7 @@ type Status struct {
 }
 
 // Status returns the state of the scrub, without a request.
-func (t *Tender) Status(ctx context.Context) *Status {
+func (t *Maintainer) Status(ctx context.Context) *Status {
 	t.mu.Lock()
 	st, lostTo := t.scrubbed, t.lostTo
 	st.Asked = t.asked.Load()
@@ -36,7 +36,7 @@ func (t *Tender) Status(ctx context.Context) *Status {
 	return &st
 }
 
-func (t *Tender) update(f func(*Status)) {
+func (t *Maintainer) update(f func(*Status)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f(&t.scrubbed)
@@ -69,7 +69,7 @@ type failure struct {
 }
 
 // report records the result of a job, and logs the start of a failure.
-func (t *Tender) report(j job, err error) {
+func (t *Maintainer) report(j job, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch f := &t.failures[j]; {
@@ -85,7 +85,7 @@ func (t *Tender) report(j job, err error) {
 
 // Problems calls add for each lasting fault. Only the leader has any. The texts name no module.
 // Package continuous reports a foreign prefix, and the blobs that cannot be uploaded again.
-func (t *Tender) Problems(add func(kind, format string, args ...any)) {
+func (t *Maintainer) Problems(add func(kind, format string, args ...any)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for j, f := range t.failures {

@@ -63,8 +63,8 @@ type Config struct {
 	Metrics    prometheus.Registerer
 }
 
-// A Tender scrubs the bucket and erases zips in it. Each node has one. It is safe for concurrent use.
-type Tender struct {
+// A Maintainer scrubs the bucket and erases zips in it. Each node has one. It is safe for concurrent use.
+type Maintainer struct {
 	config   Config
 	metrics  metrics
 	reports  chan module.Version
@@ -84,28 +84,28 @@ const (
 )
 
 // New returns a Tender. It makes no request.
-func New(c Config) *Tender {
-	t := &Tender{config: c, reports: make(chan module.Version, maxReports)}
+func New(c Config) *Maintainer {
+	t := &Maintainer{config: c, reports: make(chan module.Version, maxReports)}
 	t.metrics = newMetrics(c.Metrics)
 	return t
 }
 
 // Run works until ctx ends.
-func (t *Tender) Run(ctx context.Context) {
+func (t *Maintainer) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	defer g.Wait()
 	g.Go(func() { t.commitReports(ctx) })
 	g.Go(func() { t.runScrubs(ctx) })
 
 	for artifact.Sleep(ctx, tick) {
-		if t.config.Replica.InOffice() {
-			(&eraser{Tender: t, thorough: true}).lead(ctx)
+		if t.config.Replica.IsActiveLeader() {
+			(&eraser{Maintainer: t, thorough: true}).lead(ctx)
 		}
 	}
 }
 
 // Report tells the cluster that a reader found an object of mv lost or damaged. It does not block.
-func (t *Tender) Report(mv module.Version) {
+func (t *Maintainer) Report(mv module.Version) {
 	select {
 	case t.reports <- mv:
 	default:
@@ -113,7 +113,7 @@ func (t *Tender) Report(mv module.Version) {
 }
 
 // commitReports commits the reports in batches, and keeps them while there is no quorum.
-func (t *Tender) commitReports(ctx context.Context) {
+func (t *Maintainer) commitReports(ctx context.Context) {
 	var seqs []int64
 	for artifact.Sleep(ctx, tick) {
 		for len(t.reports) > 0 && len(seqs) < maxReports {
@@ -131,7 +131,7 @@ func (t *Tender) commitReports(ctx context.Context) {
 }
 
 // markLost makes changes unconfirmed, and returns how many of them were confirmed.
-func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
+func (t *Maintainer) markLost(ctx context.Context, seqs []int64) (int, error) {
 	c := t.config
 	p, err := c.Replica.Bucket.Progress(ctx, c.Bucket.String())
 	if err != nil {
@@ -159,7 +159,7 @@ func (t *Tender) markLost(ctx context.Context, seqs []int64) (int, error) {
 }
 
 // checkOwner returns nil if this cluster may write and delete below the prefix.
-func (t *Tender) checkOwner(ctx context.Context) error {
+func (t *Maintainer) checkOwner(ctx context.Context) error {
 	return continuous.Owner(ctx, t.config.Bucket, t.config.Cluster)
 }
 

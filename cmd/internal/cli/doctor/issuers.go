@@ -22,7 +22,7 @@ func (c *checker) issuers(ctx context.Context) {
 }
 
 func (c *checker) issuer(ctx context.Context, i oidc.Issuer) {
-	for _, doubt := range i.Doubts() {
+	for _, doubt := range i.Warnings() {
 		c.add(Warn, "oidc", "correct the entry on every node, and run modmirror reload", "%s", doubt)
 	}
 

@@ -61,7 +61,7 @@ func (c *checker) sources(ctx context.Context) {
 }
 
 // proxy asks a module proxy for a version list.
-func (c *checker) proxy(ctx context.Context, site *upstream.Site) {
+func (c *checker) proxy(ctx context.Context, site *upstream.Endpoint) {
 	escaped, err := module.EscapePath(c.Module)
 	if err != nil || c.Private.Modules().IsHidden(c.Module) {
 		c.add(Warn, "upstream", "name a public module with --module",
@@ -88,7 +88,7 @@ func (c *checker) proxy(ctx context.Context, site *upstream.Site) {
 }
 
 // checkDateHeader compares the clock with the Date header of a site, if it sends one.
-func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Site, path string) {
+func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Endpoint, path string) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
@@ -103,7 +103,7 @@ func (c *checker) checkDateHeader(ctx context.Context, site *upstream.Site, path
 
 // followed asks the followed mirror for the start of its feed.
 func (c *checker) followed(ctx context.Context) {
-	site, err := upstream.NewSite(c.Follow, c.Network)
+	site, err := upstream.NewEndpoint(c.Follow, c.Network)
 	if err == nil {
 		defer site.Close()
 		_, err = c.get(ctx, site, "/index")
@@ -127,7 +127,7 @@ func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.
 		}
 	}
 
-	site, err := upstream.NewSite(cmp.Or(spec.URL, spec.Direct()), c.Network)
+	site, err := upstream.NewEndpoint(cmp.Or(spec.URL, spec.Direct()), c.Network)
 	if err != nil {
 		c.add(Fail, "sumdb", "correct --sumdb", "%s: %v", spec.Name, err)
 		return
@@ -137,7 +137,7 @@ func (c *checker) database(ctx context.Context, list *upstream.List, spec sumdb.
 }
 
 // checkTreeHead reports whether site has a tree head that is signed with the key of spec.
-func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Site, spec sumdb.Spec) bool {
+func (c *checker) checkTreeHead(ctx context.Context, site *upstream.Endpoint, spec sumdb.Spec) bool {
 	signed, err := c.get(ctx, site, "/latest")
 	if err != nil {
 		c.addFailedRequest("sumdb", "--sumdb", err)
@@ -167,7 +167,7 @@ func verifyHead(signed []byte, key string) (tlog.Tree, error) {
 }
 
 // get fetches a path, and records the DNS lookups and TLS handshakes that succeed on the way.
-func (c *checker) get(ctx context.Context, site *upstream.Site, path string) ([]byte, error) {
+func (c *checker) get(ctx context.Context, site *upstream.Endpoint, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 
