@@ -85,3 +85,6 @@ func Count[N int | int64 | uint64](n N, noun string) string {
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
+
+// PlainLine is [PlainText] for a text that may have several lines. It joins them with spaces.
+func PlainLine(s string) string { return PlainText(strings.Join(strings.Fields(s), " ")) }

@@ -207,7 +207,8 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 func (r *run) problem(kind Kind, mv module.Version, reasons ...string) {
 	for _, reason := range reasons {
 		r.report.Counts[kind]++
-		r.Problem(Problem{kind, artifact.PlainText(mv.Path), artifact.PlainText(mv.Version), artifact.PlainText(reason)})
+		r.Problem(Problem{Kind: kind, Module: artifact.PlainText(mv.Path), Version: artifact.PlainText(mv.Version),
+			Reason: artifact.PlainLine(reason)})
 	}
 }
 

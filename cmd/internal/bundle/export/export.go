@@ -175,5 +175,5 @@ func (r *run) export(ctx context.Context) error {
 
 func (r *run) problem(mv module.Version, reason string) {
 	r.report.Problems = append(r.report.Problems, warm.Problem{Module: artifact.PlainText(mv.Path),
-		Version: artifact.PlainText(mv.Version), Reason: artifact.PlainText(reason)})
+		Version: artifact.PlainText(mv.Version), Reason: artifact.PlainLine(reason)})
 }

@@ -137,7 +137,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			var a answer
 			a.setError(err)
-			fmt.Fprintln(w, artifact.PlainText(a.Reason))
+			fmt.Fprintln(w, artifact.PlainLine(a.Reason))
 			_ = json.NewEncoder(w).Encode(a) // the command may be gone
 			return
 		}

@@ -195,7 +195,7 @@ func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known boo
 
 // problem reports a problem whose subject is no version.
 func (r *run) problem(kind importer.Kind, subject, reason string) {
-	r.count(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainText(reason)})
+	r.count(importer.Problem{Kind: kind, Module: artifact.PlainText(subject), Reason: artifact.PlainLine(reason)})
 }
 
 func (r *run) count(p importer.Problem) {
