@@ -117,3 +117,27 @@ func TestImportOfVersionThatComesTwice(t *testing.T) {
 	s.Prints(s.Importing("store"), 1, "1 imported", "1 already stored", "differs    "+mv.String())
 	wantStored(s, p, mv)
 }
+
+// Versions that share a commit each get one record in the own checksum database.
+func TestImportIntoOwnSumDB(t *testing.T) {
+	t.Parallel()
+	c := harness.NewCompany(t, 0)
+	s := harness.MoveSiteOf(c.Site)
+	all := slices.Concat(stockVersions(s, "example.com/m", 10), stockVersions(s, movePrivate+"/m", 30))
+	p := s.Start(append(moveConfig(s, ", read: anyone"), c.KeyFlag())...)
+	s.Becomes(p, harness.CompanyDB+"/supported", http.StatusOK)
+
+	s.Prints(s.Importing("store"), 0, "40 imported", "private: 30")
+	s.Old.Down(true)
+	c.AwaitSigned(p, int64(len(all)))
+
+	for _, mv := range all {
+		got := s.Want(p, harness.CompanyDB+"/lookup/"+mv.String(), http.StatusOK)
+		if want := goSumOf(s, mv); !strings.Contains(got, want) {
+			t.Errorf("the lookup of %s is %q, want the lines %q", mv, got, want)
+		}
+	}
+	if s.Asked(movePrivate) > 0 {
+		t.Error("a private module was named to the public upstream")
+	}
+}
