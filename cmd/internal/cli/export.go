@@ -50,6 +50,7 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
   modmirror export all.tar.age --all --with-private '*' --split 4GB --recipient keys.txt`,
 		Args: cobra.MinimumNArgs(1),
 	}
+
 	c := &exportRun{node: client.Flags(cmd)}
 	fs := cmd.Flags()
 	fs.StringVar(&c.since, "since", "", "add the versions that were stored after this `bundle`: its file or its id")
@@ -75,6 +76,7 @@ func (c *exportRun) check() (err error) {
 	if c.Platforms, err = warm.ParsePlatforms(c.platforms); err != nil {
 		return config.Errorf("--platform: %v", err)
 	}
+
 	for _, text := range c.private {
 		p, err := names.ParsePattern(text)
 		if err != nil {
@@ -82,6 +84,7 @@ func (c *exportRun) check() (err error) {
 		}
 		c.Private = append(c.Private, p.String())
 	}
+
 	if c.split != "" {
 		if c.Split, err = units.ParseSize(c.split); err != nil || c.Split < 100_000 {
 			return config.Errorf("--split %s: want a size of at least 100KB, such as 4GB", c.split)
@@ -92,6 +95,7 @@ func (c *exportRun) check() (err error) {
 			return err
 		}
 	}
+
 	return cmp.Or(c.readSince(), checkJobs(c.Jobs))
 }
 
@@ -103,6 +107,7 @@ func (c *exportRun) readSince() error {
 		c.Since = bundle.ID(c.since)
 		return nil
 	}
+
 	last, err := bundle.ReadHeader(c.since, nil)
 	if errors.Is(err, bundle.ErrKey) {
 		err = errors.New("it is encrypted")
@@ -110,6 +115,7 @@ func (c *exportRun) readSince() error {
 	if err != nil {
 		return config.Errorf("--since %s: %v; name a bundle, or the id that its export has printed (modmirror cluster audit has it too)", c.since, err)
 	}
+
 	c.Since = last.ID
 	for _, db := range last.Databases { // a mirror that was restored may have forgotten this export
 		c.InnerTrees = append(c.InnerTrees, db.Size)
@@ -135,6 +141,7 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	if err := c.check(); err != nil {
 		return err
 	}
+
 	skipped, err := c.loadBuilds(cmd, args[1:])
 	if err != nil {
 		return err

@@ -37,10 +37,12 @@ func goEnv(name string) string {
 	if dir, err := os.UserConfigDir(); file == "" && err == nil {
 		file = filepath.Join(dir, "go", "env")
 	}
+
 	value := os.Getenv(name)
 	if value != "" || file == "off" {
 		return value
 	}
+
 	text, _ := os.ReadFile(file) // the go command also ignores a file that it cannot read
 	for line := range strings.Lines(string(text)) {
 		if v, ok := strings.CutPrefix(line, name+"="); ok {
@@ -89,6 +91,7 @@ The exit code is 1 if a version was left out or a hash differs.`,
   modmirror import /media/usb/week1*.tar --exporter-key outer.key`,
 		Args: cobra.MinimumNArgs(1),
 	}
+
 	c := &importRun{node: client.Flags(cmd), build: build}
 	fs := cmd.Flags()
 	c.s3.Flags(fs)
@@ -161,6 +164,7 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 	}
 	defer conn.Close()
 	c.Target = importer.NewRemote(conn, c.Jobs)
+
 	if fi, statErr := os.Stat(from); statErr == nil && fi.IsDir() && !backup.IsDir(from) {
 		c.Source, err = source.OpenDir(cmd.Context(), from)
 	} else {
@@ -175,6 +179,7 @@ func (c *importRun) importStore(cmd *cobra.Command, from string, ids backup.Iden
 		return err
 	}
 	defer c.Source.Close()
+
 	return c.importAndReport(cmd, from)
 }
 
@@ -205,6 +210,7 @@ func (c *importRun) isPrivate(ctx context.Context, mv module.Version) (bool, err
 func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 	layout, total := c.Source.Describe()
 	fmt.Fprintf(cmd.ErrOrStderr(), "%s is %s\n", from, layout)
+
 	problems := []importer.Problem{}
 	c.Progress = func(done int) { c.bar.Versions(done, total) }
 	c.Problem = c.problemsTo(cmd, &problems)

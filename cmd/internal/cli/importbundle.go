@@ -39,11 +39,13 @@ func readExporterKey(value string) (string, error) {
 	if _, err := note.NewVerifier(value); err == nil || value == "" {
 		return value, nil
 	}
+
 	data, err := os.ReadFile(value)
 	text, _ := textfile.Decode(data) // a file that is no text has no key
 	if _, rest, ok := strings.Cut(text, "--exporter-key "); ok {
 		text = rest
 	}
+
 	key := strings.TrimSpace(text)
 	if _, malformed := note.NewVerifier(key); err != nil || malformed != nil {
 		return "", config.Errorf("--exporter-key: want the key that modmirror export has printed, or a file with that key")
@@ -56,6 +58,7 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	if r.Key, err = readExporterKey(c.exporterKey); err != nil {
 		return err
 	}
+
 	if c.DryRun {
 		r.Databases, err = config.ParseDatabases(c.sumDBs)
 	} else if r.Conn, err = c.node.DialForLong(cmd.Context(), waitWith(c.bar)); err == nil {
@@ -64,10 +67,12 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	if err != nil {
 		return err
 	}
+
 	if r.Work, err = os.MkdirTemp(c.tempDir, "modmirror-import-"); err != nil {
 		return config.Errorf("%v; name another directory with --temp-dir", err)
 	}
 	defer os.RemoveAll(r.Work)
+
 	problems := []importer.Problem{}
 	r.Progress, r.Problem = c.bar.Versions, c.problemsTo(cmd, &problems)
 	r.Begin = func(file string, b bundle.Contents) {
