@@ -21,6 +21,7 @@ import (
 	"modmirror/replicate/backup"
 )
 
+// exportRun holds the flags of modmirror export.
 type exportRun struct {
 	export.Config
 	node       *client.Client
@@ -29,7 +30,7 @@ type exportRun struct {
 	private    []string
 	platforms  []string
 	recipients []string
-	asJSON     bool
+	out        *output
 }
 
 func exportCommand() *cobra.Command {
@@ -63,7 +64,8 @@ The exit code is 1 if a version of a build is left out. The bundle then has the 
 	fs.Int64SliceVar(&c.InnerTrees, "inner-tree", nil, "also connect to a tree with this `number` of records, if an import asks for it")
 	fs.IntVar(&c.Jobs, "jobs", warm.DefaultJobs, "fetch this `number` of versions at a time")
 	fs.StringVar(&c.TempDir, "temp-dir", "", "keep go.mod files and proofs in this `directory` meanwhile")
-	fs.BoolVar(&c.asJSON, "json", false, "print the report as JSON")
+	c.out = outputFlag(cmd)
+
 	cmd.RunE = c.run
 	return cmd
 }
@@ -99,6 +101,7 @@ func (c *exportRun) check() (err error) {
 	return cmp.Or(c.readSince(), checkJobs(c.Jobs))
 }
 
+// readSince sets c.Since from --since, which is the ID or the file of an earlier bundle.
 func (c *exportRun) readSince() error {
 	if c.since != "" && c.All {
 		return config.Errorf("use either --since or --all")
@@ -123,14 +126,16 @@ func (c *exportRun) readSince() error {
 	return nil
 }
 
-// loadBuilds reads the arguments. They may name nothing if a flag does.
+// loadBuilds reads the builds that args name. With --since, --all or --with-rules, there may be none.
 func (c *exportRun) loadBuilds(cmd *cobra.Command, args []string) (skipped []error, err error) {
 	if len(args) > 0 {
 		if c.Builds, skipped, err = loadBuilds(cmd, args); !errors.Is(err, errNoBuilds) {
 			return skipped, err
 		}
 	}
-	if c.Builds = new(modlist.List); c.Since == "" && !c.All && !c.Rules {
+
+	c.Builds = new(modlist.List)
+	if c.Since == "" && !c.All && !c.Rules {
 		return nil, config.Errorf("nothing to export; after the new file, name a go.sum, a directory or MODULE@VERSION, or use --since or --all")
 	}
 	return nil, nil
@@ -162,8 +167,12 @@ func (c *exportRun) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := printReport(cmd.OutOrStdout(), c.asJSON, report); err != nil || len(report.Problems)+len(skipped) == 0 {
+
+	if err := c.out.report(report); err != nil {
 		return err
 	}
-	return client.ErrReported
+	if len(report.Problems) > 0 || len(skipped) > 0 {
+		return client.ErrReported
+	}
+	return nil
 }

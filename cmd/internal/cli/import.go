@@ -52,6 +52,7 @@ func goEnv(name string) string {
 	return value
 }
 
+// importRun holds the flags and the state of modmirror import.
 type importRun struct {
 	importer.Config
 	node       *client.Client
@@ -61,7 +62,7 @@ type importRun struct {
 	build      config.Build
 	s3         config.S3
 	tempDir    string
-	asJSON     bool
+	out        *output
 	bar        *progress.Bar
 
 	exporterKey string // for bundles
@@ -105,7 +106,8 @@ The exit code is 1 if a version was left out or a hash differs.`,
 	fs.StringVar(&c.exporterKey, "exporter-key", "", "trust the bundles that are signed with this `key`, or with the key in a file")
 	fs.StringSliceVar(&c.sumDBs, "sumdb", []string{"sum.golang.org"}, "checksum `databases` that the dry run of a bundle trusts, as for modmirror serve")
 	fs.StringVar(&c.tempDir, "temp-dir", "", "keep downloads and unpacked files in this `directory`")
-	fs.BoolVar(&c.asJSON, "json", false, "print the report as JSON")
+	c.out = outputFlag(cmd)
+
 	cmd.RunE = c.run
 	return cmd
 }
@@ -114,7 +116,8 @@ func isURL(from string) bool { return strings.Contains(from, "://") }
 
 // check validates the arguments and reads the go.sum files.
 func (c *importRun) check(cmd *cobra.Command, from string) error {
-	if (c.login.User == "") != (c.login.Password == "") || c.login.User != "" && c.login.Token != "" {
+	hasUser, hasPassword := c.login.User != "", c.login.Password != ""
+	if hasUser != hasPassword || hasUser && c.login.Token != "" {
 		return config.Errorf("use either --from-token-file, or --from-user with --from-password-file")
 	}
 	if c.login.Name() != "" && config.IsBucket(from) {
@@ -123,7 +126,9 @@ func (c *importRun) check(cmd *cobra.Command, from string) error {
 	if _, err := os.Stat(from); err != nil && !isURL(from) {
 		return config.Errorf("%v; name a directory, an archive, a backup, or a URL with http://, https:// or s3://", err)
 	}
-	c.Sums, c.NoLookup = &modlist.List{}, noLookupPatterns()
+
+	c.NoLookup = noLookupPatterns()
+	c.Sums = &modlist.List{}
 	for _, path := range c.goSums {
 		if err := c.Sums.Load(path, cmd.InOrStdin(), modlist.SumFiles); err != nil {
 			return config.Errorf("--go-sum: %v", err)
@@ -216,7 +221,8 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 	c.Problem = c.problemsTo(cmd, &problems)
 	report, stopped := importer.Run(cmd.Context(), c.Config)
 	c.bar.Done()
-	err := printReport(cmd.OutOrStdout(), c.asJSON, struct {
+
+	err := c.out.report(struct {
 		importer.Report
 		Problems []importer.Problem `json:"problems"`
 	}{report, problems})
@@ -232,7 +238,7 @@ func (c *importRun) importAndReport(cmd *cobra.Command, from string) error {
 // problemsTo returns a function that prints a problem, or with --json, appends it to all.
 func (c *importRun) problemsTo(cmd *cobra.Command, all *[]importer.Problem) func(importer.Problem) {
 	return func(p importer.Problem) {
-		if c.asJSON {
+		if c.out.asJSON {
 			*all = append(*all, p)
 			return
 		}

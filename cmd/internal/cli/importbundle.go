@@ -33,7 +33,7 @@ func areBundles(args []string, ids backup.Identities) (bool, error) {
 	return true, nil
 }
 
-// readExporterKey returns the verifier key that value is, or that is in the file with this name.
+// readExporterKey returns the verifier key of --exporter-key. value is the key, or the name of a file.
 // The file may have the whole line that an export has printed.
 func readExporterKey(value string) (string, error) {
 	if _, err := note.NewVerifier(value); err == nil || value == "" {
@@ -41,7 +41,7 @@ func readExporterKey(value string) (string, error) {
 	}
 
 	data, err := os.ReadFile(value)
-	text, _ := textfile.Decode(data) // a file that is no text has no key
+	text, _ := textfile.Decode(data) // a binary file fails the check below
 	if _, rest, ok := strings.Cut(text, "--exporter-key "); ok {
 		text = rest
 	}
@@ -81,7 +81,8 @@ func (c *importRun) importBundles(cmd *cobra.Command, files []string, ids backup
 	}
 	report, stopped := receive.Run(cmd.Context(), r)
 	c.bar.Done()
-	err = printReport(cmd.OutOrStdout(), c.asJSON, struct {
+
+	err = c.out.report(struct {
 		receive.Report
 		Problems []importer.Problem `json:"problems"`
 	}{report, problems})

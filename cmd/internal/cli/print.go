@@ -100,14 +100,6 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-// printReport is printResult for a report that can print itself.
-func printReport(w io.Writer, asJSON bool, r interface{ Print(io.Writer) error }) error {
-	if asJSON {
-		return printJSON(w, r)
-	}
-	return r.Print(w)
-}
-
 // printUnconfirmed warns of the nodes that do not have a change of the rules yet.
 func printUnconfirmed(w io.Writer, nodes []cluster.Unconfirmed) {
 	for _, n := range nodes {
