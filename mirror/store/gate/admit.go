@@ -38,6 +38,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(ref.Size)); err != nil { // fail early; the sender asks another node
 		return err
 	}
+
 	waiting, cancel := g.WhileWriting(ctx) // admissions that hold a slot may hang in disk I/O
 	defer cancel()
 	leave, err := g.admits.Take(waiting)
@@ -45,15 +46,18 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 		return err
 	}
 	defer leave()
+
 	a := &admission{g: g, mv: man.Module, kind: k, ref: ref, source: source, pace: pace}
 	if err := a.prove(ctx, man); err != nil {
 		return a.refuse(nil, err)
 	}
+
 	release, err := g.config.Reserve(ref.Digest)
 	if err != nil {
 		return err
 	}
 	defer release() // after release, the collector keeps the blob for 24 more hours
+
 	switch err := g.config.Store.DurableIntact(ctx, ref); {
 	case err == nil && a.known:
 		return g.Genuine(ctx, a.blob(), k)
@@ -67,6 +71,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
+
 	start := time.Now()
 	d, err := g.config.Store.Create(ref.Size + 1)
 	if err != nil {
@@ -76,6 +81,7 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	if err := a.receiveTimed(ctx, d, body); err != nil {
 		return a.refuse(d, err)
 	}
+
 	if _, err := d.Commit(); err != nil {
 		return err
 	}
@@ -90,6 +96,7 @@ func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind
 	if err := a.prove(ctx, man); err != nil {
 		return nil, a.refuse(nil, err)
 	}
+
 	d, err := g.config.Store.Create(ref.Size + 1)
 	if err != nil {
 		return nil, err
@@ -139,11 +146,13 @@ func (a *admission) checkStored(ctx context.Context) error {
 		return err
 	}
 	defer leave()
+
 	f, err := a.g.config.Store.OpenContext(ctx, a.ref)
 	if err != nil {
 		return artifact.NotAbsent(err)
 	}
 	defer f.Close()
+
 	if a.kind == artifact.Mod {
 		return artifact.CheckOf(ctx, f, a.blob(), a.kind)
 	}
@@ -163,14 +172,17 @@ func (a *admission) prove(ctx context.Context, man artifact.Manifest) error {
 	if err := man.Validate(); err != nil {
 		return fmt.Errorf("manifest: %w: %w", err, artifact.ErrRefused)
 	}
+
 	have, err := a.g.config.Catalog.Manifest(ctx, man.Module)
 	if err != nil && !artifact.IsAbsent(err) {
 		return fmt.Errorf("%s: catalog: %w", man.Module, err)
 	}
+
 	a.sums = man
 	if have.Record.IsZero() {
 		return a.g.proven(ctx, man)
 	}
+
 	if have.ZipSum != man.ZipSum || have.ModSum != man.ModSum {
 		return fmt.Errorf("manifest: committed zip %s and go.mod %s, not zip %s and go.mod %s: %w", have.ZipSum, have.ModSum, man.ZipSum, man.ModSum, artifact.ErrConflict)
 	}
@@ -214,6 +226,7 @@ func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader)
 	if got := d.Ref(); got != a.ref {
 		return fmt.Errorf("%v, not %v: %w", got, a.ref, artifact.ErrRefused)
 	}
+
 	var err error
 	if a.kind == artifact.Zip {
 		err = a.g.checkZip(ctx, d, a.sums)
@@ -238,8 +251,10 @@ func (a *admission) refuse(d *store.Draft, err error) error {
 	if !artifact.IsRefusal(err) || errors.Is(err, artifact.ErrConflict) && a.sums.Record.IsOwn() {
 		return err // for a private version, the node that lost the race raises the alarm
 	}
+
 	e := Event{Module: a.mv, Kind: a.kind, Source: a.source, Bytes: a.ref.Size}
 	a.g.config.Reporter.Alarm(reason, reason, err, e, "digest", a.ref.Digest)
+
 	if d == nil || d.Size() == 0 {
 		return err
 	}

@@ -44,10 +44,12 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 	if !have.Record.IsZero() {
 		return nil
 	}
+
 	e := &earlyFetch{kind: k, done: make(chan struct{})}
 	ctx, e.cancel = context.WithCancel(ctx)
 	needed, enough := context.WithCancel(ctx)
 	e.needed = needed
+
 	e.begin = sync.OnceFunc(func() {
 		go func() {
 			defer close(e.done)
@@ -64,6 +66,7 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 			}
 		}()
 	})
+
 	switch {
 	case k != artifact.Zip:
 		e.begin()
@@ -82,6 +85,7 @@ func (e *earlyFetch) read(body io.Reader, size int64, source string) error {
 	if err != nil || len(b) > artifact.MaxInline || size >= 0 && int64(len(b)) != size {
 		return fmt.Errorf("%w: %d bytes of %d, %v", errNotEarly, len(b), size, err)
 	}
+
 	e.body, e.source = b, source
 	return nil
 }
@@ -115,6 +119,7 @@ func (e *earlyFetch) admit(ctx context.Context, in *intake) (done bool, err erro
 	if e == nil || e.kind == artifact.Zip {
 		return false, nil
 	}
+
 	<-e.done // closed soon after ctx ends
 	if errors.Is(e.err, errNotEarly) {
 		return false, nil
@@ -122,6 +127,7 @@ func (e *earlyFetch) admit(ctx context.Context, in *intake) (done bool, err erro
 	if e.err != nil {
 		return true, e.err
 	}
+
 	in.mute = true
 	err = in.accept(ctx, bytes.NewReader(e.body), int64(len(e.body)), e.source)
 	in.mute = false

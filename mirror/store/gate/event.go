@@ -76,6 +76,7 @@ func (r *Reporter) Happened(e Event, err error) {
 	if r.OnEvent == nil {
 		return
 	}
+
 	if err != nil {
 		e.Reason = artifact.PublicText(err, maxReason)
 	}

@@ -65,10 +65,12 @@ func (fs *forgeries) of(man artifact.Manifest, k artifact.Kind) error {
 func (fs *forgeries) add(man artifact.Manifest, k artifact.Kind, err error) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
+
 	key := forgery{man.Module, k, man.Ref(k).Digest}
 	if fs.all[key] != nil || len(fs.all) >= maxForgeries {
 		return false
 	}
+
 	if fs.all == nil {
 		fs.all = map[forgery]error{}
 	}
@@ -82,10 +84,12 @@ func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Ki
 	if err := g.forgeries.of(man, k); err != nil {
 		return err
 	}
+
 	why := g.config.Store.CheckOf(ctx, man, k)
 	if !errors.Is(why, artifact.ErrRefused) {
 		return why
 	}
+
 	err := &forged{man.Ref(k), why}
 	if g.forgeries.add(man, k, err) {
 		g.config.Reporter.Alarm("committed", reasonOf(why), err, Event{Module: man.Module, Kind: k, Bytes: man.Ref(k).Size}, "digest", man.Ref(k).Digest)
@@ -99,10 +103,12 @@ func (g *Gate) Open(ctx context.Context, man artifact.Manifest, k artifact.Kind)
 	if err := g.forgeries.of(man, k); err != nil {
 		return nil, err
 	}
+
 	f, err := g.config.Store.OpenContext(ctx, man.Ref(k))
 	if err != nil || artifact.CheckOf(ctx, f, man, k) == nil {
 		return f, err
 	}
+
 	_ = f.Close() // it was only read
 	if err := artifact.NotAbsent(g.Genuine(ctx, man, k)); err != nil {
 		return nil, err

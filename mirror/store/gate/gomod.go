@@ -27,6 +27,7 @@ func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error 
 	if err != nil {
 		return err
 	}
+
 	name := mv.String() + "/go.mod"
 	z.File = slices.DeleteFunc(z.File, func(f *zip.File) bool { return f.Name != name }) // a directory may have that name
 	inZip := len(z.File) > 0
@@ -36,6 +37,7 @@ func CompareMod(f io.ReaderAt, size int64, mv module.Version, mod []byte) error 
 			return err
 		}
 	}
+
 	whole, mod = bytes.ReplaceAll(whole, []byte("\r"), nil), bytes.ReplaceAll(mod, []byte("\r"), nil)
 	switch {
 	case bytes.Equal(whole, mod):

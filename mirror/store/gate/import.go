@@ -46,6 +46,7 @@ func (g *Gate) ImportRecord(ctx context.Context, have artifact.Manifest) (artifa
 	if !have.Record.IsZero() || g.isPrivate(have.Module.Path) {
 		return withoutParts(have), nil
 	}
+
 	man, err := g.lookUp(ctx, have.Module, importSource)
 	if artifact.IsAbsent(err) {
 		err = artifact.ErrUnrecorded

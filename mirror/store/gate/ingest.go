@@ -54,6 +54,7 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
 		return have, nil, err // do not fetch bytes that cannot be stored
 	}
+
 	start, mv := time.Now(), have.Module
 	if have.Record.IsZero() && g.isPrivate(mv.Path) && g.config.Sums != nil {
 		return g.ingestSigned(ctx, mv, k, id, pace)
@@ -62,16 +63,19 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 		won, err := g.ingestPrivate(ctx, mv, id, pace)
 		return won, nil, err
 	}
+
 	in := &intake{g: g, kind: k, want: have.Ref(k), id: id, pace: pace}
 	defer in.endSpread()
 	defer in.unreserve()
 	ahead := g.askEarly(ctx, mv, k, have)
 	defer ahead.drop()
+
 	var err error
 	if in.man, err = g.getRecord(ctx, mv, have, ahead, id); err != nil {
 		return have, nil, err
 	}
 	fault.Point(fault.RecordKnown)
+
 	done, err := ahead.admit(ctx, in)
 	if !done {
 		err = g.config.Upstream.Fetch(ctx, mv, k, func(body io.Reader, size int64, source string) error {
@@ -84,11 +88,13 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 	if in.ref.IsZero() {
 		return have, nil, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 	}
+
 	if in.want == in.ref { // only the bytes were missing
 		in.republish(ctx)
 		in.stored(start)
 		return have, in.small, nil
 	}
+
 	if have.Record.IsZero() && g.isPrivate(mv.Path) { // a public version must not take a private name
 		return have, nil, errEntryChanged
 	}
@@ -99,6 +105,7 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 	if err != nil {
 		return have, nil, err
 	}
+
 	if won.Ref(k) != in.ref {
 		return won, nil, nil
 	}
@@ -112,6 +119,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
 		return err
 	}
+
 	create := in.g.config.Store.Hold // an info or go.mod stays in memory unless it is large
 	if in.kind == artifact.Zip {
 		create = in.g.config.Store.Create
@@ -121,6 +129,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 		return err
 	}
 	defer d.Discard()
+
 	start := time.Now()
 	err = download(d, Paced(ctx, body, in.pace), size, in.kind)
 	if err == nil && in.kind == artifact.Zip && in.want.IsZero() { // before other nodes get a copy to check
@@ -132,6 +141,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 		}
 		return err
 	}
+
 	if in.kind == artifact.Zip {
 		d.Flush() // the fsync runs during the check
 	}
@@ -143,6 +153,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	}
 	in.g.reached("download")
 	start = in.g.stages.done(stageDownload, start)
+
 	if in.kind == artifact.Info || in.kind == artifact.Mod && !recorded { // their checks read the whole file
 		if err := fairshare.Reserve(ctx, d.Size()); err != nil {
 			return err
@@ -178,6 +189,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	}
 	in.g.reached("check")
 	start = in.g.stages.done(stageCheck, start)
+
 	if !recorded && in.kind == artifact.Zip { // the zip's check has computed the record
 		if err := in.spread(ctx, d); err != nil {
 			return err
@@ -192,6 +204,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 			return err
 		}
 	}
+
 	in.ref, in.source = ref, source
 	in.g.reached("store")
 	in.g.stages.done(stageStore, start)
@@ -239,6 +252,7 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 	if size > k.Limit() {
 		return fmt.Errorf("%d bytes, more than the limit of %d: %w", size, k.Limit(), artifact.ErrRefused)
 	}
+
 	n, err := io.Copy(d, body)
 	switch {
 	case err == nil && size >= 0 && n != size:
@@ -248,6 +262,7 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 	case err != nil:
 		return fmt.Errorf("after %d bytes: %w", n, err)
 	}
+
 	fault.Point(fault.DraftWritten)
 	return nil
 }
@@ -344,6 +359,7 @@ func (in *intake) reject(d *store.Draft, reason string, err error, source string
 	if in.mute {
 		return
 	}
+
 	mv := in.man.Module
 	in.g.config.Reporter.Alarm(in.id, reason, err, Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}, "digest", d.Ref().Digest)
 	if d.Size() == 0 {

@@ -42,6 +42,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 		defer in.unreserve()
 		defer in.endSpread()
 	}
+
 	zip.with = []*intake{mod}
 	noZip, err := g.fetchPrivate(artifact.WithPin(ctx), zip, mod, info)
 	if err != nil {
@@ -54,6 +55,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	if !g.isPrivate(mv.Path) { // the bytes may be from the public upstream, and no record confirms them
 		return artifact.Manifest{}, errEntryChanged
 	}
+
 	first := zip
 	if noZip != nil {
 		first = mod
@@ -62,6 +64,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 			return artifact.Manifest{}, err
 		}
 	}
+
 	mod.man = zip.man
 	if mod.ref.Size > artifact.MaxInline {
 		if err := mod.spreadStored(ctx); err != nil {
@@ -71,6 +74,7 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 	if !info.ref.IsZero() {
 		first.with = append(first.with, info)
 	}
+
 	won, err := first.publish(ctx)
 	if err != nil {
 		return artifact.Manifest{}, err
@@ -101,6 +105,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w", context.Cause(fetching), artifact.ErrUnavailable) // the zip is not at fault
 		}
 	}
+
 	all.Go(func() error {
 		err := zip.fetch(ctx, fetching)
 		if artifact.IsNoZip(err) {
@@ -118,6 +123,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 			return err
 		}
 	})
+
 	all.Go(func() error {
 		err := mod.fetch(ctx, fetching)
 		if err == nil {
@@ -125,6 +131,7 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		}
 		return err
 	})
+
 	err = all.Wait()
 	if err != nil {
 		cancel()
@@ -162,6 +169,7 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 	if err != nil {
 		return err
 	}
+
 	mod, err := in.modSum(ctx)
 	if err != nil {
 		return err
@@ -171,6 +179,7 @@ func (in *intake) recordZip(ctx context.Context, d *store.Draft) error {
 			return err
 		}
 	}
+
 	if in.man, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, sums.H1, mod)); err != nil {
 		return err
 	}
@@ -186,11 +195,13 @@ func (in *intake) checkWholeMod(ctx context.Context, d *store.Draft, mod []byte)
 		return err
 	}
 	defer done()
+
 	release, err := artifact.ReserveZip(ctx, d, d.Size())
 	if err != nil {
 		return err
 	}
 	defer release()
+
 	switch err := CompareMod(d, d.Size(), in.man.Module, mod); {
 	case errors.Is(err, ErrModCutShort):
 		return fmt.Errorf("%v; repair the version in its source, or import it with a go.sum that confirms it: %w", err, artifact.ErrRefused)
@@ -208,6 +219,7 @@ func checkNewMod(d *store.Draft) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := gomod.Parse(b)
 	if err == nil && f.Module == "" {
 		err = errors.New("it has no module line")

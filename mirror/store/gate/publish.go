@@ -44,6 +44,7 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 	in := &intake{g: g, kind: v.Kind, man: v.Manifest, ref: v.Ref, small: v.Small, id: "pending"}
 	defer in.endSpread()
 	defer in.unreserve()
+
 	if v.Small == nil {
 		if err := in.reserve(v.Ref.Digest); err != nil {
 			return artifact.Manifest{}, err
@@ -56,6 +57,7 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 			return artifact.Manifest{}, err
 		}
 	}
+
 	return in.publish(ctx)
 }
 
@@ -106,6 +108,7 @@ func (in *intake) commit(ctx context.Context, p artifact.Publication, start time
 		}
 		return artifact.Manifest{}, artifact.NotAbsent(err)
 	}
+
 	fault.Point(fault.PublishDone)
 	in.g.stages.done(stagePublish, start)
 	in.g.reached("publish")

@@ -42,6 +42,7 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.M
 				return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", no)
 			}
 		}
+
 		if artifact.IsAbsent(err) {
 			have, err = g.awaitRecord(ctx, mv, id)
 		}
@@ -49,6 +50,7 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.M
 			return artifact.Manifest{}, err
 		}
 	}
+
 	g.stages.done(stageRecord, start)
 	g.reached("record")
 	return withoutParts(have), nil
@@ -85,9 +87,11 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (m
 		return man, fmt.Errorf("the checksum database does not know it yet, and %d other versions wait for that: %w", g.config.Lagging.Held(), artifact.ErrUnavailable)
 	}
 	defer leave()
+
 	g.log.Info("the checksum database does not know a version of the upstream yet, waiting", "module", mv.Path, "version", mv.Version)
 	slot := fairshare.Held(ctx)
 	slot.Leave()
+
 	waiting, cancel := context.WithTimeout(ctx, g.config.RecordWait)
 	defer cancel()
 	for wait := firstRetry; artifact.Sleep(waiting, wait); wait = min(2*wait, lastRetry) {
@@ -100,6 +104,7 @@ func (g *Gate) awaitRecord(ctx context.Context, mv module.Version, id string) (m
 			return man, err
 		}
 	}
+
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return artifact.Manifest{}, context.Cause(ctx)
 	}

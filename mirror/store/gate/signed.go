@@ -29,6 +29,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 	if have, err = artifact.NewManifest(mv, artifact.NewOwnRecord(mv, zip, mod)); err != nil {
 		return have, nil, err
 	}
+
 	if len(info) > 0 {
 		if info, err = artifact.CanonicalInfo(info, mv); err != nil {
 			return have, nil, fmt.Errorf("the centre's info: %w", err)
@@ -39,6 +40,7 @@ func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.K
 		}
 		in.stored(start)
 	}
+
 	if !have.Ref(k).IsZero() {
 		return have, nil, nil
 	}

@@ -24,6 +24,7 @@ func (in *intake) spread(ctx context.Context, d *store.Draft) error {
 	if in.g.config.Spreader == nil || !blob || !in.want.IsZero() || in.local {
 		return nil
 	}
+
 	f, err := os.Open(d.Name())
 	if err != nil {
 		return fmt.Errorf("read a draft back: %v: %w", err, artifact.ErrUnavailable)
@@ -42,6 +43,7 @@ func (in *intake) spreadStored(ctx context.Context) error {
 		_ = f.Close() // it was only read
 		return nil
 	}
+
 	in.copies = &copies{in.g.config.Spreader.Spread(ctx, in.man, in.kind, in.ref, f), f}
 	return nil
 }
@@ -64,6 +66,7 @@ func (in *intake) awaitAcks(ctx context.Context) ([]artifact.Ack, error) {
 	}
 	in.copies = nil
 	defer c.body.Close()
+
 	budget := TransferTime(in.ref.Size)
 	waiting, cancel := context.WithTimeoutCause(ctx, budget, &artifact.BudgetError{Budget: budget})
 	defer cancel()

@@ -27,6 +27,7 @@ func (g *Gate) Temporary(ctx context.Context, ref artifact.Ref, body io.Reader) 
 	if err := g.config.CheckSpace(ref.Size); err != nil {
 		return Temporary{}, err
 	}
+
 	d, err := g.config.Store.Create(ref.Size + 1)
 	if err != nil {
 		return Temporary{}, err
@@ -48,6 +49,7 @@ func CheckDigest(ctx context.Context, ref artifact.Ref, body io.Reader) error {
 func copyChecked(ctx context.Context, to io.Writer, body io.Reader, ref artifact.Ref) error {
 	timed := NewTimedBody(ctx, body, ref.Size)
 	defer timed.Close()
+
 	h := sha256.New()
 	switch n, err := io.Copy(io.MultiWriter(h, to), io.LimitReader(timed, ref.Size+1)); {
 	case err != nil || n < ref.Size:

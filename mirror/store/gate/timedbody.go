@@ -56,6 +56,7 @@ func (p *TimedBody) pump(body io.Reader) {
 		case <-p.stop:
 			return
 		}
+
 		n, err := body.Read(b[:cap(b)])
 		select {
 		case p.chunks <- chunk{b[:n], err}:
@@ -79,6 +80,7 @@ func (p *TimedBody) Read(to []byte) (int, error) {
 		}
 		p.next()
 	}
+
 	n := copy(to, p.rest)
 	p.rest = p.rest[n:]
 	return n, nil
@@ -88,6 +90,7 @@ func (p *TimedBody) next() {
 	start, wait := time.Now(), min(p.left, TransferStall)
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
+
 	select {
 	case c := <-p.chunks:
 		p.rest, p.buf, p.err = c.b, c.b, c.err
