@@ -15,12 +15,12 @@ import (
 	"modmirror/mirror/store"
 )
 
-// FromBucket is the source of a blob that comes from the bucket. It gets the checks of a peer's.
+// FromBucket names the bucket as the source of a blob. The gate checks it like a blob from a peer.
 const FromBucket = "the bucket"
 
-// Admit verifies and stores a blob that a peer sends: ref, of kind k, of the version of man. The
-// peer spreads the blob before a publication, or this node pulls it. Admit trusts neither man nor
-// body:
+// Admit verifies and stores a blob from a peer. The blob is the file of kind k of man's version, and
+// ref is its size and digest. The peer spreads the blob before a publication, or this node pulls it.
+// Admit trusts neither man nor body. Each step establishes one fact:
 //
 //	record    man has the sums of its record, and a committed tree head includes the record.
 //	          If the catalog knows the version, its sums must match instead. The record of a new
@@ -34,8 +34,10 @@ const FromBucket = "the bucket"
 // After a failed check, it logs the source, quarantines the bytes and returns artifact.ErrRefused.
 // It returns ErrUnavailable if the body is truncated or too slow, or the record cannot be proven
 // yet. It returns ErrStale if other bytes are committed.
-func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string, pace Pacer) error {
-	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(ref.Size)); err != nil { // fail early; the sender asks another node
+func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+	body io.Reader, source string, pace Pacer) error {
+	// Fail early, so that the sender can ask another node.
+	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(ref.Size)); err != nil {
 		return err
 	}
 
@@ -91,7 +93,8 @@ func (g *Gate) Admit(ctx context.Context, man artifact.Manifest, k artifact.Kind
 }
 
 // Check is Admit for a node whose disk is full. It returns the bytes, and stores nothing.
-func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.Reader, source string) ([]byte, error) {
+func (g *Gate) Check(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+	body io.Reader, source string) ([]byte, error) {
 	a := &admission{g: g, mv: man.Module, kind: k, ref: ref, source: source}
 	if err := a.prove(ctx, man); err != nil {
 		return nil, a.refuse(nil, err)
@@ -184,12 +187,14 @@ func (a *admission) prove(ctx context.Context, man artifact.Manifest) error {
 	}
 
 	if have.ZipSum != man.ZipSum || have.ModSum != man.ModSum {
-		return fmt.Errorf("manifest: committed zip %s and go.mod %s, not zip %s and go.mod %s: %w", have.ZipSum, have.ModSum, man.ZipSum, man.ModSum, artifact.ErrConflict)
+		return fmt.Errorf("manifest: committed zip %s and go.mod %s, not zip %s and go.mod %s: %w",
+			have.ZipSum, have.ModSum, man.ZipSum, man.ModSum, artifact.ErrConflict)
 	}
-	if is := have.Ref(a.kind); !is.IsZero() && is != a.ref {
-		return fmt.Errorf("%v is committed already, not %v: %w", is, a.ref, artifact.ErrStale)
+	committed := have.Ref(a.kind)
+	if !committed.IsZero() && committed != a.ref {
+		return fmt.Errorf("%v is committed already, not %v: %w", committed, a.ref, artifact.ErrStale)
 	}
-	a.known = !have.Ref(a.kind).IsZero()
+	a.known = !committed.IsZero()
 	return nil
 }
 
@@ -217,7 +222,8 @@ func (a *admission) receiveTimed(ctx context.Context, d *store.Draft, body io.Re
 
 // receive reads the bytes from body into d, and checks them.
 func (a *admission) receive(ctx context.Context, d *store.Draft, body io.Reader) error {
-	if err := download(d, io.LimitReader(body, a.ref.Size+1), -1, a.kind); err != nil { // one extra byte reveals a long body
+	// One extra byte reveals a body that is too long.
+	if err := download(d, io.LimitReader(body, a.ref.Size+1), -1, a.kind); err != nil {
 		return err
 	}
 	if d.Size() < a.ref.Size {
@@ -264,9 +270,11 @@ func (a *admission) refuse(d *store.Draft, err error) error {
 	return err
 }
 
+// stored reports the stored blob in the metrics and as an event.
 func (a *admission) stored(took time.Duration) {
 	if a.source != FromBucket {
 		a.g.peerBytes.Add(float64(a.ref.Size))
 	}
-	a.g.config.Reporter.Happened(Event{What: Stored, Module: a.mv, Kind: a.kind, Bytes: a.ref.Size, Took: took, Source: a.source}, nil)
+	e := Event{What: Stored, Module: a.mv, Kind: a.kind, Bytes: a.ref.Size, Took: took, Source: a.source}
+	a.g.config.Reporter.Happened(e, nil)
 }

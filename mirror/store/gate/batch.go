@@ -11,10 +11,10 @@ import (
 // Batch stores blobs from one peer together, so that they share the fsyncs of directories. Each
 // blob gets the same checks as in [Gate.Admit].
 type Batch struct {
-	g      *Gate
-	source string
-	drafts []*store.Draft
-	of     []*admission // parallel to drafts
+	g          *Gate
+	source     string
+	drafts     []*store.Draft
+	admissions []*admission // one for each draft
 }
 
 // NewBatch returns a Batch of blobs that source sends. The caller must call Commit.
@@ -32,7 +32,9 @@ func (b *Batch) Add(ctx context.Context, man artifact.Manifest, k artifact.Kind,
 		defer d.Discard()
 		return a.refuse(d, err)
 	}
-	b.drafts, b.of = append(b.drafts, d), append(b.of, a)
+
+	b.drafts = append(b.drafts, d)
+	b.admissions = append(b.admissions, a)
 	return nil
 }
 
@@ -41,7 +43,7 @@ func (b *Batch) Commit() []error {
 	errs := b.g.config.Store.CommitAll(b.drafts)
 	for i, err := range errs {
 		if err == nil {
-			b.of[i].stored(0)
+			b.admissions[i].stored(0)
 		}
 	}
 	return errs

@@ -15,15 +15,15 @@ import (
 )
 
 // earlyFetch asks the upstream for an artifact during the lookup of its record. If the upstream fails,
-// the lookup is canceled. A nil one does nothing.
+// the lookup is canceled. The methods admit and drop accept a nil earlyFetch.
 //
 // An info or go.mod is fetched into memory, so the client waits only for the slower of the two
-// requests. For a zip, early only probes whether the upstream has it, and only if the checksum
+// requests. For a zip, earlyFetch only probes whether the upstream has it, and only if the checksum
 // database is slow or has no record. So a normal zip costs one request. The probe asks for the zip
 // and not its info, because some proxies refuse only zips.
 type earlyFetch struct {
 	kind   artifact.Kind
-	needed context.Context // for the lookup; ends when the upstream has failed
+	needed context.Context // the context of the lookup; ends when the upstream has failed
 	begin  func()          // starts the fetch, once
 	cancel context.CancelFunc
 	slow   *time.Timer   // calls begin; nil if there is no probe
@@ -39,7 +39,8 @@ const SlowRecord = time.Second
 // errNotEarly means that the body was too large or truncated, and must be fetched again.
 var errNotEarly = errors.New("not to be taken from memory")
 
-// askEarly returns nil if the record is known. The caller must call drop on the result.
+// askEarly prepares an early fetch, or returns nil if the record is known. The caller must call drop
+// on the result.
 func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind, have artifact.Manifest) *earlyFetch {
 	if !have.Record.IsZero() {
 		return nil
@@ -47,7 +48,7 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 
 	e := &earlyFetch{kind: k, done: make(chan struct{})}
 	ctx, e.cancel = context.WithCancel(ctx)
-	needed, enough := context.WithCancel(ctx)
+	needed, cancelLookup := context.WithCancel(ctx)
 	e.needed = needed
 
 	e.begin = sync.OnceFunc(func() {
@@ -58,11 +59,13 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 					e.err = errNotEarly
 				}
 			}()
-			if e.err = ctx.Err(); e.err == nil {
+
+			e.err = ctx.Err()
+			if e.err == nil {
 				e.err = g.config.Upstream.Fetch(ctx, mv, k, e.read)
 			}
 			if e.failure() != nil {
-				enough()
+				cancelLookup()
 			}
 		}()
 	})
@@ -70,7 +73,7 @@ func (g *Gate) askEarly(ctx context.Context, mv module.Version, k artifact.Kind,
 	switch {
 	case k != artifact.Zip:
 		e.begin()
-	case g.config.Sums == nil: // a centre also answers the lookup, and its zips must cross the link once
+	case g.config.Sums == nil: // a centre is not probed: it also answers the lookup, and would send the zip twice
 		e.slow = time.AfterFunc(SlowRecord, e.begin)
 	}
 	return e
@@ -82,7 +85,8 @@ func (e *earlyFetch) read(body io.Reader, size int64, source string) error {
 		return errNotEarly
 	}
 	b, err := io.ReadAll(io.LimitReader(body, artifact.MaxInline+1))
-	if err != nil || len(b) > artifact.MaxInline || size >= 0 && int64(len(b)) != size {
+	wrongSize := size >= 0 && int64(len(b)) != size
+	if err != nil || len(b) > artifact.MaxInline || wrongSize {
 		return fmt.Errorf("%w: %d bytes of %d, %v", errNotEarly, len(b), size, err)
 	}
 

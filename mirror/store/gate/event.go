@@ -48,7 +48,7 @@ func (e Event) attrs() (out []any) {
 	return out
 }
 
-// Reasons of failed checks, the values of the label of Reporter.Failures.
+// Reasons for a failed check. They are the label values of Reporter.Failures.
 const (
 	FailSum      = "checksum" // the bytes are not those of the record
 	FailContent  = "content"  // the bytes are not those of a module, or too large

@@ -92,7 +92,8 @@ func (g *Gate) Genuine(ctx context.Context, man artifact.Manifest, k artifact.Ki
 
 	err := &forged{man.Ref(k), why}
 	if g.forgeries.add(man, k, err) {
-		g.config.Reporter.Alarm("committed", reasonOf(why), err, Event{Module: man.Module, Kind: k, Bytes: man.Ref(k).Size}, "digest", man.Ref(k).Digest)
+		e := Event{Module: man.Module, Kind: k, Bytes: man.Ref(k).Size}
+		g.config.Reporter.Alarm("committed", reasonOf(why), err, e, "digest", man.Ref(k).Digest)
 		g.config.Forged(man, k)
 	}
 	return err

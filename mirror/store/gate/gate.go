@@ -39,6 +39,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -58,7 +59,8 @@ type Upstream interface {
 	// accept returns artifact.ErrRefused or ErrMalformed, Fetch tries the next source. Its error
 	// wraps that of accept, and matches [io/fs.ErrNotExist] only if the upstream has no such
 	// artifact. Fetch must return soon after ctx ends.
-	Fetch(ctx context.Context, m module.Version, k artifact.Kind, accept func(body io.Reader, size int64, source string) error) error
+	Fetch(ctx context.Context, m module.Version, k artifact.Kind,
+		accept func(body io.Reader, size int64, source string) error) error
 }
 
 // Checksums is the checksum database.
@@ -72,7 +74,8 @@ type Checksums interface {
 type Spreader interface {
 	// Spread starts copying body to other voters, while the caller checks it. Reads of body fail
 	// after Wait or Cancel has returned.
-	Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref, body io.ReaderAt) artifact.Spreading
+	Spread(ctx context.Context, man artifact.Manifest, k artifact.Kind, ref artifact.Ref,
+		body io.ReaderAt) artifact.Spreading
 }
 
 // Prover checks manifests against the tree heads that the cluster has committed.
@@ -126,13 +129,13 @@ type Gate struct {
 	log       *slog.Logger
 	stages    stages
 	peerBytes prometheus.Counter
-	admits    fairshare.Semaphore
+	admits    task.Semaphore
 	forgeries forgeries
 }
 
 // New returns a Gate.
 func New(c Config) (*Gate, error) {
-	g := &Gate{config: c, log: c.Log, admits: make(fairshare.Semaphore, c.Admissions)}
+	g := &Gate{config: c, log: c.Log, admits: make(task.Semaphore, c.Admissions)}
 	if err := g.register(c.Metrics); err != nil {
 		return nil, fmt.Errorf("gate: %w", err)
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
-	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/mirrortest"
 	"modmirror/mirror/store"
 )
@@ -59,7 +59,7 @@ func (w *world) open(t *testing.T) (*Gate, *store.Store) {
 	log := slog.New(slog.DiscardHandler)
 	g, err := New(Config{
 		Catalog: w, Upstream: w, Checksums: w, Prover: w, Store: s, Log: log,
-		Checks: make(fairshare.Semaphore, 1), Admissions: 1,
+		Checks: make(task.Semaphore, 1), Admissions: 1,
 		CheckSpace: func(int64) error { return nil },
 		Reserve:    func(artifact.Digest) (func(), error) { return func() {}, nil },
 		Stored:     func(artifact.Digest, bool) {},

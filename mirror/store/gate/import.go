@@ -96,7 +96,7 @@ func (g *Gate) Stage(ctx context.Context, have artifact.Manifest, o Offer) (*Sta
 	return s, nil
 }
 
-// importError words the failure of a file for an operator, who has no upstream to blame.
+// importError describes the failure of an imported file. Unlike err, its text blames no upstream.
 func importError(k artifact.Kind, err error) error {
 	if m, ok := errors.AsType[*mismatch](err); ok {
 		return fmt.Errorf("the %s has %s, and %s has %s: %w", m.line, m.got, m.by, m.want, artifact.ErrRefused)

@@ -26,7 +26,7 @@ type intake struct {
 	kind  artifact.Kind
 	man   artifact.Manifest // the record and its sums, no parts
 	want  artifact.Ref      // the committed ref, if only the bytes are missing here
-	id    string            // of the request that asked first
+	id    string            // identifies the request that asked first
 	pace  Pacer             // limits the download; nil: no limit
 	mute  bool              // raise no alarm: the artifact is imported, or fetched again after a refusal
 	local bool              // accept must not spread, because peers would raise an alarm about bad bytes
@@ -50,7 +50,8 @@ type intake struct {
 //
 // If have already names the artifact, the upstream must deliver the same bytes. A new private
 // version is fetched whole, whatever k is. Its manifest lacks the info if the source has none.
-func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string, pace Pacer) (artifact.Manifest, []byte, error) {
+func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Kind, id string,
+	pace Pacer) (artifact.Manifest, []byte, error) {
 	if err := cmp.Or(g.config.Store.Err(), g.config.CheckSpace(0)); err != nil {
 		return have, nil, err // do not fetch bytes that cannot be stored
 	}
@@ -113,7 +114,7 @@ func (g *Gate) Ingest(ctx context.Context, have artifact.Manifest, k artifact.Ki
 	return won, in.small, nil
 }
 
-// accept is steps 2 to 4 for the body of one source. Its error matches artifact.ErrRefused or
+// accept downloads, checks and stores a body (steps 2 to 4). Its error matches artifact.ErrRefused or
 // ErrMalformed if the source is at fault.
 func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source string) (err error) {
 	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
@@ -159,22 +160,7 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 			return err
 		}
 	}
-	switch in.kind {
-	case artifact.Zip:
-		if recorded {
-			err = in.g.checkZip(ctx, d, in.man)
-		} else {
-			err = in.recordZip(ctx, d)
-		}
-	case artifact.Mod:
-		if recorded {
-			in.small, err = checkMod(d, in.man)
-		} else {
-			in.small, err = checkNewMod(d)
-		}
-	case artifact.Info:
-		err = in.checkInfo(d)
-	}
+	err = in.check(ctx, d)
 	if err == nil && !in.want.IsZero() && in.want != in.refOf(d) {
 		if in.kind == artifact.Zip && in.g.config.Replaces {
 			return ErrOtherBytes
@@ -211,7 +197,26 @@ func (in *intake) accept(ctx context.Context, body io.Reader, size int64, source
 	return nil
 }
 
-// keep is step 4. It replaces an existing file only if that is damaged.
+// check is step 3. It compares d with the record. A new private version has no record yet, so its
+// files only have to be valid.
+func (in *intake) check(ctx context.Context, d *store.Draft) (err error) {
+	recorded := !in.man.Record.IsZero()
+	switch {
+	case in.kind == artifact.Zip && recorded:
+		err = in.g.checkZip(ctx, d, in.man)
+	case in.kind == artifact.Zip:
+		err = in.recordZip(ctx, d)
+	case in.kind == artifact.Mod && recorded:
+		in.small, err = checkMod(d, in.man)
+	case in.kind == artifact.Mod:
+		in.small, err = checkNewMod(d)
+	case in.kind == artifact.Info:
+		err = in.checkInfo(d)
+	}
+	return err
+}
+
+// keep moves d into the store (step 4). It replaces an existing file only if that is damaged.
 func (in *intake) keep(d *store.Draft) error {
 	if in.staged {
 		return d.Place()
@@ -271,7 +276,8 @@ func download(d *store.Draft, body io.Reader, size int64, k artifact.Kind) error
 func (g *Gate) checkZip(ctx context.Context, d *store.Draft, man artifact.Manifest) error {
 	sums, err := g.sumZip(ctx, d, man.Module)
 	if artifact.IsRefusal(err) { // no h1 exists; the hashes come first to survive a truncated message
-		return fmt.Errorf("not a module zip: upstream sha256:%v (%d bytes), %s %s (zip): %w", d.Ref().Digest, d.Size(), logName(man), man.ZipSum, err)
+		return fmt.Errorf("not a module zip: upstream sha256:%v (%d bytes), %s %s (zip): %w",
+			d.Ref().Digest, d.Size(), logName(man), man.ZipSum, err)
 	}
 	if err != nil {
 		return err
@@ -330,7 +336,7 @@ func readDraft(d *store.Draft) ([]byte, error) {
 type mismatch struct {
 	got, want string // go.sum hashes
 	line      string // which line of the record: "zip" or "go.mod"
-	by        string // see logName
+	by        string // the log that holds the record
 }
 
 // logName names the log that holds the record of man, for errors.
@@ -361,16 +367,20 @@ func (in *intake) reject(d *store.Draft, reason string, err error, source string
 	}
 
 	mv := in.man.Module
-	in.g.config.Reporter.Alarm(in.id, reason, err, Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}, "digest", d.Ref().Digest)
+	e := Event{Module: mv, Kind: in.kind, Source: source, Bytes: d.Size()}
+	in.g.config.Reporter.Alarm(in.id, reason, err, e, "digest", d.Ref().Digest)
+
 	if d.Size() == 0 {
 		return
 	}
 	if qerr := d.Quarantine(fmt.Sprintf("%s %s from %s: %v", mv, in.kind, source, err)); qerr != nil {
-		in.g.log.Warn("cannot quarantine the bytes from an upstream", "module", mv.Path, "version", mv.Version, "kind", in.kind, "err", qerr)
+		in.g.log.Warn("cannot quarantine the bytes from an upstream",
+			"module", mv.Path, "version", mv.Version, "kind", in.kind, "err", qerr)
 	}
 }
 
 // stored reports the event of a successful ingest that began at start.
 func (in *intake) stored(start time.Time) {
-	in.g.config.Reporter.Happened(Event{What: Stored, Module: in.man.Module, Kind: in.kind, Bytes: in.ref.Size, Took: time.Since(start), Source: in.source}, nil)
+	in.g.config.Reporter.Happened(Event{What: Stored, Module: in.man.Module, Kind: in.kind,
+		Bytes: in.ref.Size, Took: time.Since(start), Source: in.source}, nil)
 }

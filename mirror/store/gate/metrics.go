@@ -1,10 +1,11 @@
 package gate
 
 import (
-	"errors"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"modmirror/mirror/base/report/metric"
 )
 
 // stage is a step whose time is measured.
@@ -25,18 +26,15 @@ var stageNames = [numStage]string{"record", "download", "check", "store", "publi
 type stages [numStage]prometheus.Observer
 
 func (g *Gate) register(reg prometheus.Registerer) error {
-	const ns, sub = "modmirror", "mirror"
-	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{Namespace: ns, Subsystem: sub, Name: "ingest_seconds",
-		Help: "Time of each stage of an ingest.", Buckets: []float64{.001, .005, .02, .1, .5, 2, 10, 60, 300}}, []string{"stage"})
+	var set metric.Set
+	seconds := set.HistogramVec("modmirror_mirror_ingest_seconds", "Time of each stage of an ingest.",
+		[]float64{.001, .005, .02, .1, .5, 2, 10, 60, 300}, "stage")
 	for i, name := range stageNames {
 		g.stages[i] = seconds.WithLabelValues(name)
 	}
-	g.peerBytes = prometheus.NewCounter(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "peer_bytes_total",
-		Help: "Bytes of verified blobs received from other nodes."})
-	if reg == nil {
-		return nil
-	}
-	return errors.Join(reg.Register(seconds), reg.Register(g.peerBytes))
+
+	g.peerBytes = set.Counter("modmirror_mirror_peer_bytes_total", "Bytes of verified blobs received from other nodes.")
+	return set.Register(reg)
 }
 
 // done records the time of a stage that began at start, and returns the start of the next.

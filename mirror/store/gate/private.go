@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"runtime/debug"
 	"time"
 
 	"golang.org/x/mod/module"
@@ -13,6 +12,7 @@ import (
 
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/artifact/gomod"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store"
 )
 
@@ -93,16 +93,18 @@ func (g *Gate) ingestPrivate(ctx context.Context, mv module.Version, id string, 
 func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip, err error) {
 	asking, cancel := context.WithCancel(ctx)
 	defer cancel()
-	informed := make(chan error, 1)
-	go func() { informed <- info.fetch(ctx, asking) }()
+	infoDone := make(chan error, 1)
+	go func() { infoDone <- info.fetch(ctx, asking) }()
+
 	all, fetching := errgroup.WithContext(ctx)
-	summed := make(chan struct{})
+	summed := make(chan struct{}) // closed when the hash of the go.mod is known
 	zip.modSum = func(ctx context.Context) (string, error) {
 		select {
 		case <-summed:
 			return artifact.ModSumOf(mod.ref.Digest), nil
-		case <-fetching.Done():
-			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w", context.Cause(fetching), artifact.ErrUnavailable) // the zip is not at fault
+		case <-fetching.Done(): // the zip is not at fault
+			return "", fmt.Errorf("its go.mod could not be fetched: %v: %w",
+				context.Cause(fetching), artifact.ErrUnavailable)
 		}
 	}
 
@@ -137,22 +139,21 @@ func (g *Gate) fetchPrivate(ctx context.Context, zip, mod, info *intake) (noZip,
 		cancel()
 	}
 	defer time.AfterFunc(graceTime, cancel).Stop()
-	if late := <-informed; err == nil && late != nil {
-		g.log.Debug("a private version is published without its info", "module", info.man.Module.Path, "version", info.man.Module.Version, "err", late)
+	infoErr := <-infoDone
+	if err == nil && infoErr != nil {
+		g.log.Debug("a private version is published without its info",
+			"module", info.man.Module.Path, "version", info.man.Module.Version, "err", infoErr)
 	}
 	return noZip, err
 }
 
-// fetch is steps 2 to 4. The request ends with fetching; the spread continues under ctx.
+// fetch gets the artifact from its source (steps 2 to 4). The context fetching limits only the
+// request. The copies to peers go on until ctx ends.
 func (in *intake) fetch(ctx, fetching context.Context) (err error) {
-	defer func() {
-		if p := recover(); p != nil { // a bug must not end the process
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
-		}
-	}()
-	err = in.g.config.Upstream.Fetch(fetching, in.man.Module, in.kind, func(body io.Reader, size int64, source string) error {
-		return in.accept(ctx, body, size, source)
-	})
+	defer task.Recover(&err) // a bug must not end the process
+
+	accept := func(body io.Reader, size int64, source string) error { return in.accept(ctx, body, size, source) }
+	err = in.g.config.Upstream.Fetch(fetching, in.man.Module, in.kind, accept)
 	if err == nil && in.ref.IsZero() {
 		err = fmt.Errorf("the source returned no file: %w", artifact.ErrUnavailable)
 	}

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/base/disk/fault"
 )
 
-// Verified is an artifact that has passed steps 1 to 4, and is not committed.
+// Verified is an artifact that is checked and stored (steps 1 to 4), but not committed.
 type Verified struct {
 	Kind     artifact.Kind
 	Manifest artifact.Manifest // the record and its sums, no parts
@@ -39,7 +39,7 @@ func (in *intake) verified() *Verified {
 // ErrLost means that the blob of a verified artifact is no longer in the store.
 var ErrLost = errors.New("its bytes are lost")
 
-// Publish is steps 5 and 6 for a verified artifact. It returns the committed manifest.
+// Publish spreads and commits a verified artifact (steps 5 and 6). It returns the committed manifest.
 func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, error) {
 	in := &intake{g: g, kind: v.Kind, man: v.Manifest, ref: v.Ref, small: v.Small, id: "pending"}
 	defer in.endSpread()
@@ -61,7 +61,7 @@ func (g *Gate) Publish(ctx context.Context, v *Verified) (artifact.Manifest, err
 	return in.publish(ctx)
 }
 
-// publish is the end of step 5, and step 6.
+// publish waits for the acks of the peers, and commits the artifact (steps 5 and 6).
 func (in *intake) publish(ctx context.Context) (artifact.Manifest, error) {
 	start := time.Now()
 	p, err := in.publication(ctx)
@@ -87,7 +87,7 @@ func (in *intake) publication(ctx context.Context) (artifact.Publication, error)
 	return p, nil
 }
 
-// withoutAcks returns the result of an ingest whose step 5 has failed with err.
+// withoutAcks returns the result of an ingest whose copies to peers have failed with err.
 func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest, error) {
 	if won, ok := in.publishedByPeer(ctx); ok {
 		return won, nil
@@ -98,7 +98,7 @@ func (in *intake) withoutAcks(ctx context.Context, err error) (artifact.Manifest
 	return artifact.Manifest{}, err
 }
 
-// commit is step 6. The wait for the acks of p began at start.
+// commit adds p to the catalog (step 6). start is when the wait for the acks began.
 func (in *intake) commit(ctx context.Context, p artifact.Publication, start time.Time) (artifact.Manifest, error) {
 	won, err := in.g.config.Catalog.Publish(ctx, p)
 	if err != nil {
@@ -140,6 +140,7 @@ func (in *intake) republish(ctx context.Context) {
 		return // a blob is in the store, not in the catalog
 	}
 	if _, err := in.publish(ctx); err != nil {
-		in.g.log.Warn("cannot restore an artifact that the catalog has lost", "module", in.man.Module.Path, "version", in.man.Module.Version, "kind", in.kind, "err", err)
+		in.g.log.Warn("cannot restore an artifact that the catalog has lost",
+			"module", in.man.Module.Path, "version", in.man.Module.Version, "kind", in.kind, "err", err)
 	}
 }

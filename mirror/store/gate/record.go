@@ -29,7 +29,8 @@ import (
 const firstRetry, lastRetry = 3 * time.Second, 20 * time.Second
 
 // getRecord is step 1. It returns a manifest that has the record of mv and no parts.
-func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.Manifest, ahead *earlyFetch, id string) (artifact.Manifest, error) {
+func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.Manifest, ahead *earlyFetch,
+	id string) (artifact.Manifest, error) {
 	start := time.Now()
 	if have.Record.IsZero() {
 		var err error
@@ -38,8 +39,9 @@ func (g *Gate) getRecord(ctx context.Context, mv module.Version, have artifact.M
 			if !artifact.IsAbsent(err) {
 				late = time.After(graceTime)
 			}
-			if no := ahead.refused(late); artifact.IsAbsent(no) || no != nil && !artifact.IsRefusal(err) {
-				return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", no)
+			upstreamErr := ahead.refused(late)
+			if artifact.IsAbsent(upstreamErr) || upstreamErr != nil && !artifact.IsRefusal(err) {
+				return artifact.Manifest{}, artifact.ExplainTimeout(ctx, g.log, "the upstream", upstreamErr)
 			}
 		}
 
@@ -70,7 +72,9 @@ func (g *Gate) lookUp(ctx context.Context, mv module.Version, id string) (man ar
 	if err == nil {
 		return man, nil
 	}
-	if err = artifact.ExplainTimeout(ctx, g.log, "the checksum database", err); !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+
+	err = artifact.ExplainTimeout(ctx, g.log, "the checksum database", err)
+	if !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		err = fmt.Errorf("checksum database: %w", err)
 	}
 	if artifact.IsRefusal(err) {

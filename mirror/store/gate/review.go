@@ -31,7 +31,7 @@ func (g *Gate) Review(ctx context.Context, man artifact.Manifest, id string) (Te
 	return Temporary{}, fmt.Errorf("no upstream returned this file: %w", artifact.ErrUnavailable)
 }
 
-// checkedDraft is steps 2 and 3 for a zip.
+// checkedDraft downloads and checks a zip (steps 2 and 3).
 func (in *intake) checkedDraft(ctx context.Context, body io.Reader, size int64, source string) (*store.Draft, error) {
 	if err := in.g.config.CheckSpace(max(size, 0)); size <= in.kind.Limit() && err != nil {
 		return nil, err

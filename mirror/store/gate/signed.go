@@ -18,7 +18,7 @@ type Sums func(ctx context.Context, mv module.Version) (zip, mod string, info []
 // Each artifact is fetched and checked on its own, like a public one. So the centre's refusal of a
 // zip does not hide its go.mod.
 //
-// The info is published first, because it names the repository to which a reader needs the right.
+// The info is published first, because it names the repository that decides who may read the version.
 func (g *Gate) ingestSigned(ctx context.Context, mv module.Version, k artifact.Kind, id string,
 	pace Pacer) (have artifact.Manifest, small []byte, err error) {
 	start := time.Now()

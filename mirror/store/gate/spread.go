@@ -10,7 +10,7 @@ import (
 	"modmirror/mirror/store"
 )
 
-// copies is a running spread. It reads from its own open file, because Commit closes the draft's.
+// copies is a transfer of a blob to peers. It has its own open file, because Commit closes the draft's.
 type copies struct {
 	spreading artifact.Spreading
 	body      *os.File

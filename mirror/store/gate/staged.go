@@ -27,9 +27,9 @@ const (
 	maxCommits = 128 // about one entry of the Raft log
 )
 
-// PublishStaged ends step 4, and takes the versions through steps 5 and 6. They begin each step
-// together, so they share the fsyncs of directories and the entries of the Raft log. Each version
-// is a command of its own, and fails alone.
+// PublishStaged makes the blobs durable, copies them to peers, and commits the versions. All versions
+// begin each step together, so they share the fsyncs of directories and the entries of the Raft log.
+// Each version is a command of its own, so its failure does not affect the others.
 func (g *Gate) PublishStaged(ctx context.Context, all []*Staged) {
 	eachStaged(ctx, all, maxSyncs, (*Staged).sync)
 
@@ -50,7 +50,8 @@ func eachStaged(ctx context.Context, all []*Staged, limit int, step func(*Staged
 			return
 		}
 
-		if s.Err = context.Cause(ctx); s.Err == nil {
+		s.Err = context.Cause(ctx)
+		if s.Err == nil {
 			s.Err = step(s, ctx)
 		}
 		if errors.Is(s.Err, context.Canceled) {
@@ -73,7 +74,7 @@ func (s *Staged) blobs() (blobs []*intake) {
 	return blobs
 }
 
-// sync is the end of step 4. The store skips a directory that another version has fsynced.
+// sync makes the blobs durable (step 4). The store skips a directory that another version has fsynced.
 func (s *Staged) sync(context.Context) error {
 	for _, in := range s.blobs() {
 		if err := in.g.config.Store.Durable(in.ref); err != nil {
@@ -84,7 +85,7 @@ func (s *Staged) sync(context.Context) error {
 	return nil
 }
 
-// spread is step 5.
+// spread copies the blobs to peers, and waits for their acks (step 5).
 func (s *Staged) spread(ctx context.Context) error {
 	last := s.last()
 	last.with = s.parts[:len(s.parts)-1]
@@ -105,7 +106,7 @@ func (s *Staged) spread(ctx context.Context) error {
 	return nil
 }
 
-// commit is step 6.
+// commit adds the version to the catalog (step 6).
 func (s *Staged) commit(ctx context.Context, start time.Time) error {
 	if s.acked == nil {
 		return nil
@@ -123,7 +124,7 @@ func (s *Staged) commit(ctx context.Context, start time.Time) error {
 func (s *Staged) Release() {
 	for _, in := range s.parts {
 		in.unreserve()
-		// No client waits for these blobs, so an entry for each would only make the node grow.
+		// The store needs memory to remember a blob as verified, and no client waits for this one.
 		in.g.config.Store.Doubt(in.ref.Digest)
 	}
 }

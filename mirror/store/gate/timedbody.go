@@ -11,7 +11,7 @@ import (
 
 // Time limits for a peer that sends a blob. Pauses of this node's own rate limit do not count.
 const (
-	TransferStall   = 15 * time.Second // without a byte
+	TransferStall   = 15 * time.Second // the longest time without a byte
 	slowestTransfer = 64 << 10         // bytes a second, on average
 )
 
@@ -40,7 +40,8 @@ type chunk struct {
 
 // NewTimedBody begins to read body, which has size bytes. The caller must call Close.
 func NewTimedBody(ctx context.Context, body io.Reader, size int64) *TimedBody {
-	p := &TimedBody{ctx: ctx, chunks: make(chan chunk, 2), free: make(chan []byte, 3), stop: make(chan struct{}), left: TransferTime(size)}
+	p := &TimedBody{ctx: ctx, left: TransferTime(size),
+		chunks: make(chan chunk, 2), free: make(chan []byte, 3), stop: make(chan struct{})}
 	for range cap(p.free) {
 		p.free <- make([]byte, min(max(size/2, 4<<10), 64<<10))
 	}
@@ -48,6 +49,7 @@ func NewTimedBody(ctx context.Context, body io.Reader, size int64) *TimedBody {
 	return p
 }
 
+// pump fills the free buffers from body, and sends them to Read.
 func (p *TimedBody) pump(body io.Reader) {
 	for {
 		var b []byte
@@ -86,6 +88,7 @@ func (p *TimedBody) Read(to []byte) (int, error) {
 	return n, nil
 }
 
+// next waits for a chunk, and subtracts the wait from the sender's time.
 func (p *TimedBody) next() {
 	start, wait := time.Now(), min(p.left, TransferStall)
 	timer := time.NewTimer(wait)
