@@ -109,10 +109,12 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	start := time.Now()
 	r := &run{Config: c, seen: map[module.Version]bool{}, failing: map[string]bool{},
 		report: Report{DryRun: c.DryRun, Counts: map[Kind]int{}, Public: map[string]int{}}}
+
 	err := r.importAll(ctx)
 	if err == nil {
 		err = r.checkUnseen(ctx)
 	}
+
 	r.report.Complete, r.report.Seconds = err == nil, time.Since(start).Seconds()
 	return r.report, err
 }
@@ -183,8 +185,10 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	case errors.Is(err, errNoNode), errors.Is(err, errOldNode), errors.Is(err, source.ErrLogin), errors.Is(err, artifact.ErrNoQuorum):
 		return err
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.Sums.Versions[mv] != nil {
 		r.seen[mv] = true
 	}
@@ -195,6 +199,7 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	}
 	r.problem(Differs, mv, out.differences...)
 	r.Progress(r.report.Versions)
+
 	if !client.IsTemporary(err) {
 		clear(r.failing)
 	} else if r.failing[mv.Path] = true; len(r.failing) >= maxFailing {
@@ -218,6 +223,7 @@ func (r *run) checkUnseen(ctx context.Context) error {
 		if r.seen[mv] {
 			continue
 		}
+
 		switch s, err := r.Target.State(ctx, mv); {
 		case IsRefused(err): // clients do not get this module from the mirror
 		case err != nil:
@@ -243,10 +249,12 @@ func classify(err error) (Kind, string) {
 	if e, ok := errors.AsType[*KindError](err); ok {
 		return e.Kind, e.Reason
 	}
+
 	text := err.Error()
 	for _, class := range []error{artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete} {
 		text = strings.TrimSuffix(text, ": "+class.Error())
 	}
+
 	switch {
 	case errors.Is(err, errIncomplete):
 		return Incomplete, text

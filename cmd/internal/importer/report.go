@@ -82,6 +82,7 @@ func (r *Report) add(mv module.Version, out outcome, err error) {
 	if !out.imported || err != nil {
 		return
 	}
+
 	r.Imported++
 	r.Bytes += out.bytes
 	if out.noZip {
@@ -115,6 +116,7 @@ func (r Report) Print(w io.Writer) error {
 			fmt.Fprintf(&b, "%8d  %s\n", r.Public[prefix], prefix)
 		}
 	}
+
 	verb := "imported (" + disk.Size(r.Bytes) + ")"
 	if r.DryRun {
 		verb = "to import"
@@ -127,9 +129,11 @@ func (r Report) Print(w io.Writer) error {
 	if r.Private > 0 {
 		fmt.Fprintf(&b, "private: %d, of which %d confirmed by --go-sum\n", r.Private, r.Pinned)
 	}
+
 	for _, kind := range slices.Sorted(maps.Keys(r.Counts)) {
 		fmt.Fprintf(&b, "%s: %d; %s\n", kind, r.Counts[kind], advice[kind])
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }

@@ -41,6 +41,7 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 	if err := modlist.Check(v.Module); err != nil {
 		return out, fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 	}
+
 	s, err := r.Target.State(ctx, v.Module)
 	switch {
 	case v.ZipSum != "" && (s.Private || IsRefused(err)): // a removed version keeps its go.mod
@@ -71,6 +72,7 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 			return outcome{}, err
 		}
 	}
+
 	switch {
 	case f.Mod != nil || f.zip != nil:
 		return outcome{imported: true, noZip: f.zip == nil && !s.Zip, bytes: f.size()}, r.Target.Import(ctx, f.Offer)
@@ -108,10 +110,12 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (out
 		return out, err
 	}
 	defer f.close()
+
 	modSum, zipSum, err := f.sums(ctx)
 	if err == nil && !v.Private && !pins.Has(artifact.Mod, modSum) { // neither a record nor a go.sum confirms the go.mod
 		err = f.checkMod()
 	}
+
 	if out.stored {
 		out.differences, _ = pins.Compare("the mirror", s.ModSum, s.ZipSum)
 		if errors.Is(err, errIncomplete) || artifact.IsRefusal(err) {
@@ -126,11 +130,13 @@ func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (out
 	if err != nil {
 		return out, err
 	}
+
 	out.differences, out.imported = pins.Compare("the source", modSum, zipSum)
 	out.pinned = pins.Has(artifact.Zip, zipSum)
 	if !out.imported || r.DryRun {
 		return out, nil
 	}
+
 	out.bytes = f.size()
 	return out, r.Target.Import(ctx, f.Offer)
 }
@@ -145,11 +151,13 @@ func (f *files) open(ctx context.Context, v source.Version) error {
 	if err != nil && !artifact.IsAbsent(err) && !artifact.IsRefusal(err) {
 		return err
 	}
+
 	if v.Mod {
 		if f.Mod, err = v.Read(ctx, artifact.Mod); err != nil && !artifact.IsAbsent(err) {
 			return err
 		}
 	}
+
 	if v.Zip {
 		if f.zip, err = v.OpenZip(ctx); err != nil && !artifact.IsAbsent(err) {
 			return err
@@ -177,6 +185,7 @@ func (f *files) sums(ctx context.Context) (modSum, zipSum string, err error) {
 	case f.Mod == nil:
 		return "", "", fmt.Errorf("it is private, and the source does not have its go.mod: %w", errIncomplete)
 	}
+
 	sums, err := artifact.CheckZip(ctx, f.zip, f.ZipSize, f.Module)
 	if err != nil {
 		return "", "", fmt.Errorf("not a module zip: %w", err)

@@ -93,10 +93,12 @@ func readLookup(q url.Values, body io.Reader) ([]byte, error) {
 	if text == "" {
 		return nil, nil
 	}
+
 	size, err := strconv.Atoi(text)
 	if err != nil || size < 0 || size > MaxLookup {
 		return nil, fmt.Errorf("the record must have 0 to %d bytes: %w", MaxLookup, artifact.ErrRefused)
 	}
+
 	lookup := make([]byte, size)
 	if _, err := io.ReadFull(body, lookup); err != nil {
 		return nil, fmt.Errorf("receive the record: %v: %w", err, artifact.ErrUnavailable)
@@ -115,6 +117,7 @@ func readOffer(ctx context.Context, q url.Values, body io.Reader) (gate.Offer, e
 		if !q.Has(k.String()) {
 			continue
 		}
+
 		size, err := strconv.ParseInt(q.Get(k.String()), 10, 64)
 		if err != nil || size < 0 || size > k.Limit() {
 			return o, fmt.Errorf("the .%s must have 0 to %d bytes: %w", k, k.Limit(), artifact.ErrRefused)
@@ -124,6 +127,7 @@ func readOffer(ctx context.Context, q url.Values, body io.Reader) (gate.Offer, e
 				return o, err
 			}
 		}
+
 		switch k {
 		case artifact.Info:
 			o.Info = make([]byte, size)

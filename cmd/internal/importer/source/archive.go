@@ -25,11 +25,13 @@ func Open(ctx context.Context, name, work string, ids backup.Identities) (Source
 	if fi, err := os.Stat(name); err != nil || !fi.Mode().IsRegular() {
 		return OpenBackup(ctx, name, work, ids)
 	}
+
 	root, err := os.OpenRoot(work)
 	if err != nil {
 		return nil, err
 	}
 	defer root.Close()
+
 	u := &unpacker{root: root}
 	err = u.readArchive(ctx, name)
 	switch {
@@ -38,6 +40,7 @@ func Open(ctx context.Context, name, work string, ids backup.Identities) (Source
 	case err != nil:
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
+
 	s, err := OpenDir(ctx, work)
 	if errors.Is(err, errNoVersions) {
 		err = fmt.Errorf("the archive %s %w", name, errNoVersions)
@@ -60,9 +63,11 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 		return err
 	}
 	defer f.Close()
+
 	in := bufio.NewReader(f)
 	head, _ := in.Peek(tarHeader) // a shorter file is no tar
 	begins := func(magic string) bool { return bytes.HasPrefix(head, []byte(magic)) }
+
 	var plain io.Reader
 	switch {
 	case isTar(head):
@@ -106,6 +111,7 @@ func (u *unpacker) readTar(ctx context.Context, plain io.Reader) error {
 	} else if !isTar(head) {
 		return fmt.Errorf("the compressed file is not a tar; %w", errUnpack)
 	}
+
 	t := tar.NewReader(in)
 	for ctx.Err() == nil {
 		h, err := t.Next()
@@ -138,6 +144,7 @@ func (u *unpacker) readZip(ctx context.Context, f *os.File) error {
 	if err != nil {
 		return damagedArchive(err)
 	}
+
 	const encrypted = 1 // APPNOTE.TXT, 4.4.4
 	for _, e := range z.File {
 		if e.Flags&encrypted != 0 || e.Method != zip.Store && e.Method != zip.Deflate {

@@ -22,6 +22,7 @@ func OpenBackup(ctx context.Context, path, work string, ids backup.Identities) (
 	if err != nil {
 		return nil, err
 	}
+
 	b := &backupSource{Contents: c}
 	for range b.Versions(ctx) { // the import reports an error
 		b.versions++

@@ -52,6 +52,7 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 			waiting = waiting[:len(waiting)-1]
 			return yield(Version{Module: f.module, Mod: f.hasMod, Zip: hasZip, Files: f}, nil)
 		}
+
 		found := false
 		for name, err := range b.names(ctx) {
 			if err != nil {
@@ -63,6 +64,7 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 				continue
 			}
 			found = true
+
 			for len(waiting) > 0 && waiting[len(waiting)-1].zip < name {
 				if !pop(false) {
 					return
@@ -75,6 +77,7 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 				return
 			}
 		}
+
 		for len(waiting) > 0 {
 			if !pop(false) {
 				return
@@ -164,6 +167,7 @@ func (b *bucketSource) filesOf(name string) (f bucketFiles, ok bool) {
 	default:
 		return f, false
 	}
+
 	f.from, f.info, f.hasMod = b, dir+version+".info", name == f.mod
 	f.module = module.Version{Path: modulePath(path.Dir(strings.TrimSuffix(dir, "/"))), Version: unescape(version)}
 	return f, true

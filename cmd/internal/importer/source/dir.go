@@ -34,6 +34,7 @@ func OpenDir(ctx context.Context, root string) (Source, error) {
 			d.root, d.layout = filepath.Join(root, below), "a module cache"
 		}
 	}
+
 	var unreadable error
 	readable := false
 	d.walk(ctx, "", func(v Version) bool {
@@ -50,6 +51,7 @@ func OpenDir(ctx context.Context, root string) (Source, error) {
 		}
 		return true
 	})
+
 	switch {
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
@@ -91,6 +93,7 @@ func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bo
 	if err != nil {
 		return yield(Version{Module: module.Version{Path: rel}, Err: err})
 	}
+
 	has := func(name string) bool {
 		_, ok := slices.BinarySearchFunc(entries, name, func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) })
 		return ok
@@ -103,6 +106,7 @@ func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bo
 	if isVersion(unescape(base)) && (has("go.mod") || has(athensZip) || !slices.ContainsFunc(entries, fs.DirEntry.IsDir)) {
 		return found(base, "go.mod", athensZip)
 	}
+
 	for _, e := range entries {
 		name, more := e.Name(), ctx.Err() == nil
 		switch {
@@ -144,6 +148,7 @@ func nameInZip(file string, mv module.Version) module.Version {
 		return mv // the import reports the error
 	}
 	defer f.Close()
+
 	const nameLength, name = 26, 30 // offsets in a local file header (APPNOTE.TXT, 4.3.7)
 	var head [1024]byte
 	n, _ := io.ReadFull(f, head[:])
@@ -153,6 +158,7 @@ func nameInZip(file string, mv module.Version) module.Version {
 	modPath, rest, _ := strings.Cut(string(head[name:min(n, name+int(binary.LittleEndian.Uint16(head[nameLength:])))]), "@")
 	version, _, _ := strings.Cut(rest, "/")
 	inside := module.Version{Path: modPath, Version: version}
+
 	a, b := strings.ToLower("/"+mv.String()), strings.ToLower("/"+inside.String())
 	if (strings.HasSuffix(a, b) || strings.HasSuffix(b, a)) && module.Check(modPath, version) == nil {
 		return inside
@@ -168,6 +174,7 @@ func (d dirFiles) Read(_ context.Context, k artifact.Kind) ([]byte, error) {
 	if k == artifact.Info {
 		name = d.info
 	}
+
 	f, _, err := openRegular(name)
 	if err != nil {
 		return nil, err

@@ -34,6 +34,7 @@ func (p *proxy) findListing(ctx context.Context) error {
 	if nexusURL.MatchString(p.base) {
 		p.layout, p.listing = "a Nexus repository", p.nexusPage
 	}
+
 	page, next, err := p.listing(ctx, "")
 	if err == nil && len(page) == 0 && next == "" {
 		err = errors.New("the listing is empty")
@@ -41,6 +42,7 @@ func (p *proxy) findListing(ctx context.Context) error {
 	if err == nil || errors.Is(err, ErrLogin) || errors.Is(err, artifact.ErrUnavailable) {
 		return err
 	}
+
 	if len(p.config.Wanted.Versions) == 0 {
 		return fmt.Errorf("%s does not list its modules; name them with --go-sum (%v)", p.base, err)
 	}
@@ -52,6 +54,7 @@ func (p *proxy) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	if p.listing == nil {
 		return p.wanted(ctx)
 	}
+
 	return func(yield func(Version, error) bool) {
 		for token := ""; ; {
 			page, next, err := p.listing(ctx, token)
@@ -62,6 +65,7 @@ func (p *proxy) Versions(ctx context.Context) iter.Seq2[Version, error] {
 				yield(Version{}, fmt.Errorf("list %s: %w", p.base, err))
 				return
 			}
+
 			for _, v := range page {
 				if !yield(v, nil) {
 					return
@@ -102,6 +106,7 @@ func (p *proxy) athensPage(ctx context.Context, token string) (page []Version, n
 		answer.Next = ""
 		err = p.getJSON(ctx, p.base+"/catalog?pagesize=1000000", &answer)
 	}
+
 	for _, m := range answer.Modules {
 		page = append(page, p.version(module.Version{Path: unescape(m.Module), Version: unescape(m.Version)}, true))
 	}
@@ -119,6 +124,7 @@ func (p *proxy) nexusPage(ctx context.Context, token string) (page []Version, ne
 	if token != "" {
 		assets += "&continuationToken=" + url.QueryEscape(token)
 	}
+
 	err = p.getJSON(ctx, assets, &answer)
 	for _, item := range answer.Items {
 		path, file, _ := strings.Cut(unescape(strings.TrimPrefix(item.Path, "/")), "/@v/")
@@ -146,6 +152,7 @@ func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 					versions = p.unpinned(ctx, path)
 				}
 			}
+
 			for _, v := range append(versions, p.version(mv, private || p.config.Wanted.Versions[mv].Zip)) {
 				if !yield(v, nil) {
 					return
@@ -161,6 +168,7 @@ func (p *proxy) unpinned(ctx context.Context, path string) (versions []Version) 
 	if err != nil && !artifact.IsAbsent(err) {
 		return []Version{{Module: module.Version{Path: path}, Err: err}}
 	}
+
 	for _, version := range artifact.ParseList(b, path) {
 		if mv := (module.Version{Path: path, Version: version}); p.config.Wanted.Versions[mv] == nil {
 			versions = append(versions, p.version(mv, true))

@@ -65,6 +65,7 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 	case c.Login.Name() != "" && u.Scheme == "http" && !runfile.IsLoopback(net.JoinHostPort(u.Hostname(), "0")):
 		return nil, fmt.Errorf("the credential would go to %s unencrypted; use https", u.Host)
 	}
+
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = fetch.MaxImports
 	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"), client: &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect}}

@@ -107,6 +107,7 @@ func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, 
 	if err != nil {
 		return nil, artifact.NotAbsent(err)
 	}
+
 	z := &Zip{File: f, temporary: true}
 	err = get(func(r io.Reader) (err error) {
 		if z.Size > 0 {
@@ -147,6 +148,7 @@ func unescape(s string) string {
 	if u, err := url.PathUnescape(s); err == nil {
 		s = u
 	}
+
 	parts := strings.Split(s, "!")
 	for i, p := range parts {
 		if i > 0 && p != "" {

@@ -56,11 +56,13 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	case !mode.IsRegular() || !isArtifact(name):
 		return nil
 	}
+
 	r, err := open()
 	if err != nil {
 		return damagedArchive(err)
 	}
 	defer r.Close()
+
 	if err := u.makeRoomFor(name); err != nil {
 		return err
 	}
@@ -68,6 +70,7 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	if err != nil {
 		return cannotUnpack(err)
 	}
+
 	limit := artifact.Zip.Limit()
 	if path.Ext(name) != ".zip" {
 		limit = artifact.Mod.Limit()
@@ -92,6 +95,7 @@ func (u *unpacker) addHardLink(entry, target string) error {
 	case !isArtifact(from):
 		return fmt.Errorf("%q is a hard link to a file that the import does not read; %w", entry, errUnpack)
 	}
+
 	if err := u.makeRoomFor(name); err != nil {
 		return err
 	}
