@@ -19,9 +19,9 @@ import (
 
 // Limits of batches.
 const (
-	maxBatch      = 256 // requests in one
+	maxBatch      = 256 // requests in one batch
 	maxBatchBytes = 4 << 20
-	maxBatches    = 4 // with files, in the memory of a node
+	maxBatches    = 4 // batches of uploads that a node holds in memory
 )
 
 // reply is the answer to one request of a batch.
@@ -60,12 +60,11 @@ func (s *Server) States(r api.Request) (any, error) {
 
 // ImportBatch is [Server.Import] for a batch.
 func (s *Server) ImportBatch(r api.Request) (any, error) {
-	select {
-	case s.batches <- struct{}{}:
-		defer func() { <-s.batches }()
-	default: // an unread body would hold up the other requests of its connection
+	// Do not wait for a slot: an unread body would hold up the other requests of its connection.
+	if !s.batches.TryAcquire() {
 		return nil, fmt.Errorf("%d batches are already running; send it again: %w", maxBatches, artifact.ErrUnavailable)
 	}
+	defer s.batches.Release()
 
 	var uploads []fetch.Upload
 	err := readBatch(r.Request, func(q url.Values, rest *bytes.Buffer) error {

@@ -31,7 +31,7 @@ type batcher struct {
 
 // batch is a group of requests that travel together.
 type batch struct {
-	ctx   context.Context // of the first request
+	ctx   context.Context // the context of the first request
 	parts []io.Reader     // a query and a body for each request
 	size  int64
 
@@ -39,9 +39,10 @@ type batch struct {
 	replies []reply       // nil if the batch as a whole has failed
 }
 
-// ask sends a request in a batch, and leaves the job of ctx to other versions. If ok is false, the
-// caller must send the request alone. Only single requests are repeated, so they also take over
-// after a fault that may pass.
+// ask sends a request in a batch. It frees the job slot of ctx, so that another version can begin.
+//
+// If ok is false, the caller must send the request alone. That is also the case after a temporary
+// fault, because only single requests are retried.
 func (b *batcher) ask(ctx context.Context, r request) (_ reply, ok bool) {
 	if b.unknown.Load() {
 		return reply{}, false
@@ -72,7 +73,8 @@ func (b *batcher) add(ctx context.Context, r request) (*batch, int) {
 		b.queue = append(b.queue, &batch{ctx: ctx, done: make(chan struct{})})
 	}
 	last := b.queue[len(b.queue)-1]
-	last.parts, last.size = append(last.parts, part), last.size+size
+	last.parts = append(last.parts, part)
+	last.size += size
 
 	b.dispatch()
 	return last, len(last.parts) - 1
@@ -88,7 +90,8 @@ func (b *batcher) dispatch() {
 		return
 	}
 	next := b.queue[0]
-	if b.sending > 0 && len(b.queue) == 1 && next.fits(0) {
+	stillFilling := len(b.queue) == 1 && next.fits(0)
+	if b.sending > 0 && stillFilling {
 		return
 	}
 
@@ -105,7 +108,8 @@ func (b *batcher) dispatch() {
 	}()
 }
 
-// exchange returns the replies to a batch, or nil. The single requests then report the reason.
+// exchange sends a batch, and returns its replies. After an error it returns nil: the requests are
+// then sent alone, and report their own errors.
 func (b *batcher) exchange(in *batch) (replies []reply) {
 	body := make([]byte, in.size)
 	if _, err := io.ReadFull(io.MultiReader(in.parts...), body); err != nil {

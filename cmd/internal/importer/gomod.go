@@ -29,7 +29,8 @@ func (r *run) importGoMod(ctx context.Context, v source.Version, s State) (outco
 	}
 
 	out.differences, out.imported = r.Sums.Versions[v.Module].Compare("the source", modSum, v.ZipSum)
-	out.noZip, out.bytes, f.ZipSum = true, f.size(), v.ZipSum
+	out.noZip, out.bytes = true, f.size()
+	f.ZipSum = v.ZipSum
 	if !out.imported || r.DryRun {
 		return out, nil
 	}

@@ -26,13 +26,13 @@
 // # Promises
 //
 //   - The node verifies each file in its gate, and commits the files of a version atomically.
-//   - A version in a batch passes the same checks, and fails alone.
+//   - A version in a batch passes the same checks. Its failure does not affect the others.
 //   - A stored version never changes. A private version with other content in the source is reported.
 //   - The first content of a private version is permanent. So the version is not imported if it is
 //     incomplete, or matches none of its go.sum lines.
 //   - A module that is private in the mirror, in a backup, or by Config.NoLookup is not looked up in
 //     a checksum database.
-//   - The source and the target each repeat their own requests after a passing fault.
+//   - The source and the target each repeat their own requests after a temporary fault.
 //   - A dry run stores nothing, and sends no module name to a checksum database.
 //
 // The catalog is the only state of an import. After a crash or a full disk, the same command skips
@@ -55,6 +55,7 @@ import (
 	"modmirror/cmd/internal/importer/source"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/store/gate"
 	"modmirror/mirror/warm/modlist"
 )
@@ -94,9 +95,10 @@ const maxFailing = 20
 // errNoNode ends an import.
 var errNoNode = errors.New("the mirror does not answer")
 
+// run is the state of one import.
 type run struct {
 	Config
-	open sync.Map // by module.Version, a channel that is closed at the end of its import
+	open sync.Map // maps each module.Version under way to a channel that is closed when it is done
 
 	mu      sync.Mutex // guards all below
 	report  Report
@@ -131,11 +133,12 @@ func (r *run) maxOpen() int {
 func (r *run) importAll(parent context.Context) error {
 	g, ctx := errgroup.WithContext(parent)
 	g.SetLimit(r.maxOpen())
-	jobs := make(fairshare.Semaphore, r.Jobs)
+	jobs := make(task.Semaphore, r.Jobs)
 
 	var listErr error
 	for v, err := range r.Source.Versions(ctx) {
-		if listErr = err; err != nil || ctx.Err() != nil {
+		listErr = err
+		if err != nil || ctx.Err() != nil {
 			break
 		}
 
@@ -152,7 +155,7 @@ func (r *run) importAll(parent context.Context) error {
 				return context.Cause(ctx)
 			}
 			if err := r.count(v.Module, out, err); err != nil {
-				return err // a free job would let a further version begin
+				return err // keep the job slot, so that no further version begins
 			}
 
 			job.Leave()
@@ -162,8 +165,8 @@ func (r *run) importAll(parent context.Context) error {
 	return cmp.Or(g.Wait(), listErr, context.Cause(parent))
 }
 
-// begin waits for an open import of mv. A source may have a version twice, and the second copy
-// must be compared with the stored one.
+// begin marks mv as under way, after any earlier import of mv has ended. A source may have a version
+// twice, and the second copy must be compared with the stored one.
 func (r *run) begin(mv module.Version) (end func()) {
 	if earlier, ok := r.open.Load(mv); ok {
 		<-earlier.(chan struct{})
@@ -182,7 +185,8 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 	switch {
 	case errors.Is(err, artifact.ErrNoSpace):
 		return fmt.Errorf("the disk of the mirror is full; free space there (%w)", err)
-	case errors.Is(err, errNoNode), errors.Is(err, errOldNode), errors.Is(err, source.ErrLogin), errors.Is(err, artifact.ErrNoQuorum):
+	case errors.Is(err, errNoNode), errors.Is(err, errOldNode),
+		errors.Is(err, source.ErrLogin), errors.Is(err, artifact.ErrNoQuorum):
 		return err
 	}
 
@@ -202,7 +206,10 @@ func (r *run) count(mv module.Version, out outcome, err error) error {
 
 	if !client.IsTemporary(err) {
 		clear(r.failing)
-	} else if r.failing[mv.Path] = true; len(r.failing) >= maxFailing {
+		return nil
+	}
+	r.failing[mv.Path] = true
+	if len(r.failing) >= maxFailing {
 		return fmt.Errorf("%d modules in a row failed, the last with: %w", maxFailing, err)
 	}
 	return nil
@@ -251,7 +258,9 @@ func classify(err error) (Kind, string) {
 	}
 
 	text := err.Error()
-	for _, class := range []error{artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete} {
+	for _, class := range []error{
+		artifact.ErrPolicy, artifact.ErrBadRequest, artifact.ErrRefused, artifact.ErrUnavailable, errIncomplete,
+	} {
 		text = strings.TrimSuffix(text, ": "+class.Error())
 	}
 

@@ -38,7 +38,8 @@ func NewRemote(conn *client.Conn, jobs int) *Remote {
 
 func (n *Remote) newBatcher(path string) *batcher {
 	return &batcher{send: func(ctx context.Context, body []byte) ([]byte, error) {
-		return n.callOnce(ctx, peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))})
+		r := peer.Request{Method: http.MethodPost, Path: path, Body: bytes.NewReader(body), Size: int64(len(body))}
+		return n.callOnce(ctx, r)
 	}}
 }
 
@@ -63,7 +64,9 @@ func (n *Remote) State(ctx context.Context, mv module.Version) (s State, err err
 	if err == nil {
 		err = json.Unmarshal(b, &s)
 	}
-	return s, cmp.Or(fairshare.Held(ctx).Take(ctx), err) // the caller needs its job to read the source
+
+	// A batch frees the caller's job slot. The caller needs it again to read the source.
+	return s, cmp.Or(fairshare.Held(ctx).Take(ctx), err)
 }
 
 // Prepare implements [Target].
@@ -120,7 +123,7 @@ func queryOf(mv module.Version) url.Values {
 	return url.Values{"module": {mv.Path}, "version": {mv.Version}}
 }
 
-// call sends a request until a passing fault is over.
+// call sends a request, in a batch if possible. It retries after a temporary fault.
 func (n *Remote) call(ctx context.Context, q request) (b []byte, err error) {
 	if q.batcher != nil {
 		if answer, ok := q.batcher.ask(ctx, q); ok {

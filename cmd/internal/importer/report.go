@@ -122,7 +122,8 @@ func (r Report) Print(w io.Writer) error {
 		verb = "to import"
 		b.WriteString("dry run: nothing was stored, and public versions were not verified\n")
 	}
-	fmt.Fprintf(&b, "versions: %d %s, %d already stored, %d left out, in %.1f s\n", r.Imported, verb, r.Stored, r.Versions-r.Imported-r.Stored, r.Seconds)
+	fmt.Fprintf(&b, "versions: %d %s, %d already stored, %d left out, in %.1f s\n",
+		r.Imported, verb, r.Stored, r.Versions-r.Imported-r.Stored, r.Seconds)
 	if r.NoZip > 0 {
 		fmt.Fprintf(&b, "go.mod without a zip: %d\n", r.NoZip)
 	}

@@ -20,7 +20,7 @@ var errIncomplete = errors.New("incomplete")
 // an error or a difference.
 type outcome struct {
 	imported    bool
-	stored      bool // before this import
+	stored      bool // the mirror had it before this import
 	private     bool
 	pinned      bool // a go.sum line has the hash of its zip
 	noZip       bool
@@ -60,7 +60,10 @@ func (r *run) importVersion(ctx context.Context, v source.Version) (out outcome,
 }
 
 func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outcome, error) {
-	v.Mod, v.Zip = v.Mod && !s.Mod, v.Zip && !s.Zip
+	// Read only the files that the mirror lacks.
+	v.Mod = v.Mod && !s.Mod
+	v.Zip = v.Zip && !s.Zip
+
 	var f files
 	if v.Mod || v.Zip {
 		if r.DryRun {
@@ -82,7 +85,7 @@ func (r *run) importPublic(ctx context.Context, v source.Version, s State) (outc
 	return outcome{}, fmt.Errorf("the source has neither its go.mod nor its zip: %w", errIncomplete)
 }
 
-// SmallVersion is the most bytes of a version that travels in a batch.
+// SmallVersion is the size in bytes of the largest version that is sent in a batch.
 const SmallVersion = 128 << 10
 
 // openPublic opens the files of v. It asks for the record before a download or a large upload,
@@ -104,7 +107,9 @@ func (r *run) openPublic(ctx context.Context, v source.Version, f *files) error 
 // importPrivate reads even a stored version, because the mirror may have built other content from
 // git.
 func (r *run) importPrivate(ctx context.Context, v source.Version, s State) (outcome, error) {
-	out, pins := outcome{private: true, stored: s.Mod && s.Zip}, r.Sums.Versions[v.Module]
+	out := outcome{private: true, stored: s.Mod && s.Zip}
+	pins := r.Sums.Versions[v.Module]
+
 	var f files
 	if err := f.open(ctx, v); err != nil {
 		return out, err

@@ -12,6 +12,7 @@ import (
 	"modmirror/cmd/internal/api"
 	"modmirror/mirror/artifact"
 	"modmirror/mirror/base/fairshare"
+	"modmirror/mirror/base/task"
 	"modmirror/mirror/fetch"
 	"modmirror/mirror/store/gate"
 )
@@ -28,7 +29,7 @@ type Server struct {
 	mirror  *fetch.Importer
 	large   *fairshare.Large
 	prove   Prover
-	batches fairshare.Semaphore // a slot for each batch in memory
+	batches task.Semaphore // a slot for each batch in memory
 }
 
 // Prover returns the proven record in the answer of a checksum database to a lookup of mv.
@@ -39,7 +40,7 @@ const MaxLookup = artifact.MaxRecord + artifact.MaxTreeHead + 32
 
 // NewServer returns a Server that imports into m.
 func NewServer(m *fetch.Importer, prove Prover) *Server {
-	return &Server{m, fairshare.NewLarge(1), prove, make(fairshare.Semaphore, maxBatches)}
+	return &Server{mirror: m, large: fairshare.NewLarge(1), prove: prove, batches: make(task.Semaphore, maxBatches)}
 }
 
 // State returns the [State] of a version.
@@ -61,17 +62,17 @@ func (s *Server) Prepare(r api.Request) (any, error) {
 
 // Import receives the files of a version.
 func (s *Server) Import(r api.Request) (any, error) {
-	task, end := s.large.Task(r.Context())
+	ctx, end := s.large.Task(r.Context())
 	defer end()
 
-	u, err := s.readUpload(task, r.URL.Query(), r.Body)
+	u, err := s.readUpload(ctx, r.URL.Query(), r.Body)
 	if err != nil {
 		return nil, err
 	}
 	return []byte{}, s.mirror.ImportOne(r.Context(), u)
 }
 
-// readUpload reads the body for the query q, up to the zip.
+// readUpload reads the upload that q describes. It leaves the zip unread in body.
 func (s *Server) readUpload(ctx context.Context, q url.Values, body io.Reader) (u fetch.Upload, _ error) {
 	lookup, err := readLookup(q, body)
 	if err != nil {
@@ -110,7 +111,7 @@ func moduleOf(q url.Values) module.Version {
 	return module.Version{Path: q.Get("module"), Version: q.Get("version")}
 }
 
-// readOffer reads the files in body up to the zip.
+// readOffer reads the info and the go.mod from body. The rest of body becomes the offer's zip.
 func readOffer(ctx context.Context, q url.Values, body io.Reader) (gate.Offer, error) {
 	o := gate.Offer{Module: moduleOf(q), ZipSum: q.Get("zipsum")}
 	for _, k := range []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip} {

@@ -71,13 +71,13 @@ func (u *unpacker) readArchive(ctx context.Context, name string) error {
 	var plain io.Reader
 	switch {
 	case isTar(head):
-		if begins(catalog.Name + "\x00") {
+		if begins(catalog.Name + "\x00") { // a backup
 			return errNoArchive
 		}
 		plain = in
 	case begins("PK\x03\x04"), begins("PK\x05\x06"):
 		return u.readZip(ctx, f)
-	case begins("\x1f\x8b"):
+	case begins("\x1f\x8b"): // gzip
 		if plain, err = gzip.NewReader(in); err != nil {
 			return damagedArchive(err)
 		}
@@ -106,9 +106,11 @@ func isTar(head []byte) bool {
 
 func (u *unpacker) readTar(ctx context.Context, plain io.Reader) error {
 	in := bufio.NewReader(plain)
-	if head, err := in.Peek(tarHeader); err != nil && err != io.EOF {
+	head, err := in.Peek(tarHeader)
+	if err != nil && err != io.EOF {
 		return damagedArchive(err)
-	} else if !isTar(head) {
+	}
+	if !isTar(head) {
 		return fmt.Errorf("the compressed file is not a tar; %w", errUnpack)
 	}
 

@@ -35,7 +35,8 @@ func (b *backupSource) Describe() (string, int) { return "a backup of modmirror"
 func (b *backupSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		for man, err := range b.Manifests(ctx) {
-			v := Version{Module: man.Module, Mod: !man.Mod.IsZero(), Zip: !man.Zip.IsZero(), Private: man.Record.IsOwn(), Files: backupFiles{b.Contents, man}}
+			v := Version{Module: man.Module, Mod: !man.Mod.IsZero(), Zip: !man.Zip.IsZero(),
+				Private: man.Record.IsOwn(), Files: backupFiles{b.Contents, man}}
 			if (err != nil || v.Mod || v.Zip) && !yield(v, err) {
 				return
 			}

@@ -37,7 +37,7 @@ func OpenBucket(objects Objects, work string, wait outlast.Config) Source {
 	return &bucketSource{objects, work, wait.Host(objects.String(), nil)}
 }
 
-// Describe has no count, which would take a second listing.
+// Describe does not count the versions, because that would take a second listing.
 func (b *bucketSource) Describe() (string, int) { return "a bucket", -1 }
 func (b *bucketSource) Close() error            { return nil }
 
@@ -90,7 +90,7 @@ func (b *bucketSource) Versions(ctx context.Context) iter.Seq2[Version, error] {
 	}
 }
 
-// names yields the names of all objects. After a passing fault, it continues at the last name.
+// names yields the names of all objects. After a temporary fault, it continues at the last name.
 func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		after, done := "", false
@@ -99,7 +99,7 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 			for o, err := range b.objects.List(ctx, "", start) {
 				switch {
 				case err != nil && after != start:
-					return nil // this fault gets a window of its own
+					return nil // the listing has advanced, so the time for retries starts again
 				case err != nil:
 					return markBucket(err)
 				case o.Name <= after:
@@ -107,7 +107,8 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 				}
 
 				b.host.Reached()
-				if after = o.Name; !yield(o.Name, nil) {
+				after = o.Name
+				if !yield(o.Name, nil) {
 					break
 				}
 			}
@@ -124,7 +125,7 @@ func (b *bucketSource) names(ctx context.Context) iter.Seq2[string, error] {
 	}
 }
 
-// get calls use with the body of an object, and again after a passing fault.
+// get calls use with the body of an object, and again after a temporary fault.
 func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader) error) error {
 	return b.host.Download(ctx, name, func(ctx context.Context) (io.ReadCloser, error) {
 		body, _, err := b.objects.Get(ctx, name)
@@ -132,7 +133,7 @@ func (b *bucketSource) get(ctx context.Context, name string, use func(io.Reader)
 	}, use)
 }
 
-// markBucket marks an error of a bucket if it may pass.
+// markBucket marks an error of a bucket for a retry, if it is temporary.
 func markBucket(err error) error {
 	if !errors.Is(err, artifact.ErrUnavailable) || errors.Is(err, fs.ErrPermission) {
 		return err

@@ -40,7 +40,8 @@ func OpenDir(ctx context.Context, root string) (Source, error) {
 	d.walk(ctx, "", func(v Version) bool {
 		d.versions++
 		f, ok := v.Files.(dirFiles)
-		switch readable = readable || ok; {
+		readable = readable || ok
+		switch {
 		case !ok:
 			unreadable = v.Err
 		case d.layout != "":
@@ -95,15 +96,20 @@ func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bo
 	}
 
 	has := func(name string) bool {
-		_, ok := slices.BinarySearchFunc(entries, name, func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) })
+		byName := func(e fs.DirEntry, name string) int { return strings.Compare(e.Name(), name) }
+		_, ok := slices.BinarySearchFunc(entries, name, byName)
 		return ok
 	}
 	found := func(version, mod, zip string) bool {
-		return yield(Version{Module: module.Version{Path: modulePath(path.Dir(rel)), Version: unescape(version)}, Mod: has(mod), Zip: has(zip),
+		mv := module.Version{Path: modulePath(path.Dir(rel)), Version: unescape(version)}
+		return yield(Version{Module: mv, Mod: has(mod), Zip: has(zip),
 			Files: dirFiles{filepath.Join(at, version+".info"), filepath.Join(at, mod), filepath.Join(at, zip)}})
 	}
+
+	// Athens has a directory for each version.
 	base := path.Base(rel)
-	if isVersion(unescape(base)) && (has("go.mod") || has(athensZip) || !slices.ContainsFunc(entries, fs.DirEntry.IsDir)) {
+	isLeaf := has("go.mod") || has(athensZip) || !slices.ContainsFunc(entries, fs.DirEntry.IsDir)
+	if isVersion(unescape(base)) && isLeaf {
 		return found(base, "go.mod", athensZip)
 	}
 
@@ -115,7 +121,8 @@ func (d *dir) walk(ctx context.Context, rel string, yield func(Version) bool) bo
 			if stem, ext, ok := cutFileName(name); ok && (ext == ".zip" || !has(stem+".zip")) {
 				more = found(stem, stem+".mod", stem+".zip")
 			}
-		case name[0] == '.', strings.Index(name, "@") > 0, rel == "" && (name == "sumdb" || name == "lost+found"): // a name with "@" is an unpacked module
+		case name[0] == '.', strings.Index(name, "@") > 0: // a hidden file, or an unpacked module
+		case rel == "" && (name == "sumdb" || name == "lost+found"):
 		case e.IsDir():
 			more = d.walk(ctx, path.Join(rel, name), yield)
 		case e.Type() == fs.ModeSymlink:
@@ -139,9 +146,10 @@ func modulePath(rel string) string {
 	return strings.Join(elems[max(host, 0):], "/")
 }
 
-// nameInZip returns the module version in the first file name of a zip, if it differs from mv only in capitals or in leading
-// elements. Otherwise it returns mv. A file system that ignores case merges directories such as Azure and azure, and an operator
-// may name a directory above or below the root of a store.
+// nameInZip returns the module version in the first file name of a zip, if it differs from mv only in
+// capitals or in leading elements. Otherwise it returns mv. A file system that ignores case merges
+// directories such as Azure and azure, and an operator may name a directory above or below the root
+// of a store.
 func nameInZip(file string, mv module.Version) module.Version {
 	f, _, err := openRegular(file)
 	if err != nil {
@@ -155,7 +163,9 @@ func nameInZip(file string, mv module.Version) module.Version {
 	if n < name {
 		return mv
 	}
-	modPath, rest, _ := strings.Cut(string(head[name:min(n, name+int(binary.LittleEndian.Uint16(head[nameLength:])))]), "@")
+
+	nameEnd := min(n, name+int(binary.LittleEndian.Uint16(head[nameLength:])))
+	modPath, rest, _ := strings.Cut(string(head[name:nameEnd]), "@")
 	version, _, _ := strings.Cut(rest, "/")
 	inside := module.Version{Path: modPath, Version: version}
 

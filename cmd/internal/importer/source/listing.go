@@ -71,9 +71,10 @@ func (p *proxy) Versions(ctx context.Context) iter.Seq2[Version, error] {
 					return
 				}
 			}
-			if token = next; token == "" {
+			if next == "" {
 				return
 			}
+			token = next
 		}
 	}
 }
@@ -148,7 +149,8 @@ func (p *proxy) wanted(ctx context.Context) iter.Seq2[Version, error] {
 					yield(Version{}, err)
 					return
 				}
-				if path = mv.Path; private {
+				path = mv.Path
+				if private {
 					versions = p.unpinned(ctx, path)
 				}
 			}

@@ -57,8 +57,9 @@ const (
 // OpenProxy opens a module proxy, and finds out how it lists its contents.
 func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 	u, err := url.Parse(c.URL)
+	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 	switch {
-	case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "":
+	case !isHTTP || u.RawQuery != "" || u.Fragment != "":
 		return nil, errors.New("expected the http or https URL that clients have in GOPROXY, or s3://NAME for a bucket")
 	case u.User != nil:
 		return nil, errors.New("the URL contains a user; use --from-user and --from-password-file")
@@ -68,7 +69,8 @@ func OpenProxy(ctx context.Context, c ProxyConfig) (Source, error) {
 
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.MaxIdleConnsPerHost = fetch.MaxImports
-	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"), client: &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect}}
+	p := &proxy{config: c, base: strings.TrimRight(u.String(), "/"),
+		client: &http.Client{Transport: egress.Checked(transport), CheckRedirect: checkRedirect}}
 	if c.Login.Name() != "" {
 		if p.login, err = credential.Open(c.Login, p.base, nil); err != nil {
 			return nil, err
@@ -118,7 +120,7 @@ func (p *proxy) probe(ctx context.Context) error {
 	return resp.Body.Close()
 }
 
-// get calls use with the body at a URL, and again after a passing fault. If a later import may
+// get calls use with the body at a URL, and again after a temporary fault. If a later import may
 // succeed, the error matches artifact.ErrUnavailable.
 func (p *proxy) get(ctx context.Context, url string, timeout time.Duration, use func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,

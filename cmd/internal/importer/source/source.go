@@ -28,6 +28,7 @@ import (
 	"golang.org/x/mod/module"
 
 	"modmirror/mirror/artifact"
+	"modmirror/mirror/base/bounded"
 )
 
 // Source is a store of module versions.
@@ -44,7 +45,7 @@ type Version struct {
 	Module   module.Version
 	Mod, Zip bool   // the source has this file, or may have it
 	Private  bool   // the source knows that the module is private
-	ZipSum   string // of a private version without its zip, if a signature vouches for it
+	ZipSum   string // the signed go.sum hash of the zip, if a private version comes without it
 	Err      error  // this part is unreadable; Module.Path may then be a file name
 	Files
 }
@@ -77,7 +78,7 @@ type heldFile struct{ *bytes.Reader }
 func (heldFile) Name() string { return "" }
 func (heldFile) Close() error { return nil }
 
-// HoldZip returns the size bytes of r in memory. The zip lacks the name that [artifact.CheckZip] needs.
+// HoldZip reads a zip of size bytes into memory. It has no file, so [artifact.CheckZip] cannot check it.
 func HoldZip(r io.Reader, size int64) (*Zip, error) {
 	held := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 	if _, err := held.ReadFrom(r); err != nil {
@@ -119,7 +120,8 @@ func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, 
 			}
 		}
 
-		if z.Size, err = io.Copy(f, io.LimitReader(r, artifact.MaxZip+1)); z.Size > artifact.MaxZip {
+		z.Size, err = io.Copy(f, io.LimitReader(r, artifact.MaxZip+1))
+		if z.Size > artifact.MaxZip {
 			return tooLarge(artifact.Zip)
 		}
 		return err
@@ -132,8 +134,8 @@ func downloadZip(dir string, get func(save func(io.Reader) error) error) (*Zip, 
 
 // readSmall reads an info or a go.mod.
 func readSmall(r io.Reader, k artifact.Kind) ([]byte, error) {
-	b, err := io.ReadAll(io.LimitReader(r, k.Limit()+1))
-	if int64(len(b)) > k.Limit() {
+	b, err := bounded.ReadAll(r, k.Limit())
+	if bounded.IsTooLarge(err) {
 		return nil, tooLarge(k)
 	}
 	return b, err

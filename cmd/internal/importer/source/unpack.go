@@ -77,7 +77,9 @@ func (u *unpacker) add(entry string, mode fs.FileMode, open func() (io.ReadClose
 	}
 	_, err = io.Copy(f, io.LimitReader(r, limit+1)) // the extra byte makes the import report the file as too large
 	err = errors.Join(err, f.Close())
-	switch inFile := (*fs.PathError)(nil); {
+
+	var inFile *fs.PathError
+	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &inFile) && inFile.Op != "read":
