@@ -165,6 +165,7 @@ func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	if m == nil {
 		return nil, malformed
 	}
+
 	c.ID, c.Since = ID(m[1]), ID(m[5])
 	c.Created, err = time.Parse(time.RFC3339, m[2])
 	c.Part, _ = strconv.Atoi(m[3]) // the expression has only digits there
@@ -174,6 +175,7 @@ func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 		size, _ := strconv.ParseInt(words[2], 10, 64)
 		c.Databases = append(c.Databases, Database{words[1], size})
 	}
+
 	_, errID := c.ID.Through()
 	if _, errSince := c.Since.Through(); c.Since != "" {
 		err = errors.Join(err, errSince)
@@ -190,6 +192,7 @@ func (c *Contents) parseFile(line []byte) (f File, err error) {
 	if !whole || len(words) != 3 {
 		return f, errors.New("want a SHA-256, a size and a name")
 	}
+
 	if f.Digest, err = artifact.ParseDigest(string(words[0])); err != nil {
 		return f, errors.New("malformed SHA-256")
 	}
@@ -198,6 +201,7 @@ func (c *Contents) parseFile(line []byte) (f File, err error) {
 	if err != nil || f.Size < 0 || strconv.FormatInt(f.Size, 10) != string(words[1]) {
 		return f, errors.New("malformed size")
 	}
+
 	p, err := ParseName(f.Name, c.Databases)
 	if err == nil && f.Size > p.limit() {
 		err = fmt.Errorf("such a file has at most %d bytes", p.limit())

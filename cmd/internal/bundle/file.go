@@ -24,6 +24,7 @@ func plaintext(f *os.File, keys []age.Identity) (_ *bufio.Reader, encrypted bool
 	if head, _ := in.Peek(len(ageMagic)); string(head) != ageMagic { // the next read repeats an error
 		return in, false, nil
 	}
+
 	if len(keys) == 0 {
 		return nil, true, ErrKey
 	}
@@ -44,6 +45,7 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 		return false, nil // the caller's other attempt reports it
 	}
 	defer f.Close()
+
 	in, _, err := plaintext(f, keys)
 	if errors.Is(err, ErrKey) {
 		return false, err
@@ -51,6 +53,7 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 	if err != nil {
 		return false, nil
 	}
+
 	head, _ := in.Peek(block + len(magic))
 	return begins(head), nil
 }
@@ -62,6 +65,7 @@ func ReadHeader(name string, keys []age.Identity) (c Contents, err error) {
 		return c, err
 	}
 	defer f.Close()
+
 	in, _, err := plaintext(f, keys)
 	if err != nil {
 		return c, err
@@ -85,6 +89,7 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 		return nil, nil, err
 	}
 	data, close := f, func() { _ = f.Close() } // it was only read
+
 	in, encrypted, err := plaintext(f, keys)
 	var cut error
 	if err == nil && encrypted {
@@ -109,6 +114,7 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 		close()
 		return nil, nil, err
 	}
+
 	if cut != nil {
 		b.Cut = cut
 	}

@@ -111,6 +111,7 @@ func ParseName(name string, databases []Database) (Place, error) {
 	if len(name) > maxName || strings.Contains(name, `\`) || slices.ContainsFunc(strings.Split(name, "/"), isDots) {
 		return Place{}, errName
 	}
+
 	for _, p := range candidates(name, databases) {
 		if p.Name() == name {
 			return p, nil
@@ -133,6 +134,7 @@ func candidates(name string, databases []Database) (places []Place) {
 		}
 		return places
 	}
+
 	req, err := artifact.ParseRequest("/" + name)
 	role := map[artifact.Op]Role{artifact.OpArtifact: Artifact, artifact.OpList: List, artifact.OpLatest: Latest}[req.Op]
 	if err != nil || role == 0 {

@@ -54,6 +54,7 @@ func Read(ctx context.Context, data io.ReaderAt, size int64, index Index) (*Bund
 			b.Cut = err
 			return b, b.Err()
 		}
+
 		offset, _ := at.Seek(0, io.SeekCurrent) // cannot fail
 		if err := b.locate(h, offset, size); err != nil {
 			err = fmt.Errorf("the entry %.200q %v, so modmirror export did not write this file", h.Name, err)

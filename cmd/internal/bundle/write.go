@@ -41,6 +41,7 @@ func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	if err := add(SignatureName, int64(len(c.Signature)), bytes.NewReader(c.Signature)); err != nil {
 		return err
 	}
+
 	for f := range c.Files {
 		r, err := open(f)
 		if err == nil {
@@ -50,6 +51,7 @@ func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
+
 	if err := t.Close(); err != nil {
 		return err
 	}
@@ -105,6 +107,7 @@ func (v *verifier) Read(p []byte) (n int, err error) {
 		v.sum.Write(p[:n])
 		v.left -= int64(n)
 	}
+
 	switch {
 	case v.left > 0 && err == io.EOF:
 		return n, io.ErrUnexpectedEOF

@@ -71,10 +71,12 @@ func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 		cluster.SendError(w, err)
 		return
 	}
+
 	var patterns []names.Pattern
 	for _, text := range q.Private {
 		patterns = append(patterns, names.StoredPattern(text))
 	}
+
 	g, ctx := errgroup.WithContext(r.Context())
 	g.SetLimit(min(max(q.Jobs, 1), fetch.MaxImports))
 	var sending sync.Mutex
@@ -88,6 +90,7 @@ func (s *Server) Describe(w http.ResponseWriter, r *http.Request) {
 			return out.Encode(a)
 		})
 	}
+
 	_ = g.Wait() // the command notices missing answers
 }
 
@@ -97,6 +100,7 @@ func (s *Server) describe(ctx context.Context, w want, private []names.Pattern) 
 	if a.Private && !slices.ContainsFunc(private, func(p names.Pattern) bool { return p.Match(path) }) {
 		return a
 	}
+
 	describe := s.describeVersion
 	if w.Module.Version == "" {
 		describe = s.describeList
@@ -117,6 +121,7 @@ func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
 	if err != nil {
 		return err
 	}
+
 	man := c.Manifest
 	if man.Record.IsOwn() && !a.Private {
 		return fmt.Errorf("it was stored as a private module, and is no longer one: %w", artifact.ErrPolicy)
@@ -188,6 +193,7 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 	if err == nil {
 		defer c.Close()
 	}
+
 	if w.Fresh && (artifact.IsFailure(err) || err == nil && c.Outage) {
 		return s.readVersions(ctx, want{Module: w.Module}, op)
 	}
@@ -206,6 +212,7 @@ func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error
 	if err != nil {
 		return nil, nil // it does not exist, or the guard refuses it
 	}
+
 	defer c.Close()
 	if c.Manifest.Info.IsZero() {
 		return nil, nil

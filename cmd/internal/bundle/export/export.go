@@ -92,6 +92,7 @@ func (r Report) Print(w io.Writer) error {
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "left out %s: %s\n", module.Version{Path: p.Module, Version: p.Version}, p.Reason)
 	}
+
 	fmt.Fprintf(&b, "wrote %s (%s) in %.1f s\n", strings.Join(r.Files, ", "), disk.Size(r.Bytes), r.Seconds)
 	fmt.Fprintf(&b, "versions: %d, of which %d private and %d without a zip\n", r.Versions, r.Private, r.NoZip)
 	if len(r.Toolchains) > 0 {
@@ -103,6 +104,7 @@ func (r Report) Print(w io.Writer) error {
 	if r.Refused > 0 {
 		fmt.Fprintf(&b, "not included: %s that the mirror refuses\n", artifact.Count(r.Refused, "zip"))
 	}
+
 	fmt.Fprintf(&b, "next export: --since %s\nimport with: --exporter-key %s\n", r.ID, r.Key)
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -154,6 +156,7 @@ func (r *run) export(ctx context.Context) error {
 		return err
 	}
 	r.report.ID, r.report.Key = bundle.NewID(st.Through), st.Key
+
 	if err := r.addChanges(ctx); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(silence, func() { cancel(fmt.Errorf("the node has sent nothing for %v", silence)) })
 	end := func() { timer.Stop(); cancel(nil); release() }
+
 	resp, err := n.conn.Send(ctx, peer.Request{Method: method, Path: "/v1/export" + path, Body: body})
 	if err != nil {
 		end()

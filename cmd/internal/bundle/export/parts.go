@@ -61,6 +61,7 @@ func (r *run) layOut(ctx context.Context, l *layout, earlier bundle.Trees) error
 			return err
 		}
 	}
+
 	for _, path := range r.selection.paths() {
 		if err := cmp.Or(r.placeModule(l, path), context.Cause(ctx)); err != nil {
 			return err

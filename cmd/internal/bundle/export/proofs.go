@@ -67,6 +67,7 @@ func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (
 	if err != nil {
 		return nil, err
 	}
+
 	p.size = tree.N
 	p.common = r.spool.add(nil, bundle.Place{Role: bundle.Supported, Database: database}, []byte{})
 	p.common = r.spool.add(p.common, place, p.head)
@@ -117,6 +118,7 @@ func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error 
 			missing[t] = true
 		}
 	}
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(r.Jobs)
 	var mu sync.Mutex // guards the spool and p.tiles
@@ -127,6 +129,7 @@ func (r *run) addTiles(ctx context.Context, p *proofs, tiles []tlog.Tile) error 
 			if err != nil {
 				return fmt.Errorf("%s: %w", t.Path(), err)
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			p.tiles.Add(r.spool.add(nil, place, data)[0])

@@ -62,6 +62,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 	if !r.Rules {
 		return nil, nil, nil
 	}
+
 	var s signedRules
 	if err := r.node.ask(ctx, http.MethodGet, "/rules", nil, &s); err != nil {
 		return nil, nil, err
@@ -77,6 +78,7 @@ func (r *run) addRules(ctx context.Context) (files, feeds []file, err error) {
 
 	files = r.spool.add(files, bundle.Place{Role: bundle.Rules}, s.Body)
 	files = r.spool.add(files, bundle.Place{Role: bundle.RulesSignature}, s.Signed)
+
 	for _, source := range slices.Sorted(maps.Keys(all.Feeds)) {
 		digest, err := artifact.ParseDigest(all.Feeds[source])
 		if err != nil {

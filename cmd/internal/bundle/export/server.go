@@ -64,6 +64,7 @@ func (s *Server) State(r api.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	through, errClock := s.Catalog.Clock(ctx)
 	audit, err := s.Catalog.Audits(ctx)
 	return state{key, through, bundle.ExportedTrees(audit)}, cmp.Or(errClock, err)
@@ -87,6 +88,7 @@ func (s *Server) Changes(r api.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var page changes
 	for c, err := range s.Catalog.Changes(r.Context(), from) {
 		if err != nil || len(page.Wants) == changesPage {
@@ -107,6 +109,7 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 		s.SumDBs.ServeHTTP(w, r)
 		return
 	}
+
 	req, err := artifact.ParseRequest(path)
 	var c *mirror.Content
 	if err == nil {
@@ -119,6 +122,7 @@ func (s *Server) File(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer c.Close()
+
 	w.Header().Set("Content-Length", strconv.FormatInt(c.Size, 10))
 	_, _ = io.Copy(w, c) // the command notices a short body
 }
@@ -131,6 +135,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 		cluster.SendError(w, err)
 		return
 	}
+
 	buffer := make([]byte, 256<<10)
 	for _, mv := range versions {
 		c, err := s.open(r.Context(), mv, artifact.Zip)
@@ -141,6 +146,7 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 			_ = json.NewEncoder(w).Encode(a) // the command may be gone
 			return
 		}
+
 		fmt.Fprintln(w)
 		_, err = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(c, 0, c.Size), buffer)
 		if c.Close(); err != nil {

@@ -35,6 +35,7 @@ func (r *run) addBuilds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var requests []request
 	for _, n := range needs {
 		switch malformed := modlist.Check(n.Module); {
@@ -58,6 +59,7 @@ func (r *run) addChanges(ctx context.Context) error {
 		if err := r.node.ask(ctx, http.MethodGet, path, nil, &page); err != nil {
 			return err
 		}
+
 		var requests []request
 		for _, w := range page.Wants {
 			if known, asked := r.selection.wantOf(w.Module); !asked || w.Zip && !known.Zip {
@@ -68,6 +70,7 @@ func (r *run) addChanges(ctx context.Context) error {
 		if err := r.addVersions(ctx, requests); err != nil {
 			return err
 		}
+
 		after, more = page.Last, len(page.Wants) == changesPage
 	}
 	return nil
@@ -107,6 +110,7 @@ func (r *run) accept(req request, a answer) bool {
 	case a.Status != 0 && req.Zip:
 		r.report.Refused++
 	}
+
 	if a.Mod == nil {
 		return false
 	}
@@ -159,6 +163,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 		if a.Status >= http.StatusInternalServerError {
 			r.problem(req.Module, "its list: "+a.Reason)
 		}
+
 		files := r.spool.add(nil, bundle.Place{Role: bundle.List, Module: req.Module}, a.List)
 		files = r.spool.add(files, bundle.Place{Role: bundle.Latest, Module: req.Module}, a.Info)
 		r.selection.setList(path, files)
@@ -174,6 +179,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 	if err != nil {
 		return err
 	}
+
 	return r.describe(ctx, newest, func(req request, a answer) error {
 		if a.Mod == nil { // no build needs it, so that is no problem
 			return nil

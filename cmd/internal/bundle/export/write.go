@@ -53,6 +53,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 			return err
 		}
 	}
+
 	temporary := make([]string, c.Parts)
 	for i, name := range r.report.Files {
 		f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".*.partial")
@@ -60,6 +61,7 @@ func (r *run) write(ctx context.Context, l *layout) error {
 			return err
 		}
 		defer os.Remove(f.Name())
+
 		c.Part, temporary[i] = i+1, f.Name()
 		err = r.writePart(ctx, f, c, l.filesOf(i))
 		size, _ := f.Seek(0, io.SeekCurrent) // only for the report
@@ -68,10 +70,12 @@ func (r *run) write(ctx context.Context, l *layout) error {
 		}
 		r.report.Bytes += size
 	}
+
 	audit := client.AuditNow(bundle.ActionExport, bundle.ExportReason(c.ID, r.report.Versions, l.databases, r.Private))
 	if err := r.node.ask(ctx, http.MethodPost, "", audit, nil); err != nil {
 		return fmt.Errorf("record the export in the audit: %w", err)
 	}
+
 	for i, name := range r.report.Files {
 		if err := os.Rename(temporary[i], name); err != nil {
 			return err
@@ -120,6 +124,7 @@ func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
 	if err != nil {
 		return err
 	}
+
 	if err := buffered.Flush(); err != nil {
 		return err
 	}

@@ -38,6 +38,7 @@ func (c *checker) takeRules(_ context.Context, p *part, offer ruleOffer) (string
 	if err := cmp.Or(err, all.CheckProtocol()); err != nil {
 		return "", err
 	}
+
 	for _, feed := range p.feeds {
 		r, _, err := p.bundle.Open(feed)
 		if err == nil {
@@ -59,12 +60,14 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 	if err != nil {
 		return err
 	}
+
 	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
 		_, bad := p.readTiles(database, batch)
 		for _, err := range bad {
 			p.problem(kindOf(err), database, err.Error())
 		}
 	}
+
 	cache := lru.New[tlog.Tile, []byte](tileCache)
 	read := func(t tlog.Tile) ([]byte, error) {
 		if data, ok := cache.Get(t); ok {
@@ -76,6 +79,7 @@ func (c *checker) takeProofs(_ context.Context, p *part, database string) error 
 		}
 		return data, err
 	}
+
 	if c.heads == nil {
 		c.heads = map[string]*sumdb.Checker{}
 	}
@@ -102,6 +106,7 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 	if database == "" {
 		return c.part.err()
 	}
+
 	lookup, err := c.part.lookup(database, mv)
 	if err != nil {
 		return err
@@ -110,6 +115,7 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 	if err != nil {
 		return withKind(err)
 	}
+
 	zipSum, modSum, err := r.Sums(mv)
 	if got := artifact.ModSum(o.Mod); err == nil && got != modSum {
 		err = mismatch("go.mod", got, modSum, r)
@@ -117,6 +123,7 @@ func (c checkedPart) Import(ctx context.Context, o gate.Offer) error {
 	if err != nil || o.Zip == nil {
 		return err
 	}
+
 	file, _, _ := o.Zip.(*io.SectionReader).Outer() // the result of files.OpenZip
 	sums, err := artifact.CheckZip(ctx, file.(artifact.ZipFile), o.ZipSize, mv)
 	if err == nil && sums.H1 != zipSum {

@@ -67,6 +67,7 @@ func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string,
 	case len(p.feeds) == 0:
 		return rulesAdopted, nil
 	}
+
 	others := slices.DeleteFunc(n.others(ctx), func(o *node) bool { return o.post(ctx, "rules", offer, nil) != nil })
 	for _, feed := range p.feeds {
 		if err := n.takeFeed(ctx, p.bundle, feed); err != nil {
@@ -105,6 +106,7 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	if err != nil {
 		return err
 	}
+
 	head, err := p.bundle.ReadFile(bundle.Place{Role: bundle.Head, Database: database})
 	if err != nil {
 		return err
@@ -113,6 +115,7 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	if err != nil || tree.N > artifact.MaxTreeSize {
 		return fmt.Errorf("its tree head is malformed: %w", artifact.ErrRefused)
 	}
+
 	inner := st.Trees[database]
 	first, _ := p.readTiles(database, slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, inner-1))) // reported below
 	first.Head = head
@@ -123,6 +126,7 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	if a.Gap {
 		p.problem(Gap, database, fmt.Sprintf("the bundle does not connect to this mirror's tree; export it again with --inner-tree %d", inner))
 	}
+
 	others := n.others(ctx)
 	for batch := range slices.Chunk(p.tiles[database], tileBatch) {
 		offer, bad := p.readTiles(database, batch)
@@ -183,6 +187,7 @@ func (t target) State(ctx context.Context, mv module.Version) (importer.State, e
 	case s.Private:
 		return s, fmt.Errorf("it is private in this mirror, and public in the bundle: %w", artifact.ErrPolicy)
 	}
+
 	s.Mod = s.Mod && (s.Info || !t.part.hasInfo(mv)) // an import without the key has left out the info
 	return s, err
 }

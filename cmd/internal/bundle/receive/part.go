@@ -96,6 +96,7 @@ func (p *part) importAll(ctx context.Context) error {
 	if cut := p.bundle.Cut; cut != nil {
 		p.problem(importer.Incomplete, p.file, fmt.Sprintf("the archive is cut short or damaged (%v)", cut))
 	}
+
 	if !p.signed {
 		p.reportUnsigned()
 	} else if err := p.importRules(ctx); err != nil {
@@ -106,6 +107,7 @@ func (p *part) importAll(ctx context.Context) error {
 			return fmt.Errorf("proofs of %s: %w", db.Name, err)
 		}
 	}
+
 	report, err := importer.Run(ctx, importer.Config{Source: versions{p}, Target: p.to.target(p), Sums: p.pins(), Jobs: p.Jobs,
 		Problem: p.count, Progress: func(done int) {
 			p.mu.Lock()
@@ -132,6 +134,7 @@ func (p *part) reportUnsigned() {
 	if p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		all = append(all, "the rules")
 	}
+
 	if len(all) > 0 {
 		p.problem(Unsigned, p.file, "left out without the exporter's key: "+strings.Join(all, ", "))
 	}
@@ -141,12 +144,14 @@ func (p *part) importRules(ctx context.Context) (err error) {
 	if !p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		return nil
 	}
+
 	body, errBody := p.bundle.ReadFile(bundle.Place{Role: bundle.Rules})
 	signed, errSigned := p.bundle.ReadFile(bundle.Place{Role: bundle.RulesSignature})
 	if err := errors.Join(errBody, errSigned); err != nil {
 		p.problem(kindOf(err), "rules", err.Error())
 		return nil
 	}
+
 	st, err := rules.Open(signed, p.key, rules.KindRules)
 	if err == nil {
 		err = st.Check(body)
@@ -179,6 +184,7 @@ func (p *part) importLists(ctx context.Context) error {
 			return nil
 		})
 	}
+
 	err := g.Wait()
 	p.report.Lists += int(done.Load())
 	return err
@@ -192,6 +198,7 @@ func (p *part) importList(ctx context.Context, path string) error {
 		}
 		return p.bundle.ReadFile(place)
 	}
+
 	list, err := read(bundle.List)
 	if err != nil {
 		return err

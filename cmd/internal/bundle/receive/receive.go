@@ -101,6 +101,7 @@ func (r *run) importAll(ctx context.Context) (err error) {
 			return err
 		}
 	}
+
 	var all []header
 	for _, file := range r.Files {
 		c, err := bundle.ReadHeader(file, r.Identities)
@@ -112,11 +113,13 @@ func (r *run) importAll(ctx context.Context) (err error) {
 	slices.SortStableFunc(all, func(a, b header) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Part, b.Part))
 	})
+
 	for _, h := range all {
 		if err := r.importFile(ctx, h.file); err != nil {
 			return fmt.Errorf("%s: %w", h.file, err)
 		}
 	}
+
 	st, err := r.to.state(ctx)
 	if err == nil {
 		r.findGaps(all, append(st.Parts, r.report.Bundles...))
@@ -130,11 +133,13 @@ func (r *run) importFile(ctx context.Context, file string) error {
 		return err
 	}
 	defer close()
+
 	if r.key != nil {
 		if err := b.Verify(r.key); err != nil {
 			return fmt.Errorf("%w; nothing of it was imported; check --exporter-key, or make a new bundle", err)
 		}
 	}
+
 	r.Begin(file, b.Contents)
 	id := bundle.Part{ID: b.ID, Number: b.Part, Of: b.Parts, Unsigned: r.key == nil}
 	r.report.Bundles = append(r.report.Bundles, id)
@@ -159,6 +164,7 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 	if r.key != nil {
 		have = slices.DeleteFunc(have, func(p bundle.Part) bool { return p.Unsigned })
 	}
+
 	seen := map[bundle.ID]bool{}
 	for _, h := range given {
 		for _, id := range []bundle.ID{h.Since, h.ID} {
@@ -166,6 +172,7 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 				continue
 			}
 			seen[id] = true
+
 			switch missing, known := missingParts(id, have); {
 			case !known:
 				r.problem(Gap, "bundle "+string(id), fmt.Sprintf("%s continues it, and this mirror has not imported it, "+
@@ -185,6 +192,7 @@ func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known boo
 			has[p.Number], count = true, min(p.Of, bundle.MaxParts)
 		}
 	}
+
 	for number := 1; number <= count; number++ {
 		if !has[number] {
 			missing = append(missing, strconv.Itoa(number))

@@ -64,6 +64,7 @@ func (r Report) Print(w io.Writer) error {
 	}
 	fmt.Fprintf(&b, "versions: %d %s (%s),%s %d left out, in %.1f s\n", r.Imported, verb, disk.Size(r.Bytes), stored,
 		r.Versions-r.Imported-r.Stored, r.Seconds)
+
 	if r.NoZip > 0 {
 		fmt.Fprintf(&b, "go.mod without a zip: %d\n", r.NoZip)
 	}
@@ -76,6 +77,7 @@ func (r Report) Print(w io.Writer) error {
 	for _, kind := range slices.Sorted(maps.Keys(r.Counts)) {
 		fmt.Fprintf(&b, "%s: %d; %s\n", kind, r.Counts[kind], advice[kind])
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }

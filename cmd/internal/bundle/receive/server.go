@@ -46,11 +46,13 @@ func (s *Server) State(r api.Request) (_ any, err error) {
 	if err := s.Sync(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, db := range s.Databases {
 		if st.Trees[db.Name()], err = db.Size(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	audit, err := s.Audits(ctx)
 	st.Parts = bundle.ImportedParts(audit)
 	return st, err
@@ -95,6 +97,7 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	tiles := map[tlog.Tile][]byte{}
 	for path, data := range offer.Tiles {
 		t, err := sumdb.ParseTile(path)
@@ -160,6 +163,7 @@ func (s *Server) Rules(r api.Request) (any, error) {
 		return nil, fmt.Errorf("this mirror takes its rules from its centre; export the bundle without --with-rules: %w",
 			artifact.ErrPolicy)
 	}
+
 	var offer ruleOffer
 	if err := cluster.ReadJSON(r.Request, 2*rules.MaxBody, &offer); err != nil {
 		return nil, err
@@ -168,6 +172,7 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	if err != nil {
 		return nil, artifact.BadRequest("key: %v", err)
 	}
+
 	if err = s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key); errors.Is(err, sites.ErrOlder) {
 		return ruleAnswer{Older: true}, nil
 	}
