@@ -9,7 +9,7 @@ import (
 	"modmirror/replicate/catalog"
 )
 
-// The audit is a mirror's memory of bundles. The exporter needs the trees that it has sent, because
+// A mirror remembers its bundles in the audit. The exporter needs the trees that it has sent, because
 // an inner mirror may be at any of them. The importer needs the parts that it has got, to see a gap.
 //
 //	export   bundle 20300131T180000.250000Z-5f3a9c with 212 versions, tree sum.golang.org=66385784
@@ -68,7 +68,7 @@ const (
 	unsignedMark = ", without the exporter's key"
 )
 
-// String returns the text of its import in the audit.
+// String returns the text that the audit has for the import of p.
 func (p Part) String() string {
 	text := fmt.Sprintf(partForm, p.ID, p.Number, p.Of)
 	if p.Unsigned {

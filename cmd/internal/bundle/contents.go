@@ -69,7 +69,7 @@ const magic = "modmirror bundle "
 type Contents struct {
 	ID          ID
 	Created     time.Time // UTC, whole seconds
-	Part, Parts int       // from 1 on
+	Part, Parts int       // the first part has the number 1
 	Since       ID        // the bundle that this one continues; "": none
 	Databases   []Database
 }
@@ -77,7 +77,7 @@ type Contents struct {
 // Database is a checksum database whose head is in the bundle.
 type Database struct {
 	Name string
-	Size int64 // of the head's tree, for people and later exports; an import reads the head
+	Size int64 // records in the tree, for people and later exports; an import uses the signed head
 }
 
 // File is a line of the list of contents.
@@ -111,7 +111,8 @@ func (id ID) Through() (time.Time, error) {
 
 // Text returns the start of the file CONTENTS. The line of each file follows it.
 func (c Contents) Text() []byte {
-	b := fmt.Appendf(nil, "%s1\nid %s\ncreated %s\npart %d of %d\n", magic, c.ID, c.Created.UTC().Format(time.RFC3339), c.Part, c.Parts)
+	b := fmt.Appendf(nil, "%s1\nid %s\ncreated %s\npart %d of %d\n",
+		magic, c.ID, c.Created.UTC().Format(time.RFC3339), c.Part, c.Parts)
 	if c.Since != "" {
 		b = fmt.Appendf(b, "since %s\n", c.Since)
 	}
@@ -147,7 +148,7 @@ func parseContents(text io.Reader, files Index) (c Contents, err error) {
 			return c, files.Err()
 		}
 
-		f, err := c.parseFile(line) // after an error, the line has no end
+		f, err := c.parseFile(line) // if the read has failed, the line lacks its newline and is refused
 		if _, seen := files.Find(f.Name); err == nil && seen {
 			err = errors.New("it is listed twice")
 		}
@@ -158,7 +159,7 @@ func parseContents(text io.Reader, files Index) (c Contents, err error) {
 	}
 }
 
-// parseHeader returns the lines after the header.
+// parseHeader sets c from the header at the start of text, and returns the lines after it.
 func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	malformed := fmt.Errorf("the header of %s is malformed", ContentsName)
 	m := header.FindStringSubmatch(string(text))
@@ -177,10 +178,11 @@ func (c *Contents) parseHeader(text []byte) (rest []byte, err error) {
 	}
 
 	_, errID := c.ID.Through()
-	if _, errSince := c.Since.Through(); c.Since != "" {
-		err = errors.Join(err, errSince)
+	if c.Since != "" && errID == nil {
+		_, errID = c.Since.Through()
 	}
-	if err != nil || errID != nil || c.Part < 1 || c.Part > c.Parts || string(c.Text()) != m[0] {
+	valid := err == nil && errID == nil && 1 <= c.Part && c.Part <= c.Parts
+	if !valid || string(c.Text()) != m[0] {
 		return nil, malformed
 	}
 	return text[len(m[0]):], nil

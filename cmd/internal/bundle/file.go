@@ -42,7 +42,7 @@ func IsFile(name string, keys []age.Identity) (bool, error) {
 	}
 	f, err := os.Open(name)
 	if err != nil {
-		return false, nil // the caller's other attempt reports it
+		return false, nil // the caller then opens it as a store, and reports the error
 	}
 	defer f.Close()
 
@@ -82,7 +82,7 @@ func ReadHeader(name string, keys []age.Identity) (c Contents, err error) {
 	return c, err
 }
 
-// OpenFile opens a bundle. The directory work gets its index, and the plaintext of an encrypted one.
+// OpenFile opens a bundle. It keeps the index, and any decrypted copy, in the directory work.
 func OpenFile(ctx context.Context, name string, keys []age.Identity, work string) (_ *Bundle, close func(), err error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -104,11 +104,13 @@ func OpenFile(ctx context.Context, name string, keys []age.Identity, work string
 	index, closeData := NewIndex(work), close
 	close = func() { index.Close(); closeData() }
 
+	var size int64
+	if err == nil {
+		size, err = data.Seek(0, io.SeekEnd)
+	}
 	var b *Bundle
-	if size, errSize := data.Seek(0, io.SeekEnd); err == nil {
-		if err = errSize; err == nil {
-			b, err = Read(ctx, data, size, index)
-		}
+	if err == nil {
+		b, err = Read(ctx, data, size, index)
 	}
 	if err != nil {
 		close()

@@ -124,7 +124,8 @@ func ParseName(name string, databases []Database) (Place, error) {
 func candidates(name string, databases []Database) (places []Place) {
 	switch dir, _, _ := strings.Cut(name, "/"); dir {
 	case "rules":
-		digest, _ := artifact.ParseDigest(strings.TrimPrefix(name, feedPrefix)) // a malformed one has another name
+		// A malformed digest gives a place with another name, which ParseName rejects.
+		digest, _ := artifact.ParseDigest(strings.TrimPrefix(name, feedPrefix))
 		return []Place{{Role: Rules}, {Role: RulesSignature}, {Role: Feed, Digest: digest}}
 	case "sumdb":
 		for _, db := range databases {
@@ -143,6 +144,7 @@ func candidates(name string, databases []Database) (places []Place) {
 	return []Place{{Role: role, Module: req.Module, Kind: req.Kind}}
 }
 
+// inDatabase returns the places that may have the name sumdb/DB/REST.
 func inDatabase(db, rest string) []Place {
 	if version, ok := strings.CutPrefix(rest, "lookup/"); ok {
 		req, err := artifact.ParseRequest("/" + strings.Replace(version, "@", "/@v/", 1) + ".mod")

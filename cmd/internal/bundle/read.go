@@ -102,6 +102,7 @@ func readEntry(t *tar.Reader, name string, limit int64, read func() error) error
 	return errRead
 }
 
+// locate notes the offset of a tar entry in the index, unless the archive ends within the entry.
 func (b *Bundle) locate(h *tar.Header, offset, end int64) error {
 	e, listed := b.entries.Find(h.Name)
 	switch {

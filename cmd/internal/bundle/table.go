@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	buckets   = 1 << 18 // a chain has 4 rows for each million
+	buckets   = 1 << 18 // with a million rows, a chain has about 4
 	rowHeader = 32
 	maxTail   = 256 << 10 // bytes; a smaller table needs no file
 )

@@ -22,8 +22,8 @@ type Signed struct {
 	Files     iter.Seq[Entry] // those that Text lists
 }
 
-// Write writes a bundle. It calls open for each file of c in order, and reads the file's size from
-// the result.
+// Write writes a bundle. It calls open for each file of c in order, and reads exactly the listed
+// number of bytes from the result.
 func Write(w io.Writer, c Signed, open func(Entry) (io.Reader, error)) error {
 	out := &counter{w: w}
 	t, buffer := tar.NewWriter(out), make([]byte, 256<<10)

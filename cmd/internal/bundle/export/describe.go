@@ -26,26 +26,27 @@ import (
 // question asks a node to describe versions.
 type question struct {
 	Wants   []want   `json:"wants"`
-	Private []string `json:"private"` // patterns of the private modules that may leave
+	Private []string `json:"private"` // patterns of the private modules that may be exported
 	Jobs    int      `json:"jobs"`
 }
 
-// want is a version, or without a version, the list of a module. The node fetches missing files.
+// want asks for a version, or for the list of a module if Module.Version is empty. The node fetches
+// missing files.
 type want struct {
 	Module module.Version `json:"module"`
 	Zip    bool           `json:"zip,omitzero"`
-	Info   bool           `json:"info,omitzero"`  // otherwise only a stored info is sent
-	Fresh  bool           `json:"fresh,omitzero"` // a list comes from the upstream, if that answers
-	NoZip  bool           `json:"noZip,omitzero"` // a private version comes without its zip too
+	Info   bool           `json:"info,omitzero"`  // fetch the info if it is not stored
+	Fresh  bool           `json:"fresh,omitzero"` // take the list from the upstream, if that answers
+	NoZip  bool           `json:"noZip,omitzero"` // leave out the zip even of a private version
 }
 
 // answer describes the want with the same index. It has the small files, as far as the guard allows.
 type answer struct {
 	Index    int    `json:"index"`
-	Status   int    `json:"status,omitzero"` // of a client's request for the first file that is missing
+	Status   int    `json:"status,omitzero"` // the HTTP status that a client gets for the first missing file
 	Reason   string `json:"reason,omitzero"`
 	FaultAge string `json:"faultAge,omitzero"` // the value of retry.AgeHeader for that request
-	Private  bool   `json:"private,omitzero"`  // if no pattern matches, there is nothing else
+	Private  bool   `json:"private,omitzero"`  // the other fields are empty unless a pattern matches
 
 	Database string       `json:"database,omitzero"`
 	ID       int64        `json:"id,omitzero"`
@@ -53,7 +54,7 @@ type answer struct {
 	ModSum   string       `json:"modSum,omitzero"`
 	ZipSum   string       `json:"zipSum,omitzero"`
 	Mod      []byte       `json:"mod,omitzero"`
-	Info     []byte       `json:"info,omitzero"` // of a list: @latest
+	Info     []byte       `json:"info,omitzero"` // for a list, the answer to @latest
 	Zip      artifact.Ref `json:"zip,omitzero"`
 	List     []byte       `json:"list,omitzero"`
 }
@@ -136,7 +137,7 @@ func (s *Server) describeVersion(ctx context.Context, w want, a *answer) error {
 		a.Zip, err = s.zipOf(ctx, w.Module)
 	}
 	if a.Private && a.Zip.IsZero() {
-		if !w.Zip && !artifact.IsFailure(err) { // no build misses the zip
+		if !w.Zip && !artifact.IsFailure(err) { // no build needs the zip
 			err = nil
 		}
 		return cmp.Or(s.describeGoMod(ctx, man, a), err)
@@ -161,7 +162,7 @@ func (s *Server) zipOf(ctx context.Context, mv module.Version) (artifact.Ref, er
 }
 
 // describeGoMod completes the answer for a private version without its zip. It adds the stored info
-// despite a refusal, because the info names the repository to which readers need the right.
+// despite a refusal, because the info names the repository that decides who may read the version.
 func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *answer) error {
 	info := artifact.RevInfo{Version: man.Module.Version}
 	if !man.Info.IsZero() {
@@ -203,7 +204,8 @@ func (s *Server) readVersions(ctx context.Context, w want, op artifact.Op) ([]by
 	return io.ReadAll(c)
 }
 
-// readInfo returns the stored info of mv, or nil. The inner mirror can make one up, too.
+// readInfo returns the stored info of mv, or nil. It omits a generated info, because the inner mirror
+// can generate its own.
 func (s *Server) readInfo(ctx context.Context, mv module.Version) ([]byte, error) {
 	c, err := s.Mirror.Open(ctx, auth.OperatorRequest(ctx), mv, artifact.Info)
 	if artifact.IsFailure(err) {

@@ -14,7 +14,7 @@
 //   - Every file passes the guard, like a client's download. A zip passes it again in step 3.
 //   - No file of a private module leaves unless a pattern asks for it.
 //   - A bundle gets its name only when it is complete, durable and in the audit.
-//   - After a passing fault, such as a restart of the node, each step goes on where it was.
+//   - After a temporary fault, such as a restart of the node, each step goes on where it was.
 package export
 
 import (
@@ -51,7 +51,7 @@ type Config struct {
 	Rules     bool          // adds the rules, and their advisories
 
 	InnerTrees []int64            // sizes of further trees that the bundle must connect to
-	Split      int64              // bytes of a file at most; 0: no limit
+	Split      int64              // the largest size of a part, in bytes; 0: no limit
 	Recipients *backup.Recipients // nil: no encryption
 	TempDir    string
 	Jobs       int
@@ -110,6 +110,7 @@ func (r Report) Print(w io.Writer) error {
 	return err
 }
 
+// run is the state of one export.
 type run struct {
 	Config
 	node      node
@@ -151,7 +152,9 @@ func (r *run) export(ctx context.Context) error {
 	if err := r.addBuilds(ctx); err != nil {
 		return err
 	}
-	st, err := r.node.state(ctx) // the next export need not repeat what this one has fetched
+
+	// Ask again, so that the next export does not repeat the versions that this one has just fetched.
+	st, err := r.node.state(ctx)
 	if err != nil {
 		return err
 	}

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	maxSurveys = 8
-	lookUpTime = 10 * time.Minute // for which the surveys of one export ask other hosts
+	maxSurveys = 8                // modules that are surveyed at a time
+	lookUpTime = 10 * time.Minute // how long the surveys of one export may ask other hosts
 )
 
 // findings returns the findings about all stored modules, because the inner mirror may have any of

@@ -25,9 +25,9 @@ type node struct{ conn *client.Conn }
 const (
 	// silence is how long a node may send nothing. It is longer than its time limit for one zip.
 	silence = 15 * time.Minute
-	longest = 7 * 24 * time.Hour // of one answer, such as all zips
+	longest = 7 * 24 * time.Hour // the time limit for one answer
 
-	questionSize = 512 // wants
+	questionSize = 512 // versions or lists in one request
 )
 
 var errOldNode = errors.New("the node runs a version of modmirror without exports; upgrade it")
@@ -49,6 +49,7 @@ func (n node) do(ctx context.Context, method, path string, body io.Reader) (*htt
 	return resp, nil
 }
 
+// watchedBody restarts the timer for a silent node at each read.
 type watchedBody struct {
 	io.ReadCloser
 	timer *time.Timer
@@ -86,13 +87,15 @@ func (n node) stream(ctx context.Context, method, path string, body io.Reader) (
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil
 	}
-	if _, err = client.ReadAnswer(resp); resp.StatusCode == http.StatusNotFound && path == "" {
+
+	_, err = client.ReadAnswer(resp)
+	if resp.StatusCode == http.StatusNotFound && path == "" {
 		return nil, errOldNode
 	}
 	return nil, err
 }
 
-// call sends a request until a passing fault is over.
+// call sends a request, and retries after a temporary fault.
 func (n node) call(ctx context.Context, method, path string, body []byte) (b []byte, err error) {
 	err = n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		b, err = n.callOnce(ctx, method, path, body)
@@ -177,7 +180,7 @@ func (d *description) complete(ctx context.Context) error {
 			before := len(d.pending)
 			err := d.askOnce(ctx)
 			if retry.Of(err) != nil && !errors.Is(err, errOutage) && len(d.pending) < before {
-				return nil // this fault gets a window of its own
+				return nil // some answers have arrived, so the time for retries starts again
 			}
 			return err
 		})
@@ -187,7 +190,7 @@ func (d *description) complete(ctx context.Context) error {
 	}
 
 	for i, a := range d.pending {
-		if a == nil { // the Host has held the request back
+		if a == nil { // Host.Do has given up without sending this request
 			return err
 		}
 		if err := d.deliver(i, *a); err != nil {
@@ -229,7 +232,8 @@ func (d *description) askOnce(ctx context.Context) error {
 
 		i := indexes[a.Index]
 		if err := a.mark(fmt.Errorf("%w: %s", errOutage, a.Reason)); retry.Of(err) != nil {
-			d.pending[i], outage = &a, retry.Either(err, outage)
+			d.pending[i] = &a
+			outage = retry.Either(err, outage)
 			continue
 		}
 		delete(d.pending, i)
@@ -240,7 +244,7 @@ func (d *description) askOnce(ctx context.Context) error {
 	return outage
 }
 
-// mark marks err if a is about an outage. A 500 or 502 of the node itself does not pass.
+// mark marks err for a retry if a reports an outage. A 500 or 502 of the node itself is permanent.
 func (a answer) mark(err error) error {
 	if a.FaultAge == "" && a.Status < http.StatusServiceUnavailable {
 		return err

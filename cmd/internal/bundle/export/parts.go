@@ -19,8 +19,8 @@ type layout struct {
 	common    []file
 	limit     int64 // bytes of a part
 
-	files        bundle.Index // of all parts, in order; Find knows those of the last part
-	parts        []int64      // the position in files at which each begins
+	files        bundle.Index // the files of all parts, in order; Find sees only those of the last part
+	parts        []int64      // the position in files at which each part begins
 	size, listed int64        // bytes of the last part, and of its list of contents
 }
 
@@ -91,7 +91,8 @@ func (r *run) placeModule(l *layout, path string) (err error) {
 
 func (l *layout) startPart() {
 	l.files.Forget()
-	l.parts, l.size, l.listed = append(l.parts, l.files.End()), 0, 0
+	l.parts = append(l.parts, l.files.End())
+	l.size, l.listed = 0, 0
 	l.add(l.lacking(l.common))
 }
 

@@ -16,19 +16,19 @@ import (
 	"modmirror/sumdb"
 )
 
-// maxEarlier is to how many earlier exports a bundle connects. Each costs up to 32 KiB.
+// maxEarlier limits the earlier exports to whose trees a bundle connects. Each costs up to 32 KiB.
 const maxEarlier = 256
 
 // proofs are the head and tiles of one checksum database.
 type proofs struct {
 	head   []byte
 	size   int64
-	common []file // for every part
+	common []file // the files that every part needs
 	tiles  bundle.Index
 
 	database string
 	leaves   map[int64]bool // the numbers of the lowest tiles that have a record of the bundle
-	newest   version        // has the highest record
+	newest   version        // the version with the highest record number
 }
 
 // leafRecords is how many records a tile of the lowest level has.
@@ -53,9 +53,9 @@ func (p *proofs) placeOf(t tlog.Tile) bundle.Place {
 	return bundle.Place{Role: bundle.Tile, Database: p.database, Tile: t}
 }
 
-// addProofs gets the newest head of a database, and the tiles of its records. An inner mirror moves
-// its head only with the right edge of its own tree, in the shape of the new one. So the tiles also
-// lead to the end of each earlier tree.
+// addProofs gets the newest head of a database, and the tiles that prove the bundle's records. An inner
+// mirror accepts that head only with a proof that it extends the mirror's own tree. So addProofs also
+// gets the tiles of the new tree that lead to the last record of each earlier tree.
 func (r *run) addProofs(ctx context.Context, database string, earlier []int64) (*proofs, error) {
 	p := r.proofs[database]
 	place := bundle.Place{Role: bundle.Head, Database: database}

@@ -31,7 +31,8 @@ func (s *Server) Rules(r api.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The inner mirror has its own entries and log, so their names need not leave.
+
+	// The inner mirror has its own private entries and log, so the bundle need not reveal these names.
 	all.Rules.Private, all.Rules.OwnDatabases = nil, nil
 	var partial int
 	if all.Rules.Findings, partial, err = s.findings(r.Context()); err != nil {

@@ -32,7 +32,7 @@ type selection struct {
 	*bundle.Table
 	modules map[string]selected // by path
 	asked   int                 // how many wants were answered
-	err     error               // of the first row that JSON has refused
+	err     error               // the first error of encoding or decoding a row
 }
 
 // selected describes the versions of one module.

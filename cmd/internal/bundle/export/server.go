@@ -54,7 +54,7 @@ type state struct {
 	Earlier bundle.Trees `json:"earlier"`
 }
 
-// State returns the mirror's key, and its position. It fails without a quorum.
+// State returns the facts that an export begins with. It fails without a quorum.
 func (s *Server) State(r api.Request) (any, error) {
 	ctx := r.Context()
 	if err := s.Sync(ctx); err != nil {
@@ -73,7 +73,7 @@ func (s *Server) State(r api.Request) (any, error) {
 // changes is a page of the versions that were published after a time.
 type changes struct {
 	Wants []want    `json:"wants"`
-	Last  time.Time `json:"last"` // of the last one
+	Last  time.Time `json:"last"` // when the last of them was published
 }
 
 const changesPage = 5000
@@ -149,7 +149,8 @@ func (s *Server) Zips(w http.ResponseWriter, r *http.Request) {
 
 		fmt.Fprintln(w)
 		_, err = io.CopyBuffer(struct{ io.Writer }{w}, io.NewSectionReader(c, 0, c.Size), buffer)
-		if c.Close(); err != nil {
+		c.Close()
+		if err != nil {
 			return // the command notices a short zip
 		}
 	}

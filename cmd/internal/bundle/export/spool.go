@@ -14,14 +14,14 @@ import (
 // file is a file of the bundle, with its offset in the spool.
 type file = bundle.Entry
 
-// onNode is the offset of a zip. The node has its bytes.
+// onNode is the offset of every zip. Zips are not spooled, but streamed from the node.
 const onNode = -1
 
 // spool keeps the small files on disk until their list of contents is signed.
 type spool struct {
 	file *os.File
 	size int64
-	err  error // the first one
+	err  error // the first write error
 }
 
 // add stores data, and appends its file to files. It ignores nil data.
@@ -49,7 +49,8 @@ func (s *spool) addContents(c bundle.Contents, files iter.Seq[file]) (file, erro
 
 func (s *spool) Write(p []byte) (int, error) {
 	n, err := s.file.Write(p)
-	if s.size += int64(n); err != nil && s.err == nil {
+	s.size += int64(n)
+	if err != nil && s.err == nil {
 		s.err = fmt.Errorf("%w; if the disk is full, name another directory with --temp-dir", err)
 	}
 	return n, s.err

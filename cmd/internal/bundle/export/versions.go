@@ -25,7 +25,7 @@ const toolchain = "golang.org/toolchain"
 // request is a want, with the reason for it.
 type request struct {
 	want
-	named bool // by the operator, so a refusal is a problem
+	named bool // the operator has asked for it, so a refusal is reported as a problem
 }
 
 // addBuilds adds the versions that the operator's files and arguments need.
@@ -62,7 +62,8 @@ func (r *run) addChanges(ctx context.Context) error {
 
 		var requests []request
 		for _, w := range page.Wants {
-			if known, asked := r.selection.wantOf(w.Module); !asked || w.Zip && !known.Zip {
+			known, asked := r.selection.wantOf(w.Module)
+			if !asked || w.Zip && !known.Zip {
 				w.Fresh = known.Fresh
 				requests = append(requests, request{want: w})
 			}
@@ -184,7 +185,7 @@ func (r *run) addListsOf(ctx context.Context, paths []string) error {
 		if a.Mod == nil { // no build needs it, so that is no problem
 			return nil
 		}
-		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) { // as little as possible leaves
+		if a.Private && !bytes.Contains(a.Mod, []byte("retract")) { // export no private file without need
 			return nil
 		}
 		return r.add(req.want, a)

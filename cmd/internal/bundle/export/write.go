@@ -113,15 +113,7 @@ func (r *run) writePart(ctx context.Context, f *os.File, c bundle.Contents, file
 // writeDurably calls write with a buffered writer of f that encrypts if necessary.
 func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
 	buffered := bufio.NewWriterSize(f, 1<<20)
-	var err error
-	if r.Recipients == nil {
-		err = write(buffered)
-	} else if sealed, errAge := r.Recipients.Encrypt(buffered); errAge != nil {
-		err = errAge
-	} else if err = write(sealed); err == nil {
-		err = sealed.Close()
-	}
-	if err != nil {
+	if err := r.writeEncrypted(buffered, write); err != nil {
 		return err
 	}
 
@@ -129,4 +121,20 @@ func (r *run) writeDurably(f *os.File, write func(io.Writer) error) error {
 		return err
 	}
 	return f.Sync()
+}
+
+// writeEncrypted calls write with a writer that encrypts to w. Without recipients, that is w itself.
+func (r *run) writeEncrypted(w io.Writer, write func(io.Writer) error) error {
+	if r.Recipients == nil {
+		return write(w)
+	}
+
+	sealed, err := r.Recipients.Encrypt(w)
+	if err != nil {
+		return err
+	}
+	if err := write(sealed); err != nil {
+		return err
+	}
+	return sealed.Close()
 }

@@ -28,7 +28,7 @@ type zipStream struct {
 
 	body   io.Closer // nil: no answer is open
 	in     *bufio.Reader
-	inside bool // in is at offset, and not at the line before the zip
+	inside bool // the reader has passed the line before the zip, and stands at offset
 }
 
 // zipGroups yields the versions of the zips among files, in groups for one request.

@@ -21,7 +21,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// node is a mirror as a destination.
+// node is the [destination] for a running mirror.
 type node struct{ conn *client.Conn }
 
 const (
@@ -29,7 +29,7 @@ const (
 	feedTimeout = 15 * time.Minute
 )
 
-// ask sends a request until a passing fault is over.
+// ask sends a request, and retries after a temporary fault.
 func (n *node) ask(ctx context.Context, method, path string, request, response any) error {
 	return n.conn.Host.Do(ctx, path, func(ctx context.Context) error {
 		return client.Ask(ctx, n.conn.Call, method, path, request, response)
@@ -55,8 +55,8 @@ func (n *node) record(ctx context.Context, p bundle.Part) error {
 
 func (n *node) takeList(ctx context.Context, l listing) error { return n.post(ctx, "list", l, nil) }
 
-// takeRules also gives the feeds to the other nodes. On their own they copy a feed only at their next
-// attempt, and serve the refused versions until then. A node that misses the offer depends on that.
+// takeRules also sends the feeds to the other nodes. Otherwise they would serve refused versions until
+// their next attempt to copy the feed. A node that cannot be reached now gets the feed at that attempt.
 func (n *node) takeRules(ctx context.Context, p *part, offer ruleOffer) (string, error) {
 	var a ruleAnswer
 	switch err := n.post(ctx, "rules", offer, &a); {
@@ -117,7 +117,8 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	}
 
 	inner := st.Trees[database]
-	first, _ := p.readTiles(database, slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, inner-1))) // reported below
+	connecting := slices.Concat(sumdb.EdgeTiles(tree.N), sumdb.PathTiles(tree.N, inner-1))
+	first, _ := p.readTiles(database, connecting) // the loop below reports unreadable tiles
 	first.Head = head
 	var a tileAnswer
 	if err := n.post(ctx, "tiles", first, &a); err != nil {
@@ -141,11 +142,11 @@ func (n *node) takeProofs(ctx context.Context, p *part, database string) error {
 	return nil
 }
 
-// others returns the other nodes that run. Each node fetches the tiles of committed records from its
-// peers, so an offer to them is not repeated. The offer adds those for bundles that come late.
+// others returns the other running nodes. Requests to them are not retried, because each node fetches
+// the tiles of committed records from its peers. An offer only adds the tiles that a late bundle needs.
 func (n *node) others(ctx context.Context) (all []*node) {
 	var view cluster.View
-	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // then there are none
+	_ = client.Ask(ctx, n.conn.Call, http.MethodGet, "/v1/cluster", nil, &view) // an error leaves view empty
 	for _, m := range view.Nodes {
 		if m.Alive && m.ID != n.conn.Node.ID {
 			all = append(all, &node{&client.Conn{Link: n.conn.Link, Node: peer.Member{ID: m.ID, Address: m.Address}}})
@@ -182,7 +183,7 @@ func (t target) State(ctx context.Context, mv module.Version) (importer.State, e
 	switch {
 	case t.part.isPrivate(mv):
 		return s, err
-	case importer.IsRefused(err): // the mirror may take the go.mod, and Import gets its reason
+	case importer.IsRefused(err): // the mirror may still take the go.mod; Import reports the refusal
 		return importer.State{}, nil
 	case s.Private:
 		return s, fmt.Errorf("it is private in this mirror, and public in the bundle: %w", artifact.ErrPolicy)

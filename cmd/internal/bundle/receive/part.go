@@ -58,7 +58,7 @@ func newPart(r *run, file string, b *bundle.Bundle, names *bundle.Table) *part {
 	return p
 }
 
-// note adds a version to p.names, or without a version, a list.
+// note adds mv to p.names. An empty mv.Version stands for the module's list.
 func (p *part) note(mv module.Version) {
 	if _, seen := p.names.Get(mv.String()); seen {
 		return
@@ -79,7 +79,7 @@ func (p *part) note(mv module.Version) {
 	p.versions++
 }
 
-// noted yields the versions, and the lists, which have no version.
+// noted yields each name in p.names. A list has an empty Version.
 func (p *part) noted(yield func(module.Version) bool) {
 	for name := range p.names.Range(0, p.names.End()) {
 		path, version, _ := strings.Cut(name, "@")
@@ -114,7 +114,8 @@ func (p *part) importAll(ctx context.Context) error {
 			defer p.mu.Unlock()
 			p.Progress(done, p.versions)
 		}})
-	if p.report.add(report); err != nil || !p.signed {
+	p.report.add(report)
+	if err != nil || !p.signed {
 		return err
 	}
 	return p.importLists(ctx)
@@ -123,14 +124,15 @@ func (p *part) importAll(ctx context.Context) error {
 // reportUnsigned names the files that are left out without a key. Each private version is named later.
 func (p *part) reportUnsigned() {
 	var all []string
-	for _, c := range []struct {
-		n    int
-		noun string
-	}{{p.infos, ".info file"}, {p.lists, "version list"}, {len(p.feeds), "advisory feed"}} {
-		if c.n > 0 {
-			all = append(all, artifact.Count(c.n, c.noun))
+	add := func(n int, noun string) {
+		if n > 0 {
+			all = append(all, artifact.Count(n, noun))
 		}
 	}
+
+	add(p.infos, ".info file")
+	add(p.lists, "version list")
+	add(len(p.feeds), "advisory feed")
 	if p.bundle.Lists(bundle.Place{Role: bundle.Rules}) {
 		all = append(all, "the rules")
 	}

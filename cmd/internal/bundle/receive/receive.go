@@ -1,8 +1,8 @@
 // Package receive takes bundles into a running mirror, or checks them without one.
 //
 // The command reads the files, and sends each part to the internal port in this order: rules and
-// advisories, the head and tiles of each checksum database, versions, lists. The versions take the
-// way of package importer.
+// advisories, the head and tiles of each checksum database, versions, lists. Package importer sends
+// the versions.
 //
 // # Promises
 //
@@ -11,7 +11,7 @@
 //   - Infos, lists, private versions, rules and advisories are used only if the operator's key has
 //     signed the list of contents.
 //   - A version that is public in the bundle never becomes the content of a private module.
-//   - Every step can be repeated. An older bundle takes back no head, list or rule.
+//   - Every step can be repeated. An older bundle never replaces a newer head, list or rule.
 //   - Whatever is left out is a problem in the report.
 package receive
 
@@ -83,7 +83,9 @@ func Run(ctx context.Context, c Config) (Report, error) {
 	if c.Conn != nil {
 		r.to = &node{conn: c.Conn}
 	}
-	r.report.DryRun, r.report.Counts = c.Conn == nil, map[importer.Kind]int{}
+	r.report.DryRun = c.Conn == nil
+	r.report.Counts = map[importer.Kind]int{}
+
 	err := r.importAll(ctx)
 	r.report.Complete, r.report.Seconds = err == nil, time.Since(start).Seconds()
 	return r.report, err
@@ -146,9 +148,14 @@ func (r *run) importFile(ctx context.Context, file string) error {
 
 	names := bundle.NewTable(r.Work)
 	defer names.Close()
-	p, before := newPart(r, file, b, names), r.losses()
-	if err := cmp.Or(p.importAll(ctx), p.err()); err != nil || r.losses() > before {
+	p := newPart(r, file, b, names)
+	before := r.losses()
+	if err := cmp.Or(p.importAll(ctx), p.err()); err != nil {
 		return err
+	}
+
+	if r.losses() > before {
+		return nil // the audit records only complete parts
 	}
 	return r.to.record(ctx, id)
 }
@@ -168,7 +175,8 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 	seen := map[bundle.ID]bool{}
 	for _, h := range given {
 		for _, id := range []bundle.ID{h.Since, h.ID} {
-			if id == "" || seen[id] || id == h.Since && r.report.DryRun { // only a mirror knows earlier imports
+			cannotKnow := id == h.Since && r.report.DryRun // only a mirror knows earlier imports
+			if id == "" || seen[id] || cannotKnow {
 				continue
 			}
 			seen[id] = true
@@ -184,7 +192,7 @@ func (r *run) findGaps(given []header, have []bundle.Part) {
 	}
 }
 
-// missingParts returns the numbers of the parts of id that are not in have. If none is, known is false.
+// missingParts returns the numbers of the parts of id that have lacks. known is false if it lacks all.
 func missingParts(id bundle.ID, have []bundle.Part) (missing []string, known bool) {
 	has, count := map[int]bool{}, 0
 	for _, p := range have {

@@ -110,7 +110,7 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 	switch err = db.OfferTiles(r.Context(), offer.Head, tiles); {
 	case errors.Is(err, sumdb.ErrGap):
 		return tileAnswer{Gap: true}, nil
-	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil: // the command must not wait for that
+	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil: // a retry would not help
 		return nil, fmt.Errorf("%s: %w", strings.TrimSuffix(err.Error(), ": "+artifact.ErrUnavailable.Error()), artifact.ErrRefused)
 	}
 	return tileAnswer{}, err

@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// versions is a part as a [source.Source].
+// versions implements [source.Source] for a part.
 type versions struct{ *part }
 
 func (s versions) Describe() (string, int) { return "a bundle", s.versions }
