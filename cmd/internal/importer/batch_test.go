@@ -121,3 +121,30 @@ func TestWhenRequestsGoAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeBoundsBatchesInMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(nil, nil)
+		send := func(body io.Reader) error {
+			r := httptest.NewRequest(http.MethodPost, batchPath, body)
+			r.ContentLength = 1
+			_, err := s.ImportBatch(api.Request{Request: r})
+			return err
+		}
+
+		stalled, sender := io.Pipe()
+		for range maxBatches {
+			go func() { _ = send(stalled) }() // fails when the sender goes away
+		}
+		synctest.Wait()
+		if err := send(strings.NewReader("x")); !errors.Is(err, artifact.ErrUnavailable) {
+			t.Errorf("one batch too many: %v, want a temporary error", err)
+		}
+
+		sender.Close()
+		synctest.Wait()
+		if err := send(strings.NewReader("x")); !errors.Is(err, artifact.ErrBadRequest) {
+			t.Errorf("a malformed batch after the others have ended: %v, want a bad request", err)
+		}
+	})
+}
