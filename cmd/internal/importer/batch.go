@@ -110,7 +110,8 @@ func readBatch(r *http.Request, f func(q url.Values, rest *bytes.Buffer) error) 
 
 		line, errLine := rest.ReadString('\n')
 		q, err := url.ParseQuery(strings.TrimSuffix(line, "\n"))
-		if err = cmp.Or(errLine, err); err == nil {
+		err = cmp.Or(errLine, err)
+		if err == nil {
 			err = f(q, rest)
 		}
 		if err != nil {

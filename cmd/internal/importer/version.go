@@ -158,13 +158,15 @@ func (f *files) open(ctx context.Context, v source.Version) error {
 	}
 
 	if v.Mod {
-		if f.Mod, err = v.Read(ctx, artifact.Mod); err != nil && !artifact.IsAbsent(err) {
+		f.Mod, err = v.Read(ctx, artifact.Mod)
+		if err != nil && !artifact.IsAbsent(err) {
 			return err
 		}
 	}
 
 	if v.Zip {
-		if f.zip, err = v.OpenZip(ctx); err != nil && !artifact.IsAbsent(err) {
+		f.zip, err = v.OpenZip(ctx)
+		if err != nil && !artifact.IsAbsent(err) {
 			return err
 		}
 	}

@@ -181,7 +181,8 @@ func (s *Server) describeGoMod(ctx context.Context, man artifact.Manifest, a *an
 }
 
 func (s *Server) describeList(ctx context.Context, w want, a *answer) (err error) {
-	if a.List, err = s.readVersions(ctx, w, artifact.OpList); err == nil {
+	a.List, err = s.readVersions(ctx, w, artifact.OpList)
+	if err == nil {
 		a.Info, err = s.readVersions(ctx, w, artifact.OpLatest)
 	}
 	return err

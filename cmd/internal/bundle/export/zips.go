@@ -117,7 +117,8 @@ func (z *zipStream) enter() error {
 	if err != nil {
 		return brokeOff(err)
 	}
-	if reason = bytes.TrimSpace(reason); len(reason) > 0 {
+	reason = bytes.TrimSpace(reason)
+	if len(reason) > 0 {
 		err := fmt.Errorf("the mirror no longer serves it: %s", artifact.PlainText(string(reason)))
 		var a answer
 		_ = json.NewDecoder(z.in).Decode(&a) // older releases send only the reason

@@ -107,7 +107,8 @@ func (s *Server) Tiles(r api.Request) (any, error) {
 		tiles[t] = data
 	}
 
-	switch err = db.OfferTiles(r.Context(), offer.Head, tiles); {
+	err = db.OfferTiles(r.Context(), offer.Head, tiles)
+	switch {
 	case errors.Is(err, sumdb.ErrGap):
 		return tileAnswer{Gap: true}, nil
 	case errors.Is(err, artifact.ErrUnavailable) && db.Frozen(r.Context()) != nil: // a retry would not help
@@ -173,7 +174,8 @@ func (s *Server) Rules(r api.Request) (any, error) {
 		return nil, artifact.BadRequest("key: %v", err)
 	}
 
-	if err = s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key); errors.Is(err, sites.ErrOlder) {
+	err = s.Site.Adopt(r.Context(), offer.Signed, offer.Body, key)
+	if errors.Is(err, sites.ErrOlder) {
 		return ruleAnswer{Older: true}, nil
 	}
 	return ruleAnswer{}, err
