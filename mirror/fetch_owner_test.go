@@ -245,7 +245,7 @@ func TestListsOfAnotherCatalog(t *testing.T) {
 	n.want(helloPath+"list", 200, "v1.0.0\nv1.2.0\n")
 }
 
-// New refuses an incomplete cluster configuration. Without a catalog of changes, the keeper does
+// New refuses an incomplete cluster configuration. Without a catalog of changes, the syncer does
 // not run.
 func TestClusterConfig(t *testing.T) {
 	c := newCluster(t, 1)

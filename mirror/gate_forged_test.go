@@ -90,7 +90,7 @@ func (n *node) alarms() (sum float64) {
 
 // A verified zip is committed for another module. For that module it counts as missing and is
 // never served. For its real module it is served and repaired. This also holds after a restart,
-// with or without a keeper.
+// with or without a syncer.
 func TestForgedCommit(t *testing.T) {
 	c := newCluster(t, 3)
 	ref := c.fill(1)[0]

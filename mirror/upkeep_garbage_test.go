@@ -254,7 +254,7 @@ func TestCommitDuringPass(t *testing.T) {
 	}
 }
 
-// A named blob in the trash is restored by a client, the keeper, an ack or the next pass. If it is
+// A named blob in the trash is restored by a client, the syncer, an ack or the next pass. If it is
 // damaged, it is pulled from a peer.
 func TestTrashIsBroughtBack(t *testing.T) {
 	if testing.Short() {

@@ -30,13 +30,13 @@ func (c *cluster) fill(count int) (refs []artifact.Ref) {
 	return refs
 }
 
-// follow runs the keeper in the background. The returned function stops it, as if the process had
+// follow runs the syncer in the background. The returned function stops it, as if the process had
 // ended.
 func (n *node) follow() (stop func()) {
 	ctx, cancel := context.WithCancel(n.t.Context())
 	done := make(chan error, 1)
-	keeper := n.Syncer
-	go func() { done <- keeper.Run(ctx) }()
+	syncer := n.Syncer
+	go func() { done <- syncer.Run(ctx) }()
 	return func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -45,7 +45,7 @@ func (n *node) follow() (stop func()) {
 	}
 }
 
-// until waits for a condition on the keeper's progress.
+// until waits for a condition on the syncer's progress.
 func (n *node) until(ok func(upkeep.Progress) bool) {
 	n.t.Helper()
 	deadline := time.After(20 * time.Second)
@@ -243,7 +243,7 @@ func TestFollowCrash(t *testing.T) {
 	}
 }
 
-// A peer that sends wrong bytes is named, and does not delay the keeper.
+// A peer that sends wrong bytes is named, and does not delay the syncer.
 func TestFollowLies(t *testing.T) {
 	c := newCluster(t, 3)
 	c.set(func() { c.down[2] = true })
@@ -265,7 +265,7 @@ func TestFollowLies(t *testing.T) {
 	}
 }
 
-// A version that a peer publishes is in this node's lists as soon as the keeper has read the
+// A version that a peer publishes is in this node's lists as soon as the syncer has read the
 // change.
 func TestFollowLists(t *testing.T) {
 	c := newCluster(t, 2)

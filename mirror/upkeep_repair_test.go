@@ -72,7 +72,7 @@ func (n *node) scrubAll() upkeep.ScrubReport {
 	}
 }
 
-// scrubbing runs the keeper and its scrubber.
+// scrubbing runs the syncer and its scrubber.
 func (n *node) scrubbing() (stop func()) {
 	unfollow := n.follow()
 	ctx, cancel := context.WithCancel(n.t.Context())

@@ -186,7 +186,7 @@ func TestUnprovenAwaitsTheCatalog(t *testing.T) {
 	}
 }
 
-// The keeper runs during the check, and reports the missing blobs.
+// The syncer runs during the check, and reports the missing blobs.
 func TestFollowBesideUnproven(t *testing.T) {
 	looked := make(chan struct{})
 	c, _, _ := newBulkCluster(t, 3, func(cf *setup) {

@@ -10,7 +10,7 @@
 // waits.
 //
 //   - Every byte has passed this node's gate, whatever its source.
-//   - A quorum of the voters has a blob before its manifest is committed. The keeper then pulls it
+//   - A quorum of the voters has a blob before its manifest is committed. The syncer then pulls it
 //     to all other nodes; a client's request does so at once.
 //   - A published artifact is never "not found". If its bytes are lost, that is an outage.
 //   - Without a quorum, new artifacts are unavailable, or pending with [Config.PassThrough].
@@ -127,7 +127,7 @@ type Fetcher struct {
 	inspections  task.Semaphore // limits the checks of blobs that seem damaged
 }
 
-// New returns a Fetcher with its gate, keeper and garbage collector. It starts nothing.
+// New returns a Fetcher with its gate, syncer and garbage collector. It starts nothing.
 func New(c Config) (_ *Fetcher, err error) {
 	f := &Fetcher{
 		config:       c,
@@ -174,7 +174,7 @@ func New(c Config) (_ *Fetcher, err error) {
 	return f, nil
 }
 
-// gateConfig configures the gate. It calls the keeper through closures, because the keeper needs
+// gateConfig configures the gate. It calls the syncer through closures, because the syncer needs
 // the gate and is made after it.
 func (f *Fetcher) gateConfig() gate.Config {
 	c := &f.config

@@ -93,7 +93,7 @@ func (f *Fetcher) OpenZip(ctx context.Context, man artifact.Manifest) (*os.File,
 	return a.File, err
 }
 
-// refill gets a blob for the keeper. It asks the upstream only if every peer says that it lacks
+// refill gets a blob for the syncer. It asks the upstream only if every peer says that it lacks
 // the blob, or if this node has lost it. So nodes that are merely behind do not all ask the
 // upstream.
 func (f *Fetcher) refill(ctx context.Context, man artifact.Manifest, k artifact.Kind, lost bool) error {
@@ -119,7 +119,7 @@ func (f *Fetcher) damageJob(d artifact.Digest) flight.Job {
 	return f.config.Flights.Job("damaged "+d.String(), f.config.Flights.ZipBudget, f.inspections)
 }
 
-// setAside asks the keeper to check an unreadable blob and move it away, and waits for that. If the
+// setAside asks the syncer to check an unreadable blob and move it away, and waits for that. If the
 // blob cannot be moved, the right bytes replace it in place.
 func (f *Fetcher) setAside(ctx context.Context, man artifact.Manifest, k artifact.Kind, why error) {
 	_, _, _ = flight.Do(ctx, f.damageJob(man.Ref(k).Digest), func(ctx context.Context) (any, error) {
@@ -127,7 +127,7 @@ func (f *Fetcher) setAside(ctx context.Context, man artifact.Manifest, k artifac
 	})
 }
 
-// reportDamage asks the keeper to check and repair a blob. It does not wait.
+// reportDamage asks the syncer to check and repair a blob. It does not wait.
 func (f *Fetcher) reportDamage(d artifact.Digest, by upkeep.Finder, why error) {
 	flight.Start(f.damageJob(d), func(ctx context.Context) (any, error) { return f.Keeper.Condemn(ctx, d, by, why) })
 }
@@ -138,7 +138,7 @@ func (f *Fetcher) ReportShortRead(d artifact.Digest) {
 	f.reportDamage(d, upkeep.ByRead, fmt.Errorf("an answer was cut short: %w", artifact.ErrDamaged))
 }
 
-// reportForged tells the keeper about a forged blob, so that this node does not count its change as
+// reportForged tells the syncer about a forged blob, so that this node does not count its change as
 // stored. It does not wait.
 func (f *Fetcher) reportForged(man artifact.Manifest, k artifact.Kind) {
 	job := f.config.Flights.Job("forged "+flight.Key(k, man.Module), f.config.Flights.FetchBudget, f.inspections)

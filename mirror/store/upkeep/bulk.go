@@ -31,7 +31,7 @@ func minBulk() int { return int(fault.Limit("bulk-least", 16)) }
 
 func (p *puller) startBulk(ctx context.Context) {
 	now := time.Now()
-	if p.keeper.config.PullZips == nil || now.Before(p.bulkAt) {
+	if p.syncer.config.PullZips == nil || now.Before(p.bulkAt) {
 		return
 	}
 
@@ -137,7 +137,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 			continue
 		}
 
-		man, err := p.keeper.config.Manifest(ctx, b.module)
+		man, err := p.syncer.config.Manifest(ctx, b.module)
 		switch {
 		case err != nil:
 			errs[i] = artifact.NotAbsent(err)
@@ -153,7 +153,7 @@ func (p *puller) pullBulk(ctx context.Context, batch []*missing) (errs []error) 
 	}
 
 	if len(mans) > 0 {
-		for n, err := range p.keeper.config.PullZips(ctx, mans) {
+		for n, err := range p.syncer.config.PullZips(ctx, mans) {
 			errs[indexes[n]] = err
 		}
 	}

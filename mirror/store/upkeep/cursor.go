@@ -38,29 +38,29 @@ func OriginOf(s *store.Store) string {
 // load reads follow.json. If it is not valid for this node and configuration, the puller starts at 0.
 func (p *puller) load() {
 	var c cursor
-	err := p.keeper.config.Store.ReadJSON(cursorFile, maxCursor, &c)
+	err := p.syncer.config.Store.ReadJSON(cursorFile, maxCursor, &c)
 	if err == nil && c.Format > 1 {
 		err = fmt.Errorf("it has format %d, and this version knows format 1", c.Format)
 	}
 	if err == nil && c.Next < 0 {
 		err = fmt.Errorf("next is %d", c.Next)
 	}
-	if err == nil && c.Node != p.keeper.config.Node {
+	if err == nil && c.Node != p.syncer.config.Node {
 		err = fmt.Errorf("it belongs to node %q", artifact.Truncate(c.Node, 100))
 	}
 	if err != nil {
 		c.Next = 0
-		c.Doubt = c.Doubt || c.Node != "" && c.Node != p.keeper.config.Node
+		c.Doubt = c.Doubt || c.Node != "" && c.Node != p.syncer.config.Node
 		if !errors.Is(err, fs.ErrNotExist) {
-			p.keeper.log.Warn("cannot use the cursor of the blob follower; checking all blobs again",
+			p.syncer.log.Warn("cannot use the cursor of the blob puller; checking all blobs again",
 				"file", cursorFile, "err", err)
 		}
 	}
 
-	if c.Databases != p.keeper.config.Databases {
+	if c.Databases != p.syncer.config.Databases {
 		c.Next = 0
 	}
-	moved := c.Origin != p.keeper.config.Origin
+	moved := c.Origin != p.syncer.config.Origin
 	if moved && c.Origin != "" {
 		c.Next = 0
 	}
@@ -83,14 +83,14 @@ func (p *puller) save(now bool) {
 	p.saveAt = time.Now().Add(saveCursor)
 
 	w := p.watermark()
-	b, err := json.Marshal(cursor{Next: w, Node: p.keeper.config.Node, Doubt: p.rehash, Databases: p.keeper.config.Databases,
-		Origin: p.keeper.config.Origin})
+	b, err := json.Marshal(cursor{Next: w, Node: p.syncer.config.Node, Doubt: p.rehash, Databases: p.syncer.config.Databases,
+		Origin: p.syncer.config.Origin})
 	if err == nil {
 		fault.Point(fault.CursorSave)
-		err = p.keeper.config.Store.WriteFile(cursorFile, b)
+		err = p.syncer.config.Store.WriteFile(cursorFile, b)
 	}
 	if err != nil {
-		p.keeper.log.Warn("cannot save the cursor of the blob follower", "err", err)
+		p.syncer.log.Warn("cannot save the cursor of the blob puller", "err", err)
 		return
 	}
 

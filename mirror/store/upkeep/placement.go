@@ -46,16 +46,16 @@ const placeRetry = time.Second
 // place reads the placement, and goes back to the changes whose zips are wanted again. It reports
 // whether the scan may go on.
 func (p *puller) place(ctx context.Context) bool {
-	if p.keeper.config.Placement == nil {
+	if p.syncer.config.Placement == nil {
 		return true
 	}
 
-	now, err := p.keeper.config.Placement(ctx)
+	now, err := p.syncer.config.Placement(ctx)
 	if err == nil {
 		err = p.moveTo(ctx, now)
 	}
 	if err != nil {
-		p.keeper.log.Debug("the blob follower does not know yet which zips this node needs", "err", err)
+		p.syncer.log.Debug("the blob puller does not know yet which zips this node needs", "err", err)
 		p.scanAt = time.Now().Add(placeRetry)
 	}
 	return err == nil
@@ -77,7 +77,7 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 		if seq >= p.next || p.checked.Wants(seq, artifact.Zip) {
 			continue
 		}
-		for c, err := range p.keeper.config.Catalog.Changes(ctx, seq) {
+		for c, err := range p.syncer.config.Catalog.Changes(ctx, seq) {
 			if err == nil && c.Seq == seq { // otherwise a later change has superseded it
 				err = p.queueMissing(ctx, c)
 			}
@@ -96,5 +96,5 @@ func (p *puller) moveTo(ctx context.Context, now Placement) error {
 // needs reports whether the puller must still get b. It repairs a damaged zip in any case, because
 // the zip was in use.
 func (p *puller) needs(b *missing, lost bool) bool {
-	return lost || p.keeper.Placement().Wants(b.seq, b.kind)
+	return lost || p.syncer.Placement().Wants(b.seq, b.kind)
 }

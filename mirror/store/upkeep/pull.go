@@ -42,7 +42,7 @@ const Pulls = 4
 
 // puller pulls missing blobs, and keeps the cursor in follow.json. See the package doc.
 type puller struct {
-	keeper *Syncer
+	syncer *Syncer
 
 	next    int64     // the seq of the first unread change
 	rehash  bool      // hash each stored blob, because another node wrote it; only load sets this
@@ -77,7 +77,7 @@ type pulled struct {
 func (p *puller) seen() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.keeper.config.Placement != nil && !p.isPlaced {
+	if p.syncer.config.Placement != nil && !p.isPlaced {
 		return 0
 	}
 	return p.progress.Looked
@@ -145,7 +145,7 @@ func (p *puller) countMissing(d artifact.Digest, more int) {
 // run is the loop. It owns all fields that mu does not guard.
 func (p *puller) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		wake := p.keeper.config.Catalog.Wake()
+		wake := p.syncer.config.Catalog.Wake()
 		p.scan(ctx)
 		p.start(ctx)
 		p.report()
@@ -177,7 +177,7 @@ func (p *puller) scan(ctx context.Context) {
 		return
 	}
 
-	for c, err := range p.keeper.config.Catalog.Changes(ctx, p.next) {
+	for c, err := range p.syncer.config.Catalog.Changes(ctx, p.next) {
 		if err == nil && c.Seq < p.next {
 			err = fmt.Errorf("change %d instead of %d: %w", c.Seq, p.next, artifact.ErrDamaged)
 		}
@@ -186,7 +186,7 @@ func (p *puller) scan(ctx context.Context) {
 		}
 		if err != nil {
 			if ctx.Err() == nil {
-				p.keeper.log.Warn("the blob follower cannot go on for now", "seq", p.next, "err", err)
+				p.syncer.log.Warn("cannot copy missing blobs for now", "seq", p.next, "err", err)
 				p.scanAt = time.Now().Add(rescan)
 			}
 			return
@@ -203,7 +203,7 @@ func (p *puller) scan(ctx context.Context) {
 func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 	for k, ref := range blobsOf(c.Manifest) {
 		queued := slices.ContainsFunc(p.queue.of[ref], func(b *missing) bool { return b.seq == c.Seq && b.kind == k })
-		if queued || !p.keeper.Placement().Wants(c.Seq, k) {
+		if queued || !p.syncer.Placement().Wants(c.Seq, k) {
 			continue
 		}
 
@@ -212,7 +212,7 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 		case err == nil:
 		case errors.Is(err, fs.ErrNotExist) || errors.Is(err, artifact.ErrDamaged):
 			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(),
-				lost: p.keeper.losses.has(ref.Digest)}
+				lost: p.syncer.losses.has(ref.Digest)}
 			p.add(b)
 		case gate.IsForged(err):
 			b := &missing{seq: c.Seq, module: c.Manifest.Module, kind: k, ref: ref, since: time.Now(), forged: true}
@@ -223,7 +223,7 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 		}
 	}
 
-	p.keeper.config.Read(ctx, c.Manifest.Module)
+	p.syncer.config.Read(ctx, c.Manifest.Module)
 	return nil
 }
 
@@ -231,14 +231,14 @@ func (p *puller) queueMissing(ctx context.Context, c artifact.Change) error {
 func (p *puller) checkStored(ctx context.Context, man artifact.Manifest, k artifact.Kind) error {
 	var err error
 	if p.rehash {
-		err = p.keeper.config.Store.DurableIntact(ctx, man.Ref(k))
+		err = p.syncer.config.Store.DurableIntact(ctx, man.Ref(k))
 	} else {
-		err = p.keeper.config.Store.Durable(man.Ref(k))
+		err = p.syncer.config.Store.Durable(man.Ref(k))
 	}
 	if err != nil {
 		return err
 	}
-	return p.keeper.config.Gate.Genuine(ctx, man, k)
+	return p.syncer.config.Gate.Genuine(ctx, man, k)
 }
 
 // start starts the pulls that are due, up to [Pulls] at a time.
@@ -278,7 +278,7 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 	if !p.needs(b, lost) {
 		return errNotNeeded
 	}
-	man, err := p.keeper.config.Manifest(ctx, b.module)
+	man, err := p.syncer.config.Manifest(ctx, b.module)
 	if err != nil {
 		return err
 	}
@@ -286,20 +286,20 @@ func (p *puller) pull(ctx context.Context, b *missing, lost bool) (err error) {
 		return nil // the zip was dropped meanwhile
 	}
 
-	if p.keeper.config.Store.DurableIntact(ctx, b.ref) == nil { // a client's request has stored it meanwhile
-		if err := p.keeper.config.Gate.Genuine(ctx, man, b.kind); err != nil {
+	if p.syncer.config.Store.DurableIntact(ctx, b.ref) == nil { // a client's request has stored it meanwhile
+		if err := p.syncer.config.Gate.Genuine(ctx, man, b.kind); err != nil {
 			return err
 		}
-		if lost && p.keeper.losses.has(b.ref.Digest) {
+		if lost && p.syncer.losses.has(b.ref.Digest) {
 			return errStoredAgain
 		}
 		return nil
 	}
 
-	if err := p.keeper.config.Pull(ctx, man, b.kind, lost); err != nil {
+	if err := p.syncer.config.Pull(ctx, man, b.kind, lost); err != nil {
 		return err
 	}
-	return p.keeper.config.Gate.Genuine(ctx, man, b.kind) // it may have been fetched for another version
+	return p.syncer.config.Gate.Genuine(ctx, man, b.kind) // it may have been fetched for another version
 }
 
 // errNotNeeded means that the placement has changed since a blob was queued.
@@ -332,7 +332,7 @@ func (p *puller) finishOne(b *missing, err error, bulk bool) {
 			p.countMissing(b.ref.Digest, -1)
 		}
 		if !errors.Is(err, errNotNeeded) {
-			p.keeper.Stored(b.ref.Digest, false) // no effect if Stored was called for it already
+			p.syncer.Stored(b.ref.Digest, false) // no effect if Stored was called for it already
 		}
 	case gate.IsForged(err):
 		if !b.forged {
@@ -365,7 +365,7 @@ func (p *puller) failed(b *missing, err error) {
 	}
 	b.wait = min(max(2*b.wait, firstPullWait), longest)
 	b.at = time.Now().Add(b.wait/2 + rand.N(b.wait/2+1))
-	tries := p.keeper.losses.tried(b.ref.Digest, b.at, err)
+	tries := p.syncer.losses.tried(b.ref.Digest, b.at, err)
 
 	// Log the first failure, and those after which the wait has reached its maximum.
 	isFirst := before == 0
@@ -375,13 +375,13 @@ func (p *puller) failed(b *missing, err error) {
 	}
 
 	switch {
-	case !isFirst && !isLasting || !p.keeper.losses.pullLog.Allow():
+	case !isFirst && !isLasting || !p.syncer.losses.pullLog.Allow():
 	case tries > 0:
-		p.keeper.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
+		p.syncer.log.Error("a damaged blob is not repaired: neither another node nor the upstream gives the right bytes; it is tried again",
 			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
 			"tries", tries, "retry", b.wait, "err", err)
 	default:
-		p.keeper.log.Info("a blob is missing here and could not be pulled",
+		p.syncer.log.Info("a blob is missing here and could not be pulled",
 			"module", b.module.Path, "version", b.module.Version, "kind", b.kind, "digest", b.ref.Digest,
 			"retry", b.wait, "err", err)
 	}
@@ -423,5 +423,5 @@ func (p *puller) report() {
 	p.mu.Lock()
 	p.progress = now
 	p.mu.Unlock()
-	p.keeper.config.Step("follow")
+	p.syncer.config.Step("follow")
 }

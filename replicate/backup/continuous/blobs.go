@@ -30,7 +30,7 @@ const (
 	lastBlobRetry  = 10 * time.Minute
 )
 
-// errNoLocalCopy means that a blob is neither in the bucket nor intact on this node. The node's keeper
+// errNoLocalCopy means that a blob is neither in the bucket nor intact on this node. The node's syncer
 // pulls it, if any source has it.
 var errNoLocalCopy = errors.New("the leader has no intact copy")
 

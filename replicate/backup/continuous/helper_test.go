@@ -130,7 +130,7 @@ func (s *site) store(v version) {
 	s.writeFile(v.object(), v.data())
 }
 
-// repair does the work of a node's keeper.
+// repair does the work of a node's syncer.
 func (s *site) repair(_ context.Context, m artifact.Manifest, _ artifact.Kind, _ error) {
 	s.store(version{m.Module, m.Zip})
 }

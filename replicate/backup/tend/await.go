@@ -26,7 +26,7 @@ type Erasure struct {
 	Objects  []string  `json:"objects"`           // names of the zip in blobs/
 }
 
-// erasureWait is how long [Tender.AwaitErasure] takes at most.
+// erasureWait is how long [Maintainer.AwaitErasure] takes at most.
 const erasureWait = 15 * time.Second
 
 // AwaitErasure waits until the leader has erased the zips of removed versions. It only reads, and

@@ -30,7 +30,7 @@ func TestRemovedZipGoesThroughTheTrash(t *testing.T) {
 			s.bucket.Set(name, []byte("unknown"))
 		}
 		s.remove(gone)
-		e, err := s.tender.AwaitErasure(s.Context(), []module.Version{gone.module})
+		e, err := s.maintainer.AwaitErasure(s.Context(), []module.Version{gone.module})
 		s.want(gone, "trash")
 		if err != nil || !e.Erased || !slices.Equal(e.Trash, []string{gone.trash}) || e.Versions != 0 ||
 			time.Until(e.Until).Round(time.Minute) != trashKeep {
@@ -40,7 +40,7 @@ func TestRemovedZipGoesThroughTheTrash(t *testing.T) {
 		s.restart()
 		pass(soon)
 		s.want(gone, "trash")
-		s.tender.AskScrub(true)
+		s.maintainer.AskScrub(true)
 		pass(sweepEvery + time.Minute)
 		s.want(gone, "")
 		s.want(stays, "blobs")
@@ -49,7 +49,7 @@ func TestRemovedZipGoesThroughTheTrash(t *testing.T) {
 				s.Errorf("the unknown object %s was deleted", name)
 			}
 		}
-		if e, err := s.tender.AwaitErasure(s.Context(), []module.Version{stays.module}); e != nil || err != nil {
+		if e, err := s.maintainer.AwaitErasure(s.Context(), []module.Version{stays.module}); e != nil || err != nil {
 			s.Errorf("AwaitErasure of a version without a drop = %+v, %v", e, err)
 		}
 	})
@@ -82,11 +82,11 @@ func TestErasureNamesObjectVersions(t *testing.T) {
 		s := openSite(t, &buckettest.Memory{Versioned: true}, t.TempDir())
 		z := s.publish("m")
 		s.remove(z)
-		if e, err := s.tender.AwaitErasure(s.Context(), []module.Version{z.module}); err != nil || e.Versions != 1 {
+		if e, err := s.maintainer.AwaitErasure(s.Context(), []module.Version{z.module}); err != nil || e.Versions != 1 {
 			s.Errorf("AwaitErasure = %+v, %v; want one version", e, err)
 		}
 		s.bucket.Fail(buckettest.ErrDenied, buckettest.Versions)
-		if e, err := s.tender.AwaitErasure(s.Context(), []module.Version{z.module}); err == nil || !e.Erased {
+		if e, err := s.maintainer.AwaitErasure(s.Context(), []module.Version{z.module}); err == nil || !e.Erased {
 			s.Errorf("AwaitErasure without the permission = %+v, %v; want an error", e, err)
 		}
 	})
@@ -111,7 +111,7 @@ func TestErasureOutlastsFaults(t *testing.T) {
 					z := s.publish("m")
 					c.fault(s, z)
 					s.remove(z)
-					if e, err := s.tender.AwaitErasure(s.Context(), []module.Version{z.module}); err == nil || e.Erased {
+					if e, err := s.maintainer.AwaitErasure(s.Context(), []module.Version{z.module}); err == nil || e.Erased {
 						s.Errorf("AwaitErasure = %+v, %v; want an error", e, err)
 					}
 					pass(time.Minute)
@@ -212,7 +212,7 @@ func TestUploadEndsAfterRemoval(t *testing.T) {
 		s.want(z, "trash")
 
 		s.bucket.Set(z.blob, []byte(z.data)) // by a former leader, much later
-		s.tender.AskScrub(true)
+		s.maintainer.AskScrub(true)
 		pass(soon)
 		s.want(z, "trash")
 	})
@@ -248,7 +248,7 @@ func TestRestoreToEarlierMoment(t *testing.T) {
 		s := old.restore(moment)
 		pass(time.Minute)
 		s.want(removed, "blobs trash")
-		s.tender.AskScrub(true)
+		s.maintainer.AskScrub(true)
 		pass(trashKeep + sweepEvery)
 		s.want(removed, "blobs")
 		s.want(later, "blobs")
@@ -277,7 +277,7 @@ func TestReplacedClusterDeletesNothing(t *testing.T) {
 			return nil
 		})
 		old.remove(z)
-		old.tender.AskScrub(true)
+		old.maintainer.AskScrub(true)
 		pass(10 * time.Minute)
 		old.want(z, "blobs")
 		old.want(during, "blobs trash")

@@ -23,9 +23,9 @@ func (s *site) publishMany(n int) (all []zip) {
 
 // scrubNow returns the status at the end of a scrub on request.
 func (s *site) scrubNow() *Status {
-	s.tender.AskScrub(true)
+	s.maintainer.AskScrub(true)
 	pass(soon)
-	return s.tender.Status(s.Context())
+	return s.maintainer.Status(s.Context())
 }
 
 func TestScrubRepairs(t *testing.T) {
@@ -48,8 +48,8 @@ func TestScrubRepairs(t *testing.T) {
 // Nodes drop only confirmed zips.
 func TestBadObjectIsUnconfirmedUntilRepaired(t *testing.T) {
 	for name, find := range map[string]func(*site, zip){
-		"by a scrub":  func(s *site, _ zip) { s.tender.AskScrub(true) },
-		"by a reader": func(s *site, z zip) { s.tender.Report(z.module) },
+		"by a scrub":  func(s *site, _ zip) { s.maintainer.AskScrub(true) },
+		"by a reader": func(s *site, z zip) { s.maintainer.Report(z.module) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(s *site) {
@@ -58,7 +58,7 @@ func TestBadObjectIsUnconfirmedUntilRepaired(t *testing.T) {
 				s.on(buckettest.Put, z.blob, always(buckettest.ErrDenied))
 				find(s, z)
 				pass(time.Minute)
-				if st := s.tender.Status(s.Context()); s.confirmed(z) || !s.confirmed(other) || st.Unrepaired != 1 {
+				if st := s.maintainer.Status(s.Context()); s.confirmed(z) || !s.confirmed(other) || st.Unrepaired != 1 {
 					s.Errorf("progress = %+v, status = %+v", s.progress(), st)
 				}
 				s.bucket.SetFault(nil)
@@ -99,13 +99,13 @@ func TestScrubInParts(t *testing.T) {
 			for _, z := range all[part%2*6:][:6] {
 				s.bucket.Set(z.blob, nil)
 			}
-			s.tender.update(func(st *Status) { *st = Status{} })
-			scrub := &scrub{Maintainer: s.tender, part: part, seed: maphash.MakeSeed()}
+			s.maintainer.update(func(st *Status) { *st = Status{} })
+			scrub := &scrub{Maintainer: s.maintainer, part: part, seed: maphash.MakeSeed()}
 			s.bucket.Fail(buckettest.ErrDown, buckettest.Put) // no repair during the comparison
 			for more := true; more; more = scrub.state.Listed != "" {
 				s.must(scrub.comparePart(s.Context()))
 			}
-			if st := s.tender.Status(s.Context()); st.Listed != 6 || st.Found != 6 {
+			if st := s.maintainer.Status(s.Context()); st.Listed != 6 || st.Found != 6 {
 				s.Fatalf("parts of %d names: %+v", part, st)
 			}
 			s.bucket.SetFault(nil)
@@ -222,13 +222,13 @@ func TestSampleRotates(t *testing.T) {
 			s.bucket.Set(z.blob, []byte(strings.ToUpper(z.data)))
 		}
 		for round, want := range []string{"++---", "++++-", "+++++"} {
-			s.must((&scrub{Maintainer: s.tender, part: namesInPart, sample: 2}).run(s.Context()))
+			s.must((&scrub{Maintainer: s.maintainer, part: namesInPart, sample: 2}).run(s.Context()))
 			pass(soon)
 			got := ""
 			for _, z := range all {
 				got += map[bool]string{true: "+", false: "-"}[string(s.bucket.Bytes(z.blob)) == z.data]
 			}
-			if st := s.tender.Status(s.Context()); got != want || st.Read != 2 {
+			if st := s.maintainer.Status(s.Context()); got != want || st.Read != 2 {
 				s.Errorf("after scrub %d, %d blobs were read, and the repaired ones are %s, want %s", round+1, st.Read, got, want)
 			}
 		}

@@ -30,16 +30,16 @@ const (
 	trashKeep = 90 * time.Minute
 )
 
-// A site is a cluster of one node, with its continuous backup and its Tender.
+// A site is a cluster of one node, with its continuous backup and its Maintainer.
 type site struct {
 	*testing.T
-	bucket  *buckettest.Memory
-	replica *replicate.Node
-	blobs   *store.Store
-	every   time.Duration
-	writer  *continuous.Writer
-	tender  *Maintainer
-	stop    func()
+	bucket     *buckettest.Memory
+	replica    *replicate.Node
+	blobs      *store.Store
+	every      time.Duration
+	writer     *continuous.Writer
+	maintainer *Maintainer
+	stop       func()
 }
 
 // run runs a test in simulated time, with a new cluster that owns its bucket.
@@ -80,13 +80,13 @@ func (s *site) restart() {
 	cluster := continuous.Cluster{Replica: s.replica, Sync: current}
 	writer := continuous.NewWriter(continuous.Config{Cluster: cluster, Bucket: s.bucket, Keep: 24 * time.Hour,
 		Blobs: s.blobs, CheckSpace: func(int64) error { return nil }, Log: log})
-	tender := New(Config{Cluster: cluster, Settle: current, Bucket: s.bucket, TempDir: s.TempDir(), ScrubEvery: s.every,
+	maintainer := New(Config{Cluster: cluster, Settle: current, Bucket: s.bucket, TempDir: s.TempDir(), ScrubEvery: s.every,
 		TrashKeep: trashKeep, Log: log})
 	ctx, cancel := context.WithCancel(context.Background())
 	var g sync.WaitGroup
 	g.Go(func() { writer.Run(ctx) })
-	g.Go(func() { tender.Run(ctx) })
-	s.writer, s.tender, s.stop = writer, tender, func() { cancel(); g.Wait() }
+	g.Go(func() { maintainer.Run(ctx) })
+	s.writer, s.maintainer, s.stop = writer, maintainer, func() { cancel(); g.Wait() }
 }
 
 // restore founds a cluster from the bucket, as it was at a moment. The old cluster is not stopped.
@@ -180,7 +180,7 @@ func (s *site) confirmed(z zip) bool {
 }
 
 func (s *site) problems() (all string) {
-	s.tender.Problems(func(_, format string, args ...any) { all += fmt.Sprintf(format, args...) })
+	s.maintainer.Problems(func(_, format string, args ...any) { all += fmt.Sprintf(format, args...) })
 	return all
 }
 

@@ -50,7 +50,7 @@ import (
 	"modmirror/replicate/backup/continuous"
 )
 
-// Config configures a [Tender]. All fields but Metrics are required.
+// Config configures a [Maintainer]. All fields but Metrics are required.
 type Config struct {
 	continuous.Cluster
 	// Settle waits until the catalog has all commits. It fails if the catalog cannot be trusted.
@@ -83,7 +83,7 @@ const (
 	maxReports   = 1024 // further reports are dropped; the next scrub or reader finds those losses again
 )
 
-// New returns a Tender. It makes no request.
+// New returns a Maintainer. It makes no request.
 func New(c Config) *Maintainer {
 	t := &Maintainer{config: c, reports: make(chan module.Version, maxReports)}
 	t.metrics = newMetrics(c.Metrics)

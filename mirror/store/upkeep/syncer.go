@@ -60,7 +60,7 @@ type Syncer struct {
 // NewSyncer returns a Keeper. It starts nothing.
 func NewSyncer(c SyncerConfig) (*Syncer, error) {
 	kp := &Syncer{config: c, log: c.Log, losses: newLosses(), unproven: &Unproven{c}}
-	kp.puller.keeper = kp
+	kp.puller.syncer = kp
 	kp.puller.found = make(chan *missing)
 
 	s := c.Scrub
