@@ -23,7 +23,8 @@ import (
 // withdraws a rule, the site undoes it only if it has this mark.
 const byCentre = guard.ByCentre
 
-// adoption is a set of rules with its statement. It never changes.
+// adoption is a set of rules received from a centre, with the statement that signs it. It is
+// immutable.
 type adoption struct {
 	signedStatement
 	body  []byte
@@ -39,9 +40,11 @@ type signedStatement struct {
 // maxSkew is the largest plausible error of a centre's clock.
 const maxSkew = 24 * time.Hour
 
-// isOlder reports whether i must not replace o. An attacker with a stolen key can sign any index and
-// time, which must not lock out the rules that the next key signs. So statements of different keys
-// are compared by time only, and a time beyond maxSkew counts as older than a plausible one.
+// isOlder reports whether the receiver is older than o, and so must not replace it.
+//
+// An attacker with a stolen key can sign any index and time. That must not block the rules signed
+// with the replacement key. Statements signed with different keys are therefore compared by time
+// only, and one dated more than maxSkew in the future counts as older than a plausible one.
 func (i signedStatement) isOlder(o signedStatement) bool {
 	if rules.KeyID(i.signed) == rules.KeyID(o.signed) {
 		return i.Before(o.Statement)
@@ -54,7 +57,7 @@ func (i signedStatement) isOlder(o signedStatement) bool {
 	return i.Issued.Before(o.Issued)
 }
 
-// hasSignerOf reports whether both come from the same cluster and key.
+// hasSignerOf reports whether both statements were signed by the same cluster with the same key.
 func (i signedStatement) hasSignerOf(o signedStatement) bool {
 	return i.Cluster == o.Cluster && rules.KeyID(i.signed) == rules.KeyID(o.signed)
 }
@@ -70,7 +73,8 @@ func (s *Site) newAdoption(st rules.Statement, signed, body []byte) (*adoption, 
 	return &adoption{signedStatement{st, bytes.Clone(signed)}, bytes.Clone(body), &r}, err
 }
 
-// row returns a as the catalog stores it. The body is compressed to fit into one entry of the log.
+// row converts the adoption to a catalog row. The body is compressed to fit into one Raft log
+// entry.
 func (a *adoption) row() (catalog.Adopted, error) {
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
@@ -85,8 +89,9 @@ type storedRules struct {
 	id [32]byte
 }
 
-// load reads the rules in the catalog, and puts them in force if they are newer. Their signature was
-// checked before the commit, with a key that may be replaced by now.
+// load reads the rules from the catalog, and enforces them if they are newer than those in memory.
+// It does not verify their signature: that was done before they were committed, and the key may
+// have been replaced since.
 func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	row, err := s.config.Replica.Sites.Adopted(ctx)
 	if err != nil || row.Statement == nil {
@@ -115,8 +120,9 @@ func (s *Site) load(ctx context.Context) (stored storedRules, err error) {
 	return stored, nil
 }
 
-// removals returns the versions that a site must remove. These include the disowned ones, because
-// a site may have stored them as private versions while they were adopted.
+// removals returns the versions that a site must remove. These include public versions that the
+// centre's operator has disowned. If the operator had adopted one earlier, the site may have stored
+// it as a private version.
 func (a *adoption) removals() map[module.Version]artifact.Removal {
 	all := map[module.Version]artifact.Removal{}
 	add := func(m module.Version, at time.Time, reason string) {
@@ -135,8 +141,9 @@ func (a *adoption) removals() map[module.Version]artifact.Removal {
 	return all
 }
 
-// nextPolicy returns the command that replaces the stored policy. ok is false if that one stays.
-// A site that gets its rules from bundles keeps its own policy while the centre has none.
+// nextPolicy returns the command that replaces the stored policy with the centre's. If no change is
+// needed, ok is false. A site that gets its rules from bundles keeps its own policy as long as the
+// centre has none.
 func (s *Site) nextPolicy(a *adoption, stored artifact.Policy) (c catalog.PolicyCommand, ok bool, err error) {
 	want := a.rules.Policy
 	if want.Version == 0 {

@@ -1,16 +1,17 @@
-// Package sites carries the rules of one cluster to others. Every node has both ends:
+// Package sites distributes one cluster's rules (its policy, removals, blocks and so on) to other
+// clusters. Every node can act in both roles:
 //
 //	Centre  collects the cluster's rules, filters them for a reader, and signs them
 //	Site    adopts signed rules, as an edge or the importer of a bundle
 //
-// Package rules has the signed form. This package moves no bytes between the two ends.
+// Package rules defines the signed format. Transport between the two roles is left to the caller.
 //
 // Promises:
 //
-//   - The rules for a reader name no private module that it may not read, and no URL of a feed.
+//   - The rules for a reader never reveal a feed's URL, or a private module that it may not read.
 //   - A node that knows of newer rules on another node signs nothing.
 //   - Older rules never replace newer ones.
-//   - A site enforces its rules from the moment it has them, also if it cannot commit.
+//   - A site enforces rules as soon as it receives them, even if it cannot commit them.
 //   - Removals that an operator has made at the site stay.
 package sites
 
@@ -47,9 +48,9 @@ type CentreConfig struct {
 
 // Host is the node on which a [Centre] runs.
 type Host interface {
-	// Sync waits until this node has applied all that is committed.
+	// Sync waits until this node has applied all committed log entries.
 	Sync(context.Context) error
-	// CheckCurrent returns an error if this node knows that it lacks a change of the rules.
+	// CheckCurrent returns an error if this node knows that its rules are out of date.
 	CheckCurrent(context.Context) error
 	// IsPrivate reports whether a module is private, even if no entry matches it any more.
 	IsPrivate(modulePath string) bool
@@ -57,7 +58,7 @@ type Host interface {
 	AliasOf(context.Context, module.Version) string
 }
 
-// Centre signs for a cluster. Its methods can be called concurrently.
+// Centre collects and signs a cluster's rules for other sites. It is safe for concurrent use.
 type Centre struct {
 	config CentreConfig
 
@@ -68,8 +69,8 @@ type Centre struct {
 // NewCentre returns a Centre. It does no work until it is used.
 func NewCentre(c CentreConfig) *Centre { return &Centre{config: c} }
 
-// Key returns the verifier key of the cluster, and makes a key if there is none. It needs a quorum,
-// so that it never returns a key that is replaced.
+// Key returns the cluster's verifier key, generating a key pair if there is none. It requires a
+// quorum, so that it never returns a key that has been replaced.
 func (c *Centre) Key(ctx context.Context) (verifier string, err error) {
 	if err := c.config.Host.Sync(ctx); err != nil {
 		return "", err
@@ -130,7 +131,8 @@ func (c *Centre) SignRules(ctx context.Context, r Collected, forWhom string) ([]
 	return c.sign(ctx, rules.Statement{Kind: rules.KindRules, Index: r.Index, For: forWhom, Digest: r.Digest})
 }
 
-// sign completes st and signs it. Without an index, it gets the current one.
+// sign fills in the cluster id and time of st, and signs it. A zero st.Index defaults to the
+// current log index.
 func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 	if err := c.config.Host.CheckCurrent(ctx); err != nil {
 		return nil, err
@@ -153,13 +155,14 @@ func (c *Centre) sign(ctx context.Context, st rules.Statement) ([]byte, error) {
 	return rules.Sign(signer, st)
 }
 
-// NoteOtherRules refreshes the advisory feeds early, because a site has other rules than this node.
-// Each node refreshes its feeds at its own time. Until the nodes agree, a site behind a balancer
-// downloads their different copies again and again.
+// NoteOtherRules is called when a site's rules differ from this node's. It refreshes the advisory
+// feeds early, because each node refreshes on its own schedule and this one may be behind. Until
+// the nodes agree, a site that reaches them through a load balancer keeps downloading their
+// different copies.
 func (c *Centre) NoteOtherRules() { c.config.Feeds.RefreshEarly() }
 
-// OpenFeed opens the advisory feed with a SHA-256 in hexadecimal. The error matches
-// [io/fs.ErrNotExist] if this node has another copy by now.
+// OpenFeed opens the advisory feed with the given hex SHA-256. The error matches
+// [io/fs.ErrNotExist] if this node has since replaced that copy.
 func (c *Centre) OpenFeed(digest string) (body io.ReadCloser, size int64, err error) {
 	f, err := c.config.Feeds.OpenDigest(digest)
 	if err != nil {
@@ -172,7 +175,8 @@ func (c *Centre) OpenFeed(digest string) (body io.ReadCloser, size int64, err er
 	return f, info.Size(), nil
 }
 
-// SignBundle is [Centre.Sign] for the SHA-256 of a bundle's list of contents, which may be large.
+// SignBundle is like [Centre.Sign] for a bundle's list of contents. The list may be large, so the
+// caller passes only its SHA-256.
 func (c *Centre) SignBundle(ctx context.Context, digest [sha256.Size]byte) ([]byte, error) {
 	return c.sign(ctx, rules.Statement{Kind: rules.KindBundle, For: rules.ForBundle, Digest: digest})
 }

@@ -24,7 +24,7 @@ const (
 	maxViews       = 256 // different sets of read patterns that are cached
 )
 
-// Collected are the rules for one reader. Callers share them, and must not change them.
+// Collected holds the rules for one reader. Its contents are shared and must not be modified.
 type Collected struct {
 	Rules  rules.Rules
 	Body   []byte // the encoded Rules
@@ -43,14 +43,15 @@ type allRules struct {
 	vulnDB       string
 }
 
-// withdrawn is a stored module that an entry refuses by now. A site may have it too, and must stop
-// serving it. The entry itself stays secret.
+// withdrawn is a stored module that the private-module configuration now refuses to serve. A site
+// may have stored it too, and must stop serving it. Sites get only the module path, because the
+// configured pattern is secret.
 type withdrawn struct {
 	path      string
 	wasPublic bool
 }
 
-// collection has all rules at one moment, and caches the filtered rules for readers.
+// collection is a snapshot of all rules, with a cache of the filtered rules for each reader.
 type collection struct {
 	allRules
 	epoch uint64
@@ -128,7 +129,9 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 		f.ownDatabases = append(f.ownDatabases, rules.OwnDatabase{Key: name.Key, Ended: !name.IsActive()})
 	}
 
-	// A refused module cannot be stored, so the withdrawn modules change only with the entries.
+	// Finding the withdrawn modules is expensive, so reuse the last result unless the private
+	// entries have changed. The list cannot grow otherwise, because refused modules are never
+	// stored.
 	if c.last != nil && slices.Equal(c.last.entries, f.entries) {
 		f.withdrawn = c.last.withdrawn
 	} else if f.withdrawn, err = c.findWithdrawn(ctx, f.entries); err != nil {
@@ -145,8 +148,8 @@ func (c *Centre) collect(ctx context.Context, epoch uint64) error {
 
 func isRefused(e private.Entry) bool { return !e.Public && !e.Served }
 
-// findWithdrawn returns the stored modules that an entry refuses. If there is such an entry, it
-// reads all stored module paths.
+// findWithdrawn returns the stored modules that a private entry refuses to serve. If any entry
+// refuses modules, it has to scan all stored module paths.
 func (c *Centre) findWithdrawn(ctx context.Context, entries []private.Entry) (found []withdrawn, _ error) {
 	if !slices.ContainsFunc(entries, isRefused) {
 		return nil, nil

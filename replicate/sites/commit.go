@@ -14,16 +14,31 @@ import (
 	"modmirror/replicate/catalog"
 )
 
+// A site receives its centre's rules as one signed document (an adoption), and first enforces them
+// from memory. This file writes them to the site's own replicated catalog, so that they survive a
+// restart and reach the other nodes. A commit has three stages:
+//
+//  1. Read the catalog's current decisions: its policy, removed versions, malware blocks, and
+//     ownership (whether a public version under a private path is adopted or disowned).
+//  2. Commit the signed document itself.
+//  3. Propose an ordinary catalog command for each difference between the two.
+//
+// For example, if the rules list example.com/a@v1.0.0 as removed and the catalog does not, the site
+// removes that version and attributes the removal to the centre (byCentre). If later rules no
+// longer list it, the site undoes the removal. Removals by the site's own operator are never
+// undone.
+
 const (
-	commitTimeout = time.Minute // bounds one call of commit; the next call continues the work
+	commitTimeout = time.Minute // timeout of one commit; the next one resumes the work
 	maxAttempts   = 5           // an attempt fails if another node commits the same rules meanwhile
 	parallel      = 32          // commands that are proposed at once, so that they share a log entry
 )
 
-// step proposes one command.
+// A step proposes one catalog command to the Raft log.
 type step func(context.Context) error
 
-// commit makes the catalog agree with the rules in force. Any number of nodes can do so at once.
+// commit updates the catalog to match the rules that this node enforces. It is safe for several
+// nodes to do so concurrently.
 func (s *Site) commit(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -46,8 +61,9 @@ func (s *Site) commit(ctx context.Context) (err error) {
 }
 
 func (s *Site) commitOnce(ctx context.Context) error {
-	// Read the decisions before the signed rules, because nodes commit them in the opposite order.
-	// Then no decision comes from newer rules than this node knows, so it undoes none by mistake.
+	// Another node may be committing newer rules: first the signed document, then the decisions
+	// derived from it. Reading in the opposite order guarantees that our rules are at least as new
+	// as the decisions, so we never undo a newer decision by mistake.
 	have, _, err := s.config.Replica.Sites.Decisions(ctx)
 	if err != nil {
 		return err
@@ -85,8 +101,11 @@ func (s *Site) commitOnce(ctx context.Context) error {
 	return nil
 }
 
-// commitStatement commits the signed rules. A link brings a new statement with each poll, and its
-// nonce prevents a replay. So there, a statement about the same rules is not worth an entry.
+// commitStatement commits the signed rules, unless the catalog already has them.
+//
+// If only the statement is newer, it is committed just for bundles, where it prevents the replay of
+// an older bundle. An edge does not need that log entry, because each poll's nonce prevents
+// replays.
 func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRules) error {
 	sameRules := stored.Digest == a.Digest && a.hasSignerOf(stored.signedStatement)
 	if sameRules && (a.For != rules.ForBundle || !stored.isOlder(a.signedStatement)) {
@@ -100,7 +119,8 @@ func (s *Site) commitStatement(ctx context.Context, a *adoption, stored storedRu
 	return s.config.Replica.Sites.AdoptRules(ctx, catalog.AdoptRulesCommand{Adopted: row, Replaces: stored.id})
 }
 
-// removalSteps returns the steps that add the centre's new removals, and undo its former ones.
+// removalSteps returns the steps that apply the centre's new removals, and undo those that it has
+// withdrawn.
 func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) {
 	retention := s.config.Replica.Retention
 	want := a.removals()
@@ -117,7 +137,9 @@ func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) 
 	}
 
 	for _, r := range want {
-		if catalog.CheckRemoval(r) != nil { // an alias need not be a valid module, and then it is never served
+		// The centre also lists a removal under each alias of the module's path. An alias may not
+		// be a valid module, in which case it is never served and can be skipped.
+		if catalog.CheckRemoval(r) != nil {
 			continue
 		}
 		steps = append(steps, func(ctx context.Context) error {
@@ -128,7 +150,8 @@ func (s *Site) removalSteps(a *adoption, have catalog.Decisions) (steps []step) 
 	return steps
 }
 
-// blockSteps returns the steps that add the centre's new blocks, and lift its former ones.
+// blockSteps returns the steps that apply the centre's new malware blocks, and lift those that it
+// has withdrawn.
 func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 	replica := s.config.Replica
 	want := map[module.Version]artifact.Block{}
@@ -156,7 +179,8 @@ func (s *Site) blockSteps(a *adoption, have catalog.Decisions) (steps []step) {
 	return steps
 }
 
-// ownershipSteps repeats the centre's decisions about the versions that the site has as public ones.
+// ownershipSteps returns the steps that copy the centre's decisions to adopt or disown a public
+// version under a private path. A step does nothing unless the site has stored that public version.
 func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step) {
 	replica := s.config.Replica
 	for _, d := range a.rules.Shadowed {
@@ -180,12 +204,14 @@ func (s *Site) ownershipSteps(a *adoption, have catalog.Decisions) (steps []step
 	return steps
 }
 
-// otherBytes is the reason of the removal in ForgetZip. The guard does not see such a removal.
+// otherBytes is the reason recorded for the temporary removal in [Site.ForgetZip]. Removals with
+// this reason are hidden from the guard, so that it does not refuse the version meanwhile.
 const otherBytes = "the centre has other bytes with the same checksum; the edge fetches them"
 
-// ForgetZip takes the zip out of the manifest of a version, so that other bytes with the same sum
-// can be stored. It removes the version and undoes the removal, because a private zip cannot be
-// dropped. If the node stops in between, its next commit of the rules undoes the removal.
+// ForgetZip deletes the zip from a version's manifest, so that a different zip with the same go.sum
+// hash can be stored. The catalog does not allow dropping a private zip, so ForgetZip removes the
+// version and then undoes the removal. If the node stops in between, the removal is undone the next
+// time that it commits the rules.
 func (s *Site) ForgetZip(ctx context.Context, mv module.Version) error {
 	if !s.committing.Acquire(ctx) {
 		return context.Cause(ctx)

@@ -2,8 +2,8 @@ package sites
 
 import "modmirror/mirror/guard"
 
-// CheckProtocol returns an error if this release cannot enforce all rules in force. The site must
-// then serve no version, because any of them may be refused.
+// CheckProtocol returns an error if this release is too old to enforce all of the current rules.
+// The site must then stop serving versions, because it cannot tell which ones the rules refuse.
 func (s *Site) CheckProtocol() error {
 	if r := s.Current(); r != nil {
 		return r.CheckProtocol()
@@ -11,8 +11,8 @@ func (s *Site) CheckProtocol() error {
 	return nil
 }
 
-// Bundled returns the findings that came with the rules of a bundle. inForce reports whether a text
-// is that of the site's policy.
+// Bundled returns the findings that came with a bundle's rules. The inForce function must report
+// whether the given text is the site's current policy.
 func (s *Site) Bundled(inForce func(policy string) bool) guard.Centre { return bundled{s, inForce} }
 
 type bundled struct {
@@ -20,7 +20,7 @@ type bundled struct {
 	inForce func(policy string) bool
 }
 
-func (b bundled) Epoch() uint64  { return 0 } // the epoch of the policy rises with all new rules
+func (b bundled) Epoch() uint64  { return 0 } // new rules already advance the policy's epoch
 func (b bundled) IsSource() bool { return false }
 func (b bundled) Briefs() bool   { return false }
 
@@ -32,7 +32,8 @@ func (b bundled) Findings(path string) (*guard.Findings, error) {
 
 	f := r.Findings[path]
 	if f != nil && r.Policy.Version > 0 && !b.inForce(r.Policy.Text) {
-		// The site has another policy. Only the findings about commits do not depend on the policy.
+		// The findings were computed under the centre's policy, but the site uses a different one.
+		// Keep only the findings about commits, which do not depend on the policy.
 		f = &guard.Findings{Commits: f.Commits}
 	}
 	return f, r.CheckProtocol()

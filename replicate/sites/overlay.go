@@ -9,10 +9,11 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// The types of this file add the rules in memory to those that the guard reads from the catalog. So
-// the rules are in force before they are committed, and also while a full disk prevents the commit.
+// The guard reads removals, blocks and the policy from the catalog. The wrappers in this file
+// overlay the centre's rules, which are held in memory. The rules thus take effect before they are
+// committed, even if a full disk prevents the commit.
 
-// uncommitted returns the rules in force if the catalog may lack a part of them, and otherwise nil.
+// uncommitted returns the current rules if they may not be fully committed yet, and otherwise nil.
 func (s *Site) uncommitted() *adoption {
 	if !s.pending.Load() {
 		return nil
@@ -20,7 +21,7 @@ func (s *Site) uncommitted() *adoption {
 	return s.inForce.Load()
 }
 
-// Removals returns the removals of stored, and those of the centre.
+// Removals wraps the stored removals, adding those from the centre that are not committed yet.
 func (s *Site) Removals(stored guard.Removals) guard.Removals { return removals{s, stored} }
 
 type removals struct {
@@ -31,7 +32,9 @@ type removals struct {
 func (r removals) Epoch() uint64 { return r.stored.Epoch() + r.site.changes.Load() }
 
 func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
-	a := r.site.uncommitted() // first, because the commit may end during the read
+	// Get the uncommitted rules before reading the catalog. In the opposite order, we would miss
+	// removals whose commit finishes between the two reads.
+	a := r.site.uncommitted()
 	all, err := r.stored.Removals(ctx)
 	all = slices.DeleteFunc(all, func(r artifact.Removal) bool { return r.By == byCentre && r.Reason == otherBytes })
 
@@ -43,8 +46,9 @@ func (r removals) Removals(ctx context.Context) ([]artifact.Removal, error) {
 	return all, err
 }
 
-// Blocks returns the blocks of stored, and those of the centre. stored is nil if the node's own
-// blocks are switched off, and then only a site that obeys has the centre's.
+// Blocks wraps the stored malware blocks, adding those from the centre. The argument is nil if
+// blocks are disabled on this node. In that case the centre's blocks apply only if the site has a
+// [Link].
 func (s *Site) Blocks(stored guard.Blocks) guard.Blocks { return blocks{s, stored} }
 
 type blocks struct {
@@ -76,7 +80,8 @@ func (b blocks) Blocks(ctx context.Context) (all []guard.Block, err error) {
 	return all, err
 }
 
-// Policies wraps stored, so that it returns the centre's policy as the current one.
+// Policies wraps the stored policies, so that the centre's policy is current even before it is
+// committed.
 func (s *Site) Policies(stored policy.Catalog) policy.Catalog { return policies{stored, s} }
 
 type policies struct {

@@ -26,7 +26,7 @@ var ErrOlder = errors.New("this mirror has newer rules, and keeps them")
 type SiteConfig struct {
 	Replica *replicate.Node
 	Feeds   *advisory.Feeds
-	Sync    func(context.Context) error // waits until this node has applied all that is committed
+	Sync    func(context.Context) error // waits until this node has applied all committed entries
 	Log     *slog.Logger
 }
 
@@ -35,22 +35,23 @@ type SiteConfig struct {
 type Link struct {
 	// OpenFeed gets an advisory feed from the centre, by its SHA-256 in hexadecimal.
 	OpenFeed func(ctx context.Context, digest string) (io.ReadCloser, error)
-	// Changed is called with all rules that come into force on this node, in order. It must not
-	// block, and of the methods of Site it may call only Current. It may be nil.
+	// Changed, if not nil, is called in order with each set of rules that takes effect on this
+	// node. It must not block, or call any Site method other than Current.
 	Changed func(*rules.Rules)
 }
 
 // Site puts the rules of a centre in force on one node. It does nothing until it gets rules.
 //
-// Rules are first held in memory, where the guard sees them (overlay.go). Then the site commits
-// the signed rules, and after them their differences from the catalog as ordinary commands
-// (commit.go). So the eraser, the pages and the audit need not know about a centre.
+// New rules are first held in memory, where the guard sees them (overlay.go). The site then commits
+// the signed rules, followed by an ordinary command for each difference from the catalog
+// (commit.go). As a result, zip erasure, the web pages and the audit log need no special handling
+// for a centre.
 type Site struct {
 	config SiteConfig
 
 	link    atomic.Pointer[Link]     // nil: the site takes rules from bundles only
 	inForce atomic.Pointer[adoption] // the newest rules that this node knows; replaced under mu
-	pending atomic.Bool              // the catalog may lack a part of inForce; set under mu
+	pending atomic.Bool              // whether inForce may not be fully committed yet; set under mu
 	changes atomic.Uint64            // rises after inForce or pending has changed
 	failure atomic.Pointer[error]    // why the last attempt to commit failed, or nil
 
@@ -59,22 +60,28 @@ type Site struct {
 	wake       task.Signal    // tells Run that there are new rules
 }
 
-// OpenSite returns a Site with the rules that the catalog has. The caller runs [Site.Run].
+// OpenSite returns a Site that enforces the rules stored in the catalog. The caller must run
+// [Site.Run].
 func OpenSite(ctx context.Context, c SiteConfig) *Site {
 	s := &Site{config: c, committing: make(task.Semaphore, 1), wake: task.NewSignal()}
-	if _, err := s.load(ctx); err != nil { // a node with a damaged catalog must start, to be repaired
+	// Record an error instead of failing: a node with a damaged catalog has to start before it can
+	// be repaired.
+	if _, err := s.load(ctx); err != nil {
 		s.failure.Store(&err)
 	}
 	return s
 }
 
-// Obey makes the site follow a centre all the time. Call it once, before Run.
+// Obey links the site to a centre, whose rules it then follows continuously. Call it once, before
+// Run.
 func (s *Site) Obey(l Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.link.Store(&l)
 	if a := s.inForce.Load(); a != nil {
-		s.enforce(a, true) // the last run may have ended before all commands were committed
+		// Mark the rules as pending: the previous process may have stopped partway through the
+		// commit.
+		s.enforce(a, true)
 	}
 }
 
@@ -88,12 +95,12 @@ func (s *Site) Current() *rules.Rules {
 	return nil
 }
 
-// Adopt checks signed rules, and puts them in force. Equal rules may be adopted again. The caller
-// must compare the statement's For with its nonce.
+// Adopt verifies signed rules and starts enforcing them. Adopting the same rules again is harmless.
+// The caller must check that [rules.Statement.For] matches its nonce.
 //
-// A site that obeys returns at once, and commits in the background. Another site returns when the
-// whole cluster has the rules. If it cannot commit, they are in force on this node, and Run tries
-// again.
+// If the site has a [Link], Adopt returns immediately and the rules are committed in the
+// background. Otherwise it waits until they are committed for the whole cluster. If that fails,
+// they still apply on this node, and Run retries the commit.
 func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier) error {
 	st, err := rules.Open(signed, key, rules.KindRules)
 	if err != nil {
@@ -111,7 +118,8 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 		return fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
 	}
 
-	// Another node may have adopted newer rules. Without a quorum, the commit reports the fault.
+	// Catch up first, because another node may have adopted newer rules. The error can be ignored:
+	// if there is no quorum, the commit below reports it.
 	_ = s.config.Sync(ctx)
 	if _, err := s.load(ctx); err != nil {
 		return err
@@ -125,8 +133,9 @@ func (s *Site) Adopt(ctx context.Context, signed, body []byte, key note.Verifier
 	return nil
 }
 
-// enforceIfNewer puts a in force on this node, unless it is older. stored says that it is from the
-// catalog.
+// enforceIfNewer starts enforcing the adoption on this node, unless it is older than the current
+// one. If stored is true, the adoption was read from the catalog rather than received from a
+// centre.
 func (s *Site) enforceIfNewer(a *adoption, stored bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,12 +161,14 @@ func (s *Site) enforceIfNewer(a *adoption, stored bool) error {
 		s.config.Log.Info("the centre's rules are in force", "index", a.Index, "policy", a.rules.Policy.Version,
 			"removals", len(a.rules.Removals), "blocks", len(a.rules.Blocks))
 	}
-	// Without a link, the node that has committed stored rules also commits their differences.
+	// Newly received rules must be committed. If the rules came from the catalog and the site has
+	// no link, the node that imported them finishes the commit, so nothing is pending here.
 	s.enforce(a, !stored || s.obeys())
 	return nil
 }
 
-// enforce makes a the rules of this node. The caller holds s.mu.
+// enforce makes the adoption this node's current rules. If pending is true, Run will commit them.
+// The caller must hold s.mu.
 func (s *Site) enforce(a *adoption, pending bool) {
 	s.inForce.Store(a)
 	s.pending.Store(pending)
@@ -174,19 +185,19 @@ func (s *Site) enforce(a *adoption, pending bool) {
 	s.wake.Notify()
 }
 
-// PutFeed takes an advisory feed that the rules in force name, by its SHA-256 in hexadecimal. The
-// error matches [io/fs.ErrNotExist] if they do not name it.
+// PutFeed stores the advisory feed with the given hex SHA-256. The error matches
+// [io/fs.ErrNotExist] if the current rules do not refer to that feed.
 func (s *Site) PutFeed(ctx context.Context, digest string, body io.Reader) error {
 	return s.config.Feeds.Put(ctx, digest, body)
 }
 
 const (
-	// runStep is the pause after each round of Run. Without it, each zip that an edge drops would
-	// start a round.
+	// runStep is the pause after Run has compared the catalog with the rules. Without it, every zip
+	// that an edge evicts would trigger another comparison.
 	runStep = 200 * time.Millisecond
 	// retryAfter is the pause after a failed commit.
 	retryAfter = 2 * time.Second
-	// flushTime is how long a node that stops tries to commit pending rules.
+	// flushTime is how long a node tries to commit pending rules during shutdown.
 	flushTime = 2 * time.Second
 )
 
@@ -195,7 +206,7 @@ func (s *Site) Run(ctx context.Context) {
 	defer s.flush(ctx)
 
 	replica := s.config.Replica
-	var seen uint64 // the catalog's epoch at the last round, plus 1
+	var seen uint64 // the last catalog epoch handled, plus 1 so that zero means none
 	for ctx.Err() == nil {
 		changed := replica.Wake()
 		if epoch := replica.Sites.Epoch() + 1; epoch != seen || s.pending.Load() {
@@ -217,7 +228,8 @@ func (s *Site) Run(ctx context.Context) {
 	}
 }
 
-// flush commits pending rules after ctx has ended, because the centre may be away at the next start.
+// flush commits pending rules during shutdown, even though ctx is already cancelled. Otherwise they
+// would be missing if the centre is unreachable at the next start.
 func (s *Site) flush(ctx context.Context) {
 	if !s.pending.Load() {
 		return
@@ -247,7 +259,8 @@ func (s *Site) round(ctx context.Context) error {
 	return err
 }
 
-// Problems calls add if the catalog lacks rules of the centre. The text names no module.
+// Problems calls add if the centre's rules cannot be enforced or committed. The messages never
+// contain module paths.
 func (s *Site) Problems(add func(kind, format string, args ...any)) {
 	if err := s.CheckProtocol(); err != nil {
 		add("rules", "no version is served: %v", err)
@@ -258,7 +271,8 @@ func (s *Site) Problems(add func(kind, format string, args ...any)) {
 	}
 }
 
-// CheckOwnPolicy returns an error if the site obeys a centre. s may be nil.
+// CheckOwnPolicy returns an error if the site may not set its own policy, because it follows a
+// centre. The receiver may be nil.
 func (s *Site) CheckOwnPolicy() error {
 	if s.obeys() {
 		return fmt.Errorf("this mirror obeys the policy of its centre; apply policies and ask for waivers there: %w",
@@ -267,8 +281,8 @@ func (s *Site) CheckOwnPolicy() error {
 	return nil
 }
 
-// CheckUndo returns an error if the site obeys a centre, and r is the centre's removal. s may be
-// nil.
+// CheckUndo returns an error if the removal may not be undone here, because it was made by the
+// centre that this site follows. The receiver may be nil.
 func (s *Site) CheckUndo(r artifact.Removal) error {
 	if s.obeys() && r.By == byCentre {
 		return fmt.Errorf("the centre has removed %s, and this mirror obeys it; undo the removal there: %w",

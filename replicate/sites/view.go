@@ -38,7 +38,7 @@ func (c *Centre) rulesFor(read []string, f allRules) (rules.Rules, error) {
 	if f.Policy.Version > 0 {
 		r.Policy.Version = f.Policy.Version
 		if r.Policy.Text, err = policy.ForSite(f.Policy.Text, v.mayMatchVisible); err != nil {
-			// The text of err may name a private module.
+			// Do not wrap err, because its text could reveal a private module.
 			return r, fmt.Errorf("policy %d cannot be passed on to other sites; shorten it, or upgrade this node: %w",
 				f.Policy.Version, artifact.ErrUnavailable)
 		}
@@ -62,7 +62,7 @@ func (c *Centre) rulesFor(read []string, f allRules) (rules.Rules, error) {
 type view struct {
 	read      []names.Pattern              // the reader's read patterns
 	list      *private.List                // finds the private entry of a path
-	entries   []entry                      // the entries of list
+	entries   []entry                      // the same entries, with compiled patterns
 	isPrivate func(modulePath string) bool // see [Host.IsPrivate]
 }
 
@@ -75,7 +75,7 @@ type entry struct {
 func newView(read []string, entries []private.Entry, isPrivate func(string) bool) (v view, err error) {
 	v.isPrivate = isPrivate
 	for text := range strings.SplitSeq(strings.Join(read, ","), ",") {
-		if p, err := names.Compile(text); err == nil { // as in package auth, an invalid pattern gives no right
+		if p, err := names.Compile(text); err == nil { // as in package auth, an invalid pattern grants nothing
 			v.read = append(v.read, p)
 		}
 	}
@@ -100,8 +100,8 @@ func (v view) isVisible(modulePath string) bool {
 	return e.Public || e.Served && (e.Anyone || v.mayRead(modulePath))
 }
 
-// mayMatchVisible reports whether a pattern of the policy may match a visible module. In doubt it
-// reports true, because a site must not lack a rule.
+// mayMatchVisible reports whether a policy pattern could match a module that the reader may see.
+// When in doubt it returns true, because a site must never miss a rule that applies to it.
 func (v view) mayMatchVisible(p names.Pattern) bool {
 	var covering []entry // the private entries that match every path that p matches
 	for _, e := range v.entries {
@@ -113,7 +113,8 @@ func (v view) mayMatchVisible(p names.Pattern) bool {
 		return p.IsGlob() || v.list.IsHidden(p.String()) || v.isVisible(p.String())
 	}
 
-	// p lies within private entries. Look for an entry that makes a part of it visible.
+	// Every path that p matches is covered by a private entry. Look for an entry that makes some of
+	// those paths visible to the reader.
 	for _, e := range v.entries {
 		overridden := slices.ContainsFunc(covering, func(c entry) bool { return c.pattern.Narrower(e.pattern) })
 		if overridden || !e.pattern.MayOverlap(p) {
@@ -131,9 +132,9 @@ func (v view) mayMatchVisible(p names.Pattern) bool {
 	return false
 }
 
-// entriesOf returns the private entries for the reader. They include served entries that it may not
-// read, because a site must not treat these modules as public. That reveals nothing: any client can
-// find their patterns by the status 401.
+// entriesOf returns the private entries to send to the reader. They include served entries that it
+// may not read, because a site must not treat those modules as public. This leaks nothing, since
+// any client can discover the patterns from 401 responses.
 func (v view) entriesOf(f allRules) (all []private.Entry) {
 	listed := map[string]bool{}
 	add := func(e private.Entry) {

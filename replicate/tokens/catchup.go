@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	syncTimeout = 2 * time.Second       // bounds asking the leader for its index, and applying up to it
-	syncPause   = 20 * time.Millisecond // separates these requests, so that guessed tokens cannot flood the leader
+	syncTimeout = 2 * time.Second       // timeout for catching up with the leader
+	syncPause   = 20 * time.Millisecond // pause between syncs, so that guessed tokens cannot flood the leader
 )
 
-// CatchUp is the function that [auth.Config] calls for an unknown credential. Nodes do not announce
-// new personal tokens or sessions in their statuses. So this node first applies all entries that the
-// leader has committed. Without a leader, it decides by its own catalog.
+// CatchUp is the [auth.Config] hook for unknown credentials. A personal token or session may just
+// have been created on another node, and peers do not announce those in their status. CatchUp
+// therefore waits until this node has applied everything that the leader has committed. If there is
+// no leader, the local catalog decides.
 func (s *Tokens) CatchUp(ctx context.Context, credential string) (bool, error) {
 	if !catalog.IsOwnedSecret(credential) {
 		return false, nil
@@ -43,7 +44,7 @@ type rounds struct {
 	ended time.Time // guarded by lock; when the last round ended
 }
 
-// await returns the result of a round that began after the call.
+// await returns the result of a sync that started after await was called, running one if necessary.
 func (r *rounds) await(ctx context.Context) error {
 	before := r.begun.Load()
 	if !r.lock.Acquire(ctx) {
@@ -59,7 +60,8 @@ func (r *rounds) await(ctx context.Context) error {
 	}
 
 	r.begun.Add(1)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), syncTimeout) // other callers share the result
+	// Other callers share the result, so this caller's cancellation must not abort the sync.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), syncTimeout)
 	defer cancel()
 	r.err = r.sync(ctx)
 	r.ended = time.Now()

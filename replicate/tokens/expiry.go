@@ -18,7 +18,7 @@ const (
 	countEvery = time.Minute // how long a count is reused if no token changes; counting reads all tokens
 )
 
-// AllTokens reads and sweeps the tokens of all kinds. A replicate.Tokens implements it.
+// AllTokens lists tokens of every kind and deletes expired ones. A replicate.Tokens implements it.
 type AllTokens interface {
 	EachToken(ctx context.Context, f func(catalog.Token)) error
 	TokenChanges() uint64
@@ -42,17 +42,18 @@ type census struct {
 	at      time.Time
 	changes uint64
 	valid   [catalog.Rotated + 1]int // by kind
-	soon    []catalog.Token          // these expire within warnBefore
+	soon    []catalog.Token          // tokens that expire within warnBefore
 }
 
-// NewExpiry returns an Expiry. usedHere reports a use that the catalog does not have yet.
+// NewExpiry returns an Expiry. The usedHere function reports whether a token has been used on this
+// node, since the catalog may not have recorded that yet.
 func NewExpiry(c AllTokens, usedHere func(id string) bool, log *slog.Logger) *Expiry {
 	e := &Expiry{catalog: c, usedHere: usedHere, log: log}
 	e.declareMetrics()
 	return e
 }
 
-// Run sweeps every hour, until ctx ends.
+// Run removes expired tokens every hour, until ctx is done.
 func (e *Expiry) Run(ctx context.Context) {
 	for artifact.Sleep(ctx, sweepEvery) {
 		if err := e.catalog.Sweep(ctx, time.Now()); err != nil {
@@ -99,8 +100,8 @@ func (e *Expiry) emitExpiring(c census, emit metric.Emit) {
 	}
 }
 
-// count returns a recent census. If the catalog cannot be read, it returns the last one: the catalog
-// reports its own damage.
+// count returns the token counts, from the cache if they are recent. If the catalog cannot be read,
+// it returns the previous counts and drops the error, because the catalog reports damage itself.
 func (e *Expiry) count(now time.Time) census {
 	c := census{at: now, changes: e.catalog.TokenChanges()}
 	e.mu.Lock()

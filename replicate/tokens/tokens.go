@@ -1,11 +1,12 @@
 // Package tokens issues, lists and revokes the sessions and personal tokens of people.
 //
-// A sign-in at the provider gives a session, and a session makes personal tokens with its rights.
-// A pasted token gives a session too. That session, and every token made with it, ends with the
-// pasted token at the latest. So only the provider can prolong a person's access.
+// Signing in at the identity provider creates a session, which can create personal tokens with the
+// same rights. Pasting an existing token also creates a session, but that session and every token
+// created from it expire no later than the pasted token. Only the provider can therefore extend a
+// person's access.
 //
-// The catalog enforces these rules when it applies a command, so a revocation cannot be overtaken by
-// a request that was checked before it. The text of every error is meant for the person.
+// The catalog enforces these rules when it applies a command, so a request that was authorized just
+// before a revocation cannot take effect after it. All error messages are written for the end user.
 package tokens
 
 import (
@@ -52,20 +53,20 @@ type Config struct {
 	Session time.Duration               // the lifetime of a session; 0: DefaultSession
 	Log     *slog.Logger                // nil discards
 
-	// Limit returns the part of a person's rights that the sign-in rules still give, or an error if
-	// they no longer admit the person. If it is nil, all rights stay.
+	// Limit reduces a person's rights to those that the current sign-in rules grant. It returns an
+	// error if the rules no longer admit the person. If Limit is nil, rights are not reduced.
 	Limit func(auth.Reader) (auth.Reader, error)
 }
 
-// Tokens has the sessions and personal tokens of a cluster. An error of its methods matches
-// [artifact.ErrUnavailable] without a quorum or below feature level 9, and [artifact.ErrPolicy] for
-// a refusal.
+// Tokens manages the sessions and personal tokens of a cluster. Its errors match
+// [artifact.ErrUnavailable] if there is no quorum or the feature level is below 9, and
+// [artifact.ErrPolicy] if a request is refused.
 type Tokens struct {
 	config Config
 	rounds rounds
 }
 
-// New returns Tokens.
+// New returns a Tokens, using defaults for the unset fields of c.
 func New(c Config) *Tokens {
 	c.Max = cmp.Or(c.Max, DefaultMax)
 	c.Session = min(cmp.Or(c.Session, DefaultSession), c.Max)
@@ -94,9 +95,9 @@ func ReaderOf(t catalog.Token) auth.Reader {
 	}
 }
 
-// Current returns t with the rights that it has under this node's sign-in rules. If these no longer
-// admit its owner, it returns t without rights, and an error. The stored rights do not change, so
-// the correction of a mistaken rule repairs all tokens.
+// Current returns t with the rights that it has under this node's sign-in rules. If the rules no
+// longer admit its owner, it returns t without rights, and an error. The stored rights are not
+// changed, so fixing a mistaken rule restores all affected tokens.
 func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
 	if t.Person() == "" || s.config.Limit == nil {
 		return t, nil
@@ -107,7 +108,7 @@ func (s *Tokens) Current(t catalog.Token) (catalog.Token, error) {
 	return t, err
 }
 
-// Identity is a person for whom the provider vouches.
+// Identity is a person whom the identity provider has authenticated.
 type Identity struct {
 	Name   string // the claim that identifies the person, not escaped
 	Read   []string
@@ -135,8 +136,8 @@ func (s *Tokens) SignIn(ctx context.Context, id Identity, label string) (secret 
 	return secret, t, err
 }
 
-// Deny ends the tokens of a person whom the provider knows, but who has no rights here any more.
-// name is as in [Identity].
+// Deny revokes the tokens of a person who can authenticate at the identity provider but no longer
+// has any rights here. The name argument corresponds to [Identity.Name].
 func (s *Tokens) Deny(ctx context.Context, name string) error {
 	owner := catalog.OwnerOf(catalog.PersonName(name))
 	all, err := s.config.Catalog.OwnedTokens(ctx, owner)
@@ -146,7 +147,7 @@ func (s *Tokens) Deny(ctx context.Context, name string) error {
 	return s.revoke(ctx, owner, "", owner)
 }
 
-// Session returns a new session for the reader of a pasted token.
+// Session returns a new session for a user who signed in by pasting a token.
 func (s *Tokens) Session(ctx context.Context, r *auth.Reader,
 	label string) (secret string, t catalog.Token, err error) {
 	secret, hash := catalog.NewSessionSecret()
@@ -158,7 +159,7 @@ func (s *Tokens) Session(ctx context.Context, r *auth.Reader,
 type Request struct {
 	Hash     [sha256.Size]byte // from [catalog.NewPersonalSecret]
 	Label    string
-	Lifetime time.Duration // 0: the default; a longer one than the maximum is shortened
+	Lifetime time.Duration // 0 means the default; capped at Config.Max
 }
 
 // Issue returns a new personal token with the rights of r. A repeated request returns the same
@@ -201,7 +202,9 @@ func (s *Tokens) commit(ctx context.Context, c catalog.IssueCommand) (catalog.To
 	s.config.Log.Info("a token is issued", "kind", t.Kind.String(), "owner", t.Owner, "id", t.ID(), "admin", t.Admin,
 		"expires", t.Expires)
 
-	t, _ = s.Current(t) // if a rule has just changed, the first use of the token says so
+	// If the sign-in rules have just changed to exclude the owner, the error is reported when the
+	// token is first used.
+	t, _ = s.Current(t)
 	return t, nil
 }
 
@@ -229,8 +232,8 @@ func (s *Tokens) List(ctx context.Context, r *auth.Reader) ([]catalog.Token, err
 	return slices.DeleteFunc(all, func(t catalog.Token) bool { return t.Kind == catalog.Rotated }), err
 }
 
-// Revoke revokes one of the tokens that List returns, and all that were made with it. An empty id
-// means the credential of r.
+// Revoke revokes one of the tokens that List returns, and all tokens derived from it. An empty id
+// means the token that r authenticated with.
 func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog.Token, error) {
 	all, err := s.List(ctx, r)
 	if err != nil {
@@ -248,8 +251,8 @@ func (s *Tokens) Revoke(ctx context.Context, r *auth.Reader, id string) (catalog
 	return catalog.Token{}, refuse("%s has no token %.100q; see modmirror token list", r.Name, id)
 }
 
-// RevokePerson revokes all tokens and sessions of a person, and ends sign-ins that have begun. It
-// returns the tokens that this node knew of.
+// RevokePerson revokes all of a person's tokens and sessions, and invalidates any sign-in in
+// progress. It returns the tokens that this node knew of.
 func (s *Tokens) RevokePerson(ctx context.Context, person, by string) ([]catalog.Token, error) {
 	all, err := s.config.Catalog.OwnedTokens(ctx, catalog.OwnerOf(person))
 	if err != nil {
@@ -263,7 +266,7 @@ func (s *Tokens) revoke(ctx context.Context, owner, id, by string) error {
 	defer cancel()
 
 	err := s.config.Catalog.RevokeOwned(ctx, owner, id, by)
-	if errors.Is(err, fs.ErrNotExist) { // another request was faster
+	if errors.Is(err, fs.ErrNotExist) { // a concurrent request has already revoked it
 		return nil
 	}
 	return explain(err, "the revocation is not in force; try again later")

@@ -20,29 +20,30 @@ import (
 type Site interface {
 	// Modules returns the stored module paths that begin with prefix.
 	Modules(ctx context.Context, prefix string) ([]string, error)
-	// Grown returns the modules that have gained a file since the last call.
+	// Grown returns the modules for which a new file has been stored since the last call.
 	Grown(ctx context.Context) ([]string, error)
 	// Rules returns a counter that rises when the rules change, and the version of the centre's policy.
 	Rules() (epoch uint64, policy int64)
-	// MayHaveFindings reports whether any rule other than a hold can lead to findings about a module.
+	// MayHaveFindings reports whether any rule could produce [guard.Findings] for a module. Hold
+	// rules, which delay new versions, do not count.
 	MayHaveFindings(ctx context.Context, path string) bool
 	// TakeBriefing stores a briefing, except for its findings.
 	TakeBriefing(ctx context.Context, path string, b Briefing) error
 }
 
 const (
-	briefEvery  = 250 * time.Millisecond // how often the briefer looks for work; that sends no request
+	briefEvery  = 250 * time.Millisecond // how often the briefer checks locally for work
 	briefAgain  = 30 * time.Second       // pause before a failed or partial briefing is requested again
 	routinePace = time.Second            // mean pause between routine requests; it spreads the load of many edges
 	briefAll    = 24 * time.Hour         // how often all briefings are refreshed, in case a change was not reported
-	changeSlack = 2 * time.Second        // how much later than another a node of the centre may apply a change
-	maxStoring  = 16                     // limit of briefings that are stored concurrently
-	maxQuestion = 128 << 10              // limit of the module paths in one request, in bytes
+	changeSlack = 2 * time.Second        // allowance for centre nodes that apply a change late
+	maxStoring  = 16                     // maximum number of briefings stored concurrently
+	maxQuestion = 128 << 10              // maximum total size of the module paths in a request
 )
 
 // briefer keeps a current [Briefing] for each stored module. It asks the centre about a module when
-// the edge gains a file of it, when the centre reports a change, and when the rules change. So an
-// idle edge asks nothing.
+// the edge stores a new file for it, when the centre reports a change, and when the rules change.
+// Apart from occasional refreshes, an idle edge sends no such requests.
 //
 // Modules wait in two queues. For example, if the centre reports a change of example.com/a, that
 // module is urgent and is requested at once. example.com/a/b is routine: it is added to the next
@@ -66,7 +67,7 @@ type briefer struct {
 	reviewed  rulesState           // the rules at the last call of review
 }
 
-// heardChanges has the changes that polls have reported and that the briefer has not handled yet.
+// heardChanges collects the changes that polls have reported until the briefer handles them.
 type heardChanges struct {
 	paths map[string]bool
 	all   bool
@@ -135,8 +136,8 @@ func (b *briefer) run(ctx context.Context) {
 	}
 }
 
-// report shows err in the status once a second attempt has failed too. It returns the new value of
-// since, the start of the failures.
+// report publishes err in the link's status once failures have lasted long enough for a retry to
+// fail too. The since argument is when the failures began, and the result is its updated value.
 func (b *briefer) report(err error, since time.Time) time.Time {
 	switch {
 	case err == nil:
@@ -229,7 +230,8 @@ func (b *briefer) review(ctx context.Context, all bool) error {
 	return nil
 }
 
-// addRelatives queues the stored modules at, above and below the changed paths.
+// addRelatives queues the stored modules whose path equals a changed path, or is an ancestor or a
+// descendant of one.
 func (b *briefer) addRelatives(ctx context.Context, changed map[string]bool) error {
 	for p := range changed {
 		below, err := b.c.config.Site.Modules(ctx, p+"/")
@@ -279,7 +281,8 @@ func (b *briefer) next() map[string]string {
 
 var errNoBriefing = unavailable("the centre cannot describe a module; see its log")
 
-// ask requests the briefings of the modules in have, and stores them.
+// ask requests briefings and stores them. The map gives, for each module path, the digest of the
+// briefing that the edge already has.
 func (b *briefer) ask(ctx context.Context, have map[string]string) error {
 	var a Briefings
 	if _, err := b.c.call(ctx, ModulesPath, slowTimeout, Modules{b.c.state().mark, have}, &a); err != nil {
@@ -287,7 +290,9 @@ func (b *briefer) ask(ctx context.Context, have map[string]string) error {
 	}
 
 	b.c.findings.adopt(a.Modules)
-	_ = b.c.findings.save() // save early, because storing the briefings is slow; step reports a failure
+	// Save the findings now, because storing the briefings is slow. The error can be ignored: the
+	// step method saves again and reports it.
+	_ = b.c.findings.save()
 
 	for p := range have {
 		delete(b.urgent, p)
@@ -317,7 +322,7 @@ func (b *briefer) store(ctx context.Context, briefings map[string]Briefing) {
 			return nil
 		})
 	}
-	_ = g.Wait() // errs has the errors
+	_ = g.Wait() // the errors are collected in errs
 
 	for i, p := range paths {
 		got := briefings[p]

@@ -36,7 +36,7 @@ import (
 type Config struct {
 	URL       string            // the URL of the centre's client port
 	Token     func() string     // returns the edge's token; called for each request, so it can be rotated
-	Dir       string            // stores the id of this edge and the hashes of tokens; New creates it
+	Dir       string            // directory for the edge's id and token hashes; New creates it
 	Transport http.RoundTripper // nil: the client creates its own
 
 	// RetryFor is how long a request that a client waits for is retried; see [retry.Host]. It may be 0.
@@ -45,8 +45,8 @@ type Config struct {
 	// OfflineTokens is how long remembered tokens work after the last contact with the centre.
 	OfflineTokens time.Duration
 
-	// Adopt puts rules into force. It is called after each start and each change, never
-	// concurrently. The statement is fresh and signed with key. After an error it is called again.
+	// Adopt applies the centre's rules. It is called at startup and whenever they change, never
+	// concurrently. The statement is fresh and signed with key. A failed call is retried.
 	Adopt func(ctx context.Context, signed, body []byte, key note.Verifier) error
 
 	// Site gets the briefings about its modules. It may be nil.
@@ -55,7 +55,7 @@ type Config struct {
 	// shorter, so that version lists are updated soon after the files.
 	CopiesAhead bool
 
-	Ledger   *ledger.Ledger              // its rows are sent to the centre; may be nil
+	Ledger   *ledger.Ledger              // the local ledger, whose rows are sent to the centre; may be nil
 	Counters func() (hits, misses int64) // returns the counts of requests since the start; may be nil
 	Version  string                      // the version of modmirror, which is reported to the centre
 	Log      *slog.Logger                // nil discards
@@ -69,12 +69,12 @@ type Client struct {
 	findings *findings
 	briefer  *briefer
 	jwts     jwtVerifier
-	refusals chan ledger.Refusal // the queue of sendRefusals
+	refusals chan ledger.Refusal // refusals waiting to be sent to the centre
 	health   *retry.Host
 	asking   *fairshare.Pool // limits the requests about unknown credentials, fairly among clients
 	offers   chan offer      // the newest rules that were not passed to Adopt yet
 	tried    chan struct{}   // closed when the first poll has ended
-	sent     []sentBatch     // batches to repeat, oldest first; owned by sendLedger, and then by leave
+	sent     []sentBatch     // ledger batches to resend, oldest first; used by sendLedger, later by leave
 
 	mu   sync.Mutex
 	link linkState // guarded by mu
@@ -115,8 +115,9 @@ func newTransport() *http.Transport {
 		IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}
 }
 
-// loadInstance returns the id of this edge. The id lasts as long as the ledger beside it, because
-// the centre adds up the totals of different ids.
+// loadInstance returns the id of this edge, creating one if necessary. The id must persist as long
+// as the local ledger does. The centre sums the totals of all ids, so it would count rows twice if
+// they arrived under a new id.
 func loadInstance(dir string) (string, error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return "", err
@@ -165,7 +166,7 @@ func (c *Client) Bearer() string {
 const sumsTimeout = 10 * time.Minute
 
 // Sums returns the centre's signed record of a private version. The centre fetches the version if
-// it must. The error has the class of the centre's status.
+// necessary. Its HTTP status determines the error: a 404 matches [fs.ErrNotExist], for example.
 func (c *Client) Sums(ctx context.Context, mv module.Version) (zip, mod string, info []byte, err error) {
 	s, err := retry.Ask(ctx, c.health, mv.String(), func(ctx context.Context) (s Sums, err error) {
 		_, err = c.call(ctx, SumsPath, sumsTimeout, mv, &s)
@@ -205,14 +206,14 @@ var ErrImpostor = fmt.Errorf("the answer is not signed with the key in the edge'
 var ErrRevoked = fmt.Errorf("the centre refuses the token of this edge, because it is revoked or has expired; "+
 	"its operator needs a new one from modmirror token add --edge: %w", artifact.ErrUnavailable)
 
-// expectation has the values that a statement in an answer must match.
+// expectation holds the values that the signed statement in a response must match.
 type expectation struct {
 	key     note.Verifier
 	keyText string
 	binding string
 }
 
-// open returns the statement about body, if the centre has made it for this request.
+// open verifies that the centre signed body in response to this request, and returns the statement.
 func (p expectation) open(signed []byte, kind string, body []byte) (rules.Statement, error) {
 	st, err := rules.Open(signed, p.key, kind)
 	if err != nil || st.For != p.binding || st.Check(body) != nil {
@@ -226,7 +227,8 @@ const (
 	bodyTimeout = 2 * time.Minute
 )
 
-// call sends a question and decodes the signed answer. timeout bounds the wait for its first byte.
+// call sends a request to the centre, and verifies and decodes the signed response. The timeout
+// applies to the wait for the response to begin.
 func (c *Client) call(ctx context.Context, path string, timeout time.Duration, question,
 	answer any) (expectation, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout+bodyTimeout)
@@ -254,8 +256,8 @@ func (c *Client) call(ctx context.Context, path string, timeout time.Duration, q
 	return p, nil
 }
 
-// post sends a question to the centre. Any status but 200 is an error. It follows no redirect, so
-// the secret goes to no other host.
+// post sends a request to the centre. Any status but 200 is an error. Redirects are not followed,
+// so the secret is never sent to another host.
 func (c *Client) post(ctx context.Context, path string, timeout time.Duration,
 	question any) (*http.Response, expectation, error) {
 	secret, key, err := ParseToken(c.config.Token())
@@ -315,13 +317,14 @@ func (b cancelOnClose) Close() error {
 
 // refusalOf returns the error for a status other than 200.
 func refusalOf(resp *http.Response) error {
-	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the status is enough
+	b, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // best effort; the status code decides the error
 	text, _, _ := strings.Cut(string(b), "\n")
 	text = artifact.PlainText(text)
 
 	status := resp.StatusCode
 	if resp.Header.Get(CentreHeader) == "" {
-		// Each release that can issue the token of an edge has the routes, so this is not the centre.
+		// Every release that can issue edge tokens also serves the edge routes. A 404 or 405
+		// without the centre's header must therefore come from some other server.
 		if status == http.StatusNotFound || status == http.StatusMethodNotAllowed {
 			return retry.Mark(unavailable("another server answers in place of the centre (status %d); check that a node of "+
 				"the centre runs behind this URL", status))

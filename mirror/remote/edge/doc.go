@@ -1,5 +1,6 @@
-// Package edge is the link of a site to its centre: the messages, and the client that an edge
-// runs. Modules and checksum databases come by the ordinary protocols.
+// Package edge implements the link between an edge (a caching mirror) and its centre (the cluster
+// that it gets modules and rules from). It defines the messages, and the client that an edge runs.
+// Modules and checksum databases are fetched over the standard Go protocols instead.
 //
 // An edge token has two parts, a secret and the centre's verifier key. Only the secret is sent:
 //
@@ -9,9 +10,9 @@
 //
 //	{"wait":6,"rules":"9f86...","mark":{"cluster":"a1b2","audit":17},"report":{...}}
 //
-// The header Modmirror-Statement of the answer has a signed statement (package rules) about its
-// body. The statement is bound to the secret, the route, the nonce and the question; see [Binding].
-// So an impostor can neither forge an answer nor replay one.
+// The response's Modmirror-Statement header contains a signed statement (package rules) about the
+// body. The statement is bound to the secret, the route, the nonce and the request body; see
+// [Binding]. An impostor can therefore neither forge a response nor replay one.
 //
 // Promises:
 //
@@ -20,10 +21,10 @@
 //   - The centre gets hashes of the clients' tokens, never their secrets. It gets JWTs and ledger
 //     rows only after it has signed a poll.
 //   - A client whose token is remembered never waits for the centre.
-//   - Without the centre, remembered tokens work for [Config.OfflineTokens], also after a restart.
-//     Once its revocation has arrived, a token never works again. For the same time, the edge
-//     verifies new JWTs itself (jwt.go).
-//   - The edge has a [Briefing] about each stored module, so that it gives the centre's answers also
-//     without the link (briefer.go).
+//   - While the centre is unreachable, remembered tokens work for [Config.OfflineTokens], even
+//     across a restart. During that period the edge also verifies new JWTs itself (jwt.go). Once
+//     its revocation has arrived, a token never works again.
+//   - The edge keeps a [Briefing] about each stored module, so that it gives the same answers as
+//     the centre even when the link is down (briefer.go).
 //   - Ledger rows carry totals, so it is harmless to send a row twice, also to another node.
 package edge

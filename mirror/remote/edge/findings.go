@@ -12,19 +12,19 @@ import (
 
 const findingsFormat = 1
 
-// findingsFile is the file findings.json.
+// findingsFile is the content of findings.json.
 type findingsFile struct {
 	Format  int                        `json:"format"`
 	Modules map[string]*guard.Findings `json:"modules"`
 }
 
-// findings has the centre's findings about the stored modules. Most modules have none. Only the
-// briefer changes them.
+// findings caches the centre's [guard.Findings] about the stored modules. Most modules have none.
+// Only the briefer modifies the cache.
 type findings struct {
 	path    string
 	byPath  atomic.Pointer[map[string]*guard.Findings] // the map is replaced, never modified
 	epoch   atomic.Uint64
-	briefed atomic.Bool // the centre sends findings
+	briefed atomic.Bool // whether the centre has sent any briefings
 	unsaved bool
 }
 
@@ -52,7 +52,7 @@ func (c *Client) Findings(path string) *guard.Findings { return (*c.findings.byP
 // FindingsEpoch returns a number that rises after findings have changed.
 func (c *Client) FindingsEpoch() uint64 { return c.findings.epoch.Load() }
 
-// IsBriefed reports whether the centre has sent briefings, also in an earlier run.
+// IsBriefed reports whether the centre has sent briefings, in this run or an earlier one.
 func (c *Client) IsBriefed() bool { return c.findings.briefed.Load() }
 
 // drop forgets all findings, because the centre no longer keeps them current.
@@ -63,7 +63,7 @@ func (f *findings) drop() {
 	_ = os.Remove(f.path) // if this fails, the next run drops the findings again
 }
 
-// adopt puts the findings of briefings into force.
+// adopt updates the cache with the findings in the given briefings.
 func (f *findings) adopt(briefings map[string]Briefing) {
 	if !f.briefed.Swap(true) {
 		f.unsaved = true

@@ -10,8 +10,9 @@ import (
 	"modmirror/mirror/auth/oidc"
 )
 
-// verifyLocally verifies a JWT without the centre. Each CI job has a new one, so none is remembered.
-// outage says why the centre has not answered, and is the result if this edge cannot decide.
+// verifyLocally verifies a JWT while the centre is unreachable. The token cache cannot help,
+// because each CI job presents a new JWT. The outage argument is the error from contacting the
+// centre; it is returned if this edge cannot decide on its own.
 func (c *Client) verifyLocally(ctx context.Context, jwt string, outage error) (auth.Reader, error) {
 	issuers := c.tokens.issuers()
 	if len(issuers.List) == 0 || c.tokens.lapsed(time.Now()) {
@@ -19,13 +20,14 @@ func (c *Client) verifyLocally(ctx context.Context, jwt string, outage error) (a
 	}
 
 	r, err := c.jwts.get(c.config, issuers, c.tokens.identity().Confirmed).Verify(ctx, jwt)
-	if err != nil && issuers.Partial { // the centre may have a rule for it
+	// If the edge knows only some of the issuers' rules, the centre might still accept the JWT.
+	if err != nil && issuers.Partial {
 		return auth.Reader{}, outage
 	}
 	return auth.Reader{Name: r.Name, Read: r.Read, Expires: r.Expires}, err
 }
 
-// jwtVerifier keeps the verifier of the centre's issuers.
+// jwtVerifier caches an OIDC verifier for the issuers that the centre trusts.
 type jwtVerifier struct {
 	mu       sync.Mutex // guards all fields
 	verifier *oidc.Verifier
@@ -71,7 +73,9 @@ func (m *tokenCache) issuers() Issuers {
 func (m *tokenCache) setIssuers(issuers Issuers) {
 	for _, old := range m.file.Issuers.List {
 		for i, d := range issuers.List {
-			if d.URL == old.URL && d.Keys == nil { // the answering node has not fetched the issuer's keys yet
+			// The centre node that answered may not have fetched this issuer's keys yet. If so,
+			// keep the keys that we already have.
+			if d.URL == old.URL && d.Keys == nil {
 				issuers.List[i].Keys = old.Keys
 			}
 		}

@@ -13,10 +13,10 @@ const (
 	sendEvery = time.Second
 	leaveTime = 3 * time.Second
 
-	// A node of the centre answers before it has saved the rows, and a crash loses its last five
-	// seconds. So each batch is sent once more.
+	// The centre acknowledges ledger rows before saving them, so a crash there can lose the last
+	// five seconds of rows. To cover that, each batch is sent a second time after repeatAfter.
 	repeatAfter = 10 * time.Second
-	maxRepeats  = 32 // limit of batches that wait to be sent again; beyond it, the oldest is dropped
+	maxRepeats  = 32 // maximum number of batches waiting to be resent; the oldest is dropped first
 )
 
 // sentBatch is a batch of rows that was sent once, and waits to be sent again.
@@ -25,8 +25,9 @@ type sentBatch struct {
 	at   time.Time
 }
 
-// sendLedger sends changed rows until ctx ends. It sends all rows after a start, because it does
-// not know which have arrived, and after a restore of the centre, because a backup has no ledger.
+// sendLedger sends changed ledger rows to the centre until ctx is done. At startup it sends all
+// rows, because it does not know which ones arrived earlier. It does the same after the centre is
+// restored, because backups do not include the ledger.
 func (c *Client) sendLedger(ctx context.Context) {
 	if c.config.Ledger == nil || c.config.Ledger.MarkUnsent(ctx) != nil {
 		return
@@ -55,7 +56,7 @@ func (c *Client) sendLedger(ctx context.Context) {
 		if err == nil {
 			failures = 0
 		}
-		if failures == 2 && ctx.Err() == nil { // a single failure needs no operator
+		if failures == 2 && ctx.Err() == nil { // an isolated failure is not worth a warning
 			c.config.Log.Warn("cannot send the ledger to the centre; the rows wait", "err", err)
 		}
 
@@ -106,9 +107,10 @@ func (c *Client) sendRows(ctx context.Context, rows []ledger.Row) error {
 	return err
 }
 
-// leave saves the tokens, sends the last rows, and tells the centre that this edge stops on purpose.
+// leave saves the tokens, sends the remaining ledger rows, and tells the centre that this edge is
+// shutting down cleanly.
 func (c *Client) leave(ctx context.Context) {
-	_ = c.tokens.save() // keepSaved has logged a failing disk
+	_ = c.tokens.save() // best effort; keepSaved logs disk errors
 
 	ctx, cancel := context.WithTimeout(ctx, leaveTime)
 	defer cancel()
@@ -122,7 +124,8 @@ func (c *Client) leave(ctx context.Context) {
 	if link.works() && err == nil {
 		q := Poll{Rules: link.digest, Mark: link.mark, Report: c.report(link)}
 		q.Report.Stopped = true
-		_, _ = c.call(ctx, PollPath, leaveTime, q, new(News)) // otherwise the centre lists this edge as silent
+		// Best effort: if this last poll fails, the centre merely lists this edge as silent.
+		_, _ = c.call(ctx, PollPath, leaveTime, q, new(News))
 	} else if unsent := c.Status().Unsent; unsent > 0 {
 		c.config.Log.Warn("the centre may lack rows of the ledger until this edge starts again with the same data directory",
 			"rows", unsent, "err", err)

@@ -16,33 +16,44 @@ import (
 	"modmirror/mirror/remote/rules"
 )
 
-// A poll that gets no answer ends after pollWait and pollSlack, and the next one follows at once.
-// Together they stay below the 10 seconds in which a revocation must arrive.
+// An edge learns of changes by long polling. Each poll says which rules and which [Mark] (position
+// in the centre's audit log) the edge has seen. The centre answers when either changes, or after a
+// few seconds. For example, revoking a token advances the mark, which ends the current poll.
+//
+// For each response, the edge:
+//
+//  1. Verifies the signature, and rejects a response from a node that lags behind the last mark.
+//  2. Tells the briefer which modules have changed.
+//  3. Hands any new rules to a separate goroutine, which calls [Config.Adopt].
+//  4. Rechecks the cached tokens if necessary, and extends their validity.
+
+// An unanswered poll times out after pollWait plus pollSlack, and the next one starts immediately.
+// The sum must stay below 10 seconds, the time within which a revocation must reach the edge.
 const (
 	pollWait    = 6 * time.Second
 	shortWait   = 2 * time.Second // replaces pollWait if [Config.CopiesAhead] is set
 	pollSlack   = 2 * time.Second
 	slowTimeout = 30 * time.Second // timeout of a poll after a failure, long enough for a slow centre
 	minPause    = time.Second      // time between the starts of two polls
-	maxPause    = 4 * time.Second  // limit to which minPause grows after failures
+	maxPause    = 4 * time.Second  // upper bound of the backoff after failed polls
 )
 
-// linkState is the result of the polls so far.
+// linkState is the state of the link to the centre, as observed by the polls so far.
 type linkState struct {
 	contact  time.Time     // when the last signed answer to a poll arrived
 	err      error         // the error of the last poll
-	logged   string        // the last error that was logged since the link worked
+	logged   string        // the error that was last logged; cleared by a successful poll
 	failing  time.Time     // when the polls began to fail
 	proven   bool          // the centre has signed an answer, and no impostor has answered a poll since
 	slow     time.Duration // how far the last poll exceeded its requested wait
-	mark     Mark          // the newest mark of the centre
-	oldSince time.Time     // since when all answers have had protocol 1; zero if the last had a newer one
+	mark     Mark          // the latest audit log position that the centre has reported
+	oldSince time.Time     // when the centre began answering with protocol 1; zero if it uses a newer one
 	polled   time.Time     // the start of the last poll that was answered with protocol 2 or later
-	briefErr error         // the error of briefings that keep failing
+	briefErr error         // set while fetching or storing briefings keeps failing
 
 	newest   rules.Statement // the statement about the newest rules that have arrived
 	digest   string          // the digest of the newest rules; if empty, the centre sends them again
-	behind   time.Time       // since when rules have been waiting for Adopt; zero: all are adopted
+	behind   time.Time       // when rules began waiting for Adopt; zero if none are waiting
 	adoptErr error
 
 	backlog time.Time // when sending the ledger began to fail; zero while it works
@@ -54,7 +65,7 @@ type offer struct {
 	key          note.Verifier
 }
 
-// Status is the state of the link. It names no module, except in Read.
+// Status is the state of the link. Only its Read field can reveal module paths.
 type Status struct {
 	Centre  string    `json:"centre"`           // the centre's URL
 	Name    string    `json:"name,omitempty"`   // the name of the edge's token; "": the centre has never answered
@@ -62,7 +73,7 @@ type Status struct {
 	Contact time.Time `json:"contact,omitzero"` // when the centre last answered
 	Current bool      `json:"current"`          // the link works, and the newest rules are in force
 	Revoked bool      `json:"revoked,omitempty"`
-	Error   string    `json:"error,omitempty"` // why it is not current
+	Error   string    `json:"error,omitempty"` // the reason why Current is false
 	Unsent  int       `json:"unsent"`          // ledger rows that are not sent yet
 }
 
@@ -78,7 +89,8 @@ func (c *Client) Status() Status {
 	switch {
 	case link.err != nil:
 		s.Error = artifact.PublicText(link.err, artifact.MaxPlainText)
-	case link.adoptErr != nil: // the reason can name a private module
+	case link.adoptErr != nil:
+		// The error text could reveal a private module, so it is only logged.
 		s.Error = "the centre's newest rules cannot be adopted; see the log"
 	case link.briefErr != nil:
 		s.Current = false
@@ -91,8 +103,9 @@ func (c *Client) Status() Status {
 	return s
 }
 
-// Revoked returns [ErrRevoked] if the centre has refused the edge's token. That lasts until the next
-// signed answer, also across a restart. The edge must not serve private modules in that time.
+// Revoked returns [ErrRevoked] if the centre has refused the edge's token. This state persists,
+// even across a restart, until the next signed response. Meanwhile the edge must not serve private
+// modules.
 func (c *Client) Revoked() error {
 	if c.tokens.revoked.Load() {
 		return ErrRevoked
@@ -136,7 +149,8 @@ func (c *Client) runPolls(ctx context.Context) {
 			t.CloseIdleConnections() // a new connection may lead to another node
 		}
 
-		jittered := pause/2 + rand.N(pause/2) // many edges must not return together after an outage
+		// Add jitter, so that the edges do not all reconnect at once after an outage.
+		jittered := pause/2 + rand.N(pause/2)
 		if !artifact.Sleep(ctx, max(jittered-time.Since(began), 0)) {
 			return
 		}
@@ -154,9 +168,10 @@ func (c *Client) notePoll(err error) {
 	switch {
 	case err == nil:
 		logged = ""
-	case last.works() && retry.Of(err) != nil: // a single failure needs no operator
+	case last.works() && retry.Of(err) != nil: // an isolated transient failure is not worth logging
 	default:
-		logged = artifact.PublicText(err, artifact.MaxPlainText) // has no port numbers, which vary
+		// PublicText omits port numbers, which would make a repeated error look like a new one.
+		logged = artifact.PublicText(err, artifact.MaxPlainText)
 	}
 
 	c.update(func(s *linkState) {
@@ -229,7 +244,8 @@ func (c *Client) poll(ctx context.Context) error {
 	return c.confirmTokens(ctx, news, p.keyText)
 }
 
-// noteProtocol handles the parts of news that a node with protocol 1 does not send.
+// noteProtocol records which protocol the centre speaks, and handles the fields that protocol 2
+// added. A centre that stays on protocol 1 cannot update the OIDC issuers, so they are cleared.
 func (c *Client) noteProtocol(news *News, began time.Time) {
 	if news.Protocol >= 2 {
 		c.update(func(s *linkState) { s.polled, s.oldSince = began, time.Time{} })
@@ -274,7 +290,7 @@ func secondsSince(t time.Time) int64 {
 	return int64(time.Since(t) / time.Second)
 }
 
-// offer replaces the rules that wait for Adopt.
+// offer queues rules for [Config.Adopt], replacing any that are still waiting.
 func (c *Client) offer(st rules.Statement, o offer) {
 	c.update(func(s *linkState) {
 		s.newest, s.digest = st, hex.EncodeToString(st.Digest[:])
@@ -290,8 +306,8 @@ func (c *Client) offer(st rules.Statement, o offer) {
 	})
 }
 
-// adopt calls Adopt until ctx ends. It runs beside the polls, so that a slow disk or the download of
-// a feed delays no revocation.
+// adopt passes queued rules to [Config.Adopt] until ctx is done. It runs in its own goroutine, so
+// that a slow disk or a feed download cannot delay the polls, which deliver revocations.
 func (c *Client) adopt(ctx context.Context) {
 	for {
 		var o offer

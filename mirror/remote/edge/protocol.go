@@ -30,16 +30,16 @@ const (
 // The headers of the link.
 const (
 	NonceHeader     = "Modmirror-Nonce"
-	StatementHeader = "Modmirror-Statement" // has the signed statement, in base64
+	StatementHeader = "Modmirror-Statement" // carries the signed statement, in base64
 	// CentreHeader is in every answer of a centre. It distinguishes the centre's refusals from those
 	// of a proxy or an older release.
 	CentreHeader = "Modmirror-Centre"
 )
 
-// AnswerKind is the kind of the statement about an answer.
+// AnswerKind is the [rules.Statement.Kind] with which the centre signs its responses.
 const AnswerKind = "answer"
 
-// Limits of the number of items in one request.
+// The maximum number of items in one request.
 const (
 	MaxCredentials = 1000
 	MaxModules     = 200
@@ -60,7 +60,7 @@ const keySeparator = "~"
 // FormatToken returns the token of an edge.
 func FormatToken(secret, verifierKey string) string { return secret + keySeparator + verifierKey }
 
-// ParseToken returns the parts of the token of an edge. Its errors do not quote the token.
+// ParseToken splits an edge token into its two parts. Its errors never quote the token.
 func ParseToken(token string) (secret, verifierKey string, err error) {
 	secret, verifierKey, found := strings.Cut(strings.TrimSpace(token), keySeparator)
 	if !found || !strings.HasPrefix(secret, tokenMark) {
@@ -72,8 +72,8 @@ func ParseToken(token string) (secret, verifierKey string, err error) {
 	return secret, verifierKey, nil
 }
 
-// Mark says which revocations a node of the centre has applied. Each is a row of the audit, and
-// all nodes number these rows alike.
+// Mark is a position in the centre's audit log. Every revocation adds a row to that log, and all
+// nodes number the rows identically, so a mark shows which revocations a node has applied.
 type Mark struct {
 	Cluster string `json:"cluster"` // changes when the centre is restored
 	Audit   int64  `json:"audit"`   // the number of the last row
@@ -82,14 +82,15 @@ type Mark struct {
 // Before reports whether m may lack a revocation that other has.
 func (m Mark) Before(other Mark) bool { return m.Cluster == other.Cluster && m.Audit < other.Audit }
 
-// Poll asks for news. The centre answers as soon as it has other rules or a newer mark.
+// Poll is a long-poll request for [News]. The centre responds as soon as its rules differ from the
+// edge's, or its mark is newer.
 type Poll struct {
 	Wait   int    `json:"wait"`  // seconds after which the centre answers without news
 	Rules  string `json:"rules"` // SHA-256 of the rules that the edge has; "": none
 	Mark   Mark   `json:"mark"`
 	Report Report `json:"report"`
 
-	Changes int64  `json:"changes,omitempty"` // asks for the modules that changed in this many past milliseconds
+	Changes int64  `json:"changes,omitempty"` // how far back to report changed modules, in milliseconds
 	Issuers string `json:"issuers,omitempty"` // the Digest of the [Issuers] that the edge has
 }
 
@@ -116,9 +117,9 @@ type News struct {
 	Protocol int      `json:"protocol,omitempty"`
 	Issuers  *Issuers `json:"issuers,omitempty"` // omitted if the edge has these issuers already
 
-	// These say which briefings may be out of date.
+	// The following fields tell the edge which briefings may be out of date.
 	Stamp      string   `json:"stamp,omitempty"`      // changes when any rule does, even one hidden from the edge
-	Changed    []string `json:"changed,omitempty"`    // module paths; the modules above and below them count too
+	Changed    []string `json:"changed,omitempty"`    // module paths; ancestors and descendants are affected too
 	AllChanged bool     `json:"allChanged,omitempty"` // the centre cannot list the paths, so any may have changed
 }
 
@@ -135,7 +136,7 @@ type Modules struct {
 	Have map[string]string `json:"have"` // by module path: the Digest of the edge's last briefing, or ""
 }
 
-// Briefings answers [Modules]. It leaves out the briefings that the edge has.
+// Briefings is the response to [Modules]. It omits briefings that the edge already has.
 type Briefings struct {
 	Modules map[string]Briefing `json:"modules"`
 	Failed  []string            `json:"failed,omitempty"` // the edge must ask about these again
@@ -151,18 +152,18 @@ type Briefing struct {
 	Latest []byte `json:"latest,omitempty"`
 	Newest string `json:"newest,omitempty"` // the stored version whose go.mod has the retractions
 
-	// Absent has the versions at paths above and below the module that are known not to exist. An
-	// empty version means that the path is no module at all.
+	// Absent lists versions that are known not to exist at ancestors and descendants of the
+	// module's path. An empty version means that the path is not a module at all.
 	Absent []module.Version `json:"absent,omitempty"`
 }
 
 // DigestOf returns a short hash of the JSON of a message.
 func DigestOf(message any) string {
-	b, _ := json.Marshal(message) // an error shows when the message itself is sent
+	b, _ := json.Marshal(message) // any error surfaces when the message itself is sent
 	return fmt.Sprintf("%.12x", sha256.Sum256(b))
 }
 
-// Credentials asks about the credentials of clients.
+// Credentials is a request to check the credentials that clients have presented to the edge.
 type Credentials struct {
 	Mark Mark         `json:"mark"` // a node that has not reached this mark refuses to answer
 	List []Credential `json:"list"`
@@ -173,7 +174,7 @@ type Credential struct {
 	Prefix string `json:"prefix,omitempty"` // the start of a token, up to its last underscore
 	Hash   string `json:"hash,omitempty"`   // SHA-256 of the whole token
 	JWT    string `json:"jwt,omitempty"`
-	Used   bool   `json:"used,omitempty"` // a client has sent it since the last question about it
+	Used   bool   `json:"used,omitempty"` // whether a client has presented it since the last check
 }
 
 // Readers answers [Credentials], in the same order.

@@ -8,10 +8,12 @@ import (
 	"modmirror/mirror/guard/ledger"
 )
 
-// maxQueuedRefusals bounds the refusals that wait for the centre. The ledger has all of them.
+// maxQueuedRefusals limits the refusals waiting to be sent to the centre. Any more are dropped from
+// the queue, but the ledger still records them.
 const maxQueuedRefusals = 1000
 
-// Refused passes a refusal on to the centre, for its --refusals-to. It does not block.
+// Refused queues a refused request for the centre, which reports it to its --refusals-to
+// destination. It does not block.
 func (c *Client) Refused(r ledger.Refusal) {
 	select {
 	case c.refusals <- r.Cleaned():

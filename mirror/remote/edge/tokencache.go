@@ -22,8 +22,8 @@ const (
 	// minOffline is the minimum time for which tokens stay valid after a poll. It is long enough for
 	// two more polls.
 	minOffline = 20 * time.Second
-	// jwtMemory is how long the centre's answer about a JWT is used while the link works. The
-	// centre caches its own verdicts for the same time.
+	// jwtMemory is how long the centre's verdict on a JWT is cached while the link works. It
+	// matches the lifetime of the centre's own cache.
 	jwtMemory = 5 * time.Minute
 )
 
@@ -44,7 +44,7 @@ type identity struct {
 	Confirmed time.Time `json:"confirmed"` // when all remembered tokens were last known to be valid
 }
 
-// tokenFile is the content of tokens.json. It has no secrets.
+// tokenFile is the content of tokens.json. It contains no secrets.
 type tokenFile struct {
 	Format int    `json:"format"`
 	Key    string `json:"key"` // the verifier key of the centre that gave the answers
@@ -63,9 +63,9 @@ type tokenCache struct {
 	log     *slog.Logger
 	dirty   task.Signal // wakes keepSaved
 
-	// Each request of a client reads these.
+	// These fields are atomic because every client request reads them.
 	epoch   atomic.Uint64 // rises when a credential loses a right
-	until   atomic.Int64  // Unix nanoseconds at which all remembered tokens lapse
+	until   atomic.Int64  // when all cached tokens expire, in Unix nanoseconds
 	revoked atomic.Bool
 
 	mu        sync.Mutex
@@ -120,7 +120,7 @@ func (m *tokenCache) identity() identity {
 	return m.file.identity
 }
 
-// use returns the reader of a remembered credential.
+// use looks up a cached credential by its hash, marks it as used, and returns its owner.
 func (m *tokenCache) use(hash string) (_ Reader, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -133,8 +133,8 @@ func (m *tokenCache) use(hash string) (_ Reader, ok bool) {
 	return t.Reader, true
 }
 
-// learn records the centre's answer r about q. It returns false, and records nothing, if the answer
-// may be older than a known revocation.
+// learn caches the centre's verdict r on the credential q. If the node that answered may have
+// missed a known revocation, learn caches nothing and returns false.
 func (m *tokenCache) learn(at Mark, q Credential, r Reader) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -155,7 +155,8 @@ func (m *tokenCache) learn(at Mark, q Credential, r Reader) bool {
 	return true
 }
 
-// makeRoom drops the oldest of a few credentials, a JWT if there is one. The caller holds mu.
+// makeRoom evicts one credential from a small sample: a JWT if there is one, otherwise the oldest
+// token. The caller must hold mu.
 func (m *tokenCache) makeRoom() {
 	var victim string
 	sampled := 0
@@ -172,8 +173,8 @@ func (m *tokenCache) makeRoom() {
 	m.forget(victim)
 }
 
-// forget removes a credential. The new epoch also invalidates the caches of the callers of Verify.
-// The caller holds mu.
+// forget removes a credential. It increments the epoch, so that callers of Verify drop their cached
+// results too. The caller must hold mu.
 func (m *tokenCache) forget(hash string) {
 	if m.file.Tokens[hash] != nil {
 		delete(m.file.Tokens, hash)
@@ -183,7 +184,8 @@ func (m *tokenCache) forget(hash string) {
 }
 
 // due records the centre's mark. If the mark has changed or recheckEvery has passed, it returns all
-// tokens for a recheck. The centre cannot check the hash of a JWT, so old JWTs are forgotten.
+// cached tokens so that the centre can check them again. A JWT cannot be rechecked, because only
+// its hash is kept, so old JWTs are evicted instead.
 func (m *tokenCache) due(mark Mark) (list []Credential, recheck bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -204,7 +206,7 @@ func (m *tokenCache) due(mark Mark) (list []Credential, recheck bool) {
 	return list, true
 }
 
-// revise records the answers about remembered tokens.
+// revise updates or evicts cached tokens according to the results of a recheck.
 func (m *tokenCache) revise(list []Credential, readers []Reader) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -222,8 +224,9 @@ func (m *tokenCache) revise(list []Credential, readers []Reader) {
 	}
 }
 
-// confirm records that all remembered tokens are valid now. The file gets that time only after a
-// recheck, so a crash can shorten the offline time by recheckEvery. key is the centre's verifier key.
+// confirm records that all cached tokens are valid as of now. The key argument is the centre's
+// verifier key. The time is normally saved to disk only after a recheck, so after a crash the
+// tokens may expire up to recheckEvery early.
 func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -247,8 +250,8 @@ func (m *tokenCache) confirm(news News, key string, rechecked bool) {
 	m.revoked.Store(false)
 }
 
-// suspend stops all credentials until the next confirm. It forgets none, because the centre's
-// refusal is not signed.
+// suspend disables all credentials until confirm is next called. It is used when the centre rejects
+// the edge's own token. Such a rejection is unsigned and could be forged, so the cache is kept.
 func (m *tokenCache) suspend() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -282,7 +285,8 @@ func (m *tokenCache) keepSaved(ctx context.Context) {
 	}
 }
 
-// save writes the file. If it cannot, it removes the old one, which may have a revoked token.
+// save writes the cache to disk. On failure it removes the old file, which may contain a token that
+// has since been revoked.
 func (m *tokenCache) save() error {
 	m.mu.Lock()
 	file := m.file

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	tokenMark = "mmt_" // begins every token of a cluster
+	tokenMark = "mmt_" // prefix of every token that a cluster issues
 	maxPrefix = 32
 
-	maxAsking    = 16               // limit of concurrent requests about unknown credentials
+	maxAsking    = 16               // maximum concurrent requests about unknown credentials
 	askTimeout   = 10 * time.Second // how long a client waits for the centre to check its credential
 	firstWait    = 2 * time.Second  // how long to wait for the first poll before trusting saved tokens
 	recheckEvery = 5 * time.Minute  // interval of routine rechecks, which tell the centre which tokens are in use
@@ -114,7 +114,9 @@ func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 		return Reader{}, err
 	}
 
-	for range 3 { // a revocation can overtake the answer, and another node may answer the next time
+	// A response is unusable if it predates a revocation that the edge has seen. Make several
+	// attempts, because the next one may reach an up-to-date node.
+	for range 3 {
 		var a Readers
 		a, err = retry.Ask(ctx, c.health, ReadersPath, func(ctx context.Context) (Readers, error) {
 			return c.readers(ctx, []Credential{q})
@@ -132,8 +134,9 @@ func (c *Client) ask(ctx context.Context, q Credential) (Reader, error) {
 	return Reader{}, err
 }
 
-// refusal returns why no credential is sent to the centre now, or nil. A credential must not go to
-// a server that has not proven to be the centre, and a client should not wait for one that is down.
+// refusal returns an error if credentials should not be sent to the centre right now. They must not
+// go to a server that has not proven to be the centre, and clients should not wait for a centre
+// that is down.
 func (s linkState) refusal(retryFor time.Duration) error {
 	if s.err == nil || s.proven && time.Since(s.contact) <= max(minOffline, retryFor+pollWait) {
 		return nil

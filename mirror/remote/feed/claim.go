@@ -7,9 +7,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Claim is the progress that the node that follows the feed reports to its peers. Every entry before
-// Since is committed in the cluster, or is in the retry list. That stays true, so a peer can save a
-// claim and resume from it.
+// Claim is a progress report from the node that follows the feed to its peers. Every entry before
+// Since is either committed in the cluster or in the retry list. A claim never becomes false, so a
+// peer can save it and resume from it later.
 type Claim struct {
 	Feed    string        `json:"feed"`
 	Cluster string        `json:"cluster"`
@@ -18,13 +18,14 @@ type Claim struct {
 }
 
 const (
-	maxClaimed     = 32               // limit of the retry list in one claim
-	claimedReason  = 100              // limit of each reason in a claim, in bytes
+	maxClaimed     = 32               // maximum number of failed entries in a claim
+	claimedReason  = 100              // maximum length of a failure reason in a claim, in bytes
 	saveClaimEvery = 10 * time.Second // minimum interval between saves of a peer's claim
 )
 
-// Claim returns this node's progress, or nil if it does not follow. If more than maxClaimed
-// entries wait for a retry, the claim ends before the first one that is left out.
+// Claim returns this node's progress, or nil if it is not following the feed. A claim lists at most
+// maxClaimed failed entries. If there are more, Since is moved back to the first omitted one, so
+// that a peer resuming from the claim does not skip it.
 func (f *Follower) Claim() *Claim {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -38,7 +39,8 @@ func (f *Follower) Claim() *Claim {
 	retries := slices.Clone(s.Retries)
 	slices.SortFunc(retries, func(a, b FailedEntry) int { return a.At.Compare(b.At) })
 	if len(retries) > maxClaimed {
-		if first := retries[maxClaimed].At; first.Before(c.Since) { // a failed entry can lie beyond the cursor
+		// Only move Since backward: a failed entry may lie ahead of the cursor.
+		if first := retries[maxClaimed].At; first.Before(c.Since) {
 			c.Since = first
 		}
 		retries = retries[:maxClaimed]
@@ -51,7 +53,8 @@ func (f *Follower) Claim() *Claim {
 	return &c
 }
 
-// adopt advances s to the furthest matching claim, and reports whether s has changed.
+// adopt advances the cursor to the furthest claim for the same feed and cluster, merging in its
+// failed entries. It reports whether the cursor moved.
 func (s *state) adopt(claims []Claim) (further bool) {
 	for _, c := range claims {
 		sameFeed := c.Feed != "" && (s.Feed == "" || c.Feed == s.Feed)

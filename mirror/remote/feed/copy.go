@@ -15,10 +15,11 @@ type entryResult struct {
 	err   error
 }
 
-// copyPage acquires the entries of p concurrently, and moves the cursor past the finished ones at
-// its start. After stuckAfter consecutive failures it assumes an outage and returns an error, and
-// the caller reads the rest of the page again. Each such round still adds the first unfinished
-// entry to the retry list, so that a few permanently failing entries cannot block the feed.
+// copyPage copies the entries of p concurrently, advancing the cursor to the first unfinished one.
+//
+// After stuckAfter consecutive failures it assumes an outage and returns an error, and the caller
+// rereads the rest of the page. Even then the first unfinished entry is added to the retry list, so
+// that a run of permanently failing entries cannot block the feed.
 func (f *Follower) copyPage(ctx context.Context, p page) error {
 	if p.atEnd() && len(p.entries) == 0 {
 		f.advance(p, 0)
@@ -94,7 +95,7 @@ func (f *Follower) acquireInSlot(ctx context.Context, e Entry) error {
 	return f.acquire(ctx, e)
 }
 
-// acquire acquires all parts of an entry.
+// acquire copies each published part of an entry (info, go.mod, zip) to the target.
 func (f *Follower) acquire(ctx context.Context, e Entry) (err error) {
 	defer func() {
 		if p := recover(); p != nil { // a bug with one entry must not stop the others

@@ -43,7 +43,7 @@ func EntryOf(c artifact.Change, parts bool) Entry {
 
 var kinds = []artifact.Kind{artifact.Info, artifact.Mod, artifact.Zip}
 
-// AppendTo appends the line of e.
+// AppendTo appends e to b as one line of JSON.
 func (e Entry) AppendTo(b []byte) ([]byte, error) {
 	line, err := json.Marshal(e)
 	if err != nil {
@@ -70,8 +70,8 @@ func (e Entry) Kinds() (list []artifact.Kind) {
 
 const (
 	maxLine  = 8 << 10
-	maxParts = 16                 // limit of the parts in an entry; it bounds the memory of a page
-	maxPage  = MaxLimit * 4 << 10 // bytes of a response; a path has at most 2 KiB, typically 50 bytes
+	maxParts = 16                 // maximum parts per entry, to bound a page's memory use
+	maxPage  = MaxLimit * 4 << 10 // maximum response size; a path is at most 2 KiB, typically 50 bytes
 )
 
 // parsePage parses the response to q. An invalid feed, such as one out of order, matches
@@ -118,7 +118,7 @@ func parsePage(body io.Reader, q Query) (list []Entry, err error) {
 // Format formats a time as in a feed.
 func Format(t time.Time) string { return t.UTC().Format(time.RFC3339Nano) }
 
-// DisplayTime formats a time for people. The zero time is "the beginning".
+// DisplayTime formats a time for display. The zero time is shown as "the beginning".
 func DisplayTime(t time.Time) string {
 	if t.IsZero() {
 		return "the beginning"

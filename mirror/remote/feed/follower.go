@@ -20,10 +20,10 @@ import (
 
 // Target is the mirror that is kept up to date.
 type Target interface {
-	// Acquire fetches an artifact through the gate. It returns nil once the artifact is durably
-	// published here. The error matches [artifact.ErrRefused], ErrConflict or ErrMalformed for bad
-	// bytes, [io/fs.ErrNotExist] if the source lacks it, and [artifact.ErrPolicy] if the target's
-	// rules exclude it. Any other error is temporary.
+	// Acquire fetches and verifies an artifact. It returns nil once the artifact is durably
+	// published here. The error matches [artifact.ErrRefused], ErrConflict or ErrMalformed for
+	// invalid content, [io/fs.ErrNotExist] if the source lacks it, and [artifact.ErrPolicy] if the
+	// target's rules exclude it. Any other error is temporary.
 	Acquire(ctx context.Context, mv module.Version, k artifact.Kind) error
 }
 
@@ -31,9 +31,9 @@ type Target interface {
 type Cluster interface {
 	// ID returns the cluster's id. While it is "", nothing is followed.
 	ID() string
-	// ShouldFollow reports whether this node should follow for its cluster.
+	// ShouldFollow reports whether this node should follow the feed on behalf of its cluster.
 	ShouldFollow() bool
-	// Claims returns the latest claims of the peers.
+	// Claims returns the progress that each peer last reported.
 	Claims() []Claim
 	// PolicyVersion returns the version of the cluster's policy, or 0 if it has none.
 	PolicyVersion(context.Context) int64
@@ -45,8 +45,8 @@ type Config struct {
 	Target   Target
 	Cluster  Cluster
 	Dir      string        // the data directory, for feed.json
-	Parallel int           // concurrent entries; 0: 16
-	Zips     int           // limit of concurrent downloads of zips; 0: Parallel
+	Parallel int           // maximum entries copied concurrently; default 16
+	Zips     int           // maximum concurrent zip downloads; defaults to Parallel
 	Private  bool          // also copy the private modules that Source lets this mirror read
 	Once     bool          // Run returns when every entry is copied or has failed
 	RetryFor time.Duration // with Once, how long an entry is retried after a temporary fault
@@ -56,8 +56,8 @@ type Config struct {
 }
 
 const (
-	pollWait     = 25 * time.Second // the parameter "wait" at the end of the feed
-	pollEvery    = 5 * time.Second  // pause after an empty page, if the source does not wait
+	pollWait     = 25 * time.Second // long-poll duration at the end of the feed
+	pollEvery    = 5 * time.Second  // pause after an empty page, if the source does not long-poll
 	leadEvery    = 500 * time.Millisecond
 	saveEvery    = time.Second
 	firstBackoff = time.Second
@@ -86,7 +86,7 @@ type Follower struct {
 	root    *os.Root
 
 	failures   int           // consecutive failed entries; owned by the goroutine of follow
-	maxRetries int           // limit of the retry list
+	maxRetries int           // maximum length of the retry list
 	minPause   time.Duration // shortest pause between two periodic rechecks
 
 	saving sync.Mutex // held while the state is written; follow and retry both save it
@@ -99,7 +99,7 @@ type Follower struct {
 	saved         time.Time
 	status        Status
 	recheck       recheckState
-	shrunkAt      time.Time // since when the feed has ended before the cursor; zero if it does not
+	shrunkAt      time.Time // when the feed was first seen to end before the cursor, or zero
 	loggedAt      time.Time // when the progress was last logged
 	loggedEntries int       // the value of status.Entries at loggedAt
 }
@@ -160,8 +160,8 @@ func (f *Follower) Run(ctx context.Context) (err error) {
 	return nil
 }
 
-// lead follows the feed for as long as this node should do so for its cluster. With Once, done
-// reports the end of the feed.
+// lead follows the feed for as long as this node is responsible for it. With [Config.Once], done is
+// true if it reached the end of the feed.
 func (f *Follower) lead(ctx context.Context) (done bool, err error) {
 	s, err := loadState(f.root, f.config.Source.String(), f.config.Cluster.ID())
 	if err != nil {
@@ -226,7 +226,10 @@ func (f *Follower) follow(ctx context.Context) (done bool, err error) {
 		if err == nil {
 			f.sawPolicy(p)
 			err = f.copyPage(ctx, p)
-			f.sawPolicy(p) // a recheck under a newer policy may have begun before the cursor passed this page
+			// While the page was being copied, a recheck under a newer policy may have started
+			// without covering this page. Recording the page's policy again triggers another
+			// recheck if so.
+			f.sawPolicy(p)
 		}
 		if ctx.Err() != nil {
 			break
@@ -289,8 +292,8 @@ func (f *Follower) next(ctx context.Context, idle bool) (page, error) {
 }
 
 // rewind moves the cursor back if the source has changed, and reports whether it did. The source
-// has changed if it is another cluster, or if its feed has ended before the cursor for shrinkGrace.
-// Stored versions stay, and are not fetched again.
+// has changed if it reports a different cluster id, or if the end of its feed has stayed behind the
+// cursor for shrinkGrace. Stored versions are kept, and are not fetched again.
 func (f *Follower) rewind(p page) (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -361,7 +364,8 @@ func (f *Follower) finishOnce(ctx context.Context) (done bool, err error) {
 	return true, nil
 }
 
-// save writes a changed state. Unless force is set, it does so at most once per saveEvery.
+// save writes the state to disk if it has changed. Unless force is set, it does so at most once per
+// saveEvery.
 func (f *Follower) save(force bool) {
 	f.saving.Lock()
 	defer f.saving.Unlock()

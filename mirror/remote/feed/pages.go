@@ -12,14 +12,16 @@ import (
 	"modmirror/mirror/base/task"
 )
 
-// Catalog is this node's view of the published changes. Their times ascend with their seqs.
+// Catalog is this node's view of the published changes. Each change has a sequence number (seq),
+// and timestamps increase with it.
 type Catalog interface {
-	// Changes yields all changes from the seq from on, in order and without gaps.
+	// Changes yields all changes starting at the given seq, in order and without gaps.
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 	// SeqAt returns the seq of the first change at t or later. If there is none, it returns the
 	// next seq.
 	SeqAt(ctx context.Context, t time.Time) (int64, error)
-	// Clock returns a time before that of every change that this node does not have yet.
+	// Clock returns a time up to which this node's view is complete: any change that it has not
+	// seen yet has a later timestamp.
 	Clock(ctx context.Context) (time.Time, error)
 	// Cluster returns the cluster id, or "" while it is unknown. Catalogs with the same id never
 	// have different changes at one seq.
@@ -47,8 +49,8 @@ type Pages struct {
 	waiting  task.Semaphore // limits the waiting clients
 }
 
-// NewPages returns the Pages of c. private identifies the modules that only some clients may see.
-// Closing the channel closing ends all waits.
+// NewPages returns a Pages that reads from c. The private function identifies modules that only
+// some clients may see. When the closing channel is closed, all waiting requests return.
 func NewPages(c Catalog, private func(modulePath string) bool, closing <-chan struct{}) *Pages {
 	return &Pages{catalog: c, private: private, closing: closing,
 		building: make(task.Semaphore, maxPages), waiting: make(task.Semaphore, MaxWaiting)}
@@ -59,7 +61,7 @@ type Page struct {
 	Lines   []byte // the body, with one entry on each line
 	entries int
 	through time.Time // the page is complete up to this time
-	behind  int64     // changes after the page
+	behind  int64     // number of changes after this page
 	cluster string
 	policy  int64 // version of the policy that filtered the entries, or of an earlier one
 }
@@ -74,9 +76,9 @@ func (p *Page) SetHeader(h http.Header) {
 	}
 }
 
-// Page returns the page for q. It includes a private module only if may returns true for it. If
-// the page is empty, Page waits up to q.Wait for an entry. A new policy ends the wait, so that a
-// follower learns of the change.
+// Page returns the page for q. A private module is included only if may(path) is true. If the page
+// is empty, Page waits up to q.Wait for an entry. A policy change also ends the wait, so that
+// followers notice it.
 func (s *Pages) Page(ctx context.Context, q Query, may func(modulePath string) bool) (Page, error) {
 	end, policy := time.Now().Add(q.Wait), s.catalog.PolicyVersion(ctx)
 	for {
@@ -133,12 +135,14 @@ func (s *Pages) build(ctx context.Context, q Query, may func(modulePath string) 
 	return p, s.fill(ctx, &p, q, may, from, total)
 }
 
-// fill adds the entries from the seq from on. It stops before a damaged row, because a follower
-// that skipped the row would never learn of its version.
+// fill adds entries to p, starting at the given seq. It stops at a damaged catalog row rather than
+// skipping it, because a follower would otherwise never learn of that version.
 func (s *Pages) fill(ctx context.Context, p *Page, q Query, may func(modulePath string) bool, from, total int64) error {
 	var last time.Time
 	for c, err := range s.catalog.Changes(ctx, from) {
-		damaged := errors.Is(err, artifact.ErrDamaged) && last.After(q.Since) // then the next page returns the error
+		// If the page has made progress before a damaged row, return what we have. The request for
+		// the next page will then get the error.
+		damaged := errors.Is(err, artifact.ErrDamaged) && last.After(q.Since)
 		if err != nil && !damaged {
 			return err
 		}
@@ -161,7 +165,7 @@ func (s *Pages) fill(ctx context.Context, p *Page, q Query, may func(modulePath 
 		last = c.At
 	}
 
-	if last.After(p.through) { // published while the page was built
+	if last.After(p.through) { // an entry was published while the page was being built
 		p.through = last
 	}
 	return nil

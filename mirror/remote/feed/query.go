@@ -25,8 +25,8 @@ type Query struct {
 	Parts bool          // list the parts of each entry
 
 	// Private adds the private modules that the client may read. Only a follower that adopts the
-	// source's rules sets it. Any other would reveal their names to its upstream and its checksum
-	// database.
+	// source's rules sets it. Other followers would treat these modules as public, and leak their
+	// names to the upstream and the checksum database.
 	Private bool
 }
 

@@ -13,19 +13,23 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// A version behind the cursor can become available without a new entry: a policy or a waiver
-// changes, an advisory is withdrawn, a hold ends, or a module is no longer private. That holds for
-// the rules of the source and of the target. So the follower rereads the feed up to its cursor, and
-// acquires the missing files. New entries are followed meanwhile.
+// A version that the cursor has passed can become available without getting a new entry. For
+// example, a policy or waiver changes, an advisory is withdrawn, a hold expires, or a module stops
+// being private. This can happen at the source or at the target. The follower therefore runs
+// rechecks: it rereads the feed up to its cursor and copies any missing files, while it continues
+// to follow new entries.
 //
-// A recheck is urgent when this node begins to follow, and after a new policy on either side. Until
-// it ends, the status does not call the copy complete. All other causes have no signal, so rechecks
-// also repeat. The pause grows with the feed, which keeps their traffic at about 2 KB/s.
+// A recheck is urgent when this node starts following, and after a policy change on either side.
+// Until an urgent recheck finishes, the status reports the copy as incomplete. The follower is not
+// notified of the other causes, so rechecks also run periodically. Their interval grows with the
+// length of the feed, which keeps the traffic at about 2 KB/s.
 const (
 	recheckPerEntry = 50 * time.Millisecond
 	minRecheckPause = 10 * time.Second
 	maxRecheckPause = 6 * time.Hour
-	urgentPerEntry  = time.Millisecond // bounds the load while the source's nodes have different policies
+	// urgentPerEntry spaces out urgent rechecks. They would otherwise run back to back while the
+	// source's nodes report different policy versions.
+	urgentPerEntry = time.Millisecond
 )
 
 // recheckState says when the next recheck is due. It is not saved: a new process rechecks anyway.
@@ -42,7 +46,8 @@ type recheckState struct {
 
 func (r *recheckState) pending() bool { return r.urgent || r.running }
 
-// sawPolicy records the policy under which the source made a page.
+// sawPolicy records which version of the source's policy filtered p. If the version has changed, it
+// schedules an urgent recheck.
 func (f *Follower) sawPolicy(p page) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -61,13 +66,15 @@ func (f *Follower) runRechecks(ctx context.Context) {
 	}
 }
 
-// beginRecheck reports whether a recheck is due, and then counts it as begun.
+// beginRecheck reports whether a recheck is due, and if so marks it as started.
 func (f *Follower) beginRecheck(targetPolicy int64) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
 	r := &f.recheck
-	if f.state.Feed == "" { // the public index hides nothing, and is too long to read again
+	// A source without a cluster id is the public module index. It never hides entries and is too
+	// long to reread, so it is not rechecked.
+	if f.state.Feed == "" {
 		return false
 	}
 	if targetPolicy != r.targetPolicy {
@@ -104,7 +111,9 @@ func (f *Follower) reread(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		if p.id != feed { // the cursor restarts at the beginning; see [Follower.rewind]
+		// If the source is now a different cluster, there is nothing to recheck: [Follower.rewind]
+		// restarts the cursor from the beginning.
+		if p.id != feed {
 			break
 		}
 
@@ -129,7 +138,9 @@ func (f *Follower) reread(ctx context.Context) {
 	r.ended = time.Now()
 	r.entries = entries
 	f.status.Rechecked = r.ended
-	if unlisted != givenUp { // the versions that were given up have just been tried again
+	// The recheck has also retried the versions that were given up earlier. Replace their count
+	// with the number that failed this time and did not fit into the retry list.
+	if unlisted != givenUp {
 		f.state.GivenUp += unlisted - givenUp
 		f.dirty = true
 	}

@@ -13,8 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Limits of retries. A refused version is likely to be refused again, so its interval grows
-// longer.
+// Retry limits. A refused version will probably be refused again, so its backoff has a higher cap.
 const (
 	firstRetry     = 2 * time.Second
 	maxRetryWait   = 10 * time.Minute
@@ -120,7 +119,7 @@ func (f *Follower) triedAll() bool {
 	})
 }
 
-// retry retries the failed versions, a few at a time, until ctx ends.
+// retry makes new attempts at the failed versions, a few at a time, until ctx is done.
 func (f *Follower) retry(ctx context.Context) {
 	var g errgroup.Group
 	g.SetLimit(retryAtATime)
@@ -166,14 +165,14 @@ func (f *Follower) recordRetry(e Entry, err error, canceled bool) {
 
 	i := f.state.retryIndex(e.Module())
 	switch {
-	case i < 0: // a newer entry has cleared it meanwhile
+	case i < 0: // a newer entry for this version has removed it from the list
 	case canceled && err != nil, !f.state.Retries[i].At.Equal(e.Timestamp): // canceled, or replaced by a newer entry
 		f.state.Retries[i].trying = false
 	case err == nil:
 		f.removeRetry(e)
 		f.metrics.entries.WithLabelValues(outcomeDone).Inc()
 		f.log.Info("a version of the feed was fetched on a retry", "module", e.Path, "version", e.Version)
-	case errors.Is(err, artifact.ErrPolicy): // such as after modmirror remove
+	case errors.Is(err, artifact.ErrPolicy): // the version is now excluded, as by "modmirror remove"
 		f.skip(e)
 	default:
 		f.addRetry(e, err, isRefusal(err), time.Now())

@@ -20,7 +20,8 @@ type Source interface {
 // path is the URL path of a feed.
 const path = "/index"
 
-// page is a parsed response. The public index sends no headers, so their fields stay empty.
+// page is a parsed response. The public index sends no Modmirror-Feed headers, so the fields taken
+// from them are then unset.
 type page struct {
 	entries []Entry
 	id      string    // see HeaderID; "" if the source is not a mirror
@@ -66,9 +67,10 @@ const maxID = 256
 // atEnd reports whether p was the end of the feed when the source built it.
 func (p page) atEnd() bool { return p.behind == 0 || p.behind < 0 && !p.full }
 
-// end returns the parameter "since" for the next page. A mirror's timestamps are unique whole
-// microseconds, so it is just after the last entry. Other sources may repeat a timestamp, so the
-// last one is read again. The exception is a full page with only that timestamp, which would loop.
+// end returns the "since" parameter for the next page. A mirror's timestamps are unique whole
+// microseconds, so the next page starts just after the last entry. Other sources may repeat a
+// timestamp, so the next page starts at the last one. If a full page contains only that timestamp,
+// end skips past it to avoid an endless loop.
 func (p page) end(since time.Time) time.Time {
 	if len(p.entries) == 0 {
 		return since

@@ -27,9 +27,10 @@ const (
 //
 //	{"format":1,"source":"https://mirror.example","feed":"C…","cluster":"D…","since":"2026-01-02T03:04:05.000006Z","owed":[…]}
 //
-// Every entry before Since is copied, in the retry list, or given up. That stays true for the two
-// named clusters, so any node of the target can resume from the file, even from an old copy.
-// Reading entries again costs only a check that they are stored.
+// Every entry before Since has been copied, is in the retry list, or was given up. This remains
+// true as long as the source and target keep their cluster ids, so any node of the target can
+// resume from the file, even from an old copy. Rereading an entry costs only a check that it is
+// stored.
 type state struct {
 	Format  int           `json:"format"`
 	Source  string        `json:"source"`            // the URL of the source
@@ -59,7 +60,7 @@ type FailedEntry struct {
 
 	// Only with Config.Once:
 	failingSince time.Time // when this process first saw the version or its host fail
-	mayPass      bool      // see Follower.mayPass
+	mayPass      bool      // whether the last failure is temporary and still worth waiting out
 }
 
 func (o *FailedEntry) entry() Entry {

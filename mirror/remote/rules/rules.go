@@ -18,18 +18,19 @@ import (
 // MaxBody bounds the encoded [Rules], in bytes.
 const MaxBody = 16 << 20
 
-// Protocol is the version of the rules and of an edge's link. A peer that names none has version 1.
-// Version 2 adds briefings, OIDC issuers and the events of refusals.
+// Protocol is the version of the rules format and of the edge protocol. A peer that does not report
+// a version speaks version 1. Version 2 adds briefings, OIDC issuers and refusal events.
 const Protocol = 2
 
 // Rules are the decisions of a centre, limited to those that one reader may see.
 type Rules struct {
-	// Needs is the lowest [Protocol] of a site that can enforce these rules. A release that adds a
-	// kind of refusal must set it while the rules have one, because Decode skips unknown fields.
+	// Needs is the lowest [Protocol] that a site must support to enforce these rules. A release
+	// that adds a new kind of refusal must set Needs whenever the rules contain one. Otherwise an
+	// older site would silently ignore the refusal, because Decode skips unknown fields.
 	Needs int `json:"needs,omitzero"`
 
-	// Read has the reader's patterns. The rules say nothing about other private modules that need
-	// a login, so a site must not serve those.
+	// Read lists the module patterns that the reader may read. The rules say nothing about other
+	// private modules that need a login, so a site must not serve those.
 	Read []string `json:"read,omitempty"`
 
 	Policy   Policy     `json:"policy,omitzero"`
@@ -37,22 +38,23 @@ type Rules struct {
 	Blocks   []Refusal  `json:"blocks,omitempty"` // the upstream's malware blocks
 	Shadowed []Decision `json:"shadowed,omitempty"`
 
-	// Private has the private entries that clients may see. They are encoded as the type entry, so
-	// that a change of [private.Entry] does not change the format.
+	// Private lists the private-module entries that clients may see. They are encoded through a
+	// separate type, so that changing [private.Entry] does not change the wire format.
 	Private      []private.Entry `json:"-"`
 	RequireLogin bool            `json:"requireLogin,omitzero"`
 
 	Databases    []string      `json:"databases,omitempty"`    // verifier keys of public checksum databases
 	OwnDatabases []OwnDatabase `json:"ownDatabases,omitempty"` // the oldest first
 
-	// Feeds has the SHA-256 of each advisory feed in hexadecimal, by its source in Policy.Text. The
+	// Feeds maps each advisory source named in Policy.Text to the hex SHA-256 of its feed. The
 	// digest is "" if the centre has no copy yet.
 	Feeds map[string]string `json:"feeds,omitempty"`
-	// VulnDB is the source of the feed that the centre serves at /vulndb. Other feeds may have the
-	// same form, and clients must not get them.
+	// VulnDB names the advisory source that the centre serves at /vulndb. Other feeds may use the
+	// same format, but must not be served to clients.
 	VulnDB string `json:"vulndb,omitempty"`
 
-	// Findings are by module path. Only a bundle has them here; an edge asks for those that it needs.
+	// Findings is keyed by module path. It is set only in bundles; an edge requests the findings
+	// that it needs separately.
 	Findings map[string]*guard.Findings `json:"findings,omitempty"`
 }
 
@@ -65,7 +67,8 @@ func (r *Rules) CheckProtocol() error {
 	return nil
 }
 
-// Policy is the centre's rule file, without holds and comments. It is zero if there is none.
+// Policy is the centre's policy file, stripped of hold rules and comments. It is zero if the centre
+// has no policy.
 type Policy struct {
 	Version int64  `json:"version"` // the version of the policy at the centre
 	Text    string `json:"text"`
@@ -82,17 +85,18 @@ type Refusal struct {
 // At returns the refused version.
 func (r Refusal) At() module.Version { return module.Version{Path: r.Module, Version: r.Version} }
 
-// Decision is an operator's decision about a public version under a private entry.
+// Decision is an operator's decision to adopt or disown a publicly available version whose module
+// path is configured as private.
 type Decision struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
 	Adopted bool   `json:"adopted"` // false: disowned
 }
 
-// OwnDatabase is a name under which the centre signs its own log.
+// OwnDatabase identifies a checksum database that the centre itself signs.
 type OwnDatabase struct {
 	Key   string `json:"key"`            // the verifier key
-	Ended bool   `json:"ended,omitzero"` // the name gets no further heads
+	Ended bool   `json:"ended,omitzero"` // whether the centre has stopped signing with this key
 }
 
 // document is the JSON form of [Rules].
@@ -111,8 +115,8 @@ type entry struct {
 	Pages  bool   `json:"pages,omitzero"`
 }
 
-// Encode returns the rules as indented JSON. The order of the lists makes no difference, except
-// that of Databases, OwnDatabases and Private.
+// Encode returns the rules as indented JSON. Lists are sorted so that equal rules encode
+// identically, except for Databases, OwnDatabases and Private, which keep their order.
 func (r Rules) Encode() ([]byte, error) {
 	d := document{Rules: r}
 	d.Read = slices.Sorted(slices.Values(r.Read))

@@ -1,4 +1,4 @@
-// Package rules has the signed form in which a centre tells other sites its rules.
+// Package rules defines the signed format in which a centre sends its rules to other sites.
 //
 // A centre is a cluster with a signing key. A site is an edge, or a mirror
 // that imports bundles. The centre signs a [Statement] about a body, as a note
@@ -67,7 +67,7 @@ type Statement struct {
 
 var (
 	firstLine = regexp.MustCompile(`^modmirror ([a-z-]{1,32}) ([0-9]{1,9})\n`)
-	form      = sync.OnceValue(func() *regexp.Regexp { // compiling it would slow each start
+	form      = sync.OnceValue(func() *regexp.Regexp { // compiled lazily, to keep startup fast
 		return regexp.MustCompile(`^modmirror ([a-z-]{1,32}) 1\ncluster ([!-~]{1,256})\nindex ([0-9]{1,20})\n` +
 			`issued ([!-~]{1,40})\nfor ([!-~]{1,256})\nsha256 ([0-9a-f]{64})\n$`)
 	})
@@ -99,8 +99,8 @@ func parse(text string) (Statement, error) {
 	return st, nil
 }
 
-// Sign returns st as a signed note. It refuses fields that would not read back the same, so For
-// may come from a request.
+// Sign returns st as a signed note. It fails unless the statement round-trips through the parser.
+// An untrusted value in st.For, such as a request's nonce, therefore cannot inject extra lines.
 func Sign(s note.Signer, st Statement) ([]byte, error) {
 	text := st.text()
 	if _, err := parse(text); err != nil {
@@ -148,7 +148,7 @@ func KeyID(signed []byte) (id [4]byte) {
 	return id
 }
 
-// Check returns an error that matches [ErrUnverified] unless st is about body.
+// Check returns an error that matches [ErrUnverified] unless st.Digest is the SHA-256 of body.
 func (st Statement) Check(body []byte) error {
 	if have := sha256.Sum256(body); have != st.Digest {
 		return fmt.Errorf("%w: it is for %s with the SHA-256 %x, not %x", ErrUnverified, st.Kind, st.Digest, have)
@@ -156,8 +156,9 @@ func (st Statement) Check(body []byte) error {
 	return nil
 }
 
-// Before reports whether st is older than o. Statements of one cluster are ordered by index. A
-// restore makes a new cluster id and can lower the index, so the time decides between clusters.
+// Before reports whether st is older than o. Statements from one cluster are ordered by log index.
+// A restore creates a new cluster id and can lower the index, so statements from different clusters
+// are ordered by time.
 func (st Statement) Before(o Statement) bool {
 	if st.Cluster == o.Cluster && st.Index != o.Index {
 		return st.Index < o.Index
