@@ -14,15 +14,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// AnchorBounds returns two size limits for a head of n records. The newest committed head below
-// each limit is the anchor and the deep anchor, respectively.
+// AnchorBounds returns the size limits for the anchor and the deep anchor of a tree of n records.
+// Each anchor is the newest committed head below its limit; see "Anchors" in the package comment.
 func AnchorBounds(n int64) [2]int64 {
 	return [2]int64{n >> anchorBits << anchorBits, n >> deepBits << deepBits}
 }
 
-// CheckEdge checks that the stored tiles lead from the tree now to the root of the older tree a. A
-// client whose tree is newer than a needs these tiles. A missing tile is no error, because an
-// incomplete edge is never used.
+// CheckEdge checks that the stored tiles prove the older tree (a) to be a prefix of the current one
+// (now). Clients need these tiles to verify the older head. A missing tile is not an error, because
+// a head with incomplete tiles is never served.
 func CheckEdge(store *TileStore, a, now tlog.Tree) error {
 	h := &heldTiles{store: store}
 	root, err := tlog.TreeHash(a.N, tlog.TileHashReader(now, tileFunc(h.tile)))
@@ -40,8 +40,8 @@ func CheckEdge(store *TileStore, a, now tlog.Tree) error {
 	return nil
 }
 
-// Check reads every tile file and yields an error for each bad one. If ctx ends, its error is
-// last.
+// Check reads every tile file and yields an error for each bad one. If ctx is cancelled, it yields
+// the context's error and stops.
 func (s *TileStore) Check(ctx context.Context) iter.Seq[error] {
 	return func(yield func(error) bool) {
 		err := s.walk(ctx, func(name string) bool {

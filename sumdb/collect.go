@@ -12,12 +12,12 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Collector gathers the tiles that new clients need of one tree, for a backup or a restore. It
-// authenticates every tile against Head before it stores it.
+// Collector gathers the tiles that a client with an empty cache needs to verify one tree, for a
+// backup or a restore. It authenticates every tile against Head before storing it.
 type Collector struct {
 	Head  tlog.Tree
 	Store *TileStore // receives the tiles; tiles that it already has are not fetched
-	From  []Source   // asked in this order; tiles that do not lead to Head are dropped
+	From  []Source   // tried in order; tiles that do not verify against Head are dropped
 }
 
 // Records collects the tiles that verify records. An error matches [artifact.ErrRefused] if the
@@ -30,8 +30,8 @@ func (c *Collector) reader(ctx context.Context) tlog.HashReaderFunc {
 	return func(indexes []int64) ([]tlog.Hash, error) { return c.read(ctx, indexes) }
 }
 
-// Edge collects the tiles that lead from Head to the older head a. An error matches
-// [artifact.ErrRefused] if a belongs to another history.
+// Edge collects the tiles that prove an older tree to be a prefix of Head. The error matches
+// [artifact.ErrRefused] if it is not one.
 func (c *Collector) Edge(ctx context.Context, a tlog.Tree) error {
 	root, err := tlog.TreeHash(a.N, c.reader(ctx))
 	if err == nil && root != a.Hash {
@@ -41,7 +41,8 @@ func (c *Collector) Edge(ctx context.Context, a tlog.Tree) error {
 	return err
 }
 
-// read reads hashes from the tiles of all sources. If that fails, it tries each source alone.
+// read returns the hashes at indexes, using tiles from any source. If that fails, it tries each
+// source on its own, since one of them may be serving bad tiles.
 func (c *Collector) read(ctx context.Context, indexes []int64) (hashes []tlog.Hash, err error) {
 	var errs []error
 	for try := 0; try <= len(c.From); try++ {
@@ -146,8 +147,8 @@ func (s storedTiles) Get(_ context.Context, path string, _ int64) ([]byte, error
 	return s.store.Tile(t)
 }
 
-// ParseTileFile parses a file of a store. An error matches [artifact.ErrRefused] if name is not
-// that of a tile, and [artifact.ErrDamaged] if the content is damaged.
+// ParseTileFile parses a file from a [TileStore]. The error matches [artifact.ErrRefused] if name
+// is not a tile path, and [artifact.ErrDamaged] if the content is corrupt.
 func ParseTileFile(name string, file []byte) (tlog.Tile, []byte, error) {
 	t, err := tlog.ParseTilePath(name)
 	if err != nil || checkTile(t) != nil || keyOf(t).path() != name {

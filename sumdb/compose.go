@@ -13,6 +13,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// A lookup response consists of a record and a signed tree head that covers it. The client then
+// requests tiles to verify the record against that head. This file picks a head for which this node
+// has those tiles, so that verification also works offline.
+//
+// It prefers an anchor: an older head whose rightmost tiles have since filled up, and therefore
+// also suit clients that know a newer tree (see "Anchors" in the package comment). The order is the
+// deep anchor, the anchor, the newest committed head (called now in the code), and then the heads
+// just before it. Tiles are fetched only if the stored ones suffice for none of these heads.
+
 // lookupReply is the answer to a lookup: a record and a head. A cached one is valid only while the
 // newest committed head stays the same, so each use checks the catalog. Nothing else can
 // invalidate it, because records and heads are only added.
@@ -34,7 +43,8 @@ func (c lookupReply) cost() int64 {
 	return int64(len(c.reply.body)+len(c.module.Path)+len(c.module.Version)) + lookupReplyCost
 }
 
-// recordFinder is a method that finds the record for a lookup: findViaOwner, find or findHeld.
+// recordFinder is a method that finds the record for a lookup: [records.findViaOwner],
+// [records.find] or [records.findHeld].
 type recordFinder func(*records, context.Context, module.Version) (artifact.Record, error)
 
 // compose returns the answer for m: its record, and a head whose tiles are stored here. If
@@ -46,7 +56,8 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 		return lookupReply{}, err
 	}
 
-	now, err := srv.currentHead(ctx, heldOnly) // after the lookup, which may move the head
+	// Read the head only now, because finding the record may have advanced it.
+	now, err := srv.currentHead(ctx, heldOnly)
 	if err != nil {
 		return lookupReply{}, err
 	}
@@ -71,9 +82,9 @@ func (srv *server) compose(ctx context.Context, m module.Version, heldOnly bool,
 	return newLookupReply(m, record, h, cacheLookup, now.N)
 }
 
-// composePending returns the answer for a record beyond the committed head. The answer stays
-// valid: its head is signed and consistent with the committed one, so only a fork can contradict
-// it.
+// composePending builds the response for a record that is newer than the committed head, using a
+// head that is not committed yet. This is safe because that head is signed and consistent with the
+// committed one, so only a fork can contradict it.
 func (srv *server) composePending(ctx context.Context, m module.Version, record artifact.Record,
 	heldOnly bool) (lookupReply, error) {
 	h, ok := srv.history.pending.above(record.ID, false)
@@ -101,8 +112,8 @@ func newLookupReply(m module.Version, record artifact.Record, h head, cacheFor [
 	return lookupReply{module: m, reply: newReply(slices.Concat(text, h.note), typeText, cacheFor), newest: newest}, nil
 }
 
-// currentHead returns the newest committed head, and commits the first if there is none. With
-// heldOnly it commits nothing, and only then can an error match [fs.ErrNotExist].
+// currentHead returns the newest committed head. If there is none yet, it fetches and commits one,
+// unless heldOnly is set. Only in that case can the error match [fs.ErrNotExist].
 func (srv *server) currentHead(ctx context.Context, heldOnly bool) (head, error) {
 	if !heldOnly {
 		h, err := srv.advancer.ensureHead(ctx)
@@ -116,7 +127,7 @@ func (srv *server) currentHead(ctx context.Context, heldOnly bool) (head, error)
 	return h, err
 }
 
-// notHeldAsAbsent turns the error about a missing tile into a 404, for heldOnly requests.
+// notHeldAsAbsent turns a missing-tile error into a 404, for requests that allow stored data only.
 func notHeldAsAbsent(err error) error {
 	if errors.Is(err, errNotHeld) && !errors.Is(err, artifact.ErrDamaged) {
 		return fmt.Errorf("%v: %w", err, fs.ErrNotExist)
@@ -124,8 +135,8 @@ func notHeldAsAbsent(err error) error {
 	return err
 }
 
-// storedHeadFor returns a head under which the stored tiles prove record. It tries the choices of
-// bestHead first, and then older heads. It fetches nothing.
+// storedHeadFor returns a head against which the record can be proven from stored tiles alone. It
+// tries [server.bestHead] first, and then older heads.
 func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, now head) (head, error) {
 	h, err := srv.bestHead(ctx, record, now, false)
 	if err == nil {
@@ -142,8 +153,8 @@ func (srv *server) storedHeadFor(ctx context.Context, record artifact.Record, no
 	return h, err
 }
 
-// prefetchAnchors starts a background fetch of the missing edges of now's anchors, for the next
-// answer.
+// prefetchAnchors starts fetching any missing tiles of the current anchors in the background, so
+// that later responses can use those anchors.
 func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, now head) {
 	for _, bits := range []uint{deepBits, anchorBits} {
 		a, err := srv.history.anchor(ctx, now, bits)
@@ -153,8 +164,9 @@ func (srv *server) prefetchAnchors(ctx context.Context, record artifact.Record, 
 	}
 }
 
-// bestHead returns the head for an answer with record: the deep anchor, the anchor or now. It
-// verifies as a new client would, so that this node has all tiles that the client will ask for.
+// bestHead picks the head to serve with a record: the deep anchor, the anchor or the newest head,
+// in that order. It verifies the record as a client with an empty cache would, to ensure that this
+// node has every tile that the client will request.
 func (srv *server) bestHead(ctx context.Context, record artifact.Record, now head, online bool) (head, error) {
 	for _, bits := range []uint{deepBits, anchorBits} {
 		a, err := srv.history.anchor(ctx, now, bits)
@@ -173,8 +185,9 @@ func (srv *server) bestHead(ctx context.Context, record artifact.Record, now hea
 	return now, err
 }
 
-// newestUsable returns the newest of now and the 16 committed heads before it that passes check.
-// Another node may have moved the head before this node stored its tiles.
+// newestUsable returns the newest head for which check succeeds, trying the given head and up to 16
+// committed before it. The fallback is needed because another node may have committed a head whose
+// tiles this node has not stored yet.
 func (srv *server) newestUsable(ctx context.Context, now head, check func(head) error) (head, error) {
 	h, err := now, check(now)
 	for range 16 {

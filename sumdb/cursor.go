@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// cursor is the file that says for which committed records a store has the tiles:
+// cursor records how far a store has caught up with the tiles of committed records. Its file is:
 //
 //	modmirror tiles 1
 //	8841                                           every change before this one is covered

@@ -56,9 +56,9 @@ type Config struct {
 	Proxies []Source // asked in this order; each is used while it answers /supported
 	Direct  Source   // the database itself, used after the proxies; nil: never
 
-	// Peers returns the other nodes, which answer with [DB.ServePeer]. They are asked for tiles
-	// before all other sources, also if Offline is set, and for the heads of those tiles. Their
-	// String must be unique, so it includes the address. Nil: there are none.
+	// Peers, if not nil, returns the other nodes, which answer with [DB.ServePeer]. They are asked
+	// for tiles before all other sources, even if Offline is set, and for the heads of those tiles.
+	// Each peer's String must be unique, so it should include the address.
 	Peers func() []Source
 
 	// Owner returns the node that looks m up for the whole cluster, or nil if that is this node.
@@ -73,7 +73,8 @@ type Config struct {
 	Changes Changes
 
 	// Sync blocks until Catalog has every commit that any node made before the call, or fails. The
-	// DB calls it before it gives up on a record or tile. Nil: Catalog is never behind.
+	// DB calls it before giving up on a record or tile. If it is nil, Catalog is assumed to be
+	// current.
 	Sync func(ctx context.Context) error
 
 	// Offline declares that only the stored records exist: no source is asked, and an unknown
@@ -88,8 +89,8 @@ type Config struct {
 	// is only called for uncommitted records, so it may be slower than Private. Nil: no limit.
 	MayAsk func(modulePath string) error
 
-	// Retry repeats the request of a client after a temporary fault. The requests of other nodes and
-	// calls of [DB.Record] are made once.
+	// Retry controls how client requests are retried after a temporary fault. Requests from other
+	// nodes and calls to [DB.Record] are not retried.
 	Retry retry.Loop
 
 	LookupBudget time.Duration // timeout of one lookup, tiles and head included; 0: 120 s
@@ -103,13 +104,13 @@ type Config struct {
 var errPrivate = fmt.Errorf("%w: private", artifact.ErrPolicy)
 
 const (
-	maxShared  = 4096 // limit of concurrent operations in doShared; each is a goroutine
-	maxLookups = 512  // limit of concurrent lookups, which count towards maxShared
+	maxShared  = 4096 // maximum concurrent operations in doShared; each is a goroutine
+	maxLookups = 512  // maximum concurrent lookups, which count towards maxShared
 
 	absentFor = 2 * time.Second // how long a 404 of a lookup is cached
 )
 
-// Bounds of caches, in bytes.
+// Cache size limits, in bytes.
 const (
 	verifiedBytes  = 8 << 20
 	replyBytes     = 8 << 20
@@ -127,7 +128,7 @@ type DB struct {
 	sources   *sources        // sends requests to peers, proxies and the database
 	trees     *trees          // reads authenticated hashes from stored or fetched tiles
 	*history                  // committed heads, pending heads and forks
-	forkWatch *forkWatch      // checks the other heads that sources have shown
+	forkWatch *forkWatch      // checks uncommitted heads from sources for forks
 	advancer  *advancer       // moves the committed head
 	records   *records        // finds the record of a module version
 	*server                   // answers clients and other nodes
@@ -190,8 +191,8 @@ func (db *DB) cachedBytes() int64 {
 		db.trees.ready.Bytes() + db.trees.hasher.inner.Bytes() + db.Tiles.Cached()
 }
 
-// lastChecked returns a function that reports when a source last confirmed the head, or start if
-// none has.
+// lastChecked returns a function that reports when a source last confirmed the head. Until one has,
+// the function returns the given start time.
 func (db *DB) lastChecked(start time.Time) func() time.Time {
 	return func() time.Time {
 		if at := db.advancer.checked.Load(); at != 0 {

@@ -1,6 +1,6 @@
 // Package sumdb verifies the records of a checksum database, and serves /sumdb/<name>/… from
-// verified data. So a stock go command with its default GOSUMDB verifies through the mirror, also
-// offline.
+// verified data. An unmodified go command with the default GOSUMDB can thus verify modules through
+// the mirror, even offline.
 //
 // # Protocol
 //
@@ -21,8 +21,10 @@
 // /tile/8/<level>/<n>[.p/<width>] has hashes of the tree, 256 in a full tile. /latest is the newest
 // head. /supported tells a client whether a proxy serves the database.
 //
-// The partial tiles of a tree are its right edge. They widen as the tree grows; "in the shape of" a
-// tree means with the widths that they have in that tree. A new client is one without cached tiles.
+// The partial tiles of a tree are its right edge. They widen as the tree grows. Tiles are "in the
+// shape of" a tree if they have the widths that they have in that tree. For example, tile 1 of
+// level 0 has 44 hashes in a tree of 300 records, and 144 in a tree of 400. A new client is one
+// without cached tiles.
 //
 // # Promises
 //

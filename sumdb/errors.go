@@ -54,8 +54,8 @@ var advice = map[int]string{
 }
 
 const (
-	maxReason = 420     // bytes of an error's first line, without advice; the go command shows 648
-	maxLogged = 2 << 10 // bytes of an error in the log
+	maxReason = 420     // maximum bytes of an error's first line, excluding advice; the go command shows 648
+	maxLogged = 2 << 10 // maximum bytes of an error in the log
 )
 
 // writeError answers with err as plain text, which the go command shows to its user: the reason,
@@ -110,8 +110,8 @@ func isInvalid(err error) bool {
 	return errors.Is(err, artifact.ErrRefused) || errors.Is(err, artifact.ErrMalformed)
 }
 
-// notAbsent keeps err from matching fs.ErrNotExist. Only a source's own 404 for a lookup may match
-// it.
+// notAbsent converts [fs.ErrNotExist] to [artifact.ErrUnavailable]. Clients take a 404 to mean that
+// the version does not exist, so only a source's own 404 for a lookup may be passed on.
 func notAbsent(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%v: %w", err, artifact.ErrUnavailable)
@@ -127,9 +127,9 @@ func classified(err error) bool {
 	}, func(e error) bool { return errors.Is(err, e) })
 }
 
-// worse returns the more serious of two errors: a failed check, then a malformed answer, then no
-// answer. An absence counts least, because an outage of other sources must not look like an
-// absence. If either error is temporary, the result is marked for a retry.
+// worse returns the more serious of two errors. A failed check ranks highest, then a malformed
+// response, then no response. "Not found" ranks lowest, so that one source's 404 cannot hide
+// another's outage. If either error is temporary, the result is marked as retryable.
 func worse(a, b error) error {
 	if a == nil || b != nil && severity(b) > severity(a) {
 		a, b = b, a

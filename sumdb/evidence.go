@@ -15,7 +15,8 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// evidenceDir has the evidence of forks as files for operators. The catalog has it too.
+// evidenceDir is the directory in which fork evidence is saved for operators. The catalog also
+// stores the evidence.
 const evidenceDir = "evidence"
 
 // evidenceName returns the file name for f: the database and the sizes of both trees.
@@ -28,9 +29,9 @@ func evidenceName(f artifact.Fork) (string, error) {
 	return fmt.Sprintf("%s-%d-%d.txt", strings.ReplaceAll(f.Database, "/", "_"), a.N, b.N), nil
 }
 
-// WriteEvidence writes f to a file below dir, as the go command prints it, unless that file
-// exists. Further forks between the same sizes get a number. A crash leaves at most a temporary
-// file.
+// WriteEvidence writes f to a file under dir, in the format that the go command prints, unless that
+// file already exists. A different fork with the same tree sizes gets a numeric suffix. A crash
+// leaves at most a temporary file behind.
 func WriteEvidence(dir string, f artifact.Fork) (path string, isNew bool, err error) {
 	name, err := evidenceName(f)
 	if err != nil {

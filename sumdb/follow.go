@@ -16,6 +16,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// Records are replicated through the catalog, but tiles are not. To serve any committed record
+// offline, each node reads the catalog's changes in the background and fetches the tiles itself.
+//
+// The partial tiles of a tree (its right edge) widen as it grows. For example, tile 1 of level 0
+// has 44 hashes in a tree of 300 records, and 144 in a tree of 400. Tiles are "in the shape of" a
+// tree if they have the widths that they have in that tree.
+//
+// Each pass widens the stored edge to the newest head, retries earlier failures, stores the tiles
+// of new records, and saves its position in the cursor file.
+
 // Changes is the feed of commits in this node's catalog.
 type Changes interface {
 	// Records yields the current changes with Seq >= from, in order, and ends after an error. It
@@ -26,7 +36,7 @@ type Changes interface {
 	// Next returns the Seq of the next change. If it decreases, the catalog was replaced.
 	Next(ctx context.Context) (int64, error)
 
-	// Wake returns a channel that is ready after the next commit, also that of a tree head.
+	// Wake returns a channel that becomes ready after the next commit, including a tree head's.
 	Wake() <-chan struct{}
 }
 
@@ -38,7 +48,7 @@ const (
 
 	followRead  = 512     // changes that are read at once
 	followBatch = 64      // records whose tiles are read, fetched and stored together
-	maxGaps     = 4 << 10 // limit of the records, and of the heads, that wait for a retry
+	maxGaps     = 4 << 10 // maximum records, and maximum heads, waiting for a retry
 )
 
 // follower stores the tiles that a new client needs for every committed record, and the edge of
@@ -46,8 +56,9 @@ const (
 //
 // A record or head whose tiles are unavailable is a gap. The follower skips it and retries later.
 //
-// Invariant: the tiles of every record before next, except for gaps, are stored in the shape of
-// tree. To grow tree, only the old edge is needed in the new shape: all other tiles were full.
+// Invariant: except for gaps, the tiles of every record before f.next are stored in the shape of
+// f.tree. To advance f.tree, only its right edge must be fetched again, because all other tiles
+// were already full.
 type follower struct {
 	*shared
 	trees    *trees
@@ -55,12 +66,12 @@ type follower struct {
 	progress *followProgress
 
 	next    int64     // the Seq of the next change to process
-	tree    tlog.Tree // the tree in whose shape the tiles are stored
+	tree    tlog.Tree // the tree against which the stored tiles prove the records
 	saved   cursor    // the content of the cursor file
 	savedAt time.Time // when the cursor was saved
 
-	recordGaps map[int64]artifact.Record // recordGaps whose tiles were unavailable, by Seq
-	headGaps   map[int64]head            // headGaps whose edges were unavailable, by size
+	recordGaps map[int64]artifact.Record // records whose tiles were unavailable, by Seq
+	headGaps   map[int64]head            // heads whose tiles were unavailable, by size
 	retryAt    time.Time                 // when to retry the gaps
 	wait       time.Duration             // the current pause between two retries
 }
@@ -176,7 +187,7 @@ func (f *follower) read(ctx context.Context) (changes []artifact.Change, next in
 	return changes, max(last+1, end), nil
 }
 
-// follow moves f to the newest committed head.
+// follow advances f.tree to the newest committed head, storing the tiles that connect the two.
 func (f *follower) follow(ctx context.Context) error {
 	now, err := f.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -213,10 +224,12 @@ func (f *follower) follow(ctx context.Context) error {
 	return nil
 }
 
-// followHeads stores the edges of the heads between f.tree and now, in the shape of now. Another
-// node may have given any of them to a client. An unavailable edge becomes a gap.
+// followHeads stores the tiles needed to verify each head committed between f.tree and the newest
+// one, because another node may have served any of them to a client. A head whose tiles are
+// unavailable is added to f.headGaps for a retry.
 func (f *follower) followHeads(ctx context.Context, now head) {
-	const maxFailures = 16 // after this many in a row, the remaining heads become gaps without a try
+	// After this many consecutive failures, the remaining heads are deferred without an attempt.
+	const maxFailures = 16
 
 	failed := 0
 	for h := now; len(f.headGaps) < maxGaps; {
@@ -244,7 +257,8 @@ func (f *follower) restart(why error) {
 	f.save(true)
 }
 
-// holdBatch stores the tiles of batch. Records that fail become gaps, unless all of them fail.
+// holdBatch stores the tiles for a batch of records. Records that fail are added to f.recordGaps
+// for a retry. If all of them fail, it returns an error instead.
 func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error {
 	err := f.holdRecords(ctx, batch)
 	if err == nil || ctx.Err() != nil {
@@ -270,7 +284,8 @@ func (f *follower) holdBatch(ctx context.Context, batch []artifact.Change) error
 	return nil
 }
 
-// holdRecords stores the tiles of batch by reading each record's hash as a new client does.
+// holdRecords fetches and stores the tiles for a batch of records, by reading each record's hash as
+// a client with an empty cache would.
 func (f *follower) holdRecords(ctx context.Context, batch []artifact.Change) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchBudget)
 	defer cancel()
@@ -281,7 +296,7 @@ func (f *follower) holdRecords(ctx context.Context, batch []artifact.Change) err
 	return f.trees.holdRecords(ctx, f.tree, records...)
 }
 
-// fillGaps retries the gaps, with backoff.
+// fillGaps retries, with backoff, the records and heads whose tiles were unavailable.
 func (f *follower) fillGaps(ctx context.Context) {
 	if len(f.recordGaps)+len(f.headGaps) == 0 || time.Now().Before(f.retryAt) {
 		return
@@ -325,12 +340,12 @@ func (f *follower) save(force bool) {
 	f.saved, f.savedAt = c, time.Now()
 }
 
-// FollowStatus says for which committed records this node has the tiles.
+// FollowStatus reports this node's progress in storing the tiles of committed records.
 type FollowStatus struct {
 	Next   int64 // the tiles of every change before this Seq are stored, except for gaps
 	Behind int64 // known changes whose tiles are not stored yet
 	Gaps   int   // records and heads that were skipped because their tiles were unavailable
-	Size   int64 // size of the head in whose shape the tiles are stored
+	Size   int64 // size of the tree against which the stored tiles prove the records
 	Err    error // why the last pass failed, or nil
 }
 

@@ -10,15 +10,16 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// An anchor's right edge is full in the lowest two tile levels, and a deep anchor's in three.
-// These are the corresponding bits of a tree's size.
+// An anchor is an older head whose rightmost tiles have since filled up: on the lowest two tile
+// levels, or on three for a deep anchor. A head of size a qualifies in a tree of size n if a>>bits
+// < n>>bits, where bits is one of these constants.
 const (
 	anchorBits = 2 * tileHeight
 	deepBits   = 3 * tileHeight
 )
 
-// forkWatch checks, in the background, signed heads that sources have shown and that are not
-// committed. Such a head may prove a fork, or be a better anchor.
+// forkWatch checks, in the background, the signed heads that sources have returned but that are not
+// committed. Such a head may reveal a fork, or make a better anchor.
 type forkWatch struct {
 	*shared
 	trees   *trees
@@ -105,7 +106,8 @@ func (w *forkWatch) check(ctx context.Context, h head) (outcome string, err erro
 		return "consistent", err
 	}
 	if err := w.Catalog.CommitTreeHead(ctx, w.name, h.note, now.N, proof); err != nil {
-		return "failed", err // the head may have moved; h is checked again when a source next shows it
+		// The committed head may have moved. We will check h again when a source next returns it.
+		return "failed", err
 	}
 	w.Log.Info("older tree head kept as an anchor", "size", h.N, "newest", now.N)
 	return "anchor", nil
@@ -136,7 +138,8 @@ func outcomeOf(err error) string {
 	return "failed"
 }
 
-// improves reports whether h is newer than the current anchor or deep anchor of now.
+// improves reports whether h qualifies as an anchor or a deep anchor of the newest head, and is
+// newer than the existing one.
 func (w *forkWatch) improves(ctx context.Context, h, now head) (bool, error) {
 	for _, bits := range []uint{anchorBits, deepBits} {
 		if h.N>>bits >= now.N>>bits {

@@ -11,15 +11,15 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// hasherBytes limits the cache of inner hashes: 500 full tiles with their hashes.
+// hasherBytes limits the cache of inner hashes. It is enough for about 500 full tiles.
 const hasherBytes = 8 << 20
 
 // hasher reads hashes from tiles and authenticates each tile against the tree's root, like
 // [tlog.TileHashReader]. It caches the inner hashes of tiles, so that proofs that share a tile
 // compute them once.
 //
-// It never caches that a tile is valid. Each read compares the hashes from the root down to the
-// tile, and the tile's bytes with those that the inner hashes were computed from.
+// A tile's validity is never cached. Every read verifies the hashes from the root down to the tile,
+// and uses a cache entry only if it was computed from the same tile data.
 type hasher struct {
 	inner *lru.Cache[tileKey, *innerHashes]
 }
@@ -54,8 +54,8 @@ func (t *innerHashes) at(level, i int) tlog.Hash {
 	return t.levels[level-1][i]
 }
 
-// of returns the inner hashes of tile t, or of a wider tile that begins with the same data. The
-// caller must not change data.
+// of returns the inner hashes for tile t, possibly from a cached wider tile with the same prefix.
+// The caller must not modify data afterwards.
 func (n *hasher) of(t tlog.Tile, data []byte) *innerHashes {
 	if known, ok := n.inner.Get(keyOf(t)); ok && bytes.HasPrefix(known.tile, data) {
 		return known
@@ -98,7 +98,9 @@ func (n *hasher) read(tree tlog.Tree, r tlog.TileReader, indexes []int64) ([]tlo
 	if rootOf(tree.N, read) != tree.Hash {
 		return nil, errInconsistent
 	}
-	for _, t := range p.tiles[p.edge:] { // the root has authenticated the edge
+	// Checking the root has authenticated the partial tiles. Now check each full tile against its
+	// hash in the parent tile.
+	for _, t := range p.tiles[p.edge:] {
 		if read[keyOf(t)].at(tileHeight, 0) != hashAt(read, tileHeight*(t.L+1), t.N) {
 			return nil, fmt.Errorf("%w %s", errInconsistent, t.Path())
 		}
@@ -139,8 +141,8 @@ func (p *plan) add(t tlog.Tile) {
 	p.tiles = append(p.tiles, t)
 }
 
-// need adds t and its ancestors up to the edge. A tile outside the edge is full, so it has a
-// parent.
+// need adds t and its ancestors to the plan, stopping at a tile that is already in it. The loop
+// terminates because every full tile has a parent, and the plan starts with all partial tiles.
 func (p *plan) need(t tlog.Tile) {
 	t.W = tileWidth
 	for !p.has[keyOf(t)] {
@@ -150,15 +152,15 @@ func (p *plan) need(t tlog.Tile) {
 	}
 }
 
-// hashAt returns hash n of a level of the tree. Its tile must be in read.
+// hashAt returns the nth hash on a level of the tree. The map must contain its tile.
 func hashAt(read map[tileKey]*innerHashes, level int, n int64) tlog.Hash {
 	inner := level % tileHeight
 	wide := tileWidth >> inner // hashes of this level in a full tile
 	return read[tileKey{level / tileHeight, n / int64(wide)}].at(inner, int(n%int64(wide)))
 }
 
-// rootOf returns the root of the tree of size records (RFC 6962, section 2.1). The tree's right
-// edge must be in read.
+// rootOf computes the root hash of a tree of the given size (RFC 6962, section 2.1). The map must
+// contain all of the tree's partial tiles.
 func rootOf(size int64, read map[tileKey]*innerHashes) (root tlog.Hash) {
 	for rest := size; rest > 0; rest &= rest - 1 { // from the smallest complete subtree to the largest
 		level := bits.TrailingZeros64(uint64(rest))

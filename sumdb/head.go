@@ -14,6 +14,18 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// The catalog stores the newest signed tree head that the cluster trusts: the committed head,
+// called now in the code. The first head is trusted on first use. After that, the head advances
+// when a periodic poll finds a larger one, or when a lookup returns a record beyond it.
+//
+// To advance from 300 to 400 records, for example, a node:
+//
+//  1. Fetches tiles of the larger tree, and keeps them in memory (staged).
+//  2. Proves that the smaller tree is a prefix of it. If it is not, the database has forked.
+//  3. Writes the tiles to disk.
+//  4. Commits the new head with the proof. Without a quorum, the head stays in memory as a pending
+//     head; see pending.go.
+
 // maxAdvances limits the attempts to move the head while other nodes or lookups move it too.
 const maxAdvances = 8
 
@@ -52,7 +64,7 @@ func (adv *advancer) headFor(ctx context.Context, id int64, h head) (head, error
 	return head{}, fmt.Errorf("tree head of %s moves too fast: %w", adv.name, artifact.ErrUnavailable)
 }
 
-// ensureHead returns the newest committed head, and commits the first if there is none.
+// ensureHead returns the newest committed head. If there is none yet, it fetches and commits one.
 func (adv *advancer) ensureHead(ctx context.Context) (head, error) {
 	h, err := adv.history.committed(ctx)
 	if errors.Is(err, fs.ErrNotExist) && adv.Sync != nil && adv.history.sync(ctx) == nil {
@@ -64,7 +76,7 @@ func (adv *advancer) ensureHead(ctx context.Context) (head, error) {
 	return adv.bootstrap(ctx)
 }
 
-// bootstrap commits the first validly signed head that a source shows: trust on first use.
+// bootstrap commits the first validly signed head that any source returns (trust on first use).
 func (adv *advancer) bootstrap(ctx context.Context) (head, error) {
 	v, err := adv.doShared(ctx, "bootstrap", fetchBudget, func(ctx context.Context) (any, error) {
 		var err error
@@ -98,7 +110,8 @@ func (adv *advancer) commitFirst(ctx context.Context, h head) (head, error) {
 		return head{}, fmt.Errorf("%s is empty: %w", adv.name, artifact.ErrUnavailable)
 	}
 
-	if err := adv.history.sync(ctx); err != nil { // another node may have committed one long ago
+	// This node's catalog may be lagging, and lack a head that another node committed long ago.
+	if err := adv.history.sync(ctx); err != nil {
 		adv.Log.Debug("catalog has not caught up", "err", err)
 	}
 	if now, err := adv.history.committed(ctx); !errors.Is(err, fs.ErrNotExist) {
@@ -140,9 +153,10 @@ func (adv *advancer) latest(ctx context.Context, s *source) (head, error) {
 	return h, err
 }
 
-// advance moves the committed head to h, if h is larger. Before the commit, the edges of h and of
-// the old head are on disk in h's shape, so the old head can serve as an anchor. A head that
-// contradicts the committed one is a fork. Without a quorum or disk space, h becomes pending.
+// advance moves the committed head to h, if h is larger. Before committing, it writes the tiles
+// that connect the two heads to disk, so that the old head can still be served as an anchor. If h
+// contradicts the committed head, it reports a fork. Without a quorum or disk space, h becomes a
+// pending head.
 func (adv *advancer) advance(ctx context.Context, h head) error {
 	if err := adv.history.checkFrozen(ctx); err != nil {
 		return err
@@ -172,7 +186,9 @@ func (adv *advancer) advance(ctx context.Context, h head) error {
 			err = adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, now.N, proof)
 		}
 		if errors.Is(err, artifact.ErrStale) {
-			if err := adv.history.sync(ctx); err != nil { // otherwise the next read may be stale too
+			// Another commit came first. Catch up, or the next attempt may read the same stale
+			// head.
+			if err := adv.history.sync(ctx); err != nil {
 				adv.Log.Debug("catalog has not caught up", "err", err)
 			}
 			continue
@@ -219,7 +235,9 @@ func (adv *advancer) refresh(ctx context.Context) error {
 				adv.noteRollback(ctx, r.val)
 				moved = true
 			}
-			adv.forkWatch.enqueue(r.val) // the first head too: advance checks only larger heads
+			// Queue every head for a fork check, including the one just passed to advanceOne. That
+			// call returns without checking a head that is no larger than the committed one.
+			adv.forkWatch.enqueue(r.val)
 		}
 
 		if !moved && err == nil {
@@ -234,8 +252,8 @@ func (adv *advancer) refresh(ctx context.Context) error {
 	return err
 }
 
-// latestHeads asks all sources for their newest heads, for at most latestBudget, and returns them,
-// largest first. The error says why a source gave none.
+// latestHeads asks all sources for their newest heads, waiting at most latestBudget, and returns
+// them largest first. If some sources fail, it also returns the most serious error.
 func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err error) {
 	ctx, cancel := context.WithTimeout(ctx, latestBudget)
 	defer cancel()
@@ -255,7 +273,7 @@ func (adv *advancer) latestHeads(ctx context.Context) (heads []result[head], err
 	return heads, err
 }
 
-// askAll calls latest for all of list at the same time, and sorts the results, largest head first.
+// askAll queries the listed sources concurrently, and returns the results, largest head first.
 func (adv *advancer) askAll(ctx context.Context, list []*source,
 	latest func(context.Context, *source) (head, error)) []result[head] {
 	results := make([]result[head], len(list))
@@ -292,7 +310,7 @@ func (adv *advancer) noteRollback(ctx context.Context, h head) {
 	}
 }
 
-// refreshIfOld is refresh, unless the last one succeeded less than absentFor ago.
+// refreshIfOld calls refresh, unless a source has confirmed the head within the last absentFor.
 func (adv *advancer) refreshIfOld(ctx context.Context) error {
 	if at := adv.checked.Load(); at != 0 && time.Since(time.Unix(0, at)) < absentFor {
 		return nil

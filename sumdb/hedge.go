@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// class is a kind of request. A source may answer one and hang at another.
+// class is a kind of request. Health is tracked per class, because a source may answer one kind of
+// request and hang on another.
 type class string
 
 const (
@@ -57,7 +58,7 @@ func ask[T any](ctx context.Context, from *sources, c class,
 	return askInOrder(ctx, from, c, from.order(c), f)
 }
 
-// askInOrder is ask for the given sources.
+// askInOrder is like [ask], but uses the given sources in the given order.
 func askInOrder[T any](ctx context.Context, from *sources, c class, order []*source,
 	f func(context.Context, *source) (T, error)) iter.Seq[result[T]] {
 	return func(yield func(result[T]) bool) {
@@ -68,7 +69,7 @@ func askInOrder[T any](ctx context.Context, from *sources, c class, order []*sou
 
 		results := make(chan result[T], len(order))
 		var newest *source           // the source that was asked last
-		var silence <-chan time.Time // the hedge delay of newest; nil if it is the last source
+		var silence <-chan time.Time // fires after that source's hedge delay; nil if no source is left
 		open := 0
 
 		next := func() {
@@ -123,7 +124,8 @@ func askOne[T any](ctx context.Context, from *sources, s *source,
 	return r
 }
 
-// timeShare returns the timeout for the first of n sources: 1/n of ctx's time, at most limit.
+// timeShare returns the timeout for the first of n remaining attempts: 1/n of the time until ctx's
+// deadline, capped at limit.
 func timeShare(ctx context.Context, limit time.Duration, n int) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(limit, time.Until(deadline)/time.Duration(n))

@@ -18,15 +18,15 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// history has the database's committed heads, pending heads and fork state. It uses only the
-// catalog.
+// history tracks the database's committed heads, pending heads and fork state. It uses only the
+// catalog, and never contacts a source.
 type history struct {
 	*shared
 	verifier     note.Verifier
 	opened       *lru.Cache[string, head]    // results of openHead, by signed note
-	acknowledged *lru.Cache[tlog.Tree, bool] // heads of another history that an operator has acknowledged
+	acknowledged *lru.Cache[tlog.Tree, bool] // forked heads that an operator has acknowledged
 	pending      pendingHeads
-	unsaved      atomic.Pointer[artifact.Fork] // evidence that is not committed yet
+	unsaved      atomic.Pointer[artifact.Fork] // fork evidence that could not be committed yet
 }
 
 func newHistory(all *shared, v note.Verifier) *history {
@@ -42,12 +42,12 @@ func newHistory(all *shared, v note.Verifier) *history {
 // head is a tree head whose signature is verified.
 type head struct {
 	tlog.Tree
-	note []byte // as served: only the signed text and the verified signature
-	from string // the source that showed it; empty if it was read from the catalog
+	note []byte // the note to serve: only the signed text and the verified signature
+	from string // the source that sent it; empty if it was read from the catalog
 }
 
 // openHead verifies the signature on msg and rebuilds the note in canonical form. It drops
-// signatures by unknown keys, of which a source can add a hundred.
+// signatures from unknown keys, since a source could pad the note with up to a hundred of them.
 func (hist *history) openHead(msg []byte) (head, error) {
 	if h, ok := hist.opened.Get(string(msg)); ok {
 		return h, nil
@@ -84,7 +84,7 @@ func (hist *history) committed(ctx context.Context) (head, error) {
 	return hist.committedBelow(ctx, math.MaxInt64)
 }
 
-// committedBelow returns the newest committed head of fewer than below records.
+// committedBelow returns the newest committed head whose tree is smaller than the given size.
 func (hist *history) committedBelow(ctx context.Context, below int64) (head, error) {
 	msg, err := hist.Catalog.TreeHead(ctx, hist.name, below)
 	if err != nil {
@@ -120,8 +120,9 @@ func (hist *history) sync(ctx context.Context) error {
 	return hist.doFresh(ctx, "sync", syncBudget, hist.Sync)
 }
 
-// consistent proves that the smaller of the trees now and h is a prefix of the larger, whose view
-// is v. If it is not, consistent commits the evidence of a fork. Other errors prove nothing.
+// consistent proves that the smaller of the two trees is a prefix of the larger. The view v must
+// read the larger tree. If the trees contradict each other, it commits the evidence of a fork. Any
+// other error says nothing about their consistency.
 func (hist *history) consistent(ctx context.Context, now, h head, v *view) (tlog.TreeProof, error) {
 	if _, ok := hist.acknowledged.Get(h.Tree); ok {
 		return nil, otherHistory(hist.name, h)
@@ -177,8 +178,8 @@ func (hist *history) checkFrozen(ctx context.Context) error {
 	return hist.Frozen(ctx)
 }
 
-// Frozen returns an error if a fork froze the database, also if the evidence is not committed yet.
-// It reads only local state.
+// Frozen returns an error if a fork has frozen the database, even if the evidence is not committed
+// yet. It reads only local state.
 func (hist *history) Frozen(ctx context.Context) error {
 	if f := hist.unsaved.Load(); f != nil {
 		return fmt.Errorf("the evidence is not committed yet: %w", frozenBy(*f))
@@ -199,8 +200,8 @@ func frozenBy(f artifact.Fork) error {
 		f.Database, errFrozen)
 }
 
-// otherHistory returns the error for a head that an operator has acknowledged as part of another
-// history. From then on, a 404 of the source that showed it does not count.
+// otherHistory returns the error for a head from a fork that an operator has acknowledged. Once a
+// source has caused this error, its 404 responses are no longer trusted.
 func otherHistory(name string, h head) error {
 	return fmt.Errorf("%s shows a tree head of %d records of the other history of %s, %w; remove that source",
 		cmp.Or(h.from, "a source"), h.N, name, errOtherHistory)

@@ -80,9 +80,9 @@ func escape(m module.Version) (string, error) {
 	return p + "@" + v, nil
 }
 
-// lookup asks the sources for m until an answer verifies. Like the go command, it believes a 404
-// and skips a source that fails. A 404 after an invalid answer does not count: the client would go
-// on to fetch m elsewhere, so it gets the failed check instead.
+// lookup asks the sources for m until a response verifies. Like the go command, it accepts a 404
+// and skips a source that fails. However, if a 404 follows an invalid response, it returns the
+// verification error, because a 404 would send the client to fetch m elsewhere.
 func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.Record, err error) {
 	end, path, err := recs.beginLookup(m)
 	if err != nil {
@@ -114,7 +114,8 @@ func (recs *records) lookup(ctx context.Context, m module.Version) (r artifact.R
 	return r, err
 }
 
-// beginLookup takes one of the maxLookups slots, which end releases, and returns the path for m.
+// beginLookup acquires one of the maxLookups slots. It returns a function that releases the slot,
+// and the URL path for looking up m.
 func (recs *records) beginLookup(m module.Version) (end func(), path string, err error) {
 	esc, err := escape(m)
 	if err != nil {
@@ -176,7 +177,7 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	var at head // the head that r is proven against
 	defer func() {
 		if at.Tree != h.Tree {
-			recs.forkWatch.enqueue(h) // also if r is invalid: its head may prove a fork
+			recs.forkWatch.enqueue(h) // even if the record is invalid, its head may reveal a fork
 		}
 	}()
 
@@ -194,13 +195,15 @@ func (recs *records) verify(ctx context.Context, from *source, m module.Version,
 	}
 
 	v := recs.trees.view(ctx, at.Tree)
-	// Peers are asked last if this node made the lookup itself: they probably lack the tiles too.
-	// But if Config.Owner is nil, the sources may be other nodes, and more distant than the peers.
+	// If the record came from outside the cluster, the peers probably lack its tiles too, so ask
+	// them last. The exception is when Config.Owner is nil: the sources may then be other nodes
+	// themselves, and further away than the peers.
 	v.first.peersLast = !from.peer && recs.Owner != nil
 	return v.prove(r)
 }
 
-// nameCost is the size of a cache key. A client may send long ones.
+// nameCost returns the size of m as a cache key. Keys are counted because clients can send very
+// long module paths.
 func nameCost(m module.Version) int64 { return int64(len(m.Path) + len(m.Version)) }
 
 func recordCost(r artifact.Record) int64 {

@@ -14,7 +14,8 @@ import (
 	"modmirror/mirror/base/report/metric"
 )
 
-// metrics of one database. Label values come from fixed sets, except for the database's name.
+// metrics holds the metrics of one database. Label values come from fixed sets, except for the
+// database's name.
 type metrics struct {
 	metric.Set
 
@@ -35,7 +36,7 @@ type metrics struct {
 	behind       prometheus.Gauge
 	size         prometheus.Gauge
 
-	good map[string]prometheus.Counter // the counters in served for status 200, by class; read-only
+	good map[string]prometheus.Counter // cached m.served counters for status 200, by class; read-only
 }
 
 // newMetrics declares the metrics of a database. checked is nil if no source is ever asked.
@@ -114,7 +115,7 @@ func (m *metrics) countLookup(how string, err error) {
 
 func (m *metrics) headChecked(outcome string) { m.checkedHeads.WithLabelValues(outcome).Inc() }
 
-// outcome returns err as one of a fixed set of words.
+// outcome maps err to one of a fixed set of label values.
 func outcome(err error) string {
 	for _, o := range []struct {
 		err  error

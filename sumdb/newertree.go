@@ -12,9 +12,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// A client may know a newer tree than this node does, because it has talked to another node or to
+// the database itself. It then requests tiles that lie beyond this node's head. This file first
+// looks for a newer head with which to authenticate such a tile (headWith). Failing that, it passes
+// the tile through from a source without storing it (unprovenTile).
+
 const (
 	syncBudget = 3 * time.Second       // timeout of Config.Sync
-	freshPause = 10 * time.Millisecond // delay of each run of doFresh, so that many requests share it
+	freshPause = 10 * time.Millisecond // how long doFresh waits, so that more callers can share a run
 )
 
 // plausible reports whether a client may know a tree that contains t, given that the newest tree
@@ -23,9 +28,9 @@ func plausible(t tlog.Tile, n int64) bool {
 	return within(t, 2*n+1<<20)
 }
 
-// headWith returns a proven head whose tree contains t: now, or a newer one from the catalog, a
-// peer or a source. A client may have seen a newer head on another node a moment ago. That client
-// then checks this node's older heads with tiles in the newer shape.
+// headWith returns a verified head whose tree contains t, looking for a newer one in the catalog,
+// at the peers and at the sources. A client may just have seen a newer head on another node. It
+// then uses that tree's tiles to check this node's older heads.
 func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head, error) {
 	// The first attempt asks no other node, because a pending head may already contain t.
 	finds := []func(context.Context) error{func(context.Context) error { return nil }}
@@ -58,8 +63,9 @@ func (adv *advancer) headWith(ctx context.Context, t tlog.Tile, now head) (head,
 	return now, fmt.Errorf("%s is beyond the tree of %d records: %w", t.Path(), now.N, fs.ErrNotExist)
 }
 
-// learnFromPeers asks the peers for their newest heads. It adds the largest that it can prove to
-// the pending heads, without marking it as used. An error means that a peer may know a newer head.
+// learnFromPeers asks the peers for their newest heads, and adds the largest verifiable one to the
+// pending heads. It does not schedule that head for a commit. An error means that some peer may
+// know a newer head.
 func (adv *advancer) learnFromPeers(ctx context.Context) error {
 	if len(adv.sources.peers()) == 0 {
 		return nil
@@ -84,8 +90,8 @@ func (adv *advancer) learnFromPeers(ctx context.Context) error {
 	})
 }
 
-// peerHeads returns the newest heads of all peers, largest first. The error says why a peer gave
-// none.
+// peerHeads returns the newest heads of all peers, largest first. If some peers fail, it also
+// returns the most serious error.
 func (adv *advancer) peerHeads(ctx context.Context) (heads []result[head], err error) {
 	for _, r := range adv.askAll(ctx, adv.sources.peers(), adv.peerLatest) {
 		if r.err != nil {
@@ -137,16 +143,16 @@ func (adv *advancer) learnOne(ctx context.Context, h head) error {
 	return adv.addPending(ctx, h, v)
 }
 
-// unprovenTile fetches t, which is in no tree known here. A database's /latest may lag 20 minutes
-// behind its lookups, so a client that asked the database directly can have a newer tree. It needs
-// t to check our older heads.
+// unprovenTile fetches a tile that lies beyond every tree that this node knows. A database's
+// /latest may lag 20 minutes behind its lookups, so a client that asked the database directly can
+// have a newer tree. That client needs the tile to check our older heads.
 //
 // Only the client has a signed head to authenticate all of t. This node checks the part that is in
 // its own tree, to skip sources with another history. The tile is not stored, moves no head, and
 // must not be cached by others.
 //
-// now is the newest head known here, and why is the reason that there is no newer one. An error
-// matches [fs.ErrNotExist] only if both why and a source's answer do.
+// The arguments include the newest known head (now) and the error from looking for a newer one
+// (why). The result matches [fs.ErrNotExist] only if both that error and a source's response do.
 func (srv *server) unprovenTile(ctx context.Context, t tlog.Tile, now head, why error) ([]byte, error) {
 	switch {
 	case !plausible(t, now.N), isInvalid(why), srv.history.checkFrozen(ctx) != nil:

@@ -16,18 +16,20 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// An operator can offer a head, tiles and records to a mirror that has no source. They pass the
-// same checks as the answers of a source.
+// A mirror without network access gets its tree heads, tiles and records from bundles that an
+// operator imports. The importer offers them to the DB through the methods in this file, which
+// verify them just like responses from a source.
 
 // ErrGap means that a proof needs a tile that is neither stored nor offered.
 var ErrGap = errors.New("a tile is missing")
 
-// EdgeTiles returns the right edge of the tree of size records. Every proof needs these tiles.
+// EdgeTiles returns the partial tiles (the right edge) of a tree of the given size. Every proof
+// needs these tiles.
 func EdgeTiles(size int64) []tlog.Tile { return planOf(size).tiles }
 
-// PathTiles returns the tiles that lead from record id to the edge of the tree of size records.
-// With that edge, they prove the record. They also prove that the tree extends the one whose last
-// record is id.
+// PathTiles returns the full tiles on the path from record id towards the root, in a tree of the
+// given size. Together with [EdgeTiles], they prove the record. They also prove that the tree
+// extends the one whose last record is id.
 func PathTiles(size, id int64) []tlog.Tile {
 	p := planOf(size)
 	if id >= 0 && id < size {
@@ -39,7 +41,7 @@ func PathTiles(size, id int64) []tlog.Tile {
 // ParseTile parses the path of a tile with hashes, such as tile/8/0/001.p/5.
 func ParseTile(path string) (tlog.Tile, error) { return parseTilePath("/" + path) }
 
-// offeredTiles is the Source of one call of [DB.OfferTiles].
+// offeredTiles is a [Source] that serves the tiles passed to one call of [DB.OfferTiles].
 type offeredTiles struct {
 	tiles  map[tileKey][]byte
 	missed atomic.Bool
@@ -58,7 +60,8 @@ func (o *offeredTiles) Get(_ context.Context, path string, _ int64) ([]byte, err
 	return nil, fmt.Errorf("%s lacks %s: %w", o, strings.TrimPrefix(path, "/"), fs.ErrNotExist)
 }
 
-// offers numbers the offered sources, so that two of them never share a request.
+// offers gives each offeredTiles source a unique id, so that concurrent requests to different
+// bundles are never merged.
 var offers atomic.Int32
 
 // withSource returns an advancer that also reads tiles from s.
@@ -142,14 +145,16 @@ func (adv *advancer) offerHead(ctx context.Context, signed []byte, offered *offe
 	switch {
 	case err == nil, isInvalid(err), errors.Is(err, errFrozen), commitMustWait(err), !offered.missed.Load():
 		return err
-	case older: // each record is proven against the committed head, so the older one is not needed
+	case older:
+		// Tiles are missing to check an older head. That is harmless, because records are proven
+		// against the committed head.
 		return nil
 	}
 	return fmt.Errorf("%w: %v", ErrGap, err)
 }
 
-// storeOffered stores tiles by reading a hash from each. It skips a tile that is too narrow for the
-// tree now, or whose parent is missing.
+// storeOffered reads one hash from each tile, which authenticates and stores the tile as a side
+// effect. It skips tiles that are too narrow for the committed tree, or whose parent is missing.
 func (adv *advancer) storeOffered(ctx context.Context, now head, s *source, tiles map[tlog.Tile][]byte) error {
 	var indexes []int64
 	for t := range tiles {
@@ -173,9 +178,9 @@ func (adv *advancer) storeOffered(ctx context.Context, now head, s *source, tile
 	return nil
 }
 
-// OfferRecord verifies the answer to a lookup of m with stored tiles, and returns its record with a
-// proof against the committed head. The head in the answer plays no part. An error matches [ErrGap]
-// if the head does not cover the record, or a tile is not stored.
+// OfferRecord verifies a lookup response for m using stored tiles, and returns its record with a
+// proof against the committed head. The head in the response is ignored. The error matches [ErrGap]
+// if the committed head does not cover the record, or a tile is missing.
 func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) (artifact.Record, error) {
 	r, err := offeredRecord(db.name, m, lookup)
 	if err != nil {
@@ -200,7 +205,7 @@ func (db *DB) OfferRecord(ctx context.Context, m module.Version, lookup []byte) 
 	return r, err
 }
 
-// offeredRecord returns the unproven record in the answer to a lookup of m.
+// offeredRecord extracts the record from a lookup response for m, without proving it.
 func offeredRecord(database string, m module.Version, lookup []byte) (artifact.Record, error) {
 	a, err := parseLookup(lookup)
 	if err != nil {
@@ -229,8 +234,8 @@ type Checker struct {
 	hasher *hasher
 }
 
-// NewChecker returns a Checker of the head that the verifier key has signed. The function tile is
-// not trusted, and must not change the bytes that it has returned.
+// NewChecker verifies a signed head with the given key, and returns a Checker for it. Data from the
+// tile function is not trusted. That function must not modify a slice after returning it.
 func NewChecker(key string, signed []byte, tile func(tlog.Tile) ([]byte, error)) (*Checker, error) {
 	v, err := note.NewVerifier(key)
 	if err != nil {
@@ -243,7 +248,7 @@ func NewChecker(key string, signed []byte, tile func(tlog.Tile) ([]byte, error))
 	return &Checker{v.Name(), tree, tile, newHasher()}, nil
 }
 
-// Record returns the proven record in the answer to a lookup of m.
+// Record verifies a lookup response for m, and returns its record.
 func (c *Checker) Record(m module.Version, lookup []byte) (artifact.Record, error) {
 	r, err := offeredRecord(c.name, m, lookup)
 	if err != nil {

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	ownerTimeout = lookupHedge + 5*time.Second // the owner tries its next source after lookupHedge
-	maxOwners    = 64                          // limit of the size of an ownerSet
+	ownerTimeout = lookupHedge + 5*time.Second // leaves the owner time to fall back to its next source
+	maxOwners    = 64                          // maximum size of an ownerSet
 )
 
-// ownerSet keeps the health of the owners between lookups.
+// ownerSet tracks the health of the nodes to which lookups are delegated; see [Config.Owner].
 type ownerSet struct {
 	mu    sync.Mutex
 	known map[string]*source // guarded by mu; by name
@@ -79,8 +79,9 @@ func (recs *records) findViaOwner(ctx context.Context, m module.Version) (artifa
 	return r, retry.WithPeerError(localErr, err)
 }
 
-// owner returns the node to ask for m. It returns nil if that is this node, if m or its absence is
-// known here, if the database is frozen, or if the owner is demoted.
+// owner returns the node that looks up m for the cluster. It returns nil if that is this node, if
+// the result is already known locally, if the database is frozen, or if the owner has failed
+// recently.
 func (recs *records) owner(ctx context.Context, m module.Version) *source {
 	if recs.Owner == nil || len(recs.sources.list) == 0 || recs.history.checkFrozen(ctx) != nil {
 		return nil
@@ -118,8 +119,8 @@ func (recs *records) lookupByOwner(ctx context.Context, owner *source, m module.
 	return r, nil
 }
 
-// LookUp returns the body that [DB.ServeOwner] answers for path, which is /latest, /lookup/… or
-// /tile/…. An error has the class that corresponds to the status.
+// LookUp returns the response body that [DB.ServeOwner] would send for path, which is /latest,
+// /lookup/… or /tile/…. Any status but 200 is converted to the corresponding error.
 func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error) {
 	i := slices.IndexFunc(s.dbs, func(db *DB) bool { return db.name == database })
 	if i < 0 {
@@ -145,7 +146,7 @@ func (s *Set) LookUp(ctx context.Context, database, path string) ([]byte, error)
 	return nil, retry.MarkAged(err, w.header)
 }
 
-// errorOfStatus returns the class of errors that an HTTP status stands for.
+// errorOfStatus returns the sentinel error that corresponds to an HTTP status.
 func errorOfStatus(status int) error {
 	switch status {
 	case http.StatusNotFound:
@@ -160,7 +161,7 @@ func errorOfStatus(status int) error {
 	return artifact.ErrUnavailable
 }
 
-// bodyWriter buffers a response. Those of a checksum database are small.
+// bodyWriter buffers a response in memory. Checksum database responses are small.
 type bodyWriter struct {
 	header http.Header
 	status int

@@ -28,13 +28,13 @@ type pendingHeads struct {
 
 type pendingHead struct {
 	head
-	used bool // a record has a proof against it, so it must be committed even after newer heads
+	used bool // whether a record's proof refers to it; if so, it must be committed even after newer heads
 }
 
 func newPendingHeads() pendingHeads { return pendingHeads{wake: task.NewSignal()} }
 
-// above returns the newest head if it has more than n records. If use is set, it marks the head as
-// used.
+// above returns the newest pending head if its tree has more than n records. If use is true, it
+// also marks the head as needed by a record, so that it will be committed.
 func (a *pendingHeads) above(n int64, use bool) (head, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -68,7 +68,9 @@ func (a *pendingHeads) add(h head) {
 	switch {
 	case n > 0 && !a.heads[n-1].used:
 		a.heads = a.heads[:n-1]
-	case n == maxPending: // DB.Commit gives records of the oldest head a new proof
+	case n == maxPending:
+		// The list is full, so drop the oldest head. DB.Commit will prove any records that depend
+		// on it against a newer one.
 		a.heads = slices.Delete(a.heads, 0, 1)
 	}
 	a.heads = append(a.heads, pendingHead{head: h})
@@ -87,17 +89,18 @@ func (a *pendingHeads) remove(tree tlog.Tree) {
 	a.heads = slices.DeleteFunc(a.heads, func(h pendingHead) bool { return h.Tree == tree })
 }
 
-// clear removes all heads after a fork is committed. They may belong to the other history. Then no
-// source has their tiles, and each would freeze the database again after the operator's
-// acknowledgement. DB.Commit gives their records a new proof.
+// clear removes all pending heads. It is called after a fork, because they may be on the wrong side
+// of it. No source would then have their tiles, and each head would freeze the database again after
+// the operator acknowledged the fork. DB.Commit computes new proofs for their records.
 func (a *pendingHeads) clear() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.heads = nil
 }
 
-// addPending adds h, whose view is v, to the pending heads. h is consistent with the committed
-// head. If it contradicts a pending head, that is a fork, although neither is committed.
+// addPending adds h to the pending heads; v must be a view of its tree. The caller has proven h
+// consistent with the committed head. If h contradicts a pending head, that is reported as a fork
+// even though neither is committed.
 func (adv *advancer) addPending(ctx context.Context, h head, v *view) error {
 	last, ok := adv.history.pending.above(0, false)
 	if !ok || last.Tree == h.Tree {
@@ -144,8 +147,9 @@ func commitMustWait(err error) bool {
 	return errors.Is(err, artifact.ErrNoQuorum) || errors.Is(err, artifact.ErrNoSpace) || errors.Is(err, errNotStored)
 }
 
-// runPending commits the pending heads as soon as possible, until ctx is done. An unused head is
-// not committed: it waits until the catalog has passed it, and is then checked for a fork.
+// runPending commits the pending heads as soon as possible, until ctx is done. A head that no
+// record depends on is not committed. It stays until the committed head catches up with it, and is
+// then checked for a fork.
 func (adv *advancer) runPending(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
@@ -222,7 +226,9 @@ func (adv *advancer) resolveOne(ctx context.Context, h pendingHead) error {
 		return err
 	}
 
-	if h.used && h.N < now.N { // records with a proof against it are not published yet
+	// Records that are not published yet have proofs against h, so commit it even though a newer
+	// head exists.
+	if h.used && h.N < now.N {
 		if err := adv.Catalog.CommitTreeHead(ctx, adv.name, h.note, now.N, proof); err != nil {
 			return err
 		}

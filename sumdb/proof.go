@@ -22,15 +22,15 @@ import (
 // Proof shows that a module version has the hashes that the mirror serves. It contains the record,
 // a signed tree head and the path between them, so checking it needs only the database's key.
 //
-// The record of a private module is in the cluster's own log, and has a root instead of a signed
-// head. That shows that the cluster committed these hashes first. If the mirror has an own
-// checksum database, Own has the signed heads of that log.
+// The record of a private module is in the cluster's own log, and comes with a root hash instead of
+// a signed head. That shows that the cluster committed these hashes first. If the mirror runs its
+// own checksum database, the Own field contains the signed heads of that log.
 type Proof struct {
 	Module   string      `json:"module"`
 	Version  string      `json:"version"`
 	ModSum   string      `json:"modSum"`
 	ZipSum   string      `json:"zipSum"`
-	Mod      *proofRef   `json:"mod,omitempty"` // the stored bytes, as the mirror claims; nil: none
+	Mod      *proofRef   `json:"mod,omitempty"` // the stored go.mod, as reported by the mirror; nil if none
 	Zip      *proofRef   `json:"zip,omitempty"`
 	Database string      `json:"database"`
 	Record   proofRecord `json:"record"`
@@ -41,13 +41,13 @@ type Proof struct {
 	Own *signedProof `json:"ownSumDB,omitempty"` // checked by Verify
 }
 
-// proofLog is the root of the cluster's own log at a size.
+// proofLog is the root hash of the cluster's own log at a given size.
 type proofLog struct {
 	Size int64     `json:"size"`
 	Root tlog.Hash `json:"root"`
 }
 
-// proofRef names the bytes of an artifact.
+// proofRef identifies an artifact's content by its digest and size.
 type proofRef struct {
 	SHA256 string `json:"sha256"`
 	Size   int64  `json:"size"`
@@ -130,7 +130,8 @@ func ParseProof(data []byte) (Proof, error) {
 // IsOwn reports whether p is about a record of a cluster's own log.
 func (p Proof) IsOwn() bool { return artifact.Record{Database: p.Database}.IsOwn() }
 
-// CheckOwn verifies that p leads from exactly m to the root of the cluster's own log that it names.
+// CheckOwn verifies that p is for exactly m, and that its record is included under p.Log, the root
+// of the cluster's own log.
 func (p Proof) CheckOwn(m module.Version) error {
 	if err := p.checkModule(m); err != nil {
 		return err
@@ -150,7 +151,8 @@ func (p Proof) checkModule(m module.Version) error {
 	return nil
 }
 
-// Check verifies p for exactly m, trusting only keys. It returns the key that signed the head.
+// Check verifies that p proves exactly m, trusting only the given keys. It returns the key that
+// signed the head.
 func (p Proof) Check(m module.Version, keys []note.Verifier) (note.Verifier, error) {
 	if err := p.checkModule(m); err != nil {
 		return nil, err
@@ -190,8 +192,8 @@ func (p Proof) checkRecord(m module.Version, tree tlog.Tree) error {
 	return errors.Join(p.Mod.check(), p.Zip.check())
 }
 
-// onlySigned checks that only key signed the tree head. A note may carry any signature, and the
-// output under PROVEN must contain nothing unverified.
+// onlySigned checks that the tree head has no signatures other than the given key's. Anyone can
+// append a signature to a note, and output labelled PROVEN must not include anything unverified.
 func (p Proof) onlySigned(key note.Verifier) error {
 	n, err := note.Open([]byte(p.TreeHead), note.VerifierList(key))
 	if err != nil {
@@ -203,7 +205,8 @@ func (p Proof) onlySigned(key note.Verifier) error {
 	return nil
 }
 
-// check checks the syntax of r. No proof covers its digest.
+// check validates the syntax of r. The digest itself cannot be verified, because the proof does not
+// cover it.
 func (r *proofRef) check() error {
 	if r == nil {
 		return nil

@@ -16,10 +16,18 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// A mirror can sign its own log and serve it as a checksum database (package own). Each signing key
+// gives the log a database name, such as sum.example.com, and several can be active at once. A
+// [Proof] may therefore carry evidence from both a public database and the mirror's own.
+//
+// The proof includes the mirror's verifier keys, but a dishonest mirror could make those up. A key
+// is called pinned if the user supplied it instead. The output says PROVEN for a pinned key, and
+// only SIGNED otherwise.
+
 // signedProof shows that a version is in the mirror's own checksum database.
 type signedProof struct {
 	Record proofRecord  `json:"record,omitzero"`
-	Heads  []signedHead `json:"heads"` // one for each name that signed the record, active names first
+	Heads  []signedHead `json:"heads"` // one per key that has signed the record, active keys first
 }
 
 type signedHead struct {
@@ -35,16 +43,17 @@ func (h signedHead) name() string {
 	return name
 }
 
-// signedLog is the cluster's own log with its names, the oldest first.
+// signedLog is the cluster's own log. Names lists the database names under which it is signed,
+// oldest first.
 type signedLog interface {
 	Names(ctx context.Context) ([]artifact.OwnName, error)
 	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
 	Hashes(ctx context.Context) tlog.HashReader
 }
 
-// FullProofOf is [ProofOf] plus the evidence of the own checksum database, if there is one. For a
-// version that was only looked up, the catalog has no public proof, so the proof of the own
-// database replaces it.
+// FullProofOf is like [ProofOf], but adds evidence from the mirror's own checksum database, if it
+// has one. A version that was looked up but never stored has no public proof in the catalog, so
+// only that evidence is returned for it.
 func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Version) (Proof, error) {
 	p, absent := ProofOf(ctx, c, m)
 	if absent != nil && !errors.Is(absent, fs.ErrNotExist) {
@@ -67,8 +76,8 @@ func FullProofOf(ctx context.Context, c provable, log signedLog, m module.Versio
 	return p, nil
 }
 
-// signedProofOf proves m under each name of the log that has signed it, and also returns the log's
-// entry for m. The proof is nil if the log has no name.
+// signedProofOf proves m against the head of each key that has signed it, and also returns the
+// log's entry for m. The proof is nil if the log has never been signed.
 func signedProofOf(ctx context.Context, log signedLog,
 	m module.Version) (own *signedProof, l artifact.Logged, err error) {
 	names, err := log.Names(ctx)
@@ -102,7 +111,8 @@ func signedProofOf(ctx context.Context, log signedLog,
 	return own, l, nil
 }
 
-// against returns p as a proof against h, a head of the own checksum database.
+// against returns a copy of p that proves the version against h, a head of the mirror's own
+// checksum database.
 func (p Proof) against(h signedHead) Proof {
 	p.Database, p.Record, p.TreeHead, p.Path, p.Log = h.name(), p.Own.Record, h.TreeHead, h.Path, nil
 	return p
@@ -113,12 +123,12 @@ type Verdict struct {
 	Proof
 
 	public note.Verifier // nil: no public database vouches for the version
-	head   *signedHead   // the head of the own database; nil: there is none
-	pinned note.Verifier // the caller's key for head; nil: only the mirror named the key
+	head   *signedHead   // the head of the mirror's own database, or nil
+	pinned note.Verifier // the caller's key for that head; nil if only the mirror supplied one
 }
 
-// Verify checks all parts of p for exactly m. With strict, one of keys must vouch for the version.
-// Otherwise the mirror's own log is enough.
+// Verify checks all parts of p for exactly m. If strict is true, one of the given keys must vouch
+// for the version. Otherwise the mirror's own log is enough.
 func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Verdict, err error) {
 	v.Proof = p
 	onlyOwn := false
@@ -136,7 +146,8 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 	}
 
 	if v.pinned != nil {
-		// A client knows only the own key, and should still get both proofs.
+		// A client that uses the mirror's own database has only that key in GOSUMDB. Add the go
+		// command's built-in key, so that the public proof can be checked too.
 		keys = append(slices.Clone(keys), defaultVerifier())
 	}
 
@@ -146,7 +157,8 @@ func (p Proof) Verify(m module.Version, keys []note.Verifier, strict bool) (v Ve
 	case ownIsEnough && p.IsOwn():
 		err = p.CheckOwn(m)
 	case ownIsEnough && onlyOwn, v.pinned != nil && !isKnown:
-		v.Proof = p.against(*v.head) // the result must contain nothing unchecked
+		// The top-level proof has not been verified, so replace it with the one that has.
+		v.Proof = p.against(*v.head)
 	case v.head != nil && (p.IsOwn() || onlyOwn):
 		err = fmt.Errorf("the proof is by the own checksum database %.200q, whose key is not pinned (--sumdb)",
 			v.head.name())
@@ -166,8 +178,8 @@ func defaultVerifier() note.Verifier {
 	return key
 }
 
-// checkSigned verifies h with the key that h names. If keys has a key of that name, it must verify
-// h too, and is returned.
+// checkSigned verifies h using the key that the mirror supplied in h.Key. If the caller has a key
+// with the same name, that key must verify h too, and is returned.
 func (p Proof) checkSigned(m module.Version, h signedHead, keys []note.Verifier) (pinned note.Verifier, err error) {
 	key, err := note.NewVerifier(h.Key)
 	if err != nil {

@@ -10,14 +10,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// sentTiles returns the tiles that a node sends along when it asks a peer to Hold record id: the
-// full ones of levels 0 and 1. The peer usually has the rest, because many records share them.
+// sentTiles returns the tiles to include when asking a peer to call [DB.Hold] for a record: the
+// full tiles on levels 0 and 1. The peer usually has the rest, because many records share them.
 func sentTiles(size, id int64) []tlog.Tile {
 	return slices.DeleteFunc(PathTiles(size, id), func(t tlog.Tile) bool { return t.L > 1 })
 }
 
-// TilesToSend returns the concatenated tiles that another node needs to [DB.Hold] r. It stops at
-// the first tile that this node cannot read.
+// TilesToSend returns the concatenated tiles that another node should pass to [DB.Hold] for r. It
+// stops at the first tile that this node cannot read.
 func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	for _, t := range sentTiles(r.TreeSize, r.ID) {
 		b, err := db.Tiles.Tile(t)
@@ -29,9 +29,9 @@ func (db *DB) TilesToSend(r artifact.Record) (sent []byte) {
 	return sent
 }
 
-// Hold stores on disk the tiles that a new client needs to verify r against the newest committed
-// head. A node that is about to publish r asks for this, because that node may be lost right
-// afterwards. sent is that node's [DB.TilesToSend], and is not trusted. Missing tiles are fetched.
+// Hold writes to disk all tiles needed to verify r against the newest committed head. A node that
+// is about to publish r asks its peers to do this, so that the tiles survive if it is lost. The
+// sent argument is that node's [DB.TilesToSend], and is not trusted. Missing tiles are fetched.
 //
 // An error matches [artifact.ErrUnavailable] if this node's catalog is behind or a tile is
 // unavailable, and [artifact.ErrRefused] if r is not in the tree.
@@ -48,7 +48,7 @@ func (db *DB) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	v.first.sent = make(map[tlog.Tile][]byte)
 	for _, t := range sentTiles(min(r.TreeSize, now.N), r.ID) {
 		if len(sent) >= tileBytes {
-			v.first.sent[t] = slices.Clone(sent[:tileBytes]) // a cached tile must not refer to the request
+			v.first.sent[t] = slices.Clone(sent[:tileBytes]) // copy, so that the cache does not retain the request
 			sent = sent[tileBytes:]
 		}
 	}

@@ -25,8 +25,8 @@ type records struct {
 
 	lookups  task.Semaphore                              // has maxLookups slots
 	verified *lru.Cache[module.Version, artifact.Record] // verified records, committed or not
-	absent   *lru.Cache[module.Version, time.Time]       // when a source said 404
-	owners   ownerSet                                    // state of the owners that were asked
+	absent   *lru.Cache[module.Version, time.Time]       // when a source last returned 404 for a version
+	owners   ownerSet                                    // health of the nodes that lookups are delegated to
 }
 
 func newRecords(adv *advancer) *records {
@@ -51,7 +51,8 @@ func (recs *records) find(ctx context.Context, m module.Version) (artifact.Recor
 	return r, err
 }
 
-// findWithOrigin does the work of find. how says where the record came from, for the metrics.
+// findWithOrigin implements [records.find]. It also returns a metrics label that says where the
+// record came from.
 func (recs *records) findWithOrigin(ctx context.Context, m module.Version) (r artifact.Record, how string, err error) {
 	if err := checkModule(m); err != nil {
 		return r, "", fmt.Errorf("%v: %w", err, artifact.ErrPolicy)
@@ -109,9 +110,9 @@ func (recs *records) findUncommitted(ctx context.Context, m module.Version) (r a
 	return v.(artifact.Record), "source", nil
 }
 
-// findAfterSync looks for m in the catalog again once the catalog has caught up, because another
-// node may have committed it. The argument why is the error so far. An offline node reports an
-// absence only after a sync.
+// findAfterSync is called after a lookup has failed with the given error. It lets the catalog catch
+// up and checks it again, because another node may have committed m. An offline node reports "not
+// found" only if the sync succeeded.
 func (recs *records) findAfterSync(ctx context.Context, m module.Version, why error) (artifact.Record, error) {
 	syncErr := recs.history.sync(ctx)
 	r, err := recs.Catalog.Record(ctx, recs.name, m)
@@ -144,7 +145,9 @@ func (recs *records) findHeld(ctx context.Context, m module.Version) (artifact.R
 func (recs *records) reprove(ctx context.Context, r artifact.Record) (artifact.Record, error) {
 	h, err := recs.history.committed(ctx)
 	if err == nil && h.N <= r.ID {
-		h, _ = recs.history.pending.above(r.ID, false) // if this fails, the caller looks r up again
+		// If no pending head covers r, h is zero. The proof then fails, and the caller falls back
+		// to a fresh lookup.
+		h, _ = recs.history.pending.above(r.ID, false)
 		h, err = recs.advancer.headBeyond(ctx, r.ID, h)
 	}
 	if err != nil || h.N == r.TreeSize {

@@ -13,9 +13,9 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// To spare the processor and the disk, Scrub rests three times as long as it reads.
+// To limit CPU and disk load, Scrub sleeps three times as long as it spends reading.
 const (
-	scrubTiles = 64 // files that are read between two rests
+	scrubTiles = 64 // number of files read between pauses
 	scrubRest  = 3
 )
 

@@ -70,7 +70,8 @@ func (srv *server) serve(w http.ResponseWriter, r *http.Request, path string) {
 	srv.answer(w, r, path, (*records).findViaOwner, srv.Retry)
 }
 
-// answer serves path, and uses find for lookups that may ask a source.
+// answer serves path, retrying temporary faults. Lookups that may contact a source use the given
+// recordFinder.
 func (srv *server) answer(w http.ResponseWriter, r *http.Request, path string, find recordFinder, loop retry.Loop) {
 	var class string
 	err := loop.Do(r.Context(), func(ctx context.Context) (err error) {
@@ -128,8 +129,8 @@ func isHeldOnly(r *http.Request) bool {
 	return heldOnly && err == nil
 }
 
-// serveSupported answers 200 if this node can answer lookups, and otherwise 503. After a 404, the
-// client would go to the database itself.
+// serveSupported responds with 200 if this node can answer lookups, and otherwise with 503. It
+// avoids 404, which would make the client bypass the mirror and contact the database directly.
 func (srv *server) serveSupported(w http.ResponseWriter, r *http.Request, heldOnly bool) error {
 	ctx, cancel := context.WithTimeout(r.Context(), supportedBudget)
 	defer cancel()
@@ -187,7 +188,8 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 	}
 
 	m := c.module
-	if srv.Private != nil && srv.Private(m.Path) { // also for a cached answer
+	// Check this even for a cached response, because the module may have become private since.
+	if srv.Private != nil && srv.Private(m.Path) {
 		return fmt.Errorf("%s is private and not asked of %s; set GONOSUMDB for it: %w", m.Path, srv.name, errPrivate)
 	}
 
@@ -208,7 +210,7 @@ func (srv *server) serveLookup(w http.ResponseWriter, r *http.Request, path stri
 
 	if c.uncommitted {
 		w.Header()["Modmirror-Committed"] = notCommitted
-	} else if !heldOnly { // with heldOnly, the head may not be the best one
+	} else if !heldOnly { // a heldOnly response may not use the best head, so it is not cached
 		srv.replies.Put(path, c, c.cost(), 0)
 	}
 	c.reply.send(w, r)
@@ -281,8 +283,8 @@ func parseTilePath(p string) (tlog.Tile, error) {
 	return t, nil
 }
 
-// tile returns t from the store, or fetches and authenticates it. If no known head covers t, it is
-// not proven: see unprovenTile. If heldOnly is set, no source is asked.
+// tile returns t from the store, or fetches and authenticates it. If no known head covers t, the
+// proven result is false; see [server.unprovenTile]. If heldOnly is set, no source is asked.
 func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []byte, proven bool, err error) {
 	b, missing := srv.Tiles.Tile(t)
 	switch {
@@ -316,7 +318,7 @@ func (srv *server) tile(ctx context.Context, t tlog.Tile, heldOnly bool) (b []by
 	return b, true, err
 }
 
-// tileOf returns t, authenticated against now, whose tree contains it.
+// tileOf returns t, authenticated against the given head, whose tree must contain it.
 func (srv *server) tileOf(ctx context.Context, t tlog.Tile, now head) ([]byte, error) {
 	last := tlog.StoredHashIndex(t.L*tileHeight, t.N<<tileHeight+int64(t.W)-1)
 	v := srv.trees.view(ctx, now.Tree)

@@ -20,7 +20,7 @@ type Set struct {
 	dbs []*DB
 }
 
-// NewSet returns the Set of dbs. Two of the same name are an error.
+// NewSet returns a Set of the given databases. Duplicate names are an error.
 func NewSet(dbs ...*DB) (*Set, error) {
 	for i, db := range dbs {
 		if slices.ContainsFunc(dbs[:i], func(o *DB) bool { return o.name == db.name }) {
@@ -33,8 +33,8 @@ func NewSet(dbs ...*DB) (*Set, error) {
 // All returns the databases, in order.
 func (s *Set) All() []*DB { return slices.Clone(s.dbs) }
 
-// Record is [DB.Record] of the first database that knows m. Any other error than an absence ends
-// the search, because the next database might give a different answer.
+// Record calls [DB.Record] on each database in order until one knows m. Any error other than "not
+// found" ends the search, because the next database might give a different answer.
 func (s *Set) Record(ctx context.Context, m module.Version) (artifact.Record, error) {
 	err := fmt.Errorf("no checksum database is configured: %w", artifact.ErrUnavailable)
 	for _, db := range s.dbs {
@@ -53,7 +53,7 @@ func (s *Set) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*DB).serve)
 }
 
-// ServePeer is [DB.ServePeer] at the paths of ServeHTTP.
+// ServePeer routes a request for /sumdb/<name>/… to that database's [DB.ServePeer].
 func (s *Set) ServePeer(w http.ResponseWriter, r *http.Request) {
 	s.serve(w, r, (*DB).servePeer)
 }
@@ -79,7 +79,7 @@ func (s *Set) serve(w http.ResponseWriter, r *http.Request,
 	answer(best, w, r, path)
 }
 
-// Hold is [DB.Hold] of r's database.
+// Hold calls [DB.Hold] on the database that r belongs to.
 func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	db, err := s.databaseOf(r)
 	if err != nil {
@@ -88,7 +88,7 @@ func (s *Set) Hold(ctx context.Context, r artifact.Record, sent []byte) error {
 	return db.Hold(ctx, r, sent)
 }
 
-// TilesToSend is [DB.TilesToSend] of r's database.
+// TilesToSend calls [DB.TilesToSend] on the database that r belongs to.
 func (s *Set) TilesToSend(r artifact.Record) []byte {
 	db, err := s.databaseOf(r)
 	if err != nil {
@@ -97,7 +97,7 @@ func (s *Set) TilesToSend(r artifact.Record) []byte {
 	return db.TilesToSend(r)
 }
 
-// Commit is [DB.Commit] of r's database.
+// Commit calls [DB.Commit] on the database that r belongs to.
 func (s *Set) Commit(ctx context.Context, r artifact.Record) (artifact.Record, error) {
 	db, err := s.databaseOf(r)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *Set) databaseOf(r artifact.Record) (*DB, error) {
 		r.Database, artifact.ErrUnavailable)
 }
 
-// Scrub is [DB.Scrub] of every database.
+// Scrub calls [DB.Scrub] on every database.
 func (s *Set) Scrub(ctx context.Context) error {
 	var errs []error
 	for _, db := range s.dbs {

@@ -21,12 +21,12 @@ type shared struct {
 	metrics *metrics
 
 	flights singleflight.Group
-	ctx     context.Context // ends with Close
+	ctx     context.Context // cancelled by Close
 	cancel  context.CancelFunc
 	mu      sync.Mutex
 	closed  bool           // guarded by mu
 	running int            // guarded by mu; shared operations in progress
-	wg      sync.WaitGroup // also counts the shared operations; call Add under mu
+	wg      sync.WaitGroup // lets Close wait for those operations; call Add under mu
 }
 
 // begin registers an operation that Close waits for. The caller must call end.
@@ -65,8 +65,9 @@ func (w *shared) catchPanic(what string, f func() error) (err error) {
 	return f()
 }
 
-// doShared runs f once for all concurrent callers with the same key. f has its own context, which
-// ends after budget or with the DB, so a caller that leaves does not cancel it for the others.
+// doShared runs f once for all concurrent callers with the same key. The context passed to f
+// expires after budget or when the DB is closed. It is independent of the callers' contexts, so one
+// caller cannot cancel the work for the others.
 func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 	f func(context.Context) (any, error)) (any, error) {
 	if err := ctx.Err(); err != nil {
@@ -101,8 +102,8 @@ func (w *shared) doShared(ctx context.Context, key string, budget time.Duration,
 	}
 }
 
-// doFresh is doShared, but only accepts a run of f that began after this call. An earlier run may
-// have missed a head that the caller's client has already seen on another node.
+// doFresh is like doShared, but accepts only a run of f that began after this call. An earlier run
+// may have missed a head that the client has already seen on another node.
 func (w *shared) doFresh(ctx context.Context, key string, budget time.Duration, f func(context.Context) error) error {
 	called := time.Now()
 	for {

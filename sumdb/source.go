@@ -25,36 +25,38 @@ type Source interface {
 }
 
 const (
-	maxLookup = 1 << 20 // bytes of a lookup response
+	maxLookup = 1 << 20 // maximum size of a lookup response
 
 	supportedBudget = 10 * time.Second // timeout of /supported
 	latestBudget    = 10 * time.Second // timeout of /latest, if all sources are asked
 	fetchBudget     = 30 * time.Second // timeout of a tile or /latest
 
 	supportedFor   = time.Minute     // how long an answer to /supported is cached
-	unsupportedFor = 5 * time.Second // how long an unusual answer to /supported is cached
+	unsupportedFor = 5 * time.Second // the same, for a result other than 200 or 404
 	failingFor     = 2 * time.Second // how long a source is demoted after a failure
 	hangingFor     = time.Minute     // how long a source is demoted after it exceeded the hedge delay
 
-	maxFetches = 64 // requests to one source at the same time
+	maxFetches = 64 // maximum concurrent requests to one source
 )
 
 // source is a Source with its health. A demoted source is asked after the others.
 type source struct {
 	Source
 	id      int            // distinguishes sources of the same name
-	proxy   bool           // asked for /supported before anything else
+	proxy   bool           // the source is a proxy, so /supported is checked first
 	peer    bool           // the source is another node
 	fetches task.Semaphore // per source, so that a hanging one does not block the others
 
-	mu        sync.Mutex
-	usable    bool                // guarded by mu; the answer to /supported
-	until     time.Time           // guarded by mu; when usable expires
-	demoted   map[class]time.Time // guarded by mu; when each demotion expires
-	forked    bool                // guarded by mu; it showed an acknowledged fork, so it is asked last and its 404 is ignored
-	lastErr   error               // guarded by mu
-	lastErrAt time.Time           // guarded by mu
-	refused   int64               // guarded by mu; reads of tiles from it that did not lead to the signed root
+	mu      sync.Mutex
+	usable  bool                // guarded by mu; the answer to /supported
+	until   time.Time           // guarded by mu; when the cached /supported answer expires
+	demoted map[class]time.Time // guarded by mu; when each demotion expires
+	// forked is set once the source has served a head from an acknowledged fork. It is then asked
+	// last, and its 404s are ignored. Guarded by mu.
+	forked    bool
+	lastErr   error     // guarded by mu
+	lastErrAt time.Time // guarded by mu
+	refused   int64     // guarded by mu; number of tile reads that failed verification
 }
 
 func newSource(id int, src Source, proxy bool) *source {
@@ -63,9 +65,10 @@ func newSource(id int, src Source, proxy bool) *source {
 }
 
 // isDemoted reports whether s recently failed to answer a request of class c. When the demotion
-// expires, one caller gets false and tries s. For the other callers, s stays demoted until that
-// attempt ends. An invalid answer does not demote: the next lookup would end with another source's
-// 404, and hide the failed check.
+// expires, a single caller gets false and probes s, while it stays demoted for the others.
+//
+// An invalid response does not demote a source. If it did, the next lookup could stop at another
+// source's 404, which would hide the verification failure.
 func (s *source) isDemoted(c class, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

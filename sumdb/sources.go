@@ -20,7 +20,7 @@ type sources struct {
 	*shared
 	list  []*source // proxies and the database; never changed
 	known peerSet
-	late  *retry.Host // records since when tiles of a signed tree are missing; it never delays a request
+	late  *retry.Host // tracks how long tiles have been missing at the sources; never delays a request
 }
 
 func newSources(all *shared) *sources {
@@ -42,7 +42,7 @@ func newSources(all *shared) *sources {
 type peerSet struct {
 	mu     sync.Mutex
 	byName map[string]*source // guarded by mu; by name
-	next   int                // guarded by mu; numbers the peers
+	next   int                // guarded by mu; counter for assigning peer ids
 }
 
 // peers returns the current peers.
@@ -140,7 +140,8 @@ func (from *sources) getShared(ctx context.Context, s *source, path string, limi
 	b, err := from.doShared(ctx, key, s.budget(), func(ctx context.Context) (any, error) {
 		return from.get(ctx, s, path, limit)
 	})
-	if errors.Is(err, context.DeadlineExceeded) && !s.peer { // the caller's time can end before the request's
+	// The caller's deadline may have expired before the shared request's, so allow a retry.
+	if errors.Is(err, context.DeadlineExceeded) && !s.peer {
 		return nil, retry.Mark(err)
 	}
 	if err != nil {
@@ -149,7 +150,8 @@ func (from *sources) getShared(ctx context.Context, s *source, path string, limi
 	return b.([]byte), nil
 }
 
-// get sends one request to s. An error names s and has a class (see classified), or is ctx's.
+// get sends one request to s. Any error either is the context's, or identifies s and wraps one of
+// the sentinel errors listed in [classified].
 func (from *sources) get(ctx context.Context, s *source, path string, limit int64) ([]byte, error) {
 	if !s.fetches.Acquire(ctx) {
 		return nil, ctx.Err()
@@ -188,8 +190,8 @@ func (from *sources) noteBadTiles(s *source, err error) {
 	s.demote(classTile, err, hangingFor)
 }
 
-// fetchTile fetches t, unauthenticated, from the sources that the argument how allows. A missing
-// tile says nothing about a module, so the error never matches [fs.ErrNotExist].
+// fetchTile fetches t from the sources that the attempt allows, without authenticating it. A
+// missing tile does not mean that a module is missing, so the error never matches [fs.ErrNotExist].
 func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([]byte, error) {
 	if how.only != nil {
 		b, err := from.tileAt(ctx, how.only, t)
@@ -218,11 +220,14 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 		isLate = isLate || !a.source.peer && errors.Is(a.err, fs.ErrNotExist)
 	}
 
-	if isLate { // a database publishes a head first, and its caches get the tiles a moment later
+	// A database publishes a head slightly before its caches have the tiles. A 404 for a tile of a
+	// signed tree is therefore treated as a temporary fault.
+	if isLate {
 		late := from.late.Note(t.Path(), retry.Mark(artifact.ErrUnavailable))
 
-		// Concurrent lookups share one 404, but each of them reports it. So during the first
-		// second, the fault still counts as new.
+		// Concurrent lookups share one request, but each reports its 404 separately. Treat the
+		// fault as new during the first second, so that these reports do not look like repeated
+		// failures.
 		if time.Since(retry.Of(late).Since) < time.Second {
 			late = retry.MarkSince(late, time.Time{})
 		}
@@ -238,8 +243,8 @@ func (from *sources) fetchTile(ctx context.Context, t tlog.Tile, how attempt) ([
 	return nil, notAbsent(err)
 }
 
-// tileAt asks s for t. If s lacks that width, it asks for the full tile, as the go command does. A
-// peer serves every width by itself.
+// tileAt asks s for t. If s does not have that partial tile, it falls back to the full one, as the
+// go command does. Peers need no fallback, because they truncate wider tiles themselves.
 func (from *sources) tileAt(ctx context.Context, s *source, t tlog.Tile) ([]byte, error) {
 	size := t.W * tlog.HashSize
 	b, err := from.getShared(ctx, s, "/"+t.Path(), int64(size))

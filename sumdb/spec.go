@@ -13,8 +13,8 @@ var knownKeys = map[string]string{
 	"sum.golang.org": "sum.golang.org+033de0ae+Ac4zctda0e5eza+HJyk9SxEdh+s3Ux18htTTAD8OuAn8",
 }
 
-// aliases maps the second address of a known database to its full value, as in
-// cmd/go/internal/modfetch/sumdb.go. Name, key, records and paths are those of the first address.
+// aliases expands the alternative host name of a known database to a full GOSUMDB value, as in
+// cmd/go/internal/modfetch/sumdb.go. Only the URL differs: the name, key and contents are the same.
 var aliases = map[string]string{
 	"sum.golang.google.cn": "sum.golang.org https://sum.golang.google.cn",
 }
@@ -119,7 +119,7 @@ func validName(name string) bool {
 func parseBaseURL(s string) (string, error) {
 	u, err := url.Parse(s)
 	if err != nil {
-		return "", fmt.Errorf("malformed URL") // the error would repeat a password
+		return "", fmt.Errorf("malformed URL") // do not wrap err, which could contain a password
 	}
 
 	isWeb := (u.Scheme == "https" || u.Scheme == "http") && u.Host != ""

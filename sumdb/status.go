@@ -31,7 +31,7 @@ type SourceStatus struct {
 	Usable    bool  // the database itself, or a proxy that recently confirmed /supported
 	LastError error // nil: none since Open
 	LastAt    time.Time
-	Refused   int64 // reads of tiles from it that did not lead to the signed root
+	Refused   int64 // number of tile reads that failed verification
 }
 
 func (s *source) status() SourceStatus {

@@ -6,11 +6,12 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 )
 
-// maxBuffered limits the tiles that wait in memory for the disk: 8 MiB of full ones.
+// maxBuffered limits the tiles held in memory until they can be written. That is at most 8 MiB.
 const maxBuffered = 1024
 
-// PutOrBuffer is Put for tiles that need not be durable yet, so that a client gets its answer even
-// if the disk is full, hangs or has failed. Such tiles stay readable in memory until Flush.
+// PutOrBuffer is like Put, but keeps the tiles in memory if they cannot be written. Clients thus
+// get a response even if the disk is full, hung or broken. Buffered tiles are readable, but not
+// durable until Flush succeeds.
 func (s *TileStore) PutOrBuffer(tiles []tlog.Tile, data [][]byte) error {
 	err := s.Put(tiles, data)
 	if err == nil || s.readOnly {

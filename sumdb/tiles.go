@@ -31,10 +31,10 @@ import (
 const (
 	tileHeight = 8                              // the only height in use
 	tileWidth  = 1 << tileHeight                // hashes in a full tile
-	tileBytes  = tileWidth * tlog.HashSize      // bytes of a full tile
-	hotTiles   = 64 << 20                       // bytes of tiles kept in memory
-	tileTemp   = ".tmp"                         // directory of files that are not renamed yet
-	tileWrites = 8                              // files of one batch that are written at the same time
+	tileBytes  = tileWidth * tlog.HashSize      // size of a full tile
+	hotTiles   = 64 << 20                       // size of the in-memory tile cache
+	tileTemp   = ".tmp"                         // directory for temporary files
+	tileWrites = 8                              // maximum concurrent file writes per batch
 	maxTree    = artifact.MaxTreeSize           // records in the largest tree that is accepted
 	maxLevel   = (52 + tileHeight) / tileHeight // levels of a tree of maxTree records
 )
@@ -52,15 +52,15 @@ const (
 type TileStore struct {
 	root     *os.Root // nil: there is no directory, and no tile
 	readOnly bool
-	hot      *lru.Cache[tileKey, []byte] // the widest durable tiles; their bytes are never changed
+	hot      *lru.Cache[tileKey, []byte] // cache of durable tiles at their widest; values are immutable
 	hasher   *hasher                     // for the proofs of CheckOffline and Collector
-	names    atomic.Uint64               // numbers the temporary files
+	names    atomic.Uint64               // counter for naming temporary files
 	sync     func(*os.File) error        // (*os.File).Sync, except in tests
 	latch    *disk.Latch                 // stops writes after the first fault, and while a write hangs
 
 	mu       sync.Mutex
 	busy     map[tileKey]chan struct{} // guarded by mu; tiles being written; closed when done
-	unsynced map[tileKey]bool          // guarded by mu; renamed, but their directory is not fsynced
+	unsynced map[tileKey]bool          // guarded by mu; tiles renamed into place but awaiting a directory fsync
 	dirs     map[string]bool           // guarded by mu; directories whose own entry is durable
 	buffered map[tileKey][]byte        // guarded by mu; see PutOrBuffer
 }
@@ -170,7 +170,7 @@ func (s *TileStore) recover() error {
 	return nil
 }
 
-// Cached returns the bytes of tiles in memory.
+// Cached returns the size of the in-memory tile cache, in bytes.
 func (s *TileStore) Cached() int64 { return s.hot.Bytes() }
 
 // Tile returns the bytes of t, which the caller must not change. An error matches [fs.ErrNotExist]
@@ -263,7 +263,7 @@ func checkTile(t tlog.Tile) error {
 // Err returns the disk fault or the hanging write that stops writes, or nil.
 func (s *TileStore) Err() error { return s.latch.Err() }
 
-// Slow is [disk.Latch.Slow].
+// Slow returns the total duration of recent slow writes, or 0 if the disk is not slow.
 func (s *TileStore) Slow() time.Duration { return s.latch.Slow() }
 
 // Share links the store to the health of its disk; see [disk.Latch.Share]. Call it before first
@@ -273,8 +273,8 @@ func (s *TileStore) Share(f *disk.Health) { s.latch.Share(f) }
 // errNotStored is matched by every error of a tile that could not be written.
 var errNotStored = errors.New("store tiles")
 
-// Put stores authenticated tiles durably. It keeps a file of the same or a greater width, and
-// replaces one that differs, which means that it was damaged.
+// Put stores authenticated tiles durably. An existing file is kept if it already contains the tile.
+// A file with different hashes must be damaged, and is replaced.
 //
 // An error matches [artifact.ErrUnavailable]. After a failed write or fsync, the kernel's copy of
 // the file is unknown, so every Put fails until the store is reopened. A full disk, or a write
@@ -283,7 +283,8 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 	if s.readOnly {
 		return fmt.Errorf("store tiles: opened to be read only: %w", artifact.ErrUnavailable)
 	}
-	if err := s.Err(); err != nil { // even if the cache has all the tiles
+	// Report a failed disk even if all the tiles are cached and nothing needs writing.
+	if err := s.Err(); err != nil {
 		return fmt.Errorf("%w: %w: %w", errNotStored, err, artifact.ErrUnavailable)
 	}
 
@@ -321,7 +322,7 @@ func (s *TileStore) Put(tiles []tlog.Tile, data [][]byte) error {
 
 // write makes batch durable. The caller has locked its keys.
 func (s *TileStore) write(keys []tileKey, batch map[tileKey][]byte) error {
-	if err := s.Err(); err != nil { // the store may have failed during the wait for the keys
+	if err := s.Err(); err != nil { // the disk may have failed while we waited for the locks
 		return err
 	}
 
@@ -375,8 +376,8 @@ func (s *TileStore) writeFile(k tileKey, b []byte) error {
 	})
 }
 
-// replaceFile writes and fsyncs a temporary file, calls before, and renames the file to name. The
-// caller must fsync the directory.
+// replaceFile writes and fsyncs a temporary file, and renames it into place. The callback runs just
+// before the rename. The caller must fsync the directory.
 func (s *TileStore) replaceFile(name string, data []byte, before func()) (err error) {
 	temp := path.Join(tileTemp, strconv.FormatUint(s.names.Add(1), 10))
 	var f *os.File
@@ -426,7 +427,9 @@ func (s *TileStore) syncParents(keys []tileKey) error {
 
 	var g errgroup.Group
 	g.SetLimit(tileWrites)
-	for dir := range dirs { // concurrently, so that one journal commit covers all
+	// Fsync concurrently, so that one commit of the file system's journal can cover all
+	// directories.
+	for dir := range dirs {
 		g.Go(func() error { return s.syncDir(dir) })
 	}
 	if err := g.Wait(); err != nil {
@@ -467,8 +470,9 @@ func (s *TileStore) fsyncOnce(f *os.File) error {
 		err = s.sync(f)
 	}
 
-	// For a directory, a full disk must stop all writes too: the rename is done, and a second fsync
-	// may falsely succeed. The %v hides the cause from change.
+	// A full disk normally does not stop later writes, but it must if a directory fsync fails: the
+	// rename has happened, and a second fsync could falsely succeed. Formatting with %v keeps
+	// [TileStore.change] from recognizing the error as a full disk.
 	if disk.IsFull(err) && isDir(f) {
 		err = fmt.Errorf("of a directory: %v", err)
 	}

@@ -16,7 +16,7 @@ type trees struct {
 	*shared
 	sources *sources
 	hasher  *hasher
-	ready   *lru.Cache[[2]int64, bool] // key {a, n}: the edge of tree a is stored in the shape of tree n
+	ready   *lru.Cache[[2]int64, bool] // contains {a, n} if the stored tiles connect the trees of those sizes
 }
 
 // view returns a view of a proven tree that fetches and stores missing tiles.
@@ -33,13 +33,14 @@ func (trees *trees) edgeHeld(ctx context.Context, a, now head, online bool) bool
 	return trees.holdEdge(ctx, a.Tree, now.Tree, online) == nil
 }
 
-// holdRecords stores the tiles of records by reading their hashes from tree, as a new client does.
+// holdRecords fetches and stores the tiles for the given records, by reading their hashes as a
+// client with an empty cache would.
 func (trees *trees) holdRecords(ctx context.Context, tree tlog.Tree, records ...artifact.Record) error {
 	return checkRecords(tree, trees.view(ctx, tree), records, artifact.ErrUnavailable)
 }
 
-// checkRecords checks that tree, which hr reads, contains records. If the tree is too small for a
-// record, the error wraps the argument beyond.
+// checkRecords checks that the tree contains the given records, reading its hashes from hr. If a
+// record's id is out of range, the returned error wraps the last argument.
 func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record, beyond error) error {
 	indexes := make([]int64, len(records))
 	for i, r := range records {
@@ -67,8 +68,9 @@ func checkRecords(tree tlog.Tree, hr tlog.HashReader, records []artifact.Record,
 // errOtherTree means that a tree is not a prefix of the committed one.
 var errOtherTree = fmt.Errorf("is no prefix of the committed tree: %w", artifact.ErrRefused)
 
-// holdEdge checks that the right edge of a is stored in the shape of the larger tree now. A client
-// whose tree is newer than a asks for these tiles. If online is set, missing ones are fetched.
+// holdEdge checks that the store has the tiles that prove the older tree (a) to be a prefix of the
+// newer one (now). Clients that know a newer tree request these tiles. If online is true, missing
+// tiles are fetched.
 func (trees *trees) holdEdge(ctx context.Context, a, now tlog.Tree, online bool) error {
 	key := [2]int64{a.N, now.N}
 	if _, ok := trees.ready.Get(key); ok {
@@ -94,7 +96,7 @@ func (trees *trees) prove(ctx context.Context, h head, r artifact.Record, online
 	return v.prove(r)
 }
 
-// prove is [trees.prove] for the tree of v.
+// prove is like [trees.prove], but uses the view's tree.
 func (v *view) prove(r artifact.Record) (artifact.Record, error) {
 	if r.ID >= v.tree.N {
 		return r, fmt.Errorf("record id %d is not in the tree of %d records of %s: %w",

@@ -20,22 +20,24 @@ type view struct {
 	online bool    // fetch missing tiles
 	first  attempt // where the first read looks for tiles
 
-	// staged collects the authenticated tiles of a tree that is not yet proven consistent with the
-	// committed one. In the store, tiles of a forked tree would replace those of the committed
-	// tree. It is nil for a proven tree, whose tiles are stored at once.
+	// staged holds authenticated tiles in memory while the tree is not yet proven consistent with
+	// the committed one. If they were stored right away, tiles from a fork could overwrite good
+	// ones. It is nil for a proven tree, whose tiles are stored immediately.
 	staged map[tlog.Tile][]byte
 }
 
-// maxStaged limits staged. A consistency proof needs at most the right edges of two trees, twice.
+// maxStaged limits the number of staged tiles. A consistency proof needs at most twice as many
+// tiles as the right edges of both trees contain.
 const maxStaged = 8 * maxLevel
 
-// errNotHeld means that a tile is not stored and may not be fetched. Its text follows the tile's
-// path.
+// errNotHeld means that a tile is not stored and may not be fetched. Its message is meant to be
+// appended to the tile's path.
 var errNotHeld = fmt.Errorf("is not held: %w", artifact.ErrUnavailable)
 
 var errBadTiles = fmt.Errorf("tiles do not lead to the signed root: %w", artifact.ErrRefused)
 
-// ReadHashes reads the hashes at indexes. After bad tiles, it tries each source alone.
+// ReadHashes returns the hashes at indexes. If the tiles fail verification, it retries with each
+// source on its own.
 func (v *view) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	if v.tree.N <= 0 || v.tree.N > maxTree {
 		return nil, fmt.Errorf("tree of %d records: %w", v.tree.N, artifact.ErrRefused)
@@ -88,8 +90,9 @@ func (v *view) oneByOne(indexes []int64, err error) ([]tlog.Hash, error) {
 	return nil, err
 }
 
-// readAt reads from s, the first of n sources, within its share of the time. A peer may lack tiles
-// that are stored here, so the first attempt combines the peer with the store.
+// readAt reads hashes using only the source s. With n sources left to try, it takes at most 1/n of
+// the remaining time. A peer may lack tiles that are stored here, so it is first tried together
+// with the local store.
 func (v *view) readAt(indexes []int64, s *source, n int) ([]tlog.Hash, error) {
 	one := *v
 	ctx, cancel := context.WithTimeout(v.ctx, timeShare(v.ctx, fetchBudget, n))
@@ -117,7 +120,7 @@ type attempt struct {
 	only      *source // the only source to ask; nil: any
 	skipStore bool
 	without   map[*source]bool     // sources to skip
-	peersLast bool                 // the tiles are probably new to the whole cluster
+	peersLast bool                 // ask peers last, because they probably lack the tiles too
 	sent      map[tlog.Tile][]byte // from a peer, not authenticated yet; used if the store lacks them
 }
 
@@ -138,7 +141,8 @@ func (v *view) read(indexes []int64, a attempt) ([]tlog.Hash, error) {
 	return hashes, err
 }
 
-// save passes the staged tiles to put, once the tree is proven consistent with the committed one.
+// save writes the staged tiles using the given function. Call it only after the tree is proven
+// consistent with the committed one.
 func (v *view) save(put func([]tlog.Tile, [][]byte) error) error {
 	tiles := make([]tlog.Tile, 0, len(v.staged))
 	data := make([][]byte, 0, len(v.staged))
@@ -214,7 +218,8 @@ func (r *tileReader) localTile(t tlog.Tile) ([]byte, error) {
 	return b, err
 }
 
-// unreadable returns a temporary error for a stored tile that cannot be read: t does exist.
+// unreadable returns the error for a stored tile that cannot be read. The tile exists, so the error
+// is temporary rather than "not found".
 func unreadable(t tlog.Tile, err error) error {
 	return fmt.Errorf("%s: %w: %w", t.Path(), err, artifact.ErrUnavailable)
 }

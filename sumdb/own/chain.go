@@ -13,16 +13,17 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Bucket is an object store. It may be down, lose an object, or return other bytes.
+// Bucket is an object store. It may be down, lose an object, or return corrupt data.
 type Bucket interface {
 	// Read returns the first limit bytes of an object. An error matches [fs.ErrNotExist] only if
 	// the server says that there is none.
 	Read(ctx context.Context, name string, limit int64) ([]byte, error)
 	// Create writes an object, unless the name is taken. After an error, the object may still exist.
 	Create(ctx context.Context, name string, data []byte) (created bool, err error)
-	// Replace writes an object without a condition.
+	// Replace writes an object unconditionally.
 	Replace(ctx context.Context, name string, data []byte) error
-	// List yields the sorted names that begin with prefix and sort after the name in after.
+	// List yields, in order, the object names that have the given prefix and sort after the last
+	// argument.
 	List(ctx context.Context, prefix, after string) iter.Seq2[string, error]
 	// IsConditional tests whether the server really refuses to Create an object twice.
 	IsConditional(ctx context.Context) (bool, error)
@@ -30,14 +31,15 @@ type Bucket interface {
 	String() string
 }
 
-// chain is the segments of one name in a bucket. Each is stored twice:
+// chain is the sequence of segments (signed batches of records) that one key has written to a
+// bucket. Each segment is stored twice:
 //
 //	own/1a2b3c4d/00000000000000000017.a
 //	own/1a2b3c4d/00000000000000000017.b
 //
-// With only one copy, a chain that lost its newest segment would look complete. A writer creates a,
-// then b. If two writers race for a number, the content of b decides. A reader that finds only a
-// creates b from it. Each method has a timeout, and is safe for concurrent use.
+// With only one copy, a chain that lost its newest segment would look complete. A writer creates
+// the .a copy, then the .b copy. If two writers race for a number, the content of .b wins. A reader
+// that finds only .a copies it to .b. Each method has a timeout, and is safe for concurrent use.
 type chain struct {
 	bucket Bucket
 	key    *Key
@@ -52,7 +54,7 @@ func (c chain) object(number int64, suffix string) string {
 	return fmt.Sprintf("%s%020d%s", c.prefix(), number, suffix)
 }
 
-// listed is a segment in a listing.
+// listed describes a segment found in a bucket listing.
 type listed struct {
 	number int64
 	copies int
@@ -61,7 +63,8 @@ type listed struct {
 // listPage is the maximum number of segments that one call of page returns.
 const listPage = 490
 
-// page lists the segments from the number first on. If it returns listPage of them, more may follow.
+// page lists up to listPage segments, starting at the given number. If the page is full, more may
+// follow.
 func (c chain) page(ctx context.Context, first int64) (all []listed, err error) {
 	ctx, cancel := context.WithTimeout(ctx, signTime)
 	defer cancel()
@@ -90,7 +93,7 @@ func (c chain) page(ctx context.Context, first int64) (all []listed, err error) 
 	return all, nil
 }
 
-// list yields the segments from the number first on, a page at a time.
+// list yields all segments starting at the given number, a page at a time.
 func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listed, error] {
 	return func(yield func([]listed, error) bool) {
 		for {
@@ -106,8 +109,9 @@ func (c chain) list(ctx context.Context, first int64) iter.Seq2[[]listed, error]
 	}
 }
 
-// newest returns the newest segment, or the zero one. It lists from the number hint on. If known is
-// still the newest, it is not read again.
+// newest returns the newest segment, or a zero segment if there is none. The hint is a segment
+// number at which to start listing. If the segment that the caller already knows is still the
+// newest, it is not downloaded again.
 func (c chain) newest(ctx context.Context, hint int64, known segment) (segment, error) {
 	var last listed
 	for page, err := range c.list(ctx, hint) {
@@ -187,7 +191,8 @@ func (c chain) readAndRepair(ctx context.Context, number int64) (segment, error)
 	return g, err
 }
 
-// errChanged means that the chain or the name has changed, so the signer must read both again.
+// errChanged means that the bucket's segments or the database's state in the catalog changed
+// concurrently, so the signer must reread both.
 var errChanged = errors.New("the name has changed")
 
 // create writes g, and reads it back. It returns [errChanged] if another segment has its number.

@@ -12,9 +12,9 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// CheckKeys returns an error if, after [DB.Replace], one of the keys could not sign until an
-// operator acts. It writes nothing, and asks no witness. A key that db has, and that already cannot
-// sign, is no error: it must not hold back other changes.
+// CheckKeys is a dry run of [DB.Replace]. It returns an error if one of the keys would be unable to
+// sign without an operator's help. It writes nothing and contacts no witness. A key that is already
+// in use and already unable to sign is accepted, so that it does not block unrelated changes.
 func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Spec) error {
 	var witnessKeys []string
 	for _, w := range witnesses {
@@ -45,7 +45,8 @@ func (db *DB) CheckKeys(ctx context.Context, keys []*Key, witnesses []witness.Sp
 	return nil
 }
 
-// check returns the refusal that s would meet at its next head. It may be called while s runs.
+// check returns the error with which s would refuse to sign its next head, if any. It may be called
+// while s is running.
 func (s *signer) check(ctx context.Context, witnesses []string) error {
 	last, err := s.name(ctx)
 	if err != nil {
@@ -59,7 +60,8 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	switch {
 	case last == nil:
 		return s.checkNewName(ctx, st)
-	case last.Retired && last.Bucket != "" && !last.Inherited: // the key is still needed to end the chain
+	case last.Retired && last.Bucket != "" && !last.Inherited:
+		// The database is retired, but its key must still sign the final segment in the bucket.
 		return nil
 	case last.Retired:
 		return refuse("its name is retired: remove it from --own-sumdb-key-file, or %s", adviceNewName)
@@ -68,18 +70,22 @@ func (s *signer) check(ctx context.Context, witnesses []string) error {
 	}
 
 	if err := cmp.Or(checkWitnesses(last, witnesses), s.checkBucket(last)); err != nil || last.Inherited {
-		return err // a takeover may still add the records that the marks have
+		// Skip the rollback check for a database inherited through a restore. Its log may be behind
+		// the last signed head now, but the takeover can still add the missing records.
+		return err
 	}
 	return s.checkHistory(ctx, st.Size)
 }
 
-// checkNewName returns the refusal that s would meet for a name that the catalog lacks.
+// checkNewName is like [signer.check], for a database name that is not in the catalog yet.
 func (s *signer) checkNewName(ctx context.Context, st artifact.OwnState) error {
 	if st.Cluster == "" {
 		return errNoCluster
 	}
 
-	if s.UseBucket && !st.Refounded.IsZero() { // the name may be newer than the restored backup
+	// In a restored cluster, the database may have been created after the backup was taken. It can
+	// still be taken over if the bucket has its segments.
+	if s.UseBucket && !st.Refounded.IsZero() {
 		newest, err := s.chain().newest(ctx, 0, segment{})
 		if err != nil || newest.state == chainOpen {
 			return err

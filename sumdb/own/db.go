@@ -17,12 +17,12 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// Catalog is the replicated log. Reads must ask no other node, and see applied entries only. An
-// error matches [io/fs.ErrNotExist] for a record or hash that the log does not have. A write
-// returns when it is applied on this node.
+// Catalog gives access to the replicated log. Reads must be local, and see only applied entries. An
+// error matches [io/fs.ErrNotExist] for a record or hash that is not in the log. A write returns
+// once it has been applied on this node.
 type Catalog interface {
-	Epoch() uint64                                         // rises after Names has changed
-	Names(ctx context.Context) ([]artifact.OwnName, error) // returns all names, the oldest first
+	Epoch() uint64                                         // increases whenever the result of Names changes
+	Names(ctx context.Context) ([]artifact.OwnName, error) // lists the log's database names, oldest first
 	State(ctx context.Context) (artifact.OwnState, error)
 	Find(ctx context.Context, m module.Version) (artifact.Logged, error)
 	Records(ctx context.Context, first int64, n int) ([]artifact.Logged, error)
@@ -35,7 +35,8 @@ type Catalog interface {
 
 	// CanBind reports whether the cluster's feature level allows Bind.
 	CanBind() bool
-	// Bind makes the catalog accept a head of the name only if its records are in the bucket.
+	// Bind ties the named database to a bucket. From then on, the catalog accepts a head only if
+	// its records are in that bucket.
 	Bind(ctx context.Context, name, bucket string, segment int64) error
 	// Release undoes Bind.
 	Release(ctx context.Context, name, bucket string, segment int64) error
@@ -63,7 +64,7 @@ type Config struct {
 	Sync func(context.Context) error
 	// Commit commits the head that proves a public record.
 	Commit func(context.Context, artifact.Record) (artifact.Record, error)
-	// Alarm tells the operator that a key does not sign.
+	// Alarm alerts the operator that signing with a key keeps failing.
 	Alarm func(format string, args ...any)
 	Log   *slog.Logger
 
@@ -71,20 +72,24 @@ type Config struct {
 	CutOff func() error
 	// Relay returns the result of [DB.Relayed] on a node that is ahead of this one.
 	Relay func(ctx context.Context, name, path string, private bool) ([]byte, error)
-	// LostHeads returns the results of [DB.LostHeads] on the other nodes, for one name.
+	// LostHeads returns the other nodes' [DB.LostHeads] for the named database.
 	LostHeads func(name string) []tlog.Tree
 
-	// Bucket is the node's bucket. A name that is bound to it uses it, even without UseBucket.
+	// Bucket is the node's object store. A database that is already bound to it keeps using it,
+	// even without UseBucket.
 	Bucket Bucket
-	// UseBucket binds the names of Keys to Bucket.
+	// UseBucket binds each key's database to Bucket, so that records are saved there before they
+	// are signed.
 	UseBucket bool
 	// OthersUseBucket reports whether another node has, or may have, UseBucket set.
 	OthersUseBucket func() bool
-	// OwnsBucket reports whether the continuous backup in Bucket is this cluster's. If it is nil, a
-	// restored cluster takes its names over at once.
+	// OwnsBucket reports whether the continuous backup in Bucket belongs to this cluster. A
+	// restored cluster waits for that before it resumes signing. If OwnsBucket is nil, it does not
+	// wait.
 	OwnsBucket func(context.Context) (bool, error)
-	// OpenBucket returns the bucket at an earlier address, so that a name can leave it. With
-	// toWrite, it fails with [ErrInUse] if a running cluster still has its backup there.
+	// OpenBucket opens a previously configured bucket, so that a database can be moved away from
+	// it. If toWrite is true, it fails with [ErrInUse] while a running cluster still backs up
+	// there.
 	OpenBucket func(ctx context.Context, address string, toWrite bool) (Bucket, error)
 }
 
@@ -94,20 +99,20 @@ type DB struct {
 	signing atomic.Pointer[signerSet] // the current keys and witnesses; config has only the initial ones
 
 	cached  atomic.Pointer[names]
-	stalled atomic.Pointer[artifact.OwnName] // the head that Signs last waited for without success
+	stalled atomic.Pointer[artifact.OwnName] // the newest head at the time when DB.Signs last gave up waiting
 	awaited atomic.Pointer[awaited]
 	records *lru.Cache[module.Version, record]
 	tiles   *lru.Cache[string, tile] // by path
-	lookups sync.Map                 // name → *atomic.Int64
+	lookups sync.Map                 // lookup counters: database name → *atomic.Int64
 }
 
-// Limits of the caches, in bytes.
+// Cache size limits, in bytes.
 const (
 	recordBytes = 8 << 20
 	tileBytes   = 16 << 20
 )
 
-// New returns a DB. It answers at once, and signs while Run runs.
+// New returns a DB. It can serve requests immediately, but signs only while [DB.Run] is running.
 func New(c Config) *DB {
 	if c.CutOff == nil {
 		c.CutOff = func() error { return nil }
@@ -151,8 +156,9 @@ func (db *DB) appendPublished(ctx context.Context) {
 	}
 }
 
-// catchUp appends one batch of published versions, and further ones while many are left. It does
-// nothing on a follower, or while a name waits for its takeover.
+// catchUp appends one batch of published versions, and continues while the backlog is large. It
+// does nothing on a follower, or while a restored cluster has yet to recover records from the
+// bucket.
 func (db *DB) catchUp(ctx context.Context) error {
 	for db.config.Node.IsActiveLeader() && db.Resuming(ctx) == nil {
 		if err := db.config.Catalog.CatchUp(ctx); err != nil {
@@ -165,16 +171,16 @@ func (db *DB) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// largeBatch is the number of changes that is worth a commit before batchTime is over.
+// largeBatch is the backlog above which the next batch is committed without waiting for batchTime.
 const largeBatch = 256
 
-// behind returns how many changes of the catalog are not appended to the log yet.
+// behind returns the number of catalog changes that have not been appended to the log yet.
 func (db *DB) behind(ctx context.Context) int64 {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil || slices.ContainsFunc(all.list, artifact.OwnName.IsResuming) {
 		return 0
 	}
-	st, _ := db.config.Catalog.State(ctx) // the catalog reports its own damage
+	st, _ := db.config.Catalog.State(ctx) // the catalog reports read errors itself
 	return st.Behind
 }
 
@@ -185,7 +191,7 @@ func await[T any](ctx context.Context, event <-chan T) {
 	}
 }
 
-// names is the result of Catalog.Names at one epoch. It is never changed.
+// names is an immutable snapshot of [Catalog.Names].
 type names struct {
 	epoch uint64
 	list  []artifact.OwnName
@@ -207,7 +213,7 @@ func (db *DB) names(ctx context.Context) (*names, error) {
 	return all, nil
 }
 
-// find returns nil for an unknown name.
+// find returns the database with the given name, or nil.
 func (all *names) find(name string) *artifact.OwnName {
 	for i := range all.list {
 		if all.list[i].Name == name {
@@ -217,7 +223,7 @@ func (all *names) find(name string) *artifact.OwnName {
 	return nil
 }
 
-// current returns the name that clients should use: the newest active one, or nil. A name whose
+// current returns the database that clients should use: the newest active one, or nil. One whose
 // records are still being copied to the bucket does not displace an older one.
 func (all *names) current() (n *artifact.OwnName) {
 	for i := range all.list {
@@ -230,8 +236,8 @@ func (all *names) current() (n *artifact.OwnName) {
 	return n
 }
 
-// ended returns the error for a client that needs a newer head of a name that gets no more heads.
-// For other names it returns nil.
+// ended returns nil unless signing has stopped for the named database. In that case it returns the
+// error to show to a client that needs a newer head.
 func (all *names) ended(name string) error {
 	n, next := all.find(name), all.current()
 	if n == nil || n.IsActive() {

@@ -1,10 +1,13 @@
-// Package own makes a checksum database of the cluster's own log (go.dev/design/25530-sumdb): it
-// signs heads, and answers clients.
+// Package own turns the cluster's own log into a checksum database (go.dev/design/25530-sumdb). It
+// signs tree heads and serves clients.
 //
-// The log is one Merkle tree in the [Catalog], with private and public versions. Each [Key] gives
-// it a name. Two names sign the same tree, so clients can move from one to the other. A head is two
-// notes of the same size and root. The first is for the go command, the second for witnesses, which
-// tell logs apart by the first line (c2sp.org/tlog-checkpoint):
+// The log is a single Merkle tree in the [Catalog], containing private and public versions. Each
+// [Key] publishes it under a database name, such as sum.example.com; "a name" in this package means
+// one such database. All names sign the same tree, so clients can move from one to another.
+//
+// A head consists of two notes with the same size and root. The first is for the go command. The
+// second, the checkpoint, is for witnesses: independent servers that cosign a head only if it
+// extends the last one they saw. They identify a log by the first line (c2sp.org/tlog-checkpoint):
 //
 //	go.sum database tree                              sum.example.com
 //	1207                                              1207
@@ -15,9 +18,9 @@
 //
 // # Why it does not fork
 //
-//   - A node signs only roots of applied entries. Raft never takes these back, so any node with the
-//     key may sign, also two at a time. The leader does. Another node steps in if records stay
-//     unsigned.
+//   - A node signs only the roots of applied entries. Raft never reverts those, so any node with
+//     the key may sign, even concurrently with another. Normally the leader signs, and another node
+//     steps in if records stay unsigned.
 //   - Clients get committed heads only. Serving them needs no key, quorum or network.
 //   - A restored or recovered cluster may lack records. It has a new id, and a key signs for one
 //     cluster id only. The catalog and the key file both say which, because a backup can be older
@@ -35,18 +38,20 @@
 //
 // # The bucket
 //
-// The bucket is a witness that also keeps the records. A segment gets its number by a conditional
-// write, and must extend the one before it. So all heads are prefixes of one chain, whichever
-// cluster signs them.
+// The bucket acts as a witness that also stores the records. They are saved in numbered objects
+// called segments, which form a chain. A conditional write claims each number, and each segment
+// must extend the previous one. All heads are therefore prefixes of one chain, whichever cluster
+// signs them.
 //
 //   - A restored cluster adopts the records that it lacks, and appends a segment with its own id.
-//     The earlier cluster finds that segment in place of its next one, and stops. The restored
-//     cluster does this only when it owns the prefix of the continuous backup, so a trial does not.
-//   - The catalog binds a name to the bucket before the first segment, and then takes no other heads.
-//     It releases the name only after a segment has ended the chain. So while the newest segment is
-//     open, no client has a head beyond it. Only an operator can release it from a bucket that is gone.
-//   - The key signs each segment, and each is stored twice. The bucket is trusted only to obey the
-//     condition, and not to lose both copies of the newest segment.
+//     The earlier cluster finds its next segment number taken, and stops. The restored cluster does
+//     this only once it owns the continuous backup's prefix, so a trial restore is harmless.
+//   - The catalog binds a name to the bucket before the first segment is written, and then accepts
+//     only heads saved there. It releases the name only after a segment has ended the chain. So
+//     while the chain is open, no client has a head beyond it. If the bucket is gone, only an
+//     operator can release the name.
+//   - Each segment is signed and stored twice. The bucket is trusted only to honor conditional
+//     writes, and not to lose both copies of the newest segment.
 //
 // # If the process dies
 //

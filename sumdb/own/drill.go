@@ -12,12 +12,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ErrCannotContinue means that a restored cluster could not continue a name from its bucket.
+// ErrCannotContinue means that the bucket lacks what a restored cluster would need to resume
+// signing a database.
 var ErrCannotContinue = errors.New("after a restore, every client would have to change GOSUMDB")
 
-// CheckChain tests whether a cluster with a log of size records could continue the name n from the
-// bucket b. It needs no signing key, and only reads. Errors other than [ErrCannotContinue] are faults
-// of the bucket.
+// CheckChain checks whether a cluster restored with a log of the given size could resume signing
+// the database n from the segments in bucket b. It only reads, and needs no signing key. Any error
+// other than [ErrCannotContinue] is a fault in reading.
 func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, hashes tlog.HashReader) error {
 	verifier, err := note.NewVerifier(n.Key)
 	if err != nil {
@@ -42,14 +43,14 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 		return cannot("its later records have not gone there")
 	}
 
-	// The oldest segment begins within the log, and each later one continues the one before it.
+	// Check that the segments, which are sorted newest first, are contiguous.
 	for i, g := range segments[1:] {
 		if g.to != segments[i].from {
 			return cannot(fmt.Sprintf("the objects of own/ before segment %d are missing", segments[i].number))
 		}
 	}
 
-	// Compare the chain with the log at a segment boundary that both contain.
+	// Compare the root hashes of the bucket and the log at a segment boundary that both contain.
 	joint := segments[len(segments)-1].to
 	if joint.N > size {
 		joint = segments[len(segments)-1].from
@@ -65,8 +66,8 @@ func CheckChain(ctx context.Context, b Bucket, n artifact.OwnName, size int64, h
 	return err
 }
 
-// readSince returns the segments from the newest back to the first that begins within size records,
-// without their records.
+// readSince returns the segments needed to extend a log of the given size, newest first and without
+// their records. The last one returned is the newest that starts within the log.
 func (c chain) readSince(ctx context.Context, size int64) (segments []segment, err error) {
 	var all []listed
 	for page, err := range c.list(ctx, 1) {
@@ -97,7 +98,8 @@ func (c chain) readSince(ctx context.Context, size int64) (segments []segment, e
 	return segments, nil
 }
 
-// publicKey is a [note.Signer] that cannot sign. To read a chain, the hash of the key is enough.
+// publicKey is a [note.Signer] that cannot sign. It suffices for reading segments, which uses the
+// signer only for its key hash.
 type publicKey struct{ note.Verifier }
 
 func (publicKey) Sign([]byte) ([]byte, error) { return nil, errors.ErrUnsupported }

@@ -22,7 +22,7 @@ import (
 	"modmirror/sumdb"
 )
 
-// Key is a signing key in a file. The lines may have any order, and # begins a comment line:
+// Key is a signing key stored in a file. The lines may appear in any order, and # begins a comment:
 //
 //	PRIVATE+KEY+sum.example.com+1a2b3c4d+AaBb…
 //	created 2026-05-06T07:08:09.123Z
@@ -32,8 +32,8 @@ import (
 type Key struct {
 	File     string
 	Name     string
-	Verifier string // the clients' GOSUMDB
-	Cluster  string // id of the key's cluster; "": the file names none
+	Verifier string // the verifier key, which clients set as GOSUMDB
+	Cluster  string // id of the cluster that owns the key; empty if unclaimed
 
 	created time.Time
 	signer  note.Signer
@@ -43,10 +43,10 @@ const (
 	maxKeyFile = 16 << 10
 	maxName    = 200
 
-	// newKeyAge is how long a key without a cluster counts as unused. An older file may be a copy,
-	// whose original has signed for a lost cluster.
+	// newKeyAge is how long after its creation an unclaimed key is assumed to be unused. An older
+	// file may be a copy of a key that has already signed for a cluster that was since lost.
 	newKeyAge = 24 * time.Hour
-	maxSkew   = 5 * time.Minute // allowed skew between this clock and the one that dated the key
+	maxSkew   = 5 * time.Minute // how far in the future a key's creation time may be
 )
 
 var (
@@ -62,8 +62,8 @@ func CheckName(name string) error {
 	return cmp.Or(checkName(name, verifier), err)
 }
 
-// checkName checks that the go command accepts the name, and does not take it for the public
-// database.
+// checkName checks that the go command would accept the database name, and would not mistake it for
+// the public database.
 func checkName(name, verifier string) error {
 	if _, err := sumdb.ParseSpec(verifier); err != nil || len(name) > maxName || !plainName.MatchString(name) {
 		return fmt.Errorf("%.300q is no name for a checksum database: want host[/path] in a domain of yours, such as sum.example.com",
@@ -117,7 +117,7 @@ func ReadKey(file string) (*Key, error) {
 	return k, nil
 }
 
-// ReadKeys reads key files with different names.
+// ReadKeys reads several key files. The keys must have distinct names.
 func ReadKeys(files []string) (keys []*Key, err error) {
 	seen := map[string]string{}
 	for _, file := range files {
@@ -196,8 +196,8 @@ func (k *Key) parseSecret(secret string) (err error) {
 	return err
 }
 
-// claim checks that a key that is new to the catalog belongs to the cluster. It writes the
-// cluster's id into the file of an unused key.
+// claim is called before a key first signs. It checks that the key belongs to this cluster. If the
+// key is unused, it claims it by writing the cluster's id into the key file.
 func (k *Key) claim(st artifact.OwnState) error {
 	isUnused, err := k.checkOwner(st)
 	if err != nil || !isUnused {
@@ -208,7 +208,7 @@ func (k *Key) claim(st artifact.OwnState) error {
 		return unwritable(st, err)
 	}
 
-	isUnused, err = k.checkOwner(st) // another cluster may have been faster
+	isUnused, err = k.checkOwner(st) // check again, in case another cluster claimed it first
 	if isUnused {
 		return unwritable(st, errors.New("the line is gone"))
 	}
@@ -217,7 +217,9 @@ func (k *Key) claim(st artifact.OwnState) error {
 
 // checkOwner refuses a key that another cluster has used, or may have used.
 func (k *Key) checkOwner(st artifact.OwnState) (isUnused bool, err error) {
-	used := len(k.marks()) > 0 // read first: another node writes the cluster's id before its mark
+	// Another node may be claiming the key right now. It writes the cluster id and then its .head
+	// file, so read them in the opposite order. Otherwise the key could look used but unclaimed.
+	used := len(k.marks()) > 0
 	owner, err := k.owner()
 	if err == nil && owner == "" {
 		if used {
@@ -245,12 +247,14 @@ func bindByHand(st artifact.OwnState) string {
 	return fmt.Sprintf("if the key has never been used, add the line \"cluster %s\" to it", st.Cluster)
 }
 
-// markPrefix returns the common prefix of the paths of all nodes' marks; see markFile.
+// markPrefix returns the path prefix of the .head files in which nodes record the last head signed
+// with this key; see [signer.markFile].
 func (k *Key) markPrefix() string { return fmt.Sprintf("%s.%08x.", k.File, k.signer.KeyHash()) }
 
-// marks returns the paths of all marks of k.
+// marks returns the paths of all nodes' .head files for this key.
 func (k *Key) marks() (all []string) {
-	files, _ := os.ReadDir(filepath.Dir(k.File)) // nodes can leave no marks in a directory that they cannot open
+	// Ignore the error: nodes cannot have saved .head files in a directory that they cannot open.
+	files, _ := os.ReadDir(filepath.Dir(k.File))
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), filepath.Base(k.markPrefix())) {
 			all = append(all, filepath.Join(filepath.Dir(k.File), f.Name()))
@@ -259,7 +263,7 @@ func (k *Key) marks() (all []string) {
 	return all
 }
 
-// owner returns the cluster that the file names now.
+// owner rereads the key file and returns the cluster id in it, if any.
 func (k *Key) owner() (string, error) {
 	now, err := ReadKey(k.File)
 	if err != nil {
@@ -271,8 +275,8 @@ func (k *Key) owner() (string, error) {
 	return now.Cluster, nil
 }
 
-// bind appends the id of a cluster to a file that names none. Appending keeps the file's owner and
-// mode, and cannot lose the key.
+// bind appends a cluster id to the key file, unless it already has one. Appending preserves the
+// file's owner and mode, and cannot destroy the key.
 func (k *Key) bind(cluster string) error {
 	if owner, err := k.owner(); err != nil || owner != "" {
 		return err
@@ -289,7 +293,8 @@ func (k *Key) bind(cluster string) error {
 		return err
 	}
 
-	// The file is in UTF-8, or in UTF-16 of either byte order. Use the encoding in which it still parses.
+	// The file is in UTF-8, or in UTF-16 of either byte order. Try the new line in each encoding,
+	// and use the one with which the file still parses.
 	line := "\ncluster " + cluster + "\n"
 	wide := strings.Join(strings.Split(line, ""), "\x00")
 	for _, line := range []string{line, wide + "\x00", "\x00" + wide} {

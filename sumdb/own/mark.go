@@ -13,6 +13,13 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
+// If a data directory is rolled back, the log loses records that may already be signed. Signing
+// different records in their place would fork the database. To detect this, each node with the key
+// keeps a mark: a .head file next to the key file, which holds the last head that it has seen.
+//
+// For example, if the mark says 1207 records but the log has only 1200, the node refuses to sign.
+// It also reports that head to the other nodes as lost, so that they stop signing too.
+
 // markFile returns the path of this node's mark, the file with the last head that the node has seen.
 // It is outside the data directory, so that a rollback of the directory can be detected.
 func (s *signer) markFile() string { return s.key.markPrefix() + s.Node.ID() + ".head" }
@@ -33,7 +40,8 @@ func readMark(file string) (tlog.Tree, error) {
 	return tree, nil
 }
 
-// checkMark refuses if tree does not contain the head in this node's mark.
+// checkMark returns an error unless the tree extends or equals the head in this node's .head file,
+// if there is one. It also reports whether the two are equal.
 func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err error) {
 	marked, err := s.marked()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -50,7 +58,8 @@ func (s *signer) checkMark(ctx context.Context, tree tlog.Tree) (same bool, err 
 	return false, err
 }
 
-// checkHistory refuses if a node has seen a head that the first size records do not contain.
+// checkHistory detects a rollback. It returns an error if any node has seen a signed head that is
+// not a prefix of the log at the given size.
 func (s *signer) checkHistory(ctx context.Context, size int64) error {
 	tree, err := s.tree(ctx, size)
 	if err == nil {
@@ -59,12 +68,12 @@ func (s *signer) checkHistory(ctx context.Context, size int64) error {
 	return cmp.Or(err, s.checkLostHeads(ctx))
 }
 
-// checkAllMarks refuses if the log lacks the head in any mark beside the key file. A restored node
-// has a new id, so the last mark of its machine is under another id.
+// checkAllMarks checks the log against every .head file next to the key file, not just this node's.
+// A restored node gets a new id, so the file that it wrote before the restore has a different name.
 func (s *signer) checkAllMarks(ctx context.Context) error {
 	for _, file := range s.key.marks() {
 		if !strings.HasSuffix(file, ".head") {
-			continue // an interrupted write
+			continue // a temporary file left by an interrupted write
 		}
 
 		tree, err := readMark(file)
@@ -99,8 +108,8 @@ func (s *signer) mark(ctx context.Context, tree tlog.Tree) error {
 	return nil
 }
 
-// contains reports whether the log begins with tree. If the catalog cannot be read, it returns true,
-// because that proves no loss. The catalog reports its own damage.
+// contains reports whether tree is a prefix of the log. If the catalog cannot be read, it returns
+// true, because a read error is no evidence of a rollback. The catalog reports such errors itself.
 func (s *signer) contains(ctx context.Context, tree tlog.Tree) bool {
 	st, err := s.Catalog.State(ctx)
 	if err != nil {
@@ -129,7 +138,8 @@ func (s *signer) checkLostHeads(ctx context.Context) error {
 	return nil
 }
 
-// LostHeads returns, by name, the heads that this node has seen and its log does not contain.
+// LostHeads returns the signed heads that this node has seen but that its log does not contain,
+// keyed by database name. Any such head indicates a rollback.
 func (db *DB) LostHeads() map[string]tlog.Tree {
 	var lost map[string]tlog.Tree
 	for _, s := range db.signers() {

@@ -7,12 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics returns the metrics of the database. A mirror without an own checksum database has none of
-// these series.
+// Metrics returns the database's metrics. They are absent if the mirror does not run its own
+// checksum database.
 func (m *Monitor) Metrics() *metric.Set {
 	set := new(metric.Set)
 	status := metric.OnScrape(set, func() (*Status, bool) {
-		st, _ := m.Status(context.Background()) // the catalog reports its own damage
+		st, _ := m.Status(context.Background()) // the catalog reports read errors itself
 		return st, st != nil
 	})
 

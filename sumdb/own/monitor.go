@@ -7,18 +7,19 @@ import (
 	"time"
 )
 
-// Monitor adds advice for operators and clients to the status of a DB. A lost key has no signer to
-// report it, so Monitor watches for records that stay unsigned.
+// Monitor adds advice for operators and clients to the status of a DB. If a key is lost, no signer
+// is running that could report a failure, so Monitor also watches for records that stay unsigned.
 type Monitor struct {
 	Read func(context.Context) (*Status, error) // returns the status without advice; see [DB.Status]
 
-	overdue atomic.Int64 // this many records are older than stallTime
+	overdue atomic.Int64 // number of records that are older than stallTime
 }
 
 // stallTime is how long a record may be unsigned. It is longer than an election takes.
 const stallTime = 5 * time.Second
 
-// Run notes the age of records until ctx ends.
+// Run samples the size of the log every stallTime, so that Status can tell which records should be
+// signed by now. It returns when ctx is done.
 func (m *Monitor) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		st, _ := m.Read(ctx) // Status reports the error
@@ -58,7 +59,8 @@ func (m *Monitor) Status(ctx context.Context) (*Status, error) {
 
 // Warnings returns Problem and Advice as text.
 func (n NameStatus) Warnings() (all []string) {
-	// For a name that a restore has ended, Advice says the same as Problem, and adds the next name.
+	// If a restore has permanently stopped this database, omit Problem. Advice says the same, and
+	// also explains which database to use instead.
 	ended := n.State == Inherited && len(n.Witnesses) == 0 && !n.InBucket
 	if n.Problem != "" && !ended {
 		all = append(all, n.Problem)
@@ -69,7 +71,8 @@ func (n NameStatus) Warnings() (all []string) {
 	return all
 }
 
-// advice says what to do about a name that gets no heads. working is the key of one that does, or "".
+// advice says what to do if this database is not being signed. The argument is the verifier key of
+// a healthy database that clients could switch to, or "".
 func (n NameStatus) advice(working string) string {
 	change := "the operator must create a key with a new name (modmirror sumdb key), and clients must set GOSUMDB to its value"
 	if working != "" {

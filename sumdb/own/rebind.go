@@ -11,26 +11,35 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// A database (a "name") can be bound to a bucket, where its records are saved as a chain of
+// segments before they are signed; see save.go. This file handles changes to that binding:
+//
+//   - A restored cluster may continue the chain only once it owns the bucket prefix, meaning that
+//     the continuous backup there is its own (awaitOwner, mayTakeBack).
+//   - If --bucket changes, the chain in the old bucket is ended before a new one starts (leave).
+//   - An idle signer periodically checks that the chain is intact and still its own (auditChain).
+//   - If the bucket is lost, an operator can remove the binding (Unbind).
+
 const (
 	ownerWait  = 20 * time.Second // how long a takeover waits for the cluster to own its prefix in the bucket
 	ownerEvery = 500 * time.Millisecond
-	auditEvery = 5 * time.Minute // how often an idle signer checks its chain
+	auditEvery = 5 * time.Minute // how often an idle signer checks its segments in the bucket
 )
 
-// adviceUnbind is the advice if an intact cluster cannot continue its chain.
+// adviceUnbind is shown if the cluster is intact but its segments in the bucket are lost.
 const adviceUnbind = "run modmirror sumdb unbind, which keeps GOSUMDB"
 
-// ErrInUse means that a running cluster still uses a prefix of a bucket. It keeps a copy of a data
-// directory from moving a name away from the original.
+// ErrInUse means that a running cluster still uses a bucket prefix. It prevents a node started from
+// a copied data directory from moving the database away from the original cluster.
 var ErrInUse = errors.New("the prefix is in use")
 
-// errNotOwner is the one refusal after which a takeover is still expected: an operator may yet give
-// the cluster its prefix.
+// errNotOwner means that a restored cluster does not own its bucket prefix. Unlike other refusals,
+// it does not rule out a takeover, because an operator may still assign the prefix to this cluster.
 var errNotOwner = refuse("this cluster does not own its prefix in the bucket, so it does not take the name over: " +
 	"follow the advice about the bucket in modmirror cluster status")
 
-// awaitOwner waits until the cluster owns its prefix in the bucket, or returns errNotOwner. So a
-// trial restore never takes a name from the production cluster.
+// awaitOwner waits until the cluster owns its prefix in the bucket, or returns errNotOwner. This
+// keeps a trial restore from taking over the production cluster's database.
 func (s *signer) awaitOwner(ctx context.Context) error {
 	if s.OwnsBucket == nil {
 		return nil
@@ -50,8 +59,8 @@ func (s *signer) awaitOwner(ctx context.Context) error {
 	}
 }
 
-// mayTakeBack reports whether this cluster may continue a chain that was extended without it. That
-// is allowed once an operator has given the prefix back to this cluster.
+// mayTakeBack reports whether this cluster may resume signing although the bucket has segments that
+// it does not know. That is allowed once an operator has given the prefix back to this cluster.
 func (s *signer) mayTakeBack(ctx context.Context, last *artifact.OwnName, newest segment) bool {
 	if s.OwnsBucket == nil || !isActiveInBucket(last) || newest.state != chainOpen {
 		return false
@@ -61,22 +70,23 @@ func (s *signer) mayTakeBack(ctx context.Context, last *artifact.OwnName, newest
 	return owns
 }
 
-// isBound reports whether the name n exists and is bound to a bucket.
+// isBound reports whether the database exists and is bound to a bucket.
 func isBound(n *artifact.OwnName) bool { return n != nil && n.Bucket != "" }
 
-// isActiveInBucket reports whether the name n is bound to a bucket and still gets heads.
+// isActiveInBucket reports whether the database is bound to a bucket and is still being signed.
 func isActiveInBucket(n *artifact.OwnName) bool { return isBound(n) && n.IsActive() }
 
-// isElsewhere reports whether a name is bound to another address than that of this node's bucket.
+// isElsewhere reports whether the database is bound to a bucket other than this node's.
 func (s *signer) isElsewhere(last *artifact.OwnName) bool {
 	canMove := s.Bucket != nil && s.OpenBucket != nil
 	return isBound(last) && canMove && s.Bucket.String() != last.Bucket
 }
 
-// leave releases a name from an earlier address. An active name ends its chain there first, so that
-// no restored cluster continues that chain.
+// leave unbinds the database from its previous bucket. If the database is active, it first writes a
+// final segment there, so that no restored cluster resumes from the outdated records.
 func (s *signer) leave(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) error {
-	// A signer for the earlier bucket with UseBucket turned off ends the chain and releases the name.
+	// Reuse the normal code path: a temporary signer for the old bucket, with UseBucket turned off,
+	// writes the final segment and unbinds the database.
 	c := *s.Config
 	c.UseBucket, c.OthersUseBucket = false, nil
 	c.OwnsBucket = func(context.Context) (bool, error) { return false, nil }
@@ -102,15 +112,16 @@ func (s *signer) leave(ctx context.Context, last *artifact.OwnName, st artifact.
 		last.Bucket, err, adviceUnbind)
 }
 
-// auditChain lets an idle signer notice that the bucket has lost its newest records, or that another
-// cluster has taken the name over. The first check is made when the signer starts.
+// auditChain lets an idle signer notice that the bucket has lost its newest records, or that
+// another cluster has taken over the database. It checks at startup and then every auditEvery.
 func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 	hasChainHere := isActiveInBucket(last) && s.Bucket != nil && !s.isElsewhere(last)
 	if !hasChainHere || time.Since(s.audited) < auditEvery {
 		return nil
 	}
 
-	if s.sync(ctx) != nil { // the node reports the lack of a quorum
+	// Without a quorum, skip the audit. The node reports that problem elsewhere.
+	if s.sync(ctx) != nil {
 		return nil
 	}
 	last, st, err := s.read(ctx)
@@ -123,13 +134,14 @@ func (s *signer) auditChain(ctx context.Context, last *artifact.OwnName) error {
 		return err
 	}
 
-	s.audited = time.Now() // the backup reports an outage of the bucket
+	// Other errors, such as a bucket outage, are ignored here because the backup reports them.
+	s.audited = time.Now()
 	return nil
 }
 
-// Unbind lets a name continue without its chain, after the bucket has lost the chain. The caller
-// must be sure that no other cluster signs under the name. With UseBucket, the signer then begins a
-// new chain.
+// Unbind detaches the named database from a bucket that has lost its segments, so that signing can
+// continue. The caller must be sure that no other cluster signs under that name. If UseBucket is
+// set, the signer then saves all records to the bucket again.
 func (db *DB) Unbind(ctx context.Context, name string) error {
 	all, err := db.names(ctx)
 	if err != nil {

@@ -20,7 +20,8 @@ import (
 // relayAfter is how long a client waits for this node's own log, before another node is asked.
 const relayAfter = time.Second
 
-// Relayed answers [Config.Relay] of another node. It asks no source and no further node.
+// Relayed handles a request that another node has made through [Config.Relay]. It uses only the
+// local log.
 func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]byte, error) {
 	lookup, ok := strings.CutPrefix(path, "lookup/")
 	if !ok {
@@ -33,7 +34,9 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 
 	var m module.Version
 	m.Path, m.Version, _ = strings.Cut(lookup, "@")
-	for { // the leader appends a published version within batchTime
+	// If the version is published but not in the log yet, wait: the leader appends it within
+	// batchTime.
+	for {
 		applied := db.config.Node.Wake()
 		r, err := db.record(ctx, m, private)
 		if err == nil {
@@ -50,8 +53,8 @@ func (db *DB) Relayed(ctx context.Context, name, path string, private bool) ([]b
 	}
 }
 
-// orRelayed returns the result of local. If local fails because of a fault of this node, or takes
-// longer than relayAfter, orRelayed returns another node's answer instead.
+// orRelayed calls the local function and returns its result. If that fails because of a fault on
+// this node, or takes longer than relayAfter, it returns another node's response instead.
 func (db *DB) orRelayed(ctx context.Context, name, path string, private bool,
 	local func(context.Context) ([]byte, error)) (data []byte, relayed bool, err error) {
 	if db.config.Relay == nil {

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// repairEvery is the minimum time between two checks of a chain.
+// repairEvery is the minimum interval between scans of the segments in the bucket.
 const repairEvery = 24 * time.Hour
 
-// runRepairs checks the chain after a head was saved, so an idle cluster makes no requests. Only a
-// restore of an older backup needs the older segments, and then it is too late to repair them.
+// runRepairs periodically scans the bucket for lost segments and rewrites them. Old segments are
+// otherwise read only when an old backup is restored, when it is too late to repair them. A scan
+// runs only after a new head was saved, so an idle cluster sends no requests for it.
 func (s *signer) runRepairs(ctx context.Context) {
 	for {
 		await(ctx, s.saved)
@@ -26,7 +27,7 @@ func (s *signer) runRepairs(ctx context.Context) {
 	}
 }
 
-// repairChain lists the chain, and writes lost objects again.
+// repairChain lists all segments in the bucket, and rewrites any missing copies.
 func (s *signer) repairChain(ctx context.Context) error {
 	var before int64
 	for page, err := range s.chain().list(ctx, 1) {
@@ -55,8 +56,8 @@ func (s *signer) repairChain(ctx context.Context) error {
 	return nil
 }
 
-// fill writes the records of the lost segments between two numbers again, from the log. This is
-// safe because a later segment exists, and the log contains its tree.
+// fill rebuilds from the log the missing segments between two segment numbers. This cannot fork the
+// database: the later segment fixes the tree, and fill checks that the log matches it.
 func (s *signer) fill(ctx context.Context, before, after int64) error {
 	end, err := s.chain().readAndRepair(ctx, after)
 	if err != nil {

@@ -9,16 +9,16 @@ import (
 	"modmirror/sumdb/witness"
 )
 
-// signerSet has the signers for one choice of keys and witnesses. It never changes.
+// signerSet is an immutable set of signers for one configuration of keys and witnesses.
 type signerSet struct {
 	all      []*signer
-	replaced chan struct{} // closed when the DB has another set
+	replaced chan struct{} // closed when a new set replaces this one
 }
 
 func (db *DB) signers() []*signer { return db.signing.Load().all }
 
-// Replace gives db other keys and witnesses. As in a restart of the node, the old signers end
-// before the new ones begin. The caller may then close the old witnesses.
+// Replace switches db to new keys and witnesses. As with a restart, the old signers stop before the
+// new ones start. The caller may then close the old witnesses.
 func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 	c := db.config
 	c.Keys, c.Witnesses = keys, witnesses
@@ -28,7 +28,9 @@ func (db *DB) Replace(keys []*Key, witnesses *witness.Group) {
 		s := &signer{Config: &c, names: db.names, key: key}
 		s.saved = task.NewSignal()
 		if old := db.signer(key.Name); old != nil && old.key.Verifier == key.Verifier {
-			s.lost.Store(old.lost.Load()) // other nodes must not sign before s has read its mark
+			// Keep reporting a rollback that the old signer detected. Otherwise other nodes could
+			// sign before the new signer has read its .head file.
+			s.lost.Store(old.lost.Load())
 		}
 		set.all = append(set.all, s)
 	}

@@ -18,40 +18,47 @@ import (
 // if segment 16 ends at 1205 records and the log has 1207, the signer writes segment 17 with the two
 // new records, and then signs the tree of 1207.
 //
-// In the methods of signer, last is the catalog's row for the name, with its last head, or nil for a
-// new name. newest is the newest segment in the bucket. After a change of the catalog, a method
-// returns errChanged, and the signer starts again.
+// A database (a "name") that works this way is bound to the bucket, and its segments form a chain
+// (segment.go). A restored cluster takes over the database by appending to the chain (takeover.go).
+// To stop using the bucket, a signer ends the chain with a final segment and releases the binding.
+//
+// In the signer's methods, the parameter "last" is the database's catalog row, including its last
+// head, or nil if the database is new. The parameter "newest" is the newest segment in the bucket.
+// A method that changes the catalog returns errChanged, which makes the signer start over.
 
 const (
 	refusalTime = 10 * time.Second // how long a refusal is cached before the bucket is read again
 	agreeTime   = 5 * time.Second  // how often an idle signer checks whether any node still has UseBucket
 )
 
-// adviceRetire is the advice if a name cannot continue from its bucket.
+// adviceRetire is shown if signing cannot be resumed from the segments in the bucket.
 const adviceRetire = "end the name (modmirror sumdb retire), " + adviceNewName
 
 // bucketState holds the results of a signer's earlier requests to the bucket.
 type bucketState struct {
 	newest      segment // the newest segment that the signer has read or written
-	adopted     int64   // the last segment whose records a takeover has appended
-	conditional bool    // the server has passed the test of conditional writes
-	noOpenChain bool    // the bucket cannot continue a name that is inherited or unknown
+	adopted     int64   // number of the last segment copied into the log during a takeover
+	conditional bool    // the bucket is known to honor conditional writes
+	noOpenChain bool    // the bucket has no segments from which to resume this database
 	waited      bool    // awaitOwner has timed out once, and does not wait again
 
-	audited time.Time // when the idle signer last checked the chain
+	audited time.Time // when auditChain last checked the bucket
 
-	refusal      error     // the last refusal of save
+	refusal      error     // the cached reason why signer.save last refused
 	refusedAt    time.Time // when it occurred
 	refusedEpoch uint64    // the catalog's epoch at that time
 
-	behind     atomic.Bool // another cluster has extended the chain; a new record here would prevent a takeover
+	// behind is set if another cluster has written newer segments. New records must then wait,
+	// because they would conflict with those segments and make a takeover impossible.
+	behind     atomic.Bool
 	noTakeover atomic.Bool // a takeover is ruled out, so new records need not wait for one
 	saved      task.Signal // wakes runRepairs after a head was saved
 }
 
 func (s *signer) chain() chain { return chain{s.Bucket, s.key} }
 
-// isBucketDue reports whether the binding of a name must change, or its last head is not saved.
+// isBucketDue reports whether there is work to do in the bucket: the database must be bound,
+// released or moved, or the records of its last head are not saved yet.
 func (s *signer) isBucketDue(last *artifact.OwnName) bool {
 	switch {
 	case last.Bucket == "":
@@ -59,7 +66,8 @@ func (s *signer) isBucketDue(last *artifact.OwnName) bool {
 	case last.Retired:
 		return s.Bucket != nil && !last.Inherited
 	}
-	// While the nodes have different addresses, only the leader moves an idle name.
+	// Nodes may temporarily disagree about --bucket. Only the leader moves an idle database, so
+	// that it does not move back and forth.
 	return !last.Saved || s.isBucketOff() || s.isElsewhere(last) && s.Node.IsActiveLeader()
 }
 
@@ -68,8 +76,8 @@ func (s *signer) isBucketOff() bool {
 	return s.Bucket != nil && !s.UseBucket && (s.OthersUseBucket == nil || !s.OthersUseBucket())
 }
 
-// save writes the records to the bucket, and returns the segment whose tree may be signed. That is
-// the zero segment if the name needs no bucket.
+// save writes new records to the bucket, and returns the segment whose tree may now be signed. It
+// returns a zero segment if the database does not use a bucket.
 func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
 	active := last != nil && last.IsActive()
 	wantsBucket := s.UseBucket && (active || !s.noOpenChain)
@@ -93,7 +101,9 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	if now, _, _ := s.read(ctx); now != nil && !sameBinding(last, now) {
 		return segment{}, errChanged // another signer of this cluster was faster
 	}
-	if isBound(last) && last.Retired { // this cluster may not end the chain, so it only releases the name
+	// A retired database normally gets a final segment. This cluster is not allowed to write one,
+	// so it just removes the binding.
+	if isBound(last) && last.Retired {
 		return segment{}, s.release(ctx, last, last.Segment)
 	}
 
@@ -104,7 +114,8 @@ func (s *signer) save(ctx context.Context, last *artifact.OwnName, st artifact.O
 	return segment{}, err
 }
 
-// sameBinding reports whether a name has kept its state and its place in the bucket. old may be nil.
+// sameBinding reports whether two catalog rows for a database agree on its bucket, its segment
+// number and whether it is active. It returns false if old is nil.
 func sameBinding(old, now *artifact.OwnName) bool {
 	if old == nil {
 		return false
@@ -112,8 +123,8 @@ func sameBinding(old, now *artifact.OwnName) bool {
 	return now.Segment == old.Segment && now.Bucket == old.Bucket && now.IsActive() == old.IsActive()
 }
 
-// saveNow compares the chain with the catalog, and takes the next step: it takes the name over,
-// binds or releases it, or extends the chain.
+// saveNow compares the bucket with the catalog and takes the next step. That is to take over the
+// database after a restore, to bind or release it, or to write new segments.
 func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (segment, error) {
 	if s.isElsewhere(last) {
 		return segment{}, s.leave(ctx, last, st)
@@ -127,8 +138,9 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		return s.takeOver(ctx, last, st, newest)
 	}
 
-	// Another cluster may have written the newest segment. If that cluster left no open chain, this
-	// one may have kept the name through its witnesses, and may bind it again.
+	// If another cluster wrote the newest segment, it has normally taken over the database. The
+	// exception is if it did not leave the chain open. This cluster may then have inherited the
+	// database through its witnesses, and may bind it to the bucket again.
 	ended := newest.state == chainOff || newest.state == chainPartial
 	handedOver := ended && (last.Bucket == "" || newest.number == last.Segment)
 	if newest.number > 0 && newest.cluster != st.Cluster && !handedOver {
@@ -142,7 +154,8 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 			newest.cluster, adviceRetire)
 	}
 
-	// The chain may have ended without the catalog knowing it, for example after a crash.
+	// The final segment may have been written without the catalog being updated, for example
+	// because of a crash. Finish that update now.
 	isFinal := newest.state == chainOff || newest.state == chainRetired
 	if isFinal && isBound(last) && newest.number > last.Segment {
 		if newest.state == chainRetired && !last.Retired {
@@ -151,7 +164,7 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 		return segment{}, s.release(ctx, last, newest.number)
 	}
 
-	// The log must contain the chain, and every head that a node has seen.
+	// The log must contain all records in the bucket, and every head that any node has seen.
 	err = s.checkPrefix(ctx, newest.to)
 	if errors.Is(err, errRefusal) && s.mayTakeBack(ctx, last, newest) {
 		return s.takeOver(ctx, last, st, newest) // the data was rolled back
@@ -165,7 +178,8 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 
 	switch {
 	case last.Bucket == "" && newest.number == 0 && !s.Catalog.CanBind():
-		return segment{}, nil // a rolling upgrade must not stop the heads
+		// Binding has to wait until a rolling upgrade is complete. Keep signing without the bucket.
+		return segment{}, nil
 	case last.Bucket == "":
 		return segment{}, changed(s.Catalog.Bind(ctx, last.Name, s.Bucket.String(), newest.number))
 	case last.Retired || s.isBucketOff():
@@ -178,7 +192,7 @@ func (s *signer) saveNow(ctx context.Context, last *artifact.OwnName, st artifac
 	return s.extend(ctx, newest, st, last.Tree.N)
 }
 
-// readChain checks that the name can use this node's bucket, and returns the newest segment.
+// readChain checks that the database can use this node's bucket, and returns the newest segment.
 func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest segment, err error) {
 	if err := s.checkBucket(last); err != nil {
 		return newest, err
@@ -208,7 +222,7 @@ func (s *signer) readChain(ctx context.Context, last *artifact.OwnName) (newest 
 	return newest, err
 }
 
-// checkBucket refuses if the name is bound to a bucket that this node lacks.
+// checkBucket returns an error if the database is bound to a bucket that this node cannot access.
 func (s *signer) checkBucket(last *artifact.OwnName) error {
 	if !isBound(last) || s.isElsewhere(last) {
 		return nil
@@ -221,11 +235,12 @@ func (s *signer) checkBucket(last *artifact.OwnName) error {
 	return nil
 }
 
-// ErrUnconditional means that the bucket cannot keep two clusters from signing.
+// ErrUnconditional means that the bucket ignores conditional writes, so it cannot prevent two
+// clusters from signing at once.
 var ErrUnconditional = errors.New("--own-sumdb-bucket needs conditional writes (If-None-Match), " +
 	"and the server of --bucket ignores the condition, as Ceph 16 does in a bucket with versioning: remove the option, or use another bucket")
 
-// checkPrefix refuses unless the log begins with a tree from the bucket.
+// checkPrefix returns an error unless the given tree, read from the bucket, is a prefix of the log.
 func (s *signer) checkPrefix(ctx context.Context, want tlog.Tree) error {
 	have, err := s.tree(ctx, want.N)
 	if errors.Is(err, fs.ErrNotExist) { // another signer may be ahead of this node
@@ -248,8 +263,9 @@ func otherHistory(saved tlog.Tree) error {
 		saved.N, adviceRetire)
 }
 
-// extend writes segments after newest, until this cluster has an open one with all records of st.
-// signed is the size of the largest head that a client may have.
+// extend appends segments until the newest one is open, was written by this cluster, and covers
+// st.Size records. The signed argument is the size of the largest head that a client may have;
+// segments that end before it are marked as partial.
 func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnState, signed int64) (segment, error) {
 	for newest.cluster != st.Cluster || newest.state != chainOpen || newest.to.N < st.Size {
 		next, err := s.next(ctx, newest, st.Cluster, st.Size)
@@ -271,8 +287,9 @@ func (s *signer) extend(ctx context.Context, newest segment, st artifact.OwnStat
 	return newest, nil
 }
 
-// endChain tells restored clusters that they must not continue the name. Only then may this cluster
-// sign without the bucket.
+// endChain writes a final segment, which tells restored clusters not to resume the database from
+// this bucket, and then releases the binding. Only after that may this cluster sign without the
+// bucket.
 func (s *signer) endChain(ctx context.Context, last *artifact.OwnName, st artifact.OwnState, newest segment) error {
 	end, err := s.next(ctx, newest, st.Cluster, 0)
 	if err != nil {
@@ -300,7 +317,8 @@ func (s *signer) release(ctx context.Context, last *artifact.OwnName, segment in
 	return changed(err)
 }
 
-// changed turns the success of a command into [errChanged].
+// changed converts the nil result of a catalog command into [errChanged], so that the signer
+// rereads the catalog.
 func changed(err error) error {
 	if err == nil {
 		return errChanged

@@ -12,8 +12,18 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// segment is one link of a name's chain in the bucket: the records between two trees. It is a note
-// with the signature of the name's key:
+// A backup can be older than the last signed head. If a cluster restored from it signed different
+// records in place of the missing ones, clients would see a fork. To prevent that, the signer saves
+// new records to a bucket before it signs them, and a restored cluster reads them back.
+//
+// The records are saved in numbered objects called segments. Each starts where the previous one
+// ends, so together they form a chain. For example, if segment 16 ends at 1205 records and the log
+// has grown to 1207, segment 17 holds the two new records.
+//
+// This file defines the format. See chain.go for storage, save.go for when segments are written,
+// and takeover.go for how a restored cluster uses them.
+
+// segment is a batch of consecutive log records, stored as a note signed with the database's key:
 //
 //	modmirror-own-log segment 1
 //	s3://example/mirror
@@ -24,32 +34,36 @@ import (
 //
 //	— sum.example.com Az3grgda…
 //
-// Because of the first line, no client and no witness takes it for a head. So a signer may sign a
-// segment that then loses its place to another one.
+// After the header come the bucket's address; the segment's number, state and cluster id; the
+// tree's size and root before and after the segment; and one line per record.
+//
+// The header keeps clients and witnesses from mistaking a segment for a tree head. It is therefore
+// harmless to sign a segment that then loses the race for its number.
 type segment struct {
 	bucket   string // the bucket's address; a copy elsewhere is refused, as it may lack newer segments
 	number   int64  // starts at 1; the zero segment stands for an empty chain
 	state    string
-	cluster  string // id of the writer
+	cluster  string // id of the cluster that wrote the segment
 	from, to tlog.Tree
 	records  []artifact.Logged
 }
 
-// The states of a chain, as its newest segment gives them.
+// Values of segment.state. A restored cluster may resume signing from the bucket only if the newest
+// segment is open.
 const (
 	chainOpen    = "open"    // no client has a head beyond this segment
-	chainPartial = "partial" // older heads cover records that are not written yet
-	chainOff     = "off"     // later heads do not wait for the bucket
-	chainRetired = "retired" // the name gets no more heads
+	chainPartial = "partial" // some signed records have not been copied to the bucket yet
+	chainOff     = "off"     // later heads are signed without saving their records here
+	chainRetired = "retired" // the database is retired, and no more heads will be signed
 )
 
 const (
 	segmentHeader = "modmirror-own-log segment 1"
 
-	// A segment ends with the record that reaches one of these limits. It fits into one command.
+	// A segment is cut off once it reaches either limit, so that it fits into one Raft command.
 	segmentRecords = 2048
 	segmentBytes   = 192 << 10
-	maxSegment     = 2 * segmentBytes // bounds a read
+	maxSegment     = 2 * segmentBytes // maximum size read from the bucket
 )
 
 func formatRecord(l artifact.Logged) string {
@@ -78,7 +92,7 @@ func (k *Key) openSegment(data []byte) (g segment, err error) {
 	}
 	signed, err := note.Open(data, note.VerifierList(verifier))
 	if err != nil {
-		return g, errors.New("it lacks the signature of the key") // the cause can quote private names
+		return g, errors.New("it lacks the signature of the key") // err could quote private module paths
 	}
 
 	lines := strings.Split(strings.TrimSuffix(signed.Text, "\n"), "\n")
@@ -86,7 +100,7 @@ func (k *Key) openSegment(data []byte) (g segment, err error) {
 		return g, errors.New("it is no segment")
 	}
 
-	// The comparison at the end finds every field that does not parse.
+	// Parse errors are ignored here, because the round-trip check at the end catches them.
 	var from, to string
 	g.bucket = lines[1]
 	_, _ = fmt.Sscan(lines[2]+" "+lines[3], &g.number, &g.state, &g.cluster, &g.from.N, &from, &g.to.N, &to)
@@ -106,8 +120,8 @@ func (k *Key) openSegment(data []byte) (g segment, err error) {
 	return g, nil
 }
 
-// next returns the segment after g, with as many of the log's first size records as fit. The
-// caller sets its state.
+// next builds the segment that follows g. It includes as many records as fit, up to the given log
+// size. The caller must set its state.
 func (s *signer) next(ctx context.Context, g segment, cluster string, size int64) (segment, error) {
 	next := segment{bucket: s.Bucket.String(), number: g.number + 1, cluster: cluster}
 	records, err := s.Catalog.Records(ctx, g.to.N, int(min(max(size-g.to.N, 0), segmentRecords)))
@@ -131,7 +145,7 @@ func (s *signer) next(ctx context.Context, g segment, cluster string, size int64
 	return next, err
 }
 
-// tree returns the tree of the log's first size records.
+// tree returns the log's tree as of the given size.
 func (s *signer) tree(ctx context.Context, size int64) (tlog.Tree, error) {
 	root, err := tlog.TreeHash(size, s.Catalog.Hashes(ctx))
 	return tlog.Tree{N: size, Hash: root}, err

@@ -22,9 +22,9 @@ const headWait = 15 * time.Second
 // cutOffPoll is how often a waiting client checks [Config.CutOff].
 const cutOffPoll = 250 * time.Millisecond
 
-// Has reports whether the log has this name, or is about to get it from a key of this node. If the
-// names cannot be read, it returns true for all but the public names, so that clients get the error
-// instead of a 404.
+// Has reports whether a database with this name exists, or is about to be created from one of this
+// node's keys. If the catalog cannot be read, it returns true for any name but a public database's,
+// so that clients get the error instead of a 404.
 func (db *DB) Has(ctx context.Context, name string) bool {
 	if slices.Contains(db.config.Public, name) {
 		return false
@@ -33,8 +33,8 @@ func (db *DB) Has(ctx context.Context, name string) bool {
 	return err != nil || all.find(name) != nil || db.signer(name) != nil
 }
 
-// GOSUMDB returns the value for new clients. It is empty if no name is active, or if the names
-// cannot be read.
+// GOSUMDB returns the GOSUMDB setting that new clients should use. It is empty if no database is
+// active, or if the catalog cannot be read.
 func (db *DB) GOSUMDB(ctx context.Context) string {
 	if all, err := db.names(ctx); err == nil && all.current() != nil {
 		return all.current().Key
@@ -51,12 +51,12 @@ func (db *DB) signer(name string) *signer {
 	return nil
 }
 
-// Head returns the newest committed head of a name. The caller must not change it.
+// Head returns the newest committed head of the named database. The caller must not modify it.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
 	return db.awaitHead(ctx, name, 0)
 }
 
-// awaitHead returns the newest head of a name, once it has at least size records.
+// awaitHead waits until the named database has a head of at least the given size, and returns it.
 func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
 	if n, err := db.headNow(ctx, name, size); n != nil || err != nil {
 		return n, err
@@ -86,15 +86,15 @@ func (db *DB) awaitHead(ctx context.Context, name string, size int64) (*artifact
 	}
 }
 
-// awaited records since when clients have been waiting for a name to get a head beyond size.
+// awaited records when clients began waiting for a database's head to grow beyond a given size.
 type awaited struct {
 	name  string
 	size  int64
 	since time.Time
 }
 
-// awaitedSince returns since when clients have waited for the next head of a name. The caller has
-// waited since start.
+// awaitedSince returns the time at which clients began waiting for the database's next head. The
+// start argument is when the caller itself began waiting.
 func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) time.Time {
 	now := awaited{name: name, since: start}
 	if head, _ := db.headNow(ctx, name, 0); head != nil {
@@ -108,8 +108,8 @@ func (db *DB) awaitedSince(ctx context.Context, name string, start time.Time) ti
 	return start
 }
 
-// headNow returns the newest head of a name, if it has at least size records. Both results are nil if
-// such a head may still come.
+// headNow is like awaitHead, but does not wait. It returns nil, nil if a large enough head may
+// still be signed, and an error if signing has stopped.
 func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.OwnName, error) {
 	all, err := db.names(ctx)
 	if err != nil {
@@ -121,25 +121,27 @@ func (db *DB) headNow(ctx context.Context, name string, size int64) (*artifact.O
 	return nil, all.ended(name)
 }
 
-// record is the first part of the answer to a lookup.
+// record is a formatted log record: the part of a lookup response that precedes the tree head.
 type record struct {
 	id      int64
 	private bool
 	text    []byte
 }
 
-// Lookup returns the answer to /lookup for a valid version. If the log lacks the version, prove
-// must return its verified public record, or commit it as a private one. Unless private is set, the
-// answer is as if the log had no private versions.
+// Lookup returns the /lookup response for a valid version. If the version is not in the log, Lookup
+// calls prove, which must return its verified public record or commit it as a private one. If
+// private is false, private versions are treated as absent from the log.
 func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
-	if _, err := db.names(ctx); err != nil { // with unreadable names, Has lets any name through
+	// If the catalog cannot be read, [DB.Has] accepts any database name. Fail before creating a
+	// counter for a name that may not exist.
+	if _, err := db.names(ctx); err != nil {
 		return nil, err
 	}
 	db.lookupsOf(name).Add(1)
 
 	if r, err := db.record(ctx, m, private); err == nil {
-		if n, _ := db.headNow(ctx, name, r.id+1); n != nil { // most lookups end here
+		if n, _ := db.headNow(ctx, name, r.id+1); n != nil { // fast path: the record is already signed
 			return slices.Concat(r.text, n.Note), nil
 		}
 	}
@@ -150,7 +152,7 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 	return answer, err
 }
 
-// awaitLookup is Lookup for a version whose record or head this node does not have yet.
+// awaitLookup is the slow path of Lookup, used if this node lacks the record or a head covering it.
 func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error)) ([]byte, error) {
 	if err := db.awaitTakeover(ctx, name); err != nil {
@@ -159,12 +161,15 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 
 	r, err := db.record(ctx, m, private)
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil { // the name gets no more heads
+		// Do not append if signing has stopped. Asking for the largest possible head returns the
+		// error for that case.
+		if _, err := db.headNow(ctx, name, artifact.MaxTreeSize); err != nil {
 			return nil, err
 		}
 
 		appendErr := db.append(ctx, m, prove)
-		r, err = db.record(ctx, m, private) // also after an error, because another node may have appended m
+		// Look again even if the append failed, because another node may have appended m.
+		r, err = db.record(ctx, m, private)
 		if err != nil && appendErr != nil {
 			return nil, appendErr
 		}
@@ -179,7 +184,7 @@ func (db *DB) awaitLookup(ctx context.Context, name string, m module.Version, pr
 	return db.signed(ctx, name, r)
 }
 
-// signed returns a record with a head that contains it.
+// signed waits for a head that covers the record, and returns the complete lookup response.
 func (db *DB) signed(ctx context.Context, name string, r record) ([]byte, error) {
 	n, err := db.awaitHead(ctx, name, r.id+1)
 	if err != nil {
@@ -208,7 +213,7 @@ func (db *DB) record(ctx context.Context, m module.Version, private bool) (recor
 	return r, nil
 }
 
-// append adds m to the log. If m is private, prove has already done that.
+// append adds m to the log. For a private version, the prove callback does that itself.
 func (db *DB) append(ctx context.Context, m module.Version,
 	prove func(context.Context) (artifact.Record, error)) error {
 	if err := db.Resuming(ctx); err != nil {

@@ -11,7 +11,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// IsSigned reports whether clients of the current name can verify m without a new head.
+// IsSigned reports whether m is already covered by the current database's signed head.
 func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	all, err := db.names(ctx)
 	if err != nil || all.current() == nil {
@@ -21,12 +21,13 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return err == nil && r.id < all.current().Tree.N
 }
 
-// Signs reports whether new records get signed, by trying it with m. A missing key or witness shows
-// only when a record waits for its head. prove is as for [DB.Lookup].
+// Signs tests whether new records get signed, using m as a probe. A missing key or witness only
+// becomes apparent when a record needs signing. The prove callback is the same as for [DB.Lookup].
 //
-// It waits at most patience for the record, and as long again for the head. If no head
-// comes, later calls return false at once until there is a new head. A record that is slow or
-// missing says nothing about signing, so only an outage of its source makes the result false.
+// The patience timeout applies once to getting the record, and again to waiting for the head. If no
+// head arrives, later calls return false immediately until there is a new one. A slow or
+// nonexistent record says nothing about signing, so the result is then true, unless the record's
+// source is down.
 func (db *DB) Signs(ctx context.Context, m module.Version, patience time.Duration,
 	prove func(context.Context) (artifact.Record, error),
 ) bool {

@@ -13,8 +13,21 @@ import (
 	"modmirror/sumdb/witness"
 )
 
+// Each node runs one signer per key. A key publishes the log as a database, which the code calls a
+// name. Variables called "last" hold that database's catalog row, including its last signed head,
+// or nil if it is new.
+//
+// When the log has grown, say from 1205 to 1207 records, the signer:
+//
+//  1. Saves the two new records to the bucket, if one is used (save.go).
+//  2. Checks that the log was not rolled back, and records the new tree in a .head file (mark.go).
+//  3. Signs a checkpoint, and has it cosigned by the witnesses, if there are any.
+//  4. Signs the note for the go command, and commits the head to the catalog.
+//
+// If signing could fork the database, it returns a refusal: an error that needs an operator.
+
 const (
-	standbyTime = time.Second      // how long a follower leaves new records to the leader
+	standbyTime = time.Second      // how long a follower waits for the leader to sign
 	signTime    = 30 * time.Second // timeout for signing one head
 	restTime    = 50 * time.Millisecond
 	firstRetry  = 50 * time.Millisecond
@@ -47,11 +60,11 @@ type signer struct {
 	bucketState
 
 	bound    bool                  // the signer has tried to write the cluster's id into the key file
-	noted    tlog.Tree             // the last committed head that was passed to mark
+	noted    tlog.Tree             // the last committed head compared with the .head file
 	problem  atomic.Pointer[error] // why the last attempt failed
-	unmarked atomic.Bool           // the signer cannot write beside the key file
+	unmarked atomic.Bool           // the last write of the .head file failed
 
-	lost atomic.Pointer[tlog.Tree] // the head beside the key file, while the log does not contain it
+	lost atomic.Pointer[tlog.Tree] // the head in the .head file if the log lacks it (a rollback); else nil
 }
 
 // run signs heads until ctx ends, and raises an alarm if that keeps failing.
@@ -65,7 +78,8 @@ func (s *signer) run(ctx context.Context) {
 			continue
 		}
 
-		// Elections and races between signers end before the pause has grown to lastRetry.
+		// Transient failures, such as elections and races between signers, resolve before the
+		// backoff reaches its maximum. Raise an alarm only then, or if the error is permanent.
 		if errors.Is(err, errRefusal) || errors.Is(err, artifact.ErrRefused) || retry == lastRetry {
 			s.problem.Store(&err)
 			if !alarmed {
@@ -112,7 +126,9 @@ func (s *signer) step(ctx context.Context) error {
 	// A follower signs only if the leader leaves the records unsigned.
 	if !s.Node.IsActiveLeader() {
 		waiting := st.Size
-		if last != nil && last.By != s.Node.ID() { // if this node signed last, the leader has no key
+		// Give the leader time to sign, unless this node signed the last head, which suggests that
+		// the leader has no key.
+		if last != nil && last.By != s.Node.ID() {
 			await(ctx, time.After(standbyTime))
 			last, _, err = s.read(ctx)
 			if err != nil || !s.isDue(last, waiting) {
@@ -142,16 +158,17 @@ func (s *signer) sync(ctx context.Context) error {
 	return s.Sync(ctx)
 }
 
-// rest pauses if record id is private, so that the next private versions share one head. They are
-// appended even if no lookup waits, and a head for each would slow down an import.
+// rest pauses briefly if the given record is private, so that the following private versions share
+// one head. Private versions are appended even when no lookup is waiting, and signing each one
+// separately would slow down an import.
 func (s *signer) rest(ctx context.Context, id int64) {
 	if newest, err := s.Catalog.Records(ctx, id, 1); err == nil && newest[0].IsPrivate() {
 		await(ctx, time.After(restTime))
 	}
 }
 
-// read returns the name of the key, or nil if it is new, and the state of the log. It also updates
-// the key file and this node's mark.
+// read returns the catalog row of this key's database (nil if it is new) and the state of the log.
+// It also updates the key file and this node's .head file.
 func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.OwnState, err error) {
 	if last, err = s.name(ctx); err != nil {
 		return nil, st, err
@@ -165,7 +182,9 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 		}
 	}
 
-	if last != nil && last.Tree != s.noted { // after a rollback, this node must not step in for a leader that refuses
+	// Record every committed head, even one that another node signed. After a rollback the leader
+	// refuses to sign, and this node must detect the rollback too rather than sign in its place.
+	if last != nil && last.Tree != s.noted {
 		s.noted = last.Tree
 		_ = s.mark(ctx, last.Tree) // a refusal matters only when this node signs
 		s.lost.Store(nil)
@@ -178,7 +197,7 @@ func (s *signer) read(ctx context.Context) (last *artifact.OwnName, st artifact.
 	return last, st, err
 }
 
-// name returns the name of the key, or nil if it is new.
+// name returns the catalog row of this key's database, or nil if there is none yet.
 func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
 	all, err := s.names(ctx)
 	if err != nil {
@@ -192,7 +211,8 @@ func (s *signer) name(ctx context.Context) (*artifact.OwnName, error) {
 	return last, nil
 }
 
-// checkWitnesses refuses unless keys has a majority of the witnesses of the last head.
+// checkWitnesses returns an error unless the given keys include a majority of the last head's
+// witnesses.
 func checkWitnesses(last *artifact.OwnName, keys []string) error {
 	if last != nil && !last.Retired && !artifact.IsMajority(keys, last.Witnesses) {
 		return refuse("--own-sumdb-witness must keep most of the witnesses %q; if they are lost, %s",
@@ -201,7 +221,7 @@ func checkWitnesses(last *artifact.OwnName, keys []string) error {
 	return nil
 }
 
-// isDue reports whether a log of this size needs a new head after last.
+// isDue reports whether the signer has work to do, given the last head and the log's current size.
 func (s *signer) isDue(last *artifact.OwnName, size int64) bool {
 	if last == nil {
 		return true
@@ -221,7 +241,9 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 		return err
 	}
 
-	saved, err := s.save(ctx, last, st) // it has a timeout for each request, because a whole log takes minutes
+	// Saving a whole log can take minutes, so it runs outside the timeout below. Each of its
+	// requests has its own timeout.
+	saved, err := s.save(ctx, last, st)
 	if err != nil {
 		return err
 	}
@@ -237,7 +259,8 @@ func (s *signer) commitHead(ctx context.Context, last *artifact.OwnName, st arti
 		if err := s.key.claim(st); err != nil {
 			return err
 		}
-		// Only a name in the catalog can be bound, and the empty tree needs no bucket.
+		// A database can be bound to the bucket only once it has a head in the catalog. So start by
+		// signing the empty tree, which has no records to save.
 		if marked, _ := s.marked(); s.UseBucket && marked.N == 0 {
 			size = 0
 		}
@@ -296,9 +319,9 @@ func (s *signer) signHead(ctx context.Context, h *artifact.OwnHead, tree tlog.Tr
 	return err
 }
 
-// inherit takes over the name of the cluster that this one was restored from. It signs nothing, but
-// shows the last head to the witnesses again. A majority cosigned every head that a client has. So
-// if a majority of the witnesses has no newer head, no client has one.
+// inherit resumes a database after a restore, with the help of its witnesses. It signs nothing new,
+// but submits the last head to them again. Every head that a client can have was cosigned by a
+// majority, so if a majority has seen no newer head, no client has either.
 func (s *signer) inherit(ctx context.Context, last *artifact.OwnName, st artifact.OwnState) (err error) {
 	if len(last.Witnesses) == 0 {
 		return errEnded

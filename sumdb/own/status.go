@@ -7,21 +7,21 @@ import (
 
 // Status is a node's report on the own checksum database.
 type Status struct {
-	GOSUMDB string       `json:"gosumdb"` // the value for new clients; "": no name is active
+	GOSUMDB string       `json:"gosumdb"` // the setting for new clients; empty if no database is active
 	Records int64        `json:"records"`
 	Behind  int64        `json:"behind"` // changes of the catalog that wait to be appended
 	Names   []NameStatus `json:"names"`
 }
 
-// The states of a name.
+// Values of [NameStatus.State].
 const (
 	Unused    = "new"       // this node has its key, but no head is committed
-	Active    = "active"    // the name gets further heads
-	Inherited = "inherited" // the name is from before a restore or recovery
-	Retired   = "retired"   // an operator has ended the name
+	Active    = "active"    // new heads are being signed
+	Inherited = "inherited" // signing has not resumed since a restore or recovery
+	Retired   = "retired"   // an operator has stopped signing permanently
 )
 
-// NameStatus is the state of one name.
+// NameStatus is the status of one database name under which the log is signed.
 type NameStatus struct {
 	Name    string `json:"name"`
 	Key     string `json:"key"`
@@ -31,19 +31,21 @@ type NameStatus struct {
 	Problem string `json:"problem,omitempty"`
 	Lookups int64  `json:"lookups"` // lookups at this node since its start
 
-	// Lost is the size of a signed head that this node has seen, and that the log does not contain.
-	// Clients that have this head see a fork. 0: there is none, or the name has ended.
+	// Lost is the size of a signed head that this node has seen but that the log does not contain.
+	// Clients with that head see a fork. It is 0 if there is none, or if the database is not
+	// active.
 	Lost int64 `json:"lost,omitempty"`
 
 	Witnesses []string `json:"witnesses,omitempty"`
-	InBucket  bool     `json:"inBucket,omitempty"` // its heads wait for the bucket, so a restore can continue it
+	InBucket  bool     `json:"inBucket,omitempty"` // records are saved to the bucket, so signing survives a restore
 
 	// Only a [Monitor] sets these.
-	Stalled bool   `json:"stalled,omitempty"` // the name is active, but records stay unsigned
+	Stalled bool   `json:"stalled,omitempty"` // the database is active, but records stay unsigned
 	Advice  string `json:"advice,omitempty"`  // instructions for the operator and the clients
 }
 
-// Status returns nil if the log has no name and this node has no key.
+// Status returns this node's report. It is nil if the log was never signed and this node has no
+// key.
 func (db *DB) Status(ctx context.Context) (*Status, error) {
 	all, err := db.names(ctx)
 	if err != nil || len(all.list)+len(db.signers()) == 0 {

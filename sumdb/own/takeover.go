@@ -12,11 +12,25 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// takeOver continues a name that is inherited, or newer than the restored catalog (last is nil). It
-// adopts the records that the log lacks, and appends a segment with this cluster's id. From then
-// on, the earlier cluster cannot extend the chain, and so signs nothing new.
+// A cluster restored from a backup may lack records that the original cluster signed later. Before
+// it signs with the same key, it must take over the database from the bucket, where those records
+// are saved as a chain of segments (segment.go).
 //
-// It returns the zero segment if the name is not bound, and the bucket has no open chain for it.
+// For example, if the backup has 1200 records and the newest segment ends at 1207, the signer:
+//
+//  1. Waits until this cluster owns the bucket prefix, which a trial restore never does.
+//  2. Adopts the seven missing records, by appending them to its log.
+//  3. Checks the log against the newest segment and the .head files (mark.go).
+//  4. Writes the next segment with its own cluster id, which locks out the original cluster.
+//
+// Until then the database is "resuming", and no other records may be appended.
+
+// takeOver resumes a database from the bucket after a restore. If the database was created after
+// the backup, last is nil. It appends the missing records to the log, and writes a segment with
+// this cluster's id. From then on, the earlier cluster cannot write segments, and so signs nothing
+// new.
+//
+// It returns a zero segment if the database is not bound, and the bucket has no open chain for it.
 func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifact.OwnState,
 	newest segment) (segment, error) {
 	var known artifact.OwnName
@@ -76,8 +90,8 @@ func (s *signer) takeOver(ctx context.Context, last *artifact.OwnName, st artifa
 // adoptBatch is the number of segments that a takeover reads at a time.
 const adoptBatch = 32
 
-// adopt appends the records up to newest that the log lacks. It reads the segments from the number
-// first on. Lost segments do not matter if the log has their records.
+// adopt copies missing records from the bucket into the log, reading from the given segment number
+// through the newest segment. A lost segment does not matter if the log already has its records.
 func (s *signer) adopt(ctx context.Context, first int64, newest segment) error {
 	for page, err := range s.chain().list(ctx, max(first, s.adopted)) {
 		if err != nil {
@@ -124,7 +138,8 @@ func (c chain) readAll(ctx context.Context, batch []listed) ([]segment, error) {
 	return slices.DeleteFunc(all, func(g segment) bool { return g.number == 0 }), err
 }
 
-// adoptFrom appends the records of sorted segments. Small segments share a command.
+// adoptFrom appends the records of the given segments, which must be sorted, to the log. Small
+// segments are merged into one Raft command.
 func (s *signer) adoptFrom(ctx context.Context, segments []segment) error {
 	for len(segments) > 0 {
 		st, err := s.Catalog.State(ctx)
@@ -165,8 +180,8 @@ func mergeSegments(segments []segment) (merged segment, n int) {
 	return merged, n
 }
 
-// adoptRest appends the records of g that a log of size records lacks. It first checks that the log
-// and g agree on all earlier records.
+// adoptRest appends the records of g that lie beyond the log's current size. It first checks that
+// the log and g agree on all earlier records.
 func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 	if err := s.checkPrefix(ctx, g.from); err != nil {
 		return err
@@ -189,9 +204,10 @@ func (s *signer) adoptRest(ctx context.Context, g segment, size int64) error {
 	return err
 }
 
-// Resuming returns an error while a name may still be taken over from the bucket. A record that this
-// cluster appends before then would contradict the bucket, and end the name. The catalog refuses
-// such records by itself, unless it was restored from a time before the name used the bucket.
+// Resuming returns an error while a restored cluster may still have to recover records from the
+// bucket. Appending any other record before then would contradict the bucket, and the database
+// could never be resumed. The catalog rejects such records itself, unless it was restored from a
+// backup that predates the use of the bucket.
 func (db *DB) Resuming(ctx context.Context) error {
 	for _, s := range db.signers() {
 		if db.isResuming(ctx, s.key.Name) {
@@ -211,11 +227,11 @@ func (db *DB) AwaitResumed(ctx context.Context) error {
 	return nil
 }
 
-// isResuming reports whether a name waits to be taken over from the bucket.
+// isResuming reports whether the named database is waiting to be taken over from the bucket.
 func (db *DB) isResuming(ctx context.Context, name string) bool {
 	all, err := db.names(ctx)
 	if err != nil {
-		return false // the catalog reports its own damage
+		return false // the catalog reports read errors itself
 	}
 
 	n, s := all.find(name), db.signer(name)
@@ -227,7 +243,8 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 		return n.IsResuming()
 	}
 
-	// The restored catalog may be older than the name's use of the bucket. The signer finds that out.
+	// The database may have been bound to the bucket after the backup was taken, in which case the
+	// restored catalog does not know. Assume so until the signer has checked the bucket.
 	if s == nil || !db.config.UseBucket || s.noTakeover.Load() {
 		return false
 	}
@@ -235,8 +252,8 @@ func (db *DB) isResuming(ctx context.Context, name string) bool {
 	return !st.Refounded.IsZero() && (n != nil || s.key.Cluster != st.Cluster)
 }
 
-// awaitTakeover lets a client wait for the takeover of its name. The client may have a head that
-// this node will know only then.
+// awaitTakeover blocks while the named database is being recovered from the bucket. A client may
+// have a head whose records this node will have only afterwards.
 func (db *DB) awaitTakeover(ctx context.Context, name string) error {
 	begin := time.Now()
 	for db.isResuming(ctx, name) {

@@ -37,9 +37,9 @@ func parseTile(path string) (tile, error) {
 // Tile returns the hashes or records at a path such as tile/8/0/001.p/7. The caller must not change
 // them.
 //
-// A client can have a head from another node that has not arrived here. So an active name also has
-// the tiles of unsigned records. A restore can take these back: a cache may keep only tiles that
-// are signed.
+// A client may have a head from another node that has not arrived here yet, so an active database
+// also serves tiles for records that are not signed yet. A restore can discard such records, so the
+// response may be cached only if signed is true.
 func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed bool, err error) {
 	t, cached := db.tiles.Get(path)
 	if !cached {

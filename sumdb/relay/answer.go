@@ -15,7 +15,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// answer is the checked answer to a lookup.
+// answer is a verified lookup response.
 type answer struct {
 	body    []byte // the record and a head
 	private bool   // no public checksum database has the version
@@ -30,7 +30,7 @@ func (c *logCopy) answerFile(m module.Version) string {
 	return filepath.Join(c.dir, "lookup", name[:2], name[2:])
 }
 
-// storedAnswer returns the answer for m if it needs no request to the centre.
+// storedAnswer returns the response for m from memory or disk, without contacting the centre.
 func (c *logCopy) storedAnswer(ctx context.Context, m module.Version) (answer, bool) {
 	if a, ok := c.answers.Get(m); ok {
 		return a, true
@@ -63,7 +63,8 @@ func (c *logCopy) saveAnswer(m module.Version, a answer) error {
 	return os.WriteFile(file, a.body, 0o640)
 }
 
-// fetchAnswer asks the centre for m. Its record must have the sums of proven.
+// fetchAnswer looks up m at the centre. The sums in the response must match those in the given
+// record, which this node has already verified.
 func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven artifact.Record) (answer, error) {
 	zip, mod, err := proven.Sums(m)
 	if err != nil {
@@ -97,8 +98,8 @@ func (c *logCopy) fetchAnswer(ctx context.Context, m module.Version, proven arti
 	return a, nil
 }
 
-// check verifies the answer to a lookup of m. Afterwards the copy has all tiles that a new client
-// needs for the same check.
+// check verifies a lookup response for m. Afterwards the copy has every tile that a client with an
+// empty cache needs to verify it too.
 func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from origin) (answer, error) {
 	id, text, signed, err := tlog.ParseRecord(msg)
 	if err != nil {
@@ -109,7 +110,8 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 	if err != nil {
 		return answer{}, err
 	}
-	if err := c.accept(ctx, h, from); err != nil { // first, because the head may prove a fork
+	// Check the head before the record, so that a fork is detected even if the record is invalid.
+	if err := c.accept(ctx, h, from); err != nil {
 		return answer{}, err
 	}
 
@@ -126,7 +128,9 @@ func (c *logCopy) check(ctx context.Context, m module.Version, msg []byte, from 
 			id, c.name, artifact.ErrRefused)
 	}
 
-	a := answer{private: bytes.Count(text, []byte("\n")) == 2} // see [artifact.Logged.Text]
+	// A private record has only the two go.sum lines. A public one has a third line that identifies
+	// its source; see [artifact.Logged.Text].
+	a := answer{private: bytes.Count(text, []byte("\n")) == 2}
 	a.zip, a.mod, err = artifact.Record{Database: c.name, ID: id, Text: text}.Sums(m)
 	if err != nil {
 		return answer{}, err

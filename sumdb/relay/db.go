@@ -20,15 +20,15 @@ import (
 	"modmirror/sumdb"
 )
 
-// Name is a name of the centre's checksum database.
+// Name identifies one of the keys with which the centre signs its checksum database.
 type Name struct {
 	Key   string // the verifier key, which is the clients' GOSUMDB
-	Ended bool   // the name gets no more heads
+	Ended bool   // whether the centre has stopped signing with this key
 }
 
 // Catalog lists the versions that this node stores.
 type Catalog interface {
-	// Changes yields the manifests that changed at or after the seq from, in order.
+	// Changes yields the manifests that changed at or after the given sequence number, in order.
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 	// Wake returns a channel that is closed after the next change.
 	Wake() <-chan struct{}
@@ -40,34 +40,36 @@ type Config struct {
 	Centre sumdb.Source // answers paths that begin with /sumdb/
 	Stored Catalog
 
-	// Names returns the names, the oldest first, or an error if they are not known yet. The caller
-	// must have authenticated them. It is called for every request.
+	// Names returns the centre's database keys, oldest first, or an error if they are not known
+	// yet. They must come from an authenticated source. It is called for every request.
 	Names func() ([]Name, error)
-	// Public has the names of the public checksum databases.
+	// Public lists the names of the public checksum databases.
 	Public []string
 
-	Health *disk.Health // nil: a disk fault concerns no other store
+	Health *disk.Health // shares disk faults with the node's other stores; may be nil
 	Log    *slog.Logger // nil: discard
 }
 
-// DB is the centre's checksum database on one node. It checks no reading rights.
+// DB serves the centre's checksum database on one node. It performs no access control.
 type DB struct {
 	config   Config
 	requests task.Semaphore // has maxRequests slots
-	behind   task.Signal    // notified after a client has shown a newer head
+	behind   task.Signal    // wakes Run when a client turns out to have a newer head
 
 	mu     sync.Mutex
 	copies map[string]*logCopy // guarded by mu; by key; nil after Close
 }
 
 const (
-	maxRequests = 64 // limit of concurrent requests to the centre
+	maxRequests = 64 // maximum concurrent requests to the centre
 
-	// answerTime is the timeout of one answer. The centre waits up to 15s for a new head.
+	// answerTime is the timeout for serving one request. It allows for the centre waiting up to 15s
+	// for a new head.
 	answerTime = 30 * time.Second
 )
 
-// New returns a DB. It answers at once, and completes its copies while Run runs.
+// New returns a DB. It can serve requests immediately; [DB.Run] copies the remaining data in the
+// background.
 func New(c Config) *DB {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -135,8 +137,9 @@ func (db *DB) copyByName(name string) (*logCopy, error) {
 	return db.copyOf(key)
 }
 
-// Has reports whether the database has this name. While the names are unknown, it returns true for
-// all but the public names, so that clients get an error instead of a 404.
+// Has reports whether the centre has a database with this name. Until the centre's names are known,
+// it returns true for any name but a public database's, so that clients get an error instead of a
+// 404.
 func (db *DB) Has(_ context.Context, name string) bool {
 	if slices.Contains(db.config.Public, name) {
 		return false
@@ -145,9 +148,9 @@ func (db *DB) Has(_ context.Context, name string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// GOSUMDB returns the value for new clients, or "" if no name is active.
+// GOSUMDB returns the GOSUMDB setting that new clients should use, or "" if no database is active.
 func (db *DB) GOSUMDB(context.Context) string {
-	names, _ := db.config.Names() // the list is empty until the names are known
+	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range slices.Backward(names) {
 		if !n.Ended {
 			return n.Key
@@ -156,7 +159,8 @@ func (db *DB) GOSUMDB(context.Context) string {
 	return ""
 }
 
-// Head returns the newest head of a name. Its Checkpoint may be that of an older head, or empty.
+// Head returns the newest head of the named database. Its Checkpoint may be empty, or belong to an
+// older head.
 func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) {
 	c, err := db.copyByName(name)
 	if err != nil {
@@ -176,9 +180,9 @@ func (db *DB) Head(ctx context.Context, name string) (*artifact.OwnName, error) 
 	return &artifact.OwnName{Name: name, OwnHead: signed, Tree: h.tree}, nil
 }
 
-// Lookup returns the answer to /lookup for a valid version. If the copy lacks the version, prove
-// must return the record that this node has verified. Unless private is set, the answer is as if
-// the log had no private versions.
+// Lookup returns the /lookup response for a valid version. If the copy lacks the version, Lookup
+// calls prove, which must return the record that this node has verified. If private is false,
+// private versions are treated as absent from the log.
 func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private bool,
 	prove func(context.Context) (artifact.Record, error),
 ) ([]byte, error) {
@@ -205,7 +209,9 @@ func (db *DB) Lookup(ctx context.Context, name string, m module.Version, private
 		return nil, fmt.Errorf("%s has no public record of %s: %w", name, m, artifact.ErrUnavailable)
 	}
 
-	_ = c.saveAnswer(m, a) // it stays in memory, and Run saves it if the version is stored
+	// Ignore a failed write. The response stays cached in memory, and Run saves it later if this
+	// node stores the version.
+	_ = c.saveAnswer(m, a)
 	return a.body, nil
 }
 
@@ -240,7 +246,7 @@ func (db *DB) Tile(ctx context.Context, name, path string) (data []byte, signed 
 	return data, false, err
 }
 
-// IsSigned reports whether clients of the current name can verify m without the centre.
+// IsSigned reports whether clients of the current database can verify m without the centre.
 func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	c, err := db.copyOf(db.GOSUMDB(ctx))
 	if err != nil {
@@ -250,8 +256,8 @@ func (db *DB) IsSigned(ctx context.Context, m module.Version) bool {
 	return ok
 }
 
-// Signs reports whether the copy of the current name gets new records. It does not look the version
-// up, because the centre lists only versions that it can sign.
+// Signs reports whether the current database's copy is still receiving updates. It need not look up
+// the version, because the centre lists only versions that it can sign.
 func (db *DB) Signs(ctx context.Context, _ module.Version, _ time.Duration,
 	_ func(context.Context) (artifact.Record, error),
 ) bool {

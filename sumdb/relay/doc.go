@@ -1,22 +1,24 @@
 // Package relay serves the own checksum database of another cluster, the centre, from a verified
 // copy (go.dev/design/25530-sumdb). It has no signing key, and does not trust the centre's answers.
 //
-// Each name of the database has its own copy, in a directory that is named by the hash of its key:
+// The centre may sign its log under several database names. Each has a separate copy, in a
+// directory named after the hash of its key:
 //
 //	1a2b3c4d/head               the newest signed head and checkpoint
 //	1a2b3c4d/tile/8/0/000       all hash tiles; see [sumdb.TileStore]
 //	1a2b3c4d/lookup/9f/86d0…    the answer to a lookup, by the SHA-256 of module@version
 //	1a2b3c4d/evidence/          two heads that contradict each other
 //
-// A request fetches its own data. [DB.Run] fetches the newest head, the remaining tiles, and the
-// records of the stored versions. So the copy also answers without the centre.
+// Data that a request needs is fetched on demand. In the background, [DB.Run] fetches the newest
+// head, the remaining tiles, and the records of all stored versions, so that the copy keeps working
+// while the centre is unreachable.
 //
 // # Promises
 //
 //   - The head moves only forward, by a checked consistency proof. A head that contradicts it is
 //     refused, and the evidence is kept. Stored records stay available.
-//   - A record is served only after its inclusion proof is checked, also when it is read from disk.
-//   - A record must have the sums that this node has verified for the version in another way.
+//   - A record is served only after its inclusion proof is checked, even if it is read from disk.
+//   - A record's sums must match those that this node has independently verified for the version.
 //   - A tile is stored only after it is authenticated. Data tiles, and tiles beyond the head, are
 //     passed on unchecked and are not kept. A client checks them against its own head.
 //   - A full disk does not stop answers. Heads and tiles wait in memory until it has room.
@@ -24,8 +26,9 @@
 // # Heads in answers
 //
 // A lookup is answered with the head that the centre sent with the record, not with the newest one.
-// A client keeps the newest head that it has seen, and asks for the tiles of that tree. An older
-// head is more likely to be known at the next copy behind the same name, when the centre is down.
+// A client keeps the newest head that it has seen, and asks for the tiles of that tree. If its next
+// request reaches another edge while the centre is down, that edge is more likely to have the tiles
+// of an older head.
 //
 // # Crashes
 //

@@ -20,25 +20,26 @@ import (
 
 const (
 	pollEvery  = 10 * time.Second // interval of requests for the head while the node is idle
-	roundPause = time.Second      // the centre signs new versions once a second
+	roundPause = time.Second      // pause between passes; the centre signs once a second
 	headTime   = 10 * time.Second // timeout of a request for the head, with its proof
 
 	batchTiles   = 16  // tiles that are fetched at the same time
-	batchRecords = 256 // records that one round fetches
+	batchRecords = 256 // maximum records fetched in one pass
 	fetchRecords = 8   // records that are fetched at the same time
 )
 
-// progress says how complete a copy is. It begins anew after a restart, so that all stored tiles
-// and records are checked again. Only Run uses it, except for faulty.
+// progress tracks how much of the database has been copied. It is not persisted, so all stored
+// tiles and records are checked again after a restart. Only Run uses it, except for the faulty
+// field.
 type progress struct {
-	tiled   int64                              // the tiles of this many records are stored
-	next    int64                              // seq of the first change that was not read
+	tiled   int64                              // number of records whose tiles are stored
+	next    int64                              // seq of the next catalog change to read
 	missing map[module.Version]artifact.Record // stored versions whose record is not stored
 
-	faulty atomic.Bool // the last round has failed for another reason than an outage
+	faulty atomic.Bool // the last pass failed for a reason other than an outage or a fork
 }
 
-// Run completes the copies until ctx ends.
+// Run keeps the local copies of the centre's databases up to date until ctx is done.
 func (db *DB) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := db.config.Stored.Wake()
@@ -56,13 +57,13 @@ func (db *DB) Run(ctx context.Context) {
 	}
 }
 
-// round works on each copy once, and reports whether the next round should follow soon.
+// round makes one pass over all copies, and reports whether another pass should follow soon.
 func (db *DB) round(ctx context.Context) (more bool) {
-	names, _ := db.config.Names() // the list is empty until the names are known
+	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
 		if err != nil {
-			continue // Problems reports it
+			continue // DB.Problems reports this error
 		}
 
 		wasStalled := c.stalled.Load()
@@ -92,7 +93,9 @@ func (c *logCopy) complete(ctx context.Context, stored Catalog) (full bool, err 
 	}
 
 	if unsaved := cmp.Or(c.saveFork(), c.locked(ctx, c.saveHead)); unsaved != nil && ctx.Err() == nil {
-		c.tiled = 0 // check all tiles again, because the store drops buffered ones when it has too many
+		// Check all tiles again next time. While the store cannot write, it buffers tiles in
+		// memory, and drops them if there are too many.
+		c.tiled = 0
 		return false, fmt.Errorf("save: %v", unsaved)
 	}
 	return full, err
@@ -117,16 +120,18 @@ func (c *logCopy) fetchTiles(ctx context.Context) error {
 		}
 
 		if c.tiles.Flush() != nil {
-			return nil // more tiles would not fit either, and saveHead reports it
+			// The disk cannot be written, so stop fetching. The error is reported later by
+			// saveHead.
+			return nil
 		}
 		c.tiled = end
 	}
 	return nil
 }
 
-// findMissing adds stored versions without a stored record to c.missing, and reports whether the
-// batch is full. A client whose go.sum has a version sends no lookup, but the next client may need
-// one during an outage.
+// findMissing adds to c.missing the stored versions whose records have not been copied, and reports
+// whether the batch is full. Such versions exist because a client skips the lookup if its go.sum
+// already lists the version. Another client may still need the record during an outage.
 func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 	if c.missing == nil {
 		c.missing = map[module.Version]artifact.Record{}
@@ -138,7 +143,7 @@ func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 		}
 
 		c.next = max(c.next, change.Seq+1)
-		if err != nil || change.Manifest.Record.IsZero() { // the catalog reports its own damage
+		if err != nil || change.Manifest.Record.IsZero() { // the catalog reports read errors itself
 			continue
 		}
 		if _, err := c.readAnswer(ctx, change.Manifest.Module); err != nil {
@@ -148,7 +153,7 @@ func (c *logCopy) findMissing(ctx context.Context, stored Catalog) (full bool) {
 	return false
 }
 
-// fetchMissing stores the records of c.missing. After a failure, a version stays there.
+// fetchMissing fetches and stores the records in c.missing. Those that fail stay there for a retry.
 func (c *logCopy) fetchMissing(ctx context.Context) error {
 	var mu sync.Mutex // guards c.missing
 	var g errgroup.Group
@@ -172,8 +177,8 @@ func (c *logCopy) fetchMissing(ctx context.Context) error {
 	return g.Wait()
 }
 
-// keepAnswer stores the answer for m. It is no error if the centre has none for this node, as for a
-// new version under a retired name.
+// keepAnswer saves the lookup response for m to disk, fetching it if necessary. It is not an error
+// if the centre has none for this node, as happens for a new version in a retired database.
 func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artifact.Record) (err error) {
 	a, ok := c.answers.Get(m)
 	if !ok {
@@ -185,7 +190,8 @@ func (c *logCopy) keepAnswer(ctx context.Context, m module.Version, proven artif
 		return c.saveAnswer(m, a)
 	case errors.Is(err, artifact.ErrPolicy), errors.Is(err, fs.ErrNotExist):
 		return nil
-	case proven.IsOwn() && !isOutage(err) && !errors.Is(err, errFork): // the log must not name a private module
+	case proven.IsOwn() && !isOutage(err) && !errors.Is(err, errFork):
+		// The error will be logged, so replace it with one that does not reveal the private module.
 		return errors.New("the record of a private version fails its check; its clients get the reason")
 	}
 	return err

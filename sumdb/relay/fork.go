@@ -15,8 +15,8 @@ import (
 var errFork = fmt.Errorf("has signed two histories that contradict each other, so its new records are refused: %w",
 	artifact.ErrRefused)
 
-// refuseFork keeps the evidence of the first fork, and returns the error for clients. A forked log
-// goes on growing, and its further heads would fill the disk.
+// refuseFork records the evidence of a fork, and returns the error for clients. Only the first
+// evidence is kept: a forked log keeps growing, and saving each new head would fill the disk.
 func (c *logCopy) refuseFork(f artifact.Fork) error {
 	if !c.hasEvidence() && c.fork.CompareAndSwap(nil, &f) {
 		c.log.Error("the centre's checksum database has signed two histories", "evidence", f.String())
@@ -50,10 +50,10 @@ func (c *logCopy) hasEvidence() bool {
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return !strings.Contains(f.Name(), disk.TempMark) })
 }
 
-// Problems reports the lasting faults of the copies. They name no module. An outage of the centre
-// is not among them, because the link to the centre reports it.
+// Problems reports persistent faults in the local copies. The messages never contain module paths.
+// An outage of the centre is not included, because the edge's link reports that.
 func (db *DB) Problems(add func(kind, format string, args ...any)) {
-	names, _ := db.config.Names() // the list is empty until the names are known
+	names, _ := db.config.Names() // on error, treat the list as empty
 	for _, n := range names {
 		c, err := db.copyOf(n.Key)
 		switch {

@@ -19,30 +19,30 @@ import (
 	"modmirror/sumdb"
 )
 
-// logCopy is the copy of the log under one name.
+// logCopy is the local copy of the centre's log, as signed with one key.
 type logCopy struct {
 	key, name string
 	verifier  note.Verifier
 	dir       string
 	centre    sumdb.Source
-	requests  task.Semaphore // see [DB]
+	requests  task.Semaphore // limits requests to the centre; shared by all copies
 	log       *slog.Logger
 
 	tiles   *sumdb.TileStore
-	answers *lru.Cache[module.Version, answer] // answers that have passed their check
+	answers *lru.Cache[module.Version, answer] // verified lookup responses
 
 	lock    task.Semaphore       // held while the head is changed or saved
 	head    atomic.Pointer[head] // the newest proven head; nil if there is none yet
 	saved   *head                // guarded by lock; the head on disk
-	offered atomic.Pointer[head] // the newest head of the callers that wait for lock
+	offered atomic.Pointer[head] // the newest head that any caller waiting for the lock wants to install
 
-	fork    atomic.Pointer[artifact.Fork] // evidence of the first fork, until it is on disk
+	fork    atomic.Pointer[artifact.Fork] // fork evidence waiting to be written to disk, or nil
 	stalled atomic.Bool                   // the last request for the newest head has failed
 
 	progress
 }
 
-// head is a signed tree. It is never changed. The exported fields are the file "head".
+// head is an immutable signed tree head. Its exported fields are saved as JSON in the file "head".
 type head struct {
 	Note       []byte `json:"note"`
 	Checkpoint []byte `json:"checkpoint,omitempty"`
@@ -50,7 +50,7 @@ type head struct {
 	tree tlog.Tree
 }
 
-// answerBytes limits the answers in memory, for each name.
+// answerBytes is the size of each copy's cache of lookup responses.
 const answerBytes = 8 << 20
 
 func openCopy(config *Config, requests task.Semaphore, key string) (*logCopy, error) {
@@ -103,7 +103,7 @@ func (c *logCopy) openHead(msg []byte) (*head, error) {
 	return &head{Note: msg, tree: tree}, err
 }
 
-// get asks the centre for a path below the name.
+// get requests /sumdb/<name>/<path> from the centre.
 func (c *logCopy) get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	if !c.requests.Acquire(ctx) {
 		return nil, fmt.Errorf("too many requests wait for the centre: %w", ctx.Err())
@@ -113,7 +113,7 @@ func (c *logCopy) get(ctx context.Context, path string, limit int64) ([]byte, er
 	return c.centre.Get(ctx, "/sumdb/"+c.name+"/"+path, limit)
 }
 
-// locked calls f with the lock.
+// locked calls f while holding c.lock.
 func (c *logCopy) locked(ctx context.Context, f func() error) error {
 	if !c.lock.Acquire(ctx) {
 		return fmt.Errorf("wait for a newer head of %s: %w", c.name, ctx.Err())
@@ -148,8 +148,8 @@ func (c *logCopy) refresh(ctx context.Context) (err error) {
 	return nil
 }
 
-// refreshCheckpoint fetches the checkpoint of the head. If the centre does not send that one, the
-// old one stays until the next attempt.
+// refreshCheckpoint fetches the checkpoint that matches the current head. If the centre sends a
+// different one, the old checkpoint is kept until the next attempt.
 func (c *logCopy) refreshCheckpoint(ctx context.Context) {
 	msg, err := c.get(ctx, "checkpoint", artifact.MaxTreeHead)
 	if err != nil {
@@ -169,12 +169,14 @@ func (c *logCopy) isCheckpoint(msg []byte, tree tlog.Tree) bool {
 	return err == nil && n.Text == string(artifact.FormatCheckpoint(c.name, tree))
 }
 
-// accept proves h consistent with the head. If h is newer, it becomes the head.
+// accept proves h consistent with the current head, and makes it the current head if it is newer.
 func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 	if now := c.head.Load(); now != nil && h.tree.N <= now.tree.N {
 		return c.checkPrefix(h, now, c.reader(ctx, now.tree, from))
 	}
-	if from == fromDisk { // a local read must not wait for the lock, whose holder may wait for the centre
+	// Advancing the head needs the lock, whose holder may be waiting for the centre. A read from
+	// disk must not block on that.
+	if from == fromDisk {
 		return errNotStored
 	}
 
@@ -182,15 +184,16 @@ func (c *logCopy) accept(ctx context.Context, h *head, from origin) error {
 		c.offered.Store(h)
 	}
 	return c.locked(ctx, func() error {
-		// Each move costs a round trip and an fsync. One move to the newest head serves all callers.
+		// Advancing the head costs a round trip and an fsync. Go straight to the newest head that
+		// any waiting caller has, so that the others need not advance it again.
 		if newest := c.offered.Swap(nil); newest != nil && newest.tree.N > h.tree.N {
-			_ = c.advance(ctx, newest) // the caller that offered newest gets the error in its turn
+			_ = c.advance(ctx, newest) // on failure, that head's caller retries and gets the error
 		}
 		return c.advance(ctx, h)
 	})
 }
 
-// advance does the work of accept. The caller has the lock.
+// advance implements [logCopy.accept]. The caller must hold c.lock.
 func (c *logCopy) advance(ctx context.Context, h *head) error {
 	now := c.head.Load()
 	if now == nil {
@@ -199,7 +202,8 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 		return c.checkPrefix(h, now, c.reader(ctx, now.tree, fromCentre))
 	}
 
-	// Tiles of a forked tree must not replace the stored ones, so they wait for the proof.
+	// Keep the new tiles in memory until the tree is proven consistent, so that tiles from a fork
+	// cannot overwrite the stored ones.
 	r := c.reader(ctx, h.tree, fromCentre)
 	r.staged = map[tlog.Tile][]byte{}
 	if _, err := tlog.TreeHash(h.tree.N, r); err != nil {
@@ -215,7 +219,7 @@ func (c *logCopy) advance(ctx context.Context, h *head) error {
 	return nil
 }
 
-// saveHead writes the head, after its tiles. The caller has the lock.
+// saveHead flushes the tiles and then writes the head to disk. The caller must hold c.lock.
 func (c *logCopy) saveHead() error {
 	if err := c.tiles.Flush(); err != nil {
 		return err
@@ -232,7 +236,8 @@ func (c *logCopy) saveHead() error {
 	return nil
 }
 
-// checkPrefix checks that the tree of a is a prefix of the tree of b, which r reads.
+// checkPrefix checks that a.tree is a prefix of b.tree, reading the hashes of b.tree from r. If it
+// is not, checkPrefix records a fork.
 func (c *logCopy) checkPrefix(a, b *head, r tlog.HashReader) (err error) {
 	if a.tree.N == 0 || a.tree == b.tree {
 		return nil

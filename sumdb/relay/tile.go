@@ -41,7 +41,7 @@ func (c *logCopy) getTile(ctx context.Context, t tlog.Tile) ([]byte, error) {
 	return data, err
 }
 
-// tile returns t, which lies within the proven tree.
+// tile returns t, fetching it if necessary. The tree must be verified and must contain t.
 func (c *logCopy) tile(ctx context.Context, tree tlog.Tree, t tlog.Tile) ([]byte, error) {
 	if data, err := c.tiles.Tile(t); err == nil {
 		return data, nil
@@ -74,7 +74,7 @@ type reader struct {
 	tree tlog.Tree
 	from origin
 
-	staged    map[tlog.Tile][]byte // if not nil, it gets the tiles in place of the store
+	staged    map[tlog.Tile][]byte // if not nil, tiles are collected here instead of being stored
 	skipStore bool
 	err       error // the error of the last ReadTiles
 }

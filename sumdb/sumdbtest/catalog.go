@@ -21,15 +21,15 @@ type Catalog struct {
 	verifiers map[string]note.Verifier
 
 	mu      sync.Mutex
-	records map[string]map[module.Version]artifact.Record // guarded by mu, as all below; by database
+	records map[string]map[module.Version]artifact.Record // by database; this and all later fields are guarded by mu
 	heads   map[string]map[int64]committedHead            // by database and size
 	newest  map[string]int64
 	forks   map[string]artifact.Fork
-	acked   map[string]map[tlog.Tree]bool // heads of acknowledged evidence
+	acked   map[string]map[tlog.Tree]bool // heads from forks that an operator has acknowledged
 	down    bool
 	stale   int
 	commits []int64
-	changes []module.Version // published, in order, with Seq 0 and up
+	changes []module.Version // published versions, indexed by Seq
 	log     []func(*Catalog) // all commits, for replicas
 }
 
@@ -128,7 +128,7 @@ func (c *Catalog) Record(ctx context.Context, db string, m module.Version) (arti
 	return r, ctx.Err()
 }
 
-// TreeHead returns the newest committed head of a tree of fewer than below records.
+// TreeHead returns the newest committed head whose tree is smaller than the given size.
 func (c *Catalog) TreeHead(ctx context.Context, db string, below int64) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,7 +145,7 @@ func (c *Catalog) TreeHead(ctx context.Context, db string, below int64) ([]byte,
 	return slices.Clone(c.heads[db][best].note), ctx.Err()
 }
 
-// CommitTreeHead commits a head under the rules of the interface.
+// CommitTreeHead commits a head, with the checks that sumdb.Catalog specifies.
 func (c *Catalog) CommitTreeHead(ctx context.Context, db string, msg []byte, base int64, proof tlog.TreeProof) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -238,7 +238,7 @@ func (c *Catalog) acknowledged(v note.Verifier, f artifact.Fork) bool {
 	return committed && acked
 }
 
-// trees returns the trees of checked evidence.
+// trees returns the two trees in f, which must already be verified.
 func trees(v note.Verifier, f artifact.Fork) (out []tlog.Tree) {
 	for _, msg := range [][]byte{f.A, f.B} {
 		tree, err := artifact.OpenTreeHead(v, msg)

@@ -25,12 +25,12 @@ type Database struct {
 	other  note.Signer // has the same name and an untrusted key
 
 	mu      sync.Mutex
-	records [][]byte                 // guarded by mu, as all below
+	records [][]byte                 // this and all later fields are guarded by mu
 	hashes  hashes                   // stored hashes of records
 	ids     map[module.Version]int64 // the id of each version's record
 	lies    Lies
 	counts  map[string]int
-	release chan struct{} // closed when hanging ends; nil: nothing hangs
+	release chan struct{} // closed to unblock requests; nil unless Hang is in effect
 	as      *Database     // if not nil, this database answers instead
 }
 
@@ -47,7 +47,7 @@ func (h hashes) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 	return out, nil
 }
 
-// New returns an empty database of that name, with a key of its own.
+// New returns an empty database with the given name and a new key.
 func New(name string) *Database {
 	signer, key := newSigner(name)
 	other, _ := newSigner(name)
@@ -88,7 +88,7 @@ func Sum(seed string) string {
 	return "h1:" + base64.StdEncoding.EncodeToString(h[:])
 }
 
-// Text returns the text of a record with both lines.
+// Text returns a record's text: the go.sum lines for the zip and for go.mod.
 func Text(m module.Version, zipSum, modSum string) string {
 	return fmt.Sprintf("%s %s %s\n%s %s/go.mod %s\n", m.Path, m.Version, zipSum, m.Path, m.Version, modSum)
 }
@@ -172,7 +172,7 @@ func (d *Database) Root(n int64) tlog.Hash {
 	return root
 }
 
-// Prove returns the inclusion proof of record id in the tree of the first n.
+// Prove returns the inclusion proof for record id in the tree of size n.
 func (d *Database) Prove(n, id int64) tlog.RecordProof {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -194,7 +194,8 @@ func (d *Database) ProveTree(n, old int64) tlog.TreeProof {
 	return p
 }
 
-// Fork returns a database with the same key and only the first keep records, to grow differently.
+// Fork returns a copy of d with the same key, truncated to the given number of records. Adding
+// different records to it creates a fork.
 func (d *Database) Fork(keep int64) *Database {
 	d.mu.Lock()
 	defer d.mu.Unlock()

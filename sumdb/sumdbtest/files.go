@@ -19,7 +19,7 @@ type Files struct {
 
 }
 
-// Get answers path as the Source of package sumdb does.
+// Get implements sumdb.Source.
 func (f *Files) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	b, err := f.answer(ctx, path, limit)
 	if err != nil {
@@ -51,10 +51,10 @@ func (f *Files) answer(ctx context.Context, path string, limit int64) ([]byte, e
 	return b, ctx.Err()
 }
 
-// String names f.
+// String describes the source in error messages.
 func (f *Files) String() string { return "recorded answers" }
 
-// Replace makes f answer name ("latest", "tile/8/0/000") with b from now on.
+// Replace overrides the response for a path such as "latest" or "tile/8/0/000".
 func (f *Files) Replace(name string, b []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -19,9 +19,9 @@ type Replica struct {
 
 	mu      sync.Mutex
 	local   *Catalog
-	applied int           // guarded by mu; entries of main's log
+	applied int           // guarded by mu; number of entries applied from main.log
 	wake    chan struct{} // guarded by mu; closed when something is applied
-	cut     bool          // guarded by mu; main is out of reach
+	cut     bool          // guarded by mu; simulates a network partition
 }
 
 // NewReplica returns a node's copy of c, with nothing in it.
@@ -88,7 +88,7 @@ func (r *Replica) reachable() error {
 	return nil
 }
 
-// Publish is [Catalog.Publish].
+// Publish calls [Catalog.Publish] on the shared catalog, and then catches up.
 func (r *Replica) Publish(m module.Version, rec artifact.Record) error {
 	if err := r.reachable(); err != nil {
 		return err
@@ -98,18 +98,18 @@ func (r *Replica) Publish(m module.Version, rec artifact.Record) error {
 	return err
 }
 
-// Record is [Catalog.Record].
+// Record calls [Catalog.Record] on the local copy.
 func (r *Replica) Record(ctx context.Context, db string, m module.Version) (artifact.Record, error) {
 	return r.local.Record(ctx, db, m)
 }
 
-// TreeHead is [Catalog.TreeHead].
+// TreeHead calls [Catalog.TreeHead] on the local copy.
 func (r *Replica) TreeHead(ctx context.Context, db string, below int64) ([]byte, error) {
 	return r.local.TreeHead(ctx, db, below)
 }
 
-// CommitTreeHead is [Catalog.CommitTreeHead]. After a lost compare-and-set, the replica still
-// lags.
+// CommitTreeHead calls [Catalog.CommitTreeHead] on the shared catalog. The replica catches up only
+// on success, so it still lags after losing a race.
 func (r *Replica) CommitTreeHead(ctx context.Context, db string, note []byte, base int64, proof tlog.TreeProof) error {
 	if err := r.reachable(); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (r *Replica) CommitTreeHead(ctx context.Context, db string, note []byte, ba
 	return err
 }
 
-// CommitFork is [Catalog.CommitFork].
+// CommitFork calls [Catalog.CommitFork] on the shared catalog, and then catches up.
 func (r *Replica) CommitFork(ctx context.Context, f artifact.Fork) error {
 	if err := r.reachable(); err != nil {
 		return err
@@ -131,7 +131,7 @@ func (r *Replica) CommitFork(ctx context.Context, f artifact.Fork) error {
 	return err
 }
 
-// Fork is [Catalog.Fork].
+// Fork calls [Catalog.Fork] on the local copy.
 func (r *Replica) Fork(ctx context.Context, db string) (artifact.Fork, error) {
 	return r.local.Fork(ctx, db)
 }

@@ -25,18 +25,18 @@ type Lies struct {
 	RollBack     int64  // if not 0: the database behaves as if it had only this many records
 	WrongKey     bool   // heads are signed by another key of the same name
 	Silent       string // if not "": requests of this class ("latest", "lookup", "tile") wait until their context is done
-	TilesDown    bool   // tiles fail like Down
+	TilesDown    bool   // tile requests fail as if Down were set
 	TilesMissing bool   // tiles are 404
 
-	Records map[module.Version]string // lookups of these have this text, which is not in the tree
-	IDs     map[module.Version]string // lookups of these have this instead of an id
-	Tiles   map[string][]byte         // tiles of these paths ("tile/8/0/000") have these bytes
+	Records map[module.Version]string // forged record text to return for these versions
+	IDs     map[module.Version]string // forged record id to return for these versions
+	Tiles   map[string][]byte         // forged tile contents, by path ("tile/8/0/000")
 
 	HeadLines string // signed extra lines of each tree head
 	Between   string // inserted in lookups between record and tree head
 	Junk      string // appended to every tree head, unsigned
 	NoHead    bool   // lookups have no tree head
-	HugeBody  bool   // every answer has 64 MiB
+	HugeBody  bool   // every response is 64 MiB long
 }
 
 // Lie makes d misbehave from now on as l describes. A zero l makes d honest.
@@ -64,15 +64,16 @@ func (d *Database) Hang() (release func()) {
 	}
 }
 
-// AnswerAs makes d answer with the history of other: see [Database.Fork]. Nil ends that.
+// AnswerAs forwards all requests to another database, typically one from [Database.Fork]. Passing
+// nil restores normal behavior.
 func (d *Database) AnswerAs(other *Database) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.as = other
 }
 
-// ForgedTile returns the tile of record id, with the record's hash replaced by that of forged. It
-// is the fixture of CVE-2026-56865.
+// ForgedTile returns the tile that contains record id, with the record's hash replaced by the hash
+// of the forged text. It is the test fixture for CVE-2026-56865.
 func (d *Database) ForgedTile(id int64, forged string) (path string, data []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -131,10 +132,10 @@ func (d *Database) Count(class string) int {
 	return n
 }
 
-// String names d.
+// String describes the source in error messages.
 func (d *Database) String() string { return "test database " + d.name }
 
-// Get answers path as the Source of package sumdb does.
+// Get implements sumdb.Source.
 func (d *Database) Get(ctx context.Context, path string, limit int64) ([]byte, error) {
 	b, err := d.answer(ctx, path)
 	if err == nil && int64(len(b)) > limit {
@@ -256,7 +257,7 @@ func (d *Database) lookup(escaped string) ([]byte, error) {
 	return msg, nil
 }
 
-// tile answers a tile. The caller holds mu.
+// tile answers a tile request. The caller must hold mu.
 func (d *Database) tile(path string) ([]byte, error) {
 	if b, ok := d.lies.Tiles[path]; ok {
 		return b, nil

@@ -18,11 +18,11 @@ import (
 
 const (
 	timeout = 5 * time.Second       // limits one request, and also one call of Cosign
-	grace   = 20 * time.Millisecond // the longest wait for more cosignatures than are needed
+	grace   = 20 * time.Millisecond // how long to wait for extra cosignatures once there are enough
 )
 
-// ErrAhead means that witnesses report a tree that the checkpoint does not contain. It is their
-// claim, not a proof.
+// ErrAhead means that witnesses report a tree that is not a prefix of the checkpoint's. This is
+// only their claim; it is not proven.
 var ErrAhead = errors.New("a witness has a newer or different history of the log")
 
 var errClosed = fmt.Errorf("cosign: the node is stopping: %w", artifact.ErrUnavailable)
@@ -34,7 +34,7 @@ type Request struct {
 	Checkpoint []byte // signed by the log; cosignatures on it are dropped
 
 	// Prove returns the consistency proof from old to Size records, where 0 < old < Size. It is
-	// called concurrently, and for slow witnesses also after Cosign has returned.
+	// called concurrently, and for slow witnesses even after Cosign has returned.
 	Prove func(ctx context.Context, old int64) (tlog.TreeProof, error)
 
 	// Enough reports whether cosignatures by these sorted keys would suffice. More keys must never
@@ -50,9 +50,9 @@ type Request struct {
 // as soon as these are enough, or an error within 5s. Slower witnesses get the checkpoint, or a
 // later one, in the background.
 //
-// The error matches [ErrAhead] if the witnesses that are not ahead could not be enough, even if all
-// of them cosigned. A lying minority thus cannot cause it, except with All. Any other error matches
-// [artifact.ErrUnavailable].
+// The error matches [ErrAhead] if so many witnesses report a newer or different tree that the rest
+// could not satisfy req.Enough. A lying minority therefore cannot cause it, unless req.All is set.
+// Any other error matches [artifact.ErrUnavailable].
 func (g *Group) Cosign(ctx context.Context, req Request) (cosigned []byte, err error) {
 	if req.Checkpoint, err = withoutCosignatures(req); err != nil {
 		return nil, err
@@ -103,7 +103,8 @@ func withoutCosignatures(req Request) ([]byte, error) {
 	header := fmt.Sprintf("%s\n%d\n", req.Name, req.Size)
 	_, err := note.Open(req.Checkpoint, nil) // without verifiers, the parsed note is in the error
 	if e, ok := errors.AsType[*note.UnverifiedNoteError](err); ok && strings.HasPrefix(e.Note.Text, header) {
-		// A witness may have the name of the log, but a cosignature is longer.
+		// A witness could have the same name as the log, so also check the length: cosignatures are
+		// longer than plain signatures.
 		sigs := slices.DeleteFunc(e.Note.UnverifiedSigs, func(s note.Signature) bool {
 			return s.Name != req.Name || len(s.Base64) != base64.StdEncoding.EncodedLen(4+ed25519.SignatureSize)
 		})

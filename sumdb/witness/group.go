@@ -47,7 +47,7 @@ import (
 // Config configures a [Group].
 type Config struct {
 	Witnesses []Spec                // from ParseSpecs; may be empty
-	Transport http.RoundTripper     // nil: a transport of the group's own
+	Transport http.RoundTripper     // if nil, the group creates its own
 	UserAgent string                // empty: none
 	Log       *slog.Logger          // nil: discard
 	Metrics   prometheus.Registerer // nil: none
@@ -62,7 +62,7 @@ type Group struct {
 	log       *slog.Logger
 	metrics   *metrics
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // cancelled by Close
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 
@@ -92,7 +92,8 @@ func New(cfg Config) *Group {
 	}
 
 	if cfg.Transport == nil {
-		// HTTP/1.1 closes the connection of a request that times out, so a dead connection is not used again.
+		// Use HTTP/1.1, which closes the connection when a request times out. A dead connection is
+		// then never reused.
 		own := &http.Transport{Protocols: new(http.Protocols), DialContext: (&net.Dialer{Timeout: timeout}).DialContext,
 			TLSHandshakeTimeout: timeout, IdleConnTimeout: time.Minute, MaxResponseHeaderBytes: maxAnswer}
 		own.Protocols.SetHTTP1(true)
@@ -121,7 +122,7 @@ type metrics struct {
 	requests *prometheus.CounterVec
 }
 
-// newMetrics registers the counters of a group, or continues those of an earlier group.
+// newMetrics registers a group's counters, or reuses those that an earlier group registered.
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := new(metrics)
 	m.requests = m.CounterVec("modmirror_own_sumdb_witness_requests_total",
@@ -131,7 +132,8 @@ func newMetrics(r prometheus.Registerer) *metrics {
 
 // Close cancels all requests and waits for them. Afterwards the group calls no Prove function.
 func (g *Group) Close() {
-	g.mu.Lock() // enqueue starts no worker after this
+	// Cancel under the lock, so that enqueue cannot start a worker once we are waiting for them.
+	g.mu.Lock()
 	g.cancel()
 	g.mu.Unlock()
 

@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// job is a checkpoint on its way to all witnesses.
+// job is a checkpoint that is being submitted to all witnesses.
 type job struct {
 	Request
-	results  chan result // has room for the answers of all witnesses
+	results  chan result // buffered to hold one result per witness
 	returned atomic.Bool // whether Cosign has returned
 }
 
@@ -30,10 +30,10 @@ type queue struct {
 	// Guarded by Group.mu.
 	jobs     []*job
 	busy     bool          // whether a worker runs
-	expected time.Duration // how long the last cosignature took; timeout after a failure
+	expected time.Duration // latency of the last cosignature, or the full timeout if it failed
 
 	// Owned by the worker.
-	size int64   // the records that the witness had at its last answer
+	size int64   // the witness's tree size, as of its last response
 	last outcome // the outcome of the last job
 }
 
@@ -55,7 +55,8 @@ func (g *Group) enqueue(j *job) ([]time.Duration, error) {
 			g.queues[id] = q
 		}
 
-		// A slow witness skips the checkpoints that no caller waits for, which bounds its queue.
+		// Drop queued checkpoints that no caller is waiting for, so that a slow witness's queue
+		// stays bounded.
 		q.jobs = append(slices.DeleteFunc(q.jobs, func(old *job) bool { return old.returned.Load() }), j)
 		if q.busy {
 			expected[i] = timeout

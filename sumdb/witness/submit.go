@@ -23,13 +23,13 @@ const (
 	maxAttempts = 4        // per checkpoint and witness; only a stale size causes another attempt
 )
 
-// outcome classifies an answer. It is a label of the metric.
+// outcome classifies a witness's response. It is also used as a metric label.
 type outcome string
 
 const (
 	pending     outcome = ""
 	signed      outcome = "cosigned"
-	stale       outcome = "stale"       // the witness needs a proof from another size
+	stale       outcome = "stale"       // the proof did not start at the witness's current tree size
 	ahead       outcome = "ahead"       // it has a larger or contradicting tree
 	refused     outcome = "refused"     // it does not accept the log, its key or the request
 	invalid     outcome = "invalid"     // its answer violates the protocol
@@ -41,9 +41,9 @@ const silent = "has not answered (check that it runs and that this node can reac
 // answer is the result of one request.
 type answer struct {
 	outcome outcome
-	size    int64  // if signed or stale: the records that the witness has now
-	line    string // if signed: the verified signature line
-	problem string // otherwise: a phrase that follows the name of the witness
+	size    int64  // the witness's current tree size, if the outcome is signed or stale
+	line    string // the verified signature line, if the outcome is signed
+	problem string // what went wrong, worded to follow the witness's name in a message
 }
 
 func failure(o outcome, format string, args ...any) answer {
@@ -54,7 +54,9 @@ func failure(o outcome, format string, args ...any) answer {
 func (g *Group) submit(q *queue, req Request) (a answer) {
 	m := g.members[q.member]
 	if q.size > req.Size {
-		q.size = 0 // a larger old size is forbidden; 0 makes the witness report its size
+		// The protocol forbids an old size above the checkpoint's. Send 0 instead, so that the
+		// witness responds with its actual size.
+		q.size = 0
 	}
 
 	for range maxAttempts {
@@ -70,7 +72,7 @@ func (g *Group) submit(q *queue, req Request) (a answer) {
 	return a
 }
 
-// attempt sends the checkpoint with a proof from old records.
+// attempt submits the checkpoint once, with a consistency proof from the given old size.
 func (g *Group) attempt(m member, req Request, old int64) answer {
 	ctx, cancel := context.WithTimeout(g.ctx, timeout)
 	defer cancel()
@@ -95,7 +97,7 @@ func (g *Group) attempt(m member, req Request, old int64) answer {
 		return failure(unavailable, silent)
 	}
 	if e, ok := errors.AsType[*url.Error](err); ok {
-		err = e.Err // without the URL, whose user name or path may be a token
+		err = e.Err // strip the URL, whose user name or path may contain a token
 	}
 	return failure(unavailable, "is not reachable: %s (check its URL and that it runs)",
 		artifact.Truncate(artifact.PlainText(err.Error()), 200))
@@ -120,7 +122,8 @@ func (g *Group) post(ctx context.Context, target string, body []byte) (int, []by
 	return resp.StatusCode, reply, err
 }
 
-// interpret classifies an answer. It never quotes the body, because error pages repeat the URL.
+// interpret classifies a witness's response. It never quotes the body, because error pages may echo
+// the URL, which can contain a token.
 func interpret(v note.Verifier, req Request, old int64, status int, body []byte) answer {
 	switch {
 	case status == http.StatusOK:
@@ -148,15 +151,16 @@ func verify(v note.Verifier, req Request, body []byte) answer {
 	}
 
 	n, err := note.Open(slices.Concat(req.Checkpoint, body), note.VerifierList(v))
-	// An empty line in body would extend the text of the note, and the cosignature would cover that text.
+	// The body must contain only signature lines. A blank line in it would extend the note's text,
+	// and the cosignature would then cover something other than our checkpoint.
 	if err != nil || len(n.Text) >= len(req.Checkpoint) {
 		return failure(invalid, "sent no valid cosignature (check that its configured key and URL belong together)")
 	}
 	return answer{outcome: signed, size: req.Size, line: fmt.Sprintf("— %s %s\n", v.Name(), n.Sigs[0].Base64)}
 }
 
-// interpretConflict tells the two meanings of status 409 apart: another size, or another root at
-// the same size.
+// interpretConflict distinguishes the two meanings of status 409: the witness has a tree of a
+// different size, or a different root at the same size.
 func interpretConflict(req Request, old int64, body []byte) answer {
 	n, err := strconv.ParseUint(strings.TrimSpace(string(body)), 10, 63)
 	switch size := int64(n); {

@@ -26,14 +26,14 @@ import (
 type Witness struct {
 	name    string
 	private ed25519.PrivateKey
-	public  []byte // with the type byte
+	public  []byte // the public key, prefixed with its algorithm byte
 	id      []byte
 
 	mu             sync.Mutex // guards the rest
 	down           bool
 	trusted        map[string]note.Verifier // by verifier key
 	newest         map[string]tlog.Tree     // by origin
-	shown          map[position]tlog.Hash   // the first root with a valid signature of the log
+	shown          map[position]tlog.Hash   // the first validly signed root seen for each log and size
 	contradictions []string
 }
 
@@ -57,7 +57,8 @@ func (w *Witness) Key() string {
 	return fmt.Sprintf("%s+%x+%s", w.name, w.id, base64.StdEncoding.EncodeToString(w.public))
 }
 
-// Trust adds a verifier key for the log that has the name of the key. It panics on a malformed key.
+// Trust makes the witness accept checkpoints signed with logKey, for the log of the same name. It
+// panics on a malformed key.
 func (w *Witness) Trust(logKey string) {
 	v, err := note.NewVerifier(logKey)
 	if err != nil {
@@ -130,7 +131,7 @@ func parse(body string) (s submission, ok bool) {
 	}
 
 	s.checkpoint, s.origin = m[3], m[4]
-	s.old, _ = strconv.ParseInt(m[1], 10, 64) // 18 digits fit
+	s.old, _ = strconv.ParseInt(m[1], 10, 64) // cannot overflow: the grammar allows at most 18 digits
 	s.tree.N, _ = strconv.ParseInt(m[5], 10, 64)
 
 	var hashes []tlog.Hash
