@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	maxQueued = 8192            // lines in the queue; maxPath bounds the size of each
+	maxQueued = 8192            // capacity of the queue, in lines; maxPath limits each line's size
 	closeWait = 2 * time.Second // how long Close waits for the last lines
 )
 
@@ -32,19 +32,19 @@ const (
 type Config struct {
 	File        string   // the file name, or "-" for standard output
 	ShowPrivate bool     // write the names of private modules
-	Routes      []string // the paths of the route table; a final slash includes the paths below
+	Routes      []string // the known routes; one that ends in a slash matches a whole subtree
 
-	// IsPrivate reports whether the configured entries make a path private.
+	// IsPrivate reports whether the configuration declares a module path private.
 	IsPrivate func(modulePath string) bool
 
-	// IsUnlisted reports whether a module is private although no entry matches it. It may read the
-	// disk.
+	// IsUnlisted reports whether a module is private even though no configured pattern matches it.
+	// It may read from disk.
 	IsUnlisted func(modulePath string) bool
 
 	// Address returns the address of the client.
 	Address func(*http.Request) string
 
-	// Identify calls done with the name of the client, now or later. It must not block.
+	// Identify calls done with the client's name, possibly asynchronously. It must not block.
 	Identify func(r *http.Request, at time.Time, done func(client string))
 
 	Log    *slog.Logger
@@ -74,7 +74,7 @@ func start(c Config, out io.WriteCloser) *Log {
 	return l
 }
 
-// Close writes the remaining lines. It does not wait long for a file that hangs.
+// Close flushes the queued lines. If a write hangs, it gives up after closeWait.
 func (l *Log) Close() {
 	close(l.closing)
 	select {
@@ -97,7 +97,7 @@ func (l *Log) Handler(next http.Handler) http.Handler {
 		next.ServeHTTP(to, r.WithContext(context.WithValue(r.Context(), lineKey{}, w.line)))
 
 		if r.Context().Err() == nil {
-			w.noteStatus(http.StatusOK) // the server's default
+			w.noteStatus(http.StatusOK) // net/http sends 200 if the handler wrote nothing
 		}
 	})
 }
@@ -119,15 +119,17 @@ func (l *Log) finish(ln *line, r *http.Request, start time.Time) {
 
 type lineKey struct{}
 
-// Note adds the id, class and outcome of a request to its line. The handler must not have returned.
+// Note adds the ID, class and outcome of a request to its log line. It must be called before the
+// handler returns.
 func Note(r *http.Request, id, class, outcome string) {
-	// A request that a handler makes itself shares the context, but has no RequestURI.
+	// A handler may build internal requests that share the client's context. They must not
+	// overwrite the client's log line, and we recognize them by their empty RequestURI.
 	if ln, ok := r.Context().Value(lineKey{}).(*line); ok && r.RequestURI != "" {
 		ln.ID, ln.Class, ln.Outcome = id, class, outcome
 	}
 }
 
-// recorder notes the status and size of an answer.
+// recorder is a ResponseWriter that records the status and size of the response.
 type recorder struct {
 	http.ResponseWriter
 	line *line

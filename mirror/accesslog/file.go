@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	maxBatch  = 64 << 10 // bytes of one write
+	maxBatch  = 64 << 10 // size in bytes at which a batch of lines is full
 	warnEvery = time.Minute
 )
 
@@ -27,7 +27,7 @@ func (l *Log) run(out io.WriteCloser) {
 	var (
 		batch    bytes.Buffer
 		warned   time.Time
-		reported int64 // the number of dropped lines that warnings have covered
+		reported int64 // how many dropped lines we have already warned about
 	)
 	health := l.config.Health
 
@@ -67,12 +67,12 @@ func (l *Log) collect(batch *bytes.Buffer) bool {
 	return batch.Len() > 0
 }
 
-// output appends to a file. Before each write it reopens the file if the name now means another
-// one, so log rotation needs no signal.
+// output appends to a file. Before each write it checks whether the file was renamed or deleted,
+// and reopens it if so. Log rotation therefore needs no signal.
 type output struct {
 	name string // the file name; empty for standard output
 	file *os.File
-	torn bool // the last write ended within a line
+	torn bool // whether the last write stopped in the middle of a line
 }
 
 func openOutput(name string) (*output, error) {
@@ -103,7 +103,7 @@ func (o *output) reopen() error {
 		return err
 	}
 
-	_ = o.Close() // each write has reported its own error
+	_ = o.Close() // any write error has been reported already
 	o.file, o.torn = f, false
 	return nil
 }

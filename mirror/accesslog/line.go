@@ -22,13 +22,14 @@ const (
 // maxPath bounds the path in a line, in bytes.
 const maxPath = 1 << 10
 
-// line is the log entry of one request. Fields may be added, and none changes its meaning.
+// line is the log entry of one request. For compatibility, fields may be added, but existing ones
+// must keep their meaning.
 type line struct {
 	Time        time.Time `json:"time"`   // when the request arrived
 	Client      string    `json:"client"` // as in the ledger: the owner of the token, or the address
 	Address     string    `json:"address"`
 	Method      string    `json:"method"`
-	Path        string    `json:"path"` // untrusted until describe has run
+	Path        string    `json:"path"` // raw client input until Config.describe redacts it
 	Module      string    `json:"module,omitempty"`
 	Version     string    `json:"version,omitempty"`
 	Class       string    `json:"class,omitempty"`
@@ -56,8 +57,8 @@ func newLine(r *http.Request, at time.Time) *line {
 
 var traceForm = regexp.MustCompile(`^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-[0-9a-f]{2}(-|$)`)
 
-// traceparent returns the header of w3.org/TR/trace-context, section 3.2, or "" if it is invalid.
-// A later version may have more fields, which are left out.
+// traceparent returns the value of the Traceparent header (w3.org/TR/trace-context, section 3.2),
+// or "" if it is invalid. Extra fields from later versions of that format are dropped.
 func traceparent(values []string) string {
 	if len(values) != 1 {
 		return ""
@@ -76,7 +77,7 @@ func traceparent(values []string) string {
 	return strings.Clone(strings.TrimSuffix(m[0], "-"))
 }
 
-// describe removes from the path of ln what the log must not show, and sets the module and version.
+// describe redacts ln.Path as needed, and fills in ln.Module and ln.Version.
 func (c *Config) describe(ln *line) {
 	mv, ok := moduleOf(ln.Path)
 	switch {
@@ -89,8 +90,8 @@ func (c *Config) describe(ln *line) {
 	}
 }
 
-// isInUnlisted reports whether a path is an unlisted module or lies in one. "go get" asks for the
-// path of a package as if it were a module.
+// isInUnlisted reports whether [Config.IsUnlisted] is true for a path or one of its parents. The
+// parents matter because "go get" requests a package path as if it were a module.
 func (c *Config) isInUnlisted(modulePath string) bool {
 	const deepest = 16 // the most path elements to try; each costs a read of the catalog
 	elements := strings.SplitN(modulePath, "/", deepest)
@@ -116,10 +117,11 @@ func (c *Config) routeOf(path string) string {
 	return unknown
 }
 
-// aboutModule matches the routes that continue with PATH or PATH@VERSION, and maybe a file.
+// aboutModule matches URL paths in which the route is followed by PATH or PATH@VERSION.
 var aboutModule = regexp.MustCompile(`^/(?:modules|pkg|src|raw|diff|dependents|refused|prove|sumdb/.+?/lookup)/([^@]+)(?:@([^/]*))?`)
 
-// moduleOf returns the module that a decoded path names. For a page, it can be a package.
+// moduleOf extracts the module from a decoded URL path. For the URL of a web page, the result may
+// be a package path instead.
 func moduleOf(path string) (mv module.Version, ok bool) {
 	path = strings.TrimPrefix(path, mirror.UncompressedPrefix)
 	if req, err := artifact.ParseRequest(path); err == nil {

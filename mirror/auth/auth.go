@@ -6,7 +6,8 @@
 //	Authorization: Bearer <credential>
 //
 // A [Verifier] checks one kind of credential, such as the cluster's tokens, and returns its
-// [Reader]. Only the module path and the credential decide, never whether the module exists:
+// [Reader]. The response depends only on the module path and the credential, so it never reveals
+// whether a module exists:
 //
 //	401  there is no valid credential (the error matches [artifact.ErrLogin])
 //	403  the reader has no right to the path ([artifact.ErrPolicy])
@@ -16,7 +17,7 @@
 // An [Access] caches readers until they expire or [Config.Changes] changes. It keeps and compares
 // only hashes of credentials, so timing reveals nothing about a secret.
 //
-// The packages below it:
+// Subpackages:
 //
 //	oidc     verifies the JWTs of an OIDC issuer, and signs people in there
 //	private  says which module paths are private
@@ -41,19 +42,19 @@ import (
 
 // Reader is the owner of a credential, with its rights.
 type Reader struct {
-	Name    string            // the name in the audit and the log, such as "token ci"
+	Name    string            // the name shown in audit records and logs, such as "token ci"
 	Person  string            // the person's name; empty for a CI token and credentials made with one
 	Session bool              // the credential is the cookie of a browser; see [WithSession]
 	Read    []string          // GOPRIVATE patterns of the private modules that the reader may read
 	Admin   bool              // the reader may use all operator routes of the client port
-	Edge    bool              // the credential is the token of an edge; never together with Admin
+	Edge    bool              // the credential is an edge's token; mutually exclusive with Admin
 	Expires time.Time         // when the credential expires; zero if it never does
 	Used    time.Time         // the day of the last recorded use
 	Token   string            // the id of a token that the cluster issued; empty for other credentials
 	Hash    [sha256.Size]byte // the SHA-256 of that token's secret
 
-	// Claims has the provider's statements about a person, as JSON. It only carries them from a
-	// sign-in to the stored token, and from there to the check of the sign-in rules.
+	// Claims holds a person's OIDC claims as JSON. They are stored with the token at sign-in, and
+	// are used only to check the token against the sign-in rules later.
 	Claims string `json:"-"`
 
 	read []names.Pattern // compiled from Read
@@ -78,11 +79,12 @@ type Verifier interface {
 
 // Config configures an Access.
 type Config struct {
-	Verifiers []Verifier    // asked in this order, until one knows the credential
+	Verifiers []Verifier    // tried in order until one recognizes the credential
 	Changes   func() uint64 // a new value invalidates all cached readers; may be nil
 
-	// CatchUp is called for an unknown credential that was never valid here, because another node
-	// may just have issued it. If it returns true, the verifiers are asked again. It may be nil.
+	// CatchUp is called for an unknown credential that was never valid on this node. Another node
+	// may have just issued it, so this is a chance to catch up with the cluster. If CatchUp returns
+	// true, the verifiers are tried again. It may be nil.
 	CatchUp func(ctx context.Context, credential string) (bool, error)
 }
 
@@ -90,7 +92,7 @@ type Config struct {
 type Access struct {
 	config  Config
 	cache   readerCache
-	guesses *fairshare.Attempts // limits each client's wrong credentials; a valid one is never delayed
+	guesses *fairshare.Attempts // rate-limits invalid credentials per client; valid ones are exempt
 	uses    uses
 }
 
@@ -176,24 +178,27 @@ func (a *Access) readerOf(ctx context.Context, header string) (*Reader, error) {
 	return &known.reader, nil
 }
 
-// aboveError refuses a path to a reader that may read some paths below it.
+// aboveError denies access to a path that is a parent of paths that the reader may read, such as
+// example.com/a for a reader limited to example.com/a/b.
 type aboveError struct{ error }
 
 func (e aboveError) Unwrap() error { return e.error }
 
-// AboveRight lets other packages recognize the error.
+// AboveRight is a marker method that lets other packages recognize the error.
 func (aboveError) AboveRight() {}
 
-// expiredError refuses a credential that has expired.
+// expiredError is the error for an expired credential.
 type expiredError struct{ error }
 
 func (e expiredError) Unwrap() error { return e.error }
 
-// Expired distinguishes the error from that of a revoked credential.
+// Expired is a marker method that lets other packages distinguish an expired credential from a
+// revoked one.
 func (expiredError) Expired() {}
 
-// verify asks the verifiers, and caches the reader. Wrong credentials from the same address never
-// delay a valid one.
+// verify checks the credential in header with the verifiers, and caches its reader. The rate limit
+// applies only after a check has failed, so wrong guesses from the same address never delay a valid
+// credential.
 func (a *Access) verify(
 	ctx context.Context, header string, key [sha256.Size]byte, changes uint64, now time.Time,
 ) (*cacheEntry, error) {
@@ -203,7 +208,8 @@ func (a *Access) verify(
 	}
 
 	reader, err := a.ask(ctx, credential)
-	// A revoked credential stays in the cache, so one that is not there may be new.
+	// An unknown credential that is still in the cache was valid once and has been revoked. One
+	// that is not in the cache may have just been issued by another node, so catch up and retry.
 	if err == errUnknown && a.cache.get(key) == nil {
 		if again, catchUpErr := a.config.CatchUp(ctx, credential); catchUpErr != nil {
 			err = catchUpErr
@@ -218,9 +224,10 @@ func (a *Access) verify(
 	switch {
 	case errors.Is(err, artifact.ErrUnavailable), errors.Is(err, artifact.ErrDamaged):
 		return nil, fmt.Errorf("the credential cannot be checked now: %w", err)
-	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // not a wrong guess
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		// The check was interrupted, so don't count it against the client's limit on guesses.
 		return nil, fmt.Errorf("the credential was not checked: %w: %w", err, artifact.ErrUnavailable)
-	case err != nil && fromCookie(header): // old cookies of browsers do not count as guesses
+	case err != nil && fromCookie(header): // a stale cookie does not count as a wrong guess
 		return nil, fmt.Errorf("%w: the session has ended; sign in again", artifact.ErrLogin)
 	case err != nil:
 		if wait, ok := a.guesses.Take(fairshare.Client(ctx), now); !ok {
@@ -243,7 +250,7 @@ func (a *Access) verify(
 	return k, nil
 }
 
-// maxReason bounds a Verifier's error text for the client, in bytes.
+// maxReason is the maximum length in bytes of a Verifier's error text when shown to a client.
 const maxReason = 200
 
 // ask returns the reader of a credential from the first verifier that knows it.
@@ -287,7 +294,7 @@ const (
 	guessEvery = time.Second // after the burst, one more guess is allowed per interval
 )
 
-// guessError refuses a client that tried too many wrong credentials.
+// guessError is returned to a client that has sent too many invalid credentials.
 type guessError struct{ wait time.Duration }
 
 func (e *guessError) Error() string {

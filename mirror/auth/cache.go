@@ -8,11 +8,11 @@ import (
 )
 
 const (
-	maxCached = 1 << 17         // cached credentials; about 30 MB at this limit
-	cacheTime = 5 * time.Minute // the lifetime of a cache entry, because issuers rotate their keys
+	maxCached = 1 << 17         // maximum number of cached credentials, about 30 MB in total
+	cacheTime = 5 * time.Minute // lifetime of a cache entry; limited because issuers rotate their keys
 
-	// sessionCacheTime is short, because a new session can displace an old one without a change of
-	// [Config.Changes].
+	// sessionCacheTime is the cache lifetime for browser sessions. It is short because a new
+	// session can evict an old one, and [Config.Changes] does not report that.
 	sessionCacheTime = 500 * time.Millisecond
 )
 
@@ -21,7 +21,7 @@ type cacheEntry struct {
 	reader  Reader
 	changes uint64       // the value of Config.Changes before the verifier was asked
 	until   time.Time    // when the entry expires
-	day     atomic.Int64 // the day of the last noted use; see dayOf
+	day     atomic.Int64 // the day on which the credential was last used; see dayOf
 }
 
 // readerCache caches readers by the SHA-256 of the Authorization header.

@@ -14,8 +14,8 @@ import (
 // because the HTTP server refuses a header with a NUL byte.
 const sessionScheme = "\x00session "
 
-// WithSession returns a copy of r whose credential is the secret of a session, from a cookie. Only
-// routes for browsers may call it. The secret is invalid in any other place.
+// WithSession returns a copy of r that is authenticated by the secret from a session cookie. Only
+// browser routes may call it. A session secret is rejected if it arrives in any other way.
 func WithSession(r *http.Request, secret string) *http.Request {
 	r = r.Clone(r.Context())
 	r.Header["Authorization"] = []string{sessionScheme + secret}
@@ -25,7 +25,8 @@ func WithSession(r *http.Request, secret string) *http.Request {
 // fromCookie reports whether [WithSession] made an Authorization header.
 func fromCookie(header string) bool { return strings.HasPrefix(header, sessionScheme) }
 
-// checkSession returns an error unless a session came in a cookie, or a token in a header.
+// checkSession rejects a session secret that was sent as a token, and a token that was sent as a
+// session cookie.
 func checkSession(reader Reader, header string) error {
 	switch {
 	case reader.Session && !fromCookie(header):

@@ -24,7 +24,7 @@ func (u *uses) note(k *cacheEntry, now time.Time) {
 		return
 	}
 
-	// The Load spares most requests a write to shared memory.
+	// Load before Swap, so that most requests avoid a write to shared memory.
 	today := dayOf(now)
 	noted := k.day.Load() == today || k.day.Swap(today) == today
 	if noted || dayOf(k.reader.Used) >= today {
@@ -39,8 +39,8 @@ func (u *uses) note(k *cacheEntry, now time.Time) {
 	u.ids[k.reader.Token] = true
 }
 
-// RecordUses calls record with the ids of up to limit tokens whose use today is not recorded yet. After
-// an error, the next call offers them again. It reports whether there are more.
+// RecordUses passes the IDs of tokens with an unrecorded use to the record function, at most limit
+// at a time. If that fails, the IDs stay pending for the next call. It reports whether more remain.
 func (a *Access) RecordUses(limit int, record func(ids []string) error) (more bool, err error) {
 	ids := a.uses.pending(limit)
 	if len(ids) == 0 {
@@ -66,7 +66,8 @@ func (u *uses) pending(limit int) []string {
 	return ids[:min(limit, len(ids))]
 }
 
-// HasUnrecordedUse reports whether the token with an id was used here since the last call of Uses.
+// HasUnrecordedUse reports whether the token with this ID has a use on this node that
+// [Access.RecordUses] has yet to record.
 func (a *Access) HasUnrecordedUse(id string) bool {
 	a.uses.mu.Lock()
 	defer a.uses.mu.Unlock()

@@ -15,9 +15,10 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// failure is the reason why a build would not get one version.
+// failure is an error that affects a single version. It appears in the report and does not abort
+// the run.
 type failure struct {
-	status int // HTTP status; 0: the request did not fail
+	status int // the HTTP status, or 0 if the failure is not an HTTP error
 	text   string
 }
 
@@ -25,16 +26,16 @@ func (f *failure) Error() string { return artifact.PlainText(f.text) }
 
 const (
 	requestTimeout = 10 * time.Minute
-	applyLag       = time.Second // time that other nodes get to apply a commit
+	applyLag       = time.Second // how long to wait for a node to apply another node's commit
 )
 
-// How many bytes of an answer are read.
+// Limits on how many bytes of a response are read.
 const (
-	firstByte   = 1        // makes the mirror store the file; the ledger counts no download
-	smallAnswer = 64 << 10 // enough for an info, a proof and nearly every go.mod
+	firstByte   = 1        // enough to make the mirror store the file; not counted as a download
+	smallAnswer = 64 << 10 // enough for an .info file, a proof or nearly any go.mod
 )
 
-// fetch makes the mirror store the files of a version, and compares their sums.
+// fetch makes the mirror store the files of a version, and checks them against the caller's go.sum.
 func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	if it.onlyInfo {
 		return r.fetchListed(ctx, mv)
@@ -66,8 +67,8 @@ func (r *run) fetch(ctx context.Context, mv module.Version, it *item) error {
 	return nil
 }
 
-// fetchListed makes the mirror store the info of a version that only "go list -m all" needs. Only
-// an outage is a failure, because such a version may be refused, or may never have existed.
+// fetchListed makes the mirror store an .info file that only "go list -m all" needs. It ignores 4xx
+// responses, because such a version may be refused, or may never have existed.
 func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
 	if modlist.Check(mv) != nil {
 		return nil
@@ -80,7 +81,8 @@ func (r *run) fetchListed(ctx context.Context, mv module.Version) error {
 	return err
 }
 
-// noteIfMissing sets it.fetched unless the mirror has the file.
+// noteIfMissing checks whether the mirror already stores a file. If not, it marks the item so that
+// the report counts it as fetched.
 func (r *run) noteIfMissing(ctx context.Context, mv module.Version, k artifact.Kind, it *item) error {
 	if err := modlist.Check(mv); err != nil {
 		return &failure{text: err.Error()}
@@ -96,7 +98,7 @@ func (r *run) noteIfMissing(ctx context.Context, mv module.Version, k artifact.K
 	return err
 }
 
-// compare compares the record of a stored version with its go.sum lines.
+// compare checks the mirror's sums for a stored version against the caller's go.sum lines.
 func (r *run) compare(ctx context.Context, mv module.Version, e *modlist.Entry) error {
 	var s sums
 	err := retry.Loop{Window: applyLag, Judge: notAppliedYet}.Do(ctx, func(ctx context.Context) (err error) {
@@ -125,8 +127,8 @@ func requestFor(mv module.Version, k artifact.Kind) artifact.Request {
 	return artifact.Request{Op: artifact.OpArtifact, Module: mv, Kind: k}
 }
 
-// Source is the mirror of a run. A [failure] concerns one version, and other errors end the run.
-// A Source retries after temporary faults by itself.
+// Source is the mirror that is being warmed. If a method returns a [failure], only that version
+// fails; any other error aborts the run. A Source retries temporary errors itself.
 type Source interface {
 	// get makes the mirror store the answer to req, and returns its first bytes.
 	get(ctx context.Context, req artifact.Request, limit int) ([]byte, error)
@@ -135,7 +137,7 @@ type Source interface {
 
 type sums struct{ ModSum, ZipSum string }
 
-// failureOf returns the failure that an answer of the mirror stands for, or nil.
+// failureOf converts a response from the mirror into a [failure]. It returns nil on success.
 func failureOf(status int, reason string, uncommitted, outage bool) error {
 	switch {
 	case status == http.StatusUnauthorized:

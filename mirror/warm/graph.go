@@ -17,7 +17,7 @@ import (
 // summary is the part of a go.mod that the module graph needs.
 type summary struct {
 	require []module.Version
-	pruned  bool // it lists all modules that its packages need (go.dev/ref/mod#graph-pruning)
+	pruned  bool // the go.mod lists all modules that its packages need (go.dev/ref/mod#graph-pruning)
 }
 
 // summarize returns the summary of the go.mod of a main module.
@@ -70,8 +70,8 @@ func (m mainModule) actual(mv module.Version) (_ module.Version, ok bool) {
 }
 
 // addBuild adds the files that "go mod download" fetches for m: the go.mod files of the module
-// graph, and the zips of the selected versions. If m is pruned, only the modules that it lists have
-// packages in the build. The other modules need their info instead.
+// graph, and the zips of the selected versions. With graph pruning, only the modules listed in m's
+// go.mod provide packages. For the others, the .info file is fetched instead of the zip.
 func (r *run) addBuild(ctx context.Context, m mainModule) error {
 	selected, err := r.selectVersions(ctx, m)
 	if err != nil {
@@ -98,8 +98,8 @@ func (r *run) addBuild(ctx context.Context, m mainModule) error {
 	return nil
 }
 
-// addSelected adds the infos of the versions that "go list -m all" prints. A go.sum does not say
-// which versions are selected, but they are the highest ones.
+// addSelected adds the .info files of the versions that "go list -m all" prints. A go.sum does not
+// mark the selected versions, so we take the highest version of each module.
 func (r *run) addSelected() {
 	highest := map[string]string{}
 	for mv := range r.List.Versions {
@@ -135,7 +135,9 @@ func (r *run) selectVersions(ctx context.Context, m mainModule) (map[string]stri
 		return next
 	}
 
-	// The graph ends at a pruned module only if the pruned main module requires it directly.
+	// Graph pruning applies only to the first level. If both the main module and a direct
+	// dependency support pruning, that dependency's requirements count, but their go.mod files are
+	// not read.
 	prune := m.pruned
 	level := require(m.summary)
 	for len(level) > 0 {
@@ -218,7 +220,9 @@ func (r *run) addRoots(ctx context.Context) error {
 		return err
 	}
 
-	for _, query := range r.List.Roots { // only a query that failed belongs in the report
+	// r.each has created an item for each query, such as m@latest. Drop those that were resolved,
+	// so that the report counts the resulting versions instead. Failed queries stay in the report.
+	for _, query := range r.List.Roots {
 		if isPackage[query] || modlist.Check(query) != nil && r.item(query).failure == nil {
 			delete(r.items, query)
 		}

@@ -20,20 +20,20 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// Path is where [Handler] answers on the client port.
+// Path is the URL path of [Handler] on the client port.
 const Path = "/warm"
 
 const (
 	maxBody     = 8 << 20
 	maxLines    = 200_000
-	maxCalls    = 16 // concurrent calls on one node
+	maxCalls    = 16 // maximum number of concurrent requests per node
 	bodyTimeout = time.Minute
 	callTimeout = 15 * time.Minute
 )
 
-// Handler answers "POST /warm?platform=linux/amd64", whose body is a file that package modlist
-// reads. It answers when the run has ended: with 200 if everything is stored, else with 422. The
-// body is the [Report], as JSON if the request accepts that.
+// Handler serves "POST /warm?platform=linux/amd64". The request body is any file that package
+// modlist can parse. The response is sent when the run has finished, with status 200 if everything
+// is stored and 422 otherwise. It contains the [Report], as JSON if the client accepts that.
 type Handler struct {
 	// Get is [mirror.Mirror.Get]. It is like Open, but also answers @latest, queries and
 	// cached-only requests.
@@ -43,15 +43,16 @@ type Handler struct {
 	SendError func(w http.ResponseWriter, r *http.Request, err error)
 
 	calls   atomic.Int32
-	memory  atomic.Int64 // see account
-	parsing sync.Mutex   // held while a body is parsed, which takes several times its size
+	memory  atomic.Int64 // estimated bytes in use by all requests; see the account type
+	parsing sync.Mutex   // serializes parsing, which needs several times the body's size in memory
 }
 
 // crossOrigin refuses cross-site requests, to which a browser would add its user's login.
 var crossOrigin = http.NewCrossOriginProtection()
 
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	rc := http.NewResponseController(w) // not every writer has deadlines
+	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
+	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(callTimeout + 2*bodyTimeout))
 
@@ -62,7 +63,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	memory := &account{node: &h.memory}
-	defer memory.release() // the report takes memory until it is sent
+	defer memory.release() // deferred, because the report stays in memory until it is sent
 	report, err := h.warm(rc, r, memory)
 	if err != nil {
 		h.SendError(w, r, err)
@@ -102,7 +103,8 @@ func (h *Handler) warm(rc *http.ResponseController, r *http.Request, memory *acc
 	c, err := h.parseRequest(r, memory)
 	if err != nil {
 		memory.release()
-		_, _ = io.CopyN(io.Discard, r.Body, maxBody) // a client that is still sending would miss the answer
+		// Drain the body. A client that is still sending would otherwise miss the error response.
+		_, _ = io.CopyN(io.Discard, r.Body, maxBody)
 		if !errors.Is(err, artifact.ErrBadRequest) && !errors.Is(err, errBusy) {
 			err = fmt.Errorf("%v: %w", err, artifact.ErrBadRequest)
 		}

@@ -9,10 +9,11 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Memory of the HTTP calls, in bytes, as estimated with the costs below.
+// Memory limits for POST /warm, per request and per node, and the estimated costs that count
+// against them. All values are in bytes.
 const (
 	callMemory = 64 << 20
-	nodeMemory = 80 << 20 // above callMemory, so a large call leaves room for normal calls
+	nodeMemory = 80 << 20 // larger than callMemory, so that one large request leaves room for others
 
 	lineCost        = 300 // per line, in addition to its text
 	versionCost     = 250
@@ -25,13 +26,14 @@ var (
 	errBusy = fmt.Errorf("other calls of %s use the memory for it; try again: %w", Path, artifact.ErrUnavailable)
 )
 
-// account counts the memory of one call. A nil account has no limit.
+// account tracks the estimated memory use of one request. A nil account has no limit.
 type account struct {
 	used atomic.Int64
-	node *atomic.Int64 // used by all calls
+	node *atomic.Int64 // the total for all requests on this node
 }
 
-// take counts n more bytes, and returns an error if they exceed a limit. The call must end then.
+// take charges n bytes to the account. If that exceeds a limit, it returns an error, and the caller
+// must abort the request.
 func (a *account) take(n int) error {
 	if a == nil {
 		return nil
@@ -50,7 +52,8 @@ func (a *account) take(n int) error {
 
 func (a *account) release() { a.node.Add(-a.used.Swap(0)) }
 
-// meteredBody counts the memory of a body as it arrives, so an announced length reserves nothing.
+// meteredBody charges a request body to an account as the bytes arrive. A client therefore cannot
+// reserve memory just by declaring a large Content-Length.
 type meteredBody struct {
 	body  io.Reader
 	to    *account

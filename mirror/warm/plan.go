@@ -11,10 +11,10 @@ import (
 // Need is a version that a build needs.
 type Need struct {
 	Module   module.Version
-	Zip      bool  // otherwise the go.mod is enough
-	Info     bool  // the go command asks for its info
-	Optional bool  // only "go list -m all" asks for it, and it may not exist
-	Err      error // why its requirements, or the version of a query, are unknown
+	Zip      bool  // the zip is needed, not just the go.mod
+	Info     bool  // the .info file is needed
+	Optional bool  // only "go list -m all" needs the version, which may not exist
+	Err      error // the error from reading its requirements or resolving its query
 }
 
 // Plan returns the versions that [Run] would fetch, in order. It fetches only the go.mod files that

@@ -18,11 +18,11 @@ import (
 	"modmirror/mirror/base/retry/outlast"
 )
 
-// Remote is the [Source] of a command.
+// Remote is a [Source] that reaches a mirror over HTTP. The CLI uses it.
 type Remote struct {
 	// Send sends a GET request to a mirror's client port. A temporary error is a [retry.Fault].
 	Send func(ctx context.Context, path string, h http.Header) (*http.Response, error)
-	Host *outlast.Host // nil: no request is repeated
+	Host *outlast.Host // retries failed requests; if nil, there are no retries
 }
 
 func (m Remote) get(ctx context.Context, req artifact.Request, limit int) ([]byte, error) {
@@ -42,7 +42,8 @@ func (m Remote) sums(ctx context.Context, mv module.Version) (s sums, err error)
 	return s, nil
 }
 
-// read asks for a range. It does not use HEAD, because the reason of an error is in the body.
+// read fetches the start of a file with a Range request. A HEAD request would not do, because the
+// mirror explains errors in the response body.
 func (m Remote) read(ctx context.Context, path string, limit int) (b []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -81,7 +82,7 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 	}
 	defer resp.Body.Close()
 
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is enough
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // if this fails, we still report the status
 	failed := failureOf(resp.StatusCode, string(text[:min(len(text), artifact.MaxPlainText)]), uncommitted, outage)
 	switch {
 	case resp.StatusCode < http.StatusMultipleChoices:
@@ -92,9 +93,10 @@ func (m Remote) open(ctx context.Context, path string, limit int) (io.ReadCloser
 	return nil, outlast.MarkStatus(failed, resp.StatusCode, resp.Header)
 }
 
-// isFinal reports whether a retry is useless: the error comes from a node and is not an outage.
-// From a node, 429 means a wrong token and 502 a failed check. From a load balancer, both are
-// temporary. Only a node adds a request id.
+// isFinal reports whether retrying is pointless, because a node itself sent the error and it is not
+// an outage. The status alone is ambiguous. From a node, 429 means a wrong token and 502 a failed
+// verification, but from a load balancer both are temporary. We recognize a node's response by the
+// request ID in its body.
 func isFinal(resp *http.Response, text []byte) bool {
 	return resp.StatusCode < http.StatusServiceUnavailable && resp.Header.Get(retry.AgeHeader) == "" &&
 		bytes.Contains(text, []byte("\nrequest id: "))

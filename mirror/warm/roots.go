@@ -18,14 +18,14 @@ import (
 	"modmirror/mirror/warm/modlist"
 )
 
-// How many bytes of a zip and of a list are searched.
+// Limits on how many bytes of a zip and of a version list are searched.
 const (
 	maxSearchedZip  = 32 << 20
 	maxSearchedList = 1 << 20
 )
 
-// resolveRoot returns the module version for a root, which may name a package. The module of a
-// package is the longest prefix of its path that has the version.
+// resolveRoot resolves a path@query argument to a module version. If the path is a package, its
+// module is the longest prefix of the path at which the version exists.
 func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Version, error) {
 	prefix, isPackage := strings.CutSuffix(query.Path, modlist.Package)
 	if !isPackage {
@@ -34,7 +34,7 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Ver
 
 	var absent error
 	for ; prefix != "."; prefix = path.Dir(prefix) {
-		if module.CheckPath(prefix) != nil { // such as gopkg.in/user
+		if module.CheckPath(prefix) != nil { // some prefixes, such as gopkg.in/user, cannot be modules
 			continue
 		}
 
@@ -56,7 +56,7 @@ func (r *run) resolveRoot(ctx context.Context, query module.Version) (module.Ver
 func (r *run) resolveArgument(ctx context.Context, query module.Version) (module.Version, error) {
 	mv, err := r.resolveQuery(ctx, query)
 	absent := err
-	if err == nil && mv == query { // the source has not been asked yet
+	if err == nil && mv == query { // an exact version resolves without a request, so check that it exists
 		_, absent = r.Source.get(ctx, requestFor(mv, artifact.Info), smallAnswer)
 	}
 	if !isNotFound(absent) {
@@ -73,9 +73,9 @@ func (r *run) resolveArgument(ctx context.Context, query module.Version) (module
 	return parent, r.checkPackage(ctx, parent, strings.TrimPrefix(query.Path, parent.Path+"/"))
 }
 
-// checkPackage returns an error if a version lacks a directory. Otherwise a mistyped module path
-// would count as a package of its parent module. It searches the raw bytes, because a zip stores the
-// names of its files as plain text.
+// checkPackage returns an error if the version's zip does not contain dir. Without this check, a
+// mistyped module path would pass as a package of its parent module. Searching the raw bytes works
+// because a zip stores file names uncompressed.
 func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) error {
 	r.largeMod.Lock()
 	defer r.largeMod.Unlock()
@@ -89,7 +89,8 @@ func (r *run) checkPackage(ctx context.Context, mv module.Version, dir string) e
 	return &failure{http.StatusNotFound, text}
 }
 
-// resolveQuery is resolve, but finds "v1" and "v1.2" in the list if the source does not know them.
+// resolveQuery is like resolve, but if the source cannot resolve a prefix such as "v1" or "v1.2",
+// it picks the newest match from the version list.
 func (r *run) resolveQuery(ctx context.Context, query module.Version) (module.Version, error) {
 	mv, err := r.resolve(ctx, query)
 	if !isNotFound(err) || !semver.IsValid(query.Version) || strings.Count(query.Version, ".") > 1 {

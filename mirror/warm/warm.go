@@ -1,14 +1,14 @@
 // Package warm makes a mirror fetch everything that a build needs, before the build asks for it.
 //
-// The command is a client of the GOPROXY protocol that reads only the first byte of a zip. POST
-// /warm calls the mirror of its own process. Both have the rights, limits and share of their
-// caller, and the mirror verifies and replicates as for any request. There is no state: after a
-// crash, run it again.
+// "modmirror warm" is a GOPROXY client that reads only the first byte of each zip. POST /warm calls
+// the mirror in the same process. Both are subject to the caller's rights, limits and fair share,
+// and the mirror verifies and replicates as for any request. A run keeps no state: after a crash,
+// run it again.
 //
 // A version counts as stored only if the mirror has committed it, and its sums are those of the
 // caller's go.sum files.
 //
-// Below it, package modlist reads lists of versions, such as go.sum files. Package webhook fetches a
+// Subpackage modlist reads lists of versions, such as go.sum files. Subpackage webhook fetches a
 // private version when its git host reports a push.
 package warm
 
@@ -35,7 +35,7 @@ import (
 // DefaultJobs is how many versions are fetched at a time, unless the caller says otherwise.
 const DefaultJobs = 16
 
-// maxVersions bounds the versions of one run.
+// maxVersions is the maximum number of versions in one run.
 const maxVersions = 100_000
 
 var errTooMany = fmt.Errorf("the input needs more than %d versions; split it", maxVersions)
@@ -45,10 +45,10 @@ type Config struct {
 	Source    Source
 	List      *modlist.List
 	Platforms []string              // platforms for which toolchains are fetched; see ParsePlatforms
-	Jobs      int                   // at least 1
-	Progress  func(done, total int) // called one at a time; nil: none
+	Jobs      int                   // number of concurrent fetches; must be at least 1
+	Progress  func(done, total int) // optional; never called concurrently
 
-	memory *account // nil: no limit
+	memory *account // limits the run's memory use; nil means no limit
 }
 
 // Report is the result of a run.
@@ -61,14 +61,14 @@ type Report struct {
 	Seconds    float64   `json:"seconds"`
 }
 
-// Problem is a version that a build would not get.
+// Problem describes a version that a build would fail to download.
 type Problem struct {
 	Module  string `json:"module"`
 	Version string `json:"version"`
 	Reason  string `json:"reason"`
 }
 
-// Print prints the report for people.
+// Print writes the report in human-readable form.
 func (r Report) Print(w io.Writer) error {
 	b := bufio.NewWriter(w)
 	for _, p := range r.Problems {
@@ -100,17 +100,17 @@ func ParsePlatforms(values []string) (platforms []string, err error) {
 	return platforms, nil
 }
 
-// A toolchain is this module, in a version such as v0.0.1-go1.26.1.linux-amd64.
+// Go toolchains are distributed as versions of this module, such as v0.0.1-go1.26.1.linux-amd64.
 const toolchainModule, toolchainVersion = "golang.org/toolchain", "v0.0.1-"
 
 // item is the state of one version. Only one goroutine at a time works on it.
 type item struct {
 	zip      bool // the build needs the zip
-	selected bool // "go list -m all" needs its info
-	onlyInfo bool // no build reads it, so the report counts it only if it fails
-	fetched  bool // a file was not stored before
+	selected bool // "go list -m all" needs the .info file
+	onlyInfo bool // only the .info file is needed; the report omits the version unless it fails
+	fetched  bool // the mirror lacked one of the files before this run
 	failure  error
-	summary  *summary // its parsed go.mod; nil: not read
+	summary  *summary // the parsed go.mod, or nil if it has not been read
 }
 
 type run struct {
@@ -119,7 +119,7 @@ type run struct {
 
 	selected map[module.Version]bool // the build lists of all main modules
 
-	counted  int        // items whose memory is counted
+	counted  int        // number of items already charged to the memory account
 	largeMod sync.Mutex // held while a large go.mod is in memory
 }
 

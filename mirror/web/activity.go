@@ -12,9 +12,9 @@ import (
 
 // These limits keep an Activity at about 100 kB.
 const (
-	maxActivity = 100 // events
-	maxName     = 500 // bytes of a module path or a version
-	maxText     = 420 // bytes of a reason or a sender
+	maxActivity = 100 // number of events kept
+	maxName     = 500 // maximum length of Event.Module and Event.Version, in bytes
+	maxText     = 420 // maximum length of Event.Reason and Event.From, in bytes
 )
 
 // Activity keeps the newest events of this node. [Activity.Add] never waits for readers. The zero
@@ -23,7 +23,7 @@ type Activity struct {
 	mu   sync.Mutex // guards the fields below
 	ring [maxActivity]Event
 	seq  uint64        // ID of the newest event; IDs start at 1 and have no gaps
-	more chan struct{} // closed by the next event; nil: no reader waits
+	more chan struct{} // closed when the next event is added; nil if no reader is waiting
 }
 
 // Add records e, and sets its ID and At. If the Activity is full, it drops the oldest event.

@@ -15,30 +15,30 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-const maxPublic = 250 // public modules that arrivals remembers
+const maxPublic = 250 // number of recently stored public modules to remember
 
 // arrival is the highest stored version of a module.
 type arrival struct {
 	module.Version
-	position int64 // the seq of the change that stored it
+	position int64 // sequence number of the catalog change that stored the version
 }
 
 func newestFirst(a, b arrival) int { return cmp.Compare(b.position, a.position) }
 
-// arrivals follows the changes of the catalog for the front page. It reads them only when the page
-// is requested, so an idle node does no work. It does not check access rights.
+// arrivals tracks recently stored modules for the front page. It reads the catalog's changes only
+// when the page is requested, so an idle node does no work. It does not check access rights.
 type arrivals struct {
 	mu          sync.Mutex // guards the fields below
 	next        int64      // position of the first unread change
 	own, public map[string]arrival
 }
 
-// cheapChanges is the number of changes that a request may apply without waiting for a slot for
-// costly pages.
+// cheapChanges is how many catalog changes a request may process right away. With a larger backlog,
+// it must first acquire one of the slots that limit concurrent expensive pages.
 const cheapChanges = 500
 
-// current returns the arrivals of all private modules and of the last public ones, newest first.
-// After an error, the next call continues where this one stopped.
+// current returns all private modules and the most recently stored public ones, newest first. After
+// an error, the next call resumes where this one stopped.
 func (a *arrivals) current(r *http.Request, c Config) (own, public []arrival, err error) {
 	ctx, position := r.Context(), c.Source.Position()
 	if a.behind(position) > cheapChanges {
@@ -67,13 +67,13 @@ func sorted(m map[string]arrival) []arrival { return slices.SortedFunc(maps.Valu
 
 func (a *arrivals) catchUp(ctx context.Context, c Config) error {
 	position := c.Source.Position()
-	if a.own == nil || position < a.next { // the catalog was replaced
+	if a.own == nil || position < a.next { // first call, or the catalog was replaced
 		a.next, a.own, a.public = 0, map[string]arrival{}, map[string]arrival{}
 	}
 
 	for change, err := range c.Source.Changes(ctx, a.next) {
 		if errors.Is(err, artifact.ErrDamaged) {
-			continue // the health page reports it
+			continue // skip the damaged entry; the health page reports the damage
 		}
 		if err != nil {
 			return err

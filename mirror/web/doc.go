@@ -32,7 +32,7 @@
 //   - Untrusted text, such as module paths and reasons, is always escaped. The Content Security
 //     Policy allows only styles, scripts, images and events from this server.
 //
-// # The packages below it
+// # Subpackages
 //
 //	pages     the pages about stored modules: overview, documentation, source, changes and search
 //	manual    the built-in manual

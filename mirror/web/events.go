@@ -11,34 +11,39 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
+// The health page updates itself through server-sent events. While any browser is connected, one
+// goroutine (hub.feed) polls the cluster's state and renders the parts of the page that have
+// changed. It queues the resulting bytes, called a frame, on every browser's stream. The request
+// handler of each stream (serveEvents) writes them out.
+
 const (
-	eventsEvery    = 2 * time.Second        // time between two polls of the cluster's state
+	eventsEvery    = 2 * time.Second        // how often the cluster's state is polled
 	eventsGap      = 250 * time.Millisecond // minimum time between two updates
 	heartbeatEvery = 15 * time.Second       // heartbeat, so that proxies keep an idle stream open
-	streamQueue    = 8                      // frames that may wait for a slow reader
+	streamQueue    = 8                      // maximum number of frames queued for a slow client
 	writeTimeout   = 10 * time.Second       // timeout for writing one frame
-	maxStreamAge   = time.Hour              // then the browser reconnects, possibly to another node
+	maxStreamAge   = time.Hour              // older streams are closed; the browser reconnects, maybe to another node
 )
 
-// hub feeds all event streams.
+// hub broadcasts updates of the health page to all open event streams.
 type hub struct {
 	page  *Page
 	slots *layout.Slots // limits the open streams
 
 	mu      sync.Mutex // guards the next three fields
 	streams map[*stream]bool
-	running bool   // feed is running
-	latest  []byte // first frame for a new stream; nil: not rendered yet
+	running bool   // whether the feed goroutine is running
+	latest  []byte // the full current state, sent first on a new stream; nil until rendered
 
 	stop    context.Context // canceled by Page.Close, which holds mu
 	end     context.CancelFunc
 	feeding sync.WaitGroup
 }
 
-// stream is the queue of one reader. The hub closes frames when it drops the stream.
+// stream queues the frames for one client. The hub closes the channel when it drops the stream.
 type stream struct {
 	frames chan []byte
-	free   func() // frees its slot
+	free   func() // releases the stream's slot in hub.slots
 }
 
 func newHub(p *Page, s *layout.Slots) *hub {
@@ -110,7 +115,7 @@ func (h *hub) publish(frame, latest []byte) bool {
 	}
 
 	if len(h.streams) == 0 {
-		h.running, h.latest = false, nil // latest would be stale for the next reader
+		h.running, h.latest = false, nil // without the feed goroutine, h.latest would go stale
 	}
 	return h.running
 }
@@ -174,8 +179,8 @@ func (h *hub) feed() {
 	}
 }
 
-// render returns a frame with the parts that changed since last, or nil, and a frame with all
-// parts for new streams.
+// render returns two frames. The first contains the parts of the page that changed since the
+// previous call, and is nil if none did. The second contains all parts, for new streams.
 func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
 	c, err := h.page.clusterCache.cluster(h.stop, h.page)
 	if err != nil {
@@ -208,11 +213,11 @@ func (h *hub) render(last *sentState, events []Event) (frame, latest []byte) {
 func (p *Page) event(name string, data any) []byte {
 	var html, out bytes.Buffer
 	if err := templates.Execute(&html, name, data); err != nil {
-		return nil // a request for the page reports the error
+		return nil // skip the update; loading the full page reports the same error
 	}
 
 	out.WriteString("event: " + name + "\n")
-	text := bytes.ReplaceAll(html.Bytes(), []byte{'\r'}, []byte{' '}) // CR would also end a line
+	text := bytes.ReplaceAll(html.Bytes(), []byte{'\r'}, []byte{' '}) // in an event stream, CR is a line terminator
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSpace(line)
 		if len(line) > 0 {
@@ -223,7 +228,7 @@ func (p *Page) event(name string, data any) []byte {
 	return out.Bytes()
 }
 
-// serveEvents sends events until the reader leaves.
+// serveEvents streams events until the client disconnects, or the stream expires or is dropped.
 func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 	s, err := p.hub.join(r)
 	if err != nil {
@@ -263,7 +268,7 @@ func (p *Page) serveEvents(w http.ResponseWriter, r *http.Request) error {
 // sendFrame writes and flushes a frame, and reports whether that succeeded in time.
 func sendFrame(w http.ResponseWriter, frame []byte) bool {
 	rc := http.NewResponseController(w)
-	_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every writer has deadlines
+	_ = rc.SetWriteDeadline(time.Now().Add(writeTimeout)) // not every ResponseWriter supports deadlines
 	if _, err := w.Write(frame); err != nil {
 		return false
 	}

@@ -11,15 +11,15 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// Rows of the lists on the front page.
+// Maximum number of rows in each list on the front page.
 const (
 	ownRows     = 20
 	releaseRows = 12
 )
 
-const recentFor = 30 * 24 * time.Hour // how long a release is recent
+const recentFor = 30 * 24 * time.Hour // how long a release counts as recent
 
-// home is the data of the template "home".
+// home is the data for the "home" template.
 type home struct {
 	layout.Frame
 	Setup   setup
@@ -29,7 +29,7 @@ type home struct {
 	ServesPrivate bool        // the mirror serves private modules
 	OwnTotal      int         // number of private modules that the reader may read
 	Own           []ownModule // latest versions of the most recently changed private modules
-	OwnPaths      []string    // paths of all these modules, shown in place of Own
+	OwnPaths      []string    // with ?all, the paths of all readable private modules; replaces Own
 	Releases      []*stored.Version
 	Problem       string // why the lists are incomplete
 }
@@ -48,7 +48,7 @@ func (p *Page) serveHome(w http.ResponseWriter, r *http.Request) (err error) {
 		return err
 	}
 
-	if err := p.addModules(r, &h); err != nil { // the setup and the health are still worth showing
+	if err := p.addModules(r, &h); err != nil { // on error, still show the setup instructions and health
 		h.Problem = layout.ErrorOf(err).Text
 	}
 	return templates.Render(w, r, http.StatusOK, "home", h)
@@ -90,8 +90,8 @@ func (p *Page) addModules(r *http.Request, h *home) error {
 	return err
 }
 
-// recentReleases returns the arrivals with the newest release dates. It leaves out an old version,
-// even if a build fetched it today.
+// recentReleases returns the most recently released of the given versions. It goes by release date,
+// so an old version is omitted even if it was first fetched today.
 func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Version, error) {
 	var list []*stored.Version
 	for _, a := range arrived {
@@ -109,7 +109,7 @@ func (p *Page) recentReleases(r *http.Request, arrived []arrival) ([]*stored.Ver
 			p.old.Put(v.Module, true, 256, 0)
 		}
 
-		isInFuture := age < -time.Hour // an author can give a version any time
+		isInFuture := age < -time.Hour // authors control the timestamp, and can post-date a release
 		return v.State() != stored.Verified || age > recentFor || isInFuture
 	})
 	slices.SortStableFunc(list, func(a, b *stored.Version) int { return b.Released.Compare(a.Released) })

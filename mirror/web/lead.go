@@ -8,9 +8,9 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// LeadToDocs redirects a browser from a URL of pkg.go.dev, such as /IMPORT/PATH, to its page here.
-// All other requests go to next, so the answers of the GOPROXY protocol are unchanged. It does not
-// read the catalog, so it reveals nothing about the path.
+// LeadToDocs redirects browsers from pkg.go.dev-style URLs, such as /IMPORT/PATH, to the equivalent
+// page on this site. All other requests go to next, so the GOPROXY protocol is unaffected. It does
+// not consult the catalog, so a redirect does not reveal whether a module exists.
 func LeadToDocs(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
@@ -25,7 +25,7 @@ func LeadToDocs(next http.Handler) http.Handler {
 	})
 }
 
-// pageFor returns the path of the page for a path of pkg.go.dev, or "".
+// pageFor maps a pkg.go.dev-style path to the equivalent path on this site, or "" if there is none.
 func pageFor(path string) string {
 	path = strings.Trim(path, "/")
 	for _, prefix := range []string{"https:/", "http:/", "pkg.go.dev/", "godoc.org/", "mod/"} {

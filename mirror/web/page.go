@@ -23,16 +23,17 @@ type Config struct {
 	Site         *layout.Site
 	Source       Source
 	Modules      *stored.Modules
-	Private      func(path string) bool // reports whether a module is private; nil: none is
-	Entries      *private.List          // the private entries; nil: there are none
+	Private      func(path string) bool // reports whether a module is private; if nil, all are public
+	Entries      *private.List          // the configured private module patterns; may be nil
 	RequireLogin bool                   // clients need a login for all modules
-	Streams      int                    // maximum number of open event streams; 0: 64
+	Streams      int                    // maximum number of open event streams; defaults to 64
 
-	// GOSUMDB returns the key of the own checksum database. nil or "": clients keep their default.
+	// GOSUMDB returns the key of the mirror's own checksum database. If it is nil or returns "",
+	// the setup instructions leave GOSUMDB unchanged.
 	GOSUMDB func(context.Context) string
 
-	// Who checks the login of a request, and answers its ledger query within the client's rights.
-	// If it is nil, there is no /who.
+	// Who authenticates a request and runs its ledger query, limited to what the client may see. If
+	// it is nil, /who is disabled.
 	Who func(*http.Request) (ledger.Answer, error)
 }
 
@@ -47,11 +48,11 @@ type Page struct {
 
 	clusterCache
 	arrivals arrivals
-	synopses *lru.Cache[artifact.Digest, string] // by zip
-	old      *lru.Cache[module.Version, bool]    // arrivals that are known not to be recent
+	synopses *lru.Cache[artifact.Digest, string] // module synopses, keyed by zip digest
+	old      *lru.Cache[module.Version, bool]    // versions known to be too old to list as recent releases
 }
 
-// New returns a Page. The caller must call Close, which stops the goroutine that streams start.
+// New returns a Page. The caller must call Close to stop the goroutine that feeds event streams.
 func New(c Config) (*Page, error) {
 	if c.Site == nil || c.Source == nil || c.Modules == nil {
 		return nil, errors.New("web: Site, Source and Modules are needed")
@@ -107,18 +108,18 @@ func (p *Page) frame(r *http.Request, title string) layout.Frame {
 // robots keeps crawlers away from all pages but the front page and the manual.
 const robots = "User-agent: *\nAllow: /$\nAllow: /manual/\nAllow: /assets/\nDisallow: /\n"
 
-// healthPage is the data of the template "health".
+// healthPage is the data for the "health" template.
 type healthPage struct {
 	layout.Frame
 	Live   live
 	Recent recent
 }
 
-// live is the data of the template "live": the state of the cluster.
+// live is the data for the "live" template: the state of the cluster.
 type live struct {
 	Now time.Time
 	Cluster
-	Counts bool // show the numbers that count all versions
+	Counts bool // whether to show the version counts
 }
 
 // live returns the part of the health page that all readers share. If the mirror serves private
@@ -127,9 +128,9 @@ func (p *Page) live(now time.Time, c Cluster) live {
 	return live{now, c, len(p.config.Entries.Served()) == 0}
 }
 
-// recent is the data of the template "recent": the newest events.
+// recent is the data for the "recent" template: the newest events.
 type recent struct {
-	Root   string // "" in streams, because all readers share them; page.js adds it
+	Root   string // URL prefix; empty in event streams, which all clients share, so page.js adds it
 	Now    time.Time
 	Events []Event
 }
@@ -145,15 +146,16 @@ func (p *Page) serveHealth(w http.ResponseWriter, r *http.Request) error {
 	return templates.Render(w, r, http.StatusOK, "health", data)
 }
 
-const maxEvents = 30 // events that the health page shows
+const maxEvents = 30 // maximum number of events on the health page
 
 func (p *Page) events() []Event {
 	all, _ := p.config.Source.Events()
 	return p.publicEvents(all)
 }
 
-// publicEvents returns the first maxEvents events that neither name nor count private versions. An
-// event about a private module usually has no name. It is kept, without its size, if it is a fault.
+// publicEvents returns up to maxEvents events that reveal neither the names nor the number of
+// private versions. Events about private modules usually arrive with Module already blank. Such
+// events are shown only if they report a problem, and without their size.
 func (p *Page) publicEvents(all []Event) []Event {
 	out := make([]Event, 0, maxEvents)
 	for _, e := range all {
@@ -190,7 +192,7 @@ func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
 	}
 	defer g.lock.Release()
 
-	closed := p.hub.stop.Err() != nil // the node is stopping, so the cached state is wrong
+	closed := p.hub.stop.Err() != nil // during shutdown, bypass the cache, which would be out of date
 	now := p.now()
 	isStale := g.at.IsZero() || now.Sub(g.at) >= cacheAge || now.Before(g.at)
 	if closed || isStale {
@@ -203,4 +205,4 @@ func (g *clusterCache) cluster(ctx context.Context, p *Page) (Cluster, error) {
 	return g.last, nil
 }
 
-const maxReason = 420 // bytes of an error text on a page
+const maxReason = 420 // maximum length in bytes of an error message on a page

@@ -9,15 +9,15 @@ import (
 
 // setup holds the commands that make the go command use the mirror.
 type setup struct {
-	Login string // the command that signs a person in; "": no module needs a login
+	Login string // the login command; empty if no module requires a login
 	Lines []string
 	Undo  string
-	Note  string // about the own checksum database; "": there is none
+	Note  string // extra advice, set if the mirror has its own checksum database
 }
 
-// setup returns the commands for the address at which r arrived. GOPROXY does not end in "direct",
-// so that refused modules are not fetched elsewhere. A remaining GOPRIVATE would bypass the
-// mirror, so the commands remove or override it.
+// setup returns the setup commands, using the address at which the client reached the mirror.
+// GOPROXY deliberately omits "direct", so that refused modules are not fetched from elsewhere. A
+// leftover GOPRIVATE setting would bypass the mirror, so the commands remove or override it.
 func (p *Page) setup(r *http.Request) setup {
 	a := layout.AddressOf(r)
 	s := setup{Lines: []string{"go env -w GOPROXY=" + a.String()}, Undo: "go env -u GOPROXY"}
@@ -29,7 +29,7 @@ func (p *Page) setup(r *http.Request) setup {
 			"there they override go env, and can silently bypass the mirror and its verification. " +
 			"Keep the patterns of private modules that this mirror does not serve, or their names leak."
 	} else if served := p.config.Entries.Served(); len(served) > 0 {
-		// No public checksum database knows private modules.
+		// Private modules are not in the public checksum database, so exempt them from that check.
 		s.Lines[0] += " GONOSUMDB=" + quote(strings.Join(served, ",")) + " GONOPROXY=none"
 		s.Undo += " GONOSUMDB GONOPROXY"
 	}
@@ -50,7 +50,7 @@ func quote(s string) string {
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
-// setupText is the front page for a terminal.
+// setupText returns the plain-text front page for clients such as curl.
 func (p *Page) setupText(r *http.Request) string {
 	var b strings.Builder
 	b.WriteString("modmirror: a Go module mirror that verifies. To use it:\n\n")

@@ -8,8 +8,8 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// synopsisWait limits the time for which the front page reads zips. The next request reads the
-// remaining ones.
+// synopsisWait limits how long the front page spends reading synopses from zips. They are cached,
+// so later requests fill in the rest.
 const synopsisWait = 2 * time.Second
 
 // ownModule is the latest version of a private module.
@@ -35,7 +35,8 @@ func (p *Page) addSynopses(r *http.Request, own []ownModule) {
 	}
 }
 
-// readSynopsis returns "" after an error, because the list is useful without a synopsis.
+// readSynopsis reads and caches a module's synopsis. It returns "" on error, because the list of
+// modules is still useful without it.
 func (p *Page) readSynopsis(r *http.Request, v *stored.Version) string {
 	zip, err := p.config.Modules.Zip(r, v.Module, p.config.Site.Turns(r))
 	if err != nil {

@@ -25,7 +25,7 @@ var templates = layout.NewTemplates(files, template.FuncMap{
 
 func badge(s layout.State, text string) layout.Badge { return layout.Badge{State: s, Text: text} }
 
-// nodeCard is the data of the template "node".
+// nodeCard is the data for the "node" template.
 type nodeCard struct {
 	Now    time.Time
 	Counts bool // a copy of live.Counts

@@ -14,26 +14,27 @@ import (
 type Source interface {
 	// Cluster returns the cluster as this node sees it now.
 	Cluster(ctx context.Context) Cluster
-	// Events returns the newest events, newest first, and a channel that the next event closes.
+	// Events returns recent events, newest first, and a channel that is closed when another is
+	// added.
 	Events() ([]Event, <-chan struct{})
 
-	// Position returns the number of changes of the catalog.
+	// Position returns the number of changes made to the catalog so far.
 	Position() int64
-	// Changes yields the changes of the catalog in their order, starting at a position.
+	// Changes yields the catalog's changes in order, starting at the given position.
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 }
 
-// Cluster is a mirror of one or more nodes.
+// Cluster is the state of the mirror's nodes, as shown on the health page.
 type Cluster struct {
-	ID         string // "": not known yet
+	ID         string // empty if not known yet
 	Self       string // name of this node
-	Leader     string // name of the leader; "": there is none
+	Leader     string // name of the leader; empty if there is none
 	Voters     int
 	Alive      int // number of reachable voters
 	Versions   int64
 	Offline    bool   // the operator has turned fetching off
-	NotReady   string // why this node is not ready; "": it is ready
-	WriteError string // why this node cannot store new artifacts; "": it can
+	NotReady   string // why this node is not ready; empty if it is
+	WriteError string // the error that keeps this node from storing new artifacts, if any
 	Problems   []string
 	Zones      []Zone
 	OwnNames   []OwnName
@@ -44,26 +45,26 @@ type Cluster struct {
 type Edge struct {
 	Name     string
 	State    layout.State
-	Label    string // the state in a word
+	Label    string // a one-word description of State
 	Running  int
 	Lag      string
 	HitRate  string
 	Versions string // the versions of modmirror that they run
 }
 
-// OwnName is a name of the own checksum database.
+// OwnName is the status of one of the names under which the mirror signs its own checksum database.
 type OwnName struct {
 	Name      string
 	State     layout.State
-	Label     string   // the state in a word
+	Label     string   // a one-word description of State
 	Signed    int64    // number of signed records
-	Witnesses []string // their names
+	Witnesses []string // names of the witnesses
 }
 
 // Zone groups the nodes of one datacenter or rack.
 type Zone struct {
-	Name     string    // "": the nodes have no zone
-	Complete time.Time // the zone has all artifacts committed before then; zero: unknown
+	Name     string    // empty for nodes without a zone
+	Complete time.Time // the zone has all artifacts committed before this time; zero if unknown
 	Current  bool      // the zone has all committed artifacts
 	Nodes    []Node
 }
@@ -76,20 +77,20 @@ type Node struct {
 	Self        bool
 	Unreachable bool
 	State       layout.State
-	Label       string // the state in a word or two
+	Label       string // a short description of State
 	Detail      string // details of the state, if any
 
 	Seen         time.Time     // last contact
-	RTT          time.Duration // 0: unknown
-	Lag          int64         // committed changes that its catalog lacks; -1: unknown
-	Missing      int64         // blobs that it knows are missing; -1: unknown
-	MissingBytes int64         // total size of the missing blobs; 0: unknown
-	Complete     time.Time     // it has all artifacts committed before then; zero: unknown
-	Current      bool          // it has all committed artifacts
+	RTT          time.Duration // round-trip time; 0 if unknown
+	Lag          int64         // number of committed changes not yet applied; -1 if unknown
+	Missing      int64         // number of blobs known to be missing; -1 if unknown
+	MissingBytes int64         // total size of the missing blobs; 0 if unknown
+	Complete     time.Time     // the node has all artifacts committed before this time; zero if unknown
+	Current      bool          // the node has all committed artifacts
 	Free         uint64        // free bytes on its disk
-	Total        uint64        // size of its disk; 0: unknown
+	Total        uint64        // disk size in bytes; 0 if unknown
 	Low          bool          // its disk is nearly full
-	Scrubbed     time.Time     // it has verified every blob since then; zero: unknown or never
+	Scrubbed     time.Time     // every blob has been verified since this time; zero if unknown or never
 	Heads        []Head
 }
 
@@ -97,7 +98,7 @@ type Node struct {
 type Head struct {
 	Database string
 	Size     int64
-	Checked  time.Time // when a source last confirmed that it is the newest; zero: unknown
+	Checked  time.Time // when this was last confirmed to be the newest head; zero if unknown
 }
 
 // Event is one line of the activity list. Fields that do not apply are empty.
@@ -106,7 +107,7 @@ type Event struct {
 	At      time.Time
 	State   layout.State
 	Label   string // stored, refused, leader, …
-	Module  string // "": no module, or one whose name is hidden
+	Module  string // empty if the event is not about a module, or the name is hidden
 	Version string
 	Kind    string // info, mod or zip
 	Bytes   int64

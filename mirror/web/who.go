@@ -11,7 +11,7 @@ import (
 
 const whoRows = 500 // ledger rows per page
 
-// who is the data of the template "who".
+// who is the data for the "who" template.
 type who struct {
 	layout.Frame
 	ledger.Answer

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Delegation lets another site verify the JWTs of an issuer. It has no secret.
+// Delegation is the configuration that another site needs to verify an issuer's JWTs. It contains
+// no secrets.
 type Delegation struct {
 	URL      string          `json:"url"`
 	Audience string          `json:"audience"`
@@ -40,9 +41,9 @@ func (s *keySet) share(now time.Time) json.RawMessage {
 	return s.saved.Keys
 }
 
-// Delegated returns a Verifier for delegations whose keys were current at the given time. It ignores
-// c.Issuers. Like any Verifier, it asks an issuer if the keys are old or the key of a token is
-// missing.
+// Delegated returns a Verifier for the issuers in the given delegations, and ignores c.Issuers. The
+// last argument is the time at which their keys were current. Like any Verifier, it contacts an
+// issuer if the keys are stale or a token is signed with an unknown key.
 func Delegated(c Config, all []Delegation, at time.Time) *Verifier {
 	v := &Verifier{issuers: map[string]*issuer{}, keys: map[string]*keySet{}}
 	for _, d := range all {

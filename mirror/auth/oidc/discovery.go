@@ -38,7 +38,7 @@ func (s *keySet) discover(ctx context.Context) (doc discovery, err error) {
 	return doc, nil
 }
 
-// WrongIssuerError means that the discovery document names another issuer than the configuration.
+// WrongIssuerError means that the issuer in the discovery document differs from the configured one.
 type WrongIssuerError struct{ Named string }
 
 func (e *WrongIssuerError) Error() string {
@@ -65,7 +65,7 @@ func Probe(ctx context.Context, i Issuer, transport http.RoundTripper) error {
 	return err
 }
 
-// discoverSignIn is discover for an issuer that must be able to sign people in.
+// discoverSignIn is like discover, but also checks the endpoints that a browser sign-in needs.
 func (s *keySet) discoverSignIn(ctx context.Context) (discovery, error) {
 	doc, err := s.discover(ctx)
 	return doc, cmp.Or(err, s.checkEndpoint("sign-in", doc.Authorization), s.checkEndpoint("tokens", doc.Token))
@@ -78,8 +78,9 @@ func (s *keySet) checkEndpoint(purpose, endpoint string) error {
 	return nil
 }
 
-// isSecure reports whether a URL of an issuer uses https. An issuer that uses http on this machine,
-// such as a trial of Keycloak, may also name local http URLs.
+// isSecure reports whether it is safe to contact an issuer at u. That normally requires https. If
+// the issuer itself uses http, as a local trial of Keycloak does, loopback http URLs are allowed
+// too.
 func isSecure(u *url.URL, issuer string) bool {
 	if u.Scheme != "http" || !strings.HasPrefix(issuer, "http://") {
 		return u.Scheme == "https"

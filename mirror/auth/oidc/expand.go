@@ -12,11 +12,11 @@ var ClaimInPattern = regexp.MustCompile(`\{[^{}\s,]+\}`)
 // maxExpanded bounds the number of patterns that expand returns.
 const maxExpanded = 4096
 
-// expand returns a pattern for each value of the claims in pattern:
+// expand replaces the {claim} placeholders in pattern, and returns one pattern per claim value:
 //
 //	gitlab.example.com/{groups}   "groups":["shop","lib/go"]   gitlab.example.com/shop, gitlab.example.com/lib/go
 //
-// It skips a value that is not a plain path, so that no value widens the right.
+// Values that are not plain paths are skipped, so that a value such as "*" cannot widen access.
 func expand(pattern string, claims map[string]any) (patterns []string) {
 	at := ClaimInPattern.FindStringIndex(pattern)
 	if at == nil {
@@ -40,8 +40,9 @@ func expand(pattern string, claims map[string]any) (patterns []string) {
 // plainElement matches an element of a module path that has no leading, trailing or repeated dots.
 var plainElement = regexp.MustCompile(`^[\w~-]+(\.[\w~-]+)*$`)
 
-// isPlainPath reports whether a value, as part of a pattern, matches only itself. Patterns ignore
-// the suffix .git, so a group "hr.git" would read the modules of "hr".
+// isPlainPath reports whether text matches only itself when inserted into a pattern. It rejects the
+// suffix ".git" because patterns ignore it: a group named "hr.git" would gain access to the modules
+// of the group "hr".
 func isPlainPath(text string) bool {
 	for element := range strings.SplitSeq(text, "/") {
 		if !plainElement.MatchString(element) || strings.HasSuffix(strings.ToLower(element), ".git") {
@@ -51,8 +52,8 @@ func isPlainPath(text string) bool {
 	return len(text) <= 255
 }
 
-// withoutCovered removes repeated patterns, and those below another one. GitLab lists every
-// subgroup of a person's groups, and a token has limited room.
+// withoutCovered removes duplicate patterns, and patterns such as a/b whose parent is also listed.
+// GitLab lists every subgroup of a person's groups, and the size of a token is limited.
 func withoutCovered(patterns []string) []string {
 	all, seen := map[string]bool{}, map[string]bool{}
 	for _, p := range patterns {

@@ -27,7 +27,7 @@ import (
 const (
 	refreshAge = time.Hour          // the age at which keys are fetched again
 	maxKeyAge  = 7 * 24 * time.Hour // the age at which keys expire, if the issuer stays down
-	fetchPause = 30 * time.Second   // the least time between two fetches; see startFetch
+	fetchPause = 30 * time.Second   // the minimum interval between fetches; see startFetch
 	fetchTime  = 10 * time.Second   // the timeout of one request
 	maxAnswer  = 1 << 20            // the size limit of an issuer's answer, in bytes
 )
@@ -45,11 +45,11 @@ type keySet struct {
 	keys     []jose.JSONWebKey // parsed from saved
 	tried    time.Time         // the time of the last fetch
 	problem  error             // the error of the last fetch
-	fetching chan struct{}     // closed when the running fetch ends; nil if none runs
+	fetching chan struct{}     // closed when the current fetch finishes; nil if there is none
 	closed   bool
 }
 
-// savedKeys is the file of an issuer's keys.
+// savedKeys is the format of the file that caches an issuer's keys.
 type savedKeys struct {
 	Issuer string          `json:"issuer"`
 	Read   time.Time       `json:"read"`
@@ -67,7 +67,7 @@ func newKeySet(issuer string, c Config) *keySet {
 
 	var saved savedKeys
 	if found, err := disk.ReadJSON(s.file, &saved); !found || err != nil || saved.Issuer != issuer {
-		return s // the first token triggers the fetch
+		return s // no usable cache file; the keys are fetched when the first token arrives
 	}
 
 	if keys, err := parseKeys(saved.Keys); err == nil {
@@ -86,8 +86,8 @@ func newClient(issuer string, transport http.RoundTripper) *http.Client {
 	return &http.Client{Transport: egress.Checked(transport), Timeout: fetchTime, CheckRedirect: checkRedirect}
 }
 
-// verify verifies token, and decodes its claims. It fetches the keys again if newer keys could
-// verify the token.
+// verify checks the token's signature and decodes its claims. If the cached keys fail to verify it,
+// the issuer may have rotated them, so verify refreshes the keys and retries.
 func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time, into ...any) error {
 	keys, age := s.cached(now)
 	err := errUnknownKey
@@ -96,7 +96,7 @@ func (s *keySet) verify(ctx context.Context, token *jwt.JSONWebToken, now time.T
 	}
 	if err == nil {
 		if age > refreshAge {
-			s.startFetch(now, false) // in the background, for later tokens
+			s.startFetch(now, false) // refresh in the background; this request need not wait
 		}
 		return nil
 	}
@@ -139,7 +139,8 @@ func (s *keySet) startFetch(now time.Time, tokenWaits bool) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// If a token waits and the last fetch met a transient fault, s.health sets the pace instead.
+	// If a request is waiting for the keys and the last fetch failed with a temporary error, skip
+	// fetchPause. The backoff in s.health limits the rate of attempts instead.
 	retryNow := tokenWaits && s.health != nil && retry.Of(s.problem) != nil
 	tooSoon := now.Sub(s.tried) < fetchPause && !retryNow
 	if s.fetching != nil || s.closed || tooSoon {

@@ -11,15 +11,21 @@ import (
 	"modmirror/mirror/auth"
 )
 
-// commonClaims are kept with a person's tokens although no rule uses them. An operator can then add
-// one of them to a rule, and the people who match it keep their rights.
+// A person's token outlives the sign-in that created it, and the operator may tighten the sign-in
+// rules in the meantime. So each token stores the relevant OIDC claims (claimsToKeep), and
+// [Verifier.Limit] evaluates the current rules against them. For example, if a token was granted
+// example.com/shop and the rules now grant only example.com/shop/api, it keeps only the latter.
+
+// commonClaims are stored with a person's tokens even if no rule uses them. If an operator later
+// adds one of them to a rule, existing tokens can still match that rule and keep their rights.
 var commonClaims = []string{"sub", "email", "hd", "tid", "groups", "roles", "realm_access.roles"}
 
-// maxKeptClaims is a size in bytes. If the claims are larger, a token keeps only the list values
-// that decide about its current rights.
+// maxKeptClaims is the size in bytes above which the claims stored with a token are trimmed. Lists,
+// such as groups, are then reduced to the values on which the token's current rights depend.
 const maxKeptClaims = 16 << 10
 
-// claimsToKeep returns the value of [auth.Reader.Claims] for a person with the rights read.
+// claimsToKeep returns the JSON to store in [auth.Reader.Claims]. The read argument lists the
+// module patterns that the person was granted.
 func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
 	kept := map[string]any{"iss": i.URL}
 	for _, name := range slices.Concat(i.claimsInRules(), commonClaims, []string{"email_verified"}) {
@@ -28,7 +34,7 @@ func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
 		}
 	}
 
-	text, _ := json.Marshal(kept) // the values come from JSON
+	text, _ := json.Marshal(kept) // cannot fail: the values were decoded from JSON
 	if len(text) <= maxKeptClaims {
 		return string(text)
 	}
@@ -42,8 +48,8 @@ func (i *issuer) claimsToKeep(claims map[string]any, read []string) string {
 	return string(text)
 }
 
-// decisiveValues shortens the values of the claim name. It keeps those that occur in rights, and
-// one matching value for each rule.
+// decisiveValues reduces the values of the named claim to those that affect access. It keeps the
+// values that occur in the granted patterns (rights), and one matching value for each rule.
 func (i *issuer) decisiveValues(name string, values []any, rights string) []any {
 	decisive := slices.DeleteFunc(slices.Clone(values), func(v any) bool {
 		text := strings.TrimPrefix(textOf(v), "/")
@@ -63,7 +69,8 @@ func (i *issuer) decisiveValues(name string, values []any, rights string) []any 
 // rights that the rules no longer give. It never adds a right, because the provider may have
 // withdrawn a claim since. It returns an error if no rule admits the person.
 //
-// A token from below feature level 12 has no claims. It loses the rights that no rule can give.
+// Tokens issued before feature level 12 have no stored claims. They lose only the rights that the
+// current rules could not grant to anyone.
 func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 	if r.Claims == "" && len(v.providers) == 0 {
 		return r, nil
@@ -85,7 +92,7 @@ func (v *Verifier) Limit(r auth.Reader) (auth.Reader, error) {
 		r.Person)
 }
 
-// rightsOfKept is [rightsOf] for the result of claimsToKeep.
+// rightsOfKept is like [rightsOf], but takes the claims as the JSON that claimsToKeep produced.
 func (i *issuer) rightsOfKept(kept string) (r auth.Reader, admitted bool) {
 	if kept == "" {
 		return widestRights(i.Rules), true
@@ -98,7 +105,7 @@ func (i *issuer) rightsOfKept(kept string) (r auth.Reader, admitted bool) {
 	return rightsOf(i.Rules, claims)
 }
 
-// widestRights returns rights that include those of every person.
+// widestRights returns an upper bound on the rights that the rules can grant to any person.
 func widestRights(rules []Rule) (r auth.Reader) {
 	for _, rule := range rules {
 		r.Admin = r.Admin || rule.Admin
@@ -134,7 +141,8 @@ func commonRights(had, allowed []string) (common []string) {
 	return withoutCovered(common)
 }
 
-// partsWithin returns patterns for the paths that match both right and one of the limits.
+// partsWithin intersects a granted pattern with each of the limits, and returns the resulting
+// patterns.
 func partsWithin(right names.Pattern, limits []names.Pattern) (parts []string) {
 	for _, limit := range limits {
 		switch part, overlaps := right.Intersect(limit); {

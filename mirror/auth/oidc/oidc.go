@@ -15,7 +15,7 @@
 // also across a restart. An unknown key or a wrong signature triggers a refresh, at most every 30
 // seconds.
 //
-// Package oidctest, below it, is a fake issuer for tests.
+// Subpackage oidctest provides a fake issuer for tests.
 package oidc
 
 import (
@@ -39,16 +39,17 @@ import (
 
 // Issuer is an issuer whose tokens are accepted.
 type Issuer struct {
-	URL      string // the https URL, exactly as in the claim iss
-	Audience string // the claim aud that a JWT needs as a token; if empty, no JWT is accepted
+	URL      string // the https URL, exactly as in the "iss" claim
+	Audience string // the "aud" claim required of a JWT sent as a token; if empty, none is accepted
 	Rules    []Rule // a reader gets the rights of all matching rules
 
-	// Own is the operator's statement that only the company's people and jobs get tokens of this
-	// issuer. Its rules then need not name an owner.
+	// Own declares that this issuer gives tokens only to the company's own people and jobs. Its
+	// rules then need not be restricted to an owner, such as a GitHub organization.
 	Own bool
 
-	// Client is set if people sign in with this issuer. Nodes compare the JSON of an Issuer, also
-	// with nodes of earlier releases, so new fields are omitted if they are empty.
+	// Client is set if people sign in with this issuer. Nodes compare their Issuers as JSON, even
+	// with nodes that run earlier releases, so newer fields such as this one must be omitted when
+	// empty.
 	Client Client `json:",omitzero"`
 }
 
@@ -57,7 +58,7 @@ type Config struct {
 	Issuers   []Issuer
 	Dir       string            // the directory for the saved keys; created if needed
 	Transport http.RoundTripper // sends the requests to the issuers; nil means the default
-	RetryFor  time.Duration     // the window of the [retry.Host] of each issuer; may be 0
+	RetryFor  time.Duration     // the retry window for each issuer (see [retry.Host]); may be 0
 	Log       *slog.Logger
 }
 
@@ -74,7 +75,7 @@ type issuer struct {
 	log  *slog.Logger
 }
 
-// New returns a Verifier. It asks no issuer yet.
+// New returns a Verifier. It does not contact the issuers.
 func New(c Config) (*Verifier, error) {
 	if err := Check(c.Issuers); err != nil {
 		return nil, err
@@ -105,7 +106,7 @@ func New(c Config) (*Verifier, error) {
 // Providers returns the issuers with which people sign in, in the order of the configuration.
 func (v *Verifier) Providers() []*Provider { return v.providers }
 
-// Close waits until no keys are being read.
+// Close waits for running key fetches to finish, and prevents new ones.
 func (v *Verifier) Close() {
 	for _, keys := range v.keys {
 		keys.close()
@@ -221,7 +222,7 @@ func (v *Verifier) Verify(ctx context.Context, credential string) (auth.Reader, 
 	return i.verify(ctx, token, time.Now())
 }
 
-// verify returns the reader of a token that names this issuer.
+// verify checks a token that claims to come from this issuer, and returns its reader.
 func (i *issuer) verify(ctx context.Context, token *jwt.JSONWebToken, now time.Time) (r auth.Reader, err error) {
 	var known jwt.Claims
 	var all map[string]any
@@ -253,11 +254,14 @@ func (i *issuer) reader(known jwt.Claims, all map[string]any, now time.Time) (r 
 	if !matched && i.hasOverage(all) {
 		return r, errors.New(overageAdvice)
 	}
-	if !matched { // otherwise any token of the issuer would pass --require-login
+	// Reject the token instead of returning a reader without rights. Otherwise any token from this
+	// issuer would satisfy --require-login.
+	if !matched {
 		return r, noRuleError(known.Subject)
 	}
 
-	// The admin rules of an entry for people must not cover the CI jobs that these people start.
+	// If people also sign in through this issuer, its admin rules are meant for them. A CI job that
+	// an admin starts may match the same rules, but must not become an admin.
 	r.Admin = r.Admin && i.Client.ID == ""
 	r.Name = displaySubject(known) + " of " + strings.TrimPrefix(i.URL, "https://")
 	r.Expires = known.Expiry.Time().Add(leeway)
@@ -329,5 +333,5 @@ func parseKeys(set []byte) (keys []jose.JSONWebKey, err error) {
 	return keys, nil
 }
 
-// maxKeys is the number of keys in a JWK set that parseKeys looks at.
+// maxKeys is the maximum number of keys that parseKeys reads from a JWK set.
 const maxKeys = 100

@@ -8,6 +8,11 @@ import (
 	"strings"
 )
 
+// Anyone can get a validly signed token from a public issuer such as GitHub Actions. A rule for
+// such an issuer must therefore pin the token's owner: the organization, project or domain that it
+// was issued to. "repository: acme/*" does that. "repository: acme*" does not, because a stranger
+// can register acme-evil. The checks in this file catch such mistakes in the configuration.
+
 // ownerClaims are the claims that name the owner of a token. A stranger cannot choose their values.
 var ownerClaims = []string{
 	"sub", "groups", "email", "hd",
@@ -27,8 +32,9 @@ var errNoOwner = errors.New("a rule would let in everybody who can have a token 
 // personalAccounts is the Entra tenant of all personal Microsoft accounts.
 const personalAccounts = "9188040d-6c67-4c5b-b112-36a304b66dad"
 
-// subjectOwner matches the start of a subject, up to the character that ends its owner. A colon
-// alone proves nothing: "repo:*" and "system:serviceaccount:*" name no owner.
+// subjectOwner matches the known forms of the "sub" claim, up to the delimiter after the owner's
+// name. Looking for any colon would not be enough: "repo:*" and "system:serviceaccount:*" match
+// every owner.
 var subjectOwner = regexp.MustCompile(`^(` +
 	`system:serviceaccount:[\w.-]+:|` + // Kubernetes
 	`organization:[\w.-]+:|` + // Buildkite, Terraform
@@ -61,7 +67,7 @@ var tenantIssuer = regexp.MustCompile(`^https://(` +
 	`oidc\.circleci\.com/org/[^/]+` +
 	`)$`)
 
-// sharedHosts have an issuer that gives tokens to the public.
+// sharedHosts lists the hosts of issuers from which anyone can get a token.
 var sharedHosts = []string{
 	"gitlab.com", "codeberg.org", "gitea.com", "agent.buildkite.com",
 	"app.terraform.io", "app.eu.terraform.io", "accounts.google.com", "appleid.apple.com",

@@ -33,7 +33,8 @@ func (i *issuer) person(claims map[string]any) (auth.Reader, error) {
 	case !matched && overage:
 		return r, fmt.Errorf("%s has no access to this mirror: %s", name, overageAdvice)
 	case !matched:
-		// Report the person only if a stranger cannot have chosen the name.
+		// A refused person loses their existing tokens. So identify the person to the caller only
+		// if a stranger could not have chosen the same name.
 		if i.Own || i.Client.PersonClaim == "" && !i.isPrivateAccount(claims) {
 			r.Person = name
 		}
@@ -65,7 +66,9 @@ const maxPerson = 128
 func (i *issuer) personName(claims map[string]any) (string, error) {
 	claim := cmp.Or(i.Client.PersonClaim, "email")
 	name := textOf(lookUp(claims, claim))
-	vouched := i.Client.PersonClaim != "" && claims["email_verified"] == nil // the operator vouches for the claim
+	// Some providers never send email_verified. By setting person-claim explicitly, the operator
+	// declares that the claim can be trusted anyway.
+	vouched := i.Client.PersonClaim != "" && claims["email_verified"] == nil
 
 	switch {
 	case name == "":
@@ -76,7 +79,7 @@ func (i *issuer) personName(claims map[string]any) (string, error) {
 	case len(name) > maxPerson || strings.ContainsFunc(name, isUnsafeInName):
 		return "", fmt.Errorf("the claim %s is %+.60q; want a name of at most %d bytes, without spaces or control characters",
 			claim, name, maxPerson)
-	case strings.Contains(name, "@"): // providers differ in the case of an address
+	case strings.Contains(name, "@"): // providers capitalize e-mail addresses inconsistently
 		return strings.ToLower(name), nil
 	}
 	return name, nil
@@ -114,11 +117,11 @@ func (i *issuer) lacksClaims(claims map[string]any) bool {
 	return slices.ContainsFunc(names, func(name string) bool { return lookUp(claims, name) == nil })
 }
 
-// errNoUserInfo means that the userinfo endpoint works, but not for this client. That of AD FS
-// refuses the access tokens of a sign-in.
+// errNoUserInfo means that the userinfo endpoint is reachable but rejects this client. For example,
+// AD FS does not accept the access token from a sign-in there.
 var errNoUserInfo = errors.New("the provider's userinfo endpoint refuses the mirror")
 
-// addUserInfo adds the claims that only the userinfo endpoint has (OpenID Connect Core 1.0, 5.3).
+// addUserInfo fills in missing claims from the userinfo endpoint (OpenID Connect Core 1.0, 5.3).
 func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string, claims map[string]any) error {
 	info, err := p.userInfo(ctx, endpoint, accessToken)
 	if errors.Is(err, errNoUserInfo) && !p.needsUserInfo.Load() {
@@ -131,7 +134,8 @@ func (p *Provider) addUserInfo(ctx context.Context, endpoint, accessToken string
 		return errors.New("the provider's userinfo is about another account")
 	}
 
-	// The claim email_verified applies only to the address from the same source.
+	// The ID token and the userinfo response may contain different e-mail addresses. Make sure that
+	// email_verified from one of them cannot vouch for the address from the other.
 	if claims["email"] == nil {
 		delete(claims, "email_verified")
 	} else if !strings.EqualFold(textOf(info["email"]), textOf(claims["email"])) {

@@ -22,15 +22,16 @@ import (
 	"modmirror/mirror/base/credential"
 )
 
-// Client is the registration of the mirror at an issuer, for people who sign in.
+// Client describes the OAuth client that is registered for the mirror at an issuer. It is used for
+// browser sign-ins.
 type Client struct {
 	ID string
 
 	// SecretFile is read again for each sign-in. It is empty for a public client.
 	SecretFile string `json:"-"`
 
-	// Scopes are requested in addition to openid, and to email if that claim names the person.
-	// The default is email and profile.
+	// Scopes lists additional scopes to request; the default is "email" and "profile". "openid" is
+	// always requested, and so is "email" if people are identified by that claim.
 	Scopes []string
 
 	// PersonClaim is the claim that names the person. The default is email, if the issuer has
@@ -66,8 +67,9 @@ type Provider struct {
 	secret *credential.File // the client's secret; nil for a public client
 	flight singleflight.Group
 
-	// needsUserInfo is set once the userinfo endpoint has sent a claim for a rule. Its refusal then
-	// counts as an outage, because a sign-in with fewer claims takes rights from older tokens.
+	// needsUserInfo is set once the userinfo endpoint has supplied a claim that a rule uses. From
+	// then on, a refusal by that endpoint is treated as an outage. Completing the sign-in without
+	// the claim would strip rights from the person's existing tokens.
 	needsUserInfo atomic.Bool
 
 	mu      sync.Mutex // guards the fields below
@@ -89,7 +91,8 @@ func newProvider(i *issuer) (p *Provider, err error) {
 // URL returns the URL of the issuer.
 func (p *Provider) URL() string { return p.issuer.URL }
 
-// Attempt is one sign-in. It is secret: only the browser that began it may hold it.
+// Attempt holds the state of a sign-in in progress. It is secret, and may be given only to the
+// browser that started the sign-in.
 type Attempt struct {
 	State, Nonce, Verifier string
 	Callback               string // the mirror's URL to which the provider sends the browser
@@ -100,7 +103,7 @@ func NewAttempt(callback string) Attempt {
 	return Attempt{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Callback: callback}
 }
 
-// Begin returns the URL of the provider's page for an attempt.
+// Begin returns the URL of the provider's sign-in page, to which the browser should be redirected.
 func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
 	doc, err := p.endpoints(ctx)
 	if err != nil {
@@ -110,8 +113,9 @@ func (p *Provider) Begin(ctx context.Context, a Attempt) (string, error) {
 	return p.oauth(doc, a).AuthCodeURL(a.State, nonce, oauth2.S256ChallengeOption(a.Verifier)), nil
 }
 
-// Finish returns the person and the rights for the query with which the browser came back. If the
-// person's name is trusted but no rule matches, it returns the error and a reader with Person set.
+// Finish completes a sign-in using the query of the callback request, and returns the person with
+// their rights. If no rule matches but the person's name can be trusted, it returns both an error
+// and a reader with Person set.
 func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (auth.Reader, error) {
 	claims, err := p.claims(ctx, a, query)
 	if errors.Is(err, errNoUserInfo) {
@@ -128,8 +132,9 @@ func (p *Provider) Finish(ctx context.Context, a Attempt, query url.Values) (aut
 	return r, nil
 }
 
-// personOfIDToken finishes a sign-in after the userinfo endpoint has refused the mirror. If no rule
-// matches, it leaves Person empty. Otherwise incomplete claims would cost the person all tokens.
+// personOfIDToken completes a sign-in using only the ID token, after the userinfo endpoint has
+// refused the mirror. If no rule matches, it leaves Person empty: the claims may be incomplete, and
+// that must not get the person's tokens revoked.
 func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.Reader, error) {
 	r, err := p.issuer.person(claims)
 	if err != nil {
@@ -142,7 +147,8 @@ func (p *Provider) personOfIDToken(claims map[string]any, refusal error) (auth.R
 	return r, nil
 }
 
-// report logs why a sign-in failed, and gives the error its class.
+// report logs why a sign-in failed, and returns an error that matches either
+// [artifact.ErrUnavailable] or [artifact.ErrPolicy].
 func (p *Provider) report(err error) error {
 	p.issuer.log.Info("a sign-in failed", "issuer", p.URL(), "err", err)
 	if errors.Is(err, artifact.ErrUnavailable) {
@@ -192,16 +198,17 @@ func (p *Provider) oauth(doc discovery, a Attempt) *oauth2.Config {
 		Endpoint:    oauth2.Endpoint{AuthURL: doc.Authorization, TokenURL: doc.Token},
 	}
 
-	// Choose the form only if the header cannot work. By default oauth2 tries the header and then
-	// the form, which helps if a provider offers both and allows each client only one.
+	// Client credentials can be sent in the Authorization header or in the POST form. Force the
+	// form only if the header cannot work. Otherwise oauth2 tries both in turn, which helps if a
+	// provider advertises both but allows each client only one.
 	if p.secret == nil || len(doc.AuthMethods) > 0 && !slices.Contains(doc.AuthMethods, "client_secret_basic") {
 		c.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
 	return c
 }
 
-// claims redeems the code in query, and returns the verified claims of the person. With
-// errNoUserInfo, it returns those of the ID token.
+// claims redeems the authorization code in query, and returns the person's verified claims. If the
+// error is errNoUserInfo, the claims from the ID token are still returned.
 func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map[string]any, error) {
 	switch from := CanonicalIssuer(query.Get("iss")); {
 	case a.State == "" || query.Get("state") != a.State:
@@ -235,8 +242,8 @@ func (p *Provider) claims(ctx context.Context, a Attempt, query url.Values) (map
 	return claims, err
 }
 
-// redeem exchanges a code for tokens. Its errors have neither the code nor the client's secret,
-// which some providers repeat.
+// redeem exchanges an authorization code for tokens. Some providers echo the code or the client
+// secret in their error messages, so redeem redacts both.
 func (p *Provider) redeem(ctx context.Context, c *oauth2.Config, code, verifier string) (*oauth2.Token, error) {
 	hidden := []string{code, "…"}
 	if p.secret != nil {

@@ -27,13 +27,15 @@ type Rule struct {
 	// "acme/*" does, but "acme*" and "*/tools" would let in strangers.
 	Claims map[string][]string
 
-	// Read has patterns of private modules, as in GOPRIVATE. After the host, {name} stands for each
-	// value of a claim; see [expand].
+	// Read lists the private modules that the rule grants access to, as GOPRIVATE patterns. After
+	// the host, a pattern may contain {name}, which stands for each value of that claim; see
+	// [expand].
 	Read  []string
 	Admin bool `json:",omitempty"`
 }
 
-// check validates the rule. If needsOwner is set, strangers can get tokens of the issuer.
+// check validates the rule. If needsOwner is true, the issuer also serves strangers, so the rule
+// must be restricted to an owner (see namesOwner).
 func (r *Rule) check(needsOwner bool) error {
 	switch {
 	case len(r.Read) == 0 && !r.Admin:
@@ -96,7 +98,7 @@ func rightsOf(rules []Rule, claims map[string]any) (r auth.Reader, matched bool)
 	return r, matched
 }
 
-// valuesOf returns the elements of a claim that is a list, or else its one value.
+// valuesOf returns the named claim as a list, wrapping a single value if necessary.
 func valuesOf(claims map[string]any, name string) []any {
 	if name == "email" && !hasVerifiedEmail(claims) {
 		return nil
@@ -112,8 +114,9 @@ func hasVerifiedEmail(claims map[string]any) bool {
 	return strings.EqualFold(textOf(claims["email_verified"]), "true")
 }
 
-// lookUp returns a claim, or nil. A dot in name is part of a key or separates two keys: Kubernetes
-// has "namespace" inside "kubernetes.io". The longest key wins.
+// lookUp returns the named claim, or nil. A dot in the name may separate nested keys or be part of
+// a key: "kubernetes.io.namespace" means the key "namespace" inside "kubernetes.io". The longest
+// matching key wins.
 func lookUp(claims map[string]any, name string) any {
 	if v, ok := claims[name]; ok {
 		return v
@@ -175,8 +178,9 @@ func coversSubject(pattern, subject string) bool {
 	return false
 }
 
-// subjectWithIDs matches the subject that GitHub gives to newer repositories. Patterns without IDs
-// do not match it, because the IDs keep out a stranger who registers a name that was given up.
+// subjectWithIDs matches the subjects that GitHub issues for newer repositories, such as
+// "repo:acme@123/...". Patterns without the numeric IDs deliberately fail to match these subjects.
+// The IDs keep out a stranger who registers an abandoned name.
 var subjectWithIDs = regexp.MustCompile(`^repo:[\w-]+@\d+/`)
 
 // noRuleError returns the error for a valid token that no rule matches.

@@ -5,16 +5,18 @@ import (
 	"strings"
 )
 
-// scopes returns the scopes to ask for. Dex and Okta send a claim such as groups only for the scope
-// of that name, while Google and GitLab refuse a scope that they do not list. So "scopes: auto"
-// adds to the default each claim of the rules that the provider offers as a scope.
+// scopes returns the scopes to request. Dex and Okta send a claim such as "groups" only if the
+// scope of the same name is requested, but Google and GitLab reject scopes that they do not
+// advertise. So with "scopes: auto", we request the defaults plus each advertised scope that is
+// named like a claim in the rules.
 func (i *issuer) scopes(offered []string) []string {
 	if !slices.Equal(i.Client.Scopes, []string{"auto"}) {
 		return i.Client.scopes()
 	}
 	all := Client{}.scopes()
 
-	// Keycloak lists the scopes of all clients of a realm, and refuses those of other clients.
+	// Keycloak advertises the scopes of all clients in a realm, but rejects those that are not
+	// assigned to our client. Its list is therefore of no use.
 	if strings.Contains(i.URL, "/realms/") {
 		return all
 	}

@@ -9,7 +9,7 @@ import (
 
 const google = "https://accounts.google.com"
 
-// CanonicalIssuer returns the URL of an issuer. Google also names itself without a scheme.
+// CanonicalIssuer normalizes an issuer's URL. Google sometimes omits the scheme from its own.
 func CanonicalIssuer(name string) string {
 	if "https://"+name == google {
 		return google
@@ -68,8 +68,8 @@ func (i *issuer) isPrivateAccount(claims map[string]any) bool {
 const overageAdvice = "the provider left out the groups because there are too many; " +
 	"the operator can use app roles, or only the groups that are assigned to the application"
 
-// hasOverage reports whether Entra has sent a reference or a flag in place of groups that a rule
-// needs.
+// hasOverage reports whether a rule needs the "groups" claim and Microsoft Entra has omitted it.
+// When a person is in too many groups (an "overage"), Entra sends a reference or a flag instead.
 func (i *issuer) hasOverage(claims map[string]any) bool {
 	replaced := lookUp(claims, "_claim_names.groups") != nil || textOf(claims["hasgroups"]) == "true"
 	return replaced && claims["groups"] == nil && slices.Contains(i.claimsInRules(), "groups")

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Handler returns a slog.Handler that hides the names of private modules from h; see [List.Hide].
-// While h logs at level debug, it gets the names, because the operator has asked for them.
+// Handler wraps h so that the names of private modules are redacted; see [List.Hide]. Nothing is
+// redacted while debug logging is enabled, because the operator has then asked for the details.
 func (l *List) Handler(h slog.Handler) slog.Handler { return &handler{h, l} }
 
 type handler struct {
@@ -87,7 +87,8 @@ func (l *List) Hide(text string) string {
 		for at := 0; ; {
 			path, _, _ := strings.Cut(s[at:], "@")
 			path = strings.TrimRight(path, "/")
-			path = strings.ReplaceAll(strings.ReplaceAll(path, "%21", ""), "!", "") // capitals make no difference
+			// Remove the "!" that escapes capital letters in module paths. Matching ignores case.
+			path = strings.ReplaceAll(strings.ReplaceAll(path, "%21", ""), "!", "")
 			if host, _, _ := strings.Cut(path, "/"); strings.Contains(host, ".") {
 				if e := l.Of(path); e != nil && !e.Public {
 					return s[:at] + e.Match

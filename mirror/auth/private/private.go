@@ -1,7 +1,7 @@
 // Package private says which modules are private, and whether reading them needs a login.
 //
-// Each entry has a pattern as in GOPRIVATE (see [names.Pattern]). Capitals and ".git" make no
-// difference. The most specific entry decides:
+// Each entry has a pattern as in GOPRIVATE (see [names.Pattern]). Matching ignores case and the
+// suffix ".git". The most specific entry applies:
 //
 //	git.example.com/*/*          private
 //	git.example.com/hr           refused, although the pattern is shorter
@@ -26,7 +26,7 @@ type Entry struct {
 	Anyone bool   // reading the modules needs no login
 	Git    bool   // the modules come from git repositories
 	Pages  bool   // the entry has no URL, so go-import pages locate the repositories
-	Source string // an opaque value that changes with the source, so that caches drop its answers
+	Source string // opaque ID of the modules' source; when it changes, cached answers are dropped
 
 	Location Location `json:"-"` // where the repositories are; zero if the entry has no URL
 }
@@ -66,8 +66,8 @@ func New(entries ...Entry) (*List, error) {
 	return l, nil
 }
 
-// Refused returns the List of modules that are refused. patterns are separated by commas, as in
-// GOPRIVATE. Those that no path can match are ignored, as by the go command.
+// Refused returns a List that refuses all modules matching the comma-separated patterns, as in
+// GOPRIVATE. Like the go command, it ignores patterns that no path can match.
 func Refused(patterns string) *List {
 	l := &List{}
 	var entries []Entry
@@ -83,8 +83,8 @@ func Refused(patterns string) *List {
 // IsEmpty reports whether l has no entries.
 func (l *List) IsEmpty() bool { return len(l.load().entries) == 0 }
 
-// Of returns the entry of a module path, or nil if it matches none. An entry that is narrower than
-// another one decides (see [names.Pattern.Narrower]). If entries only overlap, see [entry.compare].
+// Of returns the entry that applies to a module path, or nil if none matches. If several match, the
+// narrowest wins (see [names.Pattern.Narrower]), and [entry.compare] breaks ties.
 func (l *List) Of(modulePath string) *Entry { return l.load().of(modulePath) }
 
 func (s *snapshot) of(modulePath string) *Entry {
@@ -115,9 +115,12 @@ func (s *snapshot) of(modulePath string) *Entry {
 	return &cmp.Or(best, found[0]).Entry
 }
 
-// compare orders two entries of which neither is narrower. The greater entry decides. Of NAME and
-// NAME.git, the stricter one is greater, or else the one that is spelled like the path. Otherwise a
-// refusal wins, then the longer pattern, then the pattern with more text besides wildcards.
+// compare breaks the tie between two entries that match path when neither is narrower. It returns a
+// positive number if e wins.
+//
+// If the patterns are equivalent, such as NAME and NAME.git, the stricter entry wins, then the one
+// spelled like the path. Otherwise a refusing entry wins, then the longer pattern, then the one
+// with more literal characters.
 func (e *entry) compare(o *entry, path names.Path) int {
 	if e.pattern.Same(o.pattern) {
 		return cmp.Or(e.strictness()-o.strictness(), e.spelledLike(path)-o.spelledLike(path))
@@ -173,9 +176,9 @@ func (l *List) IsPrivate(modulePath string) bool {
 	return e != nil && !e.Public
 }
 
-// IsAbove reports whether modules below modulePath can be private, and modulePath is not. For a
-// package of git.corp.example/payroll/api, the go command also asks whether
-// git.corp.example/payroll and git.corp.example are modules. These names are private too.
+// IsAbove reports whether modulePath matches no entry itself but is a parent of private modules. To
+// find a package in git.corp.example/payroll/api, the go command also asks whether
+// git.corp.example/payroll and git.corp.example are modules. Those names must not leak either.
 func (l *List) IsAbove(modulePath string) bool {
 	s := l.load()
 	return s.of(modulePath) == nil && s.hasPrivateBelow(modulePath)
@@ -216,9 +219,10 @@ func (l *List) Served() (patterns []string) {
 	return patterns
 }
 
-// WhollyServed returns patterns of served modules that contain no refused module. If a served entry
-// has a refused part, the result has its parts within rights that have none. It names no refused
-// entry, because those names may be secret.
+// WhollyServed returns patterns that match only served modules, and no refused ones. If part of a
+// served entry is refused, the entry is intersected with each pattern in rights, and only the
+// intersections without refused modules are returned. The result never mentions a refused entry,
+// because its name may be secret.
 func (l *List) WhollyServed(rights []string) (patterns []string) {
 	entries := l.load().entries
 	for _, e := range entries {
@@ -271,7 +275,7 @@ func (l *List) Serves(p names.Pattern) bool {
 	})
 }
 
-// ServesBelow reports whether clients can read private modules of an entry below a module path.
+// ServesBelow reports whether modulePath is a parent of private modules that clients can read.
 func (l *List) ServesBelow(modulePath string) bool {
 	path := names.Fold(modulePath)
 	return slices.ContainsFunc(l.load().entries, func(e entry) bool {

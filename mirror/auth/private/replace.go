@@ -2,11 +2,11 @@ package private
 
 import "slices"
 
-// snapshot is the content of a List in one epoch. It never changes.
+// snapshot is an immutable copy of a List's entries. Each change to the List creates a new one.
 type snapshot struct {
 	entries  []entry
 	epoch    uint64
-	replaced chan struct{} // closed when the epoch ends; nil for a nil List
+	replaced chan struct{} // closed when a newer snapshot replaces this one; nil for a nil List
 }
 
 var noEntries snapshot
@@ -23,8 +23,8 @@ func (l *List) load() *snapshot {
 	return l.current.Load()
 }
 
-// Replace atomically gives l the entries of next. If the entries are equal,
-// nothing changes. Otherwise the epoch rises. l must not be nil; next may be.
+// Replace atomically replaces the entries of l with those of next, and increments the epoch. It
+// does nothing if the entries are equal. The argument may be nil, but l must not be.
 func (l *List) Replace(next *List) {
 	entries := next.load().entries
 	for {
@@ -39,8 +39,9 @@ func (l *List) Replace(next *List) {
 	}
 }
 
-// Epoch returns how often the entries have changed. A cached answer or decision that depends on
-// them is valid only in the epoch in which its work began.
+// Epoch returns the number of times that the entries have changed. To cache a result that depends
+// on them, read the epoch before computing the result, and discard the result when the epoch
+// changes.
 func (l *List) Epoch() uint64 { return l.load().epoch }
 
 // Changed returns a channel that is closed when the entries change next.

@@ -14,7 +14,7 @@ type Review struct {
 	Warning   string   // why the entry applies to no module, or ""
 }
 
-// effects has the [Review.Effect] for each level of strictness.
+// effects maps each strictness level to its [Review.Effect].
 var effects = [...]string{
 	levelPublic:     "public",
 	levelAnyone:     "read by anyone",
@@ -39,13 +39,13 @@ func (l *List) Review(isHost func(string) bool) (all []Review) {
 	return all
 }
 
-// overrides reports whether e decides about a path that o matches, too.
+// overrides reports whether e takes precedence over o for some path that both match.
 func (s *snapshot) overrides(e, o *entry) bool {
 	both, ok := e.pattern.Intersect(o.pattern)
 	return ok && slices.ContainsFunc(both.Examples(), func(path string) bool { return s.of(path) == &e.Entry })
 }
 
-// whyUnused returns why e decides about no module, or "".
+// whyUnused explains why e applies to no module. It returns "" if e applies to at least one.
 func (s *snapshot) whyUnused(e *entry, isHost func(string) bool) string {
 	why := "no module path matches it"
 	for _, path := range e.pattern.Examples() {

@@ -10,10 +10,15 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// Location says where the modules of an entry with `git:` are.
+// Two entries can point at the same git repository, so that the same files are served under two
+// module paths. We call such paths twins. To find them, placeOf maps a module path to the location
+// of its files, such as git.example.com/shop/sdk. Then pathAt maps that location back to a module
+// path under each of the other entries.
+
+// Location describes the repository URL and directory of an entry that has a `git:` setting.
 type Location struct {
-	before, after string // the canonical host and path of the URL, around {path}
-	single        bool   // the URL has no {path}
+	before, after string // the parts of the canonical URL before and after {path}
+	single        bool   // the URL has no {path}, so it refers to a single repository
 	dir           string // the modules' directory within a repository
 }
 
@@ -27,7 +32,8 @@ func NewLocation(template, dir string) Location {
 	return Location{withoutSCM(before), after, !hasPath, names.Canonical(strings.Trim(dir, "/"))}
 }
 
-// withoutSCM removes the element that Bitbucket has in its https URLs, and not in those for ssh.
+// withoutSCM removes the "/scm" path element, which Bitbucket uses in https URLs but not in ssh
+// URLs.
 func withoutSCM(place string) string {
 	if host, rest, ok := strings.Cut(place, "/scm/"); ok && !strings.Contains(host, "/") {
 		return host + "/" + rest
@@ -107,8 +113,8 @@ func (e *Entry) placeOf(prefix string) string {
 	return path.Join(slices.Concat([]string{repository}, elems[n:], []string{at.dir})...)
 }
 
-// pathAt guesses the module path that e has for a result of placeOf, or returns "". The caller must
-// confirm the guess with placeOf.
+// pathAt is the approximate inverse of placeOf. It guesses the module path under which e serves the
+// given location, or returns "". The caller must confirm the guess with placeOf.
 func (e *Entry) pathAt(place string) string {
 	at := e.Location
 	if at == (Location{}) {

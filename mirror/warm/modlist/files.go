@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/base/bounded"
 )
 
-// maxFile bounds a file, in bytes.
+// maxFile is the maximum size of an input file, in bytes.
 const maxFile = 64 << 20
 
 // Names of the files that [List.Load] looks for.
@@ -24,9 +24,9 @@ var (
 // ignoredDirs are the directories that [List.Load] does not search.
 var ignoredDirs = []string{"vendor", "testdata", "node_modules", ".git"}
 
-// Load adds a file, or stdin if path is "-". For a directory, it adds all files below it that have
-// one of the names. A file with such a name also adds its siblings, because a go.sum does not say
-// which toolchain its build needs.
+// Load adds the file at path, or stdin if path is "-". If path is a directory, Load searches it
+// recursively for files with the given names. If path itself has one of those names, the other such
+// files in its directory are added too, because a go.sum alone does not specify the toolchain.
 func (l *List) Load(path string, stdin io.Reader, names []string) error {
 	if path == "-" {
 		return l.read("standard input", stdin)
@@ -81,7 +81,7 @@ func (l *List) loadTree(dir string, names []string) error {
 	return err
 }
 
-// skip passes err to l.Skip, or returns it if there is none.
+// skip reports err to l.Skip and returns nil. If l.Skip is nil, it returns err instead.
 func (l *List) skip(err error) error {
 	if err == nil || l.Skip == nil {
 		return err

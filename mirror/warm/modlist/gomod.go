@@ -12,8 +12,9 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// parseWith calls a parser of package modfile in bounded memory, and returns its first error. With
-// l.Skip, only the line of an unknown directive is skipped.
+// parseWith runs a parser from package modfile with bounded memory, and returns only its first
+// error. If l.Skip is set, lines with unknown directives are skipped and the rest of the file is
+// used.
 func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) (*F, error),
 	name string, data []byte) (*F, error) {
 	data, err := gomod.Shorten(name, data)
@@ -33,7 +34,8 @@ func parseWith[F any](l *List, parse func(string, []byte, modfile.VersionFixer) 
 	lines := bytes.Split(data, []byte("\n"))
 	for _, e := range all {
 		hasLine := e.Pos.Line >= 1 && e.Pos.Line <= len(lines)
-		if !hasLine || !strings.HasPrefix(e.Err.Error(), "unknown directive") { // the error has no type to match
+		// modfile has no error type for an unknown directive, so we have to match the text.
+		if !hasLine || !strings.HasPrefix(e.Err.Error(), "unknown directive") {
 			return nil, &e
 		}
 		lines[e.Pos.Line-1] = nil

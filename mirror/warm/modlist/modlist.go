@@ -10,8 +10,8 @@
 //	example.com/tool@latest           a list: a module with its dependencies
 //	example.com/m/cmd/x/...@latest    a list: the module of a package, with its dependencies
 //
-// Files may be UTF-8 or UTF-16, with a byte-order mark and any line ends. Both sides of a merge
-// conflict count.
+// Files may be UTF-8 or UTF-16, with a byte-order mark and any line endings. If a file contains a
+// merge conflict, both sides are read.
 package modlist
 
 import (
@@ -42,20 +42,20 @@ type List struct {
 	Skip func(error)
 }
 
-// Package ends the path of a root that names a package, and not its module.
+// Package is the suffix that marks a path in [List.Roots] as a package path, not a module path.
 const Package = "/..."
 
 // Entry holds what the files say about one version.
 type Entry struct {
 	Zip  bool  // a build needs the zip, not only the go.mod
-	Pins []Pin // without duplicates
+	Pins []Pin // the distinct hashes from the version's go.sum lines
 }
 
 // Pin is the hash in a go.sum line.
 type Pin struct {
 	Kind  artifact.Kind // Mod or Zip
 	Sum   string
-	Where string // file:line of the first line that has it
+	Where string // file:line of the hash's first occurrence
 }
 
 // Sorted returns the keys of Versions in order.
@@ -65,8 +65,10 @@ func (l *List) Sorted() []module.Version {
 	return all
 }
 
-// Compare compares two sums with the pins, and describes each difference. holder names the origin
-// of the sums. usable is false if a file has pins and matches none of them. e may be nil.
+// Compare checks modSum and zipSum against the go.sum hashes in e, and describes each mismatch. The
+// holder argument, such as "the mirror", says in those messages where the sums came from. The
+// second result is false if the go.mod or the zip has go.sum hashes and matches none of them. e may
+// be nil.
 func (e *Entry) Compare(holder, modSum, zipSum string) (differences []string, usable bool) {
 	if e == nil {
 		return nil, true
@@ -92,7 +94,8 @@ func (e *Entry) Has(k artifact.Kind, sum string) bool {
 	return e != nil && slices.ContainsFunc(e.Pins, func(p Pin) bool { return p.Kind == k && p.Sum == sum })
 }
 
-// lineEnds also removes byte order marks, which concatenated files have in the middle.
+// lineEnds normalizes line endings. It also removes byte order marks, which can appear in the
+// middle of concatenated files.
 var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\ufeff", "")
 
 var (
@@ -102,11 +105,11 @@ var (
 )
 
 const (
-	maxLine = 16 << 10 // bytes
-	maxPins = 32       // hashes of one version; more than two are a conflict already
+	maxLine = 16 << 10 // maximum line length in bytes
+	maxPins = 32       // maximum hashes per version; normally there are two, for go.mod and zip
 )
 
-// Parse adds the content of a file. An error begins with name and the line.
+// Parse adds the content of a file. Errors are prefixed with the file name and line number.
 func (l *List) Parse(name string, data []byte) error {
 	text, err := textfile.Decode(data)
 	if err != nil {
@@ -188,7 +191,7 @@ func (l *List) parseLines(name string, lines []string) error {
 	return nil
 }
 
-// words returns the words of a line that stand before a comment.
+// words splits a line into fields, ignoring a trailing comment.
 func words(line string) []string {
 	f := strings.Fields(line)
 	if i := slices.IndexFunc(f, func(w string) bool { return w[0] == '#' || strings.HasPrefix(w, "//") }); i >= 0 {

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	maxValues = 200_000 // a JSON value of two bytes can take 70 in memory
-	maxName   = 512     // bytes
+	maxValues = 200_000 // maximum JSON values per event; a 2-byte value can take 70 bytes in memory
+	maxName   = 512     // maximum length of a repository or tag name, in bytes
 )
 
-// event has the fields of the push events of all git hosts.
+// event is the union of the push event formats of all supported git hosts.
 type event struct {
 	Ref, After string // GitHub, Gitea, GitLab
 	Project    struct {
@@ -39,12 +39,12 @@ type event struct {
 	Changes json.RawMessage // Bitbucket Data Center; other hosts have an object with this name
 }
 
-// parseEvent returns the new tags of an event, and the module path of the repository's root. That
-// is the host and path of its web page, or template with {path} and {name} of the repository filled
-// in. root is "" unless the event is a push.
+// parseEvent returns the module path of the repository's root and the tags that were pushed. By
+// default, the module path is the host and path of the repository's web page. If a template is
+// given, its {path} and {name} are filled in instead. For events other than a push, root is "".
 func parseEvent(body []byte, template string) (root string, tags []string, err error) {
 	if bytes.HasPrefix(body, []byte("payload=")) { // GitHub's default encoding
-		form, _ := url.ParseQuery(string(body)) // a broken form has no payload
+		form, _ := url.ParseQuery(string(body)) // a malformed payload is rejected as invalid JSON below
 		body = []byte(form.Get("payload"))
 	}
 	if bytes.Count(body, []byte(",")) > maxValues {
@@ -76,7 +76,9 @@ func parseEvent(body []byte, template string) (root string, tags []string, err e
 
 	root = strings.NewReplacer("{path}", repo, "{name}", path.Base(repo)).Replace(cmp.Or(template, host+"/{path}"))
 	if module.CheckPath(root) != nil {
-		if len(tags) == 0 { // git hosts disable a webhook that fails often
+		// Without tags there is nothing to fetch, so don't report an error. Git hosts disable
+		// webhooks that fail often.
+		if len(tags) == 0 {
 			return "", nil, nil
 		}
 		return "", nil, fmt.Errorf("%q is not a module path; add ?module=HOST/{path} to the URL of the webhook", root)

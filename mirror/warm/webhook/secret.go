@@ -18,15 +18,16 @@ import (
 )
 
 const (
-	minSecret  = 16              // bytes
-	maxSecrets = 32              // each one costs a pass over the body of an unauthenticated sender
+	minSecret  = 16              // minimum length of a secret, in bytes
+	maxSecrets = 32              // limited because every unauthenticated request is hashed once per secret
 	maxSkew    = 5 * time.Minute // allowed difference between an event's signed time and this node's clock
 )
 
 var errWrongSecret = errors.New("the secret of the webhook is missing, or differs from --webhook-secret-file")
 
-// readSecrets returns the lines of a file. There can be several, because GitLab generates a signing
-// token for each webhook, and so that a secret can be replaced without losing events.
+// readSecrets reads the secrets from a file, one per line. Several are allowed because GitLab
+// generates a separate signing token for each webhook. It also lets operators rotate a secret
+// without losing events.
 func readSecrets(file string) (secrets []string, err error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -61,8 +62,8 @@ func readSecrets(file string) (secrets []string, err error) {
 	return secrets, nil
 }
 
-// authenticate returns nil if the sender of an event has one of the secrets. One proof is enough:
-// GitLab sends two if a webhook has both kinds of token.
+// authenticate returns nil if the request proves knowledge of one of the secrets. GitLab may send
+// both a token and a signature; it is enough for one of them to be valid.
 func authenticate(h http.Header, body []byte, secrets []string, now time.Time) error {
 	err := errWrongSecret
 	for _, secret := range secrets {
@@ -71,7 +72,7 @@ func authenticate(h http.Header, body []byte, secrets []string, now time.Time) e
 		}
 
 		if hasStandardSignature(h, body, secret) {
-			sent, _ := strconv.ParseInt(h.Get("Webhook-Timestamp"), 10, 64) // a malformed time is too old
+			sent, _ := strconv.ParseInt(h.Get("Webhook-Timestamp"), 10, 64) // if malformed, it fails the check below
 			if now.Add(-maxSkew).Unix() <= sent && sent <= now.Add(maxSkew).Unix() {
 				return nil
 			}
@@ -82,7 +83,8 @@ func authenticate(h http.Header, body []byte, secrets []string, now time.Time) e
 	return err
 }
 
-// hasToken compares hashes, so that its duration reveals nothing about the secret.
+// hasToken reports whether the X-Gitlab-Token header equals the secret. It compares hashes, so that
+// timing reveals nothing about the secret.
 func hasToken(h http.Header, secret string) bool {
 	return sha256.Sum256([]byte(h.Get("X-Gitlab-Token"))) == sha256.Sum256([]byte(secret))
 }
@@ -92,8 +94,8 @@ func hasHubSignature(h http.Header, body []byte, secret string) bool {
 	return got != "" && hmac.Equal([]byte(got), fmt.Appendf(nil, "sha256=%x", sign([]byte(secret), "", body)))
 }
 
-// hasStandardSignature checks a signature of Standard Webhooks. The secret is "whsec_" and the key
-// in base64. The header can list several signatures.
+// hasStandardSignature verifies a signature in the Standard Webhooks format, where the secret is
+// "whsec_" followed by the base64-encoded key. The header may list several signatures.
 func hasStandardSignature(h http.Header, body []byte, secret string) bool {
 	got := strings.Fields(strings.Join(h.Values("Webhook-Signature"), " "))
 	key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(secret, "whsec_"), "="))

@@ -8,10 +8,10 @@
 //	X-Gitlab-Token: <the secret>
 //	Webhook-Signature: v1,<HMAC of ID.TIME.BODY>    GitLab's signing token (standardwebhooks.com)
 //
-// An event only names a version; the content comes from the module's configured source. A module
-// that is not private is ignored, so its name reaches no other host. The answer is sent before the
-// fetch, because git hosts wait only a few seconds. A restart loses the waiting tags. The first
-// client then causes the fetch, as it does without a webhook.
+// An event only identifies a version; the content always comes from the module's configured source.
+// Modules that are not private are ignored, so their names never leak to another host. The handler
+// responds before it fetches, because git hosts time out after a few seconds. Queued tags are lost
+// on restart. They are then fetched on first request, as they would be without a webhook.
 package webhook
 
 import (
@@ -35,13 +35,14 @@ import (
 
 const (
 	maxBody     = 4 << 20
-	maxBodies   = 32 << 20 // bytes of all events that are being read; their senders are not authenticated yet
-	smallBody   = 32 << 10 // bytes per event outside maxBodies, so large events cannot block usual ones
-	maxWaiting  = 1024     // tags
+	maxBodies   = 32 << 20 // total bytes buffered for all requests, which are read before authentication
+	smallBody   = 32 << 10 // bytes per request exempt from maxBodies, so large events cannot block small ones
+	maxWaiting  = 1024     // maximum number of tags waiting to be fetched
 	bodyTimeout = 10 * time.Second
 )
 
-// delays are the pauses before each try. The later tries outlast short outages.
+// delays lists how long to wait before each fetch attempt. The longer delays ride out short
+// outages.
 var delays = []time.Duration{5 * time.Second, 65 * time.Second, 5 * time.Minute}
 
 // Mirror fetches private versions. See [modmirror/mirror/fetch.Importer].
@@ -51,22 +52,23 @@ type Mirror interface {
 	FetchTag(ctx context.Context, mv module.Version) error
 }
 
-// Handler answers events.
+// Handler is the HTTP handler for push events.
 type Handler struct {
 	mirror     Mirror
 	secretFile string
 	log        *slog.Logger
 	bodies     *semaphore.Weighted
-	ctx        context.Context // ends with Close
+	ctx        context.Context // cancelled by Close
 	stop       context.CancelFunc
 	fetches    sync.WaitGroup
-	parsing    sync.Mutex // held while an event is parsed, which takes several times its size
+	parsing    sync.Mutex // serializes parsing, which needs several times the event's size in memory
 
-	mu      sync.Mutex // guards waiting, and fetches.Go against Close
+	mu      sync.Mutex // guards waiting, and keeps fetches.Go from racing with Close
 	waiting map[module.Version]bool
 }
 
-// Open returns a Handler. It reads secretFile for each event. With "", it refuses all events.
+// Open returns a Handler. The secret file is read again for each event. If secretFile is empty, the
+// Handler rejects all events.
 func Open(m Mirror, secretFile string, log *slog.Logger) (*Handler, error) {
 	if secretFile != "" {
 		if _, err := readSecrets(secretFile); err != nil {
@@ -85,7 +87,7 @@ func Open(m Mirror, secretFile string, log *slog.Logger) (*Handler, error) {
 	return h, nil
 }
 
-// Close drops the waiting tags, and waits for the goroutines of h.
+// Close cancels all pending fetches and waits for their goroutines to exit.
 func (h *Handler) Close() {
 	h.mu.Lock()
 	h.stop()
@@ -94,7 +96,8 @@ func (h *Handler) Close() {
 }
 
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	rc := http.NewResponseController(w) // not every writer has deadlines
+	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
+	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(bodyTimeout))
 	_ = rc.SetWriteDeadline(time.Now().Add(2 * bodyTimeout))
 
@@ -148,8 +151,8 @@ func (h *Handler) answer(r *http.Request) (status int, text string) {
 
 var errBusy = errors.New("too many large events at a time; send it again")
 
-// countedBody takes bytes from a budget as they arrive. Content-Length reserves nothing, because
-// any sender could claim a large one.
+// countedBody charges a request body to a shared memory budget as the bytes arrive. It ignores
+// Content-Length, because any sender could exhaust the budget by declaring a large one.
 type countedBody struct {
 	body       io.Reader
 	budget     *semaphore.Weighted
@@ -170,8 +173,9 @@ func (b *countedBody) Read(p []byte) (int, error) {
 
 func (b *countedBody) release() { b.budget.Release(b.held) }
 
-// accept schedules the tags of the repository with the module path root. Other events get 200: git
-// hosts disable a webhook that fails.
+// accept schedules fetches for the pushed tags. The root argument is the module path of the
+// repository. An event with nothing to fetch still gets a 200, because git hosts disable webhooks
+// that fail.
 func (h *Handler) accept(root string, tags []string) (status int, text string) {
 	isPublic := func(mv module.Version) bool { return !h.mirror.IsPrivate(mv.Path) }
 

@@ -17,26 +17,27 @@ import (
 const (
 	maxImports = 5000
 	maxSymbols = 100_000
-	maxDecl    = 1000 // bytes of a declaration in one line
+	maxDecl    = 1000 // maximum length of a one-line declaration, in bytes
 )
 
 // API is the exported interface of a package on its default platform.
 type API struct {
 	Package
-	Symbols  []Symbol // sorted by name; a command has none
-	Problems []string // sentences that say what was left out
+	Symbols  []Symbol // sorted by name; empty for package main
+	Problems []string // messages for the user about anything that was omitted
 
 	withShapes bool
 }
 
 // Symbol is an exported name.
 type Symbol struct {
-	Name string // also its anchor in the documentation, such as "Client.Do"
+	Name string // such as "Client.Do"; doubles as the anchor in the documentation
 	Kind string // const, var, func, type, method or field
-	Decl string // one line without comments; a struct's or interface's members are symbols themselves
+	Decl string // the declaration on one line, without comments or members (which are separate symbols)
 
-	// Shape is equal for declarations that mean the same to a caller. Only [Exports.API] sets it,
-	// and not for a constant whose value it cannot compute.
+	// Shape is a fingerprint of the declaration that ignores differences invisible to callers, such
+	// as parameter names. Only [Exports.API] sets it. It is empty for a constant whose value could
+	// not be computed.
 	Shape string
 }
 
@@ -104,7 +105,7 @@ func (a *API) addAll(values []*doc.Value, funcs []*doc.Func) {
 			spec := spec.(*ast.ValueSpec)
 			if spec.Type != nil {
 				typ = " " + oneLine(spec.Type)
-			} else if len(spec.Values) > 0 { // otherwise a constant repeats the previous type
+			} else if len(spec.Values) > 0 { // a constant with neither type nor value inherits the previous type
 				typ = ""
 			}
 
@@ -165,7 +166,7 @@ func members(spec *ast.TypeSpec) []*ast.Field {
 	return nil
 }
 
-// embeddedName returns the name of an embedded field, or nil for another field.
+// embeddedName returns the name of an embedded field, or nil if f is not embedded.
 func embeddedName(f *ast.Field) *ast.Ident {
 	if f.Names != nil {
 		return nil
@@ -209,15 +210,17 @@ func oneLine(node ast.Node) string {
 	return artifact.Clip(strings.ReplaceAll(text, elided, "…"), maxDecl)
 }
 
-// Imports returns the sorted imports of all Go files in dir except tests, whatever their build
-// constraints are. "C" means cgo. If it returns false, a limit has hidden some imports.
+// Imports returns the sorted imports of all non-test Go files in dir, regardless of build
+// constraints. "C" means cgo. If complete is false, a limit was reached and some imports may be
+// missing.
 func (m *Module) Imports(dir string) (imports []string, complete bool, err error) {
 	seen := map[string]bool{}
 	left := int64(maxGoBytes)
 	complete = true
 
 	for _, f := range m.goFiles(dir, false) {
-		// Imports come first in a file. Read more of it only if they do not end in its head.
+		// Imports are at the top of a file, so read a small prefix first, and a longer one only if
+		// the imports extend beyond it.
 		done := false
 		for limit := int64(maxHead); !done && limit <= min(left, 2<<20); limit *= 8 {
 			src, err := m.Head(f, limit)

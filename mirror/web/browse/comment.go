@@ -9,12 +9,12 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// A comment beyond these limits is shown as plain text. The parser of comments needs quadratic time
-// for a long word.
+// A comment that exceeds maxComment or maxWord (in bytes) is shown as plain text, because
+// go/doc/comment takes quadratic time on long words.
 const (
 	maxComment = 512 << 10
 	maxWord    = 2000
-	maxLinked  = 200 // other packages that one page links to
+	maxLinked  = 200 // maximum number of other packages that one page links to
 )
 
 // isDeprecated reports whether a comment has a deprecation notice (go.dev/wiki/Deprecated).
@@ -148,7 +148,8 @@ func plainText(texts []comment.Text) (s string) {
 	return s
 }
 
-// target is a name in a package. An empty path means this package, an empty name the package itself.
+// target is the destination of a link: an identifier in a package. An empty path refers to the
+// current package, and an empty name to the package as a whole.
 type target struct{ path, name string }
 
 // link writes label as a link to t. For another package it writes a placeholder; see [Markup].

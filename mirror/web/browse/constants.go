@@ -19,15 +19,16 @@ const (
 	maxTypeChain     = 20
 )
 
-// constValue is the value of a constant expression. If it needs a name from another module, it is a
-// formula in which only the known parts are computed, such as "30 * time.Second".
+// constValue is the value of a constant expression. An expression that refers to another module
+// cannot be fully evaluated. It is kept as a formula with only the known parts computed, such as
+// "30 * time.Second".
 type constValue struct {
-	exact     constant.Value // nil for a formula
+	exact     constant.Value // the computed value, or nil if there is only a formula
 	text      string
-	typ       string // "": untyped, or not known
-	basic     string // the predeclared type behind typ; "": not known
-	compound  bool   // as an operand, text needs parentheses
-	isUnknown bool   // the expression is invalid, or has met a limit
+	typ       string // the type's name, or "" if untyped or unknown
+	basic     string // the underlying predeclared type, or "" if unknown
+	compound  bool   // text needs parentheses when used as an operand
+	isUnknown bool   // the expression is invalid, or evaluating it exceeded a limit
 }
 
 var unknownValue = constValue{isUnknown: true}
@@ -39,7 +40,7 @@ var basicTypes = map[string]uint{
 	"float32": 0, "float64": 0, "string": 0, "bool": 0,
 }
 
-// with returns x as a value of the type of v.
+// with converts x to v's type and returns the result.
 func (v constValue) with(x constant.Value) constValue {
 	switch {
 	case v.basic == "string" && x.Kind() == constant.Int:
@@ -62,7 +63,8 @@ func (v constValue) with(x constant.Value) constValue {
 	f, _ := constant.Float64Val(x)
 	isOutOfRange := math.IsInf(f, 0) || f == 0 && constant.Sign(x) != 0
 	if isOutOfRange || len(v.text) > maxConstantBits {
-		return unknownValue // a sum with 1e600000000 would take 250 MB
+		// Reject extreme values. Adding to a number such as 1e600000000 would allocate 250 MB.
+		return unknownValue
 	}
 
 	v.text = strconv.FormatFloat(f, 'g', -1, 64)
@@ -83,7 +85,7 @@ func (v constValue) operand() string {
 // module. The results of / and ^ depend on that type.
 func (v constValue) hasForeignType() bool { return v.typ != "" && v.basic == "" }
 
-// basicOf returns the predeclared type behind a name, or "".
+// basicOf returns the predeclared type that underlies the named type, or "" if it is unknown.
 func (s *scope) basicOf(name string) string {
 	for i := 0; i < maxTypeChain && s.types[name] != ""; i++ {
 		name = s.types[name]
@@ -102,7 +104,7 @@ func (s *scope) convert(v constValue, typ string) constValue {
 	return v.with(v.exact)
 }
 
-// nameOf returns "Name" or "pkg.Name", or "" for another expression.
+// nameOf returns x as "Name" or "pkg.Name", or "" if it is any other kind of expression.
 func nameOf(x ast.Expr) string {
 	switch x := ast.Unparen(x).(type) {
 	case *ast.Ident:
@@ -129,7 +131,7 @@ func (e *Exports) valueOf(c *constDecl) constValue {
 	return v
 }
 
-// eval computes a part of the expression of c.
+// eval evaluates x, a subexpression of the constant declaration c.
 func (e *Exports) eval(c *constDecl, x ast.Expr) (v constValue) {
 	if e.left <= 0 || e.depth == maxConstantDepth {
 		return unknownValue
@@ -266,7 +268,7 @@ func binaryValue(x constValue, op token.Token, y constValue) constValue {
 			return unknownValue
 		}
 		if x.exact.Kind() == constant.Int && y.exact.Kind() == constant.Int {
-			op = token.QUO_ASSIGN // asks for the division of integers
+			op = token.QUO_ASSIGN // this is how go/constant selects integer division
 		}
 	}
 	return typed.with(constant.BinaryOp(x.exact, op, y.exact))

@@ -14,7 +14,9 @@ import (
 	"golang.org/x/mod/module"
 )
 
-const maxPrinted = 4 << 20 // bytes of one declaration; alignment can make it far longer than its source
+// maxPrinted limits the size of a formatted declaration, in bytes. Padding for alignment can make
+// the output far longer than the source.
+const maxPrinted = 4 << 20
 
 // printed collects the output of go/printer, up to maxPrinted.
 type printed struct{ bytes.Buffer }
@@ -109,8 +111,9 @@ func (r *renderer) decl(decl ast.Decl) {
 	}, r.commentLine)
 }
 
-// signature returns the declaration of a function. For a file with syntax errors that is its source,
-// because the tree lacks what the parser does not know, such as the type parameters of a method.
+// signature returns the declaration of a function. If the file has syntax errors, it returns the
+// original source text. The syntax tree would omit constructs that our parser does not support,
+// such as type parameters on a method.
 func (r *renderer) signature(f *ast.FuncDecl) string {
 	src, file := r.broken[r.fileName(f)], r.fset.File(f.Pos())
 	if src == nil {
@@ -120,7 +123,7 @@ func (r *renderer) signature(f *ast.FuncDecl) string {
 	return string(src[start:max(start, min(file.Offset(f.Type.End()), start+maxDecl))])
 }
 
-// uses returns the identifiers of a declaration in order, and the names that they refer to.
+// uses returns the identifiers of a declaration in source order, and the link target of each.
 func (r *renderer) uses(decl ast.Decl) (idents []*ast.Ident, uses map[*ast.Ident]target) {
 	uses = map[*ast.Ident]target{}
 	imports := r.imports[r.fileName(decl)]
@@ -184,17 +187,18 @@ func receiverParams(f *ast.FuncDecl) (names []string) {
 		}
 		return true
 	})
-	return names[min(1, len(names)):] // the first is the type
+	return names[min(1, len(names)):] // skip the name of the receiver type itself
 }
 
-// importsOf returns the imports of a file by their names. A package's name is guessed from its path:
-// "gopkg.in/yaml.v3" and "example.com/go-yaml/v2" both give yaml.
+// importsOf maps the package names that a file uses to their import paths. Unless an import is
+// named, its name is guessed from the path: "gopkg.in/yaml.v3" and "example.com/go-yaml/v2" both
+// give yaml.
 func importsOf(file *ast.File) map[string]string {
 	isSeparator := func(c rune) bool { return c != '_' && unicode.IsPunct(c) }
 
 	imports, guesses := map[string]string{}, map[string]string{}
 	for _, spec := range file.Imports {
-		importPath, _ := strconv.Unquote(spec.Path.Value) // "" is not linked
+		importPath, _ := strconv.Unquote(spec.Path.Value) // a malformed path yields "", which gets no link
 		if spec.Name != nil {
 			imports[spec.Name.Name] = importPath
 			continue

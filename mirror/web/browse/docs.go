@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	maxMarkup     = 28 << 20 // bytes of a page, after which no further declaration is shown
+	maxMarkup     = 28 << 20 // page size in bytes after which declarations are omitted
 	maxRenderTime = 15 * time.Second
-	maxOutline    = 2000 // functions and types; above it, the outline has only the sections
+	maxOutline    = 2000 // with more functions and types than this, the outline omits them
 )
 
 // Docs is the documentation of a package for one platform. Its anchors are those of pkg.go.dev.
@@ -23,12 +23,12 @@ type Docs struct {
 	Package
 	Deprecated bool
 	Platform   Platform
-	Platforms  []Platform // the choice to offer; empty if all platforms have the same files
+	Platforms  []Platform // the platforms that the user can select; empty if all have the same files
 	Files      []string   // names of the Go files for all platforms, without tests
 	Imports    []string   // the imports of the files for Platform
-	Problems   []string   // sentences that say what was left out
+	Problems   []string   // messages for the user about anything that was omitted
 
-	Linked  []string // the import paths that Body needs in [Links]
+	Linked  []string // import paths that Body links to; the caller supplies their URLs in [Links]
 	Outline Markup   // list items that link to the parts of Body
 	Body    Markup
 }
@@ -83,9 +83,11 @@ func (m *Module) Docs(dir, goos string) (*Docs, error) {
 	})
 }
 
-// choices returns the four usual platforms, the current one, and each one with another set of files.
+// choices returns the platforms to offer in the platform selector: the four most common ones, the
+// current one, and any other that builds a distinct set of files.
 func (p *parsed) choices() (list []Platform) {
-	// A set of files is written with one digit for each file: "101" has the first and the third.
+	// Encode each platform's set of files as a string with one digit per file. For example, "101"
+	// means that the first and third files are built.
 	none := strings.Repeat("0", len(p.available))
 	seen := map[string]bool{}
 	for i, platform := range platforms {
@@ -116,7 +118,7 @@ type renderer struct {
 
 	doc      *doc.Package
 	parser   *comment.Parser
-	imports  map[string]map[string]string // by file name; see importsOf
+	imports  map[string]map[string]string // each file's imports, keyed by file name; see importsOf
 	names    map[string]bool              // the exported names of the package
 	ids      map[string]bool              // the anchors that the page has so far
 	linked   []string
@@ -172,7 +174,7 @@ func (r *renderer) isFull() bool {
 	return r.full
 }
 
-// id returns the attribute for an anchor, or "" if the page has that anchor already.
+// id returns an HTML id attribute for an anchor, or "" if the page already uses that anchor.
 func (r *renderer) id(anchor string) string {
 	if r.ids[anchor] {
 		return ""
@@ -185,7 +187,7 @@ func permalink(anchor string) string {
 	return ` <a class="self" href="#` + anchor + `" aria-label="Link here">¶</a>`
 }
 
-// render writes the sections. Anchors and Go identifiers need no escapes.
+// render writes all sections of the page. Anchors and Go identifiers need no HTML escaping.
 func (r *renderer) render() {
 	d := r.doc
 	if d.Doc != "" || len(d.Examples) > 0 {
@@ -213,7 +215,7 @@ func (r *renderer) render() {
 		r.section("pkg-types", "Types", r.types)
 	}
 
-	if notes := d.Notes["BUG"]; len(notes) > 0 { // go doc shows no other notes either
+	if notes := d.Notes["BUG"]; len(notes) > 0 { // like go doc, show only BUG notes
 		r.section("pkg-notes", "Notes", func() {
 			r.html(`<h3 id="pkg-note-BUG">Bugs</h3><ul>`)
 			for i := 0; i < len(notes) && !r.isFull(); i++ {
@@ -301,9 +303,9 @@ func (b *builder) listExamples(name string, list []*doc.Example) {
 	}
 }
 
-// sourceLink returns the start tag of a link to the line of a node.
+// sourceLink returns an opening <a> tag that links to the source line of n.
 func (r *renderer) sourceLink(n ast.Node) string {
-	pos := r.fset.PositionFor(n.Pos(), false) // a //line directive must not choose the target
+	pos := r.fset.PositionFor(n.Pos(), false) // ignore //line directives, which could redirect the link
 	page := ""
 	if pos.Line > PageLines {
 		page = "?page=" + strconv.Itoa((pos.Line-1)/PageLines+1)

@@ -17,8 +17,8 @@ const (
 	maxTestFile       = 1 << 20
 	maxTestBytes      = 16 << 20
 	maxExampleTokens  = 300_000
-	maxExampleDecls   = 1000 // declarations in one file; go/doc needs quadratic time
-	maxExampleImports = 200  // imports of one file; go/doc copies them for each example
+	maxExampleDecls   = 1000 // declarations per file; go/doc takes time quadratic in their number
+	maxExampleImports = 200  // imports per file; go/doc copies them for each example
 )
 
 // parseExamples returns the test files of p that have examples. It skips those that exceed a limit
@@ -56,7 +56,8 @@ func (m *Module) parseExamples(p *parsed) (files []*ast.File, err error) {
 	return files, nil
 }
 
-// exampleNames returns the anchor and the title of an example of a name, which is "" for the package.
+// exampleNames returns the anchor, title and title suffix for an example of the named symbol. For a
+// package-level example, name is "".
 func exampleNames(name string, e *doc.Example) (anchor, title, suffix string) {
 	anchor, title = "example-"+name, name
 	if name == "" {

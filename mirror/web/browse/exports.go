@@ -12,42 +12,44 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// constantBudget limits the memory and time for the constants of one module. A node of syntax, a
-// step of a computation, and each 32 bytes of their texts cost one unit.
+// constantBudget limits the time and memory spent on evaluating one module's constants. Each syntax
+// node, each evaluation step and every 32 bytes of text cost one unit.
 const constantBudget = 1_000_000
 
-const maxNameHeads = 4 // files that are read for the name of an imported package
+const maxNameHeads = 4 // maximum number of files to read when looking for a package's name
 
-// Exports reads the APIs of a module for a comparison. It belongs to one goroutine.
+// Exports reads the APIs of a module's packages, so that two versions can be compared. It is not
+// safe for concurrent use.
 type Exports struct {
 	*Module
 	ctx    context.Context
-	scopes map[string]*scope // by directory; nil: it has no readable package
+	scopes map[string]*scope // keyed by directory; the value is nil if the package is unreadable
 	names  map[string]string // package names by directory
 	left   int               // the unused part of constantBudget
 	depth  int               // the current depth of calls to eval
 }
 
-// scope has the declarations of one package on which constants can depend.
+// scope holds the declarations of a package that constant expressions can refer to.
 type scope struct {
 	constants map[string]*constDecl
-	types     map[string]string // "int" for "type Kind int"
+	types     map[string]string // type definitions; "type Kind int" maps "Kind" to "int"
 }
 
-// constDecl is one constant, with the type and expression that it may repeat from an earlier line.
+// constDecl is the declaration of one constant. Within a const group, its type and expression may
+// be inherited from an earlier line.
 type constDecl struct {
 	scope     *scope
-	imports   map[string][]string // the file's imports from this module: directories by name
+	imports   map[string][]string // the imports of the declaring file; see Exports.ownImports
 	typ, expr ast.Expr            // typ may be nil
 	iota      int
-	value     *constValue // nil: not computed yet
+	value     *constValue // the cached value, or nil if it has not been computed yet
 }
 
 // Key identifies the zip of m, for caches.
 func (m *Module) Key() string { return m.key }
 
-// Exports returns a reader of the APIs of m. After ctx has ended, it parses no further packages to
-// compute constants.
+// Exports returns an Exports for m. Once ctx is done, it stops parsing imported packages to
+// evaluate constants.
 func (m *Module) Exports(ctx context.Context) *Exports {
 	return &Exports{Module: m, ctx: ctx, scopes: map[string]*scope{}, names: map[string]string{}, left: constantBudget}
 }
@@ -73,7 +75,7 @@ func (e *Exports) API(dir string) (api *API, err error) {
 
 		text := v.text
 		if literal, ok := c.expr.(*ast.BasicLit); ok && literal.Kind != token.STRING {
-			text = literal.Value // 0o644 and 'a' say more than 420 and 97
+			text = literal.Value // keep the spelling: 0o644 and 'a' are clearer than 420 and 97
 		}
 		head := strings.TrimSpace("const " + s.Name + " " + v.typ)
 		api.Symbols[i].Decl = head + " = " + artifact.Clip(text, maxDecl)
@@ -89,7 +91,8 @@ func (e *Exports) API(dir string) (api *API, err error) {
 	return api, nil
 }
 
-// DirOf returns the directory of an import path, if that is below the module's path.
+// DirOf converts an import path to a directory in the module. It returns false if the path is
+// outside the module.
 func (e *Exports) DirOf(importPath string) (dir string, ok bool) {
 	if importPath == e.Version.Path {
 		return "", true
@@ -135,12 +138,12 @@ func (e *Exports) addScope(p *parsed) {
 	}
 }
 
-// ownImports returns the directories of this module that a file imports, by their names in the file.
-// Only the name "." can have several.
+// ownImports returns a file's imports from its own module, as a map from package name to
+// directories. Only dot imports can have more than one directory under the same name.
 func (e *Exports) ownImports(file *ast.File) map[string][]string {
 	imports := map[string][]string{}
 	for _, spec := range file.Imports {
-		importPath, _ := strconv.Unquote(spec.Path.Value) // a malformed one is not in the module
+		importPath, _ := strconv.Unquote(spec.Path.Value) // a malformed path yields "", which DirOf rejects
 		dir, ok := e.DirOf(importPath)
 
 		switch {
@@ -154,8 +157,8 @@ func (e *Exports) ownImports(file *ast.File) map[string][]string {
 	return imports
 }
 
-// packageName returns the name of the package in dir, such as "redis" for go-redis/v9. If its first
-// files do not tell, it guesses from the path.
+// packageName returns the name of the package in dir, such as "redis" for go-redis/v9. If it finds
+// no package clause in the first few files, it guesses from the path.
 func (e *Exports) packageName(dir string) string {
 	if name, ok := e.names[dir]; ok {
 		return name
@@ -163,14 +166,16 @@ func (e *Exports) packageName(dir string) string {
 
 	p := Package{Dir: dir, Path: e.ImportPath(dir)}
 	if e.ctx.Err() == nil {
-		_, _ = e.summarize(&p, e.goFiles(dir, false), new(maxNameHeads)) // the comparison of files reports damage
+		// Ignore read errors. A damaged zip is reported when the files are compared.
+		_, _ = e.summarize(&p, e.goFiles(dir, false), new(maxNameHeads))
 	}
 
 	e.names[dir] = cmp.Or(p.Name, path.Base(p.Path))
 	return e.names[dir]
 }
 
-// addGroup adds constants or types. c has the scope and the imports of their file.
+// addGroup adds the constants or types of a declaration group to c.scope. The argument c is a
+// template in which only the scope and the file's imports are set.
 func (e *Exports) addGroup(c constDecl, group *ast.GenDecl) {
 	var values []ast.Expr
 	for i, spec := range group.Specs {
@@ -195,7 +200,8 @@ func (e *Exports) addGroup(c constDecl, group *ast.GenDecl) {
 	}
 }
 
-// spend takes the cost of a text from the budget, and reports whether some is left.
+// spend charges the budget for one step that processes the given number of bytes. It reports
+// whether any budget remains.
 func (e *Exports) spend(bytes int) bool {
 	e.left -= 1 + bytes/32
 	return e.left > 0

@@ -20,28 +20,29 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// ErrTooLarge is matched by the error for a file that exceeds the caller's limit.
+// ErrTooLarge indicates that a file exceeds the caller's size limit.
 var ErrTooLarge = errors.New("the file is too large")
 
-// Limits of a zip's directory. The largest allowed one takes 200 MB of memory to read, and fits into
-// a node's cache.
+// Limits on a zip's central directory. Reading the largest allowed directory takes 200 MB of
+// memory, and the result still fits in a node's cache.
 const (
 	maxDirectory = 32 << 20 // bytes
 	maxFileName  = 4096     // bytes; the go command cannot unpack a longer name
 )
 
-// ErrDirectory is matched by the error for a zip whose directory exceeds a limit.
+// ErrDirectory indicates that a zip's central directory exceeds a limit.
 var ErrDirectory = errors.New("its list of files exceeds 32 MiB, or has a name above 4 KiB")
 
-// Turn waits until costly work may start. The caller must call done after the work.
+// Turn is a function that acquires a slot for expensive work, blocking until one is free. The
+// caller must call done to release the slot.
 type Turn func() (done func(), err error)
 
 // Module is a view of one zip. Names are relative to the module's root, which is "".
 type Module struct {
 	Version module.Version
 
-	// Turn, if set, is called before a cached result is computed, and done afterwards. Callers that
-	// find the result in the cache, or share the work of another caller, take no turn.
+	// Turn, if set, is called to acquire a slot before a cacheable result is computed. It is not
+	// called on a cache hit, or if another goroutine is already computing the same result.
 	Turn Turn
 
 	library *Library
@@ -53,8 +54,8 @@ type Module struct {
 // File is a file of a zip.
 type File struct {
 	Name  string // such as "http2/frame.go"
-	Size  int64  // bytes after unpacking
-	CRC32 uint32 // an author can make it collide: equal values do not prove equal contents
+	Size  int64  // uncompressed size in bytes
+	CRC32 uint32 // easy to forge, so equal values do not prove equal contents
 
 	deflated       bool
 	offset, packed int64
@@ -62,7 +63,7 @@ type File struct {
 
 // Entry is a file or directory in a listing.
 type Entry struct {
-	Name  string // without the directory
+	Name  string // the base name
 	IsDir bool
 	Size  int64 // bytes; for a directory, the sum of all files below it
 }
@@ -74,7 +75,7 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 	if err != nil {
 		return nil, 0, err
 	}
-	limited.left = math.MaxInt64 // the reads of DataOffset do not count
+	limited.left = math.MaxInt64 // lift the limit, which is not meant for the reads by DataOffset below
 
 	files = make([]File, 0, len(z.File))
 	prefix := mv.String() + "/"
@@ -100,10 +101,11 @@ func readDirectory(mv module.Version, r io.ReaderAt, size int64) (files []File, 
 	return files, bytes, nil
 }
 
-// limitedReader bounds the memory of archive/zip, which keeps the whole directory of a zip.
+// limitedReader fails once a given number of bytes has been read. That bounds the memory use of
+// archive/zip, which loads a zip's entire central directory.
 type limitedReader struct {
 	io.ReaderAt
-	left int64 // bytes
+	left int64 // number of bytes that may still be read
 }
 
 func (r *limitedReader) ReadAt(b []byte, offset int64) (int, error) {
@@ -119,7 +121,7 @@ func (m *Module) Files(dir string) []File {
 	if dir == "" {
 		return m.files
 	}
-	return m.files[search(m.files, dir+"/"):search(m.files, dir+"0")] // '0' follows '/'
+	return m.files[search(m.files, dir+"/"):search(m.files, dir+"0")] // '0' is the next byte after '/'
 }
 
 // search returns the index of the first file that does not sort before name.
@@ -196,7 +198,8 @@ func (m *Module) Reader(f File) io.ReadCloser {
 	return in
 }
 
-// inflater is reused because it has 45 KB of tables, and a page may read thousands of files.
+// inflater is a DEFLATE decompressor. Inflaters are pooled because each has 45 KB of tables, and
+// one page may read thousands of files.
 type inflater struct {
 	io.Reader
 	buffer *bufio.Reader

@@ -1,13 +1,13 @@
-// Package browse reads stored module zips for people: files, packages, documentation and source.
+// Package browse extracts files, packages, documentation and source code from module zips for
+// display.
 //
-// A zip is hostile input. The package runs nothing of it and needs no toolchain. Every function
-// has limits on its input, and says in its result what it left out.
+// Zips are untrusted input. The package executes none of their code and needs no Go toolchain.
+// Every function limits its input, and reports in its result what it omitted.
 //
-// The package knows nothing of rights. A caller gets the zip from the guard for each request and
-// passes it to [Library.Open]. Cached results depend only on the zip, never on the reader.
+// The package does no access control. For each request, the caller obtains the zip through package
+// guard and passes it to [Library.Open]. Cached results depend only on the zip, never on the user.
 //
-// Below it, package diff compares two zips, and package index is a node's index for search and
-// dependents.
+// Subpackage diff compares two zips. Subpackage index implements search and finds dependents.
 package browse
 
 import (
@@ -34,9 +34,9 @@ func NewLibrary(maxBytes int64) *Library {
 	return &Library{cache: lru.New[string, any](maxBytes), parsing: make(task.Semaphore, 1)}
 }
 
-// Open returns a view of the verified zip of mv, which r reads. The view is valid as long as r is.
-// Open sets [Module.Turn] to turn, and calls it if the zip's directory is not cached.
-// The error may match [ErrDirectory].
+// Open returns a view of mv's verified zip, which it reads from r. The view is valid as long as r
+// is. The turn function becomes [Module.Turn], and Open itself calls it unless the zip's directory
+// is cached. The error may match [ErrDirectory].
 func (l *Library) Open(mv module.Version, ref artifact.Ref, r io.ReaderAt, turn Turn) (*Module, error) {
 	m := &Module{Version: mv, Turn: turn, library: l, key: ref.Digest.String() + " " + mv.String(), zip: r}
 	var err error
@@ -65,8 +65,9 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 		return v, err
 	}
 
-	// A caller without m.Turn may hold a turn already. It must not join a call that waits for one,
-	// so the two kinds of caller use different keys.
+	// If m.Turn is nil, the caller may already hold a slot for expensive work. Joining a call that
+	// is still waiting for a slot could then deadlock, so the two kinds of caller use different
+	// singleflight keys.
 	v, err, _ := l.shared.Do(fmt.Sprint(m.Turn != nil, key), func() (any, error) {
 		if _, ok := l.cache.Get(key); ok || m.Turn == nil {
 			return work()
@@ -84,7 +85,8 @@ func cached[T any](m *Module, key string, compute func() (T, int, error)) (T, er
 	return result, err
 }
 
-// recoverAs turns a panic into an error. Packages go/doc and go/printer expect valid syntax trees.
+// recoverAs turns a panic into an error. Packages go/doc and go/printer can panic on invalid syntax
+// trees.
 func recoverAs(err *error) {
 	if p := recover(); p != nil {
 		*err = fmt.Errorf("%w: %v", ErrSyntax, p)

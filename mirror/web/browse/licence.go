@@ -11,9 +11,9 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// A scanner for all licences that licensecheck knows takes seconds and 100 MB to build. So a small
-// one for the usual licences is built at its first use. A larger one is built for each module that
-// needs it.
+// Building a scanner for every licence that licensecheck knows takes seconds and 100 MB. Instead,
+// we keep a small scanner for the usual licences. If it does not recognize a text, we build a
+// temporary one that includes the rarer licences.
 const (
 	usualLicences = "Apache-2.0 BSD-2-Clause BSD-3-Clause ISC MIT"
 	rarerLicences = `0BSD AGPL-3.0 AGPL-3.0-only AGPL-3.0-or-later Anti996 Artistic-2.0 BlueOak-1.0.0 BSD-1-Clause
@@ -23,7 +23,7 @@ const (
 		LGPL-3.0-or-later MIT-0 MPL-1.1 MPL-2.0 NCSA OpenSSL OSL-3.0 PostgreSQL SSPL-1.0 Unlicense UPL-1.0 WTFPL Zlib`
 )
 
-// OtherTerms stands for a text that is not a known licence, or that adds much to one.
+// OtherTerms is reported for a text that is not a known licence, or has substantial additions.
 const OtherTerms = "other terms"
 
 var usualScanner = sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences) })
@@ -44,7 +44,7 @@ func newScanner(list string) *licensecheck.Scanner {
 	return s
 }
 
-// LicenceNames returns the SPDX names of the licences in some texts, and perhaps [OtherTerms].
+// LicenceNames returns the SPDX identifiers of the licences in texts. It may include [OtherTerms].
 func LicenceNames(texts []string) (names []string) {
 	larger := sync.OnceValue(func() *licensecheck.Scanner { return newScanner(usualLicences + " " + rarerLicences) })
 	for _, text := range texts {

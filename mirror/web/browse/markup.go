@@ -17,7 +17,7 @@ type Markup string
 
 // These marks delimit the placeholders. Escaped text never contains them.
 const (
-	linkMark   = "\x00" // before and after "IMPORTPATH\x01#ANCHOR\x01HTML"
+	linkMark   = "\x00" // encloses a link, written as "IMPORTPATH\x01#ANCHOR\x01HTML"
 	partMark   = "\x01"
 	sourceMark = linkMark + linkMark // stands for Links.Source
 )
@@ -66,14 +66,14 @@ type builder struct {
 	hidden bool // the written text contains invisible characters
 }
 
-// html writes strings that are safe already.
+// html writes trusted HTML without escaping it.
 func (b *builder) html(parts ...string) {
 	for _, s := range parts {
 		b.WriteString(s)
 	}
 }
 
-// text writes untrusted text. It shows control characters and bytes that are not UTF-8.
+// text escapes and writes untrusted text. It makes control characters and invalid UTF-8 visible.
 func (b *builder) text(s string) {
 	for s != "" {
 		n := 0
@@ -109,7 +109,7 @@ func isInvisible(r rune) bool {
 	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp) || r == 0xfffe || r == 0xffff
 }
 
-// code writes Go source with colours. No element spans a line break.
+// code writes Go source with syntax highlighting. No HTML element spans a line break.
 func (b *builder) code(src string) { b.linkedCode(src, nil, b.text) }
 
 // linkedCode is like code, but calls ident to write each identifier, and comment to write each line

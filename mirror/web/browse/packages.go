@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	maxHead     = 32 << 10 // bytes of a file in which a listing looks for the package clause
-	maxHeads    = 5000     // files that one listing reads
-	maxDirHeads = 40       // files that a listing reads in one directory
-	maxSynopsis = 300      // bytes
+	maxHead     = 32 << 10 // how many bytes of a file are searched for the package clause
+	maxHeads    = 5000     // maximum number of files read for one package listing
+	maxDirHeads = 40       // maximum number of files read per directory
+	maxSynopsis = 300      // maximum length of a synopsis, in bytes
 )
 
 // Platform is a target of the go command.
@@ -46,7 +46,7 @@ func platformsOf(name string, header []byte) (set platformSet) {
 	c := build.Context{Compiler: "gc", CgoEnabled: true, ReleaseTags: build.Default.ReleaseTags,
 		OpenFile: func(string) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(header)), nil }}
 	if !bytes.Contains(header, []byte("go:build")) && !bytes.Contains(header, []byte("+build")) {
-		header = []byte("package p") // only the name decides
+		header = []byte("package p") // no build constraints, so only the file name matters
 	}
 
 	for i, p := range platforms {
@@ -69,7 +69,8 @@ type Package struct {
 // ImportPath returns the import path of a directory.
 func (m *Module) ImportPath(dir string) string { return path.Join(m.Version.Path, dir) }
 
-// isSource reports whether a file is Go source that the go command does not ignore for its name.
+// isSource reports whether name is a Go file. Like the go command, it ignores files that start with
+// "_" or ".".
 func isSource(name string) bool {
 	base := path.Base(name)
 	return strings.HasSuffix(base, ".go") && base[0] != '_' && base[0] != '.'
@@ -77,10 +78,10 @@ func isSource(name string) bool {
 
 func isTest(name string) bool { return strings.HasSuffix(name, "_test.go") }
 
-// dirOf is [path.Dir] with "" for the root.
+// dirOf is like [path.Dir], but returns "" instead of "." for the root.
 func dirOf(name string) string { return name[:max(strings.LastIndexByte(name, '/'), 0)] }
 
-// goFiles returns the Go files in dir: its tests, or the others.
+// goFiles returns the test files in dir if tests is true, and the non-test Go files otherwise.
 func (m *Module) goFiles(dir string, tests bool) (files []File) {
 	for _, f := range m.Files(dir) {
 		if len(dirOf(f.Name)) == len(dir) && isSource(f.Name) && isTest(f.Name) == tests {
@@ -125,8 +126,9 @@ func (m *Module) Packages(dir string) ([]Package, error) {
 	})
 }
 
-// Synopsis describes the module by the synopsis of its top package. Without one, it takes the first
-// sentence of the README, or else the synopsis of the first package that is not internal.
+// Synopsis returns a one-sentence description of the module. It prefers the root package's
+// synopsis, then the first sentence of the README, then the synopsis of the first non-internal
+// package.
 func (m *Module) Synopsis() (string, error) {
 	packages, err := m.Packages("")
 	if err != nil {
@@ -143,7 +145,7 @@ func (m *Module) Synopsis() (string, error) {
 		}
 	}
 
-	readme, _ := m.ReadFile("README.md", maxHead) // it is optional
+	readme, _ := m.ReadFile("README.md", maxHead) // a missing or oversized README is treated as empty
 	for paragraph := range strings.SplitSeq(strings.ReplaceAll(string(readme), "\r", ""), "\n\n") {
 		sentence := synopsis(paragraph)
 		isPlainText := utf8.ValidString(sentence) && !strings.ContainsAny(sentence, "#[<>*=|`\x00")
@@ -164,7 +166,8 @@ func isSkipped(dir string) bool {
 	return false
 }
 
-// summarize sets the name and synopsis of p. It reports whether no platform builds any of the files.
+// summarize sets the name and synopsis of p. It reports whether build constraints exclude all the
+// files on every platform.
 func (m *Module) summarize(p *Package, files []File, budget *int) (excluded bool, err error) {
 	// Start with the files that usually have the package comment.
 	usual := map[string]int{"doc.go": 2, path.Base(p.Path) + ".go": 1}

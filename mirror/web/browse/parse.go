@@ -23,15 +23,15 @@ const (
 	maxGoFile   = 32 << 20
 	maxGoBytes  = 64 << 20
 	maxGoFiles  = 5000
-	maxKept     = 16 << 20  // bytes outside of function bodies and long values
-	maxTokens   = 1_200_000 // tokens outside of function bodies and long values
-	maxPromoted = 300_000   // embedded types and their methods, counted once for each chain of embeddings
+	maxKept     = 16 << 20  // source size in bytes, excluding function bodies and long values
+	maxTokens   = 1_200_000 // number of tokens, excluding function bodies and long values
+	maxPromoted = 300_000   // work to collect promoted methods; see embeddingIsBounded
 	maxProblems = 10
 
-	largePackage = 1 << 20 // bytes
+	largePackage = 1 << 20 // packages of at least this many bytes are parsed one at a time
 )
 
-// ErrSyntax is matched by the error for source that this program's Go parser cannot handle.
+// ErrSyntax indicates source code that this program's Go parser cannot handle.
 var ErrSyntax = errors.New("unsupported syntax")
 
 // parsed is the syntax of one package for one platform.
@@ -108,8 +108,8 @@ func (m *Module) parse(dir, goos string) (*parsed, error) {
 	return p, nil
 }
 
-// dropRepeatedComments bounds the memory of go/doc, which copies the comment of a group of types for
-// each of them.
+// dropRepeatedComments removes the doc comments of "type (...)" groups once they exceed a budget.
+// Package go/doc copies such a comment for each type in the group, which could exhaust memory.
 func (p *parsed) dropRepeatedComments() {
 	left := int64(4 << 20)
 	for _, file := range p.files {
@@ -211,7 +211,8 @@ func (m *Module) parseFile(p *parsed, f File, left *budget) error {
 	return nil
 }
 
-// selectName keeps the files of one package: the one named like its directory, or else the largest.
+// selectName picks the package name if the files disagree, and drops the files of other packages.
+// It prefers the name of the directory, and otherwise the name that most files use.
 func (p *parsed) selectName() {
 	// go/build ignores the files of a package named "documentation".
 	votes := map[string]int{path.Base(p.Path): maxGoFiles, "documentation": -maxGoFiles}
@@ -232,7 +233,8 @@ func (p *parsed) selectName() {
 
 // exported returns the exported declarations of p. It removes the others from the syntax trees.
 func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
-	// Only with AllDecls does go/doc find a method that is promoted through two unexported types.
+	// Unless AllDecls is set, go/doc misses methods that are promoted through two unexported types.
+	// Collect them in a separate pass, and merge them into the result below.
 	all, err := doc.NewFromFiles(p.fset, p.files, p.Path, doc.AllDecls|doc.PreserveAST)
 	if err != nil {
 		return nil, err
@@ -261,8 +263,8 @@ func (p *parsed) exported(examples []*ast.File) (*doc.Package, error) {
 	return d, nil
 }
 
-// embeddingIsBounded reports whether go/doc can collect the promoted methods. It follows every path
-// through embedded types, which can take exponential time.
+// embeddingIsBounded reports whether go/doc can collect the promoted methods in reasonable time.
+// Package go/doc follows every path through embedded types, which can take exponential time.
 func embeddingIsBounded(files []*ast.File) bool {
 	embeds := map[string][]string{} // for each type, the types that it embeds
 	methods := map[string]int{}     // for each type, its number of methods

@@ -49,7 +49,7 @@ func funcShape(f *ast.FuncDecl) string {
 	return strconv.FormatBool(isPointer) + params.shape(f.Type)
 }
 
-// valueShape returns the shape of a variable that takes its type from a value.
+// valueShape returns the shape of a variable whose type is inferred from its initial value.
 func valueShape(value ast.Expr) string {
 	if f, ok := value.(*ast.FuncLit); ok {
 		return typeParams(nil).shape(f.Type)
@@ -57,7 +57,8 @@ func valueShape(value ast.Expr) string {
 	return oneLine(value)
 }
 
-// lazyShape computes a shape once, because thousands of names can share a type. node may be nil.
+// lazyShape returns a function that computes the node's shape on first use and caches it, because
+// thousands of names can share a type. The node may be nil.
 func (p typeParams) lazyShape(node ast.Node) func() string {
 	var shape string
 	return func() string {
@@ -105,7 +106,7 @@ func (p typeParams) write(w io.Writer, node ast.Node) bool {
 
 	case *ast.CommentGroup:
 	default:
-		fmt.Fprintf(w, "%T\n", n) // nil ends the children of a node
+		fmt.Fprintf(w, "%T\n", n) // n is nil after a node's last child, which records the nesting
 		return true
 	}
 	return false

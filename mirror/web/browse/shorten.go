@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	maxName    = 500       // bytes of an identifier
-	maxValue   = 8 << 10   // bytes of a constant's or variable's value that documentation shows
-	maxNesting = 1000      // depth of a declaration's syntax tree, estimated from its tokens
-	maxLines   = 1_500_000 // lines of a file; the scanner keeps 8 bytes for each
+	maxName    = 500       // maximum length of an identifier, in bytes
+	maxValue   = 8 << 10   // initial values longer than this many bytes are elided
+	maxNesting = 1000      // maximum depth of a declaration's syntax tree, estimated from its tokens
+	maxLines   = 1_500_000 // maximum number of lines per file; the scanner keeps 8 bytes for each
 )
 
-// elided is the identifier that takes the place of a long value.
+// elided is the placeholder identifier that replaces a long value.
 const elided = "_ǃelided"
 
 var (
@@ -30,7 +30,7 @@ type shortener struct {
 	file    *token.File
 	src     []byte
 	out     []byte
-	copied  int // out has src up to this offset
+	copied  int // offset in src up to which the output has been written
 
 	offset    int // where tok starts in src
 	tok, prev token.Token
@@ -38,8 +38,8 @@ type shortener struct {
 	tokens    int // number of tokens kept so far, comments included
 }
 
-// shorten returns the shortened source and its number of tokens, which is at most budget. With
-// keepAll, it only checks the limits.
+// shorten strips function bodies and long values from src, and returns the result and its token
+// count. It fails if the count exceeds budget. If keepAll is true, it only checks the limits.
 func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	if bytes.Count(src, []byte("\n")) > maxLines {
 		return nil, 0, ErrTooLarge
@@ -70,7 +70,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 		nesting++
 		switch depthChange(s.tok) {
 		case 1:
-			nesting += 10 // the printer indents each level
+			nesting += 10 // brackets cost extra, because the printer indents each level
 			open = append(open, nesting)
 		case -1:
 			if last := len(open) - 1; last >= 0 {
@@ -95,7 +95,7 @@ func shorten(src []byte, budget int, keepAll bool) ([]byte, int, error) {
 	if s.tokens > budget {
 		return nil, 0, errBudget
 	}
-	if s.scanner.ErrorCount > 1000 { // the parser would keep each error
+	if s.scanner.ErrorCount > 1000 { // the parser would keep all these errors in memory
 		return nil, 0, errors.New("it has too many characters that are not valid in Go")
 	}
 	return append(s.out, src[s.copied:]...), s.tokens, nil
@@ -136,7 +136,7 @@ func (s *shortener) skipBody() {
 		s.next()
 	}
 
-	// A short body with a BUG note stays, because the documentation shows such notes.
+	// Keep a short body if it contains a BUG note, because the documentation lists such notes.
 	if s.offset-start > maxValue || !bytes.Contains(s.src[start:s.offset], []byte("BUG(")) {
 		s.replace(start, "")
 		s.tokens = tokens + 1
@@ -146,7 +146,7 @@ func (s *shortener) skipBody() {
 // skipValue moves from an equals sign to the token after the values.
 func (s *shortener) skipValue() {
 	start, tokens := s.offset+1, s.tokens
-	literal := 0 // offset after the opening brace of the first literal; 0: there is none
+	literal := 0 // offset just after the first literal's opening brace, or 0 if there is none
 	for depth := 0; s.tok != token.EOF; {
 		s.next()
 		if depth == 0 && literal == 0 && s.opensBlock() {
@@ -169,7 +169,8 @@ func (s *shortener) skipValue() {
 	s.tokens = tokens + 100
 }
 
-// replace puts text in the place of the source from start to the current token.
+// replace substitutes text for the source between start and the current token. It keeps the
+// newlines, so that line numbers do not change.
 func (s *shortener) replace(start int, text string) {
 	s.out = append(append(s.out, s.src[s.copied:start]...), text...)
 	s.out = append(s.out, bytes.Repeat([]byte("\n"), bytes.Count(s.src[start:s.offset], []byte("\n")))...)

@@ -17,8 +17,8 @@ import (
 const PageLines = 10_000
 
 const (
-	maxLine      = 16 << 10 // bytes shown of one line
-	maxPage      = 1 << 20  // bytes of a page, after which lines are cut at maxShortLine
+	maxLine      = 16 << 10 // lines are truncated to this many bytes
+	maxPage      = 1 << 20  // once a page exceeds this many bytes, lines are truncated to maxShortLine
 	maxShortLine = 200
 	sniffed      = 8000 // a NUL within these first bytes marks a binary file, as in git
 )
@@ -29,8 +29,8 @@ type Source struct {
 	First, Last int      // line numbers; Last < First if the page is empty
 	More        bool     // there is a next page
 	Hidden      bool     // the page has invisible or bidirectional control characters
-	Notes       []string // sentences about what differs from the bytes of the file
-	Lines       Markup   // an element with the ID "L12" for line 12, and so on
+	Notes       []string // messages about how the displayed text differs from the raw file
+	Lines       Markup   // the HTML, with one element per line; line 12 has the ID "L12"
 }
 
 // Source returns a page of f. The first page is 1. The result is cached.
@@ -41,10 +41,10 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 		defer r.Close()
 
 		in := bufio.NewReaderSize(r, maxLine)
-		head, _ := in.Peek(sniffed) // an error comes again with the next read
+		head, _ := in.Peek(sniffed) // any error recurs on the next read and is handled there
 		isUTF16 := bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
 		if isUTF16 {
-			data, _ := m.ReadFile(f.Name, maxPage) // a larger file counts as binary
+			data, _ := m.ReadFile(f.Name, maxPage) // a file too large to decode is treated as binary
 			if text, err := textfile.Decode(data); err == nil && text != "" {
 				in, head = bufio.NewReaderSize(strings.NewReader(text), maxLine), nil
 				s.Notes = append(s.Notes, "The file is encoded in UTF-16.")
@@ -65,10 +65,11 @@ func (m *Module) Source(f File, page int) (*Source, error) {
 	})
 }
 
-// readLines returns the lines of the page, each with a newline, and whether none of them is cut.
+// readLines returns the page's lines, each ending in a newline. The second result is false if any
+// line was truncated.
 func (s *Source) readLines(in *bufio.Reader) (text string, whole bool, err error) {
 	var out []byte
-	cut := 0 // number of lines that are cut
+	cut := 0 // number of truncated lines
 	crlf := false
 
 	for s.Last < s.First+PageLines-1 {

@@ -11,8 +11,8 @@ import (
 // Address is the URL at which a client reaches the mirror.
 type Address struct {
 	Scheme string // http or https
-	Host   string // with the port, if the client names one
-	Root   string // path prefix that a balancer removes, such as /goproxy; "": none
+	Host   string // includes the port, if the client specified one
+	Root   string // path prefix stripped by a load balancer, such as /goproxy; may be empty
 }
 
 // String returns the URL, without a final slash.
@@ -78,8 +78,8 @@ func isRoot(s string) bool {
 	return len(s) <= 255
 }
 
-// hostOf returns r.Host if it is well-formed. Otherwise it returns localhost with the port of this
-// server, and the reader must replace the name.
+// hostOf returns r.Host if it is well-formed. Otherwise it falls back to localhost with this
+// server's port, as a placeholder for the user to correct.
 func hostOf(r *http.Request) string {
 	if isHostPort(r.Host) {
 		return r.Host

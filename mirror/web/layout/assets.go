@@ -35,21 +35,22 @@ var contentTypes = map[string]string{
 	".svg": "image/svg+xml",
 }
 
-// Templates are the templates, style sheets and scripts of one package of pages, on top of the
-// shared ones. They are loaded for the first page, not at each start.
+// Templates holds a package's templates, style sheets and scripts, together with the shared ones
+// from this package. They are loaded on first use, not at startup.
 type Templates struct {
 	parsed func() *template.Template
 	assets func() []asset
 }
 
-// registered lists all Templates. It does not change after the initialization of the packages.
+// registered lists all Templates. It is modified only during package initialization.
 var registered []*Templates
 
-// shared has only the files of this package.
+// shared contains only this package's own templates and assets.
 var shared = NewTemplates(embed.FS{}, nil)
 
-// NewTemplates returns the templates assets/*.html of own, which may call funcs. Their pages also
-// load assets/*.css and assets/*.js. Call it only to initialize a package's variable.
+// NewTemplates returns the templates in assets/*.html of the given file system, with funcs
+// available to them. The rendered pages also load its assets/*.css and assets/*.js. NewTemplates
+// may be called only during package initialization.
 func NewTemplates(own embed.FS, funcs template.FuncMap) *Templates {
 	t := &Templates{assets: sync.OnceValue(func() []asset { return append(loadAssets(files), loadAssets(own)...) })}
 	t.parsed = sync.OnceValue(func() *template.Template { // the files are embedded, so an error is a bug
@@ -75,7 +76,7 @@ func (t *Templates) withSuffix(suffix string) []asset {
 }
 
 func loadAssets(from embed.FS) (list []asset) {
-	names, _ := fs.Glob(from, "assets/*") // the pattern is valid
+	names, _ := fs.Glob(from, "assets/*") // Glob fails only for a malformed pattern
 	for _, file := range names {
 		ext := path.Ext(file)
 		if contentTypes[ext] == "" {
@@ -94,7 +95,7 @@ func loadAssets(from embed.FS) (list []asset) {
 	return list
 }
 
-// ServeAsset answers a request below [AssetsPrefix], for any package of pages.
+// ServeAsset serves the files under [AssetsPrefix] for all registered Templates.
 func ServeAsset(w http.ResponseWriter, r *http.Request) error {
 	for _, t := range registered {
 		for _, a := range t.assets() {

@@ -7,21 +7,22 @@ import (
 	"time"
 )
 
-// Limits of the costly pages of one node.
+// Per-node limits for costly pages: those that read a zip, parse code or search.
 const (
-	maxWaiting    = 32               // pages that run or wait
-	maxPerClient  = 8                // pages of one address that run or wait
-	maxWait       = 10 * time.Second // longest wait for a turn
-	costlyTimeout = 20 * time.Second // timeout of the work in one turn
-	restFactor    = 9                // during downloads, a worker rests this many times as long as it worked
+	maxWaiting    = 32               // maximum number of requests that are running or queued
+	maxPerClient  = 8                // the same limit for a single client address
+	maxWait       = 10 * time.Second // how long a request may wait for a rendering slot
+	costlyTimeout = 20 * time.Second // timeout for the work done in a rendering slot
+	restFactor    = 9                // during downloads, a slot stays idle this many times as long as it was used
 	refusalDelay  = time.Second      // delays a refusal, so that a crawler does not retry in a tight loop
 	maxRest       = 3 * time.Second
 )
 
-// costly runs few costly pages at a time, so that a crawler does not slow down downloads.
+// costly limits how many expensive pages are rendered at once, so that a crawler cannot slow down
+// module downloads.
 type costly struct {
 	waiting *Slots
-	workers chan time.Time // for each free worker, the time at which its rest ends
+	workers chan time.Time // the free rendering slots; each value is the time when the slot may be used again
 }
 
 func newCostly(s *Site) *costly {
@@ -33,12 +34,13 @@ func newCostly(s *Site) *costly {
 	return c
 }
 
-// Costly waits for a turn, which is the permission to read a zip, to parse or to search. The work
-// must end with ctx. The caller must call done once, before it sends the page: a slow client must
-// not hold the turn. A caller that has a turn must not ask for a second one.
+// Costly waits for a rendering slot, which a handler needs in order to read a zip, parse code or
+// search. The work must stop when ctx is done. The caller must call done exactly once, before
+// sending the page, so that a slow client cannot hold the slot. A caller that holds a slot must not
+// request a second one.
 //
-// A quarter of the processors work for such pages, at least one and at most four. While clients
-// download modules, each of these workers rests nine tenths of the time.
+// There is one slot per four CPUs, with a minimum of one and a maximum of four. While clients are
+// downloading modules, each slot is kept idle 90% of the time.
 func (s *Site) Costly(r *http.Request) (ctx context.Context, done func(), err error) {
 	free, err := s.costly.waiting.Take(r)
 	if err != nil {
@@ -67,8 +69,8 @@ func (s *Site) Costly(r *http.Request) (ctx context.Context, done func(), err er
 	}, nil
 }
 
-// Turns returns a function that is [Site.Costly] for work that other requests may share. Such work
-// outlives r.
+// Turns returns a function that acquires a rendering slot like [Site.Costly], but ignores the
+// cancellation of r. Use it for work whose result other requests may be waiting for.
 func (s *Site) Turns(r *http.Request) func() (done func(), err error) {
 	return func() (func(), error) {
 		_, done, err := s.Costly(r.WithContext(context.WithoutCancel(r.Context())))
@@ -76,7 +78,7 @@ func (s *Site) Turns(r *http.Request) func() (done func(), err error) {
 	}
 }
 
-// await takes a worker, and waits for the end of its rest.
+// await acquires a rendering slot, and waits until the slot's idle period is over.
 func (c *costly) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()

@@ -15,7 +15,7 @@ import (
 type Error struct {
 	Status int
 	Text   string
-	Link   string // a path of this site that helps, without Root; "": none
+	Link   string // optional path of a helpful page on this site, without [Address.Root]
 	Label  string // the text of Link
 
 	// The error page also offers these next steps. Each may be empty.

@@ -26,7 +26,7 @@ var sharedFuncs = template.FuncMap{
 	"refusedURL":    RefusedURL,
 }
 
-// State is a level of health. Pages also show it as text, because not all readers see colours.
+// State is a health level. Pages show it as text as well as colour, for colour-blind users.
 type State uint8
 
 // The states, from good to bad.
@@ -41,7 +41,7 @@ const (
 // String returns the CSS class of s.
 func (s State) String() string { return [...]string{"ok", "warn", "bad", "note"}[s] }
 
-// Badge is a state with a text that describes it. It is the data of the template "pill".
+// Badge is a state with a text that describes it. It is the data for the "pill" template.
 type Badge struct {
 	State State
 	Text  string
@@ -90,15 +90,15 @@ func grouped(n int64) string {
 	return s
 }
 
-// Limits of a list on one page. The author of a module chooses the names in it, so a number of rows
-// alone does not bound the page.
+// Limits for a list on one page. A module's author can make names very long, so limiting the number
+// of rows is not enough to bound the size of the page.
 const (
 	MaxRows     = 2000
-	maxRowBytes = 512 << 10 // bytes of all names, links and texts, before they are escaped
+	maxRowBytes = 512 << 10 // total size of all names, links and text, before HTML escaping
 )
 
-// Fit returns the first rows that fit on one page, and at least one. size returns the bytes of a
-// row's names, links and texts.
+// Fit returns as many leading rows as fit on one page, and at least one. The size function returns
+// the total length in bytes of a row's names, links and text.
 func Fit[T any](rows []T, size func(T) int) []T {
 	left := maxRowBytes
 	for i, row := range rows {

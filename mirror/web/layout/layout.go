@@ -1,7 +1,7 @@
-// Package layout is what all pages for people share: the frame with its menu, the style sheet, error
-// pages, security headers, links, and the limit for costly pages.
+// Package layout provides what all web pages share: the header, menu and footer, the style sheet,
+// error pages, security headers, links, and rate limits for expensive pages.
 //
-// A package of pages embeds a directory "assets" with its templates, and perhaps a style sheet:
+// A package that serves pages embeds an "assets" directory with its templates and style sheets:
 //
 //	//go:embed assets
 //	var files embed.FS
@@ -45,9 +45,9 @@ type Config struct {
 	Downloads func() uint64
 }
 
-// Visitor is the sender of a request, as the menu shows it.
+// Visitor describes the current user, for display in the menu.
 type Visitor struct {
-	Name    string // "": anonymous
+	Name    string // empty for an anonymous user
 	Admin   bool
 	Session bool // the visitor has signed in, and can sign out
 }
@@ -84,7 +84,7 @@ type Frame struct {
 	Now                  time.Time
 }
 
-// Frame returns the frame of the page that r asks for.
+// Frame returns the header and footer data for the requested page.
 func (s *Site) Frame(r *http.Request, title string) Frame {
 	a := AddressOf(r)
 	return Frame{
@@ -99,7 +99,8 @@ func (s *Site) Frame(r *http.Request, title string) Frame {
 	}
 }
 
-// In reports whether the page is below path. The menu marks that entry.
+// In reports whether the current URL starts with path. The menu uses it to highlight the active
+// entry.
 func (f Frame) In(path string) bool { return strings.HasPrefix(f.Here, path) }
 
 // SignInURL returns the link that signs the visitor in, and then returns to this page.
@@ -110,8 +111,8 @@ func (f Frame) SignInURL() string {
 	return f.Root + "/signin?next=" + url.QueryEscape(f.Here)
 }
 
-// Handler returns a handler that calls serve, and sends its error as a page; see [Site.SendError].
-// If serve returns an error, it must have sent nothing.
+// Handler returns a handler that calls serve, and reports any error with [Site.SendError]. The
+// serve function must not return an error after it has started the response.
 func (s *Site) Handler(serve func(http.ResponseWriter, *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		setCommonHeaders(w)
@@ -138,7 +139,8 @@ func setCommonHeaders(w http.ResponseWriter) {
 const ContentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
 	"connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// Render sends the named template as the response. After an error, it has sent nothing.
+// Render sends the named template as the response. If it returns an error, nothing has been
+// written.
 func (t *Templates) Render(w http.ResponseWriter, r *http.Request, status int, name string, data any) error {
 	var b bytes.Buffer
 	if err := t.Execute(&b, name, data); err != nil {
@@ -152,7 +154,8 @@ func (t *Templates) Render(w http.ResponseWriter, r *http.Request, status int, n
 
 const htmlType = "text/html; charset=utf-8"
 
-// SetPageHeaders sets the headers of a page. It is for a page that is too large for Render's buffer.
+// SetPageHeaders sets the response headers for an HTML page. Call it directly to stream a page that
+// is too large for [Templates.Render] to buffer.
 func SetPageHeaders(w http.ResponseWriter) {
 	setCommonHeaders(w)
 	h := w.Header()
@@ -162,13 +165,14 @@ func SetPageHeaders(w http.ResponseWriter) {
 	h.Set("Referrer-Policy", "same-origin") // with no-referrer, forms would send "Origin: null"
 }
 
-// SendText answers with plain text. A browser runs nothing in it, so it may be a module's file.
+// SendText sends a plain-text response. Its headers prevent browsers from executing anything, so
+// the text may be untrusted, such as a file from a module.
 func SendText(w http.ResponseWriter, r *http.Request, status int, text string) {
 	w.Header().Set("Content-Security-Policy", "default-src 'none'; sandbox")
 	send(w, r, status, "text/plain; charset=utf-8", []byte(text))
 }
 
-// SendJSON answers with indented JSON. After an error, it has sent nothing.
+// SendJSON sends v as indented JSON. If it returns an error, nothing has been written.
 func SendJSON(w http.ResponseWriter, r *http.Request, v any) error {
 	b, err := json.MarshalIndent(v, "", "\t")
 	if err == nil {
@@ -187,19 +191,19 @@ func reply(w http.ResponseWriter, r *http.Request, status int, contentType strin
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
 	w.WriteHeader(status)
 	if r.Method != http.MethodHead {
-		_, _ = w.Write(body) // Content-Length tells the client if the write fails
+		_, _ = w.Write(body) // the client can detect a truncated body from Content-Length
 	}
 }
 
-// Redirect leads the browser to a path of this site, such as "/account?added=1". The path has no
-// Root, and may come from the client: anything that could lead to another site becomes "/".
+// Redirect redirects the browser to a path on this site, such as "/account?added=1". It prepends
+// [Address.Root]. The path may be untrusted: anything that could point to another site becomes "/".
 func Redirect(w http.ResponseWriter, r *http.Request, path string) {
 	setCommonHeaders(w)
 	w.Header().Set("Location", AddressOf(r).Root+LocalPath(path))
 	w.WriteHeader(http.StatusSeeOther)
 }
 
-// LocalPath returns path if a browser reads it as a path of this site, and "/" otherwise.
+// LocalPath returns path if a browser would resolve it within this site, and "/" otherwise.
 func LocalPath(path string) string {
 	odd := func(c rune) bool { return c <= ' ' || c == '\\' || c == 0x7f }
 	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsFunc(path, odd) {
@@ -222,7 +226,8 @@ const formWait = 30 * time.Second // timeout for reading the body of a form
 
 // ReadForm returns the fields in the body of a POST. The body may have at most limit bytes.
 func ReadForm(w http.ResponseWriter, r *http.Request, limit int64) (url.Values, error) {
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(formWait)) // not every writer has deadlines
+	// Not every ResponseWriter supports deadlines, so errors from setting them are ignored.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(formWait))
 	r.Body = http.MaxBytesReader(w, r.Body, limit)
 	if err := r.ParseForm(); err != nil {
 		return nil, BadRequest("the form is malformed, or larger than %d bytes", limit)

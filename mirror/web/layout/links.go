@@ -10,20 +10,23 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// The functions of this file return URL paths without Root. Module paths keep their capitals.
+// The URL functions in this file return paths without [Address.Root]. Unlike in the GOPROXY
+// protocol, capital letters in module paths are not escaped.
 
-// ModuleURL returns the page of a version, or of the newest version if that is "".
+// ModuleURL returns the URL of a module's overview page. An empty version means the latest.
 func ModuleURL(path, version string) string { return "/modules/" + joinVersion(path, version) }
 
-// PackageURL returns the documentation of a package, in the newest version if that is "".
+// PackageURL returns the URL of a package's documentation. An empty version means the latest.
 func PackageURL(importPath, version string) string { return "/pkg/" + joinVersion(importPath, version) }
 
-// SourceURL returns the page of a file or directory of a version. The file "" is the top directory.
+// SourceURL returns the URL of a source file or directory. An empty file name means the module
+// root.
 func SourceURL(path, version, file string) string {
 	return "/src/" + joinVersion(path, version) + "/" + escapePath(file)
 }
 
-// DiffURL returns the changes between two versions. If from is "", it is the version before to.
+// DiffURL returns the URL of the page that compares two versions. If the older version is empty,
+// the page compares against the previous one.
 func DiffURL(path, from, to string) string {
 	q := url.Values{"to": {to}}
 	if from != "" {
@@ -32,10 +35,10 @@ func DiffURL(path, from, to string) string {
 	return "/diff/" + escapePath(path) + "?" + q.Encode()
 }
 
-// DependentsURL returns the list of the modules that require a module.
+// DependentsURL returns the URL of the page that lists a module's dependents.
 func DependentsURL(path string) string { return "/dependents/" + escapePath(path) }
 
-// RefusedURL returns the page that explains why a version is refused.
+// RefusedURL returns the URL of the page that explains why a version is refused.
 func RefusedURL(path, version string) string { return "/refused/" + joinVersion(path, version) }
 
 func joinVersion(path, version string) string {
@@ -47,11 +50,11 @@ func joinVersion(path, version string) string {
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
-const maxTarget = 4 << 10 // bytes
+const maxTarget = 4 << 10 // maximum length in bytes of the argument to SplitTarget
 
-// ParseTarget splits the URL path PREFIX PATH[@VERSION[/REST]]. PATH is a module or import path.
-// PATH and VERSION may have capitals, or the escapes of the GOPROXY protocol. The version "latest"
-// is returned as "".
+// ParseTarget strips prefix from the request's path, and parses the remainder as
+// PATH[@VERSION[/REST]]. PATH is a module or import path. Capital letters may be written as they
+// are, or escaped as in the GOPROXY protocol ("!a"). The version "latest" is returned as "".
 func ParseTarget(r *http.Request, prefix string) (m module.Version, rest string, err error) {
 	m, rest, err = SplitTarget(strings.TrimPrefix(r.URL.Path, prefix))
 	if err == nil && module.CanonicalVersion(m.Version) != m.Version {
@@ -60,7 +63,8 @@ func ParseTarget(r *http.Request, prefix string) (m module.Version, rest string,
 	return m, rest, err
 }
 
-// SplitTarget is [ParseTarget] for the part after the prefix. VERSION may be a query, such as a branch.
+// SplitTarget is like [ParseTarget], but takes the path with its prefix already removed. It also
+// accepts a query, such as a branch name, as the version.
 func SplitTarget(target string) (m module.Version, rest string, err error) {
 	if len(target) > maxTarget {
 		return m, "", BadRequest("the path is too long")
@@ -100,18 +104,18 @@ func unescape(s string) string {
 	return string(b)
 }
 
-// ModuleHeader is the data of the template "moduleHeader": the name, status and tabs of a version.
+// ModuleHeader is the data for the "moduleHeader" template: the name, status and tabs of a version.
 type ModuleHeader struct {
 	Root   string // a copy of Frame.Root
 	Module module.Version
 	Tab    string  // the current tab: Overview, Docs, Source, Changes, Dependents or Versions
 	Badges []Badge // the status of the version
-	Latest string  // the newest stored version; "": unknown
+	Latest string  // the newest stored version, or "" if unknown
 
-	LatestURL string // the link to the current page in version Latest; "": link the module's page
+	LatestURL string // URL of this page for the Latest version; defaults to the module's overview
 }
 
-// tab is a link of a ModuleHeader.
+// tab is one navigation tab in a ModuleHeader.
 type tab struct{ Name, URL string }
 
 // Tabs returns the links to the pages of the version.

@@ -12,9 +12,9 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// This file slows down readers who ask for many pages while the node is busy with downloads. A
-// download takes less than a millisecond, so its 99th percentile rises if pages use a processor for
-// 1% of the time.
+// This file throttles readers who request many pages while the node is busy with downloads. A
+// download takes less than a millisecond, so its 99th percentile latency suffers as soon as pages
+// occupy a CPU for 1% of the time.
 //
 // Each reader has a debt, which is a duration that shrinks as time passes. On a busy node, a page
 // adds pauseFactor times its processor time to the debt. The reader waits only while the debt is
@@ -24,8 +24,8 @@ import (
 const (
 	pauseFactor = 200
 	pageCost    = 400 * time.Microsecond // estimated processor time of a page, without its work in [Site.Costly]
-	kibCost     = 10 * time.Microsecond  // estimated processor time for each KiB of the answer
-	maxPause    = 8 * time.Second        // the most debt that one costly step or one answer adds
+	kibCost     = 10 * time.Microsecond  // estimated processor time per KiB of response
+	maxPause    = 8 * time.Second        // the maximum debt that a single charge can add
 	pauseCredit = 2 * time.Minute        // the debt that a reader may have without waiting
 	maxDebt     = pauseCredit + time.Minute
 
@@ -38,8 +38,8 @@ const (
 	busyFor  = 2 * time.Second
 )
 
-// reader is a login, or else an address. So a crawler does not use up the credit of people who have
-// signed in behind the same address.
+// reader identifies a client for throttling: by login name if it has one, and otherwise by address.
+// That way, an anonymous crawler cannot slow down signed-in users who share its address.
 type reader struct {
 	name    string
 	address netip.Addr
@@ -79,8 +79,8 @@ func (p *pacer) isBusy(downloads uint64) bool {
 	return now.Before(p.busyUntil)
 }
 
-// admit returns how long a reader must wait for its next page. If that is 0, it adds the debt for
-// pageCost.
+// admit returns how long a reader must wait before its next page. If there is no need to wait, it
+// charges the reader pageCost and returns 0.
 func (p *pacer) admit(who reader) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,13 +98,13 @@ func (p *pacer) debt(who reader) time.Duration {
 	return max(time.Until(paidAt), 0)
 }
 
-// add raises a reader's debt for work that took cost of processor time. The caller holds mu.
+// add increases a reader's debt for the given amount of CPU time. The caller must hold mu.
 func (p *pacer) add(who reader, cost time.Duration) {
 	debt := min(p.debt(who)+min(pauseFactor*cost, maxPause), maxDebt)
 	p.paidAt.Put(who, time.Now().Add(debt), int64(64+len(who.name)), 0)
 }
 
-// charge raises the debt of the reader of r, if the node is busy.
+// charge bills the given CPU time to the client that sent r, but only while the node is busy.
 func (s *Site) charge(r *http.Request, cost time.Duration) {
 	if s.pacer.isBusy(s.config.Downloads()) {
 		who := s.readerOf(r)
@@ -114,8 +114,8 @@ func (s *Site) charge(r *http.Request, cost time.Duration) {
 	}
 }
 
-// pace waits until the reader of r may have a page. Forms, assets and the sign-in never wait, so a
-// person behind the address of a crawler can sign in.
+// pace delays a request while its client is being throttled. POST requests, assets and the sign-in
+// pages are exempt, so that a person who shares an address with a crawler can still sign in.
 func (s *Site) pace(r *http.Request) error {
 	isExempt := r.Method == http.MethodPost ||
 		strings.HasPrefix(r.URL.Path, AssetsPrefix) || strings.HasPrefix(r.URL.Path, "/signin")
@@ -139,12 +139,12 @@ func (s *Site) pace(r *http.Request) error {
 			return Errorf(http.StatusTooManyRequests, "this node is busy with downloads, and your login or address "+
 				"has asked for many pages; try again in a minute")
 		}
-		sleep(r.Context(), min(wait, time.Second)) // the downloads may end sooner
+		sleep(r.Context(), min(wait, time.Second)) // wake up regularly, in case the node is no longer busy
 	}
 	return nil
 }
 
-// meter counts the bytes of an answer. A streamed page has no Content-Length.
+// meter counts the bytes written to a response, since streamed pages have no Content-Length.
 type meter struct {
 	http.ResponseWriter
 	written int
@@ -155,16 +155,17 @@ func (m *meter) Write(b []byte) (int, error) {
 	return m.ResponseWriter.Write(b)
 }
 
-// Unwrap is for [http.ResponseController].
+// Unwrap gives [http.ResponseController] access to the underlying writer.
 func (m *meter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
-// cost estimates the processor time of the answer. The answer to HEAD is rendered, but not written.
+// cost estimates the CPU time spent on the response from its size. It also looks at Content-Length,
+// because the page for a HEAD request is rendered but not written.
 func (m *meter) cost() time.Duration {
 	announced, _ := strconv.Atoi(m.Header().Get("Content-Length"))
 	return time.Duration(max(m.written, announced)>>10) * kibCost
 }
 
-// sleep waits for d, or until ctx ends.
+// sleep waits for d, or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	if d > 0 {
 		select {

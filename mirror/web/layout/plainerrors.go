@@ -5,13 +5,15 @@ import (
 	"strings"
 )
 
-const maxPlainError = 4 << 10 // bytes
+const maxPlainError = 4 << 10 // error messages are truncated to this many bytes
 
-// ErrorsAsPages turns the plain-text errors of next into pages, if the client is a browser. The
-// function signedIn adds the browser's session to a request, for the menu.
+// ErrorsAsPages wraps a handler so that browsers get its plain-text errors as HTML pages. The
+// signedIn function attaches the browser's session to a request, so that the menu can show the
+// user.
 func (s *Site) ErrorsAsPages(next http.Handler, signedIn func(*http.Request) *http.Request) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Some HTTP libraries accept HTML by default, and their users need the text.
+		// Check the User-Agent too. Some HTTP libraries accept HTML by default, but their users
+		// need the plain text.
 		if !WantsHTML(r) || !strings.HasPrefix(r.UserAgent(), "Mozilla/") || WantsJSON(r) {
 			next.ServeHTTP(w, r)
 			return
@@ -31,10 +33,10 @@ func (s *Site) ErrorsAsPages(next http.Handler, signedIn func(*http.Request) *ht
 	})
 }
 
-// heldError holds back an error in plain text, and passes on every other answer.
+// heldError is a ResponseWriter that captures plain-text errors and passes other responses through.
 type heldError struct {
 	http.ResponseWriter
-	status int // 0: nothing is held back
+	status int // status of the captured error, or 0 if there is none
 	text   []byte
 }
 
@@ -55,5 +57,5 @@ func (w *heldError) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Unwrap is for [http.ResponseController].
+// Unwrap gives [http.ResponseController] access to the underlying writer.
 func (w *heldError) Unwrap() http.ResponseWriter { return w.ResponseWriter }

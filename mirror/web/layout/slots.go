@@ -18,8 +18,8 @@ type Slots struct {
 	held map[netip.Addr]int
 }
 
-// NewSlots returns total slots, of which one client may hold perClient. The error texts name the
-// requests with what, such as "searches".
+// NewSlots returns a limiter with the given total and per-client limits. The last argument is a
+// plural noun, such as "searches", that describes the requests in error messages.
 func (s *Site) NewSlots(total, perClient int, what string) *Slots {
 	client := s.config.Client
 	if client == nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// standardLibrary has the top directories of the standard library.
+// standardLibrary lists the top-level directories of the standard library.
 var standardLibrary = strings.Fields(`archive bufio builtin bytes cmp compress container context crypto database debug embed
 	encoding errors expvar flag fmt go hash html image index io iter log maps math mime net os path plugin reflect regexp
 	runtime slices sort strconv strings structs sync syscall testing text time unicode unique unsafe uuid weak`)
@@ -17,11 +17,12 @@ func IsStandard(importPath string) bool {
 	return slices.Contains(standardLibrary, top)
 }
 
-// outsidePath allows a dot only in a version, so a path that it matches names no private module.
+// outsidePath matches paths that are safe to put in a link to an external site. It allows dots only
+// in the version. Module paths always contain a dot, so no private module name can leak.
 var outsidePath = regexp.MustCompile(`^[\w/-]{1,100}(@[\w.]{1,20}[\w/]{0,100})?$`)
 
-// OutsideURL returns the page of pkg.go.dev for a path that is in no module, such as "net/http". For
-// other paths it returns "".
+// OutsideURL returns the pkg.go.dev URL for a path that belongs to no module, such as "net/http".
+// For other paths it returns "".
 func OutsideURL(path string) string {
 	top, _, _ := strings.Cut(strings.Replace(path, "@", "/", 1), "/")
 	isKnown := IsStandard(top) || slices.Contains([]string{"std", "cmd", "vuln"}, top)

@@ -4,8 +4,8 @@
 //	/manual/policy         docs/policy.md; a terminal gets the Markdown
 //	/manual/search?q=TEXT  the sections that have all words of the text
 //
-// The pages of earlier releases lead to today's; see moved.txt. Nothing is rendered or indexed
-// before a reader asks for it.
+// URLs from earlier releases redirect to the current pages; see moved.txt. Pages are rendered and
+// indexed on first use.
 package manual
 
 import (
@@ -35,11 +35,11 @@ type view struct {
 	Name string // the name of the current page
 
 	markdown.Document
-	From  string // the former page that the reader asked for, or ""
-	Moves []move // the moved sections of From, or else of the current page
+	From  string // the old page name from which the user was redirected, if any
+	Moves []move // new locations for the old sections of that page, or else of this one
 
 	Hits  []hit
-	Total int // sections that match
+	Total int // total number of matching sections
 }
 
 // Handler returns the handler of /manual and the paths below.
@@ -66,7 +66,8 @@ func Handler(site *layout.Site) http.Handler {
 			return servePage(w, r, site, p)
 		}
 		if p := successorOf(name); p != nil {
-			// A browser keeps the anchor of the old URL only if the new one has none.
+			// Redirect without a fragment, so that the browser keeps the one from the old URL.
+			// manual.js needs it to find the section's new location.
 			layout.Redirect(w, r, "/manual/"+p.Name+"?from="+name)
 			return nil
 		}

@@ -9,14 +9,15 @@ import (
 //go:embed moved.txt
 var movedText string
 
-// move says where a page or section of an earlier release is today. A browser does not send the
-// anchor of a URL, so the page lists its moves, and manual.js follows the one that applies.
+// move records the new location of a page or section from an earlier release. Browsers do not send
+// URL fragments, so the server cannot redirect a link to a section. Instead, each page includes its
+// list of moves, and manual.js follows the one that applies.
 type move struct {
-	Anchor string // the old anchor; "": the page as a whole
+	Anchor string // the old anchor, or "" for the whole page
 	To     string // "page" or "page#anchor"
 }
 
-// moves has the lines of moved.txt by the name of the old page.
+// moves returns the entries of moved.txt, keyed by the old page name.
 var moves = sync.OnceValue(func() map[string][]move {
 	all := map[string][]move{}
 	for line := range strings.Lines(movedText) {

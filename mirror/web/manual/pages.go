@@ -18,13 +18,14 @@ type page struct {
 	Name, Title string // Name is "" for README.md, and "access" for docs/access.md
 	file, text  string
 
-	// rendered has links that are relative to /manual/, so it is the same below any path prefix.
+	// rendered returns the page as HTML, rendering it on first use. Its links are relative to
+	// /manual/, so the same HTML works under any path prefix.
 	rendered func() markdown.Document
 }
 
 var pages = sync.OnceValue(func() (all []*page) {
 	title := regexp.MustCompile(`(?m)^# (.*)`)
-	docs, _ := fs.Glob(modmirror.Manual, "docs/*.md") // the pattern is valid
+	docs, _ := fs.Glob(modmirror.Manual, "docs/*.md") // Glob fails only for a malformed pattern
 
 	for _, file := range append([]string{"README.md"}, docs...) {
 		text, err := modmirror.Manual.ReadFile(file)
@@ -48,7 +49,7 @@ var pages = sync.OnceValue(func() (all []*page) {
 	return all
 })
 
-// pageNamed returns a page, or nil.
+// pageNamed returns the page with the given name, or nil.
 func pageNamed(name string) *page {
 	for _, p := range pages() {
 		if p.Name == name {
@@ -64,7 +65,8 @@ type group struct {
 	Pages []*page
 }
 
-// menu has a group for each row of the README's table of pages, so both have the same order.
+// menu builds the navigation menu from the table of contents in README.md, with one group per row.
+// That keeps the two in the same order.
 var menu = sync.OnceValue(func() (groups []group) {
 	_, table, _ := strings.Cut(pageNamed("").text, "\n## Manual\n")
 	for line := range strings.Lines(table) {
@@ -84,7 +86,8 @@ var menu = sync.OnceValue(func() (groups []group) {
 	return groups
 })
 
-// linkTo returns the target of a link in from. Files outside the manual have none.
+// linkTo resolves a relative link on a page to its URL in the manual. It returns "" if the linked
+// file is not part of the manual.
 func linkTo(all []*page, from *page, u *url.URL) string {
 	for _, p := range all {
 		if p.file == path.Join(path.Dir(from.file), u.Path) {
@@ -94,11 +97,12 @@ func linkTo(all []*page, from *page, u *url.URL) string {
 	return ""
 }
 
-// fileLink matches a link or picture with a relative target: the "!", the label and the file.
+// fileLink matches a Markdown link or image with a relative target. It captures the optional "!",
+// the label and the file name.
 var fileLink = regexp.MustCompile(`(!?)\[([^][]*)\]\(([^):#\s]+)[^):\s]*\)`)
 
-// nameOtherFiles returns the text of a page. The program lacks the files outside the manual, so a
-// link to one becomes its name in the repository.
+// nameOtherFiles returns the Markdown of p, with each link to a file outside the manual replaced by
+// the file's path in the repository. Those files are not embedded, so the links would be dead.
 func nameOtherFiles(all []*page, p *page) string {
 	return fileLink.ReplaceAllStringFunc(p.text, func(link string) string {
 		m := fileLink.FindStringSubmatch(link)

@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// The manual is so small that a search reads all of it.
+// Search limits. There is no index, because the manual is small enough to scan for each query.
 const (
-	maxQuery    = 200 // bytes
+	maxQuery    = 200 // maximum query length in bytes
 	maxHits     = 30
-	maxExcerpt  = 280 // bytes
-	excerptLead = 80  // bytes before the first match
+	maxExcerpt  = 280 // maximum excerpt length in bytes
+	excerptLead = 80  // bytes of context shown before the first match
 )
 
 // hit is a section that matches a query.
@@ -22,8 +22,9 @@ type hit struct {
 	score int
 }
 
-// search returns the best sections that have all words of a query, and the number of all such
-// sections. Punctuation is part of a word, so flags and metrics are found by their whole names.
+// search returns the best sections that contain all words of the query, and the total number of
+// matches. Punctuation counts as part of a word, so flags and metrics can be found by their full
+// names.
 func search(in []*section, query string) (hits []hit, total int) {
 	unquoted := strings.NewReplacer(`"`, " ", "`", " ").Replace(strings.ToValidUTF8(query, " "))
 	words := strings.Fields(fold(unquoted))
@@ -47,7 +48,7 @@ func search(in []*section, query string) (hits []hit, total int) {
 	return best, len(hits)
 }
 
-// countIn returns how many of the words a text in lower case has.
+// countIn returns how many of the words occur in text, which must be in lower case.
 func countIn(text string, words []string) (n int) {
 	for _, word := range words {
 		if strings.Contains(text, word) {
@@ -57,8 +58,8 @@ func countIn(text string, words []string) (n int) {
 	return n
 }
 
-// score ranks a section that has all words. Its heading counts most, then a row that defines the
-// phrase, then the title of the page, and then how often the phrase occurs.
+// score rates a matching section. A match in the heading weighs most, followed by a table row that
+// defines the phrase, a match in the page title, and the number of occurrences.
 func (s *section) score(words []string, phrase string) int {
 	score := (20*countIn(fold(s.Heading), words) + 6*countIn(fold(s.Page), words)) / len(words)
 	score += min(strings.Count(s.folded, phrase), 5)
@@ -69,7 +70,8 @@ func (s *section) score(words []string, phrase string) int {
 	return score
 }
 
-// defines reports whether a line of text, after its first, is a table row about a name or a flag.
+// defines reports whether text contains a table row whose first cell is "name" or "--name". The row
+// must follow a newline.
 func defines(text, name string) bool {
 	return strings.Contains(text, "\n"+name+" ·") || strings.Contains(text, "\n--"+name+" ·")
 }
@@ -89,7 +91,8 @@ func (s *section) bestPassage(words []string, phrase string) (best string) {
 	return best
 }
 
-// firstMatch returns the place of the first of the words in text, or an empty range at its end.
+// firstMatch returns the byte range of the earliest occurrence of any of the words. If there is
+// none, both results are len(text).
 func firstMatch(text string, words []string) (start, end int) {
 	folded := fold(text)
 	start, end = len(text), len(text)

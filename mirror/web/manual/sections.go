@@ -31,7 +31,8 @@ var sections = sync.OnceValue(func() (all []*section) {
 	return all
 })
 
-// sectionsOf splits the rendered page, so its words and anchors are those that a reader gets.
+// sectionsOf splits a page into sections. It works on the rendered HTML instead of the Markdown, so
+// that the words and anchors match what the user sees.
 func sectionsOf(p *page, d markdown.Document) (all []*section) {
 	// In sanitized HTML, each "<" begins a tag.
 	heading := regexp.MustCompile(`(?s)<h[1-6]\b.*?</h[1-6]>`)
@@ -55,8 +56,7 @@ func sectionsOf(p *page, d markdown.Document) (all []*section) {
 	return all
 }
 
-// fold returns text with its ASCII letters in lower case. Unlike strings.ToLower, it keeps each
-// byte in its place.
+// fold converts ASCII letters to lower case. Unlike strings.ToLower, it preserves byte offsets.
 func fold(text string) string {
 	b := []byte(text)
 	for i, c := range b {

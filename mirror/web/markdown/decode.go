@@ -7,11 +7,12 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// windows1252 has the characters of the bytes 0x80 to 0x9f. All other bytes are as in Unicode.
+// windows1252 maps the bytes 0x80 to 0x9f to Unicode. In that encoding, every other byte equals its
+// code point.
 var windows1252 = []rune("€\ufffd‚ƒ„…†‡ˆ‰Š‹Œ\ufffdŽ\ufffd\ufffd‘’“”•–—˜™š›œ\ufffdžŸ")
 
-// Decode returns the text of a file in UTF-8, UTF-16 or Windows-1252, with "\n" as its line end.
-// It never fails, because a page should show as much of a damaged or truncated file as it can.
+// Decode decodes UTF-8, UTF-16 or Windows-1252 text, and normalizes its line endings to "\n". It
+// never fails, because a page should show as much of a damaged or truncated file as it can.
 func Decode(data []byte) string {
 	text, isUTF16 := textfile.DecodeUTF16(data)
 	if !isUTF16 {

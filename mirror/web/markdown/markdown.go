@@ -1,8 +1,9 @@
-// Package markdown renders untrusted Markdown, as GitHub writes it, for a page.
+// Package markdown renders untrusted GitHub Flavored Markdown as safe HTML.
 //
-// The HTML of goldmark, with the author's own HTML in it, is never sent. It is read again, and only
-// listed elements and attributes are written out (sanitize.go). The result is well-formed, runs
-// nothing, loads nothing from another host, and cannot take the id or class of a page's element.
+// The output of goldmark includes any raw HTML that the author wrote, so it is never sent as is. It
+// is parsed again, and only allowlisted elements and attributes are kept (see sanitize.go). The
+// result is well-formed, runs no scripts and loads nothing from other hosts. It cannot reuse the
+// IDs or classes of the surrounding page.
 package markdown
 
 import (
@@ -19,9 +20,9 @@ import (
 	"github.com/yuin/goldmark/renderer/html"
 )
 
-// Options say how a text fits into its page.
+// Options controls how a document is embedded in the surrounding page.
 type Options struct {
-	IDPrefix string // starts the id of each heading, and the links to it
+	IDPrefix string // prefix for heading IDs, also applied to the links to them
 	Demote   bool   // headings are one level lower, because the page has its own h1
 
 	// Link and Image return the URL on this site for a relative reference, or "" if there is none.
@@ -38,17 +39,18 @@ type Document struct {
 
 // Heading is a heading of a Document.
 type Heading struct {
-	Level    int // as the author wrote it
+	Level    int // the level in the source, before Options.Demote applies
 	ID, Text string
 }
 
-// Limits for one text. Some inputs cost goldmark quadratic time or memory, and it cannot be canceled.
+// Limits for one document. Some inputs make goldmark use quadratic time or memory, and it does not
+// support cancellation.
 const (
 	maxEmphasis = 15_000  // runs of the characters * _ ~
 	maxCells    = 200_000 // columns of the widest table, times lines
-	maxLabels   = 10_000  // definitions of links
-	maxNesting  = 50      // quotes and lists that one line opens
-	maxHTML     = 4 << 20 // bytes
+	maxLabels   = 10_000  // link reference definitions
+	maxNesting  = 50      // block quotes and lists opened on a single line
+	maxHTML     = 4 << 20 // size of the output in bytes
 	maxTime     = 2 * time.Second
 )
 
@@ -59,7 +61,7 @@ var converter = sync.OnceValue(func() goldmark.Markdown {
 		goldmark.WithRendererOptions(html.WithUnsafe()))
 })
 
-// Render renders a text of at most some hundred kilobytes.
+// Render converts Markdown to sanitized HTML. The input should not exceed a few hundred kilobytes.
 func Render(text string, o Options) Document {
 	if !isCostly(text) {
 		if raw, ok := convert(text); ok {
@@ -72,7 +74,7 @@ func Render(text string, o Options) Document {
 	return d
 }
 
-// Plain returns a text that is not Markdown.
+// Plain renders its input as preformatted text, without interpreting Markdown.
 func Plain(text string) Document {
 	return Document{HTML: template.HTML(`<pre class="plain">` + escape(text) + "</pre>")}
 }
@@ -83,7 +85,7 @@ func isCostly(text string) bool {
 	for line := range strings.Lines(text) {
 		lines++
 		rest := strings.TrimLeft(line, " \t>|:-")
-		if strings.TrimSpace(rest) == "" { // it may be the second line of a table
+		if strings.TrimSpace(rest) == "" { // could be a table's delimiter row, such as |---|---|
 			columns = max(columns, strings.Count(line, "|"))
 		}
 
@@ -136,7 +138,8 @@ func (c limitedContext) Get(key parser.ContextKey) any { c.check(); return c.Con
 func (c limitedContext) OpenedBlocks() []parser.Block  { c.check(); return c.Context.OpenedBlocks() }
 func (c limitedContext) IsInLinkLabel() bool           { c.check(); return c.Context.IsInLinkLabel() }
 
-// limitedBuffer panics above maxHTML, because the renderer ignores the errors of its writer.
+// limitedBuffer panics if its size would exceed maxHTML. Returning an error would not stop
+// goldmark, which ignores write errors.
 type limitedBuffer struct{ buffer bytes.Buffer }
 
 func (b *limitedBuffer) Write(p []byte) (int, error) {

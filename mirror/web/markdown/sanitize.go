@@ -22,25 +22,27 @@ func set(words string) map[string]bool {
 	return m
 }
 
-// Elements that are in neither list are left out, but their contents stay.
+// Elements in the kept set are allowed. Elements in the dropped set are removed along with their
+// contents. For other elements, only the tags are removed.
 var (
 	kept = set("a b blockquote caption code dd del details div dl dt em h1 h2 h3 h4 h5 h6 i ins kbd li ol p pre " +
 		"s samp strong sub summary sup table tbody td tfoot th thead tr ul var")
-	dropped = set("iframe math noscript object script select style svg template textarea title") // with contents
+	dropped = set("iframe math noscript object script select style svg template textarea title")
 )
 
-// parents lists the elements that a browser accepts only inside of certain others. Elsewhere, such
-// a tag could close an element of the page.
+// parents maps elements such as <li> to the elements that they must be nested in. Anywhere else,
+// such a tag could make the browser close an element of the surrounding page.
 var parents = map[string]map[string]bool{
 	"li": set("ul ol"), "dd": set("dl"), "dt": set("dl"), "summary": set("details"),
 	"caption": set("table"), "thead": set("table"), "tbody": set("table"), "tfoot": set("table"),
 	"tr": set("table thead tbody tfoot"), "td": set("tr"), "th": set("tr"),
 }
 
-const maxDepth = 100 // levels of nested elements
+const maxDepth = 100 // maximum nesting depth of elements
 
-// These patterns need not agree with a browser, because no part of their input is copied unescaped.
-// A tokenizer that does, such as x/net/html, would read all tags after a stray "<title>" as text.
+// Parsing HTML with regular expressions is safe here, even where a browser would parse differently,
+// because no input is copied to the output unescaped. A conforming tokenizer such as x/net/html
+// would treat everything after a stray "<title>" as text.
 var (
 	tagPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^<(/?)([a-zA-Z][a-zA-Z0-9-]*)((?:[^<>"']|"[^"<]*"|'[^'<]*')*)>`)
@@ -61,12 +63,12 @@ type sanitizer struct {
 	Options
 	out      []byte
 	open     []string        // the open elements, the innermost last
-	skipping string          // the dropped element whose end tag is next; "": none
-	unclosed map[string]bool // dropped elements of which no end tag is left
+	skipping string          // the element whose contents are being skipped, if any
+	unclosed map[string]bool // elements known to have no end tag in the remaining input
 	ids      map[string]int  // how often each anchor is used
 	headings []Heading
 
-	headingAt   int // where the id of the open heading belongs in out; 0: none is open
+	headingAt   int // offset in out for the open heading's id attribute; 0 outside a heading
 	headingText strings.Builder
 }
 
@@ -113,8 +115,9 @@ func (s *sanitizer) next(raw string) string {
 	return raw[len(m[0]):]
 }
 
-// isClosed reports whether an end tag follows. Without one, "<title>" is a word of the text, and
-// must not hide the rest. Each name costs at most one search that fails.
+// isClosed reports whether rest contains an end tag for the named element. A stray "<title>"
+// without one is probably just prose, and must not swallow the rest of the document. Negative
+// results are cached to avoid repeated scans.
 func (s *sanitizer) isClosed(name, rest string) bool {
 	s.unclosed[name] = s.unclosed[name] ||
 		!strings.Contains(rest, "</"+name+">") && !strings.Contains(rest, "</"+strings.ToUpper(name)+">")
@@ -200,19 +203,21 @@ func (s *sanitizer) start(name string, attrs map[string]string) {
 	}
 }
 
-// anchor keeps the id that the author gave an element as a target for links.
+// anchor writes an empty span for an ID that the author assigned, so that links to it keep working.
 func (s *sanitizer) anchor(id string) {
 	if id != "" {
 		s.out = append(s.out, `<span id="`+escape(s.newID(slug(id)))+`"></span>`...)
 	}
 }
 
-// Anchor returns the end of a link to the heading that fragment names on a git host.
+// Anchor converts a heading's URL fragment, as used on a git host, to the equivalent "#fragment" in
+// the rendered document.
 func Anchor(idPrefix, fragment string) string {
 	return "#" + url.PathEscape(idPrefix+slug(strings.TrimPrefix(fragment, "user-content-")))
 }
 
-// makeRoomFor closes the elements that a start tag ends. It reports whether the tag may stand here.
+// makeRoomFor closes any elements that the given start tag implicitly closes, such as a previous
+// <li>. It reports whether the tag is allowed at this position.
 func (s *sanitizer) makeRoomFor(name string) bool {
 	if allowed := parents[name]; allowed != nil {
 		for i, parent := range slices.Backward(s.open) {
@@ -254,7 +259,7 @@ func (s *sanitizer) end(name string) {
 	}
 }
 
-// closeFrom closes the open elements until depth are left.
+// closeFrom closes the elements in s.open[depth:], innermost first.
 func (s *sanitizer) closeFrom(depth int) {
 	for _, name := range slices.Backward(s.open[depth:]) {
 		if level := levelOf(name); level > 0 {
@@ -328,7 +333,8 @@ func (s *sanitizer) link(attrs map[string]string) {
 	}
 }
 
-// isRemote reports whether u is a safe link to another site. It gives "//host" its scheme.
+// isRemote reports whether u is a safe link to another site. As a side effect, it sets the scheme
+// of a "//host" URL to https.
 func isRemote(u *url.URL) bool {
 	if u.Scheme == "" && u.Host != "" {
 		u.Scheme = "https"
@@ -336,8 +342,8 @@ func isRemote(u *url.URL) bool {
 	return u.Scheme == "mailto" || (u.Scheme == "http" || u.Scheme == "https") && u.Host != ""
 }
 
-// image writes an image of this site. Any other becomes a label with its description, which links
-// to the image if it is not part of a link already.
+// image writes an <img> tag if this site can serve the image. Any other image is replaced by its
+// description, which links to the image unless it is already inside a link.
 func (s *sanitizer) image(attrs map[string]string) {
 	u, err := url.Parse(strings.TrimSpace(attrs["src"]))
 	if err != nil {

@@ -28,19 +28,19 @@ var changesTemplates = layout.NewTemplates(changesAssets, nil)
 
 const (
 	changesPageFiles = 100
-	changesPageLines = 5000    // lines that a page shows, over all its files
-	changesPageBytes = 8 << 20 // bytes that a page compares, over all its files
-	maxChoices       = 500     // versions in the form
-	maxRefused       = 50      // earlier versions that findFrom tries
-	maxListed        = 200     // unchecked files that a page lists
+	changesPageLines = 5000    // total number of diff lines shown per page
+	changesPageBytes = 8 << 20 // total size of the files compared per page
+	maxChoices       = 500     // limit on the stored and on the upstream versions in the selector
+	maxRefused       = 50      // how many refused versions findFrom skips before it gives up
+	maxListed        = 200     // maximum number of unchecked files listed
 	reportCacheBytes = 16 << 20
 
-	// incompleteReportTTL is how long a report that hit a limit is cached. It may be complete when
-	// the node is less busy.
+	// incompleteReportTTL is how long a report that hit a limit is cached. It is short because
+	// another attempt may finish in time when the node is less busy.
 	incompleteReportTTL = time.Minute
 )
 
-// Limits of a file among others, and of a file on a page of its own.
+// Per-file diff limits, for a page with many files and for a page that shows just one.
 var (
 	amongOthers = diff.Limits{Bytes: 1 << 20, Lines: 400}
 	alone       = diff.Limits{Bytes: 8 << 20, Lines: 20_000}
@@ -49,7 +49,7 @@ var (
 type changesHandler struct {
 	site    *layout.Site
 	stored  *stored.Modules
-	reports *lru.Cache[[2]string, *diff.Report] // by the keys of both zips
+	reports *lru.Cache[[2]string, *diff.Report] // keyed by the Module.Key of both versions
 }
 
 // NewChanges returns the handler of the page that shows what changed between two versions:
@@ -60,40 +60,40 @@ type changesHandler struct {
 // The parameter "to" defaults to the latest version, and "from" to the stored version before that.
 // "page" selects further files, "file" selects one file, and "format=json" omits the lines.
 //
-// An admin also gets refused versions, stored or not. If there is no earlier version, all of a
-// refused version counts as new.
+// Admins can also compare refused versions, whether or not they are stored. If a refused version
+// has no predecessor, all of its files are shown as added.
 func NewChanges(site *layout.Site, modules *stored.Modules) http.Handler {
 	p := &changesHandler{site, modules, lru.New[[2]string, *diff.Report](reportCacheBytes)}
 	return site.Handler(p.serve)
 }
 
-// comparison is the data of the template "changes".
+// comparison is the data for the "changes" template.
 type comparison struct {
 	layout.Frame
 	Header         layout.ModuleHeader
 	Path, From, To string
 	Choices        []string
 	Problem        *layout.Error // why there is no report
-	Missing        []string      // versions that the reader can fetch
-	Refused        []string      // versions that only an admin sees
+	Missing        []string      // versions that are not stored, which the page offers to fetch
+	Refused        []string      // refused versions, whose contents only an admin may see
 
 	*diff.Report
-	New, Known       []diff.ImportGroup // new for the module, or only for some files
+	New, Known       []diff.ImportGroup // new sensitive imports; Known if the module had them elsewhere
 	NewModules       []diff.Requirement
 	Packages         []diff.Package // Report.API in reading order
 	MoreImports      int            // number of imports that do not fit on the page
 	UncheckedFiles   []string
 	Shown            []changedFile
-	Only             string // the one file that was asked for
-	Page, Prev, Next int    // 0: there is none
+	Only             string // the "file" parameter; if set, only that file is shown
+	Page, Prev, Next int    // page numbers; Prev and Next are 0 if there is no such page
 }
 
 type changedFile struct {
 	diff.File
-	*diff.Text // nil: the page is full
+	*diff.Text // the file's diff; nil if it was not compared or does not fit on the page
 }
 
-// URL returns the address of the comparison with one more parameter.
+// URL returns the URL of this comparison with an additional query parameter.
 func (p *comparison) URL(key string, value any) string {
 	return layout.DiffURL(p.Path, p.From, p.To) + "&" + key + "=" + url.QueryEscape(fmt.Sprint(value))
 }
@@ -156,7 +156,7 @@ func (p *changesHandler) serve(w http.ResponseWriter, r *http.Request) error {
 	return changesTemplates.Render(w, r, status, "changes", data)
 }
 
-// choices returns the versions in the form, newest first.
+// choices returns the versions to offer in the version selector, newest first.
 func (p *changesHandler) choices(r *http.Request, data *comparison, held []string) []string {
 	listed, _ := p.stored.Listed(r, data.Path) // after an error, the form offers only stored versions
 	listed = slices.Clone(listed)
@@ -170,7 +170,7 @@ func (p *changesHandler) choices(r *http.Request, data *comparison, held []strin
 	return slices.Compact(all)
 }
 
-// isMissing reports whether v needs a fetch that no known rule forbids. v may be nil.
+// isMissing reports whether v has no stored zip and is not known to be refused. v may be nil.
 func isMissing(v *stored.Version) bool { return v != nil && v.Refusal == nil && v.Zip.IsZero() }
 
 // fetch stores both versions as a download would, and redirects back to the comparison.
@@ -194,7 +194,8 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 			continue
 		}
 
-		// The fetch may have shown that the policy holds the version back. The comparison handles that.
+		// Some policy refusals only become known during the fetch. The comparison page handles
+		// refused versions itself, so report only other errors here.
 		if status, statusErr := p.stored.Status(r, v.Module); statusErr != nil || status.Refusal == nil {
 			e := *layout.ErrorOf(err)
 			e.Link, e.Label = back, "Back to the comparison"
@@ -206,7 +207,8 @@ func (p *changesHandler) fetch(w http.ResponseWriter, r *http.Request, from, to 
 	return nil
 }
 
-// findFrom returns the named version, or else the last one before to that clients can download, or nil.
+// findFrom returns the older side of the comparison. If no version name is given, it picks the
+// closest earlier version that clients can download, or returns nil if there is none.
 func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name string,
 	held []string) (*stored.Version, error) {
 	if name != "" {
@@ -226,7 +228,7 @@ func (p *changesHandler) findFrom(r *http.Request, to *stored.Version, name stri
 	return nil, nil
 }
 
-// compare fills in the report and the lines. from may be nil.
+// compare fills in data with the report and the file diffs. The older version may be nil.
 func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *stored.Version) error {
 	for _, v := range []*stored.Version{from, to} {
 		switch {
@@ -251,7 +253,9 @@ func (p *changesHandler) compare(r *http.Request, data *comparison, from, to *st
 			return err
 		}
 		defer z.Close()
-		z.Turn = nil // Costly below takes one turn for all further work
+		// We acquire one rendering slot below for all remaining work, so the zip must not try to
+		// acquire another.
+		z.Turn = nil
 		zips[i] = z.Module
 	}
 
@@ -293,7 +297,7 @@ func (p *changesHandler) report(ctx context.Context, from, to *browse.Module) (*
 	return report, nil
 }
 
-// arrange puts the parts of the report into the order of the page.
+// arrange sorts, groups and truncates the report's lists for display.
 func (p *comparison) arrange() {
 	size := func(imp diff.Import) int { return len(p.Path) + len(imp.Path) + 2*len(imp.File) }
 	listed := layout.Fit(p.ImportsToRead(), size)
@@ -309,29 +313,30 @@ func (p *comparison) arrange() {
 	p.Packages = p.PackagesToRead()
 }
 
-// HasNotableKnown reports whether an import is notable although the module had it before.
+// HasNotableKnown reports whether an import that the module already used elsewhere still deserves
+// attention, because it is new to its package.
 func (p *comparison) HasNotableKnown() bool {
 	return slices.ContainsFunc(p.Known, func(g diff.ImportGroup) bool { return g.Notable })
 }
 
-// GeneratedURL returns the address of the first generated file.
+// GeneratedURL returns a link to the diff of the first generated file.
 func (p *comparison) GeneratedURL() string {
 	i := len(p.Files) - p.Summary.Generated
 	return p.URL("page", i/changesPageFiles+1) + "#f" + strconv.Itoa(i%changesPageFiles)
 }
 
-// importList is the data of the template "importGroups".
+// importList is the data for the "importGroups" template.
 type importList struct {
 	Root, Path, To string
 	Groups         []diff.ImportGroup
 }
 
-// List returns groups with the data for their links.
+// List wraps groups with the data that the "importGroups" template needs to build links.
 func (p *comparison) List(groups []diff.ImportGroup) importList {
 	return importList{p.Root, p.Path, p.To, groups}
 }
 
-// addFiles adds one page of files, with the lines of as many as fit.
+// addFiles adds the files on the requested page, and computes their diffs until the page is full.
 func (p *comparison) addFiles(ctx context.Context, from, to *browse.Module, number string) (err error) {
 	p.Page, _ = strconv.Atoi(number)
 	p.Page = min(max(p.Page, 1), max(len(p.Files)-1, 0)/changesPageFiles+1)

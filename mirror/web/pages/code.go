@@ -21,13 +21,13 @@ var codeAssets embed.FS
 
 var codeTemplates = layout.NewTemplates(codeAssets, nil)
 
-const largeBody = 2 << 20 // bytes; a larger answer needs a slot while it is sent
+const largeBody = 2 << 20 // responses above this size in bytes are limited by codeHandler.large
 
 type codeHandler struct {
 	locator
 
-	// large limits the large answers that are sent at a time. A slow client keeps its page in
-	// memory, even after the cache has dropped it.
+	// large limits how many large responses are sent concurrently. A slow client pins its page in
+	// memory, even after the cache has evicted it.
 	large *layout.Slots
 }
 
@@ -38,8 +38,8 @@ type codeHandler struct {
 //	                            and ?view=formatted formats Markdown
 //	/raw/MODULE@VERSION/NAME    the bytes of a file, as plain text
 //
-// Every request opens the zip through the guard, also if its page is cached. The cache holds nothing
-// that depends on the reader: links to other modules are added for each request.
+// Every request opens the zip through package guard, which checks access, even if the page is
+// cached. The cache holds nothing user-specific: links to other modules are filled in per request.
 func NewCode(site *layout.Site, modules *stored.Modules) http.Handler {
 	return &codeHandler{locator{site, modules}, site.NewSlots(8, 4, "large pages")}
 }
@@ -66,23 +66,24 @@ func (p *codeHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}).ServeHTTP(w, r)
 }
 
-// open opens the zip of a version. Work that is not cached waits for a turn.
+// open opens a version's zip. Operations on it wait for a rendering slot unless their result is
+// cached.
 func (p *codeHandler) open(r *http.Request, mv module.Version) (*stored.Zip, error) {
 	return p.modules.Zip(r, mv, p.site.Turns(r))
 }
 
-// codeView is the data that all pages of documentation and source have.
+// codeView is the template data shared by the documentation and source pages.
 type codeView struct {
 	layout.Frame
 	Header   layout.ModuleHeader
 	Refused  bool      // the version is refused, so only an admin gets this page
 	Crumbs   []link    // breadcrumbs from the module to the current file or directory
-	Document *textFile // a README, or the formatted file; nil: none
+	Document *textFile // the README or Markdown file to display, or nil
 }
 
 type link struct{ Name, URL string }
 
-// newView returns the view of a file or directory. url returns the link to one of its parents.
+// newView returns the view of a file or directory. The url function builds the breadcrumb links.
 func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, name string,
 	url func(string) string) codeView {
 	frame := p.site.Frame(r, title)
@@ -98,10 +99,11 @@ func (p *codeHandler) newView(r *http.Request, v *stored.Version, title, tab, na
 	return codeView{frame, v.Header(frame, tab), v.Refusal != nil, crumbs, nil}
 }
 
-// bodyMark is the place of the body in a template.
+// bodyMark is the placeholder in a template where render inserts the page body.
 const bodyMark = "<template></template>"
 
-// render sends a page. It streams the body, which can have 30 MB, from the cache.
+// render sends a page. The body can be as large as 30 MB, so it is streamed straight from the
+// cache.
 func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string, data any,
 	body browse.Markup, links browse.Links) error {
 	var page bytes.Buffer
@@ -124,7 +126,7 @@ func (p *codeHandler) render(w http.ResponseWriter, r *http.Request, name string
 
 	before, after, _ := bytes.Cut(page.Bytes(), []byte(bodyMark))
 	out := bufio.NewWriterSize(w, 32<<10)
-	_, _ = out.Write(before) // an error means that the client has left
+	_, _ = out.Write(before) // write errors only mean that the client has disconnected
 	_ = body.Write(out, links)
 	_, _ = out.Write(after)
 	_ = out.Flush()

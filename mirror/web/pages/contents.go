@@ -22,15 +22,16 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// Limits of what a page shows of a zip. It says what it leaves out, and links the source.
+// Limits on the files shown on the overview page. If the page omits something, it says so and links
+// to the source. Sizes are in bytes, per file.
 const (
-	maxReadme   = 512 << 10 // bytes
-	maxLicence  = 64 << 10  // bytes of each licence
+	maxReadme   = 512 << 10
+	maxLicence  = 64 << 10
 	maxLicences = 8
-	maxImage    = 4 << 20 // bytes
+	maxImage    = 4 << 20
 )
 
-// contents are the parts of the overview that depend only on the bytes of a version.
+// contents holds the cacheable parts of the overview page, which depend only on a version's files.
 type contents struct {
 	GoMod        goMod
 	Readme       *textFile
@@ -46,13 +47,15 @@ type contentsKey struct {
 	withZip bool
 }
 
-// contentsOf returns the contents of v that its status allows. The overview never opens a refused
-// zip, so that an admin can look at the status without a row in the audit.
+// contentsOf returns as much of v's contents as its status permits. It never opens a refused zip,
+// so that an admin can check a version's status without creating an audit record.
 func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root string) (*contents, error) {
 	key := contentsKey{v.Module, root, v.State() == stored.Verified}
 	isShadowed := v.Refusal != nil && v.Rule() == nil && v.Removal() == nil
 	if !key.withZip && (v.Mod.IsZero() || isShadowed) {
-		return new(contents), nil // the go.mod is missing, or may be an outsider's under the same path
+		// Either no go.mod is stored, or it may belong to a stranger's module that uses the same
+		// path. Show nothing.
+		return new(contents), nil
 	}
 
 	if c, ok := s.contents.Get(key); ok && c.GoMod.Stored == !v.Mod.IsZero() {
@@ -60,13 +63,17 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	var z *stored.Zip
-	if key.withZip { // open it before taking the turn, because it may have to come from a peer
+	// Open the zip before acquiring a rendering slot. It may have to be pulled from a peer, and we
+	// should not hold the slot during that wait.
+	if key.withZip {
 		var err error
 		if z, err = s.Modules.Zip(r, v.Module, s.Site.Turns(r)); err != nil {
 			return nil, err
 		}
 		defer z.Close()
-		z.Turn = nil // Costly below takes one turn for all further work
+		// We acquire one rendering slot below for all remaining work, so the zip must not try to
+		// acquire another.
+		z.Turn = nil
 	}
 
 	ctx, done, err := s.Site.Costly(r)
@@ -91,7 +98,9 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 	}
 
 	var ttl time.Duration
-	if c.Readme != nil && c.Readme.Plain { // rendering may have timed out only because the node was busy
+	// The README fell back to plain text. Rendering may have timed out only because the node was
+	// busy, so cache this result briefly.
+	if c.Readme != nil && c.Readme.Plain {
 		ttl = time.Minute
 	}
 	s.contents.Put(key, c, c.size(), ttl)
@@ -101,7 +110,7 @@ func (s *overviewHandler) contentsOf(r *http.Request, v *stored.Version, root st
 func (c *contents) size() int64 {
 	n := 1024 + c.GoMod.size
 	if c.Readme != nil {
-		n += 2 * len(c.Readme.HTML) // with the headings
+		n += 2 * len(c.Readme.HTML) // doubled to account for the list of headings
 	}
 	for _, f := range c.Licences {
 		n += len(f.HTML)
@@ -149,8 +158,9 @@ func findImage(m *browse.Module, name string) (f browse.File, contentType string
 	return f, contentType, ok && contentType != "" && f.Size <= maxImage
 }
 
-// serveImage sends an image of a zip. The type is fixed, so a browser runs nothing, whatever the
-// bytes are. Only the zip's directory needs a turn, because a README may have many images.
+// serveImage serves an image from a zip. The Content-Type is always a raster format, so a browser
+// will not execute the file, whatever it contains. A README may have many images, so a rendering
+// slot is held only to read the zip's directory, not to send the image.
 func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv module.Version, name string) error {
 	if mv.Version == "" || imageTypes[strings.ToLower(path.Ext(name))] == "" {
 		layout.Redirect(w, r, layout.SourceURL(mv.Path, cmp.Or(mv.Version, "latest"), name))
@@ -176,7 +186,7 @@ func (s *overviewHandler) serveImage(w http.ResponseWriter, r *http.Request, mv 
 	if r.Method != http.MethodHead {
 		body := z.Reader(f)
 		defer body.Close()
-		_, _ = io.Copy(w, body) // the client notices a short body by its length
+		_, _ = io.Copy(w, body) // the client can detect a truncated body from Content-Length
 	}
 	return nil
 }

@@ -20,24 +20,24 @@ import (
 
 const (
 	pageDependents = 100
-	maxClients     = 100 // rows of the ledger
+	maxClients     = 100 // maximum number of ledger rows shown
 )
 
-// dependents is the data of the template "dependents", and its JSON.
+// dependents is the data for the "dependents" template, and also the JSON response.
 type dependents struct {
 	layout.Frame `json:"-"`
 	Header       layout.ModuleHeader `json:"-"`
 
 	Module string `json:"module"`
 	Latest string `json:"latest,omitempty"`  // its latest stored version
-	Only   string `json:"version,omitempty"` // the list has only the requirements of this version
+	Only   string `json:"version,omitempty"` // if set, only dependents on this version are listed
 	paging
 	Private    int         `json:"private"`
 	Behind     int         `json:"behind"`
 	List       []dependent `json:"dependents"`
 	Incomplete []string    `json:"incomplete,omitempty"` // why dependents may be missing
 
-	Clients *clients `json:"clients,omitempty"` // nil: the ledger needs a login
+	Clients *clients `json:"clients,omitempty"` // who downloaded the module; nil if the user must log in first
 }
 
 type dependent struct {
@@ -127,7 +127,8 @@ func (p *searchHandler) findDependents(r *http.Request, data *dependents) error 
 	return nil
 }
 
-// clientsOf returns the clients that the ledger shows to the reader, or nil if it needs a login.
+// clientsOf looks up in the ledger which clients have downloaded mv. It returns nil if the user
+// must log in to see that.
 func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
 	query := r.Clone(r.Context())
 	query.Form = url.Values{"q": {mv.String()}}
@@ -139,7 +140,8 @@ func (p *searchHandler) clientsOf(r *http.Request, mv module.Version) *clients {
 		answer = ledger.Answer{Warnings: []string{mirror.Reason(err)}}
 	}
 
-	// The query is a pattern, which also matches the modules below the path.
+	// The ledger treats the query as a pattern, which also matches nested modules. Filter those
+	// out.
 	rows := append([]ledger.Row{}, answer.Rows...)
 	rows = slices.DeleteFunc(rows, func(row ledger.Row) bool { return row.Module != mv.Path })
 	slices.SortStableFunc(rows, func(a, b ledger.Row) int { return b.Last.Compare(a.Last) })

@@ -27,10 +27,11 @@ type docsPage struct {
 	Licence    string
 }
 
-// FoldsReadme reports whether the README would push the documentation far down.
+// FoldsReadme reports whether to collapse the README because it would push the documentation too
+// far down the page.
 func (d docsPage) FoldsReadme() bool { return d.Body != "" && len(d.Document.HTML) > 3000 }
 
-// Relative returns the path of a package below the page's directory.
+// Relative returns p's import path relative to the directory that the page shows.
 func (d docsPage) Relative(p browse.Package) string { return strings.TrimPrefix(p.Path, d.Path+"/") }
 
 // Command returns the name of the program that "go install" builds.
@@ -55,7 +56,7 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	rest = strings.TrimSuffix(rest, "/")
-	if rest != "" { // the form of pkg.go.dev, MODULE@VERSION/DIRECTORY
+	if rest != "" { // a pkg.go.dev-style URL: MODULE@VERSION/DIRECTORY
 		target.Path += "/" + rest
 		if module.CheckImportPath(target.Path) != nil {
 			return layout.BadRequest("%q is not an import path", artifact.Truncate(target.Path, 200))
@@ -117,8 +118,8 @@ func (p *codeHandler) serveDocs(w http.ResponseWriter, r *http.Request) error {
 	return p.render(w, r, "docs", page, page.Body, links)
 }
 
-// pageOfTab returns the page for the parameter "tab", or "". It needs no zip, so a refused version has
-// its tabs too.
+// pageOfTab returns the URL to redirect to for a pkg.go.dev-style "?tab=" parameter, or "". It does
+// not open the zip, so it also works for refused versions.
 func (p *codeHandler) pageOfTab(r *http.Request, target module.Version) string {
 	tab := r.URL.Query().Get("tab")
 	if tab == "" {
@@ -137,8 +138,8 @@ func dirIn(modulePath, importPath string) string {
 	return strings.TrimPrefix(importPath[len(modulePath):], "/")
 }
 
-// findPackage opens the stored module with the longest path that has the package. If there is none,
-// it accepts a module that has the directory.
+// findPackage finds and opens the stored module that provides a package, preferring the longest
+// module path. If no module has Go files there, it falls back to one that contains the directory.
 func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stored.Version, *stored.Zip, error) {
 	candidates, err := p.modules.Containing(r, target.Path, target.Version)
 	if err != nil {
@@ -149,7 +150,9 @@ func (p *codeHandler) findPackage(r *http.Request, target module.Version) (*stor
 	var firstErr error
 	for i, v := range candidates {
 		isGuess := withDir != nil || i > 0 && v.Zip.IsZero()
-		if v.Refusal != nil && isGuess { // opening a refused zip writes an audit row, which a guess must not cause
+		// Opening a refused zip creates an audit record. Don't do that for a module that the user
+		// probably did not mean.
+		if v.Refusal != nil && isGuess {
 			continue
 		}
 

@@ -13,9 +13,10 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-const maxModuleDepth = 12 // elements of the longest prefix that a fetch tries
+const maxModuleDepth = 12 // parent paths with more elements than this are not tried as modules
 
-// fetch stores a module, or the module of a package, for the reader. It then redirects to its page.
+// fetch fetches a module on the user's behalf, and redirects to its page. The target may also be a
+// package within the module.
 func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target module.Version) error {
 	form, err := layout.ReadForm(w, r, 1<<10)
 	if err != nil {
@@ -56,8 +57,9 @@ func (s *overviewHandler) fetch(w http.ResponseWriter, r *http.Request, target m
 	return nil
 }
 
-// fetchContaining tries each prefix of a path as a module, the longest first, until one has the
-// package. If none has it, it returns the longest module that exists, and an error.
+// fetchContaining fetches the module that contains a package, trying each prefix of the import path
+// from longest to shortest. If none contains it, it returns an error along with the longest prefix
+// that is a module.
 func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version) (module.Version, error) {
 	var longest module.Version
 	var absent error
@@ -88,7 +90,7 @@ func (s *overviewHandler) fetchContaining(r *http.Request, target module.Version
 func (s *overviewHandler) hasDirectory(r *http.Request, mv module.Version, dir string) bool {
 	zip, err := s.Modules.Zip(r, mv, s.Site.Turns(r))
 	if err != nil {
-		return true // the page of the package will show the error
+		return true // assume it does; the package's page will then report the error
 	}
 	defer zip.Close()
 

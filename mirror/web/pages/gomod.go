@@ -12,14 +12,14 @@ import (
 	"modmirror/mirror/web/markdown"
 )
 
-const maxGoModShown = 256 << 10 // bytes
+const maxGoModShown = 256 << 10 // go.mod files above this size in bytes are not displayed
 
-// goMod is a go.mod whose requirements are links. Each requirement gets one, stored or not, so the
-// links say nothing about other modules.
+// goMod is a go.mod file prepared for display, with its requirements turned into links. Every
+// requirement is linked, so the links do not reveal which modules are stored.
 type goMod struct {
 	Stored   bool
 	TooLarge bool
-	Go       string // the version of the language
+	Go       string // the version in the go directive
 	Requires int
 	Spans    []span
 
@@ -44,7 +44,7 @@ func parseGoMod(data []byte, tooLarge bool) goMod {
 	}
 
 	text := markdown.Decode(data)
-	shown := 0 // Spans has text up to this offset
+	shown := 0 // offset of the first byte not yet added to g.Spans
 	for _, at := range versionedPath().FindAllStringSubmatchIndex(text, -1) {
 		path, version := text[at[2]:at[3]], text[at[4]:at[5]]
 		if module.Check(path, version) == nil {

@@ -37,18 +37,19 @@ func (p *codeHandler) packageURLs(r *http.Request, zip *stored.Zip, importPaths 
 type linker struct {
 	modules  *stored.Modules
 	request  *http.Request
-	from     string                     // path of the module that has the links
+	from     string                     // path of the module being displayed
 	required map[string]string          // the versions that its go.mod requires, by module path
-	found    map[string]*module.Version // results of lookUp
+	found    map[string]*module.Version // cached results of lookUp, by module path
 }
 
 const (
-	maxLookups = 300       // paths that one page asks the catalog about
-	maxGoMod   = 256 << 10 // bytes; small, because each request reads the go.mod
+	maxLookups = 300       // maximum number of module paths looked up per page
+	maxGoMod   = 256 << 10 // size limit for the go.mod; small because it is read on every request
 )
 
-// versionOf returns the version to link: the required one if it is stored and allowed, or else ""
-// for the latest. It returns false if the reader may see no module that can have the package.
+// versionOf returns which version of a package to link to. That is the version required by go.mod
+// if it is stored and allowed, and otherwise "" for the latest. It returns false if no module
+// visible to the user could contain the package.
 func (l *linker) versionOf(importPath string) (version string, ok bool) {
 	for p := importPath; p != "." && p != l.from; p = path.Dir(p) {
 		found, known := l.found[p]
@@ -83,7 +84,8 @@ func (l *linker) lookUp(modulePath string) *module.Version {
 	return nil
 }
 
-// requirements returns the required versions by path. Without them, links lead to the latest ones.
+// requirements returns the versions that the zip's go.mod requires, by module path. On error the
+// map is empty, so links point to the latest versions instead.
 func requirements(zip *stored.Zip) map[string]string {
 	required := map[string]string{}
 	data, _ := zip.ReadFile("go.mod", maxGoMod)

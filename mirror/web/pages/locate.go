@@ -14,14 +14,14 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// locator finds the page that a person means by an inexact path.
+// locator works out which page a user meant when the path in a URL or search is inexact.
 type locator struct {
 	site    *layout.Site
 	modules *stored.Modules
 }
 
-// resolveQuery redirects from a URL with a query such as @main to the one with the version. It
-// reports whether the URL has a query.
+// resolveQuery handles URLs with a version query, such as @main, by redirecting to the resolved
+// version. It reports whether the URL contained such a query.
 func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, error) {
 	route, target, _ := strings.Cut(r.URL.Path[1:], "/")
 	mv, rest, err := layout.SplitTarget(target)
@@ -40,8 +40,9 @@ func (l locator) resolveQuery(w http.ResponseWriter, r *http.Request) (bool, err
 	return true, nil
 }
 
-// missing answers for a path that has no page. It redirects a browser to a corrected path if that
-// is stored, and otherwise offers a fetch. It returns other errors unchanged.
+// missing handles a 404 error for a browser. If a corrected form of the path is stored, it
+// redirects there; otherwise the error page offers to fetch the module. Other errors are returned
+// unchanged.
 func (l locator) missing(w http.ResponseWriter, r *http.Request, target module.Version, err error) error {
 	e := *layout.ErrorOf(err)
 	if e.Status != http.StatusNotFound || !layout.WantsHTML(r) {
@@ -72,7 +73,8 @@ var (
 	qualifiedName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^(.+?)\.(\p{Lu}[\pL\pN_]*(?:\.\p{Lu}[\pL\pN_]*)?)$`)
 	})
-	// repositoryPart matches what a git host adds to the path of a directory.
+	// repositoryPart matches the parts of a git host's URL that do not belong in an import path,
+	// such as "/tree/main" or ".git".
 	repositoryPart = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(/-)?/(tree|blob)/[^/]+|/[^/]+\.(go|md)$|\.git$`)
 	})
@@ -86,8 +88,9 @@ func cutName(text string) (importPath, anchor string) {
 	return text, ""
 }
 
-// locate returns the stored module or directory that target means, or "". The path may be in the
-// wrong case, end in an exported name, or be that of a git host's page.
+// locate returns the import path of the stored module or directory that target refers to, or "". It
+// tolerates wrong capitalization, a trailing identifier such as ".Client", and URLs copied from a
+// git host.
 func (l locator) locate(r *http.Request, target module.Version) (importPath, anchor string) {
 	if found := l.spell(r, target.Path, target.Version); found != "" {
 		return found, ""
@@ -100,7 +103,8 @@ func (l locator) locate(r *http.Request, target module.Version) (importPath, anc
 	return l.spell(r, other, target.Version), anchor
 }
 
-// spell returns importPath in the upper and lower case of the stored module or directory, or "".
+// spell corrects the capitalization of importPath to match a stored module or directory. It returns
+// "" if there is no match.
 func (l locator) spell(r *http.Request, importPath, version string) string {
 	if l.modules.MayRead(r, importPath) != nil {
 		return ""
@@ -127,11 +131,12 @@ func (l locator) spell(r *http.Request, importPath, version string) string {
 }
 
 func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (string, bool) {
-	if module.CanonicalVersion(mv.Version) != mv.Version { // a query is resolved later
+	if module.CanonicalVersion(mv.Version) != mv.Version { // for a query such as "main", look in the latest version
 		mv.Version = ""
 	}
 
-	// Opening a refused zip writes an audit row, which a guess must not cause.
+	// Look only in verified versions. Opening a refused zip creates an audit record, and we are
+	// only guessing what the user meant.
 	v, err := l.modules.Find(r, mv)
 	if err != nil || v.State() != stored.Verified {
 		return "", false
@@ -154,7 +159,8 @@ func (l locator) spellDir(r *http.Request, mv module.Version, dir string) (strin
 	return "", false
 }
 
-// tabURL returns the page for a tab of pkg.go.dev, or "" if that is the documentation.
+// tabURL maps a value of pkg.go.dev's "tab" parameter to the equivalent URL on this site. It
+// returns "" if the ordinary documentation page should be shown.
 func tabURL(tab, importPath string, mv module.Version) string {
 	switch tab {
 	case "versions":

@@ -13,7 +13,7 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-const maxNested = 50 // modules that a page lists
+const maxNested = 50 // maximum number of nested modules listed on a page
 
 // moduleInfo describes a module on its overview and in its documentation. See assets/moduleinfo.html.
 type moduleInfo struct {
@@ -25,7 +25,7 @@ type moduleInfo struct {
 	MoreNested bool
 }
 
-// dated is the time of a release, or else the time at which the mirror stored the version.
+// dated is a labelled timestamp: the release time if known, or else when the version was stored.
 type dated struct {
 	Label string
 	Time  time.Time
@@ -72,7 +72,7 @@ func licenceFiles(m *browse.Module) (files []browse.File) {
 	return files
 }
 
-// licenceOf returns the names of the licences of a module, or "" if it has no such file.
+// licenceOf returns a module's licence names, separated by commas, or "" if it has no licence file.
 func licenceOf(m *browse.Module) (string, error) {
 	files := licenceFiles(m)
 	if len(files) == 0 {

@@ -27,24 +27,24 @@ var overviewTemplates = layout.NewTemplates(overviewAssets, template.FuncMap{
 	"entry":    func(f layout.Frame, v *stored.Version) versionRow { return versionRow{Frame: f, Version: v} },
 })
 
-// escaped returns the path and the version of a valid mv as the GOPROXY protocol spells them.
+// escaped returns mv's path and version, escaped for the GOPROXY protocol. Both must be valid.
 func escaped(mv module.Version) []string {
 	path, _ := module.EscapePath(mv.Path)
 	version, _ := module.EscapeVersion(mv.Version)
 	return []string{path, version}
 }
 
-// OverviewConfig configures the pages of modules. All fields are required.
+// OverviewConfig configures [NewOverview]. All fields are required.
 type OverviewConfig struct {
 	Site    *layout.Site
 	Modules *stored.Modules
-	// Copies says where each of some versions is stored. It may ask other nodes.
+	// Copies reports where each of the given versions is stored. It may contact other nodes.
 	Copies func(context.Context, []module.Version) ([]Copies, error)
 }
 
-// Copies says since when the cluster has a version, and which nodes have its zip.
+// Copies describes when a version was stored, and which nodes have its zip.
 type Copies struct {
-	Committed time.Time // the last change of the manifest; zero: unknown
+	Committed time.Time // when the manifest last changed; zero if unknown
 	Holders   []Holder  // one for each node, and one for the bucket
 }
 
@@ -52,8 +52,8 @@ type Copies struct {
 type Holder struct {
 	Node, Zone string
 	Holds      bool
-	Known      bool // false: the node gave no answer, so ignore Holds
-	Cache      bool // the node keeps only the zips in recent use
+	Known      bool // false if the node did not respond, in which case Holds is meaningless
+	Cache      bool // the node keeps only recently used zips
 }
 
 type overviewHandler struct {
@@ -63,7 +63,7 @@ type overviewHandler struct {
 
 const overviewPrefix = "/modules/"
 
-// NewOverview returns the handler of the page of a module.
+// NewOverview returns the handler for module overview pages.
 //
 //	GET  /modules/PATH[@VERSION]               status, README, packages, go.mod and licences
 //	GET  /modules/PATH[@VERSION]?tab=versions  all versions, newest first, with their proofs
@@ -126,15 +126,15 @@ func (e versionRow) Retraction() string {
 	return reason
 }
 
-const recentVersions = 8 // versions that the overview lists beside the README
+const recentVersions = 8 // number of versions listed next to the README
 
-// overviewPage is the data of the template "overview".
+// overviewPage is the data for the "overview" template.
 type overviewPage struct {
 	layout.Frame
 	Header     layout.ModuleHeader
 	V          *stored.Version
 	Contents   *contents
-	Problem    string // why Contents lacks the zip's parts
+	Problem    string // the error message if Contents could not be loaded
 	Recent     versionList
 	Dates      map[string]dated // the date of each version in Recent
 	ModuleInfo moduleInfo
@@ -155,7 +155,7 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	}
 
 	page.Contents, err = s.contentsOf(r, v, page.Root)
-	if err != nil { // the status is still worth showing
+	if err != nil { // show the version's status even without its contents
 		page.Contents = new(contents)
 		page.Problem = layout.ErrorOf(err).Text
 	}
@@ -167,7 +167,8 @@ func (s *overviewHandler) serveOverview(w http.ResponseWriter, r *http.Request, 
 	return overviewTemplates.Render(w, r, status, "overview", page)
 }
 
-// serveMissing offers to fetch a module. It names the stored modules above the path.
+// serveMissing serves the page for a module that is not stored. The page offers to fetch it, and
+// lists any stored modules whose path is a prefix of the requested one.
 func (s *overviewHandler) serveMissing(w http.ResponseWriter, r *http.Request, mv module.Version, missing error) error {
 	containing, err := s.Modules.Containing(r, mv.Path, mv.Version)
 	if err != nil {

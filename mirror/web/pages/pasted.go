@@ -14,13 +14,14 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// pasted is a search text that names one package or module.
+// pasted is a package or module reference that a user has pasted into the search box.
 type pasted struct {
 	module.Version
 	query, anchor string // including the leading "?" and "#"
 }
 
-// parsePasted reads a path, a URL, an import, a go command or a line of a go.mod.
+// parsePasted extracts a package or module from a path, URL, import statement, go command or go.mod
+// line.
 func parsePasted(text string) (p pasted, ok bool) {
 	const quotes = "\"'`“”<>(),;"
 	text, _, _ = strings.Cut(text, " //")
@@ -39,7 +40,7 @@ func parsePasted(text string) (p pasted, ok bool) {
 	}
 
 	text = strings.TrimSuffix(strings.Trim(text, quotes), "/...")
-	// A path with a final slash asks for the modules below it.
+	// A trailing slash means a search for all modules under that path, not for one package.
 	isPrefix := strings.HasSuffix(text, "/") && !strings.Contains(text, "//")
 	for _, prefix := range []string{"https://", "http://", "www.", "pkg.go.dev/", "godoc.org/"} {
 		text = strings.TrimPrefix(text, prefix)
@@ -66,8 +67,9 @@ func parsePasted(text string) (p pasted, ok bool) {
 	return p, module.CheckImportPath(p.Path) == nil
 }
 
-// pageOfPasted returns the page of the stored package that the search text names. If there is none,
-// it sets data.Outside or data.Fetch, which offer other ways to reach the package.
+// pageOfPasted returns the documentation URL if the search text identifies a stored package.
+// Otherwise it returns "", and may set data.Outside to offer an external link or data.Fetch to
+// offer a fetch.
 func (p *searchHandler) pageOfPasted(r *http.Request, data *searchResults) string {
 	text, isPath := parsePasted(data.Query)
 	importPath, anchor := cutName(text.Path)
@@ -87,9 +89,10 @@ func (p *searchHandler) pageOfPasted(r *http.Request, data *searchResults) strin
 	return ""
 }
 
-const maxGuesses = 3 // packages whose documentation one search reads
+const maxGuesses = 3 // maximum number of packages in which pageOfName looks for an identifier
 
-// pageOfName returns the link to an anchor in the first of the hits that has it, or "".
+// pageOfName finds the first hit whose documentation contains an anchor such as "#Command", and
+// returns a link to it. It returns "" if there is none.
 func (p *searchHandler) pageOfName(r *http.Request, hits []searchHit, anchor string) string {
 	for _, h := range hits[:min(len(hits), maxGuesses)] {
 		if h.Version == "" {

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	readmePrefix  = "readme-"         // starts each anchor in a document, as on pkg.go.dev
+	readmePrefix  = "readme-"         // prefix for a document's anchors, as on pkg.go.dev
 	formattedView = "?view=formatted" // selects the formatted view of a Markdown file
-	maxHeadings   = 200               // headings that an outline lists
+	maxHeadings   = 200               // maximum number of headings in an outline
 )
 
 // textFile is a rendered file of a zip.
@@ -36,7 +36,7 @@ func (f *textFile) Outline() (list []markdown.Heading) {
 }
 
 func readText(m *browse.Module, name string, limit int64, render func(string) markdown.Document) (*textFile, error) {
-	f, _ := m.Stat(name) // the name is from a listing
+	f, _ := m.Stat(name) // the caller has already found the file in the zip
 	data, err := m.Head(f, limit)
 	return &textFile{render(markdown.Decode(data)), name, f.Size > limit}, err
 }
@@ -46,7 +46,8 @@ func isMarkdown(name string) bool {
 	return ext == ".md" || ext == ".markdown"
 }
 
-// readDocument renders a README or a Markdown file. Its links start with root.
+// readDocument renders a README or Markdown file. The root argument is the URL prefix for its
+// links.
 func readDocument(m *browse.Module, name, root string) (*textFile, error) {
 	render := markdown.Plain
 	if isMarkdown(name) {
@@ -55,7 +56,7 @@ func readDocument(m *browse.Module, name, root string) (*textFile, error) {
 	return readText(m, name, maxReadme, render)
 }
 
-// cachedDocument is readDocument with the library's cache. It returns nil for the name "".
+// cachedDocument is like readDocument, but caches the result. It returns nil if name is empty.
 func cachedDocument(m *browse.Module, name, root string) (*textFile, error) {
 	if name == "" {
 		return nil, nil
@@ -67,8 +68,8 @@ func cachedDocument(m *browse.Module, name, root string) (*textFile, error) {
 	})
 }
 
-// findReadme returns the name of the README of a directory, or "". For the module's own README, it
-// looks where GitHub does, but at the top first.
+// findReadme returns the path of a directory's README, or "". If the module root has none, it also
+// looks in .github and docs, as GitHub does.
 func findReadme(m *browse.Module, dir string) string {
 	dirs := []string{dir}
 	if dir == "" {
@@ -88,8 +89,9 @@ func findReadme(m *browse.Module, dir string) string {
 	return ""
 }
 
-// readmeOptions points the relative links of a README at the source of its module. A link that
-// leaves the module, as in a repository with several, has no target.
+// readmeOptions returns options that resolve a README's relative links to the module's source
+// pages. Links that point outside the module, as can happen in a multi-module repository, are
+// disabled.
 func readmeOptions(m *browse.Module, readme, root string) markdown.Options {
 	resolve := func(u *url.URL) (string, bool) {
 		name := path.Join(path.Dir(readme), u.Path)

@@ -24,7 +24,7 @@ var searchAssets embed.FS
 var searchTemplates = layout.NewTemplates(searchAssets, nil)
 
 const (
-	maxQueryLen = 200 // bytes
+	maxQueryLen = 200 // maximum length of the search text, in bytes
 	pageHits    = 50
 )
 
@@ -41,12 +41,13 @@ type SearchConfig struct {
 
 type searchHandler struct{ config SearchConfig }
 
-// NewSearch returns the handler of the pages that the node's index answers:
+// NewSearch returns the handler for the pages that are backed by the search index:
 //
 //	GET /search?q=TEXT         packages by name, path and synopsis; private ones also by exported name
 //	GET /dependents/MODULE     the stored modules that require a module, and the clients that fetched it
 //
-// Both take page=N, and format=json. No answer depends on a module that the reader may not download.
+// Both accept page=N and format=json. Modules that the user may not download never affect the
+// results.
 func NewSearch(c SearchConfig) http.Handler { return &searchHandler{c} }
 
 // ServeHTTP implements [http.Handler].
@@ -72,14 +73,14 @@ func (r indexReader) MayDownload(mv module.Version) bool {
 	return err == nil && status.Refusal == nil && !status.Zip.IsZero()
 }
 
-// paging is the place of a page among the pages of a list.
+// paging holds the pagination state of a list: its total length and the adjacent page numbers.
 type paging struct {
 	Total int `json:"total"`
 	Prev  int `json:"-"`
 	Next  int `json:"nextPage,omitempty"`
 }
 
-// pageOf returns the number of the page that r asks for, from 1 on.
+// pageOf returns the requested page number, starting at 1.
 func pageOf(r *http.Request) int {
 	n, _ := strconv.Atoi(r.URL.Query().Get("page"))
 	return min(max(n, 1), 1<<20)
@@ -93,15 +94,15 @@ func newPaging(page, size, total int) paging {
 	return p
 }
 
-// searchResults is the data of the template "search", and its JSON.
+// searchResults is the data for the "search" template, and also the JSON response.
 type searchResults struct {
 	layout.Frame `json:"-"`
 	Hits         []searchHit `json:"hits"`
 	paging
 	Incomplete []string `json:"incomplete,omitempty"` // why hits may be missing
 
-	Fetch   module.Version `json:"-"` // the path in the text, if it is not stored
-	Outside link           `json:"-"` // the package of the standard library in the text
+	Fetch   module.Version `json:"-"` // offered for fetching if the query is a path that is not stored
+	Outside link           `json:"-"` // external link, if the query is a standard library package
 }
 
 type searchHit struct {
@@ -133,7 +134,8 @@ func (p *searchHandler) serveSearch(w http.ResponseWriter, r *http.Request) erro
 		return err
 	}
 
-	// The index has no exported names of public packages. For "cobra.Command", search for "cobra".
+	// Identifiers in public packages are not indexed. So if "cobra.Command" finds nothing, search
+	// for "cobra" instead.
 	if qualifier, anchor := cutName(text); data.Total == 0 && anchor != "" {
 		data.Incomplete = nil
 		if err := p.search(r, qualifier, &data); err != nil {

@@ -17,8 +17,8 @@ import (
 type sourcePage struct {
 	codeView
 	Name       string // path of the file or directory in the module
-	DocsURL    string // "": the directory is not a package
-	Prev, Next int    // page numbers; 0: none
+	DocsURL    string // link to the documentation; empty if the directory is not a package
+	Prev, Next int    // adjacent page numbers, or 0 if there is no such page
 
 	Entries []browse.Entry // the listing of a directory; nil for a file
 
@@ -132,8 +132,8 @@ func (p *codeHandler) serveSource(w http.ResponseWriter, r *http.Request) error 
 	return p.render(w, r, view, page, body, browse.Links{})
 }
 
-// serveRaw sends the bytes of a file. It takes a turn only to unpack the next part, so a slow client
-// blocks no other page.
+// serveRaw serves a file's raw contents. It holds a rendering slot only while it decompresses each
+// chunk, so that a slow client cannot block other pages.
 func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	_, zip, name, err := p.openTarget(r, "/raw/")
 	if err != nil {
@@ -177,12 +177,13 @@ func (p *codeHandler) serveRaw(w http.ResponseWriter, r *http.Request) error {
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	h.Set("Content-Security-Policy", "default-src 'none'; sandbox")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
-	h.Set("Content-Length", strconv.FormatInt(file.Size, 10)) // tells the client if a later part fails
+	h.Set("Content-Length", strconv.FormatInt(file.Size, 10)) // lets the client detect a truncated body
 	if r.Method == http.MethodHead {
 		return nil
 	}
 
-	// The status is sent with the first part, so a later error can only end the body.
+	// The status goes out with the first chunk. After that, all we can do about an error is to cut
+	// the body short.
 	left := file.Size
 	for {
 		n, err := w.Write(part)

@@ -15,24 +15,24 @@ import (
 
 const (
 	pageVersions  = 50
-	maxVersionLen = 200 // bytes
+	maxVersionLen = 200 // maximum length of the "from" parameter, in bytes
 	copiesTimeout = 3 * time.Second
 )
 
 // versionList is a page of the versions of a module, newest first.
 type versionList struct {
-	Stored, Total int // versions on all pages; Total includes those that only the source lists
-	Removed       int // versions that Total includes, and Stored does not
-	From          int // position of the first version on this page, from 1
+	Stored, Total int // counts across all pages; Total can include versions that exist only upstream
+	Removed       int // number of removed versions, which count towards Total but not Stored
+	From          int // 1-based position of the first version on this page
 	Versions      []*stored.Version
-	Next          string // first version of the next page; "": this is the last page
+	Next          string // first version of the next page; empty on the last page
 }
 
 // Known returns the number of versions that are not removed.
 func (l versionList) Known() int { return l.Total - l.Removed }
 
-// list returns up to size versions of the module of v, starting at from. With listed, it includes
-// the versions that are not stored.
+// list returns one page of the versions of v's module; see selectPage. If listed is true, it also
+// includes versions that the upstream lists but that are not stored.
 func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, size int,
 	listed bool) (l versionList, err error) {
 	all, err := s.Modules.Versions(r, v.Module.Path, false)
@@ -60,18 +60,19 @@ func (s *overviewHandler) list(r *http.Request, v *stored.Version, from string, 
 		other, err := s.Modules.Sibling(r, v, version)
 		if err == nil {
 			l.Versions = append(l.Versions, other)
-		} else if mirror.StatusOf(err) >= http.StatusInternalServerError { // otherwise the reader has no right to it
+		} else if mirror.StatusOf(err) >= http.StatusInternalServerError {
+			// Only server errors are fatal. Versions that the user may not see are skipped.
 			return l, err
 		}
 	}
 	return l, nil
 }
 
-// selectPage returns the page that starts at version from, newest first, and sets l.From and
-// l.Next. If all versions are newer than from, the page has only the oldest. A module may have
-// hundreds of thousands of versions, so it does not sort them all, and stops when ctx ends.
+// selectPage returns up to size versions, newest first, starting at the given version. It also sets
+// l.From and l.Next. If the start is past the end of the list, it returns just the oldest version.
+// A module may have hundreds of thousands of versions, so it avoids a full sort and honours ctx.
 func (l *versionList) selectPage(ctx context.Context, all []string, from string, size int) ([]string, error) {
-	var page []string // sorted; the extra element becomes l.Next
+	var page []string // kept sorted, with up to size+1 elements; the extra one becomes l.Next
 	oldest := all[0]
 	l.From = 1
 
@@ -137,8 +138,8 @@ func (s *overviewHandler) serveVersions(w http.ResponseWriter, r *http.Request, 
 	}{f, v.Header(f, "Versions"), l, s.entries(r.Context(), f, l.Versions)})
 }
 
-// entries returns a row for each version, with the nodes that hold it. If that query fails, the
-// rows name no nodes.
+// entries returns a table row for each version, including which nodes store it. If that lookup
+// fails, the nodes are omitted.
 func (s *overviewHandler) entries(ctx context.Context, f layout.Frame,
 	versions []*stored.Version) (entries []versionRow) {
 	var mvs []module.Version

@@ -8,7 +8,8 @@ import (
 	"golang.org/x/mod/module"
 )
 
-// Node provides the data that pages need beyond a [Viewer]. Only Query checks rights.
+// Node provides the data that pages need but [Viewer] does not offer. Except for Query, its methods
+// do not check access rights.
 type Node interface {
 	// Paths returns up to limit stored module paths that start with prefix.
 	Paths(ctx context.Context, prefix string, limit int) ([]string, error)
@@ -18,8 +19,9 @@ type Node interface {
 	Removed(ctx context.Context) map[module.Version]bool
 	// StoredAt returns when the manifest of a version last changed, or the zero time.
 	StoredAt(ctx context.Context, mv module.Version) time.Time
-	// FetchInfo stores the info of a stored version. The fetch may go on after ctx has ended.
+	// FetchInfo fetches the .info file of a stored version. The fetch may continue after ctx is
+	// done.
 	FetchInfo(ctx context.Context, mv module.Version) error
-	// Query asks the source for the version that a branch, a commit or a prefix stands for.
+	// Query asks the upstream to resolve a branch, commit or version prefix to a version.
 	Query(r *http.Request, mv module.Version) (string, error)
 }

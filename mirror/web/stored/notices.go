@@ -18,9 +18,9 @@ import (
 // Notices are the deprecation and the retractions in the newest stored go.mod of a module
 // (go.dev/ref/mod#go-mod-file-retract).
 type Notices struct {
-	Deprecated string // the author's message; "": the module is not deprecated
+	Deprecated string // the deprecation message; empty if the module is not deprecated
 
-	hasGoMod  bool // the author wrote the file; it was not generated for a version without one
+	hasGoMod  bool // the module has a real go.mod, not a synthesized one
 	retracted gomod.Retractions
 	reasons   []retraction
 }
@@ -44,7 +44,8 @@ func (n *Notices) Retraction(version string) (reason string, ok bool) {
 	return "", true
 }
 
-// noticesOf returns the notices of the module with these versions. An unreadable go.mod has none.
+// noticesOf returns the notices from the newest of the given versions that has a stored go.mod. If
+// that file cannot be read, the result is empty.
 func (s *Modules) noticesOf(r *http.Request, path string, versions []string) *Notices {
 	versions = withGoMod(versions)
 	for i := 0; i < maxSkipped && len(versions) > 0; i++ {
@@ -74,12 +75,13 @@ func (s *Modules) noticesIn(r *http.Request, mv module.Version, goMod artifact.D
 	return n
 }
 
-// Package modfile needs 250 times the size of a file, and copies the comment of a block for each of
-// its lines. So only files within these limits show their authors' messages.
+// Deprecation and retraction messages are comments, which we parse with package modfile. It needs
+// 250 times the file's size in memory, and copies a block's comment for each line in the block. So
+// we extract messages only from files within these limits.
 const (
-	maxCommented    = 128 << 10 // bytes
-	maxCommentLines = 32 << 20  // bytes of comments, times lines
-	maxMessage      = 500       // bytes
+	maxCommented    = 128 << 10 // file size in bytes
+	maxCommentLines = 32 << 20  // total size of the comments, multiplied by the number of lines
+	maxMessage      = 500       // messages are truncated to this many bytes
 )
 
 func parseNotices(data []byte) *Notices {

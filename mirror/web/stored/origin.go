@@ -15,13 +15,14 @@ import (
 
 const (
 	dateWait      = 500 * time.Millisecond // how long a page waits for release times
-	dateRetry     = 10 * time.Minute       // pause before the next fetch if the source has failed
-	dateRetrySoon = 5 * time.Second        // pause before the next fetch if the page has stopped waiting
+	dateRetry     = 10 * time.Minute       // retry delay after an upstream error
+	dateRetrySoon = 5 * time.Second        // retry delay after a fetch that took longer than dateWait
 	dateFetches   = 8                      // concurrent fetches for one page
 )
 
-// AddDates fetches the release times that verified versions lack, and waits briefly for them. Many
-// go commands ask only for the go.mod and the zip, which have no time.
+// AddDates fetches the missing release times of verified versions, and waits briefly for them. The
+// time is in the .info file, which is often not stored because many go commands request only the
+// go.mod and the zip.
 func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 	ctx, cancel := context.WithTimeout(r.Context(), dateWait)
 	defer cancel()
@@ -48,7 +49,7 @@ func (s *Modules) AddDates(r *http.Request, versions ...*Version) {
 			return err
 		})
 	}
-	_ = fetches.Wait() // after an error, the page shows when the version was stored
+	_ = fetches.Wait() // on error, the page falls back to the time when the version was stored
 
 	for _, v := range undated {
 		if status, err := s.Status(r, v.Module); err == nil {
@@ -65,7 +66,8 @@ func (s *Modules) StoredAt(r *http.Request, v *Version) time.Time {
 	return s.config.Node.StoredAt(r.Context(), v.Module)
 }
 
-// Repository returns the URL of the repository of v, or nil if neither its info nor its path tells.
+// Repository returns the URL of v's repository, taken from its .info file or guessed from its
+// module path. It returns nil if neither works.
 func (s *Modules) Repository(r *http.Request, v *Version) *url.URL {
 	var info struct{ Origin struct{ URL string } }
 	if !v.Info.IsZero() && v.Refusal == nil {
@@ -75,7 +77,8 @@ func (s *Modules) Repository(r *http.Request, v *Version) *url.URL {
 		}
 	}
 	if u, err := url.Parse(info.Origin.URL); err == nil && u.Host != "" && len(info.Origin.URL) <= maxSpelled {
-		return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(u.Path, ".git")} // no credentials
+		// Rebuild the URL from its parts, to drop any credentials.
+		return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: strings.TrimSuffix(u.Path, ".git")}
 	}
 
 	parts := strings.Split(v.Module.Path, "/")

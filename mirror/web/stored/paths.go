@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	maxPaths     = 1000 // paths that one call reads from the catalog
-	maxSpellings = 16   // variants in case that Spellings follows for one prefix
-	maxSpelled   = 300  // bytes of a path that Spellings considers
+	maxPaths     = 1000 // maximum number of paths read from the catalog per call
+	maxSpellings = 16   // maximum number of capitalizations that Spellings tracks per prefix
+	maxSpelled   = 300  // Spellings looks at only this many bytes of a path
 )
 
-// Removed returns the stored versions that are removed, also those that a reader may not see.
+// Removed returns all removed versions. It does not check access rights.
 func (s *Modules) Removed(ctx context.Context) map[module.Version]bool {
 	return s.config.Node.Removed(ctx)
 }
@@ -32,7 +32,7 @@ func (s *Modules) Count(r *http.Request, path string, versions []string) (count 
 	return count
 }
 
-// Has reports whether the reader may see a stored version of a module that is not removed.
+// Has reports whether a module has a stored version that is visible to the reader and not removed.
 func (s *Modules) Has(r *http.Request, path string) bool {
 	if s.MayRead(r, path) != nil {
 		return false
@@ -52,7 +52,8 @@ func (s *Modules) paths(r *http.Request, prefix string, limit int) []string {
 	return paths
 }
 
-// NewerMajor returns the path of the highest stored major version of a module, or "" if that is path.
+// NewerMajor returns the module path of the highest stored major version, such as example.com/m/v3
+// for example.com/m. It returns "" if no higher major version is stored.
 func (s *Modules) NewerMajor(r *http.Request, path string) (newest string) {
 	base, major, _ := module.SplitPathVersion(path)
 	prefix := base + "/v"

@@ -17,9 +17,9 @@ import (
 
 const queryWait = 10 * time.Second
 
-// Resolve returns the version that a query such as "v1.8", "main" or a commit stands for, in the
-// stored module with the longest path that can have a package. It asks the source only if no stored
-// version fits. The version need not be stored.
+// Resolve resolves a query such as "v1.8", "main" or a commit hash to a version. It tries the
+// stored modules that could contain importPath, longest path first. It asks the upstream only if no
+// stored version matches, in which case the result may be a version that is not stored.
 func (s *Modules) Resolve(r *http.Request, importPath, query string) (string, error) {
 	if err := s.MayRead(r, importPath); err != nil {
 		return "", err
@@ -67,7 +67,8 @@ func (s *Modules) resolveIn(r *http.Request, modulePath, query string) (string, 
 	return s.config.Node.Query(r, module.Version{Path: modulePath, Version: query})
 }
 
-// fits reports whether query is a prefix of version, or names its commit.
+// fits reports whether a version matches a query, which may be a prefix such as "v1.8", a commit
+// hash, or the version without its "v".
 func fits(version, query string) bool {
 	if semver.IsValid(query) {
 		return strings.HasPrefix(version, query+".")

@@ -14,10 +14,12 @@ import (
 	"modmirror/mirror/web/layout"
 )
 
-// auditEvery is how long one row of the audit covers an admin's views of a version on this node.
+// auditEvery limits repeated audit records. A node records at most one view per admin and version
+// in this period.
 const auditEvery = 12 * time.Hour
 
-// openRefused opens a refused zip for an admin, after the audit has a row about it.
+// openRefused opens a refused zip if the reader is an admin. It returns the zip only after the
+// access has been recorded in the audit log.
 func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error) (*mirror.Content, error) {
 	refused := &layout.Error{Status: http.StatusForbidden, Text: mirror.Reason(refusal),
 		Link: layout.ModuleURL(mv.Path, mv.Version), Label: "See the status of this version"}
@@ -50,7 +52,7 @@ func (s *Modules) openRefused(r *http.Request, mv module.Version, refusal error)
 	return c, nil
 }
 
-// reviewError tells an admin why the zip of a refused version does not open.
+// reviewError explains to an admin why a refused version's zip could not be opened.
 func reviewError(mv module.Version, err error) error {
 	e := *layout.ErrorOf(err)
 	e.Text = fmt.Sprintf("the files of %s cannot be fetched for a review: %s", mv, e.Text)

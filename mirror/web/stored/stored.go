@@ -1,13 +1,16 @@
-// Package stored gives pages the stored modules that the reader of a request may see.
+// Package stored gives the web pages access to stored modules, subject to the reader's access
+// rights.
 //
-// Every answer has passed the guard, and views are not recorded in the ledger. A view fetches code
-// only when an admin reviews a refused version. [Modules.AddDates] and [Modules.Resolve] ask a
-// source too, but only about stored modules.
+// All access is checked by package guard. Page views are not recorded in the download ledger.
+// Viewing a page never fetches code, except when an admin reviews a refused version.
+// [Modules.AddDates] and [Modules.Resolve] also contact the upstream, but only about stored
+// modules.
 //
-// A reader without the right to a path gets the same error whether or not the module exists. The zip
-// of a refused version opens only for an admin, with a row in the audit. A removed zip never opens.
+// A reader without access to a path gets the same error whether or not the module exists. Only an
+// admin can open the zip of a refused version, and doing so is audited. The zip of a removed
+// version cannot be opened at all.
 //
-// Package storedtest, below it, has stored modules for tests.
+// Subpackage storedtest provides a fake for tests.
 package stored
 
 import (
@@ -52,22 +55,22 @@ type Config struct {
 	Library    *browse.Library
 	Advisories func(module.Version) []Advisory
 
-	// Admin returns the name of the reader for the audit, or "" if the reader is not an admin.
+	// Admin returns the reader's name for the audit log, or "" if the reader is not an admin.
 	Admin func(*http.Request) string
-	// Audit commits a row of the audit.
+	// Audit commits a record to the audit log.
 	Audit func(ctx context.Context, actor, action, reason string) error
 }
 
-// Modules are the stored modules of a node. They are safe for concurrent use.
+// Modules provides access to a node's stored modules. It is safe for concurrent use.
 type Modules struct {
 	Viewer
 	config  Config
-	audited *lru.Cache[string, bool]              // the views that have a recent audit row, by admin and version
-	notices *lru.Cache[artifact.Digest, *Notices] // by the digest of the go.mod
-	dated   *lru.Cache[module.Version, bool]      // versions whose info was asked for
+	audited *lru.Cache[string, bool]              // recently audited views, keyed by admin and version
+	notices *lru.Cache[artifact.Digest, *Notices] // keyed by the digest of the go.mod
+	dated   *lru.Cache[module.Version, bool]      // versions whose .info file AddDates has recently requested
 }
 
-// New returns the Modules of c.
+// New returns a Modules with the given configuration.
 func New(c Config) *Modules {
 	return &Modules{
 		Viewer:  c.Viewer,
@@ -83,7 +86,8 @@ func Sort(versions []string) {
 	slices.SortFunc(versions, func(a, b string) int { return -Compare(a, b) })
 }
 
-// Compare compares two versions, also if they differ only in their build suffix.
+// Compare is like [semver.Compare], but also orders versions that differ only in their build
+// suffix.
 func Compare(a, b string) int { return cmp.Or(semver.Compare(a, b), strings.Compare(a, b)) }
 
 // Find returns a version with its status. It need not be stored: see [Version.IsStored]. The version
@@ -111,7 +115,8 @@ func (s *Modules) Find(r *http.Request, mv module.Version) (*Version, error) {
 	return v, s.fill(r, v, mv)
 }
 
-// Sibling is Find for another version of the module of v. It is cheaper.
+// Sibling is like Find for another version of v's module. It is cheaper, because it reuses v.Latest
+// and v.Notices.
 func (s *Modules) Sibling(r *http.Request, v *Version, version string) (*Version, error) {
 	other := &Version{Latest: v.Latest, Notices: v.Notices}
 	return other, s.fill(r, other, module.Version{Path: v.Module.Path, Version: version})
@@ -126,7 +131,7 @@ func (s *Modules) fill(r *http.Request, v *Version, mv module.Version) (err erro
 	return nil
 }
 
-const maxSkipped = 50 // refused or retracted versions that latest skips
+const maxSkipped = 50 // how many unusable versions to skip when looking for the latest one
 
 // latest returns the version that a page shows by default. It prefers one with a zip, and then one
 // that is neither refused nor retracted. Like the go command, it avoids +incompatible versions of a
@@ -142,7 +147,8 @@ func (s *Modules) latest(r *http.Request, path string, all []string, notices *No
 	return s.preferred(r, path, held, notices)
 }
 
-// preferred chooses among held by the rules of latest. It may overwrite the elements of held.
+// preferred picks the best of the given versions, as described at [Modules.latest]. It may modify
+// the slice.
 func (s *Modules) preferred(r *http.Request, path string, held []string, notices *Notices) (string, error) {
 	if compatible := withGoMod(held); notices.hasGoMod && len(compatible) > 0 {
 		held = compatible
@@ -170,9 +176,9 @@ func withGoMod(versions []string) []string {
 	return slices.DeleteFunc(slices.Clone(versions), func(v string) bool { return strings.HasSuffix(v, "+incompatible") })
 }
 
-// Containing returns the stored versions whose module path is importPath or a prefix of it, longest
-// first. With the version "", each is the latest of its module. It skips prefixes that the reader
-// may not read, but the reader needs the right to importPath itself.
+// Containing returns the stored modules that could contain importPath, at the given version and
+// with the longest module path first. An empty version means each module's latest. The reader must
+// have access to importPath itself; inaccessible parent modules are skipped.
 func (s *Modules) Containing(r *http.Request, importPath, version string) (found []*Version, err error) {
 	if err := s.MayRead(r, importPath); err != nil {
 		return nil, err
@@ -209,11 +215,11 @@ type Zip struct {
 	io.Closer
 }
 
-// Zip opens the stored zip of a version. The error for a refused or missing zip is a [layout.Error]
-// that links the page with the reason, or with the button that fetches it.
+// Zip opens the stored zip of a version. If the zip is refused or missing, the error is a
+// [layout.Error] with a link to a page that explains the refusal or offers to fetch it.
 //
-// The caller must not hold a turn: Zip waits for one if the zip's directory is not cached, and so
-// does later work on the zip.
+// The caller must not hold a rendering slot (see [layout.Site.Costly]). Zip acquires one by calling
+// turn unless the zip's directory is cached, and so do later operations on the zip.
 func (s *Modules) Zip(r *http.Request, mv module.Version, turn browse.Turn) (*Zip, error) {
 	c, err := s.Open(r, mv, artifact.Zip)
 	if guard.IsRefusal(err) {

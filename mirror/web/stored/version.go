@@ -14,15 +14,15 @@ import (
 // Version is a module version with everything that a reader should know before using it.
 type Version struct {
 	mirror.Status
-	Latest     string // the version that pages show by default; "": none is stored
+	Latest     string // the version that pages show by default; empty if none is stored
 	Advisories []Advisory
 	Notices    *Notices // the module's deprecation and retractions
 }
 
-// Advisory is a known flaw of a version.
+// Advisory is a security advisory that affects a version.
 type Advisory struct {
 	advisory.Advisory
-	Fixed string `json:"fixed,omitempty"` // the first version without the flaw; "": none is known
+	Fixed string `json:"fixed,omitempty"` // the first fixed version, if known
 }
 
 // The states of a version. Clients can download only the last three.
@@ -36,22 +36,22 @@ const (
 	Verified  = "verified"
 )
 
-// IsStored reports whether the mirror has the record of v. It may lack the zip.
+// IsStored reports whether the mirror has v's checksum record. The zip is not necessarily stored.
 func (v *Version) IsStored() bool { return !v.Record.IsZero() }
 
-// Rule returns the refusal of v by the policy or by a malware block, or nil.
+// Rule returns the error if the policy or a malware block refuses v, and nil otherwise.
 func (v *Version) Rule() *artifact.RefusedError {
 	e, _ := errors.AsType[*artifact.RefusedError](v.Refusal)
 	return e
 }
 
-// Removal returns the removal of v, or nil.
+// Removal returns the details if an operator has removed v, and nil otherwise.
 func (v *Version) Removal() *artifact.RemovedError {
 	e, _ := errors.AsType[*artifact.RemovedError](v.Refusal)
 	return e
 }
 
-// State returns one of the states of a version.
+// State returns v's state, such as [Verified] or [Refused].
 func (v *Version) State() string {
 	switch rule := v.Rule(); {
 	case v.Removal() != nil:
@@ -70,12 +70,12 @@ func (v *Version) State() string {
 	return Verified
 }
 
-// IsMalicious reports whether an advisory calls v malware.
+// IsMalicious reports whether an advisory flags v as malware.
 func (v *Version) IsMalicious() bool {
 	return slices.ContainsFunc(v.Advisories, func(a Advisory) bool { return a.Malicious })
 }
 
-// Badges returns the status of v in a few words. A version with a known flaw has no green badge.
+// Badges returns the status badges for v. A version with an advisory never gets the green badge.
 func (v *Version) Badges() (list []layout.Badge) {
 	add := func(s layout.State, text string) { list = append(list, layout.Badge{State: s, Text: text}) }
 

@@ -23,7 +23,7 @@ import (
 // ClientID is the id of the only client.
 const ClientID = "mirror"
 
-// Behavior says how a provider answers.
+// Behavior configures the responses of a Provider.
 type Behavior struct {
 	Claims   map[string]any // the claims of the ID token; they replace iss, aud, sub, exp and nonce
 	UserInfo map[string]any // the answer of the userinfo endpoint; if nil, it answers 500
@@ -31,8 +31,8 @@ type Behavior struct {
 	InForm   bool           // the secret must be in the form, and not in the header
 	Forged   bool           // the ID token is signed with another key
 
-	UserInfoStatus int  // if set, the userinfo endpoint answers with it
-	Once           bool // a code works once, as at a real provider
+	UserInfoStatus int  // if nonzero, the HTTP status that the userinfo endpoint returns
+	Once           bool // each authorization code can be redeemed only once, as with a real provider
 }
 
 // Provider is a running provider on loopback.
@@ -72,7 +72,8 @@ func (p *Provider) ChangeKey() {
 	p.key = newKey()
 }
 
-// Authorize returns the URL to which the provider sends a browser that opens page.
+// Authorize simulates a browser that opens the given sign-in URL. It returns the callback URL to
+// which the provider redirects.
 func (p *Provider) Authorize(page string) *url.URL {
 	u, _ := url.Parse(page)
 	q := u.Query()
@@ -120,7 +121,7 @@ func (p *Provider) serve(w http.ResponseWriter, r *http.Request) {
 
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(answer) // the client notices a short body
+	_ = json.NewEncoder(w).Encode(answer) // a failed write shows up in the client as a truncated body
 }
 
 // token returns the status and the answer of the token endpoint. The caller holds p.mu.
@@ -156,8 +157,8 @@ func (p *Provider) token(r *http.Request) (int, map[string]any) {
 	return http.StatusOK, map[string]any{"access_token": "access", "token_type": "Bearer", "id_token": idToken}
 }
 
-// JobToken returns a new JWT for the audience [ClientID], as a CI job gets it. claims replace iss,
-// aud, sub and exp.
+// JobToken returns a new JWT like the one that a CI job receives, with the audience [ClientID]. The
+// given claims override the defaults for iss, aud, sub and exp.
 func (p *Provider) JobToken(claims map[string]any) string {
 	all := map[string]any{"jti": rand.Text(), "sub": "job"}
 	maps.Copy(all, claims)

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxSymbols        = 3000 // symbols that a report lists
+	maxSymbols        = 3000 // maximum number of symbols listed in a report
 	maxPackageSymbols = 500
 	maxPackages       = 1000
 	maxProblems       = 10
@@ -28,7 +28,7 @@ type Package struct {
 	Change  Change   `json:"change"`
 	Names   Counts   `json:"names,omitzero"`
 	Symbols []Symbol `json:"symbols,omitempty"` // only for a changed package; in the order removed, changed, added
-	More    int      `json:"more,omitempty"`    // symbols that are not listed
+	More    int      `json:"more,omitempty"`    // number of symbols omitted from Symbols
 }
 
 // Symbol is an exported name with its declarations.
@@ -43,11 +43,12 @@ type Symbol struct {
 type apiComparison struct {
 	*Report
 	from, to *browse.Exports
-	left     int // symbols that the report can still list
+	left     int // how many more symbols the report may list
 }
 
-// compareAPI compares the packages whose files differ. A constant can take its value from another
-// package, so it then follows each changed constant to the packages that import it.
+// compareAPI compares the APIs of the packages whose files differ. A constant can be defined in
+// terms of one in another package. So if a package's constants have changed, its importers are
+// compared too, even if their own files are unchanged.
 func (r *Report) compareAPI(ctx context.Context, from, to *browse.Module) error {
 	c := apiComparison{r, from.Exports(ctx), to.Exports(ctx), maxSymbols}
 	importers := sync.OnceValue(func() map[string][]string { return importersIn(ctx, c.to) })
@@ -183,7 +184,8 @@ func isSkipped(dir string) bool {
 	})
 }
 
-// declarations returns the exported declarations in dir by name, and whether it can be imported.
+// declarations returns the exported declarations in dir, keyed by name. It also reports whether dir
+// contains an importable package.
 func (r *Report) declarations(m *browse.Exports, dir string) (map[string]browse.Symbol, bool) {
 	api, err := m.API(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && api.Name == "main" {

@@ -18,7 +18,7 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// stepTime limits each of the three steps: files, imports and API.
+// stepTime is the time limit for each step of a comparison, such as files, imports or API.
 const stepTime = 4 * time.Second
 
 // Change says what has happened to a file, a name or a requirement.
@@ -36,26 +36,26 @@ const (
 type File struct {
 	Name   string `json:"name"`
 	Change Change `json:"change"`
-	// Generated says that the file has Go's mark of generated code in each version that has the file.
-	// An author can put that mark on any file.
+	// Generated is true if the file has the "Code generated ... DO NOT EDIT." comment in every
+	// version that contains it. Note that an author can add that comment to any file.
 	Generated bool `json:"generated,omitempty"`
 }
 
-// Report is the difference between two versions, without the lines.
+// Report describes the differences between two versions. For line-by-line diffs, see [Lines].
 type Report struct {
 	Summary Summary `json:"summary"`
 	Files   []File  `json:"files"` // sorted by name
 
 	Imports   []Import `json:"newImports"`
-	Unchecked []string `json:"uncheckedFiles"` // Go files that may have further new imports
+	Unchecked []string `json:"uncheckedFiles"` // Go files that could not be fully checked for new imports
 
 	API          []Package     `json:"api"`
 	Requirements []Requirement `json:"requirements"`
-	Limits       []string      `json:"limits"` // sentences that say what else was left out
+	Limits       []string      `json:"limits"` // messages about anything else that was omitted
 }
 
-// Compare returns the changes from one version to another. It takes at most about 12 seconds.
-// If from is the zero Module, all of to is new.
+// Compare returns the changes from one version to another. It takes at most about 12 seconds. If
+// the old version is the zero Module, everything is reported as added.
 func Compare(ctx context.Context, from, to *browse.Module) (*Report, error) {
 	return compare(ctx, from, to, stepTime)
 }
@@ -81,7 +81,7 @@ func compare(ctx context.Context, from, to *browse.Module, limit time.Duration) 
 	return r, nil
 }
 
-// Size returns about how many bytes of memory r takes.
+// Size returns the approximate memory use of r, in bytes.
 func (r *Report) Size() int64 {
 	size := 1<<10 + 16*len(r.Unchecked) + 200*len(r.Requirements) + 150*len(r.Imports)
 	for _, f := range r.Files {
@@ -116,7 +116,7 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 		}
 	}
 
-	// Go files come first, because the time may not be enough for all files.
+	// Compare Go files first, in case we run out of time.
 	buffer := make([]byte, 64<<10)
 	uncompared := false
 	for _, f := range slices.Concat(alikeGo, alikeOther) {
@@ -139,7 +139,8 @@ func (r *Report) compareFiles(ctx context.Context, from, to *browse.Module) erro
 	return nil
 }
 
-// compareBytes returns "" if f has the same contents in from, where it has the same size.
+// compareBytes compares the contents of f in the two versions, and returns "" if they are
+// identical. The file must have the same size in both.
 func compareBytes(ctx context.Context, from, to *browse.Module, f browse.File, buffer []byte) (Change, error) {
 	if ctx.Err() != nil {
 		return Uncompared, nil

@@ -14,7 +14,7 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-const maxRequirements = 2000 // requirements that a report lists
+const maxRequirements = 2000 // maximum number of requirements listed in a report
 
 // Requirement is a line of the go.mod that differs.
 type Requirement struct {
@@ -33,7 +33,8 @@ func (r Requirement) IsDowngrade() bool {
 	return r.Change == Changed && semver.Compare(r.To, r.From) < 0
 }
 
-// group orders a report: the go and toolchain lines, then direct requirements, then indirect ones.
+// group returns the sort key of r: the go and toolchain lines come first, then direct requirements,
+// then indirect ones.
 func (r Requirement) group() int {
 	switch {
 	case !r.IsModule():

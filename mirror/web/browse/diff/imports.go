@@ -14,9 +14,18 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
+// This file warns reviewers when a new version starts to use a sensitive package: os/exec, unsafe,
+// net and its subpackages, or cgo. An import is "new" if the same file did not have it in the old
+// version. It is also "known", which is less alarming, if the old version already had it elsewhere
+// in the package or module.
+//
+// An attacker could prepare for this by first adding the import where it looks harmless, such as in
+// a generator tagged "ignore" or in a command (package main). Imports in such files therefore never
+// make an import known for library code.
+
 const (
-	maxImports     = 5000 // imports that a report lists
-	maxFileImports = 100  // sensitive imports of one file
+	maxImports     = 5000 // maximum number of imports listed in a report
+	maxFileImports = 100  // maximum number of sensitive imports read from one file
 )
 
 // Import is a sensitive import that a file did not have before.
@@ -24,9 +33,9 @@ type Import struct {
 	Path string `json:"import"` // "C" is cgo
 	File string `json:"file"`
 	Line int    `json:"line"`
-	// Known says that another file of the package has imported the same path before.
+	// Known is true if the package already imported this path in the old version.
 	Known bool `json:"knownInPackage"`
-	// KnownInModule says that some package of the module has imported the path before.
+	// KnownInModule is true if some package of the module imported this path in the old version.
 	KnownInModule bool `json:"knownInModule"`
 	Generated     bool `json:"generated,omitempty"` // see [File]
 
@@ -37,8 +46,9 @@ func isSensitive(path string) bool {
 	return slices.Contains([]string{"os/exec", "unsafe", "C", "net"}, path) || strings.HasPrefix(path, "net/")
 }
 
-// compareImports looks at each file by itself, whatever its build constraints are. Otherwise an old
-// file that no build uses could hide a new import of its package.
+// compareImports finds new sensitive imports. It compares file by file, regardless of build
+// constraints. If it compared whole packages, an old file that is never built could mask a new
+// import.
 func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) error {
 	oldFiles := map[string][]browse.File{}
 	for _, f := range from.Files("") {
@@ -47,7 +57,7 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 		}
 	}
 
-	known := map[string]map[use]bool{} // by directory
+	known := map[string]map[use]bool{} // the old version's imports, keyed by directory
 	for _, f := range r.Files {
 		if f.Change == Removed || !isBuilt(f.Name) {
 			continue
@@ -64,7 +74,9 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 			continue
 		}
 
-		old := readHeader(ctx, from, f.Name) // if it is incomplete, more imports count as new, which is safe
+		// If the old header cannot be read completely, we report too many imports as new. That errs
+		// on the safe side.
+		old := readHeader(ctx, from, f.Name)
 		dir := dirOf(f.Name)
 		for _, imp := range now.imports {
 			if old.has(imp.Path) && !now.reachesFurther(old) {
@@ -80,7 +92,8 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 		}
 	}
 
-	// These steps only make warnings milder. They come last, so that the time limit hides no warning.
+	// The remaining steps can only downgrade warnings. They run last, so that running out of time
+	// in them cannot hide a warning.
 	r.markKnownInModule(ctx, from)
 	r.markGenerated(ctx, from, to)
 	if ctx.Err() != nil && len(r.Imports) > 0 {
@@ -89,10 +102,11 @@ func (r *Report) compareImports(ctx context.Context, from, to *browse.Module) er
 	return nil
 }
 
-// markKnownInModule sets KnownInModule. It counts only the old files that a dependent's program can
-// contain. Otherwise os/exec in a tool or in test data would make its first use in a library known.
+// markKnownInModule sets [Import.KnownInModule]. For library code, it considers only old files that
+// can end up in a dependent's program. Otherwise an existing os/exec import in a tool or in
+// testdata would mask its first use in a library.
 func (r *Report) markKnownInModule(ctx context.Context, from *browse.Module) {
-	missing := map[string]bool{} // not found in a library yet
+	missing := map[string]bool{} // import paths not yet found in the old library code
 	for _, imp := range r.Imports {
 		if !imp.Known {
 			missing[imp.Path] = true
@@ -141,14 +155,15 @@ func (r *Report) markGenerated(ctx context.Context, from, to *browse.Module) {
 	}
 }
 
-// use is an import in a directory. Build tags let a command share the directory of a library.
+// use is an import path together with whether package main imports it. The distinction is needed
+// because build tags let a command share a directory with a library.
 type use struct {
 	path      string
 	inCommand bool
 }
 
-// importsOf returns the uses that count as known because of files. An import of a library is also
-// known for a command, but not the reverse.
+// importsOf returns the set of sensitive imports in files. An import in library code also counts as
+// known for a command in the same directory, but not the other way around.
 func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[use]bool {
 	all := map[use]bool{}
 	for _, f := range files {
@@ -165,12 +180,12 @@ func importsOf(ctx context.Context, m *browse.Module, files []browse.File) map[u
 
 // header is the start of a Go file, up to the first declaration after the imports.
 type header struct {
-	imports   []Import // the sensitive ones
+	imports   []Import // only the imports for which isSensitive is true
 	preamble  []byte   // the text before the package clause
-	ignored   bool     // it mentions the build tag "ignore", as generators do
-	excluded  bool     // it has exactly "//go:build ignore", which keeps it out of builds
-	generated bool     // it has the comment of go.dev/s/generatedcode
-	command   bool     // its package is main
+	ignored   bool     // a build constraint mentions "ignore", as is common in generators
+	excluded  bool     // the constraint is exactly "//go:build ignore", so the file is not built
+	generated bool     // the file is marked as generated (go.dev/s/generatedcode)
+	command   bool     // the file belongs to package main
 	complete  bool
 }
 
@@ -184,7 +199,8 @@ func (h *header) has(path string) bool {
 	return slices.ContainsFunc(h.imports, func(imp Import) bool { return imp.Path == path })
 }
 
-// readHeader returns an incomplete header after any error or limit.
+// readHeader reads the header of the named file. If it hits an error or a limit, the result's
+// complete field is false.
 func readHeader(ctx context.Context, m *browse.Module, name string) (h header) {
 	f, ok := m.Stat(name)
 	if !ok {

@@ -16,7 +16,7 @@ import (
 
 const (
 	maxFileLines = 250_000
-	maxLineBytes = 1000 // bytes that are shown of one line
+	maxLineBytes = 1000 // longer lines are truncated
 	contextLines = 3
 )
 
@@ -29,21 +29,21 @@ type Limits struct {
 // Text is the difference between two versions of a file.
 type Text struct {
 	Hunks            [][]Line
-	Added, Removed   int   // numbers of lines, including those after the limit
-	FromSize, ToSize int64 // bytes
+	Added, Removed   int   // total line counts, even if Hunks is truncated
+	FromSize, ToSize int64 // file sizes in bytes
 	Binary           bool
-	TooLarge         bool // the lines are not compared
-	Cut              bool // Hunks ends at the limit
+	TooLarge         bool // the file exceeds a limit and was not compared
+	Cut              bool // Hunks was truncated
 }
 
 // Line is a line of a hunk. Its text shows control characters as their codes.
 type Line struct {
-	From, To int // line numbers; 0: that version does not have the line
+	From, To int // old and new line numbers; 0 if the line is absent from that version
 	Text     string
 	Note     string // a remark on the line, such as "CRLF"
 }
 
-// Lines compares a file, which one of the versions may lack.
+// Lines returns a line-by-line diff of the named file, which may be missing from one version.
 func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 	old, _ := from.Stat(name)
 	now, _ := to.Stat(name)
@@ -74,7 +74,7 @@ func Lines(from, to *browse.Module, name string, limits Limits) (*Text, error) {
 
 // addHunks adds the differences between a and b with their context, in at most limit lines.
 func (t *Text) addHunks(a, b []string, limit int) {
-	budget := limit * 100 // bytes, so that long lines cannot make a huge page
+	budget := limit * 100 // also limit the total bytes, so that long lines cannot produce a huge page
 	add := func(from, to int, text string) {
 		if t.Cut || limit == 0 || budget < 0 {
 			t.Cut = true
@@ -88,7 +88,7 @@ func (t *Text) addHunks(a, b []string, limit int) {
 	}
 
 	edits := editsOf(a, b)
-	shown := 0 // index of the next line of a
+	shown := 0 // index of the next line to show from the old file
 	for i, e := range edits {
 		t.Removed += e.End - e.Start
 		t.Added += e.ReplEnd - e.ReplStart
@@ -143,7 +143,9 @@ func newLine(from, to int, text string) Line {
 	for _, r := range text { // an invalid byte becomes U+FFFD
 		if r == '\t' || unicode.IsGraphic(r) {
 			b.WriteRune(r)
-		} else { // such as U+202E, which would make a browser show the code in another order
+		} else {
+			// Escape invisible characters. U+202E, for example, would make a browser reorder the
+			// code.
 			fmt.Fprintf(&b, "‹%U›", r)
 		}
 	}
@@ -151,9 +153,9 @@ func newLine(from, to int, text string) Line {
 	return l
 }
 
-// editsOf returns the edits that turn a into b. Package lcs gives up after 100 differences, which
-// keeps it fast for any input. So it only gets the gaps between the lines that are unique in both
-// files and in the same order, as in Bram Cohen's patience diff.
+// editsOf returns the edits that turn a into b. Package lcs stays fast on any input by giving up
+// after 100 differences. To get good results for large diffs anyway, we first align the files on
+// lines that are unique in both, as in Bram Cohen's patience diff. Then we run lcs on each gap.
 func editsOf(a, b []string) (edits []lcs.Diff) {
 	i, j := 0, 0
 	for _, anchor := range append(anchorsOf(a, b), pair{len(a), len(b)}) {
@@ -174,7 +176,7 @@ func editsOf(a, b []string) (edits []lcs.Diff) {
 	return edits
 }
 
-// pair is the index of a line in both files.
+// pair holds the indexes of the same line in the old and the new file.
 type pair struct{ a, b int }
 
 // anchorsOf returns a longest sequence of lines that occur once in each file, in the same order.

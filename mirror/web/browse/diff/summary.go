@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// Summary is a report in numbers.
+// Summary holds the totals of a Report.
 type Summary struct {
 	Files        Counts `json:"files"`
 	Generated    int    `json:"generatedFiles"`
-	Tests        int    `json:"testFiles"` // test files, without generated ones
+	Tests        int    `json:"testFiles"` // number of test files, excluding generated ones
 	Packages     Counts `json:"packages"`
 	Names        Counts `json:"names"` // exported names of the changed packages
 	Requirements Counts `json:"requirements"`
@@ -71,7 +71,7 @@ func (r *Report) summarize() {
 // isTest reports whether f is a test. Files in testdata do not count, because a package can import them.
 func (f File) isTest() bool { return strings.HasSuffix(f.Name, "_test.go") }
 
-// FilesToRead returns all files: Go source, then other files, then tests, then generated files.
+// FilesToRead returns the files in review order: Go source, other files, tests, generated files.
 func (r *Report) FilesToRead() []File {
 	var source, other, tests, generated []File
 	for _, f := range r.Files {
@@ -92,22 +92,24 @@ func (r *Report) FilesToRead() []File {
 // MayBreak reports whether p was removed, or has removed or changed names.
 func (p Package) MayBreak() bool { return p.Change == Removed || p.Names.Removed+p.Names.Changed > 0 }
 
-// PackagesToRead returns all packages of the API, first those that may break a caller.
+// PackagesToRead returns r.API in review order, with potentially breaking changes first.
 func (r *Report) PackagesToRead() []Package {
 	return slices.SortedStableFunc(slices.Values(r.API), func(a, b Package) int {
 		return trueFirst(a.MayBreak(), b.MayBreak())
 	})
 }
 
-// isNotable reports whether an import is new for its package. The exception is one more unsafe in
-// generated code, which the compiler of protocol buffers writes into each file. The mark of
-// generated code excuses nothing else, because an author can forge it.
+// isNotable reports whether an import deserves attention because it is new to its package. The
+// exception is "unsafe" in generated code if the module already used it, because the protobuf
+// compiler adds that import to every file. There are no other exceptions for generated code, since
+// an author can mark any file as generated.
 func (imp Import) isNotable() bool {
 	isRoutine := imp.KnownInModule && imp.Generated && imp.Path == "unsafe"
 	return !imp.Known && !isRoutine
 }
 
-// ImportsToRead returns all imports: those that are new for the module, then the notable ones.
+// ImportsToRead returns the imports in review order. Imports that are new to the module come first,
+// followed by those that are new to their package.
 func (r *Report) ImportsToRead() []Import {
 	return slices.SortedStableFunc(slices.Values(r.Imports), func(a, b Import) int {
 		return cmp.Or(trueFirst(!a.KnownInModule, !b.KnownInModule), trueFirst(a.isNotable(), b.isNotable()),
@@ -115,16 +117,17 @@ func (r *Report) ImportsToRead() []Import {
 	})
 }
 
-// ImportGroup has the new imports of one path.
+// ImportGroup collects all new imports of the same package.
 type ImportGroup struct {
 	Path      string
 	Imports   []Import
-	Generated int  // imports in generated files
+	Generated int  // number of imports that are in generated files
 	Packages  int  // number of packages that did not have the import before
 	Notable   bool // isNotable is true for one of Imports
 }
 
-// GroupImports groups the imports that are new for the module, and the others. It keeps the order.
+// GroupImports groups imports by path, preserving their order. The first result holds the imports
+// that are new to the module, and the second those that it already had elsewhere.
 func GroupImports(imports []Import) (fresh, known []ImportGroup) {
 	counted := map[[2]string]bool{} // by path and directory
 	for _, imp := range imports {

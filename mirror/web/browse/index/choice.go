@@ -7,12 +7,12 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-const maxRetractionBytes = 16 << 10 // the retractions of a module are ignored if they are larger
+const maxRetractionBytes = 16 << 10 // a module's retractions are ignored if they exceed this size
 
 func (v *version) isIncompatible() bool { return strings.HasSuffix(v.name, "+incompatible") }
 
-// noteGoMod records the retractions in f, if it is the module's newest go.mod so far. It ignores a
-// go.mod that was generated for a version without one. The caller holds Index.mu.
+// noteGoMod records the retractions in f if it is the module's newest go.mod so far. It ignores the
+// synthetic go.mod of a version that has no real one. The caller must hold Index.mu.
 func (s *state) noteGoMod(v *version, f *gomod.File) {
 	e := v.entry
 	isGenerated := f.Go == "" && len(f.Require)+len(f.Retract) == 0
@@ -34,8 +34,9 @@ func (s *state) noteGoMod(v *version, f *gomod.File) {
 	}
 }
 
-// candidates returns the versions of e that have a zip, in the order in which the pages prefer them:
-// retracted ones come late, and +incompatible ones last if the module has a go.mod.
+// candidates returns the versions of e that have a zip, in the web pages' order of preference. That
+// is newest first, except that retracted versions follow the others. If the module has a go.mod,
+// +incompatible versions come last.
 func (x *Index) candidates(s *state, e *entry) []*version {
 	x.mu.Lock()
 	retracted, hasGoMod := s.retracted[e], e.newestGoMod != nil

@@ -10,28 +10,36 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
+// This file answers the question "which modules require this one?". Each require line of a stored
+// go.mod is an edge, filed under the required path. For example, if app@v1.0.0 requires lib v1.2.0,
+// then graph.requirers["lib"] contains an edge whose "from" is app@v1.0.0 and whose "wanted"
+// version is v1.2.0. Both are stored as indexes to save memory.
+//
+// A query groups the edges by dependent module, and picks for each module the newest version that
+// the reader may see.
+
 const (
-	maxGraphBytes = 64 << 20 // memory for the requirements of public modules; private ones get as much
+	maxGraphBytes = 64 << 20 // memory limit for requirements, applied separately to public and private modules
 	maxFileBytes  = 256 << 10
 	maxEarlier    = 10
 )
 
-// graph has the requirements of all versions.
+// graph is the reverse dependency graph of all stored versions.
 type graph struct {
-	requirers map[string]*requirers // by the required path
-	wanted    []string              // the distinct required versions
+	requirers map[string]*requirers // keyed by the path of the required module
+	wanted    []string              // interned version strings from require lines
 	wantedIDs map[string]uint32
-	votes     map[*entry]vote // the requirements of each private module, for the order of results
+	votes     map[*entry]vote // each private module's requirements, used to rank search results
 
 	publicBytes, privateBytes int
-	missing                   []missingGoMod // this node does not have the file yet
-	skipped                   []*version     // the go.mod exceeds a limit
+	missing                   []missingGoMod // go.mod files that have not reached this node yet
+	skipped                   []*version     // versions whose go.mod exceeds a limit
 }
 
-// edge is one requirement.
+// edge is one require line in a go.mod.
 type edge struct {
-	from   uint32 // index in state.versions
-	wanted uint32 // index in graph.wanted, times two; plus one if the requirement is indirect
+	from   uint32 // the requiring version, as an index into state.versions
+	wanted uint32 // the required version, as an index into graph.wanted << 1; the low bit means indirect
 }
 
 func (e edge) wantedID() uint32 { return e.wanted / 2 }
@@ -82,7 +90,7 @@ func (g *graph) addEdges(from uint32, private bool, f *gomod.File) bool {
 	return true
 }
 
-// compact frees the spare capacity that the lists got while they grew.
+// compact releases the unused capacity of the edge slices.
 func (g *graph) compact() {
 	for _, list := range g.requirers {
 		list.edges = slices.Clone(list.edges)
@@ -96,8 +104,8 @@ type Requirement struct {
 	Indirect bool   `json:"indirect"`
 }
 
-// Dependent is a module that requires another one. Its Requirement is that of its newest version
-// that has one.
+// Dependent is a module that requires the queried module. The embedded Requirement comes from the
+// newest version that does so.
 type Dependent struct {
 	Path    string `json:"path"`
 	Private bool   `json:"private"`
@@ -116,20 +124,22 @@ type Dependents struct {
 	versions []*version
 	wanted   []string
 	edges    []edge
-	previous []int32    // for each edge, the previous edge of the same module; edges count from 1 here
-	buffer   []edge     // reused by chain
-	groups   [4][]found // private and current, private and former, public and current, public and former
+	previous []int32 // links each edge to the previous one from the same module; 1-based, 0 means none
+	buffer   []edge  // scratch space for the chain method
+	// groups holds the results in display order: private modules that still have the requirement in
+	// their newest version, private ones that dropped it, and then the same for public modules.
+	groups [4][]found
 }
 
 // found is a compact form of Dependent, because a popular module has many dependents.
 type found struct {
 	edge
 	newest *version
-	last   int32 // the module's last edge, from which Dependents.previous leads to the others
+	last   int32 // head of the module's linked list of edges; see Dependents.previous
 }
 
-// Dependents returns the modules that require path. If only is not "", it considers only the
-// requirements of that version.
+// Dependents returns the modules that require path. If the last argument is not empty, the result
+// is limited to modules that require exactly that version.
 func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 	x.mu.Lock()
 	s := x.stateLocked()
@@ -188,8 +198,8 @@ func (x *Index) Dependents(r Reader, path, only string) *Dependents {
 	return d
 }
 
-// All yields the dependents, private modules first. Within both groups, those come last whose newest
-// version does not have the requirement.
+// All yields the dependents, private modules before public ones. Within each group, modules whose
+// newest version has dropped the requirement come last.
 func (d *Dependents) All() iter.Seq[Dependent] {
 	return func(yield func(Dependent) bool) {
 		for i, group := range d.groups {
@@ -202,10 +212,11 @@ func (d *Dependents) All() iter.Seq[Dependent] {
 	}
 }
 
-// IsCurrent reports whether the requirement is that of the dependent's newest version.
+// IsCurrent reports whether the requirement comes from the dependent's newest version.
 func (d Dependent) IsCurrent() bool { return d.Version == d.Newest }
 
-// chain returns the edges of one module, newest first. The next call overwrites them.
+// chain collects the linked list of one module's edges, sorted newest version first. The result is
+// only valid until the next call.
 func (d *Dependents) chain(last int32) []edge {
 	d.buffer = d.buffer[:0]
 	for ; last != 0; last = d.previous[last] {
@@ -225,7 +236,8 @@ func (d *Dependents) newestShown(last int32) (edge, bool) {
 	return edge{}, false
 }
 
-// compare puts the newest dependent first. If a go.mod names a module twice, the higher version counts.
+// compare orders edges by the dependent's version, newest first. If a go.mod requires the same
+// module twice, the higher requirement comes first.
 func (d *Dependents) compare(a, b edge) int {
 	if order := newestFirst(d.versions[a.from], d.versions[b.from]); order != 0 {
 		return order
@@ -237,8 +249,8 @@ func (d *Dependents) requirement(e edge) Requirement {
 	return Requirement{d.versions[e.from].name, d.wanted[e.wantedID()], e.isIndirect()}
 }
 
-// Earlier returns up to ten other versions that older versions of a dependent require.
-// Each comes with the newest version that requires it.
+// Earlier returns the history of a dependent's requirement: up to ten other versions that it
+// required in the past. Each is paired with the dependent's newest version that required it.
 func (d *Dependents) Earlier(of Dependent) (list []Requirement) {
 	seen := map[string]bool{of.Requires: true}
 	for _, e := range d.chain(of.last) {

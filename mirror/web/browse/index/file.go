@@ -12,15 +12,15 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// A file keeps the package lists of public modules, so that a restart reads no zip again. It has
-// lines of JSON, compressed with gzip, whose checksum finds damage. It only saves work, so errors
-// are ignored.
+// The package lists of public modules are cached in a file, so that their zips need not be read
+// again after a restart. The format is gzipped JSON lines, and gzip's checksum detects corruption.
+// The file is only an optimization, so errors are ignored.
 const (
 	fileFormat = "modmirror-search-1" // the comment in the gzip header
 	saveAfter  = 100                  // the file is written after this many zips were read from the disk
 )
 
-// saved is a row of the file.
+// saved is one line of the cache file: a zip's shortDigest and its package list.
 type saved struct {
 	Zip  uint64 `json:"zip"`
 	Text string `json:"text"`
@@ -35,7 +35,7 @@ func (row saved) isValid() bool {
 	return true
 }
 
-// load reads the file before the first pass.
+// load reads the cache file into sh.saved. Only the first call has any effect.
 func (x *Index) load(sh *shelf) {
 	if sh.isLoaded {
 		return
@@ -68,10 +68,10 @@ func (x *Index) load(sh *shelf) {
 	}
 }
 
-// save writes the file after a pass, if that saves enough work.
+// save rewrites the cache file, if enough zips have been read since the last write to justify it.
 func (x *Index) save(ctx context.Context, s *state, sh *shelf) {
 	var unvisited map[uint64]saved
-	if ctx.Err() != nil { // the node is stopping, so keep the rows that the pass has not reached
+	if ctx.Err() != nil { // interrupted by shutdown, so preserve the cached rows that were not used yet
 		unvisited = sh.saved
 	}
 

@@ -14,8 +14,8 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// follow reads the catalog's new changes and removals. It is the only writer of the fields that it
-// reads without the lock.
+// follow applies the catalog's new changes and removals to the index. It reads some fields of the
+// state without the lock, which is safe because no other goroutine writes them.
 func (x *Index) follow(ctx context.Context, p *pace) error {
 	x.mu.Lock()
 	s := x.stateLocked()
@@ -35,7 +35,9 @@ func (x *Index) follow(ctx context.Context, p *pace) error {
 
 	var damage error
 	for change, err := range x.catalog.Changes(ctx, s.seq) {
-		if err != nil { // the next job starts here again, and skips the versions that it has
+		// After an error, keep indexing but stop advancing s.seq. The next run then retries from
+		// the failed change, and skips the versions that are already indexed.
+		if err != nil {
 			damage = err
 		} else {
 			x.add(ctx, s, change.Manifest)
@@ -87,7 +89,7 @@ func (x *Index) followRemovals(ctx context.Context, s *state) error {
 	}
 
 	for _, e := range s.entries {
-		s.pending[e]++ // another version may now be the newest one that is served
+		s.pending[e]++ // recheck each module, because its newest served version may have changed
 	}
 	s.removed, s.epoch = removed, epoch
 	return nil
@@ -103,7 +105,7 @@ func (e *entry) findNewest() {
 	e.newest.Store(newest)
 }
 
-// add adds a manifest, or its new parts.
+// add indexes the version in a manifest, or updates it if it is already indexed.
 func (x *Index) add(ctx context.Context, s *state, man artifact.Manifest) {
 	private := x.catalog.IsPrivate(man)
 	goMod := shortDigest(man.Mod)

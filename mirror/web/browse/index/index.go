@@ -1,11 +1,13 @@
-// Package index is a node's index for search and for dependents.
+// Package index implements module search and the lookup of a module's dependents.
 //
-// It is in memory, and the catalog and the stored zips can always rebuild it. It has the path and the
-// requirements of each stored version. Of each module, it has the packages and synopses of the newest
-// version that clients can download. Of a private module, it also has the exported names.
+// Each node keeps its own index in memory, and can always rebuild it from the catalog and the
+// stored zips. The index holds the path and requirements of every stored version. For each module,
+// it holds the packages and synopses of the newest version that clients can download. For private
+// modules, it also holds the exported identifiers.
 //
-// The index works only after a query: it then reads the catalog's changes since the last one. So it
-// costs nothing at the start or on an idle node. While clients download, it pauses most of the time.
+// The index is updated lazily: each query makes it read the catalog's changes since the previous
+// one. It therefore costs nothing at startup or on an idle node. Indexing is throttled while
+// clients are downloading.
 //
 // # Promises
 //
@@ -44,12 +46,13 @@ type Catalog interface {
 	Len() int64
 	// Changes yields the manifests that changed at or after seq. It may go on after an error.
 	Changes(ctx context.Context, seq int64) iter.Seq2[artifact.Change, error]
-	// TimeAt returns the time of a change. A catalog with another history has another time.
+	// TimeAt returns the timestamp of a change. The index uses it to detect that the catalog was
+	// replaced: the same seq then has a different timestamp.
 	TimeAt(ctx context.Context, seq int64) (time.Time, error)
-	// Epoch returns a number that changes with the removals, the policy and the blocks.
+	// Epoch returns a number that changes whenever the removals, the policy or the blocks change.
 	Epoch() uint64
 	Removals(ctx context.Context) ([]artifact.Removal, error)
-	// IsPrivate reports whether a version is of one of the company's own modules.
+	// IsPrivate reports whether a version belongs to one of the company's own modules.
 	IsPrivate(man artifact.Manifest) bool
 	// PrivateEpoch returns a number that changes when the results of IsPrivate may change.
 	PrivateEpoch() uint64
@@ -67,11 +70,11 @@ type File interface {
 	io.Closer
 }
 
-// Reader has the rights of the sender of a query.
+// Reader describes the access rights of the user who sent a query.
 type Reader interface {
-	// MayRead reports whether the reader has the right to a module path.
+	// MayRead reports whether the reader has access to a module path.
 	MayRead(path string) bool
-	// Shows reports whether a list may name a version of a private module.
+	// Shows reports whether a version of a private module may appear in the reader's results.
 	Shows(mv module.Version) bool
 	// MayDownload reports whether the reader can get the zip of a version.
 	MayDownload(mv module.Version) bool
@@ -84,52 +87,52 @@ type Index struct {
 	jobs    jobs
 
 	mu    sync.Mutex
-	state *state // guarded by mu, with its maps, slices and entries; read it with stateLocked
+	state *state // guarded by mu, including its contents; access it through stateLocked
 }
 
-// state is the index of one history of the catalog. Slices only grow, so a query can copy their
-// headers and read them without the lock.
+// state holds the contents of the index. It is discarded if the catalog is replaced. Its slices are
+// append-only, so a query can copy a slice header under the lock and read the elements without it.
 type state struct {
 	seq          int64     // number of changes that were read
 	at           time.Time // time of the last change that was read
 	epoch        uint64    // Catalog.Epoch when the removals were read
 	privateEpoch uint64    // Catalog.PrivateEpoch for which entry.private is valid
-	synced       bool      // the last job has read the catalog to its end without an error
+	synced       bool      // the last update reached the end of the catalog without an error
 	removed      map[module.Version]bool
 
 	byPath   map[string]*entry
 	entries  []*entry
 	sorted   int                         // number of entries when they were last sorted by path
-	byName   map[module.Version]*version // see maxScanned
+	byName   map[module.Version]*version // each module's versions beyond the first maxScanned
 	versions []*version
 
 	graph
 	contents
 }
 
-// contents is the part of the state that is about zips.
+// contents is the part of the state that tracks the indexing of zips.
 type contents struct {
 	privateNames, publicNames shelf
 
-	pending        map[*entry]int  // counts the events that may have made the names of a module obsolete
-	inBucket       map[*entry]bool // modules whose newest zip is not read; true: a query has named it
+	pending        map[*entry]int  // modules to reindex; the value is incremented on each invalidation
+	inBucket       map[*entry]bool // modules skipped because the zip is only in the bucket; true if requested
 	retracted      map[*entry]gomod.Retractions
 	publicZipBytes int64
 }
 
-// entry is a module.
+// entry is the index's record of one module.
 type entry struct {
-	id          int // counts from 0
+	id          int // sequential ID, starting at 0
 	path, lower string
 	unversioned int32 // length of the path without its major version
 	private     atomic.Bool
-	newest      atomic.Pointer[version] // nil: all versions are removed
+	newest      atomic.Pointer[version] // nil if all versions have been removed
 	names       atomic.Pointer[names]
-	requirers   atomic.Pointer[requirers] // nil: there are none
-	zips        atomic.Int32              // counts the versions whose zip was stored
+	requirers   atomic.Pointer[requirers] // the versions that require this module, or nil
+	zips        atomic.Int32              // number of public versions whose zip was stored
 
-	newestGoMod *version // see noteGoMod
-	recheck     bool     // names can become obsolete without a change of the catalog; see recheckAfter
+	newestGoMod *version // the version whose retractions apply; see noteGoMod
+	recheck     bool     // whether to revisit the module periodically; see recheckAfter
 	versions    []*version
 }
 
@@ -137,10 +140,10 @@ type entry struct {
 type version struct {
 	entry  *entry
 	name   string
-	goMod  uint64 // shortDigest of its go.mod; 0: none is stored
+	goMod  uint64 // shortDigest of the go.mod, or 0 if none is stored
 	rank   uint8  // 2 for a release, 1 for a prerelease, 0 for a pseudo-version
 	hasZip atomic.Bool
-	gone   atomic.Bool // removed, or replaced by one with another go.mod
+	gone   atomic.Bool // the version was removed, or stored again with a different go.mod
 }
 
 func (v *version) module() module.Version { return module.Version{Path: v.entry.path, Version: v.name} }
@@ -153,8 +156,9 @@ func newestFirst(a, b *version) int {
 	return semver.Compare(b.name, a.name)
 }
 
-// New returns an empty index. The function downloads counts the module requests of the node. The
-// index keeps its work on public zips in file. The caller must call Close.
+// New returns an empty index, which caches the package lists of public modules in the given file.
+// The downloads function must return the node's count of module requests; indexing is throttled
+// while it rises. The caller must call Close.
 func New(c Catalog, file string, downloads func() uint64) *Index {
 	x := &Index{catalog: c, file: file, state: newState(c.PrivateEpoch())}
 	x.jobs.open(downloads)
@@ -190,14 +194,17 @@ func newState(privateEpoch uint64) *state {
 	}
 }
 
-// Close stops the work of the index, and waits for its end.
+// Close cancels the background jobs and waits for them to exit.
 func (x *Index) Close() { x.jobs.close() }
 
-// Update starts to read the catalog's new changes. It returns when they are read, or when ctx ends.
-// The work goes on after that. It reports whether the index has all changes up to the call.
+// Update brings the index up to date with the catalog. If ctx is done first, it returns early and
+// the work continues in the background. It reports whether the index includes all changes made
+// before the call.
 func (x *Index) Update(ctx context.Context) bool {
 	seq, epoch := x.catalog.Len(), x.catalog.Epoch()
-	for range 2 { // a job that is already running may have started too early
+	// If we join a job that was already running, it may miss the latest changes. In that case, go
+	// around once more.
+	for range 2 {
 		x.mu.Lock()
 		s := x.stateLocked()
 		last, at := s.seq-1, s.at
@@ -214,7 +221,8 @@ func (x *Index) Update(ctx context.Context) bool {
 	return true
 }
 
-// hasChange reports whether the catalog still has the history that ended with this change.
+// hasChange reports whether the catalog's change number seq still has the given timestamp. If it
+// does not, the catalog has been replaced.
 func (x *Index) hasChange(ctx context.Context, seq int64, at time.Time) bool {
 	if seq < 0 {
 		return true
@@ -233,12 +241,13 @@ func (s *state) byPathLocked() []*entry {
 	return s.entries
 }
 
-// shows reports whether a result may name v to a reader that has the right to its path.
+// shows reports whether v may appear in r's results. The caller must also check [Reader.MayRead].
 func shows(r Reader, v *version) bool {
 	return v != nil && !v.gone.Load() && (!v.entry.private.Load() || r.Shows(v.module()))
 }
 
-// newestFor returns the newest version of e for a reader that has the right to its path, or nil.
+// newestFor returns the newest version of e that r may see, or nil. The caller must also check
+// [Reader.MayRead].
 func (x *Index) newestFor(r Reader, e *entry) *version {
 	if v := e.newest.Load(); v == nil || shows(r, v) {
 		return v

@@ -6,14 +6,16 @@ import (
 	"time"
 )
 
-// While clients download, a job rests restFactor times as long as it has worked.
+// While clients are downloading, a job sleeps after each workSlice, for restFactor times as long as
+// it worked but at most maxRest.
 const (
 	workSlice  = 10 * time.Millisecond
 	restFactor = 9
 	maxRest    = 3 * time.Second
 )
 
-// jobs runs the work of an index. There are several jobs, so that new paths never wait for a large zip.
+// jobs runs the background work of an index. Following the catalog is a separate job from reading
+// zips, so that a large zip never delays the indexing of new module paths.
 type jobs struct {
 	downloads func() uint64
 	ctx       context.Context
@@ -21,7 +23,7 @@ type jobs struct {
 	running   sync.WaitGroup
 
 	mu                                    sync.Mutex
-	follower, privateReader, publicReader *job // guarded by mu; nil: not running
+	follower, privateReader, publicReader *job // guarded by mu; each is nil unless it is running
 }
 
 type job struct {
@@ -42,7 +44,8 @@ func (j *jobs) close() {
 	j.running.Wait()
 }
 
-// run starts work unless the job in slot is running. It waits for the end of the job or of ctx.
+// run starts the work function in the background and stores its job in *slot, unless a job is
+// already running there. Either way, it waits until that job finishes or ctx is done.
 func (j *jobs) run(ctx context.Context, slot **job, work func(context.Context, *pace) error) (started bool, err error) {
 	j.mu.Lock()
 	if err := j.ctx.Err(); err != nil {
@@ -92,7 +95,7 @@ type pace struct {
 	since     time.Time
 }
 
-// rest sleeps if clients have downloaded during the last slice of work. It returns the error of ctx.
+// rest sleeps if there were downloads since the last check. It returns ctx.Err().
 func (p *pace) rest(ctx context.Context) error {
 	if worked := time.Since(p.since); worked >= workSlice {
 		now := p.downloads()

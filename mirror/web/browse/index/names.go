@@ -14,17 +14,18 @@ import (
 	"modmirror/mirror/web/browse"
 )
 
-// names lists the packages of one zip. It is not modified after it is built.
+// A names value is the searchable package list of one zip. It is immutable once built.
 //
-// A search scans the packages of all modules, so each module has one text with a line for each
-// package: "directory\tname\tsynopsis\n". The name is empty if it is the last element of the path.
+// A search scans the packages of all modules. To make that fast, the list is a single string with
+// one line per package: "directory\tname\tsynopsis\n". The name is omitted if it equals the last
+// element of the import path.
 type names struct {
 	version  *version
-	zip      uint64    // see shortDigest
-	lower    string    // the text in lower case
-	capitals string    // a bit for each byte of lower, set if the letter there is a capital
-	symbols  []symbols // the exported names for each line; nil in a public module
-	cut      bool      // a limit has left out some packages
+	zip      uint64    // shortDigest of the zip
+	lower    string    // the package list, in lower case
+	capitals string    // bitmap of the offsets in lower that were originally upper case
+	symbols  []symbols // each package's exported identifiers; nil for a public module
+	cut      bool      // some packages were omitted because of a limit
 }
 
 var noNames = new(names)
@@ -43,7 +44,7 @@ func (n *names) setText(text string) {
 	n.capitals = strings.TrimRight(string(capitals), "\x00")
 }
 
-// text returns a part of the text in its original case.
+// text returns n.lower[from:to] with its original capitalization restored.
 func (n *names) text(from, to int) string {
 	var b strings.Builder
 	for i, c := range n.lower[from:to] {
@@ -55,7 +56,7 @@ func (n *names) text(from, to int) string {
 	return b.String()
 }
 
-// size returns the bytes that count against the limits.
+// size returns the approximate memory use of n, in bytes.
 func (n *names) size() int {
 	size := len(n.lower) + len(n.capitals)
 	for _, s := range n.symbols {
@@ -64,10 +65,10 @@ func (n *names) size() int {
 	return size
 }
 
-// line is a package in the text of its module.
+// line is one parsed line of a package list; see [names].
 type line struct{ dir, name, synopsis string }
 
-// cutLine returns the first package of text, and the other lines.
+// cutLine parses the first line of a package list, and also returns the remaining lines.
 func cutLine(text string) (l line, rest string) {
 	field := func(end byte) string {
 		i := strings.IndexByte(text, end)
@@ -89,15 +90,15 @@ func lineOf(p browse.Package) string {
 	return p.Dir + "\t" + p.Name + "\t" + synopsis + "\n"
 }
 
-// read fills n with at most limit bytes about the packages in a zip.
+// read builds the package list from a zip. It omits packages that do not fit into limit bytes.
 func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip File, limit int) error {
-	// A separate library keeps the index from displacing the cache of the pages.
+	// Use a throwaway Library, so that indexing does not evict entries from the web pages' cache.
 	m, err := browse.NewLibrary(1<<20).Open(man.Module, man.Zip, zip, nil)
 	var packages []browse.Package
 	if err == nil {
 		packages, err = m.Packages("")
 	}
-	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) { // another attempt would fail, too
+	if errors.Is(err, browse.ErrDirectory) || errors.Is(err, browse.ErrSyntax) { // permanent, so don't retry
 		n.cut = true
 		return nil
 	}
@@ -108,13 +109,13 @@ func (n *names) read(ctx context.Context, p *pace, man artifact.Manifest, zip Fi
 	var text strings.Builder
 	private := n.version.entry.private.Load()
 	for _, found := range packages {
-		if module.CheckImportPath(found.Path) != nil { // it has no page
+		if module.CheckImportPath(found.Path) != nil { // there would be no page for a search result to link to
 			continue
 		}
 
 		var exported symbols
 		row := lineOf(found)
-		size := len(row) * 9 / 8 // capitals takes one bit for each byte
+		size := len(row) * 9 / 8 // the n.capitals bitmap adds one bit per byte
 		if private && size <= limit {
 			exported = symbolsOf(m, found)
 			size += exported.size()

@@ -23,17 +23,18 @@ const (
 	noMatch
 )
 
-// query is the words of a search. All of them must match.
+// query is a parsed search query. A result must match all of its words.
 type query []word
 
 type word struct {
 	text  string
 	slash int // offset of the last slash, or -1
 
-	// matchModule sets the fields below for one module, and matchPackage uses them. For example, the
-	// word "chi/middleware" has the dir "middleware" in the module example.com/chi.
+	// matchModule sets the fields below for the module being searched, and matchPackage reads them.
+	// For example, for the word "chi/middleware" and the module example.com/chi, dir is
+	// "middleware".
 	inModule bool   // the module path contains the word
-	dir      string // the part of the word after the end of the module path; "": there is none
+	dir      string // the part of the word that follows the module path, if any
 	isWhole  bool   // the word starts with the whole module path
 }
 
@@ -63,7 +64,7 @@ func wordsOf(text string) (words []string) {
 		}
 	}
 
-	// Of a line such as "go get example.com/m", keep only the path.
+	// For a line such as "go get example.com/m", keep only the path.
 	keywords := []string{"go", "require", "import"}
 	if n := len(words); n > 1 && strings.Contains(words[n-1], "/") && slices.Contains(keywords, words[0]) {
 		return words[n-1:]
@@ -71,7 +72,8 @@ func wordsOf(text string) (words []string) {
 	return words
 }
 
-// fold returns s in lower case, with each letter at the same offset.
+// fold converts s to lower case while preserving byte offsets. Letters whose UTF-8 length would
+// change are left alone.
 func fold(s string) string {
 	return strings.Map(func(r rune) rune {
 		if lower := unicode.ToLower(r); utf8.RuneLen(lower) == utf8.RuneLen(r) {
@@ -81,13 +83,13 @@ func fold(s string) string {
 	}, s)
 }
 
-// endsWith reports whether the last elements of path are end.
+// endsWith is like strings.HasSuffix, but matches only whole path elements.
 func endsWith(path, end string) bool {
 	return strings.HasSuffix(path, end) && (len(path) == len(end) || path[len(path)-len(end)-1] == '/')
 }
 
-// matchModule returns how well the path of e matches, and prepares q for the packages of e.
-// People leave out a major version: "chi/middleware" is in the module chi/v5.
+// matchModule returns how well e's module path matches, and prepares q for calls to matchPackage.
+// Users often omit the major version, so "chi/middleware" also matches in the module chi/v5.
 func (q query) matchModule(e *entry) int {
 	unversioned := e.lower[:e.unversioned]
 	quality := inPath
@@ -117,7 +119,8 @@ func (q query) matchModule(e *entry) int {
 	return quality
 }
 
-// names reports whether a word names the module e, as "chi" and "chi/middleware" name example.com/chi.
+// names reports whether the query mentions module e by name. For example, both "chi" and
+// "chi/middleware" mention example.com/chi.
 func (q query) names(e *entry) bool {
 	unversioned := e.lower[:e.unversioned]
 	name := unversioned[strings.LastIndexByte(unversioned, '/')+1:]
@@ -144,7 +147,8 @@ func (q query) mayMatch(n *names) bool {
 	return found
 }
 
-// matchPackage returns how well a package matches. It does not match just because its module does.
+// matchPackage returns how well a package matches. At least one word must match the package itself,
+// and not just the path of its module.
 func (q query) matchPackage(l *line, exported *symbols) int {
 	worst, matchesItself := wholePath, false
 	for i := range q {

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-const maxSymbols = 8 // symbols that one hit lists
+const maxSymbols = 8 // maximum number of symbols listed per hit
 
 // Hit is a module or a package.
 type Hit struct {
 	Module   string   `json:"module"`
 	Private  bool     `json:"private"`
-	Package  string   `json:"package,omitempty"` // import path; "": the hit is the module
-	Version  string   `json:"version,omitempty"` // the version that has Package, Synopsis and Symbols
+	Package  string   `json:"package,omitempty"` // import path; empty if the hit is the module itself
+	Version  string   `json:"version,omitempty"` // the version from which the other fields were read
 	Synopsis string   `json:"synopsis,omitempty"`
 	Symbols  []string `json:"symbols,omitempty"` // the best matches, such as "Client.Do"
 }
@@ -22,18 +22,18 @@ type Hit struct {
 type Results struct {
 	Hits     []Hit
 	Total    int // number of hits on all pages
-	Pending  int // modules whose newest zip is not read yet
-	InBucket int // modules whose newest zip is not read, because only the bucket has it
-	Cut      int // modules whose names exceed the limits
+	Pending  int // number of modules whose newest zip has not been indexed yet
+	InBucket int // number of modules not indexed because their zip is only in the bucket
+	Cut      int // number of modules only partly indexed because of a limit
 }
 
 // match is a compact form of Hit. Only the matches on the requested page become hits.
 type match struct {
 	entry      *entry
-	names      *names // nil: the hit has no package
-	line, at   int32  // number and offset of the package's line
+	names      *names // the module's package list; nil if the hit has no package
+	line, at   int32  // line number and byte offset of the package in that list
 	rank       int32
-	pathAlone  bool // the module's path matches, whatever its packages are
+	pathAlone  bool // the module path matches by itself, regardless of the packages
 	privateUse int32
 	publicUse  int32
 }
@@ -52,8 +52,9 @@ func compareMatches(a, b match) int {
 	return int(a.line - b.line)
 }
 
-// rankOf returns the place of a match in the results: exact names, other private matches, the rest.
-// The internal packages of public modules come last, because no reader can import them.
+// rankOf returns the sort key of a match; lower is better. Exact name matches come first, then
+// other private matches, then the rest. Internal packages of public modules come last, because
+// users cannot import them.
 func rankOf(quality int, private bool, dir string) int32 {
 	isInternal := strings.Contains(dir, "internal") && strings.Contains("/"+dir+"/", "/internal/")
 	switch {
@@ -67,11 +68,12 @@ func rankOf(quality int, private bool, dir string) int32 {
 	return int32(2*noMatch + quality)
 }
 
-// best keeps only the best matches, because a short word matches most packages.
+// best collects the top matches, up to a given number. Keeping all of them would be wasteful,
+// because a short word matches most packages.
 type best struct {
 	size    int
 	matches []match
-	isFull  bool // matches[:size] is sorted, so a match that is worse than its last can be dropped
+	isFull  bool // matches[:size] is sorted, so anything worse than matches[size-1] can be dropped
 }
 
 func (b *best) add(m match) {
@@ -91,9 +93,9 @@ func (b *best) sorted() []match {
 	return b.matches[:min(len(b.matches), b.size)]
 }
 
-// Search returns at most limit hits for text, from offset on. All words of text must match, in
-// either case. Exact matches come first, then private modules. Among equal matches, the most used
-// come first. The text "" matches every module.
+// Search returns up to limit hits for text, starting at offset. All words must match, ignoring
+// case. Exact matches come first, then private modules. Ties are broken by popularity. An empty
+// query matches every module.
 func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 	x.mu.Lock()
 	s := x.stateLocked()
@@ -110,7 +112,8 @@ func (x *Index) Search(r Reader, text string, offset, limit int) Results {
 
 	var found []match
 	for _, e := range entries {
-		// Check the right to a private module first, so that the response time reveals no match.
+		// Check access to a private module before matching it. Otherwise the response time could
+		// reveal whether a hidden module matches.
 		private, n := e.private.Load(), e.names.Load()
 		if e.newest.Load() == nil || private && !r.MayRead(e.path) {
 			continue
@@ -156,8 +159,8 @@ func (x *Index) countShown(r Reader, entries []*entry) (count int) {
 	return count
 }
 
-// matches appends the matches in a module to the empty list found. The module and the package in
-// its top directory are one match, which comes last.
+// matches returns the matches within one module, using the empty slice found as its buffer. The
+// module and its root package count as a single match, which comes last.
 func (q query) matches(found []match, e *entry, n *names) []match {
 	private := e.private.Load()
 	own := q.matchModule(e)
@@ -182,7 +185,8 @@ func (q query) matches(found []match, e *entry, n *names) []match {
 		}
 	}
 
-	// If the query is a path inside the module, show the module. Another version may have the package.
+	// If the query is an import path inside this module but no package matched, show the module
+	// anyway. The package may exist in a version other than the indexed one.
 	isPathInside := len(q) == 1 && q[0].isWhole
 	if own == noMatch && len(found) == 0 && isPathInside {
 		own = inPath
@@ -192,14 +196,14 @@ func (q query) matches(found []match, e *entry, n *names) []match {
 		return found
 	}
 
-	if strings.HasPrefix(n.lower, "\t") { // the first package is in the top directory
+	if strings.HasPrefix(n.lower, "\t") { // an empty directory field means that there is a root package
 		module.names, module.line = n, 0
 	}
 	module.rank = rankOf(own, private, "")
 	return append(found, module)
 }
 
-// shownOf returns those matches of one module that the reader may see.
+// shownOf filters one module's matches down to those that the reader may see.
 func (x *Index) shownOf(r Reader, found []match) []match {
 	if len(found) == 0 {
 		return found
@@ -218,9 +222,10 @@ func (x *Index) shownOf(r Reader, found []match) []match {
 	return found[:0]
 }
 
-// confirm takes the names out of a public match whose version was refused after the job read it. It
-// reports whether a match is left. Checking all public matches would be too slow, so Search calls it
-// only for those on the page.
+// confirm reports whether a match should still be shown. A public version may have been refused
+// since it was indexed. In that case confirm strips the package details, and keeps the match only
+// if the module path itself matches. The check is too slow for all matches, so Search applies it
+// only to the requested page.
 func (x *Index) confirm(r Reader, s *state, m *match) bool {
 	if m.names == nil || m.entry.private.Load() || r.MayDownload(m.names.version.module()) {
 		return true

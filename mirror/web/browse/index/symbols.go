@@ -10,12 +10,12 @@ import (
 // symbols are the exported names of a package.
 type symbols struct {
 	pkg        string // the name of the package
-	all, lower string // such as "\nClient\nClient.Do\n"; both have the same length
+	all, lower string // the names, as in "\nClient\nClient.Do\n", and a lower-case copy of equal length
 }
 
 func symbolsOf(m *browse.Module, p browse.Package) symbols {
 	var list strings.Builder
-	if api, err := m.API(p.Dir); err == nil { // otherwise only its path and synopsis are found
+	if api, err := m.API(p.Dir); err == nil { // on error, the package is still searchable by path and synopsis
 		for _, s := range api.Symbols {
 			list.WriteString("\n" + s.Name)
 		}
@@ -39,10 +39,11 @@ func (s symbols) match(word string) int {
 	return inSymbol
 }
 
-// unqualified returns "client" for "auth.client" in package auth.
+// unqualified strips the package qualifier from a search word. In package auth, "auth.client"
+// becomes "client".
 func (s symbols) unqualified(word string) string {
 	if qualifier, name, _ := strings.Cut(word, "."); name != "" && strings.EqualFold(qualifier, s.pkg) {
-		if !strings.Contains(s.lower, word) { // a type may be named like its package
+		if !strings.Contains(s.lower, word) { // keep the qualifier if it matches a type, as in Auth.Client
 			return name
 		}
 	}

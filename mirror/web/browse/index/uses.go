@@ -8,23 +8,25 @@ import (
 	"modmirror/mirror/artifact/gomod"
 )
 
-// maxVoters limits how many private modules influence the order of results. Each costs a check of
-// the reader's rights.
+// maxVoters limits how many private modules' requirements influence the ranking of search results.
+// Each of them costs an access check per query.
 const maxVoters = 300
 
 // requirers are the versions that require one module path.
 type requirers struct {
 	edges  []edge
-	public atomic.Int32 // counts the edges from public modules
+	public atomic.Int32 // number of edges that come from public modules
 }
 
-// vote lists the requirements of a private module's newest version. They rank higher in a search.
+// vote lists the modules that a private module's newest version requires. Modules that the
+// company's own code depends on rank higher in search results.
 type vote struct {
 	version  *version
 	requires []*requirers
 }
 
-// countUses counts the requirements of v. The caller has added their edges, and holds Index.mu.
+// countUses updates the popularity of the modules that v requires. The caller must have called
+// addEdges, and must hold Index.mu.
 func (s *state) countUses(v *version, f *gomod.File) {
 	private := v.entry.private.Load()
 	own := vote{version: v}
@@ -46,7 +48,8 @@ func (s *state) countUses(v *version, f *gomod.File) {
 	}
 }
 
-// publicUses counts the public versions that require e, and those of e that clients have downloaded.
+// publicUses returns the popularity of module e: the number of public versions that require it,
+// plus the number of its own versions whose zip was stored.
 func (e *entry) publicUses() int {
 	uses := e.zips.Load()
 	if list := e.requirers.Load(); list != nil {
@@ -55,7 +58,8 @@ func (e *entry) publicUses() int {
 	return int(uses)
 }
 
-// privateUses counts for each module the private modules that require it, and that the reader may see.
+// privateUses returns, for each module, how many private modules require it. It counts only private
+// modules that the reader may see.
 func privateUses(r Reader, votes []vote) map[*requirers]int {
 	slices.SortFunc(votes, func(a, b vote) int { return strings.Compare(a.version.entry.path, b.version.entry.path) })
 

@@ -10,16 +10,29 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// This file keeps each module's searchable package list (its "names") up to date.
+//
+// When a catalog change may affect a module, such as a new zip, the module is added to
+// state.pending. The next search calls UpdateNames, which starts readZips in the background. For
+// each pending module, that job picks the newest version that clients can download, reads its zip,
+// and swaps in the new list. Private and public modules have separate jobs and memory limits; each
+// of the two groups is called a shelf.
+//
+// If a node's disk is only a cache, some zips exist only in the bucket. Only a limited share of the
+// public ones is downloaded. The rest wait in state.inBucket until a query mentions them by name.
+
 const (
 	// maxRefused limits how many of a module's newest versions are tried to find one that is served.
 	maxRefused = 20
 
-	// recheckAfter is the time after which a query checks modules again. The epoch does not change
-	// when a hold ends, or when an advisory or a zip arrives.
+	// recheckAfter is the minimum interval between revisits of the modules that have entry.recheck
+	// set. Polling is needed because [Catalog.Epoch] does not change when a hold on a version
+	// expires, or when an advisory or a zip arrives.
 	recheckAfter = time.Minute
 
-	// A node with a cache reads public zips from its bucket, up to 1/bucketShare of the bytes of all
-	// public zips. Beyond that, a query reads only the modules that it names, at most maxNamed.
+	// To index zips that are only in the bucket, a node downloads at most 1/bucketShare of the
+	// total size of all public zips. Beyond that, it downloads only modules that a query mentions
+	// by name, at most maxNamed per query.
 	bucketShare = 10
 	maxNamed    = 3
 )
@@ -27,24 +40,24 @@ const (
 // ErrInBucket is the error of [Catalog.Open] for a blob that is in the bucket but not on this node.
 var ErrInBucket = errors.New("only the bucket has the file")
 
-// shelf has the limits and the progress of reading either the private zips or the public ones. Each
-// kind has its own job, so public modules neither displace nor delay private ones.
+// shelf holds the memory limits and indexing progress for either all private or all public modules.
+// Each shelf has its own job, so public modules can neither crowd out nor delay private ones.
 type shelf struct {
 	private                  bool
 	maxBytes, maxModuleBytes int
 
-	rechecked time.Time // guarded by Index.mu; the start of the last pass with a recheck
+	rechecked time.Time // when the last periodic recheck started; guarded by Index.mu
 
-	// Only the job uses the other fields.
-	bytes      int              // total size of the names
+	// The remaining fields are used only by the shelf's job, and need no lock.
+	bytes      int              // memory used by the package lists
 	fromBucket int64            // bytes that were read from the bucket
-	saved      map[uint64]saved // the file's rows by zip, during the first pass
+	saved      map[uint64]saved // rows of the cache file by zip digest; dropped after the first run
 	isLoaded   bool
-	unsaved    int // a measure of the work that a restart would repeat
+	unsaved    int // zips read since the cache file was written; bucket downloads count extra
 }
 
-// UpdateNames starts to read the zips of the modules that have changed. If the reader may see one of
-// them, it waits until they are read or ctx ends. text is the reader's query.
+// UpdateNames starts indexing the zips of changed modules in preparation for the query in text. If
+// any of these modules is visible to the reader, it waits until indexing finishes or ctx is done.
 func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 	x.mu.Lock()
 	s := x.stateLocked()
@@ -52,11 +65,12 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 	x.mu.Unlock()
 
 	x.updateShelf(ctx, r, s, &s.privateNames, &x.jobs.privateReader)
-	if !synced { // the newest versions are not known yet, and most work would be in vain
+	if !synced { // we don't know the newest versions yet, so most of the work would be wasted
 		return
 	}
 
-	// The first pass can take many minutes. Queries wait only during its beginning.
+	// Indexing all public zips for the first time can take many minutes. Subtract the job's age
+	// from the deadline, so that queries stop waiting for a job that has already run for long.
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-x.jobs.age(&x.jobs.publicReader)))
@@ -72,7 +86,9 @@ func (x *Index) UpdateNames(ctx context.Context, r Reader, text string) {
 func (x *Index) updateShelf(ctx context.Context, r Reader, s *state, sh *shelf, slot **job) {
 	work := func(ctx context.Context, p *pace) error { return x.readZips(ctx, p, s, sh) }
 
-	for range 2 { // a job that is already running may have started too early
+	// If we join a job that was already running, it may miss the latest changes. In that case, go
+	// around once more.
+	for range 2 {
 		x.mu.Lock()
 		due := time.Since(sh.rechecked) > recheckAfter
 		pending := s.pendingOn(sh)
@@ -82,7 +98,7 @@ func (x *Index) updateShelf(ctx context.Context, r Reader, s *state, sh *shelf, 
 			if due {
 				ended, cancel := context.WithCancel(ctx)
 				cancel()
-				_, _ = x.jobs.run(ended, slot, work) // the query does not wait
+				_, _ = x.jobs.run(ended, slot, work) // with a cancelled context, run starts the job without waiting
 			}
 			return
 		}
@@ -96,7 +112,7 @@ func (x *Index) isShown(r Reader, e *entry) bool {
 	return r.MayRead(e.path) && x.newestFor(r, e) != nil
 }
 
-// pendingOn returns the modules of a shelf whose names may be obsolete. The caller holds Index.mu.
+// pendingOn returns the modules in sh that need reindexing. The caller must hold Index.mu.
 func (s *state) pendingOn(sh *shelf) (list []*entry) {
 	for e := range s.pending {
 		if e.private.Load() == sh.private {
@@ -106,7 +122,8 @@ func (s *state) pendingOn(sh *shelf) (list []*entry) {
 	return list
 }
 
-// markNamed lets the job read a few modules from the bucket that q names. It reports if there are any.
+// markNamed finds modules that the query mentions by name but whose zips are only in the bucket,
+// and queues a few of them for download. It reports whether it queued any.
 func (x *Index) markNamed(s *state, q query) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -115,7 +132,8 @@ func (x *Index) markNamed(s *state, q query) bool {
 		return false
 	}
 
-	// Modules that were read already count towards maxNamed. Otherwise each reload would read more.
+	// Modules that are already indexed count towards maxNamed too. Otherwise every reload of the
+	// search page would download more zips.
 	var named []*entry
 	for _, e := range s.entries {
 		if e.zips.Load() > 0 && q.names(e) {
@@ -137,7 +155,7 @@ func (x *Index) markNamed(s *state, q query) bool {
 
 func mostUsedFirst(a, b *entry) int { return cmp.Or(b.publicUses()-a.publicUses(), a.id-b.id) }
 
-// toRead returns the modules for one pass, the most used first.
+// toRead returns the modules that readZips should index next, most popular first.
 func (x *Index) toRead(s *state, sh *shelf) []*entry {
 	x.mu.Lock()
 	list := s.pendingOn(sh)
@@ -155,8 +173,8 @@ func (x *Index) toRead(s *state, sh *shelf) []*entry {
 	return list
 }
 
-// readZips brings the names on a shelf up to date. A module stays pending if its zip has not
-// arrived on this node.
+// readZips brings the package lists of the modules in sh up to date. A module stays pending if its
+// zip has not reached this node yet.
 func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) error {
 	if !sh.private {
 		x.load(sh)
@@ -187,7 +205,7 @@ func (x *Index) readZips(ctx context.Context, p *pace, s *state, sh *shelf) erro
 	return nil
 }
 
-// ifServed returns n, or no names if their version is removed or refused.
+// ifServed returns n, or noNames if the version that it was read from is now removed or refused.
 func (x *Index) ifServed(ctx context.Context, n *names) *names {
 	if n == noNames || n.version.gone.Load() {
 		return noNames
@@ -198,14 +216,16 @@ func (x *Index) ifServed(ctx context.Context, n *names) *names {
 	return n
 }
 
-// noteRead records the result of reading a module. changes is the value of s.pending[e] before the
-// read. The caller holds Index.mu.
+// noteRead records the outcome of indexing a module. The changes argument is the value of
+// s.pending[e] before indexing began; if that has changed since, the module stays pending. The
+// caller must hold Index.mu.
 func (s *state) noteRead(e *entry, changes int, err error) {
 	switch {
 	case err == nil:
 		delete(s.inBucket, e)
 	case errors.Is(err, ErrInBucket):
-		s.inBucket[e] = s.inBucket[e] && s.pending[e] != changes // a query may have named it meanwhile
+		// Clear the download request, unless a query may have made it while we were indexing.
+		s.inBucket[e] = s.inBucket[e] && s.pending[e] != changes
 	default:
 		s.pending[e]++
 	}
@@ -214,12 +234,12 @@ func (s *state) noteRead(e *entry, changes int, err error) {
 		delete(s.pending, e)
 	}
 	if len(s.pending) == 0 {
-		s.pending = map[*entry]int{} // a map does not shrink
+		s.pending = map[*entry]int{} // release the memory, since Go maps never shrink
 	}
 }
 
-// namesOf returns the names in the newest version whose zip clients can download. isNewest is false
-// if a refusal hides a newer one.
+// namesOf returns the package list of the newest version whose zip clients can download. It sets
+// isNewest to false if it had to skip a newer version that is refused.
 func (x *Index) namesOf(ctx context.Context, p *pace, s *state, sh *shelf, e *entry) (
 	_ *names, isNewest bool, _ error) {
 	old := e.names.Load()
@@ -229,7 +249,7 @@ func (x *Index) namesOf(ctx context.Context, p *pace, s *state, sh *shelf, e *en
 		switch man, err := x.catalog.Served(ctx, v.module()); {
 		case err != nil:
 			return nil, false, err
-		case man.Zip.IsZero(): // refused or dropped
+		case man.Zip.IsZero(): // the version is refused or its zip was dropped; try the next one
 		case v == old.version && shortDigest(man.Zip) == old.zip:
 			return old, i == 0, nil
 		default:
@@ -267,7 +287,8 @@ func (x *Index) readZip(ctx context.Context, p *pace, s *state, sh *shelf, v *ve
 	return n, n.read(ctx, p, man, f, limit)
 }
 
-// openInBucket returns [ErrInBucket] for a public zip that exceeds the share, or cannot be read now.
+// openInBucket downloads a zip from the bucket. For a public zip, it returns [ErrInBucket] if the
+// download would exceed the budget (see bucketShare) or if it fails.
 func (x *Index) openInBucket(ctx context.Context, s *state, sh *shelf, e *entry, zip artifact.Ref) (File, error) {
 	if sh.private {
 		return x.catalog.OpenInBucket(ctx, zip)
@@ -281,7 +302,9 @@ func (x *Index) openInBucket(ctx context.Context, s *state, sh *shelf, e *entry,
 	}
 
 	f, err := x.catalog.OpenInBucket(ctx, zip)
-	if err != nil { // the next recheck tries again, and no query waits for it
+	// Report a failure as ErrInBucket, so that the module does not stay pending and make queries
+	// wait. The next periodic recheck tries again.
+	if err != nil {
 		return nil, ErrInBucket
 	}
 	sh.fromBucket += zip.Size

@@ -1,7 +1,7 @@
 // Package storedtest is a fake of a node's stored modules, for tests of pages.
 //
-// Modules below [Private] need the header "Authorization: Bearer reader" or "Bearer admin". Any other
-// credential is valid, and has no right.
+// Modules under [Private] require the header "Authorization: Bearer reader" or "Bearer admin". Any
+// other credential counts as a valid login without access to them.
 package storedtest
 
 import (
@@ -24,10 +24,10 @@ import (
 	"modmirror/mirror/web/stored"
 )
 
-// Private starts the path of every private module.
+// Private is the path prefix of all private modules.
 const Private = "corp.example.com/"
 
-// Released is the time of every version.
+// Released is the default release time of a version.
 var Released = time.Date(2026, 11, 26, 11, 0, 0, 0, time.UTC)
 
 // Fake implements [stored.Viewer].
@@ -37,20 +37,20 @@ type Fake struct {
 	audit    []string
 }
 
-// Version is a version of a Fake. A test may change it before its requests.
+// Version is a module version in a Fake. A test may modify it before making requests.
 type Version struct {
-	Mod, Zip   []byte // a nil Zip is not stored
+	Mod, Zip   []byte // file contents; if Zip is nil, only the go.mod is stored
 	Refusal    error
 	Advisories []stored.Advisory
-	Upstream   bool          // only the upstream has it, until it is fetched
-	Branch     string        // a query that resolves to it
+	Upstream   bool          // the version is not stored yet, but can be fetched
+	Branch     string        // a branch name that resolves to this version
 	Age        time.Duration // how long before [Released] it was released
 }
 
 // New returns a Fake without modules.
 func New() *Fake { return &Fake{versions: map[module.Version]*Version{}} }
 
-// Modules returns the fake as pages use it.
+// Modules returns a [stored.Modules] backed by the fake.
 func (f *Fake) Modules() *stored.Modules {
 	return stored.New(stored.Config{Viewer: f, Node: f, Library: browse.NewLibrary(16 << 20),
 		Advisories: func(mv module.Version) []stored.Advisory { return f.at(mv).Advisories },
@@ -68,14 +68,14 @@ func (f *Fake) Modules() *stored.Modules {
 		}})
 }
 
-// Audit returns the rows of the audit.
+// Audit returns the audit records written so far.
 func (f *Fake) Audit() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.audit)
 }
 
-// Add stores "path@version" with these files, by name.
+// Add stores the version "path@version". The files argument maps file names to their contents.
 func (f *Fake) Add(pathVersion string, files map[string]string) *Version {
 	path, version, _ := strings.Cut(pathVersion, "@")
 
@@ -94,7 +94,7 @@ func (f *Fake) Add(pathVersion string, files map[string]string) *Version {
 	return v
 }
 
-// All returns all versions, whatever the rights are.
+// All returns all versions, without checking access rights.
 func (f *Fake) All() []module.Version {
 	f.mu.Lock()
 	defer f.mu.Unlock()
