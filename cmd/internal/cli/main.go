@@ -83,7 +83,7 @@ func namesMissingFile(cmd *cobra.Command, err error) bool {
 	if !ok || !errors.Is(missing, fs.ErrNotExist) {
 		return false
 	}
-	if cmd.Name() == "serve" || cmd.Name() == "follow" {
+	if runsNode(cmd) {
 		return false
 	}
 

@@ -161,3 +161,27 @@ func TestNoCredentialsInMessages(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionReadsVariablesButNoFile(t *testing.T) {
+	t.Setenv("MODMIRROR_JSON", "true")
+	t.Setenv("MODMIRROR_CONFIG", filepath.Join(t.TempDir(), "missing.yaml"))
+
+	var out strings.Builder
+	if code := Run(config.Build{}, []string{"version"}, &out, &out); code != 0 || !strings.HasPrefix(out.String(), "{") {
+		t.Errorf("exit code %d and output %q, want 0 and JSON", code, out.String())
+	}
+}
+
+// systemd does not restart a node after a usage error, but a certificate may appear later.
+func TestMissingFileOfNodeIsNoUsageError(t *testing.T) {
+	missing := &os.PathError{Op: "open", Path: "cert.pem", Err: os.ErrNotExist}
+	for _, name := range []string{"serve", "follow", "edge"} {
+		cmd, _, err := Root(config.Build{}).Find([]string{name})
+		if err := errors.Join(err, cmd.ParseFlags([]string{"--listen-cert", missing.Path})); err != nil {
+			t.Fatal(err)
+		}
+		if namesMissingFile(cmd, missing) {
+			t.Errorf("%s treats a missing certificate as a usage error", name)
+		}
+	}
+}

@@ -84,7 +84,7 @@ func addConfigFlag(c *cobra.Command, build config.Build) {
 	}
 	config.Typed(c.Flags())
 
-	if c.PreRunE == nil && c.Name() != "version" { // version works with a broken file, too
+	if c.PreRunE == nil {
 		c.PreRunE = func(cmd *cobra.Command, args []string) error {
 			err := loadSettings(cmd)
 			if err == nil {
@@ -102,6 +102,8 @@ func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs}
 	out := outputFlag(cmd)
 
+	// This command does not read the configuration file, so it works even if that file is broken.
+	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error { return config.SetFromEnv(cmd.Flags()) }
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		v := object{"version": cmd.Root().Version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}
 		return out.result(v, "modmirror %s %s %s/%s\n", v["version"], v["go"], v["os"], v["arch"])
