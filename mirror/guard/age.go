@@ -14,15 +14,15 @@ import (
 var ErrUndated = fmt.Errorf("the policy needs the age of the version, and its record is not stored: %w",
 	artifact.ErrUnavailable)
 
-// checkAge returns an error if a version is too young for a hold.
+// checkAge returns a refusal if the version is younger than the hold rule's minimum age.
 func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) error {
 	c, mv := &m.guard.config, m.At(q.Version)
 	if hold.For() == 0 || c.Private.IsHidden(m.path) {
 		return nil
 	}
 
-	// A zip is stored only while the rules allow it, so a stored zip predates the hold or has
-	// passed it.
+	// Stored zips are exempt. A zip is only stored when the rules allow it, so it either predates
+	// the hold rule or was already old enough.
 	man, err := c.Catalog.Manifest(ctx, mv)
 	if err != nil || !man.Zip.IsZero() || man.Record.IsOwn() {
 		return err
@@ -47,9 +47,9 @@ func (m Module) checkAge(ctx context.Context, q Question, hold policy.Hold) erro
 	return refusal
 }
 
-// enteredAt returns when the record of a version entered the checksum database, or zero if it has
-// not. The age begins with the first lookup: the database adds the record, and the cluster commits
-// a head.
+// enteredAt returns when a version was added to the checksum database, or the zero time if it has
+// not been. For a new version, the first lookup starts the clock: the database adds the record, and
+// the cluster commits a tree head that contains it.
 func (g *Guard) enteredAt(ctx context.Context, man artifact.Manifest, lookUp bool) (at time.Time, err error) {
 	if at, ok := g.entered.Get(man.Module); ok {
 		return at, nil
@@ -76,5 +76,5 @@ func (g *Guard) enteredAt(ctx context.Context, man artifact.Manifest, lookUp boo
 	return at, err
 }
 
-// DatabaseIsSilent reports whether the last lookup of an age timed out.
+// DatabaseIsSilent reports whether the guard's last request to the checksum database timed out.
 func (g *Guard) DatabaseIsSilent() bool { return g.silent.Load() }

@@ -13,24 +13,26 @@ import (
 	"modmirror/mirror/auth/private"
 )
 
-// Alias is the name that a private module has in the repository that it was really read from,
-// after a redirect or a go-import page. The zero Alias means that the module's path names that
-// repository.
+// Alias is a second path for a private module, derived from the repository that it was actually
+// read from. For example, if git.example.com/old redirects to git.example.com/new, the latter is
+// the alias. A go-import page can have the same effect. The zero value means that there is no
+// alias.
 type Alias struct {
 	Path   string
 	vanity bool // see [artifact.RevInfo.Vanity]
 }
 
-// AliasIn returns the alias that the info of a private module names.
+// AliasIn returns the alias recorded in the .info file of a private module.
 func AliasIn(body []byte) Alias {
-	if !bytes.Contains(body, []byte(`"ReadAs"`)) { // avoids parsing nearly all infos
+	if !bytes.Contains(body, []byte(`"ReadAs"`)) { // fast path: few .info files have an alias
 		return Alias{}
 	}
-	info, _ := artifact.ParseInfo(body) // the mirror keeps canonical infos only
+	info, _ := artifact.ParseInfo(body) // the mirror only stores valid .info files
 	return Alias{info.ReadAs(), info.Vanity()}
 }
 
-// StoredAlias returns the alias of a version with a stored info, whichever release has stored it.
+// StoredAlias returns the alias recorded in a stored .info file. It also handles files written by
+// older releases, which did not record aliases.
 func StoredAlias(entries *private.List, modulePath string, info artifact.RevInfo) Alias {
 	switch e := entries.Of(modulePath); {
 	case e == nil || e.Public:
@@ -47,14 +49,15 @@ func (g *Guard) AliasOf(ctx context.Context, mv module.Version) (Alias, error) {
 	return o.alias, err
 }
 
-// aliasByURL returns the alias of a version that an older release has stored without one. Its info
-// has the URL that a go-import page named. The module path may be a vanity path, so the alias is
-// marked as vanity. Such an info does not show redirects.
+// aliasByURL derives the alias of a version that an older release stored without one. It uses the
+// repository URL in the .info file, which came from a go-import page and does not reflect
+// redirects. The module path may be a vanity path, so the alias is marked as such.
 func aliasByURL(modulePath string, info artifact.RevInfo) Alias {
 	url, subdir := info.Repository()
 	host, _, _ := strings.Cut(modulePath, "/")
 	root := names.OfURL(url)
-	if !strings.HasPrefix(url, "https://") || !strings.HasPrefix(root, host+"/") { // it was imported
+	// A URL with another scheme or host means that the version was imported.
+	if !strings.HasPrefix(url, "https://") || !strings.HasPrefix(root, host+"/") {
 		return Alias{}
 	}
 

@@ -15,26 +15,32 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// One commit has many versions: its tags, and a pseudo-version for each tag before it, down to
-// v0.0.0-TIME-COMMIT. A version inherits the refusal of another version of its commit in two
+// This file prevents clients from getting refused code by asking for it under another version. One
+// commit can be requested by any of its tags, by a pseudo-version based on any earlier tag, or as
+// v0.0.0-TIME-COMMIT. A version inherits the refusal of another version of the same commit in two
 // cases:
 //
 //   - The other version is named exactly: by a removal, a block or a deny rule.
 //   - The version is a pseudo-version, and the other one is a tag or a higher pseudo-version.
 //
-// So "deny <v1.0.0" leaves v1.0.0 alone, although v1.0.0-rc.1 and v0.0.0-TIME-COMMIT have its
-// commit.
+// For example, "deny <v1.0.0" does not refuse v1.0.0, even if the denied v1.0.0-rc.1 is the same
+// commit. But "deny v1.0.0" also refuses every pseudo-version of that commit.
+//
+// A search determines the commit of the requested version, and compares it with the commits of the
+// refused versions. It reads stored .info files first, and then asks the upstream (the [Source]).
+// If it cannot ask the upstream, the search is "partial". A stored artifact is then still served,
+// and the search is repeated later.
 
 const (
 	maxTagLookups = 32          // one check asks the source about at most this many tags
 	retryAfter    = time.Minute // how long a stored artifact is served without asking a failing source again
 )
 
-// origin is the commit and the repository that a stored info names.
+// origin is the commit and the repository recorded in a stored .info file.
 type origin struct {
 	commit  string
 	alias   Alias
-	entries uint64 // the epoch of the private entries, on which the source and the alias depend
+	entries uint64 // the epoch of the private module configuration that this was derived from
 }
 
 // originOf returns the origin of a version. It is zero if no info is stored.
@@ -56,14 +62,14 @@ func (g *Guard) originOf(ctx context.Context, mv module.Version) (origin, error)
 	return o, nil
 }
 
-// clearance records that no refused version had the commit of a stored version.
+// clearance is the cached result of a search that found no reason to refuse a version.
 type clearance struct {
 	epoch uint64
-	until time.Time // when an incomplete search must be repeated; zero: it was complete
-	zip   bool      // the zip is stored
+	until time.Time // when the search must be repeated; zero if the result does not expire
+	zip   bool      // whether a result that expires also applies to zip requests
 }
 
-// covers reports whether c makes another search for q unnecessary in its epoch.
+// covers reports whether the cached result is still valid for q. The caller must check the epoch.
 func (c clearance) covers(q Question) bool {
 	if c.until.IsZero() {
 		return true
@@ -99,9 +105,10 @@ func (m Module) checkCommit(ctx context.Context, q Question) (lasting bool, err 
 	return !s.partial && !s.waived, nil
 }
 
-// mayInherit reports whether a version can inherit the refusal of a range or an advisory.
+// mayInherit reports whether version is a pseudo-version that could be refused because a version
+// range or an advisory matches another version of its commit.
 func (m Module) mayInherit(version string) bool {
-	const shortest = len("v0.0.0-20060102150405-0") // so most tags need no parsing
+	const shortest = len("v0.0.0-20060102150405-0") // checking the length avoids parsing most tags
 	return len(version) >= shortest && m.isSelective() && module.IsPseudoVersion(version)
 }
 
@@ -115,11 +122,11 @@ func (m Module) isSelective() bool {
 type search struct {
 	Module
 	Question
-	asking  context.Context // for requests to the source; the catalog is still read after it ends
+	asking  context.Context // limits requests to the source, but not catalog reads
 	lookups int             // the number of tags that the source was asked about
 	commit  string          // the commit of the version in question
 
-	stored  bool  // the artifact is stored, and so is served in an outage; set only with LookUp
+	stored  bool  // the artifact can be served during an outage; only set if LookUp is true
 	partial bool  // the source was not asked about a commit, or did not answer
 	waived  bool  // another version of the commit may become refused later
 	outage  error // the first temporary failure of the source
@@ -171,8 +178,8 @@ func (s *search) run(ctx context.Context) error {
 		}
 	}
 
-	// The source's answer for a commit has only the highest tag, and none that is retracted or
-	// deleted.
+	// Resolving a commit yields only its highest tag, and never a retracted or deleted one, so the
+	// module's other versions must be checked too.
 	others, err := s.candidates(ctx)
 	if err != nil {
 		return err
@@ -222,7 +229,7 @@ func (s *search) candidates(ctx context.Context) (all []string, err error) {
 
 // commitIndex groups the stored versions of a module path by their commits.
 type commitIndex struct {
-	versions   map[string][]string // the key "" has the tags whose commit only the source knows
+	versions   map[string][]string // versions by commit; tags with an unknown commit are under ""
 	unreadable []string            // tags with a damaged info; a search fails only if one of them is refused
 }
 
@@ -250,7 +257,7 @@ func (m Module) storedCommits(ctx context.Context, path string) (commitIndex, er
 // resolvedTags returns the listed tags whose commits an earlier search has asked the source about.
 // Without them, @latest could offer a version whose zip is refused.
 func (s *search) resolvedTags(ctx context.Context) (tags []string) {
-	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path) // the search is partial anyway
+	listed, _ := s.guard.config.Catalog.Listed(ctx, s.path) // best effort: the search is already marked as partial
 	for _, v := range listed {
 		if _, ok := s.guard.tagged.Get(s.At(v)); ok {
 			tags = append(tags, v)
@@ -265,8 +272,8 @@ func (s *search) spellings(first string) []string {
 	return append(own, s.guard.config.Private.Twins(s.name)...)
 }
 
-// named returns the versions that a removal, block or rule names exactly, in their stored
-// spelling.
+// named returns the versions that are individually removed, blocked or denied, as opposed to
+// matched by a range. They are spelled as they are stored.
 func (s *search) named() (all []module.Version) {
 	for _, r := range s.removed {
 		all = append(all, r.Module)
@@ -290,7 +297,8 @@ func (s *search) outranks(version string) bool {
 	return !module.IsPseudoVersion(version) || semver.Compare(version, s.Version) > 0
 }
 
-// compare returns the refusal of the newest of others that has the commit.
+// compare looks for refused versions among others that point to the given commit, and returns the
+// refusal of the newest one.
 func (s *search) compare(ctx context.Context, commit string, others []module.Version) error {
 	others = slices.DeleteFunc(others, func(other module.Version) bool {
 		r := s.rule(other.Version, s.Version)
@@ -310,7 +318,8 @@ func (s *search) compare(ctx context.Context, commit string, others []module.Ver
 	return nil
 }
 
-// inherit returns the refusal of another version of the commit, if it has one.
+// inherit checks another version of the same commit. If that version is refused, inherit returns
+// the refusal, reworded for the requested version.
 func (s *search) inherit(ctx context.Context, other string) error {
 	r := s.rule(other, s.Version)
 	if other != s.Version && (r.Refusal != nil || r.mayChange()) {
@@ -328,8 +337,8 @@ func (s *search) inherit(ctx context.Context, other string) error {
 	return r.Refusal
 }
 
-// commitOf returns the commit of a version, or "". A stored info overrides hint and the source,
-// because a tag can have moved.
+// commitOf returns the commit of a version, or "" if it is unknown. A stored .info file takes
+// precedence over the hint and the source, because the tag may have moved since.
 func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (string, error) {
 	if rev, err := module.PseudoVersionRev(mv.Version); err == nil {
 		return rev, nil
@@ -367,14 +376,15 @@ func (s *search) commitOf(ctx context.Context, mv module.Version, hint string) (
 	return info.Commit(), nil
 }
 
-// noteTag records the commit that the source has named for a tag. entries is the epoch of the
-// private entries when the source was asked.
+// noteTag caches the commit that the source reported for a tag. The entries argument is the epoch
+// of the private module configuration at the time of the request.
 func (s *search) noteTag(tag, commit string, entries uint64) {
 	s.guard.hasTag.put(s.At(commit), struct{}{})
 	s.guard.tagged.put(s.At(tag), origin{commit: commit, entries: entries})
 }
 
-// mayAsk reports whether the source may be asked. If it may not, the search is partial.
+// mayAsk reports whether the search may query the source. If there is a source but it cannot be
+// queried, mayAsk marks the search as partial.
 func (s *search) mayAsk() bool {
 	may := s.LookUp && s.outage == nil
 	s.partial = s.partial || !may && s.guard.config.Source != nil

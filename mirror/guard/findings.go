@@ -12,30 +12,41 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
+// A mirror (a "site") can take its rules from another mirror (its "centre"). The rules alone are
+// not always enough to reach the same decision. For example, the site may not know that a
+// pseudo-version is the same commit as a denied tag. The centre therefore sends such facts, called
+// findings, for each module. This file applies them at the site; survey.go collects them at the
+// centre.
+
 // Findings are the facts about one module that a site needs, besides the rules, to decide as its
 // centre does. The centre makes them with [Guard.Survey]. The keys of all maps are versions.
 type Findings struct {
-	// Fixes has the versions that fix a flaw of another one, each with the end of its hold, or zero.
+	// Fixes maps each version that fixes a vulnerability to the time when its hold expires. The
+	// time is zero if the version is not on hold.
 	Fixes map[string]time.Time `json:"fixes,omitempty"`
-	// Commits has the commits that a refused version shares with another one.
+	// Commits maps versions to commits, for commits shared by a refused version and another
+	// version.
 	Commits map[string]string `json:"commits,omitempty"`
-	// Refused has the refusals that a site cannot derive: holds, and rules about other paths.
-	// It also has the key [Latest], if no version is left for @latest.
+	// Refused contains the refusals that a site cannot work out itself: those caused by holds or by
+	// rules for other paths. It includes the key [Latest] if every candidate for @latest is
+	// refused.
 	Refused map[string]Verdict `json:"refused,omitempty"`
-	// Retracted has the stored versions that lists leave out, because a refused version retracts them.
+	// Retracted lists the stored versions that are omitted from version lists because the go.mod of
+	// a refused version retracts them.
 	Retracted []string `json:"retracted,omitempty"`
 }
 
-// Latest is the key of the verdict on @latest.
+// Latest is the key in [Findings.Refused] for the @latest query.
 const Latest = "latest"
 
-// IsZero reports whether the rules alone decide about the module.
+// IsZero reports whether there are no findings.
 func (f Findings) IsZero() bool {
 	return len(f.Fixes)+len(f.Commits)+len(f.Refused)+len(f.Retracted) == 0
 }
 
-// Completing returns f with the commits that only older has. It is for a survey during an outage,
-// which may have missed them. Older fixes do not count, because a new hold may refuse them.
+// Completing returns a copy of f with missing commits filled in from older findings. It is used
+// when an outage may have left f incomplete. Fixes are not carried over, because a new hold rule
+// may refuse them.
 func (f Findings) Completing(older Findings) Findings {
 	if len(older.Commits) > 0 {
 		all := maps.Clone(older.Commits)
@@ -47,11 +58,11 @@ func (f Findings) Completing(older Findings) Findings {
 
 // Verdict is the centre's refusal of a version.
 type Verdict struct {
-	Rule    string    `json:"rule,omitempty"` // "": the version is removed
+	Rule    string    `json:"rule,omitempty"` // empty if the version was removed
 	Reason  string    `json:"reason"`
 	Contact string    `json:"contact,omitempty"`
 	Since   time.Time `json:"since"`
-	Until   time.Time `json:"until,omitzero"` // the end of a hold
+	Until   time.Time `json:"until,omitzero"` // when the hold expires, if this is a hold
 }
 
 // Centre is the mirror whose rules a site obeys. Every request calls its methods, so they must not
@@ -64,17 +75,17 @@ type Centre interface {
 	Findings(path string) (*Findings, error)
 	// IsSource reports whether the centre is also the [Source], as on an edge.
 	IsSource() bool
-	// Briefs reports whether the centre is the Source, and is new enough to send findings.
+	// Briefs reports whether the centre is the [Source] and runs a release that sends findings.
 	Briefs() bool
 }
 
-// ByCentre is the actor of the rules that a site has adopted.
+// ByCentre is recorded as the author of rules and removals that a site received from its centre.
 const ByCentre = "the centre"
 
 // isEdge reports whether this node fetches from a centre that has applied the rules already.
 func (g *Guard) isEdge() bool { return g.config.Centre != nil && g.config.Centre.IsSource() }
 
-// findings returns the centre's findings about the module. They are zero on other nodes.
+// findings returns the centre's findings about the module, or the zero value if there are none.
 func (m Module) findings() Findings {
 	if m.fromCentre == nil {
 		return Findings{}
@@ -87,8 +98,9 @@ func (m Module) IsRetracted(version string) bool {
 	return m.fromCentre != nil && slices.Contains(m.fromCentre.Retracted, version)
 }
 
-// CentreRetracts reports whether the caller must use IsRetracted, and not the go.mod of this node's
-// newest version. The centre may have a newer version, with other retractions.
+// CentreRetracts reports whether retractions must be taken from [Module.IsRetracted] instead of the
+// go.mod of the newest local version. The centre may know a newer version with different
+// retractions.
 func (m Module) CentreRetracts(newest string) bool {
 	centre, removed := m.guard.config.Centre, m.removed[names.VersionKey(newest)]
 	return centre != nil && centre.Briefs() && (removed == nil || removed.By == ByCentre)
@@ -112,8 +124,9 @@ func (m Module) checkVerdict(version string) error {
 	}
 }
 
-// askCentre returns the centre's refusal of a stored version, if its list has a fix that the findings
-// do not have yet. Other requests need not wait for the centre.
+// askCentre asks the centre whether it now refuses a stored version. It does so only if the
+// centre's version list contains a fix that is not in the findings yet, so most requests do not
+// wait for the centre.
 func (s *fixSearch) askCentre(listed []string) error {
 	mv := s.At(s.version)
 	isNewFix := func(v string) bool {
@@ -134,7 +147,8 @@ func (s *fixSearch) askCentre(listed []string) error {
 	return nil
 }
 
-// MayHaveFindings reports whether the survey of a module can find anything but holds.
+// MayHaveFindings reports whether [Guard.Survey] could find anything for the module other than
+// versions on hold.
 func (g *Guard) MayHaveFindings(ctx context.Context, path string) bool {
 	m, err := g.Module(ctx, path)
 	return err != nil || m.fromCentre != nil || len(m.removed)+len(m.blocked) > 0 || m.isSelective() ||

@@ -16,7 +16,8 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// With "refuse: fixable", a vulnerable version is refused only if clients can move to a fix:
+// This file implements "refuse: fixable". In that mode, an advisory that affects a version (a
+// "flaw") refuses it only if clients can upgrade to a fixed version. Two conditions must hold:
 //
 //   - The fix exists. It is published here or in the source's list, because feeds also name
 //     versions that the go command cannot get. The feed alone is enough only for a fix that no
@@ -114,7 +115,7 @@ type fixSearch struct {
 	version string
 	flaws   []policy.Flaw
 
-	asking  context.Context // for requests to other hosts; nil: they are not asked
+	asking  context.Context // the context for remote lookups; nil disables them
 	lookups int             // the number of ages that were looked up
 	outage  error           // the first temporary failure of another host
 }
@@ -144,14 +145,16 @@ func (s *fixSearch) findRemotely(ctx context.Context, known []string, stored boo
 	return s.find(ctx, ascending(slices.Concat(known, tags)))
 }
 
-// find returns the refusal for the first allowed fix. versions are ascending, because the lowest
-// fix is the first to pass a hold.
+// find returns a refusal if one of the versions is an allowed fix. The versions must be in
+// ascending order, since the lowest fix is the first to become old enough for a hold rule.
 func (s *fixSearch) find(ctx context.Context, versions []string) error {
 	named, facts := module.Version{Path: s.name, Version: s.version}, s.guard.config.Policy.Facts
 	tried := map[string]bool{}
 	for _, flaw := range s.flaws {
 		candidates := versions
-		if names.Release(named) == s.version { // the versions of toolchains have another order
+		// Skip the versions below the fix. This does not work for toolchains, whose module versions
+		// sort differently from their release numbers.
+		if names.Release(named) == s.version {
 			first, _ := slices.BinarySearchFunc(versions, flaw.From, semver.Compare)
 			candidates = versions[first:]
 		}
@@ -174,7 +177,8 @@ func (s *fixSearch) find(ctx context.Context, versions []string) error {
 	return nil
 }
 
-// isAllowed reports whether clients can have a version, apart from its flaws.
+// isAllowed reports whether clients may download a version, ignoring its own fixable
+// vulnerabilities.
 func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error) {
 	r, c := s.Rule(version), &s.guard.config
 	if r.Refusal != nil || s.checkVerdict(version) != nil {
@@ -186,7 +190,8 @@ func (s *fixSearch) isAllowed(ctx context.Context, version string) (bool, error)
 		return true, nil
 	}
 
-	// An offline node or an edge knows no ages. It counts a stored zip, which has passed the holds.
+	// An offline node or an edge cannot look up the age of a version. It accepts the fix only if
+	// its zip is stored, which shows that it has already passed the hold rules.
 	if c.Source == nil || s.guard.isEdge() {
 		man, err := c.Catalog.Manifest(ctx, s.At(version))
 		if !man.Zip.IsZero() {

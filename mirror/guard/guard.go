@@ -1,5 +1,5 @@
-// Package guard decides whether a reader may have a content. Every route, page and command asks
-// it.
+// Package guard decides whether a client may access a module version. All routes, web pages and
+// commands go through it.
 //
 // A request passes these checks, in this order:
 //
@@ -49,23 +49,25 @@ import (
 
 // Catalog is this node's copy of the published versions. Its methods must not use the network.
 type Catalog interface {
-	// Manifest returns a manifest without parts for a version that is not published.
+	// Manifest returns the manifest of a version. If the version is not published, the manifest
+	// lists no artifacts.
 	Manifest(ctx context.Context, mv module.Version) (artifact.Manifest, error)
 	// Info returns the published info of a version, or nil.
 	Info(ctx context.Context, mv module.Version) ([]byte, error)
 	// Versions returns the versions of a module with any published artifact.
 	Versions(ctx context.Context, path string) ([]string, error)
-	// Listed returns the versions in the source's last list of a module, or nil.
+	// Listed returns the module's version list as last fetched from the source, or nil.
 	Listed(ctx context.Context, path string) ([]string, error)
 	// ModuleEpoch returns a number that rises after each change of a module's versions or list. It
 	// must not block.
 	ModuleEpoch(path string) uint64
-	// IsUnlisted reports whether a module is private although no entry of this node matches it.
+	// IsUnlisted reports whether a module is private even though this node's private module
+	// configuration does not cover it.
 	IsUnlisted(path string) bool
 }
 
-// Source asks other hosts. It must store no zip. An error matches [io/fs.ErrNotExist] only if the
-// host says that the module or version does not exist.
+// Source looks up module metadata on remote hosts. It must not store zips. An error matches
+// [io/fs.ErrNotExist] only if the host reports that the module or version does not exist.
 type Source interface {
 	// Record returns the record of a public version in its checksum database.
 	Record(ctx context.Context, mv module.Version) (artifact.Record, error)
@@ -86,10 +88,10 @@ type Config struct {
 	Centre   Centre           // nil: the node takes no rules from another mirror; otherwise Policy is required
 	Catalog  Catalog
 	Source   Source        // nil: this node asks no other host
-	Wait     time.Duration // how long a client of a stored artifact waits for the Source
+	Wait     time.Duration // the timeout for Source lookups when the artifact is already stored
 }
 
-// Guard makes the decisions of one node. Its methods can be called concurrently.
+// Guard makes the access decisions for one node. It is safe for concurrent use.
 type Guard struct {
 	config Config
 
@@ -98,8 +100,8 @@ type Guard struct {
 
 	entered memo[time.Time] // when a version's record entered the checksum database
 	origins memo[origin]    // the commits and aliases in stored infos
-	tagged  memo[origin]    // the commits of tags, as the source named them
-	hasTag  memo[struct{}]  // the commits in tagged, as path@commit
+	tagged  memo[origin]    // the commit that the source reported for each tag
+	hasTag  memo[struct{}]  // the set of commits known to have a tag, keyed by path@commit
 	cleared memo[clearance] // versions that share no commit with a refused one
 	unfixed memo[clearance] // versions whose flaws had no allowed fix
 	silent  atomic.Bool     // the last lookup in the checksum database timed out
@@ -127,9 +129,9 @@ func New(c Config) *Guard {
 	return g
 }
 
-// Epoch returns a number that rises whenever an allowed version may have become refused. The end
-// of a waiver does not raise it. A cached answer is valid only in the epoch in which its check
-// began.
+// Epoch returns a counter that increases whenever an allowed version may have become refused,
+// except when a waiver expires. A cached decision is valid only while the counter has the value
+// that it had when the check began.
 func (g *Guard) Epoch() uint64 {
 	if g.config.Centre == nil {
 		return g.RulesEpoch()
@@ -137,7 +139,7 @@ func (g *Guard) Epoch() uint64 {
 	return g.RulesEpoch() + g.config.Centre.Epoch()
 }
 
-// RulesEpoch is Epoch without the changes of a centre's findings.
+// RulesEpoch is like [Guard.Epoch], but ignores changes to the centre's findings.
 func (g *Guard) RulesEpoch() uint64 {
 	epoch := g.config.Policy.Epoch() + g.config.Private.Epoch()
 	if g.config.Removals != nil {

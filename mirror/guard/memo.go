@@ -9,24 +9,25 @@ import (
 	"modmirror/mirror/base/lru"
 )
 
-// memo caches a small value for each version, in 4 MiB.
+// memo is a 4 MiB LRU cache of small values, keyed by module version.
 type memo[V any] struct{ *lru.Cache[module.Version, V] }
 
 func newMemo[V any]() memo[V] { return memo[V]{lru.New[module.Version, V](4 << 20)} }
 
 func (m memo[V]) put(mv module.Version, v V) {
-	// The strings are parts of a request line, and would keep all of it in memory.
+	// Copy the strings. They are substrings of the HTTP request line and would keep all of it
+	// alive.
 	mv.Path, mv.Version = strings.Clone(mv.Path), strings.Clone(mv.Version)
 	m.Put(mv, v, int64(len(mv.Path)+len(mv.Version)), 0)
 }
 
-// moduleMemo caches a value that is made from all versions of a module, by its path. Without it, a
-// check of each version would take quadratic time.
+// moduleMemo caches a value computed from all versions of a module, keyed by module path. Without
+// it, checking every version of a module would take quadratic time.
 type moduleMemo[V any] struct {
 	*lru.Cache[string, moduleValue[V]]
 }
 
-// moduleValue is a value with the epochs of the guard and of the module before it was made.
+// moduleValue is a cached value, with the guard and module epochs read before it was computed.
 type moduleValue[V any] struct {
 	value              V
 	epoch, moduleEpoch uint64
@@ -36,8 +37,9 @@ func newModuleMemo[V any]() moduleMemo[V] {
 	return moduleMemo[V]{lru.New[string, moduleValue[V]](32 << 20)}
 }
 
-// get returns the value for path, which is one spelling of m. It calls read unless the cached value
-// is at least as new as m. So during an import, one request still reads the versions only once.
+// get returns the value for path, which must be one of the module's paths. It calls read only if
+// the cached value is missing or older than the snapshot m. A request thus reads the versions only
+// once, even while an import keeps adding more.
 func (c moduleMemo[V]) get(m Module, path string, read func() (v V, versions int, err error)) (V, error) {
 	const versionCost = 128 // approximate bytes
 

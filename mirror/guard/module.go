@@ -15,23 +15,23 @@ import (
 	"modmirror/mirror/guard/shadow"
 )
 
-// Module has the removals, blocks and rules for one module path, at one moment.
+// Module is a snapshot of the removals, malware blocks and policy rules for one module path.
 type Module struct {
 	guard      *Guard
 	epoch      uint64
-	path       string   // as the client spelled it
+	path       string   // the module path as the client spelled it
 	name       string   // the path that the rules are matched against: path, or its alias
-	twins      []string // other paths of name, whose deny rules and advisories count too
+	twins      []string // other paths for the same repository; their deny rules and advisories apply too
 	removed    map[string]*artifact.RemovedError
 	blocked    map[string]*Block
 	shadowed   map[string]*shadow.Error // by exact version
-	rules      *policy.Policy           // nil: none
+	rules      *policy.Policy           // nil if there is no policy
 	facts      *policy.Facts            // the clock and the advisories that the rules use
 	pinned     []string                 // the versions that deny rules name exactly
-	fromCentre *Findings                // the centre's findings; nil: none
-	survey     *Survey                  // gets the facts that checks find; nil for a client's request
+	fromCentre *Findings                // the centre's findings, if any
+	survey     *Survey                  // collects findings during [Guard.Survey]; otherwise nil
 
-	moduleEpoch uint64 // the catalog's epoch of path; set only if there are rules
+	moduleEpoch uint64 // the result of Catalog.ModuleEpoch; only set if there is a policy
 }
 
 // Module returns the removals, blocks and rules for a module path.
@@ -39,8 +39,9 @@ func (g *Guard) Module(ctx context.Context, path string) (Module, error) {
 	return g.ModuleAs(ctx, path, Alias{})
 }
 
-// ModuleAs is like Module for the alias of a module path. A version must pass both. Of the
-// policy, only deny rules and advisories count: allow rules name the paths that clients use.
+// ModuleAs is like [Guard.Module], but matches the rules against the module's alias. A version must
+// be allowed under both its path and its alias. The alias is subject to deny rules and advisories
+// but needs no allow rule, since allow rules list the paths that clients request.
 func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Module, err error) {
 	m = Module{guard: g, epoch: g.Epoch(), path: path, name: cmp.Or(alias.Path, path)}
 	if m.removed, err = g.removalsOf(ctx, m.name); err != nil {
@@ -50,7 +51,9 @@ func (g *Guard) ModuleAs(ctx context.Context, path string, alias Alias) (m Modul
 	if m.blocked, err = g.blocksOf(ctx, m.name); err != nil {
 		return m, err
 	}
-	if len(m.blocked) > 0 && g.config.Private.IsPrivate(m.name) { // the block concerns a public module with the same path
+	// Malware blocks are about public modules, and do not apply to a private one with the same
+	// path.
+	if len(m.blocked) > 0 && g.config.Private.IsPrivate(m.name) {
 		m.blocked = nil
 	}
 
@@ -83,7 +86,8 @@ func (m Module) AllowsAll() bool {
 	return m.rules == nil && m.fromCentre == nil && len(m.removed)+len(m.blocked)+len(m.shadowed) == 0
 }
 
-// NextWaiverEnd returns when the next waiver ends, or zero. The end of a waiver raises no epoch.
+// NextWaiverEnd returns when the next waiver expires, or the zero time if there is none.
+// [Guard.Epoch] does not change when a waiver expires.
 func (m Module) NextWaiverEnd() time.Time {
 	if m.rules == nil {
 		return time.Time{}
@@ -91,14 +95,15 @@ func (m Module) NextWaiverEnd() time.Time {
 	return m.rules.NextEnd(m.facts.Now())
 }
 
-// At returns a version of the module.
+// At returns the module's path paired with the given version.
 func (m Module) At(version string) module.Version {
 	return module.Version{Path: m.path, Version: version}
 }
 
-// Ruling is the decision that follows from the name of a version, without its age and its commit.
+// Ruling is a preliminary decision based only on a module's path and version. It does not consider
+// the version's age or commit.
 type Ruling struct {
-	Refusal error // nil: none
+	Refusal error // nil if the version is not refused
 	Named   bool  // the refusal names this exact path, so the path is a module
 
 	hold   policy.Hold
@@ -116,7 +121,8 @@ func (r Ruling) mayChange() bool { return r.waived || len(r.flaws) > 0 }
 // Rule returns the ruling on a canonical version. It reads neither the catalog nor a source.
 func (m Module) Rule(version string) Ruling { return m.rule(version, version) }
 
-// rule returns the ruling on version when a client requests its commit under the name asked.
+// rule returns the ruling on version. The asked argument is the version that the client requested,
+// which may be another name for the same commit.
 func (m Module) rule(version, asked string) (r Ruling) {
 	key, named := names.VersionKey(version), module.Version{Path: m.name, Version: version}
 	if removed := m.removed[key]; removed != nil {
@@ -161,12 +167,12 @@ func (m Module) blockRefusal(b *Block, version string) *artifact.RefusedError {
 	return e
 }
 
-// Question is the input of a check.
+// Question describes the request that [Module.Check] is to decide on.
 type Question struct {
 	Version string
-	Zip     bool             // the client wants the zip; otherwise the info, or the version's name
-	Info    artifact.RevInfo // the answer to the request; zero: none
-	LookUp  bool             // the check may ask other hosts
+	Zip     bool             // whether the client wants the zip rather than just metadata
+	Info    artifact.RevInfo // the .info that would be sent to the client, if known
+	LookUp  bool             // whether the check may contact remote hosts
 }
 
 // isStoredIn reports whether a manifest has enough to answer q without the source.
@@ -174,8 +180,9 @@ func (q Question) isStoredIn(man artifact.Manifest) bool {
 	return !man.Zip.IsZero() || !q.Zip && !man.Record.IsZero()
 }
 
-// Check returns nil if clients may have a version. Without LookUp, the error can be [ErrUndated].
-// If lasting is false, the decision can change within the epoch, so no cache may keep the answer.
+// Check returns nil if clients may download a version. If q.LookUp is false, it may return
+// [ErrUndated]. If lasting is false, the decision can change even while [Guard.Epoch] stays the
+// same, so it must not be cached.
 func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error) {
 	r := m.Rule(q.Version)
 	if r.Refusal != nil {
@@ -196,7 +203,7 @@ func (m Module) Check(ctx context.Context, q Question) (lasting bool, err error)
 	return lasting && !r.mayChange(), err
 }
 
-// IsDenied reports whether a version is refused whatever its age. It asks no other host.
+// IsDenied reports whether a version is refused regardless of its age. It uses only local data.
 func (m Module) IsDenied(ctx context.Context, version string) bool {
 	if m.checkVerdict(version) != nil {
 		return true
@@ -210,12 +217,13 @@ func (m Module) IsDenied(ctx context.Context, version string) bool {
 		return true
 	}
 
-	_, err := m.checkCommit(ctx, Question{Version: version}) // a request for the version reports a failure
+	// Errors other than refusals are ignored here. They surface when a client requests the version.
+	_, err := m.checkCommit(ctx, Question{Version: version})
 	return err != nil && IsRefusal(err)
 }
 
-// CheckRemoved returns an error if a version is removed, or has the commit of a removed one. With
-// lookUp it asks the source about commits that are not known here.
+// CheckRemoved returns an error if a version was removed, or is the same commit as a removed
+// version. If lookUp is true, it asks the source for commits that are not known locally.
 func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool) (err error) {
 	m := Module{guard: g, path: mv.Path, name: mv.Path}
 	m.removed, err = g.removalsOf(ctx, mv.Path)
@@ -234,9 +242,9 @@ func (g *Guard) CheckRemoved(ctx context.Context, mv module.Version, lookUp bool
 	return err
 }
 
-// MayStore returns an error if an artifact must not be fetched or imported. have is the current
-// manifest of its version. The policy does not stop the repair of a lost zip, nor a zip that is
-// fetched together with a private go.mod.
+// MayStore returns an error if an artifact must not be fetched or imported, given the current
+// manifest of its version. The policy is not applied when a lost zip is repaired, or to private
+// zips, which are fetched together with their go.mod.
 func (g *Guard) MayStore(ctx context.Context, have artifact.Manifest, k artifact.Kind) error {
 	if k == artifact.Mod {
 		return nil
@@ -254,8 +262,8 @@ func (g *Guard) MayStore(ctx context.Context, have artifact.Manifest, k artifact
 	return err
 }
 
-// Refusal returns why clients get neither the info nor the zip of a stored version, or "". It asks
-// no other host, and does not check rights.
+// Refusal returns the reason why a stored version's .info and zip are refused, or "" if they are
+// not. It uses only local data and does not check access rights.
 func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) {
 	m, err := g.Module(ctx, mv.Path)
 	if err == nil {
@@ -268,9 +276,9 @@ func (g *Guard) Refusal(ctx context.Context, mv module.Version) (string, error) 
 	return "", err
 }
 
-// CheckShadowed returns an error if mv is a public version under a private entry, and no operator
-// has adopted it. Unlike other refusals, this one includes the go.mod and the checksums: a third
-// party's go.mod could add requirements and retractions to the private module.
+// CheckShadowed returns an error if mv came from the public upstream, its path is now private, and
+// no operator has adopted it. Unlike other refusals, this one includes the go.mod and the
+// checksums: a third party's go.mod could add requirements and retractions to the private module.
 func (g *Guard) CheckShadowed(ctx context.Context, mv module.Version) error {
 	return artifact.NotAbsent(g.config.Shadowed.Check(ctx, mv))
 }

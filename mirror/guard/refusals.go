@@ -13,15 +13,15 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// maxRefusals bounds the result of Refusals. Each costs a check.
+// maxRefusals limits how many refusals [Guard.Refusals] returns, since each takes a separate check.
 const maxRefusals = 50
 
 // Refusals returns all refusals of a version's zip that waivers can lift, one for each
 // [policy.WaiverKey]. The first is the one that clients see. It does not check rights. If no waiver
 // can lift a refusal, that refusal is the error.
 //
-// Without lookUp it asks no other host. If the age of the version is then unknown, the result has
-// the hold that may apply, and the error is [ErrUndated].
+// If lookUp is false, only local data is used. If the version's age is then unknown, the result
+// includes the hold that may apply, and the error is [ErrUndated].
 func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (all []*artifact.RefusedError, err error) {
 	alias, err := g.AliasOf(ctx, mv)
 	if err != nil {
@@ -36,7 +36,8 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 			return nil, err
 		}
 
-		if g.config.Catalog.IsUnlisted(name) { // the client must not learn that it exists
+		// Reporting a removal would reveal to the client that this private module exists.
+		if g.config.Catalog.IsUnlisted(name) {
 			m.removed = nil
 		}
 		for _, key := range opened {
@@ -57,7 +58,8 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 				break
 			}
 
-			// Waive this refusal, so that the next check finds the one behind it.
+			// Check reports only the first refusal. Waive it so that the next iteration finds
+			// another.
 			key := policy.WaiverKey(refusal)
 			all = append(all, refusal)
 			opened = append(opened, key)
@@ -68,15 +70,15 @@ func (g *Guard) Refusals(ctx context.Context, mv module.Version, lookUp bool) (a
 	return all, undated
 }
 
-// waiving returns m with one rule waived, for checks of mv. The node's guard does not cache these
-// checks.
+// waiving returns a copy of m with one rule waived, for checking mv. The copy uses a temporary
+// Guard, so that its results do not end up in the node's caches.
 func (m Module) waiving(key string, mv module.Version) Module {
 	last := m.guard
 	m.rules = m.rules.Waiving(key)
 	m.facts = &last.config.Policy.Facts
 
 	m.guard = New(last.config)
-	m.guard.commits, m.guard.known = last.commits, last.known // no rule changes them
+	m.guard.commits, m.guard.known = last.commits, last.known // these caches do not depend on the rules
 	if at, ok := last.entered.Get(mv); ok {
 		m.guard.entered.put(mv, at)
 	}

@@ -25,7 +25,7 @@ type Removals interface {
 
 // Block says that the upstream refuses a version as malware.
 type Block struct {
-	Module module.Version // without a version: all versions
+	Module module.Version // an empty Version blocks the whole module
 	Reason string
 	Since  time.Time
 }
@@ -54,12 +54,13 @@ func (t *pathTable[V]) add(mv module.Version, v V) {
 	t.rows[key.Path][key.Version] = v
 }
 
-// at returns the rows of a path. It calls fill once in each epoch, and again after a failure.
+// at returns the cached entries for a module path, keyed by version. If the epoch has changed, it
+// first calls fill to rebuild the cache. Errors are not cached.
 func (b *byPath[V]) at(epoch uint64, path, kind string, fill func(*pathTable[V]) error) (map[string]V, error) {
 	t := b.known.Load()
 	if t == nil || t.epoch != epoch {
 		t = &pathTable[V]{epoch, map[string]map[string]V{}}
-		if err := fill(t); errors.Is(err, artifact.ErrDamaged) { // its text may name a private module
+		if err := fill(t); errors.Is(err, artifact.ErrDamaged) { // do not wrap: it may mention a private module
 			return nil, fmt.Errorf("the list of %s versions cannot be read, see the log of this node: %w",
 				kind, artifact.ErrDamaged)
 		} else if err != nil {
@@ -91,7 +92,7 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 				continue
 			}
 			// The removal also applies to the alias, the repository from which the version was
-			// read. An unreadable info must not stop all other modules.
+			// read. Ignore errors, so that one unreadable .info file does not break every module.
 			if o, _ := g.originOf(ctx, r.Module); o.alias.Path != "" {
 				r.Module.Path = o.alias.Path
 				aliases = append(aliases, r)
@@ -105,7 +106,8 @@ func (g *Guard) removalsOf(ctx context.Context, path string) (map[string]*artifa
 	})
 }
 
-// WithTwins returns a copy of each removal for each twin of its module, followed by the removals.
+// WithTwins extends removals to each module's twins, which are other paths for the same repository.
+// The added copies come first in the result, followed by the originals.
 func WithTwins(entries *private.List, removals []artifact.Removal) (all []artifact.Removal) {
 	for _, r := range removals {
 		for _, twin := range entries.Twins(r.Module.Path) {

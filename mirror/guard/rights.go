@@ -15,8 +15,8 @@ import (
 // Access says which clients may read private modules.
 type Access interface {
 	// May returns nil if the client that sent r may read a private module. An empty modulePath
-	// asks for a valid login only, and "*" for the right to every module. The answer depends on
-	// the credentials and the path alone: it must not tell whether the module exists.
+	// requires only a valid login, and "*" requires access to every module. The result must depend
+	// only on the credentials and the path, so that it does not reveal whether the module exists.
 	//
 	// An error matches [artifact.ErrLogin] if the client must log in, [artifact.ErrPolicy] if it
 	// has no right, and [artifact.ErrUnavailable] if that cannot be decided now. Its text is for
@@ -41,12 +41,12 @@ type Audience uint8
 const (
 	Public  Audience = iota // all clients
 	Anyone                  // all clients, although the module is private
-	Readers                 // clients with the right
+	Readers                 // only clients that have been granted access
 )
 
-// AudienceOf returns the audience of a module path. If no client may read it, the error is the
-// answer: 403 for a refused private module, and 404 for a path above private ones, so that the go
-// command goes on to the module itself.
+// AudienceOf returns the audience of a module path. If no client may read the path, it returns the
+// error to send. That is a 403 for a private module that is not served. For a parent path of
+// private modules it is a 404, so that the go command goes on to try the module itself.
 func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	e := g.config.Private.Of(modulePath)
 	switch {
@@ -63,8 +63,8 @@ func (g *Guard) AudienceOf(modulePath string) (Audience, error) {
 	return Readers, nil
 }
 
-// MayRead returns nil if the client that sent r may read a module path. The caller must ask before
-// it uses any cache, catalog or source, so that an answer does not tell whether the module exists.
+// MayRead returns nil if the client that sent r may read a module path. Call it before using any
+// cache, catalog or source, so that the response does not reveal whether the module exists.
 func (g *Guard) MayRead(r *http.Request, modulePath string) (Audience, error) {
 	audience, err := g.AudienceOf(modulePath)
 	if audience == Readers {
@@ -98,9 +98,10 @@ func (g *Guard) LoggedIn(r *http.Request, modulePath string) error {
 	return nil
 }
 
-// MayReadAs returns nil if the client that sent r may read the repository that a private module
-// leads to, and whether that took a login. The mirror's credential has read the repository, so one
-// that matches no entry needs a right, too. The error does not name the alias.
+// MayReadAs checks that the client may read a private module's alias, the repository that it was
+// actually fetched from. It also reports whether that required a login. The mirror read the
+// repository with its own credentials, so the client needs access even if the alias is not
+// configured as private. Vanity aliases are exempt from that. The error does not reveal the alias.
 func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (login bool, err error) {
 	switch {
 	case alias.Path == "":
@@ -126,9 +127,8 @@ func (g *Guard) MayReadAs(r *http.Request, modulePath string, alias Alias) (logi
 	return login, &AccessError{fmt.Errorf("%s leads to another repository: %w", modulePath, err)}
 }
 
-// Shows reports whether a list may name a private version to a reader that has the right to its
-// path. The result is false if an entry refuses the module, or if the reader has no right to its
-// alias.
+// Shows reports whether a private version may appear in listings for a reader who has access to its
+// path. It returns false if the module is not served, or if the reader has no access to its alias.
 func (g *Guard) Shows(ctx context.Context, mv module.Version, hasRight func(modulePath string) bool) bool {
 	_, refused := g.AudienceOf(mv.Path)
 	alias, err := g.AliasOf(ctx, mv)

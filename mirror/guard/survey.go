@@ -9,13 +9,16 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Survey has the findings about a module. The ordinary checks write them down as they run, so a
-// site cannot get other facts than those by which the centre decides.
+// Survey collects the [Findings] about a module that a centre sends to its sites. They are recorded
+// by the same checks that handle client requests, so sites get exactly the facts that the centre's
+// own decisions rest on.
 type Survey struct {
 	Findings
-	// Partial says that another host has not answered, so commits and fixes may be missing.
+	// Partial is true if a remote lookup failed or was skipped, so commits and fixes may be
+	// missing.
 	Partial bool `json:"partial,omitzero"`
-	// Expires is when the findings may change with time alone, as at the end of a waiver; zero: never.
+	// Expires is when the findings may become stale, for example because a waiver expires. The zero
+	// value means never.
 	Expires time.Time `json:"expires,omitzero"`
 }
 
@@ -26,7 +29,8 @@ func (s *Survey) ExpireBy(t time.Time) {
 	}
 }
 
-// Survey checks stored versions of a module. It asks other hosts until the deadline.
+// Survey checks the given stored versions of a module and returns the findings. After the deadline,
+// it continues with local data only.
 func (g *Guard) Survey(ctx context.Context, path string, versions []string, deadline time.Time) (Survey, error) {
 	s := &Survey{}
 	m, err := g.Module(ctx, path)
@@ -58,7 +62,9 @@ func (m Module) surveyVersion(ctx context.Context, version string, deadline time
 
 	err := m.checkFlaws(ctx, q, r.flaws)
 	s.notePartial(err == nil && len(r.flaws) > 0 && !q.LookUp)
-	if err == nil && r.waived { // the site may be cut off when the waiver ends
+	// Also record the fixes that will matter once the waiver expires, because the site may be
+	// unable to reach the centre at that time.
+	if err == nil && r.waived {
 		err = ignoreRefusal(m.checkFlaws(ctx, q, m.withoutWaivers().Rule(version).flaws))
 	}
 	if err == nil {
@@ -86,8 +92,9 @@ func (m Module) withoutWaivers() Module {
 	return m
 }
 
-// checkOtherPaths returns the refusal of a private version that has a twin or an alias. A site may
-// have no right to learn the rules about those paths.
+// checkOtherPaths checks a private version against the rules for the other paths of its repository
+// (twins and aliases). The centre must do this, because a site may not be allowed to see those
+// rules.
 func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	if !m.guard.config.Private.IsPrivate(m.path) {
 		return nil
@@ -113,7 +120,7 @@ func (m Module) checkOtherPaths(ctx context.Context, q Question) error {
 	return err
 }
 
-// Refuse records err as the verdict on a version. It returns err if that is no refusal.
+// Refuse records err as the verdict on a version if it is a refusal. Any other error is returned.
 func (s *Survey) Refuse(version string, err error) error {
 	if s.Refused == nil && IsRefusal(err) {
 		s.Refused = map[string]Verdict{}
@@ -128,9 +135,10 @@ func (s *Survey) Refuse(version string, err error) error {
 	return ignoreRefusal(err)
 }
 
-// The following methods do nothing if s is nil, as in the check of a client's request.
+// The following methods do nothing if s is nil, which is the case for ordinary client requests.
 
-// noteFix records a version that fixes a flaw. age is the result of its checkAge.
+// noteFix records a version that fixes a vulnerability. The age argument is the error that checkAge
+// returned for that version.
 func (s *Survey) noteFix(version string, age error) {
 	if s == nil {
 		return
@@ -155,8 +163,9 @@ func (s *Survey) notePartial(partial bool) {
 	}
 }
 
-// noteHold lets the survey expire at the end of a hold, which also changes lists. The end is unknown
-// until the leader has dated a tree head with the record. Then the survey expires in a minute.
+// noteHold makes the survey expire when a hold does, since version lists change at that time too.
+// That time is unknown until the leader has timestamped a tree head containing the version's
+// record. Until then, the survey expires after a minute.
 func (s *Survey) noteHold(e *artifact.RefusedError) {
 	if s != nil {
 		s.ExpireBy(cmp.Or(e.Until, time.Now().Add(time.Minute)))

@@ -11,18 +11,18 @@ import (
 	"modmirror/mirror/guard/policy"
 )
 
-// Trial decides as a Guard would under a policy that is not in force.
+// Trial is a dry run of a policy: it shows what a Guard would decide if the policy were in force.
 type Trial struct{ guard *Guard }
 
-// Trial returns a Trial of rules.
+// Trial returns a dry run of the given policy.
 func (g *Guard) Trial(rules *policy.Policy, facts policy.Facts) Trial {
 	c := g.config
 	c.Policy = c.Policy.Trial(rules, facts)
 	return Trial{New(c)}
 }
 
-// Rule returns the rule that would refuse a stored zip, or "". With lookUp it asks other hosts
-// whether the version has a fix.
+// Rule returns the rule that would refuse a stored zip, or "". If lookUp is true, it asks remote
+// hosts whether the version has a fix.
 func (t Trial) Rule(ctx context.Context, mv module.Version, lookUp bool) (string, error) {
 	o, err := t.guard.originOf(ctx, mv)
 	for _, name := range slices.Compact([]string{mv.Path, cmp.Or(o.alias.Path, mv.Path)}) {
@@ -43,7 +43,9 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 		return err
 	}
 
-	onlyRules := m // other refusals are not reported, but they do rule out a fix
+	// Report only refusals caused by the policy. The search for a fix still uses the full snapshot,
+	// because a removed, blocked or shadowed version cannot serve as a fix.
+	onlyRules := m
 	onlyRules.removed, onlyRules.blocked, onlyRules.shadowed = nil, nil, nil
 	r := onlyRules.Rule(mv.Version)
 	err = r.Refusal
@@ -56,8 +58,9 @@ func (t Trial) check(ctx context.Context, mv module.Version, name string, lookUp
 	return err
 }
 
-// HasVersionLeft reports whether clients could have any version of a module that is published or
-// listed. With lookUp it asks other hosts. A version of unknown age counts as allowed.
+// HasVersionLeft reports whether the policy would allow at least one published or listed version of
+// a module. If lookUp is true, it also asks remote hosts. A version of unknown age counts as
+// allowed.
 func (t Trial) HasVersionLeft(ctx context.Context, path string, lookUp bool) (bool, error) {
 	m, err := t.guard.Module(ctx, path)
 	if err != nil {

@@ -14,18 +14,18 @@ import (
 // watchEvery is how often the credentials of open requests are checked again.
 const watchEvery = 250 * time.Millisecond
 
-// Stopper is an answer that can be ended from another goroutine.
+// Stopper is a response in progress that can be aborted from another goroutine.
 type Stopper interface {
-	// Stop ends the delivery. It must not block, and may be called many times.
+	// Stop aborts the response. It must not block, and may be called more than once.
 	Stop()
 }
 
-// Watch ends a request whose credential is revoked or expires. It is meant to be a
-// field of the request's state, so that it costs no allocation. The zero Watch watches nothing.
+// Watch aborts a request when its credential is revoked or expires. Embed it in the request's state
+// to avoid an allocation. The zero value is inactive.
 type Watch struct {
 	list      *watches
 	ctx       context.Context // the request's context
-	login     []string        // its Authorization header; the request itself belongs to its handler
+	login     []string        // the Authorization header; only the handler may use the request itself
 	stopper   Stopper
 	revoked   atomic.Pointer[error]
 	mayExpire atomic.Bool // see AllowExpiry
@@ -44,8 +44,8 @@ type watches struct {
 	ticking bool   // guarded by mu; a check is scheduled or running
 }
 
-// Watch starts w for a request that needed a login. It does nothing if w is
-// started. The caller must call [Watch.End] before its handler returns.
+// Watch starts monitoring the credential of an authenticated request. It does nothing if w is
+// already active. The caller must call [Watch.End] before its handler returns.
 func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 	if w.list != nil {
 		return
@@ -68,8 +68,8 @@ func (g *Guard) Watch(w *Watch, r *http.Request, stopper Stopper) {
 	}
 }
 
-// AllowExpiry lets the request finish if its credential only expires. It is for downloads: the JWT
-// of a CI job lasts minutes.
+// AllowExpiry lets the request finish if its credential expires, but not if it is revoked.
+// Downloads need this, because a CI job's JWT may be valid for only a few minutes.
 func (w *Watch) AllowExpiry() { w.mayExpire.Store(true) }
 
 // End ends the watch. Afterwards, the Stopper is not called.
@@ -92,7 +92,7 @@ func (w *Watch) End() {
 	w.open, w.prev, w.next = false, nil, nil
 }
 
-// Err returns why the request has lost its right, as of the last check.
+// Err returns the reason why the request is no longer authorized, or nil, as of the last check.
 func (w *Watch) Err() error {
 	if err := w.revoked.Load(); err != nil {
 		return *err
@@ -100,8 +100,8 @@ func (w *Watch) Err() error {
 	return nil
 }
 
-// Check checks the credential now, and returns Err. If the check is not possible now, the request
-// goes on, unless this node knows that it has missed a revocation.
+// Check revalidates the credential and returns [Watch.Err]. If validation is temporarily
+// impossible, the request continues, unless this node knows that it has missed a revocation.
 func (w *Watch) Check() error {
 	if w.list == nil || w.Err() != nil || w.expired.Load() {
 		return w.Err()
@@ -119,8 +119,8 @@ func (w *Watch) Check() error {
 	return w.Err()
 }
 
-// check stops the open requests that have lost their right. It asks without the lock, because an
-// OIDC issuer can take seconds.
+// check aborts the open requests that are no longer authorized. It validates credentials without
+// holding the lock, because an OIDC issuer can take seconds to respond.
 func (l *watches) check() {
 	var open []*Watch
 	l.mu.Lock()

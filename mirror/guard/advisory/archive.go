@@ -12,9 +12,9 @@ import (
 	"math"
 )
 
-// Package archive/zip keeps about 300 bytes for each file of an archive, and a feed may have
-// millions. So this file reads the directory as a stream. The offsets of the fields are those of
-// PKWARE's APPNOTE.TXT, sections 4.3.7 to 4.5.3.
+// This file contains a minimal zip reader that streams the central directory. Package archive/zip
+// would keep about 300 bytes in memory per file, and a feed may contain millions of files. The
+// field offsets come from PKWARE's APPNOTE.TXT, sections 4.3.7 to 4.5.3.
 
 // The signatures with which the records of a zip begin.
 const (
@@ -85,7 +85,7 @@ func walkZip(r *io.SectionReader, visit func(name string, m member) error) error
 	}
 }
 
-// findDirectory returns where the central directory is.
+// findDirectory returns the offset and length of the zip's central directory.
 func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 	// Only a comment of up to 64 KiB can follow the end record.
 	tail := make([]byte, min(r.Size(), locator64Len+endLen+math.MaxUint16))
@@ -100,7 +100,8 @@ func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 	length, start = int64(le.Uint32(tail[at+12:])), int64(le.Uint32(tail[at+16:]))
 	stop := r.Size() - int64(len(tail)-at) // where the directory must end
 
-	// In a zip64, a locator points to a second end record, which has the true numbers.
+	// In a zip64 archive, a locator points to a second end record with the 64-bit offset and
+	// length.
 	if at >= locator64Len && string(tail[at-locator64Len:][:4]) == locator64Magic {
 		b := make([]byte, end64Len)
 		stop = int64(le.Uint64(tail[at-locator64Len+8:]))
@@ -110,13 +111,15 @@ func findDirectory(r *io.SectionReader) (start, length int64, err error) {
 		length, start = int64(le.Uint64(b[40:])), int64(le.Uint64(b[48:]))
 	}
 
-	if start < 0 || length < 0 || start != stop-length { // a shorter directory would hide files
+	// The directory must extend exactly to the end record. Otherwise we could miss some files.
+	if start < 0 || length < 0 || start != stop-length {
 		return 0, 0, zip.ErrFormat
 	}
 	return start, length, nil
 }
 
-// widen takes the numbers that did not fit into 32 bits from the zip64 extra field.
+// widen replaces sizes and offsets that overflowed 32 bits with their values from the zip64 extra
+// field.
 func (m *member) widen(extra []byte) {
 	const zip64Tag = 1
 	for len(extra) >= 4 {
@@ -133,7 +136,7 @@ func (m *member) widen(extra []byte) {
 	}
 }
 
-// raw returns the bytes of m as the zip has them.
+// raw returns a reader for the file's data without decompressing it.
 func (m member) raw(archive io.ReaderAt) (*io.SectionReader, error) {
 	h := make([]byte, localHeaderLen)
 	if _, err := archive.ReadAt(h, m.offset); err != nil || string(h[:4]) != localHeaderMagic {
@@ -147,9 +150,10 @@ func (m member) raw(archive io.ReaderAt) (*io.SectionReader, error) {
 	return io.NewSectionReader(archive, m.offset+localHeaderLen+nameLen+extraLen, m.packed), nil
 }
 
-// unpacker reads one member after the other with the same buffers, and checks size and CRC.
+// unpacker decompresses files from a zip and verifies their size and CRC. It reuses its buffers
+// from one file to the next.
 type unpacker struct {
-	member   // its size counts down to 0 while it is read
+	member   // the current file; its size field counts the bytes left to read
 	from     io.Reader
 	buffer   bufio.Reader
 	inflater io.Reader
@@ -189,8 +193,8 @@ func (u *unpacker) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// writeGzip writes m in the format of RFC 1952. A zip has the compressed stream and the CRC
-// already. A compressor would take 1 MB for each request.
+// writeGzip writes the file in gzip format (RFC 1952). It reuses the compressed stream and the CRC
+// from the zip, because compressing the file again would allocate 1 MB per request.
 func (m member) writeGzip(w io.Writer, archive io.ReaderAt) error {
 	raw, err := m.raw(archive)
 	if err != nil {
@@ -202,7 +206,8 @@ func (m member) writeGzip(w io.Writer, archive io.ReaderAt) error {
 	if m.method == zip.Deflate {
 		parts = append(parts, raw)
 	} else {
-		for left := m.packed; left > 0; left -= math.MaxUint16 { // stored blocks of RFC 1951, 3.2.4
+		// The file is not compressed, so wrap it in "stored" deflate blocks (RFC 1951, 3.2.4).
+		for left := m.packed; left > 0; left -= math.MaxUint16 {
 			n := uint16(min(left, math.MaxUint16))
 			blockHeader := le.AppendUint16(le.AppendUint16([]byte{0}, n), ^n)
 			parts = append(parts, bytes.NewReader(blockHeader), io.LimitReader(raw, int64(n)))

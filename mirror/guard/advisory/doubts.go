@@ -12,7 +12,7 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// unreadable is a part of an entry with an invalid module path or a malformed version.
+// unreadable records that an advisory has an invalid module path or a malformed version.
 type unreadable struct {
 	path     string
 	advisory *packed
@@ -24,11 +24,12 @@ type Doubt struct {
 	Text     string
 }
 
-// Doubts returns the advisories that may be about versions in use, but do not match them. used has
-// these versions by canonical module path.
+// Doubts returns the advisories that may concern versions in use even though [Index.Match] does not
+// report them. The used map lists the versions in use, keyed by canonical module path.
 //
-// A path below a module can be a package or another module, and only the module's files tell which.
-// So such an entry is reported and not matched: a guess would refuse modules that are not affected.
+// For example, an advisory for example.com/m/sub may mean a package in example.com/m or a separate
+// module. Only the module's files could settle that. Guessing could refuse unaffected modules, so
+// the advisory is reported as a doubt instead.
 func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 	if x == nil {
 		return nil
@@ -43,7 +44,8 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 		}
 	}
 
-	if x.vulndb == nil { // the authors of a Go vulnerability database check each path
+	// Look for inexact paths. A Go vulnerability database has none, because its authors check them.
+	if x.vulndb == nil {
 		for name, spans := range x.spans {
 			if m := moduleOf(name, used); m != "" && m != name {
 				for _, p := range x.missed(spans, m, used[m]) {
@@ -65,7 +67,8 @@ func (x *Index) Doubts(used map[string][]string) (doubts []Doubt) {
 	return slices.Compact(doubts)
 }
 
-// moduleOf returns the innermost used module that is name or can contain it, or "".
+// moduleOf returns the longest module path in used that equals or could contain the given import
+// path. It returns "" if there is none.
 func moduleOf(name string, used map[string][]string) string {
 	for m := name; m != "." && m != "/"; m = path.Dir(m) {
 		if used[m] != nil && (m == name || names.IsInside(name, m)) {
@@ -96,7 +99,7 @@ func boundedIn(spans []span, major string) []span {
 	})
 }
 
-// Unreadable returns the ids of the entries with a name or a version that cannot be read.
+// Unreadable returns the IDs of the advisories with a malformed module path or version.
 func (x *Index) Unreadable() (ids []string) {
 	if x == nil {
 		return nil

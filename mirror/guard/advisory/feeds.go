@@ -26,26 +26,26 @@ import (
 // Config configures Feeds. Only Dir is required.
 type Config struct {
 	Dir        string                 // the directory for the last good copies; created when needed
-	VulnDB     string                 // the source to serve at /vulndb; it is kept besides those given to Set
-	NoUpstream bool                   // URLs are not fetched
-	Transport  http.RoundTripper      // nil: the default
+	VulnDB     string                 // the feed to serve at /vulndb, in addition to those passed to Set
+	NoUpstream bool                   // if true, feeds are not fetched from URLs
+	Transport  http.RoundTripper      // if nil, the default transport is used
 	CheckSpace func(need int64) error // returns an error if the disk must not be written
 	Alarm      func(format string, args ...any)
 	Log        *slog.Logger
 
-	// Peers yields the result of [Feeds.Copy] on each other node where it succeeds. The consumer
-	// closes it.
+	// Peers calls [Feeds.Copy] on the other nodes and yields each successful result. The caller
+	// must close the readers.
 	Peers func(ctx context.Context, key, have string) iter.Seq[io.ReadCloser]
 }
 
-// Feeds are the feeds of one node.
+// Feeds keeps a node's copies of the advisory feeds up to date.
 type Feeds struct {
 	config  Config
 	wanted  atomic.Pointer[map[string]*feed] // the feeds in use, by source; replaced under mu
 	pins    atomic.Pointer[Pins]             // replaced under mu
 	changes atomic.Uint64
 	wake    task.Signal
-	parsing task.Semaphore // lock; held while a feed is parsed, which takes the most memory
+	parsing task.Semaphore // allows only one feed to be parsed at a time, to limit memory use
 
 	mu       sync.Mutex
 	known    map[string]*feed // guarded by mu; by key, including feeds that are no longer wanted
@@ -57,12 +57,12 @@ type feed struct {
 	key    string                 // see keyOf
 	index  atomic.Pointer[Index]  // the copy in force; nil if there is none
 	status atomic.Pointer[Status] // nil before the first attempt
-	direct atomic.Bool            // the last attempt read the source itself
+	direct atomic.Bool            // whether the last refresh succeeded without falling back to a peer
 	tag    string                 // the ETag, or file size and time, of the copy; owned by the feed's goroutine
 
 	dropped time.Time // guarded by Feeds.mu; when the feed was last wanted
 
-	due        task.Signal // ends the pause before the next refresh
+	due        task.Signal // triggers an early refresh
 	installing sync.Mutex  // held while a signed copy is put in force
 }
 
@@ -76,15 +76,15 @@ type Status struct {
 	Error      string    `json:"error,omitempty"`  // why the last refresh failed
 }
 
-// Open loads the saved copies, so that they are in force as soon as Set names their sources. A
-// damaged copy is logged and fetched again.
+// Open loads the feeds saved on disk, so that they take effect as soon as their sources are passed
+// to [Feeds.Set]. A damaged copy is logged and fetched again.
 func Open(c Config) *Feeds {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	s := &Feeds{config: c, known: map[string]*feed{}, wake: task.NewSignal(), parsing: make(task.Semaphore, 1)}
 	s.wanted.Store(&map[string]*feed{})
 	s.pins.Store(&Pins{})
 
-	_ = disk.Sweep(c.Dir) // leftovers only take space
+	_ = disk.Sweep(c.Dir) // best effort: leftover temporary files only waste space
 	files, err := os.ReadDir(c.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.Log.Error("cannot read the saved advisory feeds", "err", err)
@@ -117,9 +117,10 @@ func (s *Feeds) Set(sources []string) {
 	s.update()
 }
 
-// update computes the wanted feeds. The caller holds s.mu.
+// update recomputes the set of feeds in use. The caller must hold s.mu.
 func (s *Feeds) update() {
-	// Only signed sources can be pinned, because a centre must not name a file or URL.
+	// The pins come from the central mirror, which must not be able to make this node read an
+	// arbitrary file or URL. Ignore all sources that lack the "signed:" prefix.
 	pinned := slices.Collect(maps.Keys(s.pins.Load().Digests))
 	pinned = slices.DeleteFunc(pinned, func(source string) bool { return !isSigned(source) })
 
@@ -144,7 +145,7 @@ func (s *Feeds) update() {
 	s.wake.Notify()
 }
 
-// Changes returns a number that rises after the results of Match have changed.
+// Changes returns a counter that increases whenever the results of [Feeds.Match] change.
 func (s *Feeds) Changes() uint64 { return s.changes.Load() }
 
 // Index returns the copy of source that is in force, or nil.
@@ -163,7 +164,7 @@ func (s *Feeds) Match(source, path, version string) []*Advisory {
 	return s.Index(source).Match(path, version)
 }
 
-// MatchAll is Match for all sources. Each id occurs once.
+// MatchAll is like [Feeds.Match], but searches all feeds and removes duplicates by ID.
 func (s *Feeds) MatchAll(path, version string) (all []*Advisory) {
 	for _, source := range s.sources() {
 		all = append(all, s.Match(source, path, version)...)
@@ -186,8 +187,8 @@ func (s *Feeds) Status() (all []Status) {
 	return all
 }
 
-// Load returns the copy of source that is in force. If there is none, it reads the source once and
-// keeps nothing.
+// Load returns the current copy of a feed. If there is none, it reads the feed from its source
+// without saving it.
 func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 	x := s.Index(source)
 	if x != nil {
@@ -208,7 +209,8 @@ func (s *Feeds) Load(ctx context.Context, source string) (*Index, error) {
 	return x, nil
 }
 
-// Run refreshes the feeds until ctx ends. Then it waits at most two seconds for a disk that hangs.
+// Run refreshes the feeds until ctx is done. It then waits at most two seconds for its goroutines,
+// so that a hung disk cannot block shutdown.
 func (s *Feeds) Run(ctx context.Context) {
 	done := make(chan struct{})
 	go func() { defer close(done); s.supervise(ctx) }()
@@ -220,8 +222,8 @@ func (s *Feeds) Run(ctx context.Context) {
 	}
 }
 
-// keepUnwanted is how long the copy of a removed feed stays, for a policy that is rolled back or
-// not loaded yet.
+// keepUnwanted is how long a feed stays on disk when no policy refers to it. It may be needed again
+// if the policy is rolled back or has not been loaded yet.
 const keepUnwanted = 24 * time.Hour
 
 // supervise runs one goroutine for each wanted feed, so that a slow feed delays no other.
@@ -254,7 +256,7 @@ func (s *Feeds) supervise(ctx context.Context) {
 		case <-s.wake:
 		case <-time.After(keepUnwanted):
 			for _, f := range s.forgetUnwanted() {
-				_ = os.Remove(s.file(f)) // tried again after the next start
+				_ = os.Remove(s.file(f)) // a failure is retried after the next restart
 			}
 		}
 	}

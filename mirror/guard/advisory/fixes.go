@@ -11,15 +11,15 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// Fix is the end of an affected interval.
+// Fix describes the version at which an advisory stops applying.
 type Fix struct {
 	Advisory *Advisory
-	From     string // no lower version has the fix; comparable with [names.Release]
-	Exact    bool   // From has the fix; otherwise it is the last affected version
-	Unlisted string // the fixed version if lists do not show it: a pseudo-version or a toolchain
+	From     string // the upper bound of the affected range; comparable with [names.Release]
+	Exact    bool   // true if From is the first fixed version, false if it is the last affected one
+	Unlisted string // the fixed version, if it is a pseudo-version or toolchain, which lists omit
 }
 
-// Fixes returns the ends of the affected intervals that contain a version.
+// Fixes returns a Fix for each affected range that contains the version and has an upper bound.
 func (x *Index) Fixes(path, version string) (fixes []Fix) {
 	spans, p := x.spansFor(path, version)
 	for i := range spans {
@@ -30,7 +30,7 @@ func (x *Index) Fixes(path, version string) (fixes []Fix) {
 
 		fix := Fix{Advisory: s.advisory.unpack(), From: s.to.version, Exact: !s.closed}
 		switch {
-		case s.closed || s.custom: // the entry names no fixed version that a proxy has
+		case s.closed || s.custom: // the advisory gives no fixed version that a proxy can serve
 		case goRelease(path, version) != "" && semver.Prerelease(fix.From) == "":
 			fix.Unlisted = "v0.0.1-go" + fix.From[1:] + version[strings.LastIndexByte(version, '.'):]
 		case module.IsPseudoVersion(fix.From) && module.Check(path, fix.From) == nil:
@@ -67,7 +67,8 @@ func (s *Feeds) Fixes(source, path, version string) []Fix {
 // IsFix is [Index.IsFix] for one source.
 func (s *Feeds) IsFix(source, path, version string) bool { return s.Index(source).IsFix(path, version) }
 
-// FixedIn returns the version in which the advisory id ends for an affected version, or "".
+// FixedIn returns the version that fixes the given advisory for an affected version, or "" if none
+// is known.
 func (s *Feeds) FixedIn(id, path, version string) string {
 	for _, source := range s.sources() {
 		for _, fix := range s.Fixes(source, path, version) {

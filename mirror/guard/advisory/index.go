@@ -42,10 +42,10 @@ type Advisory struct {
 // Index is one immutable copy of a feed. A nil Index is empty.
 type Index struct {
 	spans      map[string][]span // by canonical module path; the spans of one advisory are adjacent
-	points     map[point]*point  // shared by the spans; nil after the feed is read
+	points     map[point]*point  // interned versions; only used while the feed is parsed
 	all        []*packed         // the advisories that are not withdrawn
 	entries    int               // see [Index.Len]
-	size       int               // estimated bytes of memory
+	size       int               // estimated memory use in bytes
 	unreadable []unreadable
 	modified   time.Time // when the newest entry was modified
 	digest     string    // SHA-256 of the feed
@@ -60,12 +60,13 @@ type span struct {
 	advisory *packed
 }
 
-// packed is an Advisory in half the memory. Few advisories ever match, and only those are unpacked.
+// packed is a compact form of Advisory that needs half the memory. Only the few advisories that
+// match a version are ever unpacked.
 type packed struct {
-	text       string // lines: id, summary, aliases
+	text       string // the ID, summary and aliases, separated by newlines
 	published  int64  // Unix seconds
 	malicious  bool
-	unreadable bool // a name or some of its versions were left out
+	unreadable bool // whether the advisory has a malformed module path or version
 	unpacked   atomic.Pointer[Advisory]
 }
 
@@ -105,14 +106,16 @@ func (x *Index) intern(p *point) *point {
 	return x.points[*p]
 }
 
-// point is a version. Some modules have hundreds of advisories, so most comparisons must not parse it.
+// point is a version prepared for fast comparison. Some modules have hundreds of advisories, so
+// parsing the version for each comparison would be too slow.
 type point struct {
-	rank    uint64 // major, minor and patch; if the ranks of two versions differ, they give the order
+	rank    uint64 // the major, minor and patch numbers, packed into one sortable integer
 	version string
 }
 
-// pointOf returns the point of a canonical version. Each of the three numbers gets 20 bits of the
-// rank. If one is too large, it and the later ones get the largest value, so that the text decides.
+// pointOf converts a canonical version to a point. The major, minor and patch numbers each take 20
+// bits of the rank. If a number overflows, it and the following numbers are set to the maximum.
+// Versions that tie as a result are ordered by semver.Compare.
 func pointOf(version string) point {
 	const bits, most = 20, 1<<20 - 1
 	p := point{version: version}
@@ -175,10 +178,11 @@ func (x *Index) Match(path, version string) []*Advisory {
 	return found
 }
 
-// stdlib is the path under which an Index has the advisories about Go itself.
+// stdlib is the module path under which advisories about Go itself are indexed.
 const stdlib = "stdlib"
 
-// goRelease returns the version by which advisories name a toolchain, or "" for another module.
+// goRelease converts a version of golang.org/toolchain to the form that advisories use:
+// v0.0.1-go1.26.3.linux-amd64 becomes v1.26.3. It returns "" for other modules.
 func goRelease(path, version string) string {
 	if path != "golang.org/toolchain" {
 		return ""

@@ -7,14 +7,14 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// Has reports whether id is the id or an alias of a. It ignores upper and lower case.
+// Has reports whether id is the advisory's ID or one of its aliases, ignoring case.
 func (a *Advisory) Has(id string) bool {
 	isID := func(s string) bool { return strings.EqualFold(s, id) }
 	return isID(a.ID) || slices.ContainsFunc(a.Aliases, isID)
 }
 
-// Lookup returns the advisories of all feeds that have the given id or alias.
-// If partial is true, a feed gives versions for the id that cannot be compared.
+// Lookup searches all feeds for advisories with the given ID or alias. If partial is true, one of
+// them has a malformed path or version, so some affected versions may go undetected.
 func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 	for _, source := range s.sources() {
 		x := s.Index(source)
@@ -32,7 +32,7 @@ func (s *Feeds) Lookup(id string) (found []*Advisory, partial bool) {
 	return found, partial
 }
 
-// has is [Advisory.Has] without unpacking p.
+// has is like [Advisory.Has], but avoids unpacking the advisory.
 func (p *packed) has(id string) bool {
 	line := 0
 	for text := range strings.SplitSeq(p.text, "\n") {

@@ -18,14 +18,14 @@ import (
 	"modmirror/mirror/artifact/names"
 )
 
-// entry has the fields of the OSV schema that are read.
+// entry is the subset of the OSV schema that the mirror uses.
 type entry struct {
 	ID, Summary, Details           string
 	Published, Modified, Withdrawn string
 	Aliases                        []string
 	Affected                       []affected
 	Specific                       struct {
-		CWEs json.RawMessage `json:"cwe_ids"` // the schema leaves its type open
+		CWEs json.RawMessage `json:"cwe_ids"` // the schema does not specify a type
 	} `json:"database_specific"`
 
 	Vulns []*entry // the OSV API wraps entries in this field
@@ -35,7 +35,7 @@ type affected struct {
 	Package  struct{ Ecosystem, Name, Purl string }
 	Versions []string
 	Ranges   []versionRange
-	Specific json.RawMessage `json:"ecosystem_specific"` // the schema leaves its type open
+	Specific json.RawMessage `json:"ecosystem_specific"` // the schema does not specify a type
 }
 
 type versionRange struct {
@@ -43,8 +43,8 @@ type versionRange struct {
 	Events []event
 }
 
-// isForeign reports whether a is not about a Go module. A handwritten entry without an ecosystem
-// counts as Go.
+// isForeign reports whether the affected package is something other than a Go module. Handwritten
+// entries may omit the ecosystem, which then defaults to Go.
 func (a affected) isForeign() bool {
 	ecosystem := cmp.Or(strings.TrimSpace(a.Package.Ecosystem), "Go")
 	return a.name() == "" || len(a.name()) > maxName || !strings.EqualFold(ecosystem, "Go")
@@ -58,7 +58,7 @@ type event struct {
 // maxIndex bounds the estimated memory of one Index, in bytes.
 const maxIndex = 96 << 20
 
-// grow counts n more bytes of memory, and returns an error if x exceeds maxIndex.
+// grow adds n bytes to the estimated size of the index, and fails if that exceeds maxIndex.
 func (x *Index) grow(n int) error {
 	x.size += n
 	if x.size > maxIndex {
@@ -67,8 +67,9 @@ func (x *Index) grow(n int) error {
 	return nil
 }
 
-// collectEvery is the number of entries between garbage collections. During a refresh two copies
-// are in memory, and the runtime would let the parser's garbage grow as large as both.
+// collectEvery is the number of entries parsed between forced garbage collections. During a
+// refresh, both the old and the new index are in memory. By default, the runtime would let the
+// parser's garbage grow to their combined size.
 const collectEvery = 4000
 
 // add adds the parts of an entry that are about Go modules.
@@ -148,8 +149,8 @@ func oneLine(s string, limit int) string {
 	return strings.Clone(artifact.Truncate(artifact.PlainText(strings.Join(strings.Fields(s), " ")), limit))
 }
 
-// timeOf parses a time or a date. If s is malformed, it returns the zero time, and the advisory
-// still counts.
+// timeOf parses a timestamp or a date. It returns the zero time for malformed input, so that a bad
+// date does not invalidate an advisory.
 func timeOf(s string) time.Time {
 	t, err := time.Parse(time.RFC3339, s)
 	if err != nil {
@@ -173,8 +174,8 @@ func (a affected) name() string {
 	return purl
 }
 
-// pathOf returns the canonical path that the name of a package stands for. People also write the
-// URL of a repository or of its documentation.
+// pathOf converts the package name in an advisory to a canonical module path. It also accepts
+// repository and documentation URLs, which some authors use instead.
 func pathOf(name string) string {
 	name = strings.TrimSpace(name)
 	if rest, ok := strings.CutPrefix(name, "git@"); ok {

@@ -11,10 +11,15 @@ import (
 	"golang.org/x/mod/semver"
 )
 
+// This file converts the affected versions of an OSV entry into intervals (spans). OSV describes a
+// range as a list of events. For example, "introduced 1.2.0" and "fixed 1.2.5" become the interval
+// [v1.2.0, v1.2.5). A "last_affected" event gives an inclusive upper bound instead.
+
 // spans returns the affected intervals. If ok is false, they may lack some affected versions.
 func (a *affected) spans() (spans []span, ok bool) {
 	custom := a.customSpans()
-	if len(a.Versions) == 0 && len(a.Ranges) == 0 { // all versions, as for govulncheck
+	// Like govulncheck, treat an entry that lists no versions as affecting all of them.
+	if len(a.Versions) == 0 && len(a.Ranges) == 0 {
 		return withCustom([]span{{from: &point{}}}, custom), true
 	}
 
@@ -54,15 +59,17 @@ func (a *affected) customSpans() []span {
 	return spans
 }
 
-// described matches the output of "git describe". It sorts before its tag, but is a later commit.
+// described matches versions produced by "git describe", such as v1.2.3-4-gabcdef0. Semver sorts
+// such a version before v1.2.3, although it is a later commit.
 var described = regexp.MustCompile(`-\d+-g[0-9a-f]{7,}$`)
 
 // withCustom combines the intervals of an entry with its custom ones, which are sorted.
 //
-// If the database cannot name a fix as a Go version, the range has no end. It then gets the first
-// custom end above its start, and the later custom intervals are added. Custom intervals may use
-// other numbers than the module does (17.0.7 for v0.17.7). So they never make a lower version
-// unaffected, and any other custom interval is added only if it has both bounds.
+// If the database cannot express a fix as a Go version, the regular interval has no upper bound. We
+// close it with the first custom upper bound above its start, and add the later custom intervals.
+//
+// Custom intervals may be numbered differently from the module (17.0.7 for v0.17.7). They therefore
+// never raise a lower bound, and the remaining ones are added only if they have both bounds.
 func withCustom(spans, custom []span) []span {
 	for i, s := range spans {
 		if s.to != nil {
@@ -102,15 +109,16 @@ type step struct {
 	kind int
 }
 
-// The kinds of step, in the order in which they apply at one version.
+// The kinds of step. Steps at the same version are applied in this order.
 const (
 	stepFixed = iota
 	stepIntroduced
 	stepLastAffected
 )
 
-// stepsOf parses and sorts events. If a version is odd, exact is false, and its step is moved so
-// that the interval gets smaller. If a version cannot be read at all, there are no steps.
+// stepsOf parses and sorts events. A version that is not valid semver, such as 9.6.0b1, is rounded
+// in the direction that shrinks the interval, and exact is then false. If a version cannot be
+// parsed at all, stepsOf returns no steps.
 func stepsOf(events []event) (steps []step, exact bool) {
 	exact = true
 	for _, e := range events {
@@ -118,7 +126,8 @@ func stepsOf(events []event) (steps []step, exact bool) {
 			if v == "" {
 				continue
 			}
-			if v == "0" && kind == stepIntroduced { // before v0.0.0 and its pseudo-versions
+			// In OSV, "0" sorts before every version, even the pseudo-versions of v0.0.0.
+			if v == "0" && kind == stepIntroduced {
 				steps = append(steps, step{kind: kind})
 				continue
 			}
@@ -145,8 +154,8 @@ func stepsOf(events []event) (steps []step, exact bool) {
 	return steps, exact
 }
 
-// spansOf evaluates the events of one range, which may be in any order. If a version is odd, exact
-// is false, and the spans have only versions that are certainly affected.
+// spansOf converts the events of one range, in any order, to intervals. If a version is not valid
+// semver, exact is false and the intervals cover only versions that are certainly affected.
 func spansOf(events []event) (spans []span, exact bool) {
 	steps, exact := stepsOf(events)
 
@@ -171,12 +180,13 @@ func spansOf(events []event) (spans []span, exact bool) {
 	return spans, exact
 }
 
-// numbers matches the release in an odd version, such as 2.0.0.beta.9, 9.6.0b1 or 0.9.1.3.
+// numbers matches the major.minor.patch prefix of a version that is not valid semver, such as
+// 2.0.0.beta.9, 9.6.0b1 or 0.9.1.3.
 var numbers = regexp.MustCompile(`^v?\d{1,9}\.\d{1,9}\.\d{1,9}`)
 
 func nextPatch(release string) string {
 	dot := strings.LastIndexByte(release, '.') + 1
-	patch, _ := strconv.Atoi(release[dot:]) // the regexp bounds its length
+	patch, _ := strconv.Atoi(release[dot:]) // cannot fail: the numbers regexp allows at most 9 digits
 	return release[:dot] + strconv.Itoa(patch+1)
 }
 

@@ -29,7 +29,8 @@ const (
 	maxVulnDB   = 32 << 20 // a Go vulnerability database is kept in memory
 )
 
-// maxValues bounds the JSON values of one entry. A value of two bytes can take 200 in memory.
+// maxValues limits the number of JSON values in one entry. A size limit is not enough, because two
+// bytes of JSON can take 200 bytes once decoded.
 const maxValues = 250_000
 
 var errTooLarge = errors.New("the feed exceeds a limit; split it, or leave out other ecosystems")
@@ -84,14 +85,14 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 	)
 
 	err := walkZip(r, func(name string, m member) error {
-		// The database may be in a directory of the zip. The outermost one counts.
+		// The database may be in a subdirectory. If there are several, use the outermost one.
 		dir, isIndex := strings.CutSuffix(cleanName(name), "/index/modules.json")
 		if isIndex && (!isVulnDB || len(dir) < len(root)) {
 			isVulnDB, root = true, dir
 		}
 
-		// Count the compressed size too: files can share their bytes, and a long stream can have no
-		// output.
+		// Charge each file at least its compressed size. In a crafted zip, many files can point to
+		// the same long stream, which takes time to read even if it decompresses to nothing.
 		unpacked += min(max(m.size, m.packed), maxUnpacked)
 		if unpacked >= maxUnpacked {
 			return fmt.Errorf("more than %d GiB unpacked: %w", maxUnpacked>>30, errTooLarge)
@@ -121,7 +122,8 @@ func (x *Index) readZip(ctx context.Context, r *io.SectionReader) error {
 func cleanName(name string) string { return path.Clean("/" + strings.ReplaceAll(name, `\`, "/")) }
 
 func isJSON(name string) bool {
-	return strings.EqualFold(path.Ext(name), ".json") && !strings.HasPrefix(path.Base(name), ".") // macOS adds ._NAME
+	// Skip hidden files, such as the ._NAME metadata files that macOS adds to archives.
+	return strings.EqualFold(path.Ext(name), ".json") && !strings.HasPrefix(path.Base(name), ".")
 }
 
 var errPartialUTF16 = errors.New("cannot read all of this UTF-16 file; save it as UTF-8")
@@ -150,9 +152,9 @@ func asUTF8(r *bufio.Reader) (io.Reader, error) {
 	return r, nil
 }
 
-// readJSON reads entries and arrays of entries, with one entry in memory at a time. If an entry has
-// no id, name becomes its id. The OpenSSF publishes new reports of malicious packages as
-// MAL-0000-*.json, and numbers them later.
+// readJSON adds entries and arrays of entries to the index, decoding one entry at a time. The file
+// name serves as the ID of entries that have none. This is needed because the OpenSSF publishes new
+// malware reports as MAL-0000-*.json and assigns their IDs later.
 func (x *Index) readJSON(ctx context.Context, r *bufio.Reader, name string) error {
 	text, err := asUTF8(r)
 	if err != nil {
@@ -198,8 +200,8 @@ func (x *Index) readEntry(dec *json.Decoder, defaultID string) error {
 	return x.add(&e.entry)
 }
 
-// atArray reports whether the next value is an array. The caller has called More, which skips white
-// space.
+// atArray reports whether the next value is an array. The caller must first call dec.More to skip
+// white space.
 func atArray(dec *json.Decoder) bool {
 	var next [1]byte
 	_, _ = dec.Buffered().Read(next[:])
@@ -222,7 +224,7 @@ func (e *boundedEntry) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &e.entry)
 }
 
-// countValues returns about how many values a valid JSON text has.
+// countValues estimates the number of values in valid JSON.
 func countValues(b []byte) (n int) {
 	quoted := false
 	for i := 0; i < len(b); i++ {

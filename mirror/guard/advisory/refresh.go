@@ -21,7 +21,7 @@ import (
 const (
 	urlEvery     = 15 * time.Minute // how often a URL is fetched
 	localEvery   = 10 * time.Second // how often a file or another node is checked
-	earlyAfter   = time.Minute      // the least time between a refresh and an early one
+	earlyAfter   = time.Minute      // RefreshEarly skips feeds that were refreshed more recently
 	fetchTimeout = 10 * time.Minute
 	peerGrace    = 30 * time.Second // time for a peer to fetch a new feed before this node raises an alarm
 )
@@ -68,8 +68,8 @@ func (s *Feeds) follow(ctx context.Context, source string, f *feed) {
 	}
 }
 
-// RefreshEarly refreshes the feeds now, because another node may have newer copies. It leaves out
-// those that have just been refreshed or that fail. It does not block.
+// RefreshEarly triggers a refresh ahead of schedule, for use when another node may have newer
+// feeds. It skips feeds that were just refreshed or are failing. It does not block.
 func (s *Feeds) RefreshEarly() {
 	for _, f := range *s.wanted.Load() {
 		if st := f.status.Load(); st != nil && st.Error == "" && time.Since(st.Checked) >= earlyAfter {
@@ -90,7 +90,8 @@ func (s *Feeds) alarm(source string, f *feed, err error) {
 	}
 }
 
-// isElsewhere reports whether err only means that reading the source is the job of another node.
+// isElsewhere reports whether err merely means that this node has no access to the feed's source,
+// and must get the feed from another node.
 func isElsewhere(err error) bool {
 	return errors.Is(err, errNoUpstream) || errors.Is(err, errNotSent) || errors.Is(err, fs.ErrNotExist)
 }
@@ -120,7 +121,7 @@ func (s *Feeds) refresh(ctx context.Context, source string, f *feed) error {
 	return nil
 }
 
-// fromPeers installs the first usable copy of another node.
+// fromPeers asks the other nodes for the feed and installs the first usable copy.
 func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -130,7 +131,7 @@ func (s *Feeds) fromPeers(ctx context.Context, source string, f *feed) error {
 		r := bufio.NewReader(body)
 		_, err = r.Peek(1)
 		switch {
-		case err == io.EOF && f.digest() != "": // an empty answer confirms this node's copy
+		case err == io.EOF && f.digest() != "": // an empty response means that our copy is current
 			err = nil
 		case err == nil:
 			err = s.install(ctx, source, f, r, true)
@@ -167,7 +168,7 @@ func (s *Feeds) fromSource(ctx context.Context, source string, f *feed) error {
 func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Reader, fromPeer bool) error {
 	return s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {
 		switch old := cmp.Or(f.index.Load(), &Index{}); {
-		case x.entries*10 <= old.entries*6: // it has lost 40 % or more
+		case x.entries*10 <= old.entries*6: // the feed has lost at least 40% of its entries
 			return fmt.Errorf("the feed shrank from %d to %d advisories; "+
 				"to accept that, rename the file or append #2 to the URL", old.entries, x.entries)
 		case fromPeer && x.modified.Before(old.modified):
@@ -193,8 +194,9 @@ func (s *Feeds) install(ctx context.Context, source string, f *feed, body io.Rea
 	})
 }
 
-// receive writes body to a temporary file, parses it and calls use. have is the digest of the
-// current copy. If body has the same digest, receive returns nil without parsing it.
+// receive writes body to a temporary file, parses it and passes the result to the callback. The
+// have argument is the digest of the current copy. If body has the same digest, receive returns nil
+// without parsing it.
 func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use func(x *Index, tmp string) error) error {
 	if s.config.CheckSpace != nil {
 		if err := s.config.CheckSpace(0); err != nil {
@@ -234,9 +236,11 @@ func (s *Feeds) receive(ctx context.Context, body io.Reader, have string, use fu
 	return use(x, tmp.Name())
 }
 
-// Copy returns the saved copy of a feed for another node. have is the digest of that node's copy,
-// or "". If the copies are equal, the result is empty. A node that has a copy gets an answer only
-// from nodes that read the source themselves: otherwise two stale nodes would confirm each other.
+// Copy opens the saved copy of a feed for a peer. The have argument is the digest of the peer's
+// copy, or "" if it has none. If the digests match, the returned reader is empty.
+//
+// If the peer already has a copy, Copy fails unless this node reads the source directly. Otherwise
+// two nodes with stale copies could keep telling each other that they are up to date.
 func (s *Feeds) Copy(key, have string) (io.ReadCloser, error) {
 	for _, f := range *s.wanted.Load() {
 		switch {

@@ -13,12 +13,16 @@ import (
 	"modmirror/mirror/base/disk"
 )
 
-// A site that takes its rules from a centre reads no URL or file of the centre's policy. There, a
-// feed has a source such as "signed:9f86d081884c7d65", and the signed rules name its SHA-256. The
-// copy comes from the centre, a bundle or another node, and counts only if it has that digest.
+// signedPrefix marks a feed that is supplied by a central mirror (the centre).
+//
+// A site that takes its rules from a centre never reads the URLs or files in the centre's policy.
+// It sees each feed as a source such as "signed:9f86d081884c7d65", and the signed rules pin the
+// feed's SHA-256. The site gets the content from the centre, a bundle or a peer, and accepts it
+// only if the digest matches.
 const signedPrefix = "signed:"
 
-// SignedSource returns the source that a feed has at other sites. It reveals nothing of a URL.
+// SignedSource returns the name by which other sites know a feed. The name is a hash, so it does
+// not reveal the feed's URL.
 func SignedSource(source string) string {
 	if isSigned(source) {
 		return source
@@ -30,16 +34,17 @@ func isSigned(source string) bool { return strings.HasPrefix(source, signedPrefi
 
 var errNotSent = errors.New("the centre's current copy has not arrived here, over the link or in a bundle")
 
-// Pins are the feeds that signed rules name.
+// Pins lists the feeds that the centre's signed rules require, with their expected digests.
 type Pins struct {
-	Digests map[string]string // SHA-256 in hexadecimal, by signed source; "": the centre has no copy
+	Digests map[string]string // hex SHA-256 by signed source; empty if the centre has no copy
 	VulnDB  string            // the signed source that the centre serves at /vulndb, or ""
 
-	// Open gets a feed from the centre. It is nil at a site without a link.
+	// Open downloads a feed from the centre. It is nil if the site has no connection to the centre.
 	Open func(ctx context.Context, digest string) (io.ReadCloser, error)
 }
 
-// Pin replaces the pinned feeds. They are kept besides those given to Set. It does not block.
+// Pin replaces the pinned feeds, which are used in addition to those passed to [Feeds.Set]. It does
+// not block.
 func (s *Feeds) Pin(p Pins) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,7 +63,8 @@ func (s *Feeds) refreshSigned() {
 	}
 }
 
-// Put puts a pinned feed in force on this node. The other nodes copy it from here.
+// Put installs body as the content of the feed that is pinned to digest. The other nodes then copy
+// it from this one.
 func (s *Feeds) Put(ctx context.Context, digest string, body io.Reader) error {
 	for source, pinned := range s.pins.Load().Digests {
 		if f := (*s.wanted.Load())[source]; pinned == digest && digest != "" && f != nil {
@@ -69,7 +75,8 @@ func (s *Feeds) Put(ctx context.Context, digest string, body io.Reader) error {
 	return fmt.Errorf("the rules in force name no advisory feed with the SHA-256 %.64s: %w", digest, fs.ErrNotExist)
 }
 
-// Digests returns the SHA-256 of each feed in force, by its [SignedSource]. It is "" without a copy.
+// Digests returns the SHA-256 of each feed in use, keyed by [SignedSource]. The digest is empty if
+// this node has no copy of the feed.
 func (s *Feeds) Digests() map[string]string {
 	all := map[string]string{}
 	for source, f := range *s.wanted.Load() {
@@ -78,8 +85,9 @@ func (s *Feeds) Digests() map[string]string {
 	return all
 }
 
-// OpenDigest opens the feed in force that has a digest. A refresh may just have replaced the file,
-// so the receiver must check the digest. The error matches [fs.ErrNotExist] if there is none.
+// OpenDigest opens the current feed with the given digest, or returns an error matching
+// [fs.ErrNotExist]. A concurrent refresh may replace the file, so the recipient must verify the
+// digest.
 func (s *Feeds) OpenDigest(digest string) (*os.File, error) {
 	for _, f := range *s.wanted.Load() {
 		if digest != "" && f.digest() == digest {
@@ -133,7 +141,9 @@ func (s *Feeds) fetchSigned(ctx context.Context, source string, f *feed) error {
 	}
 
 	if pins.Open == nil && f.digest() == "" && !s.isInPolicy(source) {
-		return nil // a bundle need not bring the centre's vulnerability database
+		// This site is updated only by bundles. They may omit a feed that the policy does not use,
+		// namely the centre's vulnerability database, so its absence is not an error.
+		return nil
 	}
 	return failure
 }
@@ -144,8 +154,8 @@ func (s *Feeds) isInPolicy(source string) bool {
 	return slices.Contains(s.inPolicy, source)
 }
 
-// installSigned puts a copy in force if it has the pinned digest. The centre has accepted the copy,
-// so it may be smaller or older than the last one.
+// installSigned installs a copy of a feed if it matches the pinned digest. Unlike install, it
+// allows a smaller or older copy, because the centre has already accepted it.
 func (s *Feeds) installSigned(ctx context.Context, source string, f *feed, body io.Reader) error {
 	errOther := errors.New("the feed is not the one that the signed rules name")
 	err := s.receive(ctx, body, f.digest(), func(x *Index, tmp string) error {

@@ -31,7 +31,7 @@ func CheckSource(source string) error {
 	return fmt.Errorf("%.200q is neither an http(s) URL nor the absolute path of a file", Name(source))
 }
 
-// fileOf returns the file that source names, or "".
+// fileOf returns the file path that source refers to, or "" if it is not a local file.
 func fileOf(source string) string {
 	if u, err := url.Parse(source); err == nil && u.Scheme == "file" && u.Host == "" {
 		source = u.Path
@@ -56,7 +56,7 @@ func Name(source string) string {
 	return u.String()
 }
 
-// keyOf names a feed on the disk and between nodes.
+// keyOf returns the key that identifies a feed in file names and in requests between nodes.
 func keyOf(source string) string {
 	sum := sha256.Sum256([]byte(source))
 	return hex.EncodeToString(sum[:16])
@@ -64,8 +64,8 @@ func keyOf(source string) string {
 
 var errNoUpstream = errors.New("this node has no upstream access")
 
-// open returns the content of a source and a tag that identifies it. If the tag equals known, body
-// is nil.
+// open returns the content of a source and a tag, such as an ETag, that changes with the content.
+// If the caller already knows that tag, the returned body is nil.
 func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCloser, tag string, err error) {
 	if file := fileOf(source); file != "" {
 		return openFile(file, known)
@@ -89,7 +89,7 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 	client := &http.Client{Transport: egress.Checked(c.Transport), CheckRedirect: checkRedirect}
 	resp, err := client.Do(req)
 	if err != nil {
-		return nil, "", errors.Unwrap(err) // the outer error quotes the query
+		return nil, "", errors.Unwrap(err) // the *url.Error wrapper would reveal the query string
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, resp.Header.Get("Etag"), nil
@@ -105,7 +105,7 @@ func (c *Config) open(ctx context.Context, source, known string) (body io.ReadCl
 // checkRedirect keeps a feed's server from sending this node to plain HTTP services of the internal
 // network.
 func checkRedirect(req *http.Request, via []*http.Request) error {
-	req.Header.Del("Referer") // it contains the query of the URL
+	req.Header.Del("Referer") // it would leak the original URL's query string
 	if len(via) > 5 {
 		return errors.New("too many redirects")
 	}

@@ -13,11 +13,12 @@ import (
 type vulnDB struct {
 	archive  *bytes.Reader
 	files    map[string]member
-	contents func() (*contents, error) // read at the first request
+	contents func() (*contents, error) // parses the indexes on first use
 }
 
-// keepVulnDB copies a zip whose JSON files have been read without an error. The database is in
-// the directory root.
+// keepVulnDB copies the zip of a vulnerability database into memory so that it can be served. The
+// caller must have validated its JSON files. The root argument is the database's directory in the
+// zip.
 func (x *Index) keepVulnDB(r *io.SectionReader, root string) error {
 	b := make([]byte, r.Size())
 	if _, err := r.ReadAt(b, 0); err != nil {
@@ -55,7 +56,7 @@ func (s *Feeds) ServeVulnDB(w http.ResponseWriter, r *http.Request, name string,
 	}
 
 	all, err := db.contents()
-	if err != nil { // its text may name a private advisory
+	if err != nil { // not sent to the client, as it may mention a private advisory
 		http.Error(w, "the vulnerability database has a malformed or oversized index; its operator must replace the zip",
 			http.StatusBadGateway)
 		return
@@ -79,12 +80,14 @@ func (v vulnView) serve(w http.ResponseWriter, r *http.Request, name string) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Content-Type", contentType)
 	if r.Method != http.MethodHead {
-		_ = write(w, file) // the file is in memory and was read once, so only the client can fail
+		// The file is in memory and known to be valid, so only the client's connection can fail.
+		_ = write(w, file)
 	}
 }
 
-// vulnDB returns the database that the operator or the centre has chosen, or else the first feed
-// that is one. If there is none, pending reports whether a feed has no copy yet.
+// vulnDB returns the vulnerability database that the operator or the centre has chosen. By default,
+// it uses the first feed in that format. If there is none, pending reports whether a feed is still
+// waiting to be downloaded.
 func (s *Feeds) vulnDB() (db *vulnDB, source string, pending bool) {
 	sources := s.sources()
 	chosen := cmp.Or(s.config.VulnDB, s.pins.Load().VulnDB)

@@ -14,10 +14,10 @@ import (
 	"modmirror/mirror/base/textfile"
 )
 
-// Rights say which part of the vulnerability database a client may see. An operator can add the
-// company's advisories to it. The zero value allows all.
+// Rights determines which parts of the vulnerability database a client may see, since an operator
+// may have added private advisories to it. The zero value allows everything.
 type Rights struct {
-	OnlyGo bool                         // hides the advisories whose id or page is not one of the Go project
+	OnlyGo bool                         // hides advisories whose ID or URL is not the Go project's
 	Hides  func(modulePath string) bool // hides the advisories about a module; may be nil
 }
 
@@ -29,12 +29,13 @@ const (
 
 var goAdvisory = regexp.MustCompile(`^ID/GO-\d{4}-\d+\.json$`)
 
-// contents has the indexes of a vulnerability database, and the modules that each advisory names.
+// contents holds the parsed indexes of a vulnerability database, and the modules that each advisory
+// affects.
 type contents struct {
 	modules []moduleRow
 	vulns   []vulnRow
 	about   map[string][]string // module paths, by file
-	foreign map[string]bool     // the files whose own page is not one of the Go project
+	foreign map[string]bool     // whether a file's advisory URL is outside the Go project
 }
 
 type moduleRow struct {
@@ -64,7 +65,8 @@ func (db *vulnDB) readContents() (*contents, error) {
 		}
 	}
 
-	// The index may lack an advisory, or one of its modules.
+	// Read the advisories themselves too, because the index may omit an advisory or some of its
+	// modules.
 	for file := range db.files {
 		var e struct {
 			Affected []affected
@@ -83,7 +85,7 @@ func (db *vulnDB) readContents() (*contents, error) {
 	return c, nil
 }
 
-// decode parses a file of the database. It ignores a missing one.
+// decode parses a JSON file in the database. A missing file is not an error.
 func (db *vulnDB) decode(u *unpacker, file string, into any) error {
 	m, ok := db.files[file]
 	if !ok {
@@ -112,8 +114,8 @@ type vulnView struct {
 	hidden map[string]bool // caches the answers of rights.Hides, which may read the catalog
 }
 
-// has reports whether the client gets a file. A file that is neither an index nor an advisory could
-// name any module, so no client gets it.
+// has reports whether the file exists and the client may see it. Files other than indexes and
+// advisories are never served, because they could mention any module.
 func (v vulnView) has(file string) bool {
 	_, exists := v.files[file]
 	_, isAdvisory := v.all.about[file]

@@ -23,8 +23,9 @@ import (
 // own rows.
 const edgeShare = 4
 
-// edgeLedgers has the rows that edges have sent to this node. Each name has a ledger of its own, so
-// an edge displaces no rows but its own. In these ledgers, a client is written "INSTANCE CLIENT".
+// edgeLedgers holds the rows that edges have sent to this node. Each edge has a separate ledger, so
+// it can only evict its own rows. In these ledgers, client names are prefixed with the ID of the
+// edge process: "INSTANCE CLIENT".
 type edgeLedgers struct {
 	mu     sync.Mutex
 	byName map[string]*Ledger // guarded by mu
@@ -33,11 +34,12 @@ type edgeLedgers struct {
 
 var instanceForm = regexp.MustCompile(`^[A-Z0-9]{8,32}$`)
 
-// IsInstance reports whether id has the form of the id of a running edge.
+// IsInstance reports whether id is a well-formed ID for an edge process.
 func IsInstance(id string) bool { return instanceForm.MatchString(id) }
 
-// Receive records rows of one instance of an edge. Their counts are totals, so a repeated or
-// overtaken row changes nothing. [Merge] also counts a row once if several nodes have it.
+// Receive records rows sent by one process (instance) of an edge. The counts are running totals, so
+// duplicate or out-of-order rows are harmless. If several nodes receive the same row, [Merge]
+// counts it only once.
 func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row) error {
 	if !IsInstance(instance) {
 		return artifact.BadRequest("%.40q is not the id of an edge", instance)
@@ -47,12 +49,15 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 	if to == nil {
 		return fmt.Errorf("the ledger is closed: %w", artifact.ErrUnavailable)
 	}
-	if err := to.awaitLoaded(ctx); err != nil { // the counts of the file are added to those in memory
+	// Loading adds the saved counts to those in memory. Wait for it to finish, or the totals that
+	// we record now would be counted twice.
+	if err := to.awaitLoaded(ctx); err != nil {
 		return err
 	}
 
 	for _, r := range rows {
-		if r.Count > 0 && r.Module != "" { // a line without a module has another meaning
+		// Skip rows without a module: in the file, such a line marks lost rows.
+		if r.Count > 0 && r.Module != "" {
 			total := usage{first: seconds(r.First), last: seconds(r.Last), count: uint32(min(r.Count, 1<<32-1))}
 			s := subject{module.Version{Path: r.Module, Version: r.Version}, r.Refused}
 			to.tableOf(r.Refused).put(instance+" "+r.Client, s, total, (*usage).raise)
@@ -63,13 +68,13 @@ func (l *Ledger) Receive(ctx context.Context, edge, instance string, rows []Row)
 	return nil
 }
 
-// raise is like merge, but the count of total includes the earlier ones, so it is not added.
+// raise is like merge for a running total: it keeps the larger count instead of adding the two.
 func (u *usage) raise(total usage) {
 	u.first, u.last, u.count = min(u.first, total.first), max(u.last, total.last), max(u.count, total.count)
 }
 
-// edgeDir is the prefix of the directory of an edge's rows. The name follows in hexadecimal digits,
-// because some file systems ignore capitals.
+// edgeDir is the prefix of each edge's directory name. It is followed by the edge's name, which is
+// hex-encoded because some file systems are case-insensitive.
 const edgeDir = "edge-"
 
 // edgeLedger returns the ledger of an edge, or nil after Close.

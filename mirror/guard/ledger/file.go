@@ -23,8 +23,8 @@ import (
 const (
 	saveAfter   = 5 * time.Second
 	retryAfter  = 15 * time.Second
-	expireEvery = time.Hour // the first expiry waits too, so that a clock that is wrong at the start deletes no rows
-	lineSize    = 150       // an estimate, in bytes
+	expireEvery = time.Hour // rows are not expired at startup, when the clock may still be wrong
+	lineSize    = 150       // the estimated size of a line in bytes
 )
 
 // writer is the goroutine that owns the file.
@@ -120,14 +120,16 @@ func (w *writer) save(ctx context.Context) {
 
 func (w *writer) append() error {
 	if w.edge != "" {
-		_ = os.Mkdir(filepath.Dir(w.config.Dir), 0o750) // the next call reports a failure
+		_ = os.Mkdir(filepath.Dir(w.config.Dir), 0o750) // if this fails, so does the Mkdir below
 	}
 	if err := os.Mkdir(w.config.Dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 
 	lines, err := w.write(w.path(), os.O_APPEND)
-	if err == nil && w.lines == 0 { // after the write, so that a slow fsync at a shutdown loses no rows
+	// If the file is new, sync its directories. Do so after writing, so that no rows are lost if
+	// the process exits during a slow fsync.
+	if err == nil && w.lines == 0 {
 		err = errors.Join(disk.SyncDir(w.config.Dir), disk.SyncDir(filepath.Dir(w.config.Dir)))
 	}
 
@@ -155,8 +157,8 @@ func (w *writer) rewrite(rows int64) error {
 	return err
 }
 
-// write writes the unsaved counts with os.O_APPEND, and all counts with os.O_TRUNC. It marks them
-// as saved, even if it fails.
+// write writes rows to the named file: only the unsaved counts if mode is os.O_APPEND, or all
+// counts if it is os.O_TRUNC. The rows are marked as saved even if writing them fails.
 func (w *writer) write(name string, mode int) (lines int64, err error) {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|mode, 0o600)
 	if err != nil {
@@ -164,7 +166,7 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 	}
 
 	out := bufio.NewWriterSize(f, 64<<10) // Flush reports the first error
-	_ = out.WriteByte('\n')               // ends a line that a crash has cut
+	_ = out.WriteByte('\n')               // terminate any partial line left by a crash
 
 	takeUnsaved := func(s *slot) bool {
 		unsaved := s.saved < s.count
@@ -180,7 +182,8 @@ func (w *writer) write(name string, mode int) (lines int64, err error) {
 			lines++
 		}
 
-		// A line without a module says up to which time rows are missing.
+		// If rows have been lost, write a marker line: it has no module, and holds the time up to
+		// which the ledger is incomplete.
 		if lost := t.lostUntil(); lost > 0 {
 			mark := entry{usage: usage{last: lost, count: 1}}
 			if t.kind == Refused {
@@ -230,9 +233,9 @@ func parseLine(line []byte) (e entry, ok bool) {
 	return e, e.count > 0
 }
 
-// load adds the lines of the file to the rows that were recorded meanwhile.
+// load reads the file and merges its rows with those recorded since startup.
 func (w *writer) load(ctx context.Context) error {
-	_ = disk.Sweep(w.config.Dir) // a leftover only takes space
+	_ = disk.Sweep(w.config.Dir) // best effort: leftover temporary files only waste space
 	f, err := os.Open(w.path())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -266,7 +269,7 @@ func (w *writer) load(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// repair schedules a rewrite of a file that has damaged lines, or a last line that a crash has cut.
+// repair schedules a rewrite if the file has damaged lines or a crash truncated its last line.
 func (w *writer) repair(damaged int, cut bool) {
 	if damaged > 0 {
 		w.config.Log.Warn("skipped damaged lines of the ledger", "file", w.path(), "lines", damaged)

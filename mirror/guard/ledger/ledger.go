@@ -1,9 +1,10 @@
 // Package ledger records which client fetched, or was refused, which module version on this node.
 //
-// The ledger is a table in memory. One goroutine appends the changes to a file, and rewrites it
-// when half of it is redundant. A line has, separated by tabs: its CRC-32, first and last time in
-// Unix seconds, count, client, module, version, and the rule that refused. The counts of lines with
-// equal names add up. A line without a module says up to which time rows are missing.
+// The ledger is an in-memory table. One goroutine appends changes to a file, and compacts the file
+// when half of it is redundant. Each line has these tab-separated fields: CRC-32, first and last
+// request time in Unix seconds, count, client, module, version, and the refusing rule, if any.
+// Lines for the same client, version and rule are summed. A line without a module marks the time up
+// to which rows may be missing.
 //
 //	1a2b3c4d	1798156800	1798160400	2	token ci	example.com/m	v1.2.3
 //
@@ -40,9 +41,9 @@ const (
 
 // Config configures a Ledger. Only Dir is required.
 type Config struct {
-	Dir        string                 // created with the first row
+	Dir        string                 // created when the first row is saved
 	Keep       time.Duration          // how long a row stays after its last request
-	Size       int64                  // bytes of memory
+	Size       int64                  // the memory limit in bytes
 	CheckSpace func(need int64) error // returns an error if the disk must not be written now
 	Log        *slog.Logger
 }
@@ -57,7 +58,7 @@ type Row struct {
 	Count   int64     `json:"count"`
 	Refused string    `json:"refused,omitempty"` // the rule that refused the request; "": the client got the zip
 
-	Edge     string `json:"edge,omitempty"`     // the edge that the client asked; "": a node of this mirror
+	Edge     string `json:"edge,omitempty"`     // the edge that served the client, if any
 	Instance string `json:"instance,omitempty"` // the id of that edge's process; [Merge] removes it
 }
 
@@ -65,7 +66,7 @@ type Row struct {
 type Ledger struct {
 	config           Config
 	fetched, refused *table
-	edge             string // the edge that has sent these rows; "": they are the node's own
+	edge             string // the edge that sent these rows; empty for the node's own ledger
 	edges            edgeLedgers
 
 	changed task.Signal   // there are unsaved rows
@@ -107,7 +108,7 @@ func start(c Config, edge string) *Ledger {
 	return l
 }
 
-// Close saves the last rows. It gives up on a disk that hangs.
+// Close saves any unsaved rows. It gives up after two seconds if the disk hangs.
 func (l *Ledger) Close() {
 	l.edges.mu.Lock()
 	l.edges.closed = true
@@ -128,7 +129,8 @@ func (l *Ledger) Close() {
 	}
 }
 
-// Record counts one request. refused is the rule that refused it, or "".
+// Record counts one request. If the request was refused, the refused argument names the rule;
+// otherwise it is empty.
 func (l *Ledger) Record(client string, m module.Version, refused string, at time.Time) {
 	now := seconds(at)
 	l.tableOf(refused).add(client, subject{m, refused}, usage{first: now, last: now, count: 1})
@@ -144,14 +146,14 @@ func (l *Ledger) tableOf(refused string) *table {
 
 func (l *Ledger) tables() []*table { return []*table{l.fetched, l.refused} }
 
-// Stats are the numbers for metrics.
+// Stats describes the state of a ledger, for use in metrics.
 type Stats struct {
 	Rows, Bytes int64
 	Dropped     int64 // rows dropped since the start because the ledger was full
 	Failing     bool  // the file could not be read, or the last write failed
 }
 
-// Stats returns the current numbers. Rows and Bytes leave out the rows from edges.
+// Stats returns the current statistics. Rows and Bytes do not include rows received from edges.
 func (l *Ledger) Stats() Stats {
 	s := Stats{Failing: l.failing.Load()}
 	for _, edge := range l.all()[1:] {

@@ -14,14 +14,16 @@ import (
 // pattern has this form, because a host needs a dot or a wildcard.
 var advisoryID = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9]*-[\w:-]+$`)
 
-// IsAdvisoryID reports whether text has the form of the id of an advisory.
+// IsAdvisoryID reports whether text looks like an advisory ID.
 func IsAdvisoryID(text string) bool { return advisoryID.MatchString(text) }
 
-// commitAsVersion matches a commit, which could otherwise pass for a major version.
+// commitAsVersion matches a commit hash after "@". A hash of digits alone could otherwise be
+// mistaken for a major version.
 var commitAsVersion = regexp.MustCompile(`@\s*[0-9a-f]{7,40}\s*$`)
 
-// Selector returns the versions that q.Match selects. If the text can match no module version, the
-// error suggests a correction: an empty answer would look as if no client had the version.
+// Selector parses q.Match. A pattern that can never match is an error, because an empty result
+// would wrongly suggest that no client fetched the version. Where possible, the error suggests a
+// correction.
 func (q Query) Selector() (names.Selector, error) {
 	if len(q.Match) > 1000 {
 		return names.Selector{}, errors.New("want a pattern of at most 1000 bytes")
@@ -73,7 +75,7 @@ func corrected(text string) string {
 	return path + versions
 }
 
-// ParseClient returns a client's name or address in the form that rows have.
+// ParseClient normalizes a client's name or address to the form used in [Row.Client].
 func ParseClient(text string) (string, error) {
 	text = strings.TrimSpace(text)
 	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {

@@ -36,10 +36,10 @@ type Refusal struct {
 
 	Event   string `json:"event,omitempty"`   // "waiver requested", "waiver approved" or "waiver declined"; "": a refusal
 	Request string `json:"request,omitempty"` // the id of the request for a waiver
-	Edge    string `json:"edge,omitempty"`    // the edge that has refused; "": a node of this mirror
+	Edge    string `json:"edge,omitempty"`    // the edge that refused the request, if any
 }
 
-// Cleaned returns r with bounded texts that are safe on a terminal.
+// Cleaned returns a copy of r whose strings are truncated and safe to print on a terminal.
 func (r Refusal) Cleaned() Refusal {
 	for _, s := range []*string{&r.Client, &r.Module, &r.Version, &r.Rule, &r.Reason} {
 		*s = clean(*s)
@@ -56,8 +56,8 @@ const (
 
 var syslogPorts = map[string]string{"syslog": "514", "syslog+udp": "514", "syslog+tcp": "514", "syslog+tls": "6514"}
 
-// Notifier sends refusals to one receiver. It may lose some, and sends equal refusals at most once
-// a minute.
+// Notifier sends refusals to a webhook or syslog server. Delivery is best effort, and identical
+// refusals are sent at most once a minute.
 type Notifier struct {
 	to     *url.URL
 	tls    *tls.Config // for syslog; nil except in tests
@@ -68,11 +68,13 @@ type Notifier struct {
 	queue lane // guarded by mu
 }
 
-// NewNotifier returns a Notifier for the URL of a webhook or a syslog server. It starts nothing.
+// NewNotifier returns a Notifier for the URL of a webhook or syslog server. Call [Notifier.Run] to
+// start sending.
 func NewNotifier(target string) (*Notifier, error) {
 	u, err := url.Parse(strings.TrimSpace(target))
 	hasKnownScheme := err == nil && (u.Scheme == "http" || u.Scheme == "https" || syslogPorts[u.Scheme] != "")
-	if !hasKnownScheme || u.Hostname() == "" { // the error does not quote target, which may have a secret
+	// The URL may contain a secret, so the error must not quote it.
+	if !hasKnownScheme || u.Hostname() == "" {
 		return nil, errors.New("want a URL that begins with https://, http://, syslog://, syslog+tcp:// or syslog+tls://")
 	}
 
@@ -111,7 +113,7 @@ func (n *Notifier) next() *Refusal {
 // Unsent returns the number of refusals that were dropped or could not be delivered.
 func (n *Notifier) Unsent() int64 { return n.unsent.Load() }
 
-// Run sends until ctx ends. A nil transport is the default one.
+// Run delivers queued refusals until ctx is done. If transport is nil, the default is used.
 func (n *Notifier) Run(ctx context.Context, transport http.RoundTripper, log *slog.Logger) {
 	client := &http.Client{
 		Transport:     egress.Checked(transport),
@@ -193,7 +195,7 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 
 	resp, err := client.Do(req)
 	if err != nil {
-		return errors.Unwrap(err) // the outer error quotes the URL
+		return errors.Unwrap(err) // the *url.Error wrapper would reveal the URL
 	}
 	resp.Body.Close()
 
@@ -203,8 +205,8 @@ func (n *Notifier) post(ctx context.Context, client *http.Client, body []byte) e
 	return nil
 }
 
-// syslog sends a message of RFC 5424 with facility daemon and severity warning. On a stream its
-// length comes first (RFC 5425, 4.3).
+// syslog sends an RFC 5424 message with facility daemon and severity warning. Over TCP and TLS, the
+// message is prefixed with its length (RFC 5425, 4.3).
 func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error {
 	message := fmt.Sprintf("<28>1 %s - modmirror - refusal - %s", at.UTC().Format(time.RFC3339), body)
 	network, dial := "udp", new(net.Dialer).DialContext
@@ -234,7 +236,7 @@ func (n *Notifier) syslog(ctx context.Context, at time.Time, body []byte) error 
 // that the server rejected the handshake. Also, closing with unread session tickets resets the
 // connection, which can discard the message.
 func awaitClose(conn *tls.Conn) error {
-	_ = conn.CloseWrite() // the read reports the cause
+	_ = conn.CloseWrite() // if this fails, the read below reports why
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
 	if _, err := io.Copy(io.Discard, conn); !errors.Is(err, os.ErrDeadlineExceeded) {
 		return err

@@ -16,7 +16,7 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Kind tells fetches from refusals.
+// Kind distinguishes fetches from refusals.
 type Kind string
 
 // The kinds of rows.
@@ -26,7 +26,7 @@ const (
 	Wanted  Kind = "wanted" // requests that an offline mirror could not answer; a node keeps them in another Ledger
 )
 
-// Query selects rows. A zero field selects all.
+// Query selects rows. Fields left at their zero value match every row.
 type Query struct {
 	Match  string    `json:"match,omitempty"`  // see names.ParseSelector
 	Client string    `json:"client,omitempty"` // an address or a name; "token " or "person " may be left out
@@ -59,12 +59,13 @@ type Answer struct {
 	Warnings []string `json:"warnings,omitempty"` // why rows may be missing, or times wrong
 }
 
-// maxAnswer bounds the rows of an answer, in bytes of JSON.
+// maxAnswer limits the total JSON size of the rows in an Answer, in bytes.
 const maxAnswer = 12 << 20
 
 const truncated = "too many rows match, and some are left out; narrow the query"
 
-// size estimates the bytes of r in JSON. The rule counts twice, because JSON escapes its < and >.
+// size estimates the size of the row in JSON. The rule name is counted twice to allow for the
+// escaping of < and >.
 func (r Row) size() int {
 	return 130 + 3*len(r.Instance) + len(r.Edge) + len(r.Client) + len(r.Module) + len(r.Version) + 2*len(r.Refused)
 }
@@ -74,11 +75,13 @@ func (e entry) row() Row {
 		Last: timeOf(e.last), Count: int64(e.count), Refused: e.refused}
 }
 
-// Rows returns the rows that q selects and whose version keep accepts, in no order. keep may be nil.
+// Rows returns the rows that match q, in no particular order. If keep is not nil, only versions for
+// which it returns true are included.
 func (l *Ledger) Rows(ctx context.Context, q Query, keep func(module.Version) bool) (a Answer, err error) {
 	sizes := map[string]int{} // by edge
 	a.Warnings, err = l.each(ctx, q, keep, func(r Row) {
-		if sizes[r.Edge] <= maxAnswer { // one row beyond the bound lets truncate notice it
+		// Go one row over the limit, so that truncate sees the overflow and adds a warning.
+		if sizes[r.Edge] <= maxAnswer {
 			a.Rows = append(a.Rows, r)
 			sizes[r.Edge] += r.size()
 		}
@@ -115,14 +118,15 @@ func (a Answer) truncate() Answer {
 	return a
 }
 
-// Versions returns the distinct versions of the rows that q selects, in no order.
+// Versions returns the distinct versions in the rows that match q, in no particular order.
 func (l *Ledger) Versions(ctx context.Context, q Query) ([]module.Version, error) {
 	seen := map[module.Version]bool{}
 	_, err := l.each(ctx, q, nil, func(r Row) { seen[module.Version{Path: r.Module, Version: r.Version}] = true })
 	return slices.Collect(maps.Keys(seen)), err
 }
 
-// each calls visit for the rows that q and keep select, including those from edges.
+// each calls visit for every row that matches the query and the keep filter, including rows from
+// edges.
 func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bool,
 	visit func(Row)) (warnings []string, err error) {
 	matches, err := q.matcher()
@@ -140,7 +144,8 @@ func (l *Ledger) each(ctx context.Context, q Query, keep func(module.Version) bo
 		return ok
 	}
 
-	if err := l.awaitLoaded(ctx); err != nil { // only then are the ledgers of the edges open
+	// The edges' ledgers are opened during loading, so l.all is incomplete until that has finished.
+	if err := l.awaitLoaded(ctx); err != nil {
 		return nil, err
 	}
 	for _, part := range l.all() {
@@ -166,7 +171,7 @@ func (l *Ledger) awaitLoaded(ctx context.Context) error {
 	}
 }
 
-// eachOwn is each without the ledgers of the edges.
+// eachOwn visits the matching rows of this ledger only, excluding the ledgers of its edges.
 func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(Row)) (warnings []string) {
 	if l.loadErr != nil {
 		warnings = append(warnings, "the ledger file cannot be read, so rows from before the last start are missing")
@@ -199,8 +204,8 @@ func (l *Ledger) eachOwn(q Query, wanted func(module.Version) bool, visit func(R
 	return warnings
 }
 
-// Merge combines the answers of several nodes. The rows are ordered by module, version and client.
-// If several nodes have a row from one instance of an edge, the highest total counts.
+// Merge combines the answers of several nodes, sorted by module, version and client. If an edge
+// process reported the same row to several nodes, only the highest count is used.
 func Merge(answers ...Answer) Answer {
 	var all []Row
 	sum := Answer{Rows: []Row{}}

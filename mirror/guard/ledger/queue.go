@@ -5,20 +5,21 @@ import (
 	"slices"
 )
 
-// lane is a queue of refusals that is divided by client, then by rule, module and version. The lanes
-// of each level take turns. So a flood delays neither the refusals of another client, nor those of
-// the same client under another rule.
+// lane is a node in a tree of queues that schedules refusals fairly. The tree branches by client,
+// then by rule, module and version, and each level is served round-robin. A flood of refusals
+// therefore does not hold up other clients, or other rules for the same client.
 type lane struct {
 	name    string
 	size    int      // refusals in and below this lane
-	lanes   []*lane  // the first is served next
-	refusal *Refusal // set only at the last level
+	lanes   []*lane  // the children, in the order in which they will be served
+	refusal *Refusal // set only in leaves
 }
 
-// laneNames returns the name of the lane of r at each level.
+// laneNames returns the path from the root of the queue to the leaf for r.
 func laneNames(r *Refusal) []string {
 	network := r.Client
-	if a, err := netip.ParseAddr(r.Client); err == nil && a.Is6() { // one host can have a whole /64
+	// Group IPv6 clients by /64, because a single host can use all addresses in one.
+	if a, err := netip.ParseAddr(r.Client); err == nil && a.Is6() {
 		network = netip.PrefixFrom(a, 64).Masked().String()
 	}
 	return []string{network, r.Client, r.Rule, r.Module, r.Version + r.Event + r.Request}

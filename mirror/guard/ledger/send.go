@@ -2,7 +2,8 @@ package ledger
 
 import "context"
 
-// MarkUnsent offers all rows to [Ledger.Send], and from then on each row that changes.
+// MarkUnsent queues all existing rows for [Ledger.Send]. From then on, rows are also queued
+// whenever they change.
 func (l *Ledger) MarkUnsent(ctx context.Context) error {
 	for _, t := range l.tables() {
 		t.mu.Lock()
@@ -58,8 +59,8 @@ func (t *table) takeUnsent(limit int) (keys []key, rows []Row) {
 	return keys, rows
 }
 
-// putBack marks rows as unsent again. A key may belong to another row by now. That row is then sent
-// once more, which does no harm.
+// putBack marks rows as unsent again. If a key has since been reused for another row, that row is
+// sent an extra time, which is harmless.
 func (t *table) putBack(keys []key) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

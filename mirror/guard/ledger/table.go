@@ -12,6 +12,13 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// This file stores the rows of a ledger compactly. A row counts the requests of one client for one
+// subject, which is a module version plus the rule that refused it, if any. Clients and subjects
+// (both called "names" here) are interned, so a row holds only two IDs and its counters.
+//
+// When the table exceeds its memory limit, it evicts old rows. Each row has a weight, which is the
+// size of its subject. A client with more than a quarter of the total weight loses its rows first.
+
 // subject is a requested version, and the outcome of the request.
 type subject struct {
 	mod     module.Version
@@ -20,11 +27,11 @@ type subject struct {
 
 func (s subject) size() int { return len(s.mod.Path) + len(s.mod.Version) + len(s.refused) }
 
-// usage is the value of a row. Times are Unix seconds.
+// usage holds the counters of a row. Times are in Unix seconds.
 type usage struct {
 	first, last uint32
 	count       uint32 // 0: the slot is free
-	saved       uint32 // the part of count that is in the file
+	saved       uint32 // how many of the counted requests have been written to the file
 }
 
 func (u *usage) merge(v usage) {
@@ -40,10 +47,10 @@ type slot struct {
 	usage
 }
 
-// key has the numbers of a row's names; see nameTable.
+// key identifies a row by the interned IDs of its client and subject; see nameTable.
 type key struct{ client, subject uint32 }
 
-// entry is a slot with its names.
+// entry is a row whose client and subject IDs have been resolved to their values.
 type entry struct {
 	client string
 	subject
@@ -52,8 +59,8 @@ type entry struct {
 
 const (
 	pageSlots = 256 // a scan holds the lock for one page at a time
-	slotCost  = 52  // the bytes of a slot and its entry in the index
-	nameCost  = 200 // the bytes of a name, without its text
+	slotCost  = 52  // memory used by a slot and its index entry, in bytes
+	nameCost  = 200 // memory overhead of an interned value, in bytes
 	maxText   = 512
 )
 
@@ -62,7 +69,7 @@ type table struct {
 	kind  Kind
 	limit int64
 
-	mu       sync.Mutex // guards all below
+	mu       sync.Mutex // guards the fields below
 	clients  nameTable[string]
 	subjects nameTable[subject]
 	index    map[key]uint32
@@ -71,7 +78,7 @@ type table struct {
 	weight   int64  // the sum of the weights of all rows; see charge
 	lost     uint32 // rows up to this time may be missing
 	dropped  int64
-	unsent   map[key]bool // rows that wait for [Ledger.Send]; nil: none are sent
+	unsent   map[key]bool // rows queued for [Ledger.Send]; nil until MarkUnsent is called
 }
 
 func newTable(kind Kind, limit int64) *table {
@@ -85,7 +92,7 @@ func (t *table) slot(i uint32) *slot { return &t.pages[i/pageSlots][i%pageSlots]
 
 func (t *table) add(client string, s subject, u usage) { t.put(client, s, u, (*usage).merge) }
 
-// put adds a row, or combines it with the one that has its names.
+// put adds a row, or combines it with the existing row for the same client and subject.
 func (t *table) put(client string, s subject, u usage, combine func(*usage, usage)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,7 +128,9 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	*t.slot(added) = slot{k, u}
 	t.charge(k, 1)
 
-	for t.size() > t.limit { // ends at the latest when the added row itself is dropped
+	// Evict rows until the table fits. It fitted before, so the loop stops at the latest when the
+	// new row itself is evicted.
+	for t.size() > t.limit {
 		victim := t.victim(t.slot(added))
 		t.lost = max(t.lost, victim.last)
 		t.dropped++
@@ -129,7 +138,7 @@ func (t *table) put(client string, s subject, u usage, combine func(*usage, usag
 	}
 }
 
-// clean returns a bounded copy of s that is safe in a line of the file and on a terminal.
+// clean returns a truncated copy of s that is safe to write to the ledger file or a terminal.
 func clean(s string) string { return strings.Clone(artifact.PlainText(artifact.Truncate(s, maxText))) }
 
 // charge adds or subtracts the weight of a row, which grows with the length of its subject.
@@ -169,8 +178,8 @@ func (t *table) victim(added *slot) *slot {
 	return worst
 }
 
-// scan yields the rows that pick selects, as they were before the call. pick runs under the lock,
-// and may change or remove the row.
+// scan yields the rows for which pick returns true. The callback runs with the lock held and may
+// modify or remove the row; the yielded counters are those from before it ran.
 func (t *table) scan(pick func(*slot) bool) iter.Seq[entry] {
 	return func(yield func(entry) bool) {
 		var batch []entry
@@ -200,7 +209,7 @@ func (t *table) scanPage(page int, pick func(*slot) bool, batch []entry) (_ []en
 	return batch, true
 }
 
-// lose notes that rows up to a time may be missing.
+// lose records that rows up to the given time may be missing.
 func (t *table) lose(upTo uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -214,7 +223,7 @@ func (t *table) lostUntil() uint32 {
 	return t.lost
 }
 
-// nameTable gives numbers to the values that rows share.
+// nameTable interns values that many rows share, assigning each a numeric ID.
 type nameTable[T comparable] struct {
 	ids  map[T]uint32
 	all  []name[T]
@@ -247,7 +256,8 @@ func (n *nameTable[T]) intern(v T, textSize int) uint32 {
 	return id
 }
 
-// charge changes the weight of a name, and frees the name if no row uses it.
+// charge adjusts the weight of an interned value. The weight acts as a reference count: at zero, no
+// row uses the value and it is freed.
 func (n *nameTable[T]) charge(id uint32, weight int64) {
 	e := &n.all[id]
 	e.weight += weight

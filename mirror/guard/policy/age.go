@@ -10,9 +10,14 @@ import (
 	"modmirror/mirror/artifact"
 )
 
+// Hold rules need the age of a version, and commit times are chosen by the author. We therefore use
+// the time when the version was added to the checksum database. Records carry no timestamp, but
+// they are numbered in order. If the database had 1000 records on Monday, record 900 was added on
+// Monday at the latest.
+
 const day = 24 * time.Hour
 
-// treeSize says that a checksum database had at least size records at a time.
+// treeSize is an observation of how many records a checksum database had reached by a given time.
 type treeSize struct {
 	size int64
 	at   time.Time
@@ -20,31 +25,34 @@ type treeSize struct {
 
 const publicDatabase = "sum.golang.org"
 
-// knownSizes are observed sizes of publicDatabase, each with the end of its day. Add one for each
-// release.
+// knownSizes lists observed sizes of publicDatabase, each dated at the end of the day on which it
+// was seen. Add an entry for each release.
 var knownSizes = []treeSize{
 	{71_909_756, time.Date(2026, 11, 23, 24, 0, 0, 0, time.UTC)},
 	{74_208_391, time.Date(2026, 12, 18, 24, 0, 0, 0, time.UTC)},
 }
 
-// fastestGrowth bounds the records that publicDatabase gains in a day. Between the known sizes it
-// gained 92,000 a day. With this bound, a new mirror accepts old versions even if knownSizes is old.
+// fastestGrowth is an upper bound on the records added to publicDatabase per day; the observed rate
+// is 92,000. It lets a new mirror infer that a version is old even if knownSizes is out of date.
 const fastestGrowth = 500_000
 
-// Entered returns the latest time at which a record can have entered its checksum database. It is
-// zero if no dated head contains the record.
+// Entered returns the latest time at which a record can have been added to its checksum database.
+// It returns the zero time if no tree head with a timestamp contains the record.
 func (e *Enforcer) Entered(ctx context.Context, r artifact.Record) (time.Time, error) {
 	size, at, err := e.Catalog.DatedHead(ctx, r.Database, r.ID)
 
-	// A much smaller tree belongs to another database with the same name.
+	// The known sizes apply only to the real public database. A tree that is far smaller must
+	// belong to a different database with the same name.
 	isPublic := r.Database == publicDatabase && r.TreeSize >= knownSizes[0].size/2
 	if err != nil || !isPublic {
 		return at, err
 	}
 
-	// Each tree with the record gives a bound: the records after it took at least some time to arrive.
+	// For each observed tree that contains the record, count the records added after it. Even at
+	// the fastest growth rate they took some time to arrive, so the record is at least that much
+	// older than the observation. Use the earliest of these bounds.
 	for _, t := range append([]treeSize{{size, at}}, knownSizes...) {
-		later := min(t.size-1-r.ID, 3650*fastestGrowth) // more could overflow
+		later := min(t.size-1-r.ID, 3650*fastestGrowth) // capped at ten years to avoid overflow
 		bound := t.at.Add(-time.Duration(later) * (day / fastestGrowth))
 		if later >= 0 && (at.IsZero() || bound.Before(at)) {
 			at = bound
@@ -59,7 +67,7 @@ type Hold struct {
 	entry  entry
 }
 
-// For returns the age that a version needs.
+// For returns the minimum age that the rule requires.
 func (h Hold) For() time.Duration {
 	if h.policy == nil {
 		return 0
@@ -67,8 +75,8 @@ func (h Hold) For() time.Duration {
 	return h.entry.wait
 }
 
-// Refusal returns nil if mv is old enough now. entered is when its record entered the checksum
-// database. If it is zero, mv is refused.
+// Refusal returns a refusal if mv is too young, given the time when it entered the checksum
+// database. If that time is zero, mv is always refused.
 func (h Hold) Refusal(mv module.Version, entered, now time.Time) *artifact.RefusedError {
 	until := entered.Add(h.For())
 	if !entered.IsZero() && !now.Before(until) {

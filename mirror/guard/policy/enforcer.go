@@ -16,28 +16,31 @@ import (
 type Catalog interface {
 	// Epoch returns a number that rises after each new policy. It must not block.
 	Epoch() uint64
-	// Policy returns the current policy for version 0, or the zero Policy.
+	// Policy returns the given version of the policy, where 0 means the current one. It returns the
+	// zero value if there is no policy.
 	Policy(ctx context.Context, version int64) (artifact.Policy, error)
-	// DatedHead returns the size and time of the first head of db that contains a record and has a
-	// time, or zeros.
+	// DatedHead returns the size and time of the first timestamped tree head of db that contains
+	// the given record. It returns zero values if there is none.
 	DatedHead(ctx context.Context, db string, id int64) (int64, time.Time, error)
-	// LastDrop returns the change that last dropped the zip of m, or 0.
+	// LastDrop returns the sequence number of the last catalog change that dropped the version's
+	// zip, or 0 if there is none.
 	LastDrop(ctx context.Context, m module.Version) (seq int64, erase bool, err error)
 }
 
-// Enforcer has the policy that is in force on this node. A nil Enforcer has none.
+// Enforcer tracks the policy in force on this node. A nil Enforcer has no policy.
 type Enforcer struct {
 	Facts
 	Catalog     Catalog
-	SetFeeds    func(sources []string) // gets the feeds of each new policy; must not block
+	SetFeeds    func(sources []string) // called with the feeds of each new policy; must not block
 	FeedChanges func() uint64          // rises after the results of Match have changed; must not block
 
 	mu    sync.Mutex // held while a policy is loaded
 	known atomic.Pointer[loaded]
-	trial *Policy // replaces the catalog's policy
+	trial *Policy // if set, used instead of the policy in the catalog
 }
 
-// Trial returns an Enforcer that has other rules and facts. It changes nothing on the node.
+// Trial returns a separate Enforcer for a dry run with the given rules and facts. The policy in
+// force is not affected.
 func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 	return &Enforcer{Facts: facts, Catalog: e.Catalog, FeedChanges: func() uint64 { return 0 }, trial: rules}
 }
@@ -45,7 +48,7 @@ func (e *Enforcer) Trial(rules *Policy, facts Facts) *Enforcer {
 type loaded struct {
 	epoch   uint64
 	version int64
-	text    string // compared too, because at a site one version number can get another text
+	text    string // needed to detect changes: at a site, the text can change while the version does not
 	policy  *Policy
 	err     error
 }
@@ -94,7 +97,8 @@ func (e *Enforcer) Current(ctx context.Context) (*Policy, error) {
 
 func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	p, err := ParseStored(stored.Text)
-	if err != nil || len(p.rules) != len(stored.Rules) { // the text of err may name a private module
+	// Do not wrap the parse error, because it may mention a private module.
+	if err != nil || len(p.rules) != len(stored.Rules) {
 		return nil, fmt.Errorf("this node cannot parse policy %d; upgrade it, or apply another policy: %w",
 			stored.Version, artifact.ErrUnavailable)
 	}
@@ -111,7 +115,7 @@ func (e *Enforcer) load(stored artifact.Policy) (*Policy, error) {
 	return p, nil
 }
 
-// Version returns the version of the policy in force; 0: none.
+// Version returns the version of the policy in force, or 0 if there is none.
 func (e *Enforcer) Version() int64 {
 	if l := e.known.Load(); l != nil && l.err == nil {
 		return l.version
@@ -121,7 +125,8 @@ func (e *Enforcer) Version() int64 {
 
 // IsText reports whether the policy in force has this text.
 func (e *Enforcer) IsText(text string) bool {
-	_, _ = e.Current(context.Background()) // loads a new policy; requests report its error
+	// Make sure that the latest policy is loaded. Any error is reported by client requests.
+	_, _ = e.Current(context.Background())
 	l := e.known.Load()
 	return l != nil && l.text == text
 }
@@ -131,7 +136,7 @@ func (e *Enforcer) IsText(text string) bool {
 func (e *Enforcer) Run(ctx context.Context, wake func() <-chan struct{}) {
 	for {
 		changed := wake()
-		_, _ = e.Current(ctx) // each request reports the error
+		_, _ = e.Current(ctx) // any error is reported by client requests
 
 		select {
 		case <-changed:

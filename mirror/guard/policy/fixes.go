@@ -16,7 +16,8 @@ import (
 // can move to a fixed one. Malicious versions are always refused.
 const refuseFixable = "fixable"
 
-// NewForm returns a key or value of the policy that nodes below a feature level cannot parse, or "".
+// NewForm describes syntax in the policy that older nodes cannot parse, and returns the feature
+// level that it requires. The description is empty if the policy uses no such syntax.
 func (p *Policy) NewForm() (form string, level int) {
 	if p.waiverForm != "" {
 		return p.waiverForm, 9
@@ -24,7 +25,7 @@ func (p *Policy) NewForm() (form string, level int) {
 	return p.newForm, 8
 }
 
-// HasFixable reports whether a decision can have Flaws.
+// HasFixable reports whether any rule uses "refuse: fixable".
 func (p *Policy) HasFixable() bool { return p.fixable }
 
 // Flaw is an advisory that affects a version, and does not affect some later ones.
@@ -42,7 +43,8 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 		return false
 	}
 
-	// A module that went from v11.0.0+incompatible back to v0.20.0 has old code in its high versions.
+	// A higher +incompatible version is not necessarily newer. If a module went from
+	// v11.0.0+incompatible back to v0.20.0, then v11 is old code and lacks the fix.
 	if semver.Build(other) != "" && semver.Build(mv.Version) == "" && semver.Major(other) != semver.Major(f.From) {
 		return false
 	}
@@ -52,7 +54,7 @@ func (f Flaw) IsFixedBy(mv module.Version, other string, facts Facts) bool {
 	})
 }
 
-// Refusal returns the refusal of mv, for which fixed is an allowed fix.
+// Refusal returns an error that refuses mv and points the client to the fixed version.
 func (f Flaw) Refusal(mv module.Version, fixed string) *artifact.RefusedError {
 	e := f.policy.advisoryRefusal(mv, f.rule, f.Advisory)
 	e.Reason = "fixed in " + fixed + ": " + e.Reason
@@ -67,7 +69,7 @@ func (p *Policy) isFix(mv module.Version, facts Facts) bool {
 	})
 }
 
-// FactsOf returns Facts that read the given feeds. The keys of feeds are their sources.
+// FactsOf returns Facts backed by the given feeds, which are keyed by source.
 func FactsOf(feeds map[string]*advisory.Index, now func() time.Time) Facts {
 	return Facts{
 		Now:   now,

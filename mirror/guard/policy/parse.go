@@ -21,7 +21,7 @@ import (
 // maxFeeds bounds the feeds of a policy: every node keeps each of them in memory.
 const maxFeeds = 16
 
-// keysOf has the keys of each kind of rule.
+// keysOf lists the YAML keys that each kind of rule accepts.
 var keysOf = map[string][]string{
 	kindDeny:       {kindDeny, "versions", "except", "reason", "contact"},
 	kindAllow:      {kindAllow, "versions", "except", "reason", "contact"},
@@ -33,7 +33,7 @@ var keysOf = map[string][]string{
 // Parse parses a rule file that an operator has written. An error names the line of the first mistake.
 func Parse(data []byte) (*Policy, error) { return parse(data, false) }
 
-// ParseStored parses the Text of a policy that [Parse] of any release has accepted.
+// ParseStored parses a [Policy.Text] that was produced by [Parse], possibly in another release.
 func ParseStored(text string) (*Policy, error) { return parse([]byte(text), true) }
 
 func parse(data []byte, stored bool) (*Policy, error) {
@@ -64,13 +64,13 @@ func parse(data []byte, stored bool) (*Policy, error) {
 	return p.Policy, nil
 }
 
-// document returns the one YAML document of text that is not empty.
+// document parses text, which must contain exactly one non-empty YAML document.
 func document(text string) (root *yaml.Node, err error) {
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	for {
 		var doc yaml.Node
 		switch err := dec.Decode(&doc); {
-		case err == io.EOF && root == nil: // a truncated file must not end all rules
+		case err == io.EOF && root == nil: // an accidentally emptied file must not disable all rules
 			return nil, errors.New(`line 1: the file is empty; to have no rules, write "rules: []"`)
 		case err == io.EOF:
 			return root, nil
@@ -85,7 +85,7 @@ func document(text string) (root *yaml.Node, err error) {
 	}
 }
 
-// parser builds a Policy, and keeps the first mistake.
+// parser builds a Policy and records the first error.
 type parser struct {
 	*Policy
 	values
@@ -126,7 +126,7 @@ func (p *parser) kindOf(n *yaml.Node) string {
 	return ""
 }
 
-// waivable matches the kinds of rules that refuse, and the ids of advisories.
+// waivable matches what a waiver's "rule" key may refer to: a kind of rule or an advisory ID.
 var waivable = regexp.MustCompile(`^(?i:|deny|hold|advisories|default|\w+-\S+)$`)
 
 func (p *parser) rule(n *yaml.Node, kind string) *rule {
@@ -164,7 +164,8 @@ func (p *parser) rule(n *yaml.Node, kind string) *rule {
 	return r
 }
 
-// fieldsOfKind reads the fields that only one kind of rule has. f has the fields of the mapping n.
+// fieldsOfKind parses the fields that are specific to the rule's kind. The map f holds the fields
+// of the YAML mapping n.
 func (p *parser) fieldsOfKind(n *yaml.Node, f map[string]*yaml.Node, r *rule) {
 	switch kind := r.kind; kind {
 	case kindAllow:
@@ -208,7 +209,7 @@ func (p *parser) fieldsOfKind(n *yaml.Node, f map[string]*yaml.Node, r *rule) {
 
 }
 
-// ruleKey returns a hash of the meaning of a rule; see [Policy.Keys].
+// ruleKey hashes the fields that determine what a rule refuses; see [Policy.Keys].
 func ruleKey(r *rule, patterns, except []names.Pattern) string {
 	meaning := fmt.Appendln(nil, r.kind, sorted(patterns), sorted(except), r.versions, r.wait, r.source, r.refuse)
 	if r.exemptsFixes {
@@ -228,7 +229,8 @@ func sorted(patterns []names.Pattern) (texts []string) {
 	return texts
 }
 
-// ParseEnd returns the end of a day in UTC, or an exact time.
+// ParseEnd parses the expiry of a waiver: either a timestamp, or a date, which means the end of
+// that day in UTC.
 func ParseEnd(text string) (time.Time, error) {
 	if t, err := time.Parse(time.DateOnly, text); err == nil {
 		return t.Add(day), nil

@@ -9,12 +9,12 @@ import (
 // entry is one pattern of a rule.
 type entry struct {
 	*rule
-	pattern string         // as it was written
+	pattern string         // the pattern as written in the policy
 	glob    *names.Pattern // nil: the pattern has no wildcard
 }
 
-// index has patterns by their canonical elements before the first wildcard, so a long allow list
-// costs no more than a short one.
+// index groups patterns by their canonical path prefix before the first wildcard, so that lookups
+// stay fast even with a long allow list.
 type index map[string][]entry
 
 func (x index) add(p names.Pattern, r *rule) {
@@ -31,7 +31,7 @@ func (x index) find(found []entry, modulePath names.Path) []entry {
 		return found
 	}
 
-	// Look up the path, each of its parents, and at last "".
+	// Look up the path, then each of its parents, and finally the empty prefix.
 	for key := names.Canonical(string(modulePath)); ; key = key[:max(strings.LastIndexByte(key, '/'), 0)] {
 		for _, e := range x[key] {
 			if e.glob == nil || e.glob.Matches(modulePath) {

@@ -44,7 +44,7 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// The kinds of rules, by their keys in the file.
+// The kinds of rules. Each value is the YAML key that introduces such a rule.
 const (
 	kindDeny       = "deny"
 	kindAllow      = "allow"
@@ -63,23 +63,23 @@ type rule struct {
 	versions              names.Range
 	since                 time.Time
 
-	// Only a hold has these.
-	wait         time.Duration // the age that a version needs
+	// These fields are only set for hold rules.
+	wait         time.Duration // the minimum age of a version
 	exemptsFixes bool
 
-	// Only an advisories rule has these.
+	// These fields are only set for advisories rules.
 	source string // the URL or file of the feed
 	refuse string // which affected versions are refused: all, fixable, malicious or none
 
-	// Only a waiver has these.
-	opens string // a kind of rule, an advisory id or an exactKey; "": all rules
+	// These fields are only set for waivers.
+	opens string // what is waived: a kind of rule, an advisory ID, an exactKey, or "" for all
 	until time.Time
 }
 
 // Policy is a parsed rule file. It does not change once it is in force.
 type Policy struct {
-	Text   string   // in UTF-8, and in the form that the catalog stores (typed.go)
-	Doubts []string // warnings of [Parse] about probable mistakes, each with its line
+	Text   string   // the UTF-8 text, normalized for storage in the catalog (see typed.go)
+	Doubts []string // warnings from [Parse] about likely mistakes, with line numbers
 
 	version   int64
 	contact   string
@@ -87,15 +87,15 @@ type Policy struct {
 	waivers   []*rule
 	byPath    index  // rules and waivers
 	byVersion index  // the rules that depend on the version, except holds
-	unlisted  *rule  // "default: deny"; nil: allow
+	unlisted  *rule  // the "default: deny" rule, or nil if the default is to allow
 	fixable   bool   // a rule has "refuse: fixable"
 	newForm   string // see [Policy.NewForm]
 
-	waiverForm string // a part of a waiver that needs feature level 9
+	waiverForm string // describes any waiver syntax in use that requires feature level 9
 }
 
-// Keys returns a short hash for each rule. It stays the same if only the place, reason or contact
-// of the rule changes.
+// Keys returns a short hash that identifies each rule. Moving a rule or editing its reason or
+// contact does not change its hash.
 func (p *Policy) Keys() (keys []string) {
 	for _, r := range p.rules {
 		keys = append(keys, r.key)
@@ -114,7 +114,7 @@ func (p *Policy) Feeds() (sources []string) {
 	return slices.Compact(sources)
 }
 
-// Ended returns the lines of the waivers that have ended.
+// Ended returns the line numbers of the expired waivers.
 func (p *Policy) Ended(now time.Time) (lines []int) {
 	for _, w := range p.waivers {
 		if !now.Before(w.until) {
@@ -124,7 +124,7 @@ func (p *Policy) Ended(now time.Time) (lines []int) {
 	return lines
 }
 
-// NextEnd returns when the next waiver ends, or zero.
+// NextEnd returns when the next waiver expires, or the zero time if there is none.
 func (p *Policy) NextEnd(now time.Time) (next time.Time) {
 	for _, w := range p.waivers {
 		if now.Before(w.until) && (next.IsZero() || w.until.Before(next)) {
@@ -138,40 +138,41 @@ func (p *Policy) NextEnd(now time.Time) (next time.Time) {
 type Facts struct {
 	Now   func() time.Time
 	Match func(source, path, version string) []*advisory.Advisory
-	Names func(source, path string) bool                    // whether a feed has an entry about a module; nil: none has
+	Names func(source, path string) bool                    // reports whether a feed mentions a module; may be nil
 	Fixes func(source, path, version string) []advisory.Fix // needed for "refuse: fixable"
 	IsFix func(source, path, version string) bool           // needed for "fixes: exempt"
 }
 
 // Decision is the rules' verdict on a version whose age is not known yet.
 type Decision struct {
-	Refusal  *artifact.RefusedError // nil: only Hold and Flaws can refuse the version
-	Named    bool                   // the rule names this exact path, so it is no directory of another module
-	Unlisted bool                   // the only reason of the refusal is "default: deny"
+	Refusal  *artifact.RefusedError // if nil, Hold or Flaws may still refuse the version
+	Named    bool                   // the rule is for this exact path, so the path is known to be a module
+	Unlisted bool                   // the version is refused only because of "default: deny"
 	Hold     Hold                   // the longest hold that applies
-	Flaws    []Flaw                 // each refuses the version if one of its fixes is allowed
-	Waived   bool                   // a waiver has opened a rule, so the decision expires with that waiver
+	Flaws    []Flaw                 // advisories that refuse the version if a fixed version is allowed
+	Waived   bool                   // a waiver was applied, so the decision expires with it
 }
 
 // Decide applies the rules to a canonical version.
 func (p *Policy) Decide(mv module.Version, facts Facts) Decision { return p.DecideFor(mv, "", facts) }
 
-// DecideFor is Decide for a client that asks for the commit of mv under another version. A waiver
-// or an allow rule that names exactly that other version counts, too.
+// DecideFor is like [Policy.Decide] for a client that requested the commit of mv under a different
+// version, given as asked. Waivers and allow rules for exactly that version also apply.
 func (p *Policy) DecideFor(mv module.Version, asked string, facts Facts) Decision {
 	var room [8]entry
 	return p.decide(mv, p.matches(room[:0], names.Fold(mv.Path), names.Release(mv), asked), facts)
 }
 
-// DecideAs is DecideFor with the rules for another path of the module. The waivers for both paths
-// count.
+// DecideAs is like [Policy.DecideFor], but applies the rules for another path of the same module.
+// Waivers for either path apply.
 func (p *Policy) DecideAs(mv module.Version, path, asked string, facts Facts) Decision {
 	waivers := slices.DeleteFunc(p.matches(nil, names.Fold(mv.Path), mv.Version, asked),
 		func(e entry) bool { return e.kind != kindWaiver })
 
 	mv.Path = path
 	d := p.decide(mv, append(p.matches(nil, names.Fold(path), mv.Version, asked), waivers...), facts)
-	if d.Refusal != nil && strings.HasPrefix(d.Refusal.Rule, kindDeny) { // the reader may have no right to that path
+	// The name of a deny rule reveals the other path, which the client may not be allowed to see.
+	if d.Refusal != nil && strings.HasPrefix(d.Refusal.Rule, kindDeny) {
 		d.Refusal.Rule = "deny (another path of this repository)"
 	}
 	return d
@@ -240,7 +241,8 @@ func (p *Policy) matches(found []entry, path names.Path, release, asked string) 
 // BlockRule is the name of the upstream's malware blocks in refusals and waivers.
 const BlockRule = "upstream-block"
 
-// WaivesBlock reports whether a waiver opens the upstream's block of mv. asked is as for DecideFor.
+// WaivesBlock reports whether a waiver overrides the upstream's malware block on mv. See
+// [Policy.DecideFor] for the asked argument.
 func (p *Policy) WaivesBlock(mv module.Version, asked string, now time.Time) bool {
 	return slices.ContainsFunc(p.matches(nil, names.Fold(mv.Path), names.Release(mv), asked), func(w entry) bool {
 		return w.waives(BlockRule, nil) && now.Before(w.until)
@@ -250,7 +252,7 @@ func (p *Policy) WaivesBlock(mv module.Version, asked string, now time.Time) boo
 // Contact returns the contact at the top of the file.
 func (p *Policy) Contact() string { return p.contact }
 
-// Pinned returns the versions of a module that deny rules name one by one.
+// Pinned returns the versions of a module that deny rules list individually rather than by range.
 func (p *Policy) Pinned(modulePath string) (pinned []string) {
 	var room [8]entry
 	for _, e := range p.byVersion.find(room[:0], names.Fold(modulePath)) {
@@ -274,8 +276,8 @@ func (p *Policy) Selective(modulePath string, facts Facts) bool {
 	})
 }
 
-// waives reports whether r is a waiver for a kind of rule or an [exactKey], or for an advisory if a
-// is not nil.
+// waives reports whether r is a waiver that covers the given kind of rule or [exactKey]. If an
+// advisory is given, a waiver for that advisory also matches.
 func (r *rule) waives(kind string, a *advisory.Advisory) bool {
 	is := func(name string) bool { return strings.EqualFold(r.opens, name) }
 	switch {

@@ -10,7 +10,8 @@ import (
 	"modmirror/mirror/guard/advisory"
 )
 
-// ForSite returns the text of a stored policy for another site. It differs in these points:
+// ForSite converts a stored policy into the text that is sent to another site. The result differs
+// from the original as follows:
 //
 //   - It has only the patterns that the site may know, and only the rules and waivers with such a
 //     pattern.
@@ -18,7 +19,8 @@ import (
 //   - Its feeds have signed sources, because a URL may contain a secret.
 //   - It has no comments, which may name anything.
 func ForSite(text string, mayKnow func(names.Pattern) bool) (string, error) {
-	if _, err := ParseStored(text); err != nil { // this also bounds the expansion of aliases
+	// Parsing first also rejects YAML aliases that would make bareCopy use too much memory.
+	if _, err := ParseStored(text); err != nil {
 		return "", err
 	}
 	doc, err := document(text)
@@ -63,7 +65,8 @@ func valueOf(mapping *yaml.Node, key string) *yaml.Node {
 	return nil
 }
 
-// adapt changes a rule or waiver for a site, and reports whether the site gets it.
+// adapt rewrites a rule or waiver in place for another site, and reports whether it should be sent
+// at all.
 func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
 	if valueOf(rule, kindHold) != nil {
 		return false
@@ -85,7 +88,7 @@ func adapt(rule *yaml.Node, mayKnow func(names.Pattern) bool) bool {
 	return false
 }
 
-// keepPatterns removes the patterns that keep refuses from n, and returns how many are left.
+// keepPatterns filters the patterns in n using the keep function, and returns how many remain.
 func keepPatterns(n *yaml.Node, keep func(names.Pattern) bool) int {
 	all := (&values{stored: true}).patterns(n)
 	list := yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}

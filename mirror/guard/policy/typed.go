@@ -1,8 +1,10 @@
 package policy
 
-// A policy is read in two ways. [Parse] is strict, and accepts all forms that people write. The
-// catalog stores only forms that every release reads alike. [ParseStored] never rejects these,
-// because a node that cannot read its policy serves nothing.
+// A policy is parsed in two modes. [Parse] handles operator input: it validates strictly, accepts
+// many notations, and rewrites them into forms that every release interprets the same way. For
+// example, the list [v1.0.0, v1.0.1] becomes "v1.0.0 || v1.0.1". [ParseStored] reads that
+// normalized text from the catalog. It must never reject it, because a node that cannot read its
+// policy serves nothing.
 
 import (
 	"errors"
@@ -19,7 +21,7 @@ import (
 	"modmirror/mirror/base/units"
 )
 
-// rewrite replaces a value of the file by the form that the catalog stores.
+// rewrite replaces a YAML value with its normalized text, preserving line comments.
 func (v *values) rewrite(n *yaml.Node, text string) {
 	for _, item := range n.Content {
 		n.LineComment = strings.TrimSpace(n.LineComment + " " + item.LineComment)
@@ -40,7 +42,7 @@ func format(doc *yaml.Node) (string, error) {
 	return b.String(), nil
 }
 
-// encode sets the text of the policy to that of its rewritten document.
+// encode serializes the rewritten document into p.Text, and verifies that the rules round-trip.
 func (p *parser) encode(doc *yaml.Node) (err error) {
 	if p.Text, err = format(doc); err != nil {
 		return err
@@ -68,7 +70,7 @@ var (
 	maybeMonths = regexp.MustCompile(`^([1-9]|1[0-2]) *m$`)
 )
 
-// wait reads the length of a hold.
+// wait parses the duration of a hold rule.
 func (v *values) wait(n *yaml.Node) time.Duration {
 	return parsed(v, n, func(text string) (time.Duration, error) {
 		s := text
@@ -124,7 +126,7 @@ func (v *values) ranges(n *yaml.Node) names.Range {
 	return r
 }
 
-// isBound reports whether a range is one lower bound, for ">", or one upper bound, for "<".
+// isBound reports whether text is a single comparison with the given sign, which is ">" or "<".
 func isBound(text, sign string) bool {
 	return strings.HasPrefix(text, sign) && strings.Count(text, "<")+strings.Count(text, ">") == 1
 }
@@ -155,7 +157,8 @@ func (v *values) patterns(n *yaml.Node) (all []names.Pattern) {
 	return all
 }
 
-// wildcards turns a pattern into the path by which release 2bacdab checks a stored pattern.
+// wildcards replaces glob syntax with letters, so that a pattern can be validated as an import
+// path. Release 2bacdab checks stored patterns this way, so new ones must pass the same check.
 var wildcards = strings.NewReplacer("*", "x", "?", "x", "[^", "x", "[", "x", "]", "x")
 
 func (v *values) pattern(n *yaml.Node, text string) names.Pattern {
@@ -179,7 +182,8 @@ func (v *values) pattern(n *yaml.Node, text string) names.Pattern {
 // advisoryID matches GO-2024-2687 and GHSA-cfgh-jmpq-rvwx, but not default-deny.
 var advisoryID = regexp.MustCompile(`^(?i:GHSA-\S+|\w+-\S*\d\S*|` + BlockRule + `|[^-]*)$`)
 
-// review finds the parts of a valid rule that have no effect.
+// review warns about parts of a rule that have no effect, and rejects a waiver with a malformed
+// "rule" value.
 func (p *parser) review(n *yaml.Node, r *rule, patterns, except []names.Pattern) {
 	if p.stored || p.err != nil {
 		return

@@ -11,14 +11,15 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// Limits of texts, in bytes. The go command shows 648 bytes of a refusal.
+// Maximum lengths of values, in bytes. The go command displays only the first 648 bytes of a
+// refusal.
 const maxReason, maxContact, maxValue = 1000, 100, 8 << 10
 
-// values reads YAML nodes, and keeps the first mistake. A nil node stands for a key that was left
-// out. For a nil node, and after a mistake, the methods return defaults.
+// values decodes YAML nodes and records the first error. A nil node stands for an omitted key. The
+// methods return default values for a nil node, and after an error.
 type values struct {
 	err  error
-	read int // bytes read so far; aliases can repeat a value many times
+	read int // total size of the values read, to limit the expansion of YAML aliases
 
 	stored    bool     // the text comes from the catalog
 	rewritten bool     // a node has changed, see [values.rewrite]
@@ -31,7 +32,7 @@ func (v *values) fail(n *yaml.Node, format string, args ...any) {
 	}
 }
 
-// is reports whether n is present and of the given kind. Any other kind is a mistake.
+// is reports whether n is present and of the given kind. It records an error for any other kind.
 func (v *values) is(n *yaml.Node, kind yaml.Kind, want string) bool {
 	if n != nil && n.Kind != kind {
 		v.fail(n, "expected %s", want)
@@ -90,7 +91,7 @@ func (v *values) text(n *yaml.Node, limit int) string {
 	v.read += len(n.Value)
 
 	switch {
-	case !strings.HasPrefix(n.Tag, "!!"): // YAML takes the first word of "!=v1.0.0 <v2" for a tag
+	case !strings.HasPrefix(n.Tag, "!!"): // YAML parses the first word of "!=v1.0.0 <v2" as a tag
 		v.fail(n, "quote a value that begins with !")
 	case s == "" || len(s) > limit:
 		v.fail(n, "expected a value of 1 to %d bytes", limit)
@@ -102,7 +103,8 @@ func (v *values) text(n *yaml.Node, limit int) string {
 	return s
 }
 
-// oneOf returns one of choices. The first is the default.
+// oneOf returns the node's value, which must be one of the choices. If the node is nil, it returns
+// the first choice.
 func (v *values) oneOf(n *yaml.Node, choices ...string) string {
 	if n == nil {
 		return choices[0]

@@ -5,8 +5,8 @@
 // published code under the company's name. The mirror cannot tell which, so it refuses the version
 // until an operator adopts or disowns it. The decisions are rows of the catalog.
 //
-// Below the feature level of these decisions, such versions are reported and still served: an
-// operator could not adopt them, and the older nodes serve them anyway.
+// If the cluster's feature level is too low to record these decisions, such versions are reported
+// but still served. An operator could not adopt them, and older nodes would serve them anyway.
 package shadow
 
 import (
@@ -30,10 +30,11 @@ type Catalog interface {
 	// PublicVersions returns the stored versions of path for which a public checksum database
 	// vouches, and whether the cluster's feature level allows decisions about them.
 	PublicVersions(ctx context.Context, path string) (all map[string]artifact.Ownership, decidable bool, err error)
-	// Modules returns a page of the sorted module paths that begin with prefix. after is the last
-	// path of the previous page.
+	// Modules returns one page of the sorted module paths that begin with prefix, starting after
+	// the given path.
 	Modules(ctx context.Context, prefix, after string, limit int) ([]string, error)
-	// Root returns the number of changes so far, and Changes iterates over those from a number on.
+	// Root returns the number of catalog changes so far. Changes iterates over them, starting at
+	// the given sequence number.
 	Root() (int64, tlog.Hash)
 	Changes(ctx context.Context, from int64) iter.Seq2[artifact.Change, error]
 	// Wake returns a channel that is closed when the catalog changes next.
@@ -58,21 +59,22 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return artifact.ErrPolicy }
 
-// Finder knows the public versions under the private entries of one node. A nil Finder knows none.
+// Finder tracks stored public versions whose paths are configured as private on this node. A nil
+// Finder finds none.
 type Finder struct {
 	catalog Catalog
 	private *private.List
 
-	counting  sync.Mutex // keeps an earlier count from replacing a later one
+	counting  sync.Mutex // serializes Count, so that a stale result cannot overwrite a newer one
 	undecided atomic.Int64
 	scanned   atomic.Uint64 // the epoch of the private entries at the last scan, plus 1; 0 before the first
 
-	// Most private modules have no public version. With paths, their requests need not read the
-	// catalog.
+	// Most private modules have no public versions. Tracking the few that do saves a catalog read
+	// on requests for all the others.
 	mu      sync.Mutex      // guards the fields below
 	paths   map[string]bool // the private paths that may have a public version
-	next    int64           // the first change of the catalog that paths does not reflect
-	changed <-chan struct{} // closed if there may be such a change
+	next    int64           // the sequence number of the next catalog change to process
+	changed <-chan struct{} // closed when the catalog may have unprocessed changes
 }
 
 // NewFinder returns the Finder of a node.
@@ -80,7 +82,7 @@ func NewFinder(catalog Catalog, entries *private.List) *Finder {
 	return &Finder{catalog: catalog, private: entries}
 }
 
-// covers reports whether a private entry serves path.
+// covers reports whether path is served as a private module.
 func (f *Finder) covers(path string) bool {
 	e := f.private.Of(path)
 	return e != nil && e.Served && !e.Public
@@ -115,7 +117,8 @@ func (f *Finder) Check(ctx context.Context, m module.Version) error {
 	return err
 }
 
-// isClear reports whether path is known to have no public version. It does not wait for the scan.
+// isClear reports whether path is known to have no public versions. If the catalog has not been
+// scanned yet, it returns false instead of waiting.
 func (f *Finder) isClear(ctx context.Context, path string) bool {
 	if !f.isScanned() {
 		return false
@@ -128,8 +131,9 @@ func (f *Finder) isClear(ctx context.Context, path string) bool {
 
 func (f *Finder) isScanned() bool { return f.scanned.Load() == f.private.Epoch()+1 }
 
-// update brings paths up to date. Nodes that lack the entry can add public versions at any time.
-// The caller holds f.mu.
+// update applies new catalog changes to f.paths. A single scan is not enough, because nodes on
+// which a path is not configured as private can add public versions at any time. The caller must
+// hold f.mu.
 func (f *Finder) update(ctx context.Context) error {
 	if !f.isScanned() {
 		if err := f.scan(ctx); err != nil {
@@ -192,7 +196,7 @@ func (f *Finder) scan(ctx context.Context) error {
 	return nil
 }
 
-// Version is a public version under a private entry.
+// Version is a stored public version whose path is now configured as private.
 type Version struct {
 	Module    module.Version
 	Ownership artifact.Ownership

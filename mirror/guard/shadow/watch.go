@@ -8,10 +8,10 @@ import (
 	"modmirror/mirror/artifact"
 )
 
-// watchRest is the least time between two counts of [Finder.Watch].
+// watchRest is the minimum interval between recounts in [Finder.Watch].
 const watchRest = time.Second
 
-// Undecided returns how many versions wait for an operator's decision, as [Finder.Watch] counted last.
+// Undecided returns the number of versions awaiting an operator's decision, as of the last count.
 func (f *Finder) Undecided() int {
 	if f == nil {
 		return 0
@@ -30,7 +30,7 @@ func (f *Finder) Watch(ctx context.Context, log *slog.Logger) {
 		replaced, changed := f.private.Changed(), f.catalog.Wake()
 		start := time.Now()
 		if len(f.private.Served()) == 0 {
-			changed = nil // no change of the catalog matters
+			changed = nil // without private modules, catalog changes are irrelevant
 		}
 
 		before := f.Undecided()
